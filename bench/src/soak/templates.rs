@@ -444,6 +444,7 @@ pub const RARE: &[Template] = &[
     form("cluster|delslots", 1, "CLUSTER DELSLOTS $count", "", "ERR"),
     form("cluster|delslotsrange", 1, "CLUSTER DELSLOTSRANGE 1 $count", "", "ERR"),
     form("cluster|failover", 1, "CLUSTER FAILOVER [FORCE|TAKEOVER]", "", "ERR"),
+    form("cluster|health", 1, "CLUSTER HEALTH", "", "ERR"),
     form("cluster|forget", 1, "CLUSTER FORGET $word", "", "ERR"),
     form("cluster|setslot", 1, "CLUSTER SETSLOT $count (STABLE|NODE $word)", "", "ERR"),
     form("cluster|meet", 1, "CLUSTER MEET $word $count", "", "ERR"),

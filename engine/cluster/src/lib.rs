@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod change;
+mod health;
 mod node;
 mod plan;
 mod ring;
@@ -14,6 +15,7 @@ mod view;
 mod voters;
 
 pub use change::{Change, runs};
+pub use health::{Health, Healths, Monitor, OUTLOOK_S, Reading, Signal, Usage, advise, state_of};
 pub use node::{Arrival, Node, NodeId};
 pub use plan::balance;
 pub use ring::balance_by_ring;

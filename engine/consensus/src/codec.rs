@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
-use cluster::{Arrival, Change, Node, NodeId, SLOT_COUNT, View};
+use cluster::{Arrival, Change, Health, Node, NodeId, Reading, SLOT_COUNT, Usage, View};
 use openraft::EntryPayload;
 use openraft::vote::{RaftLeaderId, RaftVote};
 
@@ -236,4 +237,20 @@ pub fn read_state(state: State) -> Result<(Option<LogId>, StoredMembership, View
     let since = state.since.iter().map(|run| Ok((read_run(run)?, run.epoch))).collect::<Result<Vec<_>, Malformed>>()?;
     let members = read_membership(state.membership.unwrap_or_default())?;
     Ok((state.applied.map(read_log_id), members, view.with_since(since)))
+}
+
+pub fn health(id: NodeId, health: &Health, age: Duration) -> wire::NodeHealth {
+    let Usage { used_bytes, limit_bytes, evictions_per_s, slots_to_move } = health.usage;
+    let reading = |it: &Reading| wire::Reading { signal: it.signal.clone(), value: it.value, score: it.score.into() };
+    let (node, age_ms) = (id.to_string(), age.as_millis() as u64);
+    let (readings, reason) = (health.readings.iter().map(reading).collect(), health.reason.clone());
+    wire::NodeHealth { node, age_ms, readings, reason, used_bytes, limit_bytes, evictions_per_s, slots_to_move }
+}
+
+pub fn read_health(health: wire::NodeHealth) -> Result<(NodeId, Health, Duration), Malformed> {
+    let wire::NodeHealth { used_bytes, limit_bytes, evictions_per_s, slots_to_move, reason, .. } = health;
+    let reading = |it: wire::Reading| Reading { signal: it.signal, value: it.value, score: it.score.min(100) as u8 };
+    let usage = Usage { used_bytes, limit_bytes, evictions_per_s, slots_to_move };
+    let readings = health.readings.into_iter().map(reading).collect();
+    Ok((read_id(&health.node)?, Health { readings, reason, usage }, Duration::from_millis(health.age_ms)))
 }

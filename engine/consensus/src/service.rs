@@ -96,6 +96,12 @@ impl wire::cluster_server::Cluster for Service {
         Ok(Response::new(wire::ReportReply { lease_ms, settled: grant.settled, must_halt: grant.must_halt }))
     }
 
+    async fn share_health(&self, request: Request<wire::Healths>) -> Result<Response<wire::Healths>, Status> {
+        self.0.check_secret(&request)?;
+        self.0.learn_healths(request.into_inner());
+        Ok(Response::new(self.0.healths()))
+    }
+
     async fn propose(&self, request: Request<wire::ProposeRequest>) -> Result<Response<wire::ProposeReply>, Status> {
         self.0.check_secret(&request)?;
         let change = codec::read_change(request.into_inner().change.ok_or(Malformed("there is no change"))?)?;

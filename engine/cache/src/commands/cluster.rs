@@ -256,6 +256,11 @@ pub(crate) fn info(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     for (name, value) in fields {
         write!(text, "{name}:{value}\r\n").expect(INFALLIBLE);
     }
+    if let Some(clustering) = cache.clustering() {
+        let figures = clustering.figures();
+        let leader = figures.leader.map(|leader| leader.to_string()).unwrap_or_default();
+        write!(text, "cluster_leader:{leader}\r\ncluster_voters:{}\r\n", figures.voter_count).expect(INFALLIBLE);
+    }
     reply.verbatim("txt", &text);
     Ok(())
 }

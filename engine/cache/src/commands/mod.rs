@@ -16,6 +16,7 @@ pub(crate) mod client;
 pub(crate) mod client_kill;
 pub(crate) mod cluster;
 pub(crate) mod cluster_changes;
+pub(crate) mod cluster_health;
 pub(crate) mod command;
 pub(crate) mod conditions;
 pub(crate) mod config;

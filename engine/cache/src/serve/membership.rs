@@ -18,7 +18,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use cluster::{Node, NodeId, SLOT_COUNT, View};
+use cluster::{Health, Healths, Node, NodeId, SLOT_COUNT, View};
 use keyspace::Busy;
 use protocol::{Reply, Request};
 
@@ -148,6 +148,21 @@ impl Standing {
 /// Slots whose items come before them, by the number of their move; in ascending order.
 type Expected = HashMap<u64, Vec<u16>>;
 
+/// What this node has measured and heard of its cluster. No request depends on it.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterFigures {
+    /// Who leads the nodes that vote.
+    pub leader: Option<NodeId>,
+    /// How many vote.
+    pub voter_count: usize,
+    /// The health of this node, once it was measured.
+    pub health: Option<Health>,
+    /// That of all nodes.
+    pub healths: Healths,
+    /// Slots that this node has yet to hand over.
+    pub slots_to_move: u64,
+}
+
 struct Shared {
     registry: Box<dyn Registry>,
     standing: Mutex<Arc<Standing>>,
@@ -159,8 +174,7 @@ struct Shared {
     is_ready: AtomicBool,
     /// A view is on its way to the first core.
     is_awaited: AtomicBool,
-    /// Who leads the nodes that vote, and how many they are.
-    leader: Mutex<(Option<NodeId>, usize)>,
+    figures: Mutex<ClusterFigures>,
     expected: Mutex<Expected>,
     /// Slots that a person moves key by key, which is done at once instead.
     leaving: Mutex<BTreeSet<u16>>,
@@ -190,7 +204,7 @@ impl Clustering {
             settled,
             is_ready: AtomicBool::new(false),
             is_awaited: AtomicBool::new(false),
-            leader: Mutex::default(),
+            figures: Mutex::default(),
             expected: Mutex::default(),
             leaving: Mutex::default(),
         }))
@@ -201,9 +215,9 @@ impl Clustering {
         self.0.is_awaited.store(true, Ordering::Release);
     }
 
-    /// Notes who leads the nodes that vote, and how many they are.
-    pub fn note_leader(&self, leader: Option<NodeId>, voter_count: usize) {
-        *self.0.leader.lock().expect("nobody panics with it") = (leader, voter_count);
+    /// What is measured and heard; to be held for a moment only.
+    pub fn figures(&self) -> MutexGuard<'_, ClusterFigures> {
+        self.0.figures.lock().expect("nobody panics with it")
     }
 
     /// Notes whether clients are well served here.
@@ -214,11 +228,6 @@ impl Clustering {
     /// True if clients are well served here: by a master that may serve, or a replica that has its data.
     pub fn is_ready(&self) -> bool {
         self.0.is_ready.load(Ordering::Relaxed)
-    }
-
-    /// Who leads the nodes that vote, and how many they are.
-    pub fn leader(&self) -> (Option<NodeId>, usize) {
-        *self.0.leader.lock().expect("nobody panics with it")
     }
 
     /// This node may serve until then, and no other one serves slots as of an older epoch than `settled`.

@@ -60,7 +60,7 @@ pub(crate) use gather::Gather;
 pub use gather::{Answer, Question};
 pub(crate) use job::{Copies, SLICE_KEYS};
 pub use job::{Job, JobState};
-pub use membership::{Clustering, Registry, Standing};
+pub use membership::{ClusterFigures, Clustering, Registry, Standing};
 pub(crate) use membership::{Endpoint, Membership};
 pub(crate) use monitor::Monitors;
 pub(crate) use near::NearCaches;

@@ -261,6 +261,7 @@ macro_rules! for_each_command {
             ClusterFailover => cluster_changes::failover, CLUSTER_FAILOVER;
             ClusterForget => cluster_changes::forget, CLUSTER_FORGET;
             ClusterGetkeysinslot => cluster::getkeysinslot, CLUSTER_GETKEYSINSLOT;
+            ClusterHealth => cluster_health::health, CLUSTER_HEALTH;
             ClusterInfo => cluster::info, CLUSTER_INFO;
             ClusterKeyslot => cluster::keyslot, CLUSTER_KEYSLOT;
             ClusterLinks => cluster::links, CLUSTER_LINKS;

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use cluster::{Change, Node, NodeId, Report, Timing, View};
+use cluster::{Change, Health, Healths, Node, NodeId, Report, Timing, View};
 use consensus::{Host, Member, Order, Plan, Tls};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -24,6 +24,7 @@ struct Data {
     has_halted: bool,
     offset: u64,
     voter_count: usize,
+    healths: Healths,
 }
 
 #[derive(Clone, Default)]
@@ -51,6 +52,14 @@ impl Host for Cores {
 
     fn note_leader(&self, _: Option<NodeId>, voter_count: usize) {
         self.0.lock().unwrap().voter_count = voter_count;
+    }
+
+    fn health(&self) -> Option<Health> {
+        Some(Health::default())
+    }
+
+    fn note_healths(&self, healths: Healths) {
+        self.0.lock().unwrap().healths = healths;
     }
 }
 
@@ -135,6 +144,7 @@ fn three_nodes_agree_and_a_replica_takes_over() {
 
     let votes = |node: &Running| node.cores.0.lock().unwrap().voter_count == 3;
     wait("all vote", || nodes.iter().all(votes));
+    wait("each knows the health of all", || nodes.iter().all(|node| node.cores.0.lock().unwrap().healths.len() == 3));
 
     let gone = nodes.remove(0).kill();
     let is_over = |view: &View| view.owner(7).is_some_and(|owner| owner.id == replica && !owner.is_down);

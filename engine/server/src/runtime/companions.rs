@@ -160,7 +160,7 @@ impl Companions {
 }
 
 /// True once no core serves anybody any more.
-fn has_ended(common: &Common) -> Box<dyn Fn() -> bool + Send> {
+pub fn has_ended(common: &Common) -> Box<dyn Fn() -> bool + Send> {
     let (drained, core_count) = (Arc::clone(&common.drained), common.cpus.len());
     Box::new(move || drained.load(Ordering::Acquire) >= core_count)
 }

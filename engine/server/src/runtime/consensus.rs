@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use ::cluster::{Change, NodeId, Report, Timing, View};
+use ::cluster::{Change, Health, Healths, NodeId, Report, Timing, View};
 use ::consensus::{Host, Member, Order, Plan, Tls};
 use cache::{Clustering, Feeding, Following};
 use tokio::runtime::Builder;
@@ -32,8 +32,6 @@ use crate::settings::Settings;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Connections from other nodes that are not accepted yet.
 const BACKLOG: u32 = 128;
-/// The least `cluster-node-timeout`: a tenth of it is about what a busy host needs for a thread to run.
-const TIMEOUT_MS_MIN: u64 = 100;
 
 /// The cores, as the consensus sees them.
 struct Cores {
@@ -100,7 +98,16 @@ impl Host for Cores {
     }
 
     fn note_leader(&self, leader: Option<NodeId>, voter_count: usize) {
-        self.clustering.note_leader(leader, voter_count);
+        let mut figures = self.clustering.figures();
+        (figures.leader, figures.voter_count) = (leader, voter_count);
+    }
+
+    fn health(&self) -> Option<Health> {
+        self.clustering.figures().health.clone()
+    }
+
+    fn note_healths(&self, healths: Healths) {
+        self.clustering.figures().healths = healths;
     }
 }
 
@@ -164,7 +171,7 @@ pub fn open(
         listeners,
         password: settings.masterauth.expose().or_else(|| settings.requirepass.expose()).map(str::to_owned),
         tls: tls(settings)?,
-        timing: Timing { lease: Duration::from_millis(settings.cluster_node_timeout.max(TIMEOUT_MS_MIN)) },
+        timing: Timing { lease: settings.lease() },
     };
     let cores = Cores {
         clustering: clustering.clone(),

@@ -50,6 +50,8 @@ pub struct CoreFigures {
     pub thread: AtomicU32,
     /// What its memory accounts for, in bytes; written by the core, a thousand times a second while it works.
     pub accounted_bytes: AtomicU64,
+    /// Items that it has evicted; written by the core.
+    pub evicted: AtomicU64,
     /// Where its memory is.
     pub home: Home,
 }
@@ -227,7 +229,7 @@ fn preemptions(status: &str) -> Option<u64> {
 
 /// Time on the run queue: the second field of /proc/PID/schedstat, in nanoseconds (sched-stats in the kernel's
 /// documentation).
-fn waited_us(schedstat: &str) -> Option<u64> {
+pub(super) fn waited_us(schedstat: &str) -> Option<u64> {
     let ns: u64 = schedstat.split_ascii_whitespace().nth(1)?.parse().ok()?;
     Some(ns / 1000)
 }

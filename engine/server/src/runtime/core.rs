@@ -478,6 +478,7 @@ fn publish(node: &mut Node, core: usize, cpu: Option<usize>, figures: &HostFigur
     if let Some(excess_bytes) = figures.excess_share() {
         node.cache.feedback(excess_bytes);
     }
+    figures.cores[core].evicted.store(node.cache.shards().departures().evicted, Ordering::Relaxed);
     let facts = node.cache.facts_mut();
     facts.rss_bytes = resident_bytes;
     facts.placement = figures.cores[core].home.placement(cpu);

@@ -13,6 +13,7 @@ pub mod feed;
 pub mod follow;
 #[cfg(feature = "glommio")]
 mod glommio;
+mod health;
 pub mod journal;
 mod key_file;
 pub mod listen;

@@ -31,7 +31,7 @@ use crate::runtime::metrics::{self, Pages};
 use crate::runtime::numa::Nodes;
 use crate::runtime::signals::Signals;
 use crate::runtime::storage::{self, Storage};
-use crate::runtime::{check, consensus, epoll, nodes_file, start, uring};
+use crate::runtime::{check, consensus, epoll, health, nodes_file, start, uring};
 use crate::settings::{self, Facts, FileText, Files, Imported, Live, Loaded, LogFormat, Runtime, Settings, Startup};
 
 /// Why the server did not start, or had to stop.
@@ -117,6 +117,7 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: Facts) -> Res
     let common = common.in_cluster(clustering);
     let live = Live::new(loaded, facts);
     let (companions, wires) = Companions::start(&common, &live, has_warm_ssd)?;
+    health::start(&common, &live, &figures, facts)?;
     let journal = Journal::new(signals, logs.clone(), live.clone(), common.board.clone());
     let ends = mesh::mesh(cpus.len()).into_iter().zip(reporters).zip(listenings).zip(wires);
     let given = ends.enumerate().map(|(number, (((port, reporter), listening), wires))| CoreStart {

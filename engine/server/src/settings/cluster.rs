@@ -7,6 +7,7 @@
 //! Absent on purpose: the other nodes of a cluster. They are in `cluster-config-file`.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use super::kind::{Kind, Named};
 use super::{Cores, Refusal, Runtime, Settings};
@@ -16,6 +17,9 @@ const PORT_OF_SEEDS: u16 = 6379;
 
 /// How far the port for other nodes is above that for clients, as in Redis.
 const BUS_PORT_ABOVE: u16 = 10_000;
+
+/// The least `cluster-node-timeout`: a tenth of it is about what a busy host needs for a thread to run.
+const TIMEOUT_MS_MIN: u64 = 100;
 
 /// Longest host name, in bytes; Redis's bound.
 const HOST_NAME_BYTES_MAX: usize = 255;
@@ -172,6 +176,11 @@ impl Settings {
     /// The port for other nodes of the cluster.
     pub fn bus_port(&self) -> u16 {
         if self.cluster_port > 0 { self.cluster_port } else { self.port.saturating_add(BUS_PORT_ABOVE) }
+    }
+
+    /// How long a master may serve without a word of the leader.
+    pub fn lease(&self) -> Duration {
+        Duration::from_millis(self.cluster_node_timeout.max(TIMEOUT_MS_MIN))
     }
 
     /// Refuses what a node of a cluster cannot be beside.

@@ -6,7 +6,7 @@
 //!
 //! Absent on purpose: reading files. The caller hands in the reader, so a test is a table of paths and contents.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Reads a whole file as text; `None` if it is not there or not text.
 pub type ReadText<'a> = &'a dyn Fn(&Path) -> Option<String>;
@@ -20,23 +20,11 @@ pub struct Facts {
     pub clients_max: u32,
 }
 
-/// Where the cgroup hierarchies that bound memory are mounted, and the files that hold a bound there.
-const HIERARCHIES: [(Hierarchy, &str, &[&str]); 3] = [
-    (Hierarchy::Unified, "/sys/fs/cgroup", &["memory.max", "memory.high"]),
-    (Hierarchy::Unified, "/sys/fs/cgroup/unified", &["memory.max", "memory.high"]),
-    (Hierarchy::MemoryController, "/sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
-];
+/// The files of a cgroup that bound its memory: two of version 2, one of version 1.
+const MEMORY_BOUNDS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
 /// The value of `vm.overcommit_memory` under which the kernel promises no more memory than it has.
 const NO_OVERCOMMIT: &str = "2";
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Hierarchy {
-    /// Version 2: one tree for all controllers.
-    Unified,
-    /// Version 1: the tree of the memory controller.
-    MemoryController,
-}
 
 /// Memory that this process may use, in bytes; `None` if `/proc/meminfo` cannot be understood.
 pub fn memory_allowed(read: ReadText<'_>) -> Option<u64> {
@@ -46,40 +34,36 @@ pub fn memory_allowed(read: ReadText<'_>) -> Option<u64> {
         // All processes together get no more, whether they write it or not.
         least = least.min(size_in(&host, "CommitLimit:").unwrap_or(u64::MAX));
     }
-    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
-    for (hierarchy, mount, files) in HIERARCHIES {
-        let Some(group) = groups.lines().find_map(|line| group_in(hierarchy, line)) else { continue };
+    Some(cgroups("memory", read).iter().filter_map(|folder| memory_bound(folder, read)).fold(least, u64::min))
+}
+
+/// The folders in which a controller may bound this process: those of its own groups, and all above them.
+pub fn cgroups(controller: &str, read: ReadText<'_>) -> Vec<PathBuf> {
+    let mut folders = Vec::new();
+    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
+        let (mounts, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            // Version 2: one tree for all controllers.
+            ["0", "", group] => (vec!["", "unified"], group),
+            [_, names, group] if names.split(',').any(|name| name == controller) => (vec![controller], group),
+            _ => continue,
+        };
         for folder in Path::new(group.trim_start_matches('/')).ancestors() {
-            for file in files {
-                let bound = read(&Path::new(mount).join(folder).join(file));
-                least = least.min(bound.as_deref().and_then(bound_bytes).unwrap_or(u64::MAX));
-            }
+            folders.extend(mounts.iter().map(|mount| Path::new("/sys/fs/cgroup").join(mount).join(folder)));
         }
     }
-    Some(least)
+    folders
+}
+
+/// The memory that one cgroup allows, in bytes; `max` is no bound.
+pub fn memory_bound(folder: &Path, read: ReadText<'_>) -> Option<u64> {
+    MEMORY_BOUNDS.iter().filter_map(|file| read(&folder.join(file))?.trim().parse().ok()).min()
 }
 
 /// A size in `/proc/meminfo`, in bytes.
-fn size_in(meminfo: &str, name: &str) -> Option<u64> {
+pub fn size_in(meminfo: &str, name: &str) -> Option<u64> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
-}
-
-/// The group's path, if a line of `/proc/self/cgroup` (`number:controllers:path`) is about this hierarchy.
-fn group_in(hierarchy: Hierarchy, line: &str) -> Option<&str> {
-    let mut parts = line.splitn(3, ':');
-    let (number, controllers, path) = (parts.next()?, parts.next()?, parts.next()?);
-    let found = match hierarchy {
-        Hierarchy::Unified => number == "0" && controllers.is_empty(),
-        Hierarchy::MemoryController => controllers.split(',').any(|name| name == "memory"),
-    };
-    found.then_some(path)
-}
-
-/// A bound in bytes; `max` is none.
-fn bound_bytes(text: &str) -> Option<u64> {
-    text.trim().parse().ok()
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub use cluster::{EndpointType, Seed};
 pub use cores::{Cores, cpus_of, cpus_text};
 pub use descriptors::DESCRIPTORS_RESERVED;
 pub use error::{Refusal, SettingsError};
-pub use host::{Facts, ReadText, memory_allowed};
+pub use host::{Facts, ReadText, cgroups, memory_allowed, memory_bound, size_in};
 pub use import::{Imported, import};
 pub use included::Files;
 pub use kind::{Access, Form, LogFormat, LogLevel, NumaPolicy};

@@ -9,6 +9,7 @@ pub(super) mod client;
 pub(super) mod client_kill;
 pub(super) mod cluster;
 pub(super) mod cluster_changes;
+pub(super) mod cluster_health;
 pub(super) mod command;
 pub(super) mod conditions;
 pub(super) mod config;

@@ -4,7 +4,8 @@
 //!
 //! Absent on purpose: rates and percentiles that the reader of counters and histograms can work out.
 
-use cache::{CommandReport, DURATION_BUCKETS, DurationBuckets, PINION_VERSION, Report, TierReport};
+use cache::{Clustering, CommandReport, DURATION_BUCKETS, DurationBuckets, PINION_VERSION, Report, TierReport};
+use cluster::{Health, Node, state_of};
 use l2::Refusal;
 use prometheus::TextEncoder;
 use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
@@ -25,6 +26,8 @@ enum Values {
     Gauge(fn(&Report) -> Labeled<f64>),
     Counter(fn(&Report) -> Labeled<f64>),
     Histogram(fn(&Report) -> Labeled<Times>),
+    /// Only at a node of a cluster: a counter if the name says so, else a gauge.
+    OfCluster(fn(&Clustering) -> Labeled<f64>),
 }
 
 type Labeled<T> = Vec<(Vec<String>, T)>;
@@ -39,7 +42,8 @@ impl Family {
     /// Its type, as the text format names it.
     pub fn kind(&self) -> &'static str {
         match self.values {
-            Values::Gauge(_) => "gauge",
+            Values::OfCluster(_) if self.name.ends_with("_total") => "counter",
+            Values::Gauge(_) | Values::OfCluster(_) => "gauge",
             Values::Counter(_) => "counter",
             Values::Histogram(_) => "histogram",
         }
@@ -56,6 +60,10 @@ const fn counter(name: &'static str, help: &'static str, value: fn(&Report) -> L
 
 const fn histogram(name: &'static str, help: &'static str, value: fn(&Report) -> Labeled<Times>) -> Family {
     Family { name, labels: "", help, values: Values::Histogram(value) }
+}
+
+const fn of_cluster(name: &'static str, help: &'static str, value: fn(&Clustering) -> Labeled<f64>) -> Family {
+    Family { name, labels: "", help, values: Values::OfCluster(value) }
 }
 
 const fn by(labels: &'static str, family: Family) -> Family {
@@ -298,11 +306,61 @@ pub const FAMILIES: &[Family] = &[
     gauge("pinion_buffers_used_max", "Most of them filled in one tick within the last tenth of a second.", |r| {
         only(r.facts.tick.buffers_used_max as f64)
     }),
+    by(
+        "node,state",
+        of_cluster("pinion_cluster_node_state", "1 for each node: ok, degraded, down or unknown.", |c| {
+            let (standing, figures) = (c.standing(), c.figures());
+            let state = |node| (vec![address(node), state_of(node, &figures.healths).to_owned()], 1.0);
+            standing.view.nodes().iter().map(state).collect()
+        }),
+    ),
+    by(
+        "node",
+        of_cluster("pinion_cluster_node_score", "Health from 100 to 0; 50 or less is degraded.", |c| {
+            by_node(c, |health| only(health.score().into()))
+        }),
+    ),
+    by(
+        "node,signal",
+        of_cluster("pinion_cluster_node_signal", "The level of a signal: a share of 1, or seconds.", |c| {
+            by_node(c, |health| health.readings.iter().map(|it| (vec![it.signal.clone()], it.value)).collect())
+        }),
+    ),
+    by(
+        "node,signal",
+        of_cluster("pinion_cluster_node_signal_score", "Its score; the lowest is the reason for the node's.", |c| {
+            by_node(c, |health| health.readings.iter().map(|it| (vec![it.signal.clone()], it.score.into())).collect())
+        }),
+    ),
+    by(
+        "node",
+        of_cluster("pinion_cluster_node_memory_used_bytes", "Memory that counts against its maxmemory.", |c| {
+            by_node(c, |health| only(health.usage.used_bytes as f64))
+        }),
+    ),
+    by(
+        "node",
+        of_cluster("pinion_cluster_node_memory_limit_bytes", "Its maxmemory.", |c| {
+            by_node(c, |health| only(health.usage.limit_bytes as f64))
+        }),
+    ),
+    by(
+        "node",
+        of_cluster("pinion_cluster_node_evictions_per_second", "Items that it evicted in the last second.", |c| {
+            by_node(c, |health| only(health.usage.evictions_per_s as f64))
+        }),
+    ),
+    by(
+        "node",
+        of_cluster("pinion_cluster_node_slots_to_move", "Slots that it has yet to hand over.", |c| {
+            by_node(c, |health| only(health.usage.slots_to_move as f64))
+        }),
+    ),
 ];
 
 /// All families in the text format.
-pub(super) fn rendered(report: &Report) -> String {
-    let families: Vec<MetricFamily> = FAMILIES.iter().map(|family| filled(family, report)).collect();
+pub(super) fn rendered(report: &Report, clustering: Option<&Clustering>) -> String {
+    let families: Vec<MetricFamily> = FAMILIES.iter().map(|family| filled(family, report, clustering)).collect();
     // A family without values is not an error to us; the encoder would call it one.
     let families: Vec<MetricFamily> = families.into_iter().filter(|family| !family.get_metric().is_empty()).collect();
     TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
@@ -311,27 +369,13 @@ pub(super) fn rendered(report: &Report) -> String {
     })
 }
 
-fn filled(family: &Family, report: &Report) -> MetricFamily {
+fn filled(family: &Family, report: &Report, clustering: Option<&Clustering>) -> MetricFamily {
     let mut filled = MetricFamily::default();
     filled.set_name(family.name.to_owned());
     filled.set_help(family.help.to_owned());
     let (kind, metrics) = match family.values {
-        Values::Gauge(values) => (
-            MetricType::GAUGE,
-            metrics(family, values(report), |metric, value| {
-                let mut gauge = Gauge::default();
-                gauge.set_value(value);
-                metric.set_gauge(gauge);
-            }),
-        ),
-        Values::Counter(values) => (
-            MetricType::COUNTER,
-            metrics(family, values(report), |metric, value| {
-                let mut counter = Counter::default();
-                counter.set_value(value);
-                metric.set_counter(counter);
-            }),
-        ),
+        Values::Gauge(values) | Values::Counter(values) => numbers(family, values(report)),
+        Values::OfCluster(values) => numbers(family, clustering.map(values).unwrap_or_default()),
         Values::Histogram(values) => (
             MetricType::HISTOGRAM,
             metrics(family, values(report), |metric, times| {
@@ -342,6 +386,22 @@ fn filled(family: &Family, report: &Report) -> MetricFamily {
     filled.set_field_type(kind);
     filled.set_metric(metrics);
     filled
+}
+
+fn numbers(family: &Family, values: Labeled<f64>) -> (MetricType, Vec<Metric>) {
+    let is_counter = family.kind() == "counter";
+    let set = |metric: &mut Metric, value| {
+        if is_counter {
+            let mut counter = Counter::default();
+            counter.set_value(value);
+            metric.set_counter(counter);
+        } else {
+            let mut gauge = Gauge::default();
+            gauge.set_value(value);
+            metric.set_gauge(gauge);
+        }
+    };
+    (if is_counter { MetricType::COUNTER } else { MetricType::GAUGE }, metrics(family, values, set))
 }
 
 fn metrics<T>(family: &Family, values: Labeled<T>, set: impl Fn(&mut Metric, T)) -> Vec<Metric> {
@@ -396,6 +456,21 @@ fn tiers(report: &Report, values: impl Fn(&TierReport) -> Vec<(&'static str, u64
     let values = report.tiers.as_ref().map(values).unwrap_or_default();
     let labels = |label: &str| if label.is_empty() { Vec::new() } else { vec![label.to_owned()] };
     values.into_iter().map(|(label, value)| (labels(label), value as f64)).collect()
+}
+
+fn address(node: &Node) -> String {
+    format!("{}:{}", node.host(), node.port)
+}
+
+/// Numbers of each node that has told its health, with its address as the first label.
+fn by_node(clustering: &Clustering, values: fn(&Health) -> Labeled<f64>) -> Labeled<f64> {
+    let (standing, healths) = (clustering.standing(), clustering.figures().healths.clone());
+    let mut all = Vec::new();
+    for node in standing.view.nodes().iter().filter(|node| !node.is_down) {
+        let own = healths.get(&node.id).into_iter().flat_map(values);
+        all.extend(own.map(|(labels, value)| ([vec![address(node)], labels].concat(), value)));
+    }
+    all
 }
 
 fn by_command(report: &Report, count: fn(&CommandReport) -> u64) -> Labeled<f64> {

@@ -179,7 +179,7 @@ impl Pages {
         let reports = time::timeout(REPORT_WAIT_MAX, self.reports(&source.reports)).await;
         let reports = reports.map_err(|_| "the core gave no numbers within a second\n".to_owned())?;
         let report = Report::merge(reports).ok_or_else(|| "there is no core\n".to_owned())?;
-        let text: Rc<str> = families::rendered(&report).into();
+        let text: Rc<str> = families::rendered(&report, self.clustering.as_ref()).into();
         source.rendered = Some((Instant::now(), Rc::clone(&text)));
         Ok(text)
     }

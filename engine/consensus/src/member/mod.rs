@@ -1,29 +1,26 @@
 //! Member: this node's part in the cluster.
 //!
-//! ```text
-//!   alone: a cluster of one --MEET--> joining: it decides nothing, and serves nothing --taken in--> one of many
-//!             ^                                            |
-//!             +------------------ refused -----------------+
-//! ```
-//!
 //! Invariants
-//! - A lease begins when the node has asked for it.
 //! - Who may have given a leader its word before a restart does not vote until that is over.
 
 #![allow(clippy::disallowed_methods, reason = "leases and patience are told by the host's clock")]
 
-use std::collections::BTreeSet;
+mod health;
+mod joining;
+mod leading;
+mod reporting;
+
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use cluster::{Change, Grant, Node, NodeId, Report, Supervisor, Timing, View, choose_voters};
+use cluster::{Change, Health, Healths, Node, NodeId, Report, Supervisor, Timing, View};
 use openraft::async_runtime::WatchReceiver;
-use openraft::{ChangeMembers, Config, Raft, ServerState, SnapshotPolicy};
+use openraft::{Config, Raft, SnapshotPolicy};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
 use crate::links::{self, Links, Secret, Way};
 use crate::raft::{self, Applied, Types};
@@ -40,8 +37,6 @@ const SNAPSHOT_EVERY: u64 = 1000;
 const CHANGE_WITHIN: Duration = Duration::from_secs(10);
 /// How soon something is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
-/// How soon a node reports again while others wait for its word, or it for theirs.
-const REPORT_SOON: Duration = Duration::from_millis(5);
 
 /// What the data of this node are told, and asked.
 pub trait Host: Send + Sync + 'static {
@@ -59,6 +54,12 @@ pub trait Host: Send + Sync + 'static {
 
     /// Who leads the nodes that vote, and how many they are.
     fn note_leader(&self, leader: Option<NodeId>, voter_count: usize);
+
+    /// How this node is; `None` until that was measured.
+    fn health(&self) -> Option<Health>;
+
+    /// How all nodes are.
+    fn note_healths(&self, healths: Healths);
 }
 
 /// How a node takes part.
@@ -118,6 +119,7 @@ struct Inner {
     supervisor: Mutex<Option<(u64, Supervisor)>>,
     /// The way to the leader that was asked last.
     way: Mutex<Option<(raft::Member, ClusterClient<Way>)>>,
+    healths: Mutex<health::Table>,
 }
 
 /// See the module.
@@ -148,8 +150,17 @@ impl Member {
         let name = plan.path.display().to_string();
         let store = Store::open(&plan.path).map_err(|error| format!("cannot use {name}: {error}"))?;
         let secret = Secret::new(plan.password.as_deref(), plan.tls.clone())?;
-        let (current, supervisor, way) = (Mutex::new(None), Mutex::new(None), Mutex::new(None));
-        Ok(Member(Arc::new(Inner { plan, host, secret, store, began: Instant::now(), current, supervisor, way })))
+        Ok(Member(Arc::new(Inner {
+            plan,
+            host,
+            secret,
+            store,
+            began: Instant::now(),
+            current: Mutex::default(),
+            supervisor: Mutex::default(),
+            way: Mutex::default(),
+            healths: Mutex::default(),
+        })))
     }
 
     /// The last view that this node has written down.
@@ -175,7 +186,11 @@ impl Member {
             Some(joining) => self.finish_joining(&joining).await?,
             None => self.begin(self.0.plan.epoch).await?,
         }
-        let loops = [tokio::spawn(self.clone().keep_reporting()), tokio::spawn(self.clone().keep_leading())];
+        let loops = [
+            tokio::spawn(self.clone().keep_reporting()),
+            tokio::spawn(self.clone().keep_leading()),
+            tokio::spawn(self.clone().keep_sharing_health()),
+        ];
         while let Some(order) = orders.recv().await {
             let outcome = match order {
                 Order::Change(change) => self.propose(change).await.and_then(|applied| applied.map(|_| ())),
@@ -413,293 +428,5 @@ impl Member {
         let current = self.current().ok_or_else(|| Status::unavailable("this node is joining a cluster"))?;
         let written = current.raft.client_write(change).await;
         written.map(|response| response.data).map_err(|error| Status::unavailable(error.to_string()))
-    }
-
-    /// Hands the request of a node that wants to come in to the leader; `None` if that is this node.
-    pub(crate) async fn have_leader_admit(
-        &self,
-        request: &wire::JoinRequest,
-    ) -> Result<Option<wire::JoinReply>, Status> {
-        if self.current().is_none() {
-            let is_joining = self.0.store.joining().is_ok_and(|joining| joining.is_some());
-            return Err(match is_joining {
-                true => Status::failed_precondition("that node is joining a cluster itself"),
-                false => Status::unavailable("that node has just been started"),
-            });
-        }
-        let Some(leader) = self.leader().map_err(Status::unavailable)? else { return Ok(None) };
-        let mut client = self.client_of(&leader).map_err(Status::unavailable)?;
-        // The address by which this node was reached is not the leader's.
-        let request = wire::JoinRequest { reached: String::new(), ..request.clone() };
-        client.join(request).await.map(|reply| Some(reply.into_inner()))
-    }
-
-    /// Takes a node in, as the leader.
-    pub(crate) async fn admit(
-        &self,
-        id: u64,
-        member: raft::Member,
-        reached: String,
-        change: Change,
-    ) -> Result<Result<(), String>, Status> {
-        let failed = |error: &dyn ToString| Status::unavailable(error.to_string());
-        let current = self.current().ok_or_else(|| Status::unavailable("this node is joining a cluster"))?;
-        let membership = current.raft.metrics().borrow_watched().membership_config.membership().clone();
-        let view = Arc::clone(&current.views.borrow());
-        if let Some(own) = view.node(self.0.plan.own.id).filter(|own| own.ip.is_empty() && !reached.is_empty()) {
-            // A node that listens everywhere learns from others how it is called.
-            let _ = self.write(Change::Describe { node: Node { ip: reached, ..own.clone() } }).await?;
-        }
-        if let Err(refusal) = self.write(change).await? {
-            return Ok(Err(refusal));
-        }
-        if let Some((_, rules)) = lock(&self.0.supervisor).as_mut() {
-            rules.welcome(member.node, self.0.began.elapsed());
-        }
-        // A node that has lost its log comes back as another member.
-        let old: BTreeSet<u64> = membership
-            .nodes()
-            .filter(|(other, old)| **other != id && old.node == member.node)
-            .map(|(id, _)| *id)
-            .collect();
-        current.raft.add_learner(id, member, false).await.map_err(|error| failed(&error))?;
-        if !old.is_empty() {
-            let changed = current.raft.change_membership(ChangeMembers::RemoveVoters(old.clone()), false).await;
-            changed.map_err(|error| failed(&error))?;
-        }
-        Ok(Ok(()))
-    }
-
-    /// Comes into another cluster, with the slots that this node has.
-    async fn join(&self, host: String, port: u16, own: String) -> Result<(), String> {
-        let current = self.current().ok_or("this node is joining a cluster")?;
-        let view = Arc::clone(&current.views.borrow());
-        if view.nodes().len() > 1 {
-            return Err(format!("this node is in a cluster of {} nodes already", view.nodes().len()));
-        }
-        let joining = wire::Joining { request: Some(self.ask_for(&view, &host, &own)), host, port: u32::from(port) };
-        self.0.store.set_joining(Some(&joining)).map_err(line)?;
-        *lock(&self.0.current) = None;
-        // Nobody else knows this node: its cores may go on until it is taken in.
-        let _ = current.raft.shutdown().await;
-        self.finish_joining(&joining).await
-    }
-
-    /// Leaves the cluster, and begins one of its own.
-    async fn reset(&self) -> Result<(), String> {
-        let current = self.current().ok_or("this node is joining a cluster")?;
-        let view = Arc::clone(&current.views.borrow());
-        if view.nodes().len() > 1 && view.node(self.0.plan.own.id).is_some() {
-            // Others may have forgotten it already.
-            let _ = self.propose(Change::Forget { node: self.0.plan.own.id }).await;
-        }
-        *lock(&self.0.current) = None;
-        let _ = current.raft.shutdown().await;
-        self.0.store.begin(&wire::Log { member: random(), awaits_leader: false }).map_err(line)?;
-        self.begin(view.epoch() + 1).await
-    }
-
-    /// What this node asks for, with all that it has of its own cluster.
-    fn ask_for(&self, view: &View, host: &str, own: &str) -> wire::JoinRequest {
-        let plan = &self.0.plan;
-        let mut nodes: Vec<Node> = view.nodes().to_vec();
-        nodes.iter_mut().filter(|node| node.ip.is_empty()).for_each(|node| node.ip = own.to_owned());
-        let host_of_own = if plan.own.host().is_empty() { own } else { plan.own.host() };
-        let member = raft::Member { node: plan.own.id, host: host_of_own.to_owned(), port: plan.own.bus_port };
-        let nodes = wire::change::Nodes { nodes: nodes.iter().map(codec::node).collect(), epoch: view.epoch() };
-        wire::JoinRequest {
-            member: Some(codec::member(random(), &member)),
-            nodes: Some(nodes),
-            reached: host.to_owned(),
-        }
-    }
-
-    async fn finish_joining(&self, joining: &wire::Joining) -> Result<(), String> {
-        let request = joining.request.clone().ok_or("the node does not know what it has asked for")?;
-        let log = wire::Log { member: request.member.as_ref().map_or(0, |member| member.id), awaits_leader: true };
-        // Two nodes that join each other wait for ever, unless one gives up before the other.
-        let (mut told, mut is_unheard, patience) = (String::new(), true, Duration::from_millis(random() % 500));
-        let began = Instant::now();
-        loop {
-            let refusal = match self.ask_to_join(joining, request.clone()).await {
-                Ok(refusal) if refusal.is_empty() => {
-                    self.0.store.begin(&log).map_err(line)?;
-                    return self.begin(self.0.plan.epoch).await;
-                }
-                Ok(refusal) => Some(refusal),
-                Err(status) if status.code() == Code::FailedPrecondition => {
-                    (is_unheard && began.elapsed() > patience).then(|| status.message().to_owned())
-                }
-                Err(status) => {
-                    // It may have been taken in all the same.
-                    is_unheard = false;
-                    if status.message() != told {
-                        let (host, port) = (&joining.host, joining.port);
-                        tracing::warn!("{host}:{port} does not take this node in yet: {}", status.message());
-                        status.message().clone_into(&mut told);
-                    }
-                    None
-                }
-            };
-            if let Some(refusal) = refusal {
-                self.0.store.set_joining(None).map_err(line)?;
-                self.begin(self.0.plan.epoch).await?;
-                return Err(refusal);
-            }
-            sleep(RETRY_AFTER).await;
-        }
-    }
-
-    /// Returns why the cluster does not want this node; empty if it has taken it in.
-    async fn ask_to_join(&self, joining: &wire::Joining, request: wire::JoinRequest) -> Result<String, Status> {
-        let way = links::way(&joining.host, joining.port as u16, &self.0.secret);
-        let mut client = ClusterClient::new(way.map_err(|error| Status::unavailable(error.to_string()))?);
-        let reply = timeout(self.0.plan.timing.lease * 5, client.join(request)).await;
-        let reply = reply.map_err(|_| Status::unavailable("no answer"))?;
-        reply.map(|reply| reply.into_inner().refusal)
-    }
-
-    /// Takes a report, as the leader; `None` if this node is none.
-    pub(crate) fn hear(&self, id: NodeId, report: Report) -> Option<Grant> {
-        let current = self.current()?;
-        let metrics = current.raft.metrics().borrow_watched().clone();
-        if metrics.state != ServerState::Leader {
-            *lock(&self.0.supervisor) = None;
-            return None;
-        }
-        let is_sole = metrics.membership_config.membership().voter_ids().eq([current.id]);
-        let acked = metrics.last_quorum_acked.map(|acked| openraft::Instant::elapsed(&acked.into_inner()));
-        // Clocks may differ in their rate.
-        let knows_all = metrics.last_applied.is_some_and(|last| last.leader_id.term == metrics.current_term);
-        let is_confirmed = knows_all && (is_sole || acked.is_some_and(|since| since < self.election_lease() * 8 / 10));
-        let now = self.0.began.elapsed();
-        let mut supervisor = lock(&self.0.supervisor);
-        if supervisor.as_ref().is_none_or(|(term, _)| *term != metrics.current_term) {
-            *supervisor = Some((metrics.current_term, Supervisor::new(self.0.plan.timing, now)));
-        }
-        let view = Arc::clone(&current.views.borrow());
-        supervisor.as_mut().map(|(_, rules)| rules.hear(id, report, &view, is_confirmed, now))
-    }
-
-    /// Tells the leader how this node is, and its data whether they may be served.
-    async fn keep_reporting(self) {
-        let timing = self.0.plan.timing;
-        loop {
-            let Some(mut current) = self.current() else {
-                sleep(RETRY_AFTER).await;
-                continue;
-            };
-            self.note_leader(&current);
-            let epoch = current.views.borrow_and_update().epoch();
-            let (sent, report) = (Instant::now(), self.0.host.report());
-            let grant = self.report(report).await.ok();
-            let mut is_settled = true;
-            if let Some(grant) = grant {
-                if !grant.lease.is_zero() {
-                    self.0.host.allow(sent + grant.lease, grant.settled);
-                }
-                self.0.host.halt(grant.must_halt);
-                is_settled = grant.settled >= epoch && report.epoch >= epoch;
-            }
-            let pause = if is_settled { timing.report_every() } else { REPORT_SOON };
-            // Others may wait until this node has said that it knows a new view.
-            let _ = timeout(pause.saturating_sub(sent.elapsed()), current.views.changed()).await;
-        }
-    }
-
-    fn note_leader(&self, current: &Current) {
-        let metrics = current.raft.metrics().borrow_watched().clone();
-        let members = metrics.membership_config.membership();
-        let leader = metrics.current_leader.and_then(|leader| members.get_node(&leader));
-        self.0.host.note_leader(leader.map(|leader| leader.node), members.voter_ids().count());
-    }
-
-    async fn report(&self, report: Report) -> Result<Grant, String> {
-        let own = self.0.plan.own.id;
-        let Some(leader) = self.leader()? else {
-            return self.hear(own, report).ok_or_else(|| "this node is not the leader any more".to_owned());
-        };
-        let request = wire::ReportRequest {
-            node: own.to_string(),
-            epoch: report.epoch,
-            offset: report.offset,
-            stale_for_ms: report.stale_for.map(|stale| stale.as_millis() as u64),
-            has_halted: report.has_halted,
-        };
-        let mut client = self.client_of(&leader)?;
-        let reply = match timeout(self.0.plan.timing.lease / 5, client.report(request)).await {
-            Ok(Ok(reply)) => reply.into_inner(),
-            failed => {
-                *lock(&self.0.way) = None;
-                return Err(failed.map_or_else(line, |status| status.err().map_or_else(String::new, line)));
-            }
-        };
-        let lease = Duration::from_millis(reply.lease_ms);
-        Ok(Grant { lease, settled: reply.settled, must_halt: reply.must_halt })
-    }
-
-    /// What a leader does besides: failovers, and who votes.
-    async fn keep_leading(self) {
-        loop {
-            sleep(self.0.plan.timing.report_every() / 2).await;
-            let Some(current) = self.current() else { continue };
-            if current.raft.metrics().borrow_watched().state != ServerState::Leader {
-                *lock(&self.0.supervisor) = None;
-                continue;
-            }
-            let view = Arc::clone(&current.views.borrow());
-            let now = self.0.began.elapsed();
-            let supervised = lock(&self.0.supervisor).as_ref().map(|(_, rules)| rules.decide(&view, now));
-            let Some(decision) = supervised else { continue };
-            match decision {
-                Some(change) => {
-                    tracing::info!("the cluster changes: {change}{}", self.tell_loss(&change));
-                    match self.write(change).await {
-                        Ok(Err(why)) => tracing::warn!("that was not possible: {why}"),
-                        Err(status) => tracing::warn!("that was not possible: {}", status.message()),
-                        Ok(Ok(_)) => {}
-                    }
-                }
-                None => {
-                    if let Err(why) = self.appoint_voters(&current, &view).await {
-                        tracing::warn!("the nodes that vote stay as they are: {why}");
-                        sleep(self.0.plan.timing.lease).await;
-                    }
-                }
-            }
-        }
-    }
-
-    /// What may be lost by a failover.
-    fn tell_loss(&self, change: &Change) -> String {
-        let Change::Failover { master, replica, .. } = change else { return String::new() };
-        let now = self.0.began.elapsed();
-        match lock(&self.0.supervisor).as_ref().and_then(|(_, rules)| rules.lag(*master, *replica, now)) {
-            Some((bytes, since)) => format!(
-                "; it lacked {bytes} bytes of changes {} ms ago, and may lack what was written since",
-                since.as_millis()
-            ),
-            None => "; what it lacks is not known".to_owned(),
-        }
-    }
-
-    async fn appoint_voters(&self, current: &Current, view: &View) -> Result<(), String> {
-        let membership = current.raft.metrics().borrow_watched().membership_config.membership().clone();
-        let node = |id: u64| membership.get_node(&id).map(|member| member.node);
-        let voters: Vec<NodeId> = membership.voter_ids().filter_map(node).collect();
-        let wanted = choose_voters(view, &voters);
-        let ids = membership.nodes().filter(|(_, member)| wanted.contains(&member.node)).map(|(id, _)| *id);
-        let ids: BTreeSet<u64> = ids.collect();
-        let gone = membership.nodes().filter(|(_, member)| view.node(member.node).is_none()).map(|(id, _)| *id);
-        let gone: BTreeSet<u64> = gone.filter(|id| *id != current.id).collect();
-        if ids.len() == wanted.len() && !ids.is_empty() && !membership.voter_ids().eq(ids.iter().copied()) {
-            tracing::info!("{} nodes vote on changes of the cluster now", ids.len());
-            let change = ChangeMembers::ReplaceAllVoters(ids);
-            current.raft.change_membership(change, true).await.map_err(line)?;
-        } else if !gone.is_empty() {
-            let change = ChangeMembers::RemoveNodes(gone);
-            current.raft.change_membership(change, true).await.map_err(line)?;
-        }
-        Ok(())
     }
 }

@@ -1,0 +1,52 @@
+//! How the nodes of a cluster are, and what has happened to them.
+
+use cluster::{Health, Node, advise, state_of};
+use protocol::Reply;
+
+use crate::serve::{Cache, Call, Refusal};
+
+fn text(name: &str, value: &str, reply: &mut Reply<'_>) {
+    reply.bulk(name.as_bytes());
+    reply.bulk(value.as_bytes());
+}
+
+fn number(name: &str, value: Option<u64>, reply: &mut Reply<'_>) {
+    reply.bulk(name.as_bytes());
+    match value {
+        Some(value) => reply.integer(value as i64),
+        None => reply.null(),
+    }
+}
+
+pub(crate) fn health(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
+    let clustering = cache.clustering().ok_or(Refusal::NO_CLUSTER)?;
+    let (standing, healths) = (clustering.standing(), clustering.figures().healths.clone());
+    let health_of = |node: &Node| healths.get(&node.id).filter(|_| !node.is_down);
+    let advice = advise(&standing.view, &healths);
+    let mut nodes: Vec<&Node> = standing.view.nodes().iter().collect();
+    nodes.sort_by_key(|node| health_of(node).map(Health::score));
+    reply.array(nodes.len());
+    for node in nodes {
+        let health = health_of(node);
+        reply.map(12);
+        text("id", &node.id.to_string(), reply);
+        text("address", &format!("{}:{}", node.host(), node.port), reply);
+        text("role", if node.master.is_none() { "master" } else { "replica" }, reply);
+        text("state", state_of(node, &healths), reply);
+        number("score", health.map(|health| health.score().into()), reply);
+        text("reason", health.map_or("it has not reported lately", |health| &health.reason), reply);
+        text("advice", advice.as_ref().filter(|(id, _)| *id == node.id).map_or("", |(_, advice)| advice), reply);
+        number("used-memory", health.map(|health| health.usage.used_bytes), reply);
+        number("maxmemory", health.map(|health| health.usage.limit_bytes), reply);
+        number("evictions-per-second", health.map(|health| health.usage.evictions_per_s), reply);
+        number("slots-to-move", health.map(|health| health.usage.slots_to_move), reply);
+        let readings = health.map_or(&[][..], |health| &health.readings);
+        reply.bulk(b"signals");
+        reply.map(readings.len());
+        for reading in readings {
+            reply.bulk(reading.signal.as_bytes());
+            reply.double((reading.value * 1000.0).round() / 1000.0);
+        }
+    }
+    Ok(())
+}

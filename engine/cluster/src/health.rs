@@ -1,0 +1,247 @@
+//! Health: scores what a node measures of itself, so that it is named before its clients notice.
+//!
+//! ```text
+//!   a sample each second --median of the last five--> a score for each signal --the lowest--> the node's, and its reason
+//! ```
+//!
+//! Invariant: a signal counts once three of five samples show it, so one bad second names nobody.
+//!
+//! Absent on purpose: where the numbers come from, and acting on them. `advise` only says what a drain would do.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::{Node, NodeId, View};
+
+/// The score of a node that lacks nothing.
+const SCORE_MAX: u8 = 100;
+/// At this score and below a node is degraded.
+const SCORE_DEGRADED: u8 = 50;
+/// Samples of which the median counts.
+const WINDOW: usize = 5;
+
+/// Something that gets worse before requests fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Signal {
+    /// Share of the time in which the slowest core was ready and had no processor.
+    CpuWait,
+    /// Share of its cgroup's quota that the process uses.
+    CpuQuota,
+    /// Share of the time in which the cgroup had used up its quota.
+    CpuThrottled,
+    /// Share of the memory of its cgroup or host that is in use, without file pages.
+    Memory,
+    /// The same in [`OUTLOOK_S`] seconds, at the present trend.
+    MemoryOutlook,
+    /// Share of the time in which all tasks waited for memory.
+    MemoryStall,
+    /// Share of `maxmemory` in use where nothing may be evicted.
+    Maxmemory,
+    /// Seconds to write and sync one block in `dir`.
+    DiskSync,
+    /// Share of the file system of `dir` in use.
+    DiskSpace,
+    /// Share of its lease that passed before the leader answered again.
+    Lease,
+    /// Seconds that a replica has been without its master.
+    MasterLink,
+}
+
+/// How far ahead [`Signal::MemoryOutlook`] looks.
+pub const OUTLOOK_S: f64 = 20.0;
+
+impl Signal {
+    /// Its name, the value up to which it scores 100, and the one at which it scores 50.
+    fn scale(self) -> (&'static str, f64, f64) {
+        match self {
+            Signal::CpuWait => ("cpu-wait", 0.2, 0.5),
+            Signal::CpuQuota => ("cpu-quota", 0.8, 0.9),
+            Signal::CpuThrottled => ("cpu-throttled", 0.05, 0.25),
+            Signal::Memory => ("memory", 0.88, 0.94),
+            Signal::MemoryOutlook => ("memory-outlook", 0.9, 1.0),
+            Signal::MemoryStall => ("memory-stall", 0.02, 0.1),
+            Signal::Maxmemory => ("maxmemory", 0.7, 0.8),
+            Signal::DiskSync => ("disk-sync", 0.02, 0.1),
+            Signal::DiskSpace => ("disk-space", 0.94, 0.97),
+            Signal::Lease => ("lease", 0.2, 0.5),
+            Signal::MasterLink => ("master-link", 2.0, 10.0),
+        }
+    }
+
+    fn read(self, value: f64) -> Reading {
+        let (name, fine, degraded) = self.scale();
+        let lost = (value - fine) / (degraded - fine) * f64::from(SCORE_MAX - SCORE_DEGRADED);
+        // The cast saturates.
+        Reading { signal: name.to_owned(), value, score: SCORE_MAX.saturating_sub(lost.round() as u8) }
+    }
+
+    fn explain(self, value: f64) -> String {
+        let percent = (value * 100.0).round();
+        match self {
+            Signal::CpuWait => format!("a core waits for its processor {percent} % of the time"),
+            Signal::CpuQuota => format!("the process uses {percent} % of its CPU quota"),
+            Signal::CpuThrottled => format!("its CPU quota runs out in {percent} % of the periods"),
+            Signal::Memory => format!("{percent} % of the memory of its cgroup or host is in use"),
+            Signal::MemoryOutlook => format!("at this rate {percent} % of the memory is in use in {OUTLOOK_S} s"),
+            Signal::MemoryStall => format!("all tasks wait for memory {percent} % of the time"),
+            Signal::Maxmemory => format!("{percent} % of maxmemory is in use, and the policy is noeviction"),
+            Signal::DiskSync => format!("the disk has synced nothing within {:.0} ms", value * 1000.0),
+            Signal::DiskSpace => format!("the disk of dir is {percent} % full"),
+            Signal::Lease => format!("{percent} % of its lease passes before the leader answers"),
+            Signal::MasterLink => format!("it has had no link to its master for {value:.0} s"),
+        }
+    }
+}
+
+/// The level of a signal.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Reading {
+    /// Its name; a newer version may send one that this one does not know.
+    pub signal: String,
+    /// A share of 1, or seconds.
+    pub value: f64,
+    /// From 100, fine, to 0.
+    pub score: u8,
+}
+
+/// What a node tells the others beside its signals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// Memory that counts against `maxmemory`.
+    pub used_bytes: u64,
+    /// `maxmemory`.
+    pub limit_bytes: u64,
+    /// Items evicted in the last second.
+    pub evictions_per_s: u64,
+    /// Slots that it has yet to hand to other nodes.
+    pub slots_to_move: u64,
+}
+
+/// How a node is.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Health {
+    /// The signals that its host has.
+    pub readings: Vec<Reading>,
+    /// The worst one in words; empty if all are fine.
+    pub reason: String,
+    /// Its memory and its work.
+    pub usage: Usage,
+}
+
+/// The health of the nodes that have told theirs lately.
+pub type Healths = BTreeMap<NodeId, Health>;
+
+impl Health {
+    /// That of the worst signal.
+    pub fn score(&self) -> u8 {
+        self.readings.iter().map(|reading| reading.score).min().unwrap_or(SCORE_MAX)
+    }
+
+    /// True if somebody should look at the node.
+    pub fn is_degraded(&self) -> bool {
+        self.score() <= SCORE_DEGRADED
+    }
+}
+
+/// The last samples of one node.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    windows: BTreeMap<Signal, VecDeque<f64>>,
+}
+
+impl Monitor {
+    /// Takes this second's sample. A signal that is missing from it is forgotten.
+    pub fn observe(&mut self, sample: &[(Signal, f64)], usage: Usage) -> Health {
+        self.windows.retain(|signal, _| sample.iter().any(|(sampled, _)| sampled == signal));
+        let (mut health, mut lowest) = (Health { usage, ..Health::default() }, SCORE_MAX);
+        for &(signal, value) in sample.iter().filter(|(_, value)| value.is_finite()) {
+            let window = self.windows.entry(signal).or_insert_with(|| [0.0; WINDOW].into());
+            window.pop_front();
+            window.push_back(value);
+            let mut sorted = Vec::from(window.clone());
+            sorted.sort_by(f64::total_cmp);
+            let reading = signal.read(sorted[WINDOW / 2]);
+            if reading.score < lowest {
+                (lowest, health.reason) = (reading.score, signal.explain(reading.value));
+            }
+            health.readings.push(reading);
+        }
+        health
+    }
+}
+
+/// A node's state in one word.
+pub fn state_of(node: &Node, healths: &Healths) -> &'static str {
+    match healths.get(&node.id) {
+        _ if node.is_down => "down",
+        None => "unknown",
+        Some(health) if health.is_degraded() => "degraded",
+        Some(_) => "ok",
+    }
+}
+
+/// The master that a drain by score would relieve now, and the command for it: the worst one for which a healthy node
+/// can stand in. One at a time, since each step changes the load of others.
+pub fn advise(view: &View, healths: &Healths) -> Option<(NodeId, String)> {
+    let is_ok = |node: &&Node| state_of(node, healths) == "ok";
+    let masters = || view.nodes().iter().filter(|node| !node.slots.is_empty());
+    let advice = |master: &Node| match view.replicas_of(master.id).find(is_ok) {
+        Some(heir) => Some(format!("CLUSTER FAILOVER at {}:{}", heir.host(), heir.port)),
+        None => masters().find(is_ok).map(|_| format!("PINION DRAIN {}", master.id)),
+    };
+    let degraded = masters().filter(|node| state_of(node, healths) == "degraded");
+    degraded.filter_map(|node| Some((node.id, advice(node)?))).min_by_key(|(id, _)| healths[id].score())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(samples: &[f64]) -> Health {
+        let mut monitor = Monitor::default();
+        let mut health = Health::default();
+        for value in samples {
+            health = monitor.observe(&[(Signal::Memory, 0.5), (Signal::CpuWait, *value)], Usage::default());
+        }
+        health
+    }
+
+    #[test]
+    fn only_a_signal_that_lasts_lowers_the_score() {
+        for (samples, score) in [
+            (&[0.1; 9][..], 100),
+            (&[1.0, 1.0], 100),
+            (&[0.0, 1.0, 0.0, 0.0, 1.0, 0.0, 0.0, 1.0], 100),
+            (&[f64::NAN; 5], 100),
+            (&[0.35; 3], 75),
+            (&[0.5, 0.0, 0.6, 0.7], 50),
+            (&[90.0; 3], 0),
+            (&[1.0, 1.0, 1.0, 0.0, 0.0], 0),
+            (&[1.0, 1.0, 1.0, 0.0, 0.0, 0.0], 100),
+        ] {
+            let health = after(samples);
+            assert_eq!((health.score(), health.reason.is_empty()), (score, score == 100), "{samples:?}");
+        }
+        assert_eq!(after(&[0.6; 3]).reason, "a core waits for its processor 60 % of the time");
+    }
+
+    #[test]
+    fn the_worst_master_is_relieved_by_a_healthy_node_only() {
+        let id = |number: u16| NodeId::parse(&format!("{number:040x}")).expect("it is one");
+        let node = |number| Node { ip: "192.0.2.1".to_owned(), ..Node::new(id(number), number) };
+        let master = |number| Node { slots: vec![number..=number], ..node(number) };
+        let view = View::new(1, vec![master(0), master(1), Node { master: Some(id(0)), ..node(2) }]).unwrap();
+        let failover = Some((id(0), "CLUSTER FAILOVER at 192.0.2.1:2".to_owned()));
+        let drain = |number| Some((id(number), format!("PINION DRAIN {}", id(number))));
+        for (waits, expected) in [
+            ([0.0, 0.0, 0.9], None),
+            ([0.6, 0.0, 0.0], failover.clone()),
+            ([0.6, 0.9, 0.0], failover),
+            ([0.6, 0.0, 0.6], drain(0)),
+            ([0.0, 0.6, 0.0], drain(1)),
+            ([0.6, 0.6, 0.6], None),
+        ] {
+            let healths = (0..).map(id).zip(waits.map(|wait| after(&[wait; 3]))).collect();
+            assert_eq!(advise(&view, &healths), expected, "{waits:?}");
+        }
+    }
+}

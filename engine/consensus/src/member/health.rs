@@ -1,0 +1,60 @@
+//! Health: each node sends its own to the leader, and gets that of all back.
+//!
+//! Absent on purpose: the log. Nothing is decided by it, so it need not be agreed on.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use cluster::{Health, NodeId};
+use tokio::time::{sleep, timeout};
+
+use super::{Member, lock};
+use crate::codec;
+use crate::wire::Healths;
+
+/// Each node sends once a second in a cluster of up to so many, and less often in a larger one.
+const NODES_PER_SECOND: usize = 32;
+/// Rounds after which what a node has told is forgotten.
+const ROUNDS_KEPT: u32 = 5;
+
+/// By node: when it told, and what.
+pub(super) type Table = BTreeMap<NodeId, (Instant, Health)>;
+
+impl Member {
+    pub(super) async fn keep_sharing_health(self) {
+        loop {
+            let node_count = self.current().map_or(1, |current| current.views.borrow().nodes().len());
+            let round = Duration::from_secs(node_count.div_ceil(NODES_PER_SECOND).max(1) as u64);
+            let own = self.0.host.health().map(|health| codec::health(self.0.plan.own.id, &health, Duration::ZERO));
+            let own = Healths { nodes: own.into_iter().collect() };
+            self.learn_healths(own.clone());
+            if let Ok(Some(leader)) = self.leader()
+                && let Ok(mut client) = self.client_of(&leader)
+                && let Ok(Ok(all)) = timeout(round, client.share_health(own)).await
+            {
+                self.learn_healths(all.into_inner());
+            }
+            lock(&self.0.healths).retain(|_, (at, _)| at.elapsed() < round * ROUNDS_KEPT);
+            let all = lock(&self.0.healths).iter().map(|(id, (_, health))| (*id, health.clone())).collect();
+            self.0.host.note_healths(all);
+            sleep(round).await;
+        }
+    }
+
+    /// Keeps what is newer than what this node knows.
+    pub(crate) fn learn_healths(&self, healths: Healths) {
+        let mut table = lock(&self.0.healths);
+        for (id, health, age) in healths.nodes.into_iter().flat_map(codec::read_health) {
+            let is_newer = |at: &Instant| table.get(&id).is_none_or(|(known, _)| known < at);
+            if let Some(at) = Instant::now().checked_sub(age).filter(is_newer) {
+                table.insert(id, (at, health));
+            }
+        }
+    }
+
+    /// All that this node knows.
+    pub(crate) fn healths(&self) -> Healths {
+        let table = lock(&self.0.healths);
+        Healths { nodes: table.iter().map(|(id, (at, health))| codec::health(*id, health, at.elapsed())).collect() }
+    }
+}

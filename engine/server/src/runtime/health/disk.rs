@@ -1,0 +1,55 @@
+//! Disk: probes the file system of `dir`, on a thread of its own since a bad disk may never answer.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use cluster::Signal;
+
+use crate::pace::clock::monotonic_ns;
+
+/// A block, as the consensus writes for each change.
+const BLOCK: [u8; 4096] = [0; 4096];
+
+/// What the probes have found.
+// Atomics: written by the thread that probes, and read once a second.
+#[derive(Debug, Default)]
+pub struct Probe {
+    /// When the oldest probe began that has not succeeded; 0: there is none.
+    pending_ns: AtomicU64,
+    took_ns: AtomicU64,
+    used_permille: AtomicU64,
+}
+
+impl Probe {
+    /// Writes and syncs a block of `file`, which is made at `path` if there is none yet.
+    pub fn run(&self, path: &Path, file: &mut Option<File>) -> io::Result<()> {
+        let began_ns = monotonic_ns();
+        let _ = self.pending_ns.compare_exchange(0, began_ns, Ordering::Relaxed, Ordering::Relaxed);
+        let file = match file {
+            Some(file) => file,
+            // Without a name it goes with the process.
+            None => file.insert(File::create(path).and_then(|file| fs::remove_file(path).map(|()| file))?),
+        };
+        let space = rustix::fs::fstatvfs(&*file)?;
+        let used = space.f_blocks.saturating_sub(space.f_bfree);
+        self.used_permille.store(used * 1000 / (used + space.f_bavail).max(1), Ordering::Relaxed);
+        file.write_all_at(&BLOCK, 0)?;
+        file.sync_data()?;
+        self.took_ns.store(monotonic_ns() - began_ns, Ordering::Relaxed);
+        self.pending_ns.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// A probe that hangs or fails counts with the time since it began.
+    pub fn signals(&self) -> [(Signal, f64); 2] {
+        let waited_ns = match self.pending_ns.load(Ordering::Relaxed) {
+            0 => 0,
+            began_ns => monotonic_ns().saturating_sub(began_ns),
+        };
+        let seconds = waited_ns.max(self.took_ns.load(Ordering::Relaxed)) as f64 / 1e9;
+        [(Signal::DiskSpace, self.used_permille.load(Ordering::Relaxed) as f64 / 1000.0), (Signal::DiskSync, seconds)]
+    }
+}
