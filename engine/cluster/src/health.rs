@@ -38,6 +38,8 @@ pub enum Signal {
     Maxmemory,
     /// Seconds to write and sync one block in `dir`.
     DiskSync,
+    /// Share of its cgroup's limit on bytes written to a device that is used.
+    DiskQuota,
     /// Share of the file system of `dir` in use.
     DiskSpace,
     /// Share of its lease that passed before the leader answered again.
@@ -61,6 +63,7 @@ impl Signal {
             Signal::MemoryStall => ("memory-stall", 0.02, 0.1),
             Signal::Maxmemory => ("maxmemory", 0.7, 0.8),
             Signal::DiskSync => ("disk-sync", 0.02, 0.1),
+            Signal::DiskQuota => ("disk-quota", 0.6, 0.8),
             Signal::DiskSpace => ("disk-space", 0.94, 0.97),
             Signal::Lease => ("lease", 0.2, 0.5),
             Signal::MasterLink => ("master-link", 2.0, 10.0),
@@ -84,7 +87,8 @@ impl Signal {
             Signal::MemoryOutlook => format!("at this rate {percent} % of the memory is in use in {OUTLOOK_S} s"),
             Signal::MemoryStall => format!("all tasks wait for memory {percent} % of the time"),
             Signal::Maxmemory => format!("{percent} % of maxmemory is in use, and the policy is noeviction"),
-            Signal::DiskSync => format!("the disk has synced nothing within {:.0} ms", value * 1000.0),
+            Signal::DiskSync => format!("a write to the disk of dir takes {:.0} ms or more", value * 1000.0),
+            Signal::DiskQuota => format!("its cgroup writes {percent} % of what it may write to a disk"),
             Signal::DiskSpace => format!("the disk of dir is {percent} % full"),
             Signal::Lease => format!("{percent} % of its lease passes before the leader answers"),
             Signal::MasterLink => format!("it has had no link to its master for {value:.0} s"),

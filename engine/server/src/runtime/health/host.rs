@@ -1,4 +1,4 @@
-//! Host: what the kernel says of the processor and the memory that this process may use.
+//! Host: what the kernel says of the processors, memory and disks that this process may use.
 //!
 //! Absent on purpose: reading files. The caller hands in the reader, so a test is a table of paths and contents.
 
@@ -18,6 +18,8 @@ pub struct Counters {
     memory: Option<Memory>,
     /// How long all tasks have waited for memory.
     stalled_us: Option<u64>,
+    /// For each limit on a device: bytes per second, and bytes written so far.
+    writes: Vec<(u64, u64)>,
 }
 
 /// The tightest CPU quota.
@@ -63,6 +65,7 @@ impl Counters {
             quota: quotas.min_by(|one, other| one.processors.total_cmp(&other.processors)),
             memory: memories.min_by_key(|memory| memory.free_bytes),
             stalled_us: stalled.and_then(|(_, total)| total.parse().ok()),
+            writes: cgroups("blkio", read).iter().flat_map(|folder| writes(folder, read)).collect(),
         }
     }
 
@@ -88,6 +91,11 @@ impl Counters {
             signals.push((Signal::MemoryOutlook, used + (own + others) / now.limit_bytes as f64));
         }
         signals.extend(added(self.stalled_us, before.stalled_us).map(|us| (Signal::MemoryStall, share(us))));
+        if self.writes.len() == before.writes.len() {
+            let limits = self.writes.iter().zip(&before.writes);
+            let used = limits.map(|((limit, now), (_, then))| share(now.saturating_sub(*then)) * 1e6 / *limit as f64);
+            signals.extend(used.max_by(f64::total_cmp).map(|used| (Signal::DiskQuota, used)));
+        }
         signals
     }
 }
@@ -105,6 +113,25 @@ fn quota(folder: &Path, read: ReadText<'_>) -> Option<Quota> {
     let (quota_us, period_us) = (numbers.next()??, numbers.next()??);
     let throttled_periods = field(&file("cpu.stat")?, "nr_throttled")?;
     Some(Quota { processors: quota_us as f64 / period_us as f64, period_us, throttled_periods })
+}
+
+fn writes(folder: &Path, read: ReadText<'_>) -> Vec<(u64, u64)> {
+    // By version: the file of the limits and that of the counts, each with what stands before its number.
+    const FILES: [[&str; 4]; 2] = [
+        ["io.max", "wbps=", "io.stat", "wbytes="],
+        ["blkio.throttle.write_bps_device", " ", "blkio.throttle.io_service_bytes", "Write "],
+    ];
+    let number = |line: &str, mark: &str| line.split_once(mark)?.1.split(' ').next()?.parse().ok();
+    let file = |name: &str| read(&folder.join(name)).unwrap_or_default();
+    let mut found = Vec::new();
+    for [limits, limit_mark, counts, count_mark] in FILES {
+        for line in file(limits).lines() {
+            let is_of_device = |other: &&str| other.split(' ').next() == line.split(' ').next();
+            let written = file(counts).lines().filter(is_of_device).find_map(|line| number(line, count_mark));
+            found.extend(number(line, limit_mark).zip(written));
+        }
+    }
+    found
 }
 
 fn group_memory(folder: &Path, read: ReadText<'_>) -> Option<Memory> {
@@ -173,5 +200,21 @@ mod tests {
             // It is the cache that grows, and it is nearly full.
             check(&files, Interval { grown_bytes: 10, room_bytes: 30, ..SECOND }, &all.replace("0.82", "0.65"));
         }
+    }
+
+    #[test]
+    fn writes_are_held_against_the_limit_of_their_device() {
+        let first = [
+            ("/proc/self/cgroup", "7:blkio:/\n"),
+            ("/sys/fs/cgroup/blkio/blkio.throttle.write_bps_device", "8:1 400\n"),
+            ("/sys/fs/cgroup/blkio/blkio.throttle.io_service_bytes", "8:16 Write N000\n8:1 Read N\n8:1 Write N00\n"),
+        ];
+        let second = [
+            ("/proc/self/cgroup", "0::/\n"),
+            ("/sys/fs/cgroup/io.max", "8:16 rbps=5 wbps=max\n8:1 rbps=max wbps=400 riops=max\n"),
+            ("/sys/fs/cgroup/io.stat", "8:16 rbytes=0 wbytes=N000\n8:1 rbytes=N wbytes=N00 rios=1\n"),
+        ];
+        check(&first, SECOND, "DiskQuota 0.25");
+        check(&second, SECOND, "DiskQuota 0.25");
     }
 }
