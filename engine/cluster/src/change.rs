@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use crate::{Arrival, Node, NodeId, View};
+use crate::{Arrival, Failover, Loss, Node, NodeId, View};
 
 /// Moves that are remembered of a node. One that misses more views than this loses the items that came with them.
 const ARRIVALS_MAX: usize = 256;
@@ -42,7 +42,7 @@ pub enum Change {
         /// The master.
         master: NodeId,
     },
-    /// A node has another address or name than before.
+    /// A node has another address, name or zone than before.
     Describe {
         /// The node; what others decide about it is not read.
         node: Node,
@@ -55,6 +55,8 @@ pub enum Change {
         replica: NodeId,
         /// The master was not heard of.
         is_down: bool,
+        /// Why, and what the replica may lack.
+        loss: Loss,
     },
     /// The cluster does not hear of a node any more, or hears of it again.
     Health {
@@ -96,7 +98,9 @@ impl fmt::Display for Change {
             Change::RemoveSlots { node, slots } => write!(formatter, "{node} gives up {} slots", slots.len()),
             Change::Replicate { node, master } => write!(formatter, "{node} replicates {master}"),
             Change::Describe { node } => write!(formatter, "{} is at {}:{}", node.id, node.host(), node.port),
-            Change::Failover { master, replica, .. } => write!(formatter, "{replica} takes the place of {master}"),
+            Change::Failover { master, replica, loss, .. } => {
+                write!(formatter, "{replica} takes the place of {master}: {loss}")
+            }
             Change::Health { node, is_down: true } => write!(formatter, "{node} is down"),
             Change::Health { node, is_down: false } => write!(formatter, "{node} is back"),
             Change::Forget { node } => write!(formatter, "{node} leaves"),
@@ -136,15 +140,14 @@ impl View {
             Change::Replicate { node, master } => self.replicate(&mut nodes, *node, *master)?,
             Change::Describe { node } => {
                 let known = find(&mut nodes, node.id)?;
-                let Node { ip, port, bus_port, hostname, .. } = node.clone();
-                *known = Node { port, bus_port, hostname, ..known.clone() };
-                if !ip.is_empty() {
-                    known.ip = ip;
-                }
+                *known = known.described_as(node);
             }
-            Change::Failover { master, replica, is_down } => {
+            Change::Failover { master, replica, is_down, loss } => {
                 self.fail_over(&mut nodes, *master, *replica)?;
                 find(&mut nodes, *master)?.is_down = *is_down;
+                let mut next = self.followed_by(epoch + 1, nodes)?;
+                next.failovers.add(Failover { epoch: epoch + 1, master: *master, heir: *replica, loss: *loss });
+                return Ok(next);
             }
             Change::Health { node, is_down } => {
                 let node = find(&mut nodes, *node)?;

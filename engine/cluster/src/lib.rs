@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod change;
+mod failover;
 mod health;
 mod node;
 mod plan;
@@ -15,9 +16,10 @@ mod view;
 mod voters;
 
 pub use change::{Change, runs};
+pub use failover::{Cause, Failover, Failovers, Loss};
 pub use health::{Health, Healths, Monitor, OUTLOOK_S, Reading, Signal, Usage, advise, state_of};
 pub use node::{Arrival, Node, NodeId};
-pub use plan::balance;
+pub use plan::{Move, balance, balance_by_memory};
 pub use ring::balance_by_ring;
 pub use roles::{appoint, find_master};
 pub use supervise::{Grant, Report, Supervisor, Timing};

@@ -107,6 +107,14 @@ impl Node {
         }
     }
 
+    /// This node with what it says of itself in `own`. An address or a zone that it does not know stays.
+    #[must_use]
+    pub fn described_as(&self, own: &Node) -> Node {
+        let newer = |known: &String, own: &String| if own.is_empty() { known.clone() } else { own.clone() };
+        let (ip, zone) = (newer(&self.ip, &own.ip), newer(&self.zone, &own.zone));
+        Node { ip, zone, port: own.port, bus_port: own.bus_port, hostname: own.hostname.clone(), ..self.clone() }
+    }
+
     /// Where others reach it: by its host name if it has no IP address.
     pub fn host(&self) -> &str {
         if self.ip.is_empty() { &self.hostname } else { &self.ip }

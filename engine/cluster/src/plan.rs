@@ -14,9 +14,20 @@
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 
-use crate::{Node, SLOT_COUNT};
+use crate::{Healths, Node, NodeId, SLOT_COUNT};
 
 const SLOTS: usize = SLOT_COUNT as usize;
+
+/// Slots that one master is to hand to another, with their items.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The one.
+    pub from: NodeId,
+    /// The other.
+    pub to: NodeId,
+    /// The slots.
+    pub slots: Vec<u16>,
+}
 
 /// Gives each master its share of the slots. Those of no master are free.
 pub fn balance(nodes: &mut [Node]) {
@@ -38,6 +49,20 @@ pub fn balance(nodes: &mut [Node]) {
         master.slots =
             runs(&owners, Some(index)).into_iter().map(|run| *run.start() as u16..=*run.end() as u16).collect();
     }
+}
+
+/// The same where a master counts by its `maxmemory`, unless somebody has set a weight above 1 or one of them has not
+/// told its memory. A weight of 0 holds either way.
+pub fn balance_by_memory(nodes: &mut [Node], healths: &Healths) {
+    let weigh = |node: &Node| match node.weight {
+        _ if node.master.is_some() => Some(node.clone()),
+        0 => Some(node.clone()),
+        1 => healths.get(&node.id).map(|health| Node { weight: health.usage.limit_bytes.max(1), ..node.clone() }),
+        _ => None,
+    };
+    let mut weighed = nodes.iter().map(weigh).collect::<Option<Vec<Node>>>().unwrap_or_else(|| nodes.to_vec());
+    balance(&mut weighed);
+    nodes.iter_mut().zip(weighed).for_each(|(node, weighed)| node.slots = weighed.slots);
 }
 
 fn slot_count(slots: &[RangeInclusive<u16>]) -> usize {
@@ -112,7 +137,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{NodeId, View};
+    use crate::{Health, Usage, View};
 
     fn node(number: usize, weight: u64) -> Node {
         let id = NodeId::parse(&format!("{:040x}", number * 7919 % 10007)).expect("it is one");
@@ -154,6 +179,23 @@ mod tests {
             assert!(ranges <= 8 * count, "{ranges} ranges for {count} nodes");
             next.truncate(count);
             nodes = next;
+        }
+    }
+
+    #[test]
+    fn memory_counts_where_no_weight_is_set() {
+        for (weights, memories, expected) in [
+            ([1, 1, 1], &[10, 10, 20][..], [4096, 4096, 8192]),
+            ([1, 1, 0], &[10, 30], [4096, 12288, 0]),
+            ([2, 1, 1], &[10, 10, 20], [8192, 4096, 4096]),
+            ([1, 1, 0], &[10], [8192, 8192, 0]),
+        ] {
+            let mut nodes = [0, 1, 2].map(|number| node(number, weights[number]));
+            let health =
+                |&limit_bytes| Health { usage: Usage { limit_bytes, ..Usage::default() }, ..Health::default() };
+            let healths = nodes.iter().map(|node| node.id).zip(memories.iter().map(health)).collect();
+            balance_by_memory(&mut nodes, &healths);
+            assert_eq!((&counts(&nodes)[..], nodes.map(|node| node.weight)), (&expected[..], weights));
         }
     }
 

@@ -20,7 +20,7 @@
 use core::time::Duration;
 use std::collections::HashMap;
 
-use crate::{Change, Node, NodeId, View};
+use crate::{Cause, Change, Loss, Node, NodeId, View};
 
 /// Times that all nodes of a cluster must agree on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Timing {
     }
 
     /// When a lease is surely over, by the clock of whoever gave it: clocks may differ by a tenth in their rate.
-    fn over_after(self) -> Duration {
+    pub fn over_after(self) -> Duration {
         self.lease + self.lease / 10
     }
 
@@ -75,6 +75,8 @@ pub struct Report {
     pub stale_for: Option<Duration>,
     /// A replica: it does not follow its master any more, as it was told.
     pub has_halted: bool,
+    /// A replica: it has all that its master acknowledged before this time of the master's clock; 0: unknown.
+    pub whole_until_ms: u64,
 }
 
 /// What a node is told.
@@ -96,6 +98,8 @@ struct Known {
     granted_at: Option<Duration>,
     /// Since when it is told to halt.
     told_at: Option<Duration>,
+    /// The newest epoch there was at its last report.
+    due_epoch: u64,
 }
 
 impl Known {
@@ -123,7 +127,8 @@ impl Supervisor {
 
     /// A node has come in: until it has had time to report it is not silent.
     pub fn welcome(&mut self, id: NodeId, now: Duration) {
-        let newcomer = Known { report: Report::default(), heard_at: now, granted_at: None, told_at: None };
+        let newcomer =
+            Known { report: Report::default(), heard_at: now, granted_at: None, told_at: None, due_epoch: 0 };
         self.known.entry(id).or_insert(newcomer);
     }
 
@@ -140,13 +145,15 @@ impl Supervisor {
             self.in_touch = (if now < until + self.timing.deaf_after() { since } else { now }, now);
         }
         let is_member = view.node(id).is_some();
+        let keeps_up = report.epoch >= view.epoch() || self.may_lag(id, report, now);
         if is_member {
             let before = self.known.get(&id);
             let (granted_at, told_at) = before.map_or((None, None), |known| (known.granted_at, known.told_at));
-            self.known.insert(id, Known { report, heard_at: now, granted_at, told_at });
+            let due_epoch = view.epoch().max(report.epoch);
+            self.known.insert(id, Known { report, heard_at: now, granted_at, told_at, due_epoch });
         }
         // Who lags behind may take a slot for its own that has another master now.
-        let is_current = is_confirmed && is_member && report.epoch >= view.epoch();
+        let is_current = is_confirmed && is_member && keeps_up;
         // Who has lost the items of its slots serves them only if no replica can.
         let has_lost = report.stale_for.is_none() && view.node(id).is_some_and(|node| !node.slots.is_empty());
         let may_serve = is_current && !(has_lost && self.may_have_heir(view, id, now));
@@ -164,11 +171,13 @@ impl Supervisor {
         Grant { lease, settled: self.settled(view, now), must_halt }
     }
 
-    /// How many bytes of changes a master was ahead of its replica when it was heard of last, and how long ago that
-    /// was: what it has served since is missing, too. `None` if it was not heard of since the election.
-    pub fn lag(&self, master: NodeId, replica: NodeId, now: Duration) -> Option<(u64, Duration)> {
-        let (master, replica) = (self.known.get(&master)?, self.known.get(&replica)?);
-        Some((master.report.offset.saturating_sub(replica.report.offset), now.saturating_sub(master.heard_at)))
+    /// While slots move, views follow each other faster than reports. A node whose lease has not ended may lag by one
+    /// report: `settled` has counted it all the time, so nobody serves a slot that it takes for its own.
+    fn may_lag(&self, id: NodeId, report: Report, now: Duration) -> bool {
+        let is_leased = |known: &Known| known.granted_at.is_some_and(|at| now < at + self.timing.lease);
+        let has_kept_up = self.known.get(&id).is_some_and(|known| is_leased(known) && report.epoch >= known.due_epoch);
+        // One that was started again has forgotten which slots it was handing over.
+        has_kept_up && report.stale_for.is_some()
     }
 
     /// What is to be proposed now.
@@ -193,7 +202,10 @@ impl Supervisor {
         if is_over && !node.slots.is_empty() && self.is_lost(node.id, now) {
             match self.choose_heir(view, node.id, now) {
                 Some(Heir::Ready(replica)) => {
-                    return Some(Change::Failover { master: node.id, replica, is_down: is_silent });
+                    let cause = if is_silent { Cause::Silent } else { Cause::Restarted };
+                    // Whoever proposes it knows the date.
+                    let loss = Loss { cause, at_ms: 0, whole_until_ms: self.known[&replica].report.whole_until_ms };
+                    return Some(Change::Failover { master: node.id, replica, is_down: is_silent, loss });
                 }
                 Some(Heir::Awaited) => return None,
                 None => {}
@@ -347,7 +359,8 @@ mod tests {
     }
 
     fn failover(replica: u8, is_down: bool) -> Option<Change> {
-        Some(Change::Failover { master: id(1), replica: id(replica), is_down })
+        let loss = Loss { cause: if is_down { Cause::Silent } else { Cause::Restarted }, at_ms: 0, whole_until_ms: 0 };
+        Some(Change::Failover { master: id(1), replica: id(replica), is_down, loss })
     }
 
     #[test]
@@ -421,5 +434,23 @@ mod tests {
             [1, 2, 3].map(hear)[2]
         };
         assert_eq!([settled(1), settled(5), settled(5)], [7, 7, 8]);
+    }
+
+    #[test]
+    fn a_node_keeps_its_lease_while_it_lags_by_one_report() {
+        let mut scene = Scene::new();
+        for (tenths, newest, obeyed, is_granted) in [
+            (1, 8, 7, false),
+            (1, 8, 8, true),
+            (1, 12, 9, true),
+            (1, 15, 12, true),
+            (1, 15, 14, false),
+            (11, 16, 15, false),
+        ] {
+            scene.now += TENTH * tenths;
+            let (view, report) = (scene.view.clone().at_epoch(newest), Report { epoch: obeyed, ..at(0, Some(0)) });
+            let grant = scene.rules.hear(id(4), report, &view, true, scene.now);
+            assert_eq!(!grant.lease.is_zero(), is_granted, "{obeyed} of {newest}");
+        }
     }
 }

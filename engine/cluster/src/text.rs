@@ -6,9 +6,9 @@
 //! vars currentEpoch <epoch> lastVoteEpoch <epoch>
 //! ```
 //!
-//! Behind the epochs Pinion notes slots that a node does not serve yet, and since which epoch slots have had their
-//! owners. Of the named values `weight` and `zone` are read: they say how slots are to be dealt. Slots that Redis is
-//! about to move, in brackets, stay with their owner. What it only remembers of a node's health is not read.
+//! Behind the epochs Pinion notes since which epoch slots have had their owners. Of the named values `weight` and
+//! `zone` are read: they say how slots are to be dealt. Slots that Redis is about to move, in brackets, stay with their
+//! owner. What it only remembers of a node's health is not read.
 
 use std::fmt::Write;
 use std::ops::RangeInclusive;
@@ -22,8 +22,6 @@ pub struct Parsed {
     pub view: View,
     /// The node whose file it was.
     pub myself: Option<NodeId>,
-    /// Its slots that it did not serve yet.
-    pub closed: Vec<u16>,
 }
 
 const INFALLIBLE: &str = "writing to a string succeeds";
@@ -34,7 +32,7 @@ impl View {
     /// # Errors
     /// One line: what is wrong, and in which line of the text.
     pub fn parse(text: &str) -> Result<Parsed, String> {
-        let (mut nodes, mut epoch, mut myself, mut closed) = (Vec::new(), 0, None, Vec::new());
+        let (mut nodes, mut epoch, mut myself) = (Vec::new(), 0, None);
         let mut since = Vec::new();
         for (number, line) in (1..).zip(text.lines()) {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
@@ -45,9 +43,6 @@ impl View {
                     for pair in vars.chunks_exact(2) {
                         match pair {
                             ["currentEpoch", current] => epoch = current.parse().unwrap_or(epoch),
-                            ["closed", ranges] => {
-                                closed = ranges.split(',').filter_map(parse_slots).flatten().collect()
-                            }
                             ["since", runs] => {
                                 since = runs.split(',').filter_map(parse_since).collect();
                             }
@@ -68,11 +63,11 @@ impl View {
         if nodes.is_empty() {
             return Err("there is no node".to_owned());
         }
-        Ok(Parsed { view: View::new(epoch, nodes)?.with_since(since), myself, closed })
+        Ok(Parsed { view: View::new(epoch, nodes)?.with_since(since), myself })
     }
 
-    /// The text of a file; of node `myself`, which does not serve its slots in `closed` yet, if it is one's.
-    pub fn file(&self, myself: Option<NodeId>, closed: &[u16]) -> String {
+    /// The text of a file; of node `myself`, if it is one's.
+    pub fn file(&self, myself: Option<NodeId>) -> String {
         let mut text = String::new();
         for node in self.nodes() {
             let mut extra = String::new();
@@ -85,10 +80,6 @@ impl View {
             node.write_with(&extra, Some(node.id) == myself, 0, &mut text);
         }
         write!(text, "vars currentEpoch {} lastVoteEpoch 0", self.epoch()).expect(INFALLIBLE);
-        let closed: Vec<String> = closed.iter().map(u16::to_string).collect();
-        if !closed.is_empty() {
-            write!(text, " closed {}", closed.join(",")).expect(INFALLIBLE);
-        }
         let since = self.since_runs();
         if since.iter().any(|(_, epoch)| *epoch > 0) {
             let runs: Vec<String> =
@@ -205,8 +196,7 @@ mod tests {
         assert_eq!((&*first.ip, first.bus_port, &*first.slots), ("::1", 31001, &[0..=5, 7..=7][..]));
         assert_eq!((&*second.hostname, &*second.slots), ("", &[5461..=10922][..]));
         assert_eq!((second.weight, &*second.zone, first.weight), (3, "b", 1));
-        let again = View::parse(&view.file(Some(first.id), &[3, 4, 7])).expect("it was written");
-        assert_eq!(again.closed, [3, 4, 7]);
+        let again = View::parse(&view.file(Some(first.id))).expect("it was written");
         assert_eq!((again.view, again.myself), (view, myself));
     }
 
@@ -234,7 +224,7 @@ mod tests {
             text in "([0-9a-f]{40} [0-9.:@,a-z]{0,12} (master|slave|myself) [-0-9a-f]{0,40} [ 0-9a-z\n-]{0,40}){0,3}",
         ) {
             if let Ok(Parsed { view, .. }) = View::parse(&text) {
-                let again = View::parse(&view.file(None, &[])).expect("it was written");
+                let again = View::parse(&view.file(None)).expect("it was written");
                 prop_assert_eq!(again.view, view);
             }
         }

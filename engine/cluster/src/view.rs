@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::{Node, NodeId};
+use crate::{Failovers, Node, NodeId};
 
 /// Slots of the key space.
 pub const SLOT_COUNT: u16 = 16384;
@@ -28,6 +28,8 @@ pub struct View {
     /// By slot: the epoch in which it got its owner.
     since: Vec<u64>,
     assigned_slots: usize,
+    /// The failovers that have led to it.
+    pub failovers: Failovers,
 }
 
 impl View {
@@ -66,7 +68,7 @@ impl View {
         }
         let assigned_slots = owners.iter().filter(|&&owner| owner != NOBODY).count();
         let since = vec![0; usize::from(SLOT_COUNT)];
-        Ok(View { epoch, nodes, owners, since, assigned_slots })
+        Ok(View { epoch, nodes, owners, since, assigned_slots, failovers: Failovers::default() })
     }
 
     /// The view that follows this one: it knows since when each slot has its owner.
@@ -75,6 +77,7 @@ impl View {
     /// As of [`View::new`].
     pub(crate) fn followed_by(&self, epoch: u64, nodes: Vec<Node>) -> Result<View, String> {
         let mut next = View::new(epoch, nodes)?;
+        next.failovers.clone_from(&self.failovers);
         for slot in 0..SLOT_COUNT {
             let id = |view: &View| view.owner(slot).map(|node| node.id);
             next.since[usize::from(slot)] = if id(self) == id(&next) { self.owned_since(slot) } else { epoch };

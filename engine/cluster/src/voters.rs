@@ -2,7 +2,8 @@
 //!
 //! Invariants
 //! - Their number is odd, so that one more never means that fewer may fail.
-//! - A voter stays one while it is heard of, and afterwards until another node can take its place.
+//! - A voter stays one unless another node spreads the voters better over zones and hosts. One that is down stays
+//!   until another node can take its place.
 //! - Three nodes or more never leave the decision to one: the others could not go on without it.
 
 use crate::{Node, NodeId, View};
@@ -19,21 +20,31 @@ pub fn choose_voters(view: &View, voters: &[NodeId]) -> Vec<NodeId> {
     let count = ((alive.clamp(1, VOTERS_MAX) - 1) / 2 * 2 + 1).max(least);
     let mut chosen: Vec<&Node> =
         view.nodes().iter().filter(|node| !node.is_down && voters.contains(&node.id)).take(count).collect();
-    while chosen.len() < count {
-        let crowd = |node: &&Node| {
-            let with = |is: fn(&Node, &Node) -> bool| chosen.iter().filter(|other| is(node, other)).count();
-            let in_zone = with(|node, other| !node.zone.is_empty() && node.zone == other.zone);
-            (in_zone, with(|node, other| node.host() == other.host()), node.id)
-        };
-        let free = view.nodes().iter().filter(|node| !node.is_down && chosen.iter().all(|other| other.id != node.id));
-        let Some(next) = free.min_by_key(crowd) else { break };
+    while let Some(next) = least_crowded(view, &chosen).filter(|_| chosen.len() < count) {
         chosen.push(next);
+    }
+    for at in 0..chosen.len() {
+        let voter = chosen.remove(at);
+        let better = least_crowded(view, &chosen).filter(|other| crowd(other, &chosen) < crowd(voter, &chosen));
+        chosen.insert(at, better.unwrap_or(voter));
     }
     let down = view.nodes().iter().filter(|node| node.is_down && voters.contains(&node.id));
     chosen.extend(down.take(count - chosen.len()));
     let mut ids: Vec<NodeId> = chosen.into_iter().map(|node| node.id).collect();
     ids.sort_unstable();
     ids
+}
+
+/// How many of the other voters share its zone, and its host.
+fn crowd(node: &Node, voters: &[&Node]) -> (usize, usize) {
+    let in_zone = voters.iter().filter(|other| !node.zone.is_empty() && node.zone == other.zone).count();
+    (in_zone, voters.iter().filter(|other| node.host() == other.host()).count())
+}
+
+/// The node that is up, does not vote, and shares least with those that do.
+fn least_crowded<'v>(view: &'v View, voters: &[&Node]) -> Option<&'v Node> {
+    let free = view.nodes().iter().filter(|node| !node.is_down && voters.iter().all(|other| other.id != node.id));
+    free.min_by_key(|node| (crowd(node, voters), node.id))
 }
 
 #[cfg(test)]
@@ -62,6 +73,9 @@ mod tests {
         };
         assert!(["a", "b", "c"].iter().all(|zone| in_zone(zone) <= 2));
         assert_eq!(choose_voters(&view(12), &chosen), chosen);
+        // The nodes of one zone came first: it must not keep most votes.
+        let spread = choose_voters(&view(12), &[0, 3, 6, 9, 1].map(id));
+        assert_eq!([0, 3, 6, 9].iter().filter(|number| spread.contains(&id(**number))).count(), 2);
         // One that is down is replaced, and the others stay.
         let mut nodes = view(12).nodes().to_vec();
         let gone = chosen[0];

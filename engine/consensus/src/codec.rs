@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use cluster::{Arrival, Change, Health, Node, NodeId, Reading, SLOT_COUNT, Usage, View};
+use cluster::{
+    Arrival, Cause, Change, Failover, Failovers, Health, Loss, Node, NodeId, Reading, SLOT_COUNT, Usage, View,
+};
 use openraft::EntryPayload;
 use openraft::vote::{RaftLeaderId, RaftVote};
 
@@ -179,10 +181,11 @@ pub fn change(change: &Change) -> wire::Change {
             Kind::Replicate(wire::change::Replicate { node: node.to_string(), master: master.to_string() })
         }
         Change::Describe { node: described } => Kind::Describe(node(described)),
-        Change::Failover { master, replica, is_down } => Kind::Failover(wire::change::Failover {
+        Change::Failover { master, replica, is_down, loss: lost } => Kind::Failover(wire::change::Failover {
             master: master.to_string(),
             replica: replica.to_string(),
             is_down: *is_down,
+            loss: Some(loss(*lost)),
         }),
         Change::Health { node, is_down } => {
             Kind::Health(wire::change::Health { node: node.to_string(), is_down: *is_down })
@@ -208,9 +211,12 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
         Kind::RemoveSlots(slots) => read_slots(slots).map(|(node, slots)| Change::RemoveSlots { node, slots })?,
         Kind::Replicate(it) => Change::Replicate { node: read_id(&it.node)?, master: read_id(&it.master)? },
         Kind::Describe(node) => Change::Describe { node: read_node(node)? },
-        Kind::Failover(it) => {
-            Change::Failover { master: read_id(&it.master)?, replica: read_id(&it.replica)?, is_down: it.is_down }
-        }
+        Kind::Failover(it) => Change::Failover {
+            master: read_id(&it.master)?,
+            replica: read_id(&it.replica)?,
+            is_down: it.is_down,
+            loss: read_loss(it.loss),
+        },
         Kind::Health(it) => Change::Health { node: read_id(&it.node)?, is_down: it.is_down },
         Kind::Forget(id) => Change::Forget { node: read_id(&id)? },
         Kind::MoveSlots(it) => {
@@ -221,6 +227,38 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
     })
 }
 
+fn loss(Loss { cause, at_ms, whole_until_ms }: Loss) -> wire::Loss {
+    let cause = match cause {
+        Cause::Unknown => wire::loss::Cause::Unknown,
+        Cause::Planned => wire::loss::Cause::Planned,
+        Cause::Forced => wire::loss::Cause::Forced,
+        Cause::Silent => wire::loss::Cause::Silent,
+        Cause::Restarted => wire::loss::Cause::Restarted,
+    };
+    wire::Loss { cause: cause.into(), at_ms, whole_until_ms }
+}
+
+fn read_loss(loss: Option<wire::Loss>) -> Loss {
+    let loss = loss.unwrap_or_default();
+    let cause = match loss.cause() {
+        wire::loss::Cause::Unknown => Cause::Unknown,
+        wire::loss::Cause::Planned => Cause::Planned,
+        wire::loss::Cause::Forced => Cause::Forced,
+        wire::loss::Cause::Silent => Cause::Silent,
+        wire::loss::Cause::Restarted => Cause::Restarted,
+    };
+    Loss { cause, at_ms: loss.at_ms, whole_until_ms: loss.whole_until_ms }
+}
+
+fn past_failover(it: &Failover) -> wire::PastFailover {
+    let (master, heir) = (it.master.to_string(), it.heir.to_string());
+    wire::PastFailover { epoch: it.epoch, master, heir, loss: Some(loss(it.loss)) }
+}
+
+fn read_past_failover(it: &wire::PastFailover) -> Result<Failover, Malformed> {
+    Ok(Failover { epoch: it.epoch, master: read_id(&it.master)?, heir: read_id(&it.heir)?, loss: read_loss(it.loss) })
+}
+
 pub fn state(applied: Option<&LogId>, members: &StoredMembership, view: &View) -> State {
     State {
         applied: applied.map(log_id),
@@ -228,13 +266,18 @@ pub fn state(applied: Option<&LogId>, members: &StoredMembership, view: &View) -
         epoch: view.epoch(),
         nodes: view.nodes().iter().map(node).collect(),
         since: view.since_runs().iter().map(|(slots, epoch)| run((slots, *epoch))).collect(),
+        failovers: view.failovers.recent.iter().map(past_failover).collect(),
+        planned_failovers: view.failovers.planned,
+        unplanned_failovers: view.failovers.unplanned,
     }
 }
 
 pub fn read_state(state: State) -> Result<(Option<LogId>, StoredMembership, View), Malformed> {
     let nodes = state.nodes.into_iter().map(read_node).collect::<Result<_, _>>()?;
-    let view = View::new(state.epoch, nodes).map_err(|_| Malformed("the nodes contradict each other"))?;
+    let mut view = View::new(state.epoch, nodes).map_err(|_| Malformed("the nodes contradict each other"))?;
     let since = state.since.iter().map(|run| Ok((read_run(run)?, run.epoch))).collect::<Result<Vec<_>, Malformed>>()?;
+    let recent = state.failovers.iter().map(read_past_failover).collect::<Result<_, _>>()?;
+    view.failovers = Failovers { recent, planned: state.planned_failovers, unplanned: state.unplanned_failovers };
     let members = read_membership(state.membership.unwrap_or_default())?;
     Ok((state.applied.map(read_log_id), members, view.with_since(since)))
 }

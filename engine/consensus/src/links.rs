@@ -1,14 +1,18 @@
 //! Links: requests to other nodes.
 
+use std::collections::HashMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster::View;
+use cluster::{NodeId, View};
 use hyper_util::rt::TokioIo;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
+};
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::watch;
@@ -121,11 +125,26 @@ pub fn client(member: &Member, secret: &Secret) -> Result<ClusterClient<Way>, to
     told_way(member, secret).map(ClusterClient::new)
 }
 
-/// A member, where the view has it now: nodes come back with other addresses.
-pub fn locate(member: &Member, view: &View) -> Member {
-    match view.node(member.node).filter(|node| !node.host().is_empty() && node.bus_port > 0) {
-        Some(node) => Member { node: node.id, host: node.host().to_owned(), port: node.bus_port },
-        None => member.clone(),
+/// Where nodes were found that have come back with another address, while there was no leader to tell.
+// Arc, mutex: all links know the same.
+#[derive(Clone, Default)]
+pub struct Addresses(Arc<Mutex<HashMap<NodeId, (String, String)>>>);
+
+impl Addresses {
+    /// A node is at `found` for as long as the view has it at `known`.
+    pub fn note(&self, node: NodeId, known: String, found: String) {
+        self.0.lock().expect("nobody panics with it").insert(node, (known, found));
+    }
+
+    /// A member, where it is now.
+    pub fn locate(&self, member: &Member, view: &View) -> Member {
+        let Some(node) = view.node(member.node).filter(|node| !node.host().is_empty() && node.bus_port > 0) else {
+            return member.clone();
+        };
+        let mut found = self.0.lock().expect("nobody panics with it");
+        found.retain(|id, (known, _)| *id != node.id || known == node.host());
+        let host = found.get(&node.id).map_or(node.host(), |(_, found)| found);
+        Member { node: node.id, host: host.to_owned(), port: node.bus_port }
     }
 }
 
@@ -133,6 +152,8 @@ pub fn locate(member: &Member, view: &View) -> Member {
 pub struct Links {
     /// Shown to the others.
     pub secret: Secret,
+    /// Where some are instead of where the view has them.
+    pub addresses: Addresses,
     /// Where they are.
     pub views: watch::Receiver<Arc<View>>,
 }
@@ -142,6 +163,7 @@ pub struct Link {
     to: u64,
     member: Member,
     secret: Secret,
+    addresses: Addresses,
     views: watch::Receiver<Arc<View>>,
     /// The one that was opened last, and where to.
     client: Option<(Member, RaftClient<Way>)>,
@@ -152,13 +174,13 @@ impl RaftNetworkFactory<Types> for Links {
 
     async fn new_client(&mut self, to: u64, member: &Member) -> Link {
         let (secret, views) = (self.secret.clone(), self.views.clone());
-        Link { to, member: member.clone(), secret, views, client: None }
+        Link { to, member: member.clone(), secret, addresses: self.addresses.clone(), views, client: None }
     }
 }
 
 impl Link {
     fn client(&mut self) -> Result<RaftClient<Way>, Unreachable<Types>> {
-        let member = locate(&self.member, &self.views.borrow());
+        let member = self.addresses.locate(&self.member, &self.views.borrow());
         if let Some((_, client)) = self.client.as_ref().filter(|(known, _)| *known == member) {
             return Ok(client.clone());
         }
@@ -238,6 +260,17 @@ impl RaftNetworkV2<Types> for Link {
         let message = timed(vote_request(self.to, &request), &option);
         let reply = self.client()?.pre_vote(message).await.map_err(|status| unreachable(&status))?;
         Ok(read_vote_reply(reply.into_inner()).map_err(|error| malformed(&error))?)
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let (vote, last) = (Some(codec::vote(request.from_leader())), request.last_log_id().map(codec::log_id));
+        let message = wire::TransferRequest { to: self.to, vote, successor: *request.to_node_id(), last };
+        self.client()?.transfer(timed(message, &option)).await.map_err(|status| unreachable(&status))?;
+        Ok(Ok(()))
     }
 
     async fn full_snapshot(

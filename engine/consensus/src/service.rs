@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::{Change, Report};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::storage::SnapshotMeta;
 use openraft::type_config::alias::SnapshotOf;
 use tonic::{Request, Response, Status};
@@ -55,7 +55,10 @@ impl wire::raft_server::Raft for Service {
 
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteReply>, Status> {
         let raft = self.0.raft_for(&request, request.get_ref().to)?;
-        self.0.check_may_vote()?;
+        // A leader that has named its successor relies on nobody's word any more.
+        if !request.get_ref().is_transfer {
+            self.0.check_may_vote()?;
+        }
         let response = raft.vote(read_vote_request(request.into_inner())?).await.map_err(failed)?;
         Ok(vote_reply(&response))
     }
@@ -65,6 +68,14 @@ impl wire::raft_server::Raft for Service {
         self.0.check_may_vote()?;
         let response = raft.pre_vote(read_vote_request(request.into_inner())?).await.map_err(failed)?;
         Ok(vote_reply(&response))
+    }
+
+    async fn transfer(&self, request: Request<wire::TransferRequest>) -> Result<Response<wire::TransferReply>, Status> {
+        let raft = self.0.raft_for(&request, request.get_ref().to)?;
+        let wire::TransferRequest { vote, successor, last, .. } = request.into_inner();
+        let request = TransferLeaderRequest::new(codec::read_vote(vote)?, successor, last.map(codec::read_log_id));
+        raft.handle_transfer_leader(request).await.map_err(failed)?.map_err(failed)?;
+        Ok(Response::new(wire::TransferReply {}))
     }
 
     async fn install(&self, request: Request<wire::InstallRequest>) -> Result<Response<wire::InstallReply>, Status> {
@@ -86,10 +97,9 @@ impl wire::cluster_server::Cluster for Service {
         let request = request.into_inner();
         let id = cluster::NodeId::parse(&request.node).ok_or(Malformed("a node's id has 40 hex digits"))?;
         let stale_for = request.stale_for_ms.map(Duration::from_millis);
-        let Some(grant) = self.0.hear(
-            id,
-            Report { epoch: request.epoch, offset: request.offset, stale_for, has_halted: request.has_halted },
-        ) else {
+        let wire::ReportRequest { epoch, offset, has_halted, whole_until_ms, place, .. } = request;
+        self.0.check_place(id, place)?;
+        let Some(grant) = self.0.hear(id, Report { epoch, offset, stale_for, has_halted, whole_until_ms }) else {
             return Err(Status::failed_precondition("this node is not the leader"));
         };
         let lease_ms = grant.lease.as_millis() as u64;
@@ -104,7 +114,11 @@ impl wire::cluster_server::Cluster for Service {
 
     async fn propose(&self, request: Request<wire::ProposeRequest>) -> Result<Response<wire::ProposeReply>, Status> {
         self.0.check_secret(&request)?;
-        let change = codec::read_change(request.into_inner().change.ok_or(Malformed("there is no change"))?)?;
+        let wire::ProposeRequest { change, place } = request.into_inner();
+        let change = codec::read_change(change.ok_or(Malformed("there is no change"))?)?;
+        if let Change::Describe { node } = &change {
+            self.0.check_place(node.id, place)?;
+        }
         let reply = match self.0.write(change).await? {
             Ok(epoch) => wire::ProposeReply { refusal: String::new(), epoch },
             Err(refusal) => wire::ProposeReply { refusal, epoch: 0 },

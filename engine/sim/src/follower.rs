@@ -208,7 +208,7 @@ impl Feed for Follower {
                 stream.chunks.clear();
                 self.feeding.set_wants_copy(false);
             }
-            News::Mark(_) | News::Newcomer(..) | News::Files(_) => {}
+            News::Mark(_) | News::Newcomer(..) | News::Heir(..) | News::Files(_) => {}
         }
     }
 

@@ -16,6 +16,7 @@ use cluster::{Node, NodeId};
 use keyspace::{CoreId, SLOT_COUNT, Shards};
 use protocol::{Reply, Version};
 
+use crate::commands::cluster_health;
 pub(crate) use crate::commands::command::{container, help};
 use crate::serve::{Cache, Call, Effect, Endpoint, Outcome, Refusal};
 use crate::session::ClientIndex;
@@ -126,7 +127,7 @@ impl Directory {
         text("role", if node.master.is_none() { "master" } else { "replica" }, reply);
         reply.bulk(b"replication-offset");
         reply.integer(0);
-        text("health", "online", reply);
+        text("health", if node.is_down { "fail" } else { "online" }, reply);
     }
 
     fn find(&self, id: &[u8]) -> Result<&Node, Refusal> {
@@ -181,7 +182,9 @@ pub(crate) fn slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
     ranges.sort_unstable_by_key(|(first, ..)| *first);
     reply.array(ranges.len());
     for (first, last, master) in ranges {
-        let nodes = directory.shard(master);
+        let mut nodes = directory.shard(master);
+        // Readers are not to be sent to a replica that is down.
+        nodes.retain(|node| node.master.is_none() || !node.is_down);
         reply.array(2 + nodes.len());
         reply.integer(i64::from(first));
         reply.integer(i64::from(last));
@@ -233,6 +236,8 @@ const INFALLIBLE: &str = "writing to a string succeeds";
 pub(crate) fn info(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
     let directory = Directory::new(cache, call.client)?;
     let assigned: usize = directory.masters().flat_map(|node| &node.slots).map(ExactSizeIterator::len).sum();
+    let down = directory.masters().filter(|node| node.is_down && node.id != directory.own);
+    let failed: usize = down.flat_map(|node| &node.slots).map(ExactSizeIterator::len).sum();
     let closed = cache.membership.as_ref().map_or(0, |membership| membership.closed_slots());
     let is_served = cache.membership.as_ref().is_none_or(|membership| membership.is_leased);
     let is_ok = is_served && (assigned == usize::from(SLOT_COUNT) || !cache.in_force.needs_all_slots);
@@ -241,9 +246,9 @@ pub(crate) fn info(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     let current = cache.membership.as_ref().map_or(0, |membership| membership.standing.view.epoch() as usize);
     let fields = [
         ("cluster_slots_assigned", assigned),
-        ("cluster_slots_ok", assigned - closed),
+        ("cluster_slots_ok", assigned - closed - failed),
         ("cluster_slots_pfail", 0),
-        ("cluster_slots_fail", 0),
+        ("cluster_slots_fail", failed),
         ("cluster_known_nodes", directory.nodes.len()),
         ("cluster_size", directory.masters().filter(|node| !node.slots.is_empty()).count()),
         ("cluster_current_epoch", current.max(epoch(last_epoch))),
@@ -257,9 +262,7 @@ pub(crate) fn info(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         write!(text, "{name}:{value}\r\n").expect(INFALLIBLE);
     }
     if let Some(clustering) = cache.clustering() {
-        let figures = clustering.figures();
-        let leader = figures.leader.map(|leader| leader.to_string()).unwrap_or_default();
-        write!(text, "cluster_leader:{leader}\r\ncluster_voters:{}\r\n", figures.voter_count).expect(INFALLIBLE);
+        cluster_health::write_figures(&clustering.figures(), directory.own, &mut text);
     }
     reply.verbatim("txt", &text);
     Ok(())
@@ -320,18 +323,15 @@ pub(crate) fn getkeysinslot(cache: &mut Cache, call: &Call<'_>, reply: &mut Repl
     let count = number::parse(call.arg(3)).ok_or(Refusal::NOT_INTEGER)?;
     let slot = checked_slot(slot).ok_or(INVALID)?;
     let count = usize::try_from(count).map_err(|_| INVALID)?;
-    // A node that moves a slot needs all; a person who does so leaves that to the nodes.
-    let (count, bytes) = match cache.clients.get(call.client).is_peer {
-        true => (usize::MAX, usize::MAX),
-        false if cache.is_leaving(slot) => (0, 0),
-        false => (count.min(KEYS_MAX), KEYS_BYTES),
-    };
+    // A person who moves a slot leaves its keys to the nodes.
+    let is_migrating = cache.clustering().is_some_and(|clustering| clustering.migrating().contains(&slot));
+    let count = if is_migrating { 0 } else { count.min(KEYS_MAX) };
     let (keyspace, cores) = (call.keyspace, cache.all_cores());
     let list = move |shards: &mut Shards| {
         let (mut found, mut splices) = (Found::default(), Vec::new());
         let Some(position) = own(shards, slot) else { return found };
         let mut elements = Reply::new(&mut found.bytes, &mut splices, Version::Resp2);
-        let mut left_bytes = bytes;
+        let mut left_bytes = KEYS_BYTES;
         shards.scan_slot(keyspace, position, count, |key| {
             if left_bytes > 0 {
                 left_bytes = left_bytes.saturating_sub(key.len());
@@ -580,7 +580,9 @@ pub(super) mod tests {
     struct Unkept;
 
     impl Registry for Unkept {
-        fn keep(&self, _: &Standing) {}
+        fn keep(&self, _: std::sync::Arc<Standing>, _: bool) {}
+
+        fn finish(&self) {}
     }
 
     /// Lines of two masters, of which the first has the slots up to 9999, and a replica of the second one.
@@ -655,8 +657,9 @@ pub(super) mod tests {
     pub(in crate::commands) fn obey(rig: &mut Rig, change: &Change) {
         let standing = rig.cache().clustering().expect("it is a node").standing();
         let view = standing.view.apply(change).expect("it is possible");
-        rig.node().with_all(|cache| cache.obey_view(view)).expect("no script is busy");
+        rig.node().with_all(|cache| cache.obey_view(view.into())).expect("no script is busy");
         rig.node().begin_tick();
+        rig.node().each(|cache| while cache.maintain() {});
     }
 
     #[test]
@@ -726,7 +729,8 @@ pub(super) mod tests {
         // This node was away while another one had the slot of bar.
         let away = two_masters().replace("0-9999", "0-4999 6000-9999").replace("10000-", "5000-5999 10000-");
         let last = arranged(&arranged(&first, &away), &two_masters());
-        rig.node().with_all(|cache| cache.obey_view(last)).expect("no script is busy");
+        rig.node().with_all(|cache| cache.obey_view(last.into())).expect("no script is busy");
+        rig.cache().clustering().expect("it is a node").allow(u64::MAX, u64::MAX);
         rig.node().begin_tick();
         rig.check(&[("GET bar", "nil"), ("GET {user1000}", "'3'")]);
     }

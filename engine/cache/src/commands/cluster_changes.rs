@@ -3,7 +3,7 @@
 //! What is not possible in the view that this node knows is refused at once. The nodes agree behind the answer, as
 //! those of Redis do.
 
-use cluster::{Change, NodeId, SLOT_COUNT};
+use cluster::{Cause, Change, Loss, NodeId, SLOT_COUNT};
 use protocol::{Arg, Reply};
 
 use crate::serve::{Cache, Call, Effect, Refusal, Standing};
@@ -99,7 +99,9 @@ pub(crate) fn failover(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
             Ok(())
         }
         [word] if is_word(word, "force") || is_word(word, "takeover") => {
-            change(cache, Change::Failover { master, replica, is_down }, reply)
+            let whole_until_ms = cache.following.figures().whole_until_ms;
+            let loss = Loss { cause: Cause::Forced, at_ms: cache.now.unix_ms, whole_until_ms };
+            change(cache, Change::Failover { master, replica, is_down, loss }, reply)
         }
         _ => Err(Refusal::SYNTAX),
     }

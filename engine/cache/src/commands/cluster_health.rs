@@ -1,9 +1,10 @@
 //! How the nodes of a cluster are, and what has happened to them.
 
-use cluster::{Health, Node, advise, state_of};
+use cluster::{Health, Node, NodeId, advise, state_of};
 use protocol::Reply;
 
-use crate::serve::{Cache, Call, Refusal};
+use crate::commands::cluster_changes::standing;
+use crate::serve::{Cache, Call, ClusterFigures, Refusal};
 
 fn text(name: &str, value: &str, reply: &mut Reply<'_>) {
     reply.bulk(name.as_bytes());
@@ -49,4 +50,40 @@ pub(crate) fn health(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> 
         }
     }
     Ok(())
+}
+
+pub(crate) fn failovers(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
+    let recent = &standing(cache)?.view.failovers.recent;
+    reply.array(recent.len());
+    for failover in recent.iter().rev() {
+        reply.map(7);
+        number("epoch", Some(failover.epoch), reply);
+        number("time-ms", Some(failover.loss.at_ms), reply);
+        text("master", &failover.master.to_string(), reply);
+        text("heir", &failover.heir.to_string(), reply);
+        text("cause", failover.loss.cause.name(), reply);
+        number("lost-from-ms", failover.loss.from_ms(), reply);
+        number("lost-window-ms", failover.loss.window_ms(), reply);
+    }
+    Ok(())
+}
+
+/// Appends the lines that CLUSTER INFO has beside those of Redis.
+pub(super) fn write_figures(figures: &ClusterFigures, own: NodeId, text: &mut String) {
+    let others = figures.healths.iter().filter(|(id, _)| **id != own).map(|(_, health)| health.usage.slots_to_move);
+    let (commits_us, pauses_us) = (figures.commits.quantiles_us(), figures.pauses.quantiles_us());
+    *text += &format!("cluster_leader:{}\r\n", figures.leader.map(|id| id.to_string()).unwrap_or_default());
+    for (name, value) in [
+        ("voters", figures.voter_count as u64),
+        ("log_index", figures.log_index),
+        ("slots_to_move", figures.slots_to_move + others.sum::<u64>()),
+        ("commits", figures.commits.count),
+        ("commit_p50_us", commits_us[0]),
+        ("commit_p99_us", commits_us[1]),
+        ("pauses", figures.pauses.count),
+        ("pause_p50_us", pauses_us[0]),
+        ("pause_p99_us", pauses_us[1]),
+    ] {
+        *text += &format!("cluster_{name}:{value}\r\n");
+    }
 }

@@ -1,14 +1,17 @@
 //! PINION: what only Pinion has, its shards and the cores that own them.
 
-use cluster::{Change, View};
+use cluster::{Change, Node, View};
 use keyspace::{CoreId, MoveError, ShardFigures, Shards};
 use protocol::Reply;
 
-use crate::commands::cluster_changes::{change, standing};
+use crate::commands::cluster_changes::standing;
 pub(crate) use crate::commands::command::{container, help};
-use crate::commands::slot_moves::begin;
+use crate::commands::slot_moves;
 use crate::serve::{Cache, Call, Effect, Outcome, Refusal};
 use crate::words::number;
+
+/// Places that a ring may have: they are sorted while clients wait.
+const RING_PLACES_MAX: u64 = 200_000;
 
 pub(crate) fn shards(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Refusal> {
     let each = |shards: &mut Shards| shards.figures();
@@ -53,8 +56,39 @@ pub(crate) fn move_shard(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
 pub(crate) fn set_nodes(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
     let plan = View::parse(&String::from_utf8_lossy(call.arg(2)));
     let plan = plan.map_err(|why| Refusal::new(format!("ERR {why}")))?.view;
+    follow_plan(cache, plan.nodes().to_vec(), plan.epoch())?;
+    reply.ok();
+    Ok(())
+}
+
+/// REBALANCE, and DRAIN, which takes a master's weight away first.
+pub(crate) fn rebalance(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
+    let figures = cache.clustering().ok_or(Refusal::NO_CLUSTER)?.figures().clone();
+    let drained = call.args_from(2).first().map(|id| slot_moves::node(cache, id.bytes())).transpose()?;
+    let view = &standing(cache)?.view;
+    let (mut nodes, epoch) = (view.nodes().to_vec(), view.epoch());
+    nodes.iter_mut().filter(|node| Some(node.id) == drained).for_each(|node| node.weight = 0);
+    let masters = || nodes.iter().filter(|node| node.master.is_none());
+    let is_unheard = |node: &&Node| node.is_down || !figures.healths.contains_key(&node.id);
+    if let Some(Node { id, .. }) = masters().filter(|it| it.weight > 0 || !it.slots.is_empty()).find(is_unheard) {
+        return Err(Refusal::new(format!(
+            "ERR master {id} has not reported lately; try again once CLUSTER HEALTH has it"
+        )));
+    }
+    if figures.slots_to_move > 0 || figures.healths.values().any(|health| health.usage.slots_to_move > 0) {
+        return Err(Refusal::text("ERR slots are moving; try again once cluster_slots_to_move of CLUSTER INFO is 0"));
+    }
+    if masters().all(|node| node.weight == 0) {
+        return Err(Refusal::text("ERR no master would be left for the slots; add one first"));
+    }
+    cluster::balance_by_memory(&mut nodes, &figures.healths);
+    reply.integer(follow_plan(cache, nodes, epoch)? as i64);
+    Ok(())
+}
+
+/// Returns how many slots begin to move.
+fn follow_plan(cache: &mut Cache, mut nodes: Vec<Node>, epoch: u64) -> Result<usize, Refusal> {
     let known = standing(cache)?.view.clone();
-    let mut nodes = plan.nodes().to_vec();
     let mut moves = Vec::new();
     for node in &mut nodes {
         let planned = std::mem::take(&mut node.slots).into_iter().flatten();
@@ -67,35 +101,52 @@ pub(crate) fn set_nodes(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_
             moves.push((node.id, others));
         }
     }
-    change(cache, Change::Arrange { nodes, epoch: plan.epoch() }, reply)?;
-    moves.into_iter().try_for_each(|(to, slots)| begin(cache, to, &slots))
+    let change = Change::Arrange { nodes, epoch };
+    known.apply(&change).map_err(|why| Refusal::new(format!("ERR {why}")))?;
+    let count = moves.iter().map(|(_, slots)| slots.len()).sum();
+    let moves = moves.iter().flat_map(|(to, slots)| slot_moves::moves(&known, *to, slots)).collect();
+    cache.effects.push(Effect::MoveSlots(Some(change), moves));
+    Ok(count)
 }
 
 pub(crate) fn nodes(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
     let membership = cache.membership.as_ref().ok_or(Refusal::NO_CLUSTER)?;
-    reply.bulk(membership.standing.view.file(None, &[]).as_bytes());
+    reply.bulk(membership.standing.view.file(None).as_bytes());
     Ok(())
 }
 
 /// Deals the slots of a cluster to its masters; changes nothing.
-pub(crate) fn plan_nodes(_: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
-    let replicas = match call.args_from(3) {
-        [] => None,
-        [word, count] if word.bytes().eq_ignore_ascii_case(b"replicas") => {
-            let count = number::parse(count.bytes()).and_then(|count| usize::try_from(count).ok());
-            Some(count.ok_or(Refusal::NOT_INTEGER)?)
-        }
-        _ => return Err(Refusal::SYNTAX),
-    };
+pub(crate) fn plan_nodes(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
+    let (options, []) = call.args_from(3).as_chunks::<2>() else { return Err(Refusal::SYNTAX) };
+    let (mut replicas, mut vnodes) = (None, None);
+    for [word, count] in options {
+        let option = match &word.bytes().to_ascii_lowercase()[..] {
+            b"replicas" => &mut replicas,
+            b"ring-vnodes" => &mut vnodes,
+            _ => return Err(Refusal::SYNTAX),
+        };
+        let count = number::parse(count.bytes()).and_then(|count| usize::try_from(count).ok());
+        *option = Some(count.ok_or(Refusal::NOT_INTEGER)?);
+    }
     let refuse = |why: String| Refusal::new(format!("ERR {why}"));
     let view = View::parse(&String::from_utf8_lossy(call.arg(2))).map_err(refuse)?.view;
     let mut nodes = view.nodes().to_vec();
     if let Some(replicas) = replicas {
         cluster::appoint(&mut nodes, replicas);
     }
-    cluster::balance(&mut nodes);
+    let weight = nodes.iter().fold(0, |sum, node| node.weight.saturating_add(sum));
+    match vnodes.map(|count| count as u64) {
+        None => {
+            let healths = cache.clustering().map(|clustering| clustering.figures().healths.clone());
+            cluster::balance_by_memory(&mut nodes, &healths.unwrap_or_default());
+        }
+        Some(count) if (1..=RING_PLACES_MAX).contains(&weight.saturating_mul(count)) => {
+            cluster::balance_by_ring(&mut nodes, count);
+        }
+        Some(_) => return Err(refuse(format!("RING-VNODES times all weights must be 1 to {RING_PLACES_MAX}"))),
+    }
     let view = View::new(view.epoch(), nodes).map_err(refuse)?;
-    reply.verbatim("txt", &view.file(None, &[]));
+    reply.verbatim("txt", &view.file(None));
     Ok(())
 }
 

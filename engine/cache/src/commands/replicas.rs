@@ -3,7 +3,7 @@
 
 use protocol::Reply;
 
-use crate::serve::{Cache, Call, Failover, Master, Outcome, Refusal, ReplicaFigures};
+use crate::serve::{Cache, Call, Effect, Failover, Master, Outcome, Refusal, ReplicaFigures};
 use crate::session::ClientIndex;
 use crate::words::number;
 
@@ -71,6 +71,10 @@ fn check_master(cache: &mut Cache, client: ClientIndex) -> Result<(), Refusal> {
     let port = cache.newcomer(client).port;
     if is_its_host && figures.master.as_ref().is_some_and(|master| master.port == port) {
         return Err(Refusal::text("ERR this server is a replica of the one that asks"));
+    }
+    if port > 0 && cache.membership.as_ref().is_some_and(|it| !it.is_leased || figures.master.is_some()) {
+        // It may have been started without its items: a copy would wipe the replica that is to take over.
+        return Err(Refusal::text("NOMASTERLINK this node does not serve as a master now"));
     }
     match figures.master.is_some() && !figures.is_connected {
         true => Err(Refusal::text("NOMASTERLINK Can't SYNC while not connected with my master")),
@@ -216,6 +220,11 @@ pub(crate) fn failover(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         && !online.any(|replica| replica.host == *host && replica.port == *port)
     {
         return Err(Refusal::text("ERR FAILOVER target HOST and PORT is not a replica."));
+    }
+    if cache.is_clustered() {
+        cache.effects.push(Effect::HandOver(options.target));
+        reply.ok();
+        return Ok(Outcome::Done);
     }
     let until_us = options.timeout_ms.map(|ms| cache.now.mono_us.saturating_add(ms.saturating_mul(1000)));
     let failover = Failover { target: options.target, until_us, is_forced: options.is_forced };

@@ -1,24 +1,26 @@
 //! Slot moves: what the last master of slots and the next one do, so that their items come along.
 //!
 //! ```text
-//!   last master                                        next master
-//!                       PINION EXPECT-SLOTS            removes what it has of the slots, and keeps what comes
-//!   PINION EXPORT   --> PINION IMPORT                  while clients write to the last master
-//!   PINION HOLD-SLOTS: clients wait
-//!   EXPORT of what has changed since --> IMPORT
-//!   the nodes agree: the slots have another master     takes them with their items
+//!   last master                            next master
+//!                                          EXPECT-SLOTS: removes what it has of the slots, and keeps what comes
+//!   TRACK-SLOTS
+//!   UNSENT-KEYS, EXPORT -----------------> IMPORT, while clients write to the last master
+//!   HOLD-SLOTS: clients wait
+//!   UNSENT-KEYS, EXPORT -----------------> IMPORT of the last changes
+//!   the nodes agree ---------------------> RELEASED: serves the slots, with their items
+//!   HOLD-SLOTS of none: clients go there
 //! ```
 //!
-//! The server runs these commands at both (`engine/server/src/runtime/moves.rs`).
+//! The server runs these subcommands of PINION at both (`engine/server/src/runtime/moves`).
 
-use cluster::NodeId;
+use cluster::{Move, NodeId, View};
 use item::Fields;
-use keyspace::{Change, rdb};
+use keyspace::{Change, Shards, rdb};
 use l1::{Put, Value};
 use protocol::{Arg, Reply};
 
 use crate::commands::cluster_changes::{slot, standing};
-use crate::serve::{Cache, Call, Effect, Refusal};
+use crate::serve::{Cache, Call, Effect, Outcome, Refusal};
 use crate::words::number;
 
 /// Pairs of first and last slots.
@@ -78,10 +80,46 @@ pub(crate) fn import(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
+/// From now on all keys of these slots count as unsent, and again whenever they change.
+pub(crate) fn track_slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Refusal> {
+    standing(cache)?;
+    let slots = ranges(call.args_from(2))?;
+    cache.gather_ok(call.command, reply, move |cache| cache.shards.track_slots(&slots))
+}
+
+/// Takes unsent keys; fewer than asked for only if that is all.
+pub(crate) fn unsent_keys(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Refusal> {
+    const VOID: Refusal = Refusal::text("TRYAGAIN the slots were flushed, changed their core, or change too fast");
+    standing(cache)?;
+    let count = whole(call.arg(2))? as usize;
+    let take = move |shards: &mut Shards| shards.take_unsent(count);
+    cache.gather_data(call.command, reply, take, |_, lists, reply| {
+        let lists: Vec<_> = lists.into_iter().collect::<Option<_>>().ok_or(VOID)?;
+        reply.array(lists.iter().map(Vec::len).sum());
+        lists.iter().flatten().for_each(|key| reply.bulk(key));
+        Ok(Outcome::Done)
+    })
+}
+
+/// The last master of the slots that come here in an epoch serves them no more. Answers the epoch that the cores obey.
+pub(crate) fn released(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Refusal> {
+    cache.clustering().ok_or(Refusal::NO_CLUSTER)?.release(whole(call.arg(2))?);
+    // The question wakes each core: the first one for the view, all for clients that wait.
+    cache.gather(
+        call.command,
+        reply,
+        |_| (),
+        |cache, _, reply| {
+            reply.integer(standing(cache)?.view.epoch() as i64);
+            Ok(Outcome::Done)
+        },
+    )
+}
+
 /// Has clients of these slots wait, and those of others go on.
 pub(crate) fn hold_slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
     let slots = ranges(call.args_from(2))?;
-    cache.hold_slots(slots).ok_or(Refusal::NO_CLUSTER)?;
+    cache.hold_slots(slots)?;
     reply.ok();
     Ok(())
 }
@@ -93,10 +131,10 @@ pub(crate) fn expect_slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply
     if standing.myself().master.is_some() {
         return Err(Refusal::text("ERR this node is a replica"));
     }
-    if slots.iter().any(|slot| standing.view.owner(*slot).is_some_and(|owner| owner.id == standing.own)) {
+    if slots.iter().any(|slot| standing.owns(*slot)) {
         return Err(Refusal::text("ERR this node has a slot of these already"));
     }
-    cache.expect_slots(session, slots);
+    cache.expect_slots(call.client, session, slots);
     reply.ok();
     Ok(())
 }
@@ -110,7 +148,7 @@ pub(crate) fn move_slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
 }
 
 /// The master of that id.
-fn node(cache: &Cache, id: &[u8]) -> Result<NodeId, Refusal> {
+pub(super) fn node(cache: &Cache, id: &[u8]) -> Result<NodeId, Refusal> {
     let text = String::from_utf8_lossy(id).into_owned();
     let view = &standing(cache)?.view;
     let node = NodeId::parse(&text).and_then(|id| view.node(id));
@@ -119,36 +157,43 @@ fn node(cache: &Cache, id: &[u8]) -> Result<NodeId, Refusal> {
 }
 
 /// Has each master of these slots that is not `to` already begin to hand them over.
-pub(crate) fn begin(cache: &mut Cache, to: NodeId, slots: &[u16]) -> Result<(), Refusal> {
-    let standing = standing(cache)?;
-    let mut moves: Vec<(NodeId, Vec<u16>)> = Vec::new();
+fn begin(cache: &mut Cache, to: NodeId, slots: &[u16]) -> Result<(), Refusal> {
+    let moves = moves(&standing(cache)?.view, to, slots);
+    if !moves.is_empty() {
+        cache.effects.push(Effect::MoveSlots(None, moves));
+    }
+    Ok(())
+}
+
+/// What each master has to hand over, so that `to` has these slots.
+pub(super) fn moves(view: &View, to: NodeId, slots: &[u16]) -> Vec<Move> {
+    let mut moves: Vec<Move> = Vec::new();
     for slot in slots {
-        let Some(from) = standing.view.owner(*slot).map(|owner| owner.id).filter(|from| *from != to) else { continue };
-        match moves.iter_mut().find(|(other, _)| *other == from) {
-            Some((_, slots)) => slots.push(*slot),
-            None => moves.push((from, vec![*slot])),
+        let Some(from) = view.owner(*slot).map(|owner| owner.id).filter(|from| *from != to) else { continue };
+        match moves.iter_mut().find(|other| other.from == from) {
+            Some(other) => other.slots.push(*slot),
+            None => moves.push(Move { from, to, slots: vec![*slot] }),
         }
     }
-    moves.into_iter().for_each(|(from, slots)| cache.effects.push(Effect::MoveSlots { from, to, slots }));
-    Ok(())
+    moves
 }
 
 /// CLUSTER SETSLOT, as `redis-cli --cluster reshard` sends it: the words before NODE only say what is about to come.
 pub(crate) fn setslot(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
-    standing(cache)?;
+    let clustering = cache.clustering().ok_or(Refusal::NO_CLUSTER)?.clone();
     let moving = slot(&call.args_from(2)[0])?;
     let (word, id) = (call.arg(3).to_ascii_lowercase(), call.args_from(4).first().map(|id| id.bytes().to_vec()));
     match (&word[..], id) {
-        (b"stable", None) => cache.set_leaving(moving, false),
+        (b"stable", None) => _ = clustering.migrating().remove(&moving),
         (b"importing", Some(id)) => _ = node(cache, &id)?,
         (b"migrating", Some(id)) => {
             node(cache, &id)?;
             // Its keys are not to be moved one by one.
-            cache.set_leaving(moving, true);
+            clustering.migrating().insert(moving);
         }
         (b"node", Some(id)) => {
             let to = node(cache, &id)?;
-            cache.set_leaving(moving, false);
+            clustering.migrating().remove(&moving);
             if standing(cache)?.view.owner(moving).is_none() {
                 let change = cluster::Change::AddSlots { node: to, slots: vec![moving] };
                 return crate::commands::cluster_changes::change(cache, change, reply);
@@ -187,7 +232,7 @@ mod tests {
         rig.check(&[
             ("EXISTS {bar}copy", ":0"),
             ("PINION EXPORT {bar}none", "nil"),
-            ("PINION IMPORT foo 0 7 x", "-ERR Bad data format"),
+            ("PINION IMPORT bar 0 7 x", "-ERR Bad data format"),
             ("PINION EXPECT-SLOTS 9 5061 5061", "-ERR this node has a slot of these already"),
             ("PINION EXPECT-SLOTS 9 12182 12182", "+OK"),
             ("GET foo", "-MOVED 12182 192.0.2.2:6379"),
@@ -220,7 +265,7 @@ mod tests {
             ("CLUSTER SETSLOT 5061 NODE x", "-ERR Unknown node x"),
         ]);
         let moves: Vec<Effect> = rig.node().effects().into_iter().map(|(_, effect)| effect).collect();
-        assert!(matches!(&moves[..], [Effect::MoveSlots { slots, .. }] if *slots == [5061]), "{moves:?}");
+        assert!(matches!(&moves[..], [Effect::MoveSlots(None, moves)] if moves[0].slots == [5061]), "{moves:?}");
     }
 
     #[test]

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use keyspace::{CoreId, CoreSet};
 use protocol::{Arg, Reply, Version};
 
+use crate::serve::membership::Misplaced;
 use crate::serve::{Cache, Effect, Outcome};
 use crate::session::{ClientIndex, Directory, Kind, Name, SubscriberCount, mode};
 use crate::spec::Command;
@@ -109,6 +110,24 @@ impl Cache {
         );
         // As it is a message.
         Outcome::Job(Box::new(job.heard()))
+    }
+
+    /// Ends subscriptions to sharded channels that another node has now, and says so, as Redis does.
+    pub(super) fn end_moved_subscriptions(&mut self) {
+        let directory = &self.channels.directory;
+        let has_moved = |name: &&Name| {
+            matches!(self.check_slot(keyspace::slot(&name.bytes), true, false, false), Err(Misplaced::Moved { .. }))
+        };
+        let mut ended = Vec::new();
+        for name in directory.topics(Kind::Shard).filter(has_moved) {
+            ended.extend(directory.receivers(Kind::Shard, name).map(|client| (client, name.clone())));
+        }
+        for (client, name) in ended {
+            let (mut bytes, mut splices) = (Vec::new(), Vec::new());
+            let mut message = Reply::new(&mut bytes, &mut splices, self.clients.get(client).version());
+            self.leave_channels(client, Kind::Shard, vec![name], &mut message);
+            self.effects.push(Effect::Push { to: vec![client], bytes: bytes.into(), is_about_reads: false });
+        }
     }
 
     fn leave_channels(&mut self, client: ClientIndex, kind: Kind, mut names: Vec<Name>, reply: &mut Reply<'_>) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Change, NodeId};
+use cluster::{Change, Move, NodeId};
 use keyspace::{CoreId, CoreSet, Stale};
 use protocol::Version;
 
@@ -75,17 +75,12 @@ pub enum Effect {
     },
     /// Have all nodes of the cluster agree on this.
     ChangeCluster(Change),
-    /// A master is to hand slots to another one, with their items.
-    MoveSlots {
-        /// The one.
-        from: NodeId,
-        /// The other.
-        to: NodeId,
-        /// The slots.
-        slots: Vec<u16>,
-    },
+    /// Masters hand slots to others, with their items, once the nodes have agreed on the change, if there is one.
+    MoveSlots(Option<Change>, Vec<Move>),
     /// This replica is to take the place of its master, which hands over.
     TakeOver,
+    /// This master is to hand over to the replica at this host and port, or to any.
+    HandOver(Option<(String, u16)>),
     /// This node is to leave its cluster.
     ResetNode,
     /// Have a node of the cluster run this request for a client's job, and wake it once the reply is there.
@@ -180,7 +175,7 @@ impl Effects {
             Effect::Outdate { .. } | Effect::Feed { .. } | Effect::Part(_) => true,
             Effect::Broadcast(_) | Effect::SpeakMemcache(_) | Effect::SendOn { .. } => true,
             Effect::Meet { .. } | Effect::ChangeCluster(_) | Effect::TakeOver | Effect::ResetNode => true,
-            Effect::MoveSlots { .. } => true,
+            Effect::MoveSlots(..) | Effect::HandOver(_) => true,
         });
     }
 

@@ -430,16 +430,28 @@ impl Cache {
     }
 
     /// True if it is not clear yet which node serves the keys of a request.
-    fn waits_for_slot(&mut self, client: ClientIndex, prepared: &Prepared, request: Request<'_>) -> bool {
-        if self.modes & cache_mode::HOLDS_SLOTS == 0 || self.is_master(client) {
-            return false;
+    pub(super) fn waits_for_slot(&mut self, client: ClientIndex, prepared: &Prepared, request: Request<'_>) -> bool {
+        self.modes & cache_mode::HOLDS_SLOTS != 0
+            && matches!(self.check_slots(client, prepared, request), Err(Misplaced::Held))
+    }
+
+    /// True if this server has stopped serving a request's keys, or taking writes, while it waited for a loan.
+    pub(super) fn is_overtaken(&mut self, client: ClientIndex, prepared: &Prepared, request: Request<'_>) -> bool {
+        if self.is_clustered() {
+            return self.check_slots(client, prepared, request).is_err();
         }
-        let misplaced = match prepared.verdict {
+        let Verdict::Run(command) = prepared.verdict else { return false };
+        self.is_paused_for_failover && self.is_held(self.clients.get(client), command)
+            || self.is_closed_to(client, command)
+    }
+
+    fn check_slots(&mut self, client: ClientIndex, prepared: &Prepared, request: Request<'_>) -> Result<(), Misplaced> {
+        match prepared.verdict {
+            _ if self.is_master(client) => Ok(()),
             Verdict::Run(command) => self.find_misplaced(client, command, request),
-            Verdict::Memcache(verb) => self.find_misplaced_item(verb, request),
+            Verdict::Memcache(verb) => self.find_misplaced_item(client, verb, prepared, request),
             Verdict::Refuse(_) => Ok(()),
-        };
-        matches!(misplaced, Err(Misplaced::Held))
+        }
     }
 
     /// Queues a command of a client between MULTI and EXEC.

@@ -54,6 +54,8 @@ pub struct FollowFigures {
     pub down_since_ms: u64,
     /// The link is down because it was told so, and nothing of the stream is under way.
     pub has_halted: bool,
+    /// It has all that its master acknowledged before this time of the master's clock; 0: that tells none.
+    pub whole_until_ms: u64,
 }
 
 /// What a replica is to do.
@@ -81,6 +83,8 @@ struct Shared {
     is_possible: AtomicBool,
     /// The master is not to be followed for now.
     must_halt: AtomicBool,
+    /// It has had all of some master's data since it was started.
+    has_had_copy: AtomicBool,
 }
 
 /// See the module.
@@ -112,8 +116,15 @@ impl Following {
     pub fn note(&self, revision: u64, note: impl FnOnce(&mut FollowFigures)) {
         let order = self.lock_order();
         if order.0.revision == revision {
-            note(&mut self.lock());
+            let mut figures = self.lock();
+            note(&mut figures);
+            self.0.has_had_copy.fetch_or(figures.is_connected, Ordering::Release);
         }
+    }
+
+    /// True if it has had all of some master's data since it was started.
+    pub fn has_had_copy(&self) -> bool {
+        self.0.has_had_copy.load(Ordering::Acquire)
     }
 
     /// Somebody will talk to masters.
@@ -145,7 +156,7 @@ impl Following {
     /// Calls `interrupt` when another order comes than the one of that revision; at once if it has.
     pub fn interrupt_with(&self, revision: u64, interrupt: Interrupt) {
         let mut order = self.lock_order();
-        if order.0.revision == revision {
+        if order.0.revision == revision && !self.must_halt() {
             order.1 = Some(interrupt);
         } else {
             interrupt();
@@ -161,6 +172,7 @@ impl Following {
         if let Some(interrupt) = interrupt {
             interrupt();
         }
+        self.0.changed.notify_all();
     }
 
     /// True if the master is not to be followed for now.
@@ -178,9 +190,10 @@ impl Following {
         self.lock_order().0.revision == revision
     }
 
-    /// Waits until the order is another one than `revision`, or for so long, and returns it.
+    /// Waits until the order is another one than `revision`, or it is to halt, or for so long, and returns it.
     pub fn await_order(&self, revision: u64, patience: Duration) -> Order {
-        let is_old = |order: &mut (Order, _)| order.0.revision == revision;
+        let is_told = || self.must_halt() && !self.lock().has_halted;
+        let is_old = |order: &mut (Order, _)| order.0.revision == revision && !(order.0.master.is_some() && is_told());
         let waited = self.0.changed.wait_timeout_while(self.lock_order(), patience, is_old);
         let (order, _) = waited.expect("nobody panics with it");
         order.0.clone()
@@ -396,7 +409,7 @@ impl Cache {
     }
 
     /// True if a client may not run this command as this server is a replica.
-    fn is_closed_to(&mut self, client: ClientIndex, command: Command) -> bool {
+    pub(super) fn is_closed_to(&mut self, client: ClientIndex, command: Command) -> bool {
         if !self.is_following() || !self.in_force.replica_read_only || self.is_master(client) {
             return false;
         }

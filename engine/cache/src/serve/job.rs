@@ -61,6 +61,8 @@ pub struct Job {
     is_heard: bool,
     /// A script has not finished with its data.
     is_behind_script: bool,
+    /// It was held back, and goes on as one request for each key.
+    spread: Option<Spread>,
     /// What its slices took so far.
     pub(crate) spent_ns: u64,
     /// Whose command it is, for the statistics; `None` before it has begun.
@@ -234,8 +236,14 @@ impl Job {
         }
     }
 
+    /// Of a job that is done: its request, if only the head of the reply is written and its parts are still to run.
+    pub fn take_spread(&mut self) -> Option<(Prepared, Vec<Vec<u8>>, Spread)> {
+        let (Some(spread), Kind::Postponed(prepared, request)) = (self.spread.take(), &self.kind) else { return None };
+        Some((*prepared, request.with(words_of), spread))
+    }
+
     /// True if a pause holds it back.
-    pub(crate) fn is_postponed(&self) -> bool {
+    pub fn is_postponed(&self) -> bool {
         matches!(self.kind, Kind::Postponed(..))
     }
 
@@ -324,6 +332,10 @@ impl Job {
             }
             Kind::Loan { .. } if cache.shards.busy() == Busy::Held => JobState::Parked,
             Kind::Loan { prepared, request, fetching_since_us, .. } => {
+                if request.with(|request| cache.is_overtaken(client, prepared, request)) {
+                    self.kind = Kind::Postponed(*prepared, std::mem::take(request));
+                    return JobState::More;
+                }
                 if request.with(|request| cache.must_fetch_for_job(client, prepared, request, fetching_since_us)) {
                     return JobState::Parked;
                 }
@@ -392,14 +404,19 @@ impl Job {
             Some(Outcome::Done) => JobState::Done,
             Some(Outcome::Close) => JobState::Close,
             Some(Outcome::Job(job)) => {
-                *self = *job;
-                JobState::More
+                *self = Job { is_silent: self.is_silent | job.is_silent, ..*job };
+                if self.is_postponed() { JobState::Parked } else { JobState::More }
+            }
+            // No loan brings the keys of other nodes here.
+            Some(Outcome::Spread(spread)) if cache.is_clustered() => {
+                self.spread = Some(Spread { is_silent: self.is_silent | spread.is_silent, ..spread });
+                JobState::Done
             }
             // It has its place in the order of replies already.
             Some(Outcome::Foreign { node, is_silent }) => {
                 reply.rewind(start);
                 let remote = RemoteReply::default();
-                let words = request.with(|request| request.args().iter().map(|arg| arg.bytes().to_vec()).collect());
+                let words = request.with(words_of);
                 let is_memcache = prepared.is_memcache();
                 cache.effects.push(Effect::SendOn {
                     client,
@@ -438,6 +455,10 @@ impl Job {
             (*cores, *moves) = (cache.all_cores(), cache.shards.moves());
         }
     }
+}
+
+fn words_of(request: Request<'_>) -> Vec<Vec<u8>> {
+    request.args().iter().map(|arg| arg.bytes().to_vec()).collect()
 }
 
 impl Listing {

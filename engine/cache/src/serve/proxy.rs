@@ -9,7 +9,7 @@
 use std::sync::{Arc, OnceLock};
 
 use cluster::{Node, NodeId};
-use protocol::{Reply, Request};
+use protocol::{Arg, Reply, Request};
 
 use crate::serve::membership::Misplaced;
 use crate::serve::{Cache, Call, Effect, Outcome, Prepared, SPREAD_KEYS_MAX};
@@ -70,6 +70,7 @@ impl Cache {
         &mut self,
         client: ClientIndex,
         command: Command,
+        prepared: &Prepared,
         request: Request<'_>,
         misplaced: &Misplaced,
         reply: &mut Reply<'_>,
@@ -89,10 +90,13 @@ impl Cache {
                 let writes = command.spec().flags & flag::WRITE != 0;
                 let keys = request.args()[usize::from(command.shape().first_key)..].iter();
                 for slot in keys.map(|key| keyspace::slot(key.bytes())) {
-                    let misplaced = self.check_slot(slot, false, writes, false);
-                    if let Err(misplaced @ (Misplaced::Refused(_) | Misplaced::Held)) = misplaced {
-                        self.refuse(&misplaced.refusal(self), reply);
-                        return Some(Outcome::Done);
+                    match self.check_slot(slot, false, writes, false) {
+                        Err(Misplaced::Held) => return Some(self.hold(client, prepared, request)),
+                        Err(Misplaced::Refused(refusal)) => {
+                            self.refuse(&refusal, reply);
+                            return Some(Outcome::Done);
+                        }
+                        Ok(()) | Err(Misplaced::Crossed | Misplaced::Moved { .. }) => {}
                     }
                 }
                 Some(self.spread(client, command, reply, request))
@@ -110,15 +114,7 @@ impl Cache {
         request: Request<'_>,
         reply: &mut Reply<'_>,
     ) -> Option<Outcome> {
-        let (first, words_min) = verb.shape();
-        if !self.is_clustered() || !prepared.has_key || request.len() < words_min || self.is_stranger(client) {
-            return None;
-        }
-        let keys = memcache::keys_of(verb, request);
-        let words = &request.args()[keys.clone().unwrap_or(first..first + 1)];
-        if !memcache::are_short(words) || !memcache::is_well_formed(verb, request) {
-            return None;
-        }
+        let words = self.item_keys(client, verb, prepared, request)?;
         let mut elsewhere = None;
         let is_silent = memcache::is_silent(verb, protocol::memcache::split_value(request).0);
         let mut refuse = |line: &[u8]| {
@@ -143,20 +139,41 @@ impl Cache {
             }
         }
         let node = elsewhere?;
-        if keys.is_some() {
+        if memcache::keys_of(verb, request).is_some() {
             if words.len() > SPREAD_KEYS_MAX {
                 return refuse(TOO_MANY_KEYS);
             }
-            return Some(self.spread_memcache(client, first));
+            return Some(self.spread_memcache(client, verb.shape().0));
         }
         self.clients.get_mut(client).note_request(self.now.mono_us);
         Some(Outcome::Foreign { node, is_silent })
     }
 
-    /// Whether all keys of a request of memcached's protocol are of slots that have a node.
-    pub(super) fn find_misplaced_item(&self, verb: Verb, request: Request<'_>) -> Result<(), Misplaced> {
-        let (first, _) = verb.shape();
+    /// The keys by which a request of memcached's protocol finds its node; `None` if it is answered here anyway.
+    fn item_keys<'r>(
+        &self,
+        client: ClientIndex,
+        verb: Verb,
+        prepared: &Prepared,
+        request: Request<'r>,
+    ) -> Option<&'r [Arg<'r>]> {
+        let (first, words_min) = verb.shape();
+        if !self.is_clustered() || !prepared.has_key || request.len() < words_min || self.is_stranger(client) {
+            return None;
+        }
         let words = &request.args()[memcache::keys_of(verb, request).unwrap_or(first..first + 1)];
+        (memcache::are_short(words) && memcache::is_well_formed(verb, request)).then_some(words)
+    }
+
+    /// Whether all keys of a request of memcached's protocol are served here.
+    pub(super) fn find_misplaced_item(
+        &self,
+        client: ClientIndex,
+        verb: Verb,
+        prepared: &Prepared,
+        request: Request<'_>,
+    ) -> Result<(), Misplaced> {
+        let words = self.item_keys(client, verb, prepared, request).unwrap_or_default();
         words.iter().try_for_each(|key| self.check_slot(keyspace::slot(key.bytes()), false, verb.writes(), false))
     }
 

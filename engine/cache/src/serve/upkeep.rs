@@ -17,7 +17,7 @@ impl Cache {
 
     /// Upkeep: expiry, reclaim, lazy frees, a bounded amount. True if there is more to do right now.
     pub fn maintain(&mut self) -> bool {
-        if self.pause.is_some() || self.shards.busy() != Busy::No {
+        if self.pause.is_some() || self.shards.busy() != Busy::No || self.is_handing_over() {
             return false;
         }
         if self.shards.has_ready_keys() {
@@ -31,7 +31,7 @@ impl Cache {
             }
             _ => self.maintain_watched(),
         };
-        self.sweep_channels() || more
+        self.sweep_channels() | self.sweep_strays() | more
     }
 
     /// The same under the eyes of the latency monitor.
@@ -64,7 +64,7 @@ impl Cache {
 
     /// When `maintain` wants to be called next, in Unix milliseconds; `None`: whenever something has changed.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        if self.pause.is_some() {
+        if self.pause.is_some() || self.is_handing_over() {
             return None;
         }
         self.shards.next_deadline_ms()

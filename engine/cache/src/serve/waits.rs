@@ -185,7 +185,8 @@ impl Cache {
             }
             let must_fetch = |request: Request<'_>| {
                 let prepared = self.prepare(client, request);
-                self.must_fetch_for_job(client, &prepared, request, fetching_since_us)
+                self.waits_for_slot(client, &prepared, request)
+                    || self.must_fetch_for_job(client, &prepared, request, fetching_since_us)
             };
             if wait.request.with(must_fetch) {
                 return JobState::Parked;

@@ -259,6 +259,7 @@ macro_rules! for_each_command {
             ClusterDelslots => cluster_changes::slots, CLUSTER_DELSLOTS;
             ClusterDelslotsrange => cluster_changes::slots, CLUSTER_DELSLOTSRANGE;
             ClusterFailover => cluster_changes::failover, CLUSTER_FAILOVER;
+            ClusterFailovers => cluster_health::failovers, CLUSTER_FAILOVERS;
             ClusterForget => cluster_changes::forget, CLUSTER_FORGET;
             ClusterGetkeysinslot => cluster::getkeysinslot, CLUSTER_GETKEYSINSLOT;
             ClusterHealth => cluster_health::health, CLUSTER_HEALTH;
@@ -388,6 +389,7 @@ macro_rules! for_each_command {
             Pinion => pinion::container, PINION;
             PinionShards => pinion::shards, PINION_SHARDS;
             PinionMoveShard => pinion::move_shard, PINION_MOVE_SHARD;
+            PinionDrain => pinion::rebalance, PINION_DRAIN;
             PinionExpectSlots => slot_moves::expect_slots, PINION_EXPECT_SLOTS;
             PinionExport => slot_moves::export, PINION_EXPORT;
             PinionHoldSlots => slot_moves::hold_slots, PINION_HOLD_SLOTS;
@@ -396,7 +398,11 @@ macro_rules! for_each_command {
             PinionNodes => pinion::nodes, PINION_NODES;
             PinionPeer => pinion::peer, PINION_PEER;
             PinionPlanNodes => pinion::plan_nodes, PINION_PLAN_NODES;
+            PinionRebalance => pinion::rebalance, PINION_REBALANCE;
+            PinionReleased => slot_moves::released, PINION_RELEASED;
             PinionSetNodes => pinion::set_nodes, PINION_SET_NODES;
+            PinionTrackSlots => slot_moves::track_slots, PINION_TRACK_SLOTS;
+            PinionUnsentKeys => slot_moves::unsent_keys, PINION_UNSENT_KEYS;
             PinionHelp => pinion::help, PINION_HELP;
             Wait => pause::wait, WAIT;
             Shutdown => shutdown::shutdown, SHUTDOWN;

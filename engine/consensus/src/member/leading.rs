@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::UNIX_EPOCH;
 
 use cluster::{Change, Grant, NodeId, Report, Supervisor, View, choose_voters};
 use openraft::async_runtime::WatchReceiver;
@@ -15,7 +17,8 @@ impl Member {
     pub(crate) fn hear(&self, id: NodeId, report: Report) -> Option<Grant> {
         let current = self.current()?;
         let metrics = current.raft.metrics().borrow_watched().clone();
-        if metrics.state != ServerState::Leader {
+        if metrics.state != ServerState::Leader || metrics.current_term == self.0.resigned_term.load(Ordering::Relaxed)
+        {
             *lock(&self.0.supervisor) = None;
             return None;
         }
@@ -47,8 +50,11 @@ impl Member {
             let supervised = lock(&self.0.supervisor).as_ref().map(|(_, rules)| rules.decide(&view, now));
             let Some(decision) = supervised else { continue };
             match decision {
-                Some(change) => {
-                    tracing::info!("the cluster changes: {change}{}", self.tell_loss(&change));
+                Some(mut change) => {
+                    if let Change::Failover { loss, .. } = &mut change {
+                        loss.at_ms = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
+                    }
+                    tracing::info!("the cluster changes: {change}");
                     match self.write(change).await {
                         Ok(Err(why)) => tracing::warn!("that was not possible: {why}"),
                         Err(status) => tracing::warn!("that was not possible: {}", status.message()),
@@ -65,17 +71,23 @@ impl Member {
         }
     }
 
-    /// What may be lost by a failover.
-    fn tell_loss(&self, change: &Change) -> String {
-        let Change::Failover { master, replica, .. } = change else { return String::new() };
-        let now = self.0.began.elapsed();
-        match lock(&self.0.supervisor).as_ref().and_then(|(_, rules)| rules.lag(*master, *replica, now)) {
-            Some((bytes, since)) => format!(
-                "; it lacked {bytes} bytes of changes {} ms ago, and may lack what was written since",
-                since.as_millis()
-            ),
-            None => "; what it lacks is not known".to_owned(),
-        }
+    /// Has another voter lead at once, if this node does: otherwise the others would first have to miss it.
+    pub(super) async fn resign(&self) -> Result<(), String> {
+        let Some(current) = self.current() else { return Ok(()) };
+        let (metrics, view) = (current.raft.metrics().borrow_watched().clone(), Arc::clone(&current.views.borrow()));
+        let members = metrics.membership_config.membership();
+        let is_up = |id: &u64| members.get_node(id).and_then(|it| view.node(it.node)).is_some_and(|node| !node.is_down);
+        let others = members.voter_ids().filter(|id| *id != current.id).filter(is_up);
+        let matched = |id: &u64| *metrics.replication.as_ref()?.get(id)?;
+        let heard = |id: &u64| *metrics.heartbeat.as_ref()?.get(id)?;
+        let successor = others.max_by_key(|id| (matched(id), heard(id).map(|at| at.into_inner())));
+        let Some(successor) = successor.filter(|_| metrics.state == ServerState::Leader) else { return Ok(()) };
+        // The successor counts on there being no lease from after its election.
+        self.0.resigned_term.store(metrics.current_term, Ordering::Relaxed);
+        current.raft.trigger().transfer_leader(successor).await.map_err(line)?;
+        let wait = current.raft.wait(Some(self.0.plan.timing.lease));
+        let waited = wait.metrics(|now| now.current_leader.is_some_and(|id| id != current.id), "a successor").await;
+        waited.map(drop).map_err(|_| "no other node has taken the lead".to_owned())
     }
 
     async fn appoint_voters(&self, current: &Current, view: &View) -> Result<(), String> {

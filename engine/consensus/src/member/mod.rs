@@ -5,6 +5,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "leases and patience are told by the host's clock")]
 
+mod address;
 mod health;
 mod joining;
 mod leading;
@@ -12,6 +13,7 @@ mod reporting;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -22,7 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
 
-use crate::links::{self, Links, Secret, Way};
+use crate::links::{self, Addresses, Links, Secret, Way};
 use crate::raft::{self, Applied, Types};
 use crate::service::Service;
 use crate::store::{Machine, Store};
@@ -52,8 +54,11 @@ pub trait Host: Send + Sync + 'static {
     /// The cluster has another view.
     fn obey(&self, view: Arc<View>);
 
-    /// Who leads the nodes that vote, and how many they are.
-    fn note_leader(&self, leader: Option<NodeId>, voter_count: usize);
+    /// Who leads the nodes that vote, how many they are, and how long this node's log is.
+    fn note_leader(&self, leader: Option<NodeId>, voter_count: usize, log_index: u64);
+
+    /// A change that this node proposed was agreed on or refused after so long.
+    fn note_commit(&self, took: Duration);
 
     /// How this node is; `None` until that was measured.
     fn health(&self) -> Option<Health>;
@@ -70,6 +75,8 @@ pub struct Plan {
     pub own: Node,
     /// The epoch of the last view that its data have obeyed.
     pub epoch: u64,
+    /// The same after a restart, and another one for each process that can run beside this one.
+    pub place: u64,
     /// Where it listens for others.
     pub listeners: Vec<TcpListener>,
     /// What all nodes know.
@@ -98,6 +105,10 @@ pub enum Order {
     },
     /// To leave the cluster, and be alone.
     Reset,
+    /// To have another node lead, since this one is about to stop. The sender is dropped when that is done.
+    Resign(std::sync::mpsc::Sender<()>),
+    /// To look for a node at this host, where a seed's name has led to it.
+    Found(NodeId, String),
 }
 
 /// The log that this node has now.
@@ -120,6 +131,10 @@ struct Inner {
     /// The way to the leader that was asked last.
     way: Mutex<Option<(raft::Member, ClusterClient<Way>)>>,
     healths: Mutex<health::Table>,
+    addresses: Addresses,
+    places: Mutex<address::Places>,
+    /// The term in which this node has stopped giving leases, to let another one lead.
+    resigned_term: AtomicU64,
 }
 
 /// See the module.
@@ -160,6 +175,9 @@ impl Member {
             supervisor: Mutex::default(),
             way: Mutex::default(),
             healths: Mutex::default(),
+            addresses: Addresses::default(),
+            places: Mutex::default(),
+            resigned_term: AtomicU64::new(0),
         })))
     }
 
@@ -177,7 +195,7 @@ impl Member {
     ///
     /// # Errors
     /// One line: the disk or the network does not allow it.
-    pub async fn run(self, mut orders: mpsc::UnboundedReceiver<Order>) -> Result<(), String> {
+    pub async fn run(self, orders: mpsc::UnboundedReceiver<Order>) -> Result<(), String> {
         for listener in &self.0.plan.listeners {
             self.listen(listener.try_clone().map_err(line)?)?;
         }
@@ -186,11 +204,19 @@ impl Member {
             Some(joining) => self.finish_joining(&joining).await?,
             None => self.begin(self.0.plan.epoch).await?,
         }
-        let loops = [
-            tokio::spawn(self.clone().keep_reporting()),
-            tokio::spawn(self.clone().keep_leading()),
-            tokio::spawn(self.clone().keep_sharing_health()),
-        ];
+        let loops = [tokio::spawn(self.clone().keep_leading()), tokio::spawn(self.clone().keep_sharing_health())];
+        let ended = tokio::select! {
+            () = self.take_orders(orders) => Ok(()),
+            why = self.keep_reporting() => Err(why),
+        };
+        loops.iter().for_each(tokio::task::JoinHandle::abort);
+        if let Some(current) = self.current() {
+            let _ = current.raft.shutdown().await;
+        }
+        ended
+    }
+
+    async fn take_orders(&self, mut orders: mpsc::UnboundedReceiver<Order>) {
         while let Some(order) = orders.recv().await {
             let outcome = match order {
                 Order::Change(change) => self.propose(change).await.and_then(|applied| applied.map(|_| ())),
@@ -201,16 +227,13 @@ impl Member {
                 }
                 Order::Join { host, port, own } => self.join(host, port, own).await,
                 Order::Reset => self.reset().await,
+                Order::Resign(_done) => self.resign().await,
+                Order::Found(node, host) => self.note_found(node, host),
             };
             if let Err(why) = outcome {
                 tracing::warn!("the cluster stays as it is: {why}");
             }
         }
-        loops.iter().for_each(tokio::task::JoinHandle::abort);
-        if let Some(current) = self.current() {
-            let _ = current.raft.shutdown().await;
-        }
-        Ok(())
     }
 
     fn listen(&self, listener: TcpListener) -> Result<(), String> {
@@ -247,9 +270,10 @@ impl Member {
         lock(&self.0.current).clone()
     }
 
-    /// How long others keep their word to a leader.
+    /// How long others keep their word to a leader. They stand for election within twice this time, so a new leader
+    /// is there before the leases of the last one end.
     fn election_lease(&self) -> Duration {
-        self.0.plan.timing.lease * 6 / 10
+        self.0.plan.timing.lease * 4 / 10
     }
 
     /// The log of this node, for a request that names it.
@@ -284,7 +308,7 @@ impl Member {
         };
         let machine = Machine::open(store.clone()).map_err(line)?;
         let views = machine.views();
-        let links = Links { secret: self.0.secret.clone(), views: views.clone() };
+        let links = Links { secret: self.0.secret.clone(), addresses: self.0.addresses.clone(), views: views.clone() };
         let raft = Raft::new(log.member, Arc::new(self.config()?), links, store, machine).await.map_err(line)?;
         if !raft.is_initialized().await.map_err(line)? && !log.awaits_leader {
             let own = raft::Member {
@@ -324,39 +348,18 @@ impl Member {
         let config = Config {
             cluster_name: "pinion".to_owned(),
             heartbeat_interval: (lease_ms / 10).max(1),
-            election_timeout_min: (lease_ms * 4 / 10).max(2),
+            election_timeout_min: (lease_ms * 15 / 100).max(2),
             election_timeout_max: self.election_lease().as_millis().max(3) as u64,
             install_snapshot_timeout: lease_ms.max(1000),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
             enable_pre_vote: Some(true),
+            // A leader that is heard but hears no answers in time gives no leases: it falls silent, for an election.
+            quorum_loss_probe_interval: Some(lease_ms),
+            // A copy of a leader's files must not lead beside it.
+            enable_leader_restore: Some(false),
             ..Config::default()
         };
         config.validate().map_err(line)
-    }
-
-    /// Tells the others where this node is, if it was elsewhere before. They cannot find it, so it asks them all.
-    async fn describe(self, raft: Raft<Types, Machine>, views: watch::Receiver<Arc<View>>) {
-        let own = &self.0.plan.own;
-        loop {
-            let view = Arc::clone(&views.borrow());
-            let is_at = |known: &Node| {
-                let is_here = own.ip.is_empty() || known.ip == own.ip;
-                is_here && (known.port, known.bus_port, &known.hostname) == (own.port, own.bus_port, &own.hostname)
-            };
-            let Some(known) = view.node(own.id).filter(|known| !is_at(known)) else { return };
-            tracing::debug!("this node was at {}:{} before", known.host(), known.port);
-            let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
-            for (_, member) in membership.nodes().filter(|(_, member)| member.node != own.id) {
-                let member = links::locate(member, &view);
-                let Ok(mut client) = links::client(&member, &self.0.secret) else { continue };
-                let change = Some(codec::change(&Change::Describe { node: own.clone() }));
-                let _ = timeout(self.0.plan.timing.lease, client.propose(wire::ProposeRequest { change })).await;
-            }
-            if membership.nodes().count() == 1 {
-                let _ = self.write(Change::Describe { node: own.clone() }).await;
-            }
-            sleep(self.0.plan.timing.lease / 2).await;
-        }
     }
 
     /// Hands each view to the data, as long as this log is the node's.
@@ -384,7 +387,7 @@ impl Member {
         }
         let member = metrics.membership_config.membership().get_node(&leader).ok_or_else(unknown)?;
         let view = Arc::clone(&current.views.borrow());
-        Ok(Some(links::locate(member, &view)))
+        Ok(Some(self.0.addresses.locate(member, &view)))
     }
 
     /// A client for the leader. After a failure another one is made: its connection may be to a host that is gone.
@@ -400,7 +403,7 @@ impl Member {
 
     /// Has the nodes agree on a change, or refuse it. An error: nobody knows which.
     async fn propose(&self, change: Change) -> Result<Applied, String> {
-        let until = Instant::now() + CHANGE_WITHIN;
+        let began = Instant::now();
         loop {
             let outcome = match self.leader() {
                 Ok(None) => self.write(change.clone()).await.map_err(|status| status.message().to_owned()),
@@ -408,8 +411,11 @@ impl Member {
                 Err(why) => Err(why),
             };
             match outcome {
-                Ok(applied) => return Ok(applied),
-                Err(why) if Instant::now() >= until => return Err(why),
+                Ok(applied) => {
+                    self.0.host.note_commit(began.elapsed());
+                    return Ok(applied);
+                }
+                Err(why) if began.elapsed() >= CHANGE_WITHIN => return Err(why),
                 Err(_) => sleep(RETRY_AFTER).await,
             }
         }
@@ -417,7 +423,7 @@ impl Member {
 
     async fn ask_leader(&self, leader: &raft::Member, change: &Change) -> Result<raft::Applied, String> {
         let mut client = self.client_of(leader)?;
-        let request = wire::ProposeRequest { change: Some(codec::change(change)) };
+        let request = wire::ProposeRequest { change: Some(codec::change(change)), place: self.0.plan.place };
         let reply = timeout(self.0.plan.timing.lease, client.propose(request)).await.map_err(line)?;
         let reply = reply.map_err(|status| status.message().to_owned())?.into_inner();
         Ok(if reply.refusal.is_empty() { Ok(reply.epoch) } else { Err(reply.refusal) })
@@ -426,7 +432,9 @@ impl Member {
     /// Appends a change to the log, as the leader.
     pub(crate) async fn write(&self, change: Change) -> Result<raft::Applied, Status> {
         let current = self.current().ok_or_else(|| Status::unavailable("this node is joining a cluster"))?;
-        let written = current.raft.client_write(change).await;
+        // A leader that is cut off would wait for ever.
+        let written = timeout(CHANGE_WITHIN, current.raft.client_write(change)).await;
+        let written = written.map_err(|_| Status::unavailable("most of the nodes that vote do not answer"))?;
         written.map(|response| response.data).map_err(|error| Status::unavailable(error.to_string()))
     }
 }

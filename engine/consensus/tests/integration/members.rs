@@ -24,6 +24,7 @@ struct Data {
     has_halted: bool,
     offset: u64,
     voter_count: usize,
+    leader: Option<NodeId>,
     healths: Healths,
 }
 
@@ -34,7 +35,13 @@ impl Host for Cores {
     fn report(&self) -> Report {
         let data = self.0.lock().unwrap();
         let epoch = data.view.as_ref().map_or(0, |view| view.epoch());
-        Report { epoch, offset: data.offset, stale_for: Some(Duration::ZERO), has_halted: data.has_halted }
+        Report {
+            epoch,
+            offset: data.offset,
+            stale_for: Some(Duration::ZERO),
+            has_halted: data.has_halted,
+            whole_until_ms: 77,
+        }
     }
 
     fn allow(&self, until: Instant, settled: u64) {
@@ -50,8 +57,11 @@ impl Host for Cores {
         self.0.lock().unwrap().view = Some(view);
     }
 
-    fn note_leader(&self, _: Option<NodeId>, voter_count: usize) {
-        self.0.lock().unwrap().voter_count = voter_count;
+    fn note_commit(&self, _: Duration) {}
+
+    fn note_leader(&self, leader: Option<NodeId>, voter_count: usize, _: u64) {
+        let mut data = self.0.lock().unwrap();
+        (data.leader, data.voter_count) = (leader, voter_count);
     }
 
     fn health(&self) -> Option<Health> {
@@ -83,6 +93,7 @@ impl Running {
             path: folder.path().join("cluster.log"),
             own,
             epoch: 0,
+            place: bus_port.into(),
             listeners: vec![listener],
             password: Some("a secret".to_owned()),
             tls,
@@ -156,5 +167,12 @@ fn three_nodes_agree_and_a_replica_takes_over() {
     wait("the old master is back", || nodes.iter().all(|node| sees(node, &is_back)));
     let views: Vec<_> = nodes.iter().filter_map(Running::view).collect();
     assert!(views.iter().all(|view| view.owner(7).is_some_and(|owner| owner.id == replica)));
+    assert!(views.iter().all(|view| view.failovers.recent[0].loss.from_ms() == Some(77)));
+
+    let leads = |node: &Running| node.cores.0.lock().unwrap().leader == Some(node.id);
+    let mut leader = None;
+    wait("one leads", || nodes.iter().position(leads).inspect(|at| leader = Some(*at)).is_some());
+    nodes[leader.unwrap()].order(Order::Resign(std::sync::mpsc::channel().0));
+    wait("another one leads", || nodes.iter().position(leads).is_some_and(|at| Some(at) != leader));
     nodes.iter_mut().for_each(|node| drop(node.kill()));
 }

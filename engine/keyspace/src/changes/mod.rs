@@ -6,6 +6,7 @@
 //!   flushes, SWAPDB ---------+         +--> watched keys
 //!   keys lost on the SSD ----+         +--> the list of ready keys, if somebody waits for the key
 //!                                      +--> the journal, for those who have copies
+//!                                      +--> the keys that a move of slots has yet to send
 //!                                      +--> a recorder, with the origin
 //!   about to happen ---------------------> a snapshot, which wants what was there
 //! ```
@@ -24,6 +25,7 @@ mod readers;
 mod reminders;
 mod retell;
 mod snapshot;
+mod unsent;
 mod waiters;
 mod watches;
 
@@ -33,6 +35,7 @@ pub(crate) use self::journal::Journal;
 pub use self::journal::{Chunk, request};
 pub use self::news::{Interest, Notice, Stale};
 pub(crate) use self::snapshot::Snapshot;
+pub(crate) use self::unsent::Unsent;
 pub use self::waiters::{ReadyKey, Waiter};
 
 use bytes::Bytes;
@@ -75,6 +78,7 @@ pub(crate) struct Listeners {
     recorder: Option<Recorder>,
     pub journal: Option<Box<Journal>>,
     snapshot: Option<Box<Snapshot>>,
+    pub unsent: Option<Box<Unsent>>,
     /// Somebody wants to know who has caused an event, and what the command calls it.
     is_recorded: bool,
 }
@@ -104,6 +108,12 @@ impl Listeners {
     /// Begins a journal, or ends it.
     pub fn set_journal(&mut self, journal: Option<Journal>) {
         self.journal = journal.map(Box::new);
+        self.recount();
+    }
+
+    /// Begins to note changes of slots that move, or ends that.
+    pub fn set_unsent(&mut self, unsent: Option<Unsent>) {
+        self.unsent = unsent.map(Box::new);
         self.recount();
     }
 
@@ -180,6 +190,9 @@ impl Listeners {
         if self.readers[shard].len() > 0 || self.news.interest.is_any() {
             self.add_news(shard, event, origin);
         }
+        if let Some(unsent) = &mut self.unsent {
+            unsent.note(event);
+        }
         if let Some(recorder) = &mut self.recorder {
             recorder(event, origin);
         }
@@ -213,6 +226,9 @@ impl Listeners {
             self.readers.iter_mut().for_each(Readers::clear);
             self.news.add_flush(flush);
             self.recount();
+        }
+        if let Some(unsent) = &mut self.unsent {
+            unsent.note(event);
         }
         if let Some(recorder) = &mut self.recorder {
             recorder(event, origin);
@@ -251,15 +267,16 @@ impl Listeners {
         [self.read_keys, self.readers.iter().map(|readers| readers.client_count).sum()]
     }
 
-    /// What is noted of clients that have read, of keys on SSDs and for a snapshot, in bytes.
+    /// What is noted of clients that have read, of keys on SSDs and for a snapshot or a move, in bytes.
     #[inline]
     pub fn reader_bytes(&self) -> usize {
-        if self.read_keys == 0 && self.tiers.is_empty() && self.snapshot.is_none() {
+        if self.read_keys == 0 && self.tiers.is_empty() && self.snapshot.is_none() && self.unsent.is_none() {
             return 0;
         }
-        let snapshot_bytes = self.snapshot().map_or(0, Snapshot::held_bytes);
+        let unsent_bytes = self.unsent.as_ref().map_or(0, |unsent| unsent.held_bytes);
+        let copy_bytes = self.snapshot().map_or(0, Snapshot::held_bytes) + unsent_bytes;
         let reminder_bytes = self.reminders.iter().map(|reminders| reminders.held_bytes).sum::<usize>();
-        self.readers.iter().map(|readers| readers.held_bytes).sum::<usize>() + reminder_bytes + snapshot_bytes
+        self.readers.iter().map(|readers| readers.held_bytes).sum::<usize>() + reminder_bytes + copy_bytes
     }
 
     /// When the first item expires that left memory for an SSD, as far as somebody wants to hear of it.
@@ -430,7 +447,13 @@ impl Listeners {
         let awaited_keys = self.waiters.iter().map(Waiters::len).sum::<usize>();
         self.read_keys = self.readers.iter().map(Readers::len).sum();
         let is_copied = self.journal.is_some();
-        let others = [self.recorder.is_some(), self.news.interest.is_any(), self.snapshot.is_some(), is_copied];
+        let others = [
+            self.recorder.is_some(),
+            self.news.interest.is_any(),
+            self.snapshot.is_some(),
+            self.unsent.is_some(),
+            is_copied,
+        ];
         let others = others.map(usize::from).iter().sum::<usize>();
         self.count = self.watched_keys() + awaited_keys + self.read_keys + self.tiers.len() + others;
         self.is_recorded = is_copied || self.recorder.is_some() || self.news.interest.is_in_origins();

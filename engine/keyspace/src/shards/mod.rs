@@ -19,6 +19,7 @@ mod journal;
 mod news;
 mod room;
 mod shard;
+mod slots;
 mod snapshot;
 mod tiers;
 mod waits;
@@ -554,25 +555,6 @@ impl Shards {
     pub fn clear_all(&mut self) {
         (0..DATABASE_COUNT).for_each(|database| self.clear_silently(database));
         self.journal_command(&[b"FLUSHALL"]);
-    }
-
-    /// Removes all keys of some slots from all databases, here and where guests come from.
-    pub fn remove_slots(&mut self, is_gone: impl Fn(u16) -> bool) {
-        let (map, mut found) = (self.slot_map(), Vec::new());
-        self.on_held(|shards| {
-            let owned = (0..SLOT_COUNT).filter(|&position| shards.owner(position) == shards.core);
-            for position in owned.filter(|&position| is_gone(map.slot_at(position))) {
-                for keyspace in shards.databases {
-                    let add = |key: &[u8], _: &Item<'_>| found.push((keyspace, key.to_vec()));
-                    shards.shard(position).store().scan_slot(keyspace, position, usize::MAX, add);
-                }
-            }
-        });
-        for (keyspace, bytes) in found {
-            let key = Key { keyspace, place: self.place(&bytes), bytes: &bytes };
-            // Nothing is added that could be refused.
-            let _ = self.commit(Change::Remove { key });
-        }
     }
 
     /// Empties a database without a word to those who have copies.

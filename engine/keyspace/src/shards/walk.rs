@@ -14,7 +14,7 @@ const RANDOM_PICKS: u64 = 16;
 const RANDOM_WALK: usize = 1000;
 
 /// A cursor is slot, then 32 bits of hash.
-const CURSOR_SLOT_SHIFT: u32 = 32;
+pub(super) const CURSOR_SLOT_SHIFT: u32 = 32;
 
 fn slot_of_cursor(cursor: u64) -> Option<u16> {
     u16::try_from(cursor >> CURSOR_SLOT_SHIFT).ok().filter(|&slot| slot < SLOT_COUNT)

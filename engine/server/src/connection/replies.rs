@@ -78,6 +78,9 @@ enum Slot<J> {
     Ready(Part),
 }
 
+/// What stood behind the front job: messages, and other jobs.
+pub struct Behind<J>(Vec<(Encoded, Option<J>)>);
+
 /// The reply to a request whose parts run on several cores.
 #[derive(Debug, Default)]
 struct Sum {
@@ -357,6 +360,30 @@ impl<J> Replies<J> {
         self.jobs -= 1;
         self.out.append(&mut reply);
         self.release();
+    }
+
+    /// Takes out what stands behind the front job, so that parts of its request can take places before it.
+    pub fn take_behind(&mut self) -> Behind<J> {
+        self.slots.extend(self.early.close().map(Slot::Ready));
+        self.jobs = 1;
+        let taken = self.slots.drain(1..).map(|slot| {
+            let mut encoded = Encoded::default();
+            match slot {
+                Slot::Waiting(job) => return (encoded, Some(job)),
+                Slot::Ready(part) => self.early.take(part, &mut encoded),
+                Slot::Away { .. } | Slot::Sum(_) => unreachable!("behind a job nothing begins"),
+            }
+            (encoded, None)
+        });
+        Behind(taken.collect())
+    }
+
+    /// Puts it back at the end.
+    pub fn put_behind(&mut self, behind: Behind<J>) {
+        for (mut encoded, job) in behind.0 {
+            self.tail().append(&mut encoded);
+            job.into_iter().for_each(|job| self.wait_for(job));
+        }
     }
 
     /// The connection closes behind what has run: nothing that waits behind it may.

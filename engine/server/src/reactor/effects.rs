@@ -65,7 +65,8 @@ fn apply_all(node: &mut Node) {
             }
             Effect::Meet { host, port } => propose(node, Proposal::Meet(host, port)),
             Effect::ChangeCluster(change) => propose(node, Proposal::Change(change)),
-            Effect::MoveSlots { from, to, slots } => propose(node, Proposal::MoveSlots { from, to, slots }),
+            Effect::MoveSlots(change, moves) => propose(node, Proposal::MoveSlots(change, moves)),
+            Effect::HandOver(heir) => propose(node, Proposal::HandOver(heir)),
             Effect::TakeOver => propose(node, Proposal::TakeOver),
             Effect::ResetNode => propose(node, Proposal::Reset),
             Effect::Broadcast(words) => peers::broadcast(node, &words),

@@ -34,6 +34,8 @@ pub enum News {
     Mark(Mark),
     /// A new replica.
     Newcomer(OwnedFd, Newcomer),
+    /// Asks for the host and port of a replica, or of this one, once it has all that came before.
+    Heir(Option<(String, u16)>, Sender<(String, u16)>),
     /// All that came before is to be in the append-only file. The answer says where that is; `None`: it lacks some.
     Files(Sender<Option<LogFiles>>),
 }

@@ -114,7 +114,7 @@ pub fn run(node: &mut Node) {
         node.cache.obey_order(master);
     }
     if let Some(view) = node.viewing.take()
-        && let Err(why) = node.cache.obey_view((*view).clone())
+        && let Err(why) = node.cache.obey_view(Arc::clone(&view))
     {
         tracing::debug!("the cluster's new map has to wait: {why}");
         node.viewing = Some(view);

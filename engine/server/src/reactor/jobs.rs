@@ -13,6 +13,7 @@ use crate::reactor::effects;
 use crate::reactor::exchange;
 use crate::reactor::loans::Want;
 use crate::reactor::node::Node;
+use crate::reactor::spread;
 
 /// Runs one slice of every connection's front job; those that wait run when they are woken. After the moment of the
 /// last snapshot none does: the server ends without them, or goes on.
@@ -40,6 +41,11 @@ pub(crate) fn run_front(node: &mut Node, index: u32) {
     if connection.state == State::Closing || connection.is_doomed {
         return;
     }
+    if node.links.is_hushed && node.cache.is_clustered() && connection.replies.job().is_some_and(|it| it.is_postponed())
+    {
+        // It may send parts to other cores, and nothing may be under way.
+        return node.jobs.push(index);
+    }
     if let Some(prepared) = connection.replies.job().and_then(|job| job.held_back()) {
         bring_up_to_date(node, index, &prepared);
     }
@@ -54,6 +60,10 @@ pub(crate) fn run_front(node: &mut Node, index: u32) {
     connection.is_parked = matches!(state, JobState::Parked | JobState::Asleep);
     // While the server stops, what it waits for may never come, unless that is a disk.
     connection.is_doomed |= node.stopping && connection.is_parked && !job.is_fetching();
+    if let Some(rest) = job.take_spread() {
+        spread::resume(node, index, encoded, &rest);
+        return effects::apply(node);
+    }
     match state {
         JobState::More => {
             node.jobs.push(index);

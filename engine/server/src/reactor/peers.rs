@@ -17,7 +17,7 @@ use std::net::TcpStream;
 use std::os::fd::IntoRawFd;
 
 use cache::RemoteReply;
-use cluster::{Change, NodeId};
+use cluster::{Change, Move, NodeId};
 use memchr::memchr;
 use protocol::memcache::split_value;
 use protocol::resp::reply::skip_reply;
@@ -72,19 +72,14 @@ pub enum Proposal {
     Meet(String, u16),
     /// A step from the view that they know.
     Change(Change),
-    /// A master hands slots to another one, with their items.
-    MoveSlots {
-        /// The one.
-        from: NodeId,
-        /// The other.
-        to: NodeId,
-        /// The slots.
-        slots: Vec<u16>,
-    },
+    /// Masters hand slots to others, with their items, once the nodes have agreed on the change, if there is one.
+    MoveSlots(Option<Change>, Vec<Move>),
     /// This replica takes the place of its master once it has all data.
     TakeOver,
-    /// One of this master's replicas takes its place once it has all data.
-    HandOver,
+    /// The replica at this host and port, or any, takes this master's place once it has all data.
+    HandOver(Option<(String, u16)>),
+    /// This node hands over what others need, since it is about to stop.
+    Leave,
     /// This node leaves its cluster.
     Reset,
 }

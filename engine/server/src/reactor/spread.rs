@@ -63,6 +63,22 @@ pub fn execute(node: &mut Node, index: u32, prepared: &Prepared, request: Reques
     }
 }
 
+/// The same in the place of the front job, which held the request back and has written the `head` of its reply.
+#[cold]
+pub fn resume(node: &mut Node, index: u32, head: Encoded, (prepared, words, whole): &(Prepared, Vec<Vec<u8>>, Spread)) {
+    let Some(connection) = node.connections.at(index) else { return };
+    let behind = connection.replies.take_behind();
+    connection.replies.job_done(head);
+    let args: Vec<Arg<'_>> = words.iter().map(|word| Arg::new(word)).collect();
+    execute(node, index, prepared, Request::new(&args), whole);
+    if let Some(connection) = node.connections.at(index) {
+        connection.replies.put_behind(behind);
+    }
+    node.front_has_changed(index);
+    node.mark_dirty(index);
+    node.recharge(index);
+}
+
 /// Routes parts, and fetches what those for this core need.
 fn prepare(node: &mut Node, index: u32, whole: &Prepared, keys: &[Arg<'_>], parts: &mut Vec<(CoreId, Prepared)>) {
     parts.clear();

@@ -7,7 +7,7 @@
 //!   pinion-follow  a master --> cores
 //!   pinion-cluster other nodes <-> cores
 //!   pinion-seeds   finds the nodes that are named
-//!   pinion-moves   slots and their items --> other nodes
+//!   pinion-moves   slots and their items --> other nodes, or all of them to a replica
 //! ```
 
 use std::sync::Arc;
@@ -93,15 +93,15 @@ impl Companions {
             .as_ref()
             .map(|clustering| consensus::open(common, clustering, &settings, posts[0].clone(), has_ended(common)));
         let (consensus, orders) = opened.transpose()?.unzip();
-        let appoint = orders.clone().zip(common.clustering.clone()).map(|(orders, it)| consensus::appoint(orders, it));
         // Behind the loader, which may shorten the last file.
         let log = manifest.map(|manifest| aof::Log::open(manifest, true)).transpose();
         let log = log.map_err(|error| {
             format!("cannot write the append-only file, or a file that its manifest names is missing: {error}")
         })?;
         let (post, saves) = (posts[0].clone(), common.saves.clone());
-        let links = feed::Links { post, saves, log, appoint, has_ended: has_ended(common) };
-        let feed::Feeds { feeder, ways, desk } = feed::feeds(core_count, common.feeding.clone(), live.clone(), links)?;
+        let links = feed::Links { post, saves, log, has_ended: has_ended(common) };
+        let feed::Feeds { feeder, ways, aside, desk } =
+            feed::feeds(core_count, common.feeding.clone(), live.clone(), links)?;
         let (writer, outlets) = saves::outlets(core_count, common.saves.clone(), live.clone(), desk);
         let (loader, intakes) = match loader {
             Some((loader, intakes)) => (Some(loader), intakes.into_iter().map(Some).collect()),
@@ -114,14 +114,15 @@ impl Companions {
         });
         let (task, tasks) = mpsc::channel();
         let mover = orders.clone().zip(common.clustering.clone()).map(|(orders, clustering)| {
-            let mover = moves::Mover { clustering, live: live.clone(), orders, tasks, has_ended: has_ended(common) };
-            start_thread("pinion-moves", move || mover.run())
+            let (live, feeding, has_ended) = (live.clone(), common.feeding.clone(), has_ended(common));
+            let mover = moves::Mover { clustering, live, orders, feeding, feed: aside, has_ended };
+            start_thread("pinion-moves", move || mover.run(&tasks))
         });
         let ends = outlets.into_iter().zip(ways).zip(mailboxes).zip(intakes);
         let is_possible = can_take_connections(&live.settings());
         let wires = ends.zip(&posts).map(|((((outlet, feed), mailbox), intake), post)| {
             let (post, live, clustering) = (post.clone(), live.clone(), common.clustering.clone());
-            let (orders, tasks) = (orders.clone(), Some(task.clone()));
+            let (orders, tasks) = (orders.clone(), task.clone());
             let connector = Connector { post, live, clustering, orders, tasks };
             let connect = is_possible.then(|| Box::new(connector) as Box<dyn Connect>);
             Wires { outlet, feed, post: mailbox, connect, intake, replays }
@@ -155,6 +156,7 @@ impl Companions {
         let _ = self.seeker.map(JoinHandle::join);
         let _ = self.mover.map(JoinHandle::join);
         let _ = self.consensus.map(JoinHandle::join);
+        common.clustering.iter().for_each(|clustering| clustering.registry().finish());
         loaded.map_err(|_| "a thread has panicked".to_owned())?
     }
 }

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use ::cluster::{Change, Health, Healths, NodeId, Report, Timing, View};
+use ::cluster::{Health, Healths, NodeId, Report, Timing, View};
 use ::consensus::{Host, Member, Order, Plan, Tls};
-use cache::{Clustering, Feeding, Following};
+use cache::{Clustering, Feeding, FollowFigures, Following};
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::sleep;
@@ -24,8 +24,8 @@ use tokio::time::sleep;
 use crate::pace::clock::{Clock, HostClock};
 use crate::reactor::follow::Post;
 use crate::runtime::core::Common;
-use crate::runtime::feed::Appoint;
 use crate::runtime::listen::{self, TcpOptions};
+use crate::runtime::storage;
 use crate::settings::Settings;
 
 /// How soon it is seen that the server has ended.
@@ -40,50 +40,50 @@ struct Cores {
     feeding: Feeding,
     first: Sender<Post>,
     clock: HostClock,
-    /// It was started as the master of slots: a replica may have more of their items.
-    lacks_items: AtomicBool,
+    /// It has had a lease as a master since it was started. Before, a replica may have more of its items.
+    has_served: AtomicBool,
+    has_asked_as_master: AtomicBool,
 }
 
 impl Cores {
     /// For whoever spreads clients over the nodes.
     fn note_readiness(&self) {
         let figures = self.following.figures();
-        let is_leased = || self.clustering.leased_until_us() > self.clock.clone().now().mono_us;
-        self.clustering.set_ready(if figures.master.is_some() { figures.is_connected } else { is_leased() });
+        let is_leased = self.clustering.leased_until_us() > self.clock.clone().now().mono_us;
+        let is_drained = self.clustering.standing().myself().weight == 0;
+        self.clustering.figures().is_ready =
+            if figures.master.is_some() { figures.is_connected } else { is_leased && !is_drained };
     }
 }
 
 impl Host for Cores {
     fn report(&self) -> Report {
         self.note_readiness();
-        let epoch = self.clustering.standing().view.epoch();
+        let standing = self.clustering.standing();
+        let (epoch, is_master) = (standing.view.epoch(), standing.myself().master.is_none());
+        self.has_asked_as_master.store(is_master, Ordering::Relaxed);
+        if is_master {
+            let has_items = self.has_served.load(Ordering::Relaxed) || self.following.has_had_copy();
+            let (offset, stale_for) = (self.feeding.figures().offset, has_items.then_some(Duration::ZERO));
+            return Report { epoch, offset, stale_for, ..Report::default() };
+        }
         let figures = self.following.figures();
-        if figures.master.is_none() {
-            let stale_for = (!self.lacks_items.load(Ordering::Relaxed)).then_some(Duration::ZERO);
-            return Report { epoch, offset: self.feeding.figures().offset, stale_for, has_halted: false };
-        }
-        if figures.is_connected {
-            // What it lacked its master has brought.
-            self.lacks_items.store(false, Ordering::Relaxed);
-        }
-        let now_ms = self.clock.clone().now().unix_ms;
-        let down_for = Some(figures.down_since_ms).filter(|since| *since > 0).map(|since| now_ms.saturating_sub(since));
-        let stale_for = match (figures.is_connected, figures.is_copying) {
-            (true, _) => Some(Duration::ZERO),
-            (false, true) => None,
-            (false, false) => down_for.map(Duration::from_millis),
-        };
-        Report { epoch, offset: figures.offset, stale_for, has_halted: figures.has_halted }
+        let down_for = Duration::from_millis(self.clock.clone().now().unix_ms.saturating_sub(figures.down_since_ms));
+        let had_all = figures.offset > 0 && !figures.replication_id.is_empty();
+        let stale_for = if figures.is_connected { Some(Duration::ZERO) } else { had_all.then_some(down_for) };
+        let FollowFigures { offset, has_halted, whole_until_ms, .. } = figures;
+        Report { epoch, offset, stale_for, has_halted, whole_until_ms }
     }
 
     fn allow(&self, until: Instant, settled: u64) {
-        if !self.clustering.standing().myself().slots.is_empty() {
+        if self.has_asked_as_master.load(Ordering::Relaxed) {
             // It serves what it has: no replica has more.
-            self.lacks_items.store(false, Ordering::Relaxed);
+            self.has_served.store(true, Ordering::Relaxed);
         }
+        // In this order a pause between both readings shortens the lease.
+        let now_us = self.clock.clone().now().mono_us;
         #[allow(clippy::disallowed_methods, reason = "the lease is told by this clock")]
         let left = until.saturating_duration_since(Instant::now());
-        let now_us = self.clock.clone().now().mono_us;
         self.clustering.allow(now_us + left.as_micros() as u64, settled);
     }
 
@@ -97,9 +97,13 @@ impl Host for Cores {
         self.clustering.announce();
     }
 
-    fn note_leader(&self, leader: Option<NodeId>, voter_count: usize) {
+    fn note_leader(&self, leader: Option<NodeId>, voter_count: usize, log_index: u64) {
         let mut figures = self.clustering.figures();
-        (figures.leader, figures.voter_count) = (leader, voter_count);
+        (figures.leader, figures.voter_count, figures.log_index) = (leader, voter_count, log_index);
+    }
+
+    fn note_commit(&self, took: Duration) {
+        self.clustering.figures().commits.add(took);
     }
 
     fn health(&self) -> Option<Health> {
@@ -111,21 +115,10 @@ impl Host for Cores {
     }
 }
 
-/// Has the nodes make a replica of this one the master in its place.
-pub fn appoint(orders: UnboundedSender<Order>, clustering: Clustering) -> Appoint {
-    Box::new(move |host, port| {
-        let standing = clustering.standing();
-        let replicas = || standing.view.replicas_of(standing.own).filter(|replica| replica.port == port);
-        // It may be known by another address than it comes from.
-        let replica = replicas().find(|replica| replica.host() == host).or_else(|| replicas().next());
-        let change = |replica: NodeId| Change::Failover { master: standing.own, replica, is_down: false };
-        replica.is_some_and(|replica| orders.send(Order::Change(change(replica.id))).is_ok())
-    })
-}
-
 /// What is to run on the thread.
 pub struct Consensus {
     member: Member,
+    clustering: Clustering,
     orders: UnboundedReceiver<Order>,
     has_ended: Box<dyn Fn() -> bool + Send>,
 }
@@ -142,6 +135,13 @@ pub fn tls(settings: &Settings) -> Result<Option<Tls>, String> {
         }
         _ => Ok(None),
     }
+}
+
+/// Two processes cannot listen on the same address and port of one kernel's network.
+fn place(settings: &Settings) -> u64 {
+    let network = std::fs::read_link("/proc/self/ns/net").ok();
+    let place = format!("{:?} {network:?} {:?} {}", storage::boot_id(), settings.bind, settings.port);
+    xxhash_rust::xxh3::xxh3_64(place.as_bytes())
 }
 
 /// Opens the log of this node and its port for others.
@@ -168,6 +168,7 @@ pub fn open(
         path: settings.dir.join(Path::new(&settings.cluster_config_file).with_extension("log")),
         own: clustering.standing().myself().clone(),
         epoch: clustering.standing().view.epoch(),
+        place: place(settings),
         listeners,
         password: settings.masterauth.expose().or_else(|| settings.requirepass.expose()).map(str::to_owned),
         tls: tls(settings)?,
@@ -179,11 +180,12 @@ pub fn open(
         feeding: common.feeding.clone(),
         first,
         clock: common.clock.clone(),
-        lacks_items: AtomicBool::new(!clustering.standing().myself().slots.is_empty()),
+        has_served: AtomicBool::new(false),
+        has_asked_as_master: AtomicBool::new(false),
     };
     let member = Member::open(plan, Box::new(cores))?;
     let (order, orders) = unbounded_channel();
-    Ok((Consensus { member, orders, has_ended }, order))
+    Ok((Consensus { member, clustering: clustering.clone(), orders, has_ended }, order))
 }
 
 impl Consensus {
@@ -206,6 +208,7 @@ impl Consensus {
                 },
             }
         });
+        self.clustering.figures().is_ready = false;
         // Nothing is lost that was acknowledged.
         runtime.shutdown_background();
     }

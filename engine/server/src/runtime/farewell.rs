@@ -10,13 +10,10 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
-use cache::Clustering;
-
 use crate::reactor::effects::propose;
 use crate::reactor::node::{Node, StopOrder};
 use crate::reactor::peers::Proposal;
 use crate::reactor::saves;
-use crate::runtime::peers::HAND_OVER_MS_MAX;
 
 const SERVING: u8 = 0;
 const SAVING: u8 = 1;
@@ -24,17 +21,11 @@ const ENDING: u8 = 2;
 const HANDING_OVER: u8 = 3;
 
 /// How long a replica and the cluster may take, in microseconds.
-const HAND_OVER_US_MAX: u64 = (HAND_OVER_MS_MAX + 2000) * 1000;
+const HAND_OVER_US_MAX: u64 = 8_000_000;
 
-/// True if this node serves slots of a cluster.
-fn has_slots(node: &Node) -> bool {
-    let has_some = |clustering: &Clustering| !clustering.standing().myself().slots.is_empty();
-    node.cache.clustering().is_some_and(has_some)
-}
-
-/// True if a replica can take this node's slots over.
-fn has_heir(node: &Node) -> bool {
-    has_slots(node) && node.cache.feeding().figures().replicas.iter().any(|replica| replica.state == "online")
+/// True if other nodes may need this one.
+fn has_peers(node: &Node) -> bool {
+    node.peers.connect.is_some() && !node.cache.other_nodes().is_empty()
 }
 
 /// See the module.
@@ -67,17 +58,17 @@ impl Farewell {
         let is_first = node.links.core().index() == 0;
         match self.stage.load(Ordering::Acquire) {
             ENDING => true,
-            SERVING if is_first && self.hands_over_until_us.load(Ordering::Relaxed) == 0 && has_heir(node) => {
-                tracing::info!("a replica takes over before the server ends; a second signal ends it at once");
+            SERVING if is_first && self.hands_over_until_us.load(Ordering::Relaxed) == 0 && has_peers(node) => {
+                tracing::info!("other nodes take over before the server ends; a second signal ends it at once");
                 let until_us = node.now.mono_us + HAND_OVER_US_MAX;
                 self.hands_over_until_us.store(until_us, Ordering::Relaxed);
-                propose(node, Proposal::HandOver);
+                propose(node, Proposal::Leave);
                 self.stage.store(HANDING_OVER, Ordering::Release);
                 false
             }
             HANDING_OVER if is_first => {
                 let is_late = node.now.mono_us >= self.hands_over_until_us.load(Ordering::Relaxed);
-                if is_late || !has_slots(node) {
+                if is_late || node.cache.clustering().is_none_or(|clustering| !clustering.figures().is_leaving) {
                     self.stage.store(SERVING, Ordering::Release);
                 }
                 false

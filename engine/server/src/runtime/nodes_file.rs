@@ -2,18 +2,25 @@
 //!
 //! Invariants
 //! - The file is whole at any time. The next one is written beside it, synced, and renamed.
-//! - It says what the data of this node have obeyed. The consensus has a file of its own.
+//! - It says what the data of this node have obeyed, or did a moment ago. The consensus has a file of its own.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
 
 use cache::{Clustering, Registry, Standing};
 use cluster::{Change, Node, NodeId, Parsed, View};
 
+use crate::runtime::companions::start_thread;
 use crate::runtime::storage::random_name;
 use crate::settings::Settings;
+
+/// Views that come within this time are written as one.
+const WRITE_AFTER: Duration = Duration::from_millis(100);
 
 struct NodesFile {
     path: PathBuf,
@@ -33,18 +40,21 @@ pub fn open(settings: &Settings) -> Result<Option<Clustering>, String> {
     let path = settings.dir.join(&settings.cluster_config_file);
     let file = NodesFile { path, port: settings.port, announced: settings.cluster_announce_ip };
     let mut standing = file.read()?;
-    standing.view = describe(&standing, settings)?;
+    standing.view = Arc::new(describe(&standing, settings)?);
     let mend = "give this process a folder that it may write to with dir";
     file.write(&standing).map_err(|error| format!("cannot write {}: {error}; {mend}", file.path.display()))?;
-    Ok(Some(Clustering::new(Box::new(file), standing)))
+    let writer = Writer { file: Arc::new(Mutex::new(file)), pending: Arc::default(), is_durable: settings.appendonly };
+    Ok(Some(Clustering::new(Box::new(writer), standing)))
 }
 
 /// The view with this node as others are to reach it now.
 fn describe(standing: &Standing, settings: &Settings) -> Result<View, String> {
     // An address for all interfaces says nothing to others.
     let bound = settings.bind.iter().find(|bind| !bind.optional && !bind.ip.is_unspecified()).map(|bind| bind.ip);
+    let ip = settings.cluster_announce_ip.or(bound).or_else(|| new_address(standing));
     let node = Node {
-        ip: settings.cluster_announce_ip.or(bound).map(|ip| ip.to_string()).unwrap_or_default(),
+        zone: settings.availability_zone.clone(),
+        ip: ip.map(|ip| ip.to_string()).unwrap_or_default(),
         port: settings.port,
         bus_port: settings.bus_port(),
         hostname: settings.cluster_announce_hostname.clone(),
@@ -66,14 +76,14 @@ impl NodesFile {
             Ok(_) | Err(_) => return Ok(self.begin()),
         };
         let mend = "mend the line, or remove the file to begin as an empty node";
-        let Parsed { view, myself, closed } = View::parse(&text).map_err(|why| format!("{name}: {why}; {mend}"))?;
+        let Parsed { view, myself } = View::parse(&text).map_err(|why| format!("{name}: {why}; {mend}"))?;
         let own = myself.or_else(|| self.recognize(&view)).ok_or_else(|| {
             format!(
                 "{name}: no node has an address of this host and port {}; add the flag myself to its line",
                 self.port
             )
         })?;
-        Ok(Standing { closed, ..Standing::new(view, own) })
+        Ok(Standing::new(view, own))
     }
 
     /// A node that knows no other.
@@ -95,20 +105,54 @@ impl NodesFile {
     fn write(&self, standing: &Standing) -> io::Result<()> {
         let temporary = self.path.with_extension("temp");
         let mut file = File::create(&temporary)?;
-        file.write_all(standing.view.file(Some(standing.own), &standing.closed).as_bytes())?;
+        file.write_all(standing.view.file(Some(standing.own)).as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, &self.path)?;
         File::open(self.path.parent().unwrap_or(Path::new(".")))?.sync_all()
     }
 }
 
-impl Registry for NodesFile {
-    fn keep(&self, standing: &Standing) {
-        if let Err(error) = self.write(standing) {
-            let name = self.path.display();
+/// Writes the file on a thread beside the cores: they all stand still while they take a view over.
+#[derive(Clone)]
+struct Writer {
+    // Arc, mutexes: shared with that thread. Whoever has the file writes what is pending.
+    file: Arc<Mutex<NodesFile>>,
+    pending: Arc<Mutex<Option<Arc<Standing>>>>,
+    /// After a crash a slot that the file lacks begins empty, whatever the append-only file has of it.
+    is_durable: bool,
+}
+
+impl Registry for Writer {
+    fn keep(&self, standing: Arc<Standing>, has_gained: bool) {
+        let is_due = self.pending.lock().expect("nobody panics with it").replace(standing).is_some();
+        let writer = self.clone();
+        let later = move || {
+            thread::sleep(WRITE_AFTER);
+            writer.finish();
+        };
+        if has_gained && self.is_durable || !is_due && start_thread("pinion-nodes", later).is_err() {
+            self.finish();
+        }
+    }
+
+    fn finish(&self) {
+        let file = self.file.lock().expect("nobody panics with it");
+        let standing = self.pending.lock().expect("nobody panics with it").take();
+        if let Some(Err(error)) = standing.map(|standing| file.write(&standing)) {
+            let name = file.path.display();
             tracing::error!("cannot write {name}: {error}; give this process a folder that it may write to with dir");
         }
     }
+}
+
+/// The address of this host on the way to the other nodes, if it has lost the one that they know, as a pod does.
+fn new_address(standing: &Standing) -> Option<IpAddr> {
+    let known: IpAddr = standing.myself().ip.parse().ok().filter(|ip| !is_own(*ip))?;
+    let any = if known.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0_u8; 16]) };
+    // Nothing is sent: the kernel only chooses a route.
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((known, standing.myself().port)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 /// True if this host has the address: only then a socket can be bound to it.

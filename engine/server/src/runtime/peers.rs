@@ -2,12 +2,12 @@
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::sync::mpsc::Sender;
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use cache::{Clustering, Standing};
-use cluster::{Node, NodeId, View};
-use consensus::Order;
+use cluster::{Change, Move, NodeId, View};
+use consensus::{Applied, Order};
 use protocol::resp::reply::skip_reply;
 use tokio::sync::mpsc::UnboundedSender;
 use uring::Token;
@@ -21,18 +21,18 @@ use crate::settings::{Live, Settings};
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Answers to them, in bytes: that to HELLO is the longest.
 const ANSWERS_BYTES_MAX: usize = 4096;
-/// How long writers may wait for a replica that is to take over, in milliseconds.
-pub const HAND_OVER_MS_MAX: u64 = 3000;
 /// The lines of a large cluster.
 const VIEW_BYTES_MAX: usize = 4 << 20;
 
-/// Slots that this node is to hand over.
+/// What this node is to hand over.
 #[derive(Debug)]
-pub struct Task {
-    /// To whom.
-    pub to: NodeId,
-    /// The slots.
-    pub slots: Vec<u16>,
+pub enum Task {
+    /// Slots, to another master.
+    Move(Move),
+    /// All its slots, to the replica at this host and port or to any.
+    HandOver(Option<(String, u16)>),
+    /// These, and the lead, since it is about to stop.
+    Leave,
 }
 
 /// Opens the links of one core.
@@ -46,7 +46,7 @@ pub struct Connector {
     /// Takes what the nodes are to agree on.
     pub orders: Option<UnboundedSender<Order>>,
     /// Takes what this node is to hand over.
-    pub tasks: Option<Sender<Task>>,
+    pub tasks: Sender<Task>,
 }
 
 impl Connect for Connector {
@@ -63,62 +63,71 @@ impl Connect for Connector {
     }
 
     fn propose(&mut self, proposal: Proposal) {
-        let Some(orders) = self.orders.clone() else { return };
-        let Some(own) = self.clustering.as_ref().map(|clustering| clustering.standing().own) else { return };
+        let (Some(orders), Some(clustering)) = (self.orders.clone(), &self.clustering) else { return };
+        let (standing, tasks) = (clustering.standing(), self.tasks.clone());
         // What nobody waits for goes on at once, in the order in which it came.
-        let proposal = match proposal {
-            Proposal::Change(change) => return drop(orders.send(Order::Change(change))),
-            Proposal::Reset => return drop(orders.send(Order::Reset)),
-            Proposal::MoveSlots { from, to, slots } if from == own => {
-                return self.tasks.iter().for_each(|tasks| _ = tasks.send(Task { to, slots: slots.clone() }));
+        match proposal {
+            Proposal::Change(change) => _ = orders.send(Order::Change(change)),
+            Proposal::Reset => _ = orders.send(Order::Reset),
+            Proposal::HandOver(heir) => _ = tasks.send(Task::HandOver(heir)),
+            Proposal::Leave => {
+                clustering.figures().is_leaving = true;
+                let _ = tasks.send(Task::Leave);
             }
-            proposal => proposal,
-        };
-        let (live, clustering) = (self.live.clone(), self.clustering.clone());
-        let run = move || {
-            let (settings, Some(clustering)) = (live.settings().clone(), clustering) else { return };
-            let standing = clustering.standing();
-            let ended = match proposal {
-                Proposal::Meet(host, port) => meet(&standing, &host, port, &settings)
-                    .map(|order| order.into_iter().for_each(|order| drop(orders.send(order))))
-                    .map_err(|why| format!("{host}:{port} and this node do not meet: {why}")),
-                Proposal::TakeOver => {
-                    let master = standing.myself().master.and_then(|master| standing.view.node(master));
-                    master.map_or(Ok(()), |master| ask_to_hand_over(master.host(), master.port, true, &settings))
-                }
-                Proposal::HandOver => ask_to_hand_over("localhost", settings.port, false, &settings),
-                Proposal::MoveSlots { from, to, slots } => {
-                    let from = standing.view.node(from);
-                    from.map_or(Ok(()), |from| ask_to_move(from.host(), from.port, (to, &slots), &settings))
-                }
-                Proposal::Change(_) | Proposal::Reset => Ok(()),
-            };
-            if let Err(why) = ended {
-                tracing::warn!("the cluster stays as it is: {why}");
+            Proposal::MoveSlots(None, moves) if moves.iter().all(|it| it.from == standing.own) => {
+                moves.into_iter().for_each(|it| _ = tasks.send(Task::Move(it)));
             }
-        };
-        if let Err(line) = start_thread("pinion-propose", run) {
-            tracing::warn!("the cluster stays as it is: {line}");
+            Proposal::MoveSlots(change, moves) => self.aside(move |settings| {
+                if let Some(change) = change {
+                    agree(&orders, change).ok_or("this node takes no part in its cluster")???;
+                }
+                // One master that does not answer keeps no other from moving.
+                let asked: Vec<_> = moves.iter().map(|it| ask_to_move(&standing.view, it, settings)).collect();
+                asked.into_iter().collect()
+            }),
+            Proposal::Meet(host, port) => self.aside(move |settings| {
+                let met = meet(&standing, &host, port, settings);
+                let order = met.map_err(|why| format!("{host}:{port} and this node do not meet: {why}"))?;
+                order.into_iter().for_each(|order| _ = orders.send(order));
+                Ok(())
+            }),
+            Proposal::TakeOver => self.aside(move |settings| {
+                standing.master().map_or(Ok(()), |master| ask_to_hand_over(&master.host, master.port, settings))
+            }),
         }
     }
 }
 
-/// Has another master hand slots to a third one.
-fn ask_to_move(host: &str, port: u16, (to, slots): (NodeId, &[u16]), settings: &Settings) -> Result<(), String> {
+impl Connector {
+    /// Does what may wait for other nodes on a thread of its own.
+    fn aside(&self, work: impl FnOnce(&Settings) -> Result<(), String> + Send + 'static) {
+        let settings = self.live.settings().clone();
+        let tell = |why: String| tracing::warn!("the cluster stays as it is: {why}");
+        start_thread("pinion-propose", move || work(&settings).unwrap_or_else(tell)).map(drop).unwrap_or_else(tell);
+    }
+}
+
+/// Proposes a change and waits for what becomes of it; `None` if the consensus has ended.
+pub fn agree(orders: &UnboundedSender<Order>, change: Change) -> Option<Result<Applied, String>> {
+    let (answer, answered) = channel();
+    orders.send(Order::ChangeAndTell(change, answer)).ok()?;
+    answered.recv().ok()
+}
+
+/// Has a master hand slots to another one.
+fn ask_to_move(view: &View, Move { from, to, slots }: &Move, settings: &Settings) -> Result<(), String> {
+    let Some((host, port)) = view.node(*from).map(|from| (from.host(), from.port)) else { return Ok(()) };
     let (to, runs) = (to.to_string(), runs(slots));
     let words: Vec<&str> = ["PINION", "MOVE-SLOTS", &to].into_iter().chain(runs.iter().map(String::as_str)).collect();
     let asked = reach(host, port, settings).and_then(|mut stream| ask(&mut stream, &words, ANSWERS_BYTES_MAX));
     asked.map(drop).map_err(|error| format!("{host}:{port} hands no slots over: {error}"))
 }
 
-/// Has a master hand its slots over: to this node, or to whichever replica has all data first.
-fn ask_to_hand_over(host: &str, port: u16, to_me: bool, settings: &Settings) -> Result<(), String> {
+/// Has a master hand its slots over to this node.
+fn ask_to_hand_over(host: &str, port: u16, settings: &Settings) -> Result<(), String> {
     let asked = reach(host, port, settings).and_then(|mut stream| {
-        let own = stream.local_addr()?.ip().to_canonical().to_string();
-        let (listening, timeout) = (settings.port.to_string(), HAND_OVER_MS_MAX.to_string());
-        let heir = if to_me { vec!["TO", &own, &listening] } else { Vec::new() };
-        let words = [&["FAILOVER"], &heir[..], &["TIMEOUT", &timeout]].concat();
-        ask(&mut stream, &words, ANSWERS_BYTES_MAX)
+        let (own, listening) = (stream.local_addr()?.ip().to_canonical().to_string(), settings.port.to_string());
+        ask(&mut stream, &["FAILOVER", "TO", &own, &listening, "TIMEOUT", "3000"], ANSWERS_BYTES_MAX)
     });
     asked.map(drop).map_err(|error| format!("{host}:{port} does not hand over: {error}"))
 }
@@ -135,11 +144,8 @@ pub fn meet(standing: &Standing, host: &str, port: u16, settings: &Settings) -> 
         return Ok(None);
     }
     match (standing.view.nodes().len(), view.nodes()) {
-        (1, nodes) => {
-            let answer = ask(&mut stream, &["CLUSTER", "MYID"], ANSWERS_BYTES_MAX).map_err(line)?;
-            let answer = String::from_utf8_lossy(&answer);
-            let is_met = |node: &&Node| answer.contains(&node.id.to_string());
-            let node = nodes.iter().find(is_met).ok_or("it does not know itself")?;
+        (1, _) => {
+            let node = view.node(ask_id(&mut stream).map_err(line)?).ok_or("it does not know itself")?;
             Ok(Some(Order::Join { host: theirs.to_string(), port: node.bus_port, own: own.to_string() }))
         }
         (_, [_]) => {
@@ -154,9 +160,14 @@ pub fn meet(standing: &Standing, host: &str, port: u16, settings: &Settings) -> 
     }
 }
 
+/// Which node is at the other end.
+pub fn ask_id(stream: &mut TcpStream) -> io::Result<NodeId> {
+    let answer = ask(stream, &["CLUSTER", "MYID"], ANSWERS_BYTES_MAX)?;
+    String::from_utf8_lossy(&answer).lines().find_map(NodeId::parse).ok_or_else(|| io::Error::other("it has no id"))
+}
+
 /// What a node knows of the cluster.
 pub fn ask_view(stream: &mut TcpStream) -> io::Result<View> {
-    stream.set_read_timeout(Some(PATIENCE))?;
     let answer = ask(stream, &["PINION", "NODES"], VIEW_BYTES_MAX)?;
     let text = String::from_utf8_lossy(&answer);
     // Behind the length of the text.
@@ -167,7 +178,9 @@ pub fn ask_view(stream: &mut TcpStream) -> io::Result<View> {
 /// A connection to a node, for commands.
 pub fn reach(host: &str, port: u16, settings: &Settings) -> io::Result<TcpStream> {
     let token = Token { slot: 0, generation: 0 };
-    open(&Wanted { token, host: host.to_owned(), port, speech: Speech::Resp2 }, settings)
+    let stream = open(&Wanted { token, host: host.to_owned(), port, speech: Speech::Resp2 }, settings)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    Ok(stream)
 }
 
 fn open(wanted: &Wanted, settings: &Settings) -> io::Result<TcpStream> {

@@ -10,7 +10,7 @@
 //! - Slots are dealt once, and only when every address of every seed is in the cluster: a node that is not there could
 //!   begin another one.
 //!
-//! Absent on purpose: what a node with slots does. Its seeds have done their part.
+//! Later the seeds serve only to find nodes that have all come back with other addresses.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,11 +19,11 @@ use std::thread;
 use std::time::Duration;
 
 use cache::{Clustering, Standing};
-use cluster::{Change, NodeId, View, appoint, balance, find_master};
+use cluster::{Change, Healths, NodeId, View, appoint, balance_by_memory, find_master};
 use consensus::Order;
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::runtime::peers::{ask_view, meet, reach};
+use crate::runtime::peers::{ask_id, ask_view, meet, reach};
 use crate::settings::{Live, Settings};
 
 /// How often it looks what has changed.
@@ -60,8 +60,9 @@ impl Seeker {
     pub fn run(self) {
         let (settings, mut told) = (self.live.settings().clone(), String::new());
         while !(self.has_ended)() {
-            let pause = match next(&self.clustering.standing(), &settings) {
-                Step::Done => return,
+            let healths = self.clustering.figures().healths.clone();
+            let pause = match next(&self.clustering.standing(), &healths, &settings) {
+                Step::Done => return self.keep_finding(&settings),
                 Step::Order(order) => {
                     let _ = self.orders.send(order);
                     ORDER_WAIT
@@ -77,9 +78,28 @@ impl Seeker {
             thread::sleep(pause);
         }
     }
+
+    /// While this node gets no lease, tells the consensus which node is at which of the seeds' addresses.
+    fn keep_finding(&self, settings: &Settings) {
+        let (mut leased_until_us, mut waited) = (0, Duration::ZERO);
+        while !(self.has_ended)() {
+            thread::sleep(LOOK_EVERY);
+            let before_us = std::mem::replace(&mut leased_until_us, self.clustering.leased_until_us());
+            waited = if before_us == leased_until_us { waited + LOOK_EVERY } else { Duration::ZERO };
+            if waited >= settings.lease() * 2 {
+                waited = Duration::ZERO;
+                for address in find(settings).0.into_iter().take_while(|_| !(self.has_ended)()) {
+                    let host = address.ip().to_string();
+                    if let Ok(id) = reach(&host, address.port(), settings).and_then(|mut stream| ask_id(&mut stream)) {
+                        let _ = self.orders.send(Order::Found(id, host));
+                    }
+                }
+            }
+        }
+    }
 }
 
-fn next(standing: &Standing, settings: &Settings) -> Step {
+fn next(standing: &Standing, healths: &Healths, settings: &Settings) -> Step {
     let (view, myself) = (&standing.view, standing.myself());
     if myself.master.is_some() || !myself.slots.is_empty() {
         return Step::Done;
@@ -89,7 +109,7 @@ fn next(standing: &Standing, settings: &Settings) -> Step {
         return match find_master(view, myself, replicas) {
             Some(master) => Step::Order(Order::Change(Change::Replicate { node: myself.id, master })),
             None => {
-                tracing::info!("this node is in the cluster, and has no slots; PINION PLAN-NODES deals them anew");
+                tracing::info!("this node is in the cluster, and has no slots; PINION REBALANCE gives it its share");
                 Step::Done
             }
         };
@@ -102,8 +122,9 @@ fn next(standing: &Standing, settings: &Settings) -> Step {
     if view.nodes().len() < wanted || !silent.is_empty() {
         return wait_for(view.nodes().len(), wanted, &silent);
     }
+    let is_weighed = view.nodes().iter().all(|node| node.is_down || healths.contains_key(&node.id));
     match view.nodes().iter().map(|node| node.id).min() {
-        Some(first) if first == myself.id => Step::Order(Order::Change(deal(view, replicas))),
+        Some(first) if first == myself.id && is_weighed => Step::Order(Order::Change(deal(view, healths, replicas))),
         _ => Step::Wait("the cluster is complete, and its slots are dealt".to_owned()),
     }
 }
@@ -118,7 +139,12 @@ fn find(settings: &Settings) -> (BTreeSet<SocketAddr>, Vec<String>) {
     let (mut addresses, mut silent) = (BTreeSet::new(), Vec::new());
     for seed in &settings.cluster_seeds {
         match (seed.host.as_str(), seed.port).to_socket_addrs() {
-            Ok(found) => addresses.extend(found.map(|address| SocketAddr::new(address.ip().to_canonical(), seed.port))),
+            Ok(found) => {
+                // A host with both kinds of address is one node.
+                let found = found.map(|address| SocketAddr::new(address.ip().to_canonical(), seed.port));
+                let (four, six): (Vec<_>, Vec<_>) = found.partition(SocketAddr::is_ipv4);
+                addresses.extend(if four.is_empty() { six } else { four });
+            }
             Err(_) => silent.push(seed.host.clone()),
         }
     }
@@ -152,9 +178,9 @@ fn join(standing: &Standing, addresses: &BTreeSet<SocketAddr>, settings: &Settin
 }
 
 /// Masters, their replicas and their slots, for a cluster that has none.
-fn deal(view: &View, replicas: usize) -> Change {
+fn deal(view: &View, healths: &Healths, replicas: usize) -> Change {
     let mut nodes = view.nodes().to_vec();
     appoint(&mut nodes, replicas);
-    balance(&mut nodes);
+    balance_by_memory(&mut nodes, healths);
     Change::Arrange { nodes, epoch: view.epoch() }
 }

@@ -105,6 +105,34 @@ impl Kind for HostName {
     }
 }
 
+/// The name of a zone, or none: one word in a line of nodes.conf.
+pub(super) struct ZoneName;
+
+impl Kind for ZoneName {
+    type Value = String;
+
+    fn parse(&self, text: &str) -> Result<String, Refusal> {
+        match text.len() <= HOST_NAME_BYTES_MAX && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',') {
+            true => Ok(text.to_owned()),
+            false => {
+                Err(Refusal::new("that is no name of a zone", "write one word without commas, such as eu-west-1a"))
+            }
+        }
+    }
+
+    fn show(&self, value: &String) -> String {
+        value.clone()
+    }
+
+    fn shape(&self) -> &'static str {
+        "ZONE"
+    }
+
+    fn example(&self) -> String {
+        "eu-west-1a".into()
+    }
+}
+
 /// Other nodes as HOST:PORT, with commas between them; empty for none.
 pub(super) struct Seeds;
 

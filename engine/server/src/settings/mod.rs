@@ -58,7 +58,7 @@ pub use table::{Change, Setting};
 
 use cache::{EventClasses, Master, Policy, SavePoint};
 use classes::Classes;
-use cluster::{AnnouncedIp, HostName, Seeds};
+use cluster::{AnnouncedIp, HostName, Seeds, ZoneName};
 use cores::CoreList;
 use fixed::{Fixed, NoShare, Only};
 use kind::{Choice, Folder, Folders, Integer, Path, Seconds, Secret, SecretText, Whole, YesNo};
@@ -455,6 +455,10 @@ table::settings! {
 
         /// Replicas of each master in a cluster that begins by its seeds.
         cluster_replicas: u16 = "0" in Whole::<u16>(0..=100), AtStart;
+
+        /// What fails together with this node, such as a rack or a zone of a cloud: replicas and voters are spread over
+        /// zones. Empty names none.
+        availability_zone: String = "" in ZoneName, AtStart;
 
         /// The file in dir that the node keeps its cluster in, in Redis's format. What the nodes have agreed on is in a
         /// file beside it, whose name ends in .log.

@@ -136,8 +136,8 @@ impl Server {
         let log = manifest.map(|manifest| Log::open(manifest, true)).transpose().map_err(|error| error.to_string())?;
         let (sender, post) = mpsc::channel();
         let has_ended = Box::new(|| false);
-        let links = server::runtime::feed::Links { post: sender, saves, log, appoint: None, has_ended };
-        let Feeds { feeder, mut ways, desk } = feeds(1, feeding, live.clone(), links)?;
+        let links = server::runtime::feed::Links { post: sender, saves, log, has_ended };
+        let Feeds { feeder, mut ways, desk, .. } = feeds(1, feeding, live.clone(), links)?;
         let copier = Copier::new(desk, live, 1);
         node.saver.outlet = Some(Box::new(Outbound { copier, saves: node.cache.saves().clone() }));
         node.saver.items_per_tick = ITEMS_PER_STEP;

@@ -12,3 +12,10 @@ pub(crate) const CLUSTER_HEALTH: Spec = Spec {
     complexity: "O(N), N nodes",
     ..CLUSTER
 };
+
+pub(crate) const CLUSTER_FAILOVERS: Spec = Spec {
+    name: "cluster|failovers",
+    summary: "Answers the last failovers, the newest first, and from when on each may have lost writes.",
+    complexity: "O(1)",
+    ..CLUSTER_HEALTH
+};

@@ -56,10 +56,27 @@ pub(crate) const PINION_PEER: Spec = Spec {
 pub(crate) const PINION_PLAN_NODES: Spec = Spec {
     name: "pinion|plan-nodes",
     arity: -3,
-    syntax: "nodes/string [replicas: REPLICAS count/integer]",
+    syntax: "nodes/string [replicas: REPLICAS count/integer] [ring: RING-VNODES vnodes/integer]",
     summary: "Answers these nodes with the slots that they should have, for PINION SET-NODES.",
     complexity: "O(N), N slots",
     ..SUBCOMMAND
+};
+
+pub(crate) const PINION_REBALANCE: Spec = Spec {
+    name: "pinion|rebalance",
+    arity: 2,
+    flags: flag::ADMIN | flag::NOSCRIPT | flag::NO_MULTI,
+    summary: "Gives each master its share of the slots, and answers how many move.",
+    complexity: "O(N), N slots; their items move behind the answer",
+    ..SUBCOMMAND
+};
+
+pub(crate) const PINION_DRAIN: Spec = Spec {
+    name: "pinion|drain",
+    arity: 3,
+    syntax: "node-id",
+    summary: "Sets a master's weight to 0, so that its slots move to the others, and answers how many move.",
+    ..PINION_REBALANCE
 };
 
 pub(crate) const PINION_SET_NODES: Spec = Spec {

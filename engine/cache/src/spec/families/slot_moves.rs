@@ -16,10 +16,10 @@ pub(crate) const CLUSTER_SETSLOT: Spec = Spec {
 
 pub(crate) const PINION_EXPECT_SLOTS: Spec = Spec {
     name: "pinion|expect-slots",
-    arity: -5,
-    syntax: "session/integer first/integer last/integer [first/integer last/integer ...]",
+    arity: -3,
+    syntax: "session/integer [first/integer last/integer [first/integer last/integer ...]]",
     flags: OVER_ALL,
-    summary: "Gets ready for the items of slots that another node hands over.",
+    summary: "Gets ready for the items of slots that another node hands over; without slots that move is off.",
     complexity: "O(N), N keys of these slots here",
     ..SUBCOMMAND
 };
@@ -39,7 +39,7 @@ pub(crate) const PINION_HOLD_SLOTS: Spec = Spec {
     name: "pinion|hold-slots",
     arity: -2,
     syntax: "[first/integer last/integer [first/integer last/integer ...]]",
-    flags: OVER_ALL,
+    flags: OVER_ALL | flag::LOADING | flag::STALE,
     summary: "Has clients of these slots wait, and those of others go on.",
     complexity: "O(N), N slots; all cores wait for their requests under way",
     ..SUBCOMMAND
@@ -64,5 +64,35 @@ pub(crate) const PINION_MOVE_SLOTS: Spec = Spec {
     flags: flag::ADMIN | flag::NOSCRIPT | flag::NO_MULTI,
     summary: "Has the masters of these slots hand them to another one, with their items.",
     complexity: "O(N), N slots; their items move behind the answer",
+    ..SUBCOMMAND
+};
+
+/// What every core answers.
+const ASKS_ALL: u32 = flag::ADMIN | flag::NOSCRIPT | flag::NO_MULTI | flag::GATHERS | flag::LOADING | flag::STALE;
+
+pub(crate) const PINION_RELEASED: Spec = Spec {
+    name: "pinion|released",
+    arity: 3,
+    syntax: "epoch/integer",
+    flags: ASKS_ALL,
+    summary: "Says that the last master of the slots that come in an epoch has stopped; answers this node's epoch.",
+    ..SUBCOMMAND
+};
+
+pub(crate) const PINION_TRACK_SLOTS: Spec = Spec {
+    name: "pinion|track-slots",
+    flags: ASKS_ALL,
+    summary: "Notes the keys of these slots as unsent, and again whenever they change.",
+    complexity: "O(N), N slots",
+    ..PINION_HOLD_SLOTS
+};
+
+pub(crate) const PINION_UNSENT_KEYS: Spec = Spec {
+    name: "pinion|unsent-keys",
+    arity: 3,
+    syntax: "count",
+    flags: ASKS_ALL,
+    summary: "Takes about so many unsent keys from each core.",
+    complexity: "O(N), N keys",
     ..SUBCOMMAND
 };

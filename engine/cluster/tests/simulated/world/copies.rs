@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::copy::{Copy, Op};
-use super::{Bug, Message, World};
+use super::{Bug, MS, Message, World};
 
 /// Operations in one message.
 const OPS_MAX: usize = 500;
@@ -52,7 +52,7 @@ impl World {
             copy.ops[len..].iter().take(OPS_MAX).copied().collect()
         });
         let len_now = copy.len();
-        self.send(to, from, Message::Stream { sent, after: len, ops, len: len_now });
+        self.send(to, from, Message::Stream { sent, after: len, ops, len: len_now, time_ms: self.now_us / MS });
     }
 
     pub fn take_stream(
@@ -62,7 +62,7 @@ impl World {
         sent: Duration,
         after: usize,
         ops: Option<Vec<Op>>,
-        len: usize,
+        (len, time_ms): (usize, u64),
     ) {
         let is_master = self.master_of(to) == Some(from);
         let halts_late = self.halts_late(to);
@@ -80,6 +80,8 @@ impl World {
         if server.copy.len() == len {
             // The answer may be old when it is read: what counts is when this replica asked.
             (server.whole_at, server.lacks_items) = (Some(sent), false);
+            server.copy.whole_until_ms =
+                if self.bug == Some(Bug::UnderstatesLoss) { self.now_us / MS } else { time_ms };
         }
     }
 }

@@ -27,11 +27,13 @@ pub struct Copy {
     pub values: Vec<Option<usize>>,
     /// By slot: the epoch since which the master had it, as of the last operation.
     pub since: Vec<u64>,
+    /// The last reading of its master's clock in the stream.
+    pub whole_until_ms: u64,
 }
 
 impl Copy {
     pub fn new(slot_count: usize) -> Copy {
-        Copy { ops: Vec::new(), values: vec![None; slot_count], since: vec![0; slot_count] }
+        Copy { ops: Vec::new(), values: vec![None; slot_count], since: vec![0; slot_count], whole_until_ms: 0 }
     }
 
     pub fn push(&mut self, op: Op) {

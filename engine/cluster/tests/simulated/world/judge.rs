@@ -1,10 +1,12 @@
 //! Judge: knows the true time and every node's state, and names what must never happen.
 
+use std::collections::HashSet;
+
 use cluster::{Change, NodeId};
 
 use super::copy::{Kind, Op};
 use super::server::Condition;
-use super::{LEASE_US, Weather, World};
+use super::{LEASE_US, MS, Weather, World};
 
 /// What must never happen, and when it did.
 #[derive(Debug)]
@@ -67,6 +69,8 @@ impl Seen {
 
 pub struct Judge {
     pub seen: Seen,
+    /// Writes that masters have acknowledged: the node, the operation and the time.
+    pub written: Vec<(usize, usize, u64)>,
     /// By operation: WAIT has counted it.
     acknowledged: Vec<bool>,
     /// By operation: it was lost in a failover, before which nobody in reach had acknowledged it.
@@ -84,6 +88,7 @@ impl Judge {
     pub fn new(slot_count: usize) -> Judge {
         Judge {
             seen: Seen::default(),
+            written: Vec::new(),
             acknowledged: Vec::new(),
             lost: Vec::new(),
             begun: Vec::new(),
@@ -179,6 +184,20 @@ impl World {
         self.judge_kept(heir, in_reach)?;
         self.forgive(heir);
         Ok(())
+    }
+
+    /// Every write of the last master that its heir lacks lies in the time that the failover reports.
+    pub fn judge_loss(&self, heir: usize) -> Result<(), Violation> {
+        let failover = self.view(heir).failovers.recent.last().expect("it has made this node the heir");
+        let (master, from_us) = (self.index(failover.master), failover.loss.whole_until_ms * MS);
+        let kept: HashSet<usize> = self.nodes[heir].copy.ops.iter().map(|op| op.number).collect();
+        let mut promised = self.judge.written.iter().filter(|(node, _, at_us)| *node == master && *at_us < from_us);
+        match promised.find(|(_, number, _)| !kept.contains(number)) {
+            Some((.., at_us)) => {
+                Err(self.violation(format!("heir {heir} lacks a write of {at_us} us, before the reported loss")))
+            }
+            None => Ok(()),
+        }
     }
 
     /// What the replicas of a new master have besides is lost now, and counts no more.

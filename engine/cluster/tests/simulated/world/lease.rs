@@ -57,6 +57,8 @@ impl World {
         if !grant.lease.is_zero() {
             if self.nodes[node].lacks_items && !is_replica {
                 self.judge_empty_master(node)?;
+                // No replica had them: they are gone without a failover.
+                self.judge.written.retain(|(master, ..)| *master != node);
             }
             let server = &mut self.nodes[node];
             let from = if self.bug == Some(Bug::LeaseFromReceipt) { now } else { sent };
@@ -101,12 +103,17 @@ impl World {
             // Without its items it gets no lease while others have them.
             if !self.nodes[node].lacks_items {
                 self.judge_heir(node)?;
+                self.judge_loss(node)?;
             }
         }
         let [before, after] = [applied - 1, applied].map(|at| &self.log[at].view);
         let master = |view: &View| view.node(id).map(|node| node.master);
         if master(before) != master(after) {
-            self.nodes[node].whole_at = None;
+            if master(after) == Some(None) {
+                // What it wrote when it was a master before belongs to that failover.
+                self.judge.written.retain(|(master, ..)| *master != node);
+            }
+            (self.nodes[node].whole_at, self.nodes[node].copy.whole_until_ms) = (None, 0);
         }
         for slot in 0..self.nodes[node].copy.since.len() {
             let [before, after] = [applied - 1, applied].map(|at| &self.log[at].view);
@@ -155,6 +162,7 @@ impl World {
         let begun = self.log[self.nodes[node].applied].begun[slot];
         let number = self.judge.number(Some(begun));
         self.nodes[node].copy.push(Op { number, slot, kind: Kind::Write });
+        self.judge.written.push((node, number, self.now_us));
     }
 }
 

@@ -53,17 +53,20 @@ pub enum Bug {
     KeepsOldItems,
     /// A leader gives leases without asking whether there is another one.
     UnconfirmedLeader,
+    /// A replica takes the time at which changes arrive for the time up to which it has all.
+    UnderstatesLoss,
 }
 
 impl Bug {
     /// Each, with a part of what the judge says of it.
-    pub const ALL: [(Bug, &str); 6] = [
+    pub const ALL: [(Bug, &str); 7] = [
         (Bug::NoFence, "both serve slot"),
         (Bug::HaltsLate, "writes that WAIT counted"),
         (Bug::IgnoresSettled, "both serve slot"),
         (Bug::LeaseFromReceipt, "both serve slot"),
         (Bug::KeepsOldItems, "shows items"),
         (Bug::UnconfirmedLeader, "both serve slot"),
+        (Bug::UnderstatesLoss, "before the reported loss"),
     ];
 }
 
@@ -145,6 +148,8 @@ enum Message {
         after: usize,
         ops: Option<Vec<Op>>,
         len: usize,
+        /// When the master had `len`.
+        time_ms: u64,
     },
 }
 
@@ -217,7 +222,7 @@ impl World {
         let voters = consensus::choose(&view, &[]);
         let servers = (0..node_count).map(|number| Server::new(id(number), Clock::new(&mut dice), slot_count));
         let nodes = servers.collect();
-        let bond = if dice.percent(50) { LEASE } else { LEASE * 6 / 10 };
+        let bond = if dice.percent(50) { LEASE } else { LEASE * 4 / 10 };
         World {
             now_us: 0,
             queue: BTreeMap::new(),
@@ -332,7 +337,9 @@ impl World {
             Message::Follow { sent, len, last, acknowledges } => {
                 self.answer_replica(from, to, sent, (len, last), acknowledges)
             }
-            Message::Stream { sent, after, ops, len } => self.take_stream(from, to, sent, after, ops, len),
+            Message::Stream { sent, after, ops, len, time_ms } => {
+                self.take_stream(from, to, sent, after, ops, (len, time_ms))
+            }
         }
         Ok(())
     }

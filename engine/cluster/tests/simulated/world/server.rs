@@ -137,6 +137,7 @@ impl Server {
             offset: if is_replica && self.lacks_items { 0 } else { self.copy.len() as u64 },
             stale_for: whole_at.map(|at| now.saturating_sub(at)),
             has_halted: self.has_halted,
+            whole_until_ms: self.copy.whole_until_ms,
         }
     }
 }

@@ -7,30 +7,30 @@
 //!
 //! Invariant: without FORCE nobody takes over who lacks something.
 
-use cache::{Failover, Master};
+use std::sync::mpsc::Sender;
+
+use cache::Master;
 
 use super::replica::Stage;
 use super::{Feeder, GET_ACK, Replica};
 use crate::reactor::follow::Post;
 
-/// How long the nodes of a cluster may take to agree. Their answer may still come later: then this server obeys it.
-const AGREEMENT_US_MAX: u64 = 2_000_000;
+/// Somebody waits for a replica that has the stream up to an offset.
+pub(super) struct WantedHeir {
+    target: Option<(String, u16)>,
+    offset: u64,
+    answer: Sender<(String, u16)>,
+}
 
 /// True if this replica may take over.
-fn may_take_over(replica: &Replica, failover: &Failover) -> bool {
+fn may_take_over(replica: &Replica, target: Option<&(String, u16)>) -> bool {
     let is_named = |(host, port): &(String, u16)| replica.is_at(host, *port);
-    replica.stage == Stage::Online && failover.target.as_ref().is_none_or(is_named)
+    replica.stage == Stage::Online && target.is_none_or(is_named)
 }
 
 impl Feeder {
     /// Looks whether a replica can take over.
     pub(super) fn hand_over(&mut self) {
-        if self.appointed_until_us.is_some_and(|until_us| self.now.mono_us >= until_us) {
-            self.appointed_until_us = None;
-            if self.feeding.is_failing_over() {
-                self.end_handover("the nodes of the cluster have not agreed in time");
-            }
-        }
         let Some(failover) = &self.handover else { return };
         if !self.feeding.is_failing_over() {
             self.end_handover("FAILOVER was aborted");
@@ -38,7 +38,7 @@ impl Feeder {
         }
         // The last thing that they were sent is the question, and who answers it has that, too.
         let end = self.stream.backlog.end() - GET_ACK.len() as u64;
-        let mut candidates = self.replicas.iter().filter(|replica| may_take_over(replica, failover));
+        let mut candidates = self.replicas.iter().filter(|replica| may_take_over(replica, failover.target.as_ref()));
         let is_late = failover.until_us.is_some_and(|until_us| self.now.mono_us >= until_us);
         let chosen = match (
             candidates.clone().find(|replica| replica.acknowledged.is_some_and(|offset| offset >= end)),
@@ -55,12 +55,25 @@ impl Feeder {
         let (host, port) = chosen.address();
         tracing::info!("replica {host}:{port} takes over");
         self.handover = None;
-        match &self.appoint {
-            None => _ = self.post.send(Post::Order(Some(Master { host, port }))),
-            Some(appoint) if appoint(&host, port) => {
-                self.appointed_until_us = Some(self.now.mono_us + AGREEMENT_US_MAX);
-            }
-            Some(_) => self.end_handover("the cluster does not know the replica"),
+        let _ = self.post.send(Post::Order(Some(Master { host, port })));
+    }
+
+    /// Asks the replicas how far they are, for `name_heir`.
+    pub(super) fn want_heir(&mut self, target: Option<(String, u16)>, answer: Sender<(String, u16)>) {
+        if self.replicas.iter().any(|replica| may_take_over(replica, target.as_ref())) {
+            self.stream.backlog.push(GET_ACK);
+            self.wanted_heir = Some(WantedHeir { target, offset: self.stream.backlog.end(), answer });
+        }
+    }
+
+    /// Answers whoever waits for a replica that has all, if there is one now.
+    pub(super) fn name_heir(&mut self) {
+        let Some(wanted) = &self.wanted_heir else { return };
+        let mut candidates = self.replicas.iter().filter(|replica| may_take_over(replica, wanted.target.as_ref()));
+        if let Some(heir) = candidates.find(|replica| replica.acknowledged >= Some(wanted.offset)) {
+            // It may have given up.
+            let _ = wanted.answer.send(heir.address());
+            self.wanted_heir = None;
         }
     }
 

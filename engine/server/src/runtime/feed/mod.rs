@@ -34,6 +34,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use self::bell::Bell;
 pub use self::copier::Copier;
+use self::handover::WantedHeir;
 use self::replica::{Replica, Stage};
 use self::stream::Stream;
 use self::toll::Toll;
@@ -139,9 +140,9 @@ pub struct Feeder {
     replicas_so_far: u64,
     /// A replica is to take over.
     handover: Option<Failover>,
-    appoint: Option<Appoint>,
-    /// Until when the nodes of the cluster may take to agree on that, in microseconds.
-    appointed_until_us: Option<u64>,
+    /// In a cluster the nodes agree on that, and ask for the replica.
+    wanted_heir: Option<WantedHeir>,
+    is_clustered: bool,
     post: Sender<Post>,
     saves: Saves,
     /// The append-only file, if there is one.
@@ -188,14 +189,9 @@ pub struct Links {
     pub saves: Saves,
     /// The append-only file, if there is one.
     pub log: Option<Log>,
-    /// In a cluster the nodes agree on who is the master: has them make it the replica at this host and port.
-    pub appoint: Option<Appoint>,
     /// True once no core serves anybody any more.
     pub has_ended: Box<dyn Fn() -> bool + Send>,
 }
-
-/// Has the nodes of a cluster make a replica the master. False if they do not know it.
-pub type Appoint = Box<dyn Fn(&str, u16) -> bool + Send>;
 
 /// The feeder and the ways to it.
 pub struct Feeds {
@@ -203,6 +199,8 @@ pub struct Feeds {
     pub feeder: Feeder,
     /// Each core's.
     pub ways: Vec<Box<dyn Feed>>,
+    /// For a thread that asks, and has no changes to tell.
+    pub aside: Box<dyn Feed>,
     /// For the thread that writes snapshots.
     pub desk: CopyDesk,
 }
@@ -213,7 +211,8 @@ pub struct Feeds {
 /// One line: the system has no descriptor left.
 pub fn feeds(core_count: usize, feeding: Feeding, live: Live, links: Links) -> Result<Feeds, String> {
     let bell = Bell::new().map_err(|error| format!("cannot make an event descriptor: {error}"))?;
-    let Links { post, saves, log, appoint, has_ended } = links;
+    let Links { post, saves, log, has_ended } = links;
+    let is_clustered = live.settings().cluster_enabled;
     let toll = Arc::new(Toll::new(core_count));
     toll.obey(log.is_some() && live.settings().appendfsync == AppendSync::Always);
     let (bell, (sender, queue)) = (Arc::new(bell), mpsc::channel());
@@ -232,6 +231,7 @@ pub fn feeds(core_count: usize, feeding: Feeding, live: Live, links: Links) -> R
             }),
         )
     };
+    let (_, aside) = feed(0);
     let (spares, ways) = (0..core_count).map(feed).unzip();
     let ((order, orders), (done, copied)) = (mpsc::channel(), mpsc::channel());
     let mut clock = HostClock::new();
@@ -250,8 +250,8 @@ pub fn feeds(core_count: usize, feeding: Feeding, live: Live, links: Links) -> R
         replicas: Vec::new(),
         replicas_so_far: 0,
         handover: None,
-        appoint,
-        appointed_until_us: None,
+        wanted_heir: None,
+        is_clustered,
         post,
         saves,
         log,
@@ -267,7 +267,7 @@ pub fn feeds(core_count: usize, feeding: Feeding, live: Live, links: Links) -> R
         pinged_us: 0,
         has_ended,
     };
-    Ok(Feeds { feeder, ways, desk: CopyDesk { orders, copied: done } })
+    Ok(Feeds { feeder, ways, aside, desk: CopyDesk { orders, copied: done } })
 }
 
 impl Feeder {
@@ -302,7 +302,10 @@ impl Feeder {
     /// Does what is to be done now, without waiting for anything. True if something was.
     pub fn turn(&mut self, now: Now) -> bool {
         self.now = now;
-        let has_news = self.take_news() > 0;
+        let news_count = self.take_news();
+        if self.is_clustered && news_count < NEWS_AT_ONCE {
+            self.tell_time();
+        }
         self.write_log();
         while let Ok(copied) = self.copied.try_recv() {
             self.put_online(copied);
@@ -315,7 +318,8 @@ impl Feeder {
         if self.now.mono_us - self.tended_us >= TEND_EVERY_US {
             self.tend();
         }
-        has_news || has_moved
+        self.name_heir();
+        news_count > 0 || has_moved
     }
 
     /// Takes what the cores have told, and returns how much that was.
@@ -338,6 +342,7 @@ impl Feeder {
                 }
                 News::Copy(number) => self.begin_copy(number),
                 News::Newcomer(socket, newcomer) => self.welcome(socket, newcomer),
+                News::Heir(target, answer) => self.want_heir(target, answer),
                 News::Files(answer) => {
                     self.write_log();
                     let _ = answer.send(self.log.as_ref().and_then(Log::files));
@@ -402,7 +407,7 @@ impl Feeder {
     /// Ends the stream: whoever reads it needs a copy.
     fn restart(&mut self, why: &str) {
         if !self.stream.id.is_empty() {
-            self.stream = Stream::none();
+            (self.stream, self.wanted_heir) = (Stream::none(), None);
             // Whoever gets a copy has what they ask for.
             self.questions.iter_mut().for_each(|asked| asked.offset = 0);
             self.let_go(|replica| (replica.stage != Stage::Waiting).then(|| why.to_owned()));
@@ -602,9 +607,20 @@ impl Feeder {
         u128::from(self.now.mono_us.saturating_sub(since_us)) >= time.as_micros()
     }
 
+    /// Puts the time into the stream, behind all that was acknowledged before it: so a replica that takes over can say
+    /// from when on it may lack writes. The queue has been emptied since the clock was read.
+    fn tell_time(&mut self) {
+        let is_read = self.replicas.iter().any(|replica| replica.stage != Stage::Waiting);
+        if is_read && self.now.mono_us - self.pinged_us >= TEND_EVERY_US && !self.feeding.is_failing_over() {
+            self.pinged_us = self.now.mono_us;
+            // The clock is rounded to a millisecond.
+            self.stream.backlog.push(&request(&[b"PING", (self.now.unix_ms - 1).to_string().as_bytes()]));
+        }
+    }
+
     /// A replica that hears nothing takes its master for dead.
     fn keep_in_touch(&mut self, period: Duration) {
-        if self.has_passed(self.pinged_us, period) && self.handover.is_none() {
+        if self.has_passed(self.pinged_us, period) && !self.feeding.is_failing_over() {
             self.pinged_us = self.now.mono_us;
             if self.replicas.iter().any(|replica| replica.stage != Stage::Waiting) {
                 self.stream.backlog.push(&request(&[b"PING"]));

@@ -146,11 +146,13 @@ impl<R: Read> Inbox<R> {
 
 impl Link {
     /// Connects to a master.
-    pub fn connect(master: &Master) -> io::Result<Link> {
+    pub fn connect(master: &Master, settings: &Settings) -> io::Result<Link> {
+        // A failover waits until this replica has given up.
+        let patience = if settings.cluster_enabled { CONNECT_MAX.min(settings.lease() / 2) } else { CONNECT_MAX };
         let addresses = (master.host.as_str(), master.port).to_socket_addrs()?;
         let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
         for address in addresses {
-            match TcpStream::connect_timeout(&address, CONNECT_MAX) {
+            match TcpStream::connect_timeout(&address, patience) {
                 Ok(stream) => {
                     stream.set_nodelay(true)?;
                     stream.set_read_timeout(Some(SILENCE_MAX))?;

@@ -40,6 +40,8 @@ use crate::settings::{Live, ModuleValues};
 
 /// How long it waits before it tries again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The same in a cluster, where a new master is ready a moment after its replicas.
+const RETRY_IN_CLUSTER_AFTER: Duration = Duration::from_millis(50);
 /// The same after something that a person has to mend.
 const FAULT_WAIT: Duration = Duration::from_secs(60);
 /// How long the cores may take to answer.
@@ -123,8 +125,6 @@ impl Follower {
         let mut order = self.following.await_order(0, ORDER_WAIT);
         while !(self.has_ended)() {
             let patience = match order.master.clone() {
-                // The file of the last snapshot is still read.
-                _ if self.saves.is_loading() && !self.may_be_half => FILE_WAIT,
                 Some(_) if self.following.must_halt() => {
                     let offset = self.position.offset;
                     self.following.note(order.revision, |figures| {
@@ -132,6 +132,8 @@ impl Follower {
                     });
                     LOOK_EVERY
                 }
+                // The file of the last snapshot is still read.
+                _ if self.saves.is_loading() && !self.may_be_half => FILE_WAIT,
                 Some(master) => self.follow_for_once(&master, order.revision),
                 None if self.is_half() && self.discard(order.revision).is_err() => RETRY_AFTER,
                 None => ORDER_WAIT,
@@ -173,13 +175,17 @@ impl Follower {
         }
         let (now_ms, offset) = (self.clock.now().unix_ms, self.position.offset);
         self.following.note(revision, |figures| {
+            if figures.is_connected || figures.down_since_ms == 0 {
+                figures.down_since_ms = now_ms;
+            }
             (figures.is_connected, figures.is_copying) = (false, false);
             // More may have run than the master was told of: whoever chooses the next master looks at it.
-            (figures.down_since_ms, figures.offset) = (now_ms, offset);
+            figures.offset = offset;
         });
         let (why, patience) = match end {
             // The first attempt after a cut comes at once: a master keeps little of its stream.
             End::Cut(why) if self.told.is_empty() => (why, Duration::ZERO),
+            End::Cut(why) if self.live.settings().cluster_enabled => (why, RETRY_IN_CLUSTER_AFTER),
             End::Cut(why) => (why, RETRY_AFTER),
             End::Fault(why) => (format!("{why}; the next attempt is in {} s", FAULT_WAIT.as_secs()), FAULT_WAIT),
         };
@@ -191,13 +197,13 @@ impl Follower {
     }
 
     fn follow(&mut self, master: &Master, revision: u64) -> Result<Infallible, End> {
-        let mut link = Link::connect(master)?;
+        // A clone: a silent master must not hold the settings.
+        let settings = self.live.settings().clone();
+        let mut link = Link::connect(master, &settings)?;
         let socket = link.socket()?;
         self.following.interrupt_with(revision, Box::new(move || _ = socket.shutdown(Shutdown::Both)));
         let ip = link.peer_ip();
         self.following.note(revision, |figures| (figures.ip, figures.has_halted) = (ip, false));
-        // A clone: a silent master must not hold the settings.
-        let settings = self.live.settings().clone();
         link.greet(&settings)?;
         let answer = match self.takes_over == Some(revision) {
             true => link.hand_over(&self.position, &mut self.has_asked)?,
@@ -211,7 +217,9 @@ impl Follower {
                 tracing::info!("replica of {}:{}: goes on at {}", master.host, master.port, self.position.offset);
             }
             Answer::Copy(position) => {
-                self.following.note(revision, |figures| (figures.is_copying, figures.offset) = (true, 0));
+                self.following.note(revision, |figures| {
+                    (figures.is_copying, figures.offset, figures.whole_until_ms) = (true, 0, 0);
+                });
                 self.position = Position::default();
                 let database = self.copy(&mut link, master, revision)?;
                 self.position = Position { database, ..position };

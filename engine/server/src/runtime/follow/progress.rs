@@ -19,6 +19,8 @@ use super::replies::{Replies, Reply};
 struct Place {
     offset: u64,
     database: u64,
+    /// The last time that the master has put into the stream before it; 0: none on this link.
+    time_ms: u64,
 }
 
 /// What is to be done when a reply comes.
@@ -41,7 +43,7 @@ pub struct Outbox {
 impl Outbox {
     /// An empty one, for what comes behind a position.
     pub fn new(position: &Position) -> Outbox {
-        let place = Place { offset: position.offset, database: position.database };
+        let place = Place { offset: position.offset, database: position.database, time_ms: 0 };
         let mut outbox = Outbox { place, is_open: false, bytes: Vec::new(), marks: Vec::new() };
         if place.database > 0 {
             outbox.bytes.extend_from_slice(&request(&["SELECT", &place.database.to_string()]));
@@ -63,9 +65,11 @@ impl Outbox {
     /// Adds the next command of the stream.
     pub fn add(&mut self, command: &Command, now_ms: impl FnMut() -> u64) {
         self.place.offset += command.bytes.len() as u64;
+        let number = || std::str::from_utf8(command.word(1)).ok().and_then(|text| text.parse().ok());
         if command.is("select") {
-            let number = std::str::from_utf8(command.word(1)).ok().and_then(|text| text.parse().ok());
-            self.place.database = number.unwrap_or(0);
+            self.place.database = number().unwrap_or(0);
+        } else if command.is("ping") {
+            self.place.time_ms = number().unwrap_or(self.place.time_ms);
         }
         self.is_open = command.is("multi") || self.is_open && !command.is("exec");
         self.marks.push(Mark::Reply((!self.is_open).then_some(self.place)));
@@ -105,13 +109,18 @@ pub struct Progress {
 impl Progress {
     /// That of who goes on from a position.
     pub fn new(position: &Position) -> Progress {
-        let reached = Place { offset: position.offset, database: position.database };
+        let reached = Place { offset: position.offset, database: position.database, time_ms: 0 };
         Progress { marks: VecDeque::new(), reached, has_parted: false, replies: Replies::default(), refused: None }
     }
 
     /// Bytes of the stream that have run.
     pub fn offset(&self) -> u64 {
         self.reached.offset
+    }
+
+    /// All that the master acknowledged before this time of its clock has run; 0 if it has told none.
+    pub fn time_ms(&self) -> u64 {
+        self.reached.time_ms
     }
 
     /// What the cores have refused.

@@ -90,7 +90,7 @@ impl Counter<'_> {
     fn run(self, mut answers: UnixStream) {
         let _ = answers.set_read_timeout(Some(ACK_EVERY));
         let (mut buffer, mut clock) = (vec![0; FORWARD_BYTES], HostClock::new());
-        let mut told_us = clock.now().mono_us;
+        let (mut told_us, mut noted_ms) = (clock.now().mono_us, 0);
         // A master may wait for it before it sends more.
         self.tell(clock.now().unix_ms);
         while lock(self.progress).refused().is_none() {
@@ -101,6 +101,10 @@ impl Counter<'_> {
                 Err(_) => break,
             };
             let must_tell = lock(self.progress).feed(&buffer[..count]);
+            let time_ms = lock(self.progress).time_ms();
+            if std::mem::replace(&mut noted_ms, time_ms) != time_ms && lock(self.progress).refused().is_none() {
+                self.following.note(self.revision, |figures| figures.whole_until_ms = time_ms);
+            }
             let now = clock.now();
             if must_tell || now.mono_us - told_us >= ACK_EVERY.as_micros() as u64 {
                 told_us = now.mono_us;

@@ -5,7 +5,7 @@
 //! Absent on purpose: rates and percentiles that the reader of counters and histograms can work out.
 
 use cache::{Clustering, CommandReport, DURATION_BUCKETS, DurationBuckets, PINION_VERSION, Report, TierReport};
-use cluster::{Health, Node, state_of};
+use cluster::{Health, Loss, Node, state_of};
 use l2::Refusal;
 use prometheus::TextEncoder;
 use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
@@ -356,6 +356,24 @@ pub const FAMILIES: &[Family] = &[
             by_node(c, |health| only(health.usage.slots_to_move as f64))
         }),
     ),
+    by(
+        "kind",
+        of_cluster("pinion_cluster_failovers_total", "Failovers since the cluster began, planned or not.", |c| {
+            let failovers = &c.standing().view.failovers;
+            one([("planned", failovers.planned as f64), ("unplanned", failovers.unplanned as f64)])
+        }),
+    ),
+    of_cluster(
+        "pinion_cluster_failover_loss_seconds",
+        "For how long before the last unplanned failover writes may be lost; infinite if unknown.",
+        |c| {
+            let last = c.standing().view.failovers.recent.iter().map(|it| it.loss).rfind(|it| it.from_ms().is_some());
+            only(last.map_or(Some(0), Loss::window_ms).map_or(f64::INFINITY, |ms| ms as f64 / 1000.0))
+        },
+    ),
+    of_cluster("pinion_cluster_commits_total", "Changes that this node has had the others agree on.", |c| {
+        only(c.figures().commits.count as f64)
+    }),
 ];
 
 /// All families in the text format.

@@ -160,8 +160,8 @@ impl Pages {
     /// `/readyz`: the same, and for a node of a cluster whether it may serve, or has its master's data.
     pub fn readiness(&self) -> Result<String, Unwell> {
         match &self.clustering {
-            Some(clustering) if !clustering.is_ready() => {
-                let why = "this node does not serve: no word of its cluster, or of its master\n";
+            Some(clustering) if !clustering.figures().is_ready => {
+                let why = "this node is drained, or has no word of its cluster or its master\n";
                 self.health().and_then(|_| Err(why.to_owned()))
             }
             _ => self.health(),

@@ -642,7 +642,7 @@ fn tell(storage: &Storage, plan: &Plan, tiers: &[Tier], beginnings: &[Beginning]
 }
 
 /// The kernel's name for the time since it has started.
-fn boot_id() -> [u8; 16] {
+pub(super) fn boot_id() -> [u8; 16] {
     let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
     // Without a name no time is taken for the one before.

@@ -1,0 +1,95 @@
+//! Address: nodes that come back elsewhere, and copies of a node's files that run beside it.
+//!
+//! Invariant: a leader takes a node's word from another place only once the lease that it gave to the last one is over.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use cluster::{Change, NodeId, View};
+use openraft::Raft;
+use openraft::async_runtime::WatchReceiver;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+use super::{Member, lock};
+use crate::raft::Types;
+use crate::store::Machine;
+use crate::{codec, links, wire};
+
+/// Leases for which a node is told that another process has its id, before it believes it.
+const LEASES_REFUSED_MAX: u32 = 3;
+
+/// Who speaks for which node.
+#[derive(Default)]
+pub(super) struct Places {
+    /// At the leader, by node: the place that it was heard from last, and when.
+    heard: HashMap<NodeId, (u64, Instant)>,
+    /// When this node was first and last told that another process has its id.
+    refused: Option<(Instant, Instant)>,
+}
+
+impl Member {
+    /// Refuses a process that speaks for a node which another one speaks for.
+    pub(crate) fn check_place(&self, id: NodeId, place: u64) -> Result<(), Status> {
+        let (plan, heard) = (&self.0.plan, &mut lock(&self.0.places).heard);
+        if place == 0 || self.leader() != Ok(None) {
+            return Ok(());
+        }
+        heard.insert(plan.own.id, (plan.place, Instant::now()));
+        if heard.get(&id).is_some_and(|(other, at)| *other != place && at.elapsed() < plan.timing.over_after()) {
+            return Err(Status::already_exists("another process has this node's id"));
+        }
+        heard.insert(id, (place, Instant::now()));
+        Ok(())
+    }
+
+    /// Notes why the leader has refused a request of this node.
+    pub(super) fn note_refusal(&self, status: &Status) {
+        if status.code() == Code::AlreadyExists {
+            let (refused, now) = (&mut lock(&self.0.places).refused, Instant::now());
+            *refused = Some((refused.map_or(now, |(first, _)| first), now));
+        }
+    }
+
+    /// True if another process goes on speaking for this node.
+    pub(super) fn is_twin(&self) -> bool {
+        let patience = self.0.plan.timing.lease * LEASES_REFUSED_MAX;
+        lock(&self.0.places).refused.is_some_and(|(first, last)| last - first > patience)
+    }
+
+    pub(super) fn note_found(&self, id: NodeId, host: String) -> Result<(), String> {
+        let current = self.current().ok_or("this node is joining a cluster")?;
+        if let Some(node) = current.views.borrow().node(id) {
+            self.0.addresses.note(id, node.host().to_owned(), host);
+        }
+        Ok(())
+    }
+
+    /// Tells the others where this node is, if it was elsewhere before. They cannot find it, so it asks them all.
+    pub(super) async fn describe(self, raft: Raft<Types, Machine>, views: watch::Receiver<Arc<View>>) {
+        let plan = &self.0.plan;
+        let change = Change::Describe { node: plan.own.clone() };
+        while !self.is_twin() {
+            let view = Arc::clone(&views.borrow());
+            if view.node(plan.own.id).is_none_or(|known| *known == known.described_as(&plan.own)) {
+                return;
+            }
+            let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
+            let others = membership.nodes().filter(|(_, member)| member.node != plan.own.id);
+            if self.write(change.clone()).await.is_err() {
+                for member in others.map(|(_, member)| self.0.addresses.locate(member, &view)) {
+                    let Ok(mut client) = links::client(&member, &self.0.secret) else { continue };
+                    let request = wire::ProposeRequest { change: Some(codec::change(&change)), place: plan.place };
+                    match timeout(plan.timing.lease, client.propose(request)).await {
+                        Ok(Ok(_)) => break,
+                        Ok(Err(status)) => self.note_refusal(&status),
+                        Err(_) => {}
+                    }
+                }
+            }
+            sleep(plan.timing.lease / 2).await;
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Slots that come to this node of a cluster, or leave it. A cluster has database 0 alone.
+
+use item::Key;
+
+use super::Shards;
+use super::walk::CURSOR_SLOT_SHIFT;
+use crate::changes::{Change, Origin, Unsent};
+
+impl Shards {
+    /// Removes all keys of some slots, from memory and SSD. The data of all cores are here.
+    pub fn remove_slots(&mut self, slots: &[u16]) {
+        self.give_up_below(slots);
+        slots.iter().for_each(|slot| _ = self.remove_some(*slot, usize::MAX));
+    }
+
+    /// Has the SSD forget some slots. The data of all cores are here.
+    pub fn give_up_below(&mut self, slots: &[u16]) {
+        for slot in slots {
+            let position = self.slot_map().position(*slot);
+            let holder = self.holder_mut(position);
+            let shard = holder.index_of(position);
+            if let Some(tier) = holder.listeners.tiers.get_mut(shard) {
+                tier.give_up_slot(position);
+            }
+        }
+    }
+
+    /// Has the SSD forget all slots, here and where guests come from.
+    pub fn empty_below(&mut self) {
+        let keyspace = self.databases[0];
+        self.on_held(|shards| shards.listeners.tiers.iter_mut().for_each(|tier| tier.flush(keyspace.0)));
+    }
+
+    /// Removes up to `count` keys of a slot from memory if its shard is here, and returns how many.
+    pub fn remove_some(&mut self, slot: u16, count: usize) -> usize {
+        let (position, keyspace, mut found) = (self.slot_map().position(slot), self.databases[0], Vec::new());
+        let holder = self.holder(position);
+        if holder.owner(position) == holder.core {
+            holder.shard(position).store().scan_slot(keyspace, position, count, |key, _| found.push(key.to_vec()));
+        }
+        // It is no client's doing.
+        self.origin = Origin::default();
+        for bytes in &found {
+            // Nothing is added that could be refused.
+            let _ = self.commit(Change::Remove { key: Key { keyspace, place: self.place(bytes), bytes } });
+        }
+        found.len()
+    }
+
+    /// From now on all keys that this core has of these slots count as unsent. No slots: nothing does.
+    pub fn track_slots(&mut self, slots: &[u16]) {
+        let positions = slots.iter().map(|slot| self.slot_map().position(*slot));
+        let own = positions.filter(|position| self.owner(*position) == self.core).collect();
+        self.listeners.set_unsent((!slots.is_empty()).then(|| Unsent::new(own, self.moves)));
+    }
+
+    /// Takes about `count` unsent keys, and fewer only if that is all: first each key once, then those that have
+    /// changed. `None` if the slots have to be tracked anew.
+    pub fn take_unsent(&mut self, count: usize) -> Option<Vec<Box<[u8]>>> {
+        let unsent = self.listeners.unsent.as_ref().filter(|unsent| !unsent.is_void && unsent.moves == self.moves)?;
+        let (keyspace, mut cursor, mut keys) = (self.databases[0], unsent.cursor, Vec::new());
+        for &position in &unsent.positions {
+            let [first, end] = [position, position + 1].map(|at| u64::from(at) << CURSOR_SLOT_SHIFT);
+            let store = self.shard(position).store();
+            while cursor < end && keys.len() < count {
+                // A step may run into the next slot, but not far.
+                let step = store.slot_len(keyspace, position).min(count - keys.len());
+                let next = store.scan(keyspace, cursor.max(first), step, |key, _| {
+                    if self.place(key).slot == position {
+                        keys.push(key.into());
+                    }
+                });
+                cursor = if next == 0 { end } else { next.min(end) };
+            }
+        }
+        let unsent = self.listeners.unsent.as_mut()?;
+        unsent.cursor = cursor;
+        keys.extend(unsent.take_changed(count.saturating_sub(keys.len())));
+        Some(keys)
+    }
+}
