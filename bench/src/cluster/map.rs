@@ -1,6 +1,7 @@
 //! Map: which nodes there are and what each does, as a node's CLUSTER NODES says.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 
 /// A line of CLUSTER NODES.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,8 +16,15 @@ pub struct Member {
     pub is_down: bool,
     /// The epoch in which it got its place.
     pub epoch: u64,
-    /// The first slot of each of its ranges.
-    pub slots: Vec<u16>,
+    /// Its ranges of slots.
+    pub slots: Vec<RangeInclusive<u16>>,
+}
+
+impl Member {
+    /// Its slots, one by one.
+    pub fn each_slot(&self) -> impl Iterator<Item = u16> {
+        self.slots.iter().cloned().flatten()
+    }
 }
 
 /// Where clients reach a node, which the others may know by the address of a wire.
@@ -25,9 +33,9 @@ pub fn direct(address: &str) -> Option<SocketAddr> {
     Some((Ipv4Addr::LOCALHOST, address.port()).into())
 }
 
-/// Reads what CLUSTER NODES prints; `None` if a line has another form.
+/// Reads what CLUSTER NODES or PINION NODES prints; `None` if a line has another form.
 pub fn parse(text: &str) -> Option<Vec<Member>> {
-    text.lines().map(parse_line).collect()
+    text.lines().filter(|line| !line.starts_with("vars ")).map(parse_line).collect()
 }
 
 fn parse_line(line: &str) -> Option<Member> {
@@ -35,7 +43,10 @@ fn parse_line(line: &str) -> Option<Member> {
     let mut next = || words.next();
     let (id, address, flags, master) = (next()?, next()?, next()?, next()?);
     let epoch = words.nth(2)?.parse().ok()?;
-    let first_slot = |range: &str| range.split('-').next()?.parse().ok();
+    let range = |range: &str| {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        Some(first.parse().ok()?..=last.parse().ok().filter(|last| *last < cache::SLOT_COUNT)?)
+    };
     Some(Member {
         id: id.to_owned(),
         address: direct(address.split('@').next()?)?,
@@ -43,7 +54,7 @@ fn parse_line(line: &str) -> Option<Member> {
         is_down: flags.split(',').any(|flag| flag.starts_with("fail")),
         epoch,
         // Behind the state of the link.
-        slots: words.skip(1).filter_map(first_slot).collect(),
+        slots: words.skip(1).filter_map(range).collect(),
     })
 }
 
@@ -61,8 +72,8 @@ mod tests {
             let Member { address, master, is_down, epoch, slots, .. } = &members[at];
             (address.port(), master.as_deref(), *is_down, *epoch, slots.clone())
         };
-        assert_eq!(told(0), (7001, None, false, 0, vec![0, 7000]));
-        assert_eq!(told(1), (7005, None, false, 19, vec![5461]));
+        assert_eq!(told(0), (7001, None, false, 0, vec![0..=5460, 7000..=7000]));
+        assert_eq!(told(1), (7005, None, false, 19, vec![5461..=10922]));
         assert_eq!(told(2), (7002, Some("c3"), true, 0, vec![]));
         assert_eq!(parse("ERR no\n"), None);
     }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
+use socket2::{Domain, Socket, Type};
 
 use super::wires;
 use crate::compare::process::mortal;
@@ -17,14 +18,30 @@ const LOG_LINES_SHOWN: usize = 4;
 
 /// How nodes are started.
 pub struct Launch {
-    /// The server's program.
-    pub server: PathBuf,
+    /// The server's program, and the one for the next upgrade.
+    pub servers: [PathBuf; 2],
+    /// Nodes of a group: a master and its replicas, which are numbered in a row.
+    pub group_size: usize,
+    /// Zones that the nodes are dealt over, at least 2.
+    pub zone_count: Option<usize>,
+    /// Data cores of each node.
+    pub node_core_count: usize,
+    /// Memory of each node.
+    pub memory_mb: u64,
+    /// Where the logs are kept after the run.
+    pub logs: Option<PathBuf>,
     /// Cores of this machine, which the nodes share.
     pub core_count: usize,
     /// They reach each other through wires.
     pub is_wired: bool,
     /// Flags behind ours.
     pub flags: Vec<String>,
+}
+
+/// The zone of a node. Masters are dealt in turn, and their replicas over the other zones.
+pub fn zone_of(number: usize, group_size: usize, zone_count: usize) -> usize {
+    let offset = (number % group_size).checked_sub(1).map_or(0, |replica| 1 + replica % (zone_count - 1));
+    (number / group_size + offset) % zone_count
 }
 
 /// See the module; it is killed when this is dropped.
@@ -37,35 +54,66 @@ pub struct Node {
     folder: PathBuf,
     child: Option<Child>,
     is_paused: bool,
+    is_stopping: bool,
+    log: PathBuf,
+    /// Keep its ports from other programs until its first start.
+    reserved: Vec<Socket>,
 }
 
 impl Node {
     /// A node that was not started, with its folder in `root`.
-    pub fn new(number: usize, [port, cluster_port]: [u16; 2], root: &Path) -> io::Result<Node> {
+    pub fn new(number: usize, [port, cluster_port]: [u16; 2], root: &Path, launch: &Launch) -> io::Result<Node> {
         let folder = root.join(port.to_string());
         fs::create_dir(&folder)
             .map_err(|error| io::Error::new(error.kind(), format!("cannot make {}: {error}", folder.display())))?;
         let address = (Ipv4Addr::LOCALHOST, port).into();
-        Ok(Node { address, cluster_port, number, folder, child: None, is_paused: false })
+        let log = launch.logs.as_deref().unwrap_or(root).join(format!("{port}.log"));
+        let reserved = [port, cluster_port].into_iter().filter_map(reserve).collect();
+        Ok(Node {
+            address,
+            cluster_port,
+            number,
+            folder,
+            child: None,
+            is_paused: false,
+            is_stopping: false,
+            log,
+            reserved,
+        })
     }
 
     /// Starts it. It ends with the thread that has called this.
     pub fn start(&mut self, launch: &Launch) -> io::Result<()> {
         assert!(self.child.is_none(), "it runs already");
-        let log = File::options().create(true).append(true).open(self.log())?;
-        let mut command = mortal(&[launch.server.to_string_lossy().into_owned()]);
-        let core = (self.number % launch.core_count).to_string();
+        let log = File::options().create(true).append(true).open(&self.log)?;
+        let mut command = mortal(&[launch.servers[0].to_string_lossy().into_owned()]);
+        self.reserved.clear();
+        // Masters are spread over the cores, and a replica is on the core after its master's.
+        let first = (self.number / launch.group_size + self.number % launch.group_size) * launch.node_core_count;
+        let cores: Vec<String> =
+            (first..first + launch.node_core_count).map(|core| (core % launch.core_count).to_string()).collect();
         let (port, cluster_port) = (self.address.port().to_string(), self.cluster_port.to_string());
         command.args(["--bind", "127.0.0.1", "--port", &port, "--cluster-port", &cluster_port]);
         command.args(["--cluster-enabled", "yes", "--memcached-port", "0", "--metrics-bind", "", "--save", ""]);
-        command.args(["--cores", &core, "--spin-us", "0", "--maxmemory", "256mb"]);
+        command.args([
+            "--cores",
+            &cores.join(","),
+            "--spin-us",
+            "0",
+            "--maxmemory",
+            &format!("{}mb", launch.memory_mb),
+        ]);
+        if let Some(zone_count) = launch.zone_count {
+            let zone = zone_of(self.number, launch.group_size, zone_count);
+            command.args(["--availability-zone", &format!("zone-{zone}")]);
+        }
         if launch.is_wired {
             command.args(["--cluster-announce-ip", &wires::address_of(self.number).to_string()]);
         }
         command.args([OsStr::new("--dir"), self.folder.as_os_str()]).args(&launch.flags);
         // Ctrl-C at the terminal is for us.
         command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let cannot = |error| io::Error::other(format!("cannot start {}: {error}", launch.server.display()));
+        let cannot = |error| io::Error::other(format!("cannot start {}: {error}", launch.servers[0].display()));
         self.child = Some(command.spawn().map_err(cannot)?);
         Ok(())
     }
@@ -93,7 +141,7 @@ impl Node {
 
     /// True if it can answer.
     pub fn is_awake(&self) -> bool {
-        self.is_started() && !self.is_paused
+        self.is_started() && !self.is_paused && !self.is_stopping
     }
 
     /// Ends it at once, as SIGKILL does.
@@ -103,6 +151,18 @@ impl Node {
             child.kill()?;
             child.wait().map(drop)
         })
+    }
+
+    /// Asks it to end, with SIGTERM. It counts as started until [`Node::end`] has seen it exit.
+    pub fn terminate(&mut self) -> io::Result<()> {
+        self.is_stopping = true;
+        self.signal(Signal::TERM)
+    }
+
+    /// Removes its files, so that it starts as a new node.
+    pub fn wipe(&self) -> io::Result<()> {
+        fs::remove_dir_all(&self.folder)?;
+        fs::create_dir(&self.folder)
     }
 
     /// Stops it where it is.
@@ -117,23 +177,24 @@ impl Node {
         self.signal(Signal::CONT)
     }
 
-    fn signal(&self, signal: Signal) -> io::Result<()> {
+    /// Sends a signal, and does not wait for its effect.
+    pub fn signal(&self, signal: Signal) -> io::Result<()> {
         // It was not waited for, so the number is still its own.
         let pid = self.child.as_ref().and_then(|child| Pid::from_raw(child.id() as i32));
         Ok(pid.map_or(Ok(()), |pid| kill_process(pid, signal))?)
     }
 
-    /// How it has ended by itself, with its last words; `None` if it runs, or was killed here.
+    /// How it has ended by itself, with its last words; `None` if it runs, was killed here, or obeyed SIGTERM.
     pub fn end(&mut self) -> Option<String> {
         let status = self.child.as_mut()?.try_wait().ok()??;
-        let text = fs::read_to_string(self.log()).unwrap_or_default();
+        if self.is_stopping && status.success() {
+            (self.child, self.is_stopping) = (None, false);
+            return None;
+        }
+        let text = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
         let words = lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join(" / ");
         Some(format!("{} ended with {status}: {words}", self.address))
-    }
-
-    fn log(&self) -> PathBuf {
-        self.folder.join("log")
     }
 }
 
@@ -141,5 +202,25 @@ impl Drop for Node {
     fn drop(&mut self) {
         // Nobody needs what it has.
         let _ = self.kill();
+    }
+}
+
+fn reserve(port: u16) -> Option<Socket> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).ok()?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).ok()?;
+    Some(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zones_are_even_and_no_replica_is_in_that_of_its_master() {
+        for (group_size, zone_count) in [(1, 3), (2, 2), (2, 3), (3, 3), (4, 3), (3, 2)] {
+            let zones: Vec<usize> = (0..6 * group_size).map(|at| zone_of(at, group_size, zone_count)).collect();
+            assert!(zones.chunks(group_size).all(|group| !group[1..].contains(&group[0])), "{zones:?}");
+            assert_eq!(zones.iter().filter(|zone| **zone == 0).count(), zones.len() / zone_count);
+        }
     }
 }

@@ -13,12 +13,14 @@ use super::node::{Launch, Node};
 use super::ports;
 
 /// A node that runs answers within this time, even while all of them start on a few cores.
-const PATIENCE: Duration = Duration::from_secs(2);
+pub const PATIENCE: Duration = Duration::from_secs(2);
 
 /// See the module; they all end when this is dropped.
 pub struct Nodes {
-    /// The first masters come first.
+    /// Group by group, each with its first master in front.
     pub all: Vec<Node>,
+    /// So many of the first are in the cluster; the others join when it grows.
+    pub count: usize,
     links: Vec<Option<Link>>,
     /// How they are started.
     pub launch: Launch,
@@ -27,25 +29,27 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Nodes that run and do not know each other.
-    pub fn start(count: usize, launch: Launch, rng: &mut StdRng) -> io::Result<Nodes> {
+    /// Nodes that run and do not know each other, with room for `count_max`.
+    pub fn start(count: usize, count_max: usize, launch: Launch, rng: &mut StdRng) -> io::Result<Nodes> {
         let folder = tempfile::Builder::new().prefix("pinion-cluster-").tempdir()?;
-        let ports = ports::free(count * 2, rng)?;
-        let node = |(number, ports): (usize, &[u16])| Node::new(number, [ports[0], ports[1]], folder.path());
+        let ports = ports::free(count_max * 2, rng)?;
+        let node = |(number, ports): (usize, &[u16])| Node::new(number, [ports[0], ports[1]], folder.path(), &launch);
         let all = ports.chunks_exact(2).enumerate().map(node).collect::<io::Result<Vec<Node>>>()?;
-        let mut nodes = Nodes { all, links: (0..count).map(|_| None).collect(), launch, _folder: folder };
+        let mut nodes = Nodes { all, count, links: (0..count_max).map(|_| None).collect(), launch, _folder: folder };
         (0..count).try_for_each(|at| nodes.start_one(at))?;
         Ok(nodes)
     }
 
     /// Starts a node that does not run.
     pub fn start_one(&mut self, at: usize) -> io::Result<()> {
+        self.links[at] = None;
         self.all[at].start(&self.launch)
     }
 
     /// Which node is at an address.
-    pub fn at(&self, address: SocketAddr) -> Option<usize> {
-        self.all.iter().position(|node| node.address == address)
+    pub fn at(&self, address: SocketAddr) -> io::Result<usize> {
+        let at = self.all.iter().position(|node| node.address == address);
+        at.ok_or_else(|| io::Error::other(format!("{address} is none of our nodes")))
     }
 
     /// Asks a node for a text.
@@ -69,10 +73,25 @@ impl Nodes {
 
     /// What each node says of the cluster; `None` for one that says nothing.
     pub fn maps(&mut self) -> Vec<Option<Vec<Member>>> {
-        let count = self.all.len();
+        let count = self.count;
         let map = |at: usize| self.all[at].is_awake().then(|| self.ask(at, &["CLUSTER", "NODES"]).ok())?;
         let texts: Vec<Option<String>> = (0..count).map(map).collect();
         texts.iter().map(|text| map::parse(text.as_ref()?)).collect()
+    }
+
+    /// True if every node knows as many as there are.
+    pub fn know_each_other(&mut self) -> bool {
+        self.maps().iter().all(|map| map.as_ref().is_some_and(|map| map.len() == self.count))
+    }
+
+    /// A field of CLUSTER INFO, from each node that has it.
+    pub fn field(&mut self, name: &str) -> Vec<String> {
+        let count = self.count;
+        let value = |at: usize| {
+            let text = self.all[at].is_awake().then(|| self.ask(at, &["CLUSTER", "INFO"]).ok())??;
+            text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_owned()))
+        };
+        (0..count).filter_map(value).collect()
     }
 
     /// What a node says of itself.
@@ -82,12 +101,18 @@ impl Nodes {
     }
 
     /// What the cluster lacks until every node knows all others, and every shard has its replicas with all its items.
-    pub fn lack(&mut self, shard_count: usize) -> Option<String> {
-        let count = self.all.len();
-        for (at, map) in self.maps().iter().enumerate() {
+    pub fn lack(&mut self) -> Option<String> {
+        let count = self.count;
+        let maps = self.maps();
+        for (at, map) in maps.iter().enumerate() {
             let lack = match map {
                 None => Some("it does not answer".to_owned()),
-                Some(map) => lack_of(map, count, shard_count),
+                Some(map) => lack_of(map, count, self.launch.group_size).or_else(|| {
+                    let first = maps[0].as_ref()?;
+                    map.iter()
+                        .any(|member| !first.contains(member))
+                        .then(|| "its map differs from the others".to_owned())
+                }),
             };
             if let Some(lack) = lack {
                 return Some(format!("{}: {lack}", self.all[at].address));
@@ -97,9 +122,12 @@ impl Nodes {
     }
 
     /// What a replica lacks until it has what its master has.
-    fn lack_of_items(&mut self, at: usize) -> Option<String> {
+    pub fn lack_of_items(&mut self, at: usize) -> Option<String> {
         let text = self.ask(at, &["INFO", "replication"]).unwrap_or_default();
         let says = |line: &str| text.lines().any(|found| found.trim_end() == line);
+        if says("role:master") && text.matches("state=online").count() + 1 < self.launch.group_size {
+            return Some(format!("{}: not all its replicas are online", self.all[at].address));
+        }
         let has_all = says("role:master") || says("master_link_status:up") && says("master_sync_in_progress:0");
         (!has_all).then(|| format!("{}: it has no copy of its master's items", self.all[at].address))
     }
@@ -111,7 +139,7 @@ impl Nodes {
 }
 
 /// What a node's map lacks: nodes, masters, or replicas.
-fn lack_of(map: &[Member], count: usize, shard_count: usize) -> Option<String> {
+fn lack_of(map: &[Member], count: usize, group_size: usize) -> Option<String> {
     if map.len() != count {
         return Some(format!("it knows {} of {count} nodes", map.len()));
     }
@@ -123,6 +151,6 @@ fn lack_of(map: &[Member], count: usize, shard_count: usize) -> Option<String> {
         return Some(format!("{} has no slots and no master", idle.address));
     }
     let replicas_of = |id: &str| map.iter().filter(|member| member.master.as_deref() == Some(id)).count();
-    let lonely = masters().find(|master| replicas_of(&master.id) != count / shard_count - 1);
+    let lonely = masters().find(|master| replicas_of(&master.id) != group_size - 1);
     lonely.map(|master| format!("{} has {} replicas", master.address, replicas_of(&master.id)))
 }

@@ -4,51 +4,151 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::failovers::Failover;
 use super::pulse::PulseReport;
 use crate::about::About;
+use crate::clock::Nanos;
 use crate::figures::{duration, grouped, joined};
+use crate::table::Table;
 
 const US_PER_S: f64 = 1e6;
+const US_PER_MS: f64 = 1e3;
+const NS_PER_S: f64 = 1e9;
 
 /// A fault and what it cost.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Fault {
     /// From 1 on.
     pub number: u32,
     /// When, since the start.
     pub at_s: f64,
-    /// What was done: killed, paused, cut off or killed at once.
+    /// What was done: killed, paused, cut off and so on.
     pub kind: String,
     /// Ports of the masters that it has hit.
     pub masters: Vec<u16>,
     /// Ports of those who have taken over, in the same order.
     pub heirs: Vec<u16>,
+    /// Ports of the replicas that it has hit.
+    pub replicas: Vec<u16>,
+    /// Whether it has hit the Raft leader; `None` if the server does not say which that is.
+    pub is_leader_hit: Option<bool>,
     /// The longest time without an acknowledged write in a shard that it has hit.
     pub gap_s: f64,
+    /// The same in the other shards, and in all while a planned change starts or removes nodes.
+    pub other_gap_s: Option<f64>,
+    /// The gap of each planned handover; an upgrade has several.
+    pub handovers_s: Vec<f64>,
+    /// The slots that it has moved.
+    pub rebalance: Option<Rebalance>,
     /// Acknowledged writes that are gone.
     pub lost: u64,
     /// Those among them that WAIT had counted.
     pub lost_copied: u64,
+    /// Those among them that a planned change has lost.
+    pub lost_planned: u64,
+    /// Those among them that the server's report does not cover.
+    pub lost_unreported: u64,
+    /// From the acknowledgement of the first lost write to the reported time of its failover.
+    pub lost_window_ms: Option<u64>,
+    /// What the server has reported; `None` if it lacks the command.
+    pub failovers: Option<Vec<Failover>>,
     /// Stale reads, and replies of a master that had been replaced.
     pub stale: u64,
     /// How long after the fault all nodes were back, with all that they should have.
     pub whole_after_s: Option<f64>,
 }
 
+/// What it cost to deal the slots anew.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Rebalance {
+    /// Masters with slots afterwards.
+    pub master_count: usize,
+    /// From sending the plan until every node's map equals it.
+    pub took_s: f64,
+    /// How often a slot changed its master.
+    pub slots_moved: usize,
+    /// The fewest moves that give even shares.
+    pub slots_moved_min: usize,
+    /// The largest share less the smallest, in slots.
+    pub imbalance: usize,
+    /// Latencies of the writes that were redirected.
+    pub pauses_s: Vec<f64>,
+}
+
 impl Fault {
     /// What must not happen.
     pub fn violations(&self) -> u64 {
-        self.lost_copied + self.stale
+        self.lost_copied + self.lost_planned + self.lost_unreported + self.stale
+    }
+
+    /// Ports of all nodes that it has hit.
+    pub fn hit(&self) -> Vec<u16> {
+        [&self.masters[..], &self.replicas].concat()
+    }
+
+    /// What happened to the leader, in words.
+    pub fn leader(&self) -> &'static str {
+        self.is_leader_hit.map_or("unknown", |is_hit| if is_hit { "hit" } else { "not hit" })
+    }
+
+    /// The widest window of losses that the server has reported, in words.
+    pub fn reported(&self) -> String {
+        let Some(failovers) = &self.failovers else { return "not checked".to_owned() };
+        let windows = failovers.iter().filter_map(|failover| Some((failover.lost_from_ms?, failover.time_ms)));
+        match windows.map(|(from_ms, to_ms)| (from_ms == 0, to_ms.saturating_sub(from_ms))).max() {
+            None if failovers.is_empty() => "no failover".to_owned(),
+            None => "no loss".to_owned(),
+            Some((true, _)) => "unbounded".to_owned(),
+            Some((false, window_ms)) => duration(window_ms as f64 * US_PER_MS),
+        }
     }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [masters, heirs] = [&self.masters, &self.heirs].map(|ports| ports_of(ports));
-        let losses = losses(self.lost, self.lost_copied, self.stale);
-        let (number, kind, gap) = (self.number, &self.kind, duration(self.gap_s * US_PER_S));
-        write!(f, "{number:>3}  {masters} {kind}, {heirs} took over: gap {gap}, {losses}")
+        write!(f, "{:>3}  ", self.number)?;
+        match (self.handovers_s.len(), ports_of(&self.hit()), &self.kind) {
+            (count @ 2.., _, kind) => write!(f, "{} nodes {kind}, {count} handovers", self.hit().len()),
+            (_, hit, kind) if self.heirs.is_empty() => write!(f, "{hit} {kind}"),
+            (_, hit, kind) => write!(f, "{hit} {kind}, {} took over", ports_of(&self.heirs)),
+        }?;
+        write!(f, ", leader {}: gap {}", self.leader(), time(self.gap_s))?;
+        if let Some(gap_s) = self.other_gap_s {
+            write!(f, ", elsewhere {}", time(gap_s))?;
+        }
+        write!(f, ", {}", losses(std::slice::from_ref(self)))?;
+        if self.failovers.is_some() {
+            write!(f, "; reported: {}", self.reported())?;
+        }
+        if let Some(window_ms) = self.lost_window_ms {
+            write!(f, ", true: {}", duration(window_ms as f64 * US_PER_MS))?;
+        }
+        self.rebalance.as_ref().map_or(Ok(()), |rebalance| write!(f, "\n     {rebalance}"))
     }
+}
+
+impl fmt::Display for Rebalance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Rebalance { master_count, took_s, slots_moved, slots_moved_min, imbalance, pauses_s } = self;
+        write!(f, "{master_count} masters after {}: {slots_moved} slots moved", time(*took_s))?;
+        write!(f, " (at least {slots_moved_min}), imbalance {imbalance}; {} writes redirected", pauses_s.len())?;
+        if pauses_s.is_empty() {
+            return Ok(());
+        }
+        let [p50, p99, max] = spread(pauses_s).map(time);
+        write!(f, ": p50 {p50}, p99 {p99}, max {max}")
+    }
+}
+
+/// A time as reports have it.
+pub fn seconds(time: Nanos) -> f64 {
+    time as f64 / NS_PER_S
+}
+
+/// The p50, p99 and maximum; 0 without samples.
+pub fn spread(samples: &[f64]) -> [f64; 3] {
+    [0.5, 0.99, 1.0].map(|share| percentile(samples.to_vec(), share))
 }
 
 /// Nodes by their ports, as a sentence has them.
@@ -58,10 +158,31 @@ pub fn ports_of(nodes: &[u16]) -> String {
 }
 
 /// What was lost, and what must not happen if it has.
-fn losses(lost: u64, lost_copied: u64, stale: u64) -> String {
+fn losses(faults: &[Fault]) -> String {
+    let sum = |figure: fn(&Fault) -> u64| faults.iter().map(figure).sum::<u64>();
+    let (lost, copied) = (sum(|fault| fault.lost), sum(|fault| fault.lost_copied));
     let writes = if lost == 1 { "write" } else { "writes" };
-    let stale = if stale > 0 { format!(", {} STALE REPLIES", grouped(stale)) } else { String::new() };
-    format!("{} {writes} lost, {} that WAIT had counted{stale}", grouped(lost), grouped(lost_copied))
+    let mut text = format!("{} {writes} lost, {} that WAIT had counted", grouped(lost), grouped(copied));
+    for (count, what) in [
+        (sum(|fault| fault.lost_planned), "IN A PLANNED CHANGE"),
+        (sum(|fault| fault.lost_unreported), "NOT REPORTED"),
+        (sum(|fault| fault.stale), "STALE REPLIES"),
+    ] {
+        if count > 0 {
+            text += &format!(", {} {what}", grouped(count));
+        }
+    }
+    text
+}
+
+fn time(seconds: f64) -> String {
+    duration(seconds * US_PER_S)
+}
+
+fn percentile(mut samples: Vec<f64>, share: f64) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    let rank = (share * samples.len() as f64).ceil() as usize;
+    samples.get(rank.saturating_sub(1)).copied().unwrap_or(0.0)
 }
 
 /// All that a run has found.
@@ -79,6 +200,12 @@ pub struct ClusterReport {
     pub faults: Vec<Fault>,
     /// The first violations, in words.
     pub violations: Vec<String>,
+    /// Preloaded keys that were read back at the end.
+    #[serde(default)]
+    pub preloaded: u64,
+    /// Those among them that were missing or wrong.
+    #[serde(default)]
+    pub preloaded_wrong: u64,
     /// The rate of writes.
     pub pulse: PulseReport,
 }
@@ -86,10 +213,41 @@ pub struct ClusterReport {
 impl ClusterReport {
     /// The gap of which `share` of all faults have none that is longer; 0 without faults.
     pub fn gap_s(&self, share: f64) -> f64 {
-        let mut gaps: Vec<f64> = self.faults.iter().map(|fault| fault.gap_s).collect();
-        gaps.sort_by(f64::total_cmp);
-        let rank = (share * gaps.len() as f64).ceil() as usize;
-        gaps.get(rank.saturating_sub(1)).copied().unwrap_or(0.0)
+        percentile(self.faults.iter().map(|fault| fault.gap_s).collect(), share)
+    }
+
+    /// Named samples in seconds for each kind of fault: its gaps, those elsewhere, and the latencies of redirects.
+    pub fn samples(&self) -> Vec<(String, Vec<f64>)> {
+        let mut rows: Vec<(String, Vec<f64>)> = Vec::new();
+        for fault in &self.faults {
+            let gaps = if fault.handovers_s.is_empty() { &[fault.gap_s][..] } else { &fault.handovers_s };
+            let pauses = fault.rebalance.as_ref().map_or(&[][..], |rebalance| &rebalance.pauses_s);
+            for (what, samples) in
+                [("gap", gaps), ("gap elsewhere", fault.other_gap_s.as_slice()), ("redirected writes", pauses)]
+            {
+                let name = format!("{}: {what}", fault.kind);
+                match rows.iter_mut().find(|(known, _)| *known == name) {
+                    Some((_, all)) => all.extend(samples),
+                    None => rows.push((name, samples.to_vec())),
+                }
+            }
+        }
+        rows.retain(|(_, samples)| !samples.is_empty());
+        rows
+    }
+
+    /// What else was checked, or could not be, in sentences.
+    pub fn remarks(&self) -> Vec<String> {
+        let mut remarks = Vec::new();
+        if self.preloaded > 0 {
+            let [wrong, all] = [self.preloaded_wrong, self.preloaded].map(grouped);
+            remarks.push(format!("{wrong} of {all} preloaded keys are missing or wrong."));
+        }
+        let (count, all) = (self.sum(|fault| fault.failovers.is_none().into()), self.faults.len());
+        if count > 0 {
+            remarks.push(format!("No CLUSTER FAILOVERS: the loss report was not checked at {count} of {all} faults."));
+        }
+        remarks
     }
 
     /// The sum of a figure over all faults.
@@ -100,16 +258,14 @@ impl ClusterReport {
 
 impl fmt::Display for ClusterReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| duration(self.gap_s(share) * US_PER_S));
+        let mut table = Table::new(["fault", "count", "p50", "p99", "max"]);
+        for (name, samples) in self.samples() {
+            table.row([name, samples.len().to_string()].into_iter().chain(spread(&samples).map(time)));
+        }
         let faults = if self.faults.len() == 1 { "fault" } else { "faults" };
-        let [lost, copied, stale] =
-            [self.sum(|fault| fault.lost), self.sum(|fault| fault.lost_copied), self.sum(|fault| fault.stale)];
         let (count, writes) = (self.faults.len(), grouped(self.writes));
-        write!(
-            f,
-            "{count} {faults}, {writes} writes: gap p50 {p50}, p99 {p99}, max {max}; {}",
-            losses(lost, copied, stale)
-        )
+        write!(f, "\n{table}\n{count} {faults}, {writes} writes: {}", losses(&self.faults))?;
+        self.remarks().iter().try_for_each(|remark| write!(f, "\n{remark}"))
     }
 }
 
@@ -124,5 +280,14 @@ mod tests {
         assert_eq!([0.5, 0.99, 1.0].map(|share| report.gap_s(share)), [2.0, 3.0, 3.0]);
         report.faults.clear();
         assert_eq!(report.gap_s(0.5), 0.0);
+    }
+
+    #[test]
+    fn each_kind_has_its_own_gaps_and_every_handover_counts() {
+        let fault =
+            |kind: &str, gap_s, handovers_s| Fault { kind: kind.into(), gap_s, handovers_s, ..Fault::default() };
+        let faults = vec![fault("a", 1.0, vec![]), fault("b", 4.0, vec![3.0, 4.0]), fault("a", 2.0, vec![])];
+        let samples = ClusterReport { faults, ..ClusterReport::default() }.samples();
+        assert_eq!(samples, [("a: gap".into(), vec![1.0, 2.0]), ("b: gap".into(), vec![3.0, 4.0])]);
     }
 }

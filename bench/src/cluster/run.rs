@@ -8,6 +8,7 @@
 //!
 //! Everything that waits does so by `Run::rest`, which looks at the nodes and at what the clients were told meanwhile.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,37 +16,28 @@ use std::thread;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::seq::index::sample;
+use rand::seq::SliceRandom;
 
 use super::console::Console;
 use super::fault::Kind;
-use super::history::{KeyId, Reign, Said, Verdict};
-use super::lane::{number, open_key};
-use super::link::Link;
-use super::node::Node;
+use super::history::{History, Reign};
+use super::map::Member;
 use super::nodes::Nodes;
-use super::outcome::Fault;
+use super::outcome::{Fault, seconds};
 use super::shards::shard_of;
-use super::stubborn::Stubborn;
 use super::traffic::Traffic;
-use super::wires::Switch;
+use super::wires::{Damage, Switch};
+use super::{Options, bulk, failovers, failures, handover, resize};
 use crate::clock::{Nanos, nanos};
 use crate::figures::{duration, grouped};
 
 /// How often the nodes are asked what they know.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const LINE_EVERY: Duration = Duration::from_millis(500);
-/// A replica takes over about a second after its master's death.
-const TAKEOVER_MAX: Duration = Duration::from_secs(20);
-/// A node that was started copies all of its master's data.
-const WHOLE_MAX: Duration = Duration::from_secs(60);
-/// How long a master is paused or cut off: long enough for another one to take over.
-const PAUSE: Duration = Duration::from_secs(3);
-/// Clients that ask such a master, and as many again once it is back.
-const STUBBORN: usize = 30;
-/// Keys that are read together.
-const PIPELINE: usize = 100;
-const READ_MAX: Duration = Duration::from_secs(2);
+/// The longest wait for anything. A node that was started copies all of its master's data.
+const STEP_MAX: Duration = Duration::from_secs(60);
+/// Clients stop deleting while the history has so many deleted keys.
+const DELETED_MAX: usize = 200_000;
 const NS_PER_S: f64 = 1e9;
 const NS_PER_US: f64 = 1e3;
 
@@ -57,8 +49,14 @@ pub struct Run<'a> {
     pub switch: &'a Switch,
     /// Their clients.
     pub traffic: &'a Traffic,
-    /// How many masters there are.
-    pub shard_count: usize,
+    /// What the clients were told.
+    pub history: History,
+    /// What each node said of the cluster at the last look.
+    pub maps: Vec<Option<Vec<Member>>>,
+    /// The address of every node id that was seen.
+    pub addresses: HashMap<String, SocketAddr>,
+    /// How many preloaded keys were read back at the end.
+    pub preloaded_checked: u64,
     /// Who watches.
     pub console: &'a Console,
     /// It is to end early.
@@ -93,7 +91,9 @@ impl Run<'_> {
             _ => {}
         }
         if let Some(end) = self.nodes.end() {
-            return Err(io::Error::other(format!("the server has a fault: {end}")));
+            let what =
+                if self.traffic.books().pulse.writes == 0 { "a node did not start" } else { "the server has a fault" };
+            return Err(io::Error::other(format!("{what}: {end}")));
         }
         self.look();
         self.draw();
@@ -101,21 +101,55 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Asks all nodes who is master, and judges what the clients were told before.
-    fn look(&mut self) {
+    /// Rests until a time.
+    pub fn rest_until(&mut self, end: Nanos) -> io::Result<()> {
+        while self.traffic.clock.now() < end {
+            self.rest()?;
+        }
+        Ok(())
+    }
+
+    /// Rests until something is done; `trouble` is the error if that takes too long.
+    pub fn until(&mut self, trouble: &str, mut is_done: impl FnMut(&mut Self) -> io::Result<bool>) -> io::Result<()> {
+        let end = self.traffic.clock.now() + nanos(STEP_MAX);
+        while !is_done(self)? {
+            if self.traffic.clock.now() > end {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, format!("{trouble} after {STEP_MAX:?}")));
+            }
+            self.rest()?;
+        }
+        Ok(())
+    }
+
+    /// Rests until all replies so far are judged.
+    pub fn await_judged(&mut self) -> io::Result<()> {
+        self.until("a node does not answer", |run| Ok(run.look()))
+    }
+
+    /// Asks all nodes who is master. If all answer, it judges what the clients were told before, and is true.
+    fn look(&mut self) -> bool {
         let began = self.traffic.clock.now();
         let maps = self.nodes.maps();
-        let mut books = self.traffic.books();
+        let mut known: Vec<&Member> = self.maps.iter().flatten().flatten().collect();
         for member in maps.iter().flatten().flatten() {
-            for slot in &member.slots {
+            if !known.contains(&member) {
+                known.push(member);
+                self.addresses.insert(member.id.clone(), member.address);
                 let reign = Reign { epoch: member.epoch, node: member.address };
-                books.history.learn(shard_of(*slot, self.shard_count), reign);
+                member.each_slot().for_each(|slot| self.history.learn(slot, reign));
             }
         }
-        let has_all = self.nodes.all.iter().zip(&maps).all(|(node, map)| !node.is_awake() || map.is_some());
+        self.maps = maps;
+        let mut books = self.traffic.books();
+        (books.member_count, books.may_delete) = (self.nodes.count, self.history.deleted_count() < DELETED_MAX);
+        let events = std::mem::take(&mut books.events);
+        drop(books);
+        events.into_iter().for_each(|event| self.history.record(event));
+        let has_all = self.nodes.all.iter().zip(&self.maps).all(|(node, map)| !node.is_awake() || map.is_some());
         if has_all {
-            books.history.judge(began);
+            self.history.judge(began);
         }
+        has_all
     }
 
     fn draw(&mut self) {
@@ -134,162 +168,149 @@ impl Run<'_> {
         self.console.draw(&format!("{rate} writes/s, {errors} errors, longest gap {longest}"));
     }
 
-    /// Does something to masters, and waits until others have taken over; what it cost is the last of `faults` then.
-    pub fn strike(&mut self, kind: Kind) -> io::Result<()> {
-        let shards = sample(&mut self.rng, self.shard_count, kind.shard_count().min(self.shard_count)).into_vec();
-        let masters = shards.iter().map(|shard| self.master(*shard)).collect::<io::Result<Vec<SocketAddr>>>()?;
-        let before = self.begin();
-        let at = self.traffic.clock.now();
-        for master in &masters {
-            self.hit(*master, kind)?;
+    /// Makes a fault, and waits until all slots are served again; what it cost is the last of `faults` then.
+    pub fn strike(&mut self, kind: Kind, options: &Options) -> io::Result<()> {
+        if matches!(kind, Kind::Leader | Kind::Zone) {
+            self.await_voters()?;
         }
-        let mut heirs = Vec::new();
-        for (shard, master) in shards.iter().zip(&masters) {
-            heirs.push(self.await_heir(*shard, *master)?.port());
-        }
-        if matches!(kind, Kind::Pause | Kind::Cut) {
-            self.wake(shards[0], masters[0], at + nanos(PAUSE))?;
-        }
-        shards.iter().try_for_each(|shard| self.read_all(*shard))?;
-        let gap = shards.iter().map(|shard| self.traffic.books().pulse.gap(*shard)).max().unwrap_or(0);
-        let mut fault = Fault {
-            number: self.faults.len() as u32 + 1,
-            at_s: at as f64 / NS_PER_S,
-            kind: kind.done().to_owned(),
-            masters: masters.iter().map(SocketAddr::port).collect(),
-            heirs,
-            gap_s: gap as f64 / NS_PER_S,
-            ..Fault::default()
-        };
-        self.settle(&shards, &mut fault, &before)?;
+        self.await_whole()?;
+        let leader = self.leader()?;
+        let (before, at) = (self.history.verdict.clone(), self.traffic.clock.now());
+        self.history.is_resharding = kind.growth() != 0;
+        self.traffic.books().is_planned = kind.is_planned();
+        self.traffic.books().pulse.forget_gaps();
+        let number = self.faults.len() as u32 + 1;
+        let mut fault = Fault { number, at_s: seconds(at), kind: kind.done().to_owned(), ..Fault::default() };
+        let [hold, delay] = [options.hold_ms, options.delay_ms].map(|ms| nanos(Duration::from_millis(ms.into())));
+        match kind {
+            Kind::Kill => failures::kill_master(self, &mut fault),
+            Kind::Leader => failures::kill_with_leader(self, leader, &mut fault),
+            Kind::Zone => failures::kill_zone(self, &mut fault),
+            Kind::Pause => failures::isolate(self, None, hold, &mut fault),
+            Kind::Cut => failures::isolate(self, Some(Damage::Cut), hold, &mut fault),
+            Kind::Delay => failures::isolate(self, Some(Damage::Delay(delay)), hold, &mut fault),
+            Kind::OneWay => failures::cut_one_way(self, hold, &mut fault),
+            Kind::Handover => handover::hand_over(self, &mut fault),
+            Kind::Upgrade => handover::upgrade(self, &mut fault),
+            Kind::Grow => resize::grow(self, &mut fault),
+            Kind::Shrink => resize::shrink(self, &mut fault),
+        }?;
+        self.traffic.books().is_planned = false;
+        fault.is_leader_hit = leader.map(|leader| fault.hit().contains(&leader.port()));
+        bulk::read_all(self)?;
+        failovers::audit(self, kind.is_planned(), at, &mut fault)?;
+        let verdict = &self.history.verdict;
+        fault.lost = verdict.lost - before.lost;
+        fault.lost_copied = verdict.lost_copied - before.lost_copied;
+        fault.lost_planned = verdict.lost_planned - before.lost_planned;
+        fault.lost_unreported = verdict.lost_unreported - before.lost_unreported;
+        fault.stale = verdict.stale + verdict.deposed - before.stale - before.deposed;
         self.faults.push(fault);
         Ok(())
     }
 
-    fn hit(&mut self, master: SocketAddr, kind: Kind) -> io::Result<()> {
-        let (number, switch) = (self.nodes.at(master), self.switch);
-        let node = self.node_at(master)?;
-        match kind {
-            Kind::Kill | Kind::Leader => node.kill(),
-            Kind::Pause => node.pause(),
-            Kind::Cut => {
-                switch.set(number.zip(node.pid()));
-                Ok(())
-            }
-        }
-    }
-
-    fn node_at(&mut self, address: SocketAddr) -> io::Result<&mut Node> {
-        let at = self.nodes.at(address);
-        at.map(|at| &mut self.nodes.all[at]).ok_or_else(|| io::Error::other(format!("{address} is none of our nodes")))
-    }
-
-    /// Gives a master that was replaced back what it was without, and asks it before and after.
-    fn wake(&mut self, shard: usize, master: SocketAddr, at: Nanos) -> io::Result<()> {
-        let (traffic, shard_count) = (self.traffic, self.shard_count);
-        let known = traffic.books().history.keys_of(shard);
-        let ask = |(other, name): &(KeyId, String)| {
-            let (own, own_name) = open_key(traffic, shard, shard_count);
-            traffic.books().history.give_up(own);
-            Stubborn::ask(traffic, shard, master, [(own, &own_name), (*other, name)])
-        };
-        let asleep = known.iter().take(STUBBORN).map(ask).collect::<io::Result<Vec<Stubborn<'_>>>>()?;
-        while traffic.clock.now() < at {
-            self.rest()?;
-        }
-        self.switch.set(None);
-        self.node_at(master)?.resume()?;
-        asleep.into_iter().for_each(Stubborn::hear);
-        for key in known.iter().take(STUBBORN) {
-            // It may refuse a connection, but has no reason to.
-            ask(key)?.hear();
-            self.rest()?;
-        }
-        Ok(())
-    }
-
-    /// Starts what was killed, and waits until the cluster is as before the last fault.
+    /// Starts what was killed, and waits until the cluster is whole.
     pub fn mend(&mut self) -> io::Result<()> {
-        for at in 0..self.nodes.all.len() {
+        for at in 0..self.nodes.count {
             if !self.nodes.all[at].is_started() {
                 self.nodes.start_one(at)?;
             }
         }
-        let began = self.traffic.clock.now();
-        while let Some(lack) = self.nodes.lack(self.shard_count) {
-            if self.traffic.clock.now() > began + nanos(WHOLE_MAX) {
-                return Err(io::Error::other(format!("the cluster is not whole {WHOLE_MAX:?} after a fault: {lack}")));
-            }
-            self.rest()?;
-        }
-        let now = self.traffic.clock.now() as f64 / NS_PER_S;
+        self.await_whole()?;
         if let Some(fault) = self.faults.last_mut() {
-            fault.whole_after_s = Some(now - fault.at_s);
+            fault.whole_after_s = Some(seconds(self.traffic.clock.now()) - fault.at_s);
         }
         Ok(())
     }
 
-    fn master(&self, shard: usize) -> io::Result<SocketAddr> {
-        let master = self.traffic.books().history.master(shard);
-        master.ok_or_else(|| io::Error::other(format!("shard {shard} has no master")))
-    }
-
-    /// What was wrong before a fault.
-    fn begin(&mut self) -> Verdict {
-        self.look();
-        let mut books = self.traffic.books();
-        books.pulse.forget_gaps();
-        books.history.verdict().clone()
-    }
-
-    /// Waits until another node has taken over, and a client has written to it.
-    fn await_heir(&mut self, shard: usize, master: SocketAddr) -> io::Result<SocketAddr> {
-        let began = self.traffic.clock.now();
-        let mut heir: Option<(SocketAddr, Nanos)> = None;
-        loop {
-            self.rest()?;
-            let now = self.traffic.clock.now();
-            let last_at = self.traffic.books().pulse.last_at(shard);
-            match heir {
-                Some((heir, since)) if last_at > since => return Ok(heir),
-                Some(_) => {}
-                None => heir = Some((self.master(shard)?, now)).filter(|(heir, _)| *heir != master),
-            }
-            if now > began + nanos(TAKEOVER_MAX) {
-                let what = if heir.is_none() { "nobody has taken over" } else { "nobody can write" };
-                return Err(io::Error::other(format!("{what} {TAKEOVER_MAX:?} after a fault of {master}")));
-            }
-        }
-    }
-
-    /// Reads every key of a shard, so that whatever is gone shows.
-    fn read_all(&mut self, shard: usize) -> io::Result<()> {
-        let node = self.master(shard)?;
-        let keys = self.traffic.books().history.keys_of(shard);
-        let mut link = Link::connect(node, READ_MAX)?;
-        for keys in keys.chunks(PIPELINE) {
-            let sent = self.traffic.clock.now();
-            let requests: Vec<[&str; 2]> = keys.iter().map(|(_, name)| ["GET", name]).collect();
-            link.send(&requests.iter().map(<[&str; 2]>::as_slice).collect::<Vec<&[&str]>>())?;
-            for (key, _) in keys {
-                let found = link.receive(number)?;
-                self.traffic.note(shard, *key, node, sent, Said::Read(found));
-            }
-        }
+    /// Waits until all nodes agree on the map, and every master has its replicas online.
+    pub fn await_whole(&mut self) -> io::Result<()> {
+        let mut lack = None;
+        let whole = self.until("the cluster is not whole", |run| {
+            lack = run.nodes.lack();
+            Ok(lack.is_none())
+        });
+        whole.map_err(|error| match lack {
+            Some(lack) if error.kind() == io::ErrorKind::TimedOut => io::Error::other(format!("{error}: {lack}")),
+            _ => error,
+        })?;
+        self.await_judged()?;
+        self.history.confirm_masters(self.traffic.clock.now());
         Ok(())
     }
 
-    /// Judges all that was read, and says what was wrong since `before`.
-    fn settle(&mut self, shards: &[usize], fault: &mut Fault, before: &Verdict) -> io::Result<()> {
-        // Replies are judged once all nodes have said who was master when they came.
-        self.rest()?;
-        self.rest()?;
-        let mut books = self.traffic.books();
-        shards.iter().for_each(|shard| books.history.forget_given_up(*shard));
-        let verdict = books.history.verdict();
-        fault.lost = verdict.lost - before.lost;
-        fault.lost_copied = verdict.lost_copied - before.lost_copied;
-        fault.stale = verdict.stale + verdict.deposed - before.stale - before.deposed;
-        Ok(())
+    /// Waits until as many nodes vote as should in a cluster of this size, if the server tells.
+    pub fn await_voters(&mut self) -> io::Result<()> {
+        let wanted = match self.nodes.count {
+            0..=2 => "1",
+            3..=4 => "3",
+            _ => "5",
+        };
+        self.until(&format!("the cluster does not have {wanted} voters"), |run| {
+            Ok(run.nodes.field("cluster_voters").iter().all(|count| count == wanted))
+        })
+    }
+
+    /// The nodes as of the last look, in random order.
+    pub fn members(&mut self) -> Vec<Member> {
+        let mut members = self.maps.iter().flatten().next().cloned().unwrap_or_default();
+        // Ids differ from run to run, while ports come from the seed.
+        members.sort_by_key(|member| member.address);
+        members.shuffle(&mut self.rng);
+        members
+    }
+
+    /// A random one of the nodes that fit.
+    pub fn member(&mut self, fits: impl FnMut(&Member) -> bool) -> io::Result<Member> {
+        self.members().into_iter().find(fits).ok_or_else(|| io::Error::other("the cluster has no node for this fault"))
+    }
+
+    /// The shards that have any of these slots.
+    pub fn shards_of(&self, slots: impl Iterator<Item = u16>) -> Vec<usize> {
+        let mut is_hit = vec![false; self.traffic.shard_count];
+        slots.for_each(|slot| is_hit[shard_of(slot, self.traffic.shard_count)] = true);
+        (0..is_hit.len()).filter(|shard| is_hit[*shard]).collect()
+    }
+
+    /// The node that has taken over from a master, if any.
+    pub fn heir(&self, master: &Member) -> Option<SocketAddr> {
+        self.history.master(master.each_slot().next()?).filter(|heir| *heir != master.address)
+    }
+
+    /// Waits until another node has taken over.
+    pub fn await_heir(&mut self, master: &Member) -> io::Result<SocketAddr> {
+        self.until(&format!("nobody has taken over from {}", master.address), |run| Ok(run.heir(master).is_some()))?;
+        Ok(self.heir(master).expect("it was waited for"))
+    }
+
+    /// Waits until every shard has had one more write, so that no gap is open.
+    pub fn await_writes(&mut self) -> io::Result<()> {
+        let (traffic, since) = (self.traffic, self.traffic.clock.now());
+        self.until("nobody can write", |_| {
+            Ok((0..traffic.shard_count).all(|shard| traffic.books().pulse.last_at(shard) > since))
+        })
+    }
+
+    /// Adds the gaps since the last call to a fault, and gives the longest in the shards that were `hit`, in seconds.
+    pub fn take_gaps(&mut self, hit: &[usize], fault: &mut Fault) -> io::Result<f64> {
+        self.await_writes()?;
+        let pulse = &mut self.traffic.books().pulse;
+        let gap_s = hit.iter().map(|shard| seconds(pulse.gap(*shard))).fold(0.0, f64::max);
+        let others = (0..self.traffic.shard_count).filter(|shard| !hit.contains(shard));
+        fault.gap_s = fault.gap_s.max(gap_s);
+        fault.other_gap_s = others.map(|shard| seconds(pulse.gap(shard))).chain(fault.other_gap_s).reduce(f64::max);
+        pulse.forget_gaps();
+        Ok(gap_s)
+    }
+
+    /// The Raft leader that all nodes name; `None` if the server does not tell.
+    fn leader(&mut self) -> io::Result<Option<SocketAddr>> {
+        let mut leader = None;
+        self.until("the nodes do not agree on a leader", |run| {
+            let ids = run.nodes.field("cluster_leader");
+            leader = ids.first().and_then(|id| run.addresses.get(id)).copied();
+            Ok(ids.iter().all(|id| leader.is_some() && *id == ids[0]))
+        })?;
+        Ok(leader)
     }
 }

@@ -1,6 +1,7 @@
-//! Shards: which slots belong together at the start, and stay together whoever is their master.
+//! Shards: the slots of each master at the start. Clients and gaps keep to these ranges when slots move.
 
-const SLOT_COUNT: usize = cache::SLOT_COUNT as usize;
+/// Slots of a cluster.
+pub const SLOT_COUNT: usize = cache::SLOT_COUNT as usize;
 
 /// The shard of a slot: each has as many slots as the others.
 pub fn shard_of(slot: u16, shard_count: usize) -> usize {

@@ -1,4 +1,4 @@
-//! Wires: TCP proxies through which the nodes reach each other, so that one of them can be cut off.
+//! Wires: TCP proxies through which the nodes reach each other, so that one of them can be cut off or delayed.
 //!
 //! ```text
 //!   node 127.0.0.1:P  <--- proxy 127.0.1.N:P <--- other nodes, which know it by this address
@@ -9,7 +9,7 @@
 //!
 //! Absent on purpose: namespaces and firewalls. They need root, and outlive a process that is killed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr};
 use std::sync::{Mutex, MutexGuard};
@@ -20,9 +20,14 @@ use mio::{Events, Interest, Poll, Token};
 
 use super::sockets::{Finder, SocketNumber, sockets_of};
 use super::traffic::Traffic;
+use crate::clock::Nanos;
 
 const PIECE_BYTES: usize = 64 * 1024;
+/// A wire stops reading from an end once it holds so much of it.
+const HELD_BYTES_MAX: usize = 64 * PIECE_BYTES;
 const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// The same while bytes are delayed.
+const LOOK_EVERY_DELAYING: Duration = Duration::from_millis(1);
 /// Ends of a wire, and of a node: the ports for clients and for nodes.
 const ENDS: usize = 2;
 
@@ -31,20 +36,33 @@ pub fn address_of(number: usize) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 1, 1 + number as u8)
 }
 
-/// Who is cut off: its number and its process.
-type CutOff = Option<(usize, u32)>;
+/// What happens to the connections between a node and the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    /// All are cut.
+    Cut,
+    /// Those that it opens are cut.
+    CutOutgoing,
+    /// Those that others open are cut.
+    CutIncoming,
+    /// All bytes arrive so much later, in each direction.
+    Delay(Nanos),
+}
 
-/// Cuts a node off from all others.
+/// A node's number, its process, and what happens to its connections.
+type Setting = Option<(usize, u32, Damage)>;
+
+/// Damages the connections of one node.
 #[derive(Debug, Default)]
-pub struct Switch(Mutex<CutOff>);
+pub struct Switch(Mutex<Setting>);
 
 impl Switch {
-    /// Cuts a node off, or none.
-    pub fn set(&self, node: CutOff) {
-        *self.lock() = node;
+    /// Damages those of a node, or mends all.
+    pub fn set(&self, setting: Setting) {
+        *self.lock() = setting;
     }
 
-    fn lock(&self) -> MutexGuard<'_, CutOff> {
+    fn lock(&self) -> MutexGuard<'_, Setting> {
         self.0.lock().expect("nobody panics while holding it")
     }
 }
@@ -56,10 +74,21 @@ struct Wire {
     /// The socket of the node that has made it.
     from: Option<SocketNumber>,
     streams: [TcpStream; ENDS],
-    /// What was read from each end, and how much of it the other one has.
-    held: [(Vec<u8>, usize); ENDS],
-    has_ended: [bool; ENDS],
+    /// That node's process, once known. It is kept, as bytes may be held after the socket is closed.
+    opener: Option<u32>,
+    /// By the end that they were read from.
+    held: [Held; ENDS],
     is_cut: bool,
+    delay: Nanos,
+}
+
+/// Bytes on their way in one direction.
+#[derive(Default)]
+struct Held {
+    /// Each with the time when it was read. An empty one is the end of the stream.
+    pieces: VecDeque<(Nanos, Vec<u8>)>,
+    bytes: usize,
+    has_ended: bool,
 }
 
 /// See the module.
@@ -70,6 +99,7 @@ pub struct Wires {
     doors: Vec<(TcpListener, SocketAddr)>,
     wires: HashMap<usize, Wire>,
     next: usize,
+    buffer: Vec<u8>,
 }
 
 impl Wires {
@@ -82,27 +112,33 @@ impl Wires {
             poll.registry().register(&mut listener, Token(doors.len()), Interest::READABLE)?;
             doors.push((listener, (Ipv4Addr::LOCALHOST, port).into()));
         }
-        Ok(Wires { poll, finder: Finder::open(), doors, wires: HashMap::new(), next: 0 })
+        Ok(Wires { poll, finder: Finder::open(), doors, wires: HashMap::new(), next: 0, buffer: vec![0; PIECE_BYTES] })
     }
 
     /// Carries bytes until the traffic ends.
     pub fn run(mut self, switch: &Switch, traffic: &Traffic) {
         let (mut events, mut last) = (Events::with_capacity(256), None);
         while !traffic.is_over() {
+            let is_delaying = matches!(last, Some((_, _, Damage::Delay(_))));
             // Interrupted, at worst.
-            let _ = self.poll.poll(&mut events, Some(LOOK_EVERY));
-            let cut_off = *switch.lock();
-            let mut has_changed = cut_off != last;
+            let _ = self.poll.poll(&mut events, Some(if is_delaying { LOOK_EVERY_DELAYING } else { LOOK_EVERY }));
+            let (setting, now) = (*switch.lock(), traffic.clock.now());
+            let mut has_changed = setting != last;
             for event in &events {
                 match event.token().0.checked_sub(self.doors.len()) {
                     None => has_changed |= self.accept(event.token().0),
-                    Some(end) => self.carry(end / ENDS),
+                    Some(end) => self.carry(end / ENDS, now),
                 }
             }
             if has_changed {
-                self.cut(cut_off);
+                self.apply(setting, now);
             }
-            last = cut_off;
+            if is_delaying {
+                self.wires.retain(|_, wire| {
+                    !wire.held.iter().any(|held| held.is_due(wire.delay, now)) || wire.carry(&mut self.buffer, now)
+                });
+            }
+            last = setting;
         }
     }
 
@@ -119,13 +155,14 @@ impl Wires {
                 let token = Token(self.doors.len() + self.next * ENDS + end);
                 let _ = self.poll.registry().register(stream, token, Interest::READABLE | Interest::WRITABLE);
             }
-            // Until `cut` has seen whose it is.
+            // Until `apply` has seen whose it is.
             let wire = Wire {
                 to: door / ENDS,
                 from: socket,
                 streams,
                 held: Default::default(),
-                has_ended: [false; ENDS],
+                opener: None,
+                delay: 0,
                 is_cut: true,
             };
             self.wires.insert(self.next, wire);
@@ -135,61 +172,92 @@ impl Wires {
         has_any
     }
 
-    /// Holds back what concerns the node that is cut off, and carries on with the rest.
-    fn cut(&mut self, cut_off: CutOff) {
-        let sockets = cut_off.map(|(_, pid)| sockets_of(pid)).unwrap_or_default();
-        let mut mended = Vec::new();
-        for (number, wire) in &mut self.wires {
-            let is_own = wire.from.is_some_and(|socket| sockets.contains(&socket));
-            let is_cut = is_own || cut_off.is_some_and(|(node, _)| wire.to == node);
-            if wire.is_cut && !is_cut {
-                mended.push(*number);
+    /// Cuts or delays the wires that the setting concerns, and mends the rest.
+    fn apply(&mut self, setting: Setting, now: Nanos) {
+        let sockets = setting.map(|(_, pid, _)| sockets_of(pid)).unwrap_or_default();
+        self.wires.retain(|_, wire| {
+            let before = (wire.is_cut, wire.delay);
+            (wire.is_cut, wire.delay) = (false, 0);
+            if let Some((node, pid, damage)) = setting {
+                if wire.from.is_some_and(|socket| sockets.contains(&socket)) {
+                    wire.opener = Some(pid);
+                }
+                let (is_outgoing, is_incoming) = (wire.opener == Some(pid), wire.to == node);
+                match damage {
+                    Damage::Cut => wire.is_cut = is_outgoing || is_incoming,
+                    Damage::CutOutgoing => wire.is_cut = is_outgoing,
+                    Damage::CutIncoming => wire.is_cut = is_incoming,
+                    Damage::Delay(delay) => wire.delay = if is_outgoing || is_incoming { delay } else { 0 },
+                }
             }
-            wire.is_cut = is_cut;
-        }
-        mended.into_iter().for_each(|number| self.carry(number));
+            before == (wire.is_cut, wire.delay) || wire.carry(&mut self.buffer, now)
+        });
     }
 
-    fn carry(&mut self, number: usize) {
-        let Some(wire) = self.wires.get_mut(&number).filter(|wire| !wire.is_cut) else { return };
-        let is_broken = (0..ENDS).any(|from| wire.carry(from).is_err());
-        if is_broken || wire.has_ended == [true; ENDS] {
+    fn carry(&mut self, number: usize, now: Nanos) {
+        if self.wires.get_mut(&number).is_some_and(|wire| !wire.carry(&mut self.buffer, now)) {
             self.wires.remove(&number);
         }
     }
 }
 
 impl Wire {
-    /// Carries what there is from one end to the other.
-    fn carry(&mut self, from: usize) -> io::Result<()> {
-        let (held, sent) = &mut self.held[from];
-        let outcome = loop {
-            if *sent == held.len() {
-                if self.has_ended[from] {
-                    return Ok(());
-                }
-                *sent = 0;
-                held.resize(PIECE_BYTES, 0);
-                let read = self.streams[from].read(held);
-                held.truncate(*read.as_ref().unwrap_or(&0));
-                match read {
-                    Ok(0) => {
-                        self.has_ended[from] = true;
-                        break self.streams[1 - from].shutdown(Shutdown::Write);
-                    }
-                    Ok(_) => {}
-                    Err(error) => break Err(error),
-                }
-            }
-            match self.streams[1 - from].write(&held[*sent..]) {
-                Ok(bytes) => *sent += bytes,
-                Err(error) => break Err(error),
-            }
-        };
-        match outcome {
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
-            _ => Ok(()),
+    /// Carries what is due in both directions; false once the connection is over.
+    fn carry(&mut self, buffer: &mut [u8], now: Nanos) -> bool {
+        if self.is_cut {
+            return true;
         }
+        for from in 0..ENDS {
+            loop {
+                if self.deliver(from, now).is_err_and(|error| error.kind() != io::ErrorKind::WouldBlock) {
+                    return false;
+                }
+                if !self.held[from].read(&mut self.streams[from], buffer, now) {
+                    break;
+                }
+            }
+        }
+        !self.held.iter().all(|held| held.has_ended && held.pieces.is_empty())
+    }
+
+    /// Writes what is due from one end to the other.
+    fn deliver(&mut self, from: usize, now: Nanos) -> io::Result<()> {
+        let (held, to) = (&mut self.held[from], &mut self.streams[1 - from]);
+        while held.is_due(self.delay, now) {
+            let piece = &mut held.pieces[0].1;
+            if piece.is_empty() {
+                to.shutdown(Shutdown::Write)?;
+            } else {
+                let bytes = to.write(piece)?;
+                piece.drain(..bytes);
+                held.bytes -= bytes;
+            }
+            if piece.is_empty() {
+                held.pieces.pop_front();
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Held {
+    fn is_due(&self, delay: Nanos, now: Nanos) -> bool {
+        self.pieces.front().is_some_and(|(read_at, _)| read_at + delay <= now)
+    }
+
+    /// Reads one piece; false if there is none, or no room. A reset ends the stream.
+    fn read(&mut self, stream: &mut impl Read, buffer: &mut [u8], now: Nanos) -> bool {
+        if self.has_ended || self.bytes >= HELD_BYTES_MAX {
+            return false;
+        }
+        let bytes = match stream.read(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
+            read => read.unwrap_or(0),
+        };
+        self.pieces.push_back((now, buffer[..bytes].to_vec()));
+        self.bytes += bytes;
+        self.has_ended = bytes == 0;
+        true
     }
 }
 
@@ -205,7 +273,7 @@ mod tests {
     use crate::cluster::ports;
 
     #[test]
-    fn a_cut_loses_nothing_that_was_under_way() {
+    fn a_cut_or_a_delay_loses_nothing_that_was_under_way() {
         let ports = ports::free(2, &mut StdRng::seed_from_u64(7)).unwrap();
         let wires = Wires::open(&[[ports[0], ports[1]]]).unwrap();
         let (switch, traffic) = (Switch::default(), Traffic::new(Clock::start(), Vec::new(), 1));
@@ -218,7 +286,8 @@ mod tests {
             let (sent, switch) = (&sent, &switch);
             scope.spawn(move || {
                 for (at, piece) in sent.chunks(10_000).enumerate() {
-                    switch.set((at % 2 == 0).then_some((0, u32::MAX)));
+                    let damage = [Some(Damage::Cut), Some(Damage::Delay(1_000_000)), None][at % 3];
+                    switch.set(damage.map(|damage| (0, u32::MAX, damage)));
                     client.write_all(piece).unwrap();
                 }
                 switch.set(None);
@@ -229,5 +298,12 @@ mod tests {
             traffic.end();
             assert!(received == *sent, "{} bytes", received.len());
         });
+    }
+
+    #[test]
+    fn delayed_bytes_are_due_after_the_delay_or_once_it_is_lifted() {
+        let mut held = Held::default();
+        assert!(held.read(&mut &b"ping"[..], &mut [0; 8], 100));
+        assert_eq!([(50, 149), (50, 150), (0, 100)].map(|(delay, now)| held.is_due(delay, now)), [false, true, true]);
     }
 }

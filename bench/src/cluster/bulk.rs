@@ -1,0 +1,129 @@
+//! Bulk: writes and reads many keys in pipelines: the preloaded ones, and those of the clients after a fault.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+
+use super::history::Said;
+use super::lane::number;
+use super::link::Link;
+use super::nodes::PATIENCE;
+use super::run::Run;
+use super::shards::shard_of;
+use crate::clock::Nanos;
+use crate::soak::wire::{Value, shown};
+
+/// What a preloaded key takes of a node's memory, with room to spare.
+pub const ITEM_BYTES_MAX: u64 = 3 * VALUE_BYTES as u64;
+const VALUE_BYTES: usize = 100;
+/// Requests that are sent together.
+const PIPELINE: usize = 100;
+/// Requests for preloaded keys that are made at a time.
+const BATCH: u64 = 50_000;
+
+/// A command, a key, and perhaps more.
+type Request = Vec<String>;
+
+/// Reads every key of the clients, so that whatever is gone shows, and has all replies judged.
+pub fn read_all(run: &mut Run<'_>) -> io::Result<()> {
+    run.await_judged()?;
+    let (traffic, keys) = (run.traffic, run.history.keys());
+    let requests: Vec<Request> = keys.iter().map(|(_, name)| vec!["GET".to_owned(), name.clone()]).collect();
+    ask_masters(run, &requests, 0, |at, node, sent, reply| {
+        let shard = shard_of(cache::slot(keys[at].1.as_bytes()), traffic.shard_count);
+        traffic.note(shard, keys[at].0, node, sent, Said::Read(number(reply)));
+    })?;
+    run.await_judged()?;
+    run.history.forget_unused();
+    Ok(())
+}
+
+/// Writes so many keys that no client touches, and waits until all replicas have them.
+pub fn preload(run: &mut Run<'_>, count: u64) -> io::Result<()> {
+    for first in (0..count).step_by(BATCH as usize) {
+        let keys = first..count.min(first + BATCH);
+        let requests: Vec<Request> = keys.map(|key| vec!["SET".to_owned(), name_of(key), value_of(key)]).collect();
+        ask_masters(run, &requests, run.nodes.launch.group_size - 1, |_, _, _, _| {})?;
+        run.rest()?;
+    }
+    Ok(())
+}
+
+/// Reads the preloaded keys. Each that is missing or has another value is a violation.
+pub fn check_preloaded(run: &mut Run<'_>, count: u64) -> io::Result<()> {
+    for first in (0..count).step_by(BATCH as usize) {
+        let keys = first..count.min(first + BATCH);
+        let requests: Vec<Request> = keys.map(|key| vec!["GET".to_owned(), name_of(key)]).collect();
+        let mut wrong = Vec::new();
+        ask_masters(run, &requests, 0, |at, node, _, reply| {
+            if *reply != Value::Bulk(value_of(first + at as u64).as_bytes()) {
+                let what = if *reply == Value::Null { "no" } else { "a wrong" };
+                wrong.push(format!("{node} has {what} value for {}", requests[at][1]));
+            }
+        })?;
+        run.preloaded_checked += requests.len() as u64;
+        run.history.verdict.preloaded_wrong += wrong.len() as u64;
+        wrong.into_iter().for_each(|text| run.history.verdict.tell(text));
+        run.rest()?;
+    }
+    Ok(())
+}
+
+fn name_of(key: u64) -> String {
+    format!("preloaded:{key}")
+}
+
+fn value_of(key: u64) -> String {
+    format!("{key:.<VALUE_BYTES$}")
+}
+
+/// Sends each request to the master of its key until it is not refused, and waits for `copies` replicas. `take` gets
+/// the request's index, the master, the time of sending and the reply.
+fn ask_masters(
+    run: &mut Run<'_>,
+    requests: &[Request],
+    copies: usize,
+    mut take: impl FnMut(usize, SocketAddr, Nanos, &Value<'_>),
+) -> io::Result<()> {
+    let mut left: Vec<usize> = (0..requests.len()).collect();
+    let mut refusal = String::new();
+    let outcome = run.until("some keys are not served", |run| {
+        let mut by_master: HashMap<SocketAddr, Vec<usize>> = HashMap::new();
+        for at in left.drain(..) {
+            let master = run.history.master(cache::slot(requests[at][1].as_bytes()));
+            by_master.entry(master.ok_or_else(|| io::Error::other("a slot has no master"))?).or_default().push(at);
+        }
+        for (node, indexes) in by_master {
+            let named = |error| io::Error::other(format!("{node} does not answer for its keys: {error}"));
+            let mut link = Link::connect(node, PATIENCE).map_err(named)?;
+            for indexes in indexes.chunks(PIPELINE) {
+                let words: Vec<Vec<&str>> =
+                    indexes.iter().map(|at| requests[*at].iter().map(String::as_str).collect()).collect();
+                let sent = run.traffic.clock.now();
+                link.send(&words.iter().map(Vec::as_slice).collect::<Vec<&[&str]>>()).map_err(named)?;
+                for at in indexes {
+                    let read = |reply: &Value<'_>| match reply {
+                        Value::Error(text) => {
+                            refusal = format!(": {node} said {}", shown(text));
+                            left.push(*at);
+                        }
+                        reply => take(*at, node, sent, reply),
+                    };
+                    link.receive(read).map_err(named)?;
+                }
+            }
+            if copies > 0 {
+                await_copies(run, &mut link, copies)?;
+            }
+        }
+        Ok(left.is_empty())
+    });
+    outcome.map_err(|error| io::Error::new(error.kind(), format!("{error}{refusal}")))
+}
+
+fn await_copies(run: &mut Run<'_>, link: &mut Link, copies: usize) -> io::Result<()> {
+    run.until("replicas lack preloaded keys", |_| {
+        link.send(&[&["WAIT", &copies.to_string(), "100"]])?;
+        link.receive(|reply| matches!(reply, Value::Integer(count) if *count >= copies as i64))
+    })
+}

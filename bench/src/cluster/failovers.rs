@@ -1,0 +1,218 @@
+//! Failovers: what CLUSTER FAILOVERS says may be lost, checked against what is lost.
+//!
+//! Invariants
+//! - A planned change loses no acknowledged write, whatever the report says.
+//! - Every lost write belongs to a reported failover of its master, and was not acknowledged before `lost-from-ms`.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+
+use super::history::{Loss, Verdict};
+use super::link::Link;
+use super::nodes::PATIENCE;
+use super::outcome::Fault;
+use super::run::Run;
+use crate::clock::{Clock, Nanos, nanos};
+use crate::soak::wire::{Value, shown};
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// An entry of CLUSTER FAILOVERS.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failover {
+    /// The cluster's epoch.
+    pub epoch: u64,
+    /// When, in Unix milliseconds.
+    pub time_ms: u64,
+    /// The master that was replaced.
+    pub master: SocketAddr,
+    /// Planned, forced, silent or restarted.
+    pub cause: String,
+    /// Writes acknowledged from then on may be missing. `None`: none are; 0: any may be.
+    pub lost_from_ms: Option<u64>,
+}
+
+/// Checks the losses since the last call, and notes in `fault` what was reported since it `began`.
+pub fn audit(run: &mut Run<'_>, is_planned: bool, began: Nanos, fault: &mut Fault) -> io::Result<()> {
+    let losses = std::mem::take(&mut run.history.losses);
+    let (mut failovers, origin) = (ask(run)?, unix_origin(run.traffic.clock));
+    let windows = losses
+        .iter()
+        .filter_map(|loss| judge(loss, is_planned, failovers.as_deref(), origin, &mut run.history.verdict));
+    fault.lost_window_ms = windows.max();
+    if let Some(failovers) = &mut failovers {
+        failovers.retain(|failover| failover.time_ms >= (origin + began) / NS_PER_MS);
+    }
+    fault.failovers = failovers;
+    Ok(())
+}
+
+/// Counts the promises that a loss breaks. Gives the milliseconds from its first write to its reported failover.
+fn judge(
+    loss: &Loss,
+    is_planned: bool,
+    failovers: Option<&[Failover]>,
+    origin: Nanos,
+    verdict: &mut Verdict,
+) -> Option<u64> {
+    let Loss { key, reigns, acknowledged_at } = loss;
+    let (master, count) = (reigns[0].node, acknowledged_at.len() as u64);
+    if is_planned {
+        verdict.lost_planned += count;
+        verdict.tell(format!("a planned change lost {count} writes of {key} that {master} had"));
+    }
+    let failovers = failovers?;
+    let ends = reigns.iter().filter_map(|reign| {
+        let later = failovers.iter().filter(|failover| failover.master == reign.node && failover.epoch >= reign.epoch);
+        later.min_by_key(|failover| failover.epoch)
+    });
+    let widest = ends.min_by_key(|failover| failover.lost_from_ms.unwrap_or(u64::MAX));
+    let from_ms = widest.and_then(|failover| failover.lost_from_ms);
+    let unix_ms = |at: Nanos| (origin + at) / NS_PER_MS;
+    let first_ms = unix_ms(acknowledged_at[0]);
+    let early = acknowledged_at.iter().filter(|at| from_ms.is_none_or(|from_ms| unix_ms(**at) < from_ms)).count();
+    if early > 0 && !is_planned {
+        let reported = match (widest, from_ms) {
+            (None, _) => "no failover".to_owned(),
+            (Some(_), None) => "no loss".to_owned(),
+            (Some(_), Some(from_ms)) => format!("losses from {from_ms} on"),
+        };
+        verdict.lost_unreported += early as u64;
+        verdict.tell(format!("{master} lost a write of {key} acknowledged at {first_ms}; the report has {reported}"));
+    }
+    widest.map(|failover| failover.time_ms.saturating_sub(first_ms))
+}
+
+/// What all nodes report together, since one may lag; `None` if the server lacks the command.
+fn ask(run: &Run<'_>) -> io::Result<Option<Vec<Failover>>> {
+    let mut all = Vec::new();
+    for node in run.nodes.all.iter().filter(|node| node.is_awake()) {
+        let reply = Link::connect(node.address, PATIENCE).and_then(|mut link| {
+            link.send(&[&["CLUSTER", "FAILOVERS"]])?;
+            link.receive(|reply| parse(reply, &run.addresses))?
+        });
+        let reply = reply.map_err(|error| io::Error::other(format!("CLUSTER FAILOVERS of {}: {error}", node.address)));
+        let Some(mut failovers) = reply? else { return Ok(None) };
+        failovers.retain(|failover| !all.contains(failover));
+        all.extend(failovers);
+    }
+    Ok(Some(all))
+}
+
+fn parse(reply: &Value<'_>, addresses: &HashMap<String, SocketAddr>) -> io::Result<Option<Vec<Failover>>> {
+    let entry = |entry| parse_entry(entry, addresses).ok_or_else(|| io::Error::other(format!("bad entry {entry:?}")));
+    match reply {
+        Value::Array(entries) => entries.iter().map(entry).collect::<io::Result<_>>().map(Some),
+        Value::Error(text) if text.to_ascii_lowercase().starts_with(b"err unknown") => Ok(None),
+        Value::Error(text) => Err(io::Error::other(shown(text))),
+        other => Err(io::Error::other(format!("{other:?} is no array"))),
+    }
+}
+
+fn parse_entry(entry: &Value<'_>, addresses: &HashMap<String, SocketAddr>) -> Option<Failover> {
+    let Value::Array(fields) = entry else { return None };
+    let text = |value: &Value<'_>| match value {
+        Value::Bulk(text) | Value::Simple(text) => Some(String::from_utf8_lossy(text).into_owned()),
+        _ => None,
+    };
+    let number =
+        |value: &Value<'_>| if let Value::Integer(number) = value { u64::try_from(*number).ok() } else { None };
+    let field = |name: &str| fields.chunks_exact(2).find(|pair| text(&pair[0]).as_deref() == Some(name))?.last();
+    Some(Failover {
+        epoch: number(field("epoch")?)?,
+        time_ms: number(field("time-ms")?)?,
+        master: *addresses.get(&text(field("master")?)?)?,
+        cause: text(field("cause")?)?,
+        lost_from_ms: match field("lost-from-ms")? {
+            Value::Null => None,
+            time => Some(number(time)?),
+        },
+    })
+}
+
+/// The Unix time at which a clock read zero. It errs late, which never blames the server.
+#[allow(clippy::disallowed_methods, reason = "the server reports wall-clock times")]
+fn unix_origin(clock: Clock) -> Nanos {
+    let now = clock.now();
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, nanos).saturating_sub(now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::history::Reign;
+
+    fn node(port: u16) -> SocketAddr {
+        ([127, 0, 0, 1], port).into()
+    }
+
+    fn failover(port: u16, epoch: u64, lost_from_ms: Option<u64>) -> Failover {
+        Failover { epoch, time_ms: 2000, master: node(port), cause: "silent".to_owned(), lost_from_ms }
+    }
+
+    /// Node 1, master since epoch 5, loses writes of 1010 and 1020 ms. Expected: lost though planned, unreported.
+    #[track_caller]
+    fn check(is_planned: bool, failovers: Option<&[Failover]>, expected: [u64; 2]) -> Option<u64> {
+        let loss = Loss {
+            key: "k".to_owned(),
+            reigns: vec![Reign { epoch: 5, node: node(1) }],
+            acknowledged_at: vec![10 * NS_PER_MS, 20 * NS_PER_MS],
+        };
+        let mut verdict = Verdict::default();
+        let window_ms = judge(&loss, is_planned, failovers, 1000 * NS_PER_MS, &mut verdict);
+        assert_eq!([verdict.lost_planned, verdict.lost_unreported], expected);
+        assert_eq!(verdict.told.is_empty(), verdict.violations() == 0, "each violation is told");
+        window_ms
+    }
+
+    #[test]
+    fn a_lost_write_from_before_the_reported_window_is_a_violation() {
+        for (from_ms, unreported) in [(Some(0), 0), (Some(1010), 0), (Some(1011), 1), (Some(1021), 2), (None, 2)] {
+            assert_eq!(check(false, Some(&[failover(1, 6, from_ms)]), [0, unreported]), Some(990));
+        }
+    }
+
+    #[test]
+    fn the_report_of_another_failover_excuses_nothing() {
+        check(false, Some(&[]), [0, 2]);
+        check(false, Some(&[failover(2, 6, Some(0)), failover(1, 4, Some(0))]), [0, 2]);
+        check(false, Some(&[failover(1, 9, Some(0)), failover(1, 6, None)]), [0, 2]);
+    }
+
+    #[test]
+    fn a_planned_change_may_lose_nothing_whatever_is_reported() {
+        check(true, None, [2, 0]);
+        check(true, Some(&[failover(1, 6, Some(0))]), [2, 0]);
+    }
+
+    #[test]
+    fn only_a_server_without_the_command_is_not_checked() {
+        assert_eq!(parse(&Value::Error(b"ERR unknown subcommand 'FAILOVERS'"), &HashMap::new()).unwrap(), None);
+        assert!(parse(&Value::Error(b"CLUSTERDOWN"), &HashMap::new()).is_err());
+        check(false, None, [0, 0]);
+    }
+
+    #[test]
+    fn an_entry_may_have_more_fields_but_not_fewer() {
+        use Value::{Array, Bulk, Integer, Null};
+        let read = |skipped: usize, from: Value<'static>| {
+            let fields = [
+                ("more", Null),
+                ("lost-from-ms", from),
+                ("epoch", Integer(6)),
+                ("time-ms", Integer(2000)),
+                ("master", Bulk(b"a")),
+                ("cause", Bulk(b"silent")),
+            ];
+            let flat = fields.into_iter().skip(skipped).flat_map(|(name, value)| [Bulk(name.as_bytes()), value]);
+            parse_entry(&Array(flat.collect()), &HashMap::from([("a".to_owned(), node(1))]))
+        };
+        assert_eq!(read(0, Null), Some(failover(1, 6, None)));
+        assert_eq!(read(1, Integer(7)), Some(failover(1, 6, Some(7))));
+        assert_eq!([read(2, Null), read(0, Integer(-1))], [None, None]);
+    }
+}

@@ -1,0 +1,130 @@
+//! Failures: the faults that come without warning. Nodes die or stall, or their connections do.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use super::history::{Event, KeyId};
+use super::map::Member;
+use super::node::zone_of;
+use super::outcome::Fault;
+use super::run::Run;
+use super::shards::shard_of;
+use super::stubborn::Stubborn;
+use super::wires::Damage;
+use crate::clock::{Nanos, nanos};
+
+/// Clients that ask a master that was replaced, and as many again once it is back.
+const STUBBORN: usize = 30;
+/// A failover that has begun may still happen so long after the connections are mended.
+const LATE_FAILOVER: Duration = Duration::from_secs(1);
+
+/// Kills a master.
+pub fn kill_master(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
+    let master = run.member(is_master)?;
+    kill(run, &[master], fault)
+}
+
+/// Kills the leader and a master that can do without it; two masters if the leader is unknown.
+pub fn kill_with_leader(run: &mut Run<'_>, leader: Option<SocketAddr>, fault: &mut Fault) -> io::Result<()> {
+    let first = run.member(|member| leader.map_or(is_master(member), |leader| member.address == leader))?;
+    let has_more_replicas = run.nodes.launch.group_size > 2;
+    let keeps_heir = |master: &Member| has_more_replicas || first.master.as_ref() != Some(&master.id);
+    // There is none if the leader is the only master.
+    let second = run.member(|member| is_master(member) && member.id != first.id && keeps_heir(member)).ok();
+    kill(run, &second.into_iter().chain([first]).collect::<Vec<Member>>(), fault)
+}
+
+/// Kills all nodes of a zone that has a master.
+pub fn kill_zone(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
+    let (master, mut victims) = (run.member(is_master)?, run.members());
+    let launch = &run.nodes.launch;
+    let zone =
+        |member: &Member| Some(zone_of(run.nodes.at(member.address).ok()?, launch.group_size, launch.zone_count?));
+    victims.retain(|member| zone(member) == zone(&master));
+    kill(run, &victims, fault)
+}
+
+/// Cuts the connections that a master opens, and every other time those to it.
+pub fn cut_one_way(run: &mut Run<'_>, hold: Nanos, fault: &mut Fault) -> io::Result<()> {
+    let count = run.faults.iter().filter(|earlier| earlier.kind.starts_with(&fault.kind)).count();
+    let (damage, way) = [(Damage::CutOutgoing, " (outgoing)"), (Damage::CutIncoming, " (incoming)")][count % 2];
+    fault.kind.push_str(way);
+    isolate(run, Some(damage), hold, fault)
+}
+
+/// Damages a master's connections for a time, or without `damage` pauses it. A pause and a full cut last until it is
+/// replaced; after the others it may still be master.
+pub fn isolate(run: &mut Run<'_>, damage: Option<Damage>, hold: Nanos, fault: &mut Fault) -> io::Result<()> {
+    let master = run.member(is_master)?;
+    let (at, end) = (run.nodes.at(master.address)?, run.traffic.clock.now() + hold);
+    match damage {
+        Some(damage) => run.switch.set(run.nodes.all[at].pid().map(|pid| (at, pid, damage))),
+        None => run.nodes.all[at].pause()?,
+    }
+    if matches!(damage, None | Some(Damage::Cut)) {
+        run.await_heir(&master)?;
+    }
+    while run.heir(&master).is_none() && run.traffic.clock.now() < end {
+        run.rest()?;
+    }
+    if run.heir(&master).is_some() {
+        run.await_writes()?;
+        wake(run, &master, end)?;
+    } else {
+        run.switch.set(None);
+        run.rest_until(end + nanos(LATE_FAILOVER))?;
+    }
+    run.take_gaps(&run.shards_of(master.each_slot()), fault)?;
+    fault.masters.push(master.address.port());
+    fault.heirs.extend(run.heir(&master).map(|heir| heir.port()));
+    Ok(())
+}
+
+fn is_master(member: &Member) -> bool {
+    !member.slots.is_empty()
+}
+
+fn kill(run: &mut Run<'_>, victims: &[Member], fault: &mut Fault) -> io::Result<()> {
+    let numbers = victims.iter().map(|victim| run.nodes.at(victim.address)).collect::<io::Result<Vec<usize>>>()?;
+    // All get the signal before the first is waited for.
+    numbers.iter().try_for_each(|at| run.nodes.all[*at].signal(Signal::KILL))?;
+    numbers.iter().try_for_each(|at| run.nodes.all[*at].kill())?;
+    for victim in victims {
+        if is_master(victim) {
+            fault.masters.push(victim.address.port());
+            fault.heirs.push(run.await_heir(victim)?.port());
+        } else {
+            fault.replicas.push(victim.address.port());
+        }
+    }
+    run.take_gaps(&run.shards_of(victims.iter().flat_map(Member::each_slot)), fault).map(drop)
+}
+
+/// Ends the isolation of a master that was replaced, and asks it before and after.
+fn wake(run: &mut Run<'_>, master: &Member, end: Nanos) -> io::Result<()> {
+    let traffic = run.traffic;
+    let mut known = run.history.keys();
+    known.retain(|(_, name)| master.slots.iter().any(|slots| slots.contains(&cache::slot(name.as_bytes()))));
+    known.truncate(STUBBORN);
+    let ask = |(other, name): &(KeyId, String)| {
+        let (own, own_name) = traffic.open_key(name);
+        traffic.books().events.push(Event::GivenUp(own));
+        let shard = shard_of(cache::slot(name.as_bytes()), traffic.shard_count);
+        Stubborn::ask(traffic, shard, master.address, [(own, &own_name), (*other, name)])
+    };
+    let asleep = known.iter().map(ask).collect::<io::Result<Vec<Stubborn<'_>>>>()?;
+    run.rest_until(end)?;
+    run.switch.set(None);
+    let at = run.nodes.at(master.address)?;
+    run.nodes.all[at].resume()?;
+    asleep.into_iter().for_each(Stubborn::hear);
+    for key in &known {
+        // It may refuse a connection, but has no reason to.
+        ask(key)?.hear();
+        run.rest()?;
+    }
+    Ok(())
+}

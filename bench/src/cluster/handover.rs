@@ -1,0 +1,67 @@
+//! Handover: a master gives its slots to a replica on purpose, by CLUSTER FAILOVER or because it is upgraded.
+
+use std::io;
+
+use super::bulk;
+use super::map::Member;
+use super::outcome::Fault;
+use super::run::Run;
+
+/// Sends CLUSTER FAILOVER to a replica.
+pub fn hand_over(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
+    let replica = run.member(|member| member.master.is_some())?;
+    let master = run.member(|member| replica.master.as_ref() == Some(&member.id))?;
+    let at = run.nodes.at(replica.address)?;
+    measure(run, &master, fault, |run| run.nodes.ask(at, &["CLUSTER", "FAILOVER"]).map(drop))
+}
+
+/// Restarts every node with the other program, each once the one before is an online replica.
+pub fn upgrade(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
+    run.nodes.launch.servers.swap(0, 1);
+    for at in 0..run.nodes.count {
+        let address = run.nodes.all[at].address;
+        let member = run.member(|member| member.address == address)?;
+        if member.master.is_none() {
+            measure(run, &member, fault, |run| stop(run, at))?;
+            // Before the slots go back to a node that may have kept what its heir lacks.
+            bulk::read_all(run)?;
+            run.traffic.books().pulse.forget_gaps();
+        } else {
+            fault.replicas.push(address.port());
+            stop(run, at)?;
+        }
+        run.nodes.start_one(at)?;
+        run.await_whole()?;
+        run.take_gaps(&[], fault)?;
+    }
+    Ok(())
+}
+
+/// Sends SIGTERM to a node, and waits until it has exited.
+pub fn stop(run: &mut Run<'_>, at: usize) -> io::Result<()> {
+    run.nodes.all[at].terminate()?;
+    let trouble = format!("{} has not obeyed SIGTERM", run.nodes.all[at].address);
+    run.until(&trouble, |run| Ok(!run.nodes.all[at].is_started()))
+}
+
+/// Measures the pause of the handover that `begin` causes.
+fn measure(
+    run: &mut Run<'_>,
+    master: &Member,
+    fault: &mut Fault,
+    begin: impl FnOnce(&mut Run<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let shards = run.shards_of(master.each_slot());
+    run.traffic.books().watched.clone_from(&shards);
+    // A client changes its pace with its next write.
+    run.await_writes()?;
+    run.await_writes()?;
+    run.traffic.books().pulse.forget_gaps();
+    begin(run)?;
+    fault.masters.push(master.address.port());
+    fault.heirs.push(run.await_heir(master)?.port());
+    let pause_s = run.take_gaps(&shards, fault)?;
+    fault.handovers_s.push(pause_s);
+    run.traffic.books().watched.clear();
+    Ok(())
+}

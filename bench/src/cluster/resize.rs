@@ -1,0 +1,126 @@
+//! Resize: a master and its replicas join or leave, and the slots are rebalanced under writes.
+//!
+//! ```text
+//!   PINION NODES --weight=0 for a master that leaves--> PLAN-NODES --> SET-NODES --> poll until all maps are the plan
+//! ```
+//!
+//! Absent on purpose: sending a plan again. One that the cluster accepts and does not finish ends the run.
+
+use std::io;
+use std::net::SocketAddr;
+
+use super::map::{self, Member};
+use super::outcome::{Fault, Rebalance, seconds};
+use super::run::Run;
+use super::shards::SLOT_COUNT;
+use super::{founding, handover};
+
+/// Adds a group of nodes, and gives its master its share.
+pub fn grow(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
+    let new = run.nodes.count..run.nodes.count + run.nodes.launch.group_size;
+    new.clone().try_for_each(|at| run.nodes.start_one(at))?;
+    run.nodes.count = new.end;
+    founding::join(run, new.clone())?;
+    run.until("a new replica is not online", |run| Ok(new.clone().all(|at| run.nodes.lack_of_items(at).is_none())))?;
+    fault.masters.push(run.nodes.all[new.start].address.port());
+    fault.replicas.extend(run.nodes.all[new].iter().skip(1).map(|node| node.address.port()));
+    rebalance(run, None, fault)
+}
+
+/// Drains the master of the last group. Then each of its nodes is forgotten and stopped.
+pub fn shrink(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
+    let last = run.nodes.count - run.nodes.launch.group_size..run.nodes.count;
+    let group: Vec<SocketAddr> = run.nodes.all[last.clone()].iter().map(|node| node.address).collect();
+    let master = run.member(|member| member.master.is_none() && group.contains(&member.address))?;
+    fault.masters.push(master.address.port());
+    fault.replicas.extend(group.iter().filter(|node| **node != master.address).map(SocketAddr::port));
+    rebalance(run, Some(&master), fault)?;
+    for at in last.rev() {
+        let id = run.nodes.ask(at, &["CLUSTER", "MYID"])?;
+        run.nodes.count = at;
+        run.until("a node is not forgotten", |run| {
+            Ok(run.nodes.ask(0, &["CLUSTER", "FORGET", &id]).is_ok() && run.nodes.know_each_other())
+        })?;
+        run.await_voters()?;
+        handover::stop(run, at)?;
+        run.nodes.all[at].wipe()?;
+    }
+    run.take_gaps(&[], fault).map(drop)
+}
+
+fn rebalance(run: &mut Run<'_>, drained: Option<&Member>, fault: &mut Fault) -> io::Result<()> {
+    run.take_gaps(&[], fault)?;
+    let mut text = run.nodes.ask(0, &["PINION", "NODES"])?;
+    if let Some(drained) = drained {
+        text = with_weight_zero(&text, &drained.id);
+    }
+    let text = run.nodes.ask(0, &["PINION", "PLAN-NODES", &text])?;
+    let plan = map::parse(&text).ok_or_else(|| io::Error::other(format!("this is no plan: {text}")))?;
+    let shards = run.shards_of(slots_to_move(run, &plan).into_iter());
+    let (began, reign_count) = (run.traffic.clock.now(), run.history.reign_count());
+    run.traffic.books().redirects.clear();
+    run.nodes.ask(0, &["PINION", "SET-NODES", &text])?;
+    // The time limit is for each move, not for the whole plan.
+    while !is_followed(run, &plan) {
+        let (left, count) = (slots_to_move(run, &plan).len(), run.history.reign_count());
+        run.until(&format!("{left} slots of the plan have not moved"), |run| {
+            Ok(run.history.reign_count() > count || is_followed(run, &plan))
+        })?;
+    }
+    let took_s = seconds(run.traffic.clock.now() - began);
+    run.take_gaps(&shards, fault)?;
+    let shares: Vec<usize> = plan.iter().map(|member| member.each_slot().count()).filter(|share| *share > 0).collect();
+    fault.rebalance = Some(Rebalance {
+        master_count: shares.len(),
+        took_s,
+        slots_moved: run.history.reign_count() - reign_count,
+        slots_moved_min: drained.map_or(SLOT_COUNT / (run.nodes.count / run.nodes.launch.group_size), |drained| {
+            drained.each_slot().count()
+        }),
+        imbalance: shares.iter().max().zip(shares.iter().min()).map_or(0, |(most, least)| most - least),
+        pauses_s: run.traffic.books().redirects.drain(..).map(seconds).collect(),
+    });
+    Ok(())
+}
+
+fn slots_to_move(run: &Run<'_>, plan: &[Member]) -> Vec<u16> {
+    plan.iter()
+        .flat_map(|member| member.each_slot().filter(|slot| run.history.master(*slot) != Some(member.address)))
+        .collect()
+}
+
+/// True if the slot map of every node equals the plan.
+fn is_followed(run: &Run<'_>, plan: &[Member]) -> bool {
+    let is_planned =
+        |member: &Member| plan.iter().any(|planned| planned.id == member.id && planned.slots == member.slots);
+    run.maps.iter().all(|map| map.as_ref().is_some_and(|map| map.iter().all(is_planned)))
+}
+
+/// The text of PINION NODES with `weight=0` for one node.
+fn with_weight_zero(text: &str, id: &str) -> String {
+    let line = |line: &str| match line.splitn(3, ' ').collect::<Vec<&str>>()[..] {
+        [first, address, rest] if first == id => {
+            let mut parts: Vec<&str> = address.split(',').filter(|part| !part.starts_with("weight=")).collect();
+            // The host name comes second, also if there is none.
+            parts.resize(parts.len().max(2), "");
+            format!("{id} {},weight=0 {rest}\n", parts.join(","))
+        }
+        _ => format!("{line}\n"),
+    };
+    text.lines().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drained_node_keeps_its_name_and_zone() {
+        for (before, after) in
+            [("", ",,weight=0"), (",host", ",host,weight=0"), (",,weight=4,zone=z", ",,zone=z,weight=0")]
+        {
+            let text = |names: &str| format!("a :1@2{names} master -\nb :3@4 slave a\nvars currentEpoch 7\n");
+            assert_eq!(with_weight_zero(&text(before), "a"), text(after));
+        }
+    }
+}
