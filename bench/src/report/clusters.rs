@@ -5,7 +5,7 @@ use super::grid::{self, Cell, Grid};
 use super::page::{Note, Section};
 use super::sections::titled;
 use super::unit::Unit;
-use crate::cluster::outcome::{ClusterReport, Fault, ports_of};
+use crate::cluster::outcome::{ClusterReport, Fault, ports_of, spread};
 use crate::cluster::pulse::PulseReport;
 use crate::cluster::shards::slots_of;
 use crate::figures::{grouped, rounded};
@@ -15,27 +15,38 @@ const SHARDS_MAX: usize = 8;
 /// Bars of the distribution, at most.
 const BARS_MAX: f64 = 12.0;
 const US_PER_S: f64 = 1e6;
+const US_PER_MS: f64 = 1e3;
 
-/// The sections of a run: pictures, then every fault.
-pub fn of_cluster(name: &str, report: &ClusterReport) -> [Section; 2] {
+/// The sections of a run: pictures and gaps by kind, every fault, and the slots that moved.
+pub fn of_cluster(name: &str, report: &ClusterReport) -> Vec<Section> {
     let mut charts = vec![titled("Acknowledged writes, and when a fault began", rate(report))];
     charts.extend(gaps(&report.faults));
-    let pictures = Section { heading: format!("{name}Writes"), charts, ..Section::default() };
+    let pictures =
+        Section { heading: format!("{name}Writes"), charts, grid: Some(kinds(report)), ..Section::default() };
     let broken = report.violations.iter().map(|text| Note { is_grave: true, text: text.clone() });
     let lost = "lost: acknowledged, and gone after the fault. A write that WAIT has counted must never be among them.";
-    let notes = broken.chain([Note::from(lost.to_owned())]).collect();
+    let windows = "reported window: how long before a failover the server says that writes may be lost. \
+                   true window: how long before it the first lost write was acknowledged.";
+    let remarks = [lost, windows].map(str::to_owned).into_iter().chain(report.remarks());
+    let notes = broken.chain(remarks.map(Note::from)).collect();
     let grid = Some(faults(&report.faults));
-    [pictures, Section { heading: format!("{name}Faults"), notes, grid, charts: Vec::new() }]
+    let mut sections = vec![pictures, Section { heading: format!("{name}Faults"), notes, grid, charts: Vec::new() }];
+    let moves = rebalances(&report.faults);
+    if !moves.rows.is_empty() {
+        sections.push(Section { heading: format!("{name}Slot moves"), grid: Some(moves), ..Section::default() });
+    }
+    sections
 }
 
 /// The figures above all tables.
 pub fn headline(report: &ClusterReport) -> Vec<(String, String)> {
     let gap = |share| Unit::Us.write(report.gap_s(share) * US_PER_S);
-    let [lost, broken] = [report.sum(|fault| fault.lost), report.sum(Fault::violations)].map(grouped);
+    let [lost, broken] =
+        [report.sum(|fault| fault.lost), report.sum(Fault::violations) + report.preloaded_wrong].map(grouped);
     vec![
         (gap(0.5), format!("without writes at a fault: median of {}, {} at most", report.faults.len(), gap(1.0))),
         (format!("{lost} lost"), format!("of {} acknowledged writes", grouped(report.writes))),
-        (format!("{broken} violations"), "stale replies, and losses of what WAIT had counted".into()),
+        (format!("{broken} violations"), "stale replies, and losses that break a promise".into()),
     ]
 }
 
@@ -88,15 +99,63 @@ fn gaps(faults: &[Fault]) -> Option<Titled> {
     Some(titled("Time without writes", Chart::Bars { name: "faults".into(), unit: Unit::Count, categories, series }))
 }
 
+fn time(seconds: Option<f64>) -> Cell {
+    Cell::known(seconds.map(|seconds| seconds * US_PER_S), Unit::Us)
+}
+
+/// How many samples there are, then their p50, p99 and maximum.
+fn spread_cells(samples: &[f64]) -> impl Iterator<Item = Cell> {
+    let times = spread(samples).map(|seconds| time((!samples.is_empty()).then_some(seconds)));
+    [Cell::figure(samples.len() as f64, Unit::Count)].into_iter().chain(times)
+}
+
+fn kinds(report: &ClusterReport) -> Grid {
+    let mut grid =
+        Grid::new([("fault", "fault"), ("count", "count"), ("p50", "p50 µs"), ("p99", "p99 µs"), ("max", "max µs")]);
+    for (name, samples) in report.samples() {
+        grid.rows.push([name.into()].into_iter().chain(spread_cells(&samples)).collect());
+    }
+    grid
+}
+
+fn rebalances(faults: &[Fault]) -> Grid {
+    let mut grid = Grid::new([
+        ("fault", "fault"),
+        ("took", "took µs"),
+        ("masters", "masters"),
+        ("slots moved", "slots moved"),
+        ("lower bound", "lower bound"),
+        ("imbalance", "imbalance slots"),
+        ("redirected writes", "redirected writes"),
+        ("pause p50", "pause p50 µs"),
+        ("p99", "pause p99 µs"),
+        ("max", "pause max µs"),
+    ]);
+    for fault in faults {
+        let Some(moves) = &fault.rebalance else { continue };
+        let mut row = vec![fault.number.to_string().into(), time(Some(moves.took_s))];
+        let counts = [moves.master_count, moves.slots_moved, moves.slots_moved_min, moves.imbalance];
+        row.extend(counts.map(|count| Cell::figure(count as f64, Unit::Count)));
+        row.extend(spread_cells(&moves.pauses_s));
+        grid.rows.push(row);
+    }
+    grid
+}
+
 fn faults(faults: &[Fault]) -> Grid {
     let mut grid = Grid::new([
         ("fault", "fault"),
         ("at", "at s"),
-        ("master", "master"),
+        ("nodes", "nodes"),
         ("what", "what"),
         ("took over", "took over"),
+        ("leader", "leader"),
         ("gap", "gap µs"),
+        ("gap elsewhere", "gap elsewhere µs"),
         ("lost", "lost"),
+        ("true window", "true window µs"),
+        ("reported window", "reported window"),
+        ("lost unreported", "lost unreported"),
         ("lost despite WAIT", "lost despite WAIT"),
         ("stale replies", "stale replies"),
         ("whole after", "whole after µs"),
@@ -109,14 +168,23 @@ fn faults(faults: &[Fault]) -> Grid {
         grid.rows.push(vec![
             fault.number.to_string().into(),
             Cell::figure(fault.at_s, Unit::Seconds),
-            ports_of(&fault.masters).into(),
+            ports_of(&fault.hit()).into(),
             fault.kind.as_str().into(),
             ports_of(&fault.heirs).into(),
-            Cell::figure(fault.gap_s * US_PER_S, Unit::Us),
-            Cell::figure(fault.lost as f64, Unit::Count),
+            fault.leader().into(),
+            time(Some(fault.gap_s)),
+            time(fault.other_gap_s),
+            if fault.lost_planned > 0 {
+                must_be_none(fault.lost)
+            } else {
+                Cell::figure(fault.lost as f64, Unit::Count)
+            },
+            Cell::known(fault.lost_window_ms.map(|ms| ms as f64 * US_PER_MS), Unit::Us),
+            fault.reported().into(),
+            must_be_none(fault.lost_unreported),
             must_be_none(fault.lost_copied),
             must_be_none(fault.stale),
-            Cell::known(fault.whole_after_s.map(|seconds| seconds * US_PER_S), Unit::Us),
+            time(fault.whole_after_s),
         ]);
     }
     grid
