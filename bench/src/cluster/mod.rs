@@ -345,6 +345,7 @@ impl Options {
         let replicas = if self.replicas == 1 { "a replica" } else { &format!("{} replicas", self.replicas) };
         let rate = if self.rate == 0 { "unlimited".to_owned() } else { grouped(self.rate.into()) };
         let title = format!("{} masters with {replicas} each, {rate} writes per second", self.local);
+        let in_faults: u64 = run.faults.iter().map(Fault::violations).sum();
         let report = ClusterReport {
             about: About::new(title),
             seconds: run.traffic.clock.now() as f64 / 1e9,
@@ -352,6 +353,7 @@ impl Options {
             errors: books.pulse.errors,
             faults: run.faults.clone(),
             violations: verdict.told.clone(),
+            violations_between: verdict.violations() - verdict.preloaded_wrong - in_faults,
             preloaded: run.preloaded_checked,
             preloaded_wrong: verdict.preloaded_wrong,
             pulse: books.pulse.report(),

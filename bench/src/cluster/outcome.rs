@@ -200,6 +200,9 @@ pub struct ClusterReport {
     pub faults: Vec<Fault>,
     /// The first violations, in words.
     pub violations: Vec<String>,
+    /// Violations that were found between two faults, or after the last.
+    #[serde(default)]
+    pub violations_between: u64,
     /// Preloaded keys that were read back at the end.
     #[serde(default)]
     pub preloaded: u64,
@@ -239,6 +242,12 @@ impl ClusterReport {
     /// What else was checked, or could not be, in sentences.
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
+        if self.violations_between > 0 {
+            remarks.push(format!(
+                "{} violations were found between or after the faults.",
+                grouped(self.violations_between)
+            ));
+        }
         if self.preloaded > 0 {
             let [wrong, all] = [self.preloaded_wrong, self.preloaded].map(grouped);
             remarks.push(format!("{wrong} of {all} preloaded keys are missing or wrong."));

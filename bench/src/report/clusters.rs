@@ -41,8 +41,8 @@ pub fn of_cluster(name: &str, report: &ClusterReport) -> Vec<Section> {
 /// The figures above all tables.
 pub fn headline(report: &ClusterReport) -> Vec<(String, String)> {
     let gap = |share| Unit::Us.write(report.gap_s(share) * US_PER_S);
-    let [lost, broken] =
-        [report.sum(|fault| fault.lost), report.sum(Fault::violations) + report.preloaded_wrong].map(grouped);
+    let broken = report.sum(Fault::violations) + report.violations_between + report.preloaded_wrong;
+    let [lost, broken] = [report.sum(|fault| fault.lost), broken].map(grouped);
     vec![
         (gap(0.5), format!("without writes at a fault: median of {}, {} at most", report.faults.len(), gap(1.0))),
         (format!("{lost} lost"), format!("of {} acknowledged writes", grouped(report.writes))),
