@@ -8,16 +8,27 @@ use cluster::{Grant, Report};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 
-use super::{Current, Member, RETRY_AFTER, line, lock};
+use super::{Current, Member, RETRY_AFTER, lock};
 use crate::wire;
 
 /// How long the cores are given to obey a new view before the next report.
 const OBEYED_AFTER: Duration = Duration::from_millis(6);
+/// After so many late answers in a row the lease is over.
+const LATE_MAX: u32 = 3;
+
+/// Why a report has brought no grant.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unanswered {
+    /// The leader may have heard it, and answers too late or is not heard.
+    Late,
+    /// There is no leader, or no connection.
+    Failed,
+}
 
 impl Member {
     /// Tells the leader how this node is, and its data whether they may be served. Returns why it cannot go on.
     pub(super) async fn keep_reporting(&self) -> String {
-        let every = self.0.plan.timing.report_every();
+        let (every, mut late_count) = (self.0.plan.timing.report_every(), 0);
         loop {
             let Some(mut current) = self.current() else {
                 sleep(RETRY_AFTER).await;
@@ -29,7 +40,13 @@ impl Member {
             self.note_leader(&current);
             let epoch = current.views.borrow_and_update().epoch();
             let (sent, report) = (Instant::now(), self.0.host.report());
-            let grant = self.report(report).await.ok();
+            let answer = self.report(&current, report).await;
+            late_count = if answer == Err(Unanswered::Late) { late_count + 1 } else { 0 };
+            if late_count >= LATE_MAX {
+                // It cannot serve, and as long as the leader hears it no replica takes over.
+                let _ = timeout(self.0.plan.timing.lease * 3 / 2, await_other_leader(&current)).await;
+            }
+            let grant = answer.ok();
             if let Some(grant) = grant {
                 if !grant.lease.is_zero() {
                     self.0.host.allow(sent + grant.lease, grant.settled);
@@ -70,10 +87,10 @@ impl Member {
         );
     }
 
-    async fn report(&self, report: Report) -> Result<Grant, String> {
+    async fn report(&self, current: &Current, report: Report) -> Result<Grant, Unanswered> {
         let own = self.0.plan.own.id;
-        let Some(leader) = self.leader()? else {
-            return self.hear(own, report).ok_or_else(|| "this node is not the leader any more".to_owned());
+        let Some(leader) = self.leader().map_err(|_| Unanswered::Failed)? else {
+            return self.hear(own, report).ok_or(Unanswered::Failed);
         };
         let request = wire::ReportRequest {
             node: own.to_string(),
@@ -84,18 +101,29 @@ impl Member {
             whole_until_ms: report.whole_until_ms,
             place: self.0.plan.place,
         };
-        let mut client = self.client_of(&leader)?;
-        let reply = match timeout(self.0.plan.timing.lease / 5, client.report(request)).await {
-            Ok(Ok(reply)) => reply.into_inner(),
-            failed => {
-                *lock(&self.0.way) = None;
-                if let Ok(Err(status)) = &failed {
-                    self.note_refusal(status);
+        let mut client = self.client_of(&leader).map_err(|_| Unanswered::Failed)?;
+        let asked = timeout(self.0.plan.timing.lease * 4 / 10, client.report(request));
+        let failure = tokio::select! {
+            () = await_other_leader(current) => Unanswered::Failed,
+            reply = asked => match reply {
+                Ok(Ok(reply)) => {
+                    let wire::ReportReply { lease_ms, settled, must_halt } = reply.into_inner();
+                    return Ok(Grant { lease: Duration::from_millis(lease_ms), settled, must_halt });
                 }
-                return Err(failed.map_or_else(line, |status| status.err().map_or_else(String::new, line)));
-            }
+                Ok(Err(status)) => {
+                    self.note_refusal(&status);
+                    Unanswered::Failed
+                }
+                Err(_) => Unanswered::Late,
+            },
         };
-        let lease = Duration::from_millis(reply.lease_ms);
-        Ok(Grant { lease, settled: reply.settled, must_halt: reply.must_halt })
+        *lock(&self.0.way) = None;
+        Err(failure)
     }
+}
+
+/// Ends when this node knows another leader than now, or none.
+async fn await_other_leader(current: &Current) {
+    let leader = current.raft.metrics().borrow_watched().current_leader;
+    let _ = current.raft.wait(None).metrics(|now| now.current_leader != leader, "another leader").await;
 }

@@ -201,10 +201,13 @@ impl World {
             }
         };
         let (is_one_way, is_thin) = (self.dice.percent(30), self.dice.percent(30));
+        // A master that only the leader misses goes on feeding its replicas.
+        let leader = self.find_leader().filter(|_| self.dice.percent(30));
         let mut links = Vec::new();
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
             let is_between = side[from] != side[to] && (!is_one_way || side[from]);
-            if is_between && !(is_thin && self.dice.percent(50)) {
+            let is_hit = leader.is_none_or(|leader| from == leader || to == leader);
+            if is_between && is_hit && !(is_thin && self.dice.percent(50)) {
                 self.network.cut(from, to);
                 links.push((from, to));
             }
