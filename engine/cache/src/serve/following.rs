@@ -225,7 +225,7 @@ impl Cache {
         if master.is_some() && !self.following.0.is_possible.load(Ordering::Acquire) {
             return Err(Refusal::text("ERR this server cannot be a replica with its runtime"));
         }
-        if master.is_some() && self.has_tiers() {
+        if master.is_some() && self.has_tiers() && !self.is_clustered() {
             return Err(Refusal::text("ERR a server with an SSD tier cannot be a replica; start without l2-path"));
         }
         match (self.shards.follows(), &master) {

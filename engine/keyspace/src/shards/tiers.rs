@@ -214,11 +214,11 @@ impl Shards {
     }
 
     /// Offers the next items to the tiers, those that were used first, while all of them stay in memory. False once
-    /// there are no more.
+    /// there are no more; a replica offers none, since it begins with a copy.
     pub fn spill(&mut self, at: &mut Spilling) -> bool {
-        let Shards { shards, listeners, routing, now_ms, .. } = self;
+        let Shards { shards, listeners, routing, now_ms, follows, .. } = self;
         let tiers = &mut listeners.tiers;
-        if at.round > 1 || tiers.is_empty() {
+        if at.round > 1 || tiers.is_empty() || *follows {
             return false;
         }
         let mut is_refused = false;

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use cache::{
     Cache, CacheOptions, Clustering, CoreId, Feeding, Following, Master, Policy, Prefault, Routing, Saves, Shelf,
-    SlotMap,
 };
 use core_affinity::CoreId as CpuId;
 use l2::Tier;
@@ -128,14 +127,21 @@ pub struct Common {
 
 impl Common {
     /// For cores on these CPUs, over the SSD tiers that were opened.
-    pub fn new(cpus: &[Option<usize>], stop: Arc<AtomicBool>, seed: u64, storage: Option<Arc<Storage>>) -> Common {
+    pub fn new(
+        cpus: &[Option<usize>],
+        stop: Arc<AtomicBool>,
+        seed: u64,
+        storage: Option<Arc<Storage>>,
+        settings: &Settings,
+    ) -> Common {
+        let shard_count = storage.as_ref().map_or_else(|| settings.shard_count(cpus.len()), |it| it.shard_count());
+        let mut routing = Routing::with_seed(seed);
+        routing.map = settings.slot_map(shard_count);
         Common {
             meeting: Arc::new(Meeting::new(cpus.len())),
             loads: Loads::new(cpus.len()),
-            routing: Routing::with_seed(seed),
-            shard_count: storage
-                .as_ref()
-                .map_or_else(|| cache::shard_count(cpus.len()), |storage| storage.shard_count()),
+            routing,
+            shard_count,
             storage,
             clock: HostClock::new(),
             run_id: random_name().into(),
@@ -154,17 +160,6 @@ impl Common {
             clustering: None,
             uring_refusal: None,
         }
-    }
-
-    /// The same for a node of a cluster: all cores share its slots, which are one long run.
-    #[must_use]
-    pub fn in_cluster(mut self, clustering: Option<Clustering>) -> Common {
-        if clustering.is_some() {
-            self.shard_count = self.shard_count.next_power_of_two();
-            self.routing.map = SlotMap::interleaved(self.shard_count).expect("it is a power of two, and small");
-        }
-        self.clustering = clustering;
-        self
     }
 
     /// Whom this server replicates when it starts.

@@ -113,8 +113,8 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: Facts) -> Res
     let (run, uring_refusal) = runtime(&loaded.settings, cpus.len())?;
     let (seed, storage, mut tiers) = open_storage(&loaded.settings, cpus.len())?;
     let has_warm_ssd = tiers.iter().flatten().any(|tier| !tier.is_empty());
-    let common = Common { uring_refusal, saves, ..Common::new(&cpus, stop, seed, storage.map(Arc::new)) };
-    let common = common.in_cluster(clustering);
+    let common = Common::new(&cpus, stop, seed, storage.map(Arc::new), &loaded.settings);
+    let common = Common { uring_refusal, saves, clustering, ..common };
     let live = Live::new(loaded, facts);
     let (companions, wires) = Companions::start(&common, &live, has_warm_ssd)?;
     health::start(&common, &live, &figures, facts)?;

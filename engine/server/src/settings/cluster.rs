@@ -9,6 +9,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cache::SlotMap;
+
 use super::kind::{Kind, Named};
 use super::{Cores, Refusal, Runtime, Settings};
 
@@ -206,6 +208,17 @@ impl Settings {
         if self.cluster_port > 0 { self.cluster_port } else { self.port.saturating_add(BUS_PORT_ABOVE) }
     }
 
+    /// The shards of so many cores, where no SSD tier has fixed their number.
+    pub fn shard_count(&self, core_count: usize) -> usize {
+        let count = cache::shard_count(core_count);
+        if self.cluster_enabled { count.next_power_of_two() } else { count }
+    }
+
+    /// How slots are dealt to those: a node's slots are long runs, which all its cores are to share.
+    pub fn slot_map(&self, shard_count: usize) -> SlotMap {
+        SlotMap::interleaved(shard_count).filter(|_| self.cluster_enabled).unwrap_or(SlotMap::RANGES)
+    }
+
     /// How long a master may serve without a word of the leader.
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.cluster_node_timeout.max(TIMEOUT_MS_MIN))
@@ -222,7 +235,6 @@ impl Settings {
             ),
             (self.direct_ports != 0, "the nodes are servers, not cores", "leave out direct-ports"),
             (self.replicaof.is_some(), "the cluster says which node replicates which", "leave out replicaof"),
-            (!self.l2_path.is_empty(), "an SSD tier keeps keys of other nodes' slots", "leave out l2-path"),
         ];
         match others.into_iter().find(|(is_set, ..)| self.cluster_enabled && *is_set) {
             Some((_, what, mend)) => Err(("cluster-enabled", Refusal::new(what, mend))),

@@ -154,6 +154,30 @@ pub fn open(settings: &Settings, core_count: usize) -> Result<Option<Opened>, St
     Ok(Some(Opened { storage, tiers, seed: start.seed, story, warnings }))
 }
 
+/// The number of shards: that of the files, if there are any and this server can go on with them.
+fn count_shards(
+    settings: &Settings,
+    found: Option<&Superblock>,
+    folders: &Folders,
+    core_count: usize,
+) -> Result<usize, String> {
+    let Some(found) = found else { return Ok(settings.shard_count(core_count)) };
+    if found.slot_map != u32::from(settings.cluster_enabled) {
+        let whose = if found.slot_map == 0 { "a single server" } else { "a node of a cluster" };
+        return Err(format!(
+            "--l2-path: the data in {folders} is of {whose}; name another folder, or begin anew with --l2-reset yes"
+        ));
+    }
+    let shard_count = found.shard_count as usize;
+    if shard_count < core_count {
+        return Err(format!(
+            "--cores: the data in {folders} is of {shard_count} shards, each of one core; name at most \
+             {shard_count} cores, or begin anew with --l2-reset yes"
+        ));
+    }
+    Ok(shard_count)
+}
+
 /// What all shards of a start have in common.
 struct Start<'a> {
     settings: &'a Settings,
@@ -195,13 +219,7 @@ impl Start<'_> {
             Ok(found) => (Some(found), ""),
             Err(why) => (None, why),
         };
-        let shard_count = found.as_ref().map_or(cache::shard_count(core_count), |found| found[0].shard_count as usize);
-        if shard_count < core_count {
-            return Err(format!(
-                "--cores: the data in {folders} is of {shard_count} shards, each of one core; name at most \
-                 {shard_count} cores, or begin anew with --l2-reset yes"
-            ));
-        }
+        let shard_count = count_shards(settings, found.as_ref().map(|found| &found[0]), folders, core_count)?;
         let found = found.filter(|found| {
             let fits = found[0].asked_bytes == settings.l2_size;
             if !fits {
@@ -290,7 +308,7 @@ impl Start<'_> {
             new_era: random(),
             is_encrypted: self.openers.is_some(),
             shard_count: self.shard_count,
-            slot_of: cache::slot,
+            slot_of: self.settings.slot_map(self.shard_count).position_of(),
             admission: admission(self.settings, self.shard_count),
         })
     }
@@ -397,7 +415,7 @@ impl Start<'_> {
             version: l2::VERSION,
             keys,
             inode,
-            slot_map: 0,
+            slot_map: self.settings.cluster_enabled.into(),
         };
         files::write_block(&file, superblock.place(), &superblock.encode())
             .map_err(|error| format!("--l2-path: cannot write to {}: {error}", path.display()))?;
