@@ -149,7 +149,7 @@ fn read(pieces: &[Bytes], now_ms: u64) -> Result<BTreeMap<Key, State>, String> {
     while let Some(part) = parts.next().map_err(|fault| format!("the snapshot {fault} {}", parts.place()))? {
         match part {
             Part::Database(number) => db = number as u8,
-            Part::Item { key, expires_at_ms, value } => {
+            Part::Item { key, expires_at_ms, value, .. } => {
                 let name = trace::shown(&key);
                 let value = match rdb::read(&value, now_ms) {
                     Some(Loaded::String(bytes)) => Value::Text(bytes.into()),

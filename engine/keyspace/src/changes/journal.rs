@@ -67,6 +67,9 @@ pub(crate) struct Journal {
     pub is_broken: bool,
     /// What no list has, to name an element by.
     pub marker: [u8; 16],
+    /// Its readers are Pinions, as in a cluster: they are told memcached's flags.
+    pub tells_flags: bool,
+    pub scratch: Vec<u8>,
 }
 
 impl Journal {

@@ -3,7 +3,7 @@
 //! A command is said by what it has done: INCR as SET, SPOP as SREM, BLMOVE as RPOP and LPUSH. What there is no
 //! command for is said by several.
 
-use item::Class;
+use item::{Class, Fields};
 use l1::{Item, Value};
 
 use super::journal::{Digits, Journal};
@@ -17,6 +17,8 @@ const SET_FIELD_DEADLINE: &[u8] = b"HPEXPIREAT";
 const CLEAR_FIELD_DEADLINE: &[u8] = b"HPERSIST";
 /// Elements that one command takes, when a whole collection is said.
 const ELEMENTS_AT_ONCE: usize = 512;
+/// What the journal keeps of the room in which a value was put together.
+const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 
 /// What has been done to a key: `item` is what it has now.
 pub(super) fn change(journal: &mut Journal, change: &Change<'_>, names: Names, item: Option<&Item<'_>>) {
@@ -28,7 +30,7 @@ pub(super) fn change(journal: &mut Journal, change: &Change<'_>, names: Names, i
                 Value::Large(bytes) => &bytes[..],
                 Value::Object(_) => return,
             };
-            string(journal, key, bytes, put.fields.expires_at_ms);
+            string(journal, key, bytes, put.fields);
         }
         Change::Put { .. } => whole(journal, key, item),
         Change::Write { at, bytes, .. } => {
@@ -80,11 +82,22 @@ pub(super) fn arrived(journal: &mut Journal, key: &[u8], item: &Item<'_>) {
     if item.record.kind().class() != Class::String {
         return whole(journal, key, Some(item));
     }
-    string(journal, key, item.value.bytes(), item.record.expires_at_ms());
+    string(journal, key, item.value.bytes(), item.record.fields());
 }
 
-fn string(journal: &mut Journal, key: &[u8], value: &[u8], expires_at_ms: Option<u64>) {
-    match expires_at_ms {
+fn string(journal: &mut Journal, key: &[u8], value: &[u8], fields: Fields<'_>) {
+    if fields.flags != 0 && journal.tells_flags {
+        // Clients of memcached tell by them how to read the value, and no command of Redis has them.
+        let (mut payload, mut at, mut flags) =
+            (std::mem::take(&mut journal.scratch), Digits::default(), Digits::default());
+        rdb::dump_string(value, &mut payload);
+        let (at, flags) = (at.of(fields.expires_at_ms.unwrap_or(0)), flags.of(fields.flags.into()));
+        journal.push(&[b"PINION", b"IMPORT", key, at, flags, &payload]);
+        payload.clear();
+        payload.shrink_to(SCRATCH_BYTES_MAX);
+        return journal.scratch = payload;
+    }
+    match fields.expires_at_ms {
         None => journal.push(&[b"SET", key, value]),
         Some(at_ms) => journal.push(&[b"SET", key, value, b"PXAT", Digits::default().of(at_ms)]),
     }

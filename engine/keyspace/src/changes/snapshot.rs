@@ -16,7 +16,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hashbrown::HashTable;
-use item::{Class, Key, Keyspace};
+use item::{Key, Keyspace};
 use l1::{Item, Stored, cursor_of};
 
 use crate::rdb;
@@ -96,14 +96,14 @@ impl Snapshot {
             && self.settle(key)
             && let Some(item) = item
         {
-            self.write(key, item.record.kind().class(), item.value, item.record.expires_at_ms());
+            self.write(key, item.record, item.value);
         }
     }
 
     /// The walk meets an item.
     pub fn visit(&mut self, key: &Key<'_>, item: &Item<'_>) {
         if !self.is_settled(key) {
-            self.write(key, item.record.kind().class(), item.value, item.record.expires_at_ms());
+            self.write(key, item.record, item.value);
         }
     }
 
@@ -121,7 +121,7 @@ impl Snapshot {
     pub fn rescued(&mut self, shard: usize, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>) {
         let was_ahead = self.flushed[usize::from(key.keyspace.0)].is_some_and(|flushed| at(shard, key) >= flushed);
         if was_ahead && !self.is_settled(key) {
-            self.write(key, record.kind().class(), value, record.expires_at_ms());
+            self.write(key, record, value);
         }
     }
 
@@ -148,7 +148,8 @@ impl Snapshot {
         is_new
     }
 
-    fn write(&mut self, key: &Key<'_>, class: Class, value: Stored<'_>, expires_at_ms: Option<u64>) {
+    fn write(&mut self, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>) {
+        let (class, expires_at_ms) = (record.kind().class(), record.expires_at_ms());
         if expires_at_ms.is_some_and(|at_ms| at_ms <= self.moment_ms) {
             return;
         }
@@ -157,7 +158,9 @@ impl Snapshot {
             rdb::write_database(database, &mut self.open);
             self.database = Some(database);
         }
-        if let Some(value) = rdb::write_item(key.bytes, expires_at_ms, (class, value), self.moment_ms, &mut self.open) {
+        if let Some(value) =
+            rdb::write_item(key.bytes, (expires_at_ms, record.flags()), (class, value), self.moment_ms, &mut self.open)
+        {
             self.cut();
             self.piece_bytes += value.len();
             self.pieces.push(value);

@@ -18,6 +18,9 @@ use super::{kind, opcode, writer};
 /// The format's version in the head.
 const VERSION: &str = "0010";
 
+/// The note that has memcached's flags of the next key. Redis passes over notes that it does not know.
+pub(super) const FLAGS_NOTE: &[u8] = b"mc-flags";
+
 /// Appends what comes first: the head, and notes by name.
 pub fn write_head(notes: &[(&str, &str)], into: &mut Vec<u8>) {
     into.extend_from_slice(b"REDIS");
@@ -39,12 +42,17 @@ pub fn write_database(number: usize, into: &mut Vec<u8>) {
 /// appended: its bytes come next. Nothing is appended if nothing is left of the value.
 pub fn write_item(
     key: &[u8],
-    expires_at_ms: Option<u64>,
+    (expires_at_ms, flags): (Option<u64>, u32),
     (class, value): (Class, Stored<'_>),
     now_ms: u64,
     into: &mut Vec<u8>,
 ) -> Option<Bytes> {
     let start = into.len();
+    if flags != 0 {
+        into.push(opcode::NOTE);
+        writer::string(into, FLAGS_NOTE);
+        writer::string(into, flags.to_string().as_bytes());
+    }
     if let Some(at_ms) = expires_at_ms {
         into.push(opcode::DEADLINE_MS);
         into.extend_from_slice(&at_ms.to_le_bytes());

@@ -28,6 +28,7 @@ pub use self::library::{LIBRARY_VERSION, read_libraries, write_library};
 pub use self::parts::{FileFault, Part, Parts};
 pub use self::payload::{seal, unseal};
 pub use self::reader::{Loaded, is_hollow, read};
+pub(crate) use self::writer::dump_string;
 pub use self::writer::write;
 
 /// Types of values, by the byte before them.

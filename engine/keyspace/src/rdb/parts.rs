@@ -9,7 +9,7 @@
 use std::fmt;
 use std::io::{self, Read};
 
-use super::file::Check;
+use super::file::{Check, FLAGS_NOTE};
 use super::reader::Reader;
 use super::{kind, opcode, special};
 
@@ -26,6 +26,8 @@ pub enum Part {
         key: Vec<u8>,
         /// When it goes, in Unix milliseconds.
         expires_at_ms: Option<u64>,
+        /// What a memcached client has stored with it.
+        flags: u32,
         /// Its type and content.
         value: Vec<u8>,
     },
@@ -155,7 +157,7 @@ impl<R: Read> Parts<R> {
     /// See `FileFault`; `place` tells where. Nothing can be read after that.
     #[allow(clippy::should_implement_trait, reason = "a fault ends it, so it is no iterator")]
     pub fn next(&mut self) -> Result<Option<Part>, FileFault> {
-        let mut expires_at_ms = None;
+        let (mut expires_at_ms, mut flags) = (None, 0);
         self.key.clear();
         self.begin = self.position();
         loop {
@@ -178,9 +180,11 @@ impl<R: Read> Parts<R> {
                 }
                 opcode::NOTE => {
                     let (name, value) = (self.input.string()?, self.input.string()?);
-                    if name == b"repl-stream-db" {
-                        let number = std::str::from_utf8(&value).ok().and_then(|text| text.parse().ok());
-                        self.stream_database = number.unwrap_or(0);
+                    let text = std::str::from_utf8(&value).unwrap_or_default();
+                    match &name[..] {
+                        b"repl-stream-db" => self.stream_database = text.parse().unwrap_or(0),
+                        FLAGS_NOTE => flags = text.parse().unwrap_or(0),
+                        _ => {}
                     }
                 }
                 opcode::SIZES => self.input.lengths(2)?,
@@ -205,12 +209,12 @@ impl<R: Read> Parts<R> {
                     self.input.module_value()?;
                     return Ok(Some(Part::Module { key: None, name }));
                 }
-                _ => return self.item(mark, expires_at_ms).map(Some),
+                _ => return self.item(mark, expires_at_ms, flags).map(Some),
             }
         }
     }
 
-    fn item(&mut self, mark: u8, expires_at_ms: Option<u64>) -> Result<Part, FileFault> {
+    fn item(&mut self, mark: u8, expires_at_ms: Option<u64>, flags: u32) -> Result<Part, FileFault> {
         if mark > kind::LAST {
             return Err(FileFault::Unknown(mark));
         }
@@ -224,7 +228,7 @@ impl<R: Read> Parts<R> {
         let kind = if mark == kind::HASH_2 && !self.is_valkey { kind::HASH_METADATA_EARLY } else { mark };
         self.input.keep(&[kind]);
         self.input.content(kind)?;
-        Ok(Part::Item { key: self.key.clone(), expires_at_ms, value: self.input.take_kept() })
+        Ok(Part::Item { key: self.key.clone(), expires_at_ms, flags, value: self.input.take_kept() })
     }
 
     fn check_end(&mut self) -> Result<(), FileFault> {

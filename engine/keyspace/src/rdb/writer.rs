@@ -19,6 +19,13 @@ pub fn write(item: &Item<'_>, now_ms: u64, into: &mut Vec<u8>) -> Option<u16> {
     write_value(item.record.kind().class(), &item.value, None, now_ms, into)
 }
 
+/// A string as DUMP answers it.
+pub(crate) fn dump_string(value: &[u8], into: &mut Vec<u8>) {
+    begin(into, kind::STRING, None);
+    string(into, value);
+    super::seal(into, VERSION);
+}
+
 /// The same with the key, which stands between the type and the content in a file.
 pub(super) fn write_value(
     class: Class,

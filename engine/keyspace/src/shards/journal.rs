@@ -10,6 +10,7 @@ use item::{Class, Key};
 
 use super::{Busy, Shards};
 use crate::changes::{Change, Chunk, Journal, Origin, database_of};
+use crate::route::SlotMap;
 
 /// Keys that are named one by one when they go; for more a copy costs less.
 const FLUSHED_SINGLY_MAX: u64 = 1_000_000;
@@ -20,7 +21,9 @@ impl Shards {
         self.on_held(|shards| {
             if shards.listeners.journal.is_none() {
                 let Shards { random, .. } = shards;
-                let journal = Journal::new(|| random.below(u64::MAX));
+                let mut journal = Journal::new(|| random.below(u64::MAX));
+                // Only nodes of a cluster have another map.
+                journal.tells_flags = shards.slot_map() != SlotMap::RANGES;
                 shards.listeners.set_journal(Some(journal));
             }
         });

@@ -274,7 +274,7 @@ mod tests {
         while let Some(part) = parts.next().unwrap() {
             match part {
                 Part::Database(number) => database = number as usize,
-                Part::Item { key, expires_at_ms, value } => {
+                Part::Item { key, expires_at_ms, value, .. } => {
                     let before = found.insert((database, key.clone()), (value, expires_at_ms));
                     assert_eq!(before, None, "{database} {} is there twice", key.escape_ascii());
                 }

@@ -322,7 +322,9 @@ impl Follower {
                     )));
                 }
                 Some(Part::Library(code)) => dealer.library(code),
-                Some(Part::Item { key, expires_at_ms, value }) => dealer.item(database, key, expires_at_ms, value),
+                Some(Part::Item { key, expires_at_ms, flags, value }) => {
+                    dealer.item(database, key, expires_at_ms, flags, value)
+                }
                 Some(Part::Module { key: Some(key), name }) => {
                     let key = String::from_utf8_lossy(&key).escape_debug().to_string();
                     if self.live.settings().module_values == ModuleValues::Refuse {
