@@ -284,4 +284,36 @@ mod tests {
             rig.check(&[("GET foo", expected), ("GET bar", "'1'")]);
         }
     }
+
+    #[test]
+    fn a_key_is_unsent_at_first_and_after_each_change() {
+        let mut rig = node(&two_masters());
+        rig.check(&[
+            ("SET bar 1", "+OK"),
+            ("SET {user1000} 1", "+OK"),
+            ("PINION TRACK-SLOTS 5000 5100", "+OK"),
+            ("PINION UNSENT-KEYS 9", "['bar']"),
+            ("INCR {user1000}", ":2"),
+            ("GET bar", "'1'"),
+            ("PINION UNSENT-KEYS 9", "[]"),
+            ("RENAME bar {bar}2", "+OK"),
+            ("PINION UNSENT-KEYS 9", "['bar' '{bar}2']"),
+            ("EXPIRE {bar}2 9", ":1"),
+            ("PINION UNSENT-KEYS 9", "['{bar}2']"),
+            ("FLUSHALL", "+OK"),
+        ]);
+        assert!(rig.run("PINION UNSENT-KEYS 9").starts_with("-TRYAGAIN"));
+    }
+
+    #[test]
+    fn items_of_an_earlier_attempt_are_refused() {
+        let mut rig = node(&two_masters());
+        let import = [&b"PINION"[..], b"IMPORT", b"foo", b"0", b"0", b""];
+        rig.check(&[("PINION PEER", "+OK"), ("PINION EXPECT-SLOTS 1 12182 12182", "+OK")]);
+        let earlier = rig.switch_client();
+        rig.check(&[("PINION EXPECT-SLOTS 2 12182 12182", "+OK")]);
+        assert_eq!(rig.run_args(&import), "+OK");
+        rig.switch_to(earlier);
+        assert_eq!(rig.run_args(&import), "-ERR this move of slots is off");
+    }
 }

@@ -10,28 +10,31 @@ use crate::process::{Server, exchange, free_port};
 use crate::redis_server::{TRIES_MAX, run};
 
 /// A node and its files.
-struct Member {
-    server: Server,
-    folder: TempDir,
+pub struct Member {
+    pub server: Server,
+    pub folder: TempDir,
 }
 
 impl Member {
-    fn start() -> Member {
-        let folder = tempfile::tempdir().expect("a folder");
-        let server = start(&folder);
+    pub fn start() -> Member {
+        Member::start_in(tempfile::tempdir().expect("a folder"), &[])
+    }
+
+    pub fn start_in(folder: TempDir, more: &[&str]) -> Member {
+        let server = Server::start(&[&flags(&folder, &free_port().to_string())[..], more].concat());
         Member { server, folder }
     }
 
-    fn id(&self) -> String {
+    pub fn id(&self) -> String {
         redis::cmd("CLUSTER").arg("MYID").query(&mut self.server.client()).expect("a node has an id")
     }
 
-    fn ask(&self, command: &str) -> String {
+    pub fn ask(&self, command: &str) -> String {
         run(&mut self.server.client(), command)
     }
 
     /// Waits until an answer is as expected.
-    fn await_answer(&self, command: &str, is_expected: impl Fn(&str) -> bool) {
+    pub fn await_answer(&self, command: &str, is_expected: impl Fn(&str) -> bool) {
         let (mut client, mut tries) = (self.server.client(), 0..TRIES_MAX);
         loop {
             let answer = run(&mut client, command);
@@ -43,7 +46,7 @@ impl Member {
     }
 
     /// Starts again with the files that it has left.
-    fn restart(&mut self) {
+    pub fn restart(&mut self) {
         let port = self.server.port;
         let refused = |refused: crate::process::Refused| panic!("{}", refused.stderr);
         self.server = Server::try_start(port, &flags(&self.folder, &free_port().to_string())).unwrap_or_else(refused);
@@ -55,12 +58,8 @@ fn flags<'f>(folder: &'f TempDir, cluster_port: &'f str) -> [&'f str; 8] {
     ["--cluster-enabled", "yes", "--dir", folder, "--enable-debug-command", "yes", "--cluster-port", cluster_port]
 }
 
-fn start(folder: &TempDir) -> Server {
-    Server::start(&flags(folder, &free_port().to_string()))
-}
-
 /// Masters with these slots, in one cluster that serves all of them.
-fn masters<const COUNT: usize>(slots: [RangeInclusive<u16>; COUNT]) -> [Member; COUNT] {
+pub fn masters<const COUNT: usize>(slots: [RangeInclusive<u16>; COUNT]) -> [Member; COUNT] {
     let members = slots.map(|slots| {
         let member = Member::start();
         assert_eq!(member.ask(&format!("CLUSTER ADDSLOTSRANGE {} {}", slots.start(), slots.end())), "ok");
@@ -71,7 +70,7 @@ fn masters<const COUNT: usize>(slots: [RangeInclusive<u16>; COUNT]) -> [Member; 
 }
 
 /// Brings nodes into the cluster of the first one.
-fn join(members: &[Member]) {
+pub fn join(members: &[Member]) {
     for member in &members[1..] {
         assert_eq!(member.ask(&format!("CLUSTER MEET 127.0.0.1 {}", members[0].server.port)), "ok");
     }
@@ -82,7 +81,7 @@ fn join(members: &[Member]) {
 }
 
 /// Has the cluster give its masters these slots.
-fn arrange(members: &[Member], slots: &[Vec<RangeInclusive<u16>>]) {
+pub fn arrange(members: &[Member], slots: &[Vec<RangeInclusive<u16>>]) {
     let nodes: String = redis::cmd("PINION").arg("NODES").query(&mut members[0].server.client()).expect("its nodes");
     let ids: Vec<String> = members.iter().map(Member::id).collect();
     let plan = nodes.lines().map(|line| match ids.iter().position(|id| line.starts_with(&id[..])) {
@@ -104,7 +103,7 @@ fn arrange(members: &[Member], slots: &[Vec<RangeInclusive<u16>>]) {
     }
 }
 
-fn client(member: &Member) -> redis::cluster::ClusterConnection {
+pub fn client(member: &Member) -> redis::cluster::ClusterConnection {
     let client = ClusterClient::new([format!("redis://127.0.0.1:{}/", member.server.port)]).expect("a valid address");
     client.get_connection().expect("a cluster")
 }
@@ -136,7 +135,7 @@ fn three_nodes_share_the_keys() {
 }
 
 /// Three masters with a third of the slots each.
-fn three_masters() -> [Member; 3] {
+pub fn three_masters() -> [Member; 3] {
     masters([0..=5460, 5461..=10922, 10923..=16383])
 }
 
@@ -236,7 +235,7 @@ fn nodes_agree_on_changes_that_come_at_once() {
 }
 
 /// Makes the last of these nodes a replica of the first one, which has its copy then.
-fn replicate(members: &[Member]) {
+pub fn replicate(members: &[Member]) {
     let (master, replica) = (&members[0], &members[members.len() - 1]);
     assert_eq!(replica.ask(&format!("CLUSTER REPLICATE {}", master.id())), "ok");
     master.await_answer("INFO replication", |info| info.contains("state=online"));
@@ -254,6 +253,7 @@ fn a_replica_takes_the_place_of_its_master() {
     let mut members = [first, second, third];
     join(&members);
     replicate(&members);
+    members[1].await_answer("CLUSTER INFO", |info| info.contains("cluster_voters:3"));
     let mut client = members[0].server.client();
     let _: () = client.set("k2", 1).expect("SET");
     assert_eq!(run(&mut client, "WAIT 1 0"), "int(1)");
@@ -264,6 +264,8 @@ fn a_replica_takes_the_place_of_its_master() {
     members[1].await_answer("GET k2", |answer| answer.contains(&format!("449 127.0.0.1:{}", members[2].server.port)));
     assert!(members[1].ask("CLUSTER NODES").lines().any(|line| line.contains(&id) && line.contains("slave,fail")));
     assert_eq!(members[2].ask("SET k2 2"), "ok");
+    assert!(members[1].ask("CLUSTER FAILOVERS").contains("silent"));
+    assert!(!members[1].ask("CLUSTER SLOTS").contains(&id), "readers are not sent to a replica that is down");
     members[0].restart();
     assert_eq!((members[0].server.port, members[0].id()), (port, id));
     let moved = format!("449 127.0.0.1:{}", members[2].server.port);

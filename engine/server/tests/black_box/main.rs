@@ -11,6 +11,8 @@ mod appends;
 mod bad_input;
 mod clients;
 #[cfg(not(feature = "glommio"))]
+mod cluster_life;
+#[cfg(not(feature = "glommio"))]
 mod clusters;
 #[cfg(not(feature = "glommio"))]
 mod direct_ports;
