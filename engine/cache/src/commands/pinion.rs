@@ -154,14 +154,16 @@ pub(crate) fn peer(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     if !cache.is_clustered() {
         return Err(Refusal::NO_CLUSTER);
     }
-    match call.args_from(2) {
-        [] => {}
-        [protocol] if protocol.bytes().eq_ignore_ascii_case(b"memcached") => {
-            cache.effects.push(Effect::SpeakMemcache(call.client));
-        }
-        _ => return Err(Refusal::SYNTAX),
+    let words = call.args_from(2);
+    let has = |word: &str| words.iter().any(|arg| arg.bytes().eq_ignore_ascii_case(word.as_bytes()));
+    if words.len() != usize::from(has("memcached")) + usize::from(has("relay")) {
+        return Err(Refusal::SYNTAX);
     }
-    cache.clients.get_mut(call.client).is_peer = true;
+    if has("memcached") {
+        cache.effects.push(Effect::SpeakMemcache(call.client));
+    }
+    let session = cache.clients.get_mut(call.client);
+    (session.is_peer, session.may_relay) = (true, has("relay"));
     reply.ok();
     Ok(())
 }

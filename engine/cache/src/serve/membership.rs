@@ -78,6 +78,9 @@ pub(crate) struct Membership {
     unsettled: Vec<u64>,
     /// Slots that `sweep_strays` has yet to look at.
     pub(super) strays: Vec<u16>,
+    /// Requests that other nodes have to answer, sent under this view and under older ones.
+    pub(super) forwards: usize,
+    pub(super) older_forwards: usize,
     /// By position: slots that every client may read and write here.
     open: Box<[u64; WORDS]>,
 }
@@ -130,7 +133,17 @@ impl Cache {
     pub fn join_cluster(&mut self, clustering: Clustering) {
         let standing = clustering.standing();
         let (unsettled, strays, open) = (Vec::new(), (0..SLOT_COUNT).collect(), Box::new([0; WORDS]));
-        let membership = Membership { clustering, standing, revision: 0, is_leased: false, unsettled, strays, open };
+        let membership = Membership {
+            clustering,
+            standing,
+            revision: 0,
+            is_leased: false,
+            unsettled,
+            strays,
+            forwards: 0,
+            older_forwards: 0,
+            open,
+        };
         self.membership = Some(Box::new(membership));
         self.modes |= cache_mode::CLUSTERED;
         self.note_view();
@@ -189,6 +202,9 @@ impl Cache {
             membership.unsettled = standing.slots().map(|slot| standing.view.owned_since(slot)).collect();
             membership.unsettled.dedup();
             membership.unsettled.retain(|epoch| !membership.clustering.is_settled(*epoch));
+            if standing.view.epoch() != membership.standing.view.epoch() {
+                membership.older_forwards += std::mem::take(&mut membership.forwards);
+            }
             membership.standing = standing;
             self.open_slots();
             self.end_moved_waits();
@@ -202,7 +218,7 @@ impl Cache {
         let (standing, map) = (&membership.standing, self.shards.slot_map());
         // Those that wait for a slot look again.
         self.wakes += 1;
-        let is_waiting = !standing.held.is_empty() || !membership.unsettled.is_empty();
+        let is_waiting = !standing.held.is_empty() || !membership.unsettled.is_empty() || membership.older_forwards > 0;
         self.modes &= !cache_mode::HOLDS_SLOTS;
         self.modes |= if is_waiting { cache_mode::HOLDS_SLOTS } else { 0 };
         membership.open.fill(0);

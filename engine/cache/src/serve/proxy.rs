@@ -3,7 +3,7 @@
 //! ```text
 //! memcached's clients                         -> Outcome::Foreign: the node that serves the key runs it
 //! Redis's, with cluster-proxy                 -> the same, or Outcome::Spread for keys of several nodes
-//! another node, on behalf of its clients      -> never: a request travels once
+//! another node, on behalf of its clients      -> once more, if the slot has just moved
 //! ```
 
 use std::sync::{Arc, OnceLock};
@@ -53,6 +53,30 @@ impl Cache {
         standing.view.owner(keyspace::slot(key)).map(|owner| owner.id).filter(|owner| *owner != standing.own)
     }
 
+    /// Counts a request that goes to another node, and returns the epoch for `end_forward`.
+    pub fn begin_forward(&mut self) -> u64 {
+        let Some(membership) = &mut self.membership else { return 0 };
+        membership.forwards += 1;
+        membership.standing.view.epoch()
+    }
+
+    /// It is answered, or never will be.
+    pub fn end_forward(&mut self, epoch: u64) {
+        let Some(membership) = &mut self.membership else { return };
+        if epoch == membership.standing.view.epoch() {
+            return membership.forwards -= 1;
+        }
+        membership.older_forwards -= 1;
+        if membership.older_forwards == 0 {
+            self.open_slots();
+        }
+    }
+
+    /// True while requests are under way that an older view has routed: the next ones must not overtake them.
+    pub fn is_rerouting(&self) -> bool {
+        self.membership.as_ref().is_some_and(|membership| membership.older_forwards > 0)
+    }
+
     /// A node of the cluster.
     pub fn cluster_node(&self, id: NodeId) -> Option<&Node> {
         self.membership.as_ref()?.standing.view.node(id)
@@ -77,8 +101,9 @@ impl Cache {
     ) -> Option<Outcome> {
         const LOCAL: u32 = flag::BLOCKING | flag::KNOWS_CLIENT | flag::PUBSUB | flag::ENDS_MULTI;
         let session = self.clients.get(client);
-        let is_bound = session.modes() & (mode::TRANSACTION | mode::NEAR) != 0 || session.is_peer;
-        if !self.in_force.proxies || is_bound || command.spec().flags & LOCAL != 0 {
+        let is_bound = session.modes() & (mode::TRANSACTION | mode::NEAR) != 0;
+        let is_wanted = if session.is_peer { session.may_relay } else { self.in_force.proxies };
+        if !is_wanted || is_bound || command.spec().flags & LOCAL != 0 {
             return None;
         }
         match misplaced {
@@ -115,7 +140,8 @@ impl Cache {
         reply: &mut Reply<'_>,
     ) -> Option<Outcome> {
         let words = self.item_keys(client, verb, prepared, request)?;
-        let mut elsewhere = None;
+        let session = self.clients.get(client);
+        let (may_forward, mut elsewhere) = (!session.is_peer || session.may_relay, None);
         let is_silent = memcache::is_silent(verb, protocol::memcache::split_value(request).0);
         let mut refuse = |line: &[u8]| {
             if !is_silent {
@@ -126,7 +152,7 @@ impl Cache {
         for key in words {
             match self.check_slot(keyspace::slot(key.bytes()), false, verb.writes(), false) {
                 Ok(()) => {}
-                Err(Misplaced::Moved { node, .. }) if !self.clients.get(client).is_peer => elsewhere = Some(node),
+                Err(Misplaced::Moved { node, .. }) if may_forward => elsewhere = Some(node),
                 Err(Misplaced::Moved { .. }) => {
                     return refuse(b"SERVER_ERROR another node serves the key, try again");
                 }

@@ -121,6 +121,8 @@ pub struct Session {
     pub(crate) near: Option<Box<Near>>,
     /// It is another node of the cluster.
     pub(crate) is_peer: bool,
+    /// That node has the requests from its own clients, and lets this one pass them on.
+    pub(crate) may_relay: bool,
     /// READONLY: it takes what a replica has.
     pub(crate) reads_replicas: bool,
     /// CLIENT NO-EVICT. Clients are never evicted here; it is shown as asked for.
@@ -487,6 +489,7 @@ impl Clients {
             listening: Listening::default(),
             near: None,
             is_peer: false,
+            may_relay: false,
             reads_replicas: false,
             is_kept: false,
             wire: Wire::default(),

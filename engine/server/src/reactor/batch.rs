@@ -167,9 +167,11 @@ fn execute(node: &mut Node, index: u32, prepared: &Prepared, request: Request<'_
     let Some(connection) = node.connections.at(index) else { return };
     let may_be_late = prepared.is_barrier()
         && connection.replies.is_waiting()
-        && (node.cache.has_tiers() || node.cache.has_listeners() && prepared.tells_others());
+        && (node.cache.has_tiers()
+            || node.cache.is_rerouting()
+            || node.cache.has_listeners() && prepared.tells_others());
     if may_be_late || connection.replies.is_blocked() {
-        // What came before it may still wait for the SSD or another core, or is a script that is slow.
+        // What came before it may still wait for the SSD, another core or node, or is a script that is slow.
         connection.replies.wait_for(Box::new(Job::postponed(*prepared, request)));
         node.jobs.push(index);
         return node.mark_dirty(index);

@@ -7,6 +7,7 @@
 //! Invariants
 //! - A node answers in order, so a reply belongs to the request that has waited longest on its link.
 //! - A link that breaks answers every request that waits on it with an error. Whether they have run is unknown.
+//! - A request whose slot has just moved is passed on once, over links of their own: so none waits behind itself.
 //! - A socket is closed once nothing is in flight on it.
 //!
 //! Absent on purpose: how a link is opened. That takes a thread, which `Connect` starts.
@@ -31,8 +32,8 @@ use crate::reactor::{LISTENER_SLOT_BASE, LISTENERS_MAX};
 /// Slots of tokens from here on are links. The ring has a table of all that are no connections, so they are close to
 /// the listeners'.
 pub const SLOT_BASE: u32 = LISTENER_SLOT_BASE + LISTENERS_MAX as u32;
-/// Links of one core: three protocols to each node of a large cluster.
-const LINKS_MAX: usize = 4096;
+/// Links of one core: three protocols and two hops to each node of a large cluster.
+const LINKS_MAX: usize = 6144;
 
 /// Bytes that may wait for a link; what comes then is refused.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
@@ -63,6 +64,8 @@ pub struct Wanted {
     pub port: u16,
     /// What is to be spoken.
     pub speech: Speech,
+    /// The node may pass requests on whose slots have moved.
+    pub may_relay: bool,
 }
 
 /// Something that all nodes of the cluster are to agree on.
@@ -172,6 +175,8 @@ struct Waiting {
     recipient: Recipient,
     form: Form,
     version: Version,
+    /// Of the view that has sent it this way.
+    epoch: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -189,6 +194,7 @@ struct Link {
     /// Where it was when the link was opened, for the log.
     address: String,
     speech: Speech,
+    may_relay: bool,
     generation: u32,
     state: State,
     unsent: Vec<u8>,
@@ -238,8 +244,13 @@ pub fn send(node: &mut Node, to: NodeId, recipient: Recipient, errand: Errand) {
         (Form::Resp | Form::Element, Version::Resp2) => Speech::Resp2,
         (Form::Resp | Form::Element, Version::Resp3) => Speech::Resp3,
     };
-    let waiting = Waiting { recipient, form: errand.form, version };
-    let Some(link) = find(node, to, speech) else { return refuse(node, waiting, "cannot be reached") };
+    let client = match &recipient {
+        Recipient::Nobody => None,
+        Recipient::Place(Sender { token, .. }) | Recipient::Job(token, ..) => node.client(token.slot),
+    };
+    let may_relay = !client.is_some_and(|client| node.cache.session(client).is_peer());
+    let waiting = Waiting { recipient, form: errand.form, version, epoch: node.cache.begin_forward() };
+    let Some(link) = find(node, to, speech, may_relay) else { return refuse(node, waiting, "cannot be reached") };
     link.unsent.extend_from_slice(&errand.bytes);
     link.waiting.push_back(waiting);
     node.peers.has_unsent = true;
@@ -255,9 +266,14 @@ pub fn broadcast(node: &mut Node, words: &[Vec<u8>]) {
 }
 
 /// The link to a node, which is opened if need be; `None` if the node cannot be reached, or reads too slowly.
-fn find(node: &mut Node, to: NodeId, speech: Speech) -> Option<&mut Link> {
+fn find(node: &mut Node, to: NodeId, speech: Speech, may_relay: bool) -> Option<&mut Link> {
     let now_us = node.now.mono_us;
-    let links = node.peers.links.iter().enumerate().filter(|(_, link)| link.node == to && link.speech == speech);
+    let links = node
+        .peers
+        .links
+        .iter()
+        .enumerate()
+        .filter(|(_, link)| (link.node, link.speech, link.may_relay) == (to, speech, may_relay));
     let usable = links.filter(|(_, link)| !matches!(link.state, State::Closing(_)));
     // Requests stay on one link as long as it lasts, and so in order.
     let found = usable.min_by_key(|(_, link)| matches!(link.state, State::Closed(_))).map(|(index, _)| index);
@@ -268,6 +284,7 @@ fn find(node: &mut Node, to: NodeId, speech: Speech) -> Option<&mut Link> {
                 node: to,
                 address: String::new(),
                 speech,
+                may_relay,
                 generation: 0,
                 state: State::Closed(0),
                 unsent: Vec::new(),
@@ -294,7 +311,7 @@ fn find(node: &mut Node, to: NodeId, speech: Speech) -> Option<&mut Link> {
         (link.state, link.address) = (State::Opening, format!("{host}:{port}"));
         node.peers.opening += 1;
         let token = Token { slot: SLOT_BASE + index as u32, generation: link.generation };
-        connect.connect(Wanted { token, host, port, speech });
+        connect.connect(Wanted { token, host, port, speech, may_relay });
     }
     let link = &mut node.peers.links[index];
     if link.waiting.is_empty() {
@@ -421,7 +438,7 @@ fn deliver(node: &mut Node, index: usize) -> Result<(), ()> {
                 scan = Scan::default();
                 if let Some(waiting) = node.peers.links[index].waiting.pop_front() {
                     let told = told(&waiting, reply);
-                    answer(node, waiting.recipient, told);
+                    answer(node, waiting, told);
                 }
             }
             Ok(false) => break,
@@ -437,8 +454,9 @@ fn deliver(node: &mut Node, index: usize) -> Result<(), ()> {
     result
 }
 
-fn answer(node: &mut Node, recipient: Recipient, reply: &[u8]) {
-    match recipient {
+fn answer(node: &mut Node, waiting: Waiting, reply: &[u8]) {
+    node.cache.end_forward(waiting.epoch);
+    match waiting.recipient {
         Recipient::Nobody => {}
         Recipient::Place(sender) => {
             if let Some(connection) = node.connections.of(sender.token) {
@@ -463,7 +481,7 @@ fn refuse(node: &mut Node, waiting: Waiting, why: &str) {
         // One key of several is missing.
         Form::Part => String::new(),
     };
-    answer(node, waiting.recipient, reply.as_bytes());
+    answer(node, waiting, reply.as_bytes());
 }
 
 fn give_up(node: &mut Node, index: usize, why: &str) {

@@ -178,7 +178,8 @@ pub fn ask_view(stream: &mut TcpStream) -> io::Result<View> {
 /// A connection to a node, for commands.
 pub fn reach(host: &str, port: u16, settings: &Settings) -> io::Result<TcpStream> {
     let token = Token { slot: 0, generation: 0 };
-    let stream = open(&Wanted { token, host: host.to_owned(), port, speech: Speech::Resp2 }, settings)?;
+    let stream =
+        open(&Wanted { token, host: host.to_owned(), port, speech: Speech::Resp2, may_relay: false }, settings)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     Ok(stream)
 }
@@ -186,7 +187,7 @@ pub fn reach(host: &str, port: u16, settings: &Settings) -> io::Result<TcpStream
 fn open(wanted: &Wanted, settings: &Settings) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for address in (wanted.host.as_str(), wanted.port).to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, PATIENCE).and_then(|stream| greet(stream, wanted.speech, settings)) {
+        match TcpStream::connect_timeout(&address, PATIENCE).and_then(|stream| greet(stream, wanted, settings)) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
         }
@@ -195,7 +196,7 @@ fn open(wanted: &Wanted, settings: &Settings) -> io::Result<TcpStream> {
 }
 
 /// Logs in, and says that a node asks.
-fn greet(mut stream: TcpStream, speech: Speech, settings: &Settings) -> io::Result<TcpStream> {
+fn greet(mut stream: TcpStream, wanted: &Wanted, settings: &Settings) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(PATIENCE))?;
@@ -207,15 +208,20 @@ fn greet(mut stream: TcpStream, speech: Speech, settings: &Settings) -> io::Resu
         (Some(password), user) => requests.push(vec!["AUTH", user, password]),
         (None, _) => {}
     }
-    if speech == Speech::Resp3 {
+    if wanted.speech == Speech::Resp3 {
         requests.push(vec!["HELLO", "3"]);
     }
-    requests.push(match speech {
-        Speech::Resp2 | Speech::Resp3 => vec!["PINION", "PEER"],
-        Speech::Memcache => vec!["PINION", "PEER", "MEMCACHED"],
-    });
     for words in requests {
         ask(&mut stream, &words, ANSWERS_BYTES_MAX)?;
+    }
+    let mut words = vec!["PINION", "PEER"];
+    words.extend((wanted.speech == Speech::Memcache).then_some("MEMCACHED"));
+    let relayed = wanted.may_relay.then(|| ask(&mut stream, &[&words[..], &["RELAY"]].concat(), ANSWERS_BYTES_MAX));
+    match relayed {
+        Some(Ok(_)) => {}
+        Some(Err(error)) if error.kind() != io::ErrorKind::Other => return Err(error),
+        // The version before refuses the word.
+        Some(Err(_)) | None => _ = ask(&mut stream, &words, ANSWERS_BYTES_MAX)?,
     }
     stream.set_read_timeout(None)?;
     stream.set_write_timeout(None)?;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::Write;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use redis::{Commands, Value};
 
@@ -44,9 +44,10 @@ impl Drop for End<'_> {
     }
 }
 
-/// Counts in commands and in transactions, which wait for a loan, while `change` runs. No step may be lost.
-fn count_during(members: &[Member; 2], change: impl FnOnce()) {
-    let has_ended = &AtomicBool::new(false);
+/// Counts in commands, in transactions, which wait for a loan, and as memcached's clients, which are forwarded, while
+/// `change` hands the slot back and forth. No step may be lost.
+fn count_during(members: &[Member; 2], turns: usize, change: impl Fn(&Member, &Member)) {
+    let (has_ended, steps) = (&AtomicBool::new(false), &[0, 0].map(AtomicU64::new));
     std::thread::scope(|scope| {
         for number in 0..6 {
             let mut clients = members.each_ref().map(|member| member.server.client());
@@ -64,8 +65,30 @@ fn count_during(members: &[Member; 2], change: impl FnOnce()) {
                 }
             });
         }
+        let forwarded = [0, 1].map(|number| {
+            let mut stream = members[number].server.connect_memcached();
+            scope.spawn(move || {
+                for count in (100_000..).take_while(|_| !has_ended.load(Ordering::Relaxed)) {
+                    // Apart, so that a view may come between them.
+                    let set = format!("set {{k2}}m{number} 0 0 6 noreply\r\n{count}\r\n");
+                    stream.write_all(set.as_bytes()).expect("it listens");
+                    let (incr, sum) = (format!("incr {{k2}}m{number} 7\r\n"), format!("{}\r\n", count + 7));
+                    exchange(&mut stream, incr.as_bytes(), sum.as_bytes());
+                    steps[number].store(count, Ordering::Relaxed);
+                }
+            })
+        });
         let _end = End(has_ended);
-        change();
+        for turn in 0..turns {
+            change(&members[turn % 2], &members[1 - turn % 2]);
+            // A forwarded request follows its slot through one move, and not through two.
+            for (steps, thread) in steps.iter().zip(&forwarded) {
+                let before = steps.load(Ordering::Relaxed);
+                while steps.load(Ordering::Relaxed) < before + 2 && !thread.is_finished() {
+                    std::thread::yield_now();
+                }
+            }
+        }
     });
 }
 
@@ -75,7 +98,7 @@ fn no_write_is_lost_while_a_slot_moves() {
     // More than one round takes, and more than one tick removes.
     let items: Vec<(String, u32)> = (0..2000).map(|number| (format!("{{k2}}{number}"), number)).collect();
     let _: () = members[0].server.client().mset(&items).expect("MSET");
-    count_during(&members, || (0..11).for_each(|turn| move_slot(&members[turn % 2], &members[1 - turn % 2])));
+    count_during(&members, 11, move_slot);
     let (keys, values): (Vec<String>, Vec<u32>) = items.into_iter().unzip();
     assert_eq!(members[1].server.client().mget::<_, Vec<u32>>(keys).expect("MGET"), values);
     members[0].await_answer("DBSIZE", |count| count == "int(0)");
@@ -88,12 +111,10 @@ fn masters_hand_over_without_a_loss_and_without_a_copy() {
     exchange(&mut members[0].server.connect_memcached(), b"set a 7 0 1\r\na\r\n", b"STORED\r\n");
     replicate(&members);
     exchange(&mut members[0].server.connect_memcached(), b"set b 9 0 1\r\nb\r\n", b"STORED\r\n");
-    count_during(&members, || {
-        for (master, heir) in [(0, 1), (1, 0)].repeat(2).into_iter().map(|(at, to)| (&members[at], &members[to])) {
-            assert_eq!(heir.ask("CLUSTER FAILOVER"), "ok");
-            await_owner(master, heir);
-            heir.await_answer("WAIT 1 100", |count| count == "int(1)");
-        }
+    count_during(&members, 4, |master, heir| {
+        assert_eq!(heir.ask("CLUSTER FAILOVER"), "ok");
+        await_owner(master, heir);
+        heir.await_answer("WAIT 1 100", |count| count == "int(1)");
     });
     assert!(members[0].server.log_line(": goes on at").contains("replica of"));
     members[0].server.signal("-TERM");

@@ -47,7 +47,7 @@ pub(crate) const PINION_NODES: Spec = Spec {
 pub(crate) const PINION_PEER: Spec = Spec {
     name: "pinion|peer",
     arity: -2,
-    syntax: "[MEMCACHED]",
+    syntax: "[MEMCACHED] [RELAY]",
     flags: flag::ADMIN | flag::NOSCRIPT | flag::NO_MULTI | flag::LOADING | flag::STALE,
     summary: "Says that another node of the cluster asks on behalf of its clients, in this protocol.",
     ..SUBCOMMAND
