@@ -239,7 +239,7 @@ fn join(nodes: &mut Vec<Node>, others: &[Node]) {
 
 fn forget(nodes: &mut Vec<Node>, id: NodeId) -> Result<(), String> {
     if !find(nodes, id)?.slots.is_empty() {
-        return Err(format!("{id} has slots; give them to others first"));
+        return Err(format!("{id} has slots; PINION DRAIN gives them to others"));
     }
     nodes.retain(|other| other.id != id);
     // Its replicas have nobody to follow.

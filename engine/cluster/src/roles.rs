@@ -47,7 +47,8 @@ pub fn appoint(nodes: &mut [Node], replicas: usize) {
 /// The master that a node without slots is to replicate: one that lacks replicas, and shares little with it.
 pub fn find_master(view: &View, node: &Node, replicas: usize) -> Option<NodeId> {
     let masters = view.nodes().iter().filter(|master| !master.slots.is_empty() && master.id != node.id);
-    let lacking = masters.map(|master| (view.replicas_of(master.id).count(), closeness(node, master), master.id));
+    let count = |master: &Node| view.replicas_of(master.id).filter(|replica| !replica.is_down).count();
+    let lacking = masters.map(|master| (count(master), closeness(node, master), master.id));
     lacking.filter(|(count, ..)| *count < replicas).min().map(|(.., id)| id)
 }
 

@@ -1,6 +1,6 @@
 //! PINION: what only Pinion has, its shards and the cores that own them.
 
-use cluster::{Change, Node, View};
+use cluster::{Change, Node, NodeId, View};
 use keyspace::{CoreId, MoveError, ShardFigures, Shards};
 use protocol::Reply;
 
@@ -56,7 +56,7 @@ pub(crate) fn move_shard(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
 pub(crate) fn set_nodes(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
     let plan = View::parse(&String::from_utf8_lossy(call.arg(2)));
     let plan = plan.map_err(|why| Refusal::new(format!("ERR {why}")))?.view;
-    follow_plan(cache, plan.nodes().to_vec(), plan.epoch())?;
+    follow_plan(cache, plan.nodes().to_vec(), plan.epoch(), None)?;
     reply.ok();
     Ok(())
 }
@@ -68,7 +68,12 @@ pub(crate) fn rebalance(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_
     let view = &standing(cache)?.view;
     let (mut nodes, epoch) = (view.nodes().to_vec(), view.epoch());
     nodes.iter_mut().filter(|node| Some(node.id) == drained).for_each(|node| node.weight = 0);
-    let masters = || nodes.iter().filter(|node| node.master.is_none());
+    let dead = drained.filter(|id| view.node(*id).is_some_and(|node| node.is_down));
+    if dead.is_some_and(|id| view.replicas_of(id).any(|replica| !replica.is_down)) {
+        return Err(Refusal::text("ERR the master is down and has a replica; send that CLUSTER FAILOVER TAKEOVER"));
+    }
+    // Others that are down, too, are drained next.
+    let masters = || nodes.iter().filter(|node| node.master.is_none() && !(dead.is_some() && node.is_down));
     let is_unheard = |node: &&Node| node.is_down || !figures.healths.contains_key(&node.id);
     if let Some(Node { id, .. }) = masters().filter(|it| it.weight > 0 || !it.slots.is_empty()).find(is_unheard) {
         return Err(Refusal::new(format!(
@@ -82,20 +87,25 @@ pub(crate) fn rebalance(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_
         return Err(Refusal::text("ERR no master would be left for the slots; add one first"));
     }
     cluster::balance_by_memory(&mut nodes, &figures.healths);
-    reply.integer(follow_plan(cache, nodes, epoch)? as i64);
+    reply.integer(follow_plan(cache, nodes, epoch, dead)? as i64);
     Ok(())
 }
 
-/// Returns how many slots begin to move.
-fn follow_plan(cache: &mut Cache, mut nodes: Vec<Node>, epoch: u64) -> Result<usize, Refusal> {
+/// Returns how many slots get another master. Those of a `dead` one do at once, without their items.
+fn follow_plan(cache: &mut Cache, mut nodes: Vec<Node>, epoch: u64, dead: Option<NodeId>) -> Result<usize, Refusal> {
     let known = standing(cache)?.view.clone();
-    let mut moves = Vec::new();
+    let (mut moves, mut count) = (Vec::new(), 0);
     for node in &mut nodes {
         let planned = std::mem::take(&mut node.slots).into_iter().flatten();
-        let owner = |slot: &u16| known.owner(*slot).map(|owner| owner.id);
+        let owner = |slot: &u16| known.owner(*slot).map(|owner| owner.id).filter(|id| Some(*id) != dead);
         let (free, others): (Vec<u16>, Vec<u16>) =
             planned.filter(|slot| owner(slot) != Some(node.id)).partition(|slot| owner(slot).is_none());
-        let own = known.node(node.id).map(|known| known.slots.clone()).unwrap_or_default();
+        count += free.len() + others.len();
+        let own = known
+            .node(node.id)
+            .filter(|known| Some(known.id) != dead)
+            .map(|known| known.slots.clone())
+            .unwrap_or_default();
         node.slots = cluster::runs(own.into_iter().flatten().chain(free));
         if !others.is_empty() {
             moves.push((node.id, others));
@@ -103,7 +113,6 @@ fn follow_plan(cache: &mut Cache, mut nodes: Vec<Node>, epoch: u64) -> Result<us
     }
     let change = Change::Arrange { nodes, epoch };
     known.apply(&change).map_err(|why| Refusal::new(format!("ERR {why}")))?;
-    let count = moves.iter().map(|(_, slots)| slots.len()).sum();
     let moves = moves.iter().flat_map(|(to, slots)| slot_moves::moves(&known, *to, slots)).collect();
     cache.effects.push(Effect::MoveSlots(Some(change), moves));
     Ok(count)

@@ -26,6 +26,7 @@ const _: () = assert!(SLOT_COUNT == keyspace::SLOT_COUNT);
 
 const NOT_SERVED: Refusal = Refusal::text("CLUSTERDOWN Hash slot not served");
 const NOT_YET: Refusal = Refusal::text("CLUSTERDOWN Hash slot not served until its last node knows, try again");
+const NO_MASTER: Refusal = Refusal::text("CLUSTERDOWN Hash slot not served: its master is down");
 const NO_LEASE: Refusal =
     Refusal::text("CLUSTERDOWN The cluster is down: this node does not hear from most of the others");
 const DOWN: Refusal = Refusal::text("CLUSTERDOWN The cluster is down");
@@ -55,6 +56,10 @@ impl Misplaced {
             Misplaced::Crossed => Refusal::text("CROSSSLOT Keys in request don't hash to the same slot"),
             Misplaced::Moved { slot, node } => {
                 let Some(node) = cache.cluster_node(node) else { return NOT_SERVED };
+                if node.is_down {
+                    // Whoever has its address now is not that node.
+                    return NO_MASTER;
+                }
                 let name = Endpoint::preferred(cache).name(node.host(), &node.hostname).unwrap_or_default();
                 Refusal::new(format!("MOVED {slot} {name}:{}", node.port))
             }

@@ -29,6 +29,7 @@ use crate::raft::{self, Applied, Types};
 use crate::service::Service;
 use crate::store::{Machine, Store};
 use crate::tls::Tls;
+use crate::told::Told;
 use crate::wire::cluster_client::ClusterClient;
 use crate::wire::{self, cluster_server::ClusterServer, raft_server::RaftServer};
 use crate::{codec, incoming};
@@ -132,6 +133,7 @@ struct Inner {
     way: Mutex<Option<(raft::Member, ClusterClient<Way>)>>,
     healths: Mutex<health::Table>,
     addresses: Addresses,
+    told: Told,
     places: Mutex<address::Places>,
     /// The term in which this node has stopped giving leases, to let another one lead.
     resigned_term: AtomicU64,
@@ -176,6 +178,7 @@ impl Member {
             way: Mutex::default(),
             healths: Mutex::default(),
             addresses: Addresses::default(),
+            told: Told::default(),
             places: Mutex::default(),
             resigned_term: AtomicU64::new(0),
         })))
@@ -279,8 +282,13 @@ impl Member {
     /// The log of this node, for a request that names it.
     pub(crate) fn raft_for<T>(&self, request: &Request<T>, id: u64) -> Result<Raft<Types, Machine>, Status> {
         self.check_secret(request)?;
-        let current = self.current().filter(|current| current.id == id);
-        current.map(|current| current.raft).ok_or_else(|| Status::unavailable("this node has another log now"))
+        let current = self.current().ok_or_else(|| Status::unavailable("this node is joining a cluster"))?;
+        if current.id != id {
+            let mend = "start this one with that node's dir, or have them drop it with CLUSTER FORGET";
+            self.0.told.warn(format!("other nodes expect another node at this address; {mend}"));
+            return Err(Status::unavailable("this node has another log now"));
+        }
+        Ok(current.raft)
     }
 
     /// Refuses who does not know the password.

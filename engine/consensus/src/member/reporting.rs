@@ -72,7 +72,9 @@ impl Member {
                 "another process is node {id}, and {path} is a copy; start this one with an empty dir"
             ));
         }
-        let error = current.raft.metrics().borrow_watched().running_state.clone().err()?;
+        let error = current.raft.metrics().borrow_watched().running_state.clone().err()?.to_string();
+        // Its end is what the system says.
+        let error = error.rsplit(": ").next()?;
         Some(format!("cannot keep {path}: {error}; make room on its disk or mend it, and start the node again"))
     }
 
@@ -80,11 +82,9 @@ impl Member {
         let metrics = current.raft.metrics().borrow_watched().clone();
         let members = metrics.membership_config.membership();
         let leader = metrics.current_leader.and_then(|leader| members.get_node(&leader));
-        self.0.host.note_leader(
-            leader.map(|leader| leader.node),
-            members.voter_ids().count(),
-            metrics.last_log_index.unwrap_or(0),
-        );
+        // While they change, the old ones are needed as well as the new ones.
+        let voter_count = members.get_joint_config().iter().map(|voters| voters.len()).min().unwrap_or(0);
+        self.0.host.note_leader(leader.map(|leader| leader.node), voter_count, metrics.last_log_index.unwrap_or(0));
     }
 
     async fn report(&self, current: &Current, report: Report) -> Result<Grant, Unanswered> {

@@ -58,6 +58,8 @@ pub enum Speech {
 pub struct Wanted {
     /// What `opened` is told.
     pub token: Token,
+    /// The node that must answer, if that is known: another one may have got its address.
+    pub node: Option<NodeId>,
     /// Where the node is.
     pub host: String,
     /// Its port for clients.
@@ -311,7 +313,7 @@ fn find(node: &mut Node, to: NodeId, speech: Speech, may_relay: bool) -> Option<
         (link.state, link.address) = (State::Opening, format!("{host}:{port}"));
         node.peers.opening += 1;
         let token = Token { slot: SLOT_BASE + index as u32, generation: link.generation };
-        connect.connect(Wanted { token, host, port, speech, may_relay });
+        connect.connect(Wanted { token, node: Some(to), host, port, speech, may_relay });
     }
     let link = &mut node.peers.links[index];
     if link.waiting.is_empty() {

@@ -187,7 +187,8 @@ fn start_follower(common: &Common, live: &Live, posts: Vec<Sender<Post>>) -> Res
     common.feeding.allow();
     let has_ended = has_ended(common);
     let links = (common.following.clone(), common.feeding.clone(), common.saves.clone());
-    let follower = follow::Follower::new(links, live.clone(), common.routing, posts, has_ended);
+    let follower =
+        follow::Follower::new(links, common.clustering.clone(), live.clone(), common.routing, posts, has_ended);
     start_thread("pinion-follow", move || follower.run()).map(Some)
 }
 

@@ -140,7 +140,7 @@ impl Registry for Writer {
         let standing = self.pending.lock().expect("nobody panics with it").take();
         if let Some(Err(error)) = standing.map(|standing| file.write(&standing)) {
             let name = file.path.display();
-            tracing::error!("cannot write {name}: {error}; give this process a folder that it may write to with dir");
+            tracing::error!("cannot write {name}: {error}; dir needs room, and this process the right to write there");
         }
     }
 }

@@ -166,6 +166,12 @@ pub fn ask_id(stream: &mut TcpStream) -> io::Result<NodeId> {
     String::from_utf8_lossy(&answer).lines().find_map(NodeId::parse).ok_or_else(|| io::Error::other("it has no id"))
 }
 
+/// An error if another node than this one is at the other end.
+pub fn check_id(stream: &mut TcpStream, id: NodeId) -> io::Result<()> {
+    let found = ask_id(stream)?;
+    if found == id { Ok(()) } else { Err(io::Error::other(format!("node {found} has the address of {id} now"))) }
+}
+
 /// What a node knows of the cluster.
 pub fn ask_view(stream: &mut TcpStream) -> io::Result<View> {
     let answer = ask(stream, &["PINION", "NODES"], VIEW_BYTES_MAX)?;
@@ -178,8 +184,10 @@ pub fn ask_view(stream: &mut TcpStream) -> io::Result<View> {
 /// A connection to a node, for commands.
 pub fn reach(host: &str, port: u16, settings: &Settings) -> io::Result<TcpStream> {
     let token = Token { slot: 0, generation: 0 };
-    let stream =
-        open(&Wanted { token, host: host.to_owned(), port, speech: Speech::Resp2, may_relay: false }, settings)?;
+    let stream = open(
+        &Wanted { token, node: None, host: host.to_owned(), port, speech: Speech::Resp2, may_relay: false },
+        settings,
+    )?;
     stream.set_read_timeout(Some(PATIENCE))?;
     Ok(stream)
 }
@@ -214,6 +222,7 @@ fn greet(mut stream: TcpStream, wanted: &Wanted, settings: &Settings) -> io::Res
     for words in requests {
         ask(&mut stream, &words, ANSWERS_BYTES_MAX)?;
     }
+    wanted.node.map_or(Ok(()), |id| check_id(&mut stream, id))?;
     let mut words = vec!["PINION", "PEER"];
     words.extend((wanted.speech == Speech::Memcache).then_some("MEMCACHED"));
     let relayed = wanted.may_relay.then(|| ask(&mut stream, &[&words[..], &["RELAY"]].concat(), ANSWERS_BYTES_MAX));

@@ -19,7 +19,7 @@ use std::thread;
 use std::time::Duration;
 
 use cache::{Clustering, Standing};
-use cluster::{Change, Healths, NodeId, View, appoint, balance_by_memory, find_master};
+use cluster::{Change, Healths, Node, NodeId, View, appoint, balance_by_memory, find_master};
 use consensus::Order;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -106,6 +106,10 @@ fn next(standing: &Standing, healths: &Healths, settings: &Settings) -> Step {
     }
     let replicas = usize::from(settings.cluster_replicas);
     if view.assigned_slots() > 0 {
+        let is_replaced = |it: &&Node| it.id != myself.id && (it.host(), it.port) == (myself.host(), myself.port);
+        if let Some(Node { id, .. }) = view.nodes().iter().filter(is_replaced).find(|node| !node.is_down) {
+            return Step::Wait(format!("node {id} had this address; once it is found down, a replica may be lacking"));
+        }
         return match find_master(view, myself, replicas) {
             Some(master) => Step::Order(Order::Change(Change::Replicate { node: myself.id, master })),
             None => {

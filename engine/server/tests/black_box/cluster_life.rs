@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use redis::{Commands, Value};
 
-use crate::clusters::{Member, client, join, masters, replicate};
+use crate::clusters::{Member, await_voters, client, join, masters, replicate, three_masters};
 use crate::process::{exchange, two_cores};
 use crate::redis_server::run;
 
@@ -217,4 +217,31 @@ fn a_copy_of_a_node_s_files_serves_nothing() {
     assert!(twin.server.log_line("another process is node").contains(&members[1].id()));
     assert!(twin.ask("SET k1 1").contains("The cluster is down"));
     assert!(members[0].ask("GET k1").contains(&format!("127.0.0.1:{}", members[1].server.port)));
+}
+
+#[test]
+fn an_empty_node_at_a_master_s_address_does_not_wipe_its_replica() {
+    let [first, second] = masters([0..=8191, 8192..=16383]);
+    let mut members = [first, second, Member::start()];
+    join(&members);
+    replicate(&members);
+    await_voters(&members);
+    members[0].server.kill();
+    members[0].folder = tempfile::tempdir().expect("a folder");
+    members[0].restart();
+    members[2].await_answer("EXISTS {k2}first", |answer| answer.starts_with("int"));
+    assert_eq!(members[2].ask("EXISTS {k2}first"), "int(1)");
+}
+
+#[test]
+fn slots_of_a_master_that_is_gone_for_good_are_dealt_anew() {
+    let mut members = three_masters();
+    await_voters(&members);
+    let id = members[0].id();
+    members[0].server.kill();
+    members[1].await_answer("GET k2", |answer| answer.contains("its master is down"));
+    assert!(members[1].ask("PINION REBALANCE").contains("has not reported lately"));
+    members[1].await_answer(&format!("PINION DRAIN {id}"), |count| count == "int(5461)");
+    members[1].await_answer(&format!("CLUSTER FORGET {id}"), |answer| answer == "ok");
+    assert_eq!(client(&members[1]).incr::<_, _, i32>("k2", 1).expect("INCR"), 1);
 }

@@ -80,6 +80,11 @@ pub fn join(members: &[Member]) {
     }
 }
 
+/// Waits until any one of three nodes may fail.
+pub fn await_voters(members: &[Member; 3]) {
+    members.iter().for_each(|member| member.await_answer("CLUSTER INFO", |info| info.contains("cluster_voters:3")));
+}
+
 /// Has the cluster give its masters these slots.
 pub fn arrange(members: &[Member], slots: &[Vec<RangeInclusive<u16>>]) {
     let nodes: String = redis::cmd("PINION").arg("NODES").query(&mut members[0].server.client()).expect("its nodes");
@@ -253,7 +258,7 @@ fn a_replica_takes_the_place_of_its_master() {
     let mut members = [first, second, third];
     join(&members);
     replicate(&members);
-    members[1].await_answer("CLUSTER INFO", |info| info.contains("cluster_voters:3"));
+    await_voters(&members);
     let mut client = members[0].server.client();
     let _: () = client.set("k2", 1).expect("SET");
     assert_eq!(run(&mut client, "WAIT 1 0"), "int(1)");

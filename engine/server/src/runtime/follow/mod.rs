@@ -26,7 +26,7 @@ use std::thread;
 use std::time::Duration;
 
 use cache::rdb::{Part, Parts};
-use cache::{CoreId, DATABASE_COUNT, Feeding, Following, Master, Routing, Saves};
+use cache::{Clustering, CoreId, DATABASE_COUNT, Feeding, Following, Master, Routing, Saves};
 
 pub use self::command::Command;
 use self::link::Link;
@@ -36,6 +36,7 @@ pub use self::replies::{Replies, Reply};
 use crate::pace::clock::{Clock, HostClock};
 use crate::reactor::follow::{Homes, Post};
 use crate::runtime::deal::Dealer;
+use crate::runtime::peers::check_id;
 use crate::settings::{Live, ModuleValues};
 
 /// How long it waits before it tries again.
@@ -76,6 +77,7 @@ pub struct Follower {
     following: Following,
     feeding: Feeding,
     saves: Saves,
+    clustering: Option<Clustering>,
     live: Live,
     routing: Routing,
     posts: Vec<Sender<Post>>,
@@ -96,6 +98,7 @@ impl Follower {
     /// One that hands things to the cores by `posts`.
     pub fn new(
         (following, feeding, saves): (Following, Feeding, Saves),
+        clustering: Option<Clustering>,
         live: Live,
         routing: Routing,
         posts: Vec<Sender<Post>>,
@@ -107,6 +110,7 @@ impl Follower {
             following,
             feeding,
             saves,
+            clustering,
             live,
             routing,
             posts,
@@ -205,6 +209,11 @@ impl Follower {
         let ip = link.peer_ip();
         self.following.note(revision, |figures| (figures.ip, figures.has_halted) = (ip, false));
         link.greet(&settings)?;
+        if let Some(clustering) = &self.clustering {
+            // An empty node may have got the master's address, and its copy would wipe what is here.
+            let id = clustering.standing().myself().master.ok_or(End::Cut("the view is changing".to_owned()))?;
+            check_id(&mut link.socket()?, id)?;
+        }
         let answer = match self.takes_over == Some(revision) {
             true => link.hand_over(&self.position, &mut self.has_asked)?,
             false => link.ask_stream(&self.position)?,

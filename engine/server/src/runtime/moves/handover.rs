@@ -57,7 +57,7 @@ impl Mover {
             heirs.retain(|heir| heir.host() == address.0);
         }
         let [heir] = heirs[..] else { return Err(io::Error::other("the cluster does not know the replica")) };
-        let (mut here, mut there) = (Wire::open_here(&settings)?, Wire::open(heir.host(), heir.port, &settings)?);
+        let (mut here, mut there) = (Wire::open_here(&settings)?, Wire::open(heir, &settings)?);
         let held_ns = monotonic_ns();
         here.send_slots(&["HOLD-SLOTS"], &(0..SLOT_COUNT).collect::<Vec<_>>());
         let ended = here.finish(0).and_then(|()| {

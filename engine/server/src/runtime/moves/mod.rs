@@ -116,7 +116,7 @@ impl Mover {
 
     fn move_some(&self, target: &Node, transfer: &mut Transfer) -> io::Result<()> {
         let (settings, standing) = (self.live.settings().clone(), self.clustering.standing());
-        let open_there = || Wire::open(target.host(), target.port, &settings);
+        let open_there = || Wire::open(target, &settings);
         let replica_count = standing.view.replicas_of(target.id).filter(|replica| !replica.is_down).count();
         let mut copier =
             Copier::new(Wire::open_here(&settings)?, open_there()?, &transfer.slots, replica_count as u64)?;

@@ -4,9 +4,10 @@ use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream};
 use std::time::Duration;
 
+use cluster::Node;
 use protocol::resp::reply::skip_reply;
 
-use crate::runtime::peers::{reach, runs};
+use crate::runtime::peers::{check_id, reach, runs};
 use crate::settings::Settings;
 
 /// How much of an answer is read at once.
@@ -26,7 +27,12 @@ pub struct Wire {
 
 impl Wire {
     /// To another node.
-    pub fn open(host: &str, port: u16, settings: &Settings) -> io::Result<Wire> {
+    pub fn open(node: &Node, settings: &Settings) -> io::Result<Wire> {
+        let mut wire = Wire::open_at(node.host(), node.port, settings)?;
+        check_id(&mut wire.stream, node.id).map(|()| wire)
+    }
+
+    fn open_at(host: &str, port: u16, settings: &Settings) -> io::Result<Wire> {
         let wire = Wire { stream: reach(host, port, settings)?, out: Vec::new(), awaited: 0, read: Vec::new(), at: 0 };
         wire.set_patience(PATIENCE)?;
         Ok(wire)
@@ -41,7 +47,7 @@ impl Wire {
                 IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
                 ip => ip,
             };
-            opened = opened.or_else(|_| Wire::open(&ip.to_string(), settings.port, settings));
+            opened = opened.or_else(|_| Wire::open_at(&ip.to_string(), settings.port, settings));
         }
         opened
     }
