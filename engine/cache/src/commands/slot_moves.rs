@@ -117,11 +117,19 @@ pub(crate) fn released(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
 }
 
 /// Has clients of these slots wait, and those of others go on.
-pub(crate) fn hold_slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
-    let slots = ranges(call.args_from(2))?;
-    cache.hold_slots(slots)?;
-    reply.ok();
-    Ok(())
+pub(crate) fn hold_slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Refusal> {
+    cache.hold_slots(ranges(call.args_from(2))?)?;
+    let done = |reply: &mut Reply<'_>| {
+        reply.ok();
+        Ok(Outcome::Done)
+    };
+    if cache.core_count() > 1 || !cache.has_tiers() {
+        return done(reply);
+    }
+    // One core has needed no loan, so writes that came before may still wait for the SSD.
+    let mut job = cache.gather_in_turn(call.command, |_| (), move |_, _, reply| done(reply));
+    job.awaits_quiet = true;
+    Ok(Outcome::Job(Box::new(job)))
 }
 
 /// Gets ready for the items of slots that another master has.
@@ -315,5 +323,7 @@ mod tests {
         assert_eq!(rig.run_args(&import), "+OK");
         rig.switch_to(earlier);
         assert_eq!(rig.run_args(&import), "-ERR this move of slots is off");
+        // bar has a slot that is served here, as after a later attempt.
+        assert_eq!(rig.run_args(&[b"PINION", b"IMPORT", b"bar", b"0", b"0", b""]), "-ERR this move of slots is off");
     }
 }

@@ -146,7 +146,9 @@ impl Following {
         order.master.clone_from(&master);
         order.takes_over = takes_over;
         self.0.must_halt.store(false, Ordering::Release);
-        *self.lock() = FollowFigures { master, ..FollowFigures::default() };
+        // What it has stays until another master replaces it: whoever chooses the next master looks at that.
+        let offset = if master.is_some() { self.lock().offset } else { 0 };
+        *self.lock() = FollowFigures { master, offset, ..FollowFigures::default() };
         if let Some(interrupt) = interrupt.take() {
             interrupt();
         }

@@ -63,6 +63,8 @@ pub struct Job {
     is_behind_script: bool,
     /// It was held back, and goes on as one request for each key.
     spread: Option<Spread>,
+    /// It begins once nothing is under way, also where one core is all there is.
+    pub(crate) awaits_quiet: bool,
     /// What its slices took so far.
     pub(crate) spent_ns: u64,
     /// Whose command it is, for the statistics; `None` before it has begun.
@@ -323,6 +325,9 @@ impl Job {
     }
 
     fn advance(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        if std::mem::take(&mut self.awaits_quiet) {
+            return JobState::Borrows { cores: cache.all_cores(), is_quiet: true };
+        }
         self.follow_moves(cache);
         self.is_behind_script = cache.is_held_by_script();
         match &mut self.kind {

@@ -96,6 +96,11 @@ impl Membership {
         self.standing.slots().filter(|slot| self.is_closed(*slot)).count()
     }
 
+    /// What becomes of a request for a slot that is held. Without a lease that may last, so nobody waits for it.
+    fn hold(&self) -> Misplaced {
+        if self.is_leased { Misplaced::Held } else { Misplaced::Refused(NO_LEASE) }
+    }
+
     /// True if another node may still serve a slot of this one.
     pub(super) fn is_closed(&self, slot: u16) -> bool {
         self.unsettled.contains(&self.standing.view.owned_since(slot))
@@ -256,7 +261,8 @@ impl Cache {
     ) -> Outcome {
         match prepared.verdict {
             Verdict::Run(command) => {
-                if command.shape().has_one_key && self.is_open(prepared.place.slot) {
+                if command.shape().has_one_key && self.is_open(prepared.place.slot) && command != Command::PinionImport
+                {
                     return self.run(client, command, prepared, request, reply);
                 }
                 match self.redirect(client, command, prepared, request, reply) {
@@ -332,13 +338,20 @@ impl Cache {
             add_slots(command, request, &mut slot)?;
         }
         let Some(slot) = slot else {
-            // A flush would miss what another node has been sent.
-            let is_holding = self.membership.as_ref().is_some_and(|it| !it.standing.held.is_empty());
-            return if is_holding && self.writes(client, command) { Err(Misplaced::Held) } else { Ok(()) };
+            let queued = if command == Command::Exec { self.clients.get(client).queued_flags() } else { 0 };
+            return self.check_keyless((command.spec().flags | queued) & (flag::WRITE | flag::RUNS_SCRIPT) != 0);
         };
         let is_message = matches!(command, Command::Ssubscribe | Command::Sunsubscribe | Command::Spublish);
         let writes = self.writes(client, command);
         self.check_slot(slot, is_message, writes, self.clients.get(client).reads_replicas)
+    }
+
+    /// Holds back what may write any key while slots are held: a flush would miss what another node has been sent.
+    pub(super) fn check_keyless(&self, may_write: bool) -> Result<(), Misplaced> {
+        match &self.membership {
+            Some(membership) if may_write && !membership.standing.held.is_empty() => Err(membership.hold()),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Takes items from the connection that announced them only: those of an earlier attempt may come late.
@@ -381,7 +394,7 @@ impl Cache {
             }
         }
         if held.binary_search(&slot).is_ok() {
-            return Err(Misplaced::Held);
+            return Err(membership.hold());
         }
         if owner.id == *own || may_read && membership.standing.myself().master == Some(owner.id) {
             return Ok(());

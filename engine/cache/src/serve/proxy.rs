@@ -139,7 +139,11 @@ impl Cache {
         request: Request<'_>,
         reply: &mut Reply<'_>,
     ) -> Option<Outcome> {
-        let words = self.item_keys(client, verb, prepared, request)?;
+        let words = self.item_keys(client, verb, prepared, request).unwrap_or_default();
+        let keyless = self.check_keyless(!prepared.has_key && verb.writes());
+        if words.is_empty() && keyless.is_ok() {
+            return None;
+        }
         let session = self.clients.get(client);
         let (may_forward, mut elsewhere) = (!session.is_peer || session.may_relay, None);
         let is_silent = memcache::is_silent(verb, protocol::memcache::split_value(request).0);
@@ -149,8 +153,9 @@ impl Cache {
             }
             Some(Outcome::Done)
         };
-        for key in words {
-            match self.check_slot(keyspace::slot(key.bytes()), false, verb.writes(), false) {
+        let checks = words.iter().map(|key| self.check_slot(keyspace::slot(key.bytes()), false, verb.writes(), false));
+        for checked in checks.chain([keyless]) {
+            match checked {
                 Ok(()) => {}
                 Err(Misplaced::Moved { node, .. }) if may_forward => elsewhere = Some(node),
                 Err(Misplaced::Moved { .. }) => {
@@ -200,6 +205,7 @@ impl Cache {
         request: Request<'_>,
     ) -> Result<(), Misplaced> {
         let words = self.item_keys(client, verb, prepared, request).unwrap_or_default();
+        self.check_keyless(!prepared.has_key && verb.writes())?;
         words.iter().try_for_each(|key| self.check_slot(keyspace::slot(key.bytes()), false, verb.writes(), false))
     }
 

@@ -99,7 +99,8 @@ impl Cache {
         let has_arrived = |slot| before.expected(slot).is_some_and(|it| next.view.session_of(slot) == Some(it.session));
         let bare = gained.iter().copied().filter(|slot| !has_arrived(*slot));
         // A new cluster keeps what its nodes have loaded from a snapshot.
-        let (new, stale): (Vec<u16>, Vec<u16>) = bare.partition(|slot| before.view.owner(*slot).is_none());
+        let is_new = before.view.nodes().len() == 1 || before.view.assigned_slots() == 0;
+        let (new, stale): (Vec<u16>, Vec<u16>) = bare.partition(|_| is_new);
         let lost = before.slots().filter(|slot| !next.owns(*slot));
         let (moved, dropped): (Vec<u16>, Vec<u16>) = lost.partition(|slot| next.is_foreign(*slot));
         self.shards.give_up_below(&[new, moved].concat());
@@ -109,7 +110,12 @@ impl Cache {
     /// Removes some keys of slots that other nodes have. True if there may be more.
     pub(super) fn sweep_strays(&mut self) -> bool {
         let Some(membership) = &mut self.membership else { return false };
-        if membership.strays.is_empty() || self.shards.follows() || self.saves.is_loading() {
+        // Clients that are held come first.
+        if membership.strays.is_empty()
+            || !membership.standing.held.is_empty()
+            || self.shards.follows()
+            || self.saves.is_loading()
+        {
             return false;
         }
         let (standing, mut left) = (&membership.standing, STRAYS_PER_TICK);

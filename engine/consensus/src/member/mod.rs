@@ -360,6 +360,7 @@ impl Member {
             election_timeout_max: self.election_lease().as_millis().max(3) as u64,
             install_snapshot_timeout: lease_ms.max(1000),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
+            backoff: "25ms 50ms ...200ms".to_owned(),
             enable_pre_vote: Some(true),
             // A leader that is heard but hears no answers in time gives no leases: it falls silent, for an election.
             quorum_loss_probe_interval: Some(lease_ms),
@@ -420,7 +421,10 @@ impl Member {
             };
             match outcome {
                 Ok(applied) => {
-                    self.0.host.note_commit(began.elapsed());
+                    // The first change of a new log waits for its election.
+                    if !matches!(change, Change::Join { .. }) {
+                        self.0.host.note_commit(began.elapsed());
+                    }
                     return Ok(applied);
                 }
                 Err(why) if began.elapsed() >= CHANGE_WITHIN => return Err(why),

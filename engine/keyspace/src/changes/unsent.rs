@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use item::Key;
+
 use super::Event;
 
 /// Changed keys that are remembered, in bytes; with more the move begins anew.
@@ -35,11 +37,15 @@ impl Unsent {
     }
 
     pub fn note(&mut self, event: &Event<'_>) {
-        let key = match event {
-            Event::Changed(change) => change.key(),
-            Event::Expired(key) | Event::Evicted(key, _) | Event::Lost(key) => key,
-            Event::Flushed(_) | Event::Swapped(_) => return self.is_void = true,
-        };
+        match event {
+            Event::Changed(change) => self.add(change.key()),
+            Event::Expired(key) | Event::Evicted(key, _) | Event::Lost(key) => self.add(key),
+            Event::Flushed(_) | Event::Swapped(_) => self.is_void = true,
+        }
+    }
+
+    /// A key has changed, or has come back into memory.
+    pub fn add(&mut self, key: &Key<'_>) {
         if !self.is_void && self.positions.binary_search(&key.place.slot).is_ok() && !self.changed.contains(key.bytes) {
             self.changed.insert(key.bytes.into());
             self.held_bytes += key.bytes.len() + ENTRY_BYTES;

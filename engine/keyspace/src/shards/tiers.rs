@@ -187,6 +187,9 @@ impl Shards {
         if is_here && self.is_journaled() {
             self.journal_arrival(shard, key);
         }
+        if let Some(unsent) = self.listeners.unsent.as_mut().filter(|_| is_here) {
+            unsent.add(key);
+        }
         self.homeless += u64::from(!is_here);
         is_here
     }

@@ -10,6 +10,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
+use cache::Clustering;
+
 use crate::reactor::effects::propose;
 use crate::reactor::node::{Node, StopOrder};
 use crate::reactor::peers::Proposal;
@@ -21,7 +23,7 @@ const ENDING: u8 = 2;
 const HANDING_OVER: u8 = 3;
 
 /// How long a replica and the cluster may take, in microseconds.
-const HAND_OVER_US_MAX: u64 = 8_000_000;
+const HAND_OVER_US_MAX: u64 = 10_000_000;
 
 /// True if other nodes may need this one.
 fn has_peers(node: &Node) -> bool {
@@ -68,7 +70,9 @@ impl Farewell {
             }
             HANDING_OVER if is_first => {
                 let is_late = node.now.mono_us >= self.hands_over_until_us.load(Ordering::Relaxed);
-                if is_late || node.cache.clustering().is_none_or(|clustering| !clustering.figures().is_leaving) {
+                // Without a lease it serves nobody, and the others may be gone, too.
+                let goes_on = |it: &Clustering| it.figures().is_leaving && it.leased_until_us() > node.now.mono_us;
+                if is_late || !node.cache.clustering().is_some_and(goes_on) {
                     self.stage.store(SERVING, Ordering::Release);
                 }
                 false

@@ -19,6 +19,8 @@ const LAST_KEYS: usize = 16;
 const WINDOW_BYTES: usize = 1 << 20;
 /// Where clients write faster than items are sent, they are held after so many times the items that there were.
 const COPIES_MAX: u64 = 3;
+/// What the other node may need to take in one large collection.
+const LARGE_ITEM_WAIT: Duration = Duration::from_secs(3);
 
 /// See the module.
 pub struct Copier {
@@ -56,6 +58,7 @@ impl Copier {
 
     /// Sends all items, and then their changes until those get no fewer. Gives up once `must_yield` says so.
     pub fn begin(&mut self, session: u64, patience: Duration, must_yield: impl Fn() -> bool) -> io::Result<()> {
+        self.there.set_patience(patience * 2 + LARGE_ITEM_WAIT)?;
         self.there.send_slots(&["EXPECT-SLOTS", &session.to_string()], &self.slots);
         self.there.finish(0)?;
         self.here.send_slots(&["TRACK-SLOTS"], &self.slots);
@@ -81,7 +84,6 @@ impl Copier {
 
     /// Has clients of the slots wait, and sends the rest.
     pub fn finish(&mut self, patience: Duration) -> io::Result<()> {
-        self.there.set_patience(patience * 2)?;
         self.here.send_slots(&["HOLD-SLOTS"], &self.slots);
         while self.round()? >= ROUND_KEYS {}
         self.await_replicas(patience)

@@ -18,6 +18,8 @@ use crate::reactor::feed::News;
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 /// How long a node that stops still tells clients where its slots are.
 const LINGER: Duration = Duration::from_millis(200);
+/// How often it tries before that.
+const TRIES_MAX: usize = 8;
 
 /// A replica's host and port, as its link shows them.
 type Address = (String, u16);
@@ -25,10 +27,18 @@ type Address = (String, u16);
 impl Mover {
     /// Hands over what the others would miss: the slots, and the lead.
     pub(super) fn leave(&mut self) {
-        let has_slots = !self.clustering.standing().myself().slots.is_empty();
-        let has_heir = has_slots && self.feeding.figures().replicas.iter().any(|replica| replica.state == "online");
-        if has_heir {
-            self.hand_over(None);
+        for turn in 0..TRIES_MAX {
+            let standing = self.clustering.standing();
+            // Others may follow it, too.
+            let is_heir = |port| standing.view.replicas_of(standing.own).any(|node| node.port == port && !node.is_down);
+            let mut heirs = self.feeding.figures().replicas;
+            heirs.retain(|replica| replica.state == "online" && is_heir(replica.port));
+            if heirs.is_empty() || standing.myself().slots.is_empty() {
+                break;
+            }
+            let heir = heirs.swap_remove(turn % heirs.len());
+            // At first whichever is quickest.
+            self.hand_over((turn > 0).then_some((heir.host, heir.port)));
             thread::sleep(LINGER);
         }
         let (done, resigned) = channel();
@@ -42,7 +52,9 @@ impl Mover {
         // Nothing more is put into the stream than what clients write: this node could not go on from the heir's.
         self.feeding.set_failing_over(true);
         match self.try_hand_over(target) {
-            Ok(heir) => tracing::info!("replica {}:{} has taken over; no write is lost", heir.host(), heir.port),
+            Ok(heir) => {
+                tracing::info!("replica {}:{} has taken over, with all that is in memory", heir.host(), heir.port)
+            }
             Err(why) => tracing::warn!("no replica takes over: {why}"),
         }
         self.feeding.set_failing_over(false);
@@ -67,7 +79,7 @@ impl Mover {
             let change = Change::Failover { master: standing.own, replica: heir.id, is_down: false, loss };
             self.switch(&change, &mut here, &mut there)
         });
-        self.release(ended.is_ok().then_some(here), Some(held_ns));
+        self.release(here, Some(held_ns));
         ended.map(|()| heir.clone())
     }
 

@@ -127,7 +127,7 @@ impl Mover {
             copier.finish(settings.lease())
         });
         if let Err(why) = copied {
-            self.release(None, held_ns);
+            self.release(copier.here, held_ns);
             // Nothing was proposed, so the other node can drop what it has got.
             if let Ok(mut there) = open_there() {
                 there.send_slots(&["EXPECT-SLOTS", &session.to_string()], &[]);
@@ -139,7 +139,7 @@ impl Mover {
         let slot_count = slots.len();
         let change = Change::MoveSlots { from: standing.own, to: target.id, slots, session };
         let ended = self.switch(&change, &mut here, &mut there);
-        self.release(Some(here), held_ns);
+        self.release(here, held_ns);
         ended?;
         transfer.moved_slots += slot_count;
         transfer.moved_items += item_count;
@@ -166,9 +166,13 @@ impl Mover {
             thread::sleep(LOOK_EVERY);
         }
         while self.clustering.standing().view.epoch() < epoch && !(self.has_ended)() {
+            if self.orders.is_closed() {
+                return Err(self.stop_serving());
+            }
             // Being asked wakes the cores.
-            lags(here);
-            thread::sleep(LOOK_EVERY);
+            if lags(here) || monotonic_ns() >= until_ns {
+                thread::sleep(if monotonic_ns() < until_ns { LOOK_EVERY } else { HEARD_WITHIN / 10 });
+            }
         }
         decided.map(drop).map_err(io::Error::other)
     }
@@ -180,13 +184,18 @@ impl Mover {
                 return Ok(applied);
             }
         }
-        // Nobody will tell this node whether it still has the slots.
-        self.clustering.revoke();
-        Err(io::Error::other("this node takes no part in its cluster any more"))
+        Err(self.stop_serving())
     }
 
-    /// Lets clients go on that have waited since `held_ns`; by a new connection if `here` is none, or fails.
-    fn release(&self, mut here: Option<Wire>, held_ns: Option<u64>) {
+    /// Nobody will tell the cores whether they still have the slots.
+    fn stop_serving(&self) -> io::Error {
+        self.clustering.revoke();
+        io::Error::other("this node takes no part in its cluster any more")
+    }
+
+    /// Lets clients go on that have waited since `held_ns`; by a new connection if `here` fails.
+    fn release(&self, here: Wire, held_ns: Option<u64>) {
+        let mut here = Some(here);
         while !(self.has_ended)() {
             let (settings, is_new) = (self.live.settings().clone(), here.is_none());
             let released = here.take().map_or_else(|| Wire::open_here(&settings), Ok).and_then(|mut here| {
