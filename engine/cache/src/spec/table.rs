@@ -71,18 +71,17 @@ impl Command {
         COMMANDS
     }
 
-    /// The subcommands of a container.
+    /// The subcommands of a container. They follow it in the list.
     pub(crate) fn subcommands(self) -> impl Iterator<Item = Command> {
-        COMMANDS.iter().copied().filter(move |sub| sub.spec().container() == Some(self.name()))
+        let is_own = move |sub: &Command| sub.name().strip_prefix(self.name()).is_some_and(|own| own.starts_with('|'));
+        COMMANDS[self.index() + 1..].iter().copied().take_while(is_own)
     }
 
     /// The subcommand `name` of this container, in any case.
     #[cold]
     pub(crate) fn subcommand(self, name: &[u8]) -> Option<Command> {
-        self.subcommands().find(|sub| {
-            let own = sub.name().split_once('|').map_or("", |(_, own)| own);
-            own.as_bytes().eq_ignore_ascii_case(name)
-        })
+        let own_at = self.name().len() + 1;
+        self.subcommands().find(|sub| sub.name().as_bytes()[own_at..].eq_ignore_ascii_case(name))
     }
 
     /// The command `name`, in any case; containers yes, subcommands no.
