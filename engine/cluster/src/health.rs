@@ -1,7 +1,7 @@
 //! Health: scores what a node measures of itself, so that it is named before its clients notice.
 //!
 //! ```text
-//!   a sample each second --median of the last five--> a score for each signal --the lowest--> the node's, and its reason
+//!   a sample each second --median of the last five--> a score for each signal --the lowest--> the node's score
 //! ```
 //!
 //! Invariant: a signal counts once three of five samples show it, so one bad second names nobody.

@@ -316,6 +316,9 @@ impl Job {
 
     /// Goes on for a bounded time.
     pub(crate) fn run(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        if std::mem::take(&mut self.awaits_quiet) {
+            return JobState::Borrows { cores: cache.all_cores(), is_quiet: true };
+        }
         let (start, is_silent) = (reply.mark(), self.is_silent);
         let state = self.advance(cache, client, reply);
         if is_silent {
@@ -325,9 +328,6 @@ impl Job {
     }
 
     fn advance(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
-        if std::mem::take(&mut self.awaits_quiet) {
-            return JobState::Borrows { cores: cache.all_cores(), is_quiet: true };
-        }
         self.follow_moves(cache);
         self.is_behind_script = cache.is_held_by_script();
         match &mut self.kind {

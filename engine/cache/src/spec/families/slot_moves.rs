@@ -75,7 +75,7 @@ pub(crate) const PINION_RELEASED: Spec = Spec {
     arity: 3,
     syntax: "epoch/integer",
     flags: ASKS_ALL,
-    summary: "Says that the last master of the slots that come in an epoch has stopped; answers this node's epoch.",
+    summary: "Says that the slots that come in an epoch have no other master; answers this node's epoch.",
     ..SUBCOMMAND
 };
 

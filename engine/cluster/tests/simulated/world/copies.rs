@@ -10,7 +10,7 @@ const OPS_MAX: usize = 500;
 
 impl World {
     /// Whom a node follows by the view that it obeys.
-    fn master_of(&self, node: usize) -> Option<usize> {
+    pub fn master_of(&self, node: usize) -> Option<usize> {
         self.view(node).node(self.nodes[node].id)?.master.map(|id| self.index(id))
     }
 

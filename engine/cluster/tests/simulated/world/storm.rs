@@ -100,7 +100,7 @@ impl World {
 
     fn fail(&mut self) {
         let node = self.dice.index(self.nodes.len());
-        match self.dice.within(0..10) {
+        match self.dice.within(0..12) {
             0..2 => self.crash_and_restart(node),
             2 => {
                 self.crash_and_restart(node);
@@ -113,6 +113,7 @@ impl World {
                 self.pause(node);
             }
             5..8 => self.cut(node),
+            8..10 => self.hide_master(node),
             _ => self.move_slots(node),
         }
     }
@@ -201,17 +202,26 @@ impl World {
             }
         };
         let (is_one_way, is_thin) = (self.dice.percent(30), self.dice.percent(30));
-        // A master that only the leader misses goes on feeding its replicas.
-        let leader = self.find_leader().filter(|_| self.dice.percent(30));
         let mut links = Vec::new();
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
             let is_between = side[from] != side[to] && (!is_one_way || side[from]);
-            let is_hit = leader.is_none_or(|leader| from == leader || to == leader);
-            if is_between && is_hit && !(is_thin && self.dice.percent(50)) {
-                self.network.cut(from, to);
+            if is_between && !(is_thin && self.dice.percent(50)) {
                 links.push((from, to));
             }
         }
+        self.cut_links(links);
+    }
+
+    /// A master that only the leader misses goes on feeding its replicas while they are told to halt.
+    fn hide_master(&mut self, node: usize) {
+        let master = self.master_of(node).unwrap_or(node);
+        if let Some(leader) = self.find_leader().filter(|leader| *leader != master) {
+            self.cut_links(vec![(master, leader)]);
+        }
+    }
+
+    fn cut_links(&mut self, links: Vec<(usize, usize)>) {
+        links.iter().for_each(|(from, to)| self.network.cut(*from, *to));
         self.note(|| format!("cuts {links:?}"));
         let delay_us = self.draw_us(50 * MS..4 * LEASE_US);
         self.after(delay_us, Event::Trouble(Trouble::Mend { links }));

@@ -1,7 +1,7 @@
 //! Health: a node of a cluster measures itself once a second.
 //!
 //! ```text
-//!   kernel, disk, cores, lease --signals--> pinion-cluster's scores --> the log, and the consensus thread for all nodes
+//!   kernel, disk, cores, lease --signals--> pinion-cluster's scores --> the log, and the other nodes
 //! ```
 //!
 //! It has a thread of its own: the control thread has the lowest priority, and would fall silent just when processors
