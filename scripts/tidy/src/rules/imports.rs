@@ -107,6 +107,22 @@ const CRATES: &[Crate] = &[
         ]),
         std_banned: &["os", "process", "thread"],
     },
+    Crate {
+        folder: "engine/origin",
+        // PostgreSQL's protocols, and no crate of ours. `toml`: templates. `hdrhistogram`: times of queries.
+        dependencies: Some(&[
+            "tokio",
+            "tokio-postgres",
+            "pgwire-replication",
+            "futures-util",
+            "bytes",
+            "toml",
+            "xxhash-rust",
+            "hdrhistogram",
+            "tracing",
+        ]),
+        std_banned: &["os", "process", "thread"],
+    },
     Crate { folder: "engine/server", dependencies: None, std_banned: &[] },
     Crate { folder: "engine/sim", dependencies: None, std_banned: &["thread"] },
     Crate { folder: "bench", dependencies: None, std_banned: &[] },

@@ -40,6 +40,7 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/mesh", Bound::Forbid),
     ("engine/cluster", Bound::Forbid),
     ("engine/consensus", Bound::Forbid),
+    ("engine/origin", Bound::Forbid),
     ("engine/server", Bound::Deny),
     ("engine/sim", Bound::Deny),
     ("bench", Bound::Deny),

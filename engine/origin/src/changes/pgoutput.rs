@@ -1,0 +1,162 @@
+//! The messages of pgoutput inside a transaction, in protocol version 1 with values as text.
+//!
+//! PostgreSQL's manual specifies them under "Logical Replication Message Formats".
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Message<'a> {
+    Relation {
+        oid: u32,
+        columns: Vec<Column>,
+    },
+    Row {
+        oid: u32,
+        change: Change<'a>,
+    },
+    Truncate {
+        oids: Vec<u32>,
+    },
+    /// Names a type or a replication origin.
+    Other,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Column {
+    pub name: Vec<u8>,
+    is_identity: bool,
+    type_oid: u32,
+    type_modifier: u32,
+}
+
+/// An insert, update or delete. An update has no old row if its replica identity stays the same.
+#[derive(Debug, PartialEq)]
+pub(super) struct Change<'a> {
+    pub is_insert: bool,
+    old: Option<Vec<Cell<'a>>>,
+    new: Option<Vec<Cell<'a>>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Cell<'a> {
+    Null,
+    /// A large value that an update left alone.
+    Unchanged,
+    Text(&'a [u8]),
+}
+
+impl<'a> Change<'a> {
+    /// The distinct values of a column before and after, or `None` if the message does not tell them.
+    pub fn values(&self, columns: &[Column], name: &str) -> Option<[Option<&'a [u8]>; 2]> {
+        let index = columns.iter().position(|column| column.name == name.as_bytes())?;
+        if !self.is_insert && !columns[index].is_identity {
+            return None;
+        }
+        let cell = |row: &Option<Vec<Cell<'a>>>| row.as_ref().map_or(Some(Cell::Null), |row| row.get(index).copied());
+        match (cell(&self.old)?, cell(&self.new)?) {
+            (Cell::Unchanged, _) | (Cell::Null, Cell::Unchanged) => None,
+            (Cell::Null, Cell::Null) => Some([None, None]),
+            (Cell::Text(old), Cell::Text(new)) => Some([Some(old), (new != old).then_some(new)]),
+            (Cell::Text(one), Cell::Null | Cell::Unchanged) | (Cell::Null, Cell::Text(one)) => Some([Some(one), None]),
+        }
+    }
+}
+
+/// `None` for a message that is malformed or unknown.
+pub(super) fn parse(bytes: &[u8]) -> Option<Message<'_>> {
+    let mut reader = Reader(bytes);
+    match reader.byte()? {
+        b'R' => {
+            let (oid, _schema, _name, _identity) = (reader.u32()?, reader.name()?, reader.name()?, reader.byte()?);
+            Some(Message::Relation {
+                oid,
+                columns: (0..reader.u16()?).map(|_| reader.column()).collect::<Option<_>>()?,
+            })
+        }
+        tag @ (b'I' | b'U' | b'D') => {
+            let oid = reader.u32()?;
+            let has_old = tag == b'D' || *reader.0.first()? != b'N';
+            let old = if has_old { Some(reader.row(b"KO")?) } else { None };
+            let new = if tag == b'D' { None } else { Some(reader.row(b"N")?) };
+            Some(Message::Row { oid, change: Change { is_insert: tag == b'I', old, new } })
+        }
+        b'T' => {
+            let (count, _options) = (reader.u32()?, reader.byte()?);
+            Some(Message::Truncate { oids: (0..count).map(|_| reader.u32()).collect::<Option<_>>()? })
+        }
+        b'Y' | b'O' => Some(Message::Other),
+        _ => None,
+    }
+}
+
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn byte(&mut self) -> Option<u8> {
+        self.0.split_off_first().copied()
+    }
+
+    fn u16(&mut self) -> Option<u16> {
+        self.0.split_off(..2)?.try_into().ok().map(u16::from_be_bytes)
+    }
+
+    fn u32(&mut self) -> Option<u32> {
+        self.0.split_off(..4)?.try_into().ok().map(u32::from_be_bytes)
+    }
+
+    fn name(&mut self) -> Option<&'a [u8]> {
+        let end = self.0.iter().position(|byte| *byte == 0)?;
+        self.0.split_off(..=end)?.get(..end)
+    }
+
+    fn column(&mut self) -> Option<Column> {
+        let (is_identity, name) = (self.byte()? & 1 == 1, self.name()?.to_vec());
+        Some(Column { name, is_identity, type_oid: self.u32()?, type_modifier: self.u32()? })
+    }
+
+    fn row(&mut self, tags: &[u8]) -> Option<Vec<Cell<'a>>> {
+        self.byte().filter(|tag| tags.contains(tag))?;
+        (0..self.u16()?).map(|_| self.cell()).collect()
+    }
+
+    fn cell(&mut self) -> Option<Cell<'a>> {
+        match self.byte()? {
+            b'n' => Some(Cell::Null),
+            b'u' => Some(Cell::Unchanged),
+            b't' => self.u32().and_then(|bytes| self.0.split_off(..bytes as usize)).map(Cell::Text),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A row is its tag and one cell: `n`, `u` or a digit.
+    fn check(tag: char, rows: &[&str], is_identity: bool, expected: Option<&str>) {
+        let row = |row: &&str| match row.split_at(1) {
+            (tag, cell @ ("n" | "u")) => format!("{tag}\0\x01{cell}"),
+            (tag, digit) => format!("{tag}\0\x01t\0\0\0\x01{digit}"),
+        };
+        let bytes = format!("{tag}\0\0\0\x07{}", rows.iter().map(row).collect::<String>()).into_bytes();
+        let Some(Message::Row { oid: 7, change }) = parse(&bytes) else { panic!("{tag} {rows:?}") };
+        let columns = [Column { name: b"id".to_vec(), is_identity, type_oid: 0, type_modifier: 0 }];
+        let found = change.values(&columns, "id").map(|values| values.map(Option::unwrap_or_default).concat());
+        assert_eq!(found.as_deref(), expected.map(str::as_bytes), "{tag} {rows:?}");
+        assert_eq!(change.values(&columns, "other"), None);
+        (0..bytes.len()).for_each(|end| assert_eq!(parse(&bytes[..end]), None));
+    }
+
+    #[test]
+    fn a_change_names_all_its_ids_or_none() {
+        check('I', &["N1"], false, Some("1"));
+        check('I', &["Nn"], true, Some(""));
+        check('U', &["N1"], true, Some("1"));
+        check('U', &["N1"], false, None);
+        check('U', &["K1", "N2"], true, Some("12"));
+        check('U', &["O1", "N1"], true, Some("1"));
+        check('U', &["K1", "Nu"], true, Some("1"));
+        check('U', &["Nu"], true, None);
+        check('D', &["K1"], true, Some("1"));
+        check('D', &["Kn"], false, None);
+    }
+}

@@ -1,0 +1,106 @@
+//! Figures: what each template has done since the start, and the latest slow queries.
+
+use hdrhistogram::Histogram;
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+const SLOW_QUERIES_MAX: usize = 128;
+const QUERY_US_MAX: u64 = 3_600_000_000;
+
+/// Totals of one template since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// Batches of reads, and writes. A write and the read after it count as one; the breaker's probes do not count.
+    pub queries: u64,
+    /// Keys in those queries, duplicates included.
+    pub keys: u64,
+    /// Rows found.
+    pub rows: u64,
+    /// Queries that were writes.
+    pub writes: u64,
+    /// Keys answered with an error of the database or the connection.
+    pub errors: u64,
+    /// Keys that reached their deadline.
+    pub timeouts: u64,
+    /// Keys refused because the queue was full or the breaker open.
+    pub refused: u64,
+    /// Queries that took `slow-ms` or longer.
+    pub slow_queries: u64,
+    /// Sum of the times of queries.
+    pub query_us: u64,
+    /// Sum over keys of the time before their query began.
+    pub queue_us: u64,
+    /// Median time of a query.
+    pub query_p50_us: u64,
+    /// 99th percentile of the time of a query.
+    pub query_p99_us: u64,
+    /// Connections in the pool now.
+    pub connections: u64,
+    /// Keys that the database reported as changed.
+    pub changes: u64,
+    /// Times that the slot or the listening connection was lost.
+    pub gaps: u64,
+}
+
+/// A query that took `slow-ms` or longer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlowQuery {
+    /// Index of its template.
+    pub template: usize,
+    /// When it ended, in Unix time.
+    pub at_ms: u64,
+    /// How long it took, without queueing.
+    pub took_us: u64,
+    /// How many keys it had.
+    pub key_count: usize,
+    /// The first of them, cut to 256 bytes.
+    pub first_key: Vec<u8>,
+    /// Whether it was a write.
+    pub is_write: bool,
+}
+
+/// The figures of all templates: the worker writes, any thread reads.
+pub(crate) struct Recorder {
+    templates: Vec<Mutex<(Figures, Histogram<u64>)>>,
+    slow: Mutex<VecDeque<SlowQuery>>,
+}
+
+impl Recorder {
+    pub fn new(template_count: usize) -> Recorder {
+        let times = || Histogram::new_with_max(QUERY_US_MAX, 2).expect("the bounds are valid constants");
+        let templates = (0..template_count).map(|_| Mutex::new((Figures::default(), times()))).collect();
+        Recorder { templates, slow: Mutex::default() }
+    }
+
+    pub fn count(&self, template: usize, change: impl FnOnce(&mut Figures)) {
+        change(&mut lock(&self.templates[template]).0);
+    }
+
+    pub fn record(&self, query: SlowQuery, is_slow: bool) {
+        let (figures, times) = &mut *lock(&self.templates[query.template]);
+        figures.queries += 1;
+        figures.keys += query.key_count as u64;
+        figures.writes += u64::from(query.is_write);
+        figures.query_us += query.took_us;
+        times.saturating_record(query.took_us);
+        if is_slow {
+            figures.slow_queries += 1;
+            let mut slow = lock(&self.slow);
+            slow.truncate(SLOW_QUERIES_MAX - 1);
+            slow.push_front(query);
+        }
+    }
+
+    pub fn figures(&self, template: usize) -> Figures {
+        let (figures, times) = &*lock(&self.templates[template]);
+        Figures { query_p50_us: times.value_at_quantile(0.5), query_p99_us: times.value_at_quantile(0.99), ..*figures }
+    }
+
+    pub fn slow_queries(&self) -> Vec<SlowQuery> {
+        lock(&self.slow).iter().cloned().collect()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,55 @@
+//! Origin: everything that talks to PostgreSQL.
+//!
+//! A [`Template`] maps keys to rows. The server sends each [`Query`] through a [`Handle`]; the [`Worker`] batches them
+//! over a pool of connections (`queries`) and reports the database's changes to a [`Sink`] (`changes`).
+//!
+//! Invariants
+//! - A client's key or value is always a parameter, never part of the SQL.
+//! - A read is answered by a statement that began after the read was sent.
+//! - A change is reported only once a new read would see it, and at least once.
+//! - No error, log line or `Debug` shows a connection string.
+//!
+//! Absent on purpose: cores, commands and items. The cache decides what to ask for and how long to keep it.
+
+#![forbid(unsafe_code)]
+
+mod changes;
+mod check;
+mod connection;
+mod figures;
+mod queries;
+mod template;
+mod worker;
+
+pub use check::check;
+pub use figures::{Figures, SlowQuery};
+pub use queries::{Answer, Query, Row, Value};
+pub use template::{Pattern, Template, templates};
+pub use worker::{Handle, Options, Worker, open};
+
+/// Receives what the database reports. Called on the worker's thread, so no method may block. `template` is an index
+/// into the templates given to [`open`].
+pub trait Sink: Send + Sync {
+    /// The rows of at most 1024 keys changed. Call `applied`, from any thread and in any order, once the cache has
+    /// dropped them. If it is dropped uncalled, the keys are reported again or the template is flushed.
+    fn changed(&self, template: usize, keys: Vec<Vec<u8>>, applied: Box<dyn FnOnce() + Send>);
+
+    /// Items stored under another stamp are void once this returns. Never 0, and only for templates with `invalidate`.
+    fn stamp(&self, template: usize, stamp: u64);
+
+    /// Every change that was visible before this time, on this host's clock, has been applied.
+    fn heard(&self, template: usize, unix_ms: u64);
+
+    /// The breaker opened or closed.
+    fn failing(&self, template: usize, is_failing: bool);
+}
+
+#[allow(clippy::disallowed_methods, reason = "the cache compares these times with the host's clock")]
+fn unix_ms() -> u64 {
+    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
+
+/// The same in every build. No part contains NUL, so different lists give different input.
+fn stable_hash(parts: &[&str]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(parts.join("\0").as_bytes())
+}

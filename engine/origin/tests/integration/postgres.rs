@@ -1,0 +1,210 @@
+//! A PostgreSQL for one test: in a temporary folder, on a free port of the loopback, with `wal_level = logical`.
+//!
+//! The superuser `postgres` needs no password; other roles do. Uses only std and tempfile, so that the tests of other
+//! crates can include this file.
+
+#![allow(dead_code, clippy::unwrap_used, clippy::disallowed_methods, reason = "a fixture of several test programs")]
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+use tempfile::TempDir;
+
+/// The longest wait for anything.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+const PORT_TRIES_MAX: usize = 5;
+const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nfsync = off\n\
+                        wal_level = logical\nshared_buffers = 16MB\nautovacuum = off\ntimezone = UTC\n";
+const ACCESS: &str = "host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n";
+
+/// Polls until `is_done`, and fails the test after `PATIENCE`.
+#[track_caller]
+pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !is_done() {
+        assert!(Instant::now() < deadline, "gave up waiting until {what}");
+        thread::park_timeout(Duration::from_millis(5));
+    }
+}
+
+/// Ends when dropped.
+pub struct Postgres {
+    pub port: u16,
+    programs: PathBuf,
+    folder: TempDir,
+    /// User and group to run as: PostgreSQL refuses root.
+    owner: Option<(u32, u32)>,
+    process: Option<Child>,
+}
+
+impl Postgres {
+    /// Says "not tried" and returns `None` if PostgreSQL is not installed.
+    pub fn start() -> Option<Postgres> {
+        let folder = tempfile::tempdir().unwrap();
+        let is_root = folder.path().metadata().unwrap().uid() == 0;
+        let owner = if is_root { id("-u").zip(id("-g")) } else { None };
+        let Some(programs) = programs().filter(|_| !is_root || owner.is_some()) else {
+            eprintln!("not tried: PostgreSQL is not installed");
+            return None;
+        };
+        chown(folder.path(), owner.map(|(user, _)| user), owner.map(|(_, group)| group)).unwrap();
+        let mut postgres = Postgres { port: 0, programs, folder, owner, process: None };
+        let arguments = "-D db -U postgres -A trust -E UTF8 --no-locale --no-sync --wal-segsize=1".split(' ');
+        let output = postgres.command("initdb").args(arguments).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        fs::write(postgres.folder.path().join("db/postgresql.conf"), SETTINGS).unwrap();
+        fs::write(postgres.folder.path().join("db/pg_hba.conf"), ACCESS).unwrap();
+        for _ in 0..PORT_TRIES_MAX {
+            postgres.port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+            if postgres.launch() {
+                return Some(postgres);
+            }
+        }
+        panic!("PostgreSQL does not start: {}", postgres.log());
+    }
+
+    pub fn dsn(&self) -> String {
+        format!("host=127.0.0.1 port={} user=postgres dbname=postgres", self.port)
+    }
+
+    /// Runs statements in one transaction. Returns a line per row, with `|` between columns.
+    #[track_caller]
+    pub fn sql(&self, sql: &str) -> String {
+        let output = self.psql().args(["-c", sql]).output().unwrap();
+        assert!(output.status.success(), "{sql}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).trim_end().into()
+    }
+
+    /// Polls until the query returns true.
+    #[track_caller]
+    pub fn wait_for(&self, sql: &str) {
+        wait_until(sql, || self.sql(sql) == "t");
+    }
+
+    /// Changes a setting that needs no restart.
+    pub fn set(&self, name: &str, value: &str) {
+        self.sql(&format!("ALTER SYSTEM SET {name} = '{value}'"));
+        self.sql("SELECT pg_reload_conf()");
+        self.wait_for(&format!("SELECT current_setting('{name}') = '{value}'"));
+    }
+
+    /// A connection that stays open, for transactions and for many statements.
+    pub fn session(&self) -> Session {
+        Session(self.psql().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap())
+    }
+
+    /// A fast shutdown.
+    pub fn stop(&mut self) {
+        self.end("INT");
+    }
+
+    /// An immediate shutdown, after which PostgreSQL recovers from its WAL.
+    pub fn crash(&mut self) {
+        self.end("QUIT");
+    }
+
+    /// Stops it if it runs, and starts it on the same port.
+    pub fn restart(&mut self) {
+        self.stop();
+        wait_until("PostgreSQL has its port again", || self.launch());
+    }
+
+    /// The log since the last start.
+    pub fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.folder.path().join("log")).unwrap_or_default()).into()
+    }
+
+    fn launch(&mut self) -> bool {
+        let log = fs::File::create(self.folder.path().join("log")).unwrap();
+        let mut command = self.command("postgres");
+        self.process = Some(command.args(["-D", "db", "-p", &self.port.to_string()]).stderr(log).spawn().unwrap());
+        wait_until("PostgreSQL is ready", || {
+            self.process.take_if(|process| process.try_wait().unwrap().is_some());
+            self.process.is_none() || self.log().contains("ready to accept")
+        });
+        self.process.is_some()
+    }
+
+    fn end(&mut self, signal: &str) {
+        if let Some(mut process) = self.process.take() {
+            let _ = self.command("pg_ctl").args(["kill", signal, &process.id().to_string()]).status();
+            let _ = process.wait();
+        }
+    }
+
+    fn psql(&self) -> Command {
+        let mut command = self.command("psql");
+        command.args(["-XqAt", "-v", "ON_ERROR_STOP=1", &self.dsn()]);
+        command
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command.env_clear().current_dir(self.folder.path()).stdin(Stdio::null());
+        if let Some((user, group)) = self.owner {
+            command.uid(user).gid(group);
+        }
+        command
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        self.crash();
+        if thread::panicking() {
+            let log = self.log();
+            let lines: Vec<&str> = log.lines().collect();
+            eprintln!("{}", lines[lines.len().saturating_sub(15)..].join("\n"));
+        }
+    }
+}
+
+/// A running psql.
+pub struct Session(Child);
+
+impl Session {
+    /// Starts statements and does not wait for them.
+    pub fn send(&mut self, sql: &str) {
+        writeln!(self.0.stdin.as_mut().unwrap(), "{sql};").unwrap();
+    }
+
+    /// Runs statements, each in its own transaction unless one was begun, and returns their rows.
+    pub fn sql(&mut self, sql: &str) -> String {
+        self.send(&format!("{sql};\n\\echo end"));
+        let mut rows = Vec::new();
+        for line in BufReader::new(self.0.stdout.as_mut().unwrap()).lines().map(Result::unwrap) {
+            if line == "end;" {
+                return rows.join("\n");
+            }
+            rows.push(line);
+        }
+        panic!("psql failed at {sql}");
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// The folder of initdb: on the PATH, or else that of Debian's newest version.
+fn programs() -> Option<PathBuf> {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let mut debian: Vec<PathBuf> = versions.map(|version| version.path().join("bin")).collect();
+    debian.sort();
+    let path = env::var_os("PATH").unwrap_or_default();
+    let mut folders = env::split_paths(&path).chain(debian.into_iter().rev());
+    folders.find_map(|folder| Some(folder.join("initdb").canonicalize().ok()?.parent()?.into()))
+}
+
+fn id(flag: &str) -> Option<u32> {
+    let output = Command::new("id").args([flag, "postgres"]).output().ok()?;
+    String::from_utf8_lossy(&output.stdout).trim().parse().ok()
+}

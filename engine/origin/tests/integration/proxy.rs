@@ -1,0 +1,56 @@
+//! A proxy before a test's PostgreSQL, whose connections can hang or die unnoticed.
+
+use crate::postgres::{Postgres, wait_until};
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use std::thread;
+
+#[derive(Default)]
+pub struct Proxy {
+    pub dsn: String,
+    pub holds_all: AtomicBool,
+    pub holds_replication: AtomicBool,
+    generation: AtomicU32,
+}
+
+impl Proxy {
+    pub fn start(postgres: &Postgres) -> Arc<Proxy> {
+        let (listener, port) = (TcpListener::bind("127.0.0.1:0").unwrap(), postgres.port);
+        let dsn = format!("postgres://postgres@{}", listener.local_addr().unwrap());
+        let proxy = Arc::new(Proxy { dsn, ..Proxy::default() });
+        let shared = proxy.clone();
+        thread::spawn(move || {
+            for client in listener.incoming().map(Result::unwrap) {
+                let mut startup = [0; 256];
+                let _ = client.peek(&mut startup);
+                let is_replication = String::from_utf8_lossy(&startup).contains("replication");
+                let server = TcpStream::connect(("127.0.0.1", port)).unwrap();
+                for (from, to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
+                    let proxy = shared.clone();
+                    thread::spawn(move || proxy.forward(from, to, is_replication));
+                }
+            }
+        });
+        proxy
+    }
+
+    /// The open connections close when they are next used, as behind a firewall that has forgotten them.
+    pub fn forget_connections(&self) {
+        self.generation.fetch_add(1, SeqCst);
+    }
+
+    fn forward(&self, mut from: TcpStream, mut to: TcpStream, is_replication: bool) {
+        let (generation, mut buffer) = (self.generation.load(SeqCst), [0; 8192]);
+        let is_held = || self.holds_all.load(SeqCst) || (is_replication && self.holds_replication.load(SeqCst));
+        let _ = to.set_nodelay(true);
+        while let Ok(count @ 1..) = from.read(&mut buffer) {
+            wait_until("the proxy forwards again", || !is_held());
+            if generation != self.generation.load(SeqCst) || to.write_all(&buffer[..count]).is_err() {
+                break;
+            }
+        }
+        let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+    }
+}
