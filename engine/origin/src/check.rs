@@ -35,11 +35,6 @@ async fn check_one(template: &Template) -> Result<Vec<String>, Failure> {
     Read::prepare(client, template).await?;
     plan(client, "read", &template.read, "NULL").await?;
     let mut summary = format!("ok, reads {}", if template.is_hash { "hashes" } else { "strings" });
-    if let Some(write) = &template.write {
-        Write::prepare(client, template).await?;
-        plan(client, "write", write, "NULL, NULL").await?;
-        summary += ", writes through";
-    }
     let mut warnings = Vec::new();
     match &template.invalidate {
         None => {}
@@ -48,6 +43,12 @@ async fn check_one(template: &Template) -> Result<Vec<String>, Failure> {
             warnings = check_replication(&mut control, template, published).await?;
             summary += &format!(", follows {} in publication {}", published.table, published.publication);
         }
+    }
+    // Last, because a wrong publication also fails the plan of a write, with a less helpful error.
+    if let Some(write) = &template.write {
+        Write::prepare(control.client(), template).await?;
+        plan(control.client(), "write", write, "NULL, NULL").await?;
+        summary += ", writes through";
     }
     Ok([vec![summary], warnings].concat())
 }
