@@ -172,7 +172,7 @@ impl Pool {
         if rows.as_ref().is_err_and(|failure| failure.cause == Cause::Lost) {
             // The others probably died with it. A new connection gets no second try, which bounds the retries.
             self.idle.clear();
-            if session.is_reused() && took < self.origin.template.timeout {
+            if session.was_idle && took < self.origin.template.timeout {
                 return self.queue.put_back(batch);
             }
         } else {

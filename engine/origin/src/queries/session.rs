@@ -11,36 +11,37 @@ use crate::worker::Origin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long after `statement_timeout` the server's error may take before the connection counts as dead.
 const GRACE: Duration = Duration::from_secs(1);
+/// A connection that fails its first batch within this time did not die of being idle.
+const NEW_FOR: Duration = Duration::from_millis(100);
 
 pub(super) struct Session {
     origin: Arc<Origin>,
     connection: Connection,
     read: Option<Read>,
-    batch_count: u64,
+    /// Until the first batch.
+    opened_at: Option<Instant>,
+    /// Whether the connection was idle before its last batch, and may have died unnoticed.
+    pub was_idle: bool,
 }
 
 impl Session {
     pub async fn open(origin: Arc<Origin>) -> Result<Session, Failure> {
         let setup = format!("SET statement_timeout = {}", origin.template.timeout.as_millis());
         let connection = Connection::open(&origin.config, &setup, None).await?;
-        Ok(Session { origin, connection, read: None, batch_count: 0 })
+        Ok(Session { origin, connection, read: None, opened_at: Some(Instant::now()), was_idle: false })
     }
 
     pub fn is_closed(&self) -> bool {
         self.connection.client.is_closed()
     }
 
-    /// Whether the last batch was not the first.
-    pub fn is_reused(&self) -> bool {
-        self.batch_count > 1
-    }
-
     /// The result of a write is left in the batch.
     pub async fn run(&mut self, batch: &Batch) -> Result<Rows, Failure> {
-        self.batch_count += 1;
+        self.was_idle = self.opened_at.take().is_none_or(|at| at.elapsed() > NEW_FOR);
         let limit = self.origin.template.timeout + GRACE;
         let ids: Vec<&[u8]> = batch.keys.iter().filter_map(|key| self.origin.template.key.id(key)).collect();
         if let Some(write) = &batch.write {
