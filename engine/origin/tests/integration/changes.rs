@@ -165,7 +165,7 @@ fn nothing_is_heard_while_changes_may_be_missing() {
 }
 
 #[test]
-fn many_changes_pass_in_bounded_calls_and_unapplied_ones_come_again() {
+fn many_changes_pass_in_bounded_calls_and_unapplied_ones_are_replayed() {
     let Some(postgres) = shop() else { return };
     let dir = tempfile::tempdir().unwrap();
     let second = template(&postgres.dsn(), &[FOLLOW, "name = 'q'", "key = 'q:{id:text}'"]);

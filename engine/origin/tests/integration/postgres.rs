@@ -11,6 +11,7 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 use tempfile::TempDir;
@@ -54,9 +55,7 @@ impl Postgres {
         };
         chown(folder.path(), owner.map(|(user, _)| user), owner.map(|(_, group)| group)).unwrap();
         let mut postgres = Postgres { port: 0, programs, folder, owner, process: None };
-        let arguments = "-D db -U postgres -A trust -E UTF8 --no-locale --no-sync --wal-segsize=1".split(' ');
-        let output = postgres.command("initdb").args(arguments).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        postgres.create_files();
         fs::write(postgres.folder.path().join("db/postgresql.conf"), SETTINGS).unwrap();
         fs::write(postgres.folder.path().join("db/pg_hba.conf"), ACCESS).unwrap();
         for _ in 0..PORT_TRIES_MAX {
@@ -117,6 +116,25 @@ impl Postgres {
     /// The log since the last start.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.folder.path().join("log")).unwrap_or_default()).into()
+    }
+
+    /// initdb takes longer than most tests, so it runs once per test program and its files are kept in memory.
+    fn create_files(&self) {
+        static ARCHIVE: OnceLock<Vec<u8>> = OnceLock::new();
+        let tar = |arguments: [&str; 3]| {
+            assert!(Command::new("tar").args(arguments).current_dir(self.folder.path()).status().unwrap().success());
+        };
+        let path = self.folder.path().join("db.tar");
+        let archive = ARCHIVE.get_or_init(|| {
+            let arguments = "-D db -U postgres -A trust -E UTF8 --no-locale --no-sync --wal-segsize=1".split(' ');
+            let output = self.command("initdb").args(arguments).output().unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            tar(["-cf", "db.tar", "db"]);
+            fs::read(&path).unwrap()
+        });
+        fs::write(&path, archive).unwrap();
+        tar(["-xf", "db.tar", "db"]);
+        fs::remove_file(path).unwrap();
     }
 
     fn launch(&mut self) -> bool {
