@@ -16,13 +16,13 @@ fn each_problem_is_named_and_nothing_changes() {
     for (expected, remedy) in [
         ("authentication failed", "CREATE USER app PASSWORD 'secret'"),
         ("permission denied", "GRANT SELECT ON product TO app"),
-        ("permission denied", "GRANT UPDATE ON product TO app"),
         ("Pub does not exist", "CREATE PUBLICATION \"Pub\" WITH (publish = 'insert')"),
         ("not published", "ALTER PUBLICATION \"Pub\" ADD TABLE product WHERE (id > 1)"),
         ("leaves out", "ALTER PUBLICATION \"Pub\" SET (publish = 'insert, update, delete, truncate')"),
         ("row filter", "ALTER PUBLICATION \"Pub\" SET TABLE product"),
         ("replica identity", "ALTER TABLE product REPLICA IDENTITY DEFAULT"),
         ("REPLICATION right", "ALTER USER app REPLICATION"),
+        ("permission denied", "GRANT UPDATE ON product TO app"),
     ] {
         check(&dsn, &[WRITE, FOLLOW], expected);
         postgres.sql(remedy);
