@@ -100,9 +100,21 @@ struct Known {
     told_at: Option<Duration>,
     /// The newest epoch there was at its last report.
     due_epoch: u64,
+    /// Its master when it last obeyed the newest view.
+    master: Option<NodeId>,
 }
 
 impl Known {
+    /// What counts of a replica's report for this master. Under an older view it may have followed another one, and
+    /// how far it is behind that one says nothing.
+    fn behind(mut self, master: NodeId, view: &View) -> Known {
+        let is_news = view.failovers.recent.iter().any(|it| it.heir == master && it.epoch > self.report.epoch);
+        if is_news || self.master != Some(master) {
+            (self.report.stale_for, self.report.whole_until_ms) = (None, 0);
+        }
+        self
+    }
+
     /// True if its last lease is over.
     fn is_over(&self, elected_at: Duration, timing: Timing, now: Duration) -> bool {
         now >= self.granted_at.unwrap_or(elected_at).max(elected_at) + timing.over_after()
@@ -127,8 +139,14 @@ impl Supervisor {
 
     /// A node has come in: until it has had time to report it is not silent.
     pub fn welcome(&mut self, id: NodeId, now: Duration) {
-        let newcomer =
-            Known { report: Report::default(), heard_at: now, granted_at: None, told_at: None, due_epoch: 0 };
+        let newcomer = Known {
+            report: Report::default(),
+            heard_at: now,
+            granted_at: None,
+            told_at: None,
+            due_epoch: 0,
+            master: None,
+        };
         self.known.entry(id).or_insert(newcomer);
     }
 
@@ -150,7 +168,9 @@ impl Supervisor {
             let before = self.known.get(&id);
             let (granted_at, told_at) = before.map_or((None, None), |known| (known.granted_at, known.told_at));
             let due_epoch = view.epoch().max(report.epoch);
-            self.known.insert(id, Known { report, heard_at: now, granted_at, told_at, due_epoch });
+            let lagging = before.filter(|_| report.epoch < view.epoch());
+            let master = lagging.map_or(view.node(id).and_then(|node| node.master), |known| known.master);
+            self.known.insert(id, Known { report, heard_at: now, granted_at, told_at, due_epoch, master });
         }
         // Who lags behind may take a slot for its own that has another master now.
         let is_current = is_confirmed && is_member && keeps_up;
@@ -203,8 +223,9 @@ impl Supervisor {
             match self.choose_heir(view, node.id, now) {
                 Some(Heir::Ready(replica)) => {
                     let cause = if is_silent { Cause::Silent } else { Cause::Restarted };
+                    let whole_until_ms = self.known[&replica].behind(node.id, view).report.whole_until_ms;
                     // Whoever proposes it knows the date.
-                    let loss = Loss { cause, at_ms: 0, whole_until_ms: self.known[&replica].report.whole_until_ms };
+                    let loss = Loss { cause, at_ms: 0, whole_until_ms };
                     return Some(Change::Failover { master: node.id, replica, is_down: is_silent, loss });
                 }
                 Some(Heir::Awaited) => return None,
@@ -228,11 +249,11 @@ impl Supervisor {
     /// Who takes the place of a master; `None` if nobody can.
     fn choose_heir(&self, view: &View, master: NodeId, now: Duration) -> Option<Heir> {
         let alive = view.replicas_of(master).filter_map(|replica| {
-            let known = self.known.get(&replica.id)?;
+            let known = self.known.get(&replica.id)?.behind(master, view);
             let is_alive = now.saturating_sub(known.heard_at) < self.timing.suspect_after();
-            (is_alive && self.is_fresh(master, known, now)).then_some((known, replica.id))
+            (is_alive && self.is_fresh(master, &known, now)).then_some((known, replica.id))
         });
-        let alive: Vec<(&Known, NodeId)> = alive.collect();
+        let alive: Vec<(Known, NodeId)> = alive.collect();
         if alive.is_empty() {
             return None;
         }

@@ -29,3 +29,11 @@ fn planted_bugs_are_found() {
         assert!(violations.any(|violation| violation.0.contains(expected)), "{bug:?} is not found");
     }
 }
+
+/// A replica that still follows a deposed master must not count as up to date with that one's heir.
+#[test]
+fn a_replica_that_has_missed_a_failover_understates_no_loss() {
+    if let Err(violation) = world::run(5956, None, false) {
+        panic!("{}", violation.0);
+    }
+}
