@@ -31,8 +31,8 @@ pub(crate) fn wait(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         return Ok(Outcome::Done);
     }
     let has_end = until_us > cache.now.mono_us;
-    let (replicas, acknowledged) = (usize::try_from(replicas).unwrap_or(0), cache.ask_replicas());
-    Ok(Outcome::Job(Box::new(Job::wait(Copies::Replicas(replicas), acknowledged, has_end.then_some(until_us)))))
+    let replicas = usize::try_from(replicas).unwrap_or(0);
+    Ok(Outcome::Job(Box::new(Job::wait(Copies::Replicas(replicas), has_end.then_some(until_us)))))
 }
 
 /// The monotonic microsecond that so many milliseconds from now are.
@@ -224,5 +224,18 @@ mod tests {
         rig.advance_ms(100);
         rig.switch_to(client);
         assert_eq!(rig.go_on(&mut held).as_deref(), Some("+OK"));
+    }
+
+    /// Asked any earlier, replicas confirm a stream that lacks the writes which other cores have yet to run.
+    #[test]
+    fn replicas_are_asked_once_the_requests_before_a_wait_are_answered() {
+        for command in ["WAIT 1 0", "WAITAOF 0 1 0"] {
+            let (mut rig, mut written) = (Rig::on_cores(1), crate::rig::Written::default());
+            rig.cache().shards.begin_journal();
+            let mut job = rig.node().begin(&crate::rig::words(command), &mut written).expect("it waits");
+            assert_eq!(rig.cache().take_marks().len(), 0);
+            rig.node().go_on(&mut job, &mut written);
+            assert_eq!(rig.cache().take_marks().len(), 1);
+        }
     }
 }

@@ -53,7 +53,7 @@ pub(crate) fn waitaof(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> 
     }
     let has_end = until_us > cache.now.mono_us;
     let wanted = Copies::Files([local as usize, replicas]);
-    Ok(Outcome::Job(Box::new(Job::wait(wanted, cache.ask_replicas(), has_end.then_some(until_us)))))
+    Ok(Outcome::Job(Box::new(Job::wait(wanted, has_end.then_some(until_us)))))
 }
 
 pub(crate) fn save(cache: &mut Cache, _: &Call<'_>, _: &mut Reply<'_>) -> Result<Outcome, Refusal> {

@@ -152,8 +152,8 @@ impl Job {
     }
 
     /// Waits until there are so many copies of what has happened, or until `until_us`.
-    pub(crate) fn wait(wanted: Copies, acknowledged: Acknowledged, until_us: Option<u64>) -> Job {
-        Kind::Wait { wanted, acknowledged, until_us }.into()
+    pub(crate) fn wait(wanted: Copies, until_us: Option<u64>) -> Job {
+        Kind::Wait { wanted, acknowledged: Acknowledged::default(), until_us }.into()
     }
 
     /// Waits until a snapshot is on the disk, or is not.
@@ -372,7 +372,7 @@ impl Job {
             Kind::Postponed(..) => self.try_again(cache, client, reply),
             Kind::Wait { wanted, acknowledged, until_us } => {
                 if !acknowledged.is_awaited() && cache.shards.is_journaled() {
-                    // The first replica has come since.
+                    // Not before the job runs: until then its client's writes may be on their way to other cores.
                     *acknowledged = cache.ask_replicas();
                 }
                 wait(cache, client, (*wanted, acknowledged), *until_us, reply)
