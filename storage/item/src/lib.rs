@@ -41,12 +41,14 @@ mod draft;
 mod fields;
 mod header;
 mod key;
+mod marks;
 mod record;
 
 pub use draft::Draft;
 pub use fields::{BLOCK_BYTES_MAX, Block, Class, Fields};
 pub use header::{Header, Kind, Span};
 pub use key::{Key, Keyspace, Place};
+pub use marks::{Ban, Fill, Marks, TAGS_MAX, Tag};
 pub use record::{Damage, Record};
 
 /// Longest key, in bytes. The commands refuse longer ones.

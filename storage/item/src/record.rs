@@ -14,6 +14,7 @@ use crate::header::{
     bytes_of_extensions,
 };
 use crate::key::Keyspace;
+use crate::marks::Marks;
 
 /// Why bytes are not a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -156,6 +157,12 @@ impl<'a> Record<'a> {
         let start = HEADER_BYTES + bytes_of_extensions(self.header.extensions());
         let length = block_bytes(self.bytes, self.header.extensions()).unwrap_or(0);
         Block::new(self.bytes.get(start..start + length).unwrap_or_default())
+    }
+
+    /// What its block says.
+    #[inline]
+    pub fn marks(self) -> Marks<'a> {
+        if self.header.extensions() & BLOCK == 0 { Marks::default() } else { Marks::of(self.block_there()) }
     }
 
     /// All that it says of its value.

@@ -39,7 +39,13 @@ pub struct Inspection {
 fn sizes(superblock: &Superblock) -> Sizes {
     let Superblock { geometry, buckets, shard_count, .. } = *superblock;
     let key_slots = if superblock.has_slot_epochs() { key_slots_of(shard_count as usize) } else { 0 };
-    Sizes { geometry, buckets: buckets as usize, has_salts: superblock.has_salts(), key_slots }
+    Sizes {
+        geometry,
+        buckets: buckets as usize,
+        has_salts: superblock.has_salts(),
+        key_slots,
+        has_bans: superblock.has_bans(),
+    }
 }
 
 /// What a region is, and what was found there.

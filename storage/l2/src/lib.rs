@@ -28,6 +28,7 @@
 #![deny(unsafe_code)]
 
 mod admission;
+mod bans;
 mod cipher;
 mod figures;
 mod frame;

@@ -4,7 +4,7 @@
 //!  word 0     1        2           3           4      5            6
 //!  [ magic ][ sizes ][ identity ][ sequence ][ era ][ databases ][ stamp ][ flush at ]
 //!  word 8     264            next multiple of 8
-//!  [ epochs ][ generations ][ index: buckets of 8 ][ salts: 2 for each region, if encrypted ][ slot epochs ]
+//!  [ epochs ][ generations ][ index: buckets of 8 ][ salts: 2 for each region, if encrypted ][ slot epochs ][ bans ]
 //!
 //!  generation of a region: [ sequence: when its life began, 60 ][ number of the life, 4 ]
 //! ```
@@ -14,6 +14,9 @@
 //!   its generation: what can be found can be decrypted, whenever the process is killed.
 //! - A region whose sequence is 0 holds nothing, and no slot of its earlier lives is believed.
 
+use item::{Ban, Record};
+
+use crate::bans::{BAN_WORDS, Bans};
 use crate::geometry::Geometry;
 use crate::index::{BUCKET_WORDS, Index};
 use crate::keyring::Salt;
@@ -49,6 +52,8 @@ pub(crate) struct Sizes {
     pub has_salts: bool,
     /// Slots that the keys of one shard may have, each with an epoch of its own; 0 before format 3.
     pub key_slots: usize,
+    /// Tags and prefixes are counted, as since format 4.
+    pub has_bans: bool,
 }
 
 /// See the module.
@@ -62,6 +67,7 @@ pub(crate) struct Shared {
     salts: Option<usize>,
     /// Where the epochs of slots are, and how many.
     slot_epochs: (usize, usize),
+    bans: Option<Bans>,
 }
 
 /// Slots of all keys, as in Redis Cluster.
@@ -76,6 +82,10 @@ pub fn key_slots_of(shard_count: usize) -> usize {
 impl Sizes {
     /// Words that a file of these sizes takes.
     pub fn words(self) -> usize {
+        self.bans_at() + if self.has_bans { BAN_WORDS } else { 0 }
+    }
+
+    fn bans_at(self) -> usize {
         self.slot_epochs_at() + self.key_slots
     }
 
@@ -134,7 +144,8 @@ impl Shared {
         let index = Index::new(index_at(sizes.geometry), sizes.buckets);
         let era = words.get(ERA);
         let slot_epochs = (sizes.slot_epochs_at(), sizes.key_slots);
-        Shared { words, index, era, salts: sizes.has_salts.then(|| sizes.salts_at()), slot_epochs }
+        let bans = sizes.has_bans.then(|| Bans(sizes.bans_at()));
+        Shared { words, index, era, salts: sizes.has_salts.then(|| sizes.salts_at()), slot_epochs, bans }
     }
 
     /// The words are nobody's any more: whoever opens them next begins anew.
@@ -184,6 +195,17 @@ impl Shared {
     fn slot_epoch_at(&self, key_slot: u16) -> Option<usize> {
         let (at, count) = self.slot_epochs;
         (count > 0).then(|| at + usize::from(key_slot) % count)
+    }
+
+    /// The same for one item, with the bans that concern it.
+    pub fn epoch_of(&self, record: Record<'_>, key_slot: u16) -> u64 {
+        let bans = self.bans.map_or(0, |bans| bans.count(&self.words, record));
+        self.epoch(record.keyspace().0, key_slot).wrapping_add(bans)
+    }
+
+    /// All items of a database with a tag or a prefix are gone.
+    pub fn ban(&self, keyspace: u16, ban: Ban<'_>) {
+        self.bans.expect("a tier that is written has the newest format").add(&self.words, keyspace, ban);
     }
 
     /// All items of a database are gone.
@@ -252,6 +274,7 @@ mod tests {
         buckets: 4,
         has_salts: false,
         key_slots: 3,
+        has_bans: false,
     };
     const SALT: Salt = Salt([1, 2]);
 

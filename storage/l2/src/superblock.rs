@@ -27,7 +27,8 @@ use crate::index::BUCKET_WORDS;
 
 const MAGIC: &[u8; 8] = b"pinionS1";
 /// The latest version of the format: the words have an epoch for each slot of the keys.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
+const VERSION_OF_SLOT_EPOCHS: u32 = 3;
 /// The version in which the words of an encrypted file got a salt for each region.
 const VERSION_OF_SALTS: u32 = 2;
 const VERSION_FIRST: u32 = 1;
@@ -161,6 +162,11 @@ impl Superblock {
 
     /// True if the words have an epoch for each slot of the keys.
     pub(crate) fn has_slot_epochs(&self) -> bool {
+        self.version >= VERSION_OF_SLOT_EPOCHS
+    }
+
+    /// True if its words count the bans of tags and prefixes.
+    pub fn has_bans(&self) -> bool {
         self.version >= VERSION
     }
 

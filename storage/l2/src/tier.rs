@@ -120,7 +120,8 @@ pub struct TierOptions {
 impl TierOptions {
     fn sizes(&self) -> Sizes {
         let key_slots = key_slots_of(self.shard_count);
-        Sizes { geometry: self.geometry, buckets: self.buckets, has_salts: self.is_encrypted, key_slots }
+        let TierOptions { geometry, buckets, is_encrypted: has_salts, .. } = *self;
+        Sizes { geometry, buckets, has_salts, key_slots, has_bans: true }
     }
 }
 
@@ -461,6 +462,11 @@ impl Tier {
         self.cancel_all(|pending| pending.key_slot == key_slot);
     }
 
+    /// All items of a database with a tag or a prefix are gone.
+    pub fn ban(&mut self, keyspace: u16, ban: item::Ban<'_>) {
+        self.shared.ban(keyspace, ban);
+    }
+
     fn cancel_all(&mut self, is_gone: impl Fn(&Pending) -> bool) {
         let gone: Vec<u64> = self.pending.iter().filter(|(_, pending)| is_gone(pending)).map(|(id, _)| *id).collect();
         gone.into_iter().for_each(|id| self.cancel(id));
@@ -583,7 +589,7 @@ impl Tier {
         let keyspace = record.keyspace().0;
         // A disk may say what it likes.
         usize::from(keyspace) < KEYSPACES_MAX
-            && frame.epoch == self.shared.epoch(keyspace, (self.slot_of)(record.key()))
+            && frame.epoch == self.shared.epoch_of(record, (self.slot_of)(record.key()))
             && record.expires_at_ms().is_none_or(|expires_at_ms| now_ms < expires_at_ms)
     }
 
@@ -694,7 +700,7 @@ impl Tier {
         self.make_place(kind, bytes)?;
         let keyspace = record.keyspace().0;
         let key_slot = (self.slot_of)(record.key());
-        let epoch = self.shared.epoch(keyspace, key_slot);
+        let epoch = self.shared.epoch_of(record, key_slot);
         let payload = Payload { id, epoch, record: record.bytes(), value };
         let (place, write) = self.streams[kind as usize].append(self.shared.era, &payload, self.tag_bytes);
         if let Some(slot) = carried {

@@ -15,8 +15,8 @@ use crate::log::{ChainId, Lifetime, Location, Queue, Stream};
 use crate::memory::{Memory, NoRoom, Purpose};
 use crate::wheel::Alarm;
 
-/// What a deadline and a CAS number add to a record.
-const ADDED_BYTES_MAX: usize = 8 + 8;
+/// What a deadline, a CAS number and a block add to a record.
+const ADDED_BYTES_MAX: usize = 8 + 8 + 2 + item::BLOCK_BYTES_MAX;
 
 impl Store {
     /// Stores a value, new or in place of the old one.

@@ -1,0 +1,135 @@
+//! Marks: what the block of a record says of its value. Its version, its tags, and when a database gave it.
+//!
+//! ```text
+//!   entry  bytes
+//!   1      version, u64
+//!   2      ids of tags, u64 each
+//!   3      fill: stamp, u64 | read at, Unix ms, u64 | took, microseconds, u32
+//!   4      state: bit 0 stale, bit 1 claimed
+//! ```
+//!
+//! The same bytes stand on the SSD, in snapshots and in the stream to replicas.
+
+use crate::fields::Block;
+
+const VERSION: u8 = 1;
+const TAGS: u8 = 2;
+const FILL: u8 = 3;
+const STATE: u8 = 4;
+const STALE: u8 = 1;
+const CLAIMED: u8 = 1 << 1;
+
+/// Tags of one item: what one entry of a block holds.
+pub const TAGS_MAX: usize = u8::MAX as usize / size_of::<Tag>();
+
+/// The hash of a tag's name.
+pub type Tag = [u8; 8];
+
+/// Items that end together.
+#[derive(Clone, Copy, Debug)]
+pub enum Ban<'a> {
+    /// Those that have this tag.
+    Tag(Tag),
+    /// Those whose keys begin so; not empty.
+    Prefix(&'a [u8]),
+}
+
+/// See the module.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Marks<'a> {
+    /// Compares with other versions of the same key only.
+    pub version: Option<u64>,
+    /// At most [`TAGS_MAX`].
+    pub tags: &'a [Tag],
+    /// Set if the server has read the value from a database.
+    pub fill: Option<Fill>,
+    /// Somebody has said that there is a newer value.
+    pub is_stale: bool,
+    /// A memcached client has been told to fetch the newer value.
+    pub is_claimed: bool,
+}
+
+/// How a value came from a database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fill {
+    /// The value counts while its template has this stamp.
+    pub stamp: u64,
+    /// When the query was sent, in Unix milliseconds.
+    pub read_ms: u64,
+    /// How long it took.
+    pub took_us: u32,
+}
+
+impl Fill {
+    /// Set in stamps that stand for one server's unbroken stream of the database's changes.
+    pub const WATCHED: u64 = 1 << 63;
+
+    fn read(bytes: &[u8]) -> Option<Fill> {
+        let ([stamp, read_ms], took_us) = bytes.as_chunks() else { return None };
+        let took_us = u32::from_le_bytes(took_us.try_into().ok()?);
+        Some(Fill { stamp: u64::from_le_bytes(*stamp), read_ms: u64::from_le_bytes(*read_ms), took_us })
+    }
+}
+
+impl<'a> Marks<'a> {
+    /// Reads a block. A damaged entry counts as missing.
+    pub fn of(block: Block<'a>) -> Marks<'a> {
+        let state = block.get(STATE).and_then(<[u8]>::first).copied().unwrap_or(0);
+        Marks {
+            version: block.get(VERSION).and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes),
+            tags: block.get(TAGS).unwrap_or_default().as_chunks().0,
+            fill: block.get(FILL).and_then(Fill::read),
+            is_stale: state & STALE != 0,
+            is_claimed: state & CLAIMED != 0,
+        }
+    }
+
+    /// Reads a block that comes from a file or another server. The database may have reported a change since.
+    pub fn of_copy(bytes: &'a [u8]) -> Marks<'a> {
+        let marks = Marks::of(Block::new(bytes));
+        let distrust = |fill: Fill| if fill.stamp & Fill::WATCHED == 0 { fill } else { Fill { stamp: 0, ..fill } };
+        Marks { fill: marks.fill.map(distrust), ..marks }
+    }
+
+    /// Writes the block, in place of what `into` holds.
+    pub fn write<'b>(&self, into: &'b mut Vec<u8>) -> Block<'b> {
+        into.clear();
+        let mut push = |entry, bytes: &[u8]| assert!(Block::push(into, entry, bytes), "all marks fit one block");
+        if let Some(version) = self.version {
+            push(VERSION, &version.to_le_bytes());
+        }
+        if !self.tags.is_empty() {
+            push(TAGS, self.tags.as_flattened());
+        }
+        if let Some(Fill { stamp, read_ms, took_us }) = self.fill {
+            push(FILL, &[stamp, read_ms, took_us.into()].map(u64::to_le_bytes).as_flattened()[..20]);
+        }
+        if self.is_stale || self.is_claimed {
+            push(STATE, &[u8::from(self.is_stale) * STALE + u8::from(self.is_claimed) * CLAIMED]);
+        }
+        Block::new(into)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_read_back_and_any_part_of_them_is_harmless() {
+        let fill = Some(Fill { stamp: 7, read_ms: 1 << 40, took_us: u32::MAX });
+        let marks = Marks { version: Some(0), tags: &[[9; 8]; TAGS_MAX], fill, is_stale: false, is_claimed: true };
+        let mut bytes = Vec::new();
+        assert_eq!(Marks::of(marks.write(&mut bytes)), marks);
+        assert_eq!(Marks::of_copy(&bytes), marks);
+        (0..bytes.len()).for_each(|end| assert!(!Marks::of(Block::new(&bytes[..end])).is_claimed));
+        assert_eq!(Marks::default().write(&mut bytes), Block::EMPTY);
+    }
+
+    #[test]
+    fn a_copy_loses_the_stamp_of_a_stream_of_changes() {
+        let (fill, mut bytes) = (Fill { stamp: Fill::WATCHED | 7, read_ms: 1, took_us: 2 }, Vec::new());
+        Marks { fill: Some(fill), ..Marks::default() }.write(&mut bytes);
+        assert_eq!(Marks::of_copy(&bytes).fill, Some(Fill { stamp: 0, ..fill }));
+    }
+}

@@ -1,0 +1,64 @@
+//! Bans: how often tags and prefixes were invalidated, in the words that outlive the process.
+//!
+//! ```text
+//!  [ lengths: by first byte, a bit for each length of a banned prefix ][ counts of prefixes ][ counts of tags ]
+//! ```
+//!
+//! A frame's epoch includes the counts of its item's tags and of its key's prefixes. Counts only grow, so a ban ends
+//! all frames that it concerns with one store.
+//!
+//! Invariant: names that share a count end each other's frames, which costs a miss. No ban is ever forgotten.
+
+use item::{Ban, Record, Tag};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::raw::Words;
+
+const LENGTHS: usize = 256;
+const COUNTS: usize = 4096;
+/// Of a longer prefix only so many bytes count.
+const PREFIX_BYTES_MAX: usize = u64::BITS as usize;
+/// Words that bans take.
+pub(crate) const BAN_WORDS: usize = LENGTHS + 2 * COUNTS;
+
+/// Where they begin among the words.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bans(pub usize);
+
+impl Bans {
+    /// Ends the frames of a keyspace that a ban concerns.
+    pub fn add(self, words: &Words, keyspace: u16, ban: Ban<'_>) {
+        let at = match ban {
+            Ban::Tag(tag) => self.tag_at(keyspace, tag),
+            Ban::Prefix(prefix) => {
+                let (length, lengths) = (prefix.len().min(PREFIX_BYTES_MAX), self.0 + usize::from(prefix[0]));
+                words.set(lengths, words.get(lengths) | 1 << (length - 1));
+                self.prefix_at(keyspace, &prefix[..length])
+            }
+        };
+        words.set(at, words.get(at).wrapping_add(1));
+    }
+
+    /// The bans so far that concern an item.
+    pub fn count(self, words: &Words, record: Record<'_>) -> u64 {
+        let (keyspace, key) = (record.keyspace().0, record.key());
+        let tags = record.marks().tags.iter().map(|tag| words.get(self.tag_at(keyspace, *tag)));
+        let mut count = tags.fold(0, u64::wrapping_add);
+        let mut lengths = key.first().map_or(0, |first| words.get(self.0 + usize::from(*first)));
+        while lengths != 0
+            && let Some(prefix) = key.get(..=lengths.trailing_zeros() as usize)
+        {
+            count = count.wrapping_add(words.get(self.prefix_at(keyspace, prefix)));
+            lengths &= lengths - 1;
+        }
+        count
+    }
+
+    fn prefix_at(self, keyspace: u16, prefix: &[u8]) -> usize {
+        self.0 + LENGTHS + (xxh3_64(prefix) ^ u64::from(keyspace)) as usize % COUNTS
+    }
+
+    fn tag_at(self, keyspace: u16, tag: Tag) -> usize {
+        self.0 + LENGTHS + COUNTS + (u64::from_le_bytes(tag) ^ u64::from(keyspace)) as usize % COUNTS
+    }
+}
