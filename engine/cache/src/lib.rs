@@ -44,10 +44,11 @@ pub use keyspace::{
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
 pub use l1::{Budget, Item, MemoryOptions, Policy, Prefault, Territory, Usage};
 pub use serve::{
-    Acknowledged, Answer, Cache, CacheOptions, ClusterFigures, Clustering, Effect, Failover, FeedFigures, Feeding,
-    FollowFigures, Following, Gathering, Holdings, Job, JobState, Load, LoadFigures, LoadedItem, LogFigures, Mark,
-    Master, Newcomer, Order, Outcome, Place, Prepared, Principal, Published, Question, Registry, Reload, RemoteReply,
-    ReplicaFigures, SCRIPT_LINE, SaveFigures, Saves, ScriptState, Shelf, Spread, Standing, shard_count,
+    Acknowledged, Answer, Cache, CacheOptions, ClusterFigures, Clustering, Database, Effect, Failover, FeedFigures,
+    Feeding, Flight, FlightId, FollowFigures, Following, Gathering, Holdings, Job, JobState, Load, LoadFigures,
+    LoadedItem, LogFigures, Mark, Master, Newcomer, Order, Origins, Outcome, Place, Prepared, Principal, Published,
+    Query, Question, Registry, Reload, RemoteReply, ReplicaFigures, Row, RowValue, SCRIPT_LINE, SaveFigures, Saves,
+    ScriptState, Shelf, SlowQuery, Spread, Standing, Template, shard_count,
 };
 pub use session::{ClientIndex, ClientOrigin, OwnedRequest, Session, Wire};
 pub use spec::{Command, Shown};

@@ -6,7 +6,8 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use cache::{
-    Cache, CacheOptions, ClientIndex, ClientOrigin, Config, CoreId, Feeding, Following, Now, Routing, Saves, Shelf,
+    Cache, CacheOptions, ClientIndex, ClientOrigin, Config, CoreId, Feeding, Following, Now, Routing, Saves,
+    Shelf,
 };
 use protocol::{Arg, Reply, Request, Spliced, Version};
 

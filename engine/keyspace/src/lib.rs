@@ -34,14 +34,15 @@ mod shards;
 mod values;
 
 pub use changes::{
-    Change, Chunk, Event, Group, Interest, Names, Notice, Origin, ReadyKey, Recorder, Stale, Waiter, request,
+    Change, Chunk, Event, Group, Interest, Lease, Names, Notice, Origin, ReadyKey, Recorder, Stale, TOMBSTONE_MS,
+    Waiter, request, tag_of,
 };
 pub use cores::{CORES_MAX, CoreId, CoreSet};
 pub use random::Random;
 pub use route::{DATABASE_COUNT, Routing, SLOT_COUNT, SlotMap, padded, slot};
 pub use shards::{
-    Arrival, BorrowedUse, Busy, Departures, FLUSHED_LATER, Lendable, MoveError, Needs, ReadOutcome, ShardFigures,
-    Shards, Spilling, TierReport, first_owner,
+    Arrival, BorrowedUse, Busy, Departures, FLUSHED_LATER, ItemCopy, Lendable, MoveError, Needs, ReadOutcome,
+    ShardFigures, Shards, Spilling, TierReport, first_owner,
 };
 pub use values::{
     Consumer, DEADLINE_MS_MAX, Deed, Delivery, Edit, Element, Elements, Entry, Group as ConsumerGroup, Lifetime,

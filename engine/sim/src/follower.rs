@@ -137,8 +137,8 @@ impl Replica {
         while let Some(part) = parts.next().map_err(|fault| format!("the copy {fault} {}", parts.place()))? {
             match part {
                 Part::Database(number) => database = number as usize,
-                Part::Item { key, expires_at_ms, flags, value } => {
-                    let item = LoadedItem { key: &key, expires_at_ms, flags, value: &value };
+                Part::Item { key, expires_at_ms, notes, value } => {
+                    let item = LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value };
                     match cache.load(database, item) {
                         Load::Stored | Load::Expired => {}
                         other => return Err(format!("a replica cannot load {}: {other:?}", trace::shown(&key))),

@@ -200,7 +200,7 @@ impl Book {
                 }
                 State::Present { value: Value::Elements(edit.kind, fields), expires_at_ms }
             }
-            (Change::Number { .. } | Change::MarkEdited { .. }, _) => return,
+            (Change::Number { .. } | Change::Mark { .. } | Change::MarkEdited { .. }, _) => return,
             (Change::Remove { .. } | Change::Release { .. }, State::Present { .. }) => State::Missing,
             (Change::Remove { .. } | Change::Release { .. }, State::Missing) => {
                 return self.blame("removed", key.bytes);

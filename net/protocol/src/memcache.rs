@@ -1,7 +1,7 @@
 //! Memcache: requests and answers of memcached's text protocol.
 //!
-//! A request is a line of words parted by spaces. The storage commands announce a value in their fifth word, which
-//! follows the line and is closed by CRLF:
+//! A request is a line of words parted by spaces. The storage commands announce a value in their fifth word, `ms` in
+//! its third; it follows the line and is closed by CRLF:
 //!
 //! ```text
 //! set <key> <flags> <exptime> <bytes> [noreply] CRLF <value> CRLF
@@ -17,10 +17,10 @@
 //!   one place of birth.
 //! - A line says alone how many bytes belong to its request, so a fault never costs the place of the next one.
 //!
-//! Absent on purpose: what commands mean and how their words are checked, and the meta commands, which are lines of an
-//! unknown command here.
+//! Absent on purpose: what commands mean and how their words are checked.
 
 mod assembler;
+mod binary_key;
 mod line;
 mod parse;
 pub mod reply;
@@ -28,6 +28,7 @@ pub mod reply;
 use crate::Foreign;
 pub use crate::assembly::{Fed, FedState, Parsed};
 pub use assembler::Assembler;
+pub use binary_key::{encode_key, has_binary_key};
 pub use line::split_value;
 pub use parse::parse;
 

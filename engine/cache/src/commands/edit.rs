@@ -56,7 +56,7 @@ fn write_whole(cache: &mut Cache, key: &Key<'_>, length: usize, at: usize, bytes
         Value::Inline(whole)
     };
     let put = Put { value, fields: Fields { flags, is_edited: true, ..Fields::until(expires_at_ms) } };
-    cache.shards.commit(Change::Put { key: *key, put })?;
+    cache.shards.rewrite(key, put)?;
     Ok(())
 }
 

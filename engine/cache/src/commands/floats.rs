@@ -1,7 +1,6 @@
 //! INCRBYFLOAT. A number is decimal text, stored like any string; sums are those of Redis on x86, digit by digit.
 
 use item::Fields;
-use keyspace::Change;
 use l1::{Put, Value};
 use protocol::Reply;
 
@@ -18,10 +17,8 @@ pub(crate) fn incrbyfloat(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<
     };
     let (Parsed::Finite(old), Parsed::Finite(amount)) = (old, parse(call.arg(2))?) else { return Err(NOT_FINITE) };
     let text = old.sum(amount).ok_or(NOT_FINITE)?.text();
-    cache.commit(Change::Put {
-        key,
-        put: Put { value: Value::Inline(text.as_bytes()), fields: Fields { flags, ..Fields::until(expires_at_ms) } },
-    })?;
+    let put = Put { value: Value::Inline(text.as_bytes()), fields: Fields { flags, ..Fields::until(expires_at_ms) } };
+    cache.shards.rewrite(&key, put)?;
     reply.bulk(text.as_bytes());
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! HyperLogLog: PFADD, PFCOUNT, PFMERGE, PFDEBUG, PFSELFTEST. `registers` has the value.
 
 use item::{Fields, Key};
-use keyspace::Change;
 use l1::{Put, Value};
 use protocol::{Arg, Reply};
 
@@ -28,7 +27,7 @@ fn store(cache: &mut Cache, key: &Key<'_>, bytes: &[u8]) -> Result<(), Refusal> 
     let old = cache.shards.peek(key).string()?;
     let (expires_at_ms, flags) = old.map_or((None, 0), |text| (text.record.expires_at_ms(), text.record.flags()));
     let fields = Fields { flags, is_edited: true, ..Fields::until(expires_at_ms) };
-    cache.commit(Change::Put { key: *key, put: Put { value: Value::Inline(bytes), fields } })?;
+    cache.shards.rewrite(key, Put { value: Value::Inline(bytes), fields })?;
     Ok(())
 }
 

@@ -46,6 +46,7 @@ const SECTIONS: &[Section] = &[
     section("keyspace", "Keyspace", true, keyspace),
     section("hotkeys", "Hotkeys", false, hotkeys),
     section("l2", "L2", false, tiers),
+    section("origin", "Origin", false, super::origins::section),
     section("tick", "Tick", false, tick),
     section("cores", "Cores", false, cores),
     section("numa", "Numa", false, numa),

@@ -49,6 +49,7 @@ pub(crate) mod monitor;
 pub(crate) mod moves;
 pub(crate) mod numbers;
 pub(crate) mod object;
+pub(crate) mod origins;
 pub(crate) mod pause;
 pub(crate) mod pinion;
 pub(crate) mod pubsub;
@@ -75,8 +76,10 @@ pub(crate) mod stream_info;
 pub(crate) mod stream_reads;
 pub(crate) mod streams;
 pub(crate) mod strings;
+pub(crate) mod tags;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
+pub(crate) mod versions;
 
 type Function = fn(&mut Cache, &Call<'_>, &mut Reply<'_>) -> Outcome;
 

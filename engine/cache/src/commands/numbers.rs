@@ -1,7 +1,6 @@
 //! Numbers: INCR, DECR, INCRBY, DECRBY. A number is the decimal text of an `i64`, stored like any string.
 
 use item::Fields;
-use keyspace::Change;
 use l1::{Put, Value};
 use protocol::Reply;
 
@@ -45,7 +44,7 @@ fn add(cache: &mut Cache, call: &Call<'_>, amount: i64, reply: &mut Reply<'_>) -
         value: Value::Inline(digits.format(new).as_bytes()),
         fields: Fields { flags, ..Fields::until(expires_at_ms) },
     };
-    cache.commit(Change::Put { key, put })?;
+    cache.shards.rewrite(&key, put)?;
     reply.integer(new);
     Ok(())
 }

@@ -232,7 +232,8 @@ mod tests {
         for command in ["WAIT 1 0", "WAITAOF 0 1 0"] {
             let (mut rig, mut written) = (Rig::on_cores(1), crate::rig::Written::default());
             rig.cache().shards.begin_journal();
-            let mut job = rig.node().begin(&crate::rig::words(command), &mut written).expect("it waits");
+            let args: Vec<_> = command.split(' ').map(Into::into).collect();
+            let mut job = rig.node().begin(&args, &mut written).expect("it waits");
             assert_eq!(rig.cache().take_marks().len(), 0);
             rig.node().go_on(&mut job, &mut written);
             assert_eq!(rig.cache().take_marks().len(), 1);

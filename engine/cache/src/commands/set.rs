@@ -1,6 +1,6 @@
 //! SET with all its options, and its older forms SETNX, SETEX, PSETEX.
 
-use item::Fields;
+use item::{Block, Fields, Marks, Tag};
 use keyspace::Change;
 use l1::Put;
 use protocol::Reply;
@@ -8,6 +8,7 @@ use protocol::Reply;
 use crate::commands::conditions::Condition;
 use crate::commands::expiry::{Unit, set_deadline_ms};
 use crate::commands::strings::{reply_text, value_of};
+use crate::commands::tags::add_tag;
 use crate::serve::{Cache, Call, Found, Refusal};
 use crate::words::number;
 
@@ -17,6 +18,7 @@ struct Options<'a> {
     deadline: Deadline,
     /// GET: answer the old value.
     answer_old: bool,
+    tags: Vec<Tag>,
 }
 
 /// When what is set expires.
@@ -90,14 +92,21 @@ fn set_with_options(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
             Deadline::Keep => old_deadline,
             Deadline::AtMs(at_ms) => Some(at_ms),
         };
+        let block = match &options.tags[..] {
+            [] => Block::EMPTY,
+            tags => Marks { tags, ..Marks::default() }.write(&mut cache.scratch),
+        };
         let change = match expires_at_ms {
             Some(at_ms) if at_ms <= now_ms => Change::Remove { key },
             _ => Change::Put {
                 key,
-                put: Put { value: value_of(call.request.args()[2]), fields: Fields::until(expires_at_ms) },
+                put: Put {
+                    value: value_of(call.request.args()[2]),
+                    fields: Fields { block, ..Fields::until(expires_at_ms) },
+                },
             },
         };
-        cache.commit(change)?;
+        cache.shards.commit(change)?;
         if matches!(options.deadline, Deadline::AtMs(at_ms) if at_ms > now_ms) {
             cache.note_deed(&key, "expire");
         }
@@ -112,13 +121,15 @@ fn set_with_options(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
 
 impl<'a> Options<'a> {
     fn parse(call: &Call<'a>, now_ms: u64) -> Result<Options<'a>, Refusal> {
-        let (mut condition, mut answer_old) = (Condition::Always, false);
+        let (mut condition, mut answer_old, mut tags) = (Condition::Always, false, Vec::new());
         let mut deadline = DeadlineOption::default();
         let mut rest = call.args_from(3).iter().map(|arg| arg.bytes());
         while let Some(option) = rest.next() {
             if option.eq_ignore_ascii_case(b"get") {
                 answer_old = true;
             } else if deadline.take(option, &mut rest, b"keepttl") {
+            } else if option.eq_ignore_ascii_case(b"tag") {
+                add_tag(&mut tags, rest.next().ok_or(Refusal::SYNTAX)?)?;
             } else if let Some(given) =
                 existence(option).filter(|given| [Condition::Always, *given].contains(&condition))
             {
@@ -137,7 +148,7 @@ impl<'a> Options<'a> {
             None if keeps => Deadline::Keep,
             None => Deadline::Never,
         };
-        Ok(Options { condition, deadline, answer_old })
+        Ok(Options { condition, deadline, answer_old, tags })
     }
 }
 

@@ -14,7 +14,7 @@
 //! The server runs these subcommands of PINION at both (`engine/server/src/runtime/moves`).
 
 use cluster::{Move, NodeId, View};
-use item::Fields;
+use item::{Fields, Marks};
 use keyspace::{Change, Shards, rdb};
 use l1::{Put, Value};
 use protocol::{Arg, Reply};
@@ -39,18 +39,20 @@ fn whole(arg: &[u8]) -> Result<u64, Refusal> {
     number::parse(arg).and_then(|number| u64::try_from(number).ok()).ok_or(Refusal::NOT_INTEGER)
 }
 
-/// An item with all that belongs to it: its value as DUMP writes it, its deadline and its flags.
+/// An item with all that belongs to it: its value as DUMP writes it, its deadline, its flags, and marks if any.
 pub(crate) fn export(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
     let (now_ms, mut payload) = (cache.now.unix_ms, Vec::new());
     let item = cache.shards.peek(&call.key_at(2));
-    let fields = item.as_ref().map(|item| (item.record.expires_at_ms().unwrap_or(0), item.record.flags()));
+    let fields = item.as_ref().map(|item| item.record.fields());
     match fields.zip(item.and_then(|item| rdb::write(&item, now_ms, &mut payload))) {
-        Some(((expires_at_ms, flags), version)) => {
+        Some((Fields { expires_at_ms, flags, block, .. }, version)) => {
+            let marks = Some(block.bytes()).filter(|marks| !marks.is_empty());
             rdb::seal(&mut payload, version);
-            reply.array(3);
+            reply.array(3 + usize::from(marks.is_some()));
             reply.bulk(&payload);
-            reply.integer(expires_at_ms as i64);
+            reply.integer(expires_at_ms.unwrap_or(0) as i64);
             reply.integer(i64::from(flags));
+            marks.into_iter().for_each(|marks| reply.bulk(marks));
         }
         None => reply.null(),
     }
@@ -69,13 +71,22 @@ pub(crate) fn import(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     match unpacked {
         Some((bytes, class)) if expires_at_ms.is_none_or(|at_ms| at_ms > now_ms) => {
             let flags = u32::try_from(flags).map_err(|_| Refusal::NOT_INTEGER)?;
-            let fields = Fields { class, flags, ..Fields::until(expires_at_ms) };
-            cache.commit(Change::Put { key, put: Put { value: Value::Inline(&bytes), fields } })?;
+            let block = Marks::of_copy(call.request.get(6).map_or(b"", |arg| arg.bytes())).write(&mut cache.scratch);
+            let fields = Fields { class, flags, block, ..Fields::until(expires_at_ms) };
+            cache.shards.commit(Change::Put { key, put: Put { value: Value::Inline(&bytes), fields } })?;
         }
         Some(_) | None => {
             cache.commit(Change::Remove { key })?;
         }
     }
+    reply.ok();
+    Ok(())
+}
+
+/// Gives an item the marks that it has at its master.
+pub(crate) fn mark(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
+    let block = Marks::of_copy(call.arg(3)).write(&mut cache.scratch);
+    cache.shards.commit(Change::Mark { key: call.key_at(2), block })?;
     reply.ok();
     Ok(())
 }

@@ -120,6 +120,10 @@ pub(crate) fn for_each_key<'a>(
     step: usize,
     mut each: impl FnMut(&mut Cache, &Key<'a>, usize) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
+    if call.len() == 2 {
+        // Its record was fetched with the batch, or it is a copy whose shard need not be here.
+        return each(cache, &call.key(), 1);
+    }
     let keyspace = call.keyspace;
     let mut places = [call.place; KEYS_PER_BATCH];
     for (batch, args) in call.args_from(1).chunks(KEYS_PER_BATCH * step).enumerate() {

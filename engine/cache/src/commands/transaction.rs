@@ -54,6 +54,7 @@ pub(crate) fn exec(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
             Outcome::Done
             | Outcome::Away { .. }
             | Outcome::Foreign { .. }
+            | Outcome::Deferred { .. }
             | Outcome::Cold { .. }
             | Outcome::Spread(_) => {}
         }

@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use item::{Fields, INLINE_VALUE_BYTES_MAX};
-use keyspace::Change;
 use l1::{Put, Value};
 use protocol::Reply;
 
@@ -54,7 +53,7 @@ pub(super) fn change(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>) ->
         Value::Large(Bytes::from(whole))
     };
     let put = Put { value, fields: Fields { flags, ..Fields::until(expires_at_ms) } };
-    let stored = cache.shards.commit(Change::Put { key, put });
+    let stored = cache.shards.rewrite(&key, put);
     stored.map_err(|_| Failure::new("SERVER_ERROR out of memory"))?;
     reply.memcache_number(new);
     Ok(())

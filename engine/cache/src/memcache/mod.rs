@@ -11,11 +11,12 @@
 //! - Every change goes through `Shard::commit`.
 //! - A failure withdraws what its request has written so far, as memcached does.
 //!
-//! Absent on purpose: the meta commands, and what only a server with slabs can do.
+//! Absent on purpose: what only a server with slabs can do.
 
 mod arithmetic;
 mod auth;
 mod keys;
+mod meta;
 mod retrieve;
 mod server;
 mod stats;
@@ -28,11 +29,10 @@ use protocol::{Arg, Mark, Reply, Request};
 use crate::insight::Incident;
 use crate::serve::{Cache, LONG_REQUEST_MIN, Outcome, Prepared};
 use crate::session::ClientIndex;
-use crate::spec::memcache::{BAD_LINE, DATABASE, Verb, is_silent};
+use crate::spec::memcache::{BAD_LINE, DATABASE, Meta, Verb, is_silent};
 
-/// What clients are told: the newest release whose commands are all here, since libraries choose commands by it. The
-/// meta commands came with 1.6.
-const VERSION: &str = "1.5.22";
+/// What clients are told, since libraries choose commands by it: the release whose meta commands are here.
+const VERSION: &str = "1.6.45";
 
 /// Why a request was not done: its line.
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +88,11 @@ impl<'a> Ask<'a> {
         }
     }
 
+    /// True if the old value is stale once the request was sent, even if it is refused.
+    fn replaces(&self) -> bool {
+        matches!(self.verb, Verb::Set | Verb::Meta(Meta::Set))
+    }
+
     fn is_silent(&self) -> bool {
         is_silent(self.verb, self.words)
     }
@@ -97,7 +102,7 @@ impl Cache {
     /// Looks a request of memcached's protocol up and routes it. Changes nothing.
     #[inline]
     pub fn prepare_memcache(&self, request: Request<'_>) -> Prepared {
-        let verb = Verb::find(request.name());
+        let verb = Verb::of(request);
         let place = match verb.shape() {
             (0, _) => None,
             (index, _) => request.get(index).and_then(|key| self.place_of(key.bytes())),
@@ -120,7 +125,7 @@ impl Cache {
     ) -> bool {
         let mut is_elsewhere = false;
         self.clients.get_mut(client).note_request(self.now.mono_us);
-        let verb = Verb::find(request.name());
+        let verb = Verb::of(request);
         if self.shards.is_recorded() {
             self.begin_group(client, verb.events());
         }
@@ -144,8 +149,7 @@ impl Cache {
                 Ok(line) => {
                     let is_refused = matches!(fault, Fault::TooLarge | Fault::NoRoom);
                     let is_foreign = ask.word(1).is_some_and(|key| self.node_elsewhere(key).is_some());
-                    is_elsewhere =
-                        is_refused && verb == Verb::Set && (self.has_tiers() || !self.has(&ask) || is_foreign);
+                    is_elsewhere = is_refused && ask.replaces() && (self.has_tiers() || !self.has(&ask) || is_foreign);
                     match fault {
                         Fault::TooLarge => store::too_large(self, &ask, &line, Failure::TOO_LARGE),
                         Fault::NoRoom => store::too_large(self, &ask, &line, Failure::NO_ROOM_TO_STORE),
@@ -273,6 +277,11 @@ fn run(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>) -> Result<(), Fa
         Verb::Incr | Verb::Decr => arithmetic::change(cache, ask, reply),
         Verb::FlushAll => server::flush_all(cache, ask, reply),
         Verb::Version => server::version(reply),
+        Verb::Meta(meta) => meta::run(cache, meta, ask, reply),
+        Verb::Noop => {
+            reply.memcache_line(b"MN");
+            Ok(())
+        }
         Verb::Slabs => server::slabs(ask, reply),
         Verb::Watch => Err(Failure::new("CLIENT_ERROR watch commands not allowed")),
         // memcached answers so unless it was started with the command enabled.

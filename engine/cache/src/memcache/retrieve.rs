@@ -93,7 +93,7 @@ fn answer_numbered(cache: &mut Cache, key: &Key<'_>, reply: &mut Reply<'_>) -> R
 
 /// The string that was found. What is none is not there for memcached's clients.
 #[inline]
-fn string(found: Option<Item<'_>>) -> Option<Text<'_>> {
+pub(super) fn string(found: Option<Item<'_>>) -> Option<Text<'_>> {
     found.string().ok().flatten()
 }
 
@@ -106,7 +106,7 @@ fn write(reply: &mut Reply<'_>, key: &[u8], text: &Text<'_>, cas: Option<u64>) {
 }
 
 #[inline]
-fn count(cache: &mut Cache, key: &Key<'_>, is_hit: bool) {
+pub(super) fn count(cache: &mut Cache, key: &Key<'_>, is_hit: bool) {
     let counters = &mut cache.memcache.counters;
     counters.get_commands += 1;
     counters.get_hits += u64::from(is_hit);

@@ -32,6 +32,14 @@ impl<'a> Line<'a> {
     #[inline]
     pub fn read(ask: &Ask<'a>, now_ms: u64) -> Result<Line<'a>, Failure> {
         let key = ask.key()?;
+        if let Verb::Meta(_) = ask.verb {
+            // Only its refusal is written here.
+            return if key.bytes.is_empty() {
+                Err(Failure::FORMAT)
+            } else {
+                Ok(Line { key, flags: 0, deadline: Deadline::Never, cas: None })
+            };
+        }
         let flags = ask.word(2).and_then(number::flags).ok_or(Failure::FORMAT)?;
         let exptime = ask.word(3).and_then(number::exptime).ok_or(Failure::FORMAT)?;
         let cas = match ask.verb {
@@ -107,7 +115,7 @@ pub(super) fn extend(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>) ->
         Value::Inline(&cache.scratch)
     };
     let put = Put { value, fields: Fields { flags, ..Fields::until(expires_at_ms) } };
-    let stored = cache.shards.commit(Change::Put { key, put });
+    let stored = cache.shards.rewrite(&key, put);
     stored.map_err(|_| Failure::NO_ROOM_TO_STORE)?;
     cache.memcache.counters.items_stored += 1;
     reply.memcache_line(b"STORED");
@@ -124,7 +132,7 @@ pub(super) fn too_large(cache: &mut Cache, ask: &Ask<'_>, line: &Line<'_>, failu
     }
     // Where another core has the item, or requests for it may wait for an SSD, the server has the removal run behind
     // them.
-    if ask.verb == Verb::Set && cache.has(ask) && !cache.has_tiers() {
+    if ask.replaces() && cache.has(ask) && !cache.has_tiers() {
         // A removal is never refused.
         let _ = cache.commit(Change::Remove { key: line.key });
     }
@@ -161,7 +169,7 @@ fn put(cache: &mut Cache, ask: &Ask<'_>, line: &Line<'_>) -> Result<(), Failure>
 }
 
 #[inline]
-fn count(cache: &mut Cache, key: &Key<'_>) {
+pub(super) fn count(cache: &mut Cache, key: &Key<'_>) {
     cache.memcache.counters.set_commands += 1;
     if cache.memcache.is_detailed {
         cache.memcache.detail.note(key.bytes, Event::Set);

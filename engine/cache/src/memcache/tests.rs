@@ -303,7 +303,7 @@ fn noreply_silences_answers_and_errors_but_not_broken_lines() {
         ("set k 0 noreply|", "CLIENT_ERROR bad command line format|"),
         ("set k 0 0 -1 noreply|", "CLIENT_ERROR bad command line format|"),
         ("set noreply 0 0 1|x|get noreply|", "STORED|VALUE noreply 0 1|x|END|"),
-        ("version noreply|", "VERSION 1.5.22|"),
+        ("version noreply|", "VERSION 1.6.45|"),
     ]);
 }
 
@@ -332,7 +332,7 @@ fn broken_lines_are_answered_as_memcached_answers() {
         ("ab|", "ERROR|"),
         (" get k|", "ERROR|"),
         ("GET k|", "ERROR|"),
-        ("mg k|", "ERROR|"),
+        ("mx k|", "ERROR|"),
         ("nonsense 1 2 3|", "ERROR|"),
         ("set k 0 0 3|hello|get k|", "CLIENT_ERROR bad data chunk|CLIENT_ERROR bad command line format|END|"),
         ("set k 0 0 1 1 2 3 4|x|", "STORED|"),
@@ -353,7 +353,7 @@ fn a_value_that_is_too_large_is_swallowed_and_a_set_drops_the_old_one() {
         (&format!("add k 0 0 20000|{value}|"), too_large),
         (&format!("append k 0 0 20000|{value}|get k|"), &format!("{too_large}VALUE k 0 900|{most}|END|")),
         (&format!("set k 0 0 20000 noreply|{value}|get k|"), "END|"),
-        (&format!("set k 0 0 20000|{value}|version|"), &format!("{too_large}VERSION 1.5.22|")),
+        (&format!("set k 0 0 20000|{value}|version|"), &format!("{too_large}VERSION 1.6.45|")),
         (&format!("set k x 0 20000|{value}|"), "CLIENT_ERROR bad command line format|"),
     ]);
     text.limits = Limits { large_bytes_max: 17_000, ..Limits::default() };
@@ -457,7 +457,7 @@ fn what_is_stored_is_counted_as_in_memcached() {
 fn the_server_tells_about_itself() {
     let mut text = Text::new();
     text.check(&[
-        ("version|", "VERSION 1.5.22|"),
+        ("version|", "VERSION 1.6.45|"),
         ("verbosity 99|", "OK|"),
         ("shutdown|", "SERVER_ERROR: shutdown not enabled|"),
         ("watch|", "CLIENT_ERROR watch commands not allowed|"),
@@ -497,7 +497,7 @@ fn the_server_tells_about_itself() {
 #[test]
 fn silence_is_kept_while_somebody_monitors() {
     let mut text = Text::on_cores(3);
-    text.check(&[("RESP MONITOR", "+OK"), ("flush_all noreply|version|", "VERSION 1.5.22|")]);
+    text.check(&[("RESP MONITOR", "+OK"), ("flush_all noreply|version|", "VERSION 1.6.45|")]);
 }
 
 #[test]
@@ -627,4 +627,48 @@ fn what_monitors_never_see_is_not_counted_as_left_out() {
     let effects = format!("{:?}", text.rig.cache().take_effects());
     let skipped = b"\"skipped\" \"1\"".iter().map(u8::to_string).collect::<Vec<_>>().join(", ");
     assert!(effects.contains(&skipped), "{effects}");
+}
+
+#[test]
+fn meta_commands_store_read_and_count() {
+    Text::new().check(&[
+        ("mg k v k Oa|mg k v q|mn|me k|", "EN kk Oa|MN|EN|"),
+        ("ms k 2 F7 T90 E5 c s|ab|get k|", "HD c5 s2|VALUE k 7 2|ab|END|"),
+        ("mg k t f v c T30|mg k C5 v t|", "VA 2 t90 f7 c5|ab|HD t30|"),
+        ("ms k 1 ME q|x|ms l 1 MR|x|ms k 1 C4 c|x|ms l 1 C4|x|", "NS|NS|EX c0|NF|"),
+        ("ms k 1 MA q|c|ms k 1 MP s|0|mg k v f t|", "HD s4|VA 4 f7 t30|0abc|"),
+        ("ms l 1 MA|x|ms l 1 MA N9|x|md l x|mg l s|md l q|md l q|", "NS|HD|HD|HD s0|NF|"),
+        ("ma n|ma n N0 J9 v|ma n D3 v T5 t|ma n MD D99 q|mg n v|", "NF|VA 1|9|VA 2 t5|12|VA 1|0|"),
+        ("ms YSBi 1 b k|x|mg YSBi v|", "HD kYSBi b|EN|"),
+        ("RESP GET 'a b'", "'x'"),
+        ("ms k 1 T-1|x|mg k|", "HD|EN|"),
+    ]);
+}
+
+#[test]
+fn one_meta_client_wins_a_missing_stale_or_expiring_item() {
+    Text::new().check(&[
+        ("mg k N90 E70 c|mg k N90 s|", "HD c70 W|HD s0 Z|"),
+        ("ms k 1 C70 T90|a|mg k R80|mg k R99|mg k R99|", "HD|HD|HD W|HD Z|"),
+        ("md k I E80|mg k v|mg k|", "HD|VA 1 X W|a|HD Z X|"),
+        ("ms k 1 C70|b|ms k 1 C70 I E90|b|mg k t|", "EX|HD|HD t90 Z X|"),
+        ("RESP VDEL k VER 1 STALE 50000", ":1"),
+        ("ms k 1 C90|c|mg k|ms k 1|d|mg k|", "EX|HD X W|HD|HD|"),
+    ]);
+}
+
+#[test]
+fn a_bad_meta_command_is_refused_without_losing_the_next() {
+    for (request, why) in [
+        ("mg|", "bad command line format"),
+        ("ms k x|", "bad command line format"),
+        ("ms k 2 q MX|mn|", "invalid mode for ms M token"),
+        ("mg k v v|", "duplicate flag"),
+        ("mg k \u{e9}|", "invalid flag"),
+        ("mg k Tx|", "bad token in command line format"),
+        ("mg ! b|", "error decoding key"),
+        ("ma k Dx|", "invalid or duplicate flag"),
+    ] {
+        Text::new().check(&[(&format!("{request}mn|"), &format!("CLIENT_ERROR {why}|MN|"))]);
+    }
 }

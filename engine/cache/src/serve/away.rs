@@ -105,7 +105,7 @@ impl Cache {
     }
 
     /// Runs a request that came from another core, where it was prepared, for the client that it belongs to: `Done`, or
-    /// `Cold` if its key is on its way from the SSD.
+    /// `Cold` or `Deferred` if its key is on its way from the SSD or an origin.
     #[inline]
     pub fn execute_for(
         &mut self,
@@ -138,7 +138,10 @@ impl Cache {
         };
         self.set_untouching(false);
         self.end_tracked(tracked, prepared, request, &outcome, reply);
-        debug_assert!(matches!(outcome, Outcome::Done | Outcome::Cold { .. }), "what has keys is done at once");
+        debug_assert!(
+            matches!(outcome, Outcome::Done | Outcome::Cold { .. } | Outcome::Deferred { .. }),
+            "what has keys is done at once"
+        );
         outcome
     }
 
@@ -173,8 +176,8 @@ impl Cache {
         request: Request<'_>,
         reply: &mut Reply<'_>,
     ) -> Outcome {
-        if self.fetching.is_due()
-            && let Some(outcome) = self.fetch_first(ClientIndex::PROXY, command, prepared, request, reply)
+        if self.fetching.is_gated()
+            && let Some(outcome) = self.fetch_first(ClientIndex::PROXY, prepared, request, reply)
         {
             return outcome;
         }
@@ -248,7 +251,8 @@ impl Cache {
         }
         let needs_session = shape.first_key == 0 || command.spec().flags & flag::KNOWS_CLIENT != 0;
         // Several keys of which one may be on an SSD are no matter for a core that does not know the client.
-        let may_stall = self.fetching.is_on && shape.has_more_keys && request.len() > usize::from(shape.first_key) + 1;
+        let is_many = shape.may_wait || shape.has_more_keys && request.len() > usize::from(shape.first_key) + 1;
+        let may_stall = is_many && (self.fetching.is_on || self.may_name_origin(request.args()));
         if cores.len() == 1 && !needs_session && !may_stall {
             self.begin_away(client, command);
             return Some(Outcome::Away { core: cores.lowest().unwrap_or(home), is_silent: false });

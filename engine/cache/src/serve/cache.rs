@@ -20,8 +20,8 @@ use protocol::Reply;
 use crate::config::{Config, InForce};
 use crate::insight::{Facts, Hot, LatencyMonitor, MemcacheState, Rates, SlowLog, Statistics, Stopwatch, Timing};
 use crate::serve::{
-    Channels, Effect, Effects, Feeding, Fetching, Following, Mark, Membership, Monitors, NearCaches, Newcomer, Pause,
-    Refusal, Saves, Scripts, Shelf, Waits,
+    Channels, Effect, Effects, Feeding, Fetching, Flights, Following, Mark, Membership, Monitors, NearCaches, Newcomer,
+    Pause, Refusal, Saves, Scripts, Shelf, Waits,
 };
 use crate::session::{ClientIndex, ClientOrigin, Clients, Session};
 use crate::time::Now;
@@ -97,6 +97,7 @@ pub struct Cache {
     pub(crate) channels: Channels,
     pub(crate) near: NearCaches,
     pub(crate) fetching: Fetching,
+    pub(crate) flights: Flights,
     pub(crate) scripts: Scripts,
     pub(crate) saves: Saves,
     pub(crate) following: Following,
@@ -164,6 +165,7 @@ impl Cache {
             channels: Channels::default(),
             near: NearCaches::default(),
             fetching: Fetching::default(),
+            flights: Flights::default(),
             scripts: Scripts::new(options.shelf, options.routing.seed.wrapping_add(options.core.index() as u64)),
             saves: options.saves,
             following: options.following,

@@ -76,8 +76,8 @@ impl Cache {
         request: Request<'_>,
         reply: &mut Reply<'_>,
     ) -> Outcome {
-        if self.fetching.is_due()
-            && let Some(outcome) = self.fetch_memcache_first(client, verb, prepared, request)
+        if self.fetching.is_gated()
+            && let Some(outcome) = self.fetch_first(client, prepared, request, reply)
         {
             return outcome;
         }
@@ -125,9 +125,9 @@ impl Cache {
         request: Request<'_>,
         reply: &mut Reply<'_>,
     ) -> Outcome {
-        if self.fetching.is_due()
+        if self.fetching.is_gated()
             && command.shape().is_routed
-            && let Some(outcome) = self.fetch_first(client, command, prepared, request, reply)
+            && let Some(outcome) = self.fetch_first(client, prepared, request, reply)
         {
             return outcome;
         }
@@ -188,6 +188,7 @@ impl Cache {
             Outcome::Job(_) => {}
             Outcome::Away { is_silent: silent, .. }
             | Outcome::Cold { is_silent: silent, .. }
+            | Outcome::Deferred { is_silent: silent, .. }
             | Outcome::Foreign { is_silent: silent, .. } => *silent |= is_silent,
             Outcome::Spread(spread) => {
                 spread.is_silent = is_silent;

@@ -38,6 +38,8 @@ pub(crate) struct Fetching {
     pub is_on: bool,
     /// The command that runs now has fetched what it needs.
     pub is_done: bool,
+    /// 1 for tiers, plus 2 for origins: so `is_gated` is one comparison.
+    sources: u8,
     /// Keys that requests wait for.
     cold: hashbrown::HashSet<u64>,
     /// Some job of this core waits for a key.
@@ -57,6 +59,17 @@ impl Fetching {
         self.is_on & !self.is_done
     }
 
+    /// True if it must look, or pass the gate of origins.
+    #[inline]
+    pub fn is_gated(&self) -> bool {
+        self.sources > u8::from(self.is_done)
+    }
+
+    /// From now on every command passes the gate of origins.
+    pub fn use_origins(&mut self) {
+        self.sources |= 2;
+    }
+
     /// True if requests wait for a key.
     #[inline]
     fn is_cold(&self, key: u64) -> bool {
@@ -71,6 +84,7 @@ impl Cache {
     pub fn set_tiers(&mut self, tiers: Vec<l2::Tier>, patience_us: u64, last_cas: u64) {
         self.shards.set_tiers(tiers, last_cas);
         (self.fetching.is_on, self.fetching.patience_us) = (true, patience_us);
+        self.fetching.sources |= 1;
     }
 
     /// Whether a disk has something of this core's shards; told before shards may move.
@@ -97,6 +111,24 @@ impl Cache {
     /// What has to happen before a command with keys runs; `None` if it can run.
     #[inline(never)]
     pub(crate) fn fetch_first(
+        &mut self,
+        client: ClientIndex,
+        prepared: &Prepared,
+        request: Request<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Option<Outcome> {
+        let from_disk = match prepared.verdict {
+            _ if self.shards.is_showing() => return None,
+            Verdict::Memcache(_) if !prepared.has_key || self.is_stranger(client) => return None,
+            _ if !self.fetching.is_due() => None,
+            Verdict::Run(command) => self.fetch_from_disk(client, command, prepared, request, reply),
+            Verdict::Memcache(verb) => self.fetch_items_from_disk(client, verb, prepared, request),
+            Verdict::Refuse(_) => None,
+        };
+        from_disk.or_else(|| self.pass_gate(client, prepared, request, reply))
+    }
+
+    fn fetch_from_disk(
         &mut self,
         client: ClientIndex,
         command: Command,
@@ -126,17 +158,13 @@ impl Cache {
     }
 
     /// The same for memcached's protocol.
-    #[inline(never)]
-    pub(crate) fn fetch_memcache_first(
+    fn fetch_items_from_disk(
         &mut self,
         client: ClientIndex,
         verb: memcache::Verb,
         prepared: &Prepared,
         request: Request<'_>,
     ) -> Option<Outcome> {
-        if !prepared.has_key || self.is_stranger(client) {
-            return None;
-        }
         let Some(keys) = memcache::keys_of(verb, request) else {
             let bytes = request.get(memcache::key_at(verb))?.bytes();
             let key = Key { keyspace: self.shards.keyspace(memcache::DATABASE), place: prepared.place, bytes };
@@ -151,7 +179,7 @@ impl Cache {
         Some(self.spread_memcache(client, keys.start))
     }
 
-    fn fetching_job(&self, prepared: &Prepared, request: Request<'_>) -> Outcome {
+    pub(super) fn fetching_job(&self, prepared: &Prepared, request: Request<'_>) -> Outcome {
         let here = CoreSet::only(self.shards.core());
         Outcome::Job(Box::new(Job::loan(here, self.shards.moves(), *prepared, request)))
     }
@@ -338,7 +366,7 @@ impl Cache {
 
     /// Hands out the SSD tiers of this core's shards, with their numbers.
     pub fn take_tiers(&mut self) -> Vec<(usize, l2::Tier)> {
-        self.fetching.is_on = false;
+        (self.fetching.is_on, self.flights.is_closed) = (false, true);
         self.shards.take_tiers()
     }
 

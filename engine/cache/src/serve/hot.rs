@@ -104,7 +104,7 @@ impl Cache {
         reply: &Reply<'_>,
     ) {
         let runs_elsewhere = match outcome {
-            Outcome::Away { .. } | Outcome::Cold { .. } | Outcome::Foreign { .. } => true,
+            Outcome::Away { .. } | Outcome::Cold { .. } | Outcome::Deferred { .. } | Outcome::Foreign { .. } => true,
             Outcome::Job(job) => job.held_back().is_some(),
             Outcome::Done | Outcome::Close | Outcome::Spread(_) => false,
         };
@@ -125,7 +125,8 @@ impl Cache {
             | Outcome::Job(_)
             | Outcome::Away { .. }
             | Outcome::Foreign { .. }
-            | Outcome::Cold { .. } => {
+            | Outcome::Cold { .. }
+            | Outcome::Deferred { .. } => {
                 (frame.bytes(request) + frame.args_bytes(args), key_args(prepared.verdict, request))
             }
         };

@@ -16,8 +16,8 @@ use protocol::{Reply, Request, Version};
 
 use crate::insight::Asked;
 use crate::serve::{
-    Acknowledged, Answer, Cache, Effect, Gather, Outcome, Prepared, Question, Refusal, Reload, RemoteReply, Spread,
-    Transcript, Wait,
+    Acknowledged, Answer, Cache, Effect, Everywhere, Flight, Gather, Outcome, Prefetch, Prepared, Question, Refusal,
+    Reload, RemoteReply, Spread, Transcript, Wait,
 };
 use crate::session::{ClientIndex, OwnedRequest, Unblocking, Waiting};
 use crate::spec::Command;
@@ -65,6 +65,8 @@ pub struct Job {
     spread: Option<Spread>,
     /// It begins once nothing is under way, also where one core is all there is.
     pub(crate) awaits_quiet: bool,
+    /// What it waits for from origins.
+    prefetch: Prefetch,
     /// What its slices took so far.
     pub(crate) spent_ns: u64,
     /// Whose command it is, for the statistics; `None` before it has begun.
@@ -106,6 +108,10 @@ enum Kind {
     Reloading(Reload),
     /// Another node of the cluster runs it.
     Remote(RemoteReply),
+    /// The other masters of the cluster run it, too.
+    Everywhere(Everywhere),
+    /// It was held back, and has joined a flight since.
+    Deferred(Prepared, OwnedRequest, Arc<Flight>),
     /// A script that is slow.
     Script,
     /// A command that waits for a key.
@@ -177,6 +183,11 @@ impl Job {
         Kind::Awaiting { wait, fetching_since_us: None }.into()
     }
 
+    /// Waits for the other masters.
+    pub(crate) fn everywhere(everywhere: Everywhere) -> Job {
+        Kind::Everywhere(everywhere).into()
+    }
+
     /// Waits for the reply of a slow script.
     pub(crate) fn script() -> Job {
         Kind::Script.into()
@@ -214,6 +225,8 @@ impl Job {
             | Kind::Saving(_)
             | Kind::Reloading(_)
             | Kind::Remote(_)
+            | Kind::Everywhere(_)
+            | Kind::Deferred(..)
             | Kind::Awaiting { .. }
             | Kind::Script => None,
         }
@@ -232,7 +245,13 @@ impl Job {
     /// True if values that others may have changed since are in its reply, or will be.
     pub fn may_have_read(&self) -> bool {
         match &self.kind {
-            Kind::Postponed(..) | Kind::Wait { .. } | Kind::Saving(_) | Kind::Reloading(_) | Kind::Remote(_) => false,
+            Kind::Postponed(..)
+            | Kind::Wait { .. }
+            | Kind::Saving(_)
+            | Kind::Reloading(_)
+            | Kind::Remote(_)
+            | Kind::Everywhere(_) => false,
+            Kind::Deferred(..) => true,
             Kind::Awaiting { wait, .. } => wait.has_run(),
             Kind::Keys(_) | Kind::Loan { .. } | Kind::Gather(_) | Kind::Transcript(_) | Kind::Script => true,
         }
@@ -258,15 +277,19 @@ impl Job {
             | Kind::Saving(_)
             | Kind::Reloading(_)
             | Kind::Remote(_)
+            | Kind::Everywhere(_)
+            | Kind::Deferred(..)
             | Kind::Awaiting { .. }
             | Kind::Script => None,
         }
     }
 
-    /// True if it waits for an SSD, which answers or is given up soon, or for a script: whoever has ended only his own
-    /// direction still reads.
+    /// True if it waits for an SSD, a database or other masters, which answer or are given up soon, or for a script:
+    /// whoever has ended only his own direction still reads.
     pub fn is_fetching(&self) -> bool {
         self.is_behind_script
+            || self.prefetch.is_waiting()
+            || matches!(self.kind, Kind::Deferred(..) | Kind::Everywhere(_))
             || matches!(
                 self.kind,
                 Kind::Loan { fetching_since_us: Some(_), .. }
@@ -292,7 +315,9 @@ impl Job {
             | Kind::Gather(_)
             | Kind::Saving(_)
             | Kind::Reloading(_)
-            | Kind::Remote(_) => 0,
+            | Kind::Remote(_)
+            | Kind::Everywhere(_)
+            | Kind::Deferred(..) => 0,
             Kind::Wait { .. } | Kind::Awaiting { .. } | Kind::Script => 0,
         }
     }
@@ -309,6 +334,8 @@ impl Job {
             | Kind::Saving(_)
             | Kind::Reloading(_)
             | Kind::Remote(_)
+            | Kind::Everywhere(_)
+            | Kind::Deferred(..)
             | Kind::Awaiting { .. }
             | Kind::Script => 0,
         }
@@ -332,31 +359,19 @@ impl Job {
         self.is_behind_script = cache.is_held_by_script();
         match &mut self.kind {
             Kind::Keys(listing) => listing.run(cache, reply),
+            Kind::Loan { .. } if self.prefetch.is_waiting() => await_flight(cache),
             Kind::Loan { cores, prepared, .. } if !cache.held().contains_all(*cores) => {
                 JobState::Borrows { cores: *cores, is_quiet: cache.needs_quiet(client, prepared) }
             }
             Kind::Loan { .. } if cache.shards.busy() == Busy::Held => JobState::Parked,
-            Kind::Loan { prepared, request, fetching_since_us, .. } => {
-                if request.with(|request| cache.is_overtaken(client, prepared, request)) {
-                    self.kind = Kind::Postponed(*prepared, std::mem::take(request));
-                    return JobState::More;
-                }
-                if request.with(|request| cache.must_fetch_for_job(client, prepared, request, fetching_since_us)) {
-                    return JobState::Parked;
-                }
-                match request.with(|request| cache.run_borrowing(client, prepared, request, reply)) {
-                    Outcome::Done => JobState::Done,
-                    Outcome::Close => JobState::Close,
-                    Outcome::Job(job) => {
-                        // An EXEC that has asked other cores.
-                        *self = Job { is_silent: self.is_silent, ..*job };
-                        JobState::More
-                    }
-                    Outcome::Away { .. } | Outcome::Cold { .. } | Outcome::Spread(_) | Outcome::Foreign { .. } => {
-                        unreachable!("the data that it may need are here")
-                    }
-                }
+            Kind::Loan { .. } => self.run_borrowing(cache, client, reply),
+            Kind::Deferred(.., flight) if !flight.has_landed() || cache.has_busy_data() => await_flight(cache),
+            Kind::Deferred(prepared, request, flight) => {
+                request
+                    .with(|request| cache.answer_deferred(&cache.principal(client), prepared, request, flight, reply));
+                JobState::Done
             }
+            Kind::Everywhere(everywhere) => everywhere.go_on(cache, client, reply),
             Kind::Gather(gather) if !gather.is_complete() => JobState::Asks,
             Kind::Gather(gather) => match gather.finish(cache, reply) {
                 Outcome::Done => JobState::Done,
@@ -365,7 +380,11 @@ impl Job {
                     self.kind = job.kind;
                     JobState::More
                 }
-                Outcome::Away { .. } | Outcome::Cold { .. } | Outcome::Spread(_) | Outcome::Foreign { .. } => {
+                Outcome::Away { .. }
+                | Outcome::Cold { .. }
+                | Outcome::Deferred { .. }
+                | Outcome::Spread(_)
+                | Outcome::Foreign { .. } => {
                     unreachable!("answers lead to no request")
                 }
             },
@@ -400,6 +419,41 @@ impl Job {
 }
 
 impl Job {
+    /// Runs a command whose cores have lent their data, once its keys are in memory.
+    fn run_borrowing(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        let Kind::Loan { prepared, request, fetching_since_us, .. } = &mut self.kind else {
+            unreachable!("the caller has looked")
+        };
+        if request.with(|request| cache.is_overtaken(client, prepared, request)) {
+            self.kind = Kind::Postponed(*prepared, std::mem::take(request));
+            return JobState::More;
+        }
+        if request.with(|request| cache.must_fetch_for_job(client, prepared, request, fetching_since_us)) {
+            return JobState::Parked;
+        }
+        if request.with(|request| cache.must_prefetch(client, prepared, request, &mut self.prefetch)) {
+            // The SSD has not taken this time.
+            *fetching_since_us = None;
+            return JobState::Parked;
+        }
+        match request.with(|request| cache.run_borrowing(client, prepared, request, reply)) {
+            Outcome::Done => JobState::Done,
+            Outcome::Close => JobState::Close,
+            Outcome::Job(job) => {
+                // An EXEC that has asked other cores.
+                *self = Job { is_silent: self.is_silent, ..*job };
+                JobState::More
+            }
+            Outcome::Deferred { flight, .. } => {
+                self.kind = Kind::Deferred(*prepared, std::mem::take(request), cache.flight(flight));
+                JobState::More
+            }
+            Outcome::Away { .. } | Outcome::Cold { .. } | Outcome::Spread(_) | Outcome::Foreign { .. } => {
+                unreachable!("the data that it may need are here")
+            }
+        }
+    }
+
     /// Runs what a pause held back, if none does any more.
     fn try_again(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         let Kind::Postponed(prepared, request) = &mut self.kind else { unreachable!("the caller has looked") };
@@ -411,6 +465,11 @@ impl Job {
             Some(Outcome::Job(job)) => {
                 *self = Job { is_silent: self.is_silent | job.is_silent, ..*job };
                 if self.is_postponed() { JobState::Parked } else { JobState::More }
+            }
+            Some(Outcome::Deferred { flight, is_silent }) => {
+                self.kind = Kind::Deferred(*prepared, std::mem::take(request), cache.flight(flight));
+                self.is_silent = is_silent;
+                JobState::More
             }
             // No loan brings the keys of other nodes here.
             Some(Outcome::Spread(spread)) if cache.is_clustered() => {
@@ -460,6 +519,14 @@ impl Job {
             (*cores, *moves) = (cache.all_cores(), cache.shards.moves());
         }
     }
+}
+
+fn await_flight(cache: &mut Cache) -> JobState {
+    cache.flights.has_jobs = true;
+    if cache.has_busy_data() {
+        cache.wake_at(cache.now.mono_us + LOOK_EVERY_US);
+    }
+    JobState::Parked
 }
 
 fn words_of(request: Request<'_>) -> Vec<Vec<u8>> {

@@ -9,7 +9,7 @@ use item::{KEY_BYTES_MAX, Keyspace, Place};
 use keyspace::CoreId;
 use protocol::Request;
 
-use crate::serve::{Cache, Fault, Job, LONG_REQUEST_MIN, Spread};
+use crate::serve::{Cache, Fault, FlightId, Job, LONG_REQUEST_MIN, Spread};
 use crate::session::{ClientIndex, Session};
 use crate::spec::memcache;
 use crate::spec::{Command, Shown, flag};
@@ -155,6 +155,14 @@ pub enum Outcome {
     Cold {
         /// The name under which it waits.
         key: u64,
+        /// Its client wants no reply.
+        is_silent: bool,
+    },
+    /// Somebody fetches its value: `Cache::answer_deferred` writes the reply once `Cache::read_mail` says so. It has
+    /// taken effect, so nothing has to wait for it.
+    Deferred {
+        /// What it has joined.
+        flight: FlightId,
         /// Its client wants no reply.
         is_silent: bool,
     },

@@ -103,7 +103,9 @@ impl Cache {
         let session = self.clients.get(client);
         let is_bound = session.modes() & (mode::TRANSACTION | mode::NEAR) != 0;
         let is_wanted = if session.is_peer { session.may_relay } else { self.in_force.proxies };
-        if !is_wanted || is_bound || command.spec().flags & LOCAL != 0 {
+        // It would hold up all others on the link.
+        let may_wait = command == Command::Vget && request.len() > 2;
+        if !is_wanted || is_bound || may_wait || command.spec().flags & LOCAL != 0 {
             return None;
         }
         match misplaced {

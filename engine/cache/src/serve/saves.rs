@@ -16,7 +16,7 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use item::{Class, Fields, KEY_BYTES_MAX};
+use item::{Class, Fields, KEY_BYTES_MAX, Marks};
 use keyspace::rdb::{self, Part};
 use keyspace::{Busy, CORES_MAX};
 
@@ -325,8 +325,9 @@ impl Cache {
         while let Some(part) = parts.next().map_err(|fault| format!("{fault} {}", parts.place()))? {
             match part {
                 Part::Database(number) => database = number as usize,
-                Part::Item { key, expires_at_ms, flags, value } => {
-                    let loaded = self.load(database, LoadedItem { key: &key, expires_at_ms, flags, value: &value });
+                Part::Item { key, expires_at_ms, notes, value } => {
+                    let loaded =
+                        self.load(database, LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value });
                     if matches!(loaded, Load::NoRoom | Load::KeyTooLong | Load::ValueTooLong | Load::Unreadable) {
                         return Err(format!("{loaded:?} {}", parts.place()));
                     }
@@ -345,7 +346,7 @@ impl Cache {
 
     /// Stores what a file has of a key whose core's data are here, whatever was there.
     pub fn load(&mut self, database: usize, item: LoadedItem<'_>) -> Load {
-        let LoadedItem { key, expires_at_ms, flags, value } = item;
+        let LoadedItem { key, expires_at_ms, notes, value } = item;
         // A master tells when something has expired.
         let now_ms = if self.is_following() { 0 } else { self.now.unix_ms };
         if key.len() > KEY_BYTES_MAX {
@@ -363,7 +364,9 @@ impl Cache {
             Some(Some(_)) if self.is_host_full() => Load::NoRoom,
             Some(None) => Load::Expired,
             Some(Some((bytes, class))) => {
-                match self.shards.load(database, key, &bytes, Fields { class, flags, ..Fields::until(expires_at_ms) }) {
+                let block = Marks::of_copy(&notes.marks).write(&mut self.scratch);
+                let fields = Fields { class, flags: notes.flags, block, ..Fields::until(expires_at_ms) };
+                match self.shards.load(database, key, &bytes, fields) {
                     true => Load::Stored,
                     false => Load::NoRoom,
                 }
@@ -379,8 +382,8 @@ pub struct LoadedItem<'a> {
     pub key: &'a [u8],
     /// When it goes, in Unix milliseconds.
     pub expires_at_ms: Option<u64>,
-    /// What a memcached client has stored with it.
-    pub flags: u32,
+    /// What only Pinion stores with it.
+    pub notes: &'a rdb::Notes,
     /// As the file has it.
     pub value: &'a [u8],
 }

@@ -99,6 +99,7 @@ impl Cache {
         self.sample_tiers();
         self.sample_changes();
         self.sample_feeding();
+        self.doubt_origins();
         self.shards.maintain_reads();
     }
 

@@ -86,6 +86,9 @@ impl Cache {
             let is_open = |expected: &&Expected| expected.slots.iter().all(|slot| next.is_foreign(*slot));
             next.expected = before.expected.iter().filter(is_open).cloned().collect();
         }
+        if !gained.is_empty() {
+            self.shards.end_leases();
+        }
         // The last master of a slot has given out lower ones.
         self.shards.raise_cas(next.view.epoch() << CAS_BITS);
         clustering.replace(next);

@@ -310,7 +310,8 @@ impl Cache {
     /// Serves those who wait for keys that have changed.
     #[cold]
     pub(crate) fn serve_waits(&mut self) {
-        if self.waits.is_serving || self.pause.is_some() || self.shards.busy() != Busy::No || !self.may_wait() {
+        let is_inside = self.waits.is_serving || self.shards.is_showing();
+        if is_inside || self.pause.is_some() || self.shards.busy() != Busy::No || !self.may_wait() {
             return;
         }
         while self.shards.has_ready_keys() {

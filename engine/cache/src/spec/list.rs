@@ -187,6 +187,11 @@ macro_rules! for_each_command {
             Del => keys::del, DEL;
             Unlink => keys::del, UNLINK;
             Exists => keys::exists, EXISTS;
+            Tag => tags::tag, TAG;
+            Invalidate => tags::invalidate, INVALIDATE;
+            Vget => versions::vget, VGET;
+            Vset => versions::vset, VSET;
+            Vdel => versions::vdel, VDEL;
             Type => keys::type_of, TYPE;
             Touch => keys::touch, TOUCH;
             Rename => moves::rename, RENAME;
@@ -394,6 +399,7 @@ macro_rules! for_each_command {
             PinionExport => slot_moves::export, PINION_EXPORT;
             PinionHoldSlots => slot_moves::hold_slots, PINION_HOLD_SLOTS;
             PinionImport => slot_moves::import, PINION_IMPORT;
+            PinionMark => slot_moves::mark, PINION_MARK;
             PinionMoveSlots => slot_moves::move_slots, PINION_MOVE_SLOTS;
             PinionNodes => pinion::nodes, PINION_NODES;
             PinionPeer => pinion::peer, PINION_PEER;
@@ -401,6 +407,7 @@ macro_rules! for_each_command {
             PinionRebalance => pinion::rebalance, PINION_REBALANCE;
             PinionReleased => slot_moves::released, PINION_RELEASED;
             PinionSetNodes => pinion::set_nodes, PINION_SET_NODES;
+            PinionSlowQueries => origins::slow_queries, PINION_SLOW_QUERIES;
             PinionTrackSlots => slot_moves::track_slots, PINION_TRACK_SLOTS;
             PinionUnsentKeys => slot_moves::unsent_keys, PINION_UNSENT_KEYS;
             PinionHelp => pinion::help, PINION_HELP;

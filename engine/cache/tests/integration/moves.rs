@@ -95,7 +95,7 @@ impl Pair {
                 self.cache(owner.index()).execute_for(&principal, &prepared.for_owner(), request, &mut reply);
             }
             Outcome::Job(mut job) => self.finish(core, &mut job, command, &mut reply),
-            Outcome::Cold { .. } => unreachable!("there is no SSD"),
+            Outcome::Cold { .. } | Outcome::Deferred { .. } => unreachable!("there is no SSD"),
             Outcome::Spread(_) | Outcome::Foreign { .. } => {
                 panic!("{command} is spread, which this rig does not know")
             }

@@ -10,8 +10,9 @@ use super::disk::Disk;
 use super::settings::Settings;
 use super::text::{on_the_wire, render, words};
 use crate::{
-    Cache, CacheOptions, ClientIndex, ClientOrigin, CoreId, CoreSet, Effect, Feeding, Following, Gathering, Job,
-    JobState, Now, Outcome, OwnedRequest, Prepared, Principal, Routing, Saves, ScriptState, Shelf, Spread, shard_count,
+    Cache, CacheOptions, ClientIndex, ClientOrigin, CoreId, CoreSet, Effect, Feeding, FlightId, Following, Gathering,
+    Job, JobState, Now, Outcome, OwnedRequest, Prepared, Principal, Routing, Saves, ScriptState, Shelf, Spread,
+    shard_count,
 };
 
 /// Where a client is.
@@ -28,6 +29,15 @@ pub struct Written {
     pub splices: Vec<Spliced>,
 }
 
+/// A request that has joined a flight.
+struct Deferred {
+    core: CoreId,
+    flight: FlightId,
+    principal: Principal,
+    prepared: Prepared,
+    request: OwnedRequest,
+}
+
 /// Caches of as many cores as it was made with.
 pub struct Node {
     /// By core.
@@ -35,6 +45,8 @@ pub struct Node {
     /// By the number of the client, from 1 in the order in which they connected.
     seats: Vec<Seat>,
     effects: Vec<(CoreId, Effect)>,
+    /// In their order; `None` once they are answered.
+    deferred: Vec<Option<Deferred>>,
     /// SSD tiers under the only core.
     disk: Option<Disk>,
     /// What the client does while its next command waits for the disk.
@@ -70,6 +82,7 @@ impl Node {
             caches: (0..core_count).map(cache).collect(),
             seats: Vec::new(),
             effects: Vec::new(),
+            deferred: Vec::new(),
             disk: None,
             meanwhile: None,
             client: 0,
@@ -266,6 +279,12 @@ impl Node {
                 }
                 Outcome::Done
             }
+            Outcome::Deferred { flight, .. } => {
+                let (core, principal, request) =
+                    (self.seat().core, self.home().principal(index), OwnedRequest::new(request));
+                self.deferred.push(Some(Deferred { core, flight, principal, prepared: *prepared, request }));
+                Outcome::Done
+            }
             Outcome::Spread(spread) => {
                 self.spread(spread, prepared, request, reply);
                 if spread.is_silent {
@@ -372,9 +391,32 @@ impl Node {
             cache.nobody_waits(key);
             self.disk = Some(disk);
         }
+        if let Outcome::Deferred { flight, .. } = outcome {
+            let (principal, prepared, request) = (*principal, *prepared, OwnedRequest::new(request));
+            self.deferred.push(Some(Deferred { core, flight, principal, prepared, request }));
+        }
         if !is_home {
             self.cache(core).end_batch();
         }
+    }
+
+    /// Has a core read its mail. The replies to requests that had joined flights, by their order from 0.
+    #[allow(dead_code, reason = "origins are tested on whole caches")]
+    pub fn read_mail(&mut self, core: CoreId) -> Vec<(usize, Written)> {
+        let (cache, mut landed, mut replies) = (&mut self.caches[core.index()], Vec::new(), Vec::new());
+        cache.read_mail(|flight| landed.push(flight));
+        for flight in landed {
+            for (number, place) in self.deferred.iter_mut().enumerate() {
+                let Some(it) = place.take_if(|it| (it.core, it.flight) == (core, flight.id())) else { continue };
+                let mut written = Written::default();
+                let mut reply = Reply::new(&mut written.bytes, &mut written.splices, Version::Resp2);
+                it.request
+                    .with(|request| cache.answer_deferred(&it.principal, &it.prepared, request, &flight, &mut reply));
+                replies.push((number, written));
+            }
+        }
+        self.carry();
+        replies
     }
 
     /// Runs each key's part where the key is.

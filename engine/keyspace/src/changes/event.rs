@@ -1,6 +1,6 @@
 //! Events: what can happen to keys, and who has caused it.
 
-use item::{Key, Keyspace};
+use item::{Block, Key, Keyspace};
 use l1::{Departure, Put};
 
 use crate::cores::CoreSet;
@@ -47,6 +47,13 @@ pub enum Change<'a> {
         /// The number.
         cas: u64,
     },
+    /// Gives an item other marks. Its value and its CAS number stay.
+    Mark {
+        /// Whose.
+        key: Key<'a>,
+        /// All that it has afterwards.
+        block: Block<'a>,
+    },
     /// Marks the value of an item as edited. OBJECT ENCODING alone can tell.
     MarkEdited {
         /// Whose.
@@ -74,16 +81,24 @@ impl<'a> Change<'a> {
             | Change::Edit { key, .. }
             | Change::Expire { key, .. }
             | Change::Number { key, .. }
+            | Change::Mark { key, .. }
             | Change::MarkEdited { key }
             | Change::Remove { key }
             | Change::Release { key } => key,
         }
     }
 
+    /// True if it stores marks.
+    #[inline]
+    pub fn has_marks(&self) -> bool {
+        matches!(self, Change::Put { put, .. } if !put.fields.block.bytes().is_empty())
+            || matches!(self, Change::Mark { .. })
+    }
+
     /// True if it is a change of value or deadline.
     #[inline]
     pub fn is_visible(&self) -> bool {
-        !matches!(self, Change::Number { .. } | Change::MarkEdited { .. })
+        !matches!(self, Change::Number { .. } | Change::Mark { .. } | Change::MarkEdited { .. })
     }
 }
 
@@ -124,7 +139,7 @@ impl<'a> Event<'a> {
             Event::Changed(Change::Release { .. }) => origin.names.released,
             Event::Expired(_) => "expired",
             Event::Evicted(..) => "evicted",
-            Event::Changed(Change::Number { .. } | Change::MarkEdited { .. }) => return None,
+            Event::Changed(Change::Number { .. } | Change::Mark { .. } | Change::MarkEdited { .. }) => return None,
             Event::Lost(_) | Event::Flushed(_) | Event::Swapped(_) => return None,
         };
         Some(name).filter(|name| !name.is_empty())

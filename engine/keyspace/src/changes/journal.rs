@@ -118,6 +118,11 @@ impl Journal {
         more.for_each(|word| write_word(&mut self.chunk.bytes, word));
     }
 
+    /// Appends a command that only Pinion knows. It makes no transaction of the one before, which Redis would refuse.
+    pub fn push_own(&mut self, words: &[&[u8]]) {
+        write(&mut self.chunk.bytes, words);
+    }
+
     /// Appends a command that a transaction may not have.
     pub fn push_apart(&mut self, first: &[&[u8]], more: &[&[u8]]) {
         begin_request(&mut self.apart, first.len() + more.len());

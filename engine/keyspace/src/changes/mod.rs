@@ -9,6 +9,7 @@
 //!                                      +--> the keys that a move of slots has yet to send
 //!                                      +--> a recorder, with the origin
 //!   about to happen ---------------------> a snapshot, which wants what was there
+//!                                      +--> fences: leases end, versions leave tombstones
 //! ```
 //!
 //! Invariants
@@ -18,7 +19,9 @@
 //!   two cores disagree about the order of two groups.
 //! - While nobody listens an event costs one test of one word.
 
+mod bans;
 mod event;
+mod fences;
 mod journal;
 mod news;
 mod readers;
@@ -29,8 +32,11 @@ mod unsent;
 mod waiters;
 mod watches;
 
+pub use self::bans::tag_of;
 pub use self::event::{Change, Event, Group, Names, Origin};
 pub(crate) use self::event::{packed, unpacked};
+pub(crate) use self::fences::{Fences, version_of};
+pub use self::fences::{Lease, TOMBSTONE_MS};
 pub(crate) use self::journal::Journal;
 pub use self::journal::{Chunk, request};
 pub use self::news::{Interest, Notice, Stale};
@@ -71,6 +77,12 @@ pub(crate) struct Listeners {
     read_keys: usize,
     /// By position of the shard.
     reminders: Vec<Reminders>,
+    /// By position of the shard.
+    pub fences: Vec<Fences>,
+    /// Marks, leases or bans have been used here.
+    pub is_fenced: bool,
+    /// The time of this tick, also while a master's commands run before all deadlines.
+    pub clock_ms: u64,
     /// What is to be told to clients.
     pub news: NewsQueue,
     /// By position of the shard; none without an SSD.
@@ -90,7 +102,8 @@ impl Listeners {
         let waiters = (0..shard_count).map(|_| Waiters::default()).collect();
         let readers = (0..shard_count).map(|_| Readers::default()).collect();
         let reminders = (0..shard_count).map(|_| Reminders::default()).collect();
-        Listeners { watches, waiters, readers, reminders, ..Listeners::default() }
+        let fences = (0..shard_count).map(|_| Fences::default()).collect();
+        Listeners { watches, waiters, readers, reminders, fences, ..Listeners::default() }
     }
 
     /// True if somebody listens.
@@ -103,6 +116,11 @@ impl Listeners {
     #[inline]
     pub fn is_recorded(&self) -> bool {
         self.is_recorded
+    }
+
+    /// From now on the fences hear of every change.
+    pub fn use_fences(&mut self) {
+        self.count += usize::from(!std::mem::replace(&mut self.is_fenced, true));
     }
 
     /// Begins a journal, or ends it.
@@ -200,14 +218,39 @@ impl Listeners {
 
     fn add_news(&mut self, shard: usize, event: &Event<'_>, origin: &Origin) {
         self.news.note(event, origin);
-        let Some(key) = event.key() else { return };
+        if let Some(key) = event.key() {
+            self.outdate(shard, key, origin.client);
+        }
+    }
+
+    /// Tells those who have read a key, and nobody else, not to keep what they got.
+    pub fn forget_readers(&mut self, shard: usize, key: &Key<'_>) {
+        if let Some(readers) = self.take_readers(shard, key) {
+            self.news.stale.push(Stale::Forgotten { key: key.bytes.into(), readers });
+        }
+    }
+
+    /// Tells all clients not to keep anything; `flush` as for `note_for_all`.
+    pub fn outdate_all(&mut self, flush: u64) {
+        self.readers.iter_mut().for_each(Readers::clear);
+        self.news.add_flush(flush);
+        self.recount();
+    }
+
+    fn take_readers(&mut self, shard: usize, key: &Key<'_>) -> Option<Vec<u64>> {
         let readers = if self.readers[shard].len() > 0 { self.readers[shard].take(key) } else { None };
         if readers.is_some() {
             (self.count, self.read_keys) = (self.count - 1, self.read_keys - 1);
         }
+        readers
+    }
+
+    /// Tells clients that keep what they read that the client `by` has changed a key.
+    pub fn outdate(&mut self, shard: usize, key: &Key<'_>, by: u64) {
+        let readers = self.take_readers(shard, key);
         if readers.is_some() || self.news.interest.touches {
             let readers = readers.unwrap_or_default();
-            self.news.stale.push(Stale::Key { key: key.bytes.into(), readers, by: origin.client });
+            self.news.stale.push(Stale::Key { key: key.bytes.into(), readers, by });
         }
     }
 
@@ -221,11 +264,10 @@ impl Listeners {
         }
         if let Event::Flushed(keyspace) = event {
             self.reminders.iter_mut().for_each(|reminders| reminders.clear(*keyspace));
+            self.fences.iter_mut().for_each(|fences| fences.void_all(*keyspace));
         }
         if matches!(event, Event::Flushed(_) | Event::Swapped(_)) {
-            self.readers.iter_mut().for_each(Readers::clear);
-            self.news.add_flush(flush);
-            self.recount();
+            self.outdate_all(flush);
         }
         if let Some(unsent) = &mut self.unsent {
             unsent.note(event);
@@ -267,16 +309,17 @@ impl Listeners {
         [self.read_keys, self.readers.iter().map(|readers| readers.client_count).sum()]
     }
 
-    /// What is noted of clients that have read, of keys on SSDs and for a snapshot or a move, in bytes.
+    /// What is noted of clients that have read, of keys on SSDs, in fences and for a snapshot or a move, in bytes.
     #[inline]
     pub fn reader_bytes(&self) -> usize {
-        if self.read_keys == 0 && self.tiers.is_empty() && self.snapshot.is_none() && self.unsent.is_none() {
+        if !self.are_any() {
             return 0;
         }
         let unsent_bytes = self.unsent.as_ref().map_or(0, |unsent| unsent.held_bytes);
         let copy_bytes = self.snapshot().map_or(0, Snapshot::held_bytes) + unsent_bytes;
         let reminder_bytes = self.reminders.iter().map(|reminders| reminders.held_bytes).sum::<usize>();
-        self.readers.iter().map(|readers| readers.held_bytes).sum::<usize>() + reminder_bytes + copy_bytes
+        let fence_bytes = if self.is_fenced { self.fences.iter().map(Fences::held_bytes).sum() } else { 0 };
+        self.readers.iter().map(|readers| readers.held_bytes).sum::<usize>() + reminder_bytes + copy_bytes + fence_bytes
     }
 
     /// When the first item expires that left memory for an SSD, as far as somebody wants to hear of it.
@@ -365,8 +408,13 @@ impl Listeners {
         let key = Key { keyspace: departure.keyspace, place, bytes: departure.key };
         let event = match departure.cause {
             Cause::Expired => Event::Expired(key),
+            // The SSD must not take it for a new one.
+            Cause::Evicted if self.fences[shard].bans.is_dead(&key, departure.record) => Event::Expired(key),
             Cause::Evicted => Event::Evicted(key, departure),
         };
+        if let Some(version) = version_of(departure.record) {
+            self.fences[shard].bury(&key, version, self.clock_ms);
+        }
         if let Some(snapshot) = &mut self.snapshot
             && departure.cause == Cause::Evicted
         {
@@ -436,6 +484,8 @@ impl Listeners {
         to.waiters.insert(position, waiters);
         to.readers.insert(position, self.readers.remove(from));
         to.reminders.insert(position, self.reminders.remove(from));
+        to.fences.insert(position, self.fences.remove(from));
+        to.is_fenced |= self.is_fenced;
         if !self.tiers.is_empty() {
             to.tiers.insert(position, self.tiers.remove(from));
         }
@@ -452,12 +502,18 @@ impl Listeners {
             self.news.interest.is_any(),
             self.snapshot.is_some(),
             self.unsent.is_some(),
+            self.is_fenced,
             is_copied,
         ];
         let others = others.map(usize::from).iter().sum::<usize>();
         self.count = self.watched_keys() + awaited_keys + self.read_keys + self.tiers.len() + others;
         self.is_recorded = is_copied || self.recorder.is_some() || self.news.interest.is_in_origins();
     }
+}
+
+/// What stands for a key in tables: two with the same are one in 2^64 pairs.
+fn id_of(key: &Key<'_>) -> u64 {
+    l2::id_of(key.keyspace.0, key.place.hash)
 }
 
 /// The database that a keyspace is.

@@ -3,7 +3,7 @@
 //! A command is said by what it has done: INCR as SET, SPOP as SREM, BLMOVE as RPOP and LPUSH. What there is no
 //! command for is said by several.
 
-use item::{Class, Fields};
+use item::{Block, Class, Fields};
 use l1::{Item, Value};
 
 use super::journal::{Digits, Journal};
@@ -42,6 +42,7 @@ pub(super) fn change(journal: &mut Journal, change: &Change<'_>, names: Names, i
             journal.push(&[b"PEXPIREAT", key, Digits::default().of(*at_ms)]);
         }
         Change::Expire { at_ms: None, .. } => journal.push(&[b"PERSIST", key]),
+        Change::Mark { block, .. } => journal.push_own(&[b"PINION", b"MARK", key, block.bytes()]),
         Change::Remove { .. } => remove(journal, key),
         // Whoever has put its value elsewhere has said so.
         Change::Release { .. } | Change::Number { .. } | Change::MarkEdited { .. } => {}
@@ -55,7 +56,19 @@ pub(super) fn remove(journal: &mut Journal, key: &[u8]) {
 
 /// All that a key has, instead of whatever was there.
 pub(super) fn whole(journal: &mut Journal, key: &[u8], item: Option<&Item<'_>>) {
-    let Some(item) = item else { return };
+    if let Some(item) = item {
+        collection(journal, key, item);
+        marks(journal, key, item.record.block());
+    }
+}
+
+fn marks(journal: &mut Journal, key: &[u8], block: Block<'_>) {
+    if block != Block::EMPTY {
+        journal.push_own(&[b"PINION", b"MARK", key, block.bytes()]);
+    }
+}
+
+fn collection(journal: &mut Journal, key: &[u8], item: &Item<'_>) {
     let deadline_ms = item.record.expires_at_ms();
     if let Some(fields) = Elements::of(item, Type::Hash).filter(|fields| has_deadlines(*fields)) {
         // No form of it is known to all versions.
@@ -86,13 +99,14 @@ pub(super) fn arrived(journal: &mut Journal, key: &[u8], item: &Item<'_>) {
 }
 
 fn string(journal: &mut Journal, key: &[u8], value: &[u8], fields: Fields<'_>) {
-    if fields.flags != 0 && journal.tells_flags {
+    let block = Some(fields.block.bytes()).filter(|block| !block.is_empty());
+    if (fields.flags != 0 || block.is_some()) && journal.tells_flags {
         // Clients of memcached tell by them how to read the value, and no command of Redis has them.
         let (mut payload, mut at, mut flags) =
             (std::mem::take(&mut journal.scratch), Digits::default(), Digits::default());
         rdb::dump_string(value, &mut payload);
         let (at, flags) = (at.of(fields.expires_at_ms.unwrap_or(0)), flags.of(fields.flags.into()));
-        journal.push(&[b"PINION", b"IMPORT", key, at, flags, &payload]);
+        journal.push_all(&[b"PINION", b"IMPORT", key, at, flags, &payload], block.into_iter());
         payload.clear();
         payload.shrink_to(SCRATCH_BYTES_MAX);
         return journal.scratch = payload;
@@ -101,6 +115,7 @@ fn string(journal: &mut Journal, key: &[u8], value: &[u8], fields: Fields<'_>) {
         None => journal.push(&[b"SET", key, value]),
         Some(at_ms) => journal.push(&[b"SET", key, value, b"PXAT", Digits::default().of(at_ms)]),
     }
+    marks(journal, key, fields.block);
 }
 
 fn has_deadlines(fields: Elements<'_>) -> bool {

@@ -19,6 +19,7 @@ use hashbrown::HashTable;
 use item::{Key, Keyspace};
 use l1::{Item, Stored, cursor_of};
 
+use super::bans::Bans;
 use crate::rdb;
 use crate::route::{DATABASE_COUNT, SLOT_COUNT};
 
@@ -37,6 +38,8 @@ pub(crate) struct Snapshot {
     pub number: u64,
     /// Where the walk goes on.
     pub at: At,
+    /// By position of the shard: what had ended at its moment and was still in memory.
+    pub bans: Vec<Bans>,
     /// Its moment, in Unix milliseconds.
     moment_ms: u64,
     /// The database that each keyspace was then.
@@ -71,6 +74,7 @@ impl Snapshot {
         Snapshot {
             number,
             at: At::default(),
+            bans: Vec::new(),
             moment_ms,
             databases,
             settled: (0..usize::from(SLOT_COUNT) / SLOTS_PER_TABLE).map(|_| HashTable::new()).collect(),
@@ -96,14 +100,14 @@ impl Snapshot {
             && self.settle(key)
             && let Some(item) = item
         {
-            self.write(key, item.record, item.value);
+            self.write(shard, key, item.record, item.value);
         }
     }
 
     /// The walk meets an item.
-    pub fn visit(&mut self, key: &Key<'_>, item: &Item<'_>) {
+    pub fn visit(&mut self, shard: usize, key: &Key<'_>, item: &Item<'_>) {
         if !self.is_settled(key) {
-            self.write(key, item.record, item.value);
+            self.write(shard, key, item.record, item.value);
         }
     }
 
@@ -121,7 +125,7 @@ impl Snapshot {
     pub fn rescued(&mut self, shard: usize, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>) {
         let was_ahead = self.flushed[usize::from(key.keyspace.0)].is_some_and(|flushed| at(shard, key) >= flushed);
         if was_ahead && !self.is_settled(key) {
-            self.write(key, record, value);
+            self.write(shard, key, record, value);
         }
     }
 
@@ -148,9 +152,9 @@ impl Snapshot {
         is_new
     }
 
-    fn write(&mut self, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>) {
-        let (class, expires_at_ms) = (record.kind().class(), record.expires_at_ms());
-        if expires_at_ms.is_some_and(|at_ms| at_ms <= self.moment_ms) {
+    fn write(&mut self, shard: usize, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>) {
+        let is_banned = self.bans.get(shard).is_some_and(|bans| bans.is_dead(key, record));
+        if is_banned || record.expires_at_ms().is_some_and(|at_ms| at_ms <= self.moment_ms) {
             return;
         }
         let database = self.databases[usize::from(key.keyspace.0)];
@@ -158,9 +162,7 @@ impl Snapshot {
             rdb::write_database(database, &mut self.open);
             self.database = Some(database);
         }
-        if let Some(value) =
-            rdb::write_item(key.bytes, (expires_at_ms, record.flags()), (class, value), self.moment_ms, &mut self.open)
-        {
+        if let Some(value) = rdb::write_item(key.bytes, record.fields(), value, self.moment_ms, &mut self.open) {
             self.cut();
             self.piece_bytes += value.len();
             self.pieces.push(value);

@@ -24,6 +24,8 @@ pub(crate) struct Unsent {
     pub moves: u64,
     /// More has changed than the keys here.
     pub is_void: bool,
+    /// A ban may have ended items that were sent.
+    pub has_bans: bool,
     pub held_bytes: usize,
     changed: BTreeSet<Box<[u8]>>,
     taken_last: Box<[u8]>,

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use crc::{Digest, Table};
-use item::Class;
+use item::{Class, Fields};
 use l1::Stored;
 
 use super::payload::CRC;
@@ -20,6 +20,17 @@ const VERSION: &str = "0010";
 
 /// The note that has memcached's flags of the next key. Redis passes over notes that it does not know.
 pub(super) const FLAGS_NOTE: &[u8] = b"mc-flags";
+/// The note that has its marks.
+pub(super) const MARKS_NOTE: &[u8] = b"pinion-marks";
+
+/// What notes say of a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Notes {
+    /// What a memcached client has stored with it.
+    pub flags: u32,
+    /// The block of its marks.
+    pub marks: Vec<u8>,
+}
 
 /// Appends what comes first: the head, and notes by name.
 pub fn write_head(notes: &[(&str, &str)], into: &mut Vec<u8>) {
@@ -42,8 +53,8 @@ pub fn write_database(number: usize, into: &mut Vec<u8>) {
 /// appended: its bytes come next. Nothing is appended if nothing is left of the value.
 pub fn write_item(
     key: &[u8],
-    (expires_at_ms, flags): (Option<u64>, u32),
-    (class, value): (Class, Stored<'_>),
+    Fields { class, expires_at_ms, flags, block, .. }: Fields<'_>,
+    value: Stored<'_>,
     now_ms: u64,
     into: &mut Vec<u8>,
 ) -> Option<Bytes> {
@@ -52,6 +63,11 @@ pub fn write_item(
         into.push(opcode::NOTE);
         writer::string(into, FLAGS_NOTE);
         writer::string(into, flags.to_string().as_bytes());
+    }
+    if !block.bytes().is_empty() {
+        into.push(opcode::NOTE);
+        writer::string(into, MARKS_NOTE);
+        writer::string(into, block.bytes());
     }
     if let Some(at_ms) = expires_at_ms {
         into.push(opcode::DEADLINE_MS);

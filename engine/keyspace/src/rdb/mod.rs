@@ -23,7 +23,7 @@ mod writer;
 mod ziplist;
 mod zipmap;
 
-pub use self::file::{Check, write_database, write_head, write_item};
+pub use self::file::{Check, Notes, write_database, write_head, write_item};
 pub use self::library::{LIBRARY_VERSION, read_libraries, write_library};
 pub use self::parts::{FileFault, Part, Parts};
 pub use self::payload::{seal, unseal};

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::io::{self, Read};
 
-use super::file::{Check, FLAGS_NOTE};
+use super::file::{Check, FLAGS_NOTE, MARKS_NOTE, Notes};
 use super::reader::Reader;
 use super::{kind, opcode, special};
 
@@ -26,8 +26,8 @@ pub enum Part {
         key: Vec<u8>,
         /// When it goes, in Unix milliseconds.
         expires_at_ms: Option<u64>,
-        /// What a memcached client has stored with it.
-        flags: u32,
+        /// What only Pinion stores with it.
+        notes: Notes,
         /// Its type and content.
         value: Vec<u8>,
     },
@@ -157,7 +157,7 @@ impl<R: Read> Parts<R> {
     /// See `FileFault`; `place` tells where. Nothing can be read after that.
     #[allow(clippy::should_implement_trait, reason = "a fault ends it, so it is no iterator")]
     pub fn next(&mut self) -> Result<Option<Part>, FileFault> {
-        let (mut expires_at_ms, mut flags) = (None, 0);
+        let (mut expires_at_ms, mut notes) = (None, Notes::default());
         self.key.clear();
         self.begin = self.position();
         loop {
@@ -183,7 +183,8 @@ impl<R: Read> Parts<R> {
                     let text = std::str::from_utf8(&value).unwrap_or_default();
                     match &name[..] {
                         b"repl-stream-db" => self.stream_database = text.parse().unwrap_or(0),
-                        FLAGS_NOTE => flags = text.parse().unwrap_or(0),
+                        FLAGS_NOTE => notes.flags = text.parse().unwrap_or(0),
+                        MARKS_NOTE => notes.marks = value,
                         _ => {}
                     }
                 }
@@ -209,12 +210,12 @@ impl<R: Read> Parts<R> {
                     self.input.module_value()?;
                     return Ok(Some(Part::Module { key: None, name }));
                 }
-                _ => return self.item(mark, expires_at_ms, flags).map(Some),
+                _ => return self.item(mark, expires_at_ms, notes).map(Some),
             }
         }
     }
 
-    fn item(&mut self, mark: u8, expires_at_ms: Option<u64>, flags: u32) -> Result<Part, FileFault> {
+    fn item(&mut self, mark: u8, expires_at_ms: Option<u64>, notes: Notes) -> Result<Part, FileFault> {
         if mark > kind::LAST {
             return Err(FileFault::Unknown(mark));
         }
@@ -228,7 +229,7 @@ impl<R: Read> Parts<R> {
         let kind = if mark == kind::HASH_2 && !self.is_valkey { kind::HASH_METADATA_EARLY } else { mark };
         self.input.keep(&[kind]);
         self.input.content(kind)?;
-        Ok(Part::Item { key: self.key.clone(), expires_at_ms, flags, value: self.input.take_kept() })
+        Ok(Part::Item { key: self.key.clone(), expires_at_ms, notes, value: self.input.take_kept() })
     }
 
     fn check_end(&mut self) -> Result<(), FileFault> {

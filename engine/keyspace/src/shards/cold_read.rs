@@ -4,13 +4,55 @@
 //! then it is gone. What was read so lately stays.
 
 use bytes::Bytes;
-use item::{Key, Record};
+use item::{Class, Draft, Fields, Key, Record};
 use l1::{Item, Stored};
+
+use crate::values;
+
+/// Up to this length a value lies in the record of a copy.
+const COPIED_BYTES_MAX: usize = 4096;
+
+/// An item apart from any shard, for requests that are answered later than they ran.
+#[derive(Clone, Debug)]
+pub struct ItemCopy {
+    record: Vec<u8>,
+    /// If the record only names it.
+    value: Option<Bytes>,
+}
+
+impl ItemCopy {
+    /// The item that a key would have with this value and these fields.
+    pub fn new(key: &Key<'_>, value: Stored<'_>, fields: Fields<'_>) -> ItemCopy {
+        let large = match value {
+            Stored::Object(object) => {
+                let mut written = Vec::new();
+                values::write_down(object, &mut written, usize::MAX);
+                Some(written.into())
+            }
+            _ if value.bytes().len() <= COPIED_BYTES_MAX && fields.class != Class::Object => None,
+            Stored::Inline(bytes) => Some(Bytes::copy_from_slice(bytes)),
+            Stored::Large(bytes) => Some(bytes.clone()),
+        };
+        let inline = if large.is_some() { &[] } else { value.bytes() };
+        let draft = Draft { key: *key, is_elsewhere: large.is_some(), value: inline, fields };
+        let mut record = vec![0; draft.bytes().next_multiple_of(8)];
+        draft.encode(&mut record).expect("the longest key fits a record with a short value");
+        ItemCopy { record, value: large }
+    }
+
+    /// It, to read.
+    pub fn item(&self) -> Item<'_> {
+        let record = Record::parse(&self.record).expect("it was written as a record");
+        Item { value: self.value.as_ref().map_or(Stored::Inline(record.value()), Stored::Large), record, frequency: 0 }
+    }
+}
 
 /// A copy of an item that the SSD has.
 #[derive(Debug, Default)]
 pub(super) struct ColdRead {
     pub is_here: bool,
+    /// It is an [`ItemCopy`], or stands for a missing item.
+    pub is_shown: bool,
     key: u64,
     pub record: Vec<u8>,
     /// If the record only names it.
@@ -24,6 +66,17 @@ impl ColdRead {
         self.record.clear();
         self.record.extend_from_slice(item.record.bytes());
         self.value = item.value.map(Bytes::copy_from_slice);
+    }
+
+    /// Takes in the answer to a request that ran earlier: it has not expired for that one.
+    pub fn show(&mut self, key: &Key<'_>, copy: Option<&ItemCopy>, now_ms: u64) {
+        (self.is_here, self.is_shown, self.key) = (true, true, l2::id_of(key.keyspace.0, key.place.hash));
+        self.record.clear();
+        self.record.extend_from_slice(copy.map_or(&[], |copy| &copy.record));
+        self.value = copy.and_then(|copy| copy.value.clone());
+        if copy.is_some_and(|copy| !copy.item().is_alive(now_ms)) {
+            Record::set_deadline(&mut self.record, now_ms + 1);
+        }
     }
 
     /// It, if it is what somebody looks for.

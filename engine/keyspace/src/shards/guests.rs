@@ -95,6 +95,12 @@ impl Shards {
         debug_assert!(!self.held().contains(shards.core));
         // Whatever is due at this core's time happens before its commands, on all that they see.
         shards.now_ms = self.now_ms;
+        shards.listeners.clock_ms = self.listeners.clock_ms;
+        self.has_bans |= shards.has_bans;
+        if self.has_bans {
+            // Its upkeep takes that back.
+            self.use_fences();
+        }
         shards.flush_if_due();
         self.guests.push(Guest { core: shards.core, shards });
     }

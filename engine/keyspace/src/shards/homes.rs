@@ -225,6 +225,7 @@ impl Shards {
         to.shards.insert(position, shard);
         self.listeners.hand_over(from, &mut to.listeners, position);
         to.last_cas = to.last_cas.max(self.last_cas);
+        to.has_bans |= self.has_bans;
     }
 
     /// Notes that a shard is `core`'s now.
@@ -243,6 +244,7 @@ impl Shards {
     /// Sets this core's part of a limit on all cores together: a little for each, the rest by the number of shards.
     pub fn set_limit(&mut self, total_bytes: u64) {
         self.limit_bytes = total_bytes;
+        self.size_fences();
         let even_bytes = total_bytes / self.core_count as u64;
         let kept_bytes = even_bytes / KEPT_DIVISOR;
         let divided_bytes = total_bytes - kept_bytes * self.core_count as u64;

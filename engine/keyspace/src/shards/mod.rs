@@ -11,8 +11,10 @@
 //! - All who listen hear of every change, wherever the shard is (`crate::changes`).
 //! - Each database is one keyspace at any time, and no two databases share one.
 
+mod bans;
 mod cold_read;
 mod collections;
+mod fences;
 mod guests;
 mod homes;
 mod journal;
@@ -31,6 +33,7 @@ use bytes::Bytes;
 use item::{Block, Fields, Key, Keyspace, Place};
 use l1::{Budget, Footprint, Item, LagHistogram, Memory, MemoryOptions, NoRoom, Put, Stored, Value};
 
+pub use self::cold_read::ItemCopy;
 use self::cold_read::{ColdRead, Doorkeeper};
 use self::guests::Guest;
 pub use self::guests::{BorrowedUse, Lendable};
@@ -39,7 +42,7 @@ pub use self::homes::{MoveError, ShardFigures, first_owner};
 pub use self::room::Needs;
 use self::shard::Shard;
 pub use self::tiers::{Arrival, ReadOutcome, Spilling, TierReport};
-use crate::changes::{Change, Event, Group, Listeners, Names, Origin, Recorder};
+use crate::changes::{Change, Event, Fences, Group, Listeners, Names, Origin, Recorder};
 use crate::cores::CoreId;
 use crate::random::Random;
 use crate::route::{self, DATABASE_COUNT, Routing, SLOT_COUNT, SlotMap};
@@ -59,6 +62,10 @@ pub struct Shards {
     /// An item that reads find although it is not in memory.
     cold_read: ColdRead,
     doorkeeper: Doorkeeper,
+    /// Items that a ban has ended may be in memory, here or with a guest.
+    has_bans: bool,
+    /// A block in the making. Kept for its allocation.
+    block: Vec<u8>,
     /// Items that came back from an SSD and found no room.
     homeless: u64,
     /// Borrowed for the command that runs.
@@ -131,7 +138,7 @@ impl Shards {
         assert!((1..=usize::from(SLOT_COUNT)).contains(&count), "a shard owns at least one slot");
         assert!(core < core_count && core_count <= count, "each core has a shard");
         let shards = homes::first_shards(count, core, core_count, routing);
-        Ok(Shards {
+        let mut shards = Shards {
             core: CoreId(core as u16),
             core_count,
             homes: homes::first_homes(count, core_count),
@@ -140,6 +147,8 @@ impl Shards {
             shards,
             cold_read: ColdRead::default(),
             doorkeeper: Doorkeeper::idle(),
+            has_bans: false,
+            block: Vec::new(),
             homeless: 0,
             guests: Vec::new(),
             borrowed_uses: Vec::new(),
@@ -160,13 +169,15 @@ impl Shards {
             is_grouped: false,
             groups: 0,
             is_transfer: false,
-        })
+        };
+        shards.size_fences();
+        Ok(shards)
     }
 
     /// Until the next call, this is the time, here and where guests come from.
     #[inline]
     pub fn begin_tick(&mut self, now_ms: u64) {
-        self.now_ms = now_ms;
+        (self.now_ms, self.listeners.clock_ms) = (now_ms, now_ms);
         if self.flush_at_ms.is_some() | self.is_recorded() | !self.guests.is_empty() {
             self.begin_tick_specially();
         }
@@ -243,6 +254,7 @@ impl Shards {
     /// Has another server say what becomes of the data, here and where guests come from, or no longer: meanwhile
     /// nothing expires by itself.
     pub fn set_follows(&mut self, follows: bool) {
+        self.end_leases();
         self.on_held(|shards| {
             shards.follows = follows;
             shards.memory.keep_expired(follows);
@@ -297,6 +309,12 @@ impl Shards {
     #[inline]
     pub fn place(&self, key: &[u8]) -> Place {
         self.routing.place(key)
+    }
+
+    /// A key with its place.
+    #[inline]
+    pub fn key_of<'k>(&self, keyspace: Keyspace, bytes: &'k [u8]) -> Key<'k> {
+        Key { keyspace, place: self.place(bytes), bytes }
     }
 
     /// The position of a key's slot.
@@ -359,8 +377,8 @@ impl Shards {
     /// The item of `key`; this counts as a use.
     #[inline]
     pub fn get(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
-        if self.has_cold_read() {
-            return self.cold_read(key);
+        if self.has_cold_read() | self.has_bans {
+            return self.get_specially(key);
         }
         let now_ms = self.now_ms;
         self.shard_mut(key.place.slot).get(key, now_ms)
@@ -369,15 +387,15 @@ impl Shards {
     /// The item of `key`, without counting a use.
     #[inline]
     pub fn peek(&self, key: &Key<'_>) -> Option<Item<'_>> {
-        if self.has_cold_read() {
-            return self.cold_read(key);
+        if self.has_cold_read() | self.has_bans {
+            return self.peek_specially(key);
         }
         self.shard(key.place.slot).peek(key, self.now_ms)
     }
 
     /// What an item takes; `None` if there is none. Counts no use.
     pub fn footprint(&self, key: &Key<'_>) -> Option<Footprint> {
-        self.shard(key.place.slot).store().footprint(key, self.now_ms)
+        self.shard(key.place.slot).store().footprint(key, self.now_ms).filter(|_| self.is_unbanned(key))
     }
 
     /// Whether a command changed a part of an item's value since it was stored as a whole.
@@ -387,14 +405,17 @@ impl Shards {
 
     /// Seconds for which an item was certainly not used.
     pub fn idle_s(&self, key: &Key<'_>) -> Option<u64> {
-        self.shard(key.place.slot).store().idle_s(key, self.now_ms)
+        self.shard(key.place.slot).store().idle_s(key, self.now_ms).filter(|_| self.is_unbanned(key))
     }
 
     /// Applies a change; true if an item changed.
     #[inline]
     pub fn commit(&mut self, change: Change<'_>) -> Result<bool, NoRoom> {
         let grown_bytes = match &change {
-            Change::Put { key, put } => RECORD_BYTES + key.bytes.len() + put.value.len(),
+            Change::Put { key, put } => {
+                RECORD_BYTES + key.bytes.len() + put.value.len() + put.fields.block.bytes().len()
+            }
+            Change::Mark { key, block } => RECORD_BYTES + key.bytes.len() + block.bytes().len(),
             Change::Expire { key, .. } | Change::Number { key, .. } => RECORD_BYTES + key.bytes.len(),
             Change::Edit { edit, .. } if edit.has_room => 0,
             Change::Edit { edit, .. } => edit.grown_bytes(),
@@ -459,8 +480,9 @@ impl Shards {
         let slot = change.key().place.slot;
         let holder = self.holder_mut(slot);
         let shard = holder.index_of(slot);
-        if holder.listeners.are_any() {
-            return self.apply_heard(change);
+        if holder.listeners.are_any() || change.has_marks() {
+            let is_fenced = holder.listeners.is_fenced || change.has_marks();
+            return if is_fenced { self.apply_fenced(change) } else { self.apply_heard(change) };
         }
         let result = holder.shards[shard].commit(&mut holder.memory, change);
         if result.is_err() { holder.commit_again(shard, change) } else { result }
@@ -473,7 +495,7 @@ impl Shards {
         let is_transfer = std::mem::take(&mut self.is_transfer);
         let holder = self.holder_mut(key.place.slot);
         let shard = holder.index_of(key.place.slot);
-        if change.is_visible() && holder.snapshot().is_some() {
+        if holder.snapshot().is_some() && (change.is_visible() || change.has_marks()) {
             holder.keep_for_snapshot(shard, key);
         }
         let was_alive = holder.shards[shard].store().peek(key, 0).map(|item| item.is_alive(now_ms));
@@ -531,6 +553,7 @@ impl Shards {
 
     /// Exchanges two databases, here and where guests come from. Clients stay where they are.
     pub fn swap(&mut self, [a, b]: [usize; 2]) {
+        self.end_leases();
         let (origin, flush) = (self.origin, self.next_flush());
         self.on_held(|shards| {
             shards.listeners.swap_waiters([shards.databases[a], shards.databases[b]]);
@@ -554,6 +577,7 @@ impl Shards {
     /// Empties all databases, here and where guests come from.
     pub fn clear_all(&mut self) {
         (0..DATABASE_COUNT).for_each(|database| self.clear_silently(database));
+        self.on_held(|shards| shards.listeners.fences.iter_mut().for_each(Fences::forget_versions));
         self.journal_command(&[b"FLUSHALL"]);
     }
 
@@ -602,6 +626,7 @@ impl Shards {
         if self.listeners.next_reminder_ms().is_some_and(|next_ms| next_ms <= now_ms) {
             self.tell_expired_below(now_ms);
         }
+        more |= self.listeners.is_fenced && self.maintain_fences();
         self.purge(now_ms) | more
     }
 
@@ -622,7 +647,7 @@ impl Shards {
 
     /// The CAS number of an item, if it has one.
     pub fn cas(&self, key: &Key<'_>) -> Option<u64> {
-        self.shard(key.place.slot).store().cas(key, self.now_ms)
+        self.shard(key.place.slot).store().cas(key, self.now_ms).filter(|_| self.is_unbanned(key))
     }
 
     /// A CAS number that no item of this slot's core had before, wherever it was then.
@@ -675,7 +700,9 @@ impl Shards {
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let next_ms = self.shards.iter().filter_map(|shard| shard.store().next_deadline_ms()).min();
         let next_ms = next_ms.into_iter().chain(self.listeners.next_reminder_ms()).min();
-        next_ms.filter(|&next_ms| self.expiry_stopped_at_ms.is_none_or(|stopped_ms| next_ms <= stopped_ms))
+        let next_ms =
+            next_ms.filter(|&next_ms| self.expiry_stopped_at_ms.is_none_or(|stopped_ms| next_ms <= stopped_ms));
+        if self.listeners.is_fenced { next_ms.into_iter().chain(self.next_fence_ms()).min() } else { next_ms }
     }
 
     /// From deadlines to the removals by upkeep, over all shards.

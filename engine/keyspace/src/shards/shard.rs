@@ -47,6 +47,7 @@ impl Shard {
             Change::Edit { key, edit } => self.edit(memory, key, edit)?,
             Change::Write { key, at, bytes } => self.store.write_in_place(memory, key, *at, bytes)?,
             Change::Expire { key, at_ms } => self.store.set_expiry(memory, key, *at_ms)?,
+            Change::Mark { key, block } => self.store.set_block(memory, key, *block)?,
             // Neither is a change that Redis would count.
             Change::Number { key, cas } => return self.store.set_cas(memory, key, *cas),
             Change::MarkEdited { key } => return Ok(self.store.mark_edited(key)),

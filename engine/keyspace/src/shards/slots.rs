@@ -73,7 +73,12 @@ impl Shards {
                 cursor = if next == 0 { end } else { next.min(end) };
             }
         }
+        if unsent.has_bans && keys.len() < count {
+            // The other node must not wait for the sweep.
+            unsent.positions.clone().into_iter().for_each(|position| self.sweep_slot(keyspace, position));
+        }
         let unsent = self.listeners.unsent.as_mut()?;
+        unsent.has_bans &= keys.len() >= count;
         unsent.cursor = cursor;
         keys.extend(unsent.take_changed(count.saturating_sub(keys.len())));
         Some(keys)

@@ -31,7 +31,10 @@ impl Shards {
         self.on_held(|shards| {
             shards.end_snapshot();
             shards.shards.iter_mut().for_each(|shard| shard.store.begin_rescue());
-            let snapshot = Snapshot::new(number, now_ms, &shards.databases);
+            let mut snapshot = Snapshot::new(number, now_ms, &shards.databases);
+            if shards.has_bans {
+                snapshot.bans = shards.listeners.fences.iter().map(|fences| fences.bans.clone()).collect();
+            }
             shards.listeners.set_snapshot(Some(snapshot));
         });
         if let Some(snapshot) = self.listeners.snapshot_mut() {
@@ -64,7 +67,7 @@ impl Shards {
             if !snapshot.is_flushed(keyspace) && store.len(keyspace) > 0 {
                 next = store.scan(keyspace, at.cursor, left.min(step), |bytes, item| {
                     visited += 1;
-                    snapshot.visit(&Key { keyspace, place: routing.place(bytes), bytes }, item);
+                    snapshot.visit(at.shard, &Key { keyspace, place: routing.place(bytes), bytes }, item);
                 });
             }
             // Empty slots cost time, too.

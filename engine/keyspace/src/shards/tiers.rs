@@ -14,7 +14,7 @@ use item::{Class, Fields, Key, Keyspace, Place, Record};
 use l1::{Item, Put, Value};
 use l2::{DiskOp, Fetched, LookUp, ReadId, Refusal, Tier, WriteId};
 
-use super::cold_read::{ColdRead, Doorkeeper};
+use super::cold_read::{ColdRead, Doorkeeper, ItemCopy};
 use super::{RECORD_BYTES, Shards};
 use crate::changes::{self, Event, Origin};
 use crate::route::DATABASE_COUNT;
@@ -159,7 +159,18 @@ impl Shards {
     /// Drops the cold read.
     #[inline]
     pub fn drop_cold_read(&mut self) {
-        self.cold_read.is_here = false;
+        (self.cold_read.is_here, self.cold_read.is_shown) = (false, false);
+    }
+
+    /// Until `drop_cold_read`, reads find this copy of their key and nothing else, wherever the key lives.
+    pub fn show(&mut self, key: &Key<'_>, copy: Option<&ItemCopy>) {
+        self.use_fences();
+        self.cold_read.show(key, copy, self.now_ms);
+    }
+
+    /// True from `show` to `drop_cold_read`.
+    pub fn is_showing(&self) -> bool {
+        self.cold_read.is_shown
     }
 
     /// True if there is a cold read: its item is nowhere else in memory.
@@ -213,6 +224,9 @@ impl Shards {
             result = self.shards[shard].put(&mut self.memory, key, &put);
         }
         self.memory.set_promised(false);
+        if self.has_bans || !fields.block.bytes().is_empty() {
+            self.note_arrival(shard, key);
+        }
         result.is_ok()
     }
 
@@ -220,15 +234,17 @@ impl Shards {
     /// there are no more; a replica offers none, since it begins with a copy.
     pub fn spill(&mut self, at: &mut Spilling) -> bool {
         let Shards { shards, listeners, routing, now_ms, follows, .. } = self;
-        let tiers = &mut listeners.tiers;
+        let (tiers, fences) = (&mut listeners.tiers, &listeners.fences);
         if at.round > 1 || tiers.is_empty() || *follows {
             return false;
         }
         let mut is_refused = false;
         let next =
             shards[at.shard].store().visit(item::Keyspace(at.keyspace), at.cursor, SPILLED_AT_ONCE, |departure| {
-                if departure.was_used == (at.round == 0) {
-                    let hash = routing.place(departure.key).hash;
+                let key =
+                    Key { keyspace: departure.keyspace, place: routing.place(departure.key), bytes: departure.key };
+                if departure.was_used == (at.round == 0) && !fences[at.shard].bans.is_dead(&key, departure.record) {
+                    let hash = key.place.hash;
                     let refusal = changes::offer(&mut tiers[at.shard], hash, departure, *now_ms);
                     is_refused |= matches!(refusal, Err(Refusal::Busy | Refusal::NoRegion));
                 }

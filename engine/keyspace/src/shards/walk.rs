@@ -29,7 +29,7 @@ impl Shards {
     /// Visits at most `count` keys of a slot, but for those that have expired.
     pub fn scan_slot(&self, keyspace: Keyspace, slot: u16, count: usize, mut each: impl FnMut(&[u8])) {
         self.shard(slot).store().scan_slot(keyspace, slot, count, |key, item| {
-            if item.is_alive(self.now_ms) {
+            if item.is_alive(self.now_ms) && !self.is_banned(item.record) {
                 each(key);
             }
         });
@@ -72,7 +72,7 @@ impl Shards {
                 0 => 0,
                 _ => shard.store().scan(keyspace, cursor, count - visited, |key, item| {
                     visited += 1;
-                    if item.is_alive(self.now_ms) {
+                    if item.is_alive(self.now_ms) && !self.is_banned(item.record) {
                         each(key, item);
                     }
                 }),
@@ -113,7 +113,7 @@ impl Shards {
         for _ in 0..RANDOM_PICKS.min(len) {
             let n = self.random.below(len);
             let (key, item) = self.nth(keyspace, n).expect("the number is below the length");
-            if item.is_alive(self.now_ms) {
+            if item.is_alive(self.now_ms) && !self.is_banned(item.record) {
                 return Some(key.to_vec());
             }
         }
@@ -129,7 +129,7 @@ impl Shards {
             while found.is_none() && left > 0 {
                 cursor = shard.store().scan(keyspace, cursor, left, |key, item| {
                     left = left.saturating_sub(1);
-                    if found.is_none() && item.is_alive(self.now_ms) {
+                    if found.is_none() && item.is_alive(self.now_ms) && !self.is_banned(item.record) {
                         found = Some(key.to_vec());
                     }
                 });

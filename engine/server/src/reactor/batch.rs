@@ -12,7 +12,7 @@ use cluster::NodeId;
 use protocol::{Arg, ArgBuffer, Reply, Request};
 
 use crate::connection::{Connection, State};
-use crate::reactor::disk_waiters;
+use crate::reactor::disk_waiters::{self, Waiter};
 use crate::reactor::effects;
 use crate::reactor::envelope::Sender;
 use crate::reactor::node::Node;
@@ -190,6 +190,10 @@ fn execute(node: &mut Node, index: u32, prepared: &Prepared, request: Request<'_
         Outcome::Cold { key, is_silent } => {
             let Some(sender) = reserve(node, index, is_silent) else { return };
             disk_waiters::wait(node, key, node.links.core(), sender, prepared, request);
+        }
+        Outcome::Deferred { flight, is_silent } => {
+            let Some(sender) = reserve(node, index, is_silent) else { return };
+            node.flight_waiters.wait(flight, Waiter::new(node.links.core(), sender, prepared, request));
         }
         Outcome::Spread(whole) => spread::execute(node, index, prepared, request, &whole),
     }

@@ -181,7 +181,7 @@ impl Dialect for Memcache {
                     is_elsewhere = cache.refuse_memcache(client, fault, request, reply);
                 });
                 if is_elsewhere {
-                    delete_elsewhere(node, index, request.args()[1]);
+                    delete_elsewhere(node, index, request);
                 }
             }
             None => {
@@ -222,11 +222,14 @@ fn incident_of(foreign: Foreign) -> Incident {
 /// Ends the item of a `set` that was refused, where another core has it or requests before it wait for it; its place
 /// among the requests is that of the `set`.
 #[cold]
-fn delete_elsewhere(node: &mut Node, index: u32, key: Arg<'_>) {
+fn delete_elsewhere(node: &mut Node, index: u32, set: Request<'_>) {
+    let key = set.args()[1];
     let words = [Arg::new(b"delete"), key, Arg::new(b"noreply")];
     let prepared = node.cache.prepare_memcache(Request::new(&words));
     if let Some(to) = node.cache.node_elsewhere(key.bytes()) {
-        return send_on(node, index, &prepared, Request::new(&words), to, true);
+        let meta = [Arg::new(b"md"), key, Arg::new(b"b"), Arg::new(b"noreply")];
+        let words = if memcache::has_binary_key(set.args()) { &meta[..] } else { &words };
+        return send_on(node, index, &prepared, Request::new(words), to, true);
     }
     let owner = node.cache.owner_of(&prepared);
     if owner == node.links.core() {

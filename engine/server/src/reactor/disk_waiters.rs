@@ -23,18 +23,29 @@ use crate::reactor::node::Node;
 
 /// A request that waits.
 #[derive(Debug)]
-struct DiskWaiter {
+pub struct Waiter {
     /// The core of its client.
     from: CoreId,
-    sender: Sender,
-    prepared: Prepared,
-    request: OwnedRequest,
+    pub(super) sender: Sender,
+    pub(super) prepared: Prepared,
+    pub(super) request: OwnedRequest,
+}
+
+impl Waiter {
+    /// Keeps a request of a client of core `from`.
+    pub fn new(from: CoreId, sender: Sender, prepared: &Prepared, request: Request<'_>) -> Waiter {
+        Waiter { from, sender, prepared: *prepared, request: OwnedRequest::new(request) }
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        size_of::<Waiter>() + self.request.held_bytes()
+    }
 }
 
 /// All that waits on a core.
 #[derive(Debug, Default)]
 pub struct DiskWaiters {
-    lines: HashMap<u64, VecDeque<DiskWaiter>>,
+    lines: HashMap<u64, VecDeque<Waiter>>,
     held_bytes: usize,
 }
 
@@ -58,7 +69,7 @@ impl DiskWaiters {
 /// Lets a request wait for `key`, behind those that do already.
 pub fn wait(node: &mut Node, key: u64, from: CoreId, sender: Sender, prepared: &Prepared, request: Request<'_>) {
     node.cache.somebody_waits(key);
-    let waiter = DiskWaiter { from, sender, prepared: *prepared, request: OwnedRequest::new(request) };
+    let waiter = Waiter::new(from, sender, prepared, request);
     node.disk_waiters.held_bytes += waiter.request.held_bytes();
     node.disk.figures.waits += 1;
     // Few keys are waited for by more than one.
@@ -74,7 +85,7 @@ pub fn run(node: &mut Node, arrival: Arrival) {
         let version = waiter.sender.principal.version();
         let unsent_bytes_max = node.limits.unsent_hard_bytes.unwrap_or(usize::MAX);
         let mut reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, version).with_limit(unsent_bytes_max);
-        let DiskWaiter { sender, prepared, request, .. } = &waiter;
+        let Waiter { sender, prepared, request, .. } = &waiter;
         let outcome = node.cache.execute_fetched(&sender.principal, prepared, request, arrival, &mut reply);
         match outcome {
             Outcome::Cold { key, .. } if key == arrival.key => {
@@ -90,7 +101,13 @@ pub fn run(node: &mut Node, arrival: Arrival) {
             _ => {}
         }
         node.disk_waiters.held_bytes -= waiter.request.held_bytes();
-        answer(node, waiter.from, waiter.sender, waiter.prepared, encoded);
+        if waiter.from != node.links.core() {
+            node.links.settle_late(waiter.from);
+        }
+        match outcome {
+            Outcome::Deferred { flight, .. } => node.flight_waiters.wait(flight, waiter),
+            _ => answer(node, &waiter, encoded),
+        }
     }
     node.cache.end_batch();
     node.cache.end_arrival();
@@ -103,7 +120,8 @@ pub fn run(node: &mut Node, arrival: Arrival) {
 }
 
 /// Brings a reply to where it is waited for.
-fn answer(node: &mut Node, from: CoreId, sender: Sender, prepared: Prepared, encoded: Encoded) {
+pub(super) fn answer(node: &mut Node, waiter: &Waiter, encoded: Encoded) {
+    let Waiter { from, sender, prepared, .. } = *waiter;
     if from != node.links.core() {
         return node.links.answer_late(from, sender, prepared, encoded);
     }

@@ -19,7 +19,7 @@ use uring::Token;
 
 use crate::connection::replies::{Encoded, SlotNumber};
 use crate::reactor::batch::BATCH_MAX;
-use crate::reactor::disk_waiters;
+use crate::reactor::disk_waiters::{self, Waiter};
 use crate::reactor::effects;
 use crate::reactor::node::Node;
 
@@ -79,6 +79,8 @@ pub struct Envelope {
     ends: Vec<End>,
     /// Requests whose replies will come by themselves, by index, ascending; few if any.
     late: Vec<u32>,
+    /// Of these, those that wait for the SSD: they are under way. In an envelope of late replies: those that have run.
+    pub cold_count: usize,
 }
 
 impl Envelope {
@@ -116,11 +118,6 @@ impl Envelope {
         self.entries.len()
     }
 
-    /// Replies that it goes back without.
-    pub fn late_len(&self) -> usize {
-        self.late.len()
-    }
-
     /// Bytes that it holds, for accounting.
     pub fn held_bytes(&self) -> usize {
         self.bytes.capacity()
@@ -140,7 +137,7 @@ impl Envelope {
     /// Runs all requests of core `origin` on the core that owns their keys, but for those whose keys are on their way
     /// from the SSD.
     pub fn execute(&mut self, node: &mut Node, origin: CoreId) {
-        let Envelope { bytes, large, args, entries, replies, ends, late, .. } = self;
+        let Envelope { bytes, large, args, entries, replies, ends, late, cold_count, .. } = self;
         let mut cold = Vec::new();
         let mut storage = std::mem::take(&mut node.envelope_args);
         let mut list = storage.lend();
@@ -170,12 +167,16 @@ impl Envelope {
                     // The next one for the same key has to wait behind it.
                     cache.somebody_waits(key);
                     cold.push((key, entry.sender, entry.prepared, request));
+                } else if let Outcome::Deferred { flight, .. } = outcome {
+                    late.push(ends.len() as u32);
+                    node.flight_waiters.wait(flight, Waiter::new(origin, entry.sender, &entry.prepared, request));
                 }
                 ends.push(End { bytes: replies.bytes.len() as u32, splices: replies.splices.len() as u32 });
             }
             cache.end_batch();
             node.ticks.batched(batch.len());
         }
+        *cold_count = cold.len();
         for (key, sender, prepared, request) in cold {
             disk_waiters::wait(node, key, origin, sender, &prepared, request);
         }
@@ -220,6 +221,7 @@ impl Envelope {
         self.replies.splices.clear();
         self.ends.clear();
         self.late.clear();
+        self.cold_count = 0;
         self.bytes.shrink_to(KEPT_BYTES_MAX);
         self.replies.bytes.shrink_to(KEPT_BYTES_MAX);
     }

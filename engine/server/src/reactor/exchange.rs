@@ -70,7 +70,7 @@ fn read<R: Ring>(
             node.links.answer(from, envelope);
         }
         Received::Answer(Message::Envelope(mut envelope)) => {
-            node.links.note_owed(envelope.late_len());
+            node.links.note_owed(envelope.cold_count);
             envelope.deliver(node);
             node.links.recycle(envelope);
         }
@@ -94,7 +94,7 @@ fn control<R: Ring>(node: &mut Node, ring: &mut R, listeners: &[ListenerState], 
             answered(node, token, from, answer);
         }
         Message::Late(mut envelope) => {
-            node.links.note_late(envelope.len());
+            node.links.note_late(envelope.cold_count);
             envelope.deliver(node);
             node.links.recycle(envelope);
         }

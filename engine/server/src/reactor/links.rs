@@ -47,7 +47,7 @@ pub enum Message {
         /// What was answered.
         answer: Answer,
     },
-    /// Replies to requests of envelopes that went back without them: their keys had to come from the SSD.
+    /// Replies to requests of envelopes that went back without them: their values had to be fetched.
     Late(Box<Envelope>),
     /// Lines for those who monitor.
     Lines(Vec<u8>),
@@ -417,6 +417,11 @@ impl Links {
     pub fn answer_late(&mut self, core: CoreId, sender: Sender, prepared: Prepared, reply: Encoded) {
         let envelope = self.late[core.index()].get_or_insert_with(|| self.pool.take());
         envelope.push_answered(sender, prepared, reply);
+    }
+
+    /// Tells `core` that one of its requests which waited for the SSD has run.
+    pub fn settle_late(&mut self, core: CoreId) {
+        self.late[core.index()].get_or_insert_with(|| self.pool.take()).cold_count += 1;
     }
 
     /// The next message of `core`.

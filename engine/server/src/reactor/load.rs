@@ -22,8 +22,8 @@ pub enum Loaded {
         key: Vec<u8>,
         /// When it goes, in Unix milliseconds.
         expires_at_ms: Option<u64>,
-        /// What a memcached client has stored with it.
-        flags: u32,
+        /// What only Pinion stores with it.
+        notes: cache::rdb::Notes,
         /// As the file has it.
         value: Vec<u8>,
     },
@@ -91,8 +91,8 @@ pub fn advance(node: &mut Node) -> bool {
 fn take(node: &mut Node, report: &LoadReport, loaded: Loaded) {
     let fault = match loaded {
         Loaded::Library(code) => node.cache.load_functions(&code).err(),
-        Loaded::Item { database, key, expires_at_ms, flags, value } => {
-            let item = LoadedItem { key: &key, expires_at_ms, flags, value: &value };
+        Loaded::Item { database, key, expires_at_ms, notes, value } => {
+            let item = LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value };
             let count = match node.cache.load(database, item) {
                 Load::Stored => &report.stored,
                 Load::Expired => &report.expired,

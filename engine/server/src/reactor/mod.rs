@@ -22,6 +22,7 @@ pub mod effects;
 pub mod envelope;
 pub mod exchange;
 pub mod feed;
+pub mod flight_waiters;
 pub mod follow;
 pub mod hold;
 pub mod hot_alerts;
@@ -275,6 +276,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
         self.exchange_more = exchange::receive(&mut self.node, &mut self.ring, &self.listeners);
         self.node.links.tell_late(&mut self.node.cache);
+        if flight_waiters::are_expected(&self.node) {
+            flight_waiters::advance(&mut self.node);
+        }
         // What a borrower has left for clients of this core.
         effects::apply(&mut self.node);
         self.reap();
@@ -563,6 +567,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     }
 
     fn settle(&mut self) {
+        if self.node.cache.expects_mail() {
+            self.node.cache.send_queries();
+        }
         let mut dirty = std::mem::take(&mut self.node.dirty);
         self.settled = !dirty.is_empty();
         for index in dirty.drain(..) {
@@ -574,6 +581,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         let held_bytes = self.node.charged_bytes
             + self.node.links.held_bytes()
             + self.node.disk_waiters.held_bytes()
+            + self.node.flight_waiters.held_bytes()
             + self.node.peers.held_bytes();
         self.node.cache.charge(held_bytes as u64);
     }
@@ -645,7 +653,12 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         let until_held = hold::patience_us(&self.node).map_or(SLEEP_MAX, Duration::from_micros);
         let until_copy = if is_copying || self.node.peers.is_opening() { COPY_PAUSE } else { SLEEP_MAX };
         let until_copy = if self.node.awaits_views() { until_copy.min(VIEW_PAUSE) } else { until_copy };
-        let until_deadline = until_deadline.min(until_copy);
+        let mut until_deadline = until_deadline.min(until_copy);
+        if flight_waiters::are_expected(&self.node)
+            && let Some(us) = flight_waiters::patience_us(&self.node)
+        {
+            until_deadline = until_deadline.min(Duration::from_micros(us));
+        }
         let until_deadline = until_deadline.min(until_wake).min(until_loan).min(until_held);
         if until_deadline.is_zero() { Progress::Busy } else { Progress::Idle(until_deadline.min(SLEEP_MAX)) }
     }

@@ -26,6 +26,7 @@ use crate::reactor::disk::Disk;
 use crate::reactor::disk_waiters::DiskWaiters;
 use crate::reactor::envelope::EnvelopeArgs;
 use crate::reactor::feed::Feed;
+use crate::reactor::flight_waiters::FlightWaiters;
 use crate::reactor::follow::{Emptied, Homes, Post};
 use crate::reactor::hold::Held;
 use crate::reactor::hot_alerts;
@@ -142,6 +143,8 @@ pub struct Node {
     pub disk: Disk,
     /// Requests that wait for them.
     pub disk_waiters: DiskWaiters,
+    /// Requests that wait for a database, or for a client with a lease.
+    pub flight_waiters: FlightWaiters,
     /// The connections.
     pub connections: Connections,
     /// Settings that connections obey.
@@ -225,6 +228,7 @@ impl Node {
             rebalancer: Rebalancer::default(),
             disk: Disk::default(),
             disk_waiters: DiskWaiters::default(),
+            flight_waiters: FlightWaiters::default(),
             connections: Connections::default(),
             limits,
             counters: Counters::default(),

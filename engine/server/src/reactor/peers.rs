@@ -20,7 +20,7 @@ use std::os::fd::IntoRawFd;
 use cache::RemoteReply;
 use cluster::{Change, Move, NodeId};
 use memchr::memchr;
-use protocol::memcache::split_value;
+use protocol::memcache::{encode_key, has_binary_key, split_value};
 use protocol::resp::reply::skip_reply;
 use protocol::{Request, Version};
 use uring::{Chunk, Errno, Op, Outgoing, Ring, Socket, Token};
@@ -107,6 +107,8 @@ enum Form {
     Element,
     /// A line.
     Line,
+    /// A line, with a value behind `VA`. The client does not want those with these codes.
+    Meta(&'static [&'static [u8]]),
     /// Values and `END`.
     Values,
     /// The same for one key of several: the client gets the value alone.
@@ -133,10 +135,22 @@ impl Errand {
 
     /// A request of memcached's protocol. If it `is_silent` its last word says so: the node is to answer all the same.
     pub fn memcache(request: Request<'_>, is_silent: bool) -> Errand {
-        let form = if request.name().starts_with(b"g") { Form::Values } else { Form::Line };
-        let (words, value) = split_value(request);
-        let words = &words[..words.len() - usize::from(is_silent)];
-        let mut bytes = words.iter().map(|word| word.bytes()).collect::<Vec<_>>().join(&b' ');
+        let (args, value) = split_value(request);
+        let mut words: Vec<&[u8]> =
+            args[..args.len() - usize::from(is_silent)].iter().map(|word| word.bytes()).collect();
+        let key = has_binary_key(args).then(|| encode_key(words[1]));
+        key.iter().for_each(|key| words[1] = key);
+        let form = match request.name() {
+            [b'g', ..] => Form::Values,
+            // Each request on a link needs its reply, so the flag q stays here.
+            [b'm', verb] if words[2..].iter().any(|flag| flag.starts_with(b"q")) => {
+                words.extract_if(2.., |flag| flag.starts_with(b"q")).for_each(drop);
+                Form::Meta(if *verb == b'g' { &[b"EN"] } else { &[b"HD", b"VA"] })
+            }
+            [b'm', _] => Form::Meta(&[]),
+            _ => Form::Line,
+        };
+        let mut bytes = words.join(&b' ');
         bytes.extend_from_slice(b"\r\n");
         if let Some(value) = value {
             bytes.extend_from_slice(value.bytes());
@@ -242,7 +256,7 @@ impl Peers {
 pub fn send(node: &mut Node, to: NodeId, recipient: Recipient, errand: Errand) {
     let version = recipient.version();
     let speech = match (errand.form, version) {
-        (Form::Line | Form::Values | Form::Part, _) => Speech::Memcache,
+        (Form::Line | Form::Meta(_) | Form::Values | Form::Part, _) => Speech::Memcache,
         (Form::Resp | Form::Element, Version::Resp2) => Speech::Resp2,
         (Form::Resp | Form::Element, Version::Resp3) => Speech::Resp3,
     };
@@ -479,7 +493,7 @@ fn answer(node: &mut Node, waiting: Waiting, reply: &[u8]) {
 fn refuse(node: &mut Node, waiting: Waiting, why: &str) {
     let reply = match waiting.form {
         Form::Resp | Form::Element => format!("-CLUSTERDOWN The node that serves the keys {why}\r\n"),
-        Form::Line | Form::Values => format!("SERVER_ERROR the node that serves the key {why}\r\n"),
+        Form::Line | Form::Meta(_) | Form::Values => format!("SERVER_ERROR the node that serves the key {why}\r\n"),
         // One key of several is missing.
         Form::Part => String::new(),
     };
@@ -552,7 +566,13 @@ impl Scan {
     fn advance(&mut self, form: Form, input: &[u8]) -> Result<bool, ()> {
         match form {
             Form::Resp | Form::Element => self.advance_resp(input),
-            Form::Line => {
+            Form::Meta(_) if input.starts_with(b"VA ") => {
+                let Some(end) = memchr(b'\n', input) else { return Ok(false) };
+                let size = str::from_utf8(input[3..end].split(|byte| !byte.is_ascii_digit()).next().ok_or(())?);
+                self.at = end + 1 + size.ok().and_then(|size| size.parse::<u32>().ok()).ok_or(())? as usize + 2;
+                Ok(self.at <= input.len())
+            }
+            Form::Line | Form::Meta(_) => {
                 self.at = memchr(b'\n', input).map_or(0, |end| end + 1);
                 Ok(self.at > 0)
             }
@@ -603,6 +623,7 @@ impl Scan {
 fn told<'r>(waiting: &Waiting, reply: &'r [u8]) -> &'r [u8] {
     match waiting.form {
         Form::Part => value_of(reply),
+        Form::Meta(unwanted) if unwanted.iter().any(|code| reply.starts_with(code)) => b"",
         // The nodes disagree for a moment, and the client knows none.
         Form::Resp | Form::Element if reply.starts_with(b"-MOVED ") => {
             b"-TRYAGAIN Another node serves the keys now\r\n"
@@ -611,7 +632,7 @@ fn told<'r>(waiting: &Waiting, reply: &'r [u8]) -> &'r [u8] {
             Version::Resp2 => b"$-1\r\n",
             Version::Resp3 => b"_\r\n",
         },
-        Form::Resp | Form::Element | Form::Line | Form::Values => reply,
+        Form::Resp | Form::Element | Form::Line | Form::Meta(_) | Form::Values => reply,
     }
 }
 
@@ -639,6 +660,8 @@ mod tests {
             }
         };
         check(Form::Line, b"STORED\r\n");
+        check(Form::Meta(&[]), b"VA 4 t-1\r\nEN\r\n\r\n");
+        check(Form::Meta(&[]), b"HD c7\r\n");
         check(Form::Values, b"END\r\n");
         check(Form::Values, b"VALUE k 0 5\r\nEND\r\n\r\nEND\r\n");
         check(Form::Part, b"VALUE a 7 0\r\n\r\nVALUE b 0 1 77\r\nx\r\nEND\r\n");

@@ -10,7 +10,7 @@ use protocol::{Arg, Reply, Request};
 
 use crate::connection::replies::{Encoded, SlotNumber};
 use crate::reactor::batch::BATCH_MAX;
-use crate::reactor::disk_waiters;
+use crate::reactor::disk_waiters::{self, Waiter};
 use crate::reactor::envelope::Sender;
 use crate::reactor::node::Node;
 use crate::reactor::peers::{self, Errand, Recipient};
@@ -102,13 +102,19 @@ fn run(node: &mut Node, index: u32, prepared: &Prepared, request: Request<'_>, i
     };
     let mut reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, principal.version());
     let outcome = node.cache.execute_for(&principal, prepared, request, &mut reply);
-    if let Outcome::Cold { key, .. } = outcome {
+    let mut reserve = || {
         let slot = match target {
             Target::Own => connection.replies.wait_for_away(is_silent),
             Target::Sum(slot) => slot,
         };
-        let sender = Sender { token: connection.token, slot, principal };
+        Sender { token: connection.token, slot, principal }
+    };
+    if let Outcome::Cold { key, .. } = outcome {
+        let sender = reserve();
         return disk_waiters::wait(node, key, node.links.core(), sender, prepared, request);
+    }
+    if let Outcome::Deferred { flight, .. } = outcome {
+        return node.flight_waiters.wait(flight, Waiter::new(node.links.core(), reserve(), prepared, request));
     }
     if let Target::Sum(slot) = target {
         let has_moved = connection.replies.deliver(slot, &early.bytes, std::iter::empty());

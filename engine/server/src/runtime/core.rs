@@ -14,7 +14,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use cache::{
-    Cache, CacheOptions, Clustering, CoreId, Feeding, Following, Master, Policy, Prefault, Routing, Saves, Shelf,
+    Cache, CacheOptions, Clustering, CoreId, Feeding, Following, Master, Origins, Policy, Prefault, Routing, Saves,
+    Shelf,
 };
 use core_affinity::CoreId as CpuId;
 use l2::Tier;
@@ -121,6 +122,8 @@ pub struct Common {
     pub feeding: Feeding,
     /// The cluster that this server is a node of.
     pub clustering: Option<Clustering>,
+    /// Keys that a database has.
+    pub origins: Option<Arc<Origins>>,
     /// Why the cores run on epoll although nobody has asked for that.
     pub uring_refusal: Option<Arc<str>>,
 }
@@ -158,6 +161,7 @@ impl Common {
             following: Following::default(),
             feeding: Feeding::default(),
             clustering: None,
+            origins: None,
             uring_refusal: None,
         }
     }
@@ -258,6 +262,7 @@ impl Core {
             // Nobody gives out a million numbers per second for long, so they go on above those of processes before.
             cache.set_tiers(tiers, PATIENCE_US, HostClock::new().now().unix_ms * 1000);
         }
+        common.origins.iter().for_each(|origins| cache.set_origins(Arc::clone(origins)));
         if let Some(clustering) = &common.clustering {
             cache.join_cluster(clustering.clone());
         }

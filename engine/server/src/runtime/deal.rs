@@ -55,9 +55,16 @@ impl Dealer {
     }
 
     /// Takes a key with its value.
-    pub fn item(&mut self, database: usize, key: Vec<u8>, expires_at_ms: Option<u64>, flags: u32, value: Vec<u8>) {
+    pub fn item(
+        &mut self,
+        database: usize,
+        key: Vec<u8>,
+        expires_at_ms: Option<u64>,
+        notes: cache::rdb::Notes,
+        value: Vec<u8>,
+    ) {
         let (core, bytes) = ((self.core_of)(&key), key.len() + value.len());
-        self.send(core, Loaded::Item { database, key, expires_at_ms, flags, value }, bytes);
+        self.send(core, Loaded::Item { database, key, expires_at_ms, notes, value }, bytes);
     }
 
     /// Takes a library of functions.

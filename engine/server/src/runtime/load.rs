@@ -248,8 +248,8 @@ impl Loader {
                     }
                 }
                 Some(Part::Library(code)) => self.dealer.library(code),
-                Some(Part::Item { key, expires_at_ms, flags, value }) => {
-                    self.dealer.item(database, key, expires_at_ms, flags, value);
+                Some(Part::Item { key, expires_at_ms, notes, value }) => {
+                    self.dealer.item(database, key, expires_at_ms, notes, value);
                 }
                 Some(Part::Module { key, name }) => self.meet_module(key.as_deref(), &name)?,
             }

@@ -114,7 +114,7 @@ impl<'a> MakeWriter<'a> for Queue {
 /// What is shown at a level. What our libraries say of their own steps is for whoever looks for a fault in them.
 fn shown(level: LogLevel) -> Targets {
     let of_libraries = if level == LogLevel::Debug { LevelFilter::INFO } else { LevelFilter::OFF };
-    let libraries = ["openraft", "h2", "hyper", "hyper_util", "tonic", "tower"];
+    let libraries = ["openraft", "h2", "hyper", "hyper_util", "tonic", "tower", "pgwire_replication"];
     Targets::new().with_default(level.level()).with_targets(libraries.map(|name| (name, of_libraries)))
 }
 

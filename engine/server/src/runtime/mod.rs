@@ -26,6 +26,7 @@ mod moves;
 mod nodes_file;
 pub mod notify;
 pub mod numa;
+pub mod origins;
 mod peers;
 pub mod process;
 mod reload;

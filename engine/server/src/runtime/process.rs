@@ -27,11 +27,11 @@ use crate::runtime::glommio;
 use crate::runtime::journal::Journal;
 use crate::runtime::log_writer::write_stream;
 use crate::runtime::logs::{self, Logs};
-use crate::runtime::metrics::{self, Pages};
+use crate::runtime::metrics::{self, Pages, Process};
 use crate::runtime::numa::Nodes;
 use crate::runtime::signals::Signals;
 use crate::runtime::storage::{self, Storage};
-use crate::runtime::{check, consensus, epoll, health, nodes_file, start, uring};
+use crate::runtime::{check, consensus, epoll, health, nodes_file, origins, start, uring};
 use crate::settings::{self, Facts, FileText, Files, Imported, Live, Loaded, LogFormat, Runtime, Settings, Startup};
 
 /// Why the server did not start, or had to stop.
@@ -108,13 +108,20 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: Facts) -> Res
     let (reporters, hearings): (Vec<_>, Vec<_>) = cpus.iter().map(|_| metrics::reporting()).unzip();
     let saves = Saves::default();
     let clustering = nodes_file::open(&loaded.settings)?;
-    let pages = Pages::new(hearings, Arc::clone(&stop), saves.clone(), clustering.clone());
+    let link = origins::Link::start(&loaded, cpus.len())?;
+    let origins = link.as_ref().map(|link| Arc::clone(&link.origins));
+    let pages = Pages::new(
+        hearings,
+        Arc::clone(&stop),
+        saves.clone(),
+        Process { clustering: clustering.clone(), origins: origins.clone() },
+    );
     let control = Control::new(pages, pages_listener, prefault)?;
     let (run, uring_refusal) = runtime(&loaded.settings, cpus.len())?;
     let (seed, storage, mut tiers) = open_storage(&loaded.settings, cpus.len())?;
     let has_warm_ssd = tiers.iter().flatten().any(|tier| !tier.is_empty());
     let common = Common::new(&cpus, stop, seed, storage.map(Arc::new), &loaded.settings);
-    let common = Common { uring_refusal, saves, clustering, ..common };
+    let common = Common { uring_refusal, saves, clustering, origins, ..common };
     let live = Live::new(loaded, facts);
     let (companions, wires) = Companions::start(&common, &live, has_warm_ssd)?;
     health::start(&common, &live, &figures, facts)?;
@@ -142,6 +149,7 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: Facts) -> Res
         ended = ended.and(thread.join().map_err(|_| "a thread has panicked".to_owned())?);
     }
     ended = ended.and(companions.join(&common));
+    link.into_iter().for_each(origins::Link::stop);
     if ended.is_ok() {
         tracing::info!("stopped");
     }
@@ -255,6 +263,7 @@ fn check(loaded: &Loaded) -> Result<(), String> {
         #[cfg(feature = "glommio")]
         Runtime::Glommio => glommio::check(&loaded.settings)?,
     }
+    origin::check(&loaded.origins)?.iter().for_each(|line| show(&format_args!("{line}\n")));
     for warning in &warnings {
         complain(warning);
     }

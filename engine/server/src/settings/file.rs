@@ -46,7 +46,8 @@ pub(super) fn entries_of(name: &str, content: &str, section: Option<&str>) -> Re
         Some(section) => document.get_ref().get(section).and_then(|section| section.get_ref().as_table()),
     };
     let mut entries: Vec<Entry> = Vec::new();
-    let mut pairs: Vec<_> = table.into_iter().flatten().collect();
+    let mut pairs: Vec<_> =
+        table.into_iter().flatten().filter(|(key, _)| section.is_some() || key.get_ref() != "origin").collect();
     // In the order of the file: of two mistakes the first is named.
     pairs.sort_by_key(|(key, _)| key.span().start);
     for (key, value) in pairs {
@@ -71,6 +72,14 @@ pub(super) fn entries_of(name: &str, content: &str, section: Option<&str>) -> Re
         entries.push(Entry { setting, place, text });
     }
     Ok(entries)
+}
+
+/// Reads the `[[origin]]` tables of a file's content, which `entries` passes over.
+pub(super) fn origins(name: &str, content: &str) -> Result<Vec<origin::Template>, SettingsError> {
+    origin::templates(name, content).map_err(|line| {
+        let (place, what) = line.split_once(": ").unwrap_or((name, &line));
+        SettingsError::new(place, Refusal::new(what, ""))
+    })
 }
 
 /// What to say of `protected-mode = no` and `maxmemory = 4gb`.

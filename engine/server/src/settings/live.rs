@@ -82,7 +82,7 @@ impl Deref for InForce<'_> {
 impl Live {
     /// The settings in force from now on, and what the host allows when they change.
     pub fn new(loaded: Loaded, facts: Facts) -> Live {
-        let Loaded { settings, asked, file, warnings: _, planned_nodes: _ } = loaded;
+        let Loaded { settings, asked, file, warnings: _, planned_nodes: _, origins: _ } = loaded;
         let both = RwLock::new(Both { settings, asked, redis_only: BTreeMap::new() });
         Live { shared: Arc::new(Shared { both, changing: Mutex::new(()), file, facts, revision: AtomicU64::new(0) }) }
     }

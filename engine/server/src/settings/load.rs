@@ -50,6 +50,8 @@ pub struct Loaded {
     pub warnings: Vec<String>,
     /// The CPUs of each NUMA node of the host that the plan is for; empty without one.
     pub planned_nodes: Vec<(usize, Vec<usize>)>,
+    /// The `[[origin]]` tables of the file.
+    pub origins: Vec<origin::Template>,
 }
 
 /// Settings from the process's arguments (its name first), with `read_file` for the files that they name.
@@ -65,7 +67,7 @@ pub fn load(
         CommandLine::Import(path) => return Ok(Startup::Import(path)),
         CommandLine::Start { task, file, flag_before_file, values } => (task, file, flag_before_file, values),
     };
-    let mut entries = Vec::new();
+    let (mut entries, mut origins) = (Vec::new(), Vec::new());
     if let Some(path) = &path {
         let content = content(path, "settings file", read_file).map_err(|mut error| {
             if let Some(flag) = flag_before_file {
@@ -75,6 +77,7 @@ pub fn load(
             error
         })?;
         entries = file::entries(&path.display().to_string(), &content)?;
+        origins = file::origins(&path.display().to_string(), &content)?;
     }
     entries.extend(flags.into_iter().map(|(setting, text)| file::Entry {
         setting,
@@ -105,7 +108,7 @@ pub fn load(
     warnings.extend(settings.more_than_host(facts));
     // The folder that we run in can only be unknown if it was removed; then the path stays as it was given.
     let file = path.map(|path| std::path::absolute(&path).unwrap_or(path));
-    let loaded = Box::new(Loaded { settings, asked, file, warnings, planned_nodes });
+    let loaded = Box::new(Loaded { settings, asked, file, warnings, planned_nodes, origins });
     Ok(match task {
         Task::Run => Startup::Run(loaded),
         Task::Check => Startup::Check(loaded),

@@ -245,3 +245,12 @@ fn slots_of_a_master_that_is_gone_for_good_are_dealt_anew() {
     members[1].await_answer(&format!("CLUSTER FORGET {id}"), |answer| answer == "ok");
     assert_eq!(client(&members[1]).incr::<_, _, i32>("k2", 1).expect("INCR"), 1);
 }
+
+#[test]
+fn a_node_keeps_no_copy_of_what_it_has_forwarded() {
+    let mut members = pair(Member::start);
+    let mut items = members[1].server.connect_memcached();
+    exchange(&mut items, b"set k 0 0 1\r\nv\r\nget k\r\n", b"STORED\r\nVALUE k 0 1\r\nv\r\nEND\r\n");
+    members[0].server.kill();
+    exchange(&mut items, b"get k l\r\nget k\r\n", b"END\r\nSERVER_ERROR ");
+}

@@ -159,7 +159,7 @@ fn a_memcached_client_uses_any_node() {
         exchange(
             stream,
             b"get k2 nothing k0 k1\r\nversion\r\n",
-            b"VALUE k2 0 2\r\nv2\r\nVALUE k0 7 2\r\nv0\r\nVALUE k1 0 2\r\nv1\r\nEND\r\nVERSION 1.5.22\r\n",
+            b"VALUE k2 0 2\r\nv2\r\nVALUE k0 7 2\r\nv0\r\nVALUE k1 0 2\r\nv1\r\nEND\r\nVERSION 1.6.45\r\n",
         );
         exchange(stream, b"set n 0 0 1 noreply\r\n5\r\nincr n 2\r\ndelete n noreply\r\nget n\r\n", b"7\r\nEND\r\n");
     }

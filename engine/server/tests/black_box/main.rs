@@ -30,7 +30,12 @@ mod log;
 mod memcached;
 mod messages;
 #[cfg(not(feature = "glommio"))]
+mod origins;
+#[cfg(not(feature = "glommio"))]
 mod plan;
+#[cfg(not(feature = "glommio"))]
+#[path = "../../../origin/tests/integration/postgres.rs"]
+mod postgres;
 mod process;
 mod redis_conf;
 mod redis_server;
@@ -45,4 +50,6 @@ mod ssd;
 #[cfg(not(feature = "glommio"))]
 mod ssd_files;
 mod start_stop;
+#[cfg(not(feature = "glommio"))]
+mod tags;
 mod waits;

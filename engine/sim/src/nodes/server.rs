@@ -358,8 +358,8 @@ pub fn load_copy(cache: &mut Cache, copy: impl std::io::Read) -> Result<u64, Str
     while let Some(part) = parts.next().map_err(|fault| format!("the copy {fault} {}", parts.place()))? {
         match part {
             Part::Database(number) => database = number as usize,
-            Part::Item { key, expires_at_ms, flags, value } => {
-                match cache.load(database, LoadedItem { key: &key, expires_at_ms, flags, value: &value }) {
+            Part::Item { key, expires_at_ms, notes, value } => {
+                match cache.load(database, LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value }) {
                     Load::Stored | Load::Expired => {}
                     other => return Err(format!("a copy's {} cannot be stored: {other:?}", trace::shown(&key))),
                 }

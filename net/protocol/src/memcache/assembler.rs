@@ -249,7 +249,8 @@ impl Assembler {
 /// The bytes of the key and of the value that a line announces.
 fn announced(line: &Parts) -> Option<(usize, usize)> {
     let mut words = line.args().map(Arg::bytes);
-    let (name, key, size) = (words.next()?, words.next()?, words.nth(2));
+    let (name, key) = (words.next()?, words.next()?);
+    let size = words.nth(line::size_at(name) - 2);
     line::value_bytes(name, size).map(|len| (key.len(), len))
 }
 

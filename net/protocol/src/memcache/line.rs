@@ -5,6 +5,7 @@
 
 use memchr::memchr_iter;
 
+use super::binary_key::{decode_key, has_binary_key};
 use super::{ITEM_OVERHEAD_BYTES, LINE_BYTES_MAX, Limits, UNAUTHENTICATED_VALUE_BYTES_MAX};
 use crate::{Arg, LARGE_BULK_MIN, Request};
 
@@ -13,9 +14,6 @@ const SIZE_DIGITS_MAX: usize = 10;
 
 /// The largest size, as in memcached: it adds the CRLF in an `int`.
 const SIZE_MAX: u64 = i32::MAX as u64 - 2;
-
-/// Place of the size among the words of a storage command.
-const SIZE_WORD: usize = 4;
 
 /// The line without the CR of its line end.
 #[inline]
@@ -55,6 +53,9 @@ pub fn words<'l>(line: &'l [u8], mut each: impl FnMut(&'l [u8])) {
 /// Lays the words of `line` back to back in its own memory; `end_word` hears where each ends.
 pub fn split(line: &mut Vec<u8>, end_word: &mut dyn FnMut(usize)) {
     line.truncate(trim(line).len());
+    if line.starts_with(b"m") && split_binary(line, end_word) {
+        return;
+    }
     if matches!(line.first(), None | Some(b' ')) {
         end_word(0);
     }
@@ -76,11 +77,33 @@ pub fn split(line: &mut Vec<u8>, end_word: &mut dyn FnMut(usize)) {
     line.truncate(written);
 }
 
-/// The bytes of value that follow a line with this first and fifth word; `None`: no value follows.
+/// The same if the line has a binary key, which is decoded; false if it has none.
+fn split_binary(line: &mut Vec<u8>, end_word: &mut dyn FnMut(usize)) -> bool {
+    let (copy, mut found) = (line.clone(), Vec::new());
+    words(&copy, |word| found.push(Arg::new(word)));
+    if !has_binary_key(&found) {
+        return false;
+    }
+    let key = decode_key(found[1].bytes());
+    line.clear();
+    for (at, word) in found.iter().enumerate() {
+        line.extend_from_slice(if at == 1 { &key } else { word.bytes() });
+        end_word(line.len());
+    }
+    true
+}
+
+/// Place of the size among the words of a storage command.
+#[inline]
+pub fn size_at(name: &[u8]) -> usize {
+    if name == b"ms" { 2 } else { 4 }
+}
+
+/// The bytes of value that follow a line with this name and size; `None`: no value follows.
 #[inline]
 pub fn value_bytes(name: &[u8], size: Option<&[u8]>) -> Option<usize> {
     match name {
-        b"set" | b"add" | b"cas" | b"append" | b"replace" | b"prepend" => decimal(size?),
+        b"set" | b"add" | b"cas" | b"append" | b"replace" | b"prepend" | b"ms" => decimal(size?),
         _ => None,
     }
 }
@@ -98,7 +121,7 @@ pub fn split_value<'a>(request: Request<'a>) -> (&'a [Arg<'a>], Option<Arg<'a>>)
 /// The word that may be a size.
 #[inline]
 pub fn size_word<'a>(words: &[Arg<'a>]) -> Option<&'a [u8]> {
-    words.get(SIZE_WORD).map(|word| word.bytes())
+    words.get(size_at(words.first()?.bytes())).map(|word| word.bytes())
 }
 
 /// What becomes of an announced value.

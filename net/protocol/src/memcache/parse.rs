@@ -40,7 +40,8 @@ fn request<'a>(input: &'a [u8], limits: &Limits, args: &mut Vec<Arg<'a>>) -> Opt
     }
     line::words(line::trim(line), |word| args.push(Arg::new(word)));
     let words = &args[start..];
-    if words.len() > limits.words_max {
+    // A binary key needs memory to be decoded in.
+    if words.len() > limits.words_max || super::has_binary_key(words) {
         return None;
     }
     let rest = &input[line_bytes + 1..];

@@ -47,6 +47,11 @@ impl Reply<'_> {
     /// A value under its key that goes out by reference.
     pub fn memcache_large(&mut self, key: &[u8], flags: u32, cas: Option<u64>, value: &Bytes) {
         self.memcache_header(key, flags, cas, value.len());
+        self.memcache_large_line(value);
+    }
+
+    /// A value alone that goes out by reference; its CRLF is added here.
+    pub fn memcache_large_line(&mut self, value: &Bytes) {
         self.spliced_bytes += value.len();
         self.splices.push(Spliced { at: self.bytes.len(), value: value.clone() });
         self.bytes.extend_from_slice(b"\r\n");

@@ -23,7 +23,7 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         folder: "net/protocol",
-        dependencies: Some(&["bytes", "memchr", "itoa"]),
+        dependencies: Some(&["bytes", "memchr", "itoa", "base64"]),
         std_banned: &["fs", "net", "os", "process", "thread", "time"],
     },
     Crate {

@@ -21,7 +21,8 @@ pub(crate) const SET: Spec = Spec {
              [condition: NX | XX | IFEQ comparison-value | IFNE comparison-value | IFDEQ digest | IFDNE digest] \
              [GET] \
              [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds \
-             | KEEPTTL]",
+             | KEEPTTL] \
+             [TAG tag [TAG tag ...]]",
     flags: flag::WRITE | flag::DENYOOM,
     categories: category::STRING,
     keys: Keys::one(ACCESS_VARIABLE),

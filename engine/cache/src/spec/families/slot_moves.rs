@@ -2,7 +2,7 @@
 
 use crate::spec::families::cluster_changes::CHANGE;
 use crate::spec::families::pinion::{OVER_ALL, SUBCOMMAND};
-use crate::spec::{ACCESS_METADATA, ACCESS_OVERWRITE, Keys, Names, Spec, flag};
+use crate::spec::{ACCESS_METADATA, ACCESS_OVERWRITE, ACCESS_UPDATE, Keys, Names, Spec, flag};
 
 pub(crate) const CLUSTER_SETSLOT: Spec = Spec {
     name: "cluster|setslot",
@@ -47,14 +47,24 @@ pub(crate) const PINION_HOLD_SLOTS: Spec = Spec {
 
 pub(crate) const PINION_IMPORT: Spec = Spec {
     name: "pinion|import",
-    arity: 6,
-    syntax: "key unix-time-milliseconds flags/integer value",
+    arity: -6,
+    syntax: "key unix-time-milliseconds flags/integer value [marks]",
     flags: flag::ADMIN | flag::WRITE | flag::DENYOOM | flag::NOSCRIPT,
     keys: Keys::at(2, ACCESS_OVERWRITE),
     events: Names::stored("restore"),
     summary: "Takes an item in that PINION EXPORT has answered; without a value it removes the key.",
     complexity: "O(N), N elements",
     ..SUBCOMMAND
+};
+
+pub(crate) const PINION_MARK: Spec = Spec {
+    name: "pinion|mark",
+    arity: 4,
+    syntax: "key marks",
+    keys: Keys::at(2, ACCESS_UPDATE),
+    summary: "Gives an item the version and the tags that it has at its master.",
+    complexity: "O(1)",
+    ..PINION_IMPORT
 };
 
 pub(crate) const PINION_MOVE_SLOTS: Spec = Spec {

@@ -11,9 +11,9 @@ pub(crate) fn named_keys<'a>(verb: Verb, words: &'a [Arg<'a>]) -> &'a [Arg<'a>] 
     let keys = match verb {
         Verb::Get | Verb::Gets | Verb::Gat | Verb::Gats => words.get(first..),
         Verb::Set | Verb::Add | Verb::Replace | Verb::Append | Verb::Prepend | Verb::Cas => words.get(first..=first),
-        Verb::Delete | Verb::Incr | Verb::Decr | Verb::Touch => words.get(first..=first),
+        Verb::Delete | Verb::Incr | Verb::Decr | Verb::Touch | Verb::Meta(_) => words.get(first..=first),
         Verb::FlushAll | Verb::Stats | Verb::Version | Verb::Verbosity | Verb::CacheMemlimit => None,
-        Verb::Slabs | Verb::Watch | Verb::Shutdown | Verb::Quit | Verb::Unknown => None,
+        Verb::Slabs | Verb::Watch | Verb::Shutdown | Verb::Quit | Verb::Noop | Verb::Unknown => None,
     };
     let keys = keys.unwrap_or_default();
     if keys.first().is_some_and(|key| key.bytes().len() > KEY_BYTES_MAX) { &[] } else { keys }

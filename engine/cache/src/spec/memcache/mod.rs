@@ -33,6 +33,9 @@ pub(crate) enum Verb {
     Incr,
     Decr,
     Touch,
+    Meta(Meta),
+    /// `mn`.
+    Noop,
     FlushAll,
     Stats,
     Version,
@@ -45,6 +48,18 @@ pub(crate) enum Verb {
     Unknown,
 }
 
+/// A meta command with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Meta {
+    Get,
+    /// `mg` with a flag that may change the item.
+    GetAndChange,
+    Set,
+    Delete,
+    Arithmetic,
+    Debug,
+}
+
 impl Verb {
     /// True if it may change what is stored. A `gets` may write a CAS number, which nobody sees as a change.
     pub fn writes(self) -> bool {
@@ -54,6 +69,8 @@ impl Verb {
             Verb::Gat | Verb::Gats | Verb::Touch | Verb::FlushAll => true,
             Verb::Set | Verb::Add | Verb::Replace | Verb::Append | Verb::Prepend | Verb::Cas => true,
             Verb::Delete | Verb::Incr | Verb::Decr => true,
+            Verb::Meta(meta) => !matches!(meta, Meta::Get | Meta::Debug),
+            Verb::Noop => false,
         }
     }
 
@@ -61,9 +78,19 @@ impl Verb {
     pub fn events(self) -> Names {
         Names::stored(match self {
             Verb::Append | Verb::Prepend => "append",
-            Verb::Incr | Verb::Decr => "incrby",
+            Verb::Incr | Verb::Decr | Verb::Meta(Meta::Arithmetic) => "incrby",
             _ => "set",
         })
+    }
+
+    /// The command of a request.
+    #[inline]
+    pub fn of(request: Request<'_>) -> Verb {
+        let changes = |flag: &Arg<'_>| matches!(flag.bytes(), [b'N' | b'T' | b'R', ..]);
+        match Verb::find(request.name()) {
+            Verb::Meta(Meta::Get) if request.args().iter().skip(2).any(changes) => Verb::Meta(Meta::GetAndChange),
+            verb => verb,
+        }
     }
 
     /// The command of this name; names are lower case.
@@ -84,6 +111,12 @@ impl Verb {
             b"incr" => Verb::Incr,
             b"decr" => Verb::Decr,
             b"touch" => Verb::Touch,
+            b"mg" => Verb::Meta(Meta::Get),
+            b"ms" => Verb::Meta(Meta::Set),
+            b"md" => Verb::Meta(Meta::Delete),
+            b"ma" => Verb::Meta(Meta::Arithmetic),
+            b"me" => Verb::Meta(Meta::Debug),
+            b"mn" => Verb::Noop,
             b"flush_all" => Verb::FlushAll,
             b"stats" => Verb::Stats,
             b"version" => Verb::Version,
@@ -101,7 +134,7 @@ impl Verb {
     #[inline]
     pub fn shape(self) -> (usize, usize) {
         match self {
-            Verb::Get | Verb::Gets | Verb::Delete => (1, 2),
+            Verb::Get | Verb::Gets | Verb::Delete | Verb::Meta(_) => (1, 2),
             Verb::Gat | Verb::Gats => (2, 3),
             Verb::Incr | Verb::Decr | Verb::Touch => (1, 3),
             Verb::Set | Verb::Add | Verb::Replace | Verb::Append | Verb::Prepend | Verb::Cas => (1, 5),
@@ -114,6 +147,7 @@ impl Verb {
             | Verb::Watch
             | Verb::Shutdown
             | Verb::Quit
+            | Verb::Noop
             | Verb::Unknown => (0, 1),
         }
     }
@@ -132,6 +166,7 @@ impl Verb {
     #[inline]
     pub fn may_be_silent(self) -> bool {
         match self {
+            Verb::Meta(_) | Verb::Noop => false,
             Verb::Get
             | Verb::Gets
             | Verb::Gat

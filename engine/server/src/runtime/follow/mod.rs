@@ -331,8 +331,8 @@ impl Follower {
                     )));
                 }
                 Some(Part::Library(code)) => dealer.library(code),
-                Some(Part::Item { key, expires_at_ms, flags, value }) => {
-                    dealer.item(database, key, expires_at_ms, flags, value)
+                Some(Part::Item { key, expires_at_ms, notes, value }) => {
+                    dealer.item(database, key, expires_at_ms, notes, value)
                 }
                 Some(Part::Module { key: Some(key), name }) => {
                     let key = String::from_utf8_lossy(&key).escape_debug().to_string();

@@ -4,11 +4,17 @@
 //!
 //! Absent on purpose: rates and percentiles that the reader of counters and histograms can work out.
 
-use cache::{Clustering, CommandReport, DURATION_BUCKETS, DurationBuckets, PINION_VERSION, Report, TierReport};
+use std::sync::Arc;
+
+use cache::{
+    Clustering, CommandReport, DURATION_BUCKETS, DurationBuckets, Origins, PINION_VERSION, Report, TierReport,
+};
 use cluster::{Health, Loss, Node, state_of};
 use l2::Refusal;
 use prometheus::TextEncoder;
 use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
+
+use crate::pace::clock::{Clock, HostClock};
 
 /// A metric by name.
 pub struct Family {
@@ -28,6 +34,17 @@ enum Values {
     Histogram(fn(&Report) -> Labeled<Times>),
     /// Only at a node of a cluster: a counter if the name says so, else a gauge.
     OfCluster(fn(&Clustering) -> Labeled<f64>),
+    /// These figures of INFO origin, for each template; a counter if the name says so.
+    OfOrigins(&'static [&'static str]),
+}
+
+/// What has figures beside the cores.
+#[derive(Default)]
+pub struct Process {
+    /// The cluster that it is a node of.
+    pub clustering: Option<Clustering>,
+    /// Its templates.
+    pub origins: Option<Arc<Origins>>,
 }
 
 type Labeled<T> = Vec<(Vec<String>, T)>;
@@ -42,8 +59,8 @@ impl Family {
     /// Its type, as the text format names it.
     pub fn kind(&self) -> &'static str {
         match self.values {
-            Values::OfCluster(_) if self.name.ends_with("_total") => "counter",
-            Values::Gauge(_) | Values::OfCluster(_) => "gauge",
+            Values::OfCluster(_) | Values::OfOrigins(_) if self.name.ends_with("_total") => "counter",
+            Values::Gauge(_) | Values::OfCluster(_) | Values::OfOrigins(_) => "gauge",
             Values::Counter(_) => "counter",
             Values::Histogram(_) => "histogram",
         }
@@ -64,6 +81,15 @@ const fn histogram(name: &'static str, help: &'static str, value: fn(&Report) ->
 
 const fn of_cluster(name: &'static str, help: &'static str, value: fn(&Clustering) -> Labeled<f64>) -> Family {
     Family { name, labels: "", help, values: Values::OfCluster(value) }
+}
+
+const fn of_origins(name: &'static str, help: &'static str, figures: &'static [&'static str]) -> Family {
+    Family {
+        name,
+        labels: if figures.len() > 1 { "origin,kind" } else { "origin" },
+        help,
+        values: Values::OfOrigins(figures),
+    }
 }
 
 const fn by(labels: &'static str, family: Family) -> Family {
@@ -374,11 +400,45 @@ pub const FAMILIES: &[Family] = &[
     of_cluster("pinion_cluster_commits_total", "Changes that this node has had the others agree on.", |c| {
         only(c.figures().commits.count as f64)
     }),
+    of_origins(
+        "pinion_origin_reads_total",
+        "Reads of a template's keys, by what answered them.",
+        &["hits", "negative_hits", "stale_hits", "misses"],
+    ),
+    of_origins(
+        "pinion_origin_refreshes_total",
+        "Keys that were read again while their old values were served.",
+        &["refreshes"],
+    ),
+    of_origins(
+        "pinion_origin_fills_total",
+        "Answers that were stored, and those that an invalidation overtook.",
+        &["fills", "void_fills"],
+    ),
+    of_origins("pinion_origin_statements_total", "Statements sent to the database.", &["queries", "writes"]),
+    of_origins("pinion_origin_keys_total", "Keys that the database was asked for.", &["keys"]),
+    of_origins(
+        "pinion_origin_failures_total",
+        "What the database has not answered.",
+        &["errors", "timeouts", "refused"],
+    ),
+    of_origins("pinion_origin_slow_queries_total", "Queries that took longer than slow-ms.", &["slow_queries"]),
+    of_origins("pinion_origin_query_seconds_total", "Time that queries took.", &["query_us"]),
+    of_origins("pinion_origin_connections", "Open connections of its pool.", &["connections"]),
+    of_origins("pinion_origin_failing", "1 while its breaker is open.", &["failing"]),
+    of_origins("pinion_origin_changes_total", "Changed rows that the database has reported.", &["changes"]),
+    of_origins(
+        "pinion_origin_gaps_total",
+        "Times that all its keys were dropped since changes may have been missed.",
+        &["gaps"],
+    ),
+    of_origins("pinion_origin_lag_seconds", "Time since all changes of the database were last known.", &["lag_ms"]),
+    of_origins("pinion_origin_behind", "1 while that is more than max-lag-ms.", &["behind"]),
 ];
 
 /// All families in the text format.
-pub(super) fn rendered(report: &Report, clustering: Option<&Clustering>) -> String {
-    let families: Vec<MetricFamily> = FAMILIES.iter().map(|family| filled(family, report, clustering)).collect();
+pub(super) fn rendered(report: &Report, process: &Process) -> String {
+    let families: Vec<MetricFamily> = FAMILIES.iter().map(|family| filled(family, report, process)).collect();
     // A family without values is not an error to us; the encoder would call it one.
     let families: Vec<MetricFamily> = families.into_iter().filter(|family| !family.get_metric().is_empty()).collect();
     TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
@@ -387,13 +447,16 @@ pub(super) fn rendered(report: &Report, clustering: Option<&Clustering>) -> Stri
     })
 }
 
-fn filled(family: &Family, report: &Report, clustering: Option<&Clustering>) -> MetricFamily {
+fn filled(family: &Family, report: &Report, process: &Process) -> MetricFamily {
     let mut filled = MetricFamily::default();
     filled.set_name(family.name.to_owned());
     filled.set_help(family.help.to_owned());
     let (kind, metrics) = match family.values {
         Values::Gauge(values) | Values::Counter(values) => numbers(family, values(report)),
-        Values::OfCluster(values) => numbers(family, clustering.map(values).unwrap_or_default()),
+        Values::OfCluster(values) => numbers(family, process.clustering.as_ref().map(values).unwrap_or_default()),
+        Values::OfOrigins(names) => {
+            numbers(family, process.origins.iter().flat_map(|it| by_origin(it, names)).collect())
+        }
         Values::Histogram(values) => (
             MetricType::HISTOGRAM,
             metrics(family, values(report), |metric, times| {
@@ -487,6 +550,18 @@ fn by_node(clustering: &Clustering, values: fn(&Health) -> Labeled<f64>) -> Labe
     for node in standing.view.nodes().iter().filter(|node| !node.is_down) {
         let own = healths.get(&node.id).into_iter().flat_map(values);
         all.extend(own.map(|(labels, value)| ([vec![address(node)], labels].concat(), value)));
+    }
+    all
+}
+
+fn by_origin(origins: &Origins, names: &[&str]) -> Labeled<f64> {
+    let (now_ms, mut all) = (HostClock::new().now().unix_ms, Vec::new());
+    for (template, origin) in origins.names().enumerate() {
+        for (name, value) in origins.figures(template, now_ms).into_iter().filter(|(name, _)| names.contains(name)) {
+            let per_second = [("_us", 1e6), ("_ms", 1e3)].iter().find(|(unit, _)| name.ends_with(unit));
+            let labels = [origin, name].into_iter().take(names.len().min(2)).map(str::to_owned).collect();
+            all.push((labels, value as f64 / per_second.map_or(1.0, |(_, count)| *count)));
+        }
     }
     all
 }

@@ -19,13 +19,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::Duration;
 
-use cache::{Clustering, Report, Saves};
+use cache::{Report, Saves};
 use tokio::sync::Mutex;
 use tokio::time::{self, Instant};
 
 pub use families::{FAMILIES, Family};
 pub use http::serve;
 
+pub use self::families::Process;
 use crate::settings::{Setting, Settings};
 
 /// How long a scrape waits for the core's numbers.
@@ -71,7 +72,7 @@ pub struct Pages {
     pulses: Vec<Pulse>,
     stopping: Arc<AtomicBool>,
     saves: Saves,
-    clustering: Option<Clustering>,
+    process: Process,
     source: Mutex<Source>,
 }
 
@@ -116,10 +117,10 @@ type Unwell = String;
 
 impl Pages {
     /// Pages of cores that are about to start; `stopping` is set once the process is to end.
-    pub fn new(cores: Vec<Hearing>, stopping: Arc<AtomicBool>, saves: Saves, clustering: Option<Clustering>) -> Pages {
+    pub fn new(cores: Vec<Hearing>, stopping: Arc<AtomicBool>, saves: Saves, process: Process) -> Pages {
         let pulse = |signals| Pulse { signals, beats_seen: Cell::new(0), beat_at: Cell::new(Instant::now()) };
         let (pulses, reports) = cores.into_iter().map(|core| (pulse(core.signals), core.reports)).unzip();
-        Pages { pulses, stopping, saves, clustering, source: Mutex::new(Source { reports, rendered: None }) }
+        Pages { pulses, stopping, saves, process, source: Mutex::new(Source { reports, rendered: None }) }
     }
 
     /// Looks whether the cores have ticked; to be called every 100 ms.
@@ -159,7 +160,7 @@ impl Pages {
 
     /// `/readyz`: the same, and for a node of a cluster whether it may serve, or has its master's data.
     pub fn readiness(&self) -> Result<String, Unwell> {
-        match &self.clustering {
+        match &self.process.clustering {
             Some(clustering) if !clustering.figures().is_ready => {
                 let why = "this node is drained, or has no word of its cluster or its master\n";
                 self.health().and_then(|_| Err(why.to_owned()))
@@ -179,7 +180,7 @@ impl Pages {
         let reports = time::timeout(REPORT_WAIT_MAX, self.reports(&source.reports)).await;
         let reports = reports.map_err(|_| "the core gave no numbers within a second\n".to_owned())?;
         let report = Report::merge(reports).ok_or_else(|| "there is no core\n".to_owned())?;
-        let text: Rc<str> = families::rendered(&report, self.clustering.as_ref()).into();
+        let text: Rc<str> = families::rendered(&report, &self.process).into();
         source.rendered = Some((Instant::now(), Rc::clone(&text)));
         Ok(text)
     }
@@ -239,7 +240,11 @@ mod tests {
     fn rig() -> Rig {
         let stopping = Arc::new(AtomicBool::new(false));
         let (reporter, hearing) = reporting();
-        Rig { pages: Pages::new(vec![hearing], Arc::clone(&stopping), Saves::default(), None), reporter, stopping }
+        Rig {
+            pages: Pages::new(vec![hearing], Arc::clone(&stopping), Saves::default(), Process::default()),
+            reporter,
+            stopping,
+        }
     }
 
     fn no_report() -> Report {

@@ -102,9 +102,14 @@ impl Copier {
             next.iter().for_each(|key| self.here.send(&[b"PINION", b"EXPORT", key]));
             for key in next {
                 let item = self.here.reply()?;
-                // Without a value the key is removed.
-                let [value, expires_at_ms, flags] = parts(item).try_into().unwrap_or([&b""[..], b"0", b"0"]);
-                self.there.send(&[b"PINION", b"IMPORT", key, expires_at_ms, flags, value]);
+                match parts(item)[..] {
+                    [value, at_ms, flags, marks] => {
+                        self.there.send(&[b"PINION", b"IMPORT", key, at_ms, flags, value, marks])
+                    }
+                    [value, at_ms, flags] => self.there.send(&[b"PINION", b"IMPORT", key, at_ms, flags, value]),
+                    // Without a value the key is removed.
+                    _ => self.there.send(&[b"PINION", b"IMPORT", key, b"0", b"0", b""]),
+                }
                 bytes += item.len();
             }
             self.window = (next.len() * WINDOW_BYTES / bytes).clamp(1, ROUND_KEYS.min(self.window * 4));

@@ -81,7 +81,7 @@ fn words(line: &[u8]) -> Vec<Vec<u8>> {
 
 fn announced(words: &[Vec<u8>]) -> Option<usize> {
     let stores: [&[u8]; 6] = [b"set", b"add", b"replace", b"append", b"prepend", b"cas"];
-    let size = words.get(4).filter(|_| stores.contains(&&words[0][..]))?;
+    let size = if words[0] == b"ms" { words.get(2) } else { words.get(4).filter(|_| stores.contains(&&words[0][..])) }?;
     let is_number = !size.is_empty() && size.len() <= 10 && size.iter().all(u8::is_ascii_digit);
     let size: u64 = std::str::from_utf8(size).ok().filter(|_| is_number)?.parse().ok()?;
     usize::try_from(size).ok().filter(|_| size <= 2_147_483_645)

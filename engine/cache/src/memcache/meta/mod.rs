@@ -1,0 +1,54 @@
+//! Meta commands: mg, ms, md, ma and me, as the protocol.txt of memcached describes them.
+//!
+//! ```text
+//!   request: name key [size] flags...        answer: code [size] flags..., and a value behind VA
+//!   mg:  W this client is to fetch the value   Z another one is   X the value is stale
+//! ```
+//!
+//! An item is stale or claimed by its marks, which VGET and VDEL share. The lease is its CAS number: whatever
+//! invalidates the item takes that away.
+
+mod answer;
+mod flags;
+mod read;
+mod write;
+
+use item::{Key, Marks};
+use keyspace::Change;
+use protocol::Reply;
+
+use self::flags::Flags;
+use super::{Ask, Failure};
+use crate::serve::Cache;
+use crate::spec::memcache::Meta;
+
+pub(super) fn run(cache: &mut Cache, meta: Meta, ask: &Ask<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let (key, now_ms) = (ask.key()?, cache.now.unix_ms);
+    let flags = |from: usize| Flags::read(key, ask.words.get(from..).unwrap_or_default(), now_ms);
+    match meta {
+        Meta::Get | Meta::GetAndChange => read::get(cache, &flags(2)?, reply),
+        Meta::Debug => read::debug(cache, &flags(2)?, reply),
+        Meta::Set => {
+            let value = ask.value.ok_or(Failure::LINE)?;
+            write::set(cache, &flags(3)?, value, reply)
+        }
+        Meta::Delete => write::delete(cache, &flags(2)?, reply),
+        Meta::Arithmetic => {
+            let flags = flags(2).map_err(|_| Failure::new("CLIENT_ERROR invalid or duplicate flag"))?;
+            write::count(cache, &flags, reply)
+        }
+    }
+}
+
+/// Gives the item of a key this CAS number, or a new one.
+fn number(cache: &mut Cache, key: &Key<'_>, cas: Option<u64>) -> Result<(), Failure> {
+    let cas = cas.unwrap_or_else(|| cache.shards.next_cas(key.place.slot));
+    cache.commit(Change::Number { key: *key, cas }).map(drop).map_err(|_| Failure::NO_ROOM_TO_STORE)
+}
+
+/// Marks the item of a key as stale and as claimed, or not.
+fn set_state(cache: &mut Cache, key: &Key<'_>, [is_stale, is_claimed]: [bool; 2]) -> Result<(), Failure> {
+    let Some(item) = cache.shards.peek(key) else { return Ok(()) };
+    let block = Marks { is_stale, is_claimed, ..item.record.marks() }.write(&mut cache.scratch);
+    cache.shards.commit(Change::Mark { key: *key, block }).map(drop).map_err(|_| Failure::NO_ROOM_TO_STORE)
+}

@@ -1,0 +1,183 @@
+//! Meta commands that write: ms, md, ma.
+
+use item::Fields;
+use keyspace::Change;
+use l1::{Put, Value};
+use protocol::{Arg, Reply};
+
+use super::answer::{self, Facts};
+use super::{Flags, number, set_state};
+use crate::commands::strings::value_of;
+use crate::memcache::retrieve::string;
+use crate::memcache::{Failure, store};
+use crate::serve::Cache;
+use crate::spec::memcache::number::stored;
+
+pub(super) fn set(cache: &mut Cache, flags: &Flags<'_>, value: Arg<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let mut facts = Facts { letters: b"cs", value_bytes: value.bytes().len(), ..Facts::default() };
+    let cas = next_cas(cache, flags);
+    let fields = Fields { flags: flags.client_flags(), cas, ..Fields::until(flags.deadline_ms(b'T').flatten()) };
+    let put = Put { value: value_of(value), fields };
+    let code = match flags.token(b'M').unwrap_or(b"S") {
+        [mode @ (b'S' | b'E' | b'R')] => replace(cache, flags, *mode, put)?,
+        [mode @ (b'A' | b'P')] => extend(cache, flags, *mode == b'A', put, &mut facts.value_bytes)?,
+        _ => return Err(Failure::new("CLIENT_ERROR invalid mode for ms M token")),
+    };
+    store::count(cache, &flags.key);
+    if code == b"HD" {
+        facts.cas = cas.unwrap_or(0);
+        cache.memcache.counters.items_stored += 1;
+    }
+    if code != b"HD" || !flags.has(b'q') {
+        answer::begin(code, flags, facts, reply);
+        reply.memcache_line(b"");
+    }
+    Ok(())
+}
+
+/// The modes set, add and replace.
+fn replace(cache: &mut Cache, flags: &Flags<'_>, mode: u8, mut put: Put<'_>) -> Result<&'static [u8], Failure> {
+    let (key, wanted, mut stale) = (flags.key, flags.number(b'C').filter(|_| mode != b'E'), None);
+    let old = (mode != b'S' || wanted.is_some()).then(|| cache.shards.peek(&key)).flatten().map(|item| item.record);
+    let counters = &mut cache.memcache.counters;
+    match (wanted, old) {
+        (None, old) if mode != b'S' && old.is_some() == (mode == b'E') => return Ok(b"NS"),
+        (None, _) => {}
+        (Some(_), None) => {
+            counters.cas_misses += 1;
+            return Ok(b"NF");
+        }
+        (Some(_), Some(old)) if old.cas() == wanted => counters.cas_hits += 1,
+        // A late fill is better than what is there, and stays stale. Without a number the item is newer than any.
+        (Some(wanted), Some(old)) if flags.has(b'I') && old.cas().is_none_or(|cas| wanted < cas) => {
+            (put.fields.expires_at_ms, stale) = (old.expires_at_ms(), Some([true, old.marks().is_claimed]));
+        }
+        (Some(_), Some(_)) => {
+            counters.cas_bad_values += 1;
+            return Ok(b"EX");
+        }
+    }
+    if cache.commit(Change::Put { key, put }).is_err() {
+        // What it would have replaced is stale. A removal is never refused.
+        let _ = cache.commit(Change::Remove { key });
+        return Err(Failure::NO_ROOM_TO_STORE);
+    }
+    stale.map_or(Ok(()), |state| set_state(cache, &key, state))?;
+    Ok(b"HD")
+}
+
+/// The modes append and prepend.
+fn extend(
+    cache: &mut Cache,
+    flags: &Flags<'_>,
+    appends: bool,
+    mut put: Put<'_>,
+    bytes: &mut usize,
+) -> Result<&'static [u8], Failure> {
+    let (key, found) = (&flags.key, cache.shards.get(&flags.key));
+    match (string(found), flags.deadline_ms(b'N')) {
+        (None, Some(expires_at_ms)) if found.is_none() => put.fields.expires_at_ms = expires_at_ms,
+        (None, _) => return Ok(b"NS"),
+        (Some(old), _) if is_other(flags, old.record.cas()) => return Ok(b"EX"),
+        (Some(old), _) if key.bytes.len() + old.bytes.len() + *bytes > cache.in_force.item_bytes_max => {
+            return Ok(b"NS");
+        }
+        (Some(old), _) => {
+            let whole = if appends { [old.bytes, put.value.bytes()] } else { [put.value.bytes(), old.bytes] }.concat();
+            (put.fields.flags, put.fields.expires_at_ms) = (old.record.flags(), old.record.expires_at_ms());
+            (*bytes, put.value) = (whole.len(), Value::Large(whole.into()));
+        }
+    }
+    cache.shards.rewrite(key, put).map_err(|_| Failure::NO_ROOM_TO_STORE)?;
+    Ok(b"HD")
+}
+
+pub(super) fn delete(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let (key, found) = (flags.key, cache.shards.peek(&flags.key).map(|item| item.record.cas()));
+    if found.is_some_and(|cas| is_other(flags, cas)) {
+        answer::bare(b"EX", flags, reply);
+        return Ok(());
+    }
+    let (deadline_ms, counters) = (flags.deadline_ms(b'T'), &mut cache.memcache.counters);
+    *(if found.is_some() { &mut counters.delete_hits } else { &mut counters.delete_misses }) += 1;
+    let change = match found {
+        Some(cas) if flags.has(b'x') => {
+            let fields = Fields {
+                flags: flags.client_flags(),
+                cas: flags.number(b'E').or(cas),
+                ..Fields::until(deadline_ms.flatten())
+            };
+            Change::Put { key, put: Put { value: Value::Inline(b""), fields } }
+        }
+        Some(_) if flags.has(b'I') => {
+            // Also without a new deadline: clients that keep the value hear of it.
+            let at_ms = deadline_ms.unwrap_or_else(|| cache.shards.peek(&key)?.record.expires_at_ms());
+            Change::Expire { key, at_ms }
+        }
+        Some(_) | None => Change::Remove { key },
+    };
+    cache.commit(change).map_err(|_| Failure::NO_ROOM_TO_STORE)?;
+    if flags.has(b'I') {
+        set_state(cache, &key, [true, false])?;
+        number(cache, &key, flags.number(b'E'))?;
+    }
+    if found.is_none() || !flags.has(b'q') {
+        answer::bare(if found.is_some() { b"HD" } else { b"NF" }, flags, reply);
+    }
+    Ok(())
+}
+
+pub(super) fn count(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    const NO_NUMBER: Failure = Failure::new("CLIENT_ERROR cannot increment or decrement non-numeric value");
+    let (cas, delta) = (next_cas(cache, flags), flags.number(b'D').unwrap_or(1));
+    let (found, counters) = (cache.shards.get(&flags.key), &mut cache.memcache.counters);
+    let (change, hits, misses): (fn(u64, u64) -> u64, _, _) = match flags.token(b'M').unwrap_or(b"I") {
+        b"I" | b"+" => (u64::wrapping_add, &mut counters.incr_hits, &mut counters.incr_misses),
+        b"D" | b"-" => (u64::saturating_sub, &mut counters.decr_hits, &mut counters.decr_misses),
+        _ => return Err(Failure::new("CLIENT_ERROR invalid mode for ma M token")),
+    };
+    *(if found.is_some() { hits } else { misses }) += 1;
+    let (new, client_flags, expires_at_ms) = match (found, flags.deadline_ms(b'N')) {
+        (Some(old), _) if !is_other(flags, old.record.cas()) => {
+            let number = string(found).and_then(|text| stored(text.bytes)).ok_or(NO_NUMBER)?;
+            (change(number, delta), old.record.flags(), old.record.expires_at_ms())
+        }
+        (None, Some(expires_at_ms)) => (flags.number(b'J').unwrap_or(0), 0, expires_at_ms),
+        (found, _) => {
+            answer::bare(if found.is_some() { b"EX" } else { b"NF" }, flags, reply);
+            return Ok(());
+        }
+    };
+    let mut digits = itoa::Buffer::new();
+    let value = digits.format(new).as_bytes();
+    let fields = Fields { flags: client_flags, cas, ..Fields::until(flags.deadline_ms(b'T').unwrap_or(expires_at_ms)) };
+    cache
+        .shards
+        .rewrite(&flags.key, Put { value: Value::Inline(value), fields })
+        .map_err(|_| Failure::NO_ROOM_TO_STORE)?;
+    if !flags.has(b'q') {
+        let facts = Facts {
+            letters: b"ct",
+            cas: cas.unwrap_or(0),
+            value_bytes: value.len(),
+            expires_at_ms,
+            ..Facts::default()
+        };
+        answer::begin(if flags.has(b'v') { b"VA" } else { b"HD" }, flags, facts, reply);
+        reply.memcache_line(b"");
+        if flags.has(b'v') {
+            reply.memcache_line(value);
+        }
+    }
+    Ok(())
+}
+
+/// The CAS number of what is stored; none unless the client gives one or asks for one.
+fn next_cas(cache: &mut Cache, flags: &Flags<'_>) -> Option<u64> {
+    flags.number(b'E').or_else(|| flags.has(b'c').then(|| cache.shards.next_cas(flags.key.place.slot)))
+}
+
+/// True if the client wants an item with another CAS number.
+fn is_other(flags: &Flags<'_>, cas: Option<u64>) -> bool {
+    flags.has(b'C') && flags.number(b'C') != cas
+}

@@ -1,0 +1,343 @@
+//! Gate: what becomes of a request that names keys of templates, before its command runs.
+//!
+//! ```text
+//!   reads one key             -> runs, or Outcome::Deferred: runs later on the flight's copy
+//!   MGET, EXISTS, get         -> Outcome::Spread: each key for itself
+//!   EXEC, scripts, the others -> a job that waits until its keys are stored; a key that is missing then is an error
+//!   SET                       -> Outcome::Deferred, if the template writes
+//!   removals and deadlines    -> run;  any other write is refused
+//! ```
+
+use std::sync::Arc;
+
+use item::{KEY_BYTES_MAX, Key};
+use protocol::{Arg, Reply, Request};
+
+use super::Flight;
+use super::shared::Count;
+use crate::serve::{Cache, Outcome, Prepared, Principal, Refusal, SPREAD_KEYS_MAX, Verdict};
+use crate::session::ClientIndex;
+use crate::spec::memcache::{self, Meta, Verb};
+use crate::spec::{Command, flag, keys};
+
+/// The database whose keys templates match.
+pub(super) const DATABASE: usize = memcache::DATABASE;
+/// Times that a job asks for its keys; they may be invalidated or evicted while it waits for others.
+const ROUNDS_MAX: usize = 4;
+const NOT_WRITTEN: &str = "the database has this key; change it there, or give the origin a write statement";
+const NOT_PLAIN: &str = "only a plain SET, without flags and outside of MULTI and scripts, writes this key";
+const NOT_CACHED: Refusal =
+    Refusal::text("TRYAGAIN a key is being read from its origin; a script that names its keys waits for them");
+
+/// What a request does with a key.
+#[derive(Clone, Copy)]
+enum Use<'a> {
+    Read,
+    /// It removes the item or changes its deadline, or concerns no value.
+    Pass,
+    Set(&'a [u8]),
+    OtherWrite,
+}
+
+/// The flights that a job waits for before it runs.
+#[derive(Debug, Default)]
+pub(crate) struct Prefetch {
+    flights: Vec<Arc<Flight>>,
+    rounds: usize,
+}
+
+impl Prefetch {
+    pub fn is_waiting(&self) -> bool {
+        self.flights.iter().rev().any(|flight| !flight.has_landed())
+    }
+}
+
+impl Cache {
+    /// The template that has this key of a client.
+    fn template_of(&self, client: ClientIndex, key: &[u8]) -> Option<usize> {
+        let template = self.flights.origins.as_ref()?.find(key)?;
+        (self.clients.get(client).database() == DATABASE && key.len() <= KEY_BYTES_MAX).then_some(template)
+    }
+
+    /// True if there is one.
+    pub(crate) fn has_origin(&self, client: ClientIndex, key: &[u8]) -> bool {
+        self.template_of(client, key).is_some()
+    }
+
+    /// True if some argument may be the key of a template.
+    pub(crate) fn may_name_origin(&self, args: &[Arg<'_>]) -> bool {
+        self.flights.origins.as_ref().is_some_and(|origins| args.iter().any(|arg| origins.find(arg.bytes()).is_some()))
+    }
+
+    /// What has to happen before a request with keys runs; `None` if it can run.
+    pub(crate) fn pass_gate(
+        &mut self,
+        client: ClientIndex,
+        prepared: &Prepared,
+        request: Request<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Option<Outcome> {
+        // A master's commands run at time 0.
+        if self.flights.origins.is_none() || self.now.unix_ms == 0 {
+            return None;
+        }
+        let passed = match only_key(prepared, request) {
+            Some(bytes) => {
+                let template = self.template_of(client, bytes)?;
+                let key = Key { keyspace: self.shards.keyspace(DATABASE), place: prepared.place, bytes };
+                self.pass_one(template, &key, use_of(prepared, request, 1))
+            }
+            None => self.pass_many(client, prepared, request, reply),
+        };
+        passed.unwrap_or_else(|refusal| {
+            self.refuse_any(prepared, request, &refusal, reply);
+            Some(Outcome::Done)
+        })
+    }
+
+    fn pass_one(&mut self, template: usize, key: &Key<'_>, used: Use<'_>) -> Result<Option<Outcome>, Refusal> {
+        let flight = match used {
+            Use::Read if self.may_wait() => self.look_up(template, key),
+            Use::Set(value) if self.may_wait() && self.flights.source(template).template.is_written => {
+                Some(self.begin_query(template, key, Some(value)))
+            }
+            Use::Read | Use::Pass | Use::Set(_) | Use::OtherWrite => {
+                return self.pass_now(template, key, used).map(|()| None);
+            }
+        };
+        Ok(flight.map(|flight| Outcome::Deferred { flight: self.watch_flight(&flight), is_silent: false }))
+    }
+
+    /// For a command that cannot wait.
+    fn pass_now(&mut self, template: usize, key: &Key<'_>, used: Use<'_>) -> Result<(), Refusal> {
+        match used {
+            Use::Pass => Ok(()),
+            Use::Read => {
+                self.look_up(template, key).map_or(Ok(()), |flight| match flight.landing().map(|it| &it.item) {
+                    Some(Err(why)) => Err(self.refusal_of(template, why)),
+                    Some(Ok(_)) | None => Err(NOT_CACHED),
+                })
+            }
+            Use::Set(_) | Use::OtherWrite => {
+                let is_written = self.flights.source(template).template.is_written;
+                Err(self.refusal_of(template, if is_written { NOT_PLAIN } else { NOT_WRITTEN }))
+            }
+        }
+    }
+
+    fn pass_many(
+        &mut self,
+        client: ClientIndex,
+        prepared: &Prepared,
+        request: Request<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<Option<Outcome>, Refusal> {
+        if prepared.is(Command::Swapdb) && request.args()[1..].iter().any(|arg| arg.bytes() == b"0") {
+            return Err(Refusal::text("ERR database 0 has origins, and cannot be swapped"));
+        }
+        if !self.fetching.is_done && !self.lacking(client, prepared, request).is_empty() {
+            let is_short = request.len() <= SPREAD_KEYS_MAX;
+            return Ok(Some(match prepared.verdict {
+                Verdict::Run(command) if is_short && !command.shape().may_wait && command.shape().has_more_keys => {
+                    self.spread(client, command, reply, request)
+                }
+                Verdict::Memcache(verb) if is_short => self.spread_memcache(client, memcache::key_at(verb)),
+                Verdict::Run(_) | Verdict::Memcache(_) | Verdict::Refuse(_) => self.fetching_job(prepared, request),
+            }));
+        }
+        if !runs_script(prepared) {
+            for (template, key, used) in self.template_keys(client, prepared, request) {
+                self.pass_now(template, &key, used)?;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether a job has to wait for flights before it runs. The data of its keys are here.
+    pub(crate) fn must_prefetch(
+        &mut self,
+        client: ClientIndex,
+        prepared: &Prepared,
+        request: Request<'_>,
+        prefetch: &mut Prefetch,
+    ) -> bool {
+        if self.flights.origins.is_none() || self.now.unix_ms == 0 || only_key(prepared, request).is_some() {
+            return false;
+        }
+        // Their owners may not have read their mail yet.
+        let mut has_failed = false;
+        for flight in std::mem::take(&mut prefetch.flights) {
+            has_failed |= flight.landing().is_some_and(|landing| landing.item.is_err());
+            self.store(&flight);
+        }
+        if prefetch.rounds < ROUNDS_MAX && !has_failed {
+            prefetch.flights = self.lacking(client, prepared, request);
+            prefetch.flights.iter().for_each(|flight| _ = self.watch_flight(flight));
+            prefetch.rounds += 1;
+        }
+        self.flights.has_jobs |= !prefetch.flights.is_empty();
+        !prefetch.flights.is_empty()
+    }
+
+    /// The flights for all that a request reads and this core lacks.
+    fn lacking(&mut self, client: ClientIndex, prepared: &Prepared, request: Request<'_>) -> Vec<Arc<Flight>> {
+        if !prepared.is(Command::Exec) {
+            let keys = self.template_keys(client, prepared, request).into_iter();
+            let read = keys.filter(|(.., used)| matches!(used, Use::Read) || runs_script(prepared));
+            return read.filter_map(|(template, key, _)| self.decide(template, &key).1).collect();
+        }
+        let (transaction, mut flights) = (self.clients.get_mut(client).transaction(), Vec::new());
+        let queued = transaction.map(|transaction| std::mem::take(&mut transaction.queued)).unwrap_or_default();
+        for request in &queued {
+            flights.extend(request.with(|request| self.lacking(client, &self.prepare(client, request), request)));
+        }
+        if let Some(transaction) = self.clients.get_mut(client).transaction() {
+            transaction.queued = queued;
+        }
+        flights
+    }
+
+    /// The keys of a request that templates have, as far as their shards are here.
+    fn template_keys<'r>(
+        &self,
+        client: ClientIndex,
+        prepared: &Prepared,
+        request: Request<'r>,
+    ) -> Vec<(usize, Key<'r>, Use<'r>)> {
+        let positions = match prepared.verdict {
+            _ if !self.may_name_origin(request.args()) => None,
+            Verdict::Run(command) if !command.spec().keys.are_none() => {
+                keys::positions(command.spec().keys, request.args())
+            }
+            Verdict::Memcache(verb)
+                if memcache::is_well_formed(verb, request) && memcache::are_short(request.args()) =>
+            {
+                memcache::keys_of(verb, request).map(Vec::from_iter)
+            }
+            Verdict::Run(_) | Verdict::Memcache(_) | Verdict::Refuse(_) => None,
+        };
+        let found = positions.unwrap_or_default().into_iter().filter_map(|at| {
+            let template = self.template_of(client, request.arg(at))?;
+            let key = self.shards.key_of(self.shards.keyspace(DATABASE), request.arg(at));
+            self.shards.is_here(key.place.slot).then(|| (template, key, use_of(prepared, request, at)))
+        });
+        found.collect()
+    }
+
+    /// Answers a request that has joined a flight, now that this has landed. Not while a script is busy with the data.
+    pub fn answer_deferred(
+        &mut self,
+        principal: &Principal,
+        prepared: &Prepared,
+        request: Request<'_>,
+        flight: &Flight,
+        reply: &mut Reply<'_>,
+    ) {
+        let landing = flight.landing().expect("who has joined is answered when it has landed");
+        let template = flight.sent.as_ref().map_or(0, |sent| sent.template);
+        if let Use::Set(_) = use_of(prepared, request, 1) {
+            // Another node that has the slot now may have read the row before the write.
+            let served = self.check_slot(keyspace::slot(flight.key().bytes), false, true, false);
+            let written = landing.written.as_ref().map_err(|why| self.refusal_of(template, why));
+            return match written.and(served.map_err(|misplaced| misplaced.refusal(self))) {
+                Ok(()) => self.confirm_write(prepared, request, reply),
+                Err(refusal) => self.refuse_any(prepared, request, &refusal, reply),
+            };
+        }
+        let item = match (&landing.item, flight.sent.as_ref().and_then(|sent| sent.fallback.as_ref())) {
+            (Ok(item), _) => item.as_ref(),
+            (Err(_), Some((item, until_ms))) if self.now.unix_ms < *until_ms => {
+                self.flights.source(template).count(self.core(), Count::StaleHit);
+                Some(item)
+            }
+            (Err(why), _) => return self.refuse_any(prepared, request, &self.refusal_of(template, why), reply),
+        };
+        let key = Key { keyspace: self.shards.keyspace(principal.database()), ..flight.key() };
+        self.shards.show(&key, item);
+        self.execute_for(principal, prepared, request, reply);
+        self.shards.drop_cold_read();
+    }
+
+    fn confirm_write(&mut self, prepared: &Prepared, request: Request<'_>, reply: &mut Reply<'_>) {
+        if let Verdict::Run(command) = prepared.verdict {
+            self.timing.count(command);
+            reply.ok();
+        } else if !is_silent(prepared, request) {
+            reply.memcache_line(b"STORED");
+        }
+    }
+
+    fn refusal_of(&self, template: usize, why: &str) -> Refusal {
+        Refusal::new(format!(
+            "ORIGIN {}: {}",
+            self.flights.source(template).template.name,
+            why.replace(['\r', '\n'], " ")
+        ))
+    }
+
+    /// In either protocol. Among the keys of memcached's get an error has no place: it is a miss.
+    fn refuse_any(&mut self, prepared: &Prepared, request: Request<'_>, refusal: &Refusal, reply: &mut Reply<'_>) {
+        if let Verdict::Run(command) = prepared.verdict {
+            self.statistics.rejected[command.index()] += 1;
+            self.refuse(refusal, reply);
+        } else if !prepared.is_part && !is_silent(prepared, request) {
+            reply.memcache_line(format!("SERVER_ERROR {}", refusal.0).as_bytes());
+        }
+    }
+}
+
+/// The key of a request that has one alone, and can be answered anywhere.
+#[inline]
+fn only_key<'r>(prepared: &Prepared, request: Request<'r>) -> Option<&'r [u8]> {
+    let at = match prepared.verdict {
+        Verdict::Run(command) => {
+            let (shape, at) = (command.shape(), usize::from(command.shape().first_key));
+            (shape.has_one_key || !shape.may_wait && request.len() == at + 1).then_some(at)
+        }
+        Verdict::Memcache(verb) => memcache::keys_of(verb, request).is_none().then(|| memcache::key_at(verb)),
+        Verdict::Refuse(_) => None,
+    };
+    request.get(at.filter(|_| prepared.has_key)?).map(|key| key.bytes())
+}
+
+/// What a request does with the key that is its argument `at`.
+#[inline]
+fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> Use<'r> {
+    use Command::{Del, Expire, Expireat, Persist, Pexpire, Pexpireat, PinionImport, PinionMark, Unlink, Vdel};
+    let command = match prepared.verdict {
+        Verdict::Run(command) => command,
+        Verdict::Memcache(Verb::Get | Verb::Gets | Verb::Gat | Verb::Gats) => return Use::Read,
+        Verdict::Memcache(Verb::Meta(Meta::Get | Meta::GetAndChange)) => return Use::Read,
+        Verdict::Memcache(Verb::Meta(Meta::Delete | Meta::Debug)) => return Use::Pass,
+        Verdict::Memcache(Verb::Delete | Verb::Touch) | Verdict::Refuse(_) => return Use::Pass,
+        Verdict::Memcache(verb) => {
+            // The database has no place for flags.
+            let is_plain = verb == Verb::Set && request.get(2).is_some_and(|flags| flags.bytes() == b"0");
+            let value = protocol::memcache::split_value(request).1.filter(|_| is_plain);
+            return value.map_or(Use::OtherWrite, |value| Use::Set(value.bytes()));
+        }
+    };
+    let (spec, shape) = (command.spec(), command.shape());
+    match command {
+        // OBJECT, MEMORY USAGE and the like tell of what is stored.
+        _ if shape.has_one_key && shape.first_key != 1 && spec.flags & flag::WRITE == 0 => Use::Pass,
+        _ if spec.flags & flag::READONLY != 0 => Use::Read,
+        _ if spec.flags & flag::WRITE == 0 => Use::Pass,
+        Del | Unlink | Vdel | Expire | Pexpire | Expireat | Pexpireat | Persist | PinionImport | PinionMark => {
+            Use::Pass
+        }
+        Command::Set if (spec.overwrites)(request.args()) => Use::Set(request.arg(2)),
+        Command::Setex | Command::Psetex => Use::Set(request.arg(3)),
+        _ if shape.has_one_key || keys::may_change(command, at, request.args()) => Use::OtherWrite,
+        _ => Use::Read,
+    }
+}
+
+fn runs_script(prepared: &Prepared) -> bool {
+    matches!(prepared.verdict, Verdict::Run(command) if command.spec().flags & flag::RUNS_SCRIPT != 0)
+}
+
+fn is_silent(prepared: &Prepared, request: Request<'_>) -> bool {
+    let words = protocol::memcache::split_value(request).0;
+    matches!(prepared.verdict, Verdict::Memcache(verb) if memcache::is_silent(verb, words))
+}

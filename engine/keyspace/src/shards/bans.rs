@@ -1,0 +1,118 @@
+//! Bans: all items with a tag or a prefix end at one moment, and leave memory in slices afterwards.
+//!
+//! Invariants
+//! - No look-up, walk, snapshot or SSD finds an item that a ban has ended, and no change builds on one.
+//! - To those who listen such an item expires when it is removed.
+
+use item::{Ban, Key, Keyspace, Record};
+use l1::Item;
+
+use super::Shards;
+use crate::changes::{Event, Origin, version_of};
+use crate::route::DATABASE_COUNT;
+
+/// Items that upkeep looks at each millisecond: some tens of microseconds, a few times that if all are removed.
+const SWEPT_AT_ONCE: usize = 256;
+
+impl Shards {
+    /// Ends items of a keyspace, here and where guests come from. The caller tells the journal.
+    pub fn ban(&mut self, keyspace: Keyspace, ban: Ban<'_>) {
+        let flush = if self.held() == self.all_cores() { self.next_flush() } else { 0 };
+        self.on_held(|shards| {
+            shards.has_bans = true;
+            let listeners = &mut shards.listeners;
+            listeners.use_fences();
+            listeners.fences.iter_mut().for_each(|fences| fences.bans.add(keyspace, ban));
+            listeners.tiers.iter_mut().for_each(|tier| tier.ban(keyspace.0, ban));
+            listeners.unsent.iter_mut().for_each(|unsent| unsent.has_bans = true);
+            // Which keys these are is known only after the sweep.
+            listeners.outdate_all(flush);
+        });
+    }
+
+    /// True if a ban has ended an item that a walk meets.
+    #[inline]
+    pub(super) fn is_banned(&self, record: Record<'_>) -> bool {
+        self.has_bans && self.is_dead(&self.key_of(record.keyspace(), record.key()), record)
+    }
+
+    /// True unless a ban has ended the item that the store has of a key.
+    pub(super) fn is_unbanned(&self, key: &Key<'_>) -> bool {
+        !self.has_bans || self.peek_specially(key).is_some()
+    }
+
+    fn is_dead(&self, key: &Key<'_>, record: Record<'_>) -> bool {
+        self.fences(key).bans.is_dead(key, record)
+    }
+
+    /// `peek` while there is a cold read, or a ban.
+    #[cold]
+    pub(super) fn peek_specially(&self, key: &Key<'_>) -> Option<Item<'_>> {
+        if self.has_cold_read() {
+            return self.cold_read(key);
+        }
+        self.shard(key.place.slot).peek(key, self.now_ms).filter(|item| !self.is_dead(key, item.record))
+    }
+
+    /// The same for `get`.
+    #[cold]
+    pub(super) fn get_specially(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
+        if self.has_cold_read() {
+            return self.cold_read(key);
+        }
+        let (now_ms, holder) = (self.now_ms, self.holder_mut(key.place.slot));
+        let shard = holder.index_of(key.place.slot);
+        let bans = &holder.listeners.fences[shard].bans;
+        holder.shards[shard].get(key, now_ms).filter(|item| !bans.is_dead(key, item.record))
+    }
+
+    /// Removes the item of a key of this core if a ban has ended it.
+    pub(super) fn remove_if_banned(&mut self, shard: usize, key: &Key<'_>) {
+        let item = self.shards[shard].store.peek(key, 0);
+        let Some(item) = item.filter(|item| self.is_dead(key, item.record)) else { return };
+        if let Some(version) = version_of(item.record) {
+            self.listeners.fences[shard].bury(key, version, self.listeners.clock_ms);
+        }
+        if self.snapshot().is_some() {
+            self.keep_for_snapshot(shard, key);
+        }
+        self.shards[shard].store.remove(&mut self.memory, key);
+        self.shards[shard].count_change();
+        self.listeners.note(shard, &Event::Expired(*key), &Origin::default(), self.now_ms);
+        self.journal_removal(key);
+    }
+
+    /// Removes a slice of what bans have ended. True if the next one should follow at once.
+    pub(super) fn sweep_bans(&mut self) -> bool {
+        let sweeping = self.listeners.fences.iter().enumerate().filter(|(_, fences)| fences.bans.is_sweeping());
+        let Some((shard, fences)) = sweeping.min_by_key(|(_, fences)| fences.bans.sweep.count) else {
+            self.has_bans = self.guests.iter().any(|guest| guest.shards.has_bans);
+            return false;
+        };
+        let (mut at, store, mut found) = (fences.bans.sweep, &self.shards[shard].store, Vec::new());
+        let keyspace = Keyspace(at.keyspace);
+        at.cursor = store.scan(keyspace, at.cursor, SWEPT_AT_ONCE, |key, item| {
+            found.extend(fences.bans.concerns(item.record).then(|| key.to_vec()));
+        });
+        if at.cursor == 0 {
+            let end = DATABASE_COUNT as u16;
+            at.keyspace = (at.keyspace + 1..end).find(|next| store.len(Keyspace(*next)) > 0).unwrap_or(end);
+        }
+        found.iter().for_each(|key| self.remove_if_banned(shard, &self.key_of(keyspace, key)));
+        let bans = &mut self.listeners.fences[shard].bans;
+        bans.sweep = at;
+        if usize::from(at.keyspace) == DATABASE_COUNT {
+            bans.end_sweep();
+        }
+        bans.is_behind()
+    }
+
+    /// Removes all that bans have ended in a slot of this core.
+    pub(super) fn sweep_slot(&mut self, keyspace: Keyspace, slot: u16) {
+        let (shard, mut found) = (self.index_of(slot), Vec::new());
+        self.shards[shard].store.scan_slot(keyspace, slot, usize::MAX, |key, item| {
+            found.extend(self.listeners.fences[shard].bans.concerns(item.record).then(|| key.to_vec()));
+        });
+        found.iter().for_each(|key| self.remove_if_banned(shard, &self.key_of(keyspace, key)));
+    }
+}

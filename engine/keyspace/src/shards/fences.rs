@@ -1,0 +1,208 @@
+//! Fences: leases, tombstones and absences of keys whose shards are here (`crate::changes::Fences`).
+//!
+//! Invariant: from the first mark, lease or ban on a core, each change there passes `apply_fenced`. Before, none does.
+
+use std::any::Any;
+
+use item::{Fields, Fill, Key, Keyspace, Marks, Tag};
+use l1::{NoRoom, Put};
+
+use super::Shards;
+use crate::changes::{Change, Fences, Lease, Origin, database_of, version_of};
+
+/// Memory for which there is room for one tombstone, which takes about 64 bytes.
+const BYTES_PER_TOMBSTONE: u64 = 2048;
+
+impl Shards {
+    /// Stores what a command has made of the string that is there, as INCR does: its tags and its version stay.
+    #[inline]
+    pub fn rewrite(&mut self, key: &Key<'_>, put: Put<'_>) -> Result<bool, NoRoom> {
+        if self.holder(key.place.slot).listeners.is_fenced {
+            return self.rewrite_marked(key, put);
+        }
+        self.commit(Change::Put { key: *key, put })
+    }
+
+    fn rewrite_marked(&mut self, key: &Key<'_>, Put { value, fields }: Put<'_>) -> Result<bool, NoRoom> {
+        let mut bytes = std::mem::take(&mut self.block);
+        let Marks { version, tags, .. } = self.peek(key).map(|item| item.record.marks()).unwrap_or_default();
+        let block = Marks { version, tags, ..Marks::default() }.write(&mut bytes);
+        let result = self.commit(Change::Put { key: *key, put: Put { value, fields: Fields { block, ..fields } } });
+        self.block = bytes;
+        result
+    }
+
+    /// Applies a change to a core that has fences, or is about to get its first mark.
+    pub(super) fn apply_fenced(&mut self, change: &Change<'_>) -> Result<bool, NoRoom> {
+        if self.cold_read.is_shown {
+            // The command has seen a copy, and the key may be another core's by now.
+            return Ok(true);
+        }
+        let (key, slot) = (change.key(), change.key().place.slot);
+        let (holder, shard) = self.fenced(key);
+        if holder.has_bans {
+            holder.remove_if_banned(shard, key);
+        }
+        if change.is_visible() || matches!(change, Change::Mark { block, .. } if is_outdated(Marks::of(*block))) {
+            holder.listeners.fences[shard].void(key);
+        }
+        let before = holder.shards[shard].store.peek(key, 0).and_then(|item| version_of(item.record));
+        let result = self.apply_heard(change);
+        let Shards { shards, listeners, has_bans, .. } = self.holder_mut(slot);
+        if before.is_some() || *has_bans {
+            let (fences, item) = (&mut listeners.fences[shard], shards[shard].store.peek(key, 0));
+            item.iter().for_each(|item| fences.bans.renew(key, item.record));
+            if let Some(version) = before.filter(|_| item.and_then(|item| version_of(item.record)) < before) {
+                fences.bury(key, version, listeners.clock_ms);
+            }
+        }
+        result
+    }
+
+    /// An item has come from an SSD or a file.
+    pub(super) fn note_arrival(&mut self, shard: usize, key: &Key<'_>) {
+        self.use_fences();
+        if let Some(item) = self.shards[shard].store.peek(key, 0) {
+            self.listeners.fences[shard].bans.renew(key, item.record);
+        }
+    }
+
+    /// From now on the fences of this core hear of every change.
+    pub fn use_fences(&mut self) {
+        self.listeners.use_fences();
+    }
+
+    /// Sizes the fences by the limit of memory.
+    pub(super) fn size_fences(&mut self) {
+        let count_max = (self.limit_bytes / BYTES_PER_TOMBSTONE) as usize / self.homes.len();
+        self.listeners.fences.iter_mut().for_each(|fences| fences.count_max = count_max);
+    }
+
+    /// Upkeep, a bounded amount. True if there is more to do now.
+    pub(super) fn maintain_fences(&mut self) -> bool {
+        let now_ms = self.listeners.clock_ms;
+        let more = self.listeners.fences.iter_mut().fold(false, |more, fences| fences.expire(now_ms) | more);
+        (self.has_bans && self.sweep_bans()) | more
+    }
+
+    /// When `maintain_fences` wants to be called next, in Unix milliseconds.
+    pub(super) fn next_fence_ms(&self) -> Option<u64> {
+        let sweep_ms = self.has_bans.then_some(self.now_ms + 1);
+        self.listeners.fences.iter().filter_map(Fences::next_deadline_ms).chain(sweep_ms).min()
+    }
+
+    /// Begins a lease of a key in place of the one that there is, and returns its token.
+    pub fn grant_lease(&mut self, key: &Key<'_>, until_ms: u64, holder: Box<dyn Any + Send>) -> u64 {
+        let now_ms = self.now_ms;
+        self.fences_mut(key).grant(key, [now_ms, until_ms], holder)
+    }
+
+    /// True if the leases of a key's shard take as much memory as they may.
+    pub fn has_many_leases(&self, key: &Key<'_>) -> bool {
+        self.fences(key).is_crowded()
+    }
+
+    /// The lease of a key, if it may still fill a value with these tags.
+    pub fn lease(&self, key: &Key<'_>, tags: &[Tag]) -> Option<&Lease> {
+        self.fences(key).lease(key, tags, self.now_ms)
+    }
+
+    /// Ends the lease of a key, valid or not, if it has such a holder, and returns it.
+    pub fn end_lease_if(&mut self, key: &Key<'_>, is_it: impl FnOnce(&dyn Any) -> bool) -> Option<Lease> {
+        self.fences_mut(key).end_lease_if(key, is_it)
+    }
+
+    /// Ends all leases and absences, here and where guests come from: another server may have changed any key.
+    pub fn end_leases(&mut self) {
+        self.on_held(|shards| {
+            for fences in &mut shards.listeners.fences {
+                shards.databases.iter().for_each(|keyspace| fences.void_all(*keyspace));
+            }
+        });
+    }
+
+    /// The lowest version that a key takes. A lease proves that no tombstone of it has come and gone meanwhile.
+    pub fn version_min(&self, key: &Key<'_>, has_lease: bool) -> u64 {
+        // What has expired has yet to leave its tombstone.
+        let own = self.shard(key.place.slot).store.peek(key, 0).and_then(|item| version_of(item.record));
+        let fences = self.fences(key);
+        let floor = own.unwrap_or_else(|| if has_lease { 0 } else { fences.floor(key, self.listeners.clock_ms) });
+        floor.max(fences.tombstone(key))
+    }
+
+    /// Ends the lease of a key, and has it refuse versions below this one.
+    pub fn bury(&mut self, key: &Key<'_>, version: u64) {
+        let now_ms = self.listeners.clock_ms;
+        self.fences_mut(key).void(key);
+        self.fences_mut(key).bury(key, version, now_ms);
+    }
+
+    /// Writes a command for a keyspace into the journal that only Pinion knows.
+    pub fn journal_own(&mut self, keyspace: Keyspace, words: &[&[u8]]) {
+        self.gather_journals();
+        if let Some(journal) = &mut self.listeners.journal {
+            journal.begin(database_of(&self.databases, keyspace), self.origin.group.number);
+            journal.push_own(words);
+        }
+    }
+
+    /// Notes that the database has no row for a key.
+    pub fn note_absence(&mut self, key: &Key<'_>, fill: Fill, until_ms: u64) {
+        self.fences_mut(key).note_absence(key, fill, until_ms);
+    }
+
+    /// The query that found no row for a key, unless the key or one of these tags was invalidated since.
+    pub fn absence(&self, key: &Key<'_>, tags: &[Tag]) -> Option<Fill> {
+        self.fences(key).absence(key, tags)
+    }
+
+    /// Applies a change that is no client's doing.
+    pub fn commit_own(&mut self, change: Change<'_>) -> Result<bool, NoRoom> {
+        let origin = std::mem::take(&mut self.origin);
+        let result = self.commit(change);
+        self.origin = origin;
+        result
+    }
+
+    /// The value of a key has changed elsewhere: its item, lease and absence end, and so does what clients keep.
+    pub fn outdate(&mut self, key: &Key<'_>) {
+        if self.commit_own(Change::Remove { key: *key }) != Ok(true) {
+            let (holder, shard) = self.fenced(key);
+            holder.listeners.outdate(shard, key, Origin::default().client);
+        }
+    }
+
+    /// Tells those who have read a key not to keep the answer: no item would tell them of its end.
+    pub fn forget_readers(&mut self, key: &Key<'_>) {
+        let (holder, shard) = self.fenced(key);
+        holder.listeners.forget_readers(shard, key);
+    }
+
+    /// Tells all clients not to keep anything.
+    pub fn outdate_clients(&mut self) {
+        self.listeners.outdate_all(0);
+    }
+
+    pub(super) fn fences(&self, key: &Key<'_>) -> &Fences {
+        let holder = self.holder(key.place.slot);
+        &holder.listeners.fences[holder.index_of(key.place.slot)]
+    }
+
+    fn fences_mut(&mut self, key: &Key<'_>) -> &mut Fences {
+        let (holder, shard) = self.fenced(key);
+        &mut holder.listeners.fences[shard]
+    }
+
+    /// The data that have a key, with their fences in use, and the position of its shard.
+    fn fenced(&mut self, key: &Key<'_>) -> (&mut Shards, usize) {
+        let holder = self.holder_mut(key.place.slot);
+        holder.use_fences();
+        let shard = holder.index_of(key.place.slot);
+        (holder, shard)
+    }
+}
+
+/// True if somebody has just said that there is a newer value.
+fn is_outdated(marks: Marks<'_>) -> bool {
+    marks.is_stale && !marks.is_claimed
+}

@@ -1,0 +1,224 @@
+//! Origins: a server in front of a real PostgreSQL.
+
+use std::io::{Read, Write};
+use std::process::Command;
+
+use redis::{Commands, Connection};
+use tempfile::NamedTempFile;
+
+use crate::clusters::{Member, join, replicate};
+use crate::postgres::{Postgres, Session, wait_until};
+use crate::process::{Server, exchange, two_cores};
+use crate::redis_server::run;
+
+const SCHEMA: &str = "CREATE TABLE product (id bigint PRIMARY KEY, body text CHECK (body <> 'bad'), version bigint);
+    INSERT INTO product SELECT id, 'v' || id, 1 FROM generate_series(1, 3000) id;
+    CREATE PUBLICATION cache_pub FOR TABLE product";
+const SETTINGS: &str = r#"
+[[origin]]
+name = "product"
+dsn = "DSN"
+key = "product:{id:i64}"
+read = "SELECT id, body, version FROM product WHERE id = ANY($1)"
+write = "UPDATE product SET body = $2, version = version + 1 WHERE id = $1"
+version = "version"
+timeout-ms = 30000
+slow-ms = 1
+invalidate = { publication = "cache_pub", table = "product", key = "id", max-lag-ms = 20000 }
+
+[[origin]]
+name = "row"
+dsn = "DSN"
+key = "row:{id:i64}"
+type = "hash"
+read = "SELECT id, body, id / 2.0::float AS half FROM product WHERE id = ANY($1)"
+timeout-ms = 30000
+"#;
+
+/// A database, and the settings file for it.
+struct Shop {
+    postgres: Postgres,
+    file: NamedTempFile,
+}
+
+impl Shop {
+    fn open() -> Option<Shop> {
+        let (postgres, file) = (Postgres::start()?, NamedTempFile::new().expect("a file"));
+        postgres.sql(SCHEMA);
+        std::fs::write(&file, SETTINGS.replace("DSN", &postgres.dsn())).expect("a file");
+        Some(Shop { postgres, file })
+    }
+
+    fn path(&self) -> &str {
+        self.file.path().to_str().expect("its name is text")
+    }
+
+    fn server(&self) -> Server {
+        let server = Server::start(&["--cores", &two_cores(), self.path()]);
+        await_figure(&server, "behind=0,");
+        server
+    }
+
+    /// A master with all slots, and a node without any.
+    fn pair(&self) -> [Member; 2] {
+        let members = [0; 2].map(|_| Member::start_in(tempfile::tempdir().expect("a folder"), &[self.path()]));
+        assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+        join(&members);
+        members.iter().for_each(|member| await_figure(&member.server, "behind=0,"));
+        members
+    }
+
+    /// Holds all queries up until the session commits.
+    fn lock(&self) -> Session {
+        let mut session = self.postgres.session();
+        session.sql("BEGIN; LOCK product");
+        session
+    }
+}
+
+#[track_caller]
+fn await_figure(server: &Server, figure: &str) {
+    let mut client = server.client();
+    wait_until(figure, || run(&mut client, "INFO origin").contains(figure));
+}
+
+#[track_caller]
+fn await_value(client: &mut Connection, key: &str, value: Option<&str>) {
+    wait_until(key, || client.get::<_, Option<String>>(key).is_ok_and(|found| found.as_deref() == value));
+}
+
+#[test]
+fn a_herd_costs_one_query_and_stops_nobody() {
+    let Some(shop) = Shop::open() else { return };
+    let (server, mut lock) = (shop.server(), shop.lock());
+    let mut herd: Vec<_> = (0..200).map(|_| server.connect()).collect();
+    herd.iter_mut()
+        .for_each(|stream| stream.write_all(b"GET row:7\r\nHGET row:7 body\r\nINCR n\r\n").expect("it listens"));
+    let mut client = server.client();
+    await_value(&mut client, "n", Some("200"));
+    (0..8).for_each(|shard| drop(run(&mut client, &format!("PINION MOVE-SHARD {shard} {}", 1 - shard / 4))));
+    lock.sql("COMMIT");
+    let replies = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n$2\r\nv7\r\n:";
+    herd.iter_mut().for_each(|stream| exchange(stream, b"", replies));
+    await_figure(&server, "misses=400,refreshes=0,fills=1,void_fills=0,queries=1,");
+}
+
+#[test]
+fn every_way_to_read_reads_through() {
+    let Some(shop) = Shop::open() else { return };
+    let server = shop.server();
+    for (request, reply) in [
+        ("MGET product:1 k product:0 product:2", "*4 $2 v1 $-1 $-1 $2 v2"),
+        ("EXISTS product:3 product:4 product:-1 product:03", ":2"),
+        ("VGET product:5", "*2 $2 v5 :1"),
+        ("HGETALL row:5", "*4 $4 body $2 v5 $4 half $3 2.5"),
+        ("MULTI\r\nGET product:6\r\nHLEN row:6\r\nEXEC", "+OK +QUEUED +QUEUED *2 $2 v6 :2"),
+        ("EVAL \"return redis.call('get',KEYS[1])\" 1 product:7", "$2 v7"),
+        ("LCS product:18 product:28", "$2 v8"),
+        ("CLIENT PAUSE 1\r\nGET product:8\r\nMGET product:9 product:10", "+OK $2 v8 *2 $2 v9 $3 v10"),
+    ] {
+        let reply = format!("{}\r\n", reply.replace(' ', "\r\n"));
+        exchange(&mut server.connect(), format!("{request}\r\n").as_bytes(), reply.as_bytes());
+    }
+    let values = b"VALUE product:11 0 3\r\nv11\r\nEND\r\nVALUE product:12 0 3\r\nv12\r\nEND\r\n";
+    exchange(&mut server.connect_memcached(), b"get product:11\r\ngat 9 product:-2 product:12\r\n", values);
+    let (keys, values): (Vec<_>, Vec<_>) = (1..=3000).map(|id| (format!("product:{id}"), format!("v{id}"))).unzip();
+    assert_eq!(server.client().mget::<_, Vec<String>>(keys).expect("MGET"), values);
+    assert!(run(&mut server.client(), "PINION SLOW-QUERIES").contains("product:"));
+}
+
+#[test]
+fn a_client_reads_its_own_write() {
+    let Some(shop) = Shop::open() else { return };
+    let server = shop.server();
+    let requests =
+        b"GET product:1\r\nSET product:1 a\r\nGET product:1\r\nSET product:1 b\r\nDEL product:0\r\nVGET product:1\r\n";
+    exchange(&mut server.connect(), requests, b"$2\r\nv1\r\n+OK\r\n$1\r\na\r\n+OK\r\n:0\r\n*2\r\n$1\r\nb\r\n:3\r\n");
+    exchange(&mut server.connect_memcached(), b"set product:1 0 0 1\r\nc\r\n", b"STORED\r\n");
+    let mut client = server.client();
+    assert!(run(&mut client, "SET product:1 bad").contains("violates check constraint"));
+    assert!(run(&mut client, "HSET row:1 body x").contains("change it there"));
+    assert_eq!(client.get::<_, String>("product:1").expect("GET"), "c");
+    assert_eq!(shop.postgres.sql("SELECT body, version FROM product WHERE id = 1"), "c|4");
+}
+
+#[test]
+fn a_commit_reaches_the_cache_and_its_tracking_clients() {
+    let Some(shop) = Shop::open() else { return };
+    let server = shop.server();
+    let (mut client, mut tracking, mut heard) = (server.client(), server.connect(), Vec::new());
+    let mut hear = |request: &str, end: &str| {
+        tracking.write_all(request.as_bytes()).expect("it listens");
+        while !heard.ends_with(end.as_bytes()) {
+            let mut byte = [0];
+            tracking.read_exact(&mut byte).expect("it answers");
+            heard.extend(byte);
+        }
+    };
+    await_value(&mut client, "product:0", None);
+    await_value(&mut client, "product:1", Some("v1"));
+    hear("HELLO 3\r\nCLIENT TRACKING ON\r\nGET product:1\r\n", "v1\r\n");
+    shop.postgres.sql("UPDATE product SET id = 0 WHERE id = 1");
+    hear("", "invalidate\r\n*1\r\n$9\r\nproduct:1\r\n");
+    assert_eq!(run(&mut client, "GET product:1"), "nil");
+    await_value(&mut client, "product:0", Some("v1"));
+    shop.postgres.sql("TRUNCATE product");
+    hear("", "invalidate\r\n_\r\n");
+    assert_eq!(run(&mut client, "GET product:0"), "nil");
+}
+
+#[test]
+fn a_database_that_is_down_is_an_error_for_its_keys_alone() {
+    let Some(mut shop) = Shop::open() else { return };
+    let (server, path) = (shop.server(), shop.path().to_owned());
+    let check =
+        || Command::new(env!("CARGO_BIN_EXE_pinion")).args([&path, "--check-config"]).output().expect("it runs");
+    let mut client = server.client();
+    assert!(check().status.success(), "{:?}", check());
+    await_value(&mut client, "product:1", Some("v1"));
+    shop.postgres.stop();
+    assert!(!check().status.success());
+    assert!(run(&mut client, "GET product:2").contains("ORIGIN"));
+    exchange(
+        &mut server.connect_memcached(),
+        b"get product:2 k\r\nget product:2\r\n",
+        b"END\r\nSERVER_ERROR ORIGIN product: ",
+    );
+    exchange(&mut server.connect(), b"SET k v\r\nGET product:1\r\n", b"+OK\r\n$2\r\nv1\r\n");
+    shop.postgres.restart();
+    shop.postgres.sql("UPDATE product SET body = 'new' WHERE id = 1");
+    await_value(&mut client, "product:1", Some("new"));
+    for command in ["CONFIG SET timeout 77", "CONFIG REWRITE"] {
+        assert_eq!(run(&mut client, command), "ok");
+    }
+    assert!(String::from_utf8_lossy(&check().stdout).contains("product"), "the file keeps its templates");
+}
+
+#[test]
+fn a_slot_moves_while_its_query_is_under_way() {
+    let Some(shop) = Shop::open() else { return };
+    let (members, mut lock) = (shop.pair(), shop.lock());
+    let (mut stream, slot) = (members[0].server.connect(), cache::slot(b"product:1"));
+    stream.write_all(b"GET product:1\r\nSET product:1 a\r\n").expect("it listens");
+    await_figure(&members[0].server, "misses=1,");
+    assert_eq!(members[0].ask(&format!("PINION MOVE-SLOTS {} {slot} {slot}", members[1].id())), "ok");
+    members[0].await_answer("EXISTS {product:1}", |answer| answer.contains("127.0.0.1"));
+    lock.sql("COMMIT");
+    exchange(&mut stream, b"", b"$2\r\nv1\r\n-MOVED ");
+    exchange(&mut members[0].server.connect_memcached(), b"get product:1\r\n", b"VALUE product:1 0 1\r\na\r\nEND\r\n");
+}
+
+#[test]
+fn a_replica_serves_what_its_master_has_read_and_asks_for_the_rest() {
+    let Some(shop) = Shop::open() else { return };
+    let members = shop.pair();
+    replicate(&members);
+    exchange(&mut members[0].server.connect(), b"GET product:1\r\nWAIT 1 0\r\n", b"$2\r\nv1\r\n:1\r\n");
+    let mut reader = members[1].server.client();
+    assert_eq!(run(&mut reader, "READONLY"), "ok");
+    await_value(&mut reader, "product:1", Some("v1"));
+    await_value(&mut reader, "product:2", Some("v2"));
+    await_figure(&members[1].server, ",hits=1,negative_hits=0,stale_hits=0,misses=1,");
+    shop.postgres.sql("UPDATE product SET body = 'new' WHERE id = 1");
+    await_value(&mut reader, "product:1", Some("new"));
+}

@@ -1,0 +1,102 @@
+//! Tags, versions and leases wherever items go: to other nodes, to replicas, into files and onto the SSD.
+
+use std::io::Write;
+
+use redis::Commands;
+
+use crate::clusters::{Member, client, join, masters, replicate};
+use crate::process::{Server, exchange, two_cores};
+use crate::redis_server::{await_ready, run};
+
+#[test]
+fn one_client_fills_and_the_others_get_its_value() {
+    let server = Server::start(&["--cores", &two_cores()]);
+    let mut filler = server.client();
+    let (_, _, token, _): ((), (), u64, u8) =
+        redis::cmd("VGET").arg(&["k", "LEASE", "60000"]).query(&mut filler).expect("a token");
+    let mut others: Vec<_> = (0..50).map(|_| server.connect()).collect();
+    others.iter_mut().for_each(|stream| stream.write_all(b"VGET k LEASE 60000\r\nINCR {k}n\r\n").expect("it listens"));
+    crate::postgres::wait_until("all wait", || run(&mut filler, "GET {k}n").contains("50"));
+    assert_eq!(run(&mut filler, &format!("VSET k v VER 3 LEASE {token}")), "ok");
+    others.iter_mut().for_each(|stream| exchange(stream, b"", b"*4\r\n$1\r\nv\r\n:3\r\n$-1\r\n:0\r\n"));
+}
+
+#[test]
+fn a_tag_ends_on_all_nodes_while_slots_move() {
+    let members = masters([0..=8191, 8192..=16383]);
+    let (mut client, keys) = (client(&members[0]), Vec::from_iter((0..20).map(|number| format!("k{number}"))));
+    let set = |key| redis::cmd("VSET").arg(key).arg(&["v", "VER", "7", "TAG", "t"]).clone();
+    redis::cmd("VSET").arg(&["{k2}kept", "v", "VER", "7", "TAG", "u"]).exec(&mut client).expect("VSET");
+    assert_eq!(members[0].ask(&format!("PINION MOVE-SLOTS {} 0 8000", members[1].id())), "ok");
+    for turn in 0..60 {
+        keys.iter().for_each(|key| set(key).exec(&mut client).expect("VSET"));
+        assert_eq!(members[turn % 2].ask(["INVALIDATE TAG t", "INVALIDATE PREFIX k"][turn / 2 % 2]), "ok");
+        keys.iter().for_each(|key| assert!(!client.exists::<_, bool>(key).expect("EXISTS"), "{key} in turn {turn}"));
+    }
+    members[1].await_answer("VGET {k2}kept", |answer| answer.contains("int(7)"));
+    assert_eq!([members[0].ask("INVALIDATE TAG u"), members[1].ask("GET {k2}kept")], ["ok", "nil"]);
+}
+
+/// Leaves `a` and `h` with the tag `u`, and ends `b` and `c`.
+const CHANGES: [&str; 6] =
+    ["VSET a v VER 7 TAG u", "HSET h f v", "TAG h u", "SET b v TAG t", "VDEL c VER 9", "INVALIDATE TAG t"];
+
+fn check_changes(server: &Server) {
+    let requests = b"GET b\r\nVSET c v VER 8\r\nVGET a\r\nHLEN h\r\nINVALIDATE TAG u\r\nGET a\r\nHLEN h\r\n";
+    exchange(&mut server.connect(), requests, b"$-1\r\n$-1\r\n*2\r\n$1\r\nv\r\n:7\r\n:1\r\n+OK\r\n$-1\r\n:0\r\n");
+}
+
+#[test]
+fn an_heir_has_the_tags_and_tombstones_of_its_master() {
+    let [master] = masters([0..=16383]);
+    let members = [master, Member::start()];
+    join(&members);
+    replicate(&members);
+    members[0].await_answer("WAIT 1 100", |count| count == "int(1)");
+    CHANGES.iter().for_each(|command| drop(members[0].ask(command)));
+    assert_eq!(members[1].ask("CLUSTER FAILOVER"), "ok");
+    members[1].await_answer("EXISTS a", |answer| answer == "int(1)");
+    check_changes(&members[1].server);
+}
+
+#[test]
+fn the_append_only_file_has_tags_and_tombstones() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (path, cores) = (folder.path().display().to_string(), two_cores());
+    let flags = ["--dir", &path, "--cores", &cores, "--appendonly", "yes", "--appendfsync", "always"];
+    let mut server = Server::start(&flags);
+    await_ready(&mut server.client());
+    CHANGES.iter().for_each(|command| drop(run(&mut server.client(), command)));
+    server.kill();
+    let server = Server::start(&flags);
+    await_ready(&mut server.client());
+    check_changes(&server);
+}
+
+#[test]
+fn what_was_invalidated_on_the_ssd_stays_so_after_a_kill() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
+    let (path, cores) = (folder.path().display().to_string(), two_cores());
+    let flags = ["--cores", &cores, "--l2-path", &path, "--l2-size", "128mb", "--l2-index-path", &path];
+    let server = Server::start(&flags);
+    let changes = b"SET a v TAG t\r\nSET p:1 v\r\nVSET b v VER 7 TAG u\r\nSADD a1 m\r\nSADD a2 m\r\nSET c v TAG w\r\nINVALIDATE TAG w\r\n";
+    exchange(&mut server.connect(), changes, b"+OK\r\n+OK\r\n+OK\r\n:1\r\n:1\r\n+OK\r\n+OK\r\n");
+    server.signal("-TERM");
+    server.wait();
+    let mut server = Server::start(&flags);
+    exchange(&mut server.connect(), b"INVALIDATE TAG t\r\nINVALIDATE PREFIX p:\r\n", b"+OK\r\n+OK\r\n");
+    server.kill();
+    let server = Server::start(&flags);
+    exchange(&mut server.connect(), b"EXISTS a p:1 c\r\nVSET b old VER 6\r\nGET b\r\n", b":0\r\n$-1\r\n$1\r\nv\r\n");
+    // One of them is on the SSD of another core: a command that may have more keys must be answered there, too.
+    exchange(&mut server.connect(), b"SUNION a1\r\nSUNION a2\r\n", b"*1\r\n$1\r\nm\r\n*1\r\n$1\r\nm\r\n");
+}
+
+#[test]
+fn any_node_takes_meta_commands() {
+    let requests =
+        b"ms YQ0KYg== 2 b q\r\nEN\r\nmg YQ0KYg== b v k q\r\nmd YQ0KYg== q b\r\nmg YQ0KYg== q b\r\nmg q\r\nmn\r\n";
+    for member in &masters([0..=8191, 8192..=16383]) {
+        exchange(&mut member.server.connect_memcached(), requests, b"VA 2 kYQ0KYg== b\r\nEN\r\nEN\r\nMN\r\n");
+    }
+}
