@@ -6,8 +6,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use cache::{
-    Cache, CacheOptions, ClientIndex, ClientOrigin, Config, CoreId, Feeding, Following, Now, Routing, Saves,
-    Shelf,
+    Cache, CacheOptions, ClientIndex, ClientOrigin, Config, CoreId, Feeding, Following, Now, Routing, Saves, Shelf,
 };
 use protocol::{Arg, Reply, Request, Spliced, Version};
 

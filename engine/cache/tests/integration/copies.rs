@@ -143,7 +143,12 @@ fn any_type(r: &mut Random) -> String {
     let kinds = ["s", "l", "e", "h", "z", "x"];
     let kind = r.one_of(&kinds).to_owned();
     let k = key(r, &kind);
-    match r.below(16) {
+    match r.below(24) {
+        16..19 => format!("TAG {k} {}", r.below(3)),
+        19 => format!("VSET {k} '{}' VER {} TAG {}", value(r), r.below(3), r.below(3)),
+        20 => format!("VDEL {k} VER {} STALE {}", r.below(3), r.below(2) * 900),
+        21 | 22 => format!("INVALIDATE TAG {}", r.below(3)),
+        23 => format!("INVALIDATE PREFIX {}", &k[..2]),
         0..3 => format!("PEXPIRE {k} {}", r.below(4000)),
         3 => format!("PERSIST {k}"),
         4..6 => format!("DEL {k} {}", key(r, &kind)),

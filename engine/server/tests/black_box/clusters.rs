@@ -259,8 +259,8 @@ fn a_replica_takes_the_place_of_its_master() {
     join(&members);
     replicate(&members);
     await_voters(&members);
-    let mut client = members[0].server.client();
-    let _: () = client.set("k2", 1).expect("SET");
+    let (mut roaming, mut client) = (client(&members[1]), members[0].server.client());
+    let _: () = roaming.set("k2", 1).expect("SET");
     assert_eq!(run(&mut client, "WAIT 1 0"), "int(1)");
     let (port, id) = (members[0].server.port, members[0].id());
     members[0].server.kill();
@@ -269,6 +269,7 @@ fn a_replica_takes_the_place_of_its_master() {
     members[1].await_answer("GET k2", |answer| answer.contains(&format!("449 127.0.0.1:{}", members[2].server.port)));
     assert!(members[1].ask("CLUSTER NODES").lines().any(|line| line.contains(&id) && line.contains("slave,fail")));
     assert_eq!(members[2].ask("SET k2 2"), "ok");
+    assert_eq!((0..10).find_map(|_| roaming.get("k2").ok()), Some(2), "a cluster client finds the heir");
     assert!(members[1].ask("CLUSTER FAILOVERS").contains("silent"));
     assert!(!members[1].ask("CLUSTER SLOTS").contains(&id), "readers are not sent to a replica that is down");
     members[0].restart();

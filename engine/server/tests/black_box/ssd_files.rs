@@ -147,10 +147,11 @@ fn pinion_l2(arguments: &[&str]) -> (i32, String) {
 }
 
 /// Folders that servers of older formats have left after a clean stop: the format, whether it is encrypted, the files.
-const OLD_FORMATS: [(&str, bool, &str); 3] = [
+const OLD_FORMATS: [(&str, bool, &str); 4] = [
     ("1", false, include_str!("ssd_format_1_plain.txt")),
     ("1", true, include_str!("ssd_format_1.txt")),
     ("2", true, include_str!("ssd_format_2.txt")),
+    ("3", false, include_str!("ssd_format_3.txt")),
 ];
 const OLD_KEYS: u32 = 40;
 
@@ -188,7 +189,7 @@ fn as_after_a_kill(folder: &Path) {
 }
 
 #[test]
-fn what_older_formats_have_is_read_and_goes_on_in_format_3() {
+fn what_older_formats_have_is_read_and_goes_on_in_the_newest() {
     type Prepare = fn(&Path);
     let endings: [(Prepare, &str); 2] = [(|_| {}, "warm after a clean stop"), (as_after_a_kill, "warm after a kill")];
     let all = OLD_FORMATS.into_iter().flat_map(|old| endings.map(|ending| (old, ending)));
@@ -216,7 +217,7 @@ fn what_older_formats_have_is_read_and_goes_on_in_format_3() {
         };
         let all: Vec<u32> = (0..OLD_KEYS).collect();
         let server = start(beginning);
-        inspect("3");
+        inspect("4");
         check(&server, &all);
         for key in OLD_KEYS..2 * OLD_KEYS {
             let _: () =
@@ -227,7 +228,7 @@ fn what_older_formats_have_is_read_and_goes_on_in_format_3() {
         let server = start("warm after a clean stop");
         check(&server, &all);
         stop(server, "-KILL");
-        inspect("3");
+        inspect("4");
         check(&start("warm after a kill"), &all);
     }
 }

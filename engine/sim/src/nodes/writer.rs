@@ -14,7 +14,7 @@ const NAMES: [&str; 13] = ["s0", "s1", "s2", "n0", "n1", "h0", "h1", "t0", "t1",
 
 /// Commands, with the letter of the keys that they are for, and their share. K is a key of that kind, A any other, V a
 /// value, M one of a few members, N a small number, T a time to live in milliseconds.
-const COMMANDS: [(&str, &str); 58] = [
+const COMMANDS: [(&str, &str); 64] = [
     ("s", "SET K V"),
     ("s", "SET K V"),
     ("s", "SET K V PX T"),
@@ -66,6 +66,12 @@ const COMMANDS: [(&str, &str); 58] = [
     ("", "PEXPIRE K T"),
     ("", "PEXPIRE K T GT"),
     ("", "PERSIST K"),
+    ("s", "VSET K V VER N TAG M"),
+    ("s", "VDEL K VER N"),
+    ("s", "VDEL K VER N STALE T"),
+    ("", "TAG K M M"),
+    ("", "INVALIDATE TAG M"),
+    ("", "INVALIDATE PREFIX K"),
     ("", "RENAME K A"),
     ("", "COPY K A REPLACE"),
     ("", "MOVE K 1"),
