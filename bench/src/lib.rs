@@ -3,7 +3,7 @@
 //! `floor` is the least a server can cost, `load` puts requests on a server and counts what came back, `sweep` does so
 //! at growing rates, `compare` runs both against every server at hand, `replay` takes recorded requests, `report` makes
 //! a page of what they wrote, `soak` looks for what goes wrong in an hour, `kill` for what survives that should not,
-//! `cluster` for what a failover costs.
+//! `cluster` for what a failover costs, `origin` for what reaches a database behind the cache.
 
 //! A library, so that the server's tests can soak the server that they built; `main.rs` is the program.
 
@@ -22,6 +22,7 @@ mod input;
 mod kill;
 mod load;
 mod numerals;
+mod origin;
 mod print;
 mod progress;
 mod replay;
@@ -61,6 +62,8 @@ enum Command {
     Kill(kill::Options),
     /// Make a cluster on this machine, kill its masters, and see what that costs
     Cluster(Box<cluster::Options>),
+    /// Start PostgreSQL and servers that read through to it, and count the queries that reach it
+    Origin(Box<origin::Options>),
     /// Replay recorded requests: hit ratios by eviction policy and size
     Replay(Box<replay::Options>),
     /// Measure latency at growing rates, up to saturation, or with growing numbers of clients
@@ -77,6 +80,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::Soak(options) => soak::run(options, &*stop_on_signal()?),
         Command::Kill(options) => kill::run(options, &*stop_on_signal()?),
         Command::Cluster(options) => cluster::run(options, &*stop_on_signal()?),
+        Command::Origin(options) => origin::run(options, &*stop_on_signal()?),
         Command::Replay(options) => replay::run(options, &*stop_on_signal()?),
         Command::Sweep(options) => sweep::run(options, &*stop_on_signal()?),
         Command::Report(options) => report::run(options),

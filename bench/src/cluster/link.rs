@@ -13,6 +13,7 @@ const PIECE_BYTES: usize = 16 * 1024;
 pub struct Link {
     stream: TcpStream,
     input: Vec<u8>,
+    version: Version,
 }
 
 impl Link {
@@ -20,7 +21,7 @@ impl Link {
     pub fn connect(node: SocketAddr, patience: Duration) -> io::Result<Link> {
         let stream = TcpStream::connect_timeout(&node, patience)?;
         stream.set_nodelay(true)?;
-        let link = Link { stream, input: Vec::new() };
+        let link = Link { stream, input: Vec::new(), version: Version::Two };
         link.set_patience(patience)?;
         Ok(link)
     }
@@ -29,6 +30,14 @@ impl Link {
     pub fn set_patience(&self, patience: Duration) -> io::Result<()> {
         self.stream.set_read_timeout(Some(patience))?;
         self.stream.set_write_timeout(Some(patience))
+    }
+
+    /// Switches to RESP3. Pushes are then received like replies.
+    pub fn use_resp3(&mut self) -> io::Result<()> {
+        self.version = Version::Three;
+        self.send(&[&["HELLO", "3"]])?;
+        let is_taken = self.receive(|reply| matches!(reply, Value::Map(_)))?;
+        if is_taken { Ok(()) } else { Err(io::Error::other("HELLO 3 was refused")) }
     }
 
     /// Sends requests, each of several words.
@@ -47,7 +56,7 @@ impl Link {
     pub fn receive<T>(&mut self, read: impl FnOnce(&Value<'_>) -> T) -> io::Result<T> {
         let mut piece = [0; PIECE_BYTES];
         loop {
-            match parse(&self.input, Version::Two) {
+            match parse(&self.input, self.version) {
                 Parsed::Whole(value, bytes) => {
                     let outcome = read(&value);
                     self.input.drain(..bytes);

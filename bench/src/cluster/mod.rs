@@ -21,10 +21,10 @@ mod founding;
 mod handover;
 mod history;
 mod lane;
-mod link;
+pub mod link;
 mod map;
-mod node;
-mod nodes;
+pub mod node;
+pub mod nodes;
 pub mod outcome;
 mod ports;
 pub mod pulse;
@@ -271,6 +271,7 @@ impl Options {
             memory_mb: MEMORY_MB + ((u64::from(self.preload) * bulk::ITEM_BYTES_MAX) >> 20),
             logs: self.logs.clone(),
             core_count,
+            is_cluster: true,
             is_wired: self.is_wired(),
             flags: self.flags.clone(),
         })

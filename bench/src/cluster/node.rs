@@ -32,6 +32,8 @@ pub struct Launch {
     pub logs: Option<PathBuf>,
     /// Cores of this machine, which the nodes share.
     pub core_count: usize,
+    /// False for a single server without cluster mode.
+    pub is_cluster: bool,
     /// They reach each other through wires.
     pub is_wired: bool,
     /// Flags behind ours.
@@ -94,7 +96,8 @@ impl Node {
             (first..first + launch.node_core_count).map(|core| (core % launch.core_count).to_string()).collect();
         let (port, cluster_port) = (self.address.port().to_string(), self.cluster_port.to_string());
         command.args(["--bind", "127.0.0.1", "--port", &port, "--cluster-port", &cluster_port]);
-        command.args(["--cluster-enabled", "yes", "--memcached-port", "0", "--metrics-bind", "", "--save", ""]);
+        command.args(["--cluster-enabled", if launch.is_cluster { "yes" } else { "no" }]);
+        command.args(["--memcached-port", "0", "--metrics-bind", "", "--save", ""]);
         command.args([
             "--cores",
             &cores.join(","),

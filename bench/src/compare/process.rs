@@ -114,7 +114,7 @@ pub fn mortal(words: &[String]) -> Command {
 }
 
 /// A loopback address that nobody listens on now.
-fn free_address() -> io::Result<SocketAddr> {
+pub fn free_address() -> io::Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
 }
 

@@ -1,6 +1,7 @@
 //! Headline: the one or two figures of a file that a reader wants first.
 
 use super::clusters;
+use super::origins;
 use super::page::Headline;
 use super::source::{Results, Source};
 use super::unit::Unit;
@@ -31,6 +32,7 @@ pub fn headline(source: &Source) -> Headline {
         Results::Compare(report) => of_compare(report),
         Results::Replay(report) => (of_replay(report), Vec::new()),
         Results::Cluster(report) => (clusters::headline(report), Vec::new()),
+        Results::Origin(report) => (origins::headline(report), Vec::new()),
         Results::Curve(points) => {
             let p99 = points.iter().find(|(quantile, _)| *quantile >= 0.99);
             (p99.map(|(_, us)| (Unit::Us.write(*us), "p99".into())).into_iter().collect(), Vec::new())

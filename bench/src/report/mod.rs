@@ -1,4 +1,4 @@
-//! `pinion-bench report`: one page from what `load`, `compare`, `sweep`, `replay` and `cluster` wrote.
+//! `pinion-bench report`: one page from what `load`, `compare`, `sweep`, `replay`, `cluster` and `origin` wrote.
 //!
 //! ```text
 //! JSON, .hgrm ---> source ---> headline, sections, compares ---> page of grids and charts ---> .html, .txt, .csv
@@ -12,6 +12,7 @@ mod grid;
 mod hdr;
 mod headline;
 mod memtier;
+mod origins;
 mod page;
 mod sections;
 mod source;
@@ -29,13 +30,14 @@ use self::source::{Results, Source};
 use crate::cluster::outcome::ClusterReport;
 use crate::files;
 use crate::load::report::hgrm;
+use crate::origin::outcome::OriginReport;
 use crate::print;
 
 /// Flags of `pinion-bench report`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// JSON of load, compare, sweep, replay, cluster or memtier_benchmark, or an HdrHistogram percentile table or log.
-    /// All tables of all files are kept, and two of a kind are laid side by side too
+    /// JSON of load, compare, sweep, replay, cluster, origin or memtier_benchmark, or an HdrHistogram percentile table
+    /// or log. All tables of all files are kept, and two of a kind are laid side by side too
     #[arg(required = true, value_name = "[NAME=]FILE")]
     inputs: Vec<String>,
     /// The report: a page for browsers (.html), tables (.txt, .csv), figures (.json), or the latencies of a load
@@ -54,6 +56,12 @@ pub struct Options {
 pub fn of_cluster(report: &ClusterReport) -> Page {
     let results = Results::Cluster(Box::new(report.clone()));
     sections::page(Some("What faults cost this cluster"), &[Source { name: "all faults".into(), results }])
+}
+
+/// The page of a run of `origin` alone.
+pub fn of_origin(report: &OriginReport) -> Page {
+    let results = Results::Origin(Box::new(report.clone()));
+    sections::page(Some("Pinion in front of PostgreSQL"), &[Source { name: "read-through".into(), results }])
 }
 
 /// Writes the report.

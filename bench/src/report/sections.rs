@@ -5,6 +5,7 @@ use super::clusters;
 use super::compares;
 use super::grid::{Cell, Grid, Mark};
 use super::headline::headline;
+use super::origins;
 use super::page::{Note, Page, Section};
 use super::source::{Results, Source};
 use super::unit::Unit;
@@ -44,6 +45,10 @@ pub fn page(title: Option<&str>, sources: &[Source]) -> Page {
                 // One file needs no name.
                 let name = if sources.len() > 1 { format!("{name}: ") } else { String::new() };
                 replays.extend(of_replay(&name, report));
+            }
+            Results::Origin(report) => {
+                let name = if sources.len() > 1 { format!("{name}: ") } else { String::new() };
+                page.sections.extend(origins::of_origin(&name, report));
             }
             Results::Cluster(report) => {
                 let name = if sources.len() > 1 { format!("{name}: ") } else { String::new() };

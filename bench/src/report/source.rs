@@ -14,13 +14,14 @@ use crate::cluster::outcome::ClusterReport;
 use crate::compare::report::CompareReport;
 use crate::input;
 use crate::load::report::{Latency, LoadReport};
+use crate::origin::outcome::OriginReport;
 use crate::print;
 use crate::replay::ReplayReport;
 use crate::sweep::SweepReport;
 
 /// What every error ends with.
-const EXPECTED: &str = "expected what --json of load, sweep, compare, replay or cluster writes, memtier_benchmark's \
-                        --json-out-file, or an HdrHistogram percentile table or log";
+const EXPECTED: &str = "expected what --json of load, sweep, compare, replay, cluster or origin writes, \
+                        memtier_benchmark's --json-out-file, or an HdrHistogram percentile table or log";
 
 /// Results under a name.
 #[derive(Debug, Serialize)]
@@ -45,6 +46,8 @@ pub enum Results {
     Replay(Box<ReplayReport>),
     /// Of `cluster`.
     Cluster(Box<ClusterReport>),
+    /// Of `origin`.
+    Origin(Box<OriginReport>),
     /// Of HdrHistogram: (quantile, microseconds).
     Curve(Vec<(f64, f64)>),
 }
@@ -93,6 +96,7 @@ impl Source {
             Results::Sweep(report) => Some(&report.about),
             Results::Replay(report) => Some(&report.about),
             Results::Cluster(report) => Some(&report.about),
+            Results::Origin(report) => Some(&report.about),
             Results::Curve(_) => None,
         }
     }
@@ -101,9 +105,12 @@ impl Source {
     pub fn latency(&self) -> Option<&Latency> {
         match &self.results {
             Results::Load(report) => Some(&report.latency),
-            Results::Compare(_) | Results::Sweep(_) | Results::Replay(_) | Results::Cluster(_) | Results::Curve(_) => {
-                None
-            }
+            Results::Compare(_)
+            | Results::Sweep(_)
+            | Results::Replay(_)
+            | Results::Cluster(_)
+            | Results::Origin(_)
+            | Results::Curve(_) => None,
         }
     }
 }
@@ -185,6 +192,8 @@ fn parse_results(value: Value) -> Result<Results, String> {
         ("replay", serde_json::from_value(value).map(|report| Results::Replay(Box::new(report))))
     } else if has("pulse") {
         ("cluster", serde_json::from_value(value).map(|report| Results::Cluster(Box::new(report))))
+    } else if has("herd") {
+        ("origin", serde_json::from_value(value).map(|report| Results::Origin(Box::new(report))))
     } else if has("latency") {
         ("load", serde_json::from_value(value).map(|report| Results::Load(Box::new(report))))
     } else {

@@ -1,0 +1,141 @@
+//! Crowd: thousands of connections to one server, driven by one thread.
+//!
+//! Invariant: a connection has at most [`DEPTH_MAX`] short requests in flight. They fit its socket's buffer, so a write
+//! never waits.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{self, SocketAddr};
+
+use mio::net::TcpStream;
+use mio::{Events, Interest, Poll, Token};
+
+use super::watch::{PATIENCE, Watch};
+use crate::load::resp::write_words;
+use crate::soak::wire::{Parsed, Value, Version, parse};
+
+/// See the module.
+pub const DEPTH_MAX: usize = 100;
+const EVENTS_MAX: usize = 64;
+const PIECE_BYTES: usize = 16 * 1024;
+/// Connections opened before the server has to answer: fewer than its backlog.
+const OPENING_MAX: usize = 100;
+
+/// See the module.
+pub struct Crowd<'a> {
+    /// The connections.
+    pub clients: Vec<Client>,
+    poll: Poll,
+    watch: &'a Watch<'a>,
+}
+
+/// A connection.
+pub struct Client {
+    stream: TcpStream,
+    input: Vec<u8>,
+    output: Vec<u8>,
+    /// The product of each request in flight.
+    ids: VecDeque<u64>,
+}
+
+impl<'a> Crowd<'a> {
+    /// Opens connections, and waits until the server has answered on each.
+    pub fn connect(server: SocketAddr, count: usize, watch: &'a Watch<'a>) -> io::Result<Crowd<'a>> {
+        let mut crowd = Crowd { clients: Vec::new(), poll: Poll::new()?, watch };
+        for at in 0..count {
+            let stream = net::TcpStream::connect_timeout(&server, PATIENCE)?;
+            stream.set_nodelay(true)?;
+            stream.set_nonblocking(true)?;
+            let mut stream = TcpStream::from_std(stream);
+            crowd.poll.registry().register(&mut stream, Token(at), Interest::READABLE)?;
+            crowd.clients.push(Client { stream, input: Vec::new(), output: Vec::new(), ids: VecDeque::new() });
+            crowd.clients[at].queue(0, &["PING"]);
+            if (at + 1) % OPENING_MAX == 0 || at + 1 == count {
+                crowd.expect(&Value::Simple(b"PONG"))?;
+            }
+        }
+        Ok(crowd)
+    }
+
+    /// Sends what is queued.
+    pub fn flush(&mut self) -> io::Result<()> {
+        self.clients.iter_mut().try_for_each(Client::flush)
+    }
+
+    /// Runs until nothing is in flight; all replies must be `expected`.
+    pub fn expect(&mut self, expected: &Value<'_>) -> io::Result<()> {
+        self.run(|_, _, reply| super::postgres::expect(reply, expected))
+    }
+
+    /// Runs until nothing is in flight. `on_reply` gets each reply with its product, and may queue more requests.
+    pub fn run(&mut self, mut on_reply: impl FnMut(&mut Client, u64, &Value<'_>) -> io::Result<()>) -> io::Result<()> {
+        self.flush()?;
+        let (mut events, mut piece) = (Events::with_capacity(EVENTS_MAX), [0; PIECE_BYTES]);
+        let mut in_flight: usize = self.clients.iter().map(|client| client.ids.len()).sum();
+        while in_flight > 0 {
+            self.watch.check()?;
+            match self.poll.poll(&mut events, Some(PATIENCE)) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                outcome => outcome?,
+            }
+            if events.is_empty() {
+                return Err(io::Error::other(format!("{in_flight} requests got no reply in {PATIENCE:?}")));
+            }
+            for event in &events {
+                let client = &mut self.clients[event.token().0];
+                in_flight -= client.ids.len();
+                client.read(&mut piece)?;
+                client.deliver(&mut on_reply)?;
+                client.flush()?;
+                in_flight += client.ids.len();
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Client {
+    /// Queues a request about a product.
+    pub fn queue(&mut self, id: u64, words: &[&str]) {
+        assert!(self.ids.len() < DEPTH_MAX);
+        self.ids.push_back(id);
+        write_words(words.iter().map(|word| word.as_bytes()), &mut self.output);
+    }
+
+    /// Sends what is queued.
+    pub fn flush(&mut self) -> io::Result<()> {
+        self.stream.write_all(self.output.drain(..).as_slice())
+    }
+
+    fn read(&mut self, piece: &mut [u8]) -> io::Result<()> {
+        loop {
+            let bytes = match self.stream.read(piece) {
+                Ok(0) => return Err(io::Error::other("the server closed a connection")),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
+                outcome => outcome?,
+            };
+            self.input.extend_from_slice(&piece[..bytes]);
+            if bytes < piece.len() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn deliver(&mut self, mut on_reply: impl FnMut(&mut Client, u64, &Value<'_>) -> io::Result<()>) -> io::Result<()> {
+        let (mut input, mut offset) = (std::mem::take(&mut self.input), 0);
+        loop {
+            match parse(&input[offset..], Version::Two) {
+                Parsed::Whole(reply, bytes) => {
+                    let id = self.ids.pop_front().ok_or_else(|| io::Error::other("a reply without a request"))?;
+                    on_reply(self, id, &reply)?;
+                    offset += bytes;
+                }
+                Parsed::Partial => break,
+                Parsed::Broken(why) => return Err(io::Error::other(why)),
+            }
+        }
+        input.drain(..offset);
+        self.input = input;
+        Ok(())
+    }
+}

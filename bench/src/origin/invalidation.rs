@@ -1,0 +1,115 @@
+//! Invalidation: the time from sending COMMIT until tracking clients on all nodes have their push.
+//!
+//! Invariant: earlier pushes, such as that of the fill, are drained before the clock starts.
+
+use std::collections::HashMap;
+use std::io;
+
+use rand::SeedableRng;
+use rand::rngs::Xoshiro256PlusPlus;
+
+use super::Demo;
+use super::outcome::Invalidation;
+use super::postgres::{body, check, expect, key};
+use super::servers::Servers;
+use super::watch::{PATIENCE, Watch};
+use crate::clock::Nanos;
+use crate::cluster::link::Link;
+use crate::load::keys::{KeyDraw, Popularity};
+use crate::load::report::Latency;
+use crate::load::tally::latency_histogram;
+use crate::soak::wire::Value;
+
+const SETTINGS: &str = "invalidate = { publication = 'cache_pub', table = 'product', key = 'id' }";
+
+/// Adds a result for each number of nodes and key distribution.
+pub fn measure(demo: &Demo<'_>, results: &mut Vec<Invalidation>) -> io::Result<()> {
+    let Demo { options, watch, .. } = demo;
+    let popularities = [
+        ("uniform", Popularity::Uniform),
+        ("zipf", Popularity::Zipf { alpha: 0.99 }),
+        ("drifting", Popularity::Hotspot { keys: 16.0 / options.rows as f64, requests: 0.9, every: 4 }),
+    ];
+    let (mut versions, mut rng) = (HashMap::new(), Xoshiro256PlusPlus::seed_from_u64(1));
+    for &nodes in &options.nodes {
+        let progress = watch.begin(&format!("invalidation, nodes: {nodes}"));
+        let servers = Servers::start(demo, nodes.into(), SETTINGS)?;
+        let readers = track(&servers, &["CLIENT", "TRACKING", "ON"])?;
+        let listeners = track(&servers, &["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "product:"])?;
+        let mut trackers = Trackers { servers, readers, listeners };
+        for (at, (keys, popularity)) in popularities.iter().enumerate() {
+            let (mut draw, mut times) = (KeyDraw::new(popularity.clone(), options.rows), latency_histogram());
+            for sample in 0..options.samples {
+                watch.check()?;
+                let id = draw.draw(&mut rng);
+                let version = versions.entry(id).or_insert(1);
+                *version += 1;
+                times.saturating_record(trackers.update(id, *version, watch)?);
+                progress.set((at as f64 + sample as f64 / options.samples as f64) / popularities.len() as f64);
+            }
+            results.push(Invalidation { nodes, keys: (*keys).into(), latency: Latency::of(&times) });
+        }
+    }
+    Ok(())
+}
+
+struct Trackers {
+    servers: Servers,
+    /// By node: tracks the keys that it reads.
+    readers: Vec<Link>,
+    /// By node: tracks all products.
+    listeners: Vec<Link>,
+}
+
+impl Trackers {
+    /// Raises a cached and tracked product to `version`, and returns the time until all have heard.
+    fn update(&mut self, id: u64, version: u64, watch: &Watch<'_>) -> io::Result<Nanos> {
+        let (key, body, reader) = (key(id), body(id, version), &mut self.readers[self.servers.owner(id)]);
+        // A tracked read that misses is invalidated at once, so another connection fills the key.
+        self.servers.read(id, version - 1)?;
+        ask(reader, &["GET", &key], |reply| check(reply, id, version - 1))?;
+        let session = &mut self.servers.session;
+        session.run(&format!("BEGIN; UPDATE product SET body = '{body}', version = {version} WHERE id = {id}"))?;
+        for link in self.listeners.iter_mut().chain([&mut *reader]) {
+            ask(link, &["PING"], |reply| expect(reply, &Value::Simple(b"PONG")))?;
+        }
+        let start = watch.now();
+        session.send("COMMIT")?;
+        hear(reader, &key, "tracking")?;
+        self.listeners.iter_mut().try_for_each(|link| hear(link, &key, "BCAST"))?;
+        let took_ns = watch.now() - start;
+        self.servers.read(id, version)?;
+        self.servers.session.receive()?;
+        Ok(took_ns)
+    }
+}
+
+fn track(servers: &Servers, words: &[&str]) -> io::Result<Vec<Link>> {
+    let connect = |address| {
+        let mut link = Link::connect(address, PATIENCE)?;
+        link.use_resp3()?;
+        link.text(words).map(|_| link)
+    };
+    servers.nodes.all.iter().map(|node| node.address).map(connect).collect()
+}
+
+/// Sends a request, skips pushes, and checks the reply.
+fn ask(link: &mut Link, words: &[&str], check: impl Fn(&Value<'_>) -> io::Result<()>) -> io::Result<()> {
+    link.send(&[words])?;
+    loop {
+        if let Some(outcome) = link.receive(|reply| (!matches!(reply, Value::Array(_))).then(|| check(reply)))? {
+            return outcome;
+        }
+    }
+}
+
+/// Waits for a push that names the key.
+fn hear(link: &mut Link, key: &str, client: &str) -> io::Result<()> {
+    let names_key = |push: &Value<'_>| {
+        let Value::Array(parts) = push else { return false };
+        matches!(&parts[..], [_, Value::Array(keys)] if keys.contains(&Value::Bulk(key.as_bytes())))
+    };
+    let unheard = |error| io::Error::other(format!("a {client} client got no invalidation of {key}: {error}"));
+    while !link.receive(names_key).map_err(unheard)? {}
+    Ok(())
+}

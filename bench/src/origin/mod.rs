@@ -1,0 +1,165 @@
+//! `origin`: starts PostgreSQL and servers that read through to it, and shows how much load reaches the database.
+//!
+//! ```text
+//!   herd, reads --> crowd (connections) --> servers --> postgres <-- session <-- invalidation
+//!   every part --> outcome --> tables, page, JSON
+//! ```
+//!
+//! Invariants
+//! - PostgreSQL counts queries and rows, not the server under test.
+//! - Every value is checked; a wrong or stale one ends the run with an error.
+//! - Each measurement has new servers, so it starts cold.
+
+mod crowd;
+mod herd;
+mod invalidation;
+pub mod outcome;
+mod paths;
+mod postgres;
+mod reads;
+mod servers;
+mod session;
+mod watch;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::thread;
+
+use clap::{Args, ValueEnum, value_parser};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use self::outcome::OriginReport;
+use self::postgres::Postgres;
+use self::watch::Watch;
+use crate::about::About;
+use crate::compare::peer;
+use crate::figures::grouped;
+use crate::{files, print, report};
+
+/// Connections and files besides those of `--clients`; enough for every other part.
+const SPARE_FILES: u64 = 1200;
+const NODES_MAX: i64 = 32;
+
+/// Flags of `pinion-bench origin`.
+#[derive(Args)]
+pub struct Options {
+    /// Server binary [default: the pinion beside this program, or on PATH]
+    #[arg(long, value_name = "PATH")]
+    server: Option<PathBuf>,
+    /// What to measure, separated by commas [default: all]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    parts: Vec<Part>,
+    /// Connections of the herd
+    #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u64).range(1..=25_000))]
+    clients: u64,
+    /// Rows of the table
+    #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u64).range(1000..=100_000_000))]
+    rows: u64,
+    /// GETs of `zipf`
+    #[arg(long, default_value_t = 5_000_000, value_parser = value_parser!(u64).range(1..))]
+    reads: u64,
+    /// Length of each of the three runs of `hot`, with 5 expiries a second; `expiry` takes about half as long as one
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=3600))]
+    seconds: u64,
+    /// Numbers of masters for `invalidation`; 1 is a server without a cluster
+    #[arg(long, default_value = "1,3,6,12", value_delimiter = ',')]
+    #[arg(value_parser = value_parser!(u16).range(1..=NODES_MAX))]
+    nodes: Vec<u16>,
+    /// Commits of `invalidation` for each number of masters and key distribution
+    #[arg(long, default_value_t = 500, value_parser = value_parser!(u64).range(1..=1_000_000))]
+    samples: u64,
+    /// Data cores of each server
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
+    cores: u16,
+    /// Write a page with tables and charts
+    #[arg(long, value_name = "FILE.html")]
+    report: Option<PathBuf>,
+    /// Write the figures as JSON
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+}
+
+/// In the order in which they run. The last one alone changes rows.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// All clients miss one key, with cache-aside and with read-through
+    Herd,
+    /// 1,000 keys expire together under 100,000 GETs in flight
+    Expiry,
+    /// Zipf 0.99 over all rows, from cold
+    Zipf,
+    /// One key at 50,000 reads/s while it expires
+    Hot,
+    /// Where the time of a hit and of a miss goes
+    Paths,
+    /// From a commit until tracking clients on all nodes have heard of it
+    Invalidation,
+}
+
+/// What all parts use.
+struct Demo<'a> {
+    options: &'a Options,
+    server: PathBuf,
+    core_count: usize,
+    postgres: Postgres,
+    watch: Watch<'a>,
+}
+
+/// Runs the parts. Those that finished are reported even if a later one fails.
+///
+/// # Errors
+/// PostgreSQL or the server is missing or fails, or a value is wrong or stale.
+pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
+    let found = || peer::find(peer::Kind::Pinion)?.into_iter().next().map(PathBuf::from);
+    let server = options.server.clone().or_else(found).filter(|server| server.is_file());
+    let server = server.ok_or_else(|| io::Error::other("pinion was not found: build it, or give --server PATH"))?;
+    let core_count = thread::available_parallelism().map_or(1, usize::from);
+    if usize::from(options.cores) > core_count {
+        return Err(io::Error::other(format!("this machine has too few cores: give --cores {core_count}")));
+    }
+    allow_files(options.clients + SPARE_FILES)?;
+    let watch = Watch::new(stop);
+    let demo = Demo { options, server, core_count, postgres: Postgres::start(options.rows, &watch)?, watch };
+    let about = About::new(format!(
+        "PostgreSQL {} with {} rows, fsync off. Data cores per server: {}.\n\
+         Clients, servers and database share one machine. Queries and rows are from pg_stat_statements.",
+        demo.postgres.session()?.run("SELECT split_part(version(), ' ', 2)")?.concat(),
+        grouped(options.rows),
+        options.cores
+    ));
+    let mut report = OriginReport { about, ..OriginReport::default() };
+    let outcome = demo.measure(&mut report);
+    report.failure = outcome.as_ref().err().map(ToString::to_string);
+    let page = report::of_origin(&report);
+    if page.sections.iter().all(|section| section.grid.is_none()) {
+        return outcome;
+    }
+    let printed = print::line(page.text());
+    let json = options.json.iter().try_for_each(|path| files::write_json(path, &report));
+    let html = options.report.iter().try_for_each(|path| files::write(path, |out| write!(out, "{}", page.html())));
+    outcome.and(json).and(html).and(printed)
+}
+
+impl Demo<'_> {
+    fn measure(&self, report: &mut OriginReport) -> io::Result<()> {
+        let parts = &self.options.parts;
+        for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
+            match part {
+                Part::Herd => report.herd = Some(herd::measure(self)?),
+                Part::Expiry => report.expiry = Some(reads::expiry(self)?),
+                Part::Zipf => report.zipf = Some(reads::zipf(self)?),
+                Part::Hot => report.hot = reads::hot(self)?,
+                Part::Paths => report.paths = Some(paths::measure(self)?),
+                Part::Invalidation => invalidation::measure(self, &mut report.invalidation)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn allow_files(count: u64) -> io::Result<()> {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|current| current.max(count)), ..limit })
+        .map_err(|_| io::Error::other(format!("cannot open {count} files: raise ulimit -Hn, or give fewer --clients")))
+}

@@ -1,0 +1,125 @@
+//! Servers: one server or a cluster of masters with a template for products, and the counters on both sides of it.
+
+use std::net::SocketAddr;
+use std::{fs, io, process};
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::outcome::Counts;
+use super::postgres::{READ, check, key};
+use super::session::Session;
+use super::watch::{PATIENCE, Watch};
+use super::{Demo, SPARE_FILES};
+use crate::cluster::link::Link;
+use crate::cluster::node::Launch;
+use crate::cluster::nodes::Nodes;
+use crate::cluster::shards::{shard_of, slots_of};
+
+/// Many nodes on a few busy cores can lose a lease of the default length.
+const NODE_TIMEOUT_MS: &str = "5000";
+const MEMORY_MB: u64 = 128;
+/// Memory for each row, so that nothing is evicted.
+const ITEM_BYTES_MAX: u64 = 256;
+
+/// See the module; they end when this is dropped.
+pub struct Servers {
+    /// Their processes.
+    pub nodes: Nodes,
+    /// A connection to each.
+    pub links: Vec<Link>,
+    /// A connection to their database.
+    pub session: Session,
+}
+
+impl Servers {
+    /// Starts them with more `settings` of the template, and waits until they serve it.
+    pub fn start(demo: &Demo<'_>, count: usize, settings: &str) -> io::Result<Servers> {
+        let Demo { postgres, watch, .. } = demo;
+        postgres.drop_slots(watch)?;
+        let mut rng = StdRng::seed_from_u64(watch.now() ^ u64::from(process::id()));
+        let mut nodes = Nodes::start(count, count, launch(demo, count, settings)?, &mut rng)?;
+        nodes.all.iter_mut().try_for_each(|node| watch.until("a server listens", || node.is_ready()))?;
+        if count > 1 {
+            found(&mut nodes, watch)?;
+        }
+        let links = nodes.all.iter().map(|node| Link::connect(node.address, PATIENCE)).collect::<io::Result<_>>()?;
+        let mut servers = Servers { nodes, links, session: postgres.session()? };
+        for link in &mut servers.links {
+            watch.until("a server follows its slot", || Ok(!link.text(&["INFO", "origin"])?.contains("behind=1")))?;
+        }
+        Ok(servers)
+    }
+
+    /// Where the first one listens.
+    pub fn address(&self) -> SocketAddr {
+        self.nodes.all[0].address
+    }
+
+    /// Index of the node that owns a product.
+    pub fn owner(&self, id: u64) -> usize {
+        shard_of(cache::slot(key(id).as_bytes()), self.links.len())
+    }
+
+    /// Reads a product from its owner, and checks it.
+    pub fn read(&mut self, id: u64, version: u64) -> io::Result<()> {
+        let owner = self.owner(id);
+        self.links[owner].send(&[&["GET", &key(id)]])?;
+        self.links[owner].receive(|reply| check(reply, id, version))?
+    }
+
+    /// A figure of the first one's INFO origin.
+    pub fn figure(&mut self, name: &str) -> io::Result<u64> {
+        let text = self.links[0].text(&["INFO", "origin"])?;
+        let value = |field: &str| field.strip_prefix(name)?.strip_prefix('=')?.parse().ok();
+        let figure = text.split([':', ',', '\r']).find_map(value);
+        figure.ok_or_else(|| io::Error::other(format!("INFO origin has no {name}")))
+    }
+
+    /// The totals so far.
+    pub fn counts(&mut self) -> io::Result<Counts> {
+        let sums = self.session.run(&format!(
+            "SELECT coalesce(sum(calls), 0), coalesce(sum(rows), 0) FROM pg_stat_statements \
+             WHERE strpos(query, '{READ}') > 0"
+        ))?;
+        let sum = |at: usize| sums.get(at).map_or("", String::as_str).parse().map_err(io::Error::other);
+        let (misses, refreshes) = (self.figure("misses")?, self.figure("refreshes")?);
+        Ok(Counts { queries: sum(0)?, rows: sum(1)?, misses, refreshes })
+    }
+}
+
+fn launch(demo: &Demo<'_>, count: usize, settings: &str) -> io::Result<Launch> {
+    let (file, dsn) = (demo.postgres.folder().join("pinion.toml"), demo.postgres.dsn());
+    let text = format!(
+        "maxclients = {}\n[[origin]]\nname = 'product'\ndsn = '{dsn}'\nkey = 'product:{{id:i64}}'\nread = '{READ}'\n\
+         version = 'version'\ntimeout-ms = {}\n{settings}\n",
+        demo.options.clients + SPARE_FILES,
+        PATIENCE.as_millis()
+    );
+    fs::write(&file, text)?;
+    Ok(Launch {
+        servers: [demo.server.clone(), demo.server.clone()],
+        group_size: 1,
+        zone_count: None,
+        node_core_count: demo.options.cores.into(),
+        memory_mb: MEMORY_MB + ((demo.options.rows * ITEM_BYTES_MAX / count as u64) >> 20),
+        logs: None,
+        core_count: demo.core_count,
+        is_cluster: count > 1,
+        is_wired: false,
+        flags: vec!["--cluster-node-timeout".into(), NODE_TIMEOUT_MS.into(), file.to_string_lossy().into_owned()],
+    })
+}
+
+fn found(nodes: &mut Nodes, watch: &Watch<'_>) -> io::Result<()> {
+    let (count, port) = (nodes.count, nodes.all[0].address.port().to_string());
+    for at in 0..count {
+        let (first, last) = slots_of(at, count);
+        nodes.ask(at, &["CLUSTER", "ADDSLOTSRANGE", &first.to_string(), &last.to_string()])?;
+        watch.until("a master has its slots", || Ok(nodes.own_line(at).is_some_and(|own| !own.slots.is_empty())))?;
+    }
+    for at in 1..count {
+        watch.until("a node joins", || Ok(nodes.ask(at, &["CLUSTER", "MEET", "127.0.0.1", &port]).is_ok()))?;
+    }
+    watch.until("the cluster is up", || Ok(nodes.field("cluster_state") == vec!["ok"; count] && nodes.lack().is_none()))
+}
