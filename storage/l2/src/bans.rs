@@ -18,8 +18,8 @@ const LENGTHS: usize = 256;
 const COUNTS: usize = 4096;
 /// Of a longer prefix only so many bytes count.
 const PREFIX_BYTES_MAX: usize = u64::BITS as usize;
-/// Words that bans take.
-pub(crate) const BAN_WORDS: usize = LENGTHS + 2 * COUNTS;
+/// Words that bans take, at the end of all.
+pub const BAN_WORDS: usize = LENGTHS + 2 * COUNTS;
 
 /// Where they begin among the words.
 #[derive(Clone, Copy, Debug)]

@@ -45,6 +45,7 @@ mod superblock;
 mod tier;
 
 pub use admission::{AdmissionOptions, Refusal};
+pub use bans::BAN_WORDS;
 pub use cipher::DataKey;
 pub use figures::Figures;
 pub use frame::FRAME_BYTES_MAX;

@@ -422,7 +422,11 @@ impl Tier {
     /// The key is about to change, or has just appeared in memory with another value: nothing here is its value any
     /// more. To be called before that is acknowledged.
     pub fn invalidate(&mut self, key: &Key<'_>) {
-        let id = id_of(key.keyspace.0, key.place.hash);
+        self.forget(id_of(key.keyspace.0, key.place.hash));
+    }
+
+    /// The same by the key's number.
+    pub fn forget(&mut self, id: u64) {
         self.shared.index.clear(&self.shared.words, id);
         self.cancel(id);
         if let Some(read) = self.joinable.remove(&id)

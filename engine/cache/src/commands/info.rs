@@ -561,8 +561,8 @@ mod tests {
         let titles = |rig: &mut Rig, command: &str| rig.run(command).matches("# ").count();
         assert_eq!(titles(&mut rig, "INFO"), 11);
         assert_eq!(titles(&mut rig, "INFO default"), 11);
-        assert_eq!(titles(&mut rig, "INFO all"), 18);
-        assert_eq!(titles(&mut rig, "INFO everything"), 18);
+        assert_eq!(titles(&mut rig, "INFO all"), 19);
+        assert_eq!(titles(&mut rig, "INFO everything"), 19);
         assert_eq!(titles(&mut rig, "INFO server CLIENTS"), 2);
         assert_eq!(titles(&mut rig, "INFO default commandstats"), 12);
         assert_eq!(titles(&mut rig, "INFO nothing"), 0);

@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_keeps_tags_and_leaves_out_what_has_ended() {
-        let mut rig = Rig::new().in_memory();
+        let mut rig = Rig::with(&[("enable-debug-command", "yes")]).in_memory();
         rig.check(&[("SET a 1 TAG t", "+OK"), ("VSET b 1 VER 7 TAG u", "+OK"), ("INVALIDATE TAG t", "+OK")]);
         rig.check(&[("DEBUG RELOAD", "+OK"), ("DBSIZE", ":1"), ("VGET b", "['1' :7]"), ("INVALIDATE TAG u", "+OK")]);
         (0..100).for_each(|_| rig.maintain());

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   VGET LEASE -> [value, version, token, stale]     a token: fetch the value, then VSET with it
-//!                                                    neither value nor token: the lease has ended unused; ask again
+//!                                                    neither value nor token: nobody has filled it yet; ask again
 //! ```
 
 use item::{Fields, Key, Marks};
@@ -48,7 +48,13 @@ pub(crate) fn vget(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     if may_lease && (is_missing || is_stale || is_due) {
         let holder = cache.shards.lease(&key, &[]).and_then(|lease| lease.holder.downcast_ref::<Holder>());
         match holder.map(|Holder(flight)| flight.clone()) {
-            Some(flight) if is_missing && !terms.is_hasty && cache.may_wait() => {
+            Some(mut flight) if is_missing && !terms.is_hasty && cache.may_wait() => {
+                if flight.has_landed() {
+                    // Those before have waited long enough.
+                    let holder = Holder::client(&key);
+                    flight = holder.0.clone();
+                    cache.shards.set_lease_holder(&key, Box::new(holder));
+                }
                 reply.rewind(start);
                 return Ok(Outcome::Deferred { flight: cache.watch_flight(&flight), is_silent: false });
             }
@@ -88,12 +94,11 @@ pub(crate) fn vset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     }
     version.or(token).ok_or(Refusal::text("ERR VSET needs VER, LEASE or both"))?;
     let expires_at_ms = deadline.resolve(call, now_ms)?;
-    let is_token = |tags| token.is_some() && cache.shards.lease(&key, tags).map(|lease| lease.token) == token;
+    let is_void = token.is_some() && cache.shards.lease(&key, &tags).map(|lease| lease.token) != token;
     let is_old = version.is_some_and(|version| version < cache.shards.version_min(&key, token.is_some()));
-    if is_old || token.is_some() && !is_token(&tags) {
+    if is_old || is_void {
         // Those who wait for this client ask again.
-        let is_holder = is_token(&[]);
-        cache.shards.end_lease_if(&key, |_| is_holder);
+        cache.shards.end_lease_if(&key, |lease| Some(lease.token) == token);
         reply.null();
         return Ok(());
     }

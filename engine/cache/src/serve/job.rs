@@ -436,7 +436,9 @@ impl Job {
             *fetching_since_us = None;
             return JobState::Parked;
         }
-        match request.with(|request| cache.run_borrowing(client, prepared, request, reply)) {
+        let outcome = request.with(|request| cache.run_borrowing(client, prepared, request, reply));
+        cache.shards.end_stand_ins();
+        match outcome {
             Outcome::Done => JobState::Done,
             Outcome::Close => JobState::Close,
             Outcome::Job(job) => {

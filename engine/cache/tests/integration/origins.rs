@@ -92,7 +92,7 @@ impl Scene {
 
     /// With the row 1 under `p:1`.
     fn filled(template: Template) -> Scene {
-        let mut scene = Scene::new(Rig::on_cores(3), template);
+        let mut scene = Scene::new(Rig::with(&[("enable-debug-command", "yes")]).alone(), template);
         assert_eq!(scene.run("GET p:1"), "");
         assert_eq!(scene.answer(row(1)), ["1"]);
         scene
@@ -173,12 +173,40 @@ fn a_hot_key_is_refreshed_before_it_expires() {
 #[test]
 fn a_write_that_the_database_would_not_see_is_refused() {
     let mut scene = Scene::filled(template());
-    for command in
-        ["APPEND p:1 x", "SET p:1 x NX", "MSET k v p:1 x", "RENAME p:1 k", "VSET p:1 x VER 9", "HSET p:2 f v"]
-    {
+    for command in [
+        "APPEND p:1 x",
+        "SET p:1 x NX",
+        "SETEX p:1 x 60",
+        "SET p:1 x EX",
+        "SET p:1 x 5 5",
+        "MSET k v p:1 x",
+        "RENAME p:1 k",
+        "VSET p:1 x VER 9",
+        "HSET p:2 f v",
+    ] {
         assert!(scene.run(command).starts_with("-ORIGIN p: only a plain SET"), "{command}");
     }
     assert_eq!(["GET p:1", "SELECT 1", "APPEND p:1 x"].map(|command| scene.run(command)), ["1", "+OK", ":1"]);
+}
+
+#[test]
+fn a_copy_of_another_row_is_not_served() {
+    let mut scene = Scene::filled(template());
+    let commands = ["COPY p:1 k DB 1", "SELECT 1", "COPY k p:2 DB 0", "SELECT 0", "GET p:2"];
+    assert_eq!(commands.map(|command| scene.run(command)), [":1", "+OK", ":1", "+OK", ""]);
+    assert!(scene.run("SORT l GET p:*").starts_with("-ERR BY, GET and STORE"));
+}
+
+#[test]
+fn nobody_waits_for_a_lease_longer_than_a_second_or_than_its_holder_takes() {
+    let mut scene = Scene::new(Rig::on_cores(3), template());
+    assert_eq!([scene.run("VGET k LEASE 60000"), scene.run("VGET k LEASE 50")], [":0", ""]);
+    scene.rig.advance_ms(1000);
+    assert_eq!(scene.read_mail(), [":0"]);
+    assert_eq!([scene.run("VGET k LEASE 50"), scene.run("INVALIDATE PREFIX k")], ["", "+OK"]);
+    assert_eq!(scene.read_mail(), [""; 0]);
+    assert_eq!(scene.run(&format!("VSET k v LEASE {}", START_MS << 10)), "$-1");
+    assert_eq!(scene.read_mail(), [":0"]);
 }
 
 #[test]

@@ -149,8 +149,14 @@ impl Fences {
         (self.tombstones, self.floors) = Default::default();
     }
 
-    pub fn end_lease_if(&mut self, key: &Key<'_>, is_it: impl FnOnce(&dyn Any) -> bool) -> Option<Lease> {
-        self.leases.get(&id_of(key)).filter(|lease| is_it(&*lease.holder))?;
+    pub fn set_holder(&mut self, key: &Key<'_>, holder: Box<dyn Any + Send>) {
+        if let Some(lease) = self.leases.get_mut(&id_of(key)) {
+            lease.holder = holder;
+        }
+    }
+
+    pub fn end_lease_if(&mut self, key: &Key<'_>, is_it: impl FnOnce(&Lease) -> bool) -> Option<Lease> {
+        self.leases.get(&id_of(key)).filter(|lease| is_it(lease))?;
         self.end_lease(id_of(key))
     }
 

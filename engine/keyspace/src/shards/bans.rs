@@ -45,11 +45,14 @@ impl Shards {
         self.fences(key).bans.is_dead(key, record)
     }
 
-    /// `peek` while there is a cold read, or a ban.
+    /// `peek` while there is a cold read, a stand-in or a ban.
     #[cold]
     pub(super) fn peek_specially(&self, key: &Key<'_>) -> Option<Item<'_>> {
         if self.has_cold_read() {
             return self.cold_read(key);
+        }
+        if let Some(copy) = self.stand_ins.get(&l2::id_of(key.keyspace.0, key.place.hash)) {
+            return copy.as_ref().map(super::ItemCopy::item);
         }
         self.shard(key.place.slot).peek(key, self.now_ms).filter(|item| !self.is_dead(key, item.record))
     }
@@ -57,8 +60,8 @@ impl Shards {
     /// The same for `get`.
     #[cold]
     pub(super) fn get_specially(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
-        if self.has_cold_read() {
-            return self.cold_read(key);
+        if self.has_cold_read() || self.has_stand_in(key) {
+            return self.peek_specially(key);
         }
         let (now_ms, holder) = (self.now_ms, self.holder_mut(key.place.slot));
         let shard = holder.index_of(key.place.slot);

@@ -47,6 +47,42 @@ impl ItemCopy {
     }
 }
 
+impl super::Shards {
+    /// Until `drop_cold_read`, reads find this copy of their key and nothing else, wherever the key lives.
+    pub fn show(&mut self, key: &Key<'_>, copy: Option<&ItemCopy>) {
+        self.use_fences();
+        self.cold_read.show(key, copy, self.now_ms);
+    }
+
+    /// True from `show` to `drop_cold_read`.
+    pub fn is_showing(&self) -> bool {
+        self.cold_read.is_shown
+    }
+
+    /// Until `end_stand_ins`, reads of a key find this copy, which has not expired for them. Other keys are as ever.
+    pub fn add_stand_in(&mut self, key: &Key<'_>, mut copy: Option<ItemCopy>) {
+        if let Some(copy) = copy.as_mut().filter(|copy| !copy.item().is_alive(self.now_ms)) {
+            Record::set_deadline(&mut copy.record, self.now_ms + 1);
+        }
+        self.stand_ins.insert(l2::id_of(key.keyspace.0, key.place.hash), copy);
+        // Upkeep takes that back.
+        self.has_bans = true;
+        self.use_fences();
+    }
+
+    /// True if reads of a key find a copy.
+    pub fn has_stand_in(&self, key: &Key<'_>) -> bool {
+        self.stand_ins.contains_key(&l2::id_of(key.keyspace.0, key.place.hash))
+    }
+
+    /// Reads find what is stored again.
+    pub fn end_stand_ins(&mut self) {
+        if !self.stand_ins.is_empty() {
+            self.stand_ins = hashbrown::HashMap::new();
+        }
+    }
+}
+
 /// A copy of an item that the SSD has.
 #[derive(Debug, Default)]
 pub(super) struct ColdRead {

@@ -107,8 +107,13 @@ impl Shards {
         self.fences(key).lease(key, tags, self.now_ms)
     }
 
-    /// Ends the lease of a key, valid or not, if it has such a holder, and returns it.
-    pub fn end_lease_if(&mut self, key: &Key<'_>, is_it: impl FnOnce(&dyn Any) -> bool) -> Option<Lease> {
+    /// Gives the lease of a key another holder; its token and its time stay.
+    pub fn set_lease_holder(&mut self, key: &Key<'_>, holder: Box<dyn Any + Send>) {
+        self.fences_mut(key).set_holder(key, holder);
+    }
+
+    /// Ends the lease of a key, valid or not, if it is that one, and returns it.
+    pub fn end_lease_if(&mut self, key: &Key<'_>, is_it: impl FnOnce(&Lease) -> bool) -> Option<Lease> {
         self.fences_mut(key).end_lease_if(key, is_it)
     }
 

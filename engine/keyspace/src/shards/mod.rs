@@ -30,7 +30,7 @@ mod walk;
 use std::io;
 
 use bytes::Bytes;
-use item::{Block, Fields, Key, Keyspace, Place};
+use item::{Block, Fields, Key, Keyspace, Marks, Place};
 use l1::{Budget, Footprint, Item, LagHistogram, Memory, MemoryOptions, NoRoom, Put, Stored, Value};
 
 pub use self::cold_read::ItemCopy;
@@ -62,8 +62,10 @@ pub struct Shards {
     /// An item that reads find although it is not in memory.
     cold_read: ColdRead,
     doorkeeper: Doorkeeper,
-    /// Items that a ban has ended may be in memory, here or with a guest.
+    /// Items that a ban has ended may be in memory, here or with a guest. Stand-ins use the same detour of reads.
     has_bans: bool,
+    /// What the command that runs finds in place of the items of these keys.
+    stand_ins: hashbrown::HashMap<u64, Option<ItemCopy>>,
     /// A block in the making. Kept for its allocation.
     block: Vec<u8>,
     /// Items that came back from an SSD and found no room.
@@ -148,6 +150,7 @@ impl Shards {
             cold_read: ColdRead::default(),
             doorkeeper: Doorkeeper::idle(),
             has_bans: false,
+            stand_ins: hashbrown::HashMap::new(),
             block: Vec::new(),
             homeless: 0,
             guests: Vec::new(),
@@ -735,7 +738,7 @@ fn copy_of<'s>(item: &Item<'_>, large: impl FnOnce(&Bytes) -> Bytes, scratch: &'
         Stored::Object(_) => unreachable!("objects are handed over"),
     };
     let (length, stored) = (scratch.len(), item.record.fields());
-    scratch.extend_from_slice(stored.block.bytes());
+    copy_block(item, scratch);
     let (value, block) = scratch.split_at(length);
     let fields = Fields { cas: None, block: Block::new(block), ..stored };
     Put { value: large.map_or(Value::Inline(value), Value::Large), fields }
@@ -745,6 +748,14 @@ fn copy_of<'s>(item: &Item<'_>, large: impl FnOnce(&Bytes) -> Bytes, scratch: &'
 fn fields_of<'s>(item: &Item<'_>, scratch: &'s mut Vec<u8>) -> Fields<'s> {
     let stored = item.record.fields();
     scratch.clear();
-    scratch.extend_from_slice(stored.block.bytes());
+    copy_block(item, scratch);
     Fields { cas: None, block: Block::new(scratch), ..stored }
+}
+
+/// Appends the block of an item that is to be under another key, for which no database has given it.
+fn copy_block(item: &Item<'_>, into: &mut Vec<u8>) {
+    match item.record.marks() {
+        Marks { fill: None, .. } => into.extend_from_slice(item.record.block().bytes()),
+        marks => into.extend_from_slice(Marks { fill: None, ..marks }.write(&mut Vec::new()).bytes()),
+    }
 }

@@ -14,7 +14,7 @@ use item::{Class, Fields, Key, Keyspace, Place, Record};
 use l1::{Item, Put, Value};
 use l2::{DiskOp, Fetched, LookUp, ReadId, Refusal, Tier, WriteId};
 
-use super::cold_read::{ColdRead, Doorkeeper, ItemCopy};
+use super::cold_read::{ColdRead, Doorkeeper};
 use super::{RECORD_BYTES, Shards};
 use crate::changes::{self, Event, Origin};
 use crate::route::DATABASE_COUNT;
@@ -162,17 +162,6 @@ impl Shards {
         (self.cold_read.is_here, self.cold_read.is_shown) = (false, false);
     }
 
-    /// Until `drop_cold_read`, reads find this copy of their key and nothing else, wherever the key lives.
-    pub fn show(&mut self, key: &Key<'_>, copy: Option<&ItemCopy>) {
-        self.use_fences();
-        self.cold_read.show(key, copy, self.now_ms);
-    }
-
-    /// True from `show` to `drop_cold_read`.
-    pub fn is_showing(&self) -> bool {
-        self.cold_read.is_shown
-    }
-
     /// True if there is a cold read: its item is nowhere else in memory.
     #[inline]
     pub(super) fn has_cold_read(&self) -> bool {
@@ -311,6 +300,15 @@ impl Shards {
         let fetched = self.listeners.tiers[shard].read_done(read, bytes, self.now_ms);
         let key = awaited?;
         let now_ms = self.now_ms;
+        let is_in_vain = match &fetched {
+            Fetched::Hit { item, .. } => is_spent(item, now_ms),
+            // The index may have taken another key for this one.
+            Fetched::Miss | Fetched::Own => !may_be_cold(key),
+        };
+        if is_in_vain && !was_changed {
+            // A job looks again until the index names nothing that memory lacks.
+            self.listeners.tiers[shard].forget(key);
+        }
         // What only a request sees has nobody in memory who would tell of its end.
         let may_be_cold = |key| may_be_cold(key) && !self.listeners.news.interest.is_in_ends();
         let outcome = match fetched {

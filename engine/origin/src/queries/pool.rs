@@ -12,12 +12,12 @@
 //! Absent on purpose: a batching timer. Batches grow by themselves while all connections are busy.
 
 use super::inbox::{Inbox, Request};
-use super::queue::{Batch, Queue};
+use super::queue::{BATCH_KEYS_MAX, Batch, Queue};
 use super::session::Session;
 use super::statements::Rows;
 use crate::connection::{Cause, Failure};
 use crate::worker::Origin;
-use crate::{Figures, SlowQuery};
+use crate::{Figures, SlowQuery, Value};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -28,6 +28,10 @@ const FAILURES_MAX: u32 = 5;
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
 /// How long the pool makes do with its connections after it was refused another one.
 const GROW_PAUSE: Duration = Duration::from_secs(1);
+/// About what the rows of one batch may take.
+const ROWS_BYTES_MAX: usize = 2 << 20;
+/// Keys of a batch until a row has been seen.
+const FIRST_KEYS_MAX: usize = 16;
 const SLOW_KEY_BYTES_MAX: usize = 256;
 
 pub(crate) struct Pool {
@@ -36,6 +40,10 @@ pub(crate) struct Pool {
     queue: Queue,
     idle: Vec<Session>,
     running: JoinSet<Finished>,
+    /// Of these, writes.
+    write_count: usize,
+    /// Keys of the next batch, by the size of the last rows.
+    keys_max: usize,
     /// At most one.
     connecting: JoinSet<Result<Session, Failure>>,
     grow_at: Instant,
@@ -61,6 +69,8 @@ impl Pool {
             queue: Queue::default(),
             idle: Vec::new(),
             running: JoinSet::new(),
+            write_count: 0,
+            keys_max: FIRST_KEYS_MAX,
             connecting: JoinSet::new(),
             grow_at: Instant::now(),
             failure_count: 0,
@@ -132,17 +142,35 @@ impl Pool {
             }
             return;
         }
-        while self.queue.has_ready()
+        while self.has_work()
             && let Some(session) = self.idle.pop()
         {
-            let batch = self.queue.take_batch(now);
+            let batch = self.queue.take_batch(now, self.keys_max, self.may_write());
             self.start(session, batch);
         }
         let count = self.connection_count();
         let may_grow = count == 0 || (count < self.origin.template.connections_max && self.grow_at <= now);
-        if self.queue.has_ready() && self.connecting.is_empty() && may_grow {
+        if self.has_work() && self.connecting.is_empty() && may_grow {
             self.connect();
         }
+    }
+
+    /// Writes may wait for locks, so they leave one connection to reads.
+    fn may_write(&self) -> bool {
+        self.write_count == 0 || self.write_count + 1 < self.origin.template.connections_max
+    }
+
+    fn has_work(&self) -> bool {
+        if self.may_write() { self.queue.has_ready() } else { self.queue.has_ready_reads() }
+    }
+
+    fn size_batches(&mut self, rows: &Rows) {
+        let bytes = rows.values().flatten().flatten().map(|row| match &row.value {
+            Value::String(value) => value.len(),
+            Value::Hash(fields) => fields.iter().map(|(name, value)| name.len() + value.len()).sum(),
+        });
+        let fitting = (ROWS_BYTES_MAX * rows.len()).checked_div(bytes.sum());
+        self.keys_max = fitting.unwrap_or(self.keys_max + 1).clamp(1, BATCH_KEYS_MAX);
     }
 
     fn connect(&mut self) {
@@ -161,6 +189,7 @@ impl Pool {
     }
 
     fn start(&mut self, mut session: Session, batch: Batch) {
+        self.write_count += usize::from(batch.write.is_some());
         self.running.spawn(async move {
             let started_at = Instant::now();
             let rows = session.run(&batch).await;
@@ -169,6 +198,8 @@ impl Pool {
     }
 
     fn finish(&mut self, Finished { session, batch, rows, took }: Finished) {
+        self.write_count -= usize::from(batch.write.is_some());
+        rows.iter().for_each(|rows| self.size_batches(rows));
         if rows.as_ref().is_err_and(|failure| failure.cause == Cause::Lost) {
             // The others probably died with it. A new connection gets no second try, which bounds the retries.
             self.idle.clear();
@@ -215,7 +246,7 @@ impl Pool {
 
     fn fail_ready(&mut self, why: &str, count: fn(&mut Figures)) {
         while self.queue.has_ready() {
-            let batch = self.queue.take_batch(Instant::now());
+            let batch = self.queue.take_batch(Instant::now(), BATCH_KEYS_MAX, true);
             for request in self.queue.finish(&batch) {
                 self.origin.count(count);
                 request.answer(Err(why.into()));

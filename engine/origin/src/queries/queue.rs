@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-const BATCH_KEYS_MAX: usize = 1000;
+pub(super) const BATCH_KEYS_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
@@ -57,12 +57,16 @@ impl Queue {
         !self.ready_reads.is_empty() || !self.ready_writes.is_empty()
     }
 
-    /// The oldest ready request and, if that is a read, the other ready reads.
-    pub fn take_batch(&mut self, now: Instant) -> Batch {
+    pub fn has_ready_reads(&self) -> bool {
+        !self.ready_reads.is_empty()
+    }
+
+    /// The oldest ready request and, if that is a read, other ready reads.
+    pub fn take_batch(&mut self, now: Instant, read_keys_max: usize, may_write: bool) -> Batch {
         let oldest = |ready: &BTreeSet<u64>| ready.first().copied().unwrap_or(u64::MAX);
-        let is_write = oldest(&self.ready_writes) < oldest(&self.ready_reads);
+        let is_write = may_write && oldest(&self.ready_writes) < oldest(&self.ready_reads);
         let (ready, keys_max) =
-            if is_write { (&mut self.ready_writes, 1) } else { (&mut self.ready_reads, BATCH_KEYS_MAX) };
+            if is_write { (&mut self.ready_writes, 1) } else { (&mut self.ready_reads, read_keys_max) };
         let (mut batch, mut key_bytes) = (Batch::default(), 0);
         while batch.keys.len() < keys_max
             && key_bytes < BATCH_BYTES_MAX
@@ -161,7 +165,7 @@ mod tests {
     }
 
     fn take(queue: &mut Queue, expected: &[u64]) -> Batch {
-        let batch = queue.take_batch(Instant::now());
+        let batch = queue.take_batch(Instant::now(), BATCH_KEYS_MAX, true);
         assert_eq!(Vec::from_iter(batch.members.iter().map(|(serial, _)| *serial)), expected);
         batch
     }

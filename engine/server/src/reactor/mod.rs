@@ -274,13 +274,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if lost_lease {
             lifecycle::abandon(&mut self.node);
         }
-        self.exchange_more = exchange::receive(&mut self.node, &mut self.ring, &self.listeners);
-        self.node.links.tell_late(&mut self.node.cache);
-        if flight_waiters::are_expected(&self.node) {
-            flight_waiters::advance(&mut self.node);
-        }
-        // What a borrower has left for clients of this core.
-        effects::apply(&mut self.node);
+        self.read_messages();
         self.reap();
         let buffers_used = self.arrivals.len();
         self.serve_arrivals();
@@ -332,6 +326,18 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             return Ok(Progress::Lent);
         }
         Ok(progress)
+    }
+
+    /// Reads what other cores and threads have sent.
+    #[inline]
+    fn read_messages(&mut self) {
+        self.exchange_more = exchange::receive(&mut self.node, &mut self.ring, &self.listeners);
+        self.node.links.tell_late(&mut self.node.cache);
+        if flight_waiters::are_expected(&self.node) {
+            flight_waiters::advance(&mut self.node);
+        }
+        // What a borrower has left for clients of this core.
+        effects::apply(&mut self.node);
     }
 
     /// Goes on with a snapshot, or with a file that is loaded.

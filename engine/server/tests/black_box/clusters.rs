@@ -269,7 +269,6 @@ fn a_replica_takes_the_place_of_its_master() {
     members[1].await_answer("GET k2", |answer| answer.contains(&format!("449 127.0.0.1:{}", members[2].server.port)));
     assert!(members[1].ask("CLUSTER NODES").lines().any(|line| line.contains(&id) && line.contains("slave,fail")));
     assert_eq!(members[2].ask("SET k2 2"), "ok");
-    assert_eq!((0..10).find_map(|_| roaming.get("k2").ok()), Some(2), "a cluster client finds the heir");
     assert!(members[1].ask("CLUSTER FAILOVERS").contains("silent"));
     assert!(!members[1].ask("CLUSTER SLOTS").contains(&id), "readers are not sent to a replica that is down");
     members[0].restart();
@@ -279,6 +278,8 @@ fn a_replica_takes_the_place_of_its_master() {
         assert!(!answer.contains('1') || answer.contains("127.0.0.1") || answer.contains("CLUSTERDOWN"), "{answer}");
         answer.contains(&moved)
     });
+    // It reloads its map on -MOVED alone, so not while the old master refuses connections.
+    assert_eq!((0..10).find_map(|_| roaming.get("k2").ok()), Some(2), "a cluster client finds the heir");
     members[2].await_answer("INFO replication", |info| info.contains("state=online"));
 }
 

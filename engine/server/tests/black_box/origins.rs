@@ -114,6 +114,8 @@ fn every_way_to_read_reads_through() {
         ("HGETALL row:5", "*4 $4 body $2 v5 $4 half $3 2.5"),
         ("MULTI\r\nGET product:6\r\nHLEN row:6\r\nEXEC", "+OK +QUEUED +QUEUED *2 $2 v6 :2"),
         ("EVAL \"return redis.call('get',KEYS[1])\" 1 product:7", "$2 v7"),
+        ("WATCH product:20\r\nGET product:20\r\nMULTI\r\nEXEC", "+OK $3 v20 +OK *0"),
+        ("SELECT 1\r\nMULTI\r\nSELECT 0\r\nGET product:21\r\nEXEC", "+OK +OK +QUEUED +QUEUED *2 +OK $3 v21"),
         ("LCS product:18 product:28", "$2 v8"),
         ("CLIENT PAUSE 1\r\nGET product:8\r\nMGET product:9 product:10", "+OK $2 v8 *2 $2 v9 $3 v10"),
     ] {
@@ -122,6 +124,9 @@ fn every_way_to_read_reads_through() {
     }
     let values = b"VALUE product:11 0 3\r\nv11\r\nEND\r\nVALUE product:12 0 3\r\nv12\r\nEND\r\n";
     exchange(&mut server.connect_memcached(), b"get product:11\r\ngat 9 product:-2 product:12\r\n", values);
+    shop.postgres.sql("INSERT INTO product VALUES (9000, repeat('x', 3000), 1)");
+    let long = format!("$3000\r\n{}\r\n", "x".repeat(3000)).repeat(50);
+    exchange(&mut server.connect(), "HGET row:9000 body\r\n".repeat(50).as_bytes(), long.as_bytes());
     let (keys, values): (Vec<_>, Vec<_>) = (1..=3000).map(|id| (format!("product:{id}"), format!("v{id}"))).unzip();
     assert_eq!(server.client().mget::<_, Vec<String>>(keys).expect("MGET"), values);
     assert!(run(&mut server.client(), "PINION SLOW-QUERIES").contains("product:"));
@@ -219,6 +224,7 @@ fn a_replica_serves_what_its_master_has_read_and_asks_for_the_rest() {
     await_value(&mut reader, "product:1", Some("v1"));
     await_value(&mut reader, "product:2", Some("v2"));
     await_figure(&members[1].server, ",hits=1,negative_hits=0,stale_hits=0,misses=1,");
+    assert!(run(&mut reader, "EVAL_RO return(redis.call('get',KEYS[1])) 1 product:3").contains("v3"));
     shop.postgres.sql("UPDATE product SET body = 'new' WHERE id = 1");
     await_value(&mut reader, "product:1", Some("new"));
 }

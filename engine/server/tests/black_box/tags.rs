@@ -79,7 +79,8 @@ fn what_was_invalidated_on_the_ssd_stays_so_after_a_kill() {
     let (path, cores) = (folder.path().display().to_string(), two_cores());
     let flags = ["--cores", &cores, "--l2-path", &path, "--l2-size", "128mb", "--l2-index-path", &path];
     let server = Server::start(&flags);
-    let changes = b"SET a v TAG t\r\nSET p:1 v\r\nVSET b v VER 7 TAG u\r\nSADD a1 m\r\nSADD a2 m\r\nSET c v TAG w\r\nINVALIDATE TAG w\r\n";
+    let changes = b"SET a v TAG t\r\nSET p:1 v\r\nVSET b v VER 7 TAG u\r\n\
+                    SADD a1 m\r\nSADD a2 m\r\nSET c v TAG w\r\nINVALIDATE TAG w\r\n";
     exchange(&mut server.connect(), changes, b"+OK\r\n+OK\r\n+OK\r\n:1\r\n:1\r\n+OK\r\n+OK\r\n");
     server.signal("-TERM");
     server.wait();

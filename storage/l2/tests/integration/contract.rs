@@ -336,7 +336,7 @@ fn a_slow_disk_refuses_before_memory_is_full() {
 #[test]
 fn words_that_are_damaged_are_a_miss() {
     let (mut rig, name) = with_old();
-    let end = l2::words_for(&rig.options) - l2::key_slots_of(rig.options.shard_count);
+    let end = l2::words_for(&rig.options) - l2::BAN_WORDS - l2::key_slots_of(rig.options.shard_count);
     let index = end - 8 * rig.options.buckets..end;
     for bits in [1, u64::MAX >> 16, 1 << 35] {
         rig.damage(|words| {

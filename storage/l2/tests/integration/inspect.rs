@@ -92,7 +92,7 @@ fn what_the_owner_forgets_meanwhile_is_not_wrong() {
     let count = Inspection::words_for(&superblock);
     let owner = Words::map(&File::options().read(true).write(true).open(&path).unwrap(), count).unwrap();
     let view = || Words::view(&File::open(&path).unwrap(), count).unwrap();
-    let behind = l2::key_slots_of(superblock.shard_count as usize);
+    let behind = l2::BAN_WORDS + l2::key_slots_of(superblock.shard_count as usize);
     let index = count - behind - superblock.buckets as usize * 8..count - behind;
     let forget = || index.clone().for_each(|slot| owner.set(slot, 0));
     let disk = vec![0; rig.disk.len()];

@@ -139,8 +139,9 @@ impl Cache {
         let source = self.flights.source(sent.template);
         if self.flight_of(sent.template, &key).is_none_or(|current| current.id() != flight.id()) {
             // A ban or a new stamp leaves the lease in its place, and it holds the value.
-            self.shards
-                .end_lease_if(&key, |holder| holder.downcast_ref().is_some_and(|Holder(it)| it.id() == flight.id()));
+            self.shards.end_lease_if(&key, |lease| {
+                lease.holder.downcast_ref().is_some_and(|Holder(it)| it.id() == flight.id())
+            });
             return source.count(self.core(), Count::VoidFill);
         }
         let Ok(item) = &landing.item else {
@@ -165,6 +166,15 @@ impl Cache {
         }
         if item.is_none() {
             self.shards.note_absence(&key, sent.fill, sent.fill.read_ms + source.template.negative_ttl_ms);
+        }
+    }
+
+    /// Has reads find what a query has brought, unless what is cached will do.
+    pub(super) fn stand_in(&mut self, flight: &Flight) {
+        if let (Some(sent), Some(Ok(item))) = (&flight.sent, flight.landing().map(|landing| &landing.item))
+            && matches!(self.held_of(sent.template, &flight.key()), Held::Fallback | Held::Nothing)
+        {
+            self.shards.add_stand_in(&flight.key(), item.clone());
         }
     }
 

@@ -3,53 +3,37 @@
 //! ```text
 //!   reads one key             -> runs, or Outcome::Deferred: runs later on the flight's copy
 //!   MGET, EXISTS, get         -> Outcome::Spread: each key for itself
-//!   EXEC, scripts, the others -> a job that waits until its keys are stored; a key that is missing then is an error
+//!   EXEC, scripts, the others -> a job that waits for the keys that it names (`prefetch`); any other is an error
 //!   SET                       -> Outcome::Deferred, if the template writes
 //!   removals and deadlines    -> run;  any other write is refused
 //! ```
 
-use std::sync::Arc;
-
 use item::{KEY_BYTES_MAX, Key};
 use protocol::{Arg, Reply, Request};
 
-use super::Flight;
 use super::shared::Count;
+use super::{Flight, Prefetch};
 use crate::serve::{Cache, Outcome, Prepared, Principal, Refusal, SPREAD_KEYS_MAX, Verdict};
 use crate::session::ClientIndex;
 use crate::spec::memcache::{self, Meta, Verb};
-use crate::spec::{Command, flag, keys};
+use crate::spec::{Command, flag, keys, references};
+use crate::words::number;
 
 /// The database whose keys templates match.
 pub(super) const DATABASE: usize = memcache::DATABASE;
-/// Times that a job asks for its keys; they may be invalidated or evicted while it waits for others.
-const ROUNDS_MAX: usize = 4;
 const NOT_WRITTEN: &str = "the database has this key; change it there, or give the origin a write statement";
-const NOT_PLAIN: &str = "only a plain SET, without flags and outside of MULTI and scripts, writes this key";
+const NOT_PLAIN: &str = "only a plain SET writes this key: no flags, no option but a valid time, no MULTI or script";
 const NOT_CACHED: Refusal =
     Refusal::text("TRYAGAIN a key is being read from its origin; a script that names its keys waits for them");
 
 /// What a request does with a key.
 #[derive(Clone, Copy)]
-enum Use<'a> {
+pub(super) enum Use<'a> {
     Read,
     /// It removes the item or changes its deadline, or concerns no value.
     Pass,
     Set(&'a [u8]),
     OtherWrite,
-}
-
-/// The flights that a job waits for before it runs.
-#[derive(Debug, Default)]
-pub(crate) struct Prefetch {
-    flights: Vec<Arc<Flight>>,
-    rounds: usize,
-}
-
-impl Prefetch {
-    pub fn is_waiting(&self) -> bool {
-        self.flights.iter().rev().any(|flight| !flight.has_landed())
-    }
 }
 
 impl Cache {
@@ -112,6 +96,10 @@ impl Cache {
     fn pass_now(&mut self, template: usize, key: &Key<'_>, used: Use<'_>) -> Result<(), Refusal> {
         match used {
             Use::Pass => Ok(()),
+            Use::Read if self.shards.has_stand_in(key) => {
+                self.shards.forget_readers(key);
+                Ok(())
+            }
             Use::Read => {
                 self.look_up(template, key).map_or(Ok(()), |flight| match flight.landing().map(|it| &it.item) {
                     Some(Err(why)) => Err(self.refusal_of(template, why)),
@@ -135,7 +123,10 @@ impl Cache {
         if prepared.is(Command::Swapdb) && request.args()[1..].iter().any(|arg| arg.bytes() == b"0") {
             return Err(Refusal::text("ERR database 0 has origins, and cannot be swapped"));
         }
-        if !self.fetching.is_done && !self.lacking(client, prepared, request).is_empty() {
+        if (prepared.is(Command::Sort) || prepared.is(Command::SortRo)) && self.sorts_by_origin(client, request) {
+            return Err(Refusal::text("ERR BY, GET and STORE of SORT take no keys of origins; read them with MGET"));
+        }
+        if !self.fetching.is_done && !self.lacking(client, prepared, request, &Prefetch::default()).is_empty() {
             let is_short = request.len() <= SPREAD_KEYS_MAX;
             return Ok(Some(match prepared.verdict {
                 Verdict::Run(command) if is_short && !command.shape().may_wait && command.shape().has_more_keys => {
@@ -153,52 +144,16 @@ impl Cache {
         Ok(None)
     }
 
-    /// Whether a job has to wait for flights before it runs. The data of its keys are here.
-    pub(crate) fn must_prefetch(
-        &mut self,
-        client: ClientIndex,
-        prepared: &Prepared,
-        request: Request<'_>,
-        prefetch: &mut Prefetch,
-    ) -> bool {
-        if self.flights.origins.is_none() || self.now.unix_ms == 0 || only_key(prepared, request).is_some() {
-            return false;
-        }
-        // Their owners may not have read their mail yet.
-        let mut has_failed = false;
-        for flight in std::mem::take(&mut prefetch.flights) {
-            has_failed |= flight.landing().is_some_and(|landing| landing.item.is_err());
-            self.store(&flight);
-        }
-        if prefetch.rounds < ROUNDS_MAX && !has_failed {
-            prefetch.flights = self.lacking(client, prepared, request);
-            prefetch.flights.iter().for_each(|flight| _ = self.watch_flight(flight));
-            prefetch.rounds += 1;
-        }
-        self.flights.has_jobs |= !prefetch.flights.is_empty();
-        !prefetch.flights.is_empty()
-    }
-
-    /// The flights for all that a request reads and this core lacks.
-    fn lacking(&mut self, client: ClientIndex, prepared: &Prepared, request: Request<'_>) -> Vec<Arc<Flight>> {
-        if !prepared.is(Command::Exec) {
-            let keys = self.template_keys(client, prepared, request).into_iter();
-            let read = keys.filter(|(.., used)| matches!(used, Use::Read) || runs_script(prepared));
-            return read.filter_map(|(template, key, _)| self.decide(template, &key).1).collect();
-        }
-        let (transaction, mut flights) = (self.clients.get_mut(client).transaction(), Vec::new());
-        let queued = transaction.map(|transaction| std::mem::take(&mut transaction.queued)).unwrap_or_default();
-        for request in &queued {
-            flights.extend(request.with(|request| self.lacking(client, &self.prepare(client, request), request)));
-        }
-        if let Some(transaction) = self.clients.get_mut(client).transaction() {
-            transaction.queued = queued;
-        }
-        flights
+    fn sorts_by_origin(&self, client: ClientIndex, request: Request<'_>) -> bool {
+        // One for each type of id.
+        let ids = [&b"1"[..], b"00000000-0000-0000-0000-000000000000"];
+        let made = references::references(request.args()).flat_map(|reference| ids.map(|id| reference.key(id)));
+        let stored = keys::target(Command::Sort, request.args()).map(|at| request.arg(at).to_vec());
+        made.chain(stored).any(|key| self.has_origin(client, &key))
     }
 
     /// The keys of a request that templates have, as far as their shards are here.
-    fn template_keys<'r>(
+    pub(super) fn template_keys<'r>(
         &self,
         client: ClientIndex,
         prepared: &Prepared,
@@ -288,7 +243,7 @@ impl Cache {
 
 /// The key of a request that has one alone, and can be answered anywhere.
 #[inline]
-fn only_key<'r>(prepared: &Prepared, request: Request<'r>) -> Option<&'r [u8]> {
+pub(super) fn only_key<'r>(prepared: &Prepared, request: Request<'r>) -> Option<&'r [u8]> {
     let at = match prepared.verdict {
         Verdict::Run(command) => {
             let (shape, at) = (command.shape(), usize::from(command.shape().first_key));
@@ -312,12 +267,18 @@ fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> Use<'r> {
         Verdict::Memcache(Verb::Delete | Verb::Touch) | Verdict::Refuse(_) => return Use::Pass,
         Verdict::Memcache(verb) => {
             // The database has no place for flags.
-            let is_plain = verb == Verb::Set && request.get(2).is_some_and(|flags| flags.bytes() == b"0");
+            let is_plain = verb == Verb::Set
+                && request.get(2).is_some_and(|flags| flags.bytes() == b"0")
+                && request.get(3).is_some_and(|time| memcache::number::unsigned(time.bytes()).is_some());
             let value = protocol::memcache::split_value(request).1.filter(|_| is_plain);
             return value.map_or(Use::OtherWrite, |value| Use::Set(value.bytes()));
         }
     };
     let (spec, shape) = (command.spec(), command.shape());
+    // What SET would refuse must not reach the database.
+    let is_time = |at| number::parse(request.arg(at)).is_some_and(|time| time > 0);
+    let is_unit =
+        |at| ["ex", "px", "exat", "pxat"].iter().any(|unit| request.arg(at).eq_ignore_ascii_case(unit.as_bytes()));
     match command {
         // OBJECT, MEMORY USAGE and the like tell of what is stored.
         _ if shape.has_one_key && shape.first_key != 1 && spec.flags & flag::WRITE == 0 => Use::Pass,
@@ -326,14 +287,16 @@ fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> Use<'r> {
         Del | Unlink | Vdel | Expire | Pexpire | Expireat | Pexpireat | Persist | PinionImport | PinionMark => {
             Use::Pass
         }
-        Command::Set if (spec.overwrites)(request.args()) => Use::Set(request.arg(2)),
-        Command::Setex | Command::Psetex => Use::Set(request.arg(3)),
+        Command::Set if request.len() == 3 || request.len() == 5 && is_unit(3) && is_time(4) => {
+            Use::Set(request.arg(2))
+        }
+        Command::Setex | Command::Psetex if is_time(2) => Use::Set(request.arg(3)),
         _ if shape.has_one_key || keys::may_change(command, at, request.args()) => Use::OtherWrite,
         _ => Use::Read,
     }
 }
 
-fn runs_script(prepared: &Prepared) -> bool {
+pub(super) fn runs_script(prepared: &Prepared) -> bool {
     matches!(prepared.verdict, Verdict::Run(command) if command.spec().flags & flag::RUNS_SCRIPT != 0)
 }
 

@@ -4,14 +4,14 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use hashbrown::HashMap;
 use item::{Ban, KEY_BYTES_MAX, Tag};
 use keyspace::{Busy, CoreId, CoreSet};
 
 use super::gate::DATABASE;
-use super::{Flight, FlightId, Origins, Query};
+use super::{Flight, FlightId, Holder, Origins, Query};
 use crate::serve::{Cache, Effect, Question};
 
 /// Keys that mail concerns in one tick, and one more letter: some hundred microseconds.
@@ -19,6 +19,8 @@ const KEYS_PER_TICK: usize = 256;
 /// A core that waits for a flight sleeps this part of the time since it began to, within these bounds.
 const PAUSE_DIVISOR: u64 = 8;
 const PAUSE_US: [u64; 2] = [50, 1000];
+/// Who waits for another client asks again after this time: a connection that has ended is kept until it is answered.
+const LEASE_WAIT_US: u64 = 1_000_000;
 /// The longest sleep of the core that hears of changed rows first.
 const CHANGES_PAUSE_US: u64 = 2000;
 
@@ -83,6 +85,8 @@ pub(crate) struct Flights {
     mailbox: Arc<Mailbox>,
     unread: VecDeque<Mail>,
     watched: HashMap<FlightId, Arc<Flight>>,
+    /// Those of clients, each with the end of the wait for it.
+    of_clients: VecDeque<(u64, Weak<Flight>)>,
     /// When it last began to watch one, in monotonic microseconds.
     watched_us: u64,
     /// Some job waits for one.
@@ -111,10 +115,11 @@ impl Cache {
 
     /// Has this core hear when a flight lands.
     pub(crate) fn watch_flight(&mut self, flight: &Arc<Flight>) -> FlightId {
-        let Flights { watched, watched_us, mailbox, .. } = &mut self.flights;
+        let Flights { watched, of_clients, watched_us, mailbox, .. } = &mut self.flights;
         watched.entry(flight.id()).or_insert_with(|| {
             *watched_us = self.now.mono_us;
             flight.watch(mailbox);
+            of_clients.extend(flight.sent.is_none().then(|| (*watched_us + LEASE_WAIT_US, Arc::downgrade(flight))));
             Arc::clone(flight)
         });
         flight.id()
@@ -152,6 +157,9 @@ impl Cache {
     /// Reads a bounded amount of mail. Requests that have joined a flight which is handed to `landed` are to be
     /// answered by `answer_deferred`.
     pub fn read_mail(&mut self, mut landed: impl FnMut(Arc<Flight>)) {
+        while let Some((_, flight)) = self.flights.of_clients.pop_front_if(|(end_us, _)| *end_us <= self.now.mono_us) {
+            flight.upgrade().into_iter().for_each(|flight| Holder(flight).deliver(|| None));
+        }
         self.flights.mailbox.take_into(&mut self.flights.unread);
         let mut keys = 0;
         while keys < KEYS_PER_TICK

@@ -19,12 +19,13 @@ mod fills;
 mod flight;
 mod gate;
 mod mail;
+mod prefetch;
 mod shared;
 mod template;
 
 pub(crate) use self::flight::Holder;
 pub use self::flight::{Flight, FlightId, Query, Row, RowValue};
-pub(crate) use self::gate::Prefetch;
 pub(crate) use self::mail::Flights;
+pub(crate) use self::prefetch::Prefetch;
 pub use self::shared::{Database, Origins, SlowQuery};
 pub use self::template::Template;

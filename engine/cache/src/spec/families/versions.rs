@@ -14,7 +14,7 @@ pub(crate) const VGET: Spec = Spec {
 
 pub(crate) const VSET: Spec = Spec {
     name: "vset",
-    arity: -5,
+    arity: -3,
     syntax: "key value [VER version/integer] [LEASE token/integer] \
              [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds] \
              [TAG tag [TAG tag ...]]",
