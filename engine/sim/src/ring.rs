@@ -2,8 +2,8 @@
 //!
 //! It does whatever io_uring over TCP may do and the seam allows: completions late and out of order between operations,
 //! receives that end for want of buffers, for no reason, or after the end of the stream, short sends, sends that wait
-//! for the peer, cancels that lose the race, stale completions. What it must not do: reorder or drop the bytes of a
-//! link.
+//! for the peer, cancels that lose the race, stale completions, receives that miss a reset or a shutdown. What it must
+//! not do: reorder or drop the bytes of a link.
 //!
 //! It also holds its caller to the seam's invariants; the first breach is kept in `breach` for the simulation to
 //! report.
@@ -91,6 +91,8 @@ struct Incoming {
     kind: Kind,
     started: bool,
     cancelled: bool,
+    /// It has delivered the last bytes before a reset or a shutdown, and reports nothing more until it is cancelled.
+    has_missed_end: bool,
     /// Its last completion is made and not reaped.
     ended: bool,
 }
@@ -215,7 +217,7 @@ impl SimRing {
         if self.flights.entry(key(token)).or_default().incoming.is_some() {
             return self.breach(format!("{token:?}: a second receive or accept in flight"));
         }
-        let incoming = Incoming { socket, kind, started, cancelled: false, ended: false };
+        let incoming = Incoming { socket, kind, started, cancelled: false, has_missed_end: false, ended: false };
         self.flights.entry(key(token)).or_default().incoming = Some(incoming);
     }
 

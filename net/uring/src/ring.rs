@@ -319,7 +319,8 @@ pub trait Ring {
         None
     }
 
-    /// Ends both directions of a connection now; operations in flight complete soon after.
+    /// Ends both directions of a connection now; operations in flight complete soon after. A `Recv` may need a
+    /// `Cancel` too: the kernel can miss a shutdown or a reset that comes behind unread bytes.
     fn shutdown(&mut self, socket: Socket);
 
     /// Ends our direction only: the peer reads what was sent and then the end of the stream, and we still receive.

@@ -159,6 +159,8 @@ pub struct Connection {
     pub over_soft_since_us: Option<u64>,
     /// When it last sent something, in microseconds; for the idle timeout.
     pub active_us: u64,
+    /// When its receive was last started anew to find a missed reset, in microseconds.
+    pub rearmed_us: u64,
     /// While `Lingering`: when the wait for the peer's end is over.
     pub linger_until_us: u64,
     /// The request that is split over receives or carries a large value; its kind is the connection's protocol.
@@ -226,6 +228,7 @@ impl Connection {
             progress_us: now_us,
             over_soft_since_us: None,
             active_us: now_us,
+            rearmed_us: now_us,
             linger_until_us: 0,
             assembler: Assembler::new(protocol),
             backlog: Backlog::default(),

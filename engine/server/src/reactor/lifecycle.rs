@@ -30,6 +30,9 @@ pub const STALL_US: u64 = 500_000;
 /// used.
 const GIVE_UP_US: u64 = 5_000_000;
 
+/// After so long a silence behind bytes that got no reply, the receive starts anew, once: see `cancel_stream`.
+const REARM_AFTER_US: u64 = 100_000;
+
 /// How long a connection whose replies are out waits for its peer to end.
 const LINGER_US: u64 = 500_000;
 /// Connections that linger at the same time: they hold descriptors beyond `maxclients`.
@@ -163,10 +166,7 @@ fn start_receive<R: Ring>(ring: &mut R, connection: &mut Connection, backlog_byt
             ring.push(connection.token, Op::RecvInto { socket: connection.socket, into });
             connection.receiving = Receiving::Direct;
         }
-        (Receiving::Stream, Receiving::Off | Receiving::Direct) => {
-            ring.push(connection.token, Op::Cancel);
-            connection.receiving = Receiving::Cancelling;
-        }
+        (Receiving::Stream, Receiving::Off | Receiving::Direct) => cancel_stream(ring, connection),
         // A direct receive is bounded by the value that it fills: it ends by itself.
         (Receiving::Direct | Receiving::Cancelling, _)
         | (Receiving::Stream, Receiving::Stream | Receiving::Cancelling)
@@ -249,6 +249,12 @@ pub fn enforce_time_limits<R: Ring>(node: &mut Node, ring: &mut R, index: u32) {
         node.mark_dirty(index);
         return;
     }
+    // No send has shown since its last bytes that the peer is still there.
+    let is_unconfirmed = connection.active_us >= connection.progress_us && connection.active_us > connection.rearmed_us;
+    if is_unconfirmed && now_us - connection.active_us >= REARM_AFTER_US {
+        connection.rearmed_us = now_us;
+        cancel_stream(ring, connection);
+    }
     if connection.is_parked && connection.receiving == Receiving::Off && !is_crowded {
         connection.probes = true;
         node.counters.probes += 1;
@@ -318,10 +324,19 @@ pub fn begin_close<R: Ring>(ring: &mut R, connection: &mut Connection) {
     connection.state = State::Closing;
     connection.replies.clear();
     connection.backlog = Backlog::default();
-    // What is in flight completes because of it, the stream receive too; a plain close with a receive in flight would
-    // not even send a FIN.
+    // A plain close with a receive in flight would not even send a FIN.
     if connection.in_flight() {
         ring.shutdown(connection.socket);
+    }
+    cancel_stream(ring, connection);
+}
+
+/// Ends the multishot receive, if there is one. It waits for ever if the socket was reset or shut down behind bytes
+/// that it had not read yet; a new one would see that.
+fn cancel_stream<R: Ring>(ring: &mut R, connection: &mut Connection) {
+    if connection.receiving == Receiving::Stream {
+        ring.push(connection.token, Op::Cancel);
+        connection.receiving = Receiving::Cancelling;
     }
 }
 

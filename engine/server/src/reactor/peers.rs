@@ -224,6 +224,13 @@ struct Link {
     heard_us: u64,
 }
 
+impl Link {
+    /// The token of its operations, given its index among the links.
+    fn token(&self, index: usize) -> Token {
+        Token { slot: SLOT_BASE + index as u32, generation: self.generation }
+    }
+}
+
 /// The links of a core.
 #[derive(Default)]
 pub struct Peers {
@@ -326,7 +333,7 @@ fn find(node: &mut Node, to: NodeId, speech: Speech, may_relay: bool) -> Option<
         link.scan = Scan::default();
         (link.state, link.address) = (State::Opening, format!("{host}:{port}"));
         node.peers.opening += 1;
-        let token = Token { slot: SLOT_BASE + index as u32, generation: link.generation };
+        let token = link.token(index);
         connect.connect(Wanted { token, node: Some(to), host, port, speech, may_relay });
     }
     let link = &mut node.peers.links[index];
@@ -369,7 +376,7 @@ fn flush_all<R: Ring>(node: &mut Node, ring: &mut R) -> bool {
         let State::Open(socket) = link.state else { continue };
         if !link.is_sending && !link.unsent.is_empty() {
             let out = Outgoing { bytes: std::mem::take(&mut link.unsent), ..Outgoing::default() };
-            let token = Token { slot: SLOT_BASE + index as u32, generation: link.generation };
+            let token = link.token(index);
             ring.push(token, Op::Send { socket, out });
             (link.is_sending, has_begun) = (true, true);
         }
@@ -519,6 +526,7 @@ fn end<R: Ring>(node: &mut Node, ring: &mut R, index: usize, why: &str) {
                 false => tracing::warn!("node {} {why}", link.address),
             }
             ring.shutdown(socket);
+            ring.push(link.token(index), Op::Cancel);
             link.state = State::Closing(socket);
         }
         State::Closing(_) => {}

@@ -68,6 +68,7 @@ impl SimRing {
                 self.seen.receives_cancelled += 1;
                 self.complete_receive(token, Err(Errno::CANCELED), false);
             }
+            Kind::Recv if incoming.has_missed_end => {}
             Kind::Recv => self.advance_receive(token, socket),
             Kind::RecvInto(into) => {
                 let into = std::mem::take(into);
@@ -127,10 +128,21 @@ impl SimRing {
             self.seen.receives_ended += u64::from(!more);
             self.seen.bytes_beat_cancel += u64::from(self.is_cancelled(token));
             self.complete_receive(token, Ok(Some(chunk)), more);
-            if !more || !self.rng.random_bool(self.weather.another_piece) {
+            if !more {
                 return;
             }
+            if !self.rng.random_bool(self.weather.another_piece) {
+                return self.miss_end(token, id);
+            }
         }
+    }
+
+    /// As the kernel does, overlooks a reset or a shutdown behind the bytes that were just delivered.
+    fn miss_end(&mut self, token: Token, id: LinkId) {
+        let link = self.network.link(id);
+        let flight = self.flights.get_mut(&super::key(token)).expect("it is in flight");
+        flight.incoming.as_mut().expect("it is in flight").has_missed_end =
+            link.to_server.is_empty() && (link.client_reset || link.server_ended);
     }
 
     fn complete_receive(&mut self, token: Token, result: Result<Option<uring::Chunk>, Errno>, more: bool) {

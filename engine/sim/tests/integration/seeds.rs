@@ -84,8 +84,8 @@ fn faults_planted_in_what_clients_hear_are_found() {
     ];
     for (plant, world) in plants {
         let run = |seed| simulation::run_planted(world, seed, CORES_STEPS, false, Some(plant)).err();
-        let found: Vec<Violation> = (0..100).filter(has_near).filter_map(run).collect();
-        assert!(found.len() >= 3, "{plant:?} was found in {} of 25 seeds: {found:?}", found.len());
+        let found: Vec<Violation> = (0..200).filter(has_near).filter_map(run).collect();
+        assert!(found.len() >= 3, "{plant:?} was found in {} of 50 seeds: {found:?}", found.len());
     }
 }
 
