@@ -50,16 +50,18 @@ pub fn shrink(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
 
 fn rebalance(run: &mut Run<'_>, drained: Option<&Member>, fault: &mut Fault) -> io::Result<()> {
     run.take_gaps(&[], fault)?;
-    let mut text = run.nodes.ask(0, &["PINION", "NODES"])?;
-    if let Some(drained) = drained {
-        text = with_weight_zero(&text, &drained.id);
-    }
-    let text = run.nodes.ask(0, &["PINION", "PLAN-NODES", &text])?;
-    let plan = map::parse(&text).ok_or_else(|| io::Error::other(format!("this is no plan: {text}")))?;
-    let shards = run.shards_of(slots_to_move(run, &plan).into_iter());
-    let (began, reign_count) = (run.traffic.clock.now(), run.history.reign_count());
-    run.traffic.books().redirects.clear();
-    run.nodes.ask(0, &["PINION", "SET-NODES", &text])?;
+    let (mut began, mut plan) = (0, Vec::new());
+    run.until("the cluster accepts no plan", |run| {
+        let text = make_plan(run, drained)?;
+        plan = map::parse(&text).ok_or_else(|| io::Error::other(format!("this is no plan: {text}")))?;
+        began = run.traffic.clock.now();
+        run.traffic.books().redirects.clear();
+        match run.nodes.ask(0, &["PINION", "SET-NODES", &text]) {
+            Err(error) if error.to_string().contains("the plan is for epoch") => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    })?;
+    let (shards, reign_count) = (run.shards_of(slots_to_move(run, &plan).into_iter()), run.history.reign_count());
     // The time limit is for each move, not for the whole plan.
     while !is_followed(run, &plan) {
         let (left, count) = (slots_to_move(run, &plan).len(), run.history.reign_count());
@@ -81,6 +83,14 @@ fn rebalance(run: &mut Run<'_>, drained: Option<&Member>, fault: &mut Fault) -> 
         pauses_s: run.traffic.books().redirects.drain(..).map(seconds).collect(),
     });
     Ok(())
+}
+
+fn make_plan(run: &mut Run<'_>, drained: Option<&Member>) -> io::Result<String> {
+    let mut text = run.nodes.ask(0, &["PINION", "NODES"])?;
+    if let Some(drained) = drained {
+        text = with_weight_zero(&text, &drained.id);
+    }
+    run.nodes.ask(0, &["PINION", "PLAN-NODES", &text])
 }
 
 fn slots_to_move(run: &Run<'_>, plan: &[Member]) -> Vec<u16> {

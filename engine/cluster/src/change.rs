@@ -169,6 +169,26 @@ impl View {
         self.followed_by(epoch + 1, nodes)
     }
 
+    /// The change that does to this view what `plan` does to the older one that it was made for. `None` if a node that
+    /// the plan changes has changed in the same respect since, or has left.
+    pub fn rebase(&self, older: &View, plan: &[Node]) -> Option<Change> {
+        fn merge<T: Clone + PartialEq>(now: &mut T, before: &T, planned: &T) -> Option<()> {
+            if planned != before && planned != now {
+                (now == before).then(|| now.clone_from(planned))?;
+            }
+            Some(())
+        }
+        let mut nodes = self.nodes().to_vec();
+        for planned in plan.iter().filter(|planned| older.node(planned.id) != Some(planned)) {
+            let (now, before) = (find(&mut nodes, planned.id).ok()?, older.node(planned.id)?);
+            merge(&mut now.master, &before.master, &planned.master)?;
+            merge(&mut now.slots, &before.slots, &planned.slots)?;
+            merge(&mut now.weight, &before.weight, &planned.weight)?;
+            merge(&mut now.zone, &before.zone, &planned.zone)?;
+        }
+        Some(Change::Arrange { nodes, epoch: self.epoch() })
+    }
+
     fn replicate(&self, nodes: &mut [Node], node: NodeId, master: NodeId) -> Result<(), String> {
         let known = self.node(master).ok_or_else(|| format!("Unknown node {master}"))?;
         if node == master {
@@ -297,6 +317,20 @@ mod tests {
             view.apply(&again)
         });
         assert_eq!(last.expect("it is possible").session_of(3), None);
+    }
+
+    #[test]
+    fn a_plan_outlives_changes_that_it_does_not_contradict() {
+        let view = |epoch, [first, second]: [(u64, RangeInclusive<u16>); 2]| {
+            let node = |number, (weight, slots)| Node { weight, slots: vec![slots], ..Node::new(id(number), 1) };
+            View::new(epoch, vec![node(1, first), node(2, second)]).expect("it is sound")
+        };
+        let (older, drain) = (view(3, [(1, 0..=4), (1, 5..=9)]), view(3, [(0, 0..=4), (1, 5..=9)]));
+        let newer = view(4, [(1, 0..=3), (2, 4..=9)]);
+        let next = newer.apply(&newer.rebase(&older, drain.nodes()).expect("nothing contradicts it"));
+        let shares = |view: &View| view.nodes().iter().map(|it| (it.weight, it.slots.clone())).collect::<Vec<_>>();
+        assert_eq!(shares(&next.expect("it is possible")), [(0, vec![0..=3]), (2, vec![4..=9])]);
+        assert!(view(4, [(7, 0..=4), (1, 5..=9)]).rebase(&older, drain.nodes()).is_none());
     }
 
     #[test]

@@ -23,6 +23,9 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const ANSWERS_BYTES_MAX: usize = 4096;
 /// The lines of a large cluster.
 const VIEW_BYTES_MAX: usize = 4 << 20;
+/// How often a plan is proposed, and how long the cores get in between to obey the view that has overtaken it.
+const PLAN_TRIES_MAX: u32 = 20;
+const PLAN_PAUSE: Duration = Duration::from_millis(50);
 
 /// What this node is to hand over.
 #[derive(Debug)]
@@ -63,7 +66,7 @@ impl Connect for Connector {
     }
 
     fn propose(&mut self, proposal: Proposal) {
-        let (Some(orders), Some(clustering)) = (self.orders.clone(), &self.clustering) else { return };
+        let (Some(orders), Some(clustering)) = (self.orders.clone(), self.clustering.clone()) else { return };
         let (standing, tasks) = (clustering.standing(), self.tasks.clone());
         // What nobody waits for goes on at once, in the order in which it came.
         match proposal {
@@ -79,7 +82,7 @@ impl Connect for Connector {
             }
             Proposal::MoveSlots(change, moves) => self.aside(move |settings| {
                 if let Some(change) = change {
-                    agree(&orders, change).ok_or("this node takes no part in its cluster")???;
+                    agree_on_plan(&orders, &clustering, &standing.view, &change)?;
                 }
                 // One master that does not answer keeps no other from moving.
                 let asked: Vec<_> = moves.iter().map(|it| ask_to_move(&standing.view, it, settings)).collect();
@@ -112,6 +115,24 @@ pub fn agree(orders: &UnboundedSender<Order>, change: Change) -> Option<Result<A
     let (answer, answered) = channel();
     orders.send(Order::ChangeAndTell(change, answer)).ok()?;
     answered.recv().ok()
+}
+
+/// Proposes a plan that was made for `view`. Its client has its answer already, so if another change gets in first,
+/// the plan is proposed again for the newer view.
+fn agree_on_plan(
+    orders: &UnboundedSender<Order>,
+    clustering: &Clustering,
+    view: &View,
+    plan: &Change,
+) -> Result<(), String> {
+    let (mut change, mut tries_left) = (plan.clone(), PLAN_TRIES_MAX);
+    loop {
+        let Err(why) = agree(orders, change).ok_or("this node takes no part in its cluster")?? else { return Ok(()) };
+        tries_left -= 1;
+        let (Change::Arrange { nodes, .. }, 1..) = (plan, tries_left) else { return Err(why) };
+        std::thread::sleep(PLAN_PAUSE);
+        change = clustering.standing().view.rebase(view, nodes).ok_or(why)?;
+    }
 }
 
 /// Has a master hand slots to another one.

@@ -190,6 +190,15 @@ fn slots_are_dealt_by_memory_and_a_drained_master_keeps_none() {
 }
 
 #[test]
+fn a_plan_is_followed_although_another_change_gets_in_first() {
+    let members = pair(Member::start);
+    members[0].await_answer("CLUSTER HEALTH", |health| !health.contains("unknown"));
+    let requests = format!("CLUSTER DELSLOTS 0\r\nPINION DRAIN {}\r\n", members[1].id());
+    exchange(&mut members[0].server.connect(), requests.as_bytes(), b"+OK\r\n:");
+    members[0].await_answer("PINION NODES", |nodes| nodes.contains("weight=0"));
+}
+
+#[test]
 fn other_nodes_name_one_that_runs_out_of_memory() {
     let members = pair(Member::start);
     let mut client = members[0].server.client();
