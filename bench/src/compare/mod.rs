@@ -47,11 +47,12 @@ const WARM_UP: Duration = Duration::from_millis(300);
 #[derive(clap::Args)]
 pub struct Options {
     /// Servers to compare
-    #[arg(long, value_delimiter = ',', default_value = "pinion,floor,redis,valkey,memcached")]
+    #[arg(long, value_delimiter = ',', default_value = "pinion,floor,pogocache,redis,valkey,memcached")]
     servers: Vec<String>,
     /// Another program for a server, or a further server; the name begins with the kind, arguments may follow the path,
-    /// as in `valkey-je=env LD_PRELOAD=libjemalloc.so.2 valkey-server`
-    #[arg(long = "server", value_name = "NAME=PROGRAM")]
+    /// as in `valkey-je=env LD_PRELOAD=libjemalloc.so.2 valkey-server`. A command with the word port in braces runs as
+    /// it is, with the port there; under any other name it is a server that speaks RESP
+    #[arg(long = "server", value_name = "NAME=COMMAND")]
     programs: Vec<String>,
     /// Pinion on glommio besides: `pinion-glommio` in the report, if the program was built with that feature
     #[arg(long)]

@@ -29,7 +29,12 @@ pub enum Kind {
     Pogocache,
     /// Dragonfly.
     Dragonfly,
+    /// Any server that speaks RESP. Its command has all arguments, with `{port}` among them.
+    Other,
 }
+
+/// In a command that has all its arguments, the place of the port.
+const PORT: &str = "{port}";
 
 impl Kind {
     /// A name that begins with another one's stands before it.
@@ -57,6 +62,7 @@ impl Kind {
             Kind::Memcached => "memcached",
             Kind::Pogocache => "pogocache",
             Kind::Dragonfly => "dragonfly",
+            Kind::Other => "program",
         }
     }
 
@@ -64,7 +70,7 @@ impl Kind {
     pub fn protocol(self) -> Protocol {
         match self {
             Kind::Pinion | Kind::PinionGlommio | Kind::Floor | Kind::Redis | Kind::Valkey => Protocol::Resp,
-            Kind::Pogocache | Kind::Dragonfly => Protocol::Resp,
+            Kind::Pogocache | Kind::Dragonfly | Kind::Other => Protocol::Resp,
             Kind::Memcached | Kind::PinionMemcached => Protocol::MemcacheText,
         }
     }
@@ -82,6 +88,7 @@ impl Kind {
             Kind::Memcached => "memcached",
             Kind::Pogocache => "pogocache",
             Kind::Dragonfly => "dragonfly",
+            Kind::Other => "program",
         }
     }
 
@@ -105,7 +112,8 @@ impl Kind {
                 let user = if is_root() { " -u root" } else { "" };
                 format!("-l 127.0.0.1 -p {port} -U 0 -t 1 -c 20000 -m {limit_mib}{user}")
             }
-            Kind::Pogocache => format!("-h 127.0.0.1 -p {port} --threads 1 --maxmemory {limit_mib}mb"),
+            Kind::Pogocache => format!("-h 127.0.0.1 -p {port} --threads 1 --maxconns 20000 --maxmemory {limit_mib}mb"),
+            Kind::Other => return Vec::new(),
             Kind::Dragonfly => {
                 let files = "--dbfilename= --version_check=false --logtostderr";
                 format!("--bind 127.0.0.1 --port {port} --proactor_threads 1 --maxmemory {limit_mib}mb {files}")
@@ -139,9 +147,17 @@ pub struct Peer {
 }
 
 impl Peer {
+    /// The program and all its arguments.
+    pub fn words(&self, port: u16, core: usize, limit_mib: u64) -> Vec<String> {
+        let given = self.command.iter().map(|word| word.replace(PORT, &port.to_string()));
+        let own = if is_whole(&self.command) { Vec::new() } else { self.kind.arguments(port, core, limit_mib) };
+        given.chain(own).collect()
+    }
+
     /// Name, version and program, for reports.
     pub fn describe(&self) -> String {
         let version = match self.kind {
+            _ if is_whole(&self.command) => String::new(),
             Kind::Floor => env!("CARGO_PKG_VERSION").to_owned(),
             Kind::Pinion
             | Kind::PinionMemcached
@@ -150,7 +166,8 @@ impl Peer {
             | Kind::Valkey
             | Kind::Memcached
             | Kind::Pogocache
-            | Kind::Dragonfly => self.version().unwrap_or_default(),
+            | Kind::Dragonfly
+            | Kind::Other => self.version().unwrap_or_default(),
         };
         format!("{}: {version} ({})", self.name, self.command.join(" "))
     }
@@ -186,7 +203,8 @@ pub fn find_all(names: &[String], programs: &[String]) -> io::Result<(Vec<Peer>,
     let mut peers = Vec::new();
     let mut absent = Vec::new();
     for (name, command) in wanted {
-        let kind = Kind::of(&name).ok_or_else(|| unknown(&name))?;
+        let other = command.as_deref().is_some_and(is_whole).then_some(Kind::Other);
+        let kind = Kind::of(&name).or(other).ok_or_else(|| unknown(&name))?;
         match command.map_or_else(|| find(kind), locate) {
             Some(command) => match lack(kind, &command) {
                 None => peers.push(Peer { name, kind, command }),
@@ -196,6 +214,11 @@ pub fn find_all(names: &[String], programs: &[String]) -> io::Result<(Vec<Peer>,
         }
     }
     Ok((peers, absent))
+}
+
+/// True if a command names the port itself, and so gets no arguments of ours.
+fn is_whole(command: &[String]) -> bool {
+    command.iter().any(|word| word.contains(PORT))
 }
 
 /// What a program that is installed lacks, in its own words.
@@ -214,7 +237,8 @@ fn lack(kind: Kind, command: &[String]) -> Option<String> {
 
 fn unknown(name: &str) -> io::Error {
     let names = Kind::ALL.map(Kind::name).join(", ");
-    io::Error::new(io::ErrorKind::InvalidInput, format!("server `{name}`: its name must begin with one of {names}"))
+    let line = format!("server `{name}`: its name must begin with one of {names}, or its command must have {PORT}");
+    io::Error::new(io::ErrorKind::InvalidInput, line)
 }
 
 /// The command of a program that is beside this one, or on PATH.
@@ -273,6 +297,14 @@ mod tests {
         assert_eq!(peers.iter().map(|peer| peer.name.as_str()).collect::<Vec<_>>(), ["redis", "redis-2"]);
         assert_eq!(peers[0].command[1..], ["-c"]);
         assert_eq!(absent.len(), 1);
+    }
+
+    #[test]
+    fn a_command_with_the_port_is_run_as_it_is() {
+        let (peers, _) = find_all(&[], &["kv=sh --listen=:{port}".into(), "memcached-2=sh -p {port}".into()]).unwrap();
+        let seen = |peer: &Peer| (peer.kind.protocol(), peer.words(7, 0, 1)[1..].join(" "));
+        assert_eq!(seen(&peers[0]), (Protocol::Resp, "--listen=:7".to_owned()));
+        assert_eq!(seen(&peers[1]), (Protocol::MemcacheText, "-p 7".to_owned()));
     }
 
     #[test]

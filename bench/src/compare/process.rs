@@ -32,8 +32,7 @@ impl ServerProcess {
         let address = free_address()?;
         let log = env::temp_dir().join(format!("pinion-bench-{}-{}.log", std::process::id(), address.port()));
         let file = File::create(&log)?;
-        let mut command = mortal(&peer.command);
-        command.args(peer.kind.arguments(address.port(), core, limit_mib));
+        let mut command = mortal(&peer.words(address.port(), core, limit_mib));
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).current_dir(env::temp_dir());
         let child = command.spawn()?;
         let mut server = ServerProcess { peer: peer.clone(), child, target: Target::Tcp(address), log };
