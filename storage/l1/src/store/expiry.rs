@@ -4,7 +4,7 @@
 //! removed; for the rest it is set again, once, at the nearest of their deadlines. So a deadline that was moved later
 //! costs nothing until the old one rings, and two keys with the same hash cannot multiply alarms.
 
-use item::Keyspace;
+use item::{Keyspace, Place};
 
 use super::{Budget, Cause, Departure, Store, stored};
 use crate::index::Position;
@@ -22,6 +22,9 @@ const PURGES_PER_ALARM: usize = 4;
 
 /// Alarms that upkeep answers for each that was set: one rings once, after it has moved down four levels at most.
 const ANSWERS_PER_ALARM: usize = 8;
+
+/// Alarms whose items are prefetched together.
+const ALARMS_PER_BATCH: usize = 16;
 
 /// The volatile item with the nearest deadline of those that an alarm names.
 struct Named {
@@ -47,17 +50,19 @@ impl Store {
         // What writes have set, upkeep has to keep pace with, whatever its budget.
         let armed = std::mem::take(&mut self.armed);
         let mut left = budget.entries.max(1) + ANSWERS_PER_ALARM * armed;
-        while left > 0
-            && let Some(alarm) = self.change_wheel(memory, |wheel, _| wheel.ring(now_ms))
-        {
-            left -= 1;
-            self.answer(memory, alarm, now_ms, &mut departed);
-        }
-        while left > 0
-            && let Some(alarm) = self.change_wheel(memory, |wheel, _| wheel.cascade())
-        {
-            left -= 1;
-            self.answer(memory, alarm, now_ms, &mut departed);
+        let mut alarms = [Alarm::new(0, 0, 0); ALARMS_PER_BATCH];
+        while left > 0 {
+            let batch = &mut alarms[..left.min(ALARMS_PER_BATCH)];
+            let count = self.change_wheel(memory, |wheel, _| {
+                let due = std::iter::from_fn(|| wheel.ring(now_ms).or_else(|| wheel.cascade()));
+                batch.iter_mut().zip(due).map(|(place, alarm)| *place = alarm).count()
+            });
+            if count == 0 {
+                break;
+            }
+            left -= count;
+            self.prefetch_named(&batch[..count]);
+            batch[..count].iter().for_each(|alarm| self.answer(memory, *alarm, now_ms, &mut departed));
         }
         let is_purging = self.purge_step(memory, PURGE_STEP + PURGES_PER_ALARM * armed);
         let is_sweeping = !self.has_found_enough() && self.sweep(memory, left.clamp(1, budget.entries.max(1)));
@@ -134,6 +139,15 @@ impl Store {
         self.remove_entry(memory, keyspace, slot, hash_high, named.position, named.location);
     }
 
+    /// Starts to load the items that alarms name, stage by stage, so that their cache misses overlap.
+    fn prefetch_named(&self, alarms: &[Alarm]) {
+        let place = |alarm: &Alarm| Place { slot: alarm.slot(), hash: u64::from(alarm.hash_high()) << 32 };
+        let named = || alarms.iter().map(|alarm| (Keyspace(alarm.keyspace()), place(alarm)));
+        named().for_each(|(keyspace, place)| self.prefetch_slot(keyspace, place));
+        named().for_each(|(keyspace, place)| self.prefetch_bucket(keyspace, place));
+        named().for_each(|(keyspace, place)| self.prefetch_record(keyspace, place));
+    }
+
     fn nearest_named(&self, alarm: Alarm) -> Option<Named> {
         let local = usize::from(alarm.slot().wrapping_sub(self.slots.start));
         let table = self.keyspaces.get(usize::from(alarm.keyspace()))?.slots.get(local)?.table(alarm.hash_high());
@@ -162,9 +176,12 @@ impl Store {
             }
             self.wheel.begin_purge();
         }
-        for alarm in self.change_wheel(memory, |wheel, _| wheel.purge(count_max)) {
-            if let Some(named) = self.nearest_named(alarm) {
-                self.set_alarm(memory, alarm, named.deadline_ms);
+        for batch in self.change_wheel(memory, |wheel, _| wheel.purge(count_max)).chunks(ALARMS_PER_BATCH) {
+            self.prefetch_named(batch);
+            for &alarm in batch {
+                if let Some(named) = self.nearest_named(alarm) {
+                    self.set_alarm(memory, alarm, named.deadline_ms);
+                }
             }
         }
         if !self.wheel.is_purging() {
