@@ -20,8 +20,8 @@ use crate::reactor::peers::{self, Errand, Recipient};
 use crate::reactor::spread;
 
 /// Requests that are prefetched together. More would evict each other's lines from L1d (32 KiB = 512 lines; a request
-/// touches about three) before they execute.
-pub const BATCH_MAX: usize = 32;
+/// touches about five) before they execute.
+pub const BATCH_MAX: usize = 64;
 
 /// The allocations of a batch between two ticks.
 #[derive(Default)]

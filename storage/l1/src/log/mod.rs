@@ -71,12 +71,13 @@ impl Log {
         memory.get_mut(location.offset()..)
     }
 
-    /// Starts to load the record's first two cache lines: header and key, and the value if it is short.
+    /// Starts to load the two or three cache lines of the record's first 120 bytes: header, key, and a short value.
     #[inline]
     pub(crate) fn prefetch(&self, location: Location) {
         if let Some(Some(memory)) = self.memories.get(location.segment.index()) {
             crate::raw::prefetch(memory, location.offset());
             crate::raw::prefetch(memory, location.offset() + 64);
+            crate::raw::prefetch(memory, location.offset() + 112);
         }
     }
 
