@@ -7,6 +7,7 @@
 #![deny(unsafe_code)]
 
 pub mod connection;
+pub mod heap;
 pub mod inspect;
 pub mod pace;
 pub mod reactor;

@@ -2,12 +2,15 @@
 
 #![deny(unsafe_code)]
 
-mod heap;
-
 use std::panic;
 use std::process::ExitCode;
 
+use server::heap::Heap;
 use server::runtime::process::{self, Failure};
+
+/// Every heap allocation of the process; the arena of L1 does not go through it.
+#[global_allocator]
+static HEAP: Heap = Heap;
 
 fn main() -> ExitCode {
     if cfg!(panic = "unwind") {

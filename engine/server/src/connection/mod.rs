@@ -97,6 +97,8 @@ pub enum Receiving {
     Cancelling,
     /// One receive straight into a large value.
     Direct,
+    /// One short receive, which leaves most of a large value in the socket for `Direct`.
+    Head,
 }
 
 /// One connection. See the module's invariants.
@@ -114,6 +116,8 @@ pub struct Connection {
     pub end: Option<End>,
     /// The receive in flight.
     pub receiving: Receiving,
+    /// Receives that are still to be `Head` instead of `Stream`, since it has sent a large value lately.
+    pub heads_left: u8,
     /// Wire bytes of the send in flight; `None` if there is none.
     pub sending: Option<usize>,
     /// Allocated bytes of the send in flight, large values not counted: those are the store's.
@@ -206,6 +210,7 @@ impl Connection {
             state: State::Open,
             end: None,
             receiving: Receiving::Off,
+            heads_left: 0,
             sending: None,
             sending_held_bytes: 0,
             peer_ended: false,

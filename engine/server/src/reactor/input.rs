@@ -15,6 +15,7 @@ use crate::connection::assembler::Assembler;
 use crate::connection::{End, State};
 use crate::reactor::batch::Batch;
 use crate::reactor::dialect::{Dialect, Memcache, Resp};
+use crate::reactor::lifecycle;
 use crate::reactor::node::Node;
 
 /// Serves what arrived on a connection; what may not be served now goes to its backlog.
@@ -33,10 +34,24 @@ pub fn arrived<'t>(node: &mut Node, batch: &mut Batch<'t>, index: u32, input: &'
         node.recharge(index);
         return;
     }
+    if let Some(lacking) = connection.assembler.filling() {
+        // The rest of a large value is outside the share: a copy to the backlog would take as long, and be extra.
+        connection.bytes_left += lacking.min(input.len()) as u32;
+    }
     let consumed = serve(node, batch, index, input);
     if consumed < input.len() {
         keep_for_later(node, index, &input[consumed..]);
     }
+}
+
+/// Serves bytes that were received into memory of their own.
+pub fn arrived_alone(node: &mut Node, index: u32, input: &[u8]) {
+    let mut storage = std::mem::take(&mut node.backlog_storage);
+    let mut batch = storage.lend();
+    arrived(node, &mut batch, index, input);
+    batch.run(node);
+    storage.give_back(batch);
+    node.backlog_storage = storage;
 }
 
 /// Serves a connection's backlog, as far as its share of this tick goes.
@@ -137,7 +152,10 @@ fn assemble<D: Dialect>(node: &mut Node, batch: &mut Batch<'_>, index: u32, inpu
     };
     connection.bytes_left = connection.bytes_left.saturating_sub(fed.consumed as u32);
     match fed.state {
-        FedState::NeedMore => node.note_assembling(index),
+        FedState::NeedMore => {
+            lifecycle::note_filling(connection);
+            node.note_assembling(index);
+        }
         FedState::Nothing => D::clear(&mut connection.assembler),
         FedState::Complete => {
             connection.commands_left -= 1;

@@ -7,6 +7,7 @@
 //! - A receive is cancelled before another kind of receive starts: bytes never arrive in two places at once.
 //! - `close` is called only with nothing in flight.
 
+use bytes::BytesMut;
 use cache::{Incident, Session};
 use uring::{Op, Ring};
 
@@ -22,6 +23,13 @@ use crate::reactor::slot_number;
 /// Below it, what the stream receive brings anyway is cheaper to copy than the receive is to change: a cancel and
 /// another operation, about 2 us, against 16 KiB of memcpy in less than 1 us.
 pub const DIRECT_RECEIVE_MIN: usize = 32 * 1024;
+
+/// After a value that lacked so much, the connection's next receives are `Receiving::Head`: a multishot receive would
+/// drain the next such value into provided buffers before we have seen its length, and we would copy all of it.
+const HEADS_AFTER_BYTES: usize = 64 * 1024;
+/// How many receives these are, and their size. Each costs a submission, which is little beside that copy.
+const HEAD_COUNT: u8 = 32;
+const HEAD_BYTES: usize = 4096;
 
 /// A paused client that has read nothing for so long is let go on, as long as all clients together hold little.
 pub const STALL_US: u64 = 500_000;
@@ -166,9 +174,15 @@ fn start_receive<R: Ring>(ring: &mut R, connection: &mut Connection, backlog_byt
             ring.push(connection.token, Op::RecvInto { socket: connection.socket, into });
             connection.receiving = Receiving::Direct;
         }
-        (Receiving::Stream, Receiving::Off | Receiving::Direct) => cancel_stream(ring, connection),
-        // A direct receive is bounded by the value that it fills: it ends by itself.
-        (Receiving::Direct | Receiving::Cancelling, _)
+        (Receiving::Off, Receiving::Head) => {
+            let into = BytesMut::with_capacity(HEAD_BYTES);
+            ring.push(connection.token, Op::RecvInto { socket: connection.socket, into });
+            connection.receiving = Receiving::Head;
+            connection.heads_left -= 1;
+        }
+        (Receiving::Stream, Receiving::Off | Receiving::Direct | Receiving::Head) => cancel_stream(ring, connection),
+        // A single receive is bounded by the memory that it fills: it ends by itself.
+        (Receiving::Direct | Receiving::Head | Receiving::Cancelling, _)
         | (Receiving::Stream, Receiving::Stream | Receiving::Cancelling)
         | (Receiving::Off, Receiving::Off | Receiving::Cancelling) => {}
     }
@@ -186,9 +200,20 @@ fn wanted_receive(connection: &Connection, is_full: bool) -> Receiving {
         State::Draining | State::Lingering => return Receiving::Stream,
         State::Closing => return Receiving::Off,
     }
+    let is_single = connection.heads_left > 0;
     match connection.assembler.filling() {
-        Some(lacking) if lacking >= DIRECT_RECEIVE_MIN && connection.backlog.is_empty() => Receiving::Direct,
+        Some(lacking) if (lacking >= DIRECT_RECEIVE_MIN || is_single) && connection.backlog.is_empty() => {
+            Receiving::Direct
+        }
+        Some(_) | None if is_single => Receiving::Head,
         Some(_) | None => Receiving::Stream,
+    }
+}
+
+/// Notes how much the large value lacks that a connection is sending, if it is.
+pub fn note_filling(connection: &mut Connection) {
+    if connection.assembler.filling().is_some_and(|lacking| lacking >= HEADS_AFTER_BYTES) {
+        connection.heads_left = HEAD_COUNT;
     }
 }
 

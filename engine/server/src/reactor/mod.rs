@@ -475,15 +475,18 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
 
     fn filled(&mut self, token: Token, into: bytes::BytesMut, got: Result<usize, Errno>) {
         let Some(connection) = self.node.connections.of(token) else { return };
-        connection.receiving = Receiving::Off;
-        connection.assembler.put_filling(into);
-        connection.active_us = self.node.now.mono_us;
+        let count = got.unwrap_or(0);
+        self.node.counters.received_bytes += count as u64;
+        if std::mem::replace(&mut connection.receiving, Receiving::Off) == Receiving::Direct {
+            connection.assembler.put_filling(into);
+            connection.active_us = self.node.now.mono_us;
+            connection.received_bytes += count as u64;
+        } else if count > 0 {
+            input::arrived_alone(&mut self.node, token.slot, &into);
+        }
         match got {
             Ok(0) => self.peer_ended(token.slot),
-            Ok(count) => {
-                self.node.counters.received_bytes += count as u64;
-                connection.received_bytes += count as u64;
-            }
+            Ok(_) => {}
             Err(error) => self.receive_failed(token.slot, error),
         }
         self.node.recharge(token.slot);

@@ -22,6 +22,7 @@ use l2::Tier;
 use mesh::Port;
 use uring::{RingHandle, Wait};
 
+use crate::heap;
 use crate::pace::clock::{Clock, HostClock, monotonic_ns};
 use crate::pace::coalesce::{Coalescer, Seen};
 use crate::pace::patience::BURST_US;
@@ -450,6 +451,7 @@ impl Upkeep {
             return false;
         }
         self.housekept_us = node.now.mono_us;
+        heap::tend_spares(self.live.settings().maxmemory as usize / node.cache.core_count());
         let (pieces, requests) = node.ticks.traffic();
         let waited_us = self.figures.cores[self.number].waited_us.load(Ordering::Relaxed);
         let (loans, disk_reads) = (node.loans.passed, node.disk.figures.reads);

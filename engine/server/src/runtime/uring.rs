@@ -13,13 +13,19 @@ use crate::settings::Settings;
 const RING_TRIES: usize = 50;
 const RING_PAUSE: Duration = Duration::from_millis(10);
 
+/// A core's receive buffers may take this part of its memory, and each has so many bytes at most. Larger ones save
+/// receives and copies of values from 4 KiB on; only pages that were written count.
+const BUFFERS_DIVISOR: u64 = 64;
+const BUFFER_BYTES_MAX: u64 = 32 * 1024;
+
 /// Runs a core on this thread until it has drained.
 ///
 /// # Errors
 /// One line for standard error: why it did not start, or why it had to stop.
 pub fn run(given: CoreStart) -> Result<(), String> {
     given.take_place()?;
-    let ring = tested_ring().map_err(|error| error.to_string())?;
+    let memory_bytes = given.live.settings().maxmemory / given.port.core_count() as u64;
+    let ring = tested_ring(setup_for(memory_bytes)).map_err(|error| error.to_string())?;
     let Some(core) = Core::new(given, ring.handle(), &ring.features().kernel, "io_uring")? else { return Ok(()) };
     core.announce(ring.features());
     warn_of_kernel(ring.features(), &core.upkeep.settings());
@@ -31,11 +37,18 @@ pub fn run(given: CoreStart) -> Result<(), String> {
 /// # Errors
 /// One line: what the kernel lacks or refuses.
 pub fn check() -> Result<(), SetupError> {
-    tested_ring().map(drop)
+    tested_ring(Setup::default()).map(drop)
 }
 
-fn tested_ring() -> Result<KernelRing, SetupError> {
-    let mut ring = make_patiently(|| KernelRing::new(Setup::default()))?;
+/// The sizes of the ring of a core with so much memory.
+fn setup_for(memory_bytes: u64) -> Setup {
+    let least = Setup::default();
+    let bytes = memory_bytes / BUFFERS_DIVISOR / u64::from(least.buffer_count);
+    Setup { buffer_bytes: 1 << bytes.clamp(least.buffer_bytes.into(), BUFFER_BYTES_MAX).ilog2(), ..least }
+}
+
+fn tested_ring(setup: Setup) -> Result<KernelRing, SetupError> {
+    let mut ring = make_patiently(|| KernelRing::new(setup))?;
     uring::self_test(&mut ring)?;
     Ok(ring)
 }
@@ -60,6 +73,12 @@ fn warn_of_kernel(features: &Features, settings: &Settings) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn receive_buffers_grow_with_the_memory() {
+        let kib = [32, 511, 512, 2047, 2048, 1 << 20].map(|mib: u64| setup_for(mib << 20).buffer_bytes / 1024);
+        assert_eq!(kib, [4, 4, 8, 16, 32, 32]);
+    }
 
     /// A server that was killed and started at once, by a user with little memory to lock, did not start.
     #[test]
