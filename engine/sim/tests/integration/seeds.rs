@@ -15,7 +15,7 @@ const SEED_FIRST: u64 = 100;
 /// How many.
 const SEED_COUNT: u64 = 50;
 /// Seeds of each of the other worlds.
-const CORES_SEED_COUNT: u64 = 200;
+const CORES_SEED_COUNT: u64 = 210;
 /// Steps of storm in those: a third of what a run by hand has.
 const CORES_STEPS: u64 = 1_000;
 /// Seeds of several servers.
