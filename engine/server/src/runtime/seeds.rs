@@ -6,6 +6,9 @@
 //!     +--all are alone--> joins the one with the lowest id --all are there--> that one deals the slots
 //! ```
 //!
+//! Nodes that start at the same time may form several groups. A group without slots that stays incomplete dissolves if
+//! a seed is in one that ranks before it, and its nodes join that.
+//!
 //! Invariants
 //! - Slots are dealt once, and only when every address of every seed is in the cluster: a node that is not there could
 //!   begin another one.
@@ -30,6 +33,8 @@ use crate::settings::{Live, Settings};
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How long an order may take to show.
 const ORDER_WAIT: Duration = Duration::from_secs(1);
+/// How long a group stays as it is before its nodes look for another one: those that are alone choose first.
+const STUCK_AFTER: Duration = Duration::from_secs(1);
 /// With fewer nodes one that dies takes the others along.
 const NODES_MIN: usize = 3;
 
@@ -51,31 +56,64 @@ enum Step {
     Done,
     /// The nodes are asked for something.
     Order(Order),
+    /// This node leaves its group for the one of this seed.
+    Leave(SocketAddr),
     /// Others have to do something first.
     Wait(String),
+}
+
+/// Which of two groups a node would rather be in: the lesser.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    has_no_slots: bool,
+    is_alone: bool,
+    lowest_id: Option<NodeId>,
+}
+
+impl Rank {
+    fn of(view: &View) -> Rank {
+        let lowest_id = view.nodes().iter().map(|node| node.id).min();
+        Rank { has_no_slots: view.assigned_slots() == 0, is_alone: view.nodes().len() == 1, lowest_id }
+    }
 }
 
 impl Seeker {
     /// Looks for the cluster until this node has its place.
     pub fn run(self) {
         let (settings, mut told) = (self.live.settings().clone(), String::new());
+        let mut waited = Duration::ZERO;
         while !(self.has_ended)() {
             let healths = self.clustering.figures().healths.clone();
-            let pause = match next(&self.clustering.standing(), &healths, &settings) {
+            let pause = match next(&self.clustering.standing(), &healths, &settings, waited >= STUCK_AFTER) {
                 Step::Done => return self.keep_finding(&settings),
                 Step::Order(order) => {
                     let _ = self.orders.send(order);
                     ORDER_WAIT
                 }
+                Step::Leave(address) => {
+                    tracing::info!("{address} has begun another group of nodes; this node goes over to it");
+                    self.leave();
+                    told.clear();
+                    Duration::ZERO
+                }
                 Step::Wait(why) => {
+                    waited += LOOK_EVERY;
                     if why != told {
                         tracing::info!("{why}");
-                        told = why;
+                        (told, waited) = (why, Duration::ZERO);
                     }
                     LOOK_EVERY
                 }
             };
             thread::sleep(pause);
+        }
+    }
+
+    /// Waits for the end of it: a second order could take this node out of the group that it joins next.
+    fn leave(&self) {
+        let _ = self.orders.send(Order::Reset);
+        while self.clustering.standing().view.nodes().len() > 1 && !(self.has_ended)() {
+            thread::sleep(LOOK_EVERY);
         }
     }
 
@@ -99,7 +137,7 @@ impl Seeker {
     }
 }
 
-fn next(standing: &Standing, healths: &Healths, settings: &Settings) -> Step {
+fn next(standing: &Standing, healths: &Healths, settings: &Settings, is_stuck: bool) -> Step {
     let (view, myself) = (&standing.view, standing.myself());
     if myself.master.is_some() || !myself.slots.is_empty() {
         return Step::Done;
@@ -124,7 +162,8 @@ fn next(standing: &Standing, healths: &Healths, settings: &Settings) -> Step {
     }
     let wanted = addresses.len().max(NODES_MIN);
     if view.nodes().len() < wanted || !silent.is_empty() {
-        return wait_for(view.nodes().len(), wanted, &silent);
+        let better = is_stuck.then(|| find_better(standing, &addresses, settings)).flatten();
+        return better.map_or_else(|| wait_for(view.nodes().len(), wanted, &silent), Step::Leave);
     }
     let is_weighed = view.nodes().iter().all(|node| node.is_down || healths.contains_key(&node.id));
     match view.nodes().iter().map(|node| node.id).min() {
@@ -157,28 +196,24 @@ fn find(settings: &Settings) -> (BTreeSet<SocketAddr>, Vec<String>) {
 
 /// Joins the cluster of a seed, or the seed with the lowest id; `None` if this node is that.
 fn join(standing: &Standing, addresses: &BTreeSet<SocketAddr>, settings: &Settings) -> Option<Step> {
-    let ask = |address: &SocketAddr| -> io::Result<View> {
-        ask_view(&mut reach(&address.ip().to_string(), address.port(), settings)?)
-    };
-    let mut best: Option<(bool, NodeId, SocketAddr)> = None;
-    for address in addresses {
-        let Ok(view) = ask(address) else { continue };
-        let Some(first) = view.nodes().iter().map(|node| node.id).min().filter(|_| view.node(standing.own).is_none())
-        else {
-            continue;
-        };
-        // A cluster comes before a node that is alone.
-        let is_alone = view.nodes().len() == 1 && view.assigned_slots() == 0;
-        if !is_alone || first < standing.own {
-            best = Some(best.map_or((is_alone, first, *address), |best| best.min((is_alone, first, *address))));
-        }
-    }
-    let (_, _, address) = best?;
+    let address = find_better(standing, addresses, settings)?;
     match meet(standing, &address.ip().to_string(), address.port(), settings) {
         Ok(Some(order)) => Some(Step::Order(order)),
         Ok(None) => Some(Step::Wait(format!("joining {address}"))),
         Err(why) => Some(Step::Wait(format!("{address} does not take this node in: {why}"))),
     }
+}
+
+/// The seed whose group ranks first, if that is before this node's own.
+fn find_better(standing: &Standing, addresses: &BTreeSet<SocketAddr>, settings: &Settings) -> Option<SocketAddr> {
+    let ask = |address: &SocketAddr| -> io::Result<View> {
+        ask_view(&mut reach(&address.ip().to_string(), address.port(), settings)?)
+    };
+    let others = addresses.iter().filter_map(|address| {
+        let view = ask(address).ok().filter(|view| view.node(standing.own).is_none())?;
+        Some((Rank::of(&view), *address))
+    });
+    others.min().filter(|(rank, _)| *rank < Rank::of(&standing.view)).map(|(_, address)| address)
 }
 
 /// Masters, their replicas and their slots, for a cluster that has none.
