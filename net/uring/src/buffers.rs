@@ -162,6 +162,13 @@ impl Buffers {
         self.window = self.buffer_count.min(WINDOW_MIN);
     }
 
+    /// Gives the pages of all buffers back. No receive is in flight, and no chunk is out.
+    pub(crate) fn discard(&mut self) {
+        assert!(self.lent.iter().all(|len| *len == 0), "the bytes of a chunk stay until it is recycled");
+        // SAFETY: slices of the mapping borrow `self`, so none is alive.
+        unsafe { self.bytes.discard() };
+    }
+
     /// Buffers that are neither with the kernel nor lent.
     #[cfg(test)]
     pub(crate) fn unlent_count(&self) -> usize {

@@ -124,6 +124,13 @@ impl KernelRing {
         self.buffers.narrow();
     }
 
+    /// Gives back the pages that receives have written to, unless one is in flight: it may have filled a buffer.
+    pub(crate) fn discard_buffers(&mut self) {
+        if self.in_flight() == 0 {
+            self.buffers.discard();
+        }
+    }
+
     /// Forgets that wakes ever came or failed.
     pub(crate) fn forget_wakes(&mut self) {
         (self.woken, self.wake_failures) = (0, 0);

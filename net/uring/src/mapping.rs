@@ -39,6 +39,15 @@ impl Mapping {
         Ok(mapping)
     }
 
+    /// Gives the pages back; they read as zero afterwards.
+    ///
+    /// # Safety
+    /// No slice of the mapping may be alive.
+    pub(crate) unsafe fn discard(&mut self) {
+        // SAFETY: the range is this mapping, and nobody refers to its bytes. A refusal only leaves the pages there.
+        unsafe { libc::madvise(self.start.as_ptr().cast(), self.bytes, libc::MADV_DONTNEED) };
+    }
+
     /// The first byte; valid for reads and writes of the whole mapping while `self` lives.
     pub(crate) fn start(&self) -> NonNull<u8> {
         self.start

@@ -6,7 +6,7 @@
 //! arrives. The ring wakes itself for that: it takes no thread, and recent kernels know only one road for both.
 //!
 //! Invariants
-//! - The ring is left as it was found: nothing in flight, no chunk out.
+//! - The ring is left as it was found: nothing in flight, no chunk out, no page of a buffer resident.
 //! - It ends: every wait is bounded.
 
 use std::fmt::Display;
@@ -45,6 +45,7 @@ pub fn self_test(ring: &mut KernelRing) -> Result<(), SetupError> {
     let seen = Trial::on_new_pair(ring, Trial::sees_simultaneous_end)?;
     ring.features_mut().unix_end_of_stream = seen;
     ring.features_mut().wakes = hears_wakes(ring)?;
+    ring.discard_buffers();
     Ok(())
 }
 
