@@ -93,7 +93,7 @@ pub enum Receiving {
     Off,
     /// A multishot receive into provided buffers.
     Stream,
-    /// As `Stream`, and its cancellation is under way.
+    /// As `Stream` or `Head`, and its cancellation is under way.
     Cancelling,
     /// One receive straight into a large value.
     Direct,

@@ -3,8 +3,9 @@
 //! Complete requests are parsed in place and join the tick's batch. A request that is split over receives, or that
 //! carries a large value, is assembled and executed by itself, after all that came before it.
 //!
-//! Fairness: a connection is served `COMMANDS_PER_TICK_MAX` requests and `BYTES_PER_TICK_MAX` bytes per tick; the rest
-//! waits in its backlog on the run list. A connection whose peer does not read its replies is not served at all.
+//! Fairness: a connection is served `COMMANDS_PER_TICK_MAX` requests and `BYTES_PER_TICK_MAX` bytes per tick, large
+//! values aside; the rest waits in its backlog on the run list. A connection whose peer does not read its replies is
+//! not served at all.
 //!
 //! Absent on purpose: the ring. What to receive next is decided in `lifecycle`, from the state that is left here.
 

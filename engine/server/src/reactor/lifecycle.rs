@@ -181,6 +181,11 @@ fn start_receive<R: Ring>(ring: &mut R, connection: &mut Connection, backlog_byt
             connection.heads_left -= 1;
         }
         (Receiving::Stream, Receiving::Off | Receiving::Direct | Receiving::Head) => cancel_stream(ring, connection),
+        // It may wait for ever, and a new replica leaves only with nothing in flight.
+        (Receiving::Head, Receiving::Off) => {
+            ring.push(connection.token, Op::Cancel);
+            connection.receiving = Receiving::Cancelling;
+        }
         // A single receive is bounded by the memory that it fills: it ends by itself.
         (Receiving::Direct | Receiving::Head | Receiving::Cancelling, _)
         | (Receiving::Stream, Receiving::Stream | Receiving::Cancelling)
