@@ -189,10 +189,10 @@ impl Talk for Conversation {
         self.push(now, garbage.to_owned(), vec![garbage.as_bytes().to_vec()], Meaning::Garbage);
     }
 
-    fn may_wait(&self, now: Nanos) -> bool {
+    fn may_wait(&self, asked_at: Nanos) -> bool {
         let waits =
             |request: &Request| matches!(request.meaning, Meaning::Form(form) if form.codes.contains("UNBLOCKED"));
-        self.pending.iter().any(waits) || self.ledger.borrow().was_paused(now)
+        self.pending.iter().any(waits) || self.ledger.borrow().was_paused(asked_at)
     }
 
     fn watch_all(&mut self, out: &mut Vec<u8>, now: Nanos) {

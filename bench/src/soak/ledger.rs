@@ -73,9 +73,9 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// True if clients may have been paused within the last seconds.
-    pub fn was_paused(&self, now: Nanos) -> bool {
-        self.paused_at.is_some_and(|at| now.saturating_sub(at) < PAUSE_NS_MAX)
+    /// True if clients may have been paused at `since` or later.
+    pub fn was_paused(&self, since: Nanos) -> bool {
+        self.paused_at.is_some_and(|at| since.saturating_sub(at) < PAUSE_NS_MAX)
     }
 
     /// Counts a call, and the code if it was answered with an error.

@@ -100,6 +100,8 @@ pub struct Session {
     reads_at: Nanos,
     writes_at: Nanos,
     heard_at: Nanos,
+    /// When its last batch was made.
+    asked_at: Nanos,
 }
 
 impl Session {
@@ -152,6 +154,7 @@ impl Session {
             reads_at: 0,
             writes_at: 0,
             heard_at: now,
+            asked_at: now,
         };
         session.talk.greet(&mut session.out, now);
         if habit == Habit::Monitors {
@@ -251,6 +254,7 @@ impl Session {
     }
 
     fn batch(&mut self, now: Nanos) {
+        self.asked_at = now;
         self.talk.meet();
         let most = match self.rng.random_range(0..100) {
             0..40 => 1,
@@ -354,7 +358,7 @@ impl Session {
             match outcome {
                 Ok(0) => {
                     let heard = self.hear(now);
-                    return if matches!(heard, Turn::On) { self.closed(now) } else { heard };
+                    return if matches!(heard, Turn::On) { self.closed() } else { heard };
                 }
                 Ok(count) => {
                     self.heard_at = now;
@@ -388,11 +392,11 @@ impl Session {
     }
 
     /// The server ended the stream.
-    fn closed(&mut self, now: Nanos) -> Turn {
+    fn closed(&mut self) -> Turn {
         self.talk.closed();
         let is_half_closed = self.is_ending && self.ending == Ending::HalfClose && self.out.is_empty();
         // A server cannot tell a client that has half-closed from one that is gone: what it waits for may end with it.
-        let is_awaited = is_half_closed && (self.is_idle() || self.talk.may_wait(now));
+        let is_awaited = is_half_closed && (self.is_idle() || self.talk.may_wait(self.asked_at));
         match is_awaited || self.talk.may_be_closed() {
             true => Turn::Gone(self.ending.name()),
             false => Turn::Wrong(format!(

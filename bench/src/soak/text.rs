@@ -293,8 +293,8 @@ impl Talk for Text {
         self.quit(out, now);
     }
 
-    fn may_wait(&self, now: Nanos) -> bool {
-        self.ledger.borrow().was_paused(now)
+    fn may_wait(&self, asked_at: Nanos) -> bool {
+        self.ledger.borrow().was_paused(asked_at)
     }
 
     fn watch_all(&mut self, _: &mut Vec<u8>, _: Nanos) {}
