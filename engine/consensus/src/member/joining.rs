@@ -83,6 +83,10 @@ impl Member {
         if view.nodes().len() > 1 {
             return Err(format!("this node is in a cluster of {} nodes already", view.nodes().len()));
         }
+        if view.node(self.0.plan.own.id).is_none() {
+            // Its log does not reach its own entry yet.
+            return Err("this node waits for the cluster that has taken it in; CLUSTER RESET gives that up".to_owned());
+        }
         let joining = wire::Joining { request: Some(self.ask_for(&view, &host, &own)), host, port: u32::from(port) };
         self.0.store.set_joining(Some(&joining)).map_err(line)?;
         *lock(&self.0.current) = None;

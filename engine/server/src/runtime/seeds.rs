@@ -6,10 +6,9 @@
 //!     +--all are alone--> joins the one with the lowest id --all are there--> that one deals the slots
 //! ```
 //!
-//! Nodes that start at the same time may form several groups. A group without slots that stays incomplete dissolves if
-//! a seed is in one that ranks before it, and its nodes join that.
-//!
 //! Invariants
+//! - Until there are slots, a node joins another only once all seeds answer. So all choose the same one: groups that
+//!   formed side by side would wait for each other for ever.
 //! - Slots are dealt once, and only when every address of every seed is in the cluster: a node that is not there could
 //!   begin another one.
 //!
@@ -22,7 +21,7 @@ use std::thread;
 use std::time::Duration;
 
 use cache::{Clustering, Standing};
-use cluster::{Change, Healths, Node, NodeId, View, appoint, balance_by_memory, find_master};
+use cluster::{Change, Healths, Node, View, appoint, balance_by_memory, find_master};
 use consensus::Order;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -33,8 +32,6 @@ use crate::settings::{Live, Settings};
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How long an order may take to show.
 const ORDER_WAIT: Duration = Duration::from_secs(1);
-/// How long a group stays as it is before its nodes look for another one: those that are alone choose first.
-const STUCK_AFTER: Duration = Duration::from_secs(1);
 /// With fewer nodes one that dies takes the others along.
 const NODES_MIN: usize = 3;
 
@@ -56,64 +53,31 @@ enum Step {
     Done,
     /// The nodes are asked for something.
     Order(Order),
-    /// This node leaves its group for the one of this seed.
-    Leave(SocketAddr),
     /// Others have to do something first.
     Wait(String),
-}
-
-/// Which of two groups a node would rather be in: the lesser.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
-    has_no_slots: bool,
-    is_alone: bool,
-    lowest_id: Option<NodeId>,
-}
-
-impl Rank {
-    fn of(view: &View) -> Rank {
-        let lowest_id = view.nodes().iter().map(|node| node.id).min();
-        Rank { has_no_slots: view.assigned_slots() == 0, is_alone: view.nodes().len() == 1, lowest_id }
-    }
 }
 
 impl Seeker {
     /// Looks for the cluster until this node has its place.
     pub fn run(self) {
         let (settings, mut told) = (self.live.settings().clone(), String::new());
-        let mut waited = Duration::ZERO;
         while !(self.has_ended)() {
             let healths = self.clustering.figures().healths.clone();
-            let pause = match next(&self.clustering.standing(), &healths, &settings, waited >= STUCK_AFTER) {
+            let pause = match next(&self.clustering.standing(), &healths, &settings) {
                 Step::Done => return self.keep_finding(&settings),
                 Step::Order(order) => {
                     let _ = self.orders.send(order);
                     ORDER_WAIT
                 }
-                Step::Leave(address) => {
-                    tracing::info!("{address} has begun another group of nodes; this node goes over to it");
-                    self.leave();
-                    told.clear();
-                    Duration::ZERO
-                }
                 Step::Wait(why) => {
-                    waited += LOOK_EVERY;
                     if why != told {
                         tracing::info!("{why}");
-                        (told, waited) = (why, Duration::ZERO);
+                        told = why;
                     }
                     LOOK_EVERY
                 }
             };
             thread::sleep(pause);
-        }
-    }
-
-    /// Waits for the end of it: a second order could take this node out of the group that it joins next.
-    fn leave(&self) {
-        let _ = self.orders.send(Order::Reset);
-        while self.clustering.standing().view.nodes().len() > 1 && !(self.has_ended)() {
-            thread::sleep(LOOK_EVERY);
         }
     }
 
@@ -137,7 +101,7 @@ impl Seeker {
     }
 }
 
-fn next(standing: &Standing, healths: &Healths, settings: &Settings, is_stuck: bool) -> Step {
+fn next(standing: &Standing, healths: &Healths, settings: &Settings) -> Step {
     let (view, myself) = (&standing.view, standing.myself());
     if myself.master.is_some() || !myself.slots.is_empty() {
         return Step::Done;
@@ -158,12 +122,11 @@ fn next(standing: &Standing, healths: &Healths, settings: &Settings, is_stuck: b
     }
     let (addresses, silent) = find(settings);
     if view.nodes().len() == 1 {
-        return join(standing, &addresses, settings).unwrap_or_else(|| wait_for(1, addresses.len(), &silent));
+        return join(standing, &addresses, silent, settings);
     }
     let wanted = addresses.len().max(NODES_MIN);
     if view.nodes().len() < wanted || !silent.is_empty() {
-        let better = is_stuck.then(|| find_better(standing, &addresses, settings)).flatten();
-        return better.map_or_else(|| wait_for(view.nodes().len(), wanted, &silent), Step::Leave);
+        return wait_for(view.nodes().len(), wanted, &silent);
     }
     let is_weighed = view.nodes().iter().all(|node| node.is_down || healths.contains_key(&node.id));
     match view.nodes().iter().map(|node| node.id).min() {
@@ -194,26 +157,32 @@ fn find(settings: &Settings) -> (BTreeSet<SocketAddr>, Vec<String>) {
     (addresses, silent)
 }
 
-/// Joins the cluster of a seed, or the seed with the lowest id; `None` if this node is that.
-fn join(standing: &Standing, addresses: &BTreeSet<SocketAddr>, settings: &Settings) -> Option<Step> {
-    let address = find_better(standing, addresses, settings)?;
-    match meet(standing, &address.ip().to_string(), address.port(), settings) {
-        Ok(Some(order)) => Some(Step::Order(order)),
-        Ok(None) => Some(Step::Wait(format!("joining {address}"))),
-        Err(why) => Some(Step::Wait(format!("{address} does not take this node in: {why}"))),
-    }
-}
-
-/// The seed whose group ranks first, if that is before this node's own.
-fn find_better(standing: &Standing, addresses: &BTreeSet<SocketAddr>, settings: &Settings) -> Option<SocketAddr> {
+/// Joins the cluster of a seed, or the seed with the lowest id, unless this node is that.
+fn join(standing: &Standing, addresses: &BTreeSet<SocketAddr>, mut silent: Vec<String>, settings: &Settings) -> Step {
     let ask = |address: &SocketAddr| -> io::Result<View> {
         ask_view(&mut reach(&address.ip().to_string(), address.port(), settings)?)
     };
-    let others = addresses.iter().filter_map(|address| {
-        let view = ask(address).ok().filter(|view| view.node(standing.own).is_none())?;
-        Some((Rank::of(&view), *address))
-    });
-    others.min().filter(|(rank, _)| *rank < Rank::of(&standing.view)).map(|(_, address)| address)
+    // The least is the best: a cluster with slots, then one that is forming, then a node that is alone.
+    let rank = |view: &View| {
+        (view.assigned_slots() == 0, view.nodes().len() == 1, view.nodes().iter().map(|node| node.id).min())
+    };
+    let mut others = Vec::new();
+    for address in addresses {
+        match ask(address) {
+            Ok(view) if view.node(standing.own).is_none() => others.push((rank(&view), *address)),
+            Ok(_) => {}
+            Err(_) => silent.push(address.to_string()),
+        }
+    }
+    let best = others.into_iter().min().filter(|(other, _)| *other < rank(&standing.view));
+    let Some((_, address)) = best.filter(|((has_no_slots, ..), _)| !has_no_slots || silent.is_empty()) else {
+        return wait_for(1, addresses.len(), &silent);
+    };
+    match meet(standing, &address.ip().to_string(), address.port(), settings) {
+        Ok(Some(order)) => Step::Order(order),
+        Ok(None) => Step::Wait(format!("joining {address}")),
+        Err(why) => Step::Wait(format!("{address} does not take this node in: {why}")),
+    }
 }
 
 /// Masters, their replicas and their slots, for a cluster that has none.

@@ -357,7 +357,7 @@ fn nodes_find_each_other_by_their_seeds() {
 
 /// Nodes that started at the same moment formed two groups, and each waited for ever for the other's nodes.
 #[test]
-fn two_groups_of_seeds_become_one_cluster() {
+fn seeds_that_see_each_other_in_pairs_become_one_cluster() {
     let nodes = [(); 4].map(|()| (free_port(), free_port().to_string(), tempfile::tempdir().expect("a folder")));
     let seeds = nodes.each_ref().map(|(port, ..)| format!("127.0.0.1:{port}")).join(",");
     let start = |at: usize| {
@@ -365,17 +365,17 @@ fn two_groups_of_seeds_become_one_cluster() {
         let flags = [&flags(folder, cluster_port)[..], &["--cluster-seeds", &seeds]].concat();
         Server::try_start(*port, &flags).unwrap_or_else(|refused| panic!("{}", refused.stderr))
     };
-    let await_info = |servers: &[Server; 2], line: &str| {
-        for mut client in servers.iter().map(Server::client) {
-            let mut tries = 0..TRIES_MAX;
-            while !run(&mut client, "CLUSTER INFO").contains(line) {
-                assert!(tries.next().is_some(), "{}", run(&mut client, "CLUSTER NODES"));
-            }
-        }
+    let start_apart = |pair: [usize; 2]| {
+        let mut servers = pair.map(start);
+        servers.iter_mut().for_each(|server| _ = server.log_line("no answer from"));
+        servers
     };
-    await_info(&[0, 1].map(start), "cluster_known_nodes:2");
-    let second = [2, 3].map(start);
-    await_info(&second, "cluster_known_nodes:2");
-    let first = [0, 1].map(start);
-    [&first, &second].iter().for_each(|group| await_info(group, "cluster_slots_assigned:16384"));
+    drop(start_apart([0, 1]));
+    let (second, first) = (start_apart([2, 3]), [0, 1].map(start));
+    for mut client in first.iter().chain(&second).map(Server::client) {
+        let mut tries = 0..TRIES_MAX;
+        while !run(&mut client, "CLUSTER INFO").contains("cluster_slots_assigned:16384") {
+            assert!(tries.next().is_some(), "{}", run(&mut client, "CLUSTER NODES"));
+        }
+    }
 }
