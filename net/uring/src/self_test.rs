@@ -6,7 +6,7 @@
 //! arrives. The ring wakes itself for that: it takes no thread, and recent kernels know only one road for both.
 //!
 //! Invariants
-//! - The ring is left as it was found: nothing in flight, no chunk out, no page of a buffer resident.
+//! - The ring is left as it was found: nothing in flight, no chunk out, no page of a large buffer resident.
 //! - It ends: every wait is bounded.
 
 use std::fmt::Display;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use crate::kernel_ring::KernelRing;
 use crate::ring::{Chunk, Completion, Errno, Event, Op, Ring, Socket, Token, Wait};
-use crate::setup::SetupError;
+use crate::setup::{Setup, SetupError};
 
 const TOKEN: Token = Token { slot: 0, generation: 0 };
 
@@ -45,7 +45,10 @@ pub fn self_test(ring: &mut KernelRing) -> Result<(), SetupError> {
     let seen = Trial::on_new_pair(ring, Trial::sees_simultaneous_end)?;
     ring.features_mut().unix_end_of_stream = seen;
     ring.features_mut().wakes = hears_wakes(ring)?;
-    ring.discard_buffers();
+    // Small buffers stay resident, so that a server with little memory counts them from its start.
+    if ring.features().buffer_bytes > Setup::default().buffer_bytes {
+        ring.discard_buffers();
+    }
     Ok(())
 }
 
