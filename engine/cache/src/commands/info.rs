@@ -3,7 +3,8 @@
 //! Fields that monitoring tools read are there even where Pinion has no such thing, as modules; then they say what a
 //! Redis without it says.
 
-mod copies;
+mod persistence;
+mod replication;
 
 use std::fmt::{self, Write};
 
@@ -34,9 +35,9 @@ const SECTIONS: &[Section] = &[
     section("server", "Server", true, server),
     section("clients", "Clients", true, clients),
     section("memory", "Memory", true, memory),
-    section("persistence", "Persistence", true, copies::persistence),
+    section("persistence", "Persistence", true, persistence::persistence),
     section("stats", "Stats", true, stats),
-    section("replication", "Replication", true, copies::replication),
+    section("replication", "Replication", true, replication::replication),
     section("cpu", "CPU", true, cpu),
     section("modules", "Modules", true, modules),
     section("commandstats", "Commandstats", false, commandstats),

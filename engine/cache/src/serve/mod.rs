@@ -7,6 +7,7 @@
 //! What the commands do is not known here: `commands` and `memcache` stand on this.
 
 mod answer;
+mod aof;
 mod away;
 mod cache;
 mod call;
@@ -46,6 +47,7 @@ mod views;
 mod waits;
 
 pub(crate) use answer::{Refusal, Settle};
+pub use aof::LogFigures;
 pub use away::{Gathering, Principal, Spread};
 pub(crate) use away::{LONG_REQUEST_MIN, SPREAD_KEYS_MAX};
 pub use cache::{Cache, CacheOptions, shard_count};
@@ -59,7 +61,7 @@ pub use effect::Effect;
 pub(crate) use effect::Effects;
 pub(crate) use everywhere::Everywhere;
 pub(crate) use fault::Fault;
-pub use feeding::{Acknowledged, Failover, FeedFigures, Feeding, LogFigures, Mark, Newcomer, Place, ReplicaFigures};
+pub use feeding::{Acknowledged, Failover, FeedFigures, Feeding, Mark, Newcomer, Place, ReplicaFigures};
 pub(crate) use fetch::Fetching;
 pub use following::{FollowFigures, Following, Master, Order};
 pub(crate) use gather::Gather;
