@@ -16,6 +16,8 @@ mod followed;
 mod follows;
 #[path = "black_box/insight.rs"]
 mod insight;
+#[path = "black_box/large_values.rs"]
+mod large_values;
 #[path = "black_box/limits.rs"]
 mod limits;
 #[path = "black_box/log.rs"]
@@ -28,6 +30,8 @@ mod messages;
 mod process;
 #[path = "black_box/redis_server.rs"]
 mod redis_server;
+#[path = "black_box/replica_link.rs"]
+mod replica_link;
 #[path = "black_box/saves.rs"]
 mod saves;
 #[path = "black_box/scripts.rs"]
@@ -36,6 +40,8 @@ mod scripts;
 mod sessions;
 #[path = "black_box/settings.rs"]
 mod settings;
+#[path = "black_box/shutdown.rs"]
+mod shutdown;
 #[cfg(not(feature = "glommio"))]
 #[path = "black_box/ssd.rs"]
 mod ssd;

@@ -1,0 +1,1 @@
+//! Data files: none is destroyed, shared by two servers, or ignored without a log line.

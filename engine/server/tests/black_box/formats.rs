@@ -1,0 +1,1 @@
+//! File formats: what released versions wrote still loads, and a newer version is refused by name.

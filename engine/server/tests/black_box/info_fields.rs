@@ -1,0 +1,1 @@
+//! INFO: every field is measured, or documented as a constant.

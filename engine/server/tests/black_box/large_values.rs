@@ -1,0 +1,1 @@
+//! Large values: whatever the server accepts it can save, load and replicate.

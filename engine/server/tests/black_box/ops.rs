@@ -1,0 +1,1 @@
+//! The operations test, with a few seeds.

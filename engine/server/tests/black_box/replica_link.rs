@@ -1,0 +1,1 @@
+//! The replica's link: timeouts, errors, interrupted full syncs and restarts.

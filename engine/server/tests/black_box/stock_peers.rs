@@ -1,0 +1,1 @@
+//! Replication to and from Redis and Valkey.
