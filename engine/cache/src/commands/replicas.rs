@@ -9,6 +9,8 @@ use crate::words::number;
 
 /// How a replica says that it wants what comes next, whatever that is.
 const ANY_STREAM: &[u8] = b"?";
+/// Capabilities by which a replica is known to read Redis's hash field TTLs: Pinion's own, and one of Redis 8.
+const FIELD_TTL_CAPABILITIES: [&[u8]; 2] = [b"pinion", b"rdb-channel-repl"];
 
 /// What a client says about itself before it becomes a replica.
 pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
@@ -25,8 +27,17 @@ pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
             }
             b"ip-address" => cache.newcomer(call.client).host = String::from_utf8_lossy(value).into_owned(),
             b"capa" if value.eq_ignore_ascii_case(b"eof") => cache.newcomer(call.client).knows_marks = true,
+            b"capa" if FIELD_TTL_CAPABILITIES.iter().any(|capability| value.eq_ignore_ascii_case(capability)) => {
+                cache.newcomer(call.client).reads_redis_field_ttls = true;
+            }
+            b"version" => {
+                let major = value.split(|byte| *byte == b'.').next().and_then(number::parse);
+                cache.newcomer(call.client).valkey_major = major.and_then(|it| u32::try_from(it).ok()).unwrap_or(0);
+            }
+            b"rdb-only" => cache.newcomer(call.client).is_rdb_only = value == b"1",
+            b"batch" if cache.is_master(call.client) => cache.begin_primary_batch(call.client),
             // What it can do besides, and from where it reads, makes no difference.
-            b"capa" | b"version" | b"rdb-only" | b"rdb-filter-only" | b"ack" | b"getack" => {}
+            b"capa" | b"rdb-filter-only" | b"ack" | b"getack" => {}
             _ => {
                 let name = String::from_utf8_lossy(pair[0].bytes());
                 return Err(Refusal::new(format!("ERR Unrecognized REPLCONF option: {name}")));

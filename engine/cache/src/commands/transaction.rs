@@ -19,6 +19,7 @@ pub(crate) fn multi(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
 }
 
 pub(crate) fn exec(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Refusal> {
+    let is_batch = cache.end_primary_batch(call.client);
     let Some(mut transaction) = cache.take_transaction(call.client) else {
         return Err(Refusal::text("ERR EXEC without MULTI"));
     };
@@ -45,7 +46,8 @@ pub(crate) fn exec(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     let (start, mut transcript) = (reply.mark(), Transcript::default());
     reply.array(transaction.queued.len());
     let has_fetched = std::mem::replace(&mut cache.fetching.is_done, true);
-    cache.shards.hold_group(true);
+    // A batch of the primary's commands is no transaction for the append-only file or for this server's replicas.
+    cache.shards.hold_group(!is_batch);
     for queued in transaction.queued.drain(..) {
         queued.with(|request| cache.end_what_was_lost(call.client, request));
         match queued.with(|request| cache.execute_queued(call.client, request, reply)) {

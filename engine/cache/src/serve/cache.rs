@@ -19,6 +19,7 @@ use protocol::Reply;
 
 use crate::config::{Config, InForce};
 use crate::insight::{Facts, Hot, LatencyMonitor, MemcacheState, Rates, SlowLog, Statistics, Stopwatch, Timing};
+use crate::serve::execute::Applying;
 use crate::serve::{
     Channels, Effect, Effects, Feeding, Fetching, Flights, Following, Mark, Membership, Monitors, NearCaches, Newcomer,
     Pause, Refusal, Saves, Scripts, Shelf, Waits,
@@ -116,6 +117,8 @@ pub struct Cache {
     pub(crate) former_master: Option<ClientIndex>,
     /// What the clock shows while its commands run.
     pub(crate) clock_ms_of_master: u64,
+    /// Errors and batches of the primary's commands.
+    pub(crate) applying: Applying,
     pub(crate) effects: Effects,
     /// What all transactions and watches hold, in bytes.
     pub(crate) transaction_bytes: usize,
@@ -177,6 +180,7 @@ impl Cache {
             master: None,
             former_master: None,
             clock_ms_of_master: 0,
+            applying: Applying::default(),
             effects: Effects::default(),
             transaction_bytes: 0,
             proxied_id: 0,
@@ -447,6 +451,9 @@ impl Cache {
     pub(crate) fn refuse(&mut self, refusal: &Refusal, reply: &mut Reply<'_>) {
         self.timing.note_gap();
         self.statistics.error(&refusal.0);
+        if self.now.unix_ms == 0 && self.is_following() {
+            self.applying.note_error(&refusal.0);
+        }
         reply.error(&refusal.0);
     }
 }

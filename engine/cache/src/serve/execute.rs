@@ -5,9 +5,12 @@
 //!         --any special one--> refused, held back, queued, shown to monitors --> run
 //! ```
 
+mod apply;
+
 use keyspace::Busy;
 use protocol::{Reply, Request};
 
+pub(crate) use self::apply::Applying;
 use crate::serve::membership::Misplaced;
 use crate::serve::{Cache, Call, Job, JobState, Outcome, Prepared, Refusal, Verdict, cache_mode};
 use crate::session::{ClientIndex, OwnedRequest, Waiting, mode};
@@ -156,9 +159,9 @@ impl Cache {
         reply: &mut Reply<'_>,
     ) -> Outcome {
         if self.is_master(client) && self.now.unix_ms != 0 {
-            return self.before_all_deadlines(|cache| cache.execute_specially(client, prepared, request, reply));
+            return self.execute_for_primary(client, prepared, request, reply);
         }
-        if self.is_too_late(client) {
+        if self.is_too_late(client) || self.applying.has_stopped && self.is_master(client) {
             return Outcome::Close;
         }
         let start = reply.mark();
@@ -218,6 +221,7 @@ impl Cache {
         let command = match prepared.verdict {
             Verdict::Run(command) => command,
             Verdict::Memcache(verb) => return self.execute_memcache_or_hold(client, verb, prepared, request, reply),
+            Verdict::Refuse(_) if self.is_in_batch(client) => return self.queue(client, Command::Ping, request, reply),
             Verdict::Refuse(fault) => {
                 self.abort_transaction(client);
                 return self.reject(client, fault, request, reply);
@@ -392,6 +396,19 @@ impl Cache {
         request: Request<'_>,
         reply: &mut Reply<'_>,
     ) -> Outcome {
+        if self.is_master(client) {
+            return self.apply(request, reply, |cache, reply| cache.run_on_loan(client, prepared, request, reply));
+        }
+        self.run_on_loan(client, prepared, request, reply)
+    }
+
+    fn run_on_loan(
+        &mut self,
+        client: ClientIndex,
+        prepared: &Prepared,
+        request: Request<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
         let tracked = self.begin_tracked(reply);
         self.fetching.is_done = true;
         let outcome = match prepared.verdict {
@@ -458,7 +475,7 @@ impl Cache {
     /// Queues a command of a client between MULTI and EXEC.
     fn queue(&mut self, client: ClientIndex, command: Command, request: Request<'_>, reply: &mut Reply<'_>) -> Outcome {
         self.timing.note_gap();
-        let refusal = if command.spec().flags & flag::NO_MULTI != 0 {
+        let refusal = if command.spec().flags & flag::NO_MULTI != 0 && !self.is_in_batch(client) {
             Refusal::text("ERR Command not allowed inside a transaction")
         } else {
             let request = OwnedRequest::new(request);
@@ -502,6 +519,17 @@ impl Cache {
         request: Request<'_>,
         reply: &mut Reply<'_>,
     ) -> Outcome {
+        if !self.is_master(client) {
+            return self.run_queued(client, request, reply);
+        }
+        if self.applying.has_stopped {
+            reply.null();
+            return Outcome::Done;
+        }
+        self.apply(request, reply, |cache, reply| cache.run_queued(client, request, reply))
+    }
+
+    fn run_queued(&mut self, client: ClientIndex, request: Request<'_>, reply: &mut Reply<'_>) -> Outcome {
         let prepared = self.prepare(client, request);
         let outcome = match prepared.verdict {
             Verdict::Run(command) => self.run_watched(client, command, &prepared, request, reply),

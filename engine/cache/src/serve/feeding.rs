@@ -11,12 +11,12 @@
 //!
 //! Absent on purpose: sockets and bytes on their way. The server has them, and says how far each replica is.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use protocol::Reply;
 
-use crate::serve::{Cache, Call, Effect, LogFigures, Outcome, Refusal, cache_mode};
+use crate::serve::{Cache, Call, Effect, Following, LogFigures, Outcome, Refusal, cache_mode};
 use crate::session::ClientIndex;
 use crate::spec::{Command, flag};
 
@@ -33,6 +33,12 @@ pub struct Newcomer {
     pub position: Option<(String, u64)>,
     /// It speaks the protocol from before PSYNC: a copy without a word about streams.
     pub is_plain: bool,
+    /// It wants the snapshot and no stream after it, as `redis-cli --rdb` does.
+    pub is_rdb_only: bool,
+    /// It announced a capability that only Pinion, or Redis from 8.0 on, has: it reads Redis's hash field TTLs.
+    pub reads_redis_field_ttls: bool,
+    /// The major version from `REPLCONF version`, which Valkey sends; 0: none.
+    pub valkey_major: u32,
 }
 
 /// Where a replica stands.
@@ -69,6 +75,18 @@ pub struct FeedFigures {
     pub failover: &'static str,
     /// The append-only file.
     pub log: LogFigures,
+    /// Full syncs that replicas needed.
+    pub sync_full: u64,
+    /// Partial resyncs that were accepted.
+    pub sync_partial_ok: u64,
+    /// Partial resyncs that were requested and refused.
+    pub sync_partial_err: u64,
+    /// Bytes sent to replicas, snapshots included.
+    pub output_bytes: u64,
+    /// Memory of the backlog, in bytes.
+    pub backlog_bytes: u64,
+    /// Memory of the stream that is kept beyond the backlog for lagging replicas, in bytes.
+    pub replica_buffer_bytes: u64,
 }
 
 /// Who has all that was before a moment.
@@ -199,6 +217,11 @@ struct Shared {
     /// It is to be written anew.
     wants_rewrite: AtomicBool,
     held_bytes: AtomicUsize,
+    sync_full: AtomicU64,
+    sync_partial_ok: AtomicU64,
+    sync_partial_err: AtomicU64,
+    output_bytes: AtomicU64,
+    upstream: OnceLock<Following>,
 }
 
 /// See the module.
@@ -213,7 +236,44 @@ impl Feeding {
 
     /// What is known.
     pub fn figures(&self) -> FeedFigures {
-        self.lock().clone()
+        let [sync_full, sync_partial_ok, sync_partial_err, output_bytes] =
+            self.counters().map(|counter| counter.load(Ordering::Relaxed));
+        FeedFigures { sync_full, sync_partial_ok, sync_partial_err, output_bytes, ..self.lock().clone() }
+    }
+
+    fn counters(&self) -> [&AtomicU64; 4] {
+        [&self.0.sync_full, &self.0.sync_partial_ok, &self.0.sync_partial_err, &self.0.output_bytes]
+    }
+
+    /// Resets the counters, for CONFIG RESETSTAT.
+    pub fn reset_stats(&self) {
+        self.counters().iter().for_each(|counter| counter.store(0, Ordering::Relaxed));
+    }
+
+    /// Counts a full sync. `wanted_partial`: the replica had asked for a partial resync.
+    pub fn count_full_sync(&self, wanted_partial: bool) {
+        self.0.sync_full.fetch_add(1, Ordering::Relaxed);
+        self.0.sync_partial_err.fetch_add(wanted_partial.into(), Ordering::Relaxed);
+    }
+
+    /// Counts an accepted partial resync.
+    pub fn count_partial_sync(&self) {
+        self.0.sync_partial_ok.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts bytes sent to a replica.
+    pub fn count_output(&self, bytes: u64) {
+        self.0.output_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Registers this server's link to its own primary, whose offsets the append-only file is matched against.
+    pub fn set_upstream(&self, following: Following) {
+        let _ = self.0.upstream.set(following);
+    }
+
+    /// The link to this server's own primary; `None` if the runtime cannot have one.
+    pub fn upstream(&self) -> Option<&Following> {
+        self.0.upstream.get()
     }
 
     /// Notes what is known now; `in_time`: replicas that were heard of lately.

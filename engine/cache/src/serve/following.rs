@@ -12,13 +12,14 @@
 //! Absent on purpose: sockets. The server talks to the master, and hands its commands over like a client's.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use protocol::Reply;
 
-use crate::serve::feeding::Mark;
+use crate::serve::execute::Applying;
+use crate::serve::feeding::{Mark, Place};
 use crate::serve::{Cache, Effect, Outcome, Prepared, Refusal, cache_mode};
 use crate::session::ClientIndex;
 use crate::spec::Command;
@@ -56,6 +57,19 @@ pub struct FollowFigures {
     pub has_halted: bool,
     /// It has all that its master acknowledged before this time of the master's clock; 0: that tells none.
     pub whole_until_ms: u64,
+    /// The snapshot of a full sync has arrived and passed its checks, so it may replace the data.
+    pub has_snapshot: bool,
+    /// The place in the stream that the data matches exactly, and the database selected there. `None` while commands
+    /// are in flight, or if no such place is known.
+    pub applied: Option<(Place, u64)>,
+    /// Identifies the current connection: offsets of different connections may belong to different streams.
+    pub link_number: u64,
+    /// The offset up to which the stream is synced to this server's append-only file; 0: none.
+    pub fsynced_offset: u64,
+    /// The command at which replication stopped, and its error; `None` once the link is up again.
+    pub apply_error: Option<String>,
+    /// Bytes received from primaries, snapshots included.
+    pub input_bytes: u64,
 }
 
 /// What a replica is to do.
@@ -85,6 +99,11 @@ struct Shared {
     must_halt: AtomicBool,
     /// It has had all of some master's data since it was started.
     has_had_copy: AtomicBool,
+    /// The server is shutting down, and applies no more of the stream.
+    is_stopping: AtomicBool,
+    input_bytes: AtomicU64,
+    /// The position stored with the files that were loaded at startup.
+    restored: Mutex<Option<(Place, u64)>>,
 }
 
 /// See the module.
@@ -105,7 +124,47 @@ impl Following {
 
     /// What is known.
     pub fn figures(&self) -> FollowFigures {
-        self.lock().clone()
+        FollowFigures { input_bytes: self.0.input_bytes.load(Ordering::Relaxed), ..self.lock().clone() }
+    }
+
+    /// Counts bytes received from the primary.
+    pub fn count_input(&self, bytes: u64) {
+        self.0.input_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Resets the counters, for CONFIG RESETSTAT.
+    pub fn reset_stats(&self) {
+        self.0.input_bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// Records how far the stream of connection `link_number` is synced to the append-only file.
+    pub fn note_fsynced(&self, link_number: u64, offset: u64) {
+        let mut figures = self.lock();
+        if figures.link_number == link_number {
+            figures.fsynced_offset = offset;
+        }
+    }
+
+    /// Records the position stored with the files loaded at startup. The files must have loaded without any loss.
+    pub fn set_restored(&self, position: Option<(Place, u64)>) {
+        *self.0.restored.lock().expect("nobody panics with it") = position;
+    }
+
+    /// Takes the position of `set_restored`.
+    pub fn take_restored(&self) -> Option<(Place, u64)> {
+        self.0.restored.lock().expect("nobody panics with it").take()
+    }
+
+    /// Closes the link before a shutdown, so that the final files match one offset. True once no command of the
+    /// primary is in flight.
+    pub fn pause_for_shutdown(&self) -> bool {
+        self.set_pause(&self.0.is_stopping, true);
+        !self.lock().is_connected
+    }
+
+    /// Reconnects after a shutdown was abandoned.
+    pub fn resume_after_shutdown(&self) {
+        self.set_pause(&self.0.is_stopping, false);
     }
 
     fn lock_order(&self) -> MutexGuard<'_, (Order, Option<Interrupt>)> {
@@ -167,7 +226,11 @@ impl Following {
 
     /// Has the link to the master end and stay so, or lets it be made again.
     pub fn halt(&self, must_halt: bool) {
-        if self.0.must_halt.swap(must_halt, Ordering::AcqRel) == must_halt {
+        self.set_pause(&self.0.must_halt, must_halt);
+    }
+
+    fn set_pause(&self, reason: &AtomicBool, must_halt: bool) {
+        if reason.swap(must_halt, Ordering::AcqRel) == must_halt {
             return;
         }
         let interrupt = if must_halt { self.lock_order().1.take() } else { None };
@@ -179,7 +242,7 @@ impl Following {
 
     /// True if the master is not to be followed for now.
     pub fn must_halt(&self) -> bool {
-        self.0.must_halt.load(Ordering::Acquire)
+        self.0.must_halt.load(Ordering::Acquire) || self.0.is_stopping.load(Ordering::Acquire)
     }
 
     /// The revision of the order that stands.
@@ -342,8 +405,16 @@ impl Cache {
         self.set_loading(true);
     }
 
+    /// True if there is any key or function; the data of all cores are here.
+    pub fn has_data(&mut self) -> bool {
+        let all = self.held();
+        self.shards.of_each(all, |shards| shards.key_count()).iter().any(|count| *count > 0)
+            || !self.scripts.shelf.libraries().is_empty()
+    }
+
     /// This client brings the master's commands.
     pub fn take_master(&mut self, client: ClientIndex) {
+        self.applying = Applying::default();
         self.clients.get_mut(client).trust();
         self.master = Some(client);
     }

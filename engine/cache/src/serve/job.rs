@@ -348,6 +348,9 @@ impl Job {
         }
         let (start, is_silent) = (reply.mark(), self.is_silent);
         let state = self.advance(cache, client, reply);
+        if cache.is_master(client) {
+            cache.stop_if_job_failed(reply.bytes_since(start));
+        }
         if is_silent {
             reply.rewind(start);
         }

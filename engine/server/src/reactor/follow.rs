@@ -15,7 +15,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 
-use cache::{CoreId, CoreSet, Master};
+use cache::{Chunk, CoreId, CoreSet, Master};
 use cluster::View;
 use protocol::Protocol;
 use uring::{Ring, Socket, Token};
@@ -41,8 +41,8 @@ pub type Emptied = (Homes, LogFiles);
 pub enum Post {
     /// A connection that brings the master's commands, if the order of that revision still stands.
     Master(UnixStream, u64),
-    /// All data are to go, if the order of that revision still stands. The answer says who owns which keys until a copy
-    /// is here.
+    /// All data are to go, if the order of that revision still stands, and if there are none or the snapshot that
+    /// replaces them has arrived. The answer says who owns which keys until it is loaded; otherwise there is no answer.
     Empty(Sender<Homes>, u64),
     /// All data are to go, as they come back from the append-only file; `None`: that lacks some now, and they stay.
     Reload(Sender<Option<Emptied>>),
@@ -125,13 +125,26 @@ pub fn run(node: &mut Node) {
     }
     if let Some((answer, revision)) = node.emptying.take()
         && node.cache.following().stands(revision)
+        && (node.cache.following().figures().has_snapshot || node.cache.saves().is_loading() || !node.cache.has_data())
     {
+        break_stream(node);
         node.cache.empty_for_copy();
         // Who has asked may have given up.
         let _ = answer.send(node.cache.shards().territories());
     }
     if let Some(answer) = node.reloading.take() {
         let _ = answer.send(empty_for_replay(node));
+    }
+}
+
+/// Ends this server's own stream before a full sync empties it, so that its replicas and its append-only file keep the
+/// old data until they have the new.
+fn break_stream(node: &mut Node) {
+    feed::pour(node);
+    if node.cache.shards().is_journaled()
+        && let Some(feed) = &mut node.feed
+    {
+        feed.tell(News::Chunk(Chunk { is_broken: true, ..Chunk::default() }));
     }
 }
 

@@ -23,6 +23,9 @@ pub(super) fn replication(cache: &Cache, _: &Report, text: &mut String) -> fmt::
         if !link.is_connected {
             fields!(text, "master_link_down_since_seconds": seconds_since(link.down_since_ms));
         }
+        if let Some(error) = &link.apply_error {
+            fields!(text, "replica_apply_error": error);
+        }
         fields!(text,
             "slave_priority": cache.config.get("replica-priority").unwrap_or_else(|| "100".to_owned()),
             "slave_read_only": u8::from(cache.in_force.replica_read_only),

@@ -15,10 +15,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cache::REDIS_VERSION;
 use cache::rdb::{Check, write_head};
+use cache::{Feeding, REDIS_VERSION};
 
-use super::{Copied, CopyDesk, CopyOrder};
+use super::{Copied, CopyDesk, CopyOrder, REASSURE_EVERY_US};
 use crate::pace::clock::monotonic_ns;
 use crate::runtime::saves::{FILE_MODE, UNSYNCED_BYTES};
 use crate::runtime::storage::random_name;
@@ -46,6 +46,10 @@ struct Sending {
     complete: usize,
     /// How long a replica may take for what it is sent at once.
     patience: Duration,
+    /// Counts the bytes sent.
+    feeding: Feeding,
+    /// When replicas that wait for the length last got a keep-alive, in monotonic nanoseconds.
+    reassured_ns: u64,
 }
 
 /// See the module.
@@ -57,7 +61,7 @@ pub struct Copier {
 }
 
 impl Sending {
-    fn begin(order: CopyOrder, live: &Live) -> Result<Sending, String> {
+    fn begin(order: CopyOrder, live: &Live, feeding: Feeding) -> Result<Sending, String> {
         // A clone: whoever reads slowly must not hold the settings.
         let settings = live.settings().clone();
         let (mut marked, mut counted) = (Vec::new(), Vec::new());
@@ -82,10 +86,22 @@ impl Sending {
             file.map(|file| (file, path)).map_err(|error| error.to_string())
         });
         let patience = settings.repl_timeout;
-        let mut sending =
-            Sending { number, marked, counted, file, base, unsynced_bytes, mark, check, complete, patience };
+        let mut sending = Sending {
+            number,
+            marked,
+            counted,
+            file,
+            base,
+            unsynced_bytes,
+            mark,
+            check,
+            complete,
+            patience,
+            feeding,
+            reassured_ns: monotonic_ns(),
+        };
         let greeting = format!("$EOF:{}\r\n", sending.mark);
-        sending.marked.retain_mut(|(_, socket)| send(socket, greeting.as_bytes(), patience).is_ok());
+        sending.send_to_marked(greeting.as_bytes());
         let mut head = Vec::new();
         write_head(&[("redis-ver", REDIS_VERSION), ("redis-bits", "64")], &mut head);
         sending.write(&head)?;
@@ -98,9 +114,22 @@ impl Sending {
         self.put(bytes)
     }
 
+    fn send_to_marked(&mut self, bytes: &[u8]) {
+        self.marked.retain_mut(|(_, socket)| send(socket, bytes, self.patience).is_ok());
+        self.feeding.count_output((bytes.len() * self.marked.len()) as u64);
+    }
+
+    /// Keeps replicas from timing out while their snapshot is written to the temporary file.
+    fn reassure_counted(&mut self) {
+        if !self.counted.is_empty() && monotonic_ns() - self.reassured_ns >= REASSURE_EVERY_US * 1000 {
+            self.reassured_ns = monotonic_ns();
+            self.counted.retain_mut(|(_, socket)| send(socket, b"\n", self.patience).is_ok());
+        }
+    }
+
     fn put(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let patience = self.patience;
-        self.marked.retain_mut(|(_, socket)| send(socket, bytes, patience).is_ok());
+        self.send_to_marked(bytes);
+        self.reassure_counted();
         if let Some(file) = &mut self.file {
             file.write_all(bytes).map_err(|error| format!("cannot write a copy for a replica: {error}"))?;
         }
@@ -137,10 +166,11 @@ impl Sending {
     fn finish(&mut self) -> Result<Vec<u64>, String> {
         let end = std::mem::take(&mut self.check).end();
         self.put(&end)?;
-        let (mark, patience) = (self.mark.clone(), self.patience);
-        self.marked.retain_mut(|(_, socket)| send(socket, mark.as_bytes(), patience).is_ok());
+        self.send_to_marked(self.mark.clone().as_bytes());
         if let Some(mut file) = self.file.take() {
-            self.counted.retain_mut(|(_, socket)| send_file(&mut file, socket).is_ok());
+            self.counted.retain_mut(|(_, socket)| {
+                send_file(&mut file, socket).map(|sent| self.feeding.count_output(sent)).is_ok()
+            });
         }
         Ok(self.marked.iter().chain(&self.counted).map(|(number, _)| *number).collect())
     }
@@ -162,11 +192,11 @@ fn send(socket: &mut TcpStream, mut bytes: &[u8], patience: Duration) -> io::Res
     Ok(())
 }
 
-fn send_file(file: &mut File, socket: &mut TcpStream) -> io::Result<()> {
+fn send_file(file: &mut File, socket: &mut TcpStream) -> io::Result<u64> {
     let length = file.stream_position()?.max(file.metadata()?.len());
     file.rewind()?;
     write!(socket, "${length}\r\n")?;
-    io::copy(file, socket).map(drop)
+    io::copy(file, socket)
 }
 
 impl Copier {
@@ -184,7 +214,7 @@ impl Copier {
             self.abandon();
             let order = self.order(number)?;
             let has_base = order.base.is_some();
-            let begun = Sending::begin(order, &self.live);
+            let begun = Sending::begin(order, &self.live, self.desk.feeding.clone());
             self.sending = Some(begun.inspect_err(|_| self.give_up(number, has_base))?);
         }
         let Some(sending) = &mut self.sending else { return Ok(false) };

@@ -14,6 +14,7 @@
 mod backlog;
 mod bell;
 mod copier;
+mod durable;
 mod handover;
 mod log;
 mod replica;
@@ -28,12 +29,14 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use cache::{
-    Acknowledged, Chunk, Failover, FeedFigures, Feeding, LogFigures, Mark, Newcomer, Now, Place, Saves, request,
+    Acknowledged, Chunk, Failover, FeedFigures, Feeding, Following, LogFigures, Mark, Newcomer, Now, Place, Saves,
+    request,
 };
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use self::bell::Bell;
 pub use self::copier::Copier;
+use self::durable::Durable;
 use self::handover::WantedHeir;
 use self::replica::{Replica, Stage};
 use self::stream::Stream;
@@ -147,6 +150,8 @@ pub struct Feeder {
     saves: Saves,
     /// The append-only file, if there is one.
     log: Option<Log>,
+    /// How much of the primary's stream it holds on disk, if this server is a replica.
+    durable: Durable,
     /// Somebody wants it to be written anew.
     wants_rewrite: bool,
     /// How long it waits after an attempt that has failed, and when the last one began, in microseconds.
@@ -179,6 +184,8 @@ pub struct CopyDesk {
     pub orders: Receiver<CopyOrder>,
     /// Who has got it.
     pub copied: Sender<Copied>,
+    /// Counts the bytes sent.
+    pub feeding: Feeding,
 }
 
 /// What the feeder is given.
@@ -234,6 +241,7 @@ pub fn feeds(core_count: usize, feeding: Feeding, live: Live, links: Links) -> R
     let (_, aside) = feed(0);
     let (spares, ways) = (0..core_count).map(feed).unzip();
     let ((order, orders), (done, copied)) = (mpsc::channel(), mpsc::channel());
+    let desk = CopyDesk { orders, copied: done, feeding: feeding.clone() };
     let mut clock = HostClock::new();
     let now = clock.now();
     let feeder = Feeder {
@@ -255,6 +263,7 @@ pub fn feeds(core_count: usize, feeding: Feeding, live: Live, links: Links) -> R
         post,
         saves,
         log,
+        durable: Durable::default(),
         wants_rewrite: false,
         rewrite_pause_us: 0,
         rewritten_us: 0,
@@ -267,7 +276,7 @@ pub fn feeds(core_count: usize, feeding: Feeding, live: Live, links: Links) -> R
         pinged_us: 0,
         has_ended,
     };
-    Ok(Feeds { feeder, ways, aside, desk: CopyDesk { orders, copied: done } })
+    Ok(Feeds { feeder, ways, aside, desk })
 }
 
 impl Feeder {
@@ -296,12 +305,16 @@ impl Feeder {
         if let Some(log) = &mut self.log {
             log.sync();
         }
+        self.save_position();
         self.toll.close();
     }
 
     /// Does what is to be done now, without waiting for anything. True if something was.
     pub fn turn(&mut self, now: Now) -> bool {
         self.now = now;
+        let is_tend_due = self.now.mono_us - self.tended_us >= TEND_EVERY_US;
+        // Read before the queue, which then holds all changes up to that offset.
+        let upstream = self.feeding.upstream().filter(|_| is_tend_due).map(Following::figures);
         let news_count = self.take_news();
         if self.is_clustered && news_count < NEWS_AT_ONCE {
             self.tell_time();
@@ -315,7 +328,10 @@ impl Feeder {
         if self.handover.is_some() {
             self.hand_over();
         }
-        if self.now.mono_us - self.tended_us >= TEND_EVERY_US {
+        if let Some(upstream) = upstream {
+            self.report_fsynced(&upstream, news_count < NEWS_AT_ONCE);
+        }
+        if is_tend_due {
             self.tend();
         }
         self.name_heir();
@@ -473,14 +489,11 @@ impl Feeder {
             log.end_rewrite(copied.number, base);
             self.pace_rewrites();
         }
-        let now_us = self.now.mono_us;
         for replica in &mut self.replicas {
             if replica.stage == Stage::Copying(copied.number)
                 && copied.replicas.contains(&replica.number)
-                && replica.socket.set_nonblocking(true).is_ok()
+                && replica.end_full_sync(self.now).is_ok()
             {
-                (replica.stage, replica.heard_us) = (Stage::Online, now_us);
-                replica.heard_ms = self.now.unix_ms;
                 tracing::info!("replica {} has a copy", replica.name());
             }
         }
@@ -511,11 +524,13 @@ impl Feeder {
         match at.filter(|_| replica.say(greeting.as_bytes()).is_ok()) {
             Some(at) => {
                 tracing::info!("replica {} goes on at {at}", replica.name());
+                self.feeding.count_partial_sync();
                 (replica.stage, replica.at, replica.acknowledged) = (Stage::Online, at, Some(at));
                 (replica.heard_us, replica.heard_ms) = (self.now.mono_us, self.now.unix_ms);
             }
             None => {
                 tracing::info!("replica {} wants a copy", replica.name());
+                self.feeding.count_full_sync(replica.newcomer.position.is_some());
                 self.feeding.set_wants_copy(true);
             }
         }
@@ -531,9 +546,12 @@ impl Feeder {
             }
             let heard = replica.hear(now);
             let is_online = replica.stage == Stage::Online;
-            let sent = if is_online { replica.send(&self.stream.backlog) } else { Ok(false) };
+            let sent = if is_online { replica.send(&self.stream.backlog) } else { Ok(0) };
             match (heard, sent) {
-                (Ok(heard), Ok(sent)) => (has_moved, has_heard) = (has_moved | sent, has_heard | heard),
+                (Ok(heard), Ok(sent)) => {
+                    self.feeding.count_output(sent);
+                    (has_moved, has_heard) = (has_moved | (sent > 0), has_heard | heard);
+                }
                 (Err(error), _) | (_, Err(error)) => gone.push((replica.number, error.to_string())),
             }
         }
@@ -556,7 +574,9 @@ impl Feeder {
             online.filter_map(|replica| Some([replica.acknowledged?, replica.on_disk])).collect();
         let (synced, is_whole) = self.log.as_ref().map_or((0, false), |log| (log.synced(), !log.lacks_base()));
         self.questions.retain(|Asked { offset, written, question }| {
-            let [replicas, with_files] = [0, 1].map(|at| acknowledged.iter().filter(|of| of[at] >= *offset).count());
+            // A replica without an append-only file reports 0.
+            let count = |at: usize, least: u64| acknowledged.iter().filter(|of| of[at] >= least).count();
+            let (replicas, with_files) = (count(0, *offset), count(1, (*offset).max(1)));
             question.set_replicas(replicas, with_files);
             if is_whole && written.is_some_and(|written| written <= synced) {
                 question.set_on_disk();
@@ -638,7 +658,7 @@ impl Feeder {
         let now_us = self.now.mono_us;
         self.let_go(|replica| {
             let silent_us = u128::from(now_us.saturating_sub(replica.heard_us));
-            let is_silent = replica.stage == Stage::Online && silent_us > patience.as_micros();
+            let is_silent = replica.must_acknowledge() && silent_us > patience.as_micros();
             is_silent.then(|| "it has said nothing for repl-timeout".to_owned())
         });
     }
@@ -666,7 +686,13 @@ impl Feeder {
             replica.stage == Stage::Online && (lag_max.is_zero() || !self.has_passed(replica.heard_us, lag_max))
         });
         let is_on = !self.stream.id.is_empty();
+        let held_bytes = backlog.held_bytes() as u64;
+        let readers = self.replicas.iter().filter(|replica| replica.stage != Stage::Waiting);
+        let lagging_bytes = readers.map(|replica| backlog.end() - replica.at).max().unwrap_or(0);
+        let replica_buffer_bytes = lagging_bytes.saturating_sub(backlog_max).min(held_bytes);
         let figures = FeedFigures {
+            backlog_bytes: held_bytes - replica_buffer_bytes,
+            replica_buffer_bytes,
             id: self.stream.id.clone(),
             before: self.stream.before.clone().map(|(id, end)| (id, end + 1)),
             offset: backlog.end(),
@@ -678,6 +704,7 @@ impl Feeder {
                 wants_rewrite: self.wants_rewrite,
                 ..self.log.as_ref().map_or_else(LogFigures::default, Log::figures)
             },
+            ..FeedFigures::default()
         };
         self.feeding.note(
             figures,

@@ -6,7 +6,7 @@
 //! ```
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
 
 use cache::{Newcomer, ReplicaFigures};
@@ -55,6 +55,9 @@ pub struct Replica {
     pub behind_since_us: Option<u64>,
     /// Its socket took no more the last time.
     pub is_blocked: bool,
+    /// The stream is held back until it acknowledges its snapshot: Redis finds the end mark of a snapshot only if
+    /// that is the last thing it has read.
+    pub awaits_first_ack: bool,
     host: String,
     inbox: Vec<u8>,
 }
@@ -80,6 +83,7 @@ impl Replica {
             heard_ms: 0,
             behind_since_us: None,
             is_blocked: false,
+            awaits_first_ack: false,
             host,
             inbox: Vec::new(),
         })
@@ -122,14 +126,33 @@ impl Replica {
         }
     }
 
-    /// Sends what it has not got of the stream, as far as its socket takes it. True if something went out.
+    /// Starts the stream for a replica that has been sent its snapshot.
     ///
     /// # Errors
     /// The connection is gone.
-    pub fn send(&mut self, backlog: &Backlog) -> io::Result<bool> {
+    pub fn end_full_sync(&mut self, now: cache::Now) -> io::Result<()> {
+        self.socket.set_nonblocking(true)?;
+        if self.newcomer.is_rdb_only {
+            self.socket.shutdown(Shutdown::Write)?;
+        }
+        (self.stage, self.heard_us, self.heard_ms) = (Stage::Online, now.mono_us, now.unix_ms);
+        self.awaits_first_ack = self.newcomer.knows_marks || self.newcomer.is_rdb_only;
+        Ok(())
+    }
+
+    /// True if it is expected to send acknowledgements. A client of SYNC sends at most the first one.
+    pub fn must_acknowledge(&self) -> bool {
+        self.stage == Stage::Online && (!self.newcomer.is_plain || self.awaits_first_ack)
+    }
+
+    /// Sends what it has not got of the stream, as far as its socket takes it. Returns the bytes sent.
+    ///
+    /// # Errors
+    /// The connection is gone.
+    pub fn send(&mut self, backlog: &Backlog) -> io::Result<u64> {
         let before = self.at;
         self.is_blocked = false;
-        while self.at < backlog.end() {
+        while self.at < backlog.end() && !self.awaits_first_ack {
             match self.socket.write(backlog.from(self.at)) {
                 // It has nothing of that place.
                 Ok(0) => return Err(io::ErrorKind::InvalidInput.into()),
@@ -142,7 +165,7 @@ impl Replica {
                 Err(error) => return Err(error),
             }
         }
-        Ok(self.at > before)
+        Ok(self.at - before)
     }
 
     /// Reads what it says. True if it has acknowledged something.
@@ -172,6 +195,7 @@ impl Replica {
                         if let Some([offset, on_disk]) = acknowledgement(&words) {
                             (self.acknowledged, self.on_disk) = (Some(offset), on_disk);
                             (self.heard_ms, has_acknowledged) = (now.unix_ms, true);
+                            self.awaits_first_ack = self.newcomer.is_rdb_only;
                         }
                     }
                     Parsed::Nothing { consumed } => at += consumed,

@@ -35,7 +35,7 @@ impl Stream {
 
     /// Where a replica may read on that has so much of a stream; `None`: it needs a copy.
     pub fn place_of(&self, id: &str, offset: u64) -> Option<u64> {
-        let is_own = id == self.id;
+        let is_own = id == self.id && !id.is_empty();
         let is_before = self.before.as_ref().is_some_and(|(before, end)| before == id && offset <= *end);
         let is_here = (self.backlog.start()..=self.backlog.end()).contains(&offset);
         ((is_own || is_before) && is_here).then_some(offset)

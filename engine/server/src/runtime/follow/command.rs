@@ -12,6 +12,11 @@ use super::link::Inbox;
 /// The longest word of a request, as Redis bounds it.
 const WORD_BYTES_MAX: usize = 512 << 20;
 
+/// Arguments up to this length are valid as a key and as a value under any memory limit.
+const PLAIN_WORD_BYTES_MAX: usize = 16 * 1024;
+/// Expiry times below this are accepted by every command, in Unix milliseconds: the year 2248.
+const TIME_MS_MAX: usize = 1 << 43;
+
 /// Commands that may name a deadline that counts from now on.
 const RELATIVE: [&str; 7] = ["set", "setex", "psetex", "getex", "expire", "pexpire", "restore"];
 
@@ -77,6 +82,22 @@ impl Command {
         self.word(0).eq_ignore_ascii_case(name.as_bytes())
     }
 
+    /// True if the command cannot fail, whatever its keys hold, unless the host is out of memory.
+    pub fn is_infallible(&self) -> bool {
+        let is_time = |index| number(self.word(index)).is_ok_and(|ms| (1..TIME_MS_MAX).contains(&ms));
+        let is_short = self.words.iter().all(|(from, to)| to - from <= PLAIN_WORD_BYTES_MAX);
+        is_short
+            && match self.words.len() {
+                0 => false,
+                1 => self.is("ping"),
+                2 if self.is("ping") || self.is("select") || self.is("persist") => true,
+                3 if self.is("set") => true,
+                3 if self.is("pexpireat") => is_time(2),
+                5 if self.is("set") => self.word(3).eq_ignore_ascii_case(b"pxat") && is_time(4),
+                _ => self.is("del") || self.is("unlink"),
+            }
+    }
+
     /// The same with points in time, if it has a deadline that counts from `now_ms` on.
     pub fn dated(&self, mut now_ms: impl FnMut() -> u64) -> Option<Vec<u8>> {
         if !RELATIVE.iter().any(|name| self.is(name)) {
@@ -136,6 +157,17 @@ mod tests {
             command.words.push((from, command.bytes.len()));
         }
         command
+    }
+
+    #[test]
+    fn only_plain_overwrites_and_removals_are_infallible() {
+        for words in ["SET k v", "set k v PXAT 5", "DEL a b c", "UNLINK a", "PEXPIREAT k 5", "PERSIST k", "PING"] {
+            assert!(command(words).is_infallible(), "{words}");
+        }
+        let long_key = format!("DEL a {}", "k".repeat(PLAIN_WORD_BYTES_MAX + 1));
+        for words in ["SET k v GET", "SET k v PXAT 0", "SET k v NEW 5", "PEXPIREAT k x", "INCR k", "DEL", &long_key] {
+            assert!(!command(words).is_infallible(), "{words}");
+        }
     }
 
     #[test]

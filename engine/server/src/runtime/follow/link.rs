@@ -9,13 +9,15 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use cache::{Feeding, Master, Order};
+use cache::{Feeding, Master, Order, Place};
 
+use super::source::Source;
 use crate::settings::Settings;
 
-/// How long the master may take to accept, and be silent; it sends something every ten seconds.
+/// How long the primary may take to accept, unless `repl-timeout` is shorter.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-pub const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The Valkey version whose snapshots are read here. Valkey 9 sends hash field TTLs only to replicas that announce it.
+const VALKEY_VERSION: &str = "9.0.0";
 /// Bytes that are read at once.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// An answer's line.
@@ -32,7 +34,18 @@ pub struct Position {
     pub database: u64,
 }
 
+impl From<(Place, u64)> for Position {
+    fn from(((id, offset), database): (Place, u64)) -> Position {
+        Position { id, offset, database }
+    }
+}
+
 impl Position {
+    /// The place and the selected database; `None` if this is no position in any stream.
+    pub fn known(&self) -> Option<(Place, u64)> {
+        (!self.id.is_empty()).then(|| ((self.id.clone(), self.offset), self.database))
+    }
+
     /// The order has changed. If nobody is followed any more this says where the master's stream was: what is written
     /// here since then no master knows, but who had the same one may go on here.
     pub fn leave(&mut self, before: &Order, now: &Order, feeding: &Feeding) {
@@ -74,7 +87,7 @@ impl<R: Read> Read for Inbox<R> {
 }
 
 /// The connection to a master.
-pub type Link = Inbox<TcpStream>;
+pub type Link = Inbox<Source>;
 
 fn broken(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
@@ -146,18 +159,19 @@ impl<R: Read> Inbox<R> {
 
 impl Link {
     /// Connects to a master.
-    pub fn connect(master: &Master, settings: &Settings) -> io::Result<Link> {
+    pub fn connect(master: &Master, settings: &Settings, watch: impl FnOnce(TcpStream) -> Source) -> io::Result<Link> {
         // A failover waits until this replica has given up.
         let patience = if settings.cluster_enabled { CONNECT_MAX.min(settings.lease() / 2) } else { CONNECT_MAX };
+        let timeout = Source::timeout(settings);
         let addresses = (master.host.as_str(), master.port).to_socket_addrs()?;
         let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
         for address in addresses {
-            match TcpStream::connect_timeout(&address, patience) {
+            match TcpStream::connect_timeout(&address, patience.min(timeout)) {
                 Ok(stream) => {
                     stream.set_nodelay(true)?;
-                    stream.set_read_timeout(Some(SILENCE_MAX))?;
-                    stream.set_write_timeout(Some(SILENCE_MAX))?;
-                    return Ok(Inbox::new(stream));
+                    stream.set_read_timeout(Some(timeout))?;
+                    stream.set_write_timeout(Some(timeout))?;
+                    return Ok(Inbox::new(watch(stream)));
                 }
                 Err(error) => last = error,
             }
@@ -167,12 +181,12 @@ impl Link {
 
     /// The address that the master was reached at.
     pub fn peer_ip(&self) -> String {
-        self.source.peer_addr().map_or(String::new(), |address| address.ip().to_canonical().to_string())
+        self.source.socket.peer_addr().map_or(String::new(), |address| address.ip().to_canonical().to_string())
     }
 
     /// The socket, to write to it from elsewhere, and to end it.
     pub fn socket(&self) -> io::Result<TcpStream> {
-        self.source.try_clone()
+        self.source.socket.try_clone()
     }
 
     /// The next line; empty ones only say that the master is there.
@@ -192,7 +206,7 @@ impl Link {
     }
 
     fn ask(&mut self, words: &[&str]) -> io::Result<String> {
-        self.source.write_all(&request(words))?;
+        self.source.socket.write_all(&request(words))?;
         self.line()
     }
 
@@ -226,7 +240,8 @@ impl Link {
         if !settings.replica_announce_ip.is_empty() {
             self.ask(&["REPLCONF", "ip-address", &settings.replica_announce_ip])?;
         }
-        self.ask(&["REPLCONF", "capa", "eof", "capa", "psync2"]).map(drop)
+        self.ask(&["REPLCONF", "capa", "eof", "capa", "psync2", "capa", "pinion"])?;
+        self.ask(&["REPLCONF", "version", VALKEY_VERSION]).map(drop)
     }
 
     /// Tells a replica of this server that it is a master now, and asks for its stream. `has_asked` says afterwards
@@ -235,10 +250,10 @@ impl Link {
     /// # Errors
     /// It refuses, or has fallen silent.
     pub fn hand_over(&mut self, position: &Position, has_asked: &mut bool) -> io::Result<Answer> {
-        self.source.set_read_timeout(Some(CONNECT_MAX))?;
+        self.source.silence_max = CONNECT_MAX;
         *has_asked = true;
         let answer = self.ask(&["PSYNC", &position.id, &(position.offset + 1).to_string(), "FAILOVER"])?;
-        self.source.set_read_timeout(Some(SILENCE_MAX))?;
+        self.source.silence_max = Duration::MAX;
         if answer.starts_with("-ERR PSYNC FAILOVER can't be sent to a master") {
             // An earlier attempt has reached it.
             return self.ask_stream(position);

@@ -1,7 +1,7 @@
 //! Follow: the thread that talks to a master, and hands its data and commands to the cores.
 //!
 //! ```text
-//!   master --link--> copy: parts --> each core        (reactor/load.rs)
+//!   master --link--> full sync: temporary file --checked--> parts --> each core        (full_sync.rs)
 //!                    stream: commands --> a socket pair --> first core, as from a client
 //!                                         replies <-- counted: where this replica stands --> REPLCONF ACK
 //! ```
@@ -12,32 +12,37 @@
 //! - What a core refuses ends it: this replica would be another one than its master.
 
 mod command;
+mod full_sync;
 mod link;
 mod progress;
 mod replies;
+mod resume;
+mod source;
+mod spool;
 mod stream;
 
 use std::convert::Infallible;
 use std::io;
 use std::net::Shutdown;
-use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, Sender};
+
+use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::Duration;
 
-use cache::rdb::{Part, Parts};
-use cache::{Clustering, CoreId, DATABASE_COUNT, Feeding, Following, Master, Routing, Saves};
+use cache::{Clustering, Feeding, Following, Master, Order, Routing, Saves};
 
 pub use self::command::Command;
 use self::link::Link;
 pub use self::link::{Answer, Inbox, Position, understand};
 pub use self::progress::{Outbox, Progress};
 pub use self::replies::{Replies, Reply};
+pub use self::resume::{position_notes, save_aof_position, snapshot_position, take_aof_position};
+use self::source::Source;
 use crate::pace::clock::{Clock, HostClock};
-use crate::reactor::follow::{Homes, Post};
-use crate::runtime::deal::Dealer;
+use crate::reactor::follow::Post;
+
 use crate::runtime::peers::check_id;
-use crate::settings::{Live, ModuleValues};
+use crate::settings::Live;
 
 /// How long it waits before it tries again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -45,8 +50,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_IN_CLUSTER_AFTER: Duration = Duration::from_millis(50);
 /// The same after something that a person has to mend.
 const FAULT_WAIT: Duration = Duration::from_secs(60);
-/// How long the cores may take to answer.
-const CORES_MAX: Duration = Duration::from_secs(30);
+
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// How often it looks for the end of this server's own stream.
 const LAST_WORDS_TRIES: u32 = 1000;
@@ -66,7 +70,9 @@ enum End {
 impl From<io::Error> for End {
     fn from(error: io::Error) -> End {
         match error.kind() {
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => End::Cut("the master is silent".to_owned()),
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+                End::Cut("the master is silent for longer than repl-timeout".to_owned())
+            }
             _ => End::Cut(error.to_string()),
         }
     }
@@ -90,6 +96,8 @@ pub struct Follower {
     may_be_half: bool,
     /// Why the last attempt failed.
     told: String,
+    /// Connections that have reached the stream so far.
+    link_count: u64,
     clock: HostClock,
     has_ended: Box<dyn Fn() -> bool + Send>,
 }
@@ -105,6 +113,7 @@ impl Follower {
         has_ended: Box<dyn Fn() -> bool + Send>,
     ) -> Follower {
         following.allow();
+        feeding.set_upstream(following.clone());
         let (position, may_be_half, clock) = (Position::default(), false, HostClock::new());
         Follower {
             following,
@@ -119,6 +128,7 @@ impl Follower {
             has_asked: false,
             may_be_half,
             told: String::new(),
+            link_count: 0,
             clock,
             has_ended,
         }
@@ -127,7 +137,11 @@ impl Follower {
     /// Follows whom REPLICAOF names, until the server ends.
     pub fn run(mut self) {
         let mut order = self.following.await_order(0, ORDER_WAIT);
+        self.restore(&order);
         while !(self.has_ended)() {
+            if order.master.is_some() {
+                self.note_applied(order.revision);
+            }
             let patience = match order.master.clone() {
                 Some(_) if self.following.must_halt() => {
                     let offset = self.position.offset;
@@ -153,6 +167,27 @@ impl Follower {
             }
             order = next;
         }
+    }
+
+    /// Waits for the files that are loaded at startup, and resumes from their position if this server has been a
+    /// replica since it started.
+    fn restore(&mut self, order: &Order) {
+        // In a cluster the slots may have changed since the files were written.
+        if order.master.is_none() || order.independence > 0 || self.clustering.is_some() {
+            return;
+        }
+        while self.saves.is_loading() && self.following.stands(order.revision) && !(self.has_ended)() {
+            thread::sleep(FILE_WAIT);
+        }
+        if let Some(position) = self.following.take_restored() {
+            self.position = position.into();
+            tracing::info!("the loaded data is at replication offset {}", self.position.offset);
+        }
+    }
+
+    /// Publishes the position that the data matches; to be called while no command is in flight.
+    fn note_applied(&self, revision: u64) {
+        self.following.note(revision, |figures| figures.applied = self.position.known());
     }
 
     /// Where this server's own stream was, if it had one: the new master may have been its replica.
@@ -182,7 +217,8 @@ impl Follower {
             if figures.is_connected || figures.down_since_ms == 0 {
                 figures.down_since_ms = now_ms;
             }
-            (figures.is_connected, figures.is_copying) = (false, false);
+            (figures.is_connected, figures.is_copying, figures.has_snapshot) = (false, false, false);
+            figures.applied = self.position.known();
             // More may have run than the master was told of: whoever chooses the next master looks at it.
             figures.offset = offset;
         });
@@ -203,7 +239,8 @@ impl Follower {
     fn follow(&mut self, master: &Master, revision: u64) -> Result<Infallible, End> {
         // A clone: a silent master must not hold the settings.
         let settings = self.live.settings().clone();
-        let mut link = Link::connect(master, &settings)?;
+        let watch = |socket| Source::new(socket, self.live.clone(), self.following.clone(), revision);
+        let mut link = Link::connect(master, &settings, watch)?;
         let socket = link.socket()?;
         self.following.interrupt_with(revision, Box::new(move || _ = socket.shutdown(Shutdown::Both)));
         let ip = link.peer_ip();
@@ -226,135 +263,20 @@ impl Follower {
                 tracing::info!("replica of {}:{}: goes on at {}", master.host, master.port, self.position.offset);
             }
             Answer::Copy(position) => {
-                self.following.note(revision, |figures| {
-                    (figures.is_copying, figures.offset, figures.whole_until_ms) = (true, 0, 0);
-                });
-                self.position = Position::default();
-                let database = self.copy(&mut link, master, revision)?;
+                self.following.note(revision, |figures| figures.is_copying = true);
+                let database = self.full_sync(&mut link, master, revision)?;
                 self.position = Position { database, ..position };
             }
         }
         self.told.clear();
+        self.link_count += 1;
         let (position, now_ms) = (self.position.clone(), self.clock.now().unix_ms);
         self.following.note(revision, |figures| {
             (figures.is_connected, figures.is_copying, figures.heard_ms) = (true, false, now_ms);
+            (figures.link_number, figures.fsynced_offset) = (self.link_count, 0);
+            (figures.applied, figures.has_snapshot, figures.apply_error) = (position.known(), false, None);
             (figures.offset, figures.replication_id) = (position.offset, position.id);
         });
         self.stream(&mut link, revision)
-    }
-
-    /// Takes all data of the master over.
-    fn copy(&mut self, link: &mut Link, master: &Master, revision: u64) -> Result<u64, End> {
-        let head = link.line()?;
-        let mark = head.strip_prefix("$EOF:").map(str::to_owned);
-        if mark.is_none() && !head.starts_with('$') {
-            return Err(End::Cut(format!("the master sends no copy, but {head}")));
-        }
-        let began_us = self.clock.now().mono_us;
-        tracing::info!("replica of {}:{}: a copy of all data begins", master.host, master.port);
-        let mut dealer = self.begin_copy(revision)?;
-        let read = self.deal(link, &mut dealer, mark.as_deref());
-        let fault = self.end_copy(&mut dealer);
-        // Half a copy is none: clients go on being told that it comes.
-        let stream_database = read?;
-        if let Some(fault) = fault {
-            return Err(End::Fault(fault));
-        }
-        self.complete_copy();
-        let keys = dealer.report.stored.load(Ordering::Relaxed);
-        let took_ms = (self.clock.now().mono_us - began_us) / 1000;
-        tracing::info!("replica of {}:{}: {keys} keys copied in {took_ms} ms", master.host, master.port);
-        Ok(stream_database)
-    }
-
-    /// Removes all data, and makes the cores ready for others.
-    fn begin_copy(&mut self, revision: u64) -> Result<Dealer, End> {
-        let (answer, homes) = mpsc::channel();
-        self.may_be_half = true;
-        let _ = self.posts[0].send(Post::Empty(answer, revision));
-        let homes: Homes =
-            homes.recv_timeout(CORES_MAX).map_err(|_| End::Cut("the cores are busy with other things".to_owned()))?;
-        let routing = self.routing;
-        let core_of = move |key: &[u8]| {
-            let slot = routing.place(key).slot;
-            homes.iter().find(|(slots, _)| slots.contains(&slot)).map_or(CoreId(0), |(_, core)| *core)
-        };
-        let (dealer, intakes) = Dealer::new(self.posts.len(), Box::new(core_of));
-        for (post, intake) in self.posts.iter().zip(intakes) {
-            let _ = post.send(Post::Intake(intake));
-        }
-        Ok(dealer)
-    }
-
-    /// Waits until the cores have taken over what was dealt, and returns what they could not.
-    fn end_copy(&self, dealer: &mut Dealer) -> Option<String> {
-        dealer.finish();
-        while !dealer.is_done() && !(self.has_ended)() {
-            thread::sleep(LOOK_EVERY);
-        }
-        dealer.fault()
-    }
-
-    /// Clients are served again.
-    fn complete_copy(&mut self) {
-        self.may_be_half = false;
-        self.saves.set_loading(false);
-    }
-
-    fn is_half(&self) -> bool {
-        self.may_be_half && self.saves.is_loading()
-    }
-
-    /// Nobody is followed any more, and half a copy is here: that is no data at all.
-    fn discard(&mut self, revision: u64) -> Result<(), End> {
-        let mut dealer = self.begin_copy(revision)?;
-        self.end_copy(&mut dealer);
-        self.complete_copy();
-        tracing::warn!("the copy of a master's data was not complete: this server is empty now");
-        Ok(())
-    }
-
-    /// Deals a copy out. Returns the database that the first commands behind it are about.
-    fn deal(&self, link: &mut Link, dealer: &mut Dealer, mark: Option<&str>) -> Result<u64, End> {
-        let mut parts = Parts::new(&mut *link).map_err(|fault| End::Cut(format!("the copy {fault}")))?;
-        let mut database = 0;
-        loop {
-            if (self.has_ended)() {
-                return Err(End::Cut("this server stops".to_owned()));
-            }
-            match parts.next().map_err(|fault| End::Cut(format!("the copy {fault}, {}", parts.place())))? {
-                None => break,
-                Some(Part::Database(number)) if number < DATABASE_COUNT as u64 => database = number as usize,
-                Some(Part::Database(number)) => {
-                    return Err(End::Fault(format!(
-                        "the master has keys in database {number}, and there is none here"
-                    )));
-                }
-                Some(Part::Library(code)) => dealer.library(code),
-                Some(Part::Item { key, expires_at_ms, notes, value }) => {
-                    dealer.item(database, key, expires_at_ms, notes, value)
-                }
-                Some(Part::Module { key: Some(key), name }) => {
-                    let key = String::from_utf8_lossy(&key).escape_debug().to_string();
-                    if self.live.settings().module_values == ModuleValues::Refuse {
-                        let mend = "--module-values skip leaves such values out";
-                        return Err(End::Fault(format!("key \"{key}\" has a value of the module type {name}; {mend}")));
-                    }
-                    tracing::warn!("left out: key \"{key}\", a value of the module type {name}");
-                }
-                Some(Part::Module { key: None, .. }) => {}
-            }
-        }
-        let stream_database = parts.stream_database();
-        let (rest, _) = parts.into_rest();
-        link.put_back(rest);
-        if let Some(mark) = mark {
-            let mut end = Vec::new();
-            link.bytes_into(&mut end, mark.len())?;
-            if end != mark.as_bytes() {
-                return Err(End::Cut("the copy does not end as it should".to_owned()));
-            }
-        }
-        Ok(stream_database)
     }
 }

@@ -4,7 +4,13 @@
 //!   commands --Outbox--> cores --replies--> Progress: the stream goes on behind the last command that has run
 //! ```
 //!
-//! Invariant: the place to go on from is never in the middle of a transaction.
+//! With several cores, commands for different cores run in parallel, so one that fails could be overtaken. The outbox
+//! therefore wraps a command that can fail, and those after it, between `REPLCONF batch` and `EXEC`. The first core
+//! runs such a batch in order, on borrowed shards.
+//!
+//! Invariants
+//! - The place to go on from is never in the middle of a transaction or of a batch.
+//! - It never passes a command that failed.
 //!
 //! Absent on purpose: sockets and threads.
 
@@ -13,6 +19,9 @@ use std::collections::VecDeque;
 use super::command::Command;
 use super::link::{Position, request};
 use super::replies::{Replies, Reply};
+
+/// Commands in one batch. The other cores wait while it runs.
+const BATCH_COMMANDS_MAX: usize = 512;
 
 /// A place in the stream to go on from.
 #[derive(Clone, Copy)]
@@ -36,6 +45,12 @@ pub struct Outbox {
     place: Place,
     /// A transaction has begun.
     is_open: bool,
+    /// Commands that can fail are wrapped in batches.
+    uses_batches: bool,
+    /// Commands in the open batch; 0: none is open.
+    batch_len: usize,
+    /// It holds a batch that the primary is not waiting for.
+    may_pause: bool,
     bytes: Vec<u8>,
     marks: Vec<Mark>,
 }
@@ -44,12 +59,25 @@ impl Outbox {
     /// An empty one, for what comes behind a position.
     pub fn new(position: &Position) -> Outbox {
         let place = Place { offset: position.offset, database: position.database, time_ms: 0 };
-        let mut outbox = Outbox { place, is_open: false, bytes: Vec::new(), marks: Vec::new() };
+        let (bytes, marks) = (Vec::new(), Vec::new());
+        let mut outbox =
+            Outbox { place, is_open: false, uses_batches: false, batch_len: 0, may_pause: false, bytes, marks };
         if place.database > 0 {
             outbox.bytes.extend_from_slice(&request(&["SELECT", &place.database.to_string()]));
             outbox.marks.push(Mark::Reply(None));
         }
         outbox
+    }
+
+    /// Adapts the outbox to a server with `core_count` cores.
+    #[must_use]
+    pub fn for_cores(self, core_count: usize) -> Outbox {
+        Outbox { uses_batches: core_count > 1, ..self }
+    }
+
+    /// True if it holds a batch, and no request for an acknowledgement after it.
+    pub fn may_pause(&self) -> bool {
+        self.may_pause
     }
 
     /// Bytes in it.
@@ -64,6 +92,9 @@ impl Outbox {
 
     /// Adds the next command of the stream.
     pub fn add(&mut self, command: &Command, now_ms: impl FnMut() -> u64) {
+        if self.uses_batches {
+            self.batch(command);
+        }
         self.place.offset += command.bytes.len() as u64;
         let number = || std::str::from_utf8(command.word(1)).ok().and_then(|text| text.parse().ok());
         if command.is("select") {
@@ -72,11 +103,12 @@ impl Outbox {
             self.place.time_ms = number().unwrap_or(self.place.time_ms);
         }
         self.is_open = command.is("multi") || self.is_open && !command.is("exec");
-        self.marks.push(Mark::Reply((!self.is_open).then_some(self.place)));
+        self.marks.push(Mark::Reply((!self.is_open && self.batch_len == 0).then_some(self.place)));
         if command.is("replconf") {
             // What it asks is answered once all before it has run.
             self.bytes.extend_from_slice(&request(&["PING"]));
             self.marks.push(Mark::Ask);
+            self.may_pause = false;
         } else if let Some(dated) = command.dated(now_ms) {
             self.bytes.extend_from_slice(&dated);
         } else {
@@ -84,8 +116,33 @@ impl Outbox {
         }
     }
 
+    /// Opens, extends or closes the batch for the command that is added next.
+    fn batch(&mut self, command: &Command) {
+        let stands_alone = self.is_open || ["multi", "exec", "replconf"].iter().any(|name| command.is(name));
+        if stands_alone || self.batch_len == BATCH_COMMANDS_MAX {
+            self.close_batch();
+        }
+        if stands_alone || self.batch_len == 0 && command.is_infallible() {
+            return;
+        }
+        if self.batch_len == 0 {
+            self.bytes.extend_from_slice(&request(&["REPLCONF", "batch", "1"]));
+            self.marks.push(Mark::Reply(None));
+            self.may_pause = true;
+        }
+        self.batch_len += 1;
+    }
+
+    fn close_batch(&mut self) {
+        if std::mem::take(&mut self.batch_len) > 0 {
+            self.bytes.extend_from_slice(&request(&["EXEC"]));
+            self.marks.push(Mark::Reply(Some(self.place)));
+        }
+    }
+
     /// Notes that all of it is handed over now, and returns it; `clear` comes next.
     pub fn hand_over(&mut self, progress: &mut Progress) -> &[u8] {
+        self.close_batch();
         progress.marks.extend(self.marks.drain(..));
         &self.bytes
     }
@@ -93,6 +150,7 @@ impl Outbox {
     /// It was handed over.
     pub fn clear(&mut self) {
         self.bytes.clear();
+        self.may_pause = false;
     }
 }
 
@@ -118,6 +176,11 @@ impl Progress {
         self.reached.offset
     }
 
+    /// The offset and the selected database, if the data matches them exactly: nothing is in flight or has failed.
+    pub fn settled(&self) -> Option<(u64, u64)> {
+        (self.marks.is_empty() && self.refused.is_none()).then_some((self.reached.offset, self.reached.database))
+    }
+
     /// All that the master acknowledged before this time of its clock has run; 0 if it has told none.
     pub fn time_ms(&self) -> u64 {
         self.reached.time_ms
@@ -134,6 +197,7 @@ impl Progress {
         let mut must_tell = false;
         replies.feed(bytes, |reply| match reply {
             Reply::Refused(error) => _ = self.refused.get_or_insert(error),
+            Reply::Done if self.refused.is_some() => {}
             Reply::Done => must_tell |= self.advance(),
             Reply::Parted => self.has_parted = true,
         });

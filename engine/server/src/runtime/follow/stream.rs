@@ -7,6 +7,7 @@
 //!
 //! Invariants
 //! - Whatever was handed over has either run and is counted, or the position is lost and a whole copy comes next.
+//! - `FollowFigures::applied` is cleared before a command is handed over, and set only when all have been answered.
 
 use std::convert::Infallible;
 use std::io::{self, Read, Write};
@@ -27,6 +28,11 @@ use crate::reactor::follow::Post;
 
 /// How often the master hears where this replica stands.
 const ACK_EVERY: Duration = Duration::from_secs(1);
+/// How soon the primary is told that more of its stream is on disk.
+const FSYNCED_EVERY: Duration = Duration::from_millis(50);
+/// The pause after a batch, unless more commands are waiting: other cores stand still for each batch, so few large ones
+/// leave them more time for readers than many small ones.
+const BATCH_PAUSE: Duration = Duration::from_micros(500);
 /// Commands that are handed over at once, in bytes.
 const FORWARD_BYTES: usize = 64 * 1024;
 
@@ -41,11 +47,12 @@ impl Follower {
         let _ = self.posts[0].send(Post::Master(theirs, revision));
         let progress = Mutex::new(Progress::new(&self.position));
         let (answers, master) = (ours.try_clone()?, link.socket()?);
-        let counter = Counter { master, progress: &progress, following: &self.following, revision };
-        let outbox = Outbox::new(&self.position);
+        let shared = Shared { progress: &progress, following: &self.following, revision, id: &self.position.id };
+        let counter = Counter { master, shared };
+        let outbox = Outbox::new(&self.position).for_cores(self.posts.len());
         let result = thread::scope(|scope| {
             scope.spawn(move || counter.run(answers));
-            let Err(error) = forward(link, outbox, &ours, &progress);
+            let Err(error) = forward(link, outbox, &ours, shared);
             // What was handed over still runs; then the cores close their end.
             let _ = ours.shutdown(Shutdown::Write);
             error
@@ -53,72 +60,113 @@ impl Follower {
         let progress = progress.into_inner().expect("nobody panics with it");
         let refused = progress.refused().map(str::to_owned);
         progress.end(&mut self.position);
-        match refused {
-            Some(refused) => Err(End::Fault(format!("a command of the master is refused here: {refused}"))),
-            None => Err(result.into()),
-        }
+        let Some(refused) = refused else { return Err(result.into()) };
+        let fault = format!("a command of the master is refused here: {refused}; nothing after it is applied");
+        self.following.note(revision, |figures| figures.apply_error = Some(refused));
+        Err(End::Fault(fault))
+    }
+}
+
+/// What the forwarder and the counter share.
+#[derive(Clone, Copy)]
+struct Shared<'a> {
+    progress: &'a Mutex<Progress>,
+    following: &'a Following,
+    revision: u64,
+    /// The replication ID.
+    id: &'a str,
+}
+
+impl Shared<'_> {
+    /// Publishes how far the stream is applied. The caller holds the lock, so that no older state overwrites a newer.
+    fn publish(&self, progress: &MutexGuard<'_, Progress>) {
+        let applied = progress.settled().map(|(offset, database)| ((self.id.to_owned(), offset), database));
+        self.following.note(self.revision, |figures| {
+            (figures.offset, figures.applied) = (progress.offset(), applied);
+            if progress.time_ms() > 0 {
+                figures.whole_until_ms = progress.time_ms();
+            }
+        });
+    }
+
+    fn hand_over(&self, outbox: &mut Outbox, mut cores: &UnixStream) -> io::Result<()> {
+        let mut progress = lock(self.progress);
+        let bytes = outbox.hand_over(&mut progress);
+        self.publish(&progress);
+        drop(progress);
+        cores.write_all(bytes)?;
+        outbox.clear();
+        Ok(())
     }
 }
 
 /// Hands over what the master sends, until something ends it.
-fn forward(
-    link: &mut Link,
-    mut outbox: Outbox,
-    mut cores: &UnixStream,
-    progress: &Mutex<Progress>,
-) -> io::Result<Infallible> {
+fn forward(link: &mut Link, mut outbox: Outbox, cores: &UnixStream, shared: Shared<'_>) -> io::Result<Infallible> {
     let (mut command, mut clock) = (Command::default(), HostClock::new());
     loop {
         if !outbox.is_empty() && (link.is_drained() || outbox.len() >= FORWARD_BYTES) {
-            cores.write_all(outbox.hand_over(&mut lock(progress)))?;
-            outbox.clear();
+            let may_pause = outbox.may_pause() && outbox.len() < FORWARD_BYTES / 2;
+            shared.hand_over(&mut outbox, cores)?;
+            if may_pause {
+                thread::sleep(BATCH_PAUSE);
+            }
         }
-        command.read(link)?;
+        if let Err(error) = command.read(link) {
+            // The complete commands before the cut count: this replica may be promoted next.
+            shared.hand_over(&mut outbox, cores)?;
+            return Err(error);
+        }
         outbox.add(&command, || clock.now().unix_ms);
     }
 }
 
 struct Counter<'a> {
     master: TcpStream,
-    progress: &'a Mutex<Progress>,
-    following: &'a Following,
-    revision: u64,
+    shared: Shared<'a>,
 }
 
 impl Counter<'_> {
     /// Counts the cores' replies, until they close or refuse something, and tells the master where this replica stands.
     fn run(self, mut answers: UnixStream) {
-        let _ = answers.set_read_timeout(Some(ACK_EVERY));
+        let _ = answers.set_read_timeout(Some(FSYNCED_EVERY));
         let (mut buffer, mut clock) = (vec![0; FORWARD_BYTES], HostClock::new());
-        let (mut told_us, mut noted_ms) = (clock.now().mono_us, 0);
+        let (mut told_us, mut fsynced) = (clock.now().mono_us, 0);
         // A master may wait for it before it sends more.
-        self.tell(clock.now().unix_ms);
-        while lock(self.progress).refused().is_none() {
+        self.tell(fsynced);
+        loop {
             let count = match answers.read(&mut buffer) {
                 Ok(0) => break,
                 Ok(count) => count,
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => 0,
                 Err(_) => break,
             };
-            let must_tell = lock(self.progress).feed(&buffer[..count]);
-            let time_ms = lock(self.progress).time_ms();
-            if std::mem::replace(&mut noted_ms, time_ms) != time_ms && lock(self.progress).refused().is_none() {
-                self.following.note(self.revision, |figures| figures.whole_until_ms = time_ms);
+            let mut progress = lock(self.shared.progress);
+            let is_asked = progress.feed(&buffer[..count]);
+            self.shared.publish(&progress);
+            if progress.refused().is_some() {
+                break;
             }
-            let now = clock.now();
-            if must_tell || now.mono_us - told_us >= ACK_EVERY.as_micros() as u64 {
-                told_us = now.mono_us;
-                self.tell(now.unix_ms);
+            drop(progress);
+            let silent = Duration::from_micros(clock.now().mono_us - told_us);
+            let told_fsynced = fsynced;
+            if is_asked || silent >= FSYNCED_EVERY {
+                fsynced = self.shared.following.figures().fsynced_offset;
+            }
+            if is_asked || silent >= ACK_EVERY || fsynced != told_fsynced {
+                told_us = clock.now().mono_us;
+                self.tell(fsynced);
             }
         }
-        // The forwarder may be waiting for it.
+        // The forwarder may be waiting for either.
         let _ = self.master.shutdown(Shutdown::Both);
+        let _ = answers.shutdown(Shutdown::Write);
     }
 
-    fn tell(&self, now_ms: u64) {
-        let offset = lock(self.progress).offset();
-        self.following.note(self.revision, |figures| (figures.offset, figures.heard_ms) = (offset, now_ms));
+    /// Acknowledges the applied offset, and the one that is synced to the append-only file unless that is 0.
+    fn tell(&self, fsynced: u64) {
+        let (offset, on_disk) = (lock(self.shared.progress).offset().to_string(), fsynced.to_string());
+        let words = ["REPLCONF", "ACK", &offset, "FACK", &on_disk];
         // If the link is cut, the forwarder ends, and then the cores close.
-        let _ = (&self.master).write_all(&request(&["REPLCONF", "ACK", &offset.to_string()]));
+        let _ = (&self.master).write_all(&request(&words[..if fsynced > 0 { 5 } else { 3 }]));
     }
 }
