@@ -26,7 +26,7 @@ mod map;
 pub mod node;
 pub mod nodes;
 pub mod outcome;
-mod ports;
+pub mod ports;
 pub mod pulse;
 mod resize;
 mod run;
@@ -34,7 +34,7 @@ pub mod shards;
 mod sockets;
 mod stubborn;
 mod traffic;
-mod wires;
+pub mod wires;
 
 use std::collections::HashMap;
 use std::io::{self, IsTerminal};
@@ -308,7 +308,7 @@ impl Options {
                 let ports: Vec<[u16; 2]> =
                     run.nodes.all.iter().map(|node| [node.address.port(), node.cluster_port]).collect();
                 let wires = Wires::open(&ports)?;
-                scope.spawn(move || wires.run(switch, traffic));
+                scope.spawn(move || wires.run(switch, traffic.clock, || traffic.is_over()));
             }
             self.found(run)?;
             bulk::preload(run, self.preload.into())?;

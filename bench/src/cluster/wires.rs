@@ -19,8 +19,7 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 
 use super::sockets::{Finder, SocketNumber, sockets_of};
-use super::traffic::Traffic;
-use crate::clock::Nanos;
+use crate::clock::{Clock, Nanos};
 
 const PIECE_BYTES: usize = 64 * 1024;
 /// A wire stops reading from an end once it holds so much of it.
@@ -47,6 +46,10 @@ pub enum Damage {
     CutIncoming,
     /// All bytes arrive so much later, in each direction.
     Delay(Nanos),
+    /// Each connection that others open carries this many bytes from the node in total, then holds the rest.
+    StallAfter(usize),
+    /// Connections that others open are closed, and bytes in flight are lost.
+    Reset,
 }
 
 /// A node's number, its process, and what happens to its connections.
@@ -80,6 +83,9 @@ struct Wire {
     held: [Held; ENDS],
     is_cut: bool,
     delay: Nanos,
+    /// Bytes delivered from the node that it leads to, and the bound on them.
+    replied_bytes: usize,
+    replied_bytes_max: usize,
 }
 
 /// Bytes on their way in one direction.
@@ -115,14 +121,14 @@ impl Wires {
         Ok(Wires { poll, finder: Finder::open(), doors, wires: HashMap::new(), next: 0, buffer: vec![0; PIECE_BYTES] })
     }
 
-    /// Carries bytes until the traffic ends.
-    pub fn run(mut self, switch: &Switch, traffic: &Traffic) {
+    /// Carries bytes until `is_over` returns true.
+    pub fn run(mut self, switch: &Switch, clock: Clock, is_over: impl Fn() -> bool) {
         let (mut events, mut last) = (Events::with_capacity(256), None);
-        while !traffic.is_over() {
+        while !is_over() {
             let is_delaying = matches!(last, Some((_, _, Damage::Delay(_))));
             // Interrupted, at worst.
             let _ = self.poll.poll(&mut events, Some(if is_delaying { LOOK_EVERY_DELAYING } else { LOOK_EVERY }));
-            let (setting, now) = (*switch.lock(), traffic.clock.now());
+            let (setting, now) = (*switch.lock(), clock.now());
             let mut has_changed = setting != last;
             for event in &events {
                 match event.token().0.checked_sub(self.doors.len()) {
@@ -164,6 +170,8 @@ impl Wires {
                 opener: None,
                 delay: 0,
                 is_cut: true,
+                replied_bytes: 0,
+                replied_bytes_max: usize::MAX,
             };
             self.wires.insert(self.next, wire);
             self.next += 1;
@@ -176,8 +184,8 @@ impl Wires {
     fn apply(&mut self, setting: Setting, now: Nanos) {
         let sockets = setting.map(|(_, pid, _)| sockets_of(pid)).unwrap_or_default();
         self.wires.retain(|_, wire| {
-            let before = (wire.is_cut, wire.delay);
-            (wire.is_cut, wire.delay) = (false, 0);
+            let before = (wire.is_cut, wire.delay, wire.replied_bytes_max);
+            (wire.is_cut, wire.delay, wire.replied_bytes_max) = (false, 0, usize::MAX);
             if let Some((node, pid, damage)) = setting {
                 if wire.from.is_some_and(|socket| sockets.contains(&socket)) {
                     wire.opener = Some(pid);
@@ -188,9 +196,12 @@ impl Wires {
                     Damage::CutOutgoing => wire.is_cut = is_outgoing,
                     Damage::CutIncoming => wire.is_cut = is_incoming,
                     Damage::Delay(delay) => wire.delay = if is_outgoing || is_incoming { delay } else { 0 },
+                    Damage::StallAfter(bytes) if is_incoming => wire.replied_bytes_max = bytes,
+                    Damage::Reset if is_incoming => return false,
+                    Damage::StallAfter(_) | Damage::Reset => {}
                 }
             }
-            before == (wire.is_cut, wire.delay) || wire.carry(&mut self.buffer, now)
+            before == (wire.is_cut, wire.delay, wire.replied_bytes_max) || wire.carry(&mut self.buffer, now)
         });
     }
 
@@ -225,10 +236,14 @@ impl Wire {
         let (held, to) = (&mut self.held[from], &mut self.streams[1 - from]);
         while held.is_due(self.delay, now) {
             let piece = &mut held.pieces[0].1;
+            let room = if from == 0 { usize::MAX } else { self.replied_bytes_max.saturating_sub(self.replied_bytes) };
             if piece.is_empty() {
                 to.shutdown(Shutdown::Write)?;
+            } else if room == 0 {
+                break;
             } else {
-                let bytes = to.write(piece)?;
+                let bytes = to.write(&piece[..piece.len().min(room)])?;
+                self.replied_bytes += if from == 0 { 0 } else { bytes };
                 piece.drain(..bytes);
                 held.bytes -= bytes;
             }
@@ -269,8 +284,8 @@ mod tests {
     use rand::rngs::StdRng;
 
     use super::*;
-    use crate::clock::Clock;
     use crate::cluster::ports;
+    use crate::cluster::traffic::Traffic;
 
     #[test]
     fn a_cut_or_a_delay_loses_nothing_that_was_under_way() {
@@ -279,7 +294,7 @@ mod tests {
         let (switch, traffic) = (Switch::default(), Traffic::new(Clock::start(), Vec::new(), 1));
         let sent: Vec<u8> = (0..300_000_u32).map(|at| at as u8).collect();
         thread::scope(|scope| {
-            scope.spawn(|| wires.run(&switch, &traffic));
+            scope.spawn(|| wires.run(&switch, traffic.clock, || traffic.is_over()));
             let node = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, ports[0])).unwrap();
             let mut client = std::net::TcpStream::connect((address_of(0), ports[0])).unwrap();
             let (mut server, _) = node.accept().unwrap();
@@ -298,6 +313,27 @@ mod tests {
             traffic.end();
             assert!(received == *sent, "{} bytes", received.len());
         });
+    }
+
+    #[test]
+    fn a_reset_loses_the_bytes_that_a_stall_has_held() {
+        let ports = ports::free(2, &mut StdRng::seed_from_u64(8)).unwrap();
+        let wires = Wires::open(&[[ports[0], ports[1]]]).unwrap();
+        let (switch, traffic) = (Switch::default(), Traffic::new(Clock::start(), Vec::new(), 1));
+        switch.set(Some((0, u32::MAX, Damage::StallAfter(4))));
+        let (mut head, mut rest) = ([0; 4], Vec::new());
+        thread::scope(|scope| {
+            scope.spawn(|| wires.run(&switch, traffic.clock, || traffic.is_over()));
+            let node = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, ports[0])).unwrap();
+            let mut client = std::net::TcpStream::connect((address_of(0), ports[0])).unwrap();
+            let (mut server, _) = node.accept().unwrap();
+            server.write_all(b"head and rest").unwrap();
+            client.read_exact(&mut head).unwrap();
+            switch.set(Some((0, u32::MAX, Damage::Reset)));
+            client.read_to_end(&mut rest).unwrap();
+            traffic.end();
+        });
+        assert_eq!((&head, rest.len()), (b"head", 0));
     }
 
     #[test]
