@@ -3,7 +3,8 @@
 //! `floor` is the least a server can cost, `load` puts requests on a server and counts what came back, `sweep` does so
 //! at growing rates, `compare` runs both against every server at hand, `replay` takes recorded requests, `report` makes
 //! a page of what they wrote, `soak` looks for what goes wrong in an hour, `kill` for what survives that should not,
-//! `cluster` for what a failover costs, `origin` for what reaches a database behind the cache.
+//! `ops` for data that an operator's actions lose, `cluster` for what a failover costs, `origin` for what reaches a
+//! database behind the cache.
 
 //! A library, so that the server's tests can soak the server that they built; `main.rs` is the program.
 
@@ -22,6 +23,7 @@ mod input;
 mod kill;
 mod load;
 mod numerals;
+mod ops;
 mod origin;
 mod print;
 mod progress;
@@ -60,6 +62,8 @@ enum Command {
     Soak(Box<soak::Options>),
     /// Kill a server with an SSD tier again and again, and look for values that should be gone
     Kill(kill::Options),
+    /// Restart, save, replicate and fail over under seeded settings, and check that no promised data is lost
+    Ops(Box<ops::Options>),
     /// Make a cluster on this machine, kill its masters, and see what that costs
     Cluster(Box<cluster::Options>),
     /// Start PostgreSQL and servers that read through to it, and count the queries that reach it
@@ -79,6 +83,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::Compare(options) => compare::run(options, &*stop_on_signal()?),
         Command::Soak(options) => soak::run(options, &*stop_on_signal()?),
         Command::Kill(options) => kill::run(options, &*stop_on_signal()?),
+        Command::Ops(options) => ops::run(options, &*stop_on_signal()?),
         Command::Cluster(options) => cluster::run(options, &*stop_on_signal()?),
         Command::Origin(options) => origin::run(options, &*stop_on_signal()?),
         Command::Replay(options) => replay::run(options, &*stop_on_signal()?),

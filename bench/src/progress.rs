@@ -29,6 +29,11 @@ impl Progress {
         self.bar.set_position((part.clamp(0.0, 1.0) * STEPS as f64) as u64);
     }
 
+    /// Hides the bar while `print` writes to the terminal.
+    pub fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.bar.suspend(print)
+    }
+
     /// Takes the bar away.
     pub fn finish(self) {
         self.bar.finish_and_clear();

@@ -1,0 +1,60 @@
+//! What the primary's files are known to hold, and so what its next start must find.
+//!
+//! Invariant: a floor rises only when the server has confirmed something, never because time has passed.
+
+use super::history::{Promise, Version};
+use super::settings::{Fsync, NodeSettings, Save};
+
+/// The floors of the primary's files. The default promises nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Durability {
+    pub snapshot: Version,
+    /// `None` while the AOF is off, or is not known to have its first base.
+    pub aof: Option<Version>,
+}
+
+impl Durability {
+    /// Records a stop after `acknowledged`, and returns what the next start must find; `None` if it must be empty.
+    pub fn stop(&mut self, settings: &NodeSettings, is_clean: bool, acknowledged: Version) -> Option<Promise> {
+        let saves = settings.save != Save::Off;
+        if is_clean && saves {
+            self.snapshot = acknowledged;
+        }
+        if settings.has_aof && (is_clean || (settings.fsync == Fsync::Always && self.aof.is_some())) {
+            self.aof = Some(acknowledged);
+        }
+        if settings.has_ssd {
+            let floor = if saves { self.snapshot } else { acknowledged };
+            Some(Promise { floor, may_miss: !(is_clean && saves), is_atomic: false })
+        } else if settings.has_aof {
+            Some(Promise::since(self.aof.unwrap_or(0)))
+        } else {
+            saves.then_some(Promise { floor: self.snapshot, may_miss: false, is_atomic: true })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ops::settings::Product;
+
+    #[test]
+    fn a_stop_promises_what_the_settings_cover() {
+        let cases = [
+            (Save::Off, None, Some(5), true, None),
+            (Save::Hourly, None, None, true, Some(9)),
+            (Save::Hourly, None, None, false, Some(3)),
+            (Save::Off, Some(Fsync::No), None, true, Some(9)),
+            (Save::Hourly, Some(Fsync::EverySecond), Some(5), false, Some(5)),
+            (Save::Off, Some(Fsync::Always), Some(5), false, Some(9)),
+            (Save::Off, Some(Fsync::Always), None, false, Some(0)),
+        ];
+        for (save, fsync, aof, is_clean, floor) in cases {
+            let base = NodeSettings::stock(Product::Pinion, true);
+            let settings = NodeSettings { save, has_aof: fsync.is_some(), fsync: fsync.unwrap_or(Fsync::No), ..base };
+            let promise = Durability { snapshot: 3, aof }.stop(&settings, is_clean, 9);
+            assert_eq!(promise.map(|promise| promise.floor), floor, "{settings}, clean: {is_clean}");
+        }
+    }
+}

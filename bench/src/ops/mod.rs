@@ -1,0 +1,210 @@
+//! `ops`: the operations test. A seed picks settings and an operator's actions; a model says what must survive them.
+//!
+//! ```text
+//!   settings --> nodes (Pinion, Redis, Valkey) <-- proxy between replicas and their primary
+//!                  ^              |
+//!   actions -------+             read --> dataset --> history: does it keep what `durability` promises?
+//!   writes --------'--------------------------------------^
+//! ```
+//!
+//! A new setting is a field in `settings.rs` and a flag in `node.rs`. A new action is a function and a row in
+//! `actions/mod.rs`. A new kind of write is a function in `writes.rs`, and a part in `dataset.rs` if it stores
+//! something new.
+//!
+//! Invariants
+//! - A seed fixes the settings and the actions. The number of writes between them depends on timing.
+//! - No check asserts a duration, other than that a server makes progress within `--timeout`.
+//!
+//! Absent on purpose: power loss, which needs a machine to switch off, and clusters, which `cluster` tests.
+
+mod actions;
+mod check;
+mod client;
+mod dataset;
+mod durability;
+mod history;
+mod host;
+mod node;
+mod read;
+mod run;
+mod scenario;
+mod settings;
+mod summary;
+mod writes;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{env, fs, io, thread};
+
+use clap::{Args, value_parser};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use self::host::{Host, SPARE};
+use self::run::Run;
+use self::settings::Product;
+use self::summary::Summary;
+use crate::clock::Clock;
+use crate::cluster::ports;
+use crate::cluster::wires::{Switch, Wires};
+use crate::compare::peer::is_program;
+use crate::print;
+
+/// Which servers to test, and with which seeds.
+#[derive(Args)]
+pub struct Options {
+    /// Server binary to start on free ports of the loopback device
+    #[arg(long, value_name = "PATH")]
+    server: PathBuf,
+    /// Number of seeds to run
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=u64::from(u32::MAX)))]
+    seeds: u64,
+    /// The first of these seeds
+    #[arg(long, default_value_t = 1)]
+    first_seed: u64,
+    /// Run only this seed, and print its actions as they happen
+    #[arg(long, conflicts_with_all = ["seeds", "first_seed"])]
+    seed: Option<u64>,
+    /// Seeds to run at the same time; a seed mostly waits
+    #[arg(long, default_value_t = 4, value_parser = value_parser!(u64).range(1..=64))]
+    jobs: u64,
+    /// redis-server 7.0, to use as primary, replica and source of dumps
+    #[arg(long, value_name = "PATH")]
+    redis: Option<PathBuf>,
+    /// redis-server 8.2 or later, to use as primary, replica and source of dumps
+    #[arg(long, value_name = "PATH")]
+    redis_newest: Option<PathBuf>,
+    /// valkey-server 9 or later, to use as primary, replica and source of dumps
+    #[arg(long, value_name = "PATH")]
+    valkey: Option<PathBuf>,
+    /// Directory for the servers' files and logs, which are kept if a seed fails; it must support direct I/O
+    /// [default: the temporary directory]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Seconds after which a server that makes no progress fails its seed
+    #[arg(long, value_name = "SECONDS", default_value_t = 90, value_parser = value_parser!(u64).range(2..=86_400))]
+    timeout: u64,
+    /// More flags for every Pinion server
+    #[arg(last = true, value_name = "FLAGS")]
+    flags: Vec<String>,
+}
+
+/// Each product, and the flag that names its program.
+const PROGRAM_FLAGS: [(Product, &str); 4] = [
+    (Product::Pinion, "--server"),
+    (Product::Redis7, "--redis"),
+    (Product::RedisNewest, "--redis-newest"),
+    (Product::Valkey, "--valkey"),
+];
+
+impl Options {
+    fn program(&self, product: Product) -> Option<&Path> {
+        match product {
+            Product::Pinion => Some(&self.server),
+            Product::Redis7 => self.redis.as_deref(),
+            Product::RedisNewest => self.redis_newest.as_deref(),
+            Product::Valkey => self.valkey.as_deref(),
+        }
+    }
+
+    fn stock_products(&self) -> Vec<Product> {
+        PROGRAM_FLAGS[1..].iter().map(|(product, _)| *product).filter(|p| self.program(*p).is_some()).collect()
+    }
+
+    /// The command that runs one seed again.
+    fn command_for(&self, seed: u64) -> String {
+        let mut words = vec![format!("pinion-bench ops --seed {seed}")];
+        let programs = PROGRAM_FLAGS.iter().filter_map(|(product, flag)| Some((flag, self.program(*product)?)));
+        words.extend(programs.map(|(flag, path)| format!("{flag} {}", path.display())));
+        words.extend((!self.flags.is_empty()).then(|| format!("-- {}", self.flags.join(" "))));
+        words.join(" ")
+    }
+
+    fn seed_count(&self) -> u64 {
+        if self.seed.is_some() { 1 } else { self.seeds }
+    }
+}
+
+/// Runs the seeds; an error if any of them violates a check.
+pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
+    for (product, flag) in PROGRAM_FLAGS {
+        match options.program(product) {
+            Some(path) if is_program(path) => {}
+            Some(path) => {
+                let path = path.display();
+                return Err(io::Error::other(format!("{flag} {path} is not a program: give the path of the binary")));
+            }
+            None => print::aside(format_args!("no {flag} given: seeds run without that server")),
+        }
+    }
+    let cpus: Vec<usize> = core_affinity::get_core_ids().unwrap_or_default().iter().map(|core| core.id).collect();
+    if cpus.is_empty() {
+        return Err(io::Error::other("cannot read which CPUs this process may use"));
+    }
+    let jobs = options.jobs.min(options.seed_count()) as usize;
+    // Runs at the same time must not draw the same ports.
+    let entropy = u64::from(std::process::id()) << 32 ^ options.seed.unwrap_or(options.first_seed);
+    let ports = ports::free(jobs * (SPARE + 1) * 2, &mut StdRng::seed_from_u64(entropy))?;
+    let ports: Vec<[u16; 2]> = ports.chunks(2).map(|pair| [pair[0], pair[1]]).collect();
+    let (next, summary) = (AtomicU64::new(0), Summary::new(options.seed_count()));
+    thread::scope(|scope| {
+        let (cpus, next, summary) = (&cpus, &next, &summary);
+        let job = move |ports| {
+            scope.spawn(move || work(&Host { options, ports, cpus, switch: &Switch::default(), stop }, next, summary))
+        };
+        let jobs: Vec<_> = ports.chunks(SPARE + 1).map(job).collect();
+        jobs.into_iter().try_for_each(|job| job.join().expect("a job does not panic"))
+    })?;
+    summary.finish()
+}
+
+/// Runs seeds until none is left, with a proxy thread beside them.
+fn work(host: &Host, next: &AtomicU64, summary: &Summary) -> io::Result<()> {
+    /// Ends the proxy thread, also when a seed panics.
+    struct Done<'a>(&'a AtomicBool);
+    impl Drop for Done<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let (options, wires, is_done) = (host.options, Wires::open(host.ports)?, AtomicBool::new(false));
+    thread::scope(|scope| {
+        scope.spawn(|| wires.run(host.switch, Clock::start(), || is_done.load(Ordering::Relaxed)));
+        let _done = Done(&is_done);
+        loop {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            if index >= options.seed_count() || host.stop.load(Ordering::Relaxed) {
+                return Ok(());
+            }
+            run_seed(host, options.seed.unwrap_or(options.first_seed.wrapping_add(index)), summary)?;
+        }
+    })
+}
+
+fn run_seed(host: &Host, seed: u64, summary: &Summary) -> io::Result<()> {
+    let parent = std::path::absolute(host.options.dir.clone().unwrap_or_else(env::temp_dir))?;
+    let directory = tempfile::Builder::new().prefix(&format!("pinion-ops-{seed}-")).tempdir_in(&parent);
+    let directory = directory.map_err(|error| {
+        let parent = parent.display();
+        io::Error::other(format!("cannot create a directory in {parent} ({error}): give a writable one with --dir"))
+    })?;
+    host.repair();
+    let mut run = Run::new(host, directory.path(), seed);
+    if host.options.seed.is_some() {
+        print::aside(format_args!("seed {seed}: {}", run.settings));
+    }
+    let outcome = scenario::play(&mut run);
+    run.nodes.clear();
+    // SIGINT reaches the servers too, so what an interrupted seed has seen means nothing.
+    if host.stop.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+    run.violations.extend(outcome.err());
+    if run.violations.is_empty() {
+        return summary.add(seed, &run, None);
+    }
+    let kept = directory.keep();
+    // The SSD tier's files are large whatever they hold.
+    fs::remove_dir_all(kept.join("ssd")).ok();
+    summary.add(seed, &run, Some(&kept))
+}

@@ -1,0 +1,168 @@
+//! Reads everything that a server holds, with commands that Pinion, Redis and Valkey share.
+//!
+//! Collections are read in pages, so that the test's own reads do not raise the server's peak memory.
+
+use std::collections::BTreeSet;
+
+use super::check::Outcome;
+use super::client::Reply;
+use super::dataset::{DATABASES, Dataset, Key, Part, Scope, Value, element};
+use super::history::History;
+use super::node::Node;
+use super::writes::{GROUP, MEMCACHED_PREFIX};
+
+const PAGE: usize = 256;
+
+/// Reads all keys and function libraries.
+pub fn dataset(node: &mut Node, history: &History, scope: Scope) -> Outcome<Dataset> {
+    let mut dataset = Dataset::new();
+    for database in DATABASES {
+        node.call(&["SELECT", &database.to_string()])?;
+        let mut names = BTreeSet::new();
+        scan(node, &["SCAN"], |_, page| {
+            names.extend(page.iter().map(|name| name.text().to_owned()));
+            Ok(())
+        })?;
+        if node.settings.has_ssd {
+            // SCAN does not see keys that only the SSD has.
+            names.extend(history.keys().filter(|key| key.database == database).map(|key| key.name.clone()));
+        }
+        for page in Vec::from_iter(names).chunks(PAGE) {
+            let values = read_keys(node, page, scope)?;
+            dataset.extend(values.into_iter().map(|(name, value)| (Key { database, name }, value)));
+        }
+    }
+    for library in node.call(&["FUNCTION", "LIST", "WITHCODE"])?.items() {
+        let (name, code) = (library.field("library_name").text(), library.field("library_code").text());
+        dataset.entry(Key::functions()).or_default().set(element(name), code);
+    }
+    Ok(dataset)
+}
+
+fn read_keys(node: &mut Node, names: &[String], scope: Scope) -> Outcome<Vec<(String, Value)>> {
+    let commands = names.iter().flat_map(|name| ["TYPE", "PEXPIRETIME", "GET"].map(|command| vec![command, name]));
+    let replies = node.pipeline(&commands.collect::<Vec<_>>())?;
+    let mut values = Vec::new();
+    for (name, replies) in names.iter().zip(replies.chunks(3)) {
+        let (kind, ttl, mut value) = (replies[0].text(), replies[1].text(), Value::default());
+        match kind {
+            "none" => continue,
+            "string" => read_string(node, name, &replies[2], scope, &mut value)?,
+            "list" => read_list(node, name, &mut value)?,
+            "stream" => read_stream(node, name, &mut value)?,
+            "set" | "zset" | "hash" => read_members(node, name, kind, scope, &mut value)?,
+            _ => return Err(node.refusal("TYPE", &format!("{:?}", replies[0]))),
+        }
+        value.set(Part::Type, kind);
+        if ttl != "-1" {
+            value.set(Part::Ttl, ttl);
+        }
+        values.push((name.clone(), value));
+    }
+    Ok(values)
+}
+
+fn read_string(node: &mut Node, name: &str, content: &Reply, scope: Scope, value: &mut Value) -> Outcome {
+    if let Some(error) = content.error() {
+        return Err(node.refusal("GET", error));
+    }
+    value.set(Part::Content, content.text());
+    if scope.flags && name.starts_with(MEMCACHED_PREFIX) {
+        let line = node.client().and_then(|client| client.memcached(&format!("get {name}\r\n")));
+        let line = line.map_err(|error| node.explain("get", &error))?;
+        value.set(Part::Flags, line.split(' ').nth(2).unwrap_or(&line));
+    }
+    Ok(())
+}
+
+fn read_list(node: &mut Node, name: &str, value: &mut Value) -> Outcome {
+    let (mut first, mut previous) = (0, Part::Type);
+    loop {
+        let page = node.call(&["LRANGE", name, &first.to_string(), &(first + PAGE - 1).to_string()])?;
+        for part in page.items().iter().map(|item| element(item.text())) {
+            if part <= previous {
+                value.set(Part::Disorder, "yes");
+            }
+            value.set(part.clone(), "");
+            previous = part;
+        }
+        if page.items().len() < PAGE {
+            return Ok(());
+        }
+        first += PAGE;
+    }
+}
+
+fn read_members(node: &mut Node, name: &str, kind: &str, scope: Scope, value: &mut Value) -> Outcome {
+    let (command, width) = match kind {
+        "set" => ("SSCAN", 1),
+        "zset" => ("ZSCAN", 2),
+        _ => ("HSCAN", 2),
+    };
+    scan(node, &[command, name], |node, page| {
+        for member in page.chunks(width) {
+            value.set(element(member[0].text()), member.get(1).map_or("", Reply::text));
+        }
+        if kind == "hash" && scope.field_ttls && !page.is_empty() {
+            let fields: Vec<&str> = page.iter().step_by(2).map(Reply::text).collect();
+            let ttls =
+                node.call(&[&["HPEXPIRETIME", name, "FIELDS", &fields.len().to_string()], &fields[..]].concat())?;
+            for (field, ttl) in fields.iter().zip(ttls.items()).filter(|(_, ttl)| ttl.text() != "-1") {
+                value.set(Part::FieldTtl((*field).to_owned()), ttl.text());
+            }
+        }
+        Ok(())
+    })
+}
+
+fn read_stream(node: &mut Node, name: &str, value: &mut Value) -> Outcome {
+    let count = PAGE.to_string();
+    read_by_id(
+        node,
+        |start| ["XRANGE", name, start, "+", "COUNT", &count].map(str::to_owned),
+        |id, entry| {
+            value.set(element(id), entry.item(1).item(1).text());
+        },
+    )?;
+    for group in node.call(&["XINFO", "GROUPS", name])?.items() {
+        value.set(Part::Group, &padded(group.field("last-delivered-id").text()));
+        read_by_id(
+            node,
+            |start| ["XPENDING", name, GROUP, start, "+", &count].map(str::to_owned),
+            |id, entry| {
+                value.set(Part::Pending(id.to_owned()), entry.item(1).text());
+            },
+        )?;
+    }
+    Ok(())
+}
+
+/// Visits entries that start with a stream ID. `command` asks for a page from an ID on.
+fn read_by_id(node: &mut Node, command: impl Fn(&str) -> [String; 6], mut visit: impl FnMut(&str, &Reply)) -> Outcome {
+    let mut start = "-".to_owned();
+    loop {
+        let page = node.call(&command(&start).each_ref().map(String::as_str))?;
+        page.items().iter().for_each(|entry| visit(&padded(entry.item(0).text()), entry));
+        if page.items().len() < PAGE {
+            return Ok(());
+        }
+        start = format!("({}", page.item(PAGE - 1).item(0).text());
+    }
+}
+
+/// A stream ID as the model names it: the serial number that `writes` has put into its first part.
+fn padded(id: &str) -> String {
+    format!("{:0>9}", id.strip_suffix("-0").unwrap_or(id))
+}
+
+fn scan(node: &mut Node, command: &[&str], mut visit: impl FnMut(&mut Node, &[Reply]) -> Outcome) -> Outcome {
+    let mut cursor = "0".to_owned();
+    loop {
+        let reply = node.call(&[command, &[&cursor, "COUNT", &PAGE.to_string()]].concat())?;
+        visit(node, reply.item(1).items())?;
+        cursor = reply.item(0).text().to_owned();
+        if cursor == "0" {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! The state of one seed, and the steps that actions are made of: write, wait for replicas, verify a server.
+//!
+//! Invariant: between actions every server runs, no link is damaged, and the primary holds the model's newest version.
+//! Replicas may lag, and saves, rewrites and full syncs may be in progress.
+
+use std::fmt::Display;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::check::{Check, Outcome, Violation};
+use super::dataset::{Dataset, Scope};
+use super::durability::Durability;
+use super::history::{History, Promise, Version};
+use super::host::Host;
+use super::node::Node;
+use super::read;
+use super::settings::{MIB, Product, Settings, pick};
+use super::writes::{Request, Write, Writer};
+use crate::clock::Clock;
+use crate::print;
+
+/// Peak resident memory may exceed `maxmemory` by this much.
+const MEMORY_TOLERANCE_PERCENT: usize = 25;
+/// A wait writes at most so often, which keeps the writes of one action far below the replication backlog.
+const WAIT_WRITES_MAX: usize = 100;
+/// A primary's offset may trail its replies briefly, so a replica at that offset is compared for this long.
+const COMPARISON_MAX: Duration = Duration::from_secs(5);
+
+/// The answer to a write.
+pub enum Answer {
+    Acknowledged,
+    Refused(String),
+    /// The connection failed; the write may have been applied.
+    Lost(io::Error),
+}
+
+/// One seed in progress.
+pub struct Run<'a> {
+    pub host: &'a Host<'a>,
+    pub settings: Settings,
+    pub root: PathBuf,
+    /// Draws actions and their parameters. Nothing that depends on timing draws from it.
+    pub rng: StdRng,
+    pub writer: Writer,
+    pub nodes: Vec<Node<'a>>,
+    /// The number of the current primary.
+    pub primary: usize,
+    pub history: History,
+    /// The newest version that a client was told of.
+    pub acknowledged: Version,
+    pub durability: Durability,
+    /// The optional parts of values that every primary so far has kept.
+    pub scope: Scope,
+    pub has_failed_over: bool,
+    /// The actions so far.
+    pub log: Vec<String>,
+    /// Violations after which the model is still valid, so the seed continues.
+    pub violations: Vec<Violation>,
+    clock: Clock,
+}
+
+impl<'a> Run<'a> {
+    /// Draws the settings of a seed; starts nothing.
+    pub fn new(host: &'a Host, root: &Path, seed: u64) -> Run<'a> {
+        let mut rng = StdRng::seed_from_u64(seed);
+        Run {
+            host,
+            settings: Settings::draw(&mut rng, &host.options.stock_products()),
+            root: root.to_owned(),
+            writer: Writer::new(StdRng::seed_from_u64(rng.random())),
+            rng,
+            nodes: Vec::new(),
+            primary: 0,
+            history: History::default(),
+            acknowledged: 0,
+            durability: Durability::default(),
+            scope: Scope { flags: true, field_ttls: true },
+            has_failed_over: false,
+            log: Vec::new(),
+            violations: Vec::new(),
+            clock: Clock::start(),
+        }
+    }
+
+    /// Adds a line to the action log.
+    pub fn note(&mut self, what: impl Display) {
+        let line = format!("  {:6.2} s, version {:4}: {what}", self.clock.now() as f64 / 1e9, self.history.version());
+        if self.host.options.seed.is_some() {
+            print::aside(&line);
+        }
+        self.log.push(line);
+    }
+
+    /// Records a violation and continues.
+    pub fn report(&mut self, violation: Violation) {
+        if self.violations.iter().all(|earlier| earlier.check != violation.check) {
+            self.note(format_args!("violated {}", violation.check.name()));
+            self.violations.push(violation);
+        }
+    }
+
+    /// The current primary.
+    pub fn primary(&mut self) -> &mut Node<'a> {
+        &mut self.nodes[self.primary]
+    }
+
+    /// The numbers of the replicas.
+    pub fn replicas(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|number| *number != self.primary).collect()
+    }
+
+    /// The number of any replica; there must be one.
+    pub fn any_replica(&mut self) -> usize {
+        let replicas = self.replicas();
+        pick(&mut self.rng, &replicas)
+    }
+
+    /// Draws a small write for the current primary.
+    pub fn draw_write(&mut self) -> Write {
+        self.writer.draw(self.history.dataset(), self.nodes[self.primary].settings.product)
+    }
+
+    /// Sends a write to the primary, and adds it to the history unless it is refused.
+    pub fn try_send(&mut self, write: Write) -> Answer {
+        let database = write.database.to_string();
+        let error = self.primary().client().and_then(|client| match &write.request {
+            Request::Resp(commands) => {
+                let mut pipeline = vec![vec!["SELECT", database.as_str()]];
+                pipeline.extend(commands.iter().map(|words| words.iter().map(String::as_str).collect()));
+                Ok(client.pipeline(&pipeline)?.iter().find_map(|reply| reply.error().map(str::to_owned)))
+            }
+            Request::Memcached(request) => {
+                let line = client.memcached(request)?;
+                Ok(Some(line).filter(|line| !["STORED", "DELETED", "NOT_FOUND"].contains(&line.as_str())))
+            }
+        });
+        match error {
+            Ok(Some(error)) => Answer::Refused(error),
+            Ok(None) => {
+                self.history.apply(write.edits);
+                self.acknowledged = self.history.version();
+                Answer::Acknowledged
+            }
+            Err(error) => {
+                self.history.apply(write.edits);
+                Answer::Lost(error)
+            }
+        }
+    }
+
+    /// Sends a write that must be answered. Only large values may make the primary run out of memory.
+    pub fn send(&mut self, write: Write) -> Outcome {
+        let name = match &write.request {
+            Request::Resp(commands) => commands[0][0].clone(),
+            Request::Memcached(_) => "a memcached write".to_owned(),
+        };
+        match self.try_send(write) {
+            Answer::Acknowledged => Ok(()),
+            Answer::Refused(error) if self.is_out_of_memory(&error) => Ok(()),
+            Answer::Refused(error) => Err(self.primary().refusal(&name, &error)),
+            Answer::Lost(error) => Err(self.primary().explain(&name, &error)),
+        }
+    }
+
+    /// True for an error that large values explain.
+    pub fn is_out_of_memory(&self, error: &str) -> bool {
+        self.settings.large_bytes > 0 && (error.contains("OOM ") || error.contains("out of memory"))
+    }
+
+    /// Sends `count` small writes.
+    pub fn write(&mut self, count: usize) -> Outcome {
+        for _ in 0..count {
+            let write = self.draw_write();
+            self.send(write)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps writing until `is_done` returns true; false if that does not happen within the timeout.
+    pub fn write_until(&mut self, mut is_done: impl FnMut(&mut Self) -> Outcome<bool>) -> Outcome<bool> {
+        let mut count = 0;
+        self.host.wait_until(|| {
+            count += 1;
+            self.write(usize::from(count <= WAIT_WRITES_MAX))?;
+            is_done(self)
+        })
+    }
+
+    /// True if a replica's link to the primary is up.
+    pub fn is_linked(&mut self, replica: usize) -> Outcome<bool> {
+        Ok(self.nodes[replica].info("replication")?.text("master_link_status") == "up")
+    }
+
+    /// Waits, while clients write, until all replicas are linked; then until each equals the model.
+    pub fn sync(&mut self) -> Outcome {
+        for replica in self.replicas() {
+            if !self.write_until(|run| run.is_linked(replica))? {
+                return Err(self.nodes[replica].violation(Check::SyncIncomplete, "has no link to its primary"));
+            }
+        }
+        for replica in self.replicas() {
+            self.compare(replica)?;
+        }
+        Ok(())
+    }
+
+    /// Reads a node and checks it against a promise.
+    pub fn verify(&mut self, number: usize, promise: Promise, check: Check) -> Outcome<Dataset> {
+        let (scope, node) = (self.scope_of(number), &mut self.nodes[number]);
+        let found = read::dataset(node, &self.history, scope)?;
+        let outcome = self.history.verify(&found, promise, scope, check);
+        outcome.map_err(|violation| violation.check.violated(format!("node {number}: {}", violation.detail)))?;
+        Ok(found)
+    }
+
+    /// Makes what the primary was found to hold the newest version.
+    pub fn adopt(&mut self, found: Dataset) {
+        self.history.adopt(found);
+        self.acknowledged = self.history.version();
+    }
+
+    /// Checks the peak resident memory of a running node.
+    pub fn check_memory(&mut self, number: usize) {
+        let (node, limit) = (&self.nodes[number], self.settings.maxmemory_bytes);
+        let is_over =
+            |peak: &usize| node.settings.is_pinion() && *peak > limit + limit / 100 * MEMORY_TOLERANCE_PERCENT;
+        if let Some(peak) = node.peak_bytes().filter(is_over) {
+            let detail = format!("node {number} peaked at {} MiB with maxmemory {}mb", peak / MIB, limit / MIB);
+            self.report(Check::MemoryPeak.violated(detail));
+        }
+    }
+
+    /// Checks that a counter of a Pinion node's INFO has reached `least`.
+    pub fn check_counter(&mut self, number: usize, name: &str, least: u64) -> Outcome {
+        let (node, mut text) = (&mut self.nodes[number], String::new());
+        if !node.settings.is_pinion() || self.violations.iter().any(|earlier| earlier.check == Check::InfoCounter) {
+            return Ok(());
+        }
+        let is_counted = self.host.wait_at_most(COMPARISON_MAX, || {
+            text = node.info("all")?.text(name).to_owned();
+            Ok(text.parse().is_ok_and(|count: u64| count >= least))
+        })?;
+        if !is_counted {
+            self.report(Check::InfoCounter.violated(format!("node {number} has {name}:{text}, not {least} or more")));
+        }
+        Ok(())
+    }
+
+    fn compare(&mut self, replica: usize) -> Outcome {
+        let (host, mut outcome) = (self.host, Ok(()));
+        let (mut clock, promise) = (None, Promise::since(self.acknowledged));
+        let is_decided = host.wait_until(|| {
+            if !self.has_caught_up(replica)? {
+                return Ok(false);
+            }
+            let is_last = u128::from(clock.get_or_insert_with(Clock::start).now()) > COMPARISON_MAX.as_nanos();
+            outcome = self.verify(replica, promise, Check::ReplicaDiffers).map(drop);
+            Ok(outcome.is_ok() || is_last)
+        })?;
+        if !is_decided && outcome.is_ok() {
+            return Err(self.nodes[replica].violation(Check::SyncIncomplete, "does not reach its primary's offset"));
+        }
+        outcome
+    }
+
+    /// True if the primary lists all replicas as online, and this one is at the primary's offset.
+    fn has_caught_up(&mut self, replica: usize) -> Outcome<bool> {
+        let (ahead, behind) = (self.primary().info("replication")?, self.nodes[replica].info("replication")?);
+        let is_online = |index| ahead.text(&format!("slave{index}")).contains("state=online");
+        Ok((0..self.nodes.len() - 1).all(is_online)
+            && behind.text("master_link_status") == "up"
+            && behind.text("master_replid") == ahead.text("master_replid")
+            && behind.number("slave_repl_offset") >= ahead.number("master_repl_offset"))
+    }
+
+    fn scope_of(&self, number: usize) -> Scope {
+        let settings = &self.nodes[number].settings;
+        Scope {
+            flags: self.scope.flags && settings.is_pinion() && number == self.primary,
+            field_ttls: self.scope.field_ttls && settings.product != Product::Redis7,
+        }
+    }
+}

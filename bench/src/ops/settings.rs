@@ -1,0 +1,243 @@
+//! The settings that a seed picks.
+//!
+//! Invariants
+//! - Only combinations that the documentation allows are drawn.
+//! - Unless `import` overflows into an SSD tier, all data fits into memory, so the model is exact.
+
+use std::fmt;
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+
+/// The most servers that replicate in one seed.
+pub const NODES_MAX: usize = 3;
+/// Bytes in a mebibyte.
+pub const MIB: usize = 1 << 20;
+
+/// A server program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Product {
+    Pinion,
+    Redis7,
+    RedisNewest,
+    Valkey,
+}
+
+/// The value of `save`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Save {
+    Off,
+    /// Within a seed, only a shutdown or a command saves.
+    Hourly,
+    EverySecond,
+}
+
+impl Save {
+    /// As the setting is written.
+    pub fn text(self) -> &'static str {
+        match self {
+            Save::Off => "",
+            Save::Hourly => "3600 1",
+            Save::EverySecond => "1 1",
+        }
+    }
+
+    /// Any value.
+    pub fn draw(rng: &mut StdRng) -> Save {
+        pick(rng, &[Save::Off, Save::Off, Save::Hourly, Save::Hourly, Save::Hourly, Save::EverySecond])
+    }
+}
+
+/// The value of `appendfsync`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fsync {
+    Always,
+    EverySecond,
+    No,
+}
+
+impl Fsync {
+    /// As the setting is written.
+    pub fn text(self) -> &'static str {
+        match self {
+            Fsync::Always => "always",
+            Fsync::EverySecond => "everysec",
+            Fsync::No => "no",
+        }
+    }
+}
+
+/// The settings of one server. Actions change them, and the next start uses the changed ones.
+#[derive(Clone, Debug)]
+pub struct NodeSettings {
+    pub product: Product,
+    pub cores: usize,
+    pub save: Save,
+    pub has_aof: bool,
+    pub fsync: Fsync,
+    /// The AOF is rewritten automatically while it is still small.
+    pub rewrites_often: bool,
+    pub is_encrypted: bool,
+    pub has_ssd: bool,
+    /// A stock primary sends a full sync without writing it to disk first.
+    pub is_diskless: bool,
+}
+
+impl NodeSettings {
+    /// A stock server, which saves at shutdown and has no AOF.
+    pub fn stock(product: Product, is_diskless: bool) -> NodeSettings {
+        NodeSettings {
+            product,
+            cores: 1,
+            save: Save::Hourly,
+            has_aof: false,
+            fsync: Fsync::EverySecond,
+            rewrites_often: false,
+            is_encrypted: false,
+            has_ssd: false,
+            is_diskless,
+        }
+    }
+
+    fn pinion(rng: &mut StdRng, cores_max: usize, has_ssd: bool) -> NodeSettings {
+        NodeSettings {
+            product: Product::Pinion,
+            cores: rng.random_range(1..=2).min(cores_max),
+            save: Save::draw(rng),
+            has_aof: rng.random_ratio(1, 2) && !has_ssd,
+            fsync: pick(rng, &[Fsync::Always, Fsync::EverySecond, Fsync::EverySecond, Fsync::No]),
+            rewrites_often: rng.random_ratio(1, 4),
+            is_encrypted: rng.random_ratio(1, 6),
+            has_ssd,
+            is_diskless: true,
+        }
+    }
+
+    /// True for the server under test.
+    pub fn is_pinion(&self) -> bool {
+        self.product == Product::Pinion
+    }
+
+    /// True if a start loads a snapshot or an AOF.
+    pub fn persists(&self) -> bool {
+        self.has_aof || self.save != Save::Off
+    }
+
+    /// True if WAITAOF can count this server.
+    pub fn fsyncs_aof(&self) -> bool {
+        self.has_aof && self.fsync != Fsync::No
+    }
+}
+
+/// A dump of a stock server that the first primary starts from.
+#[derive(Clone, Copy, Debug)]
+pub struct Import {
+    pub product: Product,
+    /// The dump is larger than `maxmemory`, and the SSD tier must take the rest.
+    pub overflows: bool,
+}
+
+/// Everything that is fixed before the first server starts.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub maxmemory_bytes: usize,
+    /// Memory that large values may take together; 0 in most seeds.
+    pub large_bytes: usize,
+    /// Each core owns an equal share of `maxmemory`, so the largest values need a server with one core.
+    pub cores_max: usize,
+    /// The first is the first primary.
+    pub nodes: Vec<NodeSettings>,
+    pub import: Option<Import>,
+    pub action_count: usize,
+}
+
+impl Settings {
+    /// Draws settings. A stock server that is not among `available` is left out; the other draws stay the same.
+    pub fn draw(rng: &mut StdRng, available: &[Product]) -> Settings {
+        let (large_percent, cores_max) = match rng.random_range(0..16) {
+            0 | 1 => (48, 1),
+            2 => (16, 2),
+            _ => (0, 2),
+        };
+        let maxmemory_bytes = if rng.random_ratio(1, 2) || large_percent > 0 { 64 * MIB } else { 32 * MIB };
+        // A server with an SSD tier cannot be a replica, and its replicas lack the keys that only the SSD has.
+        let has_ssd = rng.random_ratio(1, 8);
+        let count = if has_ssd { 1 } else { pick(rng, &[1, 1, 2, 2, 2, NODES_MAX]) };
+        let mut nodes: Vec<_> = (0..count).map(|_| NodeSettings::pinion(rng, cores_max, has_ssd)).collect();
+        let stock = [Product::Redis7, Product::RedisNewest, Product::Valkey];
+        let (peer, place) = (NodeSettings::stock(pick(rng, &stock), rng.random()), rng.random_range(0..count));
+        if rng.random_ratio(1, 2) && count > 1 && available.contains(&peer.product) {
+            nodes[place] = peer;
+        }
+        let import = Import { product: pick(rng, &stock), overflows: rng.random_ratio(1, 2) && has_ssd };
+        let imports = rng.random_ratio(1, 4) && nodes[0].is_pinion() && nodes[0].persists();
+        let import = (imports && available.contains(&import.product)).then_some(import);
+        let action_count = rng.random_range(4..=if large_percent > 0 { 5 } else { 10 });
+        let large_bytes = maxmemory_bytes / 100 * large_percent;
+        Settings { maxmemory_bytes, large_bytes, cores_max, nodes, import, action_count }
+    }
+
+    /// True if the data is larger than the memory.
+    pub fn evicts(&self) -> bool {
+        self.import.is_some_and(|import| import.overflows)
+    }
+}
+
+impl fmt::Display for NodeSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.product)?;
+        if !self.is_pinion() {
+            return write!(f, ", repl-diskless-sync {}", yes_no(self.is_diskless));
+        }
+        write!(f, ", cores {}, save {:?}", self.cores, self.save.text())?;
+        write!(f, ", appendonly {}, appendfsync {}", yes_no(self.has_aof), self.fsync.text())?;
+        let options =
+            [(self.rewrites_often, "frequent rewrites"), (self.is_encrypted, "encrypted"), (self.has_ssd, "SSD tier")];
+        options.iter().filter(|(is_on, _)| *is_on).try_for_each(|(_, name)| write!(f, ", {name}"))
+    }
+}
+
+impl fmt::Display for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "maxmemory {}mb", self.maxmemory_bytes / MIB)?;
+        if self.large_bytes > 0 {
+            write!(f, ", large values of {} MiB", self.large_bytes / MIB)?;
+        }
+        if let Some(Import { product, overflows }) = self.import {
+            write!(f, ", starts from a dump of {product:?}{}", if overflows { " larger than the memory" } else { "" })?;
+        }
+        self.nodes.iter().enumerate().try_for_each(|(number, node)| write!(f, "\n  node {number}: {node}"))
+    }
+}
+
+/// One of `choices`, which must not be empty.
+pub fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
+    choices[rng.random_range(0..choices.len())]
+}
+
+/// A boolean setting as it is written.
+pub fn yes_no(is_on: bool) -> &'static str {
+    if is_on { "yes" } else { "no" }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+
+    use super::*;
+
+    #[test]
+    fn only_documented_combinations_and_available_servers_are_drawn() {
+        let draw = |seed| Settings::draw(&mut StdRng::seed_from_u64(seed), &[Product::Valkey]);
+        let all: Vec<Settings> = (0..1000).map(draw).collect();
+        for settings in &all {
+            for node in &settings.nodes {
+                assert!(!node.has_ssd || (!node.has_aof && settings.nodes.len() == 1), "{settings}");
+                assert!(matches!(node.product, Product::Pinion | Product::Valkey), "{settings}");
+            }
+            assert!(settings.nodes.iter().any(NodeSettings::is_pinion), "{settings}");
+        }
+        assert!(all.iter().any(|settings| settings.nodes[0].product == Product::Valkey));
+        assert!(all.iter().any(Settings::evicts));
+    }
+}

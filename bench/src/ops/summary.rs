@@ -1,0 +1,92 @@
+//! What a run prints: progress, a report for each seed that fails, and the seeds by violated check.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal};
+use std::path::Path;
+use std::sync::Mutex;
+
+use super::check::Check;
+use super::run::Run;
+use crate::figures::grouped;
+use crate::print;
+use crate::progress::Progress;
+
+/// Without a terminal, a line of progress is printed after so many seeds.
+const PROGRESS_SEEDS: u64 = 25;
+const SEEDS_SHOWN: usize = 12;
+
+/// The results so far, shared by all jobs.
+pub struct Summary {
+    seed_count: u64,
+    progress: Progress,
+    totals: Mutex<Totals>,
+}
+
+#[derive(Default)]
+struct Totals {
+    seeds: u64,
+    failed: u64,
+    steps: u64,
+    writes: u64,
+    seeds_by_check: BTreeMap<Check, BTreeSet<u64>>,
+}
+
+impl Summary {
+    /// For a run of `seed_count` seeds.
+    pub fn new(seed_count: u64) -> Summary {
+        let progress = Progress::new("seeds");
+        Summary { seed_count, progress, totals: Mutex::default() }
+    }
+
+    /// Counts a finished seed. One that has failed has its files in `kept`, and is reported at once.
+    pub fn add(&self, seed: u64, run: &Run, kept: Option<&Path>) -> io::Result<()> {
+        let mut totals = self.totals.lock().expect("no job panics while it holds the lock");
+        totals.seeds += 1;
+        totals.steps += run.log.len() as u64;
+        totals.writes += run.history.version() as u64;
+        if let Some(kept) = kept {
+            totals.failed += 1;
+            let mut lines = vec![format!("seed {seed} FAILED: {}", run.settings)];
+            lines.extend(run.log.iter().cloned());
+            for violation in &run.violations {
+                totals.seeds_by_check.entry(violation.check).or_default().insert(seed);
+                lines.push(format!("  seed {seed} violates {violation}"));
+            }
+            lines.push(format!("  logs and files: {}", kept.display()));
+            lines.push(format!("  to repeat: {}\n", run.host.options.command_for(seed)));
+            self.progress.suspend(|| print::line(lines.join("\n")))?;
+        }
+        let state = format!("{} of {} seeds, {} failed", totals.seeds, self.seed_count, totals.failed);
+        if !io::stderr().is_terminal() && totals.seeds.is_multiple_of(PROGRESS_SEEDS) {
+            print::aside(&state);
+        }
+        self.progress.label(state);
+        self.progress.set(totals.seeds as f64 / self.seed_count as f64);
+        Ok(())
+    }
+
+    /// Prints the totals; an error if a seed has failed or the run was interrupted.
+    pub fn finish(self) -> io::Result<()> {
+        self.progress.finish();
+        let Totals { seeds, failed, steps, writes, seeds_by_check } =
+            self.totals.into_inner().expect("no job panics while it holds the lock");
+        print::line(format_args!(
+            "{seeds} seeds, {} steps, {} writes, {failed} failed",
+            grouped(steps),
+            grouped(writes)
+        ))?;
+        for (check, seeds) in &seeds_by_check {
+            let shown: Vec<String> = seeds.iter().take(SEEDS_SHOWN).map(u64::to_string).collect();
+            let more = if seeds.len() > SEEDS_SHOWN { " ..." } else { "" };
+            print::line(format_args!("  {:<22} {:>4} seeds: {}{more}", check.name(), seeds.len(), shown.join(" ")))?;
+        }
+        if failed > 0 {
+            let names: Vec<&str> = seeds_by_check.keys().map(|check| check.name()).collect();
+            return Err(io::Error::other(format!("{failed} of {seeds} seeds failed: {}", names.join(", "))));
+        }
+        if seeds < self.seed_count {
+            return Err(io::Error::other(format!("interrupted after {seeds} of {} seeds", self.seed_count)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,282 @@
+//! The writes of clients, each with its effect on the model.
+//!
+//! Invariants
+//! - A key's name starts with its type, so no write meets the wrong type.
+//! - Each write is atomic, and its effect follows from the model alone.
+//! - TTLs are decades away: nothing expires during a seed.
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+
+use super::dataset::{DATABASES, Dataset, Key, Part, Value, element};
+use super::history::Edit;
+use super::settings::{Product, pick};
+
+/// Keys that are written through the memcached protocol start with this.
+pub const MEMCACHED_PREFIX: &str = "memcached:";
+/// The consumer group of streams.
+pub const GROUP: &str = "workers";
+/// The types, as TYPE names them.
+pub const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
+const KEYS_PER_TYPE: usize = 4;
+const STREAM_LENGTH_MAX: usize = 6;
+/// A Unix time in 2096.
+const FAR_FUTURE_MS: u64 = 4_000_000_000_000;
+const SCRIPT: &str = "redis.call('SET', KEYS[1], ARGV[1]) return redis.call('SADD', KEYS[2], ARGV[1])";
+
+/// What a client sends.
+pub enum Request {
+    /// One command, or several in a transaction.
+    Resp(Vec<Vec<String>>),
+    Memcached(String),
+}
+
+/// A write and its effect.
+pub struct Write {
+    pub database: u8,
+    pub request: Request,
+    pub edits: Vec<Edit>,
+}
+
+impl Write {
+    /// One RESP command.
+    pub fn command(database: u8, words: &[&str], edits: Vec<Edit>) -> Write {
+        let words = words.iter().map(|word| (*word).to_owned()).collect();
+        Write { database, request: Request::Resp(vec![words]), edits }
+    }
+
+    /// RESP writes to one database as a transaction.
+    fn transaction(database: u8, writes: impl IntoIterator<Item = Write>) -> Write {
+        let (mut commands, mut edits) = (vec![vec!["MULTI".to_owned()]], Vec::new());
+        for write in writes {
+            let Request::Resp(more) = write.request else { unreachable!("callers pass RESP writes") };
+            commands.extend(more);
+            edits.extend(write.edits);
+        }
+        commands.push(vec!["EXEC".to_owned()]);
+        Write { database, request: Request::Resp(commands), edits }
+    }
+}
+
+/// Draws writes.
+pub struct Writer {
+    rng: StdRng,
+    /// Makes every value unique, and makes list elements and stream IDs ascend.
+    serial: u64,
+}
+
+impl Writer {
+    /// A writer whose choices come from `rng`.
+    pub fn new(rng: StdRng) -> Writer {
+        Writer { rng, serial: 0 }
+    }
+
+    /// Any small write that a primary of this product accepts.
+    pub fn draw(&mut self, dataset: &Dataset, product: Product) -> Write {
+        let database = if self.rng.random_ratio(1, 5) { DATABASES[1] } else { DATABASES[0] };
+        let kind = pick(&mut self.rng, &TYPES);
+        let key = self.key(database, kind);
+        let special = match self.rng.random_range(0..20) {
+            0 | 1 if product == Product::Pinion => Some(self.memcached()),
+            2 | 3 if product != Product::Redis7 => Some(self.field_ttl(database, dataset)),
+            4 => Some(self.increment(database, dataset)),
+            5 => Some(self.several_keys(database)),
+            6 if self.rng.random_ratio(1, 3) => Some(self.function()),
+            7 | 8 => dataset.contains_key(&key).then(|| self.whole_key(&key, kind)),
+            9 | 10 => dataset.get(&key).and_then(|value| remove_first(&key, kind, value)),
+            11..=13 => self.stream(database, dataset, product),
+            _ => None,
+        };
+        special.unwrap_or_else(|| {
+            let (count, bytes) = (pick(&mut self.rng, &[1, 1, 1, 2, 5]), pick(&mut self.rng, &[0, 0, 24, 100, 600]));
+            self.add(&key, kind, count, bytes)
+        })
+    }
+
+    /// Adds `count` elements of at least `bytes` each to a collection, or sets a string of that length.
+    pub fn add(&mut self, key: &Key, kind: &str, count: usize, bytes: usize) -> Write {
+        let set = |part, text: &str| Edit::Set(key.clone(), part, text.to_owned());
+        let mut edits = vec![set(Part::Type, kind)];
+        let command = match kind {
+            "string" => {
+                let text = self.text(bytes);
+                return Write::command(key.database, &["SET", &key.name, &text], set_string(key, &text));
+            }
+            "stream" if count == 1 => return self.stream_entry(key, &[], bytes),
+            "stream" => {
+                return Write::transaction(key.database, (0..count).map(|_| self.stream_entry(key, &[], bytes)));
+            }
+            "list" => "RPUSH",
+            "set" => "SADD",
+            "zset" => "ZADD",
+            _ => "HSET",
+        };
+        let mut words = vec![command.to_owned(), key.name.clone()];
+        for _ in 0..count {
+            let (text, number) = (self.text(bytes), self.serial.to_string());
+            edits.push(match kind {
+                "hash" => set(element(&number), &text),
+                "zset" => set(element(&text), &number),
+                _ => set(element(&text), ""),
+            });
+            words.extend(matches!(kind, "hash" | "zset").then_some(number));
+            words.push(text);
+        }
+        Write { database: key.database, request: Request::Resp(vec![words]), edits }
+    }
+
+    /// Sets the strings `bulk:N` for each N of `numbers`.
+    pub fn bulk(&mut self, numbers: std::ops::Range<usize>, bytes: usize) -> Write {
+        let (mut words, mut edits) = (vec!["MSET".to_owned()], Vec::new());
+        for number in numbers {
+            let (key, text) = (Key::new(format!("bulk:{number}")), self.text(bytes));
+            edits.extend(set_string(&key, &text));
+            words.extend([key.name, text]);
+        }
+        Write { database: 0, request: Request::Resp(vec![words]), edits }
+    }
+
+    fn key(&mut self, database: u8, kind: &str) -> Key {
+        Key { database, name: format!("{kind}:{}", self.rng.random_range(0..KEYS_PER_TYPE)) }
+    }
+
+    /// The next serial number, padded to `bytes` with text of which about half compresses.
+    fn text(&mut self, bytes: usize) -> String {
+        self.serial += 1;
+        let mut text = format!("{:09}", self.serial);
+        while text.len() < bytes {
+            text.push_str(&format!("{:032x}, and this half of it compresses", self.rng.random::<u128>()));
+        }
+        text.truncate(bytes.max(9));
+        text
+    }
+
+    fn expiry(&mut self) -> String {
+        (FAR_FUTURE_MS + self.rng.random_range(0..1_000_000)).to_string()
+    }
+
+    fn memcached(&mut self) -> Write {
+        let key = Key::new(format!("{MEMCACHED_PREFIX}{}", self.rng.random_range(0..KEYS_PER_TYPE)));
+        let (flags, text) = (pick(&mut self.rng, &[0, 1, 70_000, u32::MAX]), self.text(20));
+        let (request, edits) = if self.rng.random_ratio(1, 6) {
+            (format!("delete {}\r\n", key.name), vec![Edit::Delete(key)])
+        } else {
+            let edits = [set_string(&key, &text), vec![Edit::Set(key.clone(), Part::Flags, flags.to_string())]];
+            (format!("set {} {flags} 0 {}\r\n{text}\r\n", key.name, text.len()), edits.concat())
+        };
+        Write { database: 0, request: Request::Memcached(request), edits }
+    }
+
+    fn field_ttl(&mut self, database: u8, dataset: &Dataset) -> Write {
+        let (key, expiry, text) = (self.key(database, "hash"), self.expiry(), self.text(0));
+        let set = |part, text: &str| Edit::Set(key.clone(), part, text.to_owned());
+        let existing = dataset.get(&key).and_then(|value| value.elements().last()).filter(|_| self.rng.random());
+        let field = existing.unwrap_or(&text);
+        let ttl = set(Part::FieldTtl(field.to_owned()), &expiry);
+        if existing.is_none() {
+            let edits = vec![set(Part::Type, "hash"), set(element(field), &text), ttl];
+            Write::command(database, &["HSETEX", &key.name, "PXAT", &expiry, "FIELDS", "1", field, &text], edits)
+        } else if self.rng.random_ratio(1, 4) {
+            let edits = vec![Edit::Unset(key.clone(), Part::FieldTtl(field.to_owned()))];
+            Write::command(database, &["HPERSIST", &key.name, "FIELDS", "1", field], edits)
+        } else {
+            Write::command(database, &["HPEXPIREAT", &key.name, &expiry, "FIELDS", "1", field], vec![ttl])
+        }
+    }
+
+    /// Shows a write that is applied twice.
+    fn increment(&mut self, database: u8, dataset: &Dataset) -> Write {
+        let key = self.key(database, "counter");
+        let old: u64 = dataset.get(&key).and_then(|value| value.get(&Part::Content)?.parse().ok()).unwrap_or(0);
+        Write::command(database, &["INCR", &key.name], set_string(&key, &(old + 1).to_string()))
+    }
+
+    /// A transaction or a script, whose keys may be on different cores.
+    fn several_keys(&mut self, database: u8) -> Write {
+        if self.rng.random() {
+            let writes = ["string", "list", "hash"].map(|kind| {
+                let key = self.key(database, kind);
+                self.add(&key, kind, 1, 0)
+            });
+            return Write::transaction(database, writes);
+        }
+        let (string, set, text) = (self.key(database, "string"), self.key(database, "set"), self.text(0));
+        let mut edits = set_string(&string, &text);
+        edits.push(Edit::Set(set.clone(), Part::Type, "set".into()));
+        edits.push(Edit::Set(set.clone(), element(&text), String::new()));
+        Write::command(database, &["EVAL", SCRIPT, "2", &string.name, &set.name, &text], edits)
+    }
+
+    fn function(&mut self) -> Write {
+        let (name, text) = (pick(&mut self.rng, &["first", "second"]), self.text(0));
+        let code = format!("#!lua name={name}\nredis.register_function('{name}', function() return '{text}' end)");
+        let edits = vec![Edit::Set(Key::functions(), element(name), code.clone())];
+        Write::command(0, &["FUNCTION", "LOAD", "REPLACE", &code], edits)
+    }
+
+    /// A write to an existing key of any type.
+    fn whole_key(&mut self, key: &Key, kind: &str) -> Write {
+        let (other, expiry) = (self.key(key.database, kind), self.expiry());
+        let (copy, delete) = (Edit::Copy { from: key.clone(), to: other.clone() }, Edit::Delete(key.clone()));
+        let (words, edits): (&[&str], _) = match self.rng.random_range(0..6) {
+            0 if other != *key => (&["COPY", &key.name, &other.name, "REPLACE"], vec![copy]),
+            1 if other != *key => (&["RENAME", &key.name, &other.name], vec![copy, delete]),
+            2 => (&["DEL", &key.name], vec![delete]),
+            3 => (&["PERSIST", &key.name], vec![Edit::Unset(key.clone(), Part::Ttl)]),
+            _ => (&["PEXPIREAT", &key.name, &expiry], vec![Edit::Set(key.clone(), Part::Ttl, expiry.clone())]),
+        };
+        Write::command(key.database, words, edits)
+    }
+
+    fn stream_entry(&mut self, key: &Key, options: &[&str], bytes: usize) -> Write {
+        let (text, id) = (self.text(bytes), format!("{}-0", self.serial));
+        let entry = Edit::Set(key.clone(), element(&format!("{:09}", self.serial)), text.clone());
+        let edits = vec![Edit::Set(key.clone(), Part::Type, "stream".into()), entry];
+        Write::command(key.database, &[&["XADD", &key.name], options, &[&id, "field", &text]].concat(), edits)
+    }
+
+    /// Trims a stream, or uses its consumer group.
+    fn stream(&mut self, database: u8, dataset: &Dataset, product: Product) -> Option<Write> {
+        let key = self.key(database, "stream");
+        let (value, set) = (dataset.get(&key)?, |part, text: &str| Edit::Set(key.clone(), part, text.to_owned()));
+        let excess = (value.elements().count() + 1).saturating_sub(STREAM_LENGTH_MAX);
+        if excess > 0 {
+            let length = STREAM_LENGTH_MAX.to_string();
+            let options = ["KEEPREF", "MAXLEN", &length];
+            let mut write = self.stream_entry(&key, &options[usize::from(product != Product::RedisNewest)..], 0);
+            write.edits.extend(value.elements().take(excess).map(|id| Edit::Unset(key.clone(), element(id))));
+            return Some(write);
+        }
+        let Some(delivered) = value.get(&Part::Group) else {
+            let edits = vec![set(Part::Group, "000000000")];
+            return Some(Write::command(database, &["XGROUP", "CREATE", &key.name, GROUP, "0"], edits));
+        };
+        if self.rng.random_ratio(1, 3) {
+            let edits = vec![Edit::Unset(key.clone(), Part::Pending(delivered.to_owned()))];
+            let id = format!("{}-0", delivered.parse::<u64>().ok()?);
+            return Some(Write::command(database, &["XACK", &key.name, GROUP, &id], edits));
+        }
+        let (next, consumer) = (value.elements().find(|id| *id > delivered)?, pick(&mut self.rng, &["ann", "bob"]));
+        let edits = vec![set(Part::Group, next), set(Part::Pending(next.to_owned()), consumer)];
+        let words = ["XREADGROUP", "GROUP", GROUP, consumer, "COUNT", "1", "STREAMS", &key.name, ">"];
+        Some(Write::command(database, &words, edits))
+    }
+}
+
+/// Removes the oldest element of a list, sorted set or hash.
+fn remove_first(key: &Key, kind: &str, value: &Value) -> Option<Write> {
+    let first = value.elements().next()?;
+    let words: &[&str] = match kind {
+        "list" => &["LPOP", &key.name],
+        "zset" => &["ZPOPMIN", &key.name],
+        "hash" => &["HDEL", &key.name, first],
+        _ => return None,
+    };
+    let parts = [Part::FieldTtl(first.to_owned()), Part::Element(first.to_owned())];
+    Some(Write::command(key.database, words, parts.map(|part| Edit::Unset(key.clone(), part)).to_vec()))
+}
+
+fn set_string(key: &Key, text: &str) -> Vec<Edit> {
+    let set = |part, text: &str| Edit::Set(key.clone(), part, text.to_owned());
+    vec![Edit::Delete(key.clone()), set(Part::Type, "string"), set(Part::Content, text)]
+}
