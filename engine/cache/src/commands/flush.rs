@@ -1,12 +1,12 @@
 //! Whole databases: DBSIZE, FLUSHDB, FLUSHALL, SWAPDB.
 //!
 //! A flush empties all cores at one moment, and costs the client nothing: the keyspace is empty at once, its memory
-//! comes back in upkeep. So ASYNC and SYNC are the same.
+//! comes back in upkeep. So ASYNC and SYNC are the same. With save points, FLUSHALL also replaces the snapshot.
 
 use keyspace::DATABASE_COUNT;
-use protocol::Reply;
+use protocol::{Protocol, Reply};
 
-use crate::serve::{Cache, Call, Outcome, Refusal};
+use crate::serve::{Cache, Call, Job, Outcome, Refusal};
 use crate::words::number;
 
 pub(crate) fn dbsize(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Refusal> {
@@ -29,11 +29,14 @@ pub(crate) fn flushdb(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-pub(crate) fn flushall(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
+pub(crate) fn flushall(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Refusal> {
     check_mode(call)?;
     cache.shards.clear_all();
+    if let Some(wait) = cache.save_after_flush(Protocol::Resp) {
+        return Ok(Outcome::Job(Box::new(Job::flush_save(wait))));
+    }
     reply.ok();
-    Ok(())
+    Ok(Outcome::Done)
 }
 
 pub(crate) fn swapdb(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {

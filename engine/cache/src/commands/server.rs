@@ -61,12 +61,17 @@ pub(crate) fn save(cache: &mut Cache, _: &Call<'_>, _: &mut Reply<'_>) -> Result
     Ok(Outcome::Job(Box::new(Job::saving(number))))
 }
 
-/// SCHEDULE asks that it wait for the end of a rewrite of the append-only file, which never is under way.
+/// With SCHEDULE it waits for the end of a rewrite or a full sync instead of failing.
 pub(crate) fn bgsave(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
-    match call.args_from(1) {
-        [] => {}
-        [word] if word.bytes().eq_ignore_ascii_case(b"schedule") => {}
+    let may_wait = match call.args_from(1) {
+        [] => false,
+        [word] if word.bytes().eq_ignore_ascii_case(b"schedule") => true,
         _ => return Err(Refusal::SYNTAX),
+    };
+    if may_wait && cache.saves.current().is_some() && cache.saves.is_for_replicas() {
+        cache.saves.schedule(false);
+        reply.simple("Background saving scheduled");
+        return Ok(());
     }
     cache.begin_save()?;
     reply.simple("Background saving started");
@@ -77,8 +82,11 @@ pub(crate) fn bgrewriteaof(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_
     if !cache.in_force.appends {
         return Err(NO_APPENDS);
     }
-    cache.feeding.ask_rewrite();
-    reply.simple("Background append only file rewriting started");
+    cache.saves.log_mailbox().rewrite_requests += 1;
+    reply.simple(match cache.saves.current().is_some() && !cache.saves.is_for_replicas() {
+        true => "Background append only file rewriting scheduled",
+        false => "Background append only file rewriting started",
+    });
     Ok(())
 }
 

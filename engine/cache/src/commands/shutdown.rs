@@ -4,27 +4,30 @@ use protocol::Reply;
 
 use crate::serve::{Cache, Call, Effect, Refusal};
 
-pub(crate) fn shutdown(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Result<(), Refusal> {
-    let [mut save, mut nosave, mut abort, mut force, mut other] = [false; 5];
+pub(crate) fn shutdown(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
+    let [mut save, mut nosave, mut abort, mut force, mut now] = [false; 5];
     for option in call.args_from(1) {
         match option.bytes().to_ascii_lowercase().as_slice() {
             b"save" => save = true,
             b"nosave" => nosave = true,
             b"abort" => abort = true,
-            // It waits for no replica, so there is nothing to hurry.
-            b"now" => other = true,
-            b"force" => (force, other) = (true, true),
+            b"now" => now = true,
+            b"force" => force = true,
             _ => return Err(Refusal::SYNTAX),
         }
     }
-    if save && nosave || abort && (save || nosave || other) {
+    if save && nosave || abort && (save || nosave || now || force) {
         return Err(Refusal::SYNTAX);
     }
     if abort {
-        return Err(Refusal::text("ERR No shutdown in progress."));
+        if !cache.saves.shutdown().abort() {
+            return Err(Refusal::text("ERR No shutdown in progress."));
+        }
+        reply.ok();
+        return Ok(());
     }
     let saves = if save { Some(true) } else { nosave.then_some(false) };
-    cache.effects.push(Effect::Stop { client: call.client, saves, is_forced: force });
+    cache.effects.push(Effect::Stop { client: call.client, saves, is_forced: force, is_immediate: now });
     Ok(())
 }
 
@@ -47,14 +50,14 @@ mod tests {
         ]);
         assert!(!rig.cache().has_effects());
         for (order, expected) in [
-            ("SHUTDOWN", (None, false)),
-            ("SHUTDOWN NOSAVE NOW FORCE", (Some(false), true)),
-            ("SHUTDOWN SAVE", (Some(true), false)),
+            ("SHUTDOWN", (None, false, false)),
+            ("SHUTDOWN NOSAVE NOW FORCE", (Some(false), true, true)),
+            ("SHUTDOWN SAVE", (Some(true), false, false)),
         ] {
             rig.check(&[(order, "")]);
             let effects = rig.cache().take_effects();
-            let [Effect::Stop { saves, is_forced, .. }] = effects[..] else { panic!("{effects:?}") };
-            assert_eq!((saves, is_forced), expected, "{order}");
+            let [Effect::Stop { saves, is_forced, is_immediate, .. }] = effects[..] else { panic!("{effects:?}") };
+            assert_eq!((saves, is_forced, is_immediate), expected, "{order}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The server as a whole: flush_all, version, verbosity, cache_memlimit.
 
-use protocol::Reply;
+use protocol::{Protocol, Reply};
 
 use super::{Ask, Failure, VERSION};
 use crate::serve::{Cache, Outcome};
@@ -26,10 +26,15 @@ pub(super) fn flush_all(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>)
     };
     let deadline = Deadline::of(exptime, cache.now.unix_ms);
     match deadline {
-        Deadline::AtMs(at_ms) => cache.shards.set_flush_at_ms(Some(at_ms)),
+        Deadline::AtMs(at_ms) => {
+            cache.shards.set_flush_at_ms(Some(at_ms));
+            cache.save_after_delayed_flush(Some(at_ms));
+        }
         Deadline::Never | Deadline::Past => {
             cache.shards.clear(DATABASE);
             cache.shards.set_flush_at_ms(None);
+            cache.save_after_delayed_flush(None);
+            cache.save_after_flush(Protocol::Memcache);
         }
     }
     reply.memcache_line(b"OK");

@@ -104,6 +104,8 @@ pub enum Effect {
     SpeakMemcache(ClientIndex),
     /// Do nothing at all for so long, as DEBUG SLEEP asks.
     Sleep(Duration),
+    /// Begin the snapshot that was scheduled, if it can begin.
+    Save,
     /// Stop the server: what is owed goes out, within so long, then every connection is closed.
     Stop {
         /// Who has asked for it.
@@ -112,6 +114,8 @@ pub enum Effect {
         saves: Option<bool>,
         /// It ends even if that fails.
         is_forced: bool,
+        /// It does not wait for replicas.
+        is_immediate: bool,
     },
 }
 
@@ -175,7 +179,7 @@ impl Effects {
             Effect::Outdate { .. } | Effect::Feed { .. } | Effect::Part(_) => true,
             Effect::Broadcast(_) | Effect::SpeakMemcache(_) | Effect::SendOn { .. } => true,
             Effect::Meet { .. } | Effect::ChangeCluster(_) | Effect::TakeOver | Effect::ResetNode => true,
-            Effect::MoveSlots(..) | Effect::HandOver(_) => true,
+            Effect::MoveSlots(..) | Effect::HandOver(_) | Effect::Save => true,
         });
     }
 

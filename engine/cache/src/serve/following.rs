@@ -328,6 +328,7 @@ impl Cache {
             self.shards.set_follows(false);
             self.note_follows();
         }
+        self.note_loaded_keys();
     }
 
     /// Follows whom the server says, or nobody; the data of all cores are here.

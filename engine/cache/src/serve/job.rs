@@ -16,8 +16,8 @@ use protocol::{Reply, Request, Version};
 
 use crate::insight::Asked;
 use crate::serve::{
-    Acknowledged, Answer, Cache, Effect, Everywhere, Flight, Gather, Outcome, Prefetch, Prepared, Question, Refusal,
-    Reload, RemoteReply, Spread, Transcript, Wait,
+    Acknowledged, Answer, Cache, Effect, Everywhere, Flight, FlushSave, Gather, Outcome, Prefetch, Prepared, Question,
+    Refusal, Reload, RemoteReply, Spread, Transcript, Wait,
 };
 use crate::session::{ClientIndex, OwnedRequest, Unblocking, Waiting};
 use crate::spec::Command;
@@ -104,6 +104,8 @@ enum Kind {
     },
     /// SAVE: waits for the end of this snapshot.
     Saving(u64),
+    /// FLUSHALL: waits for the empty snapshot.
+    FlushSave(FlushSave),
     /// DEBUG LOADAOF.
     Reloading(Reload),
     /// Another node of the cluster runs it.
@@ -167,6 +169,11 @@ impl Job {
         Kind::Saving(number).into()
     }
 
+    /// Waits until the snapshot after a flush is on the disk.
+    pub(crate) fn flush_save(wait: FlushSave) -> Job {
+        Kind::FlushSave(wait).into()
+    }
+
     /// Waits until the append-only file is read.
     pub(crate) fn reloading(reload: Reload) -> Job {
         Kind::Reloading(reload).into()
@@ -223,6 +230,7 @@ impl Job {
             Kind::Postponed(..) | Kind::Loan { .. } => None,
             Kind::Wait { .. }
             | Kind::Saving(_)
+            | Kind::FlushSave(_)
             | Kind::Reloading(_)
             | Kind::Remote(_)
             | Kind::Everywhere(_)
@@ -248,6 +256,7 @@ impl Job {
             Kind::Postponed(..)
             | Kind::Wait { .. }
             | Kind::Saving(_)
+            | Kind::FlushSave(_)
             | Kind::Reloading(_)
             | Kind::Remote(_)
             | Kind::Everywhere(_) => false,
@@ -275,6 +284,7 @@ impl Job {
             Kind::Keys(_) | Kind::Gather(_) | Kind::Transcript(_) => None,
             Kind::Wait { .. }
             | Kind::Saving(_)
+            | Kind::FlushSave(_)
             | Kind::Reloading(_)
             | Kind::Remote(_)
             | Kind::Everywhere(_)
@@ -300,6 +310,9 @@ impl Job {
 
     /// Ends a wait: when it runs next its time is up.
     pub(crate) fn wait_no_longer(&mut self) {
+        if let Kind::FlushSave(wait) = &mut self.kind {
+            wait.wait_no_longer();
+        }
         if let Kind::Wait { until_us, .. } = &mut self.kind {
             *until_us = Some(0);
         }
@@ -314,6 +327,7 @@ impl Job {
             | Kind::Loan { .. }
             | Kind::Gather(_)
             | Kind::Saving(_)
+            | Kind::FlushSave(_)
             | Kind::Reloading(_)
             | Kind::Remote(_)
             | Kind::Everywhere(_)
@@ -332,6 +346,7 @@ impl Job {
             Kind::Gather(_)
             | Kind::Wait { .. }
             | Kind::Saving(_)
+            | Kind::FlushSave(_)
             | Kind::Reloading(_)
             | Kind::Remote(_)
             | Kind::Everywhere(_)
@@ -400,6 +415,7 @@ impl Job {
                 wait(cache, client, (*wanted, acknowledged), *until_us, reply)
             }
             Kind::Saving(number) => saving(cache, *number, reply),
+            Kind::FlushSave(wait) => wait.go_on(cache, reply),
             Kind::Reloading(reload) => reload.go_on(cache, reply),
             Kind::Remote(remote) => match remote.get() {
                 Some(bytes) => {

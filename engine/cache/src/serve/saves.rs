@@ -21,7 +21,7 @@ use keyspace::rdb::{self, Part};
 use keyspace::{Busy, CORES_MAX};
 
 use crate::config::SavePoint;
-use crate::serve::{Cache, Refusal, Reload, cache_mode};
+use crate::serve::{Cache, LogMailbox, Refusal, Reload, ShutdownGate, cache_mode};
 
 /// After a failure nobody but a client tries again for so long, in seconds: Redis's.
 const RETRY_S: u64 = 5;
@@ -49,6 +49,14 @@ pub struct SaveFigures {
     pub failure: Option<String>,
     /// The one that has ended last.
     pub ended: u64,
+    /// The last one for the file that has ended.
+    pub ended_for_file: u64,
+    /// One is to begin as soon as no other is in progress.
+    pub is_scheduled: bool,
+    /// The scheduled one follows a flush, so it replaces one for the file that is in progress.
+    pub follows_flush: bool,
+    /// When one is due because of a delayed flush, in Unix milliseconds.
+    pub flush_due_ms: Option<u64>,
     /// What is being loaded.
     pub load: LoadFigures,
 }
@@ -66,6 +74,8 @@ pub struct LoadFigures {
     pub keys: u64,
     /// Keys that had expired.
     pub expired_keys: u64,
+    /// Keys that are here after the commands of the append-only file have run.
+    pub keys_after_replay: u64,
 }
 
 #[derive(Debug)]
@@ -82,6 +92,8 @@ struct Shared {
     changes: [AtomicU64; CORES_MAX],
     /// Whoever reads the append-only file again.
     reloads: Mutex<Option<Sender<Reload>>>,
+    log: Mutex<LogMailbox>,
+    shutdown: ShutdownGate,
 }
 
 /// See the module.
@@ -99,6 +111,8 @@ impl Default for Saves {
             figures: Mutex::default(),
             changes: std::array::from_fn(|_| AtomicU64::new(0)),
             reloads: Mutex::default(),
+            log: Mutex::default(),
+            shutdown: ShutdownGate::default(),
         }))
     }
 }
@@ -110,6 +124,29 @@ impl Saves {
 
     pub(super) fn lock_reloads(&self) -> MutexGuard<'_, Option<Sender<Reload>>> {
         self.0.reloads.lock().expect("nobody panics with it")
+    }
+
+    /// Requests to the thread that writes the append-only file, and its answers.
+    pub fn log_mailbox(&self) -> MutexGuard<'_, LogMailbox> {
+        self.0.log.lock().expect("nobody panics with it")
+    }
+
+    /// Whether a shutdown can be aborted.
+    pub fn shutdown(&self) -> &ShutdownGate {
+        &self.0.shutdown
+    }
+
+    /// Has a snapshot for the file begin as soon as possible. Returns the number of the last one that was begun.
+    pub(crate) fn schedule(&self, follows_flush: bool) -> u64 {
+        let mut figures = self.lock();
+        figures.is_scheduled = true;
+        figures.follows_flush |= follows_flush;
+        figures.number
+    }
+
+    /// Has one begin at a time in Unix milliseconds, if there are save points then; `None` cancels that.
+    pub(super) fn schedule_at(&self, at_ms: Option<u64>) {
+        self.lock().flush_due_ms = at_ms;
     }
 
     /// What is known.
@@ -133,6 +170,7 @@ impl Saves {
         if self.is_for_replicas() {
             return self.0.current.store(0, Ordering::Release);
         }
+        figures.ended_for_file = number;
         figures.took_s = Some(now_s.saturating_sub(figures.began_ms / 1000));
         match result {
             Ok(()) => {
@@ -195,12 +233,23 @@ impl Saves {
         self.0.changes.iter().map(|changes| changes.load(Ordering::Relaxed)).sum()
     }
 
-    /// True if a save point says that it is time for the next one.
-    fn is_due(&self, points: &[SavePoint], started_s: u64, now_s: u64) -> bool {
-        if points.is_empty() || self.current().is_some() || self.is_loading() {
+    /// True if it is time for the next one: it was scheduled, or a save point has come.
+    fn is_due(&self, points: &[SavePoint], started_s: u64, now_ms: u64) -> bool {
+        if self.is_loading() || self.is_last() {
             return false;
         }
-        let figures = self.lock();
+        let (figures, now_s) = (self.lock(), now_ms / 1000);
+        let is_flushed =
+            figures.follows_flush || !points.is_empty() && figures.flush_due_ms.is_some_and(|at_ms| at_ms <= now_ms);
+        if self.current().is_some() {
+            return is_flushed && !self.is_for_replicas();
+        }
+        if is_flushed || figures.is_scheduled {
+            return true;
+        }
+        if points.is_empty() {
+            return false;
+        }
         let changes = self.changes().saturating_sub(figures.changes_saved);
         let since_s = now_s.saturating_sub(figures.saved_s.unwrap_or(started_s));
         let rests = figures.failure.is_some() && now_s < figures.began_ms / 1000 + RETRY_S;
@@ -242,6 +291,8 @@ impl Cache {
         figures.number += 1;
         if !is_for_replicas {
             figures.began_ms = self.now.unix_ms;
+            (figures.is_scheduled, figures.follows_flush) = (false, false);
+            figures.flush_due_ms.take_if(|at_ms| *at_ms <= self.now.unix_ms);
             figures.changes_begun = sums.iter().map(|[changes, _]| changes).sum();
             figures.keys = sums.iter().map(|[_, keys]| keys).sum();
         }
@@ -256,15 +307,18 @@ impl Cache {
         number
     }
 
-    /// The same because a save point has come; true if one begins.
+    /// Begins a snapshot if one is due; true if it does.
     pub fn begin_due_save(&mut self) -> bool {
-        self.is_save_due() && self.begin_save().is_ok()
+        let is_due = self.is_save_due();
+        if is_due {
+            self.start_save(false);
+        }
+        is_due
     }
 
-    /// True if a save point has come.
+    /// True if a snapshot was scheduled and can begin, or a save point has come.
     pub fn is_save_due(&self) -> bool {
-        let now_s = self.now.unix_ms / 1000;
-        self.saves.is_due(&self.in_force.save_points, self.started_unix_seconds(), now_s)
+        self.saves.is_due(&self.in_force.save_points, self.started_unix_seconds(), self.now.unix_ms)
     }
 
     /// Snapshots of the process.

@@ -11,10 +11,10 @@ use protocol::{Arg, Protocol, Request};
 
 use crate::connection::assembler::Assembler;
 use crate::connection::{End, State};
-use crate::reactor::feed;
 use crate::reactor::links::Message;
 use crate::reactor::node::{Node, StopOrder};
 use crate::reactor::peers::{self, Errand, Proposal, Recipient};
+use crate::reactor::{feed, saves};
 
 /// The last reply to who has brought a master's commands.
 pub const PARTED: &[u8] = b"+PARTED\r\n";
@@ -77,9 +77,12 @@ fn apply_all(node: &mut Node) {
                 }
             }
             Effect::Sleep(time) => (node.sleep)(time),
-            Effect::Stop { client, saves, is_forced } => {
-                let address = node.cache.session(client).origin().address.clone();
-                (node.stop_order, node.stop_asker) = (Some(StopOrder { address, saves, is_forced }), Some(client));
+            Effect::Save => saves::begin_due(node),
+            Effect::Stop { client, saves, is_forced, is_immediate } => {
+                let session = node.cache.session(client);
+                let (address, index) = (session.origin().address.clone(), session.connection);
+                node.stop_order = Some(StopOrder { address, saves, is_forced, is_immediate });
+                node.stop_askers.extend(node.connections.at(index).map(|connection| connection.token));
             }
         }
     }
@@ -141,13 +144,11 @@ fn send(node: &mut Node, client: ClientIndex, bytes: &[u8]) {
 /// Answers whoever has asked that the server end: it does not.
 pub fn tell_asker(node: &mut Node) {
     const REFUSAL: &[u8] = b"-ERR Errors trying to SHUTDOWN. Check logs.\r\n";
-    let Some(client) = node.stop_asker.take() else { return };
-    let index = node.cache.session(client).connection;
-    if let Some(connection) = node.connections.at(index)
-        && connection.client == Some(client)
-    {
-        connection.replies.tail().bytes.extend_from_slice(REFUSAL);
-        node.mark_dirty(index);
+    for token in std::mem::take(&mut node.stop_askers) {
+        if let Some(connection) = node.connections.of(token) {
+            connection.replies.tail().bytes.extend_from_slice(REFUSAL);
+            node.mark_dirty(token.slot);
+        }
     }
 }
 

@@ -127,6 +127,8 @@ pub struct StopOrder {
     pub saves: Option<bool>,
     /// The server ends even if that fails.
     pub is_forced: bool,
+    /// It does not wait for replicas.
+    pub is_immediate: bool,
 }
 
 /// One core's state without its ring.
@@ -193,8 +195,8 @@ pub struct Node {
     pub reloading: Option<Sender<Option<Emptied>>>,
     /// A client has asked that the server stop.
     pub stop_order: Option<StopOrder>,
-    /// Who waits for that, to be told if it does not.
-    pub stop_asker: Option<ClientIndex>,
+    /// The connections that have asked for it, to be answered if it does not.
+    pub stop_askers: Vec<Token>,
     /// Bytes of connection buffers that are charged to the memory budget.
     pub charged_bytes: usize,
     /// Of these, what waits for clients to read.
@@ -253,7 +255,7 @@ impl Node {
             emptying: None,
             reloading: None,
             stop_order: None,
-            stop_asker: None,
+            stop_askers: Vec::new(),
             charged_bytes: 0,
             unread_bytes: 0,
             promised_bytes: 0,

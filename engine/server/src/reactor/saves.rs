@@ -119,8 +119,14 @@ pub fn look(node: &mut Node) {
     if node.saver.is_last && !node.saver.is_wanted {
         want(node);
     }
-    let is_due = node.links.core() == DECIDING && !node.stopping && node.saver.outlet.is_some();
-    if is_due && !node.saver.is_wanted && node.cache.is_save_due() {
+    if node.links.core() == DECIDING {
+        begin_due(node);
+    }
+}
+
+/// Has a snapshot begin if one is due.
+pub fn begin_due(node: &mut Node) {
+    if !node.stopping && node.saver.outlet.is_some() && !node.saver.is_wanted && node.cache.is_save_due() {
         want(node);
     }
 }

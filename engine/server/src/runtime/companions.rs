@@ -23,6 +23,7 @@ use crate::reactor::peers::Connect;
 use crate::reactor::saves::Outlet;
 use crate::runtime::aof::{self, Manifest, Replay};
 use crate::runtime::core::Common;
+use crate::runtime::data_files::DataFiles;
 use crate::runtime::peers::Connector;
 use crate::runtime::reload::Reloader;
 use crate::runtime::{consensus, feed, follow, load, moves, saves, seeds};
@@ -81,28 +82,29 @@ impl Companions {
     ///
     /// # Errors
     /// One line: a file cannot be read, or a thread does not start.
-    pub fn start(common: &Common, live: &Live, has_warm_ssd: bool) -> Result<(Companions, Vec<Wires>), String> {
+    pub fn start(
+        common: &Common,
+        live: &Live,
+        files: &DataFiles,
+        has_warm_ssd: bool,
+    ) -> Result<(Companions, Vec<Wires>), String> {
         let core_count = common.cpus.len();
         let (posts, mailboxes): (Vec<Sender<Post>>, Vec<_>) = (0..core_count).map(|_| mpsc::channel()).unzip();
-        let manifest = if live.settings().appendonly { Some(aof::open(&live.settings())?) } else { None };
+        let manifest = open_manifest(&live.settings(), files)?;
         let replays = manifest.is_some();
-        let loader = open_files(live, common, has_warm_ssd, manifest.as_ref(), &posts[0])?;
+        let loader = open_files(live, common, files, has_warm_ssd, manifest.as_ref(), &posts[0])?;
         let settings = live.settings().clone();
         let opened = common
             .clustering
             .as_ref()
             .map(|clustering| consensus::open(common, clustering, &settings, posts[0].clone(), has_ended(common)));
         let (consensus, orders) = opened.transpose()?.unzip();
-        // Behind the loader, which may shorten the last file.
-        let log = manifest.map(|manifest| aof::Log::open(manifest, true)).transpose();
-        let log = log.map_err(|error| {
-            format!("cannot write the append-only file, or a file that its manifest names is missing: {error}")
-        })?;
+        let log = manifest.map(|manifest| open_log(manifest, &settings)).transpose()?;
         let (post, saves) = (posts[0].clone(), common.saves.clone());
         let links = feed::Links { post, saves, log, has_ended: has_ended(common) };
         let feed::Feeds { feeder, ways, aside, desk } =
             feed::feeds(core_count, common.feeding.clone(), live.clone(), links)?;
-        let (writer, outlets) = saves::outlets(core_count, common.saves.clone(), live.clone(), desk);
+        let (writer, outlets) = saves::outlets(core_count, common.saves.clone(), live.clone(), files.clone(), desk);
         let (loader, intakes) = match loader {
             Some((loader, intakes)) => (Some(loader), intakes.into_iter().map(Some).collect()),
             None => (None, (0..core_count).map(|_| None).collect::<Vec<_>>()),
@@ -157,7 +159,14 @@ impl Companions {
         let _ = self.mover.map(JoinHandle::join);
         let _ = self.consensus.map(JoinHandle::join);
         common.clustering.iter().for_each(|clustering| clustering.registry().finish());
-        loaded.map_err(|_| "a thread has panicked".to_owned())?
+        loaded.map_err(|_| "a thread has panicked".to_owned())??;
+        let Some(why) = common.saves.log_mailbox().loss.take() else { return Ok(()) };
+        let line = format!("the append-only file lacks acknowledged writes: {why}");
+        if common.farewell.is_forced() {
+            tracing::error!("{line}");
+            return Ok(());
+        }
+        Err(line)
     }
 }
 
@@ -192,10 +201,42 @@ fn start_follower(common: &Common, live: &Live, posts: Vec<Sender<Post>>) -> Res
     start_thread("pinion-follow", move || follower.run()).map(Some)
 }
 
+/// The manifest of the append-only file, if `appendonly` is set.
+fn open_manifest(settings: &Settings, files: &DataFiles) -> Result<Option<Manifest>, String> {
+    if !settings.appendonly {
+        let manifest = Manifest::new(aof::directory(settings), &settings.appendfilename);
+        if manifest.path().exists() {
+            tracing::warn!("the append-only file in {} is not loaded: appendonly is off", manifest.folder.display());
+        }
+        return Ok(None);
+    }
+    let (manifest, has_adopted_snapshot) = aof::open_or_adopt(settings)?;
+    if has_adopted_snapshot {
+        files.note_current_snapshot();
+        files.note_superseded_snapshot();
+    }
+    Ok(Some(manifest))
+}
+
+fn open_log(manifest: Manifest, settings: &Settings) -> Result<aof::Log, String> {
+    aof::Log::open_with(manifest, true, aof::Encryption::of(settings)?).map_err(|error| {
+        format!("cannot write the append-only file, or a file that its manifest names is missing: {error}")
+    })
+}
+
+/// Logs that the snapshot is not loaded, if there is one with data that the server may lack.
+fn warn_of_unloaded_snapshot(files: &DataFiles, why: &str) {
+    if files.has_unloaded_snapshot() {
+        let path = files.snapshot().display();
+        tracing::warn!("{path} is not loaded: {why}. It will be kept under another name when a snapshot is saved");
+    }
+}
+
 /// Opens what is to be read before clients are served, if there is anything.
 fn open_files(
     live: &Live,
     common: &Common,
+    files: &DataFiles,
     has_warm_ssd: bool,
     manifest: Option<&Manifest>,
     post: &Sender<Post>,
@@ -203,12 +244,17 @@ fn open_files(
     let settings = live.settings();
     if has_warm_ssd && !settings.save.is_empty() {
         // Of a key that both have the file may have the older value.
-        tracing::info!("no snapshot is read: what the SSD has is newer");
+        warn_of_unloaded_snapshot(files, "what the SSD has is newer");
         return Ok(None);
+    }
+    if manifest.is_some() {
+        warn_of_unloaded_snapshot(files, "the append-only file takes precedence");
+    } else if settings.save.is_empty() {
+        warn_of_unloaded_snapshot(files, "set save or appendonly to load it");
     }
     let routing = common.routing;
     let layout = load::Layout { routing, shard_count: common.shard_count, core_count: common.cpus.len() };
-    let Some(manifest) = manifest else { return load::open(&settings, layout, &common.saves, &common.stop) };
+    let Some(manifest) = manifest else { return load::open(&settings, layout, &common.saves, &common.stop, files) };
     let (files, shared) = (manifest.files(), (common.following.clone(), common.feeding.clone()));
     let base = files.base.clone();
     let replay = Replay::new(files, &settings, post.clone(), shared);

@@ -31,7 +31,7 @@ use crate::reactor::links::{Links, Loads, Message};
 use crate::reactor::node::Node;
 use crate::runtime::companions::Wires;
 use crate::runtime::control::HostFigures;
-use crate::runtime::farewell::Farewell;
+use crate::runtime::farewell::{Farewell, Participant};
 use crate::runtime::journal::Board;
 use crate::runtime::logs::Logs;
 use crate::runtime::meeting::Meeting;
@@ -322,6 +322,8 @@ pub struct Upkeep {
     reporter: Reporter,
     common: Common,
     is_stopping: bool,
+    /// This core's part in a shutdown that may still be cancelled.
+    participant: Option<Participant>,
     is_drained: bool,
     policy: Policy,
     revision: u64,
@@ -349,6 +351,7 @@ impl Upkeep {
             reporter,
             common,
             is_stopping: false,
+            participant: None,
             is_drained: false,
             policy,
             revision,
@@ -372,7 +375,8 @@ impl Upkeep {
     /// True once the server is to stop. The service manager hears of it the first time.
     #[inline]
     pub fn is_stopping(&mut self, node: &mut Node) -> bool {
-        if (self.common.stop.load(Ordering::Relaxed) || node.stop_order.is_some()) && !self.is_stopping {
+        let is_asked = self.common.stop.load(Ordering::Relaxed) || node.stop_order.is_some();
+        if (is_asked || self.participant.is_some()) && !self.is_stopping {
             self.begin_stop(node);
         }
         self.is_stopping
@@ -380,14 +384,8 @@ impl Upkeep {
 
     #[cold]
     fn begin_stop(&mut self, node: &mut Node) {
-        if let Some(order) = node.stop_order.take() {
-            tracing::info!("SHUTDOWN by {}: the server stops", order.address);
-            self.common.farewell.obey(&order);
-            // The other cores hear of it from here.
-            self.common.stop.store(true, Ordering::Relaxed);
-        }
-        let has_save_points = !self.live.settings().save.is_empty();
-        if self.common.farewell.may_end(node, has_save_points, &self.common.stop) {
+        let (farewell, stop) = (&self.common.farewell, &self.common.stop);
+        if farewell.may_end(node, &mut self.participant, &self.live, stop) {
             self.is_stopping = true;
             if self.number == 0 {
                 notify::tell(notify::STOPPING);

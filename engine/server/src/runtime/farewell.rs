@@ -1,117 +1,287 @@
-//! Farewell: whether the server may end, or has to write a last snapshot before.
+//! Farewell: the shutdown protocol. It decides whether the server may end, and what has to happen before.
 //!
 //! ```text
-//!   serving --asked to stop--> handing over --another node has the slots--> saving --saved, or forced--> ending
-//!      ^                                                                      |
-//!      +-------- not saved ---------------------------------------------------+
+//!   serving --> handing over --> completing the AOF --> waiting for replicas --> saving --> ending
+//!      ^        (cluster only)       |                   | (writes paused)         |
+//!      +------ failed, or aborted ---+----- aborted -----+------- failed ----------+
 //! ```
 //!
-//! The first core decides; the others wait for it.
+//! A step with nothing to do is skipped. The first core drives the steps; every core pauses its own writes.
+//!
+//! Invariants
+//! - Without FORCE or NOSAVE, the server does not end while a file that it is configured to write lacks data.
+//! - A cancelled shutdown leaves nothing behind: writes resume, and each client that has asked gets an error.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
-use cache::Clustering;
+use cache::{Acknowledged, Clustering, EarlierPause, LogFlush};
 
-use crate::reactor::effects::propose;
+use crate::reactor::effects::{propose, tell_asker};
 use crate::reactor::node::{Node, StopOrder};
 use crate::reactor::peers::Proposal;
 use crate::reactor::saves;
-
-const SERVING: u8 = 0;
-const SAVING: u8 = 1;
-const ENDING: u8 = 2;
-const HANDING_OVER: u8 = 3;
+use crate::settings::Live;
 
 /// How long a replica and the cluster may take, in microseconds.
 const HAND_OVER_US_MAX: u64 = 10_000_000;
+/// A write that was between two cores when they paused lands after the first request for acknowledgements.
+const ACK_ROUNDS: u32 = 2;
+
+/// The state of the shutdown, shared by all cores.
+// Mutex: taken once per tick by each core, but only after a shutdown was requested.
+#[derive(Debug, Default)]
+pub struct Farewell(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    step: Step,
+    /// The options of the latest SHUTDOWN; the defaults for a signal.
+    order: StopOrder,
+    /// Shutdowns that were cancelled so far.
+    cancellations: u64,
+    /// Cores that have paused writes for this shutdown.
+    paused_count: usize,
+    has_handed_over: bool,
+}
+
+#[derive(Debug, Default)]
+enum Step {
+    #[default]
+    Serving,
+    /// Times are by the cores' clock.
+    HandingOver {
+        until_us: u64,
+    },
+    CompletingAof(LogFlush),
+    AwaitingReplicas(ReplicaWait),
+    Saving,
+    Ending,
+}
+
+#[derive(Debug)]
+struct ReplicaWait {
+    began_us: u64,
+    acknowledged: Option<Acknowledged>,
+    rounds_left: u32,
+}
+
+/// What one core has to undo if the shutdown is cancelled.
+#[derive(Debug)]
+pub struct Participant {
+    /// The number of cancellations when it joined.
+    cancellations: u64,
+    earlier_pause: Option<EarlierPause>,
+}
+
+/// The settings that a shutdown obeys, copied so that no lock is held during a step.
+struct Duties {
+    appendonly: bool,
+    has_save_points: bool,
+    shutdown_timeout: Duration,
+}
+
+impl Duties {
+    fn of(live: &Live) -> Duties {
+        let settings = live.settings();
+        let has_save_points = !settings.save.is_empty();
+        Duties { appendonly: settings.appendonly, has_save_points, shutdown_timeout: settings.shutdown_timeout }
+    }
+}
+
+/// What follows a step.
+enum Next {
+    Wait,
+    Step(Step),
+    Cancel,
+}
+
+impl Farewell {
+    /// The server ends whatever that costs.
+    pub fn end_now(&self) {
+        self.state().step = Step::Ending;
+    }
+
+    /// True if SHUTDOWN FORCE has accepted the loss of data.
+    pub fn is_forced(&self) -> bool {
+        self.state().order.is_forced
+    }
+
+    /// Does this core's part; true once the server may end. `stop` is cleared if it continues instead.
+    pub fn may_end(&self, node: &mut Node, part: &mut Option<Participant>, live: &Live, stop: &AtomicBool) -> bool {
+        let mut state = self.state();
+        if let Some(left) = part.take_if(|part| part.cancellations != state.cancellations) {
+            left.earlier_pause.into_iter().for_each(|earlier| node.cache.resume_after_shutdown(earlier));
+            if node.stop_order.is_none() {
+                tell_asker(node);
+            }
+        }
+        if let Some(order) = node.stop_order.take() {
+            tracing::info!("SHUTDOWN by {}: the server stops", order.address);
+            state.order = order;
+            // The other cores hear of it from here.
+            stop.store(true, Ordering::Relaxed);
+        }
+        if !stop.load(Ordering::Relaxed) {
+            return false;
+        }
+        let part = part.get_or_insert(Participant { cancellations: state.cancellations, earlier_pause: None });
+        if node.links.core().index() == 0 && !state.advance(node, &Duties::of(live)) {
+            stop.store(false, Ordering::Relaxed);
+        }
+        if matches!(state.step, Step::AwaitingReplicas(_)) {
+            // On every tick: CLIENT UNPAUSE must not end it.
+            let earlier = node.cache.pause_for_shutdown();
+            state.paused_count += usize::from(part.earlier_pause.is_none());
+            part.earlier_pause.get_or_insert(earlier);
+        }
+        matches!(state.step, Step::Ending)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("nobody panics with it")
+    }
+}
+
+impl State {
+    /// Runs the steps until one has to wait. False if the shutdown is cancelled.
+    fn advance(&mut self, node: &mut Node, settings: &Duties) -> bool {
+        loop {
+            match self.next(node, settings) {
+                Next::Wait => return true,
+                Next::Step(step) => self.step = step,
+                Next::Cancel => break,
+            }
+        }
+        node.cache.saves().shutdown().close();
+        node.cache.saves().take_last_back();
+        *self =
+            State { cancellations: self.cancellations + 1, has_handed_over: self.has_handed_over, ..State::default() };
+        false
+    }
+
+    fn next(&mut self, node: &mut Node, settings: &Duties) -> Next {
+        if node.cache.saves().shutdown().is_aborted() {
+            return aborted();
+        }
+        let has_paused = self.paused_count >= node.cache.core_count();
+        match &mut self.step {
+            Step::Serving if !self.has_handed_over && has_peers(node) => {
+                tracing::info!("other nodes take over before the server ends; a second signal ends it at once");
+                self.has_handed_over = true;
+                propose(node, Proposal::Leave);
+                self.step = Step::HandingOver { until_us: node.now.mono_us + HAND_OVER_US_MAX };
+                Next::Wait
+            }
+            Step::HandingOver { until_us } if node.now.mono_us < *until_us && is_leaving(node) => Next::Wait,
+            Step::Serving | Step::HandingOver { .. } => self.begin_aof(node, settings),
+            Step::CompletingAof(flush) => match flush.outcome().cloned() {
+                _ if !settings.appendonly || node.cache.saves().is_loading() => self.begin_replicas(node, settings),
+                None if !self.order.is_forced => Next::Wait,
+                Some(Err(why)) if !self.order.is_forced && self.order.saves != Some(false) => {
+                    tracing::error!(
+                        "the server goes on, as the append-only file lacks acknowledged writes: {why}; fix that and \
+                         stop it again, or give them up with SHUTDOWN FORCE"
+                    );
+                    Next::Cancel
+                }
+                None | Some(_) => self.begin_replicas(node, settings),
+            },
+            Step::AwaitingReplicas(wait) => match self.order.is_immediate || wait.is_over(node, settings, has_paused) {
+                true => self.begin_save(node, settings),
+                false => Next::Wait,
+            },
+            Step::Saving => match node.cache.saves().last_outcome() {
+                None => Next::Wait,
+                Some(is_saved) if is_saved || self.order.is_forced => Next::Step(Step::Ending),
+                Some(_) => {
+                    tracing::error!(
+                        "the server goes on, as its data are not saved; SHUTDOWN NOSAVE ends it all the same"
+                    );
+                    Next::Cancel
+                }
+            },
+            Step::Ending => Next::Wait,
+        }
+    }
+
+    fn begin_aof(&self, node: &mut Node, settings: &Duties) -> Next {
+        let saves = node.cache.saves();
+        saves.shutdown().open();
+        if !settings.appendonly || saves.is_loading() || self.order.is_forced {
+            return self.begin_replicas(node, settings);
+        }
+        let log = node.cache.feeding().figures().log;
+        if !log.is_on || log.needs_rewrite {
+            tracing::info!("completing the append-only file before the server ends; a second signal ends it at once");
+        }
+        Next::Step(Step::CompletingAof(saves.flush_log()))
+    }
+
+    fn begin_replicas(&self, node: &mut Node, settings: &Duties) -> Next {
+        let count = node.cache.feeding().figures().replicas.len();
+        let is_skipped = self.order.is_immediate || settings.shutdown_timeout.is_zero();
+        if count == 0 || is_skipped || node.cache.saves().is_loading() {
+            return self.begin_save(node, settings);
+        }
+        let seconds = settings.shutdown_timeout.as_secs();
+        tracing::info!("writes are paused; waiting up to {seconds} s for {count} replicas before the server ends");
+        let wait = ReplicaWait { began_us: node.now.mono_us, acknowledged: None, rounds_left: ACK_ROUNDS };
+        Next::Step(Step::AwaitingReplicas(wait))
+    }
+
+    fn begin_save(&self, node: &mut Node, settings: &Duties) -> Next {
+        if !node.cache.saves().shutdown().close() {
+            return aborted();
+        }
+        // What was read so far is not what the file has.
+        let has_data = !node.cache.saves().is_loading() && node.saver.outlet.is_some();
+        if !has_data || !self.order.saves.unwrap_or(settings.has_save_points) {
+            return Next::Step(Step::Ending);
+        }
+        tracing::info!("saving the last snapshot before the server ends; a second signal ends it at once");
+        saves::begin_last(node);
+        Next::Step(Step::Saving)
+    }
+}
+
+impl ReplicaWait {
+    /// True once every replica has acknowledged all writes, or `shutdown-timeout` has passed.
+    fn is_over(&mut self, node: &mut Node, settings: &Duties, has_paused: bool) -> bool {
+        let figures = node.cache.feeding().figures();
+        if self.acknowledged.take_if(|acknowledged| acknowledged.replicas() >= figures.replicas.len()).is_some() {
+            self.rounds_left -= 1;
+        }
+        if figures.replicas.is_empty() || self.rounds_left == 0 {
+            return true;
+        }
+        if u128::from(node.now.mono_us - self.began_us) >= settings.shutdown_timeout.as_micros() {
+            for replica in figures.replicas.iter().filter(|replica| replica.offset < figures.offset) {
+                let (host, port, behind) = (&replica.host, replica.port, figures.offset - replica.offset);
+                tracing::warn!("shutdown-timeout has passed, and replica {host}:{port} is {behind} bytes behind");
+            }
+            return true;
+        }
+        if has_paused && self.acknowledged.is_none() {
+            self.acknowledged = node.cache.ask_replicas_for_shutdown();
+        }
+        false
+    }
+}
+
+fn aborted() -> Next {
+    tracing::warn!("SHUTDOWN ABORT: the server continues");
+    Next::Cancel
+}
 
 /// True if other nodes may need this one.
 fn has_peers(node: &Node) -> bool {
     node.peers.connect.is_some() && !node.cache.other_nodes().is_empty()
 }
 
-/// See the module.
-// Atomics: all cores look at it, once the server is asked to stop.
-#[derive(Debug, Default)]
-pub struct Farewell {
-    stage: AtomicU8,
-    must_save: AtomicBool,
-    must_not_save: AtomicBool,
-    is_forced: AtomicBool,
-    /// Until when another node may take over, by the cores' clock; 0: none was asked.
-    hands_over_until_us: AtomicU64,
-}
-
-impl Farewell {
-    /// What whoever has asked for the end wants.
-    pub fn obey(&self, order: &StopOrder) {
-        self.must_save.store(order.saves == Some(true), Ordering::Relaxed);
-        self.must_not_save.store(order.saves == Some(false), Ordering::Relaxed);
-        self.is_forced.store(order.is_forced, Ordering::Relaxed);
-    }
-
-    /// The server ends whatever that costs.
-    pub fn end_now(&self) {
-        self.stage.store(ENDING, Ordering::Release);
-    }
-
-    /// True once the server may end. `stop` is taken back if it goes on instead.
-    pub fn may_end(&self, node: &mut Node, has_save_points: bool, stop: &AtomicBool) -> bool {
-        let is_first = node.links.core().index() == 0;
-        match self.stage.load(Ordering::Acquire) {
-            ENDING => true,
-            SERVING if is_first && self.hands_over_until_us.load(Ordering::Relaxed) == 0 && has_peers(node) => {
-                tracing::info!("other nodes take over before the server ends; a second signal ends it at once");
-                let until_us = node.now.mono_us + HAND_OVER_US_MAX;
-                self.hands_over_until_us.store(until_us, Ordering::Relaxed);
-                propose(node, Proposal::Leave);
-                self.stage.store(HANDING_OVER, Ordering::Release);
-                false
-            }
-            HANDING_OVER if is_first => {
-                let is_late = node.now.mono_us >= self.hands_over_until_us.load(Ordering::Relaxed);
-                // Without a lease it serves nobody, and the others may be gone, too.
-                let goes_on = |it: &Clustering| it.figures().is_leaving && it.leased_until_us() > node.now.mono_us;
-                if is_late || !node.cache.clustering().is_some_and(goes_on) {
-                    self.stage.store(SERVING, Ordering::Release);
-                }
-                false
-            }
-            SERVING if is_first && self.must_save(node, has_save_points) => {
-                tracing::info!("saving the last snapshot before the server ends; a second signal ends it at once");
-                saves::begin_last(node);
-                self.stage.store(SAVING, Ordering::Release);
-                false
-            }
-            SERVING if is_first => {
-                self.end_now();
-                true
-            }
-            SAVING if is_first => match node.cache.saves().last_outcome() {
-                None => false,
-                Some(is_saved) if is_saved || self.is_forced.load(Ordering::Relaxed) => {
-                    self.end_now();
-                    true
-                }
-                Some(_) => {
-                    tracing::error!(
-                        "the server goes on, as its data are not saved; SHUTDOWN NOSAVE ends it all the same"
-                    );
-                    stop.store(false, Ordering::Relaxed);
-                    self.obey(&StopOrder::default());
-                    self.stage.store(SERVING, Ordering::Release);
-                    node.cache.saves().take_last_back();
-                    false
-                }
-            },
-            _ => false,
-        }
-    }
-
-    fn must_save(&self, node: &Node, has_save_points: bool) -> bool {
-        // What was read so far is not what the file has.
-        let has_data = !node.cache.saves().is_loading() && node.saver.outlet.is_some();
-        let is_wanted = has_save_points && !self.must_not_save.load(Ordering::Relaxed);
-        has_data && (is_wanted || self.must_save.load(Ordering::Relaxed))
-    }
+/// True while another node is taking over. Without a lease this one serves nobody, and the others may be gone, too.
+fn is_leaving(node: &Node) -> bool {
+    let goes_on = |it: &Clustering| it.figures().is_leaving && it.leased_until_us() > node.now.mono_us;
+    node.cache.clustering().is_some_and(goes_on)
 }

@@ -2,8 +2,8 @@
 //!
 //! Until all is there clients are answered `-LOADING`. What cannot be read ends the server, unless it is told to go on.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Seek};
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,13 +12,15 @@ use std::time::Duration;
 use cache::rdb::{Part, Parts};
 use cache::{CoreId, DATABASE_COUNT, Routing, SLOT_COUNT, Saves, first_owner};
 
+use l2::DataKey;
+
 use crate::pace::clock::{Clock, HostClock};
 use crate::reactor::load::Intake;
-use crate::runtime::aof::Replay;
+use crate::runtime::aof::{self, Replay};
+use crate::runtime::data_files::DataFiles;
 use crate::runtime::deal::Dealer;
-use crate::runtime::notify;
-use crate::runtime::saves;
 use crate::runtime::sealed::{self, SnapshotSource};
+use crate::runtime::{keep, notify, saves};
 use crate::settings::{ModuleValues, Settings, binary};
 
 /// How often the log says how far it is, in seconds.
@@ -66,6 +68,10 @@ pub struct Loader {
     skipped: u64,
     /// Of an append-only file: what comes behind.
     replay: Option<Replay>,
+    /// The keys that open its incremental files.
+    keys: Vec<DataKey>,
+    /// Told when all of the snapshot is loaded.
+    files: Option<DataFiles>,
 }
 
 /// Opens the file of the last snapshot, if the settings want it read and it is there: a loader, and the end of each
@@ -78,6 +84,7 @@ pub fn open(
     layout: Layout,
     saves: &Saves,
     stop: &Arc<AtomicBool>,
+    files: &DataFiles,
 ) -> Result<Option<(Loader, Vec<Intake>)>, String> {
     if settings.save.is_empty() {
         return Ok(None);
@@ -91,7 +98,8 @@ pub fn open(
     let opened = file.and_then(|file| Ok((file.metadata()?.len(), sealed::open(file, &keys)?)));
     let (bytes, source) = opened.map_err(|error| unreadable(&path, &error))?;
     let opened = Opened { path, source: Some(source), bytes };
-    Ok(Some(loader(settings, layout.dealer(), (saves, stop), opened, None)))
+    let (loader, intakes) = loader(settings, layout.dealer(), (saves, stop), opened, None);
+    Ok(Some((Loader { files: Some(files.clone()), ..loader }, intakes)))
 }
 
 /// The same for the base of an append-only file, if there is one, and the commands behind it.
@@ -105,27 +113,22 @@ pub fn open_base(
     base: Option<PathBuf>,
     mut replay: Replay,
 ) -> Result<(Loader, Vec<Intake>), String> {
-    let Some(path) = base else {
-        let opened = Opened { path: settings.dir.clone(), source: None, bytes: 0 };
-        return Ok(loader(settings, dealt, common, opened, Some(replay)));
-    };
-    let opened = File::open(&path).and_then(|mut file| {
-        let mut beginning = Vec::new();
-        (&mut file).take(MAGIC.len() as u64).read_to_end(&mut beginning)?;
-        file.rewind()?;
-        Ok((file.metadata()?.len(), beginning == MAGIC, sealed::open(file, &[])?))
-    });
-    let (bytes, is_snapshot, source) = opened.map_err(|error| unreadable(&path, &error))?;
-    if !is_snapshot {
-        // It is one of commands alone.
-        replay.files.insert(0, (path.clone(), 0));
+    let keys = saves::keys(settings)?;
+    let mut opened = Opened { path: aof::directory(settings), source: None, bytes: 0 };
+    if let Some(path) = base {
+        let failed = |error| format!("cannot read {}, the base of the append-only file: {error}", path.display());
+        let file = File::open(&path).map_err(failed)?;
+        opened.bytes = file.metadata().map_err(failed)?.len();
+        if aof::is_snapshot(&path).map_err(failed)? {
+            opened.source = Some(sealed::open(file, &keys).map_err(failed)?);
+        } else {
+            replay.files.insert(0, (path.clone(), 0));
+        }
+        opened.path = path;
     }
-    let opened = Opened { path, source: is_snapshot.then_some(source), bytes };
-    Ok(loader(settings, dealt, common, opened, Some(replay)))
+    let (loader, intakes) = loader(settings, dealt, common, opened, Some(replay));
+    Ok((Loader { keys, ..loader }, intakes))
 }
-
-/// What every snapshot begins with.
-const MAGIC: &[u8] = b"REDIS";
 
 fn unreadable(path: &Path, error: &io::Error) -> String {
     format!("cannot read {}: {error}; mend that, or move the file away to start empty", path.display())
@@ -157,6 +160,8 @@ fn loader(
         dealer,
         skipped: 0,
         replay,
+        keys: Vec::new(),
+        files: None,
     };
     (loader, intakes)
 }
@@ -177,42 +182,44 @@ impl Loader {
         if self.is_stopped() {
             return Ok(());
         }
-        if let Err(fault) = result.and_then(|()| self.find_fault()) {
-            if !self.load_damaged {
-                self.stop.store(true, Ordering::Relaxed);
-                return Err(fault);
-            }
-            self.put_aside(&fault);
-        }
-        let [keys, expired_keys] =
-            [&self.dealer.report.stored, &self.dealer.report.expired].map(|count| count.load(Ordering::Relaxed));
-        self.saves.note_load(|load| (load.keys, load.expired_keys) = (keys, expired_keys));
-        let replayed = self.replay();
+        let finished = self.keep_if_incomplete(result.and_then(|()| self.find_fault())).and_then(|()| self.replay());
         if self.is_stopped() {
             return Ok(());
         }
-        if let Err(fault) = replayed {
-            self.stop.store(true, Ordering::Relaxed);
-            return Err(fault);
-        }
-        let took_ms = (clock.now().mono_us - began_us) / 1000;
-        let (bytes, path) = (binary(self.bytes), self.path.display());
-        tracing::info!("loaded {keys} keys, {bytes}, in {took_ms} ms from {path}; {expired_keys} had expired");
-        if self.skipped > 0 {
-            tracing::warn!("{} values of modules were left out", self.skipped);
-        }
+        let commands = finished.inspect_err(|_| self.stop.store(true, Ordering::Relaxed))?;
+        self.report(commands, (clock.now().mono_us - began_us) / 1000);
         self.saves.set_loading(false);
         notify::tell(notify::READY);
         Ok(())
     }
 
-    /// Has the cores run what an append-only file has behind its base.
-    fn replay(&self) -> Result<(), String> {
-        let Some(replay) = &self.replay else { return Ok(()) };
-        let commands = replay.run()?;
+    /// Has the cores run what an append-only file has behind its base. The number of commands, if there is one.
+    fn replay(&self) -> Result<Option<u64>, String> {
+        let Some(replay) = &self.replay else { return Ok(None) };
+        let commands = replay.run(&self.keys, Some(&self.path))?;
         replay.settle();
-        tracing::info!("{commands} commands of the append-only file have run");
-        Ok(())
+        Ok(Some(commands))
+    }
+
+    /// Logs what is in memory now, and records it for INFO.
+    fn report(&self, commands: Option<u64>, took_ms: u64) {
+        let report = &self.dealer.report;
+        let [stored, expired] = [&report.stored, &report.expired].map(|count| count.load(Ordering::Relaxed));
+        self.saves.note_load(|load| (load.keys, load.expired_keys) = (stored, expired));
+        let (bytes, path) = (binary(self.bytes), self.path.display());
+        match commands {
+            Some(commands) => {
+                let keys = self.saves.figures().load.keys_after_replay;
+                tracing::info!(
+                    "loaded {keys} keys in {took_ms} ms from the append-only file {path}: {stored} keys of its base, \
+                     then {commands} commands"
+                );
+            }
+            None => tracing::info!("loaded {stored} keys, {bytes}, in {took_ms} ms from {path}; {expired} had expired"),
+        }
+        if self.skipped > 0 {
+            tracing::warn!("{} values of modules were left out", self.skipped);
+        }
     }
 
     fn is_stopped(&self) -> bool {
@@ -227,12 +234,14 @@ impl Loader {
         let bytes = self.bytes;
         self.saves.note_load(|load| (load.began_s, load.bytes) = (began_s, bytes));
         let Some(source) = self.source.take() else { return Ok(()) };
+        let is_plain = matches!(source, sealed::Opened::Plain(_));
         let mut parts = Parts::new(source).map_err(|fault| format!("{} {fault}; {mend}", path.display()))?;
         let (mut database, mut told_s) = (0, began_s);
         for count in 1u64.. {
             let part =
                 parts.next().map_err(|fault| format!("{} {fault}, {}; {mend}", path.display(), parts.place()))?;
             match part {
+                None if !is_plain => return Ok(()),
                 None => {
                     self.find_commands(parts.position());
                     return Ok(());
@@ -307,22 +316,37 @@ impl Loader {
         self.dealer.fault().map_or(Ok(()), |fault| Err(format!("{}: {fault}; {mend}", self.path.display())))
     }
 
-    /// Keeps a file of which not all was read from being written over.
-    fn put_aside(&self, fault: &str) {
-        let name = format!("{}.damaged", self.path.display());
-        tracing::error!("{fault}. The server goes on with what was read");
+    /// Ends the start at a fault, unless `load-damaged` is set. A file of which not all was loaded is kept: the next
+    /// save or rewrite would replace it.
+    fn keep_if_incomplete(&self, result: Result<(), String>) -> Result<(), String> {
+        let suffix = match result {
+            Err(fault) if !self.load_damaged => return Err(fault),
+            Err(fault) => {
+                tracing::error!("{fault}. The server goes on with what was read");
+                "damaged"
+            }
+            Ok(()) if self.skipped > 0 && self.replay.is_some() => "kept",
+            Ok(()) => {
+                self.files.iter().filter(|_| self.skipped == 0).for_each(DataFiles::note_current_snapshot);
+                return Ok(());
+            }
+        };
+        let name = self.path.display();
         let kept = match &self.replay {
             // Its manifest names it until there is another one.
             Some(replay) => {
                 replay.feeding.ask_rewrite();
-                fs::copy(&self.path, &name).map(drop)
+                keep::link(&self.path, suffix)
             }
-            None => fs::rename(&self.path, Path::new(&name)),
+            None => keep::move_aside(&self.path, suffix),
         };
         match kept {
-            Ok(()) => tracing::warn!("the file is kept as {name}"),
-            Err(error) => tracing::error!("cannot keep it as {name}: {error}; the next snapshot takes its place"),
+            Ok(kept) => tracing::warn!("{name} is kept as {}", kept.display()),
+            // A save does not replace a snapshot that it cannot keep.
+            Err(error) if self.replay.is_none() => tracing::error!("cannot rename {name}: {error}"),
+            Err(error) => return Err(format!("cannot keep a copy of {name}: {error}; free space in its directory")),
         }
+        Ok(())
     }
 }
 

@@ -22,6 +22,7 @@ use l2::Tier;
 use crate::runtime::companions::{Companions, start_thread};
 use crate::runtime::control::{Control, HostFigures};
 use crate::runtime::core::{self, Common, CoreStart};
+use crate::runtime::data_files::{self, DataFiles};
 #[cfg(feature = "glommio")]
 use crate::runtime::glommio;
 use crate::runtime::journal::Journal;
@@ -107,6 +108,7 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: Facts) -> Res
     let (hand_over, prefault) = mpsc::channel();
     let (reporters, hearings): (Vec<_>, Vec<_>) = cpus.iter().map(|_| metrics::reporting()).unzip();
     let saves = Saves::default();
+    let files = DataFiles::open(&loaded.settings)?;
     let clustering = nodes_file::open(&loaded.settings)?;
     let link = origins::Link::start(&loaded, cpus.len())?;
     let origins = link.as_ref().map(|link| Arc::clone(&link.origins));
@@ -123,7 +125,8 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: Facts) -> Res
     let common = Common::new(&cpus, stop, seed, storage.map(Arc::new), &loaded.settings);
     let common = Common { uring_refusal, saves, clustering, origins, ..common };
     let live = Live::new(loaded, facts);
-    let (companions, wires) = Companions::start(&common, &live, has_warm_ssd)?;
+    let (companions, wires) = Companions::start(&common, &live, &files, has_warm_ssd)?;
+    live.guard_with(move |before, after| files.prepare_change(before, after));
     health::start(&common, &live, &figures, facts)?;
     let journal = Journal::new(signals, logs.clone(), live.clone(), common.board.clone());
     let ends = mesh::mesh(cpus.len()).into_iter().zip(reporters).zip(listenings).zip(wires);
@@ -253,6 +256,7 @@ fn check(loaded: &Loaded) -> Result<(), String> {
     check_host(loaded)?;
     check::listeners(&loaded.settings)?;
     logs::check(&loaded.settings)?;
+    data_files::check_directory(&loaded.settings)?;
     consensus::tls(&loaded.settings)?;
     core::choose(&loaded.settings)?;
     let mut warnings = loaded.warnings.clone();

@@ -1,11 +1,12 @@
 //! Saves: the thread that puts snapshots into their file.
 //!
 //! ```text
-//!   cores --pieces--> temp-PID.rdb --synced, read back and checked--> renamed to dbfilename
+//!   cores --pieces--> temp-pinion-NAME --synced, read back and checked--> renamed to dbfilename
 //! ```
 //!
 //! Invariants
 //! - The old file stays until the new one is whole and on the disk.
+//! - An old file that this process has not loaded is kept under another name.
 //! - What fails leaves no file behind.
 //! - With a key file nothing of a snapshot is on the disk in the clear.
 
@@ -13,7 +14,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -26,9 +27,10 @@ use l2::DataKey;
 
 use crate::pace::clock::{Clock, HostClock};
 use crate::reactor::saves::Outlet;
+use crate::runtime::data_files::DataFiles;
 use crate::runtime::feed::{Copier, CopyDesk};
-use crate::runtime::key_file;
 use crate::runtime::sealed::{self, Sealer};
+use crate::runtime::{keep, key_file};
 use crate::settings::{Live, Settings, binary};
 
 /// Written bytes that the disk may be behind by: else all of them would have to reach it at the end, and other writes
@@ -40,8 +42,7 @@ const PARTS_PER_TURN: u64 = 256;
 const SHARED_BYTES_MIN: usize = 128 * 1024;
 /// Keys and values are for this user and its group.
 pub const FILE_MODE: u32 = 0o640;
-/// A part of a file that nobody has written to for so long is nobody's.
-const LEFTOVER_AGE: Duration = Duration::from_secs(3600);
+
 /// Below the cores, above what can wait for ever.
 const NICE: i32 = 10;
 
@@ -113,8 +114,8 @@ pub fn keys(settings: &Settings) -> Result<Vec<DataKey>, String> {
 impl Writing {
     fn begin(number: u64, settings: &Settings, now_s: u64) -> Result<Writing, String> {
         let keys = keys(settings)?;
-        let path = settings.dir.join(format!("temp-{}.rdb", process::id()));
-        remove_leftovers(&settings.dir);
+        // The lock on the snapshot covers this name, so what a killed server has left there is overwritten.
+        let path = settings.dir.join(format!("temp-pinion-{}", settings.dbfilename));
         let mut options = File::options();
         let file = options.write(true).create(true).truncate(true).mode(FILE_MODE).open(&path).map_err(|error| {
             format!(
@@ -173,33 +174,20 @@ impl Writing {
     }
 
     /// Ends the file, reads it back, and puts it in place of the old one. Its length in bytes.
-    fn finish(mut self, target: &Path) -> Result<u64, String> {
+    fn finish(mut self, files: &DataFiles) -> Result<u64, String> {
         let end = std::mem::take(&mut self.check).end();
         self.put_end(&end).map_err(|error| self.failed(&error))?;
         // So that the disk is read, not what is left in memory.
         let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
         verify(&self.path, &self.keys)?;
-        let renamed = fs::rename(&self.path, target).and_then(|()| match target.parent() {
-            Some(folder) => File::open(folder)?.sync_all(),
-            None => Ok(()),
+        files.keep_unloaded_snapshot()?;
+        let target = files.snapshot();
+        let renamed = fs::rename(&self.path, target).and_then(|()| {
+            files.note_current_snapshot();
+            keep::sync_parent(target)
         });
         renamed.map_err(|error| format!("cannot put the snapshot at {}: {error}", target.display()))?;
         Ok(self.bytes + end.len() as u64)
-    }
-}
-
-/// Removes what servers have left that were killed while they wrote. Others may be writing there now.
-fn remove_leftovers(folder: &Path) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        let number = name.to_str().and_then(|name| name.strip_prefix("temp-")?.strip_suffix(".rdb"));
-        let is_old = || {
-            let changed = entry.metadata().and_then(|file| file.modified()).ok();
-            changed.and_then(|changed| changed.elapsed().ok()).is_some_and(|age| age > LEFTOVER_AGE)
-        };
-        if number.is_some_and(|number| number.parse::<u32>().is_ok()) && is_old() {
-            let _ = fs::remove_file(entry.path());
-        }
     }
 }
 
@@ -229,6 +217,7 @@ pub struct Writer {
     backlog: Arc<AtomicUsize>,
     saves: Saves,
     live: Live,
+    files: DataFiles,
     core_count: usize,
     clock: HostClock,
     writing: Option<Writing>,
@@ -237,7 +226,13 @@ pub struct Writer {
 }
 
 /// A writer, and the end of each core.
-pub fn outlets(core_count: usize, saves: Saves, live: Live, desk: CopyDesk) -> (Writer, Vec<Box<dyn Outlet>>) {
+pub fn outlets(
+    core_count: usize,
+    saves: Saves,
+    live: Live,
+    files: DataFiles,
+    desk: CopyDesk,
+) -> (Writer, Vec<Box<dyn Outlet>>) {
     let (sender, queue) = mpsc::channel();
     let backlog = Arc::new(AtomicUsize::new(0));
     let outlet = |core| -> (Sender<Vec<u8>>, Box<dyn Outlet>) {
@@ -247,7 +242,7 @@ pub fn outlets(core_count: usize, saves: Saves, live: Live, desk: CopyDesk) -> (
     let (written, outlets) = (0..core_count).map(outlet).unzip();
     let copier = Copier::new(desk, live.clone(), core_count);
     let clock = HostClock::new();
-    let writer = Writer { queue, written, backlog, saves, live, core_count, clock, writing: None, copier };
+    let writer = Writer { queue, written, backlog, saves, live, files, core_count, clock, writing: None, copier };
     (writer, outlets)
 }
 
@@ -290,6 +285,7 @@ impl Writer {
         }
         if self.writing.as_ref().is_none_or(|writing| writing.number != number) {
             self.drop_writing();
+            self.files.lock_snapshot()?;
             let now_s = self.now_s();
             self.writing = Some(Writing::begin(number, &self.live.settings(), now_s)?);
         }
@@ -299,26 +295,24 @@ impl Writer {
         if writing.complete < self.core_count {
             return Ok(());
         }
-        let target = self.target();
+
         if let Some(writing) = self.writing.take() {
             let temporary = writing.path.clone();
-            let bytes = writing.finish(&target).inspect_err(|_| _ = fs::remove_file(temporary))?;
+            let bytes = writing.finish(&self.files).inspect_err(|_| _ = fs::remove_file(temporary))?;
+            if self.saves.log_mailbox().is_complete && self.live.settings().appendonly {
+                self.files.note_superseded_snapshot();
+            }
             let figures = self.saves.figures();
             let took = Duration::from_millis(self.clock.now().unix_ms.saturating_sub(figures.began_ms));
             tracing::info!(
                 "snapshot saved: {} keys, {}, in {took:?}, at {}",
                 figures.keys,
                 binary(bytes),
-                target.display()
+                self.files.snapshot().display()
             );
             self.end(number, Ok(()));
         }
         Ok(())
-    }
-
-    fn target(&self) -> PathBuf {
-        let settings = self.live.settings();
-        settings.dir.join(&settings.dbfilename)
     }
 
     fn now_s(&mut self) -> u64 {

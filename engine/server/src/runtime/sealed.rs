@@ -1,7 +1,7 @@
 //! Sealed: snapshots that only a key opens.
 //!
 //! ```text
-//!    8 bytes  "PINSEAL1"
+//!    8 bytes  "PINSEAL1": the last byte is the version
 //!   16 bytes  salt, drawn for this file
 //!   chunks    64 KiB of the snapshot each, the last one shorter, perhaps empty; behind each its tag of 16 bytes
 //!
@@ -22,17 +22,30 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 
 const MAGIC: &[u8; 8] = b"PINSEAL1";
-const SALT_BYTES: usize = 16;
+const PURPOSE: &[u8] = b"pinion snapshot";
+/// Length of the salt that gives each file its own key.
+pub const SALT_BYTES: usize = 16;
 const CHUNK_BYTES: usize = 64 * 1024;
-const TAG_BYTES: usize = 16;
+/// Length of an authentication tag.
+pub const TAG_BYTES: usize = 16;
 
-fn derived(key: &DataKey, salt: [u8; SALT_BYTES]) -> LessSafeKey {
+/// The key of one file. `purpose` keeps the keys of different formats apart.
+pub fn derived(key: &DataKey, salt: [u8; SALT_BYTES], purpose: &[u8]) -> LessSafeKey {
     let material = Salt::new(HKDF_SHA256, &salt).extract(&key.0);
-    let key = material.expand(&[b"pinion snapshot"], &AES_256_GCM).map(UnboundKey::from);
+    let context = [purpose];
+    let key = material.expand(&context, &AES_256_GCM).map(UnboundKey::from);
     LessSafeKey::new(key.expect("a key is shorter than the longest output"))
 }
 
-fn nonce(number: u64, is_last: bool) -> Nonce {
+/// A salt for a new file.
+pub fn random_salt() -> [u8; SALT_BYTES] {
+    let mut salt = [0; SALT_BYTES];
+    SystemRandom::new().fill(&mut salt).expect("the kernel has random bytes");
+    salt
+}
+
+/// The nonce of a chunk.
+pub fn nonce(number: u64, is_last: bool) -> Nonce {
     let mut bytes = [0; 12];
     bytes[..8].copy_from_slice(&number.to_be_bytes());
     bytes[11] = u8::from(is_last);
@@ -49,15 +62,13 @@ pub struct Sealer {
 impl Sealer {
     /// Appends the head of a new file.
     pub fn begin(key: &DataKey, out: &mut Vec<u8>) -> Sealer {
-        let mut salt = [0; SALT_BYTES];
-        SystemRandom::new().fill(&mut salt).expect("the kernel has random bytes");
-        Sealer::with_salt(key, salt, out)
+        Sealer::with_salt(key, random_salt(), out)
     }
 
     fn with_salt(key: &DataKey, salt: [u8; SALT_BYTES], out: &mut Vec<u8>) -> Sealer {
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&salt);
-        Sealer { key: derived(key, salt), chunk: Vec::with_capacity(CHUNK_BYTES + TAG_BYTES), number: 0 }
+        Sealer { key: derived(key, salt, PURPOSE), chunk: Vec::with_capacity(CHUNK_BYTES + TAG_BYTES), number: 0 }
     }
 
     /// Takes the file's next bytes, and appends what is complete of it.
@@ -109,6 +120,28 @@ fn fault(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
+/// Checks the magic of an encrypted file, whose last byte is its version, against the `known` one.
+///
+/// # Errors
+/// The version is another one, or there are no keys.
+pub fn check_header(found: &[u8], known: &[u8; 8], keys: &[DataKey]) -> io::Result<()> {
+    if let Some(version) = found.get(known.len() - 1).filter(|_| found != known) {
+        let (version, known) = (version.escape_ascii(), known[known.len() - 1].escape_ascii());
+        return Err(fault(&format!(
+            "it is encrypted in format version {version}, and this Pinion reads version {known}; upgrade Pinion"
+        )));
+    }
+    if keys.is_empty() {
+        return Err(fault("it is encrypted; name the file with its key in --save-key-file"));
+    }
+    Ok(())
+}
+
+/// The error for a file that none of the keys opens.
+pub fn no_key() -> io::Error {
+    fault("it is encrypted, and no key in --save-key-file opens it, or its beginning is damaged")
+}
+
 /// Opens a snapshot's file, whether it is encrypted or not.
 ///
 /// # Errors
@@ -116,24 +149,22 @@ fn fault(what: &str) -> io::Error {
 pub fn open<R: Read>(mut source: R, keys: &[DataKey]) -> io::Result<Opened<R>> {
     let mut head = Vec::new();
     (&mut source).take(MAGIC.len() as u64).read_to_end(&mut head)?;
-    if head != MAGIC {
+    if !head.starts_with(&MAGIC[..MAGIC.len() - 1]) {
         return Ok(Opened::Plain(io::Cursor::new(head).chain(source)));
     }
-    if keys.is_empty() {
-        return Err(fault("it is encrypted; name the file with its key in --save-key-file"));
-    }
+    check_header(&head, MAGIC, keys)?;
     let (mut salt, mut first) = ([0; SALT_BYTES], Vec::new());
     source.read_exact(&mut salt)?;
     let is_last = read_chunk(&mut source, &mut first)?;
     for key in keys {
-        let (key, mut chunk) = (derived(key, salt), first.clone());
+        let (key, mut chunk) = (derived(key, salt, PURPOSE), first.clone());
         if let Ok(opened) = key.open_in_place(nonce(0, is_last), Aad::empty(), &mut chunk) {
             let length = opened.len();
             chunk.truncate(length);
             return Ok(Opened::Sealed(Box::new(Opener { source, key, chunk, at: 0, number: 1, is_last })));
         }
     }
-    Err(fault("it is encrypted, and no key in --save-key-file opens it, or its beginning is damaged"))
+    Err(no_key())
 }
 
 /// Reads a chunk with its tag. True if it is shorter than others: the last one.

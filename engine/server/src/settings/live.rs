@@ -15,10 +15,11 @@ use super::table::{Change, Setting};
 use super::{Refusal, Settings, SettingsError, rewrite};
 use cache::Config;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard};
 
 /// What CONFIG knows: our settings, and those that only Redis has.
 static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| [Settings::NAMES, &redis_only::names()].concat());
@@ -39,6 +40,18 @@ struct Shared {
     file: Option<PathBuf>,
     facts: Facts,
     revision: AtomicU64,
+    guard: OnceLock<Guard>,
+}
+
+/// Acquires what a change from the first settings to the second needs, or names a setting and why it cannot change.
+type GuardFn = dyn Fn(&Settings, &Settings) -> Result<(), (&'static str, String)> + Send + Sync;
+
+struct Guard(Box<GuardFn>);
+
+impl fmt::Debug for Guard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Guard")
+    }
 }
 
 #[derive(Debug)]
@@ -84,7 +97,16 @@ impl Live {
     pub fn new(loaded: Loaded, facts: Facts) -> Live {
         let Loaded { settings, asked, file, warnings: _, planned_nodes: _, origins: _ } = loaded;
         let both = RwLock::new(Both { settings, asked, redis_only: BTreeMap::new() });
-        Live { shared: Arc::new(Shared { both, changing: Mutex::new(()), file, facts, revision: AtomicU64::new(0) }) }
+        let (changing, revision, guard) = (Mutex::new(()), AtomicU64::new(0), OnceLock::new());
+        Live { shared: Arc::new(Shared { both, changing, file, facts, revision, guard }) }
+    }
+
+    /// Has CONFIG SET call `guard` with the old and the new settings as its last check. The first guard stays.
+    pub fn guard_with(
+        &self,
+        guard: impl Fn(&Settings, &Settings) -> Result<(), (&'static str, String)> + Send + Sync + 'static,
+    ) {
+        let _ = self.shared.guard.set(Guard(Box::new(guard)));
     }
 
     /// How often the settings have changed: cheap enough to ask every tick.
@@ -164,6 +186,9 @@ impl Config for Live {
         }
         // The start has said it already.
         settings.fit_clients(&self.shared.facts).map_err(refused)?;
+        if let Some(Guard(guard)) = self.shared.guard.get() {
+            guard(&self.both().settings, &settings).map_err(|(name, what)| failed(name, &what))?;
+        }
         if sets("maxmemory")
             && let Some(warning) = settings.more_than_host(&self.shared.facts)
         {

@@ -276,14 +276,17 @@ table::settings! {
         /// more at the end. "" for neither; SAVE and BGSAVE write it all the same.
         save: Vec<SavePoint> = "" in SavePoints, AnyTime;
 
-        /// Folder of that file.
+        /// Directory of that file and of the append-only file. It must exist.
         dir: PathBuf = "./" in Folder, Protected;
 
         /// Its name.
         dbfilename: String = "dump.rdb" in FileName, Protected;
 
-        /// File with the key that encrypts snapshots, like l2-key-file; it may be the same one. Empty: they are
-        /// Redis's own files.
+        /// Compresses strings in snapshots, in full syncs and in the base of the append-only file with LZF.
+        rdbcompression: bool = "yes" in YesNo, AnyTime;
+
+        /// File with the key that encrypts snapshots and the append-only file, like l2-key-file; it may be the same
+        /// one. Empty: they are Redis's own files.
         save_key_file: Option<PathBuf> = "" in Path { bytes_max: PATH_BYTES_MAX }, AnyTime;
 
         /// What becomes of values of modules when a file is read: "refuse" reads no such file, "skip" leaves them out
@@ -370,6 +373,9 @@ table::settings! {
 
         /// A replica counts for that if it was heard of in so many seconds; 0 counts all.
         min_replicas_max_lag: Duration = "10" in Seconds(0..=i32::MAX as u64), AnyTime;
+
+        /// Seconds that a shutdown waits for replicas to catch up, with writes paused; 0 does not wait.
+        shutdown_timeout: Duration = "10" in Seconds(0..=i32::MAX as u64), AnyTime;
     }
 
     "Process" {
@@ -648,10 +654,6 @@ impl Settings {
         if self.appendonly && !self.l2_path.is_empty() {
             let what = "an SSD tier keeps its items over a restart by itself";
             return Err(("appendonly", Refusal::new(what, "leave out l2-path or appendonly")));
-        }
-        if self.appendonly && self.save_key_file.is_some() {
-            let what = "the append-only file is not encrypted";
-            return Err(("appendonly", Refusal::new(what, "leave out save-key-file, or use snapshots")));
         }
         let has_port = [self.port, self.memcached_port, self.direct_ports] != [0; 3];
         if !has_port && self.unixsocket.is_none() && self.memcached_unixsocket.is_none() {

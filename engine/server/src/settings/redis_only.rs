@@ -47,7 +47,6 @@ const fn only(name: &'static str, default: &'static str, takes: Takes) -> RedisO
 /// Those of Redis 7.0, hidden ones aside.
 pub(super) const TABLE: &[RedisOnly] = &[
     // Snapshots and the append-only file.
-    only("rdbcompression", "yes", Takes::YesNo),
     only("rdbchecksum", "yes", Takes::AtStart),
     only("rdb-del-sync-files", "no", Takes::YesNo),
     only("rdb-save-incremental-fsync", "yes", Takes::YesNo),
@@ -120,7 +119,6 @@ pub(super) const TABLE: &[RedisOnly] = &[
     only("set-proc-title", "yes", Takes::AtStart),
     only("shutdown-on-sigint", "default", Takes::SomeOf(&["default", "nosave", "now", "force"])),
     only("shutdown-on-sigterm", "default", Takes::SomeOf(&["default", "nosave", "now", "force"])),
-    only("shutdown-timeout", "10", Takes::Number(0, INT)),
     only("socket-mark-id", "0", Takes::AtStart),
     only("supervised", "no", Takes::AtStart),
     only("syslog-enabled", "no", Takes::AtStart),

@@ -96,7 +96,7 @@ fn what_a_server_had_at_its_end_it_has_after_the_next_start() {
     server.wait();
     let (_server, mut client) = start(folder.path(), &[]);
     assert_eq!(look(&mut client), before, "what NOSAVE has left out is not there");
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "no other file is left");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2, "only the snapshot and its lock file are left");
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn a_server_that_cannot_save_goes_on_and_keeps_the_old_file() {
     run(&mut client, "CONFIG SET stop-writes-on-bgsave-error no");
     assert_eq!(run(&mut client, "SET k 2"), "ok");
     assert_eq!(fs::read(folder.path().join("dump.rdb")).unwrap(), b"old");
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "no part of the new one is left");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2, "no part of the new one is left");
 }
 
 #[test]

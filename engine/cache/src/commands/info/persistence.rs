@@ -4,42 +4,72 @@ use std::fmt::{self, Write};
 
 use super::fields;
 use crate::insight::Report;
-use crate::serve::{Cache, LoadFigures};
+use crate::serve::{Cache, LoadFigures, LogFigures};
 
 pub(super) fn persistence(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {
     let (figures, current) = (cache.saves.figures(), cache.saves.current());
-    let (now_s, log) = (cache.now.unix_ms / 1000, cache.feeding.figures().log);
-    let seconds = |seconds: Option<u64>| seconds.map_or(-1, u64::cast_signed);
+    let now_s = cache.now.unix_ms / 1000;
+    let is_for_file = current.is_some() && !cache.saves.is_for_replicas();
+    // As in Redis, a full sync counts as a background save and a rewrite does not.
+    let is_saving = current.is_some() && current != cache.saves.log_mailbox().rewrite_snapshot;
+    let saving_s = is_for_file.then(|| now_s.saturating_sub(figures.began_ms / 1000));
     fields!(text,
         "loading": u8::from(cache.saves.is_loading()),
         "async_loading": 0,
-        "current_save_keys_total": current.map_or(0, |_| figures.keys),
+        "current_save_keys_total": if is_for_file { figures.keys } else { 0 },
         "rdb_changes_since_last_save": report.changes.saturating_sub(figures.changes_saved),
-        "rdb_bgsave_in_progress": u8::from(current.is_some()),
+        "rdb_bgsave_in_progress": u8::from(is_saving || figures.is_scheduled && current.is_none()),
         "rdb_last_save_time": figures.saved_s.unwrap_or(cache.started_unix_seconds()),
         "rdb_last_bgsave_status": if figures.failure.is_some() { "err" } else { "ok" },
         "rdb_last_bgsave_time_sec": seconds(figures.took_s),
-        "rdb_current_bgsave_time_sec": seconds(current.map(|_| now_s.saturating_sub(figures.began_ms / 1000))),
+        "rdb_current_bgsave_time_sec": seconds(saving_s),
         "rdb_saves": figures.saves,
         "rdb_last_load_keys_expired": figures.load.expired_keys,
         "rdb_last_load_keys_loaded": figures.load.keys,
-        "aof_enabled": u8::from(log.is_on),
-        "aof_rewrite_in_progress": u8::from(log.is_rewriting),
-        "aof_last_bgrewrite_status": if log.has_rewrite_failed { "err" } else { "ok" },
-        "aof_last_write_status": if log.failure.is_some() { "err" } else { "ok" },
+        "rdb_bgsave_scheduled": u8::from(figures.is_scheduled),
     );
-    if log.is_on {
-        fields!(text,
-            "aof_current_size": log.bytes,
-            "aof_base_size": log.base_bytes,
-            "aof_pending_rewrite": u8::from(log.wants_rewrite),
-            "aof_buffer_length": log.pending_bytes,
-        );
-    }
+    append_only_file(cache, &cache.feeding.figures().log, is_for_file, text)?;
     if cache.saves.is_loading() {
         loading(&figures.load, now_s, text)?;
     }
     Ok(())
+}
+
+/// The figures of the writer may be 100 ms old. A rewrite that was requested since must show all the same: clients poll
+/// until none is in progress or scheduled, and then rely on the files.
+fn append_only_file(cache: &Cache, log: &LogFigures, is_saving: bool, text: &mut String) -> fmt::Result {
+    let is_on = cache.in_force.appends;
+    let is_requested = cache.saves.log_mailbox().rewrite_requests > log.requests_seen;
+    let is_wanted = is_on && (is_requested || log.wants_rewrite);
+    let is_in_progress = is_on && log.is_rewriting || is_wanted && !is_saving;
+    let is_scheduled = !is_in_progress && (is_wanted || is_on && (!log.is_on || log.needs_rewrite));
+    fields!(text,
+        "aof_enabled": u8::from(is_on),
+        "aof_rewrite_in_progress": u8::from(is_in_progress),
+        "aof_rewrite_scheduled": u8::from(is_scheduled),
+        "aof_last_rewrite_time_sec": seconds(log.rewrites.last_s),
+        "aof_current_rewrite_time_sec": seconds(log.rewrites.current_s),
+        "aof_last_bgrewrite_status": if log.rewrites.consecutive_failures > 0 { "err" } else { "ok" },
+        "aof_rewrites": log.rewrites.count,
+        "aof_rewrites_consecutive_failures": log.rewrites.consecutive_failures,
+        "aof_last_write_status": if log.failure.is_some() { "err" } else { "ok" },
+    );
+    if is_on {
+        fields!(text,
+            "aof_current_size": log.bytes,
+            "aof_base_size": log.base_bytes,
+            "aof_pending_rewrite": u8::from(is_scheduled),
+            "aof_buffer_length": log.pending_bytes,
+            "aof_pending_bio_fsync": u8::from(log.is_syncing),
+            "aof_delayed_fsync": log.delayed_syncs,
+        );
+    }
+    Ok(())
+}
+
+/// A duration as INFO prints it: -1 for none.
+fn seconds(seconds: Option<u64>) -> i64 {
+    seconds.map_or(-1, u64::cast_signed)
 }
 
 /// How far the loading of a file is, in Redis's fields.

@@ -12,18 +12,20 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, SyncSender};
-use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
 
-use cache::{Chunk, LogFigures};
+use cache::{Chunk, LogFigures, LogFlush, RewriteFigures};
+use l2::DataKey;
 
+use super::encrypted::{self, RecordReader, RecordWriter};
 use super::manifest::{Manifest, Part};
+use super::syncer::Syncer;
+use crate::pace::clock::monotonic_ns;
 use crate::reactor::feed::LogFiles;
-use crate::runtime::companions::start_thread;
-use crate::runtime::saves::FILE_MODE;
+use crate::runtime::saves::{self, FILE_MODE};
+use crate::runtime::sealed;
 use crate::settings::{AppendSync, Settings};
 
 /// How often what was written is to reach the disk, in microseconds.
@@ -38,13 +40,48 @@ struct Rewrite {
     older: usize,
     /// Something has happened since that the files do not have.
     is_stale: bool,
+    /// When it began, in monotonic nanoseconds.
+    began_ns: u64,
+    /// The `save-key-file` that was set then.
+    key_file: Option<PathBuf>,
+    /// The setting has changed since.
+    is_key_stale: bool,
+}
+
+/// How new files are encrypted.
+#[derive(Default)]
+pub struct Encryption {
+    key_file: Option<PathBuf>,
+    key: Option<DataKey>,
+}
+
+impl Encryption {
+    /// As `save-key-file` says.
+    ///
+    /// # Errors
+    /// One line: the key file cannot be read.
+    pub fn of(settings: &Settings) -> Result<Encryption, String> {
+        Ok(Encryption { key_file: settings.save_key_file.clone(), key: saves::keys(settings)?.into_iter().next() })
+    }
+
+    /// True if a file holds nothing, or is encrypted with the current key.
+    fn covers(&self, path: &Path) -> bool {
+        let (Some(key), Ok(head), Ok(file)) = (&self.key, super::head_of(path), File::open(path)) else { return true };
+        let keys = std::slice::from_ref(key);
+        match encrypted::is_encrypted(&head) {
+            true => RecordReader::open(file, keys).is_ok(),
+            false => head.is_empty() || matches!(sealed::open(file, keys), Ok(sealed::Opened::Sealed(_))),
+        }
+    }
 }
 
 /// See the module.
 pub struct Log {
     manifest: Manifest,
     file: File,
-    /// Changes that the file has not taken yet.
+    /// Encrypts what goes into `file`.
+    records: Option<RecordWriter>,
+    /// Changes that the file has not taken yet, as it will have them.
     pending: Vec<u8>,
     database: Option<usize>,
     /// Bytes that were written here, whatever the file.
@@ -53,6 +90,9 @@ pub struct Log {
     synced: Arc<AtomicU64>,
     syncer: Syncer,
     asked_us: u64,
+    /// The value of `written` at the last request for a background fsync.
+    asked_bytes: u64,
+    delayed_syncs: u64,
     rewrite: Option<Rewrite>,
     /// The files have all data; before, the manifest does not name them.
     is_whole: bool,
@@ -60,47 +100,27 @@ pub struct Log {
     /// Of all files of changes.
     changes_bytes: u64,
     failure: Option<String>,
-    rewrite_failure: bool,
+    rewrites: RewriteFigures,
+    /// The `save-key-file` that all files are known to follow.
+    key_file: Option<PathBuf>,
+    /// Some file is not encrypted as the settings say.
+    is_key_stale: bool,
+    /// A shutdown waits for the files to be complete.
+    flush: Option<LogFlush>,
 }
 
-/// A new file of changes. One of that name is left over, as no manifest names it.
-fn new_file(manifest: &Manifest, part: &Part) -> io::Result<File> {
-    let path = manifest.path_of(part);
-    let _ = fs::remove_file(&path);
-    File::options().append(true).create_new(true).mode(FILE_MODE).open(path)
-}
-
-/// A thread that has the disk take what was written, as that may take long.
-struct Syncer {
-    queue: Option<SyncSender<(File, u64)>>,
-    /// Why the disk has not taken something, until somebody looks.
-    failure: Arc<Mutex<Option<io::Error>>>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Syncer {
-    fn start(synced: Arc<AtomicU64>) -> io::Result<Syncer> {
-        let (queue, jobs) = mpsc::sync_channel::<(File, u64)>(1);
-        let failure = Arc::new(Mutex::new(None));
-        let told = Arc::clone(&failure);
-        let run = move || {
-            while let Ok((file, written)) = jobs.recv() {
-                match file.sync_data() {
-                    Ok(()) => _ = synced.fetch_max(written, Ordering::AcqRel),
-                    Err(error) => *told.lock().expect("nobody panics with it") = Some(error),
-                }
-            }
-        };
-        let thread = start_thread("pinion-sync", run).map_err(io::Error::other)?;
-        Ok(Syncer { queue: Some(queue), failure, thread: Some(thread) })
+/// Creates an incremental file. Unless `is_listed`, the manifest on disk will not name it until a base is written.
+fn new_file(manifest: &Manifest, part: &Part, is_listed: bool) -> io::Result<File> {
+    if !is_listed {
+        manifest.mark_unfinished()?;
     }
+    File::options().append(true).create_new(true).mode(FILE_MODE).open(manifest.vacate(part)?)
 }
 
-impl Drop for Syncer {
-    fn drop(&mut self) {
-        self.queue = None;
-        let _ = self.thread.take().map(JoinHandle::join);
-    }
+/// True if a new process may append to this incremental file. An encrypted file has one writer for life.
+fn may_continue(path: &Path, encryption: &Encryption) -> io::Result<bool> {
+    let head = super::head_of(path)?;
+    Ok(head.is_empty() || encryption.key.is_none() && !encrypted::is_encrypted(&head))
 }
 
 impl Log {
@@ -108,14 +128,23 @@ impl Log {
     ///
     /// # Errors
     /// The system's.
-    pub fn open(mut manifest: Manifest, is_whole: bool) -> io::Result<Log> {
+    pub fn open(manifest: Manifest, is_whole: bool) -> io::Result<Log> {
+        Log::open_with(manifest, is_whole, Encryption::default())
+    }
+
+    /// Like `open`, with this encryption for what it appends.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn open_with(mut manifest: Manifest, is_whole: bool, encryption: Encryption) -> io::Result<Log> {
         fs::create_dir_all(&manifest.folder)?;
-        let file = match manifest.changes.last() {
+        let is_key_stale = !manifest.parts().all(|part| encryption.covers(&manifest.path_of(part)));
+        let file = match manifest.changes.last().map(|last| manifest.path_of(last)) {
             // One that is missing would be an empty one.
-            Some(last) if is_whole => File::options().append(true).open(manifest.path_of(last))?,
+            Some(last) if is_whole && may_continue(&last, &encryption)? => File::options().append(true).open(last)?,
             _ => {
                 let part = manifest.next_changes();
-                let file = new_file(&manifest, &part)?;
+                let file = new_file(&manifest, &part, is_whole)?;
                 manifest.changes.push(part);
                 if is_whole {
                     manifest.write()?;
@@ -130,18 +159,24 @@ impl Log {
         let synced = Arc::new(AtomicU64::new(0));
         Ok(Log {
             file,
+            records: encryption.key.as_ref().map(RecordWriter::new),
             pending: Vec::new(),
             database: None,
             written: 0,
             syncer: Syncer::start(Arc::clone(&synced))?,
             synced,
             asked_us: 0,
+            asked_bytes: 0,
+            delayed_syncs: 0,
             rewrite: None,
             is_whole,
             base_bytes,
             changes_bytes,
             failure: None,
-            rewrite_failure: false,
+            rewrites: RewriteFigures::default(),
+            key_file: encryption.key_file,
+            is_key_stale,
+            flush: None,
             manifest,
         })
     }
@@ -151,7 +186,10 @@ impl Log {
         if !self.is_whole && self.rewrite.as_ref().is_none_or(|rewrite| rewrite.is_stale) {
             return;
         }
-        chunk.write(&mut self.database, |bytes| self.pending.extend_from_slice(bytes));
+        chunk.write(&mut self.database, |bytes| match &mut self.records {
+            Some(records) => records.add(bytes, &mut self.pending),
+            None => self.pending.extend_from_slice(bytes),
+        });
     }
 
     /// The files lack something from now on: until a base is there they do not count.
@@ -163,6 +201,49 @@ impl Log {
     /// True if a base must be written as the files do not have all.
     pub fn lacks_base(&self) -> bool {
         !self.is_whole
+    }
+
+    /// True if a rewrite is needed: the files do not have all data, or not under the current key.
+    pub fn needs_rewrite(&self) -> bool {
+        !self.is_whole || self.is_key_stale
+    }
+
+    /// Notes a change of `save-key-file`. A base in progress may have been created with either key.
+    pub fn obey_key_file(&mut self, key_file: Option<&Path>) {
+        self.is_key_stale |= self.key_file.as_deref() != key_file;
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.is_key_stale |= rewrite.key_file.as_deref() != key_file;
+        }
+    }
+
+    /// Takes a request that `answer_flush` or a failed rewrite answers.
+    pub fn begin_flush(&mut self, flush: LogFlush) {
+        self.flush = Some(flush);
+    }
+
+    /// Syncs the files and answers the pending request, unless it has to wait for a rewrite.
+    pub fn answer_flush(&mut self) {
+        if self.flush.is_none() || self.needs_rewrite() {
+            return;
+        }
+        let outcome = self.complete();
+        self.flush.take().into_iter().for_each(|flush| flush.end(outcome.clone()));
+    }
+
+    /// Writes and syncs all that is pending.
+    ///
+    /// # Errors
+    /// Why the files lack acknowledged writes.
+    pub fn complete(&mut self) -> Result<(), String> {
+        self.sync();
+        self.syncer.take_failure().into_iter().for_each(|error| self.lose(error));
+        match &self.failure {
+            Some(why) if !self.pending.is_empty() || !self.is_whole => {
+                Err(format!("cannot write to {}: {why}", self.manifest.folder.display()))
+            }
+            _ if !self.is_whole => Err("its base is not written yet".to_owned()),
+            _ => Ok(()),
+        }
     }
 
     /// The files, if they have all that was pushed and stay as they are until more comes.
@@ -252,17 +333,15 @@ impl Log {
 
     /// Has the disk take what was written if it is time.
     pub fn sync_by_time(&mut self, policy: AppendSync, now_us: u64) {
-        let failure = self.syncer.failure.lock().expect("nobody panics with it").take();
-        failure.into_iter().for_each(|error| self.lose(error));
+        self.syncer.take_failure().into_iter().for_each(|error| self.lose(error));
         let is_due = self.written > self.synced() && now_us.saturating_sub(self.asked_us) >= SYNC_EVERY_US;
         if policy == AppendSync::No || !is_due {
             return;
         }
-        if let (Ok(file), Some(queue)) = (self.file.try_clone(), &self.syncer.queue) {
-            // A disk that is behind is not asked twice.
-            if queue.try_send((file, self.written)).is_ok() {
-                self.asked_us = now_us;
-            }
+        if self.syncer.request(&self.file, self.written) {
+            (self.asked_us, self.asked_bytes) = (now_us, self.written);
+        } else {
+            self.delayed_syncs += 1;
         }
     }
 
@@ -278,7 +357,8 @@ impl Log {
     ///
     /// # Errors
     /// The system's: it goes on as before.
-    pub fn begin_rewrite(&mut self, number: u64) -> io::Result<PathBuf> {
+    pub fn begin_rewrite(&mut self, number: u64, encryption: Encryption) -> io::Result<PathBuf> {
+        self.rewrites.count += 1;
         self.sync();
         if !self.is_whole {
             // The base will have it.
@@ -287,7 +367,7 @@ impl Log {
             return Err(io::Error::other("the file before does not take what belongs there"));
         }
         let (part, base) = (self.manifest.next_changes(), self.manifest.next_base());
-        let file = new_file(&self.manifest, &part)?;
+        let file = new_file(&self.manifest, &part, self.is_whole)?;
         let older = self.manifest.changes.len();
         self.manifest.changes.push(part);
         if self.is_whole
@@ -298,8 +378,11 @@ impl Log {
             return Err(error);
         }
         (self.file, self.database) = (file, None);
+        self.records = encryption.key.as_ref().map(RecordWriter::new);
         let path = self.manifest.folder.join(format!("temp-{}", base.name));
-        self.rewrite = Some(Rewrite { number, part: base, older, is_stale: false });
+        let (began_ns, key_file) = (monotonic_ns(), encryption.key_file);
+        self.rewrite =
+            Some(Rewrite { number, part: base, older, is_stale: false, began_ns, key_file, is_key_stale: false });
         Ok(path)
     }
 
@@ -313,10 +396,11 @@ impl Log {
                 let _ = fs::remove_file(&path);
                 return Err("something has happened meanwhile that needs another one".to_owned());
             }
-            let put = fs::rename(&path, next.path_of(&rewrite.part)).and_then(|()| next.write());
-            put.map_err(|error| error.to_string())
+
+            let put = next.vacate(&rewrite.part).and_then(|base| fs::rename(&path, base)).and_then(|()| next.write());
+            put.inspect_err(|_| _ = fs::remove_file(&path)).map_err(|error| error.to_string())
         });
-        self.rewrite_failure = result.is_err();
+        self.rewrites.last_s = Some(seconds_since(rewrite.began_ns));
         match result {
             Ok(()) => {
                 let old = std::mem::replace(&mut self.manifest, next);
@@ -324,21 +408,27 @@ impl Log {
                 // What is left over costs room, and nothing else.
                 gone.for_each(|part| _ = fs::remove_file(old.path_of(part)));
                 self.is_whole = true;
+                (self.key_file, self.is_key_stale) = (rewrite.key_file, rewrite.is_key_stale);
+                self.rewrites.consecutive_failures = 0;
                 (self.base_bytes, self.changes_bytes) = self.manifest.lengths();
                 tracing::info!("the append-only file was written anew, in {}", self.manifest.folder.display());
             }
-            Err(why) => tracing::error!("the append-only file was not written anew: {why}. It goes on as it is"),
+            // The next rewrite is expected to succeed, so a shutdown keeps waiting.
+            Err(why) if rewrite.is_stale => tracing::warn!("the append-only file has to be rewritten again: {why}"),
+            Err(why) => self.note_failed_rewrite(&why),
         }
     }
 
-    /// A new base could not be begun.
-    pub fn note_failed_rewrite(&mut self) {
-        self.rewrite_failure = true;
+    /// Records that a rewrite has failed or could not begin.
+    pub fn note_failed_rewrite(&mut self, why: &str) {
+        tracing::error!("the append-only file was not written anew: {why}. It goes on as it is");
+        self.rewrites.consecutive_failures += 1;
+        self.flush.take().into_iter().for_each(|flush| flush.end(Err(format!("its rewrite has failed: {why}"))));
     }
 
     /// True if the last attempt to write a base has failed.
     pub fn has_rewrite_failed(&self) -> bool {
-        self.rewrite_failure
+        self.rewrites.consecutive_failures > 0
     }
 
     /// Why the file takes nothing, if it does not.
@@ -351,12 +441,22 @@ impl Log {
         LogFigures {
             is_on: true,
             is_rewriting: self.rewrite.is_some(),
-            wants_rewrite: false,
+            needs_rewrite: self.needs_rewrite(),
             bytes: self.base_bytes + self.changes_bytes,
             base_bytes: self.base_bytes,
             pending_bytes: self.pending.len() as u64,
             failure: self.failure.clone(),
-            has_rewrite_failed: self.rewrite_failure,
+            is_syncing: self.asked_bytes > self.synced(),
+            delayed_syncs: self.delayed_syncs,
+            rewrites: RewriteFigures {
+                current_s: self.rewrite.as_ref().map(|rewrite| seconds_since(rewrite.began_ns)),
+                ..self.rewrites
+            },
+            ..LogFigures::default()
         }
     }
+}
+
+fn seconds_since(began_ns: u64) -> u64 {
+    monotonic_ns().saturating_sub(began_ns) / 1_000_000_000
 }

@@ -12,6 +12,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use crate::reactor::feed::LogFiles;
+use crate::runtime::keep;
 
 /// Files that one rewrite may leave.
 const LEFTOVERS_MAX: usize = 16;
@@ -44,8 +45,74 @@ impl Manifest {
         Manifest { folder, stem: stem.to_owned(), ..Manifest::default() }
     }
 
-    fn path(&self) -> PathBuf {
+    /// The path of the manifest itself.
+    pub fn path(&self) -> PathBuf {
         self.folder.join(format!("{}.manifest", self.stem))
+    }
+
+    fn temporary_path(&self) -> PathBuf {
+        self.folder.join(format!("temp-{}.manifest", self.stem))
+    }
+
+    /// The base, then the incremental files.
+    pub fn parts(&self) -> impl Iterator<Item = &Part> {
+        self.base.iter().chain(&self.changes)
+    }
+
+    /// True if it lists no file.
+    pub fn is_empty(&self) -> bool {
+        self.parts().next().is_none()
+    }
+
+    /// Records that files are about to appear which only the next manifest will list. The mark is that manifest's
+    /// temporary file, so `write` removes it.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn mark_unfinished(&self) -> io::Result<()> {
+        File::create(self.temporary_path())?;
+        keep::sync_parent(&self.path())
+    }
+
+    /// True if that mark is there.
+    pub fn is_unfinished(&self) -> bool {
+        self.temporary_path().exists()
+    }
+
+    /// Files with data that it does not list and that no listed base supersedes.
+    pub fn unlisted_files(&self) -> Vec<PathBuf> {
+        let last = self.changes.last().map_or(0, |last| last.number);
+        let is_unlisted = |name: &str| {
+            let (number, kind) = name.strip_prefix(&self.stem)?.strip_prefix('.')?.split_once('.')?;
+            let number: u64 = number.parse().ok()?;
+            let is_newer = match kind {
+                "incr.aof" => number > last,
+                // Otherwise it is from a rewrite whose data the listed files have too.
+                "base.rdb" | "base.aof" => self.is_empty(),
+                _ => false,
+            };
+            Some(is_newer && self.parts().all(|part| part.name != name))
+        };
+        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        let found = entries.filter(|entry| entry.file_name().to_str().and_then(is_unlisted) == Some(true));
+        found.filter(|entry| entry.metadata().is_ok_and(|file| file.len() > 0)).map(|entry| entry.path()).collect()
+    }
+
+    /// Frees the name of a new part, and returns its path. A file with data that has the name is kept under another.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn vacate(&self, part: &Part) -> io::Result<PathBuf> {
+        let path = self.path_of(part);
+        match fs::symlink_metadata(&path) {
+            Err(_) => {}
+            Ok(file) if file.len() == 0 => fs::remove_file(&path)?,
+            Ok(_) => {
+                let kept = keep::move_aside(&path, "kept")?;
+                tracing::warn!("{} is not in the manifest; it is kept as {}", path.display(), kept.display());
+            }
+        }
+        Ok(path)
     }
 
     /// Where a part is.
@@ -80,7 +147,7 @@ impl Manifest {
             let broken = || format!("{} is damaged in line {}; restore it from a copy", path.display(), number + 1);
             let (kind, part) = parse(line).ok_or_else(broken)?;
             match kind {
-                'b' => manifest.base = Some(part),
+                'b' if manifest.base.is_none() => manifest.base = Some(part),
                 'i' => manifest.changes.push(part),
                 // What is left of earlier ones.
                 'h' => {}
@@ -96,7 +163,7 @@ impl Manifest {
     /// The system's.
     pub fn write(&self) -> io::Result<()> {
         let path = self.path();
-        let temporary = self.folder.join(format!("temp-{}.manifest", self.stem));
+        let temporary = self.temporary_path();
         let mut file = File::create(&temporary)?;
         let parts = self.base.iter().map(|part| ('b', part)).chain(self.changes.iter().map(|part| ('i', part)));
         for (kind, part) in parts {
@@ -115,7 +182,9 @@ impl Manifest {
         let bases = (1..last_base).map(|number| format!("{}.{number}.base.rdb", self.stem));
         // The last ones: those before are gone.
         let names = old.rev().take(LEFTOVERS_MAX).chain(bases.rev().take(LEFTOVERS_MAX));
-        names.for_each(|name| _ = fs::remove_file(self.folder.join(name)));
+        names
+            .filter(|name| self.parts().all(|part| part.name != *name))
+            .for_each(|name| _ = fs::remove_file(self.folder.join(name)));
     }
 
     /// The next file of changes, which is not one of them yet.
@@ -149,7 +218,7 @@ fn parse(line: &str) -> Option<(char, Part)> {
     while let (Some(word), Some(value)) = (words.next(), words.next()) {
         match word {
             "seq" => number = value.parse().ok(),
-            "type" => kind = value.chars().next(),
+            "type" => kind = value.parse().ok(),
             _ => {}
         }
     }
@@ -181,6 +250,7 @@ mod tests {
             ("file \"a b.2.incr.aof\" seq 2 type i startoffset 7", Some(('i', part("a b.2.incr.aof", 2)))),
             ("file ../x seq 1 type b", None),
             ("file x type b", None),
+            ("file x seq 1 type binary", None),
             ("x", None),
         ] {
             assert_eq!(parse(line), expected, "{line}");

@@ -8,18 +8,23 @@
 //! Invariant: a transaction runs as a whole or not at all.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 
-use cache::{Feeding, Following};
+use cache::{Feeding, Following, request};
+use l2::DataKey;
 
+use super::encrypted::{self, RecordReader};
+use super::repair;
 use crate::reactor::feed::LogFiles;
 use crate::reactor::follow::Post;
 use crate::runtime::follow::{Command, Inbox, Replies, Reply};
+use crate::runtime::keep;
 use crate::settings::Settings;
 
 /// Commands that are handed over at once, in bytes.
@@ -50,7 +55,30 @@ struct Out<W> {
     bytes: Vec<u8>,
     /// A transaction whose end has not come.
     open: Option<Vec<u8>>,
+    /// Commands in `open`.
+    open_count: u64,
+    /// Commands that were sent, or are in `bytes`.
     count: u64,
+}
+
+/// A file of commands that is being read.
+struct Source<'a> {
+    path: &'a Path,
+    /// The base is open for nobody else, and may have other names.
+    is_base: bool,
+    is_encrypted: bool,
+    /// The key that opens it.
+    key: Option<DataKey>,
+    /// No later file has commands.
+    is_last: bool,
+}
+
+/// Where the readable part of a file ends, and why.
+struct Cut {
+    /// Bytes of plaintext up to the end of the last complete command or transaction.
+    whole: u64,
+    /// The file ends within a command or transaction; otherwise it has bytes that are none.
+    is_torn: bool,
 }
 
 fn lost(error: io::Error) -> String {
@@ -60,7 +88,7 @@ fn lost(error: io::Error) -> String {
 impl<W: Write> Out<W> {
     fn add(&mut self, command: &Command) -> io::Result<()> {
         if command.is("multi") {
-            self.open = Some(Vec::new());
+            (self.open, self.open_count) = (Some(Vec::new()), 0);
         }
         match &mut self.open {
             Some(open) => open.extend_from_slice(&command.bytes),
@@ -71,7 +99,10 @@ impl<W: Write> Out<W> {
         {
             self.bytes.extend(open);
         }
-        self.count += 1;
+        self.open_count += 1;
+        if self.open.is_none() {
+            self.count += std::mem::take(&mut self.open_count);
+        }
         if self.bytes.len() >= FORWARD_BYTES { self.flush() } else { Ok(()) }
     }
 
@@ -95,22 +126,28 @@ impl Replay {
         }
     }
 
-    /// Has everything run, and returns how many commands that were.
+    /// Has everything run, and returns how many commands that were. `keys` open encrypted files, and `base` is the path
+    /// of the base, which may be among the files.
     ///
     /// # Errors
     /// One line: what cannot be read or was refused, and what to do.
-    pub fn run(&self) -> Result<u64, String> {
+    pub fn run(&self, keys: &[DataKey], base: Option<&Path>) -> Result<u64, String> {
         if self.files.is_empty() {
             return Ok(0);
         }
         let (ours, theirs) = UnixStream::pair().map_err(lost)?;
         let answers = ours.try_clone().map_err(lost)?;
         let _ = self.post.send(Post::Master(theirs, self.following.revision()));
+        let expected = AtomicU64::new(u64::MAX);
         thread::scope(|scope| {
-            let counter = scope.spawn(move || first_refusal(answers));
-            let sent = self.write(&ours);
-            // What was handed over still runs; then the cores close their end.
-            let _ = ours.shutdown(Shutdown::Write);
+            let counter = scope.spawn(|| first_refusal(answers, &expected));
+            let sent = self.write_files(&ours, keys, base);
+            // The reply to the PING wakes the counter, which so does not depend on the cores noticing the half close.
+
+            expected.store(sent.as_ref().map_or(u64::MAX, |count| count + 1), Ordering::Release);
+            let _ = (&ours).write_all(&request(&[b"PING"]));
+            // After an error nothing is worth waiting for.
+            let _ = ours.shutdown(if sent.is_ok() { Shutdown::Write } else { Shutdown::Both });
             let refused = counter.join().unwrap_or(None);
             let count = sent?;
             match refused {
@@ -118,78 +155,73 @@ impl Replay {
                     "the append-only file has a command that is refused here: {refused}; --load-damaged yes goes on \
                      without it"
                 )),
-                _ => Ok(count),
+                Some(refused) => self.keep_all(&refused).map(|()| count),
+                None => Ok(count),
             }
         })
     }
 
-    /// Writes all commands to whoever runs them, and returns how many there are.
+    /// Writes all commands of plain incremental files to `cores`, and returns how many there are.
     ///
     /// # Errors
     /// One line: what cannot be read, and what to do.
     pub fn write(&self, cores: impl Write) -> Result<u64, String> {
-        let mut out = Out { cores, bytes: Vec::new(), open: None, count: 0 };
+        self.write_files(cores, &[], None)
+    }
+
+    fn write_files(&self, cores: impl Write, keys: &[DataKey], base: Option<&Path>) -> Result<u64, String> {
+        let mut out = Out { cores, bytes: Vec::new(), open: None, open_count: 0, count: 0 };
         for (at, (path, from)) in self.files.iter().enumerate() {
             let is_empty = |(path, _): &Commands| fs::metadata(path).is_ok_and(|file| file.len() == 0);
             let is_last = self.files[at + 1..].iter().all(is_empty);
-            self.send(path, *from, is_last, &mut out)?;
+            let mut source = Source { path, is_base: base == Some(path), is_encrypted: false, key: None, is_last };
+            let reader = source.open(*from, keys).map_err(|error| source.unreadable(&error))?;
+            if let Some(cut) = source.send(reader, *from, &mut out)? {
+                (out.open, out.open_count) = (None, 0);
+                self.cut(&source, &cut)?;
+            }
         }
         out.flush().map_err(lost)?;
         Ok(out.count)
     }
 
-    fn send(&self, path: &Path, from: u64, is_last: bool, out: &mut Out<impl Write>) -> Result<(), String> {
-        let failed = |error: io::Error| format!("cannot read {}: {error}", path.display());
-        let mut file = File::open(path).map_err(failed)?;
-        let length = file.metadata().map_err(failed)?.len();
-        file.seek(SeekFrom::Start(from)).map_err(failed)?;
-        let (mut inbox, mut command, mut at, mut whole) = (Inbox::new(file), Command::default(), from, from);
-        while at < length {
-            match command.read(&mut inbox) {
-                Ok(()) => {}
-                Err(error) => return self.cut(path, (whole, length), is_last, &error, out),
-            }
-            at += command.length() as u64;
-            out.add(&command).map_err(lost)?;
-            if out.open.is_none() {
-                whole = at;
-            }
-        }
-        match out.open {
-            None => Ok(()),
-            Some(_) => self.cut(path, (whole, length), is_last, &io::ErrorKind::UnexpectedEof.into(), out),
-        }
-    }
-
-    /// A file ends too early, or is damaged behind `whole`.
-    fn cut(
-        &self,
-        path: &Path,
-        (whole, length): (u64, u64),
-        is_last: bool,
-        error: &io::Error,
-        out: &mut Out<impl Write>,
-    ) -> Result<(), String> {
-        out.open = None;
-        let is_short = error.kind() == io::ErrorKind::UnexpectedEof && is_last;
-        let name = path.display();
+    /// Repairs a file that is torn or damaged, if the settings allow that.
+    fn cut(&self, source: &Source<'_>, &Cut { whole, is_torn }: &Cut) -> Result<(), String> {
+        let (path, name) = (source.path, source.path.display());
+        let is_short = is_torn && source.is_last;
+        let length = fs::metadata(path).map_or(0, |file| file.len());
+        let place = match source.is_encrypted {
+            true => format!("byte {whole} of its plaintext"),
+            false => format!("byte {whole} of {length}"),
+        };
         if !(is_short && self.may_be_cut || self.may_be_damaged) {
-            let mend = if is_short { "--aof-load-truncated yes" } else { "--load-damaged yes" };
+            let fix = if is_short { "--aof-load-truncated yes" } else { "--load-damaged yes" };
             return Err(format!(
-                "{name} is damaged behind byte {whole} of {length}; restore it from a copy, or go on without the rest \
-                 with {mend}"
+                "{name} is damaged behind {place}; restore it from a copy, or go on without the rest with {fix}"
             ));
         }
         // Until there is a new base the next start would find the same.
         self.feeding.ask_rewrite();
-        if !is_short {
-            let copy = format!("{name}.damaged");
-            fs::copy(path, &copy).map_err(|error| format!("cannot keep {copy}: {error}"))?;
-            tracing::warn!("the damaged file is kept as {copy}");
+        let kept = match source.is_base || source.is_encrypted {
+            true => repair::replace(path, whole, source.key.as_ref()),
+            false => repair::truncate(path, whole, is_short),
+        };
+        let kept = kept.map_err(|error| format!("cannot repair {name} and keep the original: {error}; free space"))?;
+        let what = if is_short { "ends in the middle of a command" } else { "is damaged" };
+        tracing::warn!("{name} {what}: it is truncated at {place}, and the rest is kept in {}", kept.display());
+        Ok(())
+    }
+
+    /// Keeps all files of commands, as the next rewrite will lack what was refused.
+    fn keep_all(&self, refused: &str) -> Result<(), String> {
+        tracing::error!("a command of the append-only file was refused and is skipped: {refused}");
+        for (path, _) in self.files.iter().filter(|(path, _)| fs::metadata(path).is_ok_and(|file| file.len() > 0)) {
+            let name = path.display();
+            let kept = keep::copy(path, 0, "damaged").map_err(|error| format!("cannot keep {name}: {error}"))?;
+            tracing::warn!("{name} is kept as {}", kept.display());
         }
-        tracing::warn!("{name} ends in the middle of something: the last {} bytes are left out", length - whole);
-        let file = File::options().write(true).open(path);
-        file.and_then(|file| file.set_len(whole)).map_err(|error| format!("cannot shorten {name}: {error}"))
+        self.feeding.ask_rewrite();
+        Ok(())
     }
 
     /// Has changes written down from now on, on all cores; what was read is all that there is.
@@ -201,13 +233,81 @@ impl Replay {
     }
 }
 
-/// Reads replies until the cores have run all, and returns the first refusal.
-fn first_refusal(mut answers: UnixStream) -> Option<String> {
+impl Source<'_> {
+    /// The plaintext of the file from byte `from` on.
+    fn open(&mut self, from: u64, keys: &[DataKey]) -> io::Result<Box<dyn Read>> {
+        let mut file = File::open(self.path)?;
+        self.is_encrypted = from == 0 && encrypted::is_encrypted(&super::head_of(self.path)?);
+        if self.is_encrypted {
+            let reader = RecordReader::open(file, keys)?;
+            self.key = reader.key().cloned();
+            return Ok(Box::new(reader));
+        }
+        let length = file.metadata()?.len().saturating_sub(from);
+        file.seek(SeekFrom::Start(from))?;
+        Ok(Box::new(file.take(length)))
+    }
+
+    /// Sends the complete commands. Returns where they end, if something else follows.
+    fn send(&self, reader: impl Read, from: u64, out: &mut Out<impl Write>) -> Result<Option<Cut>, String> {
+        let mut reader = Counted { source: BufReader::new(reader), bytes: from, has_ended: false };
+        // Zeroes are what a power failure leaves of a write. Any other first byte is of another format.
+        let first = reader.source.fill_buf().map(|bytes| bytes.first().copied());
+        let (mut command, mut at, mut whole) = (Command::default(), from, from);
+        let error = match first {
+            Ok(None | Some(b'*' | b'#' | 0)) => {
+                let mut inbox = Inbox::new(&mut reader);
+                loop {
+                    if let Err(error) = command.read(&mut inbox) {
+                        break error;
+                    }
+                    at += command.length() as u64;
+                    out.add(&command).map_err(lost)?;
+                    whole = if out.open.is_none() { at } else { whole };
+                }
+            }
+            Ok(Some(_)) => io::ErrorKind::InvalidData.into(),
+            Err(error) => error,
+        };
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof if reader.has_ended && reader.bytes == whole => Ok(None),
+            io::ErrorKind::UnexpectedEof => Ok(Some(Cut { whole, is_torn: true })),
+            io::ErrorKind::InvalidData => Ok(Some(Cut { whole, is_torn: false })),
+            // The file may be intact, so nothing is repaired.
+            _ => Err(self.unreadable(&error)),
+        }
+    }
+
+    fn unreadable(&self, error: &io::Error) -> String {
+        format!("cannot read {}: {error}", self.path.display())
+    }
+}
+
+/// A reader that knows its position, and whether it has reached the end without an error.
+struct Counted<R> {
+    source: R,
+    bytes: u64,
+    has_ended: bool,
+}
+
+impl<R: Read> Read for Counted<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.source.read(into)?;
+        self.bytes += count as u64;
+        self.has_ended = count == 0;
+        Ok(count)
+    }
+}
+
+/// Reads replies until as many as `expected` have come or the cores close their end, and returns the first refusal.
+fn first_refusal(mut answers: UnixStream, expected: &AtomicU64) -> Option<String> {
     let (mut replies, mut buffer, mut refused) = (Replies::default(), vec![0; FORWARD_BYTES], None);
-    loop {
+    let mut seen = 0;
+    while seen < expected.load(Ordering::Acquire) {
         match answers.read(&mut buffer) {
             Ok(0) => return refused,
             Ok(count) => replies.feed(&buffer[..count], |reply| {
+                seen += u64::from(reply == Reply::Done);
                 if let Reply::Refused(why) = reply {
                     refused.get_or_insert(why);
                 }
@@ -216,4 +316,5 @@ fn first_refusal(mut answers: UnixStream) -> Option<String> {
             Err(_) => return refused,
         }
     }
+    refused
 }

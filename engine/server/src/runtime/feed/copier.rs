@@ -7,10 +7,10 @@
 //!
 //! Invariant: a replica that could not take all of it is none.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::net::TcpStream;
-use std::os::unix::fs::OpenOptionsExt;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use cache::{Feeding, REDIS_VERSION};
 
 use super::{Copied, CopyDesk, CopyOrder, REASSURE_EVERY_US};
 use crate::pace::clock::monotonic_ns;
-use crate::runtime::saves::{FILE_MODE, UNSYNCED_BYTES};
+use crate::runtime::aof::BaseFile;
 use crate::runtime::storage::random_name;
 use crate::settings::Live;
 
@@ -37,9 +37,7 @@ struct Sending {
     /// For them.
     file: Option<File>,
     /// The append-only file's base, or why it cannot be written.
-    base: Option<Result<(File, PathBuf), String>>,
-    /// Bytes of it that the disk may not have.
-    unsynced_bytes: u64,
+    base: Option<Result<BaseFile, String>>,
     mark: String,
     check: Check,
     /// Cores whose part is complete.
@@ -80,11 +78,8 @@ impl Sending {
             })?),
         };
         let mark = random_name();
-        let (check, number, complete, unsynced_bytes) = (Check::default(), order.number, 0, 0);
-        let base = order.base.map(|path| {
-            let file = File::options().write(true).create(true).truncate(true).mode(FILE_MODE).open(&path);
-            file.map(|file| (file, path)).map_err(|error| error.to_string())
-        });
+        let (check, number, complete) = (Check::default(), order.number, 0);
+        let base = order.base.map(|path| BaseFile::create(path, &settings));
         let patience = settings.repl_timeout;
         let mut sending = Sending {
             number,
@@ -92,7 +87,6 @@ impl Sending {
             counted,
             file,
             base,
-            unsynced_bytes,
             mark,
             check,
             complete,
@@ -141,25 +135,16 @@ impl Sending {
     }
 
     fn put_into_base(&mut self, bytes: &[u8]) {
-        let Some(Ok((file, path))) = &mut self.base else { return };
-        self.unsynced_bytes += bytes.len() as u64;
-        let mut result = file.write_all(bytes);
-        if self.unsynced_bytes >= UNSYNCED_BYTES {
-            self.unsynced_bytes = 0;
-            result = result.and_then(|()| file.sync_data());
-        }
-        if let Err(error) = result {
-            let _ = fs::remove_file(path);
-            self.base = Some(Err(error.to_string()));
+        if let Some(Ok(base)) = &mut self.base
+            && let Err(why) = base.write(bytes)
+        {
+            self.base = Some(Err(why));
         }
     }
 
     /// Has the disk take all of the base.
     fn finish_base(&mut self) -> Option<Result<PathBuf, String>> {
-        self.base.take().map(|base| {
-            let (file, path) = base?;
-            file.sync_all().map(|()| path).map_err(|error| error.to_string())
-        })
+        self.base.take().map(|base| base?.finish())
     }
 
     /// Sends the end, and returns who has all.
@@ -244,9 +229,6 @@ impl Copier {
     /// Ends a copy that will not be complete.
     pub fn abandon(&mut self) {
         if let Some(sending) = self.sending.take() {
-            if let Some(Ok((_, path))) = &sending.base {
-                let _ = fs::remove_file(path);
-            }
             self.give_up(sending.number, sending.base.is_some());
         }
     }

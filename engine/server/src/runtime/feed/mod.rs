@@ -29,8 +29,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use cache::{
-    Acknowledged, Chunk, Failover, FeedFigures, Feeding, Following, LogFigures, Mark, Newcomer, Now, Place, Saves,
-    request,
+    Acknowledged, Chunk, Failover, FeedFigures, Feeding, Following, Mark, Newcomer, Now, Place, Saves, request,
 };
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -302,9 +301,7 @@ impl Feeder {
         self.serve();
         // Whoever writes a copy to one of them would wait for it.
         self.let_go(|_| Some("this server stops".to_owned()));
-        if let Some(log) = &mut self.log {
-            log.sync();
-        }
+        self.close_log();
         self.save_position();
         self.toll.close();
     }
@@ -700,10 +697,7 @@ impl Feeder {
             backlog: if is_on { (backlog.start() + 1, backlog.end() - backlog.start()) } else { (0, 0) },
             backlog_max: if is_on { backlog_max } else { 0 },
             failover: if self.handover.is_some() { "waiting-for-sync" } else { "no-failover" },
-            log: LogFigures {
-                wants_rewrite: self.wants_rewrite,
-                ..self.log.as_ref().map_or_else(LogFigures::default, Log::figures)
-            },
+            log: self.log_figures(),
             ..FeedFigures::default()
         };
         self.feeding.note(
