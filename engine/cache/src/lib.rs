@@ -46,10 +46,10 @@ pub use l1::{Budget, Item, MemoryOptions, Policy, Prefault, Territory, Usage};
 pub use serve::{
     Acknowledged, Answer, Cache, CacheOptions, ClusterFigures, Clustering, Database, EarlierPause, Effect, Failover,
     FeedFigures, Feeding, Flight, FlightId, FollowFigures, Following, Gathering, Holdings, Job, JobState, Load,
-    LoadFigures, LoadedItem, LogFigures, LogFlush, LogMailbox, Mark, Master, Newcomer, Order, Origins, Outcome, Place,
-    Prepared, Principal, Published, Query, Question, Registry, Reload, RemoteReply, ReplicaFigures, RewriteFigures,
-    Row, RowValue, SCRIPT_LINE, SaveFigures, Saves, ScriptState, Shelf, ShutdownGate, SlowQuery, Spread, Standing,
-    Template, shard_count,
+    LoadFigures, LoadedItem, LogFigures, LogFlush, LogMailbox, Mark, Master, Newcomer, Order, Origins, Outcome,
+    PartialValue, Place, Prepared, Principal, Published, Query, Question, Registry, Reload, RemoteReply,
+    ReplicaFigures, RewriteFigures, Row, RowValue, SCRIPT_LINE, SaveFigures, Saves, ScriptState, Shelf, ShutdownGate,
+    SlowQuery, Spread, Standing, Template, shard_count,
 };
 pub use session::{ClientIndex, ClientOrigin, OwnedRequest, Session, Wire};
 pub use spec::{Command, Shown};

@@ -45,6 +45,6 @@ pub use shards::{
     ShardFigures, Shards, Spilling, TierReport, first_owner,
 };
 pub use values::{
-    Consumer, DEADLINE_MS_MAX, Deed, Delivery, Edit, Element, Elements, Entry, Group as ConsumerGroup, Lifetime,
+    Built, Consumer, DEADLINE_MS_MAX, Deed, Delivery, Edit, Element, Elements, Entry, Group as ConsumerGroup, Lifetime,
     Outcome, PackingLimits, Pending, Score, Stream, StreamDeed, StreamId, Type, pack,
 };

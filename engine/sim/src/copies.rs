@@ -9,8 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
-use cache::rdb::{self, Check, Loaded, Part, Parts};
+use cache::rdb::{self, Encoder, Loaded, Part, Parts, Piece};
 use cache::{DATABASE_COUNT, Saves};
 use server::reactor::node::Node;
 use server::reactor::saves::{BACKLOG_BYTES, Outlet};
@@ -26,7 +25,7 @@ use crate::trace;
 #[derive(Debug, Default)]
 struct Desk {
     number: u64,
-    pieces: Vec<Bytes>,
+    pieces: Vec<Piece>,
     /// Cores whose part is complete.
     complete: usize,
     /// The disk takes no more for now.
@@ -79,7 +78,7 @@ impl Copies {
         turn: Moment,
         now_ms: u64,
         forgets: bool,
-    ) -> Result<Option<(u64, Vec<Bytes>)>, String> {
+    ) -> Result<Option<(u64, Vec<Piece>)>, String> {
         if let Some(number) = self.saves.current()
             && number != self.desk().begun.0
         {
@@ -97,7 +96,7 @@ impl Copies {
     }
 
     /// Takes the last snapshot, if it is complete.
-    fn take(&self) -> Option<(u64, Vec<Bytes>)> {
+    fn take(&self) -> Option<(u64, Vec<Piece>)> {
         let mut desk = self.desk();
         if desk.complete < self.core_count {
             return None;
@@ -108,7 +107,7 @@ impl Copies {
 }
 
 impl Outlet for Copies {
-    fn put(&mut self, number: u64, pieces: Vec<Bytes>, is_last: bool) {
+    fn put(&mut self, number: u64, pieces: Vec<Piece>, is_last: bool) {
         let mut desk = self.desk();
         if desk.number != number {
             *desk = Desk { number, is_behind: desk.is_behind, begun: desk.begun, ..Desk::default() };
@@ -131,18 +130,12 @@ impl Outlet for Copies {
 }
 
 /// A file of these pieces.
-pub fn file_of(pieces: &[Bytes]) -> Vec<u8> {
-    let mut file = Vec::new();
-    rdb::write_head(&[], &mut file);
-    pieces.iter().for_each(|piece| file.extend_from_slice(piece));
-    let mut check = Check::default();
-    check.add(&file);
-    file.extend_from_slice(&check.end());
-    file
+pub fn file_of(pieces: &[Piece]) -> Vec<u8> {
+    Encoder::new(rdb::Options { compresses: true, ..rdb::Options::default() }).file(pieces)
 }
 
 /// Reads a snapshot again.
-fn read(pieces: &[Bytes], now_ms: u64) -> Result<BTreeMap<Key, State>, String> {
+fn read(pieces: &[Piece], now_ms: u64) -> Result<BTreeMap<Key, State>, String> {
     let file = file_of(pieces);
     let (mut found, mut db) = (BTreeMap::new(), 0);
     let mut parts = Parts::new(&file[..]).map_err(|fault| fault.to_string())?;
@@ -153,7 +146,7 @@ fn read(pieces: &[Bytes], now_ms: u64) -> Result<BTreeMap<Key, State>, String> {
                 let name = trace::shown(&key);
                 let value = match rdb::read(&value, now_ms) {
                     Some(Loaded::String(bytes)) => Value::Text(bytes.into()),
-                    Some(Loaded::Packed(_, bytes)) => {
+                    Some(Loaded::Packed(bytes)) => {
                         let (kind, fields) = hashes::read(&bytes).ok_or(format!("{name} cannot be read"))?;
                         Value::Elements(kind, fields)
                     }
@@ -172,7 +165,7 @@ fn read(pieces: &[Bytes], now_ms: u64) -> Result<BTreeMap<Key, State>, String> {
 /// Checks a snapshot that began between two moments. `forgets` is whether an SSD has what memory has not.
 fn check(
     past: &Past,
-    pieces: &[Bytes],
+    pieces: &[Piece],
     (from, to): (Moment, Moment),
     now_ms: u64,
     forgets: bool,
@@ -192,7 +185,7 @@ fn check(
 ///
 /// # Errors
 /// What is different.
-pub fn check_latest(past: &Past, pieces: &[Bytes], now_ms: u64, forgets: bool) -> Result<(), String> {
+pub fn check_latest(past: &Past, pieces: &[Piece], now_ms: u64, forgets: bool) -> Result<(), String> {
     let now = past.now();
     compare(past, &read(pieces, now_ms)?, now, now_ms, forgets)
 }

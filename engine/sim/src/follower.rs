@@ -7,8 +7,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
-use cache::rdb::{Part, Parts};
+use cache::rdb::Piece;
 use cache::{
     Cache, CacheOptions, Chunk, ClientIndex, ClientOrigin, CoreId, Feeding, Following, Load, LoadedItem, Now, Outcome,
     Routing, Saves, Shelf, SlotMap,
@@ -37,7 +36,7 @@ struct Stream {
     /// The copy that is on its way.
     awaited: Option<u64>,
     /// The last one that is complete.
-    copy: Option<Vec<Bytes>>,
+    copy: Option<Vec<Piece>>,
     /// What has happened behind it.
     chunks: Vec<Chunk>,
     /// Copies that have come.
@@ -78,7 +77,7 @@ impl Follower {
     }
 
     /// Takes a copy that is complete.
-    pub fn take(&self, number: u64, pieces: Vec<Bytes>) {
+    pub fn take(&self, number: u64, pieces: Vec<Piece>) {
         let mut stream = self.lock();
         if stream.awaited == Some(number) {
             (stream.awaited, stream.copy) = (None, Some(pieces));
@@ -126,27 +125,15 @@ fn cache(terms: &Terms) -> Cache {
 
 impl Replica {
     /// One that has this copy.
-    fn load(copy: &[Bytes], terms: &Terms, now: Now) -> Result<Replica, String> {
+    fn load(copy: &[Piece], terms: &Terms, now: Now) -> Result<Replica, String> {
         let mut cache = cache(terms);
         cache.begin_tick(now);
         cache.follow_from_start();
         let client = cache.connect(ClientOrigin::default(), now);
         cache.take_master(client);
-        let file = copies::file_of(copy);
-        let (mut parts, mut database) = (Parts::new(&file[..]).map_err(|fault| fault.to_string())?, 0);
-        while let Some(part) = parts.next().map_err(|fault| format!("the copy {fault} {}", parts.place()))? {
-            match part {
-                Part::Database(number) => database = number as usize,
-                Part::Item { key, expires_at_ms, notes, value } => {
-                    let item = LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value };
-                    match cache.load(database, item) {
-                        Load::Stored | Load::Expired => {}
-                        other => return Err(format!("a replica cannot load {}: {other:?}", trace::shown(&key))),
-                    }
-                }
-                Part::Library(_) | Part::Module { .. } => {}
-            }
-        }
+        cache
+            .load_file(&copies::file_of(copy)[..])
+            .map_err(|fault| format!("a replica cannot load its copy: {fault}"))?;
         Ok(Replica { cache, client, database: 0 })
     }
 

@@ -54,6 +54,18 @@ pub struct Limits {
     pub authenticated: bool,
 }
 
+impl Limits {
+    /// For a primary's stream and the append-only file: what one server has accepted, the next one takes.
+    pub const NONE: Limits = Limits {
+        bulk_bytes_max: isize::MAX as usize,
+        large_bytes_max: isize::MAX as usize,
+        request_bytes_max: isize::MAX as usize,
+        args_max: i32::MAX as usize,
+        inline_bytes_max: 64 * 1024,
+        authenticated: true,
+    };
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Limits {

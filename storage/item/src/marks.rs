@@ -84,6 +84,26 @@ impl<'a> Marks<'a> {
         }
     }
 
+    /// True if this version knows every entry and state of a block from a file or another server. One that a newer
+    /// version wrote must be refused: without an entry its value might be served when it should not.
+    pub fn is_known(mut bytes: &[u8]) -> bool {
+        while let [entry, length, tail @ ..] = bytes {
+            let Some((content, rest)) = tail.split_at_checked(usize::from(*length)) else { return false };
+            let is_known = match *entry {
+                VERSION => content.len() == size_of::<u64>(),
+                TAGS => content.len().is_multiple_of(size_of::<Tag>()),
+                FILL => Fill::read(content).is_some(),
+                STATE => matches!(content, [state] if state & !(STALE | CLAIMED) == 0),
+                _ => false,
+            };
+            if !is_known {
+                return false;
+            }
+            bytes = rest;
+        }
+        bytes.is_empty()
+    }
+
     /// Reads a block that comes from a file or another server. The database may have reported a change since.
     pub fn of_copy(bytes: &'a [u8]) -> Marks<'a> {
         let marks = Marks::of(Block::new(bytes));
@@ -122,6 +142,10 @@ mod tests {
         let mut bytes = Vec::new();
         assert_eq!(Marks::of(marks.write(&mut bytes)), marks);
         assert_eq!(Marks::of_copy(&bytes), marks);
+        assert!(Marks::is_known(&bytes) && Marks::is_known(&[]));
+        for newer in [&[5, 0][..], &[STATE, 1, 4], &[VERSION, 1, 0], &[TAGS], &[TAGS, 8, 0]] {
+            assert!(!Marks::is_known(newer), "{newer:?}");
+        }
         (0..bytes.len()).for_each(|end| assert!(!Marks::of(Block::new(&bytes[..end])).is_claimed));
         assert_eq!(Marks::default().write(&mut bytes), Block::EMPTY);
     }

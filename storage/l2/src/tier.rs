@@ -650,6 +650,11 @@ impl Tier {
         self.take(offer, now_ms).map_err(|refusal| self.refuse(refusal))
     }
 
+    /// True if half as many writes wait for the disk as may before items are refused.
+    pub fn is_behind(&self) -> bool {
+        !self.trouble.is_off && self.writing.len() >= self.pieces_max.div_ceil(2)
+    }
+
     /// Counts an item that is not taken, for a reason that whoever would offer it knows.
     pub fn refuse(&mut self, refusal: Refusal) -> Refusal {
         self.figures.refused[refusal as usize] += 1;

@@ -76,7 +76,7 @@ pub(super) fn bit_offset(cache: &Cache, text: &[u8], width: Option<u32>) -> Resu
     };
     let offset = number::parse(digits).and_then(|number| number.checked_mul(unit)).ok_or(NO_OFFSET)?;
     let offset = u64::try_from(offset).map_err(|_| NO_OFFSET)?;
-    if offset / 8 < cache.in_force.string_bytes_max as u64 { Ok(offset) } else { Err(NO_OFFSET) }
+    if offset / 8 < cache.string_bytes_max() as u64 { Ok(offset) } else { Err(NO_OFFSET) }
 }
 
 /// A range as BITCOUNT and BITPOS are given it.

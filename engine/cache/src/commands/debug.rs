@@ -316,11 +316,10 @@ fn reload(cache: &mut Cache, call: &Call<'_>) -> Result<(), Refusal> {
     if cache.has_tiers() {
         return Err(Refusal::text("ERR DEBUG RELOAD would lose what only the SSD has; start without l2-path for it"));
     }
-    let mut file = Vec::new();
-    rdb::write_head(&[], &mut file);
+
     cache.shards.begin_snapshot(u64::MAX, Vec::new());
     let all = cache.held();
-    for pieces in cache.shards.of_each(all, |shards| {
+    let pieces = cache.shards.of_each(all, |shards| {
         let mut pieces = Vec::new();
         while !shards.advance_snapshot(usize::MAX) {
             pieces.extend(shards.take_snapshot());
@@ -329,16 +328,16 @@ fn reload(cache: &mut Cache, call: &Call<'_>) -> Result<(), Refusal> {
         pieces.extend(shards.take_snapshot());
         shards.end_snapshot();
         pieces
-    }) {
-        pieces.iter().for_each(|piece| file.extend_from_slice(piece));
-    }
-    let mut check = rdb::Check::default();
-    check.add(&file);
-    file.extend_from_slice(&check.end());
+    });
+    let pieces: Vec<rdb::Piece> = pieces.into_iter().flatten().collect();
+    let file = rdb::Encoder::new(rdb::Options { compresses: true, ..rdb::Options::default() }).file(&pieces);
     if is_flushed {
         cache.shards.clear_all();
     }
-    cache.read_back(&file).map_err(|why| Refusal::new(format!("ERR Error trying to load the RDB dump: {why}")))
+    cache
+        .load_file(&file[..])
+        .map(drop)
+        .map_err(|why| Refusal::new(format!("ERR Error trying to load the RDB dump: {why}")))
 }
 
 /// Has all data replaced by what the append-only file has.

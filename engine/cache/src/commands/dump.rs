@@ -1,9 +1,7 @@
 //! DUMP and RESTORE: a value as bytes, in the format that Redis and Valkey read and write.
 
-use item::{Class, Fields};
-use keyspace::rdb::{self, Loaded};
-use keyspace::{Change, Elements, Type};
-use l1::{Put, Value};
+use item::Fields;
+use keyspace::rdb;
 use protocol::Reply;
 
 use crate::commands::expiry::Unit;
@@ -28,13 +26,15 @@ pub(crate) fn dump(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
 struct Options {
     replaces: bool,
     is_absolute: bool,
+    /// memcached's flags, which Pinion propagates as the first of two idle times: Redis takes the last.
+    flags: u32,
 }
 
 impl Options {
     /// How much a value was used is checked as in Redis and not kept: it begins as a new one.
     fn parse(call: &Call<'_>) -> Result<Options, Refusal> {
         let (mut options, mut rest) = (Options::default(), call.args_from(4).iter().map(|arg| arg.bytes()));
-        let mut usage = None;
+        let (mut usage, mut idle_s) = (None, None);
         while let Some(option) = rest.next() {
             let mut number = || number::parse(rest.next().ok_or(Refusal::SYNTAX)?).ok_or(Refusal::NOT_INTEGER);
             match option.to_ascii_lowercase().as_slice() {
@@ -42,9 +42,11 @@ impl Options {
                 b"absttl" => options.is_absolute = true,
                 b"idletime" if usage != Some("freq") => {
                     usage = Some("idletime");
-                    if number()? < 0 {
+                    let seconds = number()?;
+                    if seconds < 0 {
                         return Err(Refusal::text("ERR Invalid IDLETIME value, must be >= 0"));
                     }
+                    options.flags = idle_s.replace(seconds).and_then(|first| u32::try_from(first).ok()).unwrap_or(0);
                 }
                 b"freq" if usage != Some("idletime") => {
                     usage = Some("freq");
@@ -56,25 +58,6 @@ impl Options {
             }
         }
         Ok(options)
-    }
-}
-
-impl Cache {
-    /// A value that another server has written down, as it is stored here. `None`: it cannot be read. `Some(None)`:
-    /// nothing is left of it.
-    pub(crate) fn unpack(&self, value: &[u8], now_ms: u64) -> Option<Option<(Vec<u8>, Class)>> {
-        Some(Some(match rdb::read(value, now_ms)? {
-            Loaded::String(bytes) => (bytes, Class::String),
-            Loaded::Packed(Type::Stream, bytes) => (bytes, Class::Object),
-            Loaded::Packed(kind, bytes) => {
-                let elements = Elements::of_bytes(&bytes)?;
-                if elements.len(now_ms) == 0 {
-                    return Some(None);
-                }
-                let class = elements.class(self.packing_limits(kind));
-                (bytes, class)
-            }
-        }))
     }
 }
 
@@ -93,17 +76,8 @@ pub(crate) fn restore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
     let at_ms = unit.deadline_ms(ttl, now_ms).ok_or(Refusal::text("ERR Invalid TTL value, must be >= 0"))?;
     let expires_at_ms = (ttl > 0).then(|| at_ms.unsigned_abs());
     let value = rdb::unseal(call.arg(3)).ok_or(Refusal::text("ERR DUMP payload version or checksum are wrong"))?;
-    let Some((bytes, class)) = cache.unpack(value, now_ms).ok_or(BAD_DATA)? else {
-        cache.commit(Change::Remove { key })?;
-        reply.ok();
-        return Ok(());
-    };
-    if expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
-        cache.commit(Change::Remove { key })?;
-    } else {
-        let fields = Fields { class, ..Fields::until(expires_at_ms) };
-        cache.commit(Change::Put { key, put: Put { value: Value::Inline(&bytes), fields } })?;
-    }
+    let built = cache.unpack(value, now_ms).ok_or(BAD_DATA)?;
+    cache.store_decoded(key, built, Fields { flags: options.flags, ..Fields::until(expires_at_ms) })?;
     reply.ok();
     Ok(())
 }

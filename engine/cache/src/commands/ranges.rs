@@ -15,7 +15,7 @@ pub(crate) fn setrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         reply.integer(length as i64);
         return Ok(());
     }
-    if at.saturating_add(bytes.len()) > cache.in_force.string_bytes_max {
+    if at.saturating_add(bytes.len()) > cache.string_bytes_max() {
         return Err(Refusal::TOO_LARGE);
     }
     let length = edit::write_at(cache, &key, at, bytes)?;

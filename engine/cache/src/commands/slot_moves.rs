@@ -15,8 +15,8 @@
 
 use cluster::{Move, NodeId, View};
 use item::{Fields, Marks};
-use keyspace::{Change, Shards, rdb};
-use l1::{Put, Value};
+use keyspace::{Built, Change, Shards, rdb};
+
 use protocol::{Arg, Reply};
 
 use crate::commands::cluster_changes::{slot, standing};
@@ -64,28 +64,27 @@ pub(crate) fn import(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let (key, now_ms) = (call.key_at(2), cache.now.unix_ms);
     let (expires_at_ms, flags) = (whole(call.arg(3))?, whole(call.arg(4))?);
     let expires_at_ms = (expires_at_ms > 0).then_some(expires_at_ms);
-    let unpacked = match call.arg(5) {
-        [] => None,
+    let flags = u32::try_from(flags).map_err(|_| Refusal::NOT_INTEGER)?;
+    let built = match call.arg(5) {
+        [] => Built::Empty,
         payload => cache.unpack(rdb::unseal(payload).ok_or(BAD_DATA)?, now_ms).ok_or(BAD_DATA)?,
     };
-    match unpacked {
-        Some((bytes, class)) if expires_at_ms.is_none_or(|at_ms| at_ms > now_ms) => {
-            let flags = u32::try_from(flags).map_err(|_| Refusal::NOT_INTEGER)?;
-            let block = Marks::of_copy(call.request.get(6).map_or(b"", |arg| arg.bytes())).write(&mut cache.scratch);
-            let fields = Fields { class, flags, block, ..Fields::until(expires_at_ms) };
-            cache.shards.commit(Change::Put { key, put: Put { value: Value::Inline(&bytes), fields } })?;
-        }
-        Some(_) | None => {
-            cache.commit(Change::Remove { key })?;
-        }
-    }
+    let mut bytes = Vec::new();
+    let block = marks(call.request.get(6).map_or(b"", |arg| arg.bytes()))?.write(&mut bytes);
+    cache.store_decoded(key, built, Fields { flags, block, ..Fields::until(expires_at_ms) })?;
     reply.ok();
     Ok(())
 }
 
+/// The marks that another server sent.
+fn marks(bytes: &[u8]) -> Result<Marks<'_>, Refusal> {
+    const NEWER: Refusal = Refusal::text("ERR the key has marks of a newer version of Pinion; upgrade this server");
+    Marks::is_known(bytes).then(|| Marks::of_copy(bytes)).ok_or(NEWER)
+}
+
 /// Gives an item the marks that it has at its master.
 pub(crate) fn mark(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
-    let block = Marks::of_copy(call.arg(3)).write(&mut cache.scratch);
+    let block = marks(call.arg(3))?.write(&mut cache.scratch);
     cache.shards.commit(Change::Mark { key: call.key_at(2), block })?;
     reply.ok();
     Ok(())

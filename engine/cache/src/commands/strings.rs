@@ -77,7 +77,7 @@ pub(crate) fn append(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     };
     let head_length = head.bytes.len();
     let length = head_length + tail.bytes().len();
-    if length > cache.in_force.string_bytes_max {
+    if length > cache.string_bytes_max() {
         return Err(Refusal::TOO_LARGE);
     }
     // A change even if it adds nothing, as in Redis.

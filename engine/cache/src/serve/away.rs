@@ -115,7 +115,9 @@ impl Cache {
         reply: &mut Reply<'_>,
     ) -> Outcome {
         if principal.is_master && self.now.unix_ms != 0 {
-            return self.before_all_deadlines(|cache| cache.execute_for(principal, prepared, request, reply));
+            return self.before_all_deadlines(|cache| {
+                cache.apply(request, reply, |cache, reply| cache.execute_for(principal, prepared, request, reply))
+            });
         }
         let session = self.clients.get_mut(ClientIndex::PROXY);
         session.select(usize::from(principal.database));

@@ -346,9 +346,14 @@ impl Cache {
         self.timing.note_gap();
     }
 
-    /// `proto-max-bulk-len`, in bytes.
+    /// `proto-max-bulk-len`, in bytes. It does not bind a primary's commands, which run at time 0.
     pub fn string_bytes_max(&self) -> usize {
-        self.in_force.string_bytes_max
+        let is_replicated = self.is_following() && self.now.unix_ms == 0;
+        if is_replicated {
+            self.value_bytes_max().max(self.in_force.string_bytes_max)
+        } else {
+            self.in_force.string_bytes_max
+        }
     }
 
     /// True if new clients must authenticate.

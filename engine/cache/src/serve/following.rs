@@ -420,6 +420,12 @@ impl Cache {
         self.master = Some(client);
     }
 
+    /// True if some client brings a primary's commands, or those of an append-only file.
+    #[inline]
+    pub fn has_master(&self) -> bool {
+        self.master.is_some()
+    }
+
     /// True if this client brings the master's commands.
     #[inline]
     pub fn is_master(&self, client: ClientIndex) -> bool {

@@ -15,9 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
-use item::{Class, Fields, KEY_BYTES_MAX, Marks};
-use keyspace::rdb::{self, Part};
+use keyspace::rdb::{self, Piece};
 use keyspace::{Busy, CORES_MAX};
 
 use crate::config::SavePoint;
@@ -348,7 +346,7 @@ impl Cache {
     }
 
     /// Takes what was written down of the snapshot.
-    pub fn take_snapshot(&mut self) -> Vec<Bytes> {
+    pub fn take_snapshot(&mut self) -> Vec<Piece> {
         self.shards.take_snapshot()
     }
 
@@ -371,90 +369,4 @@ impl Cache {
     pub fn set_loading(&mut self, is_loading: bool) {
         self.modes = if is_loading { self.modes | cache_mode::LOADING } else { self.modes & !cache_mode::LOADING };
     }
-
-    /// Stores what a whole file has; the data of all cores are here.
-    pub(crate) fn read_back(&mut self, file: &[u8]) -> Result<(), String> {
-        let mut parts = rdb::Parts::new(file).map_err(|fault| fault.to_string())?;
-        let mut database = 0;
-        while let Some(part) = parts.next().map_err(|fault| format!("{fault} {}", parts.place()))? {
-            match part {
-                Part::Database(number) => database = number as usize,
-                Part::Item { key, expires_at_ms, notes, value } => {
-                    let loaded =
-                        self.load(database, LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value });
-                    if matches!(loaded, Load::NoRoom | Load::KeyTooLong | Load::ValueTooLong | Load::Unreadable) {
-                        return Err(format!("{loaded:?} {}", parts.place()));
-                    }
-                }
-                Part::Library(_) | Part::Module { .. } => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// What a file has may take more than `maxmemory` allows, as in Redis, but not more than the host has.
-    fn is_host_full(&self) -> bool {
-        let memory = self.shards.memory();
-        memory.charged_bytes() > memory.limit().max(self.host_memory_bytes / self.core_count() as u64)
-    }
-
-    /// Stores what a file has of a key whose core's data are here, whatever was there.
-    pub fn load(&mut self, database: usize, item: LoadedItem<'_>) -> Load {
-        let LoadedItem { key, expires_at_ms, notes, value } = item;
-        // A master tells when something has expired.
-        let now_ms = if self.is_following() { 0 } else { self.now.unix_ms };
-        if key.len() > KEY_BYTES_MAX {
-            return Load::KeyTooLong;
-        }
-        if expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
-            return Load::Expired;
-        }
-        match self.unpack(value, now_ms) {
-            None if rdb::is_hollow(value) => Load::Expired,
-            None => Load::Unreadable,
-            Some(Some((bytes, Class::String))) if bytes.len() as u64 > self.shards.memory().value_bytes_max() => {
-                Load::ValueTooLong
-            }
-            Some(Some(_)) if self.is_host_full() => Load::NoRoom,
-            Some(None) => Load::Expired,
-            Some(Some((bytes, class))) => {
-                let block = Marks::of_copy(&notes.marks).write(&mut self.scratch);
-                let fields = Fields { class, flags: notes.flags, block, ..Fields::until(expires_at_ms) };
-                match self.shards.load(database, key, &bytes, fields) {
-                    true => Load::Stored,
-                    false => Load::NoRoom,
-                }
-            }
-        }
-    }
-}
-
-/// A key of a file.
-#[derive(Clone, Copy)]
-pub struct LoadedItem<'a> {
-    /// The key.
-    pub key: &'a [u8],
-    /// When it goes, in Unix milliseconds.
-    pub expires_at_ms: Option<u64>,
-    /// What only Pinion stores with it.
-    pub notes: &'a rdb::Notes,
-    /// As the file has it.
-    pub value: &'a [u8],
-}
-
-/// What became of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Load {
-    /// It is here.
-    Stored,
-    /// Its time had come, or it was nothing.
-    Expired,
-    /// Its value has more bytes than are possible with this limit of the memory.
-    ValueTooLong,
-    /// Memory is full of what may not go.
-    NoRoom,
-    /// The key is longer than any here may be.
-    KeyTooLong,
-    /// The value is damaged, or of a kind that does not exist here.
-    Unreadable,
 }

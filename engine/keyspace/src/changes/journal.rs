@@ -67,7 +67,7 @@ pub(crate) struct Journal {
     pub is_broken: bool,
     /// What no list has, to name an element by.
     pub marker: [u8; 16],
-    /// Its readers are Pinions, as in a cluster: they are told memcached's flags.
+    /// Its readers are Pinions, as in a cluster: a string is sent with its flags and marks in one command.
     pub tells_flags: bool,
     pub scratch: Vec<u8>,
 }
@@ -116,6 +116,24 @@ impl Journal {
         begin_request(&mut self.chunk.bytes, first.len() + more.len());
         first.iter().for_each(|word| write_word(&mut self.chunk.bytes, word));
         more.for_each(|word| write_word(&mut self.chunk.bytes, word));
+    }
+
+    /// Appends a command about many elements of `width` words each, as several if it would be long.
+    pub fn push_split<'w>(&mut self, first: &[&[u8]], width: usize, words: impl Iterator<Item = &'w [u8]> + Clone) {
+        let mut rest = words.peekable();
+        while rest.peek().is_some() {
+            let (mut count, mut bytes) = (0, 0);
+            for word in rest.clone() {
+                (count, bytes) = (count + 1, bytes + word.len());
+                if count % width == 0 && is_full(count, bytes) {
+                    break;
+                }
+            }
+            self.group_len += usize::from(self.is_of_group);
+            begin_request(&mut self.chunk.bytes, first.len() + count);
+            first.iter().for_each(|word| write_word(&mut self.chunk.bytes, word));
+            rest.by_ref().take(count).for_each(|word| write_word(&mut self.chunk.bytes, word));
+        }
     }
 
     /// Appends a command that only Pinion knows. It makes no transaction of the one before, which Redis would refuse.
@@ -199,6 +217,13 @@ impl Journal {
     pub fn is_empty(&self) -> bool {
         self.chunk.bytes.is_empty() && self.apart.is_empty() && !self.is_broken
     }
+}
+
+/// True if a command about elements takes no more of them after so many words and bytes.
+pub(super) fn is_full(words: usize, bytes: usize) -> bool {
+    const WORDS_MAX: usize = 2048;
+    const BYTES_MAX: usize = 256 * 1024;
+    words >= WORDS_MAX || bytes >= BYTES_MAX
 }
 
 fn begin_request(into: &mut Vec<u8>, words: usize) {

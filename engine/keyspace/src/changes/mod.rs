@@ -419,7 +419,7 @@ impl Listeners {
             && departure.cause == Cause::Evicted
         {
             let item = Item { value: departure.value, record: departure.record, frequency: 0 };
-            snapshot.before_change(shard, &key, Some(&item));
+            snapshot.before_change(shard, &key, Some(&item), true);
         }
         self.note(shard, &event, &Origin::default(), now_ms);
         if self.journal.is_some() {

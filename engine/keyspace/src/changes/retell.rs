@@ -1,22 +1,25 @@
 //! Retell: says an event in the commands of Redis 7.0, so that whoever runs them has what is here.
 //!
 //! A command is said by what it has done: INCR as SET, SPOP as SREM, BLMOVE as RPOP and LPUSH. What there is no
-//! command for is said by several.
+//! command for is said by several, and so is a large effect: no command has more than a few thousand words.
 
 use item::{Block, Class, Fields};
-use l1::{Item, Value};
+use l1::{Item, Stored, Value};
 
-use super::journal::{Digits, Journal};
+use super::journal::{Digits, Journal, is_full};
 use super::{Change, Names};
 use crate::rdb;
-use crate::values::{Deed, Delivery, Edit, Elements, Lifetime, StreamDeed, StreamId, Type};
+use crate::values::{Deed, Delivery, Edit, Elements, Lifetime, Score, StreamDeed, StreamId, Type, score_text};
 
 /// Deadlines of fields are unknown to Redis 7.0, which keeps the fields until they are removed. It refuses these, and
 /// would refuse a whole transaction because of them: they stand apart.
 const SET_FIELD_DEADLINE: &[u8] = b"HPEXPIREAT";
 const CLEAR_FIELD_DEADLINE: &[u8] = b"HPERSIST";
-/// Elements that one command takes, when a whole collection is said.
-const ELEMENTS_AT_ONCE: usize = 512;
+/// A larger collection is propagated as commands that add its elements, not as one RESTORE.
+const RESTORED_BYTES_MAX: usize = 256 * 1024;
+
+/// More elements than this leave the end of a list by LTRIM: the reply to a pop would have all of them.
+const POPPED_MAX: usize = 128;
 /// What the journal keeps of the room in which a value was put together.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 
@@ -70,13 +73,11 @@ fn marks(journal: &mut Journal, key: &[u8], block: Block<'_>) {
 
 fn collection(journal: &mut Journal, key: &[u8], item: &Item<'_>) {
     let deadline_ms = item.record.expires_at_ms();
-    if let Some(fields) = Elements::of(item, Type::Hash).filter(|fields| has_deadlines(*fields)) {
-        // No form of it is known to all versions.
+    let is_large = matches!(item.value, Stored::Object(object) if object.held_bytes() > RESTORED_BYTES_MAX);
+    // No RDB form of TTLs of fields is known to all versions.
+    if let Some(elements) = Elements::of_any(item).filter(|elements| is_large || has_deadlines(*elements)) {
         remove(journal, key);
-        let mut words = Vec::new();
-        fields.each(0, |field| words.extend([field.name, field.value]));
-        words.chunks(2 * ELEMENTS_AT_ONCE).for_each(|words| put_all(journal, b"HSET", key, words));
-        fields.each(0, |field| set_deadline(journal, key, field.name, field.expires_at_ms));
+        add_all(journal, key, elements);
         if let Some(at_ms) = deadline_ms {
             journal.push(&[b"PEXPIREAT", key, Digits::default().of(at_ms)]);
         }
@@ -90,6 +91,43 @@ fn collection(journal: &mut Journal, key: &[u8], item: &Item<'_>) {
     }
 }
 
+/// Adds all elements of a collection to a key, a bounded number per command.
+fn add_all(journal: &mut Journal, key: &[u8], elements: Elements<'_>) {
+    let (kind, mut batch, mut bytes) = (elements.kind(), Vec::new(), 0);
+    elements.each(0, |element| {
+        batch.push((element.name, Value::Inline(element.value)));
+        bytes += element.name.len() + element.value.len();
+        if is_full(batch.len() * 2, bytes) {
+            add(journal, key, kind, &batch);
+            batch.clear();
+            bytes = 0;
+        }
+    });
+    add(journal, key, kind, &batch);
+    if kind == Type::Hash {
+        elements.each(0, |field| set_deadline(journal, key, field.name, field.expires_at_ms));
+    }
+}
+
+/// Adds elements to a collection, or to the end of a list.
+fn add(journal: &mut Journal, key: &[u8], kind: Type, elements: &[(&[u8], Value<'_>)]) {
+    match kind {
+        Type::SortedSet => {
+            let scores: Vec<String> =
+                elements.iter().map(|(_, score)| score_text(Score::read(score.bytes()))).collect();
+            let pairs = elements.iter().zip(&scores).flat_map(|((name, _), score)| [score.as_bytes(), name]);
+            journal.push_split(&[b"ZADD", key], 2, pairs);
+        }
+        Type::Hash => {
+            journal.push_split(&[b"HSET", key], 2, elements.iter().flat_map(|(name, value)| [*name, value.bytes()]))
+        }
+        Type::List => journal.push_split(&[b"RPUSH", key], 1, elements.iter().map(|(name, _)| *name)),
+        Type::Set | Type::String | Type::Stream => {
+            journal.push_split(&[b"SADD", key], 1, elements.iter().map(|(name, _)| *name))
+        }
+    }
+}
+
 /// A key has come back into memory.
 pub(super) fn arrived(journal: &mut Journal, key: &[u8], item: &Item<'_>) {
     if item.record.kind().class() != Class::String {
@@ -100,13 +138,30 @@ pub(super) fn arrived(journal: &mut Journal, key: &[u8], item: &Item<'_>) {
 
 fn string(journal: &mut Journal, key: &[u8], value: &[u8], fields: Fields<'_>) {
     let block = Some(fields.block.bytes()).filter(|block| !block.is_empty());
-    if (fields.flags != 0 || block.is_some()) && journal.tells_flags {
-        // Clients of memcached tell by them how to read the value, and no command of Redis has them.
+    if fields.flags != 0 || block.is_some() && journal.tells_flags {
+        // Clients of memcached tell by the flags how to read the value, and no command of Redis has them.
         let (mut payload, mut at, mut flags) =
             (std::mem::take(&mut journal.scratch), Digits::default(), Digits::default());
         rdb::dump_string(value, &mut payload);
         let (at, flags) = (at.of(fields.expires_at_ms.unwrap_or(0)), flags.of(fields.flags.into()));
-        journal.push_all(&[b"PINION", b"IMPORT", key, at, flags, &payload], block.into_iter());
+        if journal.tells_flags {
+            journal.push_all(&[b"PINION", b"IMPORT", key, at, flags, &payload], block.into_iter());
+        } else {
+            // Redis and Valkey take the last of two idle times; Pinion reads the first as the flags.
+            journal.push(&[
+                b"RESTORE",
+                key,
+                at,
+                &payload,
+                b"REPLACE",
+                b"ABSTTL",
+                b"IDLETIME",
+                flags,
+                b"IDLETIME",
+                b"0",
+            ]);
+            marks(journal, key, fields.block);
+        }
         payload.clear();
         payload.shrink_to(SCRATCH_BYTES_MAX);
         return journal.scratch = payload;
@@ -120,13 +175,15 @@ fn string(journal: &mut Journal, key: &[u8], value: &[u8], fields: Fields<'_>) {
 
 fn has_deadlines(fields: Elements<'_>) -> bool {
     let mut has_one = false;
-    fields.each(0, |field| has_one |= field.expires_at_ms.is_some());
+    if fields.kind() == Type::Hash {
+        fields.each(0, |field| has_one |= field.expires_at_ms.is_some());
+    }
     has_one
 }
 
 /// A command with these words behind the key.
 fn put_all(journal: &mut Journal, command: &[u8], key: &[u8], words: &[&[u8]]) {
-    journal.push_all(&[command, key], words.iter().copied());
+    journal.push_split(&[command, key], 1, words.iter().copied());
 }
 
 fn set_deadline(journal: &mut Journal, key: &[u8], field: &[u8], at_ms: Option<u64>) {
@@ -163,7 +220,13 @@ fn edited(journal: &mut Journal, key: &[u8], edit: &Edit<'_>, names: Names, item
         Deed::Splice { at, removed, added } => {
             let len_before = edit.outcome.get().len + removed - added.len();
             let values = item.and_then(|item| Elements::of(item, Type::List));
-            if !splice(journal, key, ((*at).min(len_before), *removed), added, (len_before, values)) {
+            let is_trim = added.is_empty() && (*removed > POPPED_MAX || names.stored == TRIMS_LIST);
+            let at = (*at).min(len_before);
+            if is_trim && at == 0 {
+                journal.push(&[b"LTRIM", key, Digits::default().of(*removed as u64), b"-1"]);
+            } else if is_trim && at + removed == len_before {
+                journal.push(&[b"LTRIM", key, b"0", Digits::default().of(at as u64 - 1)]);
+            } else if !splice(journal, key, (at, *removed), added, (len_before, values)) {
                 whole(journal, key, item);
             }
         }
@@ -183,34 +246,15 @@ fn put(
     (elements, lifetime): (&[(&[u8], Value<'_>)], Lifetime),
     item: Option<&Item<'_>>,
 ) {
-    match kind {
-        Type::SortedSet => {
-            let scores: Vec<String> = elements.iter().map(|(_, score)| score_text(score.bytes())).collect();
-            let pairs = elements.iter().zip(&scores).flat_map(|((name, _), score)| [score.as_bytes(), name]);
-            put_all(journal, b"ZADD", key, &pairs.collect::<Vec<_>>());
+    add(journal, key, kind, elements);
+    // HSET ends the deadlines of what it sets.
+    if lifetime != Lifetime::Forever
+        && let Some(fields) = item.and_then(|item| Elements::of(item, Type::Hash))
+    {
+        for (name, _) in elements {
+            set_deadline(journal, key, name, fields.get(name, 0).and_then(|field| field.expires_at_ms));
         }
-        Type::Hash => {
-            let pairs = elements.iter().flat_map(|(name, value)| [*name, value.bytes()]);
-            put_all(journal, b"HSET", key, &pairs.collect::<Vec<_>>());
-            // HSET ends the deadlines of what it sets.
-            if lifetime != Lifetime::Forever
-                && let Some(fields) = item.and_then(|item| Elements::of(item, Type::Hash))
-            {
-                for (name, _) in elements {
-                    let at_ms = fields.get(name, 0).and_then(|field| field.expires_at_ms);
-                    set_deadline(journal, key, name, at_ms);
-                }
-            }
-        }
-        _ => journal.push_all(&[b"SADD", key], elements.iter().map(|(name, _)| *name)),
     }
-}
-
-fn score_text(bytes: &[u8]) -> String {
-    /// Above it all digits would be many.
-    const PLAIN_MAX: f64 = 1e17;
-    let score = crate::values::Score::read(bytes);
-    if score.abs() < PLAIN_MAX || score.is_infinite() { score.to_string() } else { format!("{score:e}") }
 }
 
 /// Elements of a list made room for others. False if there are no words for that.
@@ -225,7 +269,7 @@ fn splice(
     let mut digits = Digits::default();
     match (removed, added) {
         (0, added) if is_at_end => put_all(journal, b"RPUSH", key, added),
-        (0, added) if at == 0 => journal.push_all(&[b"LPUSH", key], added.iter().rev().copied()),
+        (0, added) if at == 0 => journal.push_split(&[b"LPUSH", key], 1, added.iter().rev().copied()),
         (removed, []) if at == 0 => journal.push(&[b"LPOP", key, digits.of(removed as u64)]),
         (removed, []) if is_at_end => journal.push(&[b"RPOP", key, digits.of(removed as u64)]),
         (1, [value]) => journal.push(&[b"LSET", key, digits.of(at as u64), value]),
@@ -304,6 +348,9 @@ fn stream(journal: &mut Journal, key: &[u8], deed: &StreamDeed<'_>, (names, deli
     }
 }
 
+/// What notifications call LTRIM.
+const TRIMS_LIST: &str = "ltrim";
+
 /// What the command is called that makes groups.
 const GROUP_IS_NEW: &str = "xgroup-create";
 
@@ -320,8 +367,6 @@ fn id_text(id: StreamId) -> String {
 }
 
 fn with_ids(journal: &mut Journal, first: &[&[u8]], ids: &[StreamId]) {
-    if !ids.is_empty() {
-        let ids: Vec<String> = ids.iter().map(|id| id_text(*id)).collect();
-        journal.push_all(first, ids.iter().map(String::as_bytes));
-    }
+    let ids: Vec<String> = ids.iter().map(|id| id_text(*id)).collect();
+    journal.push_split(first, 1, ids.iter().map(String::as_bytes));
 }

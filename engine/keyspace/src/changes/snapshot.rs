@@ -8,19 +8,18 @@
 //! Invariants
 //! - Each item that there was at the moment is written once; no other one is.
 //! - A key that changes costs eight bytes until the walk has passed its shard. No value is copied to wait for the walk.
-//! - What is taken out at once stands by itself: it names its database first, and ends between two items.
+//! - A large value is shared with its piece, not copied: no item takes long, whatever its size.
 //!
-//! Absent on purpose: the walk, and where the bytes go.
+//! Absent on purpose: the walk, the RDB format, and where the pieces go.
 
 use std::ops::Range;
 
-use bytes::Bytes;
 use hashbrown::HashTable;
 use item::{Key, Keyspace};
 use l1::{Item, Stored, cursor_of};
 
 use super::bans::Bans;
-use crate::rdb;
+use crate::rdb::Piece;
 use crate::route::{DATABASE_COUNT, SLOT_COUNT};
 
 /// A place of the walk.
@@ -50,13 +49,13 @@ pub(crate) struct Snapshot {
     /// By keyspace: where the walk was when it was emptied for the first time. What comes into it later is no part.
     flushed: [Option<At>; DATABASE_COUNT],
     /// Complete ones, then the one under way.
-    pieces: Vec<Bytes>,
-    open: Vec<u8>,
+    pieces: Vec<Piece>,
+    open: Piece,
     /// Allocations for the next ones.
     spare: Vec<Vec<u8>>,
     piece_bytes: usize,
-    /// The database of what was written last.
-    database: Option<usize>,
+    /// The most that one value counts for when the store drops it: one huge value must not fail the snapshot.
+    value_bytes_max: usize,
 }
 
 /// Slots that have one table of what is settled.
@@ -68,7 +67,12 @@ const PIECE_ROOM_BYTES: usize = PIECE_BYTES + 16 * 1024;
 
 impl Snapshot {
     /// One of this moment.
-    pub fn new(number: u64, moment_ms: u64, keyspaces: &[Keyspace; DATABASE_COUNT]) -> Snapshot {
+    pub fn new(
+        number: u64,
+        moment_ms: u64,
+        keyspaces: &[Keyspace; DATABASE_COUNT],
+        value_bytes_max: usize,
+    ) -> Snapshot {
         let mut databases = [0; DATABASE_COUNT];
         keyspaces.iter().enumerate().for_each(|(database, keyspace)| databases[usize::from(keyspace.0)] = database);
         Snapshot {
@@ -80,34 +84,35 @@ impl Snapshot {
             settled: (0..usize::from(SLOT_COUNT) / SLOTS_PER_TABLE).map(|_| HashTable::new()).collect(),
             flushed: [None; DATABASE_COUNT],
             pieces: Vec::new(),
-            open: Vec::new(),
+            open: Piece::new(Vec::new(), moment_ms),
             spare: Vec::new(),
             piece_bytes: 0,
-            database: None,
+            value_bytes_max,
         }
     }
 
     /// Begins with these bytes.
-    pub fn put_first(&mut self, bytes: Vec<u8>) {
-        self.open = bytes;
+    pub fn put_first(&mut self, bytes: &[u8]) {
+        self.open.push_raw(bytes);
     }
 
     /// A key is about to change, or its item to leave memory. `item` is what it was until now, expired or not.
-    pub fn before_change(&mut self, shard: usize, key: &Key<'_>, item: Option<&Item<'_>>) {
+    /// `is_dropped`: the store will not keep its value.
+    pub fn before_change(&mut self, shard: usize, key: &Key<'_>, item: Option<&Item<'_>>, is_dropped: bool) {
         let is_part = self.flushed[usize::from(key.keyspace.0)].is_none();
         if is_part
             && at(shard, key) >= self.at
             && self.settle(key)
             && let Some(item) = item
         {
-            self.write(shard, key, item.record, item.value);
+            self.write(shard, key, item.record, item.value, is_dropped);
         }
     }
 
     /// The walk meets an item.
     pub fn visit(&mut self, shard: usize, key: &Key<'_>, item: &Item<'_>) {
         if !self.is_settled(key) {
-            self.write(shard, key, item.record, item.value);
+            self.write(shard, key, item.record, item.value, false);
         }
     }
 
@@ -125,7 +130,7 @@ impl Snapshot {
     pub fn rescued(&mut self, shard: usize, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>) {
         let was_ahead = self.flushed[usize::from(key.keyspace.0)].is_some_and(|flushed| at(shard, key) >= flushed);
         if was_ahead && !self.is_settled(key) {
-            self.write(shard, key, record, value);
+            self.write(shard, key, record, value, true);
         }
     }
 
@@ -152,30 +157,23 @@ impl Snapshot {
         is_new
     }
 
-    fn write(&mut self, shard: usize, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>) {
+    fn write(&mut self, shard: usize, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>, is_dropped: bool) {
         let is_banned = self.bans.get(shard).is_some_and(|bans| bans.is_dead(key, record));
         if is_banned || record.expires_at_ms().is_some_and(|at_ms| at_ms <= self.moment_ms) {
             return;
         }
         let database = self.databases[usize::from(key.keyspace.0)];
-        if self.database != Some(database) {
-            rdb::write_database(database, &mut self.open);
-            self.database = Some(database);
-        }
-        if let Some(value) = rdb::write_item(key.bytes, record.fields(), value, self.moment_ms, &mut self.open) {
-            self.cut();
-            self.piece_bytes += value.len();
-            self.pieces.push(value);
-        } else if self.open.len() >= PIECE_BYTES {
+        self.open.push(database, record, value, if is_dropped { self.value_bytes_max } else { 0 });
+        if self.open.weight() >= PIECE_BYTES {
             self.cut();
         }
     }
 
     fn cut(&mut self) {
-        if !self.open.is_empty() {
-            self.piece_bytes += self.open.len();
+        if self.open.weight() > 0 {
+            self.piece_bytes += self.open.weight();
             let next = self.spare.pop().unwrap_or_else(|| Vec::with_capacity(PIECE_ROOM_BYTES));
-            self.pieces.push(std::mem::replace(&mut self.open, next).into());
+            self.pieces.push(std::mem::replace(&mut self.open, Piece::new(next, self.moment_ms)));
         }
     }
 
@@ -186,19 +184,19 @@ impl Snapshot {
 
     /// Bytes that were written and not taken yet.
     pub fn pending_bytes(&self) -> usize {
-        self.piece_bytes + self.open.len()
+        self.piece_bytes + self.open.weight()
     }
 
     /// About what it takes, in bytes.
     pub fn held_bytes(&self) -> usize {
         let marks = self.settled.iter().map(HashTable::capacity).sum::<usize>();
-        self.piece_bytes + self.open.capacity() + marks * (size_of::<u64>() + 1)
+        (self.pieces.len() + 1) * PIECE_ROOM_BYTES + marks * (size_of::<u64>() + 1)
     }
 
     /// Takes what was written since the last time.
-    pub fn take(&mut self) -> Vec<Bytes> {
+    pub fn take(&mut self) -> Vec<Piece> {
         self.cut();
-        (self.piece_bytes, self.database) = (0, None);
+        self.piece_bytes = 0;
         std::mem::take(&mut self.pieces)
     }
 }

@@ -7,16 +7,19 @@
 //!
 //! What is written can be read by Redis since 7.0; hashes with deadlines of fields by Redis since 7.4.
 
-use bytes::Bytes;
 use crc::{Digest, Table};
-use item::{Class, Fields};
-use l1::Stored;
 
+use super::opcode;
+use super::output::Output;
 use super::payload::CRC;
-use super::{kind, opcode, writer};
 
-/// The format's version in the head.
-const VERSION: &str = "0010";
+/// What a file begins with: the format of Redis 7.0, or that of Valkey 9.
+pub(super) const HEAD: &[u8] = b"REDIS0010";
+pub(super) const VALKEY_HEAD: &[u8] = b"VALKEY080";
+
+/// The note with the version of all that Pinion adds to the format; a file without it has version 1.
+pub(super) const FORMAT_NOTE: &str = "pinion-format";
+pub(super) const FORMAT: u32 = 1;
 
 /// The note that has memcached's flags of the next key. Redis passes over notes that it does not know.
 pub(super) const FLAGS_NOTE: &[u8] = b"mc-flags";
@@ -32,63 +35,17 @@ pub struct Notes {
     pub marks: Vec<u8>,
 }
 
-/// Appends what comes first: the head, and notes by name.
-pub fn write_head(notes: &[(&str, &str)], into: &mut Vec<u8>) {
-    into.extend_from_slice(b"REDIS");
-    into.extend_from_slice(VERSION.as_bytes());
-    for (name, text) in notes {
-        into.push(opcode::NOTE);
-        writer::string(into, name.as_bytes());
-        writer::string(into, text.as_bytes());
-    }
+/// Appends notes, which Redis calls AUX fields, by name. They may stand before any key.
+pub fn write_notes(notes: &[(&str, &str)], into: &mut Vec<u8>) {
+    let mut out = Output::new(into);
+    notes.iter().for_each(|(name, text)| write_note(&mut out, name.as_bytes(), text.as_bytes()));
 }
 
-/// Appends that the keys which follow are of this database.
-pub fn write_database(number: usize, into: &mut Vec<u8>) {
-    into.push(opcode::DATABASE);
-    writer::length(into, number as u64);
+pub(super) fn write_note(out: &mut Output<'_>, name: &[u8], value: &[u8]) {
+    out.byte(opcode::NOTE);
+    out.string(name);
+    out.string(value);
 }
-
-/// A key with its value, elements that have expired by `now_ms` left out. A long string is handed back instead of being
-/// appended: its bytes come next. Nothing is appended if nothing is left of the value.
-pub fn write_item(
-    key: &[u8],
-    Fields { class, expires_at_ms, flags, block, .. }: Fields<'_>,
-    value: Stored<'_>,
-    now_ms: u64,
-    into: &mut Vec<u8>,
-) -> Option<Bytes> {
-    let start = into.len();
-    if flags != 0 {
-        into.push(opcode::NOTE);
-        writer::string(into, FLAGS_NOTE);
-        writer::string(into, flags.to_string().as_bytes());
-    }
-    if !block.bytes().is_empty() {
-        into.push(opcode::NOTE);
-        writer::string(into, MARKS_NOTE);
-        writer::string(into, block.bytes());
-    }
-    if let Some(at_ms) = expires_at_ms {
-        into.push(opcode::DEADLINE_MS);
-        into.extend_from_slice(&at_ms.to_le_bytes());
-    }
-    if let (Class::String, Stored::Large(bytes)) = (class, value)
-        && bytes.len() >= HANDED_BACK_BYTES_MIN
-    {
-        into.push(kind::STRING);
-        writer::string(into, key);
-        writer::length(into, bytes.len() as u64);
-        return Some(bytes.clone());
-    }
-    if writer::write_value(class, &value, Some(key), now_ms, into).is_none() {
-        into.truncate(start);
-    }
-    None
-}
-
-/// Strings from here on are no numbers, and worth a piece of their own.
-const HANDED_BACK_BYTES_MIN: usize = 1024;
 
 /// The check of a file, of which the parts are added in order.
 pub struct Check(Digest<'static, u64, Table<16>>);

@@ -1,7 +1,8 @@
 //! Libraries of functions, one behind the other, as FUNCTION DUMP answers them: a mark and the text of each.
 
+use super::opcode;
+use super::output::Output;
 use super::reader::Reader;
-use super::{opcode, writer};
 
 /// The format's version in which libraries exist as they are written here.
 pub const LIBRARY_VERSION: u16 = 10;
@@ -9,7 +10,7 @@ pub const LIBRARY_VERSION: u16 = 10;
 /// Appends a library.
 pub fn write_library(code: &[u8], into: &mut Vec<u8>) {
     into.push(opcode::LIBRARY);
-    writer::string(into, code);
+    Output::new(into).string(code);
 }
 
 /// The texts of all libraries; `None` if something else is there.

@@ -5,50 +5,110 @@
 //!   |   4   |   2   |
 //! ```
 
+use super::output;
+
 const HEAD_BYTES: usize = 6;
 const END: u8 = 0xFF;
 
-/// All elements, numbers as text. `None` if the bytes are no listpack.
-pub(super) fn read(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let mut rest = bytes.get(HEAD_BYTES..)?;
-    let mut elements = Vec::new();
-    loop {
-        let [first, tail @ ..] = rest else { return None };
-        if *first == END {
-            return tail.is_empty().then_some(elements);
+/// What an element takes beside its content, about.
+const ELEMENT_BYTES: usize = 2;
+
+/// Room for the text of an integer element.
+pub(super) type Digits = itoa::Buffer;
+
+/// Reads the elements of a listpack. Each method answers `None` if the bytes are damaged or at their end.
+pub(super) struct Items<'a> {
+    /// Without the end mark.
+    rest: &'a [u8],
+}
+
+enum Item<'a> {
+    Number(i64),
+    String(&'a [u8]),
+}
+
+impl<'a> Items<'a> {
+    pub fn new(bytes: &'a [u8]) -> Option<Items<'a>> {
+        Some(Items { rest: bytes.get(HEAD_BYTES..)?.strip_suffix(&[END])? })
+    }
+
+    #[inline]
+    pub fn is_at_end(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// The next element as text; that of an integer is written into `digits`.
+    #[inline(always)]
+    pub fn text<'t>(&mut self, digits: &'t mut Digits) -> Option<&'t [u8]>
+    where
+        'a: 't,
+    {
+        Some(match self.item()? {
+            Item::Number(number) => digits.format(number).as_bytes(),
+            Item::String(bytes) => bytes,
+        })
+    }
+
+    /// The next element as an integer.
+    #[inline(always)]
+    pub fn number(&mut self) -> Option<i64> {
+        match self.item()? {
+            Item::Number(number) => Some(number),
+            Item::String(bytes) => output::number(bytes),
         }
-        let (element, entry_bytes) = entry(*first, tail)?;
-        elements.push(element);
-        rest = rest.get(entry_bytes + backwards_bytes(entry_bytes)..)?;
+    }
+
+    #[inline(always)]
+    fn item(&mut self) -> Option<Item<'a>> {
+        let (&first, tail) = self.rest.split_first()?;
+        let string = |head_bytes: usize, length: usize| {
+            Some((Item::String(tail.get(head_bytes..)?.get(..length)?), head_bytes + length))
+        };
+        let number = |width: usize| Some((Item::Number(signed(tail.get(..width)?)), width));
+        let (item, content_bytes) = match first {
+            0..0x80 => (Item::Number(i64::from(first)), 0),
+            0x80..0xC0 => string(0, usize::from(first & 0x3F))?,
+            0xC0..0xE0 => (Item::Number((i64::from(first & 0x1F) << 8 | i64::from(*tail.first()?)) << 51 >> 51), 1),
+            0xE0..0xF0 => string(1, usize::from(first & 0x0F) << 8 | usize::from(*tail.first()?))?,
+            0xF0 => string(4, u32::from_le_bytes(*tail.first_chunk()?) as usize)?,
+            0xF1 => number(2)?,
+            0xF2 => number(3)?,
+            0xF3 => number(4)?,
+            0xF4 => number(8)?,
+            0xF5..=0xFF => return None,
+        };
+        self.rest = tail.get(content_bytes + backwards_bytes(1 + content_bytes)..)?;
+        Some(item)
     }
 }
 
-/// An element, and the bytes of its encoding and content.
-fn entry(first: u8, tail: &[u8]) -> Option<(Vec<u8>, usize)> {
-    let string = |head_bytes: usize, length: usize| {
-        let content = tail.get(head_bytes..)?.get(..length)?;
-        Some((content.to_vec(), 1 + head_bytes + length))
-    };
-    let number = |number: i64, content_bytes: usize| Some((number.to_string().into_bytes(), 1 + content_bytes));
-    let signed = |count: usize| {
-        let mut wide = [0; 8];
-        wide[8 - count..].copy_from_slice(tail.get(..count)?);
-        number(i64::from_le_bytes(wide) >> (64 - 8 * count), count)
-    };
-    match first {
-        0..0x80 => number(i64::from(first), 0),
-        0x80..0xC0 => string(0, usize::from(first & 0x3F)),
-        0xC0..0xE0 => {
-            let wide = i64::from(first & 0x1F) << 8 | i64::from(*tail.first()?);
-            number(wide << 51 >> 51, 1)
-        }
-        0xE0..0xF0 => string(1, usize::from(first & 0x0F) << 8 | usize::from(*tail.first()?)),
-        0xF0 => string(4, u32::from_le_bytes(*tail.first_chunk()?) as usize),
-        0xF1 => signed(2),
-        0xF2 => signed(3),
-        0xF3 => signed(4),
-        0xF4 => signed(8),
-        0xF5..=0xFF => None,
+/// The signed integer of one to eight bytes, the least significant first.
+#[inline]
+pub(super) fn signed(bytes: &[u8]) -> i64 {
+    let wide = bytes.iter().fold(0u64, |wide, byte| wide >> 8 | u64::from(*byte) << 56);
+    wide.cast_signed() >> (64 - 8 * bytes.len())
+}
+
+/// Decides where a sequence of elements is split into listpacks, by their lengths alone.
+pub(super) struct Nodes {
+    count_max: usize,
+    bytes_max: usize,
+    count: usize,
+    bytes: usize,
+}
+
+impl Nodes {
+    pub fn new(count_max: usize, bytes_max: usize) -> Nodes {
+        Nodes { count_max, bytes_max, count: count_max, bytes: 0 }
+    }
+
+    /// Takes the length of the next element; true if a new listpack begins with it, as with the first.
+    #[inline]
+    pub fn begins_with(&mut self, bytes: usize) -> bool {
+        let bytes = bytes + ELEMENT_BYTES;
+        let is_full = self.count == self.count_max || self.bytes + bytes > self.bytes_max;
+        (self.count, self.bytes) = if is_full { (1, bytes) } else { (self.count + 1, self.bytes + bytes) };
+        is_full
     }
 }
 
@@ -71,13 +131,17 @@ impl Listpack {
             0..0x80 => self.append(&[number as u8], &[]),
             -0x1000..0x1000 => self.append(&[0xC0 | (number >> 8) as u8 & 0x1F, number as u8], &[]),
             -0x8000..0x8000 => self.append(&[0xF1], &wide[..2]),
+            -0x80_0000..0x80_0000 => self.append(&[0xF2], &wide[..3]),
             -0x8000_0000..0x8000_0000 => self.append(&[0xF3], &wide[..4]),
             _ => self.append(&[0xF4], &wide),
         }
     }
 
-    /// Appends a string.
+    /// Appends a string, as an integer if it is the text of one.
     pub fn string(&mut self, string: &[u8]) {
+        if let Some(number) = output::number(string) {
+            return self.number(number);
+        }
         match string.len() {
             length @ 0..0x40 => self.append(&[0x80 | length as u8], string),
             length @ 0x40..0x1000 => self.append(&[0xE0 | (length >> 8) as u8, length as u8], string),
@@ -97,19 +161,30 @@ impl Listpack {
         self.count += 1;
     }
 
-    /// The listpack.
-    pub fn finish(mut self) -> Vec<u8> {
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Begins the next one in the same allocation.
+    pub fn clear(&mut self) {
+        self.bytes.truncate(HEAD_BYTES);
+        self.count = 0;
+    }
+
+    /// Ends the listpack, and returns it.
+    pub fn finish(&mut self) -> &[u8] {
         self.bytes.push(END);
         let length = self.bytes.len() as u32;
         self.bytes[..4].copy_from_slice(&length.to_le_bytes());
         // More than these two bytes can tell have to be counted.
         let count = u16::try_from(self.count).unwrap_or(u16::MAX);
         self.bytes[4..HEAD_BYTES].copy_from_slice(&count.to_le_bytes());
-        self.bytes
+        &self.bytes
     }
 }
 
 /// Bytes that the length behind an element takes, 7 bits in each.
+#[inline]
 fn backwards_bytes(entry_bytes: usize) -> usize {
     match entry_bytes {
         0..=127 => 1,

@@ -1,33 +1,44 @@
 //! RDB: values in the bytes that Redis writes and reads, as in DUMP, RESTORE and its files.
 //!
 //! ```text
-//!   item --write--> | type | content |        | type | content | --read--> a string, or a packed collection
+//!   core: items --> pieces --> thread: Encoder --> file --> thread: Parts --chunks--> core: Decoder --> items
 //! ```
 //!
-//! What is written needs no more of its reader than it must: any Redis since 5 takes strings, and hashes of which no
+//! What DUMP writes needs no more of its reader than it must: any Redis since 5 takes strings, and hashes of which no
 //! field has a deadline. What is read may be of any Redis since 2.6, or of Valkey.
 //!
 //! Invariants
-//! - No bytes, however damaged, make `read` panic, or take more memory than a bounded multiple of their length.
+//! - No bytes, however damaged, make the decoder panic, or take more memory than a bounded multiple of their length.
 //!
 //! Absent on purpose: files. `Parts` reads from whatever gives bytes, and who writes puts them where they belong.
 
+mod decoder;
+mod encoder;
 mod file;
+mod input;
 mod library;
 mod listpack;
+mod lzf;
+mod output;
 mod parts;
 mod payload;
+mod piece;
 mod reader;
 mod stream;
+mod stream_decoder;
+#[cfg(test)]
+mod tests;
 mod writer;
 mod ziplist;
 mod zipmap;
 
-pub use self::file::{Check, Notes, write_database, write_head, write_item};
+pub use self::decoder::{Decoder, Loaded, Target, is_hollow, read};
+pub use self::encoder::{Encoder, FieldTtls, Options};
+pub use self::file::{Check, Notes, write_notes};
 pub use self::library::{LIBRARY_VERSION, read_libraries, write_library};
 pub use self::parts::{FileFault, Part, Parts};
 pub use self::payload::{seal, unseal};
-pub use self::reader::{Loaded, is_hollow, read};
+pub use self::piece::Piece;
 pub(crate) use self::writer::dump_string;
 pub use self::writer::write;
 
@@ -80,6 +91,23 @@ mod kind {
     pub const STREAM_LISTPACKS_5: u8 = 27;
     /// The highest number of a type in a file.
     pub const LAST: u8 = 27;
+
+    /// True if all elements of such a collection are in one string.
+    pub fn is_one_string(kind: u8) -> bool {
+        matches!(
+            kind,
+            HASH_ZIPMAP
+                | LIST_ZIPLIST
+                | SET_INTSET
+                | ZSET_ZIPLIST
+                | HASH_ZIPLIST
+                | HASH_LISTPACK
+                | ZSET_LISTPACK
+                | SET_LISTPACK
+                | HASH_LISTPACK_EX
+                | HASH_LISTPACK_EX_EARLY
+        )
+    }
 }
 
 /// What else there is between keys and values, by the byte before it.

@@ -1,147 +1,182 @@
-//! Writer: an item's value as Redis would write it.
+//! Writer: a value as Redis would write it, element by element.
 
 use item::Class;
 use l1::{Item, Stored};
 
-use super::{kind, special, stream};
-use crate::values::{Elements, Stream, Type};
+use super::listpack::{self, Listpack};
+use super::output::Output;
+use super::{FieldTtls, kind, stream};
+use crate::values::{self, Elements, Stream, Type};
 
-/// Version of the format in which all that is written here exists, but for deadlines of fields.
+/// Version of the format in which all that DUMP writes exists, but for streams and TTLs of fields.
 const VERSION: u16 = 9;
-/// The one that has streams as they are written here.
-const VERSION_OF_STREAMS: u16 = 10;
-/// The one that has those deadlines.
-const VERSION_OF_DEADLINES: u16 = 12;
 
-/// Appends a value, elements that have expired left out, and returns the version of the format that its reader has to
-/// know. `None` if nothing is left of it, and nothing was appended.
+/// The one that has streams as they are written here, and listpacks.
+const VERSION_OF_LISTPACKS: u16 = 10;
+
+/// The one that has TTLs of fields.
+const VERSION_OF_FIELD_TTLS: u16 = 12;
+
+/// A node of a list has about this many bytes, as with Redis's default `list-max-listpack-size`.
+const NODE_BYTES: usize = 8192;
+
+/// The container type of a node that is a listpack.
+const NODE_IS_PACKED: u64 = 2;
+
+/// Hashes and sorted sets up to this length are one listpack in a file, as with Redis's defaults.
+const LISTPACK_ELEMENTS_MAX: usize = 128;
+
+/// Appends a value as DUMP has it, without elements that have expired, and returns the version of the format that its
+/// reader has to know. `None` if nothing is left of it, and nothing was appended.
 pub fn write(item: &Item<'_>, now_ms: u64, into: &mut Vec<u8>) -> Option<u16> {
-    write_value(item.record.kind().class(), &item.value, None, now_ms, into)
+    let mut writer =
+        Writer { out: Output::new(into), now_ms, is_compact: false, field_ttls: FieldTtls::Redis, omitted: 0 };
+    writer.value(item.record.kind().class(), item.value, &|out, kind| out.byte(kind))
 }
 
 /// A string as DUMP answers it.
 pub(crate) fn dump_string(value: &[u8], into: &mut Vec<u8>) {
-    begin(into, kind::STRING, None);
-    string(into, value);
+    let mut out = Output::new(into);
+    out.byte(kind::STRING);
+    out.string(value);
     super::seal(into, VERSION);
 }
 
-/// The same with the key, which stands between the type and the content in a file.
-pub(super) fn write_value(
-    class: Class,
-    value: &Stored<'_>,
-    key: Option<&[u8]>,
-    now_ms: u64,
-    into: &mut Vec<u8>,
-) -> Option<u16> {
-    if class == Class::String {
-        begin(into, kind::STRING, key);
-        string(into, value.bytes());
-        return Some(VERSION);
-    }
-    match Type::of_value(class, value)? {
-        Type::Hash => hash(Elements::of_value(value, Type::Hash)?, key, now_ms, into),
-        of @ (Type::Set | Type::List) => {
-            let members = Elements::of_value(value, of)?;
-            begin(into, if of == Type::List { kind::LIST } else { kind::SET }, key);
-            length(into, members.len(now_ms) as u64);
-            members.each(now_ms, |member| string(into, member.name));
-            Some(VERSION)
+/// Writes what precedes a value's content, given its type. Not called for a value of which nothing is left.
+pub(super) type Begin<'b> = &'b dyn Fn(&mut Output<'_>, u8);
+
+/// Writes values.
+pub(super) struct Writer<'a> {
+    pub out: Output<'a>,
+    /// Fields that have expired by then are left out, in Unix milliseconds.
+    pub now_ms: u64,
+    /// Uses listpacks, which need Redis 7.0 and compress well.
+    pub is_compact: bool,
+    pub field_ttls: FieldTtls,
+    /// Hashes whose fields were written without their TTLs.
+    pub omitted: u64,
+}
+
+impl Writer<'_> {
+    /// Writes a value, and returns the version of the format that it needs; `None` if nothing is left of it.
+    pub fn value(&mut self, class: Class, value: Stored<'_>, begin: Begin<'_>) -> Option<u16> {
+        match Type::of_value(class, &value)? {
+            Type::String => {
+                begin(&mut self.out, kind::STRING);
+                self.out.string(value.bytes());
+                Some(VERSION)
+            }
+            Type::Hash => self.hash(Elements::of_value(&value, Type::Hash)?, begin),
+            Type::SortedSet => Some(self.sorted_set(Elements::of_value(&value, Type::SortedSet)?, begin)),
+            Type::List if self.is_compact => Some(self.quicklist(Elements::of_value(&value, Type::List)?, begin)),
+            of @ (Type::Set | Type::List) => {
+                let members = Elements::of_value(&value, of)?;
+                begin(&mut self.out, if of == Type::List { kind::LIST } else { kind::SET });
+                self.out.length(members.len(0) as u64);
+                members.each(0, |member| self.out.string(member.name));
+                Some(VERSION)
+            }
+            Type::Stream => {
+                let Stored::Object(object) = value else {
+                    return values::read_object(value.bytes(), 0)?
+                        .with(|object| self.value(class, Stored::Object(object), begin))?;
+                };
+                let stream = Stream::of_object(object)?;
+                begin(&mut self.out, kind::STREAM_LISTPACKS_2);
+                stream::write(stream, &mut self.out);
+                Some(VERSION_OF_LISTPACKS)
+            }
         }
-        Type::SortedSet => {
-            let members = Elements::of_value(value, Type::SortedSet)?;
-            begin(into, kind::ZSET_2, key);
-            length(into, members.len(now_ms) as u64);
-            members.each(now_ms, |member| {
-                string(into, member.name);
-                into.extend_from_slice(&member.score().to_le_bytes());
+    }
+
+    fn is_listpack(&self, elements: Elements<'_>, count: usize) -> bool {
+        self.is_compact && matches!(elements, Elements::Packed(_)) && count <= LISTPACK_ELEMENTS_MAX
+    }
+
+    fn hash(&mut self, fields: Elements<'_>, begin: Begin<'_>) -> Option<u16> {
+        let (now_ms, mut count, mut first_ms) = (self.now_ms, 0, None);
+        fields.each(now_ms, |field| {
+            count += 1;
+            first_ms = first_ms.into_iter().chain(field.expires_at_ms).min();
+        });
+        if count == 0 {
+            return None;
+        }
+        let form = if first_ms.is_some() { self.field_ttls } else { FieldTtls::Omit };
+        self.omitted += u64::from(first_ms.is_some() && form == FieldTtls::Omit);
+        if form == FieldTtls::Omit && self.is_listpack(fields, count) {
+            let mut pack = Listpack::new();
+            fields.each(now_ms, |field| [field.name, field.value].into_iter().for_each(|text| pack.string(text)));
+            begin(&mut self.out, kind::HASH_LISTPACK);
+            self.out.binary(pack.finish());
+            return Some(VERSION_OF_LISTPACKS);
+        }
+        let (out, first_ms) = (&mut self.out, first_ms.unwrap_or(0));
+        match form {
+            FieldTtls::Omit => begin(out, kind::HASH),
+            FieldTtls::Valkey => begin(out, kind::HASH_2),
+            FieldTtls::Redis => {
+                begin(out, kind::HASH_METADATA);
+                out.raw(&first_ms.to_le_bytes());
+            }
+        }
+        out.length(count as u64);
+        fields.each(now_ms, |field| {
+            if form == FieldTtls::Redis {
+                out.length(field.expires_at_ms.map_or(0, |at_ms| at_ms - first_ms + 1));
+            }
+            out.string(field.name);
+            out.string(field.value);
+            if form == FieldTtls::Valkey {
+                out.raw(&field.expires_at_ms.map_or(-1, u64::cast_signed).to_le_bytes());
+            }
+        });
+        Some(if form == FieldTtls::Omit { VERSION } else { VERSION_OF_FIELD_TTLS })
+    }
+
+    fn sorted_set(&mut self, members: Elements<'_>, begin: Begin<'_>) -> u16 {
+        let count = members.len(0);
+        if self.is_listpack(members, count) {
+            let mut pack = Listpack::new();
+            members.ranked(0..count, false, |name, score| {
+                pack.string(name);
+                pack.string(values::score_text(score).as_bytes());
             });
-            Some(VERSION)
+            begin(&mut self.out, kind::ZSET_LISTPACK);
+            self.out.binary(pack.finish());
+            return VERSION_OF_LISTPACKS;
         }
-        Type::Stream => {
-            let Stored::Object(object) = value else { return None };
-            let stream = Stream::of_object(*object)?;
-            begin(into, kind::STREAM_LISTPACKS_2, key);
-            stream::write(stream, into);
-            Some(VERSION_OF_STREAMS)
-        }
-        Type::String => None,
+        begin(&mut self.out, kind::ZSET_2);
+        self.out.length(count as u64);
+        // Redis builds its skip list fastest from the highest score down.
+        members.ranked(0..count, self.is_compact, |name, score| {
+            self.out.string(name);
+            self.out.raw(&score.to_le_bytes());
+        });
+        VERSION
     }
-}
 
-fn begin(into: &mut Vec<u8>, kind: u8, key: Option<&[u8]>) {
-    into.push(kind);
-    if let Some(key) = key {
-        string(into, key);
+    /// A list as listpacks. Their number comes first, so the elements are visited twice.
+    fn quicklist(&mut self, values: Elements<'_>, begin: Begin<'_>) -> u16 {
+        let (mut nodes, mut count) = (listpack::Nodes::new(usize::MAX, NODE_BYTES), 0);
+        values.each(0, |value| count += u64::from(nodes.begins_with(value.name.len())));
+        begin(&mut self.out, kind::LIST_QUICKLIST_2);
+        self.out.length(count);
+        let (mut nodes, mut pack) = (listpack::Nodes::new(usize::MAX, NODE_BYTES), Listpack::new());
+        let mut end_node = |pack: &mut Listpack| {
+            if !pack.is_empty() {
+                self.out.length(NODE_IS_PACKED);
+                self.out.binary(pack.finish());
+                pack.clear();
+            }
+        };
+        values.each(0, |value| {
+            if nodes.begins_with(value.name.len()) {
+                end_node(&mut pack);
+            }
+            pack.string(value.name);
+        });
+        end_node(&mut pack);
+        VERSION_OF_LISTPACKS
     }
-}
-
-fn hash(fields: Elements<'_>, key: Option<&[u8]>, now_ms: u64, into: &mut Vec<u8>) -> Option<u16> {
-    let (mut count, mut first_ms) = (0, None);
-    fields.each(now_ms, |field| {
-        count += 1;
-        if let Some(at_ms) = field.expires_at_ms {
-            first_ms = Some(first_ms.map_or(at_ms, |first_ms: u64| first_ms.min(at_ms)));
-        }
-    });
-    if count == 0 {
-        return None;
-    }
-    begin(into, if first_ms.is_some() { kind::HASH_METADATA } else { kind::HASH }, key);
-    if let Some(first_ms) = first_ms {
-        into.extend_from_slice(&first_ms.to_le_bytes());
-    }
-    length(into, count);
-    fields.each(now_ms, |field| {
-        if let Some(first_ms) = first_ms {
-            length(into, field.expires_at_ms.map_or(0, |at_ms| at_ms - first_ms + 1));
-        }
-        string(into, field.name);
-        string(into, field.value);
-    });
-    Some(if first_ms.is_some() { VERSION_OF_DEADLINES } else { VERSION })
-}
-
-pub(super) fn length(into: &mut Vec<u8>, length: u64) {
-    match length {
-        0..0x40 => into.push(length as u8),
-        0x40..0x4000 => into.extend_from_slice(&(length as u16 | 0x4000).to_be_bytes()),
-        0x4000..0x1_0000_0000 => {
-            into.push(0x80);
-            into.extend_from_slice(&(length as u32).to_be_bytes());
-        }
-        _ => {
-            into.push(0x81);
-            into.extend_from_slice(&length.to_be_bytes());
-        }
-    }
-}
-
-pub(super) fn string(into: &mut Vec<u8>, bytes: &[u8]) {
-    match number(bytes) {
-        Some(number) if i8::try_from(number).is_ok() => into.extend_from_slice(&[0xC0 | special::INT8, number as u8]),
-        Some(number) if i16::try_from(number).is_ok() => {
-            into.push(0xC0 | special::INT16);
-            into.extend_from_slice(&(number as i16).to_le_bytes());
-        }
-        Some(number) => {
-            into.push(0xC0 | special::INT32);
-            into.extend_from_slice(&number.to_le_bytes());
-        }
-        None => {
-            length(into, bytes.len() as u64);
-            into.extend_from_slice(bytes);
-        }
-    }
-}
-
-/// The number that these bytes are the one decimal text of.
-fn number(bytes: &[u8]) -> Option<i32> {
-    /// That of -2147483648.
-    const DIGITS_MAX: usize = 11;
-    if bytes.len() > DIGITS_MAX {
-        return None;
-    }
-    let number: i32 = std::str::from_utf8(bytes).ok()?.parse().ok()?;
-    (number.to_string().as_bytes() == bytes).then_some(number)
 }

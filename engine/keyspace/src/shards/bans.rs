@@ -77,7 +77,7 @@ impl Shards {
             self.listeners.fences[shard].bury(key, version, self.listeners.clock_ms);
         }
         if self.snapshot().is_some() {
-            self.keep_for_snapshot(shard, key);
+            self.keep_for_snapshot(shard, key, true);
         }
         self.shards[shard].store.remove(&mut self.memory, key);
         self.shards[shard].count_change();

@@ -187,7 +187,7 @@ impl Shards {
         let shard = holder.index_of(from.place.slot);
         if holder.snapshot().is_some() {
             // Soon it is a husk.
-            holder.keep_for_snapshot(shard, from);
+            holder.keep_for_snapshot(shard, from, false);
         }
         let Some(object) = holder.shards[shard].store.take_object(&mut holder.memory, from) else { return Ok(false) };
         let parcel = Parcel::new(object);

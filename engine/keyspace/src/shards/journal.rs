@@ -115,6 +115,14 @@ impl Shards {
         }
     }
 
+    /// Writes into the journal that the item of one key was copied to another.
+    pub(super) fn journal_copy(&mut self, from: &Key<'_>, to: &Key<'_>) {
+        let [source, target] = [from, to].map(|key| database_of(&self.databases, key.keyspace));
+        let number = target.to_string();
+        let words = [b"COPY", from.bytes, to.bytes, b"REPLACE", b"DB", number.as_bytes()];
+        self.journal_for_all(Some(source), &words[..if source == target { 4 } else { 6 }]);
+    }
+
     /// Writes into the journal of this core what was done to a key of a shard.
     #[cold]
     pub(super) fn journal_change(&mut self, shard: usize, change: &Change<'_>, origin: &Origin) {

@@ -18,6 +18,7 @@ mod fences;
 mod guests;
 mod homes;
 mod journal;
+mod load;
 mod news;
 mod room;
 mod shard;
@@ -471,7 +472,17 @@ impl Shards {
         let Some(item) = self.peek(from) else { return Ok(false) };
         if let Stored::Object(object) = item.value {
             let (parcel, fields) = (values::copy_of(object), fields_of(&item, scratch));
-            return self.commit(Change::Put { key: *to, put: Put { value: Value::Object(&parcel), fields } });
+            let put = Change::Put { key: *to, put: Put { value: Value::Object(&parcel), fields } };
+            let _ = self.make_room_at(to.place.slot, RECORD_BYTES + to.bytes.len() + fields.block.bytes().len());
+            // Replicas copy their own, unless the room has cost the source.
+            let is_repeated = self.is_journaled() && self.peek(from).is_some();
+            self.is_transfer = is_repeated;
+            let result = self.apply(&put);
+            self.is_transfer = false;
+            if is_repeated && result.is_ok() {
+                self.journal_copy(from, to);
+            }
+            return result;
         }
         let put = copy_of(&item, |value| Bytes::copy_from_slice(value), scratch);
         self.commit(Change::Put { key: *to, put })
@@ -499,7 +510,7 @@ impl Shards {
         let holder = self.holder_mut(key.place.slot);
         let shard = holder.index_of(key.place.slot);
         if holder.snapshot().is_some() && (change.is_visible() || change.has_marks()) {
-            holder.keep_for_snapshot(shard, key);
+            holder.keep_for_snapshot(shard, key, matches!(change, Change::Put { .. } | Change::Remove { .. }));
         }
         let was_alive = holder.shards[shard].store().peek(key, 0).map(|item| item.is_alive(now_ms));
         // What has expired is gone already for those who listen.

@@ -6,11 +6,11 @@
 //!
 //! Absent on purpose: what only an SSD has. It outlives the server anyway.
 
-use bytes::Bytes;
 use item::{Key, Keyspace};
 
 use super::Shards;
 use crate::changes::Snapshot;
+use crate::rdb::Piece;
 use crate::route::DATABASE_COUNT;
 
 /// Bytes that wait to be taken from which on the walk rests.
@@ -31,14 +31,15 @@ impl Shards {
         self.on_held(|shards| {
             shards.end_snapshot();
             shards.shards.iter_mut().for_each(|shard| shard.store.begin_rescue());
-            let mut snapshot = Snapshot::new(number, now_ms, &shards.databases);
+            let value_bytes_max = shards.memory.value_bytes_max() as usize;
+            let mut snapshot = Snapshot::new(number, now_ms, &shards.databases, value_bytes_max);
             if shards.has_bans {
                 snapshot.bans = shards.listeners.fences.iter().map(|fences| fences.bans.clone()).collect();
             }
             shards.listeners.set_snapshot(Some(snapshot));
         });
         if let Some(snapshot) = self.listeners.snapshot_mut() {
-            snapshot.put_first(first);
+            snapshot.put_first(&first);
         }
     }
 
@@ -104,15 +105,14 @@ impl Shards {
         }
     }
 
-    /// Takes what was written down since the last time: whole items, with their database before them.
-    pub fn take_snapshot(&mut self) -> Vec<Bytes> {
+    /// Takes what was written down since the last time, for an `Encoder`.
+    pub fn take_snapshot(&mut self) -> Vec<Piece> {
         self.listeners.snapshot_mut().map(Snapshot::take).unwrap_or_default()
     }
 
     /// Takes the allocation of a piece back for the next ones.
-    pub fn reuse_piece(&mut self, mut buffer: Vec<u8>) {
+    pub fn reuse_piece(&mut self, buffer: Vec<u8>) {
         if let Some(snapshot) = self.listeners.snapshot_mut() {
-            buffer.clear();
             snapshot.reuse(buffer);
         }
     }
@@ -128,10 +128,10 @@ impl Shards {
 
     /// A key of a shard is about to change.
     #[cold]
-    pub(super) fn keep_for_snapshot(&mut self, shard: usize, key: &Key<'_>) {
+    pub(super) fn keep_for_snapshot(&mut self, shard: usize, key: &Key<'_>, is_dropped: bool) {
         let item = self.shards[shard].store.peek(key, 0);
         if let Some(snapshot) = self.listeners.snapshot_mut() {
-            snapshot.before_change(shard, key, item.as_ref());
+            snapshot.before_change(shard, key, item.as_ref(), is_dropped);
         }
     }
 }
@@ -140,7 +140,6 @@ impl Shards {
 mod tests {
     use std::collections::BTreeMap;
 
-    use bytes::Bytes;
     use item::Fields;
     use l1::{MemoryOptions, Policy, Put, Value};
     use proptest::prelude::*;
@@ -149,7 +148,7 @@ mod tests {
     use crate::changes::Change;
     use crate::rdb::{self, Part, Parts};
     use crate::route::Routing;
-    use crate::values::{Deed, Edit, Lifetime, PackingLimits, Type};
+    use crate::values::{Deed, Edit, Elements, Lifetime, PackingLimits, Type};
 
     #[derive(Clone, Debug)]
     enum Step {
@@ -208,14 +207,15 @@ mod tests {
                 _ = shards.commit(Change::Put { key, put: Put { value, fields } });
             }
             Step::Add { key, member } => {
-                let name = [b'm', member % 16];
+                // Tables of such members are shared with a snapshot, not copied.
+                let name = [member % 16; 2000];
                 let elements = [(&name[..], Value::Inline(&[]))];
                 let edit = set(Deed::Put { elements: &elements, lifetime: Lifetime::Forever });
                 let key = key_of(shards, key, &mut bytes);
                 _ = shards.commit(Change::Edit { key, edit: &edit });
             }
             Step::Take { key, member } => {
-                let names = [&[b'm', member % 16][..]];
+                let names = [&[member % 16; 2000][..]];
                 let edit = set(Deed::Remove(&names));
                 let key = key_of(shards, key, &mut bytes);
                 _ = shards.commit(Change::Edit { key, edit: &edit });
@@ -255,7 +255,7 @@ mod tests {
                     .scan(shards.keyspace(database), cursor, 100, |key, item| {
                         let mut value = Vec::new();
                         rdb::write(item, shards.now_ms, &mut value).expect("no collection is empty");
-                        found.insert((database, key.to_vec()), (value, item.record.expires_at_ms()));
+                        found.insert((database, key.to_vec()), (content(&value), item.record.expires_at_ms()));
                     })
                     .expect("it is all here");
                 if cursor == 0 {
@@ -266,19 +266,27 @@ mod tests {
         found
     }
 
-    fn read(pieces: &[Bytes]) -> Dataset {
-        let mut file = Vec::new();
-        rdb::write_head(&[("made-by", "a test")], &mut file);
-        pieces.iter().for_each(|piece| file.extend_from_slice(piece));
-        let mut check = rdb::Check::default();
-        check.add(&file);
-        file.extend_from_slice(&check.end());
+    /// The type and sorted elements of a value, which are the same whichever way it was encoded.
+    fn content(value: &[u8]) -> Vec<u8> {
+        match rdb::read(value, 0).unwrap() {
+            rdb::Loaded::String(bytes) => [&b"string "[..], &bytes].concat(),
+            rdb::Loaded::Packed(bytes) => {
+                let mut names = Vec::new();
+                Elements::of_bytes(&bytes).unwrap().each(0, |member| names.push(member.name));
+                names.sort_unstable();
+                names.join(&b' ')
+            }
+        }
+    }
+
+    fn read(pieces: &[Piece]) -> Dataset {
+        let file = rdb::Encoder::new(rdb::Options { compresses: true, ..rdb::Options::default() }).file(pieces);
         let (mut parts, mut database, mut found) = (Parts::new(&file[..]).unwrap(), 0, Dataset::new());
         while let Some(part) = parts.next().unwrap() {
             match part {
                 Part::Database(number) => database = number as usize,
                 Part::Item { key, expires_at_ms, value, .. } => {
-                    let before = found.insert((database, key.clone()), (value, expires_at_ms));
+                    let before = found.insert((database, key.clone()), (content(&value), expires_at_ms));
                     assert_eq!(before, None, "{database} {} is there twice", key.escape_ascii());
                 }
                 other => panic!("{other:?}"),

@@ -10,7 +10,7 @@
 //! - A tier hears of a change of a key before anybody is told that it was made.
 //! - An item that comes back is what it was: value, deadline, flags, CAS number. Nobody who watches it sees a change.
 
-use item::{Class, Fields, Key, Keyspace, Place, Record};
+use item::{Class, Key, Keyspace, Place, Record};
 use l1::{Item, Put, Value};
 use l2::{DiskOp, Fetched, LookUp, ReadId, Refusal, Tier, WriteId};
 
@@ -183,7 +183,7 @@ impl Shards {
     /// again.
     fn restore(&mut self, shard: usize, key: &Key<'_>, record: Record<'_>, value: Option<&[u8]>) -> bool {
         let value = value.unwrap_or(record.value());
-        let is_here = self.place_back(shard, key, value, record.fields());
+        let is_here = self.place_back(shard, key, &Put { value: Value::Inline(value), fields: record.fields() });
         if is_here && self.is_journaled() {
             self.journal_arrival(shard, key);
         }
@@ -194,26 +194,17 @@ impl Shards {
         is_here
     }
 
-    /// Stores what a file has of a key whose shard is here. That is no change, so nobody hears of it. False if there
-    /// is no room.
-    pub fn load(&mut self, database: usize, key: &[u8], value: &[u8], fields: Fields<'_>) -> bool {
-        let key = Key { keyspace: self.databases[database], place: self.routing.place(key), bytes: key };
-        let holder = self.holder_mut(key.place.slot);
-        holder.break_journal();
-        holder.place_back(holder.index_of(key.place.slot), &key, value, fields)
-    }
-
-    fn place_back(&mut self, shard: usize, key: &Key<'_>, value: &[u8], fields: Fields<'_>) -> bool {
+    /// Stores an item without notifying anybody. False if there is no room.
+    pub(super) fn place_back(&mut self, shard: usize, key: &Key<'_>, put: &Put<'_>) -> bool {
         // Whoever asked for it is served even if memory is full of what may not go.
-        let _ = self.make_room(RECORD_BYTES + key.bytes.len() + value.len());
-        let put = Put { value: Value::Inline(value), fields };
+        let _ = self.make_room(RECORD_BYTES + key.bytes.len() + put.value.len());
         self.memory.set_promised(true);
-        let mut result = self.shards[shard].put(&mut self.memory, key, &put);
+        let mut result = self.shards[shard].put(&mut self.memory, key, put);
         while result.is_err() && l1::sweep(&mut self.memory, &mut self.shards) {
-            result = self.shards[shard].put(&mut self.memory, key, &put);
+            result = self.shards[shard].put(&mut self.memory, key, put);
         }
         self.memory.set_promised(false);
-        if self.has_bans || !fields.block.bytes().is_empty() {
+        if self.has_bans || !put.fields.block.bytes().is_empty() {
             self.note_arrival(shard, key);
         }
         result.is_ok()

@@ -1,6 +1,7 @@
 //! Long values of a table's elements, by number.
 
 use bytes::Bytes;
+use ecow::EcoVec;
 use l1::rounded;
 
 /// Values that are allocated together.
@@ -10,7 +11,7 @@ const PAGE_VALUES: usize = 64;
 #[derive(Clone, Default)]
 pub(super) struct LongValues {
     /// No insert moves more than their addresses.
-    pages: Vec<Vec<Bytes>>,
+    pages: Vec<EcoVec<Bytes>>,
     vacant: Vec<u32>,
     value_bytes: usize,
 }
@@ -23,7 +24,7 @@ impl LongValues {
             return number;
         }
         if self.pages.last().is_none_or(|page| page.len() == PAGE_VALUES) {
-            self.pages.push(Vec::with_capacity(PAGE_VALUES));
+            self.pages.push(EcoVec::with_capacity(PAGE_VALUES));
         }
         let before = (self.pages.len() - 1) * PAGE_VALUES;
         let page = self.pages.last_mut().expect("one was added");
@@ -48,7 +49,7 @@ impl LongValues {
 
     /// Frees one; false if there is none left.
     pub fn shed(&mut self) -> bool {
-        match self.pages.last_mut().map(Vec::pop) {
+        match self.pages.last_mut().map(EcoVec::pop) {
             None => return false,
             Some(Some(value)) => self.value_bytes -= rounded(value.len()),
             Some(None) => _ = self.pages.pop(),
@@ -57,6 +58,6 @@ impl LongValues {
     }
 
     fn place(&mut self, number: u32) -> &mut Bytes {
-        &mut self.pages[number as usize / PAGE_VALUES][number as usize % PAGE_VALUES]
+        &mut self.pages[number as usize / PAGE_VALUES].make_mut()[number as usize % PAGE_VALUES]
     }
 }

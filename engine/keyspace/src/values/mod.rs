@@ -13,6 +13,8 @@
 //!
 //! Absent on purpose: keys, shards and who listens.
 
+mod buffer;
+mod builder;
 mod edit;
 mod elements;
 mod long;
@@ -29,11 +31,14 @@ mod tests;
 use item::Class;
 use l1::{Item, Object, Parcel, Stored, Value};
 
+pub(crate) use self::builder::Builder;
+pub use self::builder::Built;
 pub use self::edit::{Deed, Edit, Lifetime, Outcome, PackingLimits};
 pub use self::elements::{Element, Elements};
 pub(crate) use self::packed::{Packed, Packing};
 pub use self::run::DEADLINE_MS_MAX;
 pub use self::score::Score;
+pub(crate) use self::score::score_text;
 pub use self::stream::{Consumer, Delivery, Entry, Group, Pending, Stream, StreamDeed, StreamId};
 pub(crate) use self::table::Table;
 
@@ -159,10 +164,19 @@ pub(crate) fn next_deadline_ms(item: &Item<'_>) -> Option<u64> {
 /// A copy of an object.
 pub(crate) fn copy_of(object: &dyn Object) -> Parcel {
     if let Some(stream) = Stream::of_object(object) {
-        return Parcel::new(Box::new(stream.duplicate()));
+        return Parcel::new(Box::new(stream.clone()));
     }
     let table = Table::of_object(object).expect("all other objects are tables");
-    Parcel::new(Box::new(table.duplicate()))
+    Parcel::new(Box::new(table.clone()))
+}
+
+/// A read-only view of an object as it is now, for a snapshot. It shares its parts with the object, which copies those
+/// that it changes: this takes time by the thousand elements, not by the element.
+pub(crate) fn freeze(object: &dyn Object) -> Box<dyn Object> {
+    match Stream::of_object(object) {
+        Some(stream) => Box::new(stream.clone()),
+        None => Box::new(Table::of_object(object).expect("all other objects are tables").freeze()),
+    }
 }
 
 /// Writes an object down; false if that is not possible in so many bytes.

@@ -11,10 +11,12 @@
 //! Invariants
 //! - No block and no group is empty, but for the moment before the first element.
 //! - One change moves elements of two blocks at most, and the list of one group's blocks.
+//! - A clone shares the lists of blocks and their runs, which are copied on write.
 
-use l1::rounded;
+use ecow::EcoVec;
 
-use super::run::{Content, Entry, Run, change_run, cut, replace};
+use super::buffer::Buffer;
+use super::run::{Content, Entry, Run, cut, replace};
 use super::score::{Score, compare};
 
 const SCORED_BLOCK_ELEMENTS: usize = 32;
@@ -28,6 +30,7 @@ const SPARE_BLOCKS: usize = 16;
 const FEW_ELEMENTS: usize = SCORED_BLOCK_ELEMENTS / 4;
 
 /// See the module.
+#[derive(Clone)]
 pub(super) struct Order {
     /// It is that of a sorted set.
     has_scores: bool,
@@ -39,13 +42,13 @@ pub(super) struct Order {
 
 #[derive(Clone)]
 struct Group {
-    blocks: Vec<Block>,
+    blocks: EcoVec<Block>,
     count: usize,
 }
 
 #[derive(Clone, Default)]
 struct Block {
-    run: Vec<u8>,
+    run: Buffer,
     count: usize,
 }
 
@@ -90,19 +93,19 @@ impl Order {
         while count > 0 {
             let (at_group, at_block, before) = self.place_of(place);
             let Some(group) = self.groups.get_mut(at_group) else { return };
-            let block = &mut group.blocks[at_block];
+            let block = &mut group.blocks.make_mut()[at_block];
             let cut_count = count.min(block.count - before);
             count -= cut_count;
             group.count -= cut_count;
             if cut_count == block.count && group.count > 0 {
-                self.run_bytes -= rounded(block.run.capacity());
+                self.run_bytes -= block.run.held_bytes();
                 self.block_count -= 1;
                 group.blocks.remove(at_block);
                 continue;
             }
             let start = offset_of(&block.run, self.has_scores, before);
             let end = start + offset_of(&block.run[start..], self.has_scores, cut_count);
-            change_run(&mut block.run, &mut self.run_bytes, 0, |run| cut(run, start..end));
+            block.run.change(&mut self.run_bytes, |run| cut(run, start..end));
             block.count -= cut_count;
             if block.count <= FEW_ELEMENTS {
                 self.merge(at_group, at_block);
@@ -112,7 +115,7 @@ impl Order {
 
     fn begin(&mut self) {
         if self.groups.is_empty() {
-            self.groups.push(Group { blocks: vec![Block::default()], count: 0 });
+            self.groups.push(Group { blocks: EcoVec::from([Block::default()]), count: 0 });
             self.block_count = 1;
         }
     }
@@ -121,11 +124,10 @@ impl Order {
         let has_scores = self.has_scores;
         let group = &mut self.groups[at_group];
         group.count += 1;
-        let block = &mut group.blocks[at_block];
+        let block = &mut group.blocks.make_mut()[at_block];
         block.count += 1;
         let is_at_end = at == block.run.len();
-        let added_bytes = entry.bytes(has_scores);
-        change_run(&mut block.run, &mut self.run_bytes, added_bytes, |run| replace(run, at..at, entry, has_scores));
+        block.run.change(&mut self.run_bytes, |run| replace(run, at..at, entry, has_scores));
         let elements_max = if has_scores { SCORED_BLOCK_ELEMENTS } else { LIST_BLOCK_ELEMENTS };
         if block.count > elements_max || block.count > 1 && block.run.len() > BLOCK_BYTES {
             // Elements that come in their order, or against it, leave full blocks behind.
@@ -143,9 +145,9 @@ impl Order {
         let old = (score, name);
         let (at_group, at_block) = self.locate(|score, name| compare((score, name), old).is_le());
         let Some(group) = self.groups.get_mut(at_group) else { return };
-        let block = &mut group.blocks[at_block];
+        let block = &mut group.blocks.make_mut()[at_block];
         let Some((range, _)) = Run::new(&block.run, self.has_scores).named(name) else { return };
-        change_run(&mut block.run, &mut self.run_bytes, 0, |run| cut(run, range));
+        block.run.change(&mut self.run_bytes, |run| cut(run, range));
         block.count -= 1;
         group.count -= 1;
         if block.count <= FEW_ELEMENTS {
@@ -185,10 +187,15 @@ impl Order {
         entries.skip(behind).take(rank)
     }
 
-    /// A copy.
-    pub fn duplicate(&self) -> Order {
-        let runs = self.groups.iter().flat_map(|group| &group.blocks).map(|block| rounded(block.run.len()));
-        Order { run_bytes: runs.sum(), groups: self.groups.clone(), ..*self }
+    /// Appends a run of `count` elements of a list as one block.
+    pub fn push_block(&mut self, run: &[u8], count: usize) {
+        if self.groups.last().is_none_or(|group| group.blocks.len() >= GROUP_BLOCKS) {
+            self.groups.push(Group { blocks: EcoVec::new(), count: 0 });
+        }
+        let (group, run) = (self.groups.last_mut().expect("one was added"), Buffer::of(run));
+        (self.run_bytes, self.block_count) = (self.run_bytes + run.held_bytes(), self.block_count + 1);
+        group.count += count;
+        group.insert(group.blocks.len(), Block { run, count });
     }
 
     /// Bytes of all runs, without room to spare.
@@ -208,7 +215,7 @@ impl Order {
             None => return false,
             Some(None) => _ = self.groups.pop(),
             Some(Some(block)) => {
-                self.run_bytes -= rounded(block.run.capacity());
+                self.run_bytes -= block.run.held_bytes();
                 self.block_count -= 1;
             }
         }
@@ -243,26 +250,19 @@ impl Order {
     /// Makes two blocks of one, which keeps so many of its elements.
     fn split(&mut self, at_group: usize, at_block: usize, kept: usize) {
         let group = &mut self.groups[at_group];
-        let block = &mut group.blocks[at_block];
+        let block = &mut group.blocks.make_mut()[at_block];
         let from = offset_of(&block.run, self.has_scores, kept);
-        let goes = change_run(&mut block.run, &mut self.run_bytes, 0, |run| {
-            let goes = run.split_off(from);
-            // Most blocks stay as they are from now on.
-            run.shrink_to(rounded(run.len()));
-            goes
-        });
-        let mut next = Block { run: Vec::new(), count: block.count - kept };
+        let next = Block { run: Buffer::of(&block.run[from..]), count: block.count - kept };
+        // Most blocks stay as they are from now on, so this one gets no room to spare.
+        block.run.change(&mut self.run_bytes, |run| *run = Buffer::of(&run[..from]));
         block.count = kept;
-        change_run(&mut next.run, &mut self.run_bytes, goes.len(), |run| run.extend_from_slice(&goes));
-        if group.blocks.len() == group.blocks.capacity() {
-            group.blocks.reserve_exact(SPARE_BLOCKS);
-        }
-        group.blocks.insert(at_block + 1, next);
+        self.run_bytes += next.run.held_bytes();
+        group.insert(at_block + 1, next);
         self.block_count += 1;
         if group.blocks.len() > GROUP_BLOCKS {
             let kept = if at_block + 2 == group.blocks.len() { GROUP_BLOCKS } else { GROUP_BLOCKS / 2 };
-            let blocks = group.blocks.split_off(kept);
-            group.blocks.shrink_to(kept);
+            let blocks: EcoVec<Block> = group.blocks.drain(kept..).collect();
+            group.blocks = std::mem::take(&mut group.blocks).into_iter().collect();
             let count = blocks.iter().map(|block| block.count).sum();
             group.count -= count;
             self.groups.insert(at_group + 1, Group { blocks, count });
@@ -274,23 +274,40 @@ impl Order {
         let group = &mut self.groups[at_group];
         if group.count == 0 {
             let group = self.groups.remove(at_group);
-            self.run_bytes -= group.blocks.iter().map(|block| rounded(block.run.capacity())).sum::<usize>();
+            self.run_bytes -= group.blocks.iter().map(|block| block.run.held_bytes()).sum::<usize>();
             self.block_count -= group.blocks.len();
             return;
         }
         let at = at_block.min(group.blocks.len().saturating_sub(2));
-        let Some([block, next]) = group.blocks.get_mut(at..at + 2) else { return };
+        let Some([block, next]) = group.blocks.make_mut().get_mut(at..at + 2) else { return };
         let is_small = block.count + next.count <= SCORED_BLOCK_ELEMENTS / 2
             && block.run.len() + next.run.len() <= BLOCK_BYTES / 2;
         if !is_small && block.count > 0 && next.count > 0 {
             return;
         }
-        change_run(&mut block.run, &mut self.run_bytes, next.run.len(), |run| run.extend_from_slice(&next.run));
+        block.run.change(&mut self.run_bytes, |run| run.append(&next.run));
         block.count += next.count;
-        self.run_bytes -= rounded(next.run.capacity());
+        self.run_bytes -= next.run.held_bytes();
         self.block_count -= 1;
         group.blocks.remove(at + 1);
     }
+}
+
+impl Group {
+    fn insert(&mut self, at: usize, block: Block) {
+        if self.blocks.len() == self.blocks.capacity() {
+            let larger = EcoVec::with_capacity(self.blocks.len() + self.blocks.len().clamp(1, SPARE_BLOCKS));
+            let blocks = std::mem::replace(&mut self.blocks, larger);
+            self.blocks.extend(blocks);
+        }
+        self.blocks.insert(at, block);
+    }
+}
+
+/// True if a block of a list with `count` elements takes one more, with which it has about `bytes`.
+#[inline]
+pub(super) fn has_room(count: usize, bytes: usize) -> bool {
+    count < LIST_BLOCK_ELEMENTS && bytes <= BLOCK_BYTES
 }
 
 /// Where an element of a run begins that has so many before it.

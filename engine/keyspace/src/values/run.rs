@@ -14,9 +14,8 @@
 
 use std::ops::Range;
 
-use l1::rounded;
-
 use super::Score;
+use super::buffer::Splice;
 
 const TWO_BYTES: u8 = 251;
 const FOUR_BYTES: u8 = 252;
@@ -198,15 +197,8 @@ fn length_bytes(length: usize) -> usize {
 }
 
 /// Writes an element in place of the bytes of `range`; an empty one inserts.
-pub(super) fn replace(run: &mut Vec<u8>, range: Range<usize>, entry: &Entry<'_>, has_values: bool) {
-    let (bytes, old_length) = (entry.bytes(has_values), run.len());
-    let length = old_length - range.len() + bytes;
-    if bytes != range.len() {
-        run.resize(length.max(old_length), 0);
-        run.copy_within(range.end..old_length, range.start + bytes);
-        run.truncate(length);
-    }
-    let mut into = &mut run[range.start..range.start + bytes];
+pub(super) fn replace(run: &mut impl Splice, range: Range<usize>, entry: &Entry<'_>, has_values: bool) {
+    let mut into = run.open(range, entry.bytes(has_values));
     put_string(&mut into, entry.name);
     if !has_values {
         return;
@@ -224,34 +216,21 @@ pub(super) fn replace(run: &mut Vec<u8>, range: Range<usize>, entry: &Entry<'_>,
     }
 }
 
-/// Changes a run that is an allocation of its own and has room for `added_bytes` more, and keeps what such runs take
-/// together.
-pub(super) fn change_run<T>(
-    run: &mut Vec<u8>,
-    held_bytes: &mut usize,
-    added_bytes: usize,
-    change: impl FnOnce(&mut Vec<u8>) -> T,
-) -> T {
-    let before = rounded(run.capacity());
-    let wanted = run.len() + added_bytes;
-    if wanted > run.capacity() {
-        run.reserve_exact(rounded(wanted) - run.len());
+/// Appends an element of a run without values.
+#[inline]
+pub(super) fn push_name(run: &mut Vec<u8>, name: &[u8]) {
+    if name.len() < usize::from(TWO_BYTES) {
+        run.push(name.len() as u8);
+        run.extend_from_slice(name);
+    } else {
+        let end = run.len();
+        replace(run, end..end, &Entry { name, content: Content::Bytes(&[]), expires_at_ms: None }, false);
     }
-    let result = change(run);
-    let kept = rounded(run.len());
-    // Room for an element or two is not given back, or each change would move the run.
-    if run.capacity() > kept + kept / 2 {
-        run.shrink_to(kept);
-    }
-    *held_bytes = *held_bytes + rounded(run.capacity()) - before;
-    result
 }
 
 /// Takes an element out.
-pub(super) fn cut(run: &mut Vec<u8>, range: Range<usize>) {
-    let length = run.len() - range.len();
-    run.copy_within(range.end.., range.start);
-    run.truncate(length);
+pub(super) fn cut(run: &mut impl Splice, range: Range<usize>) {
+    run.open(range, 0);
 }
 
 fn put_string(into: &mut &mut [u8], bytes: &[u8]) {

@@ -51,6 +51,17 @@ impl Score {
     }
 }
 
+/// The shortest text that Redis parses as exactly this score.
+pub(crate) fn score_text(score: f64) -> String {
+    /// Outside of it all digits would be many.
+    const PLAIN: std::ops::Range<f64> = 1e-5..1e17;
+    if PLAIN.contains(&score.abs()) || score == 0.0 || score.is_infinite() {
+        score.to_string()
+    } else {
+        format!("{score:e}")
+    }
+}
+
 /// The order of a sorted set: by score, and by name where scores are equal.
 #[inline]
 pub(super) fn compare(a: (f64, &[u8]), b: (f64, &[u8])) -> Ordering {

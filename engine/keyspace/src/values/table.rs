@@ -11,6 +11,7 @@
 //! - A cursor is a place in the order of reversed hashes. Each leaf has one run of that order whatever the number of
 //!   leaves, so a scan meets every element that is there from its beginning to its end.
 //! - What it is charged is kept with each change.
+//! - A clone shares pages, leaves and blocks; a change copies the list of one page and the one leaf that it touches.
 //!
 //! Absent on purpose: who its owner is, and the time.
 
@@ -18,13 +19,15 @@ use std::any::Any;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use l1::{Object, Value, rounded};
+use ecow::EcoVec;
+use l1::{Object, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::buffer::{Buffer, Splice};
 use super::long::LongValues;
 use super::order::Order;
 use super::packed::{COUNT_MAX, Packed, Packing};
-use super::run::{Content, Entry, Run, change_run, cut, replace};
+use super::run::{Content, Entry, Run, cut, replace};
 use super::{Element, Holder, Score, Type};
 
 /// Elements of a leaf on average.
@@ -38,13 +41,14 @@ const DEADLINE_BYTES: usize = 28;
 /// Bits of a cursor.
 const CURSOR_BITS: u32 = 48;
 
-type Leaf = Vec<u8>;
+type Leaf = Buffer;
 
 /// See the module.
+#[derive(Clone)]
 pub struct Table {
     pub(super) kind: Type,
     seed: u64,
-    pages: Vec<Vec<Leaf>>,
+    pages: Vec<EcoVec<Leaf>>,
     leaf_count: usize,
     len: usize,
     /// Of the leaves' allocations.
@@ -69,7 +73,7 @@ impl Table {
         Table {
             kind,
             seed,
-            pages: vec![vec![Leaf::new()]],
+            pages: vec![EcoVec::from([Leaf::default()])],
             leaf_count: 1,
             len: 0,
             leaf_bytes: 0,
@@ -104,15 +108,17 @@ impl Table {
         table
     }
 
-    /// A table with the same elements.
-    pub fn duplicate(&self) -> Table {
-        Table {
-            pages: self.pages.clone(),
-            leaf_bytes: self.leaves().map(|leaf| rounded(leaf.len())).sum(),
-            long: self.long.clone(),
-            deadlines: self.deadlines.clone(),
-            order: self.order.as_ref().map(|order| Box::new(order.duplicate())),
-            ..*self
+    /// A clone that is only iterated over: a sorted set or a list by rank, anything else by `elements`.
+    pub(super) fn freeze(&self) -> Table {
+        let pages = if self.order.is_some() { Vec::new() } else { self.pages.clone() };
+        Table { pages, long: self.long.clone(), deadlines: BTreeSet::new(), order: self.order.clone(), ..*self }
+    }
+
+    /// Appends a run of `count` elements to a list, as one block.
+    pub(super) fn push_block(&mut self, run: &[u8], count: usize) {
+        if let Some(order) = self.order.as_mut().filter(|_| count > 0) {
+            order.push_block(run, count);
+            self.len += count;
         }
     }
 
@@ -243,36 +249,36 @@ impl Table {
         Run::new(leaf, self.kind.has_values())
     }
 
-    /// Changes a leaf, which has room for `added_bytes` more, and charges what it takes then.
-    fn change_leaf<T>(&mut self, number: usize, added_bytes: usize, change: impl FnOnce(&mut Leaf) -> T) -> T {
-        let leaf = &mut self.pages[number / PAGE_LEAVES][number % PAGE_LEAVES];
-        change_run(leaf, &mut self.leaf_bytes, added_bytes, change)
+    /// Changes a leaf, and charges what it takes then.
+    #[inline]
+    fn change_leaf<T>(&mut self, number: usize, change: impl FnOnce(&mut Leaf) -> T) -> T {
+        self.pages[number / PAGE_LEAVES].make_mut()[number % PAGE_LEAVES].change(&mut self.leaf_bytes, change)
     }
 
     /// Adds a leaf, which takes its elements from another one.
     fn split(&mut self) {
         let number = self.leaf_count;
         if number.is_multiple_of(PAGE_LEAVES) {
-            self.pages.push(Vec::new());
+            self.pages.push(EcoVec::new());
         }
-        self.pages[number / PAGE_LEAVES].push(Leaf::new());
+        self.pages[number / PAGE_LEAVES].push(Leaf::default());
         self.leaf_count += 1;
         let source = number - (1 << number.ilog2());
-        let old = self.change_leaf(source, 0, std::mem::take);
-        let (mut stays, mut goes) = (Leaf::new(), Leaf::new());
+        let old = self.change_leaf(source, std::mem::take);
+        let (mut stays, mut goes) = (Vec::with_capacity(old.len()), Vec::with_capacity(old.len()));
         for (range, entry) in self.run(&old) {
             let target = if self.number_of(self.hash(entry.name)) == number { &mut goes } else { &mut stays };
             target.extend_from_slice(&old[range]);
         }
-        self.change_leaf(source, stays.len(), |leaf| leaf.extend_from_slice(&stays));
-        self.change_leaf(number, goes.len(), |leaf| leaf.extend_from_slice(&goes));
+        self.change_leaf(source, |leaf| *leaf = Leaf::of(&stays));
+        self.change_leaf(number, |leaf| *leaf = Leaf::of(&goes));
     }
 
     /// Takes the last leaf away; its elements go back to the one that they are from.
     fn merge(&mut self) {
         let number = self.leaf_count - 1;
-        let goes = self.change_leaf(number, 0, std::mem::take);
-        self.change_leaf(number - (1 << number.ilog2()), goes.len(), |leaf| leaf.extend_from_slice(&goes));
+        let goes = self.change_leaf(number, std::mem::take);
+        self.change_leaf(number - (1 << number.ilog2()), |leaf| leaf.append(&goes));
         self.pages[number / PAGE_LEAVES].pop();
         if number.is_multiple_of(PAGE_LEAVES) {
             self.pages.pop();
@@ -305,7 +311,7 @@ impl Table {
         if let Some(long) = long {
             self.long.remove(long);
         }
-        self.change_leaf(number, 0, |leaf| cut(leaf, range));
+        self.change_leaf(number, |leaf| cut(leaf, range));
         self.note_deadline(hash, expires_at_ms, None);
         self.len -= 1;
         if self.leaf_count > 1 && self.len < (self.leaf_count - 1) * LEAF_ELEMENTS / 2 {
@@ -370,8 +376,7 @@ impl Holder for Table {
             Value::Object(_) => unreachable!("no element is an object"),
         };
         let (entry, has_values) = (Entry { name, content, expires_at_ms }, self.kind.has_values());
-        let added_bytes = entry.bytes(has_values).saturating_sub(range.len());
-        self.change_leaf(number, added_bytes, |leaf| replace(leaf, range, &entry, has_values));
+        self.change_leaf(number, |leaf| replace(leaf, range, &entry, has_values));
         self.note_deadline(hash, old_deadline, expires_at_ms);
         if is_new {
             self.len += 1;
@@ -392,11 +397,7 @@ impl Holder for Table {
         let has_values = self.kind.has_values();
         let all = 0..copy.len();
         replace(&mut copy, all, &entry, has_values);
-        let added_bytes = copy.len().saturating_sub(range.len());
-        self.change_leaf(number, added_bytes, |leaf| {
-            cut(leaf, range);
-            leaf.extend_from_slice(&copy);
-        });
+        self.change_leaf(number, |leaf| leaf.open(range, copy.len()).copy_from_slice(&copy));
         self.note_deadline(hash, old_deadline, expires_at_ms);
     }
 
@@ -449,8 +450,8 @@ impl Object for Table {
 
     fn shed(&mut self, steps: usize) -> bool {
         for _ in 0..steps {
-            if let Some(leaf) = self.pages.last_mut().and_then(Vec::pop) {
-                self.leaf_bytes -= rounded(leaf.capacity());
+            if let Some(leaf) = self.pages.last_mut().and_then(EcoVec::pop) {
+                self.leaf_bytes -= leaf.held_bytes();
                 self.leaf_count -= 1;
             } else if self.pages.pop().is_none()
                 && !self.long.shed()

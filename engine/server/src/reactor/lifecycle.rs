@@ -233,7 +233,7 @@ fn enforce_output_limits<R: Ring>(node: &mut Node, ring: &mut R, index: u32) {
     }
     let unsent = connection.unsent_bytes();
     let hard = if connection.is_listener { listener_hard } else { hard };
-    if hard.is_some_and(|hard| unsent > hard) {
+    if hard.is_some_and(|hard| unsent > hard) && !connection.client.is_some_and(|client| node.cache.is_master(client)) {
         close_unread(node, ring, index);
         return;
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::sync::{Arc, Mutex};
 
-use cache::{Load, LoadedItem};
+use cache::{Load, LoadedItem, PartialValue};
 
 use crate::reactor::node::Node;
 
@@ -27,6 +27,8 @@ pub enum Loaded {
         /// As the file has it.
         value: Vec<u8>,
     },
+    /// A chunk of the next key's value; the key comes with the last one.
+    Chunk(Vec<u8>),
     /// The text of a library of functions.
     Library(Vec<u8>),
 }
@@ -43,6 +45,8 @@ pub struct LoadReport {
     pub expired: AtomicU64,
     /// Keys for which there was no room.
     pub homeless: AtomicU64,
+    /// Keys that were evicted meanwhile, and that no SSD tier took.
+    pub evicted: AtomicU64,
     /// The first thing that could not be read.
     pub fault: Mutex<Option<String>>,
 }
@@ -50,15 +54,94 @@ pub struct LoadReport {
 /// What a core is given.
 pub struct Intake {
     /// Comes to an end when the file does.
-    pub batches: Receiver<Vec<Loaded>>,
+    batches: Receiver<Vec<Loaded>>,
+    /// What is left of the current batch.
+    batch: std::vec::IntoIter<Loaded>,
+    partial: PartialValue,
     /// One for all cores.
-    pub report: Arc<LoadReport>,
+    report: Arc<LoadReport>,
+    /// `Shards::dropped_items` before the first key.
+    dropped_before: Option<u64>,
+    /// Since when the SSD is behind, in monotonic microseconds.
+    behind_since_us: Option<u64>,
     /// All was taken over.
-    pub is_done: bool,
+    is_done: bool,
 }
 
-/// Batches that one tick takes: about a millisecond.
-const BATCHES_PER_TICK: usize = 4;
+/// How long the load waits for an SSD that takes no write, in microseconds.
+const SSD_WAIT_US_MAX: u64 = 10_000_000;
+
+impl Intake {
+    /// One that takes these batches, and reports there.
+    pub fn new(batches: Receiver<Vec<Loaded>>, report: Arc<LoadReport>) -> Intake {
+        let (batch, partial) = (Vec::new().into_iter(), PartialValue::default());
+        Intake { batches, batch, partial, report, dropped_before: None, behind_since_us: None, is_done: false }
+    }
+
+    /// Takes the rest of a batch, about a millisecond of work. True if more may be done at once.
+    fn advance(&mut self, node: &mut Node) -> bool {
+        let dropped_before = *self.dropped_before.get_or_insert_with(|| node.cache.shards().dropped_items());
+        if self.batch.len() == 0 {
+            match self.batches.try_recv() {
+                Ok(batch) => self.batch = batch.into_iter(),
+                Err(TryRecvError::Empty) => return false,
+                Err(TryRecvError::Disconnected) => {
+                    // A file that was cut short may have ended in the middle of a value.
+                    self.partial = PartialValue::default();
+                    node.cache.shards_mut().charge_partial_value(0);
+                    let evicted = node.cache.shards().dropped_items().saturating_sub(dropped_before);
+                    self.report.evicted.fetch_add(evicted, Ordering::Relaxed);
+                    self.report.done.fetch_add(1, Ordering::AcqRel);
+                    self.is_done = true;
+                }
+            }
+        }
+        while !self.waits_for_ssd(node) {
+            let Some(loaded) = self.batch.next() else { return true };
+            if let Err(fault) = self.take(node, loaded) {
+                note(&self.report, fault);
+            }
+        }
+        false
+    }
+
+    /// True while the next key would evict one that the SSD tier has no time for.
+    fn waits_for_ssd(&mut self, node: &Node) -> bool {
+        let now_us = node.now.mono_us;
+        self.behind_since_us = node.cache.shards().is_tier_behind().then(|| self.behind_since_us.unwrap_or(now_us));
+        self.behind_since_us.is_some_and(|since_us| now_us - since_us < SSD_WAIT_US_MAX)
+    }
+
+    fn take(&mut self, node: &mut Node, loaded: Loaded) -> Result<(), String> {
+        let (database, key, expires_at_ms, notes, value) = match loaded {
+            Loaded::Library(code) => return node.cache.load_functions(&code).map(drop),
+            Loaded::Chunk(chunk) => {
+                node.cache.load_chunk(&mut self.partial, &chunk);
+                return Ok(());
+            }
+            Loaded::Item { database, key, expires_at_ms, notes, value } => (database, key, expires_at_ms, notes, value),
+        };
+        let item = LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value };
+        let name = || String::from_utf8_lossy(&key).escape_debug().to_string();
+        let count = match node.cache.load(&mut self.partial, database, item) {
+            Load::Stored => &self.report.stored,
+            Load::Expired => &self.report.expired,
+            Load::NoRoom => &self.report.homeless,
+            Load::KeyTooLong => {
+                return Err(format!("a key has {} bytes, and at most 16384 are possible here", key.len()));
+            }
+            Load::ValueTooLong(bytes) => {
+                let (key, most) = (name(), node.cache.value_bytes_max());
+                return Err(format!(
+                    "the value of key \"{key}\" has {bytes} bytes, and at most {most} are possible; raise maxmemory"
+                ));
+            }
+            Load::Unreadable => return Err(format!("the value of key \"{}\" cannot be read", name())),
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+}
 
 /// Takes over what has come; to be called each tick while there is an intake. True if something had.
 #[cold]
@@ -67,62 +150,13 @@ pub fn advance(node: &mut Node) -> bool {
         return false;
     }
     let Some(mut intake) = node.intake.take() else { return false };
-    for at in 0..BATCHES_PER_TICK {
-        match intake.batches.try_recv() {
-            Ok(batch) => batch.into_iter().for_each(|loaded| take(node, &intake.report, loaded)),
-            Err(TryRecvError::Disconnected) if !intake.is_done => {
-                intake.is_done = true;
-                intake.report.done.fetch_add(1, Ordering::AcqRel);
-            }
-            Err(_) if intake.is_done && !node.cache.saves().is_loading() => {
-                node.cache.set_loading(false);
-                return true;
-            }
-            Err(_) => {
-                node.intake = Some(intake);
-                return at > 0;
-            }
-        }
+    if intake.is_done && !node.cache.saves().is_loading() {
+        node.cache.set_loading(false);
+        return true;
     }
+    let has_more = !intake.is_done && intake.advance(node);
     node.intake = Some(intake);
-    true
-}
-
-fn take(node: &mut Node, report: &LoadReport, loaded: Loaded) {
-    let fault = match loaded {
-        Loaded::Library(code) => node.cache.load_functions(&code).err(),
-        Loaded::Item { database, key, expires_at_ms, notes, value } => {
-            let item = LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value };
-            let count = match node.cache.load(database, item) {
-                Load::Stored => &report.stored,
-                Load::Expired => &report.expired,
-                Load::NoRoom => &report.homeless,
-                Load::KeyTooLong => {
-                    note(report, format!("a key has {} bytes, and at most 16384 are possible here", key.len()));
-                    return;
-                }
-                Load::ValueTooLong => {
-                    let key = String::from_utf8_lossy(&key).escape_debug().to_string();
-                    let (bytes, most) = (value.len(), node.cache.shards().memory().value_bytes_max());
-                    let text = format!(
-                        "the value of key \"{key}\" has {bytes} bytes, and at most {most} are possible; raise maxmemory"
-                    );
-                    note(report, text);
-                    return;
-                }
-                Load::Unreadable => {
-                    let key = String::from_utf8_lossy(&key).escape_debug().to_string();
-                    note(report, format!("the value of key \"{key}\" cannot be read"));
-                    return;
-                }
-            };
-            count.fetch_add(1, Ordering::Relaxed);
-            None
-        }
-    };
-    if let Some(fault) = fault {
-        note(report, fault);
-    }
+    has_more
 }
 
 fn note(report: &LoadReport, fault: String) {

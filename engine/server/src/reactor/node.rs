@@ -297,6 +297,9 @@ impl Node {
         if left < base.request_bytes_max {
             limits.request_bytes_max = self.request_bytes_max(index, base.request_bytes_max);
         }
+        if self.cache.has_master() && self.client(index).is_some_and(|client| self.cache.is_master(client)) {
+            return Limits::NONE;
+        }
         limits
     }
 

@@ -13,7 +13,7 @@
 //!
 //! Absent on purpose: files and threads. The outlet has them.
 
-use bytes::Bytes;
+use cache::rdb::Piece;
 use cache::{Cache, CoreId, CoreSet};
 use uring::Token;
 
@@ -36,7 +36,7 @@ const BACKLOG_SHARE: u64 = 8;
 /// Where snapshots go.
 pub trait Outlet: Send {
     /// Takes what a core has written down of a snapshot: whole items. After the last ones of all cores it is complete.
-    fn put(&mut self, number: u64, pieces: Vec<Bytes>, is_last: bool);
+    fn put(&mut self, number: u64, pieces: Vec<Piece>, is_last: bool);
 
     /// Bytes of all cores that are on their way.
     fn backlog_bytes(&self) -> usize;

@@ -4,18 +4,20 @@
 //!   parts --> a batch for each core --queue of bounded length--> reactor/load.rs
 //! ```
 
+use std::io::Read;
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
 
+use cache::rdb::{FileFault, Part, Parts};
 use cache::{CoreId, Routing};
 
 use crate::reactor::follow::Homes;
 use crate::reactor::load::{Intake, LoadReport, Loaded};
 
 /// Keys and values that go to a core at once, in bytes.
-const BATCH_BYTES: usize = 256 * 1024;
+const BATCH_BYTES: usize = 64 * 1024;
 /// Batches on their way to a core.
-const BATCHES_MAX: usize = 8;
+const BATCHES_MAX: usize = 16;
 /// What an item takes beside key and value.
 const ITEM_BYTES: usize = 64;
 
@@ -38,7 +40,7 @@ impl Dealer {
         let (queues, intakes) = (0..core_count)
             .map(|_| {
                 let (queue, batches) = mpsc::sync_channel(BATCHES_MAX);
-                (queue, Intake { batches, report: Arc::clone(&report), is_done: false })
+                (queue, Intake::new(batches, Arc::clone(&report)))
             })
             .unzip();
         let batches = (0..core_count).map(|_| (Vec::new(), 0)).collect();
@@ -52,6 +54,18 @@ impl Dealer {
             homes.iter().find(|(slots, _)| slots.contains(&slot)).map_or(CoreId(0), |(_, core)| *core)
         };
         Dealer::new(core_count, Box::new(core_of))
+    }
+
+    /// Reads the next part of a file. Of a large value all chunks but the last go to its core meanwhile; `item` must
+    /// follow with the rest.
+    ///
+    /// # Errors
+    /// Those of `Parts::next`.
+    pub fn next_part<R: Read>(&mut self, parts: &mut Parts<R>) -> Result<Option<Part>, FileFault> {
+        parts.next_in_chunks(&mut |key, chunk| {
+            let (core, bytes) = ((self.core_of)(key), chunk.len());
+            self.send(core, Loaded::Chunk(chunk), bytes);
+        })
     }
 
     /// Takes a key with its value.
@@ -77,9 +91,11 @@ impl Dealer {
         batch.push(loaded);
         *batch_bytes += bytes + ITEM_BYTES;
         if *batch_bytes >= BATCH_BYTES {
-            *batch_bytes = 0;
-            // A core that has ended takes no more.
-            let _ = self.queues[core.index()].send(std::mem::take(batch));
+            // A batch with a long string takes the room of several, so the queue is bounded in bytes.
+            for _ in 0..(std::mem::take(batch_bytes) / BATCH_BYTES).min(BATCHES_MAX + 1) {
+                // A core that has ended takes no more.
+                let _ = self.queues[core.index()].send(std::mem::take(batch));
+            }
         }
     }
 

@@ -238,8 +238,10 @@ impl Loader {
         let mut parts = Parts::new(source).map_err(|fault| format!("{} {fault}; {mend}", path.display()))?;
         let (mut database, mut told_s) = (0, began_s);
         for count in 1u64.. {
-            let part =
-                parts.next().map_err(|fault| format!("{} {fault}, {}; {mend}", path.display(), parts.place()))?;
+            let part = self
+                .dealer
+                .next_part(&mut parts)
+                .map_err(|fault| format!("{} {fault}, {}; {mend}", path.display(), parts.place()))?;
             match part {
                 None if !is_plain => return Ok(()),
                 None => {

@@ -20,8 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-use bytes::Bytes;
-use cache::rdb::{Check, Parts, write_head};
+use cache::rdb::{self, Check, Encoder, Parts, Piece};
 use cache::{REDIS_VERSION, Saves};
 use l2::DataKey;
 
@@ -38,8 +37,7 @@ use crate::settings::{Live, Settings, binary};
 pub const UNSYNCED_BYTES: u64 = 4 << 20;
 /// Parts that are read back before others may run.
 const PARTS_PER_TURN: u64 = 256;
-/// Pieces from here on are values of their own.
-const SHARED_BYTES_MIN: usize = 128 * 1024;
+
 /// Keys and values are for this user and its group.
 pub const FILE_MODE: u32 = 0o640;
 
@@ -47,7 +45,7 @@ pub const FILE_MODE: u32 = 0o640;
 const NICE: i32 = 10;
 
 enum Message {
-    Part { core: usize, number: u64, pieces: Vec<Bytes>, is_last: bool },
+    Part { core: usize, number: u64, pieces: Vec<Piece>, is_last: bool },
     GiveUp { number: u64, why: String },
 }
 
@@ -60,7 +58,7 @@ struct FileOutlet {
 }
 
 impl Outlet for FileOutlet {
-    fn put(&mut self, number: u64, pieces: Vec<Bytes>, is_last: bool) {
+    fn put(&mut self, number: u64, pieces: Vec<Piece>, is_last: bool) {
         self.backlog.fetch_add(length(&pieces), Ordering::Relaxed);
         let _ = self.queue.send(Message::Part { core: self.core, number, pieces, is_last });
     }
@@ -78,13 +76,15 @@ impl Outlet for FileOutlet {
     }
 }
 
-fn length(pieces: &[Bytes]) -> usize {
-    pieces.iter().map(Bytes::len).sum()
+fn length(pieces: &[Piece]) -> usize {
+    pieces.iter().map(Piece::weight).sum()
 }
 
 /// A file that is written.
 struct Writing {
     number: u64,
+    /// `None` while it encodes.
+    encoder: Option<Encoder>,
     file: File,
     path: PathBuf,
     check: Check,
@@ -127,12 +127,31 @@ impl Writing {
         let mut sealed = Vec::new();
         let sealer = keys.first().map(|key| Sealer::begin(key, &mut sealed));
         let (bytes, unsynced_bytes, complete) = (0, 0, 0);
-        let mut writing = Writing { number, file, path, check, bytes, unsynced_bytes, complete, sealer, keys, sealed };
-        let mut head = Vec::new();
-        let created = now_s.to_string();
-        write_head(&[("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &created)], &mut head);
+        let encoder = Encoder::new(rdb::Options { compresses: settings.rdbcompression, ..rdb::Options::default() });
+        let head = encoder.head(&[("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &now_s.to_string())]);
+        let mut writing = Writing {
+            number,
+            encoder: Some(encoder),
+            file,
+            path,
+            check,
+            bytes,
+            unsynced_bytes,
+            complete,
+            sealer,
+            keys,
+            sealed,
+        };
         writing.write(&head).inspect_err(|_| _ = fs::remove_file(&writing.path))?;
         Ok(writing)
+    }
+
+    fn encode(&mut self, piece: &Piece) -> Result<(), String> {
+        let mut encoder = self.encoder.take().expect("it is put back below");
+        // A core that has woken up on this processor must not wait for a whole large value.
+        let result = encoder.encode(piece, &mut |chunk| self.write(chunk).inspect(|()| std::thread::yield_now()));
+        self.encoder = Some(encoder);
+        result
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
@@ -199,7 +218,11 @@ fn verify(path: &Path, keys: &[DataKey]) -> Result<(), String> {
         .map_err(|error| bad(format!("cannot be read: {error}")))?;
     let mut parts = Parts::new(file).map_err(|fault| bad(fault.to_string()))?;
     for count in 1u64.. {
-        if parts.next().map_err(|fault| bad(format!("{fault} {}", parts.place())))?.is_none() {
+        if parts
+            .next_in_chunks(&mut |_, _| std::thread::yield_now())
+            .map_err(|fault| bad(format!("{fault} {}", parts.place())))?
+            .is_none()
+        {
             break;
         }
         if count % PARTS_PER_TURN == 0 {
@@ -269,14 +292,14 @@ impl Writer {
         self.drop_writing();
     }
 
-    /// Has a core free or use what it has allocated. Values that it still stores are not among that.
-    fn give_back(&self, core: usize, pieces: Vec<Bytes>) {
-        for piece in pieces.into_iter().filter(|piece| piece.len() < SHARED_BYTES_MIN && piece.is_unique()) {
-            let _ = self.written[core].send(piece.into());
+    /// Has a core free or use what it has allocated.
+    fn give_back(&self, core: usize, pieces: Vec<Piece>) {
+        for piece in pieces {
+            let _ = self.written[core].send(piece.into_buffer());
         }
     }
 
-    fn take(&mut self, number: u64, pieces: &[Bytes], is_last: bool) -> Result<(), String> {
+    fn take(&mut self, number: u64, pieces: &[Piece], is_last: bool) -> Result<(), String> {
         if self.saves.is_for_replicas() {
             if self.copier.take(number, pieces, is_last)? {
                 self.end(number, Ok(()));
@@ -290,7 +313,7 @@ impl Writer {
             self.writing = Some(Writing::begin(number, &self.live.settings(), now_s)?);
         }
         let Some(writing) = &mut self.writing else { return Ok(()) };
-        pieces.iter().try_for_each(|piece| writing.write(piece))?;
+        pieces.iter().try_for_each(|piece| writing.encode(piece))?;
         writing.complete += usize::from(is_last);
         if writing.complete < self.core_count {
             return Ok(());

@@ -31,7 +31,7 @@ impl Held {
         let loaded = rdb::unseal(&self.payload).and_then(|payload| rdb::read(payload, now_ms));
         let value = match loaded {
             Some(Loaded::String(bytes)) => Some(Value::Text(bytes.into())),
-            Some(Loaded::Packed(_, bytes)) => hashes::read(&bytes).map(|(kind, fields)| Value::Elements(kind, fields)),
+            Some(Loaded::Packed(bytes)) => hashes::read(&bytes).map(|(kind, fields)| Value::Elements(kind, fields)),
             None => None,
         };
         // What cannot be read is like nothing else.

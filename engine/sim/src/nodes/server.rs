@@ -12,8 +12,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver};
 
-use bytes::Bytes;
-use cache::rdb::{Part, Parts};
+use cache::rdb::Piece;
 use cache::{
     Cache, CacheOptions, ClientIndex, ClientOrigin, CoreId, Effect, Feeding, Following, Load, LoadedItem, Mark, Master,
     Newcomer, Now, Outcome, Routing, Saves, Shelf, SlotMap,
@@ -75,7 +74,7 @@ impl Feed for Way {
 }
 
 impl Outlet for Outbound {
-    fn put(&mut self, number: u64, pieces: Vec<Bytes>, is_last: bool) {
+    fn put(&mut self, number: u64, pieces: Vec<Piece>, is_last: bool) {
         match self.copier.take(number, &pieces, is_last) {
             Ok(false) => {}
             Ok(true) => self.saves.ended(number, Ok(()), 0),
@@ -354,20 +353,7 @@ pub fn execute_stream(
 /// # Errors
 /// It is damaged, or cannot be stored.
 pub fn load_copy(cache: &mut Cache, copy: impl std::io::Read) -> Result<u64, String> {
-    let (mut parts, mut database) = (Parts::new(copy).map_err(|fault| fault.to_string())?, 0);
-    while let Some(part) = parts.next().map_err(|fault| format!("the copy {fault} {}", parts.place()))? {
-        match part {
-            Part::Database(number) => database = number as usize,
-            Part::Item { key, expires_at_ms, notes, value } => {
-                match cache.load(database, LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value }) {
-                    Load::Stored | Load::Expired => {}
-                    other => return Err(format!("a copy's {} cannot be stored: {other:?}", trace::shown(&key))),
-                }
-            }
-            Part::Library(_) | Part::Module { .. } => {}
-        }
-    }
-    Ok(parts.stream_database())
+    cache.load_file(copy).map_err(|fault| format!("the copy cannot be loaded: {fault}"))
 }
 
 /// Takes over what an append-only file has.

@@ -45,8 +45,8 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         folder: "engine/keyspace",
-        // `crc` and `xxhash-rust`: a key's place.
-        dependencies: Some(&["item", "l1", "l2", "bytes", "hashbrown", "xxhash-rust", "crc"]),
+        // `crc` and `xxhash-rust`: a key's place. `ecow`: collections that snapshots share.
+        dependencies: Some(&["item", "l1", "l2", "bytes", "ecow", "hashbrown", "xxhash-rust", "crc", "itoa"]),
         std_banned: &["fs", "net", "os", "process", "thread", "time"],
     },
     Crate {

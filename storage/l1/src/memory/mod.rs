@@ -139,6 +139,8 @@ pub struct Memory {
     /// What the operating system has room for, in bytes that are accounted for; `u64::MAX` until it refuses some.
     granted_bytes: u64,
     orphans: Orphans,
+    /// A value that is being loaded and that no store has yet.
+    partial_bytes: u64,
     /// Averaged excess of resident memory over the accounts; may be negative, and is NaN until it is known.
     excess_bytes: f64,
     policy: Policy,
@@ -176,6 +178,7 @@ impl Memory {
             ceiling_bytes: options.limit_bytes,
             granted_bytes: u64::MAX,
             orphans: Orphans::default(),
+            partial_bytes: 0,
             excess_bytes: f64::NAN,
             policy: options.policy,
             promotion_threshold: options.promotion_threshold.clamp(1, 3),
@@ -256,7 +259,14 @@ impl Memory {
     /// Sets what others hold that the limit covers (connection buffers, values on their way in): an absolute figure.
     #[inline]
     pub fn charge(&mut self, other_bytes: u64) {
-        self.account.other_bytes = other_bytes + self.orphans.bytes();
+        self.account.other_bytes = other_bytes + self.orphans.bytes() + self.partial_bytes;
+        self.raise_ceiling();
+    }
+
+    /// Sets what a value takes that is being loaded, until a store gets it: an absolute figure.
+    pub fn charge_partial_value(&mut self, bytes: u64) {
+        self.account.other_bytes = self.account.other_bytes - self.partial_bytes + bytes;
+        self.partial_bytes = bytes;
         self.raise_ceiling();
     }
 
@@ -264,7 +274,7 @@ impl Memory {
     pub fn release(&mut self, other_bytes: u64) {
         // What still waits to be freed is not others' to give back.
         let left = self.account.other_bytes.saturating_sub(other_bytes);
-        self.account.other_bytes = left.max(self.orphans.bytes());
+        self.account.other_bytes = left.max(self.orphans.bytes() + self.partial_bytes);
         self.raise_ceiling();
     }
 

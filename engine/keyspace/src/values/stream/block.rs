@@ -14,13 +14,22 @@ use super::StreamId;
 use crate::values::PackingLimits;
 
 /// See the module.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Block {
     bytes: Vec<u8>,
     /// Where entries begin.
     head_bytes: u32,
     count: u32,
     pub last_id: StreamId,
+}
+
+/// A clone has the same capacity, so that a stream's account stays right when a shared block is copied.
+impl Clone for Block {
+    fn clone(&self) -> Block {
+        let mut bytes = Vec::with_capacity(self.bytes.capacity());
+        bytes.extend_from_slice(&self.bytes);
+        Block { bytes, ..*self }
+    }
 }
 
 /// An entry.

@@ -1,9 +1,10 @@
 //! Groups: who reads a stream together, what each has got and not acknowledged yet.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::StreamId;
+use super::id_map::IdMap;
 
 /// What something pending takes: its place in the group and with its consumer.
 const PENDING_BYTES: usize = size_of::<(StreamId, Pending)>() + size_of::<StreamId>() + 16;
@@ -17,7 +18,7 @@ pub struct Group {
     pub last_id: StreamId,
     /// Entries that were delivered so far, if that is known.
     pub read: Option<u64>,
-    pub(super) pending: BTreeMap<StreamId, Pending>,
+    pub(super) pending: IdMap<Pending>,
     pub(super) consumers: BTreeMap<Arc<[u8]>, Consumer>,
     name_bytes: usize,
 }
@@ -41,13 +42,13 @@ pub struct Consumer {
     pub seen_ms: u64,
     /// When it last got something, in Unix milliseconds.
     pub active_ms: Option<u64>,
-    pub(super) pending: BTreeSet<StreamId>,
+    pub(super) pending: IdMap<()>,
 }
 
 impl Consumer {
     /// What it has not acknowledged, from an id on.
     pub fn pending_from(&self, from: StreamId) -> impl Iterator<Item = StreamId> {
-        self.pending.range(from..).copied()
+        self.pending.ascending(from).map(|(id, ())| id)
     }
 
     /// How much that is.
@@ -59,7 +60,7 @@ impl Consumer {
 impl Group {
     /// What is pending, from an id on.
     pub fn pending_from(&self, from: StreamId) -> impl Iterator<Item = (StreamId, &Pending)> {
-        self.pending.range(from..).map(|(id, pending)| (*id, pending))
+        self.pending.ascending(from)
     }
 
     /// How much is pending.
@@ -69,12 +70,12 @@ impl Group {
 
     /// The last entry that is pending.
     pub fn last_pending(&self) -> Option<StreamId> {
-        self.pending.last_key_value().map(|(id, _)| *id)
+        self.pending.descending(StreamId::MAX).next().map(|(id, _)| id)
     }
 
     /// Something pending.
     pub fn pending(&self, id: StreamId) -> Option<&Pending> {
-        self.pending.get(&id)
+        self.pending.get(id)
     }
 
     /// Consumers, by name.
@@ -111,7 +112,7 @@ impl Group {
     /// Removes a consumer and what is pending for it.
     pub(super) fn remove_consumer(&mut self, name: &[u8]) -> bool {
         let Some(consumer) = self.consumers.remove(name) else { return false };
-        consumer.pending.iter().for_each(|id| _ = self.pending.remove(id));
+        consumer.pending_from(StreamId::MIN).for_each(|id| _ = self.pending.remove(id));
         self.name_bytes -= name.len();
         true
     }
@@ -124,26 +125,39 @@ impl Group {
         if let Some(old) = old.filter(|old| *old.consumer != *consumer)
             && let Some(before) = self.consumers.get_mut(&old.consumer)
         {
-            before.pending.remove(&id);
+            before.pending.remove(id);
         }
         if let Some(consumer) = self.consumers.get_mut(consumer) {
-            consumer.pending.insert(id);
+            consumer.pending.insert(id, ());
         }
+    }
+
+    /// While loading: adds a pending entry whose consumer is a placeholder. False if it is there already.
+    pub(crate) fn add_unassigned(&mut self, id: StreamId, pending: Pending) -> bool {
+        self.pending.insert(id, pending).is_none()
+    }
+
+    /// While loading: gives a pending entry to its consumer. `None` unless it had `placeholder` until now.
+    pub(crate) fn assign(&mut self, id: StreamId, consumer: &[u8], placeholder: &Arc<[u8]>) -> Option<()> {
+        let pending = self.pending.get_mut(id).filter(|pending| Arc::ptr_eq(&pending.consumer, placeholder))?;
+        pending.consumer = Arc::clone(self.consumers.get_key_value(consumer)?.0);
+        self.consumers.get_mut(consumer)?.pending.insert(id, ());
+        Some(())
     }
 
     /// Something is pending no more; false if it was not.
     pub(super) fn acknowledge(&mut self, id: StreamId) -> bool {
-        let Some(old) = self.pending.remove(&id) else { return false };
+        let Some(old) = self.pending.remove(id) else { return false };
         if let Some(consumer) = self.consumers.get_mut(&old.consumer) {
-            consumer.pending.remove(&id);
+            consumer.pending.remove(id);
         }
         true
     }
 
     /// Frees a part of it; false if nothing is left.
     pub(super) fn shed(&mut self) -> bool {
-        if let Some((id, _)) = self.pending.first_key_value() {
-            let id = *id;
+        let first = self.pending.ascending(StreamId::MIN).next().map(|(id, _)| id);
+        if let Some(id) = first {
             return self.acknowledge(id);
         }
         let Some((name, _)) = self.consumers.pop_first() else { return false };

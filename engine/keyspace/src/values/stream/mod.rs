@@ -9,6 +9,7 @@
 //! - Ids only rise: no entry comes before one that is or was there.
 //! - What is pending in a group is pending for one consumer, and stands with both.
 //! - What it is charged is kept with each change.
+//! - A clone shares entries and pending lists, which are copied on write.
 //!
 //! Absent on purpose: the time, and ids that are made of it. Whoever changes a stream says both.
 
@@ -16,6 +17,7 @@ mod block;
 mod blocks;
 mod deed;
 mod groups;
+mod id_map;
 mod written;
 
 use std::any::Any;
@@ -63,10 +65,10 @@ impl StreamId {
 }
 
 /// What a block takes beside its bytes: its place among others.
-const BLOCK_BYTES: usize = size_of::<(StreamId, Block)>() + 8;
+const BLOCK_BYTES: usize = size_of::<(StreamId, Block)>() + 32;
 
 /// See the module.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Stream {
     blocks: Blocks,
     len: usize,
@@ -104,14 +106,6 @@ impl Stream {
     pub(crate) fn of_object_mut(object: &mut dyn Object) -> Option<&mut Stream> {
         let object: &mut dyn Any = object;
         object.downcast_mut()
-    }
-
-    /// A stream with the same entries and groups.
-    pub(crate) fn duplicate(&self) -> Stream {
-        let (blocks, groups) = (self.blocks.clone(), self.groups.clone());
-        // What is copied has no room to grow.
-        let block_bytes = blocks.iter().map(|(_, block)| block.held_bytes()).sum();
-        Stream { blocks, groups, block_bytes, ..*self }
     }
 
     /// Entries.
@@ -157,7 +151,7 @@ impl Stream {
             return;
         }
         let start = self.blocks.of(from).map_or(from, |(base, _)| base);
-        for (base, block) in self.blocks.range(start..=to) {
+        for (base, block) in self.blocks.ascending(start).take_while(|(base, _)| *base <= to) {
             if block.last_id < from {
                 continue;
             }
@@ -174,7 +168,7 @@ impl Stream {
         if from > to {
             return;
         }
-        for (base, block) in self.blocks.range(StreamId::MIN..=to).rev() {
+        for (base, block) in self.blocks.descending(to) {
             let entries: Vec<Entry<'s>> = block.entries(base).take_while(|entry| entry.id <= to).collect();
             for entry in entries.into_iter().rev() {
                 if entry.id < from || !each(entry) {
@@ -280,7 +274,7 @@ impl Stream {
     }
 
     /// Adds an entry behind all others.
-    pub(super) fn add(&mut self, id: StreamId, fields: &[&[u8]], limits: PackingLimits) {
+    pub(crate) fn add(&mut self, id: StreamId, fields: &[&[u8]], limits: PackingLimits) {
         debug_assert!(id > self.last_id, "ids rise");
         let bytes: usize = fields.iter().map(|field| field.len()).sum();
         match self.blocks.last_mut() {
@@ -327,9 +321,9 @@ impl Stream {
     pub(super) fn trim(&mut self, below: StreamId) -> usize {
         let before = self.len;
         while self.blocks.first().is_some_and(|(_, block)| block.last_id < below) {
-            if let Some((_, block)) = self.blocks.pop_first() {
-                self.block_bytes -= block.held_bytes();
-                self.len -= block.count();
+            if let Some((count, bytes)) = self.blocks.pop_first() {
+                self.block_bytes -= bytes;
+                self.len -= count;
             }
         }
         let first = self.blocks.first().map(|(base, _)| base).filter(|base| *base < below);
@@ -341,7 +335,8 @@ impl Stream {
         before - self.len
     }
 
-    fn with_group<T>(&mut self, name: &[u8], change: impl FnOnce(&mut Group) -> T) -> Option<T> {
+    /// Changes a group, and charges what it takes then.
+    pub(crate) fn with_group<T>(&mut self, name: &[u8], change: impl FnOnce(&mut Group) -> T) -> Option<T> {
         let group = self.groups.get_mut(name)?;
         self.group_bytes -= group.held_bytes();
         let result = change(group);
@@ -357,8 +352,8 @@ impl Object for Stream {
 
     fn shed(&mut self, steps: usize) -> bool {
         for _ in 0..steps {
-            if let Some((_, block)) = self.blocks.pop_first() {
-                self.block_bytes -= block.held_bytes();
+            if let Some((_, bytes)) = self.blocks.pop_first() {
+                self.block_bytes -= bytes;
             } else if let Some(mut group) = self.groups.first_entry() {
                 self.group_bytes -= group.get().held_bytes();
                 if group.get_mut().shed() {

@@ -95,8 +95,8 @@ impl Group {
             numbers.insert(name.clone(), number);
         }
         put_number(into, self.pending.len() as u64);
-        for (id, pending) in &self.pending {
-            put_id(into, *id);
+        for (id, pending) in self.pending_from(StreamId::MIN) {
+            put_id(into, id);
             put_number(into, numbers.get(&pending.consumer).copied().unwrap_or(0));
             put_number(into, pending.delivered_ms);
             put_number(into, pending.count);

@@ -14,8 +14,7 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytes::Bytes;
-use cache::rdb::{Check, write_head};
+use cache::rdb::{self, Check, Encoder, Piece};
 use cache::{Feeding, REDIS_VERSION};
 
 use super::{Copied, CopyDesk, CopyOrder, REASSURE_EVERY_US};
@@ -55,11 +54,11 @@ pub struct Copier {
     desk: CopyDesk,
     live: Live,
     core_count: usize,
-    sending: Option<Sending>,
+    sending: Option<(Sending, Encoder)>,
 }
 
 impl Sending {
-    fn begin(order: CopyOrder, live: &Live, feeding: Feeding) -> Result<Sending, String> {
+    fn begin(order: CopyOrder, live: &Live, feeding: Feeding) -> Result<(Sending, Encoder), String> {
         // A clone: whoever reads slowly must not hold the settings.
         let settings = live.settings().clone();
         let (mut marked, mut counted) = (Vec::new(), Vec::new());
@@ -96,10 +95,9 @@ impl Sending {
         };
         let greeting = format!("$EOF:{}\r\n", sending.mark);
         sending.send_to_marked(greeting.as_bytes());
-        let mut head = Vec::new();
-        write_head(&[("redis-ver", REDIS_VERSION), ("redis-bits", "64")], &mut head);
-        sending.write(&head)?;
-        Ok(sending)
+        let encoder = Encoder::new(rdb::Options { compresses: settings.rdbcompression, ..rdb::Options::default() });
+        sending.write(&encoder.head(&[("redis-ver", REDIS_VERSION), ("redis-bits", "64")]))?;
+        Ok((sending, encoder))
     }
 
     /// Sends what follows. The error is that nobody is left who takes it.
@@ -194,21 +192,23 @@ impl Copier {
     ///
     /// # Errors
     /// Nobody can have this copy.
-    pub fn take(&mut self, number: u64, pieces: &[Bytes], is_last: bool) -> Result<bool, String> {
-        if self.sending.as_ref().is_none_or(|sending| sending.number != number) {
+    pub fn take(&mut self, number: u64, pieces: &[Piece], is_last: bool) -> Result<bool, String> {
+        if self.sending.as_ref().is_none_or(|(sending, _)| sending.number != number) {
             self.abandon();
             let order = self.order(number)?;
             let has_base = order.base.is_some();
             let begun = Sending::begin(order, &self.live, self.desk.feeding.clone());
             self.sending = Some(begun.inspect_err(|_| self.give_up(number, has_base))?);
         }
-        let Some(sending) = &mut self.sending else { return Ok(false) };
-        pieces.iter().try_for_each(|piece| sending.write(piece))?;
+        let Some((sending, encoder)) = &mut self.sending else { return Ok(false) };
+        // A core that has woken up on this processor must not wait for a whole large value.
+        let mut send = |chunk: &[u8]| sending.write(chunk).inspect(|()| std::thread::yield_now());
+        pieces.iter().try_for_each(|piece| encoder.encode(piece, &mut send))?;
         sending.complete += usize::from(is_last);
         if sending.complete < self.core_count {
             return Ok(false);
         }
-        if let Some(mut sending) = self.sending.take() {
+        if let Some((mut sending, _)) = self.sending.take() {
             let replicas = sending.finish().unwrap_or_default();
             let _ = self.desk.copied.send(Copied { number, replicas, base: sending.finish_base() });
         }
@@ -228,7 +228,7 @@ impl Copier {
 
     /// Ends a copy that will not be complete.
     pub fn abandon(&mut self) {
-        if let Some(sending) = self.sending.take() {
+        if let Some((sending, _)) = self.sending.take() {
             self.give_up(sending.number, sending.base.is_some());
         }
     }

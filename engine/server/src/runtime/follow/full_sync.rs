@@ -163,7 +163,7 @@ impl Follower {
 
     fn check(&self, source: impl Read) -> Result<Ending, End> {
         let mut parts = Parts::new(source).map_err(|fault| End::Cut(format!("the copy {fault}")))?;
-        while self.next_part(&mut parts)?.is_some() {}
+        while self.next_part(&mut parts, None)?.is_some() {}
         Ok(Ending::of(parts))
     }
 
@@ -171,7 +171,7 @@ impl Follower {
     fn deal(&self, source: impl Read, dealer: &mut Dealer) -> Result<Ending, End> {
         let mut parts = Parts::new(source).map_err(|fault| End::Cut(format!("the copy {fault}")))?;
         let mut database = 0;
-        while let Some(part) = self.next_part(&mut parts)? {
+        while let Some(part) = self.next_part(&mut parts, Some(dealer))? {
             match part {
                 Part::Database(number) => database = number as usize,
                 Part::Library(code) => dealer.library(code),
@@ -188,11 +188,15 @@ impl Follower {
     }
 
     /// Reads the next part, and refuses one that this server cannot store.
-    fn next_part(&self, parts: &mut Parts<impl Read>) -> Result<Option<Part>, End> {
+    fn next_part(&self, parts: &mut Parts<impl Read>, dealer: Option<&mut Dealer>) -> Result<Option<Part>, End> {
         if (self.has_ended)() {
             return Err(End::Cut("this server stops".to_owned()));
         }
-        let part = parts.next().map_err(|fault| End::Cut(format!("the copy {fault}, {}", parts.place())))?;
+        let part = match dealer {
+            Some(dealer) => dealer.next_part(parts),
+            None => parts.next_in_chunks(&mut |_, _| {}),
+        };
+        let part = part.map_err(|fault| End::Cut(format!("the copy {fault}, {}", parts.place())))?;
         Err(End::Fault(match &part {
             Some(Part::Database(number)) if *number >= DATABASE_COUNT as u64 => {
                 format!("the master has keys in database {number}, and there is none here")

@@ -1,0 +1,323 @@
+//! Decoder: builds a value from its RDB bytes, which may arrive in chunks.
+//!
+//! ```text
+//!   | type | count | element | element | ...          a chunk may end after any element
+//! ```
+//!
+//! Invariants
+//! - Beside the value that it builds it holds one element or listpack.
+//! - No bytes make it panic, or take more memory than a bounded multiple of their length.
+
+use super::listpack::{self, Items};
+use super::reader::Reader;
+use super::stream_decoder::StreamDecoder;
+use super::{kind, ziplist, zipmap};
+use crate::values::{self, Builder, Built, DEADLINE_MS_MAX, PackingLimits, Score, Type};
+
+/// Container types of a list's nodes.
+const NODE_IS_PLAIN: u64 = 1;
+const NODE_IS_PACKED: u64 = 2;
+
+/// What a value is decoded for.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    /// Fields that have expired by then are left out, in Unix milliseconds.
+    pub now_ms: u64,
+    /// Of the hashes of tables.
+    pub seed: u64,
+    /// Up to where collections of a type stay packed.
+    pub limits: &'a dyn Fn(Type) -> PackingLimits,
+}
+
+/// See the module.
+pub struct Decoder {
+    state: State,
+}
+
+enum State {
+    String(Option<Vec<u8>>),
+    Collection(Collection),
+    Stream(Box<StreamDecoder>),
+    Damaged,
+}
+
+/// A hash, set, sorted set or list.
+struct Collection {
+    kind: u8,
+    builder: Builder,
+    now_ms: u64,
+    /// What the TTLs of fields are counted from, in Unix milliseconds.
+    first_ms: u64,
+    /// Elements or nodes that are still to come; `None` before the head was read.
+    left: Option<u64>,
+}
+
+impl Decoder {
+    /// Begins with the first chunk, which starts with the value's type.
+    pub fn begin(chunk: &[u8], target: Target<'_>) -> Decoder {
+        let Some((&kind, content)) = chunk.split_first() else { return Decoder { state: State::Damaged } };
+        let state = match type_of(kind) {
+            None => State::Damaged,
+            Some(Type::String) => State::String(None),
+            Some(Type::Stream) => State::Stream(Box::new(StreamDecoder::new(kind))),
+            Some(of) => {
+                let builder = Builder::new(of, (target.limits)(of), target.seed);
+                State::Collection(Collection { kind, builder, now_ms: target.now_ms, first_ms: 0, left: None })
+            }
+        };
+        let mut decoder = Decoder { state };
+        decoder.feed(content);
+        decoder
+    }
+
+    /// Takes the next chunk. `finish` tells whether one was damaged.
+    pub fn feed(&mut self, chunk: &[u8]) {
+        let mut reader = Reader::new(chunk);
+        while !reader.is_empty() {
+            let step = match &mut self.state {
+                State::String(string @ None) => reader.string().map(|bytes| *string = Some(bytes.into_owned())),
+                State::Collection(collection) => collection.step(&mut reader),
+                State::Stream(stream) => stream.step(&mut reader),
+                State::String(Some(_)) | State::Damaged => None,
+            };
+            if step.is_none() {
+                return self.state = State::Damaged;
+            }
+        }
+    }
+
+    /// The memory that the value takes so far, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        match &self.state {
+            State::String(_) | State::Damaged => 0,
+            State::Collection(collection) => collection.builder.held_bytes(),
+            State::Stream(stream) => stream.held_bytes(),
+        }
+    }
+
+    /// The value. `None` if it is damaged, incomplete or of an unknown type.
+    pub fn finish(self) -> Option<Built> {
+        match self.state {
+            State::String(string) => string.map(Built::String),
+            State::Collection(Collection { builder, left: Some(0), .. }) => builder.finish(),
+            State::Stream(stream) => stream.finish(),
+            State::Collection(_) | State::Damaged => None,
+        }
+    }
+}
+
+/// True if these bytes are a collection that was written without elements, as opposed to one whose fields have expired.
+pub fn is_hollow(bytes: &[u8]) -> bool {
+    let target = Target { now_ms: 0, seed: 0, limits: &|_| PackingLimits::NONE };
+    matches!(Decoder::begin(bytes, target).finish(), Some(Built::Empty))
+}
+
+/// A value as bytes, whatever its size: a string, or a collection in packed form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Loaded {
+    /// A string.
+    String(Vec<u8>),
+    /// A collection.
+    Packed(Vec<u8>),
+}
+
+/// Decodes a whole value to look at it. `None` if it is damaged, or if nothing is left of it at `now_ms`.
+pub fn read(bytes: &[u8], now_ms: u64) -> Option<Loaded> {
+    match Decoder::begin(bytes, Target { now_ms, seed: 0, limits: &|_| PackingLimits::NONE }).finish()? {
+        Built::Empty => None,
+        Built::String(bytes) => Some(Loaded::String(bytes)),
+        Built::Packed(bytes) => Some(Loaded::Packed(bytes)),
+        Built::Object(object) => {
+            let mut bytes = Vec::new();
+            values::write_down(&*object, &mut bytes, usize::MAX).then_some(Loaded::Packed(bytes))
+        }
+    }
+}
+
+fn type_of(kind: u8) -> Option<Type> {
+    Some(match kind {
+        kind::STRING => Type::String,
+        kind::LIST | kind::LIST_ZIPLIST | kind::LIST_QUICKLIST | kind::LIST_QUICKLIST_2 => Type::List,
+        kind::SET | kind::SET_INTSET | kind::SET_LISTPACK => Type::Set,
+        kind::ZSET | kind::ZSET_2 | kind::ZSET_ZIPLIST | kind::ZSET_LISTPACK => Type::SortedSet,
+        kind::HASH | kind::HASH_2 | kind::HASH_ZIPMAP | kind::HASH_ZIPLIST | kind::HASH_LISTPACK => Type::Hash,
+        kind::HASH_METADATA | kind::HASH_METADATA_EARLY | kind::HASH_LISTPACK_EX | kind::HASH_LISTPACK_EX_EARLY => {
+            Type::Hash
+        }
+        kind::STREAM_LISTPACKS
+        | kind::STREAM_LISTPACKS_2
+        | kind::STREAM_LISTPACKS_3
+        | kind::STREAM_LISTPACKS_4
+        | kind::STREAM_LISTPACKS_5 => Type::Stream,
+        _ => return None,
+    })
+}
+
+impl Collection {
+    /// Reads the head, or one element or node.
+    #[inline]
+    fn step(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        let Some(left) = self.left else { return self.head(reader) };
+        self.left = Some(left.checked_sub(1)?);
+        match self.kind {
+            kind::LIST | kind::SET => self.builder.add(&reader.string()?, &[], None),
+            kind::LIST_QUICKLIST_2 => match reader.length()? {
+                NODE_IS_PLAIN => self.builder.add(&reader.string()?, &[], None),
+                NODE_IS_PACKED => self.listpack(&reader.string()?),
+                _ => None,
+            },
+            kind::ZSET => self.member(&reader.string()?, text_score(reader)?),
+            kind::ZSET_2 => self.member(&reader.string()?, f64::from_le_bytes(reader.take()?)),
+            kind::HASH => self.builder.add(&reader.string()?, &reader.string()?, None),
+            kind::HASH_2 => {
+                let (name, value) = (reader.string()?, reader.string()?);
+                self.field(&name, &value, u64::try_from(i64::from_le_bytes(reader.take()?)).ok())
+            }
+            kind::HASH_METADATA | kind::HASH_METADATA_EARLY => {
+                let expires_at_ms = match reader.length()? {
+                    0 => None,
+                    after => Some(self.first_ms.checked_add(after - 1)?),
+                };
+                self.field(&reader.string()?, &reader.string()?, expires_at_ms)
+            }
+            kind::SET_INTSET => self.strings(&intset(&reader.string()?)?),
+            kind::HASH_ZIPMAP => self.strings(&zipmap::read(&reader.string()?)?),
+            kind::LIST_ZIPLIST | kind::LIST_QUICKLIST | kind::ZSET_ZIPLIST | kind::HASH_ZIPLIST => {
+                self.strings(&ziplist::read(&reader.string()?)?)
+            }
+            _ => self.listpack(&reader.string()?),
+        }
+    }
+
+    fn head(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        // The early form has absolute times, which is the same as counting from 1.
+        self.first_ms = match self.kind {
+            kind::HASH_METADATA | kind::HASH_LISTPACK_EX => u64::from_le_bytes(reader.take()?),
+            _ => 1,
+        };
+        self.left = Some(if kind::is_one_string(self.kind) { 1 } else { reader.length()? });
+        Some(())
+    }
+
+    /// Strings that make one element where they follow each other in a listpack or ziplist.
+    fn strings_per_element(&self) -> usize {
+        match (self.kind, type_of(self.kind)) {
+            (kind::HASH_LISTPACK_EX | kind::HASH_LISTPACK_EX_EARLY, _) => 3,
+            (_, Some(Type::Hash | Type::SortedSet)) => 2,
+            _ => 1,
+        }
+    }
+
+    fn listpack(&mut self, bytes: &[u8]) -> Option<()> {
+        let (mut items, step) = (Items::new(bytes)?, self.strings_per_element());
+        let [mut a, mut b, mut c] = [listpack::Digits::new(); 3];
+        while !items.is_at_end() {
+            let name = items.text(&mut a)?;
+            match step {
+                1 => self.builder.add(name, &[], None)?,
+                2 => self.pair(name, items.text(&mut b)?, b"0")?,
+                _ => self.pair(name, items.text(&mut b)?, items.text(&mut c)?)?,
+            }
+        }
+        Some(())
+    }
+
+    fn strings(&mut self, strings: &[Vec<u8>]) -> Option<()> {
+        let step = self.strings_per_element();
+        strings.chunks(step).try_for_each(|element| match element {
+            [name] if step == 1 => self.builder.add(name, &[], None),
+            [name, value] => self.pair(name, value, b"0"),
+            _ => None,
+        })
+    }
+
+    /// A member and its score as text, or a field, its value and its expiry time as text, where 0 is none.
+    fn pair(&mut self, name: &[u8], value: &[u8], at_ms: &[u8]) -> Option<()> {
+        if type_of(self.kind) == Some(Type::SortedSet) {
+            return self.member(name, parse(value)?);
+        }
+        self.field(name, value, if at_ms == b"0" { None } else { Some(parse(at_ms)?) })
+    }
+
+    #[inline]
+    fn member(&mut self, name: &[u8], score: f64) -> Option<()> {
+        if score.is_nan() { None } else { self.builder.add(name, Score::new(score).as_bytes(), None) }
+    }
+
+    fn field(&mut self, name: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> Option<()> {
+        match expires_at_ms {
+            Some(at_ms) if at_ms > DEADLINE_MS_MAX => None,
+            Some(at_ms) if at_ms <= self.now_ms => Some(()),
+            _ => self.builder.add(name, value, expires_at_ms),
+        }
+    }
+}
+
+fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// A score as Redis before 4.0 wrote it.
+fn text_score(reader: &mut Reader<'_>) -> Option<f64> {
+    match reader.take()? {
+        [253] => None,
+        [254] => Some(f64::INFINITY),
+        [255] => Some(f64::NEG_INFINITY),
+        [length] => parse(reader.slice(u64::from(length))?),
+    }
+}
+
+/// The numbers of an intset, as text.
+fn intset(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let (width, rest) = bytes.split_first_chunk()?;
+    let (count, content) = rest.split_first_chunk()?;
+    let [width, count] = [width, count].map(|number| u32::from_le_bytes(*number) as usize);
+    if !matches!(width, 2 | 4 | 8) || content.len() != count.checked_mul(width)? {
+        return None;
+    }
+    Some(content.chunks(width).map(|bytes| listpack::signed(bytes).to_string().into_bytes()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_collection_without_elements_is_told_from_a_damaged_one() {
+        let empty_listpack = [kind::HASH_LISTPACK, 7, 7, 0, 0, 0, 0, 0, 0xFF];
+        for (bytes, is_nothing) in [
+            (&[kind::HASH, 0][..], true),
+            (&[kind::LIST_QUICKLIST_2, 0], true),
+            (&empty_listpack, true),
+            (&[kind::SET, 1, 1, b'a'], false),
+            (&[kind::SET, 1], false),
+            (&[kind::STRING, 0], false),
+            (&[], false),
+        ] {
+            assert_eq!(is_hollow(bytes), is_nothing, "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn a_name_that_is_there_twice_is_damage_in_either_form() {
+        for count in [0, 1, 2, 100] {
+            let limits = |_| PackingLimits { count, bytes: 64, numbers: 0 };
+            let decode = |bytes| Decoder::begin(bytes, Target { now_ms: 0, seed: 1, limits: &limits }).finish();
+            assert!(decode(&[kind::SET, 3, 1, b'a', 1, b'b', 1, b'c']).is_some());
+            assert!(decode(&[kind::SET, 3, 1, b'a', 1, b'a', 1, b'c']).is_none(), "{count}");
+            assert!(decode(&[kind::SET, 3, 1, b'a', 1, b'b', 1, b'a']).is_none(), "{count}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_bytes_make_the_decoder_panic(kind in 0u8..30, bytes in vec(any::<u8>(), 0..80)) {
+            _ = read(&[&[kind], &bytes[..]].concat(), 5);
+            _ = read(&[&[kind, 1, bytes.len() as u8 & 0x3F], &bytes[..]].concat(), 5);
+            _ = read(&[&[kind, bytes.len() as u8 & 0x3F], &bytes[..]].concat(), 5);
+        }
+    }
+}

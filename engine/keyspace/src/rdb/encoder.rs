@@ -1,0 +1,124 @@
+//! Encoder: turns the pieces of a snapshot into an RDB file, in chunks of bounded size. It runs beside the cores.
+//!
+//! Invariant: beside its chunk it holds one listpack, whatever the size of a value.
+
+use item::Fields;
+
+use super::file::{self, Check, FLAGS_NOTE, MARKS_NOTE};
+use super::opcode;
+use super::output::{Compression, Output};
+use super::piece::{Entry, Piece};
+use super::writer::Writer;
+
+/// How hashes whose fields have TTLs are written. No form is known to all readers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FieldTtls {
+    /// For Pinion, and Redis since 7.4.
+    #[default]
+    Redis,
+    /// For Valkey since 9.0; the file has Valkey's header.
+    Valkey,
+    /// For all others: the fields without their TTLs.
+    Omit,
+}
+
+/// How a file is written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Options {
+    /// Strings and listpacks are compressed with LZF: the setting `rdbcompression`.
+    pub compresses: bool,
+    /// The form of TTLs of hash fields.
+    pub field_ttls: FieldTtls,
+}
+
+/// See the module.
+pub struct Encoder {
+    field_ttls: FieldTtls,
+    compression: Option<Compression>,
+    buffer: Vec<u8>,
+    database: Option<usize>,
+    omitted_ttls: u64,
+}
+
+impl Encoder {
+    /// An encoder for one file.
+    pub fn new(Options { compresses, field_ttls }: Options) -> Encoder {
+        let compression = compresses.then(Compression::new);
+        Encoder { field_ttls, compression, buffer: Vec::new(), database: None, omitted_ttls: 0 }
+    }
+
+    /// What the file begins with: the header, and AUX fields by name.
+    pub fn head(&self, notes: &[(&str, &str)]) -> Vec<u8> {
+        let mut head = if self.field_ttls == FieldTtls::Valkey { file::VALKEY_HEAD } else { file::HEAD }.to_vec();
+        file::write_notes(&[(file::FORMAT_NOTE, &file::FORMAT.to_string())], &mut head);
+        file::write_notes(notes, &mut head);
+        head
+    }
+
+    /// Encodes a piece, and hands it to `sink` in chunks of about 64 KiB.
+    ///
+    /// # Errors
+    /// The first one of `sink`, which then gets no more.
+    pub fn encode<E>(&mut self, piece: &Piece, sink: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        let mut result = Ok(());
+        let mut take = |chunk: &[u8]| {
+            result = sink(chunk);
+            result.is_ok()
+        };
+        let out = Output::chunked(&mut self.buffer, &mut take, self.compression.as_mut());
+        let mut writer =
+            Writer { out, now_ms: piece.now_ms, is_compact: true, field_ttls: self.field_ttls, omitted: 0 };
+        for entry in piece.entries() {
+            match entry {
+                Entry::Raw(bytes) => writer.out.raw(bytes),
+                Entry::Item { database, record, value } => {
+                    if self.database.replace(database) != Some(database) {
+                        writer.out.byte(opcode::DATABASE);
+                        writer.out.length(database as u64);
+                    }
+                    let fields = record.fields();
+                    writer.value(fields.class, value, &|out, kind| begin_item(out, kind, record.key(), fields));
+                }
+            }
+        }
+        writer.out.flush();
+        self.omitted_ttls += writer.omitted;
+        result
+    }
+
+    /// Hashes that were written without the TTLs of their fields, under `FieldTtls::Omit`.
+    pub fn omitted_ttls(&self) -> u64 {
+        self.omitted_ttls
+    }
+
+    /// A whole file of these pieces, in memory.
+    pub fn file(mut self, pieces: &[Piece]) -> Vec<u8> {
+        let mut file = self.head(&[]);
+        for piece in pieces {
+            let Ok(()) = self.encode(piece, &mut |chunk| {
+                file.extend_from_slice(chunk);
+                Ok::<(), std::convert::Infallible>(())
+            });
+        }
+        let mut check = Check::default();
+        check.add(&file);
+        file.extend_from_slice(&check.end());
+        file
+    }
+}
+
+/// Writes what precedes the content of an item's value.
+fn begin_item(out: &mut Output<'_>, kind: u8, key: &[u8], Fields { expires_at_ms, flags, block, .. }: Fields<'_>) {
+    if flags != 0 {
+        file::write_note(out, FLAGS_NOTE, flags.to_string().as_bytes());
+    }
+    if !block.bytes().is_empty() {
+        file::write_note(out, MARKS_NOTE, block.bytes());
+    }
+    if let Some(at_ms) = expires_at_ms {
+        out.byte(opcode::DEADLINE_MS);
+        out.raw(&at_ms.to_le_bytes());
+    }
+    out.byte(kind);
+    out.string(key);
+}

@@ -1,0 +1,308 @@
+//! Input: the bytes of a file as they are read, with their checksum, and where a value ends in them.
+//!
+//! Invariants
+//! - It takes no memory before that many bytes have come.
+//! - A chunk of a value ends where the decoder can stop: after an element, a listpack or a pending entry.
+
+use std::io::{self, Read};
+
+use super::file::Check;
+use super::parts::FileFault;
+use super::reader::Reader;
+use super::{kind, special};
+
+/// Values from here on are handed out as they were gathered.
+const COPIED_BYTES_MAX: usize = 4096;
+
+/// Bytes that are read at once.
+const BUFFER_BYTES: usize = 256 * 1024;
+
+/// A value is handed out in chunks of about this size.
+const CHUNK_BYTES: usize = 32 * 1024;
+
+/// Takes the chunks of a value but the last; `None`: it is kept whole.
+pub(super) type Chunks<'a, 'b> = Option<&'a mut (dyn FnMut(Vec<u8>) + 'b)>;
+
+/// Bytes as they come, with their check.
+pub(super) struct Input<R> {
+    source: R,
+    buffer: Vec<u8>,
+    /// What was taken of the buffer.
+    at: usize,
+    /// What the check has of it.
+    summed: usize,
+    check: Check,
+    /// Bytes before the buffer.
+    passed: u64,
+    /// What was taken since somebody wanted to have it.
+    kept: Vec<u8>,
+    /// From where on the buffer is still to be added to that.
+    kept_from: Option<usize>,
+}
+
+impl<R: Read> Input<R> {
+    pub fn new(source: R) -> Input<R> {
+        Input {
+            source,
+            buffer: Vec::new(),
+            at: 0,
+            summed: 0,
+            check: Check::default(),
+            passed: 0,
+            kept: Vec::new(),
+            kept_from: None,
+        }
+    }
+
+    pub fn position(&self) -> u64 {
+        self.passed + self.at as u64
+    }
+
+    /// What was read and not taken, and where more comes from.
+    pub fn into_rest(self) -> (Vec<u8>, R) {
+        (self.buffer[self.at..].to_vec(), self.source)
+    }
+
+    /// The check of all that was taken.
+    pub fn sum(&mut self) -> u64 {
+        self.check.add(&self.buffer[self.summed..self.at]);
+        self.summed = self.at;
+        std::mem::take(&mut self.check).sum()
+    }
+
+    /// Reads more; all that is there was taken.
+    #[cold]
+    fn refill(&mut self) -> Result<(), FileFault> {
+        self.gather();
+        self.kept_from = self.kept_from.map(|_| 0);
+        self.check.add(&self.buffer[self.summed..]);
+        self.passed += self.buffer.len() as u64;
+        (self.at, self.summed) = (0, 0);
+        self.buffer.resize(BUFFER_BYTES, 0);
+        loop {
+            match self.source.read(&mut self.buffer) {
+                Ok(count) => {
+                    self.buffer.truncate(count);
+                    return if count == 0 { Err(FileFault::Truncated) } else { Ok(()) };
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => {
+                    self.buffer.clear();
+                    return Err(FileFault::Read(error));
+                }
+            }
+        }
+    }
+
+    /// Takes what is there of the next bytes, at most so many, and at least one.
+    #[inline]
+    fn piece(&mut self, bytes_max: u64) -> Result<&[u8], FileFault> {
+        if self.at == self.buffer.len() {
+            self.refill()?;
+        }
+        let there = self.buffer.len() - self.at;
+        let count = usize::try_from(bytes_max).map_or(there, |bytes_max| bytes_max.min(there));
+        let piece = &self.buffer[self.at..self.at + count];
+        self.at += count;
+
+        Ok(piece)
+    }
+
+    /// From now on keeps what is taken, behind these bytes.
+    pub fn keep(&mut self, first: &[u8]) {
+        self.kept.clear();
+        self.kept.extend_from_slice(first);
+        self.kept_from = Some(self.at);
+    }
+
+    /// Adds what was taken of the buffer to what is kept.
+    fn gather(&mut self) {
+        if let Some(from) = &mut self.kept_from {
+            self.kept.extend_from_slice(&self.buffer[std::mem::replace(from, self.at)..self.at]);
+        }
+    }
+
+    /// Hands out what was kept.
+    pub fn take_kept(&mut self) -> Vec<u8> {
+        self.gather();
+        self.kept_from = None;
+        // The allocation stays for the next one, unless a copy costs more.
+        if self.kept.len() < COPIED_BYTES_MAX { self.kept.clone() } else { std::mem::take(&mut self.kept) }
+    }
+
+    #[inline]
+    pub fn byte(&mut self) -> Result<u8, FileFault> {
+        if let Some(byte) = self.buffer.get(self.at) {
+            self.at += 1;
+            return Ok(*byte);
+        }
+        Ok(self.piece(1)?[0])
+    }
+
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], FileFault> {
+        let (mut array, mut filled) = ([0; N], 0);
+        while filled < N {
+            let piece = self.piece((N - filled) as u64)?;
+            array[filled..filled + piece.len()].copy_from_slice(piece);
+            filled += piece.len();
+        }
+        Ok(array)
+    }
+
+    #[inline]
+    fn skip(&mut self, mut count: u64) -> Result<(), FileFault> {
+        while count > 0 {
+            count -= self.piece(count)?.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// A length, or how else a string is written.
+    #[inline]
+    fn length_or_special(&mut self) -> Result<Result<u64, u8>, FileFault> {
+        let first = self.byte()?;
+        Ok(Ok(match (first >> 6, first) {
+            (0, _) => u64::from(first & 0x3F),
+            (1, _) => u64::from(u16::from_be_bytes([first & 0x3F, self.byte()?])),
+            (_, 0x80) => u64::from(u32::from_be_bytes(self.array()?)),
+            (_, 0x81) => u64::from_be_bytes(self.array()?),
+            (3, _) => return Ok(Err(first & 0x3F)),
+            _ => return Err(FileFault::Unknown(first)),
+        }))
+    }
+
+    pub fn length(&mut self) -> Result<u64, FileFault> {
+        self.length_or_special()?.map_err(FileFault::Unknown)
+    }
+
+    pub fn lengths(&mut self, count: usize) -> Result<(), FileFault> {
+        (0..count).try_for_each(|_| self.length().map(drop))
+    }
+
+    #[inline]
+    fn skip_string(&mut self) -> Result<(), FileFault> {
+        let bytes = match self.length_or_special()? {
+            Ok(bytes) => bytes,
+            Err(special::INT8) => 1,
+            Err(special::INT16) => 2,
+            Err(special::INT32) => 4,
+            Err(special::LZF) => {
+                let bytes = self.length()?;
+                self.length()?;
+                bytes
+            }
+            Err(other) => return Err(FileFault::Unknown(other)),
+        };
+        self.skip(bytes)
+    }
+
+    /// A string as what it means.
+    pub fn string(&mut self) -> Result<Vec<u8>, FileFault> {
+        // Most are short and plain, and all there.
+        if let Some(&first @ 0..0x40) = self.buffer.get(self.at)
+            && let Some(string) = self.buffer.get(self.at + 1..self.at + 1 + usize::from(first))
+        {
+            self.at += 1 + string.len();
+            return Ok(string.to_vec());
+        }
+        self.keep(&[]);
+        self.skip_string()?;
+        self.gather();
+        self.kept_from = None;
+        Reader::new(&self.kept).string().map(|string| string.into_owned()).ok_or(FileFault::Truncated)
+    }
+
+    /// Passes over the content of a value.
+    pub fn content(&mut self, kind: u8, chunks: &mut Chunks<'_, '_>) -> Result<(), FileFault> {
+        if matches!(kind, kind::HASH_METADATA | kind::HASH_LISTPACK_EX) {
+            self.skip(8)?;
+        }
+        match kind {
+            _ if kind == kind::STRING || kind::is_one_string(kind) => self.skip_string(),
+            kind::LIST | kind::SET | kind::LIST_QUICKLIST => self.each(chunks, |input, _| input.skip_string()),
+            kind::HASH => self.each(chunks, |input, _| input.skip_pair()),
+            kind::ZSET => self.each(chunks, |input, _| {
+                input.skip_string()?;
+                let bytes = input.byte()?;
+                input.skip(if bytes > 252 { 0 } else { bytes.into() })
+            }),
+            kind::ZSET_2 => self.each(chunks, |input, _| input.skip_string().and_then(|()| input.skip(8))),
+            kind::LIST_QUICKLIST_2 => self.each(chunks, |input, _| input.length().and_then(|_| input.skip_string())),
+            kind::HASH_2 => self.each(chunks, |input, _| input.skip_pair().and_then(|()| input.skip(8))),
+            kind::HASH_METADATA | kind::HASH_METADATA_EARLY => {
+                self.each(chunks, |input, _| input.length().and_then(|_| input.skip_pair()))
+            }
+            kind::STREAM_LISTPACKS
+            | kind::STREAM_LISTPACKS_2
+            | kind::STREAM_LISTPACKS_3
+            | kind::STREAM_LISTPACKS_4
+            | kind::STREAM_LISTPACKS_5 => self.stream(kind, chunks),
+            other => Err(FileFault::Unknown(other)),
+        }
+    }
+
+    #[inline]
+    fn skip_pair(&mut self) -> Result<(), FileFault> {
+        self.skip_string()?;
+        self.skip_string()
+    }
+
+    /// Passes over a count and that many elements, after each of which a chunk may end.
+    fn each(
+        &mut self,
+        chunks: &mut Chunks<'_, '_>,
+        mut pass: impl FnMut(&mut Self, &mut Chunks<'_, '_>) -> Result<(), FileFault>,
+    ) -> Result<(), FileFault> {
+        for _ in 0..self.length()? {
+            pass(self, chunks)?;
+            if let (Some(chunks), Some(from)) = (&mut *chunks, self.kept_from)
+                && self.kept.len() + self.at - from >= CHUNK_BYTES
+            {
+                self.gather();
+                chunks(std::mem::take(&mut self.kept));
+            }
+        }
+        Ok(())
+    }
+
+    fn stream(&mut self, kind: u8, chunks: &mut Chunks<'_, '_>) -> Result<(), FileFault> {
+        // Each form has a higher number than the one before.
+        let is_from = |first| kind >= first;
+        self.each(chunks, |input, _| input.skip_pair())?;
+        self.lengths(if is_from(kind::STREAM_LISTPACKS_2) { 8 } else { 3 })?;
+        self.each(chunks, |input, chunks| {
+            input.skip_string()?;
+            input.lengths(if is_from(kind::STREAM_LISTPACKS_2) { 3 } else { 2 })?;
+            input.each(chunks, |input, _| input.skip(24).and_then(|()| input.lengths(1)))?;
+            input.each(chunks, |input, chunks| {
+                input.skip_string()?;
+                input.skip(if is_from(kind::STREAM_LISTPACKS_3) { 16 } else { 8 })?;
+                input.each(chunks, |input, _| input.skip(16))
+            })?;
+            if is_from(kind::STREAM_LISTPACKS_5) { input.each(chunks, |input, _| input.skip(16)) } else { Ok(()) }
+        })?;
+        if !is_from(kind::STREAM_LISTPACKS_4) {
+            return Ok(());
+        }
+        self.lengths(2)?;
+        self.each(&mut None, |input, whole| {
+            input.skip_string()?;
+            input.each(whole, |input, _| input.skip_string().and_then(|()| input.lengths(2)))
+        })?;
+        self.lengths(2)
+    }
+
+    /// Passes over what a module has written: values, each with its type before it, up to a 0.
+    pub fn module_value(&mut self) -> Result<(), FileFault> {
+        loop {
+            match self.length()? {
+                0 => return Ok(()),
+                1 | 2 => self.lengths(1)?,
+                3 => self.skip(4)?,
+                4 => self.skip(8)?,
+                5 => self.skip_string()?,
+                other => return Err(FileFault::Unknown(other as u8)),
+            }
+        }
+    }
+}

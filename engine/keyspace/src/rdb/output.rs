@@ -1,0 +1,155 @@
+//! Output: RDB's lengths and strings, written into a buffer that is handed to a sink whenever it is full.
+
+use super::lzf::Compressor;
+use super::special;
+
+/// The buffer is handed over from this size on, and long strings are compressed in parts of it.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+/// Shorter strings are not compressed, as in Redis.
+const COMPRESSED_BYTES_MIN: usize = 21;
+
+/// Compression must save this much to pay for its second length.
+const SAVED_BYTES_MIN: usize = 4;
+
+/// Takes a chunk; false if it wants no more.
+pub(super) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> bool;
+
+/// A compressor, and room for what it makes.
+pub(super) struct Compression {
+    compressor: Compressor,
+    bytes: Vec<u8>,
+}
+
+impl Compression {
+    pub fn new() -> Compression {
+        Compression { compressor: Compressor::new(), bytes: Vec::new() }
+    }
+
+    fn of(&mut self, part: &[u8]) -> &[u8] {
+        self.bytes.clear();
+        self.compressor.compress(part, &mut self.bytes);
+        &self.bytes
+    }
+}
+
+/// See the module.
+pub(super) struct Output<'a> {
+    buffer: &'a mut Vec<u8>,
+    /// `None`: everything stays in the buffer.
+    sink: Option<Sink<'a>>,
+    compression: Option<&'a mut Compression>,
+    /// The sink wants no more: the rest is dropped.
+    is_closed: bool,
+}
+
+impl<'a> Output<'a> {
+    /// Appends to `buffer`, without compression.
+    pub fn new(buffer: &'a mut Vec<u8>) -> Output<'a> {
+        Output { buffer, sink: None, compression: None, is_closed: false }
+    }
+
+    /// Hands chunks to `sink`; `flush` hands over the last one.
+    pub fn chunked(buffer: &'a mut Vec<u8>, sink: Sink<'a>, compression: Option<&'a mut Compression>) -> Output<'a> {
+        Output { buffer, sink: Some(sink), compression, is_closed: false }
+    }
+
+    /// Hands what is in the buffer to the sink.
+    pub fn flush(&mut self) {
+        if let Some(sink) = &mut self.sink {
+            self.is_closed = self.is_closed || !self.buffer.is_empty() && !sink(self.buffer);
+            self.buffer.clear();
+        }
+    }
+
+    /// Bytes as they are.
+    #[inline]
+    pub fn raw(&mut self, bytes: &[u8]) {
+        if self.buffer.len() + bytes.len() < CHUNK_BYTES || self.sink.is_none() {
+            return self.buffer.extend_from_slice(bytes);
+        }
+        for part in bytes.chunks(CHUNK_BYTES) {
+            self.flush();
+            self.buffer.extend_from_slice(part);
+        }
+    }
+
+    #[inline]
+    pub fn byte(&mut self, byte: u8) {
+        self.buffer.push(byte);
+    }
+
+    #[inline]
+    pub fn length(&mut self, length: u64) {
+        match length {
+            0..0x40 => self.byte(length as u8),
+            0x40..0x4000 => self.raw(&(length as u16 | 0x4000).to_be_bytes()),
+            0x4000..0x1_0000_0000 => {
+                self.byte(0x80);
+                self.raw(&(length as u32).to_be_bytes());
+            }
+            _ => {
+                self.byte(0x81);
+                self.raw(&length.to_be_bytes());
+            }
+        }
+    }
+
+    /// A string in its shortest form: as a number, compressed or plain.
+    #[inline]
+    pub fn string(&mut self, bytes: &[u8]) {
+        let Some(number) = number(bytes).and_then(|number| i32::try_from(number).ok()) else {
+            return self.binary(bytes);
+        };
+        let (encoding, width) = match number {
+            -0x80..0x80 => (special::INT8, 1),
+            -0x8000..0x8000 => (special::INT16, 2),
+            _ => (special::INT32, 4),
+        };
+        self.byte(0xC0 | encoding);
+        self.raw(&number.to_le_bytes()[..width]);
+    }
+
+    /// A string that is no number, whatever it looks like.
+    #[inline]
+    pub fn binary(&mut self, bytes: &[u8]) {
+        if bytes.len() < COMPRESSED_BYTES_MIN || self.is_closed || !self.compressed(bytes) {
+            self.length(bytes.len() as u64);
+            self.raw(bytes);
+        }
+    }
+
+    /// Writes a string compressed; false, and nothing is written, if that is off or does not pay.
+    fn compressed(&mut self, bytes: &[u8]) -> bool {
+        let Some(compression) = self.compression.take() else { return false };
+        // The length comes first. A long string is compressed twice rather than held twice.
+        let length: usize = bytes.chunks(CHUNK_BYTES).map(|part| compression.of(part).len()).sum();
+        let pays = length + SAVED_BYTES_MIN <= bytes.len();
+        if pays {
+            self.byte(0xC0 | special::LZF);
+            self.length(length as u64);
+            self.length(bytes.len() as u64);
+            if bytes.len() <= CHUNK_BYTES {
+                self.raw(&compression.bytes);
+            } else {
+                bytes.chunks(CHUNK_BYTES).for_each(|part| self.raw(compression.of(part)));
+            }
+        }
+        self.compression = Some(compression);
+        pays
+    }
+}
+
+/// The integer of which these bytes are the canonical decimal text.
+#[inline]
+pub(super) fn number(bytes: &[u8]) -> Option<i64> {
+    /// The length of the least one.
+    const BYTES_MAX: usize = 20;
+    match bytes {
+        b"0" => Some(0),
+        [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] if bytes.len() <= BYTES_MAX => {
+            std::str::from_utf8(bytes).ok()?.parse().ok()
+        }
+        _ => None,
+    }
+}

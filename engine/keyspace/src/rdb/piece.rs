@@ -1,0 +1,140 @@
+//! Piece: items of a snapshot on their way from a core to the thread that encodes them.
+//!
+//! A core only copies records and takes references to what lies outside of them, so its share of a snapshot does not
+//! depend on the size of a value.
+//!
+//! ```text
+//!   entry:  | form | database | record | [length, 4 bytes | packed value] |      or      | RAW | 0 | length | bytes |
+//! ```
+
+use bytes::Bytes;
+use item::Record;
+use l1::{Object, Stored};
+
+use crate::values;
+
+/// The value is in the record.
+const INLINE: u8 = 0;
+/// It follows the record.
+const COPIED: u8 = 1;
+/// It is the next shared one.
+const SHARED: u8 = 2;
+/// No item: bytes that are in RDB format already.
+const RAW: u8 = 3;
+
+/// Smaller collections are copied: sharing them would have another thread free what the core has allocated.
+const SHARED_BYTES_MIN: usize = 8 * 1024;
+
+/// A shared collection that stays in the store costs memory only where it is written to. It counts with this part of
+/// its size, up to a limit: enough for the walk to keep pace with the encoder.
+const SHARED_DIVISOR: usize = 8;
+const SHARED_WEIGHT_MAX: usize = 1 << 20;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Piece {
+    bytes: Vec<u8>,
+    shared: Vec<Shared>,
+    shared_weight: usize,
+    /// The time of the snapshot, in Unix milliseconds.
+    pub(super) now_ms: u64,
+}
+
+#[derive(Debug)]
+enum Shared {
+    Bytes(Bytes),
+    Object(Box<dyn Object>),
+}
+
+/// What a piece holds.
+pub(super) enum Entry<'a> {
+    Item { database: usize, record: Record<'a>, value: Stored<'a> },
+    Raw(&'a [u8]),
+}
+
+impl Piece {
+    /// An empty piece of a snapshot of `now_ms`, in the allocation of `buffer`.
+    pub(crate) fn new(mut buffer: Vec<u8>, now_ms: u64) -> Piece {
+        buffer.clear();
+        Piece { bytes: buffer, now_ms, ..Piece::default() }
+    }
+
+    /// About the memory that it keeps from being freed, in bytes.
+    pub fn weight(&self) -> usize {
+        self.bytes.len() + self.shared_weight
+    }
+
+    /// Drops the shared values, and returns the allocation for the core to use again.
+    pub fn into_buffer(self) -> Vec<u8> {
+        self.bytes
+    }
+
+    /// Adds bytes that are in RDB format already.
+    pub(crate) fn push_raw(&mut self, bytes: &[u8]) {
+        for part in bytes.chunks(u32::MAX as usize) {
+            self.bytes.extend_from_slice(&[RAW, 0]);
+            self.push_counted(part);
+        }
+    }
+
+    /// Adds an item. If the store is about to drop its value, a collection counts with up to `dropped_bytes_max`.
+    pub(crate) fn push(&mut self, database: usize, record: Record<'_>, value: Stored<'_>, dropped_bytes_max: usize) {
+        let form_at = self.bytes.len();
+        self.bytes.extend_from_slice(&[SHARED, database as u8]);
+        self.bytes.extend_from_slice(record.bytes());
+        let mut packed = Vec::new();
+        match value {
+            Stored::Inline(_) => self.bytes[form_at] = INLINE,
+            Stored::Large(bytes) => {
+                self.shared_weight += bytes.len();
+                self.shared.push(Shared::Bytes(bytes.clone()));
+            }
+            Stored::Object(object)
+                if object.held_bytes() < SHARED_BYTES_MIN && values::write_down(object, &mut packed, usize::MAX) =>
+            {
+                self.bytes[form_at] = COPIED;
+                self.push_counted(&packed);
+            }
+            Stored::Object(object) => {
+                let bytes = object.held_bytes();
+                self.shared_weight += (bytes / SHARED_DIVISOR).min(SHARED_WEIGHT_MAX).max(bytes.min(dropped_bytes_max));
+                self.shared.push(Shared::Object(values::freeze(object)));
+            }
+        }
+    }
+
+    fn push_counted(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// What it holds, in the order in which it was added.
+    pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        let (mut rest, mut shared) = (&self.bytes[..], self.shared.iter());
+        std::iter::from_fn(move || {
+            let ([form, database], tail) = rest.split_first_chunk()?;
+            rest = tail;
+            if *form == RAW {
+                return Some(Entry::Raw(take_counted(&mut rest)));
+            }
+            let record = Record::parse(rest).expect("it was copied as a whole");
+            rest = &rest[record.bytes().len()..];
+            let value = match *form {
+                INLINE => Stored::Inline(record.value()),
+                COPIED => Stored::Inline(take_counted(&mut rest)),
+                _ => match shared.next().expect("it was added with its record") {
+                    Shared::Bytes(bytes) => Stored::Large(bytes),
+                    Shared::Object(object) => Stored::Object(&**object),
+                },
+            };
+            Some(Entry::Item { database: usize::from(*database), record, value })
+        })
+    }
+}
+
+fn take_counted<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
+    let (length, tail) = rest.split_first_chunk().expect("`push_counted` wrote it");
+    let (bytes, tail) = tail.split_at(u32::from_le_bytes(*length) as usize);
+    *rest = tail;
+    bytes
+}

@@ -1,0 +1,247 @@
+//! Builds a stream from any of its five RDB forms, one listpack or pending entry at a time.
+//!
+//! ```text
+//!   Head -> Blocks -> Meta -> Group -> Pending -> ConsumerCount -> Consumer <-> Assigned -> GroupEnd -> Tail -> Done
+//!                               ^-----------------------------------------------------------+
+//! ```
+
+use std::sync::Arc;
+
+use l1::Object;
+
+use super::kind;
+use super::listpack::{Digits, Items};
+use super::reader::Reader;
+use super::stream::{HAS_SAME_NAMES, IS_DELETED, UNKNOWN, id_of};
+use crate::values::{Built, PackingLimits, Pending, Stream, StreamDeed, StreamId};
+
+/// How many bytes of names one byte of a listpack can stand for, at most, and how many are always possible.
+const INFLATION_MAX: usize = 64;
+const INFLATION_BYTES_MIN: usize = 16 << 20;
+
+const LIMITS: PackingLimits = PackingLimits { count: 100, bytes: 4096, numbers: 0 };
+
+/// Names and values of an entry that are listed without an allocation.
+const FEW: usize = 16;
+
+/// What is read next; with a number, how many of them are left.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Head,
+    Blocks(u64),
+    Meta,
+    Group,
+    Pending(u64),
+    ConsumerCount,
+    Consumer,
+    Assigned(u64),
+    GroupEnd,
+    Tail,
+    Done,
+}
+
+/// See the module.
+pub(super) struct StreamDecoder {
+    /// Each form has a higher number, and more fields, than the one before.
+    form: u8,
+    step: Step,
+    stream: Stream,
+    groups_left: u64,
+    consumers_left: u64,
+    group: Vec<u8>,
+    consumer: Vec<u8>,
+    /// The owner of pending entries until their consumer is read, and how many it has.
+    placeholder: Arc<[u8]>,
+    unassigned: u64,
+}
+
+impl StreamDecoder {
+    pub fn new(form: u8) -> StreamDecoder {
+        StreamDecoder {
+            form,
+            step: Step::Head,
+            stream: Stream::default(),
+            groups_left: 0,
+            consumers_left: 0,
+            group: Vec::new(),
+            consumer: Vec::new(),
+            placeholder: Arc::from([]),
+            unassigned: 0,
+        }
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.stream.held_bytes()
+    }
+
+    /// The stream; `None` if it is incomplete.
+    pub fn finish(self) -> Option<Built> {
+        (self.step == Step::Done).then(|| Built::Object(Box::new(self.stream)))
+    }
+
+    /// Reads the next unit. `None` if it is damaged.
+    pub fn step(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        self.step = match self.step {
+            Step::Head => Step::Blocks(reader.length()?),
+            Step::Blocks(left) => {
+                let base = id_of(reader.string()?.as_ref().try_into().ok()?);
+                self.block(base, &reader.string()?)?;
+                Step::Blocks(left - 1)
+            }
+            Step::Meta => self.meta(reader)?,
+            Step::Group => self.begin_group(reader)?,
+            Step::Pending(left) => {
+                let (id, delivered_ms) = (id_of(reader.take()?), u64::from_le_bytes(reader.take()?));
+                let pending =
+                    Pending { consumer: Arc::clone(&self.placeholder), delivered_ms, count: reader.length()? };
+                self.stream.with_group(&self.group, |group| group.add_unassigned(id, pending))?.then_some(())?;
+                self.unassigned += 1;
+                Step::Pending(left - 1)
+            }
+            Step::ConsumerCount => {
+                self.consumers_left = reader.length()?;
+                Step::Consumer
+            }
+            Step::Consumer => self.begin_consumer(reader)?,
+            Step::Assigned(left) => {
+                let id = id_of(reader.take()?);
+                self.stream.with_group(&self.group, |group| group.assign(id, &self.consumer, &self.placeholder))??;
+                self.unassigned -= 1;
+                Step::Assigned(left - 1)
+            }
+            // Entries that a consumer has given back have no owner, which does not exist here.
+            Step::GroupEnd => (reader.length()? == 0).then_some(Step::Group)?,
+            Step::Tail => skip_producers(reader).map(|()| Step::Done)?,
+            Step::Done => return None,
+        };
+        self.skip_empty_steps()
+    }
+
+    fn skip_empty_steps(&mut self) -> Option<()> {
+        loop {
+            self.step = match self.step {
+                Step::Blocks(0) => Step::Meta,
+                Step::Group if self.groups_left == 0 => Step::Tail,
+                Step::Pending(0) => Step::ConsumerCount,
+                Step::Consumer if self.consumers_left == 0 => (self.unassigned == 0).then_some(Step::GroupEnd)?,
+                Step::Assigned(0) => Step::Consumer,
+                Step::GroupEnd if self.form < kind::STREAM_LISTPACKS_5 => Step::Group,
+                Step::Tail if self.form < kind::STREAM_LISTPACKS_4 => Step::Done,
+                _ => return Some(()),
+            };
+        }
+    }
+
+    fn meta(&mut self, reader: &mut Reader<'_>) -> Option<Step> {
+        // The number of entries, which early versions of Redis 5 counted wrong.
+        reader.length()?;
+        let last_id = read_id(reader)?;
+        let (mut added, mut deleted_id) = (self.stream.len() as u64, StreamId::MIN);
+        if self.form != kind::STREAM_LISTPACKS {
+            read_id(reader)?;
+            (deleted_id, added) = (read_id(reader)?, reader.length()?);
+        }
+        if self.stream.top_id().is_some_and(|top_id| top_id > last_id) {
+            return None;
+        }
+        self.stream.apply(&StreamDeed::Set { last_id, added: Some(added), deleted_id: Some(deleted_id) }, LIMITS);
+        self.groups_left = reader.length()?;
+        Some(Step::Group)
+    }
+
+    fn begin_group(&mut self, reader: &mut Reader<'_>) -> Option<Step> {
+        (self.group, self.groups_left) = (reader.string()?.into_owned(), self.groups_left - 1);
+        let last_id = read_id(reader)?;
+        let read = match self.form {
+            kind::STREAM_LISTPACKS => self.stream.place_of(last_id),
+            _ => Some(reader.length()?).filter(|read| *read != UNKNOWN),
+        };
+        self.stream.apply(&StreamDeed::SetGroup { group: &self.group, last_id, read }, LIMITS);
+        Some(Step::Pending(reader.length()?))
+    }
+
+    fn begin_consumer(&mut self, reader: &mut Reader<'_>) -> Option<Step> {
+        (self.consumer, self.consumers_left) = (reader.string()?.into_owned(), self.consumers_left - 1);
+        let seen_ms = u64::from_le_bytes(reader.take()?);
+        // The older forms do not say when it last got an entry; -1 is never.
+        let active_ms =
+            if self.form >= kind::STREAM_LISTPACKS_3 { i64::from_le_bytes(reader.take()?) } else { seen_ms as i64 };
+        let see =
+            |seen_ms, is_active| StreamDeed::See { group: &self.group, consumer: &self.consumer, seen_ms, is_active };
+        self.stream.apply(&see(u64::try_from(active_ms).unwrap_or(seen_ms), active_ms >= 0), LIMITS);
+        self.stream.apply(&see(seen_ms, false), LIMITS);
+        Some(Step::Assigned(reader.length()?))
+    }
+
+    fn block(&mut self, base: StreamId, bytes: &[u8]) -> Option<()> {
+        let (mut items, mut digits) = (Items::new(bytes)?, Digits::new());
+        let (count, deleted) = (items.number()?, items.number()?);
+        let names = (0..items.number()?).map(|_| items.text(&mut digits).map(<[u8]>::to_vec));
+        let names: Vec<Vec<u8>> = names.collect::<Option<_>>()?;
+        (items.number()? == 0).then_some(())?;
+        // Entries take their names from here: a few bytes of a payload must not stand for gigabytes.
+        let names_bytes: usize = names.iter().map(Vec::len).sum();
+        let mut inflation_left = bytes.len().saturating_mul(INFLATION_MAX).max(INFLATION_BYTES_MIN);
+        // The strings of one entry, and where each ends.
+        let (mut texts, mut ends) = (Vec::new(), Vec::new());
+        for _ in 0..count.checked_add(deleted)? {
+            let marks = items.number()?;
+            let ms = base.ms.wrapping_add_signed(items.number()?);
+            let id = StreamId { ms, seq: base.seq.wrapping_add_signed(items.number()?) };
+            let names = (marks & HAS_SAME_NAMES != 0).then_some(&names[..]);
+            inflation_left = inflation_left.checked_sub(names.map_or(0, |_| names_bytes))?;
+            let string_count = match names {
+                Some(names) => names.len(),
+                None => usize::try_from(items.number()?).ok()?.checked_mul(2)?,
+            };
+            texts.clear();
+            ends.clear();
+            for _ in 0..string_count {
+                texts.extend_from_slice(items.text(&mut digits)?);
+                ends.push(texts.len());
+            }
+            items.number()?;
+            if marks & IS_DELETED == 0 {
+                (id > self.stream.last_id && string_count > 0).then_some(())?;
+                self.add(id, names, &texts, &ends);
+            }
+        }
+        items.is_at_end().then_some(())
+    }
+
+    /// Adds an entry whose strings are its values if it has `names`, and else names and values in turns.
+    fn add(&mut self, id: StreamId, names: Option<&[Vec<u8>]>, texts: &[u8], ends: &[usize]) {
+        let text = |at: usize| &texts[at.checked_sub(1).map_or(0, |before| ends[before])..ends[at]];
+        let field = |at: usize| match names {
+            Some(names) if at.is_multiple_of(2) => &names[at / 2][..],
+            Some(_) => text(at / 2),
+            None => text(at),
+        };
+        let count = ends.len() * if names.is_some() { 2 } else { 1 };
+        if count <= FEW {
+            let mut fields: [&[u8]; FEW] = [&[]; FEW];
+            (0..count).for_each(|at| fields[at] = field(at));
+            self.stream.add(id, &fields[..count], LIMITS);
+        } else {
+            self.stream.add(id, &(0..count).map(field).collect::<Vec<_>>(), LIMITS);
+        }
+    }
+}
+
+fn read_id(reader: &mut Reader<'_>) -> Option<StreamId> {
+    Some(StreamId { ms: reader.length()?, seq: reader.length()? })
+}
+
+/// What idempotent producers have sent already: it only keeps them from sending it twice.
+fn skip_producers(reader: &mut Reader<'_>) -> Option<()> {
+    let lengths = |reader: &mut Reader<'_>| Some([reader.length()?, reader.length()?]);
+    lengths(reader)?;
+    for _ in 0..reader.length()? {
+        reader.string()?;
+        for _ in 0..reader.length()? {
+            reader.string()?;
+            lengths(reader)?;
+        }
+    }
+    lengths(reader).map(drop)
+}

@@ -1,0 +1,149 @@
+//! Buffer: the bytes of one leaf or block of a table, shared with snapshots and copied on write.
+//!
+//! Invariants
+//! - A change never alters bytes that a clone can see.
+//! - The allocation fits the content up to the allocator's size class, plus at most half of that.
+
+use std::io::Write;
+use std::ops::{Deref, Range};
+
+use ecow::EcoVec;
+use l1::rounded;
+
+/// The reference count and the capacity, which share the allocation.
+const HEADER_BYTES: usize = 16;
+
+/// Bytes that can grow and shrink in the middle.
+pub(super) trait Splice {
+    /// Replaces `range` by `bytes` bytes of unspecified content, and returns them to be filled.
+    fn open(&mut self, range: Range<usize>, bytes: usize) -> &mut [u8];
+}
+
+impl Splice for Vec<u8> {
+    #[inline]
+    fn open(&mut self, range: Range<usize>, bytes: usize) -> &mut [u8] {
+        if bytes != range.len() {
+            let (old_length, length) = (self.len(), self.len() - range.len() + bytes);
+            self.resize(length.max(old_length), 0);
+            self.copy_within(range.end..old_length, range.start + bytes);
+            self.truncate(length);
+        }
+        &mut self[range.start..range.start + bytes]
+    }
+}
+
+/// A reference-counted run of bytes; cloning it copies none of them.
+#[derive(Clone, Default)]
+pub(super) struct Buffer(EcoVec<u8>);
+
+impl Buffer {
+    /// A buffer with a copy of `bytes`.
+    pub fn of(bytes: &[u8]) -> Buffer {
+        let mut buffer = Buffer::with_room(bytes.len());
+        buffer.push(bytes);
+        buffer
+    }
+
+    /// The size of its allocation.
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        if self.0.capacity() == 0 { 0 } else { HEADER_BYTES + self.0.capacity() }
+    }
+
+    /// Runs `change`, and keeps `held_bytes`, a sum over many buffers, up to date.
+    #[inline]
+    pub fn change<T>(&mut self, held_bytes: &mut usize, change: impl FnOnce(&mut Buffer) -> T) -> T {
+        *held_bytes -= self.held_bytes();
+        let result = change(self);
+        *held_bytes += self.held_bytes();
+        result
+    }
+
+    /// Appends bytes.
+    pub fn append(&mut self, bytes: &[u8]) {
+        let end = self.len();
+        self.open(end..end, bytes.len()).copy_from_slice(bytes);
+    }
+
+    fn with_room(bytes: usize) -> Buffer {
+        Buffer(EcoVec::with_capacity(capacity_for(bytes)))
+    }
+
+    #[inline]
+    fn push(&mut self, bytes: &[u8]) {
+        // Unlike `extend_from_slice`, this is one `memcpy`. It cannot fail.
+        let _ = self.0.write(bytes);
+    }
+
+    #[inline]
+    fn push_zeroes(&mut self, mut count: usize) {
+        const ZEROES: &[u8] = &[0; 1024];
+        while count > 0 {
+            let step = count.min(ZEROES.len());
+            self.push(&ZEROES[..step]);
+            count -= step;
+        }
+    }
+}
+
+impl Splice for Buffer {
+    #[inline]
+    fn open(&mut self, range: Range<usize>, bytes: usize) -> &mut [u8] {
+        let (old_length, length) = (self.len(), self.len() - range.len() + bytes);
+        let capacity = self.0.capacity();
+        // Room for an element or two is not given back, or each change would move the bytes.
+        let is_wasteful = length < old_length && capacity > capacity_for(length) / 2 * 3;
+        if length > capacity || is_wasteful || !self.0.is_unique() {
+            let mut next = Buffer::with_room(length);
+            next.push(&self[..range.start]);
+            next.push_zeroes(bytes);
+            next.push(&self[range.end..]);
+            *self = next;
+        } else if length != old_length {
+            self.push_zeroes(length.saturating_sub(old_length));
+            self.0.make_mut().copy_within(range.end..old_length, range.start + bytes);
+            self.0.truncate(length);
+        }
+        &mut self.0.make_mut()[range.start..range.start + bytes]
+    }
+}
+
+impl Deref for Buffer {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+#[inline]
+fn capacity_for(bytes: usize) -> usize {
+    if bytes == 0 { 0 } else { rounded(HEADER_BYTES + bytes) - HEADER_BYTES }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_buffer_acts_like_a_vector_and_clones_never_change(
+            steps in vec((any::<usize>(), 0usize..400, 0usize..1500, any::<bool>()), 0..60),
+        ) {
+            let (mut buffer, mut model, mut clones, mut held_bytes) = (Buffer::default(), Vec::new(), Vec::new(), 0);
+            for (number, (at, removed, added, is_cloned)) in steps.into_iter().enumerate() {
+                let start = at % (model.len() + 1);
+                let range = start..(start + removed * 4).min(model.len());
+                buffer.change(&mut held_bytes, |buffer| buffer.open(range.clone(), added).fill(number as u8));
+                model.splice(range, std::iter::repeat_n(number as u8, added));
+                prop_assert_eq!((&buffer[..], buffer.held_bytes()), (&model[..], held_bytes));
+                clones.extend(is_cloned.then(|| (buffer.clone(), model.clone())));
+            }
+            prop_assert!(clones.iter().all(|(clone, model)| clone[..] == model[..]));
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! An ordered map by stream ID that is cloned in constant time: a B-tree whose nodes are copied on write.
+//!
+//! Invariants
+//! - No node but the root is empty.
+//! - All IDs below a child are at least its separator and less than the next one's. The first separator is unused.
+//!
+//! Absent on purpose: merging of sparse nodes. They shrink their allocation, and go when they are empty.
+
+use ecow::EcoVec;
+
+use super::StreamId;
+
+/// Entries of one node.
+const NODE_ENTRIES: usize = 32;
+
+type Entries<T> = EcoVec<(StreamId, T)>;
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub(super) struct IdMap<V> {
+    root: Node<V>,
+    len: usize,
+}
+
+#[derive(Clone, Debug)]
+enum Node<V> {
+    Leaf(Entries<V>),
+    Inner(Entries<Node<V>>),
+}
+
+impl<V> Default for IdMap<V> {
+    fn default() -> IdMap<V> {
+        IdMap { root: Node::Leaf(EcoVec::new()), len: 0 }
+    }
+}
+
+impl<V: Clone> IdMap<V> {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn get(&self, id: StreamId) -> Option<&V> {
+        self.root.at_or_after(id).first().filter(|(found, _)| *found == id).map(|(_, value)| value)
+    }
+
+    pub fn get_mut(&mut self, id: StreamId) -> Option<&mut V> {
+        let mut node = &mut self.root;
+        loop {
+            match node {
+                Node::Leaf(entries) => {
+                    let at = search(entries, id).ok()?;
+                    return Some(&mut entries.make_mut()[at].1);
+                }
+                Node::Inner(children) => {
+                    let at = child_of(children, id);
+                    node = &mut children.make_mut()[at].1;
+                }
+            }
+        }
+    }
+
+    /// The entries from `from` on, ascending.
+    pub fn ascending(&self, from: StreamId) -> impl Iterator<Item = (StreamId, &V)> {
+        let mut leaf = self.root.at_or_after(from).iter();
+        let mut last: Option<StreamId> = None;
+        std::iter::from_fn(move || {
+            if leaf.len() == 0 {
+                leaf = self.root.at_or_after(last?.next()?).iter();
+            }
+            let (id, value) = leaf.next()?;
+            last = Some(*id);
+            Some((*id, value))
+        })
+    }
+
+    /// The entries from `from` on, descending.
+    pub fn descending(&self, from: StreamId) -> impl Iterator<Item = (StreamId, &V)> {
+        let mut leaf = self.root.at_or_before(from).iter();
+        let mut last: Option<StreamId> = None;
+        std::iter::from_fn(move || {
+            if leaf.len() == 0 {
+                leaf = self.root.at_or_before(last?.previous()?).iter();
+            }
+            let (id, value) = leaf.next_back()?;
+            last = Some(*id);
+            Some((*id, value))
+        })
+    }
+
+    /// Adds an entry, and returns the value that it replaces.
+    pub fn insert(&mut self, id: StreamId, value: V) -> Option<V> {
+        let mut old = None;
+        if let Some(right) = self.root.insert(id, value, &mut old) {
+            let left = std::mem::replace(&mut self.root, Node::Leaf(EcoVec::new()));
+            self.root = Node::Inner(EcoVec::from([(StreamId::MIN, left), right]));
+        }
+        self.len += usize::from(old.is_none());
+        old
+    }
+
+    pub fn remove(&mut self, id: StreamId) -> Option<V> {
+        let old = self.root.remove(id)?;
+        self.len -= 1;
+        while let Node::Inner(children) = &mut self.root
+            && children.len() <= 1
+        {
+            self.root = children.pop().map_or(Node::Leaf(EcoVec::new()), |(_, child)| child);
+        }
+        Some(old)
+    }
+}
+
+impl<V: Clone> Node<V> {
+    fn is_empty(&self) -> bool {
+        match self {
+            Node::Leaf(entries) => entries.is_empty(),
+            Node::Inner(children) => children.is_empty(),
+        }
+    }
+
+    /// The rest of the leaf that has the first entry at or after `id`; empty if there is no such entry.
+    fn at_or_after(&self, id: StreamId) -> &[(StreamId, V)] {
+        match self {
+            Node::Leaf(entries) => &entries[entries.partition_point(|(other, _)| *other < id)..],
+            Node::Inner(children) => {
+                let mut found = children[child_of(children, id)..].iter().map(|(_, child)| child.at_or_after(id));
+                found.find(|entries| !entries.is_empty()).unwrap_or_default()
+            }
+        }
+    }
+
+    /// The start of the leaf that has the last entry at or before `id`; empty if there is no such entry.
+    fn at_or_before(&self, id: StreamId) -> &[(StreamId, V)] {
+        match self {
+            Node::Leaf(entries) => &entries[..entries.partition_point(|(other, _)| *other <= id)],
+            Node::Inner(children) => {
+                let found = children[..=child_of(children, id)].iter().map(|(_, child)| child.at_or_before(id));
+                found.rev().find(|entries| !entries.is_empty()).unwrap_or_default()
+            }
+        }
+    }
+
+    /// Returns the new right sibling, with its separator, if this node had to be split.
+    fn insert(&mut self, id: StreamId, value: V, old: &mut Option<V>) -> Option<(StreamId, Node<V>)> {
+        match self {
+            Node::Leaf(entries) => match search(entries, id) {
+                Ok(at) => {
+                    *old = Some(std::mem::replace(&mut entries.make_mut()[at].1, value));
+                    None
+                }
+                Err(at) => insert_or_split(entries, at, (id, value)).map(|right| (right[0].0, Node::Leaf(right))),
+            },
+            Node::Inner(children) => {
+                let at = child_of(children, id);
+                let sibling = children.make_mut()[at].1.insert(id, value, old)?;
+                insert_or_split(children, at + 1, sibling).map(|right| (right[0].0, Node::Inner(right)))
+            }
+        }
+    }
+
+    fn remove(&mut self, id: StreamId) -> Option<V> {
+        match self {
+            Node::Leaf(entries) => search(entries, id).ok().map(|at| remove_at(entries, at)),
+            Node::Inner(children) => {
+                let at = child_of(children, id);
+                let old = children.make_mut()[at].1.remove(id)?;
+                if children[at].1.is_empty() {
+                    remove_at(children, at);
+                }
+                Some(old)
+            }
+        }
+    }
+}
+
+fn search<T>(entries: &[(StreamId, T)], id: StreamId) -> Result<usize, usize> {
+    entries.binary_search_by_key(&id, |(other, _)| *other)
+}
+
+fn child_of<T>(children: &[(StreamId, T)], id: StreamId) -> usize {
+    children[1..].partition_point(|(separator, _)| *separator <= id)
+}
+
+fn insert_or_split<T: Clone>(entries: &mut Entries<T>, at: usize, entry: (StreamId, T)) -> Option<Entries<T>> {
+    if entries.len() < NODE_ENTRIES {
+        entries.insert(at, entry);
+        return None;
+    }
+    // IDs mostly arrive in order, which leaves full nodes behind.
+    let kept = if at == NODE_ENTRIES { at } else { NODE_ENTRIES / 2 };
+    let mut right: Entries<T> = entries.drain(kept..).collect();
+    match at.checked_sub(kept) {
+        Some(at) => right.insert(at, entry),
+        None => entries.insert(at, entry),
+    }
+    Some(right)
+}
+
+fn remove_at<T: Clone>(entries: &mut Entries<T>, at: usize) -> T {
+    let (_, value) = entries.remove(at);
+    if entries.capacity() >= NODE_ENTRIES / 2 && entries.len() <= entries.capacity() / 4 {
+        *entries = std::mem::take(entries).into_iter().collect();
+    }
+    value
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::random::Random;
+
+    fn check(map: &IdMap<u64>, model: &BTreeMap<StreamId, u64>, from: StreamId) {
+        assert_eq!((map.len(), map.get(from)), (model.len(), model.get(&from)));
+        assert!(map.ascending(from).eq(model.range(from..).map(|(id, value)| (*id, value))));
+        assert!(map.descending(from).eq(model.range(..=from).rev().map(|(id, value)| (*id, value))));
+    }
+
+    #[test]
+    fn the_map_acts_like_a_btree_map_and_clones_never_change() {
+        let (mut random, mut clones) = (Random::new(1), Vec::new());
+        let (mut map, mut model) = (IdMap::default(), BTreeMap::new());
+        for step in 0..120_000 {
+            // In turns: ascending inserts, random inserts, mostly removals, removals from the front.
+            let (phase, any) = (step / 5000 % 4, StreamId { ms: random.below(6000), seq: 0 });
+            let id = match phase {
+                0 => StreamId { ms: step % 5000, seq: 0 },
+                3 => model.keys().next().copied().unwrap_or(any),
+                _ => any,
+            };
+            if phase < 2 || phase == 2 && step % 8 == 0 {
+                assert_eq!(map.insert(id, step), model.insert(id, step));
+            } else {
+                assert_eq!(map.remove(id), model.remove(&id));
+            }
+            map.get_mut(any).into_iter().chain(model.get_mut(&any)).for_each(|value| *value += 1);
+            if step % 499 == 0 {
+                check(&map, &model, any);
+                clones.push((map.clone(), model.clone()));
+            }
+        }
+        clones.iter().for_each(|(map, model)| check(map, model, StreamId::MIN));
+    }
+}
