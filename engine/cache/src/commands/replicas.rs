@@ -9,8 +9,8 @@ use crate::words::number;
 
 /// How a replica says that it wants what comes next, whatever that is.
 const ANY_STREAM: &[u8] = b"?";
-/// Capabilities by which a replica is known to read Redis's hash field TTLs: Pinion's own, and one of Redis 8.
-const FIELD_TTL_CAPABILITIES: [&[u8]; 2] = [b"pinion", b"rdb-channel-repl"];
+/// A capability that tells Redis 8 from earlier versions, which send no version.
+const REDIS_8_CAPABILITY: &[u8] = b"rdb-channel-repl";
 
 /// What a client says about itself before it becomes a replica.
 pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
@@ -27,9 +27,8 @@ pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
             }
             b"ip-address" => cache.newcomer(call.client).host = String::from_utf8_lossy(value).into_owned(),
             b"capa" if value.eq_ignore_ascii_case(b"eof") => cache.newcomer(call.client).knows_marks = true,
-            b"capa" if FIELD_TTL_CAPABILITIES.iter().any(|capability| value.eq_ignore_ascii_case(capability)) => {
-                cache.newcomer(call.client).reads_redis_field_ttls = true;
-            }
+            b"capa" if value.eq_ignore_ascii_case(b"pinion") => cache.newcomer(call.client).is_pinion = true,
+            b"capa" if value.eq_ignore_ascii_case(REDIS_8_CAPABILITY) => cache.newcomer(call.client).is_redis_8 = true,
             b"version" => {
                 let major = value.split(|byte| *byte == b'.').next().and_then(number::parse);
                 cache.newcomer(call.client).valkey_major = major.and_then(|it| u32::try_from(it).ok()).unwrap_or(0);

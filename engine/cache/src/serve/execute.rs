@@ -479,7 +479,7 @@ impl Cache {
             Refusal::text("ERR Command not allowed inside a transaction")
         } else {
             let request = OwnedRequest::new(request);
-            if self.may_hold(request.held_bytes()) {
+            if self.is_master(client) || self.may_hold(request.held_bytes()) {
                 self.transaction_bytes += request.held_bytes();
                 self.clients.get_mut(client).queue(request, command);
                 reply.simple("QUEUED");

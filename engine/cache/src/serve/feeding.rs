@@ -35,8 +35,10 @@ pub struct Newcomer {
     pub is_plain: bool,
     /// It wants the snapshot and no stream after it, as `redis-cli --rdb` does.
     pub is_rdb_only: bool,
-    /// It announced a capability that only Pinion, or Redis from 8.0 on, has: it reads Redis's hash field TTLs.
-    pub reads_redis_field_ttls: bool,
+    /// It announced itself as Pinion, so it knows Pinion's own commands.
+    pub is_pinion: bool,
+    /// It announced a capability that Redis has from 8.0 on.
+    pub is_redis_8: bool,
     /// The major version from `REPLCONF version`, which Valkey sends; 0: none.
     pub valkey_major: u32,
 }
@@ -222,6 +224,7 @@ struct Shared {
     sync_partial_err: AtomicU64,
     output_bytes: AtomicU64,
     upstream: OnceLock<Following>,
+    has_stock_replica: AtomicBool,
 }
 
 /// See the module.
@@ -264,6 +267,11 @@ impl Feeding {
     /// Counts bytes sent to a replica.
     pub fn count_output(&self, bytes: u64) {
         self.0.output_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// True once any reader of the stream has connected that did not announce itself as Pinion.
+    pub fn has_stock_replica(&self) -> bool {
+        self.0.has_stock_replica.load(Ordering::Acquire)
     }
 
     /// Registers this server's link to its own primary, whose offsets the append-only file is matched against.
@@ -398,6 +406,7 @@ impl Cache {
             return Err(Refusal::text("ERR this server cannot have replicas with its runtime"));
         }
         let newcomer = std::mem::take(self.newcomer(client));
+        self.feeding.0.has_stock_replica.fetch_or(!newcomer.is_pinion && !newcomer.is_rdb_only, Ordering::AcqRel);
         self.effects.push(Effect::Feed { client, newcomer });
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Redis's own server, for what goes between it and this one; and how a test talks to either.
 
+use std::io;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -27,21 +28,26 @@ impl Drop for Redis {
 
 /// Starts one whose files lie in `folder`; `None` if this host has none.
 pub fn redis_server(folder: &Path, more: &[&str]) -> Option<(Redis, Connection)> {
+    let started = try_start("redis-server", folder, more);
+    started.inspect_err(|_| eprintln!("not tried: there is no redis-server on the PATH")).ok()
+}
+
+/// Starts the Redis or Valkey server `program` with its files in `directory`.
+///
+/// # Errors
+/// The program cannot be run.
+pub fn try_start(program: &str, directory: &Path, more: &[&str]) -> io::Result<(Redis, Connection)> {
     let port = free_port();
-    let mut command = Command::new("redis-server");
-    command.args(["--port", &port.to_string(), "--save", "", "--dir"]).arg(folder).args(more).stdout(Stdio::null());
-    let Ok(child) = command.spawn() else {
-        eprintln!("not tried: there is no redis-server on the PATH");
-        return None;
-    };
-    let (server, mut tries) = (Redis { child, port }, 0..TRIES_MAX);
+    let mut command = Command::new(program);
+    command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--dir"]).arg(directory);
+    let (server, mut tries) = (Redis { child: command.args(more).stdout(Stdio::null()).spawn()?, port }, 0..TRIES_MAX);
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("a valid address");
     loop {
         if let Ok(mut connection) = client.get_connection_with_timeout(PATIENCE) {
             await_ready(&mut connection);
-            return Some((server, connection));
+            return Ok((server, connection));
         }
-        assert!(tries.next().is_some(), "redis-server does not start");
+        assert!(tries.next().is_some(), "{program} does not start");
     }
 }
 

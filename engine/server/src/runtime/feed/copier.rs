@@ -95,7 +95,7 @@ impl Sending {
         };
         let greeting = format!("$EOF:{}\r\n", sending.mark);
         sending.send_to_marked(greeting.as_bytes());
-        let encoder = Encoder::new(rdb::Options { compresses: settings.rdbcompression, ..rdb::Options::default() });
+        let encoder = Encoder::new(rdb::Options { compresses: settings.rdbcompression, field_ttls: order.field_ttls });
         sending.write(&encoder.head(&[("redis-ver", REDIS_VERSION), ("redis-bits", "64")]))?;
         Ok((sending, encoder))
     }
@@ -208,7 +208,14 @@ impl Copier {
         if sending.complete < self.core_count {
             return Ok(false);
         }
-        if let Some((mut sending, _)) = self.sending.take() {
+        if let Some((mut sending, encoder)) = self.sending.take() {
+            if encoder.omitted_ttls() > 0 {
+                tracing::warn!(
+                    "{} hashes were sent without hash field TTLs: the replica did not announce a format for them. Its \
+                     fields expire only while it is a replica; Pinion, Redis 8 and Valkey 9 get the TTLs",
+                    encoder.omitted_ttls()
+                );
+            }
             let replicas = sending.finish().unwrap_or_default();
             let _ = self.desk.copied.send(Copied { number, replicas, base: sending.finish_base() });
         }

@@ -15,6 +15,7 @@ mod backlog;
 mod bell;
 mod copier;
 mod durable;
+mod full_sync;
 mod handover;
 mod log;
 mod replica;
@@ -22,15 +23,14 @@ mod stream;
 mod toll;
 
 use std::net::TcpStream;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-use cache::{
-    Acknowledged, Chunk, Failover, FeedFigures, Feeding, Following, Mark, Newcomer, Now, Place, Saves, request,
-};
+use cache::rdb::FieldTtls;
+use cache::{Acknowledged, Chunk, Failover, FeedFigures, Feeding, Following, Mark, Now, Place, Saves, request};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use self::bell::Bell;
@@ -113,6 +113,8 @@ pub struct CopyOrder {
     pub replicas: Vec<(u64, TcpStream, bool)>,
     /// Where the append-only file wants to have it, too.
     pub base: Option<PathBuf>,
+    /// The format of hash field TTLs that all of them read.
+    pub field_ttls: FieldTtls,
 }
 
 /// Which of them have it.
@@ -433,103 +435,6 @@ impl Feeder {
         self.questions.push(Asked { offset: self.stream.backlog.end(), written, question });
         if self.replicas.iter().any(|replica| replica.stage == Stage::Online) {
             self.stream.backlog.push(GET_ACK);
-        }
-    }
-
-    /// A copy of this moment has begun: who waits for one gets it.
-    fn begin_copy(&mut self, number: u64) {
-        if self.stream.unsettled_until_us.is_some() {
-            // Nobody can have waited for that.
-            self.settle_at(None);
-        }
-        self.feeding.set_wants_copy(false);
-        self.needed_us = self.now.mono_us;
-        if self.stream.id.is_empty() {
-            self.stream = Stream::begin();
-        }
-        // Whoever reads on from here has no database selected.
-        self.stream.database = None;
-        let (at, mut replicas) = (self.stream.backlog.end(), Vec::new());
-        let greeting = format!("+FULLRESYNC {} {at}\r\n", self.stream.id);
-        for replica in &mut self.replicas {
-            if replica.stage != Stage::Waiting {
-                continue;
-            }
-            let greeted = if replica.newcomer.is_plain { Ok(()) } else { replica.say(greeting.as_bytes()) };
-            let socket = greeted.and_then(|()| {
-                let socket = replica.socket.try_clone()?;
-                socket.set_nonblocking(false)?;
-                Ok(socket)
-            });
-            // One whose connection is gone is let go at its next turn.
-            if let Ok(socket) = socket {
-                (replica.stage, replica.at) = (Stage::Copying(number), at);
-                replicas.push((replica.number, socket, replica.newcomer.knows_marks));
-            }
-        }
-        let base = self.begin_rewrite(number);
-        let copied = self.replicas.iter().filter(|replica| replica.stage == Stage::Copying(number));
-        let own = base.as_ref().map(|_| "the append-only file".to_owned());
-        let names: Vec<String> = copied.map(Replica::name).chain(own).collect();
-        tracing::info!("a copy of all data begins, for {}", names.join(", "));
-        if self.saves.current() == Some(number) {
-            let _ = self.orders.send(CopyOrder { number, replicas, base });
-        } else {
-            let base = base.map(|_| Err("the snapshot was given up".to_owned()));
-            self.put_online(Copied { number, replicas: Vec::new(), base });
-        }
-    }
-
-    /// A copy was sent: who has it reads the stream, and the others are gone.
-    fn put_online(&mut self, copied: Copied) {
-        if let (Some(log), Some(base)) = (&mut self.log, copied.base) {
-            log.end_rewrite(copied.number, base);
-            self.pace_rewrites();
-        }
-        for replica in &mut self.replicas {
-            if replica.stage == Stage::Copying(copied.number)
-                && copied.replicas.contains(&replica.number)
-                && replica.end_full_sync(self.now).is_ok()
-            {
-                tracing::info!("replica {} has a copy", replica.name());
-            }
-        }
-        let number = copied.number;
-        self.let_go(|replica| (replica.stage == Stage::Copying(number)).then(|| "its copy has failed".to_owned()));
-    }
-
-    /// A new replica: the stream goes on for it if that is possible.
-    fn welcome(&mut self, socket: OwnedFd, newcomer: Newcomer) {
-        self.replicas_so_far += 1;
-        let Ok(replica) = Replica::new(self.replicas_so_far, socket, newcomer, self.now.mono_us) else { return };
-        self.needed_us = self.now.mono_us;
-        let number = replica.number;
-        self.replicas.push(replica);
-        if self.stream.unsettled_until_us.is_none() {
-            self.decide(number);
-        }
-        self.tend();
-    }
-
-    /// Has a new replica read on where it was, or wait for a copy.
-    fn decide(&mut self, number: u64) {
-        let Some(replica) = self.replicas.iter_mut().find(|replica| replica.number == number) else { return };
-        // It says which byte it wants next, and counts from 1.
-        let position = replica.newcomer.position.as_ref();
-        let at = position.and_then(|(id, next)| self.stream.place_of(id, next.checked_sub(1)?));
-        let greeting = format!("+CONTINUE {}\r\n", self.stream.id);
-        match at.filter(|_| replica.say(greeting.as_bytes()).is_ok()) {
-            Some(at) => {
-                tracing::info!("replica {} goes on at {at}", replica.name());
-                self.feeding.count_partial_sync();
-                (replica.stage, replica.at, replica.acknowledged) = (Stage::Online, at, Some(at));
-                (replica.heard_us, replica.heard_ms) = (self.now.mono_us, self.now.unix_ms);
-            }
-            None => {
-                tracing::info!("replica {} wants a copy", replica.name());
-                self.feeding.count_full_sync(replica.newcomer.position.is_some());
-                self.feeding.set_wants_copy(true);
-            }
         }
     }
 

@@ -9,9 +9,11 @@ use cache::request;
 
 use super::link::Inbox;
 
-/// The longest word of a request, as Redis bounds it.
-const WORD_BYTES_MAX: usize = 512 << 20;
+/// A longer argument is taken for damage. It is well above the largest `proto-max-bulk-len`.
+const WORD_BYTES_MAX: usize = u32::MAX as usize;
 
+/// Capacity that a buffer keeps after a large command.
+pub const KEPT_BYTES_MAX: usize = 1 << 20;
 /// Arguments up to this length are valid as a key and as a value under any memory limit.
 const PLAIN_WORD_BYTES_MAX: usize = 16 * 1024;
 /// Expiry times below this are accepted by every command, in Unix milliseconds: the year 2248.
@@ -43,7 +45,9 @@ impl Command {
     /// Reads the next one.
     pub fn read(&mut self, link: &mut Inbox<impl Read>) -> io::Result<()> {
         self.bytes.clear();
+        self.bytes.shrink_to(KEPT_BYTES_MAX);
         self.words.clear();
+        self.words.shrink_to(KEPT_BYTES_MAX / size_of::<(usize, usize)>());
         let mut end = link.line_into(&mut self.bytes)?;
         self.remarks = 0;
         while self.bytes.first() == Some(&b'#') {

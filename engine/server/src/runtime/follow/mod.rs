@@ -263,7 +263,12 @@ impl Follower {
                 tracing::info!("replica of {}:{}: goes on at {}", master.host, master.port, self.position.offset);
             }
             Answer::Copy(position) => {
-                self.following.note(revision, |figures| figures.is_copying = true);
+                if self.clustering.is_some() && position.id != self.position.id {
+                    // A failover compares offsets. That of an earlier stream says only that there is data.
+                    self.position = Position { offset: self.position.offset.min(1), ..Position::default() };
+                }
+                self.following
+                    .note(revision, |figures| (figures.is_copying, figures.offset) = (true, self.position.offset));
                 let database = self.full_sync(&mut link, master, revision)?;
                 self.position = Position { database, ..position };
             }

@@ -16,7 +16,7 @@
 
 use std::collections::VecDeque;
 
-use super::command::Command;
+use super::command::{Command, KEPT_BYTES_MAX};
 use super::link::{Position, request};
 use super::replies::{Replies, Reply};
 
@@ -150,6 +150,7 @@ impl Outbox {
     /// It was handed over.
     pub fn clear(&mut self) {
         self.bytes.clear();
+        self.bytes.shrink_to(KEPT_BYTES_MAX);
         self.may_pause = false;
     }
 }
