@@ -29,6 +29,8 @@ const MEMORY_TOLERANCE_PERCENT: usize = 25;
 const WAIT_WRITES_MAX: usize = 100;
 /// A primary's offset may trail its replies briefly, so a replica at that offset is compared for this long.
 const COMPARISON_MAX: Duration = Duration::from_secs(5);
+/// How RESP and the memcached protocol refuse a write that could not be persisted.
+const FULL_DISK_ERRORS: [&str; 2] = ["MISCONF", "writes are refused"];
 
 /// The answer to a write.
 pub enum Answer {
@@ -56,6 +58,8 @@ pub struct Run<'a> {
     /// The optional parts of values that every primary so far has kept.
     pub scope: Scope,
     pub has_failed_over: bool,
+    /// A disk has been full. Cores learn one by one that it has room again, so refused writes are repeated.
+    pub had_full_disk: bool,
     /// The actions so far.
     pub log: Vec<String>,
     /// Violations after which the model is still valid, so the seed continues.
@@ -80,6 +84,7 @@ impl<'a> Run<'a> {
             durability: Durability::default(),
             scope: Scope { flags: true, field_ttls: true },
             has_failed_over: false,
+            had_full_disk: false,
             log: Vec::new(),
             violations: Vec::new(),
             clock: Clock::start(),
@@ -158,7 +163,16 @@ impl<'a> Run<'a> {
             Request::Resp(commands) => commands[0][0].clone(),
             Request::Memcached(_) => "a memcached write".to_owned(),
         };
-        match self.try_send(write) {
+        let mut answer = Answer::Acknowledged;
+        if self.had_full_disk {
+            self.host.wait_until(|| {
+                answer = self.try_send(write.clone());
+                Ok(!matches!(&answer, Answer::Refused(error) if FULL_DISK_ERRORS.iter().any(|text| error.contains(text))))
+            })?;
+        } else {
+            answer = self.try_send(write);
+        }
+        match answer {
             Answer::Acknowledged => Ok(()),
             Answer::Refused(error) if self.is_out_of_memory(&error) => Ok(()),
             Answer::Refused(error) => Err(self.primary().refusal(&name, &error)),

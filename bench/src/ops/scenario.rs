@@ -5,6 +5,7 @@
 //! ```
 
 use std::fs;
+use std::path::PathBuf;
 
 use rand::RngExt;
 
@@ -16,7 +17,7 @@ use super::history::Promise;
 use super::host::SPARE;
 use super::node::Node;
 use super::run::Run;
-use super::settings::{Import, NodeSettings, pick};
+use super::settings::{Import, NodeSettings, Save, pick};
 
 const DUMP_WRITES: usize = 150;
 const OVERFLOW_VALUE_BYTES: usize = 1000;
@@ -43,11 +44,17 @@ fn start(run: &mut Run) -> Outcome {
     for (number, node) in settings.nodes.iter().enumerate() {
         run.nodes.push(Node::new(run.host, &run.root, number, &settings, node.clone())?);
     }
+    let imported = run.nodes[0].directory.join("dump.rdb");
     if let Some(dump) = &dump {
-        fs::rename(dump, run.nodes[0].directory.join("dump.rdb"))?;
+        fs::copy(dump, &imported)?;
     }
     run.note("start node 0");
     run.nodes[0].start()?;
+    if let Some(dump) = dump.filter(|_| settings.nodes[0].save != Save::EverySecond)
+        && fs::read(&imported).ok() != Some(fs::read(dump)?)
+    {
+        run.report(Check::FileDestroyed.violated("the start has changed dump.rdb"));
+    }
     let version = run.history.version();
     run.durability = Durability { snapshot: version, aof: settings.nodes[0].has_aof.then_some(version) };
     if settings.evicts() {
@@ -82,7 +89,7 @@ fn operate(run: &mut Run) -> Outcome {
 }
 
 /// Has a stock server save the first writes, and returns the path of its file.
-fn write_dump(run: &mut Run, import: Import) -> Outcome<std::path::PathBuf> {
+fn write_dump(run: &mut Run, import: Import) -> Outcome<PathBuf> {
     run.note(format_args!("write a dump with {:?}", import.product));
     let mut node = Node::new(run.host, &run.root, SPARE, &run.settings, NodeSettings::stock(import.product, true))?;
     node.start()?;

@@ -25,6 +25,7 @@ const FAR_FUTURE_MS: u64 = 4_000_000_000_000;
 const SCRIPT: &str = "redis.call('SET', KEYS[1], ARGV[1]) return redis.call('SADD', KEYS[2], ARGV[1])";
 
 /// What a client sends.
+#[derive(Clone)]
 pub enum Request {
     /// One command, or several in a transaction.
     Resp(Vec<Vec<String>>),
@@ -32,6 +33,7 @@ pub enum Request {
 }
 
 /// A write and its effect.
+#[derive(Clone)]
 pub struct Write {
     pub database: u8,
     pub request: Request,

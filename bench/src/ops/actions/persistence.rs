@@ -101,19 +101,13 @@ pub fn fill_disk(run: &mut Run) -> Outcome {
         return Err(run.primary().violation(Check::SaveFailed, "confirmed SAVE on a full disk"));
     }
     run.primary().set_disk_full(false)?;
-    // A save that began on the full disk may still fail, so the first one that is confirmed ends the error state.
-    let has_recovered = run.host.wait_until(|| {
-        if run.primary().ask(&["SAVE"])?.error().is_some() {
-            return Ok(false);
-        }
-        let fields = run.primary().info("persistence")?;
-        let is_idle = fields.number("aof_rewrite_in_progress") == 0;
-        let write = run.writer.bulk(0..1, 0);
-        Ok(is_idle
-            && fields.text("aof_last_write_status") != "err"
-            && matches!(run.try_send(write), Answer::Acknowledged))
-    })?;
-    if has_recovered { Ok(()) } else { Err(run.primary().violation(Check::SaveFailed, "does not recover")) }
+    run.had_full_disk = true;
+    // A save that began on the full disk may still fail.
+    if !run.host.wait_until(|| Ok(run.primary().ask(&["SAVE"])?.error().is_none()))? {
+        return Err(run.primary().violation(Check::SaveFailed, "cannot save although the disk has room again"));
+    }
+    run.durability.snapshot = run.acknowledged;
+    run.write(FULL_DISK_WRITES)
 }
 
 /// Fills the primary's disk and writes, which it may refuse. False if the connection was lost.

@@ -14,6 +14,8 @@ use crate::ops::settings::{Product, pick};
 
 /// More than the replies of the handshake, so a stall after so many bytes falls into the snapshot.
 const HANDSHAKE_BYTES: usize = 200;
+/// Pinion's keys have at most 16 KiB.
+const UNSUPPORTED_KEY_BYTES: usize = 20_000;
 
 /// How a stalled full sync continues.
 #[derive(Clone, Copy, Debug)]
@@ -96,6 +98,27 @@ pub fn freeze(run: &mut Run) -> Outcome {
     }
     run.nodes[number].call(&["CONFIG", "SET", "repl-timeout", "60"])?;
     run.primary().signal(Signal::CONT)
+}
+
+/// A stock primary writes a key whose name is too long for Pinion. The replicas must apply nothing after it.
+pub fn send_unsupported(run: &mut Run) -> Outcome {
+    run.sync()?;
+    run.note("write a key that the replicas cannot hold, and another after it");
+    let name = "k".repeat(UNSUPPORTED_KEY_BYTES);
+    run.primary().pipeline(&[vec!["SELECT", "0"], vec!["SET", &name, "1"], vec!["SET", "later", "1"]])?;
+    for number in run.replicas() {
+        let has_stopped = run.host.wait_until(|| Ok(!run.is_linked(number)?))?;
+        roles::make_primary(run, number)?;
+        run.nodes[number].call(&["SELECT", "0"])?;
+        if !has_stopped || run.nodes[number].call(&["EXISTS", "later"])?.text() != "0" {
+            let violation = run.nodes[number].violation(Check::ReplicaSkippedCommand, "has continued");
+            run.report(violation);
+        }
+    }
+    run.primary().call(&["DEL", &name, "later"])?;
+    run.replicas().into_iter().try_for_each(|number| roles::follow(run, number))?;
+    // Until its full sync is complete, a replica may hold a key that the model does not know.
+    run.sync()
 }
 
 /// WAIT for all replicas over a slow link. Each must have every write as soon as it is counted.

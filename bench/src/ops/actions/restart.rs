@@ -1,9 +1,10 @@
 //! Actions that stop and start servers, and the checks of what a start finds.
 
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
-use std::{fs, io};
 
 use rand::RngExt;
 use rustix::process::Signal;
@@ -24,6 +25,7 @@ const LATE_WRITES_MAX: usize = 50;
 const OBSTACLE: Duration = Duration::from_millis(400);
 /// Part of key names that every seed writes, and too long to occur in ciphertext by chance.
 const PLAINTEXTS: [&[u8]; 2] = [b"string:", b"stream:"];
+const TORN_COMMAND: &[u8] = b"*3\r\n$3\r\nSET\r\n$4\r\ntorn\r\n$10\r\nhalf";
 
 /// A way to stop a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +105,25 @@ pub fn second_server(run: &mut Run) -> Outcome {
     }
 }
 
+/// Restarts the primary with half a command at the end of its AOF. The repair must keep what it cuts off.
+pub fn with_torn_aof(run: &mut Run) -> Outcome {
+    stop(run, run.primary, Stop::Sigterm)?;
+    run.note("append half a command to the AOF");
+    let directory = run.primary().directory.join("appendonlydir");
+    let manifest = fs::read_to_string(directory.join("appendonly.aof.manifest")).unwrap_or_default();
+    // Without such a file the start shows whether data is lost.
+    let Some(name) = manifest.lines().rfind(|line| line.contains("type i")).and_then(|line| line.split(' ').nth(1))
+    else {
+        return start_primary(run, true);
+    };
+    File::options().append(true).open(directory.join(name))?.write_all(TORN_COMMAND)?;
+    start_primary(run, true)?;
+    if find_in_files(&run.primary().directory, &[TORN_COMMAND])?.is_none() {
+        run.report(Check::FileDestroyed.violated(format!("{name} was cut, and no file has the original")));
+    }
+    Ok(())
+}
+
 /// SIGTERM on a full disk.
 pub fn on_full_disk(run: &mut Run) -> Outcome {
     run.note("fill the disk");
@@ -167,7 +188,7 @@ pub fn stop(run: &mut Run, number: usize, how: Stop) -> Outcome {
     }
     if node.settings.is_encrypted
         && run.settings.import.is_none()
-        && let Some(name) = find_plaintext(&node.directory)?
+        && let Some(name) = find_in_files(&node.directory, &PLAINTEXTS)?
     {
         run.report(Check::PlaintextOnDisk.violated(format!("{name} has key names in the clear")));
     }
@@ -223,15 +244,18 @@ fn expect_success(node: &Node, status: ExitStatus) -> Outcome {
     if status.success() { Ok(()) } else { Err(node.violation(Check::ExitStatus, &format!("ended with {status}"))) }
 }
 
-/// The path of a file below `directory` that contains a key name.
-fn find_plaintext(directory: &Path) -> io::Result<Option<String>> {
+/// The path of a file below `directory` that contains one of `texts`.
+fn find_in_files(directory: &Path, texts: &[&[u8]]) -> io::Result<Option<String>> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let found = if path.is_dir() {
-            find_plaintext(&path)?
+            find_in_files(&path, texts)?
         } else {
-            let is_plain = fs::read(&path)?.windows(PLAINTEXTS[0].len()).any(|bytes| PLAINTEXTS.contains(&bytes));
-            is_plain.then(|| path.display().to_string())
+            // A running server may have removed it meanwhile.
+            let content = fs::read(&path).unwrap_or_default();
+            let contains =
+                |text: &&[u8]| content.windows(text.len()).any(|bytes| bytes[0] == text[0] && bytes == *text);
+            texts.iter().any(contains).then(|| path.display().to_string())
         };
         if found.is_some() {
             return Ok(found);

@@ -48,6 +48,8 @@ pub fn write_large(run: &mut Run) -> Outcome {
         // A request may take a quarter of a core's memory.
         ("string", _) => (1, run.settings.large_bytes / 4),
         ("stream", _) => (total_bytes / (1000 + ELEMENT_OVERHEAD_BYTES), 1000),
+        // A sorted set stores each member twice.
+        ("zset", bytes) => (total_bytes / (2 * bytes + ELEMENT_OVERHEAD_BYTES), bytes),
         (_, bytes) => (total_bytes / (bytes + ELEMENT_OVERHEAD_BYTES), bytes),
     };
     run.note(format_args!("write a {kind} of {count} x {bytes} bytes"));

@@ -2,7 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
 
-use std::env;
+use std::os::unix::fs::PermissionsExt;
+use std::{env, fs};
 
 const SERVER: &str = env!("CARGO_BIN_EXE_pinion");
 
@@ -16,6 +17,22 @@ fn ops(more: &[&str]) {
 #[test]
 fn no_action_of_an_operator_loses_promised_data() {
     ops(&["--first-seed", "7", "--seeds", "9"]);
+}
+
+/// The operations test itself: it must notice a server whose directory is emptied before each start.
+#[test]
+fn a_server_that_loses_its_files_fails() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let script = directory.path().join("forgetful");
+    let forget = r#"for word; do [ "$flag" = --dir ] && find "$word" -mindepth 1 -delete; flag=$word; done"#;
+    fs::write(&script, format!("#!/bin/sh\n{forget}\nexec '{SERVER}' \"$@\"\n")).unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o700)).unwrap();
+    let [script, directory] = [&script, directory.path()].map(|path| path.to_str().unwrap());
+    let notices = |seed: u32| {
+        let arguments = ["pinion-bench", "ops", "--server", script, "--dir", directory, "--seed", &seed.to_string()];
+        pinion_bench::run(arguments).is_err_and(|error| error.to_string().contains("restart-lost-data"))
+    };
+    assert!((7..17).any(notices));
 }
 
 #[test]
