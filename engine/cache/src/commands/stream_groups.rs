@@ -7,7 +7,7 @@ use protocol::{Arg, Reply};
 pub(crate) use crate::commands::command::{container, help};
 use crate::commands::sets::REPLY_TOO_LARGE;
 use crate::commands::stream_ids::{self, answer_entry, parse, parse_end, parse_start};
-use crate::commands::stream_reads::no_group;
+use crate::commands::stream_reads::{no_group, redelivered};
 use crate::commands::streams::{DELETED, NO_ENTRY, References, STILL_NEEDED, entries, ids};
 use crate::serve::{Cache, Call, Refusal};
 use crate::words::number;
@@ -319,7 +319,7 @@ pub(crate) fn xclaim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
             continue;
         }
         let before = pending.map_or(1, |pending| pending.count);
-        let count = claim.count.unwrap_or(before + u64::from(!claim.only_ids));
+        let count = claim.count.unwrap_or(if claim.only_ids { before } else { redelivered(before) });
         claimed.push(Delivery { id, delivered_ms: claim.delivered_ms.unwrap_or(now_ms), count });
     }
     reply.array(claimed.len());
@@ -379,7 +379,8 @@ pub(crate) fn xautoclaim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
         if !stream.has(id) {
             gone.push(id);
         } else if now_ms.saturating_sub(before.delivered_ms) >= min_idle_ms {
-            claimed.push(Delivery { id, delivered_ms: now_ms, count: before.count + u64::from(!only_ids) });
+            let count = if only_ids { before.count } else { redelivered(before.count) };
+            claimed.push(Delivery { id, delivered_ms: now_ms, count });
         }
     }
     let next = pending.next().map_or(StreamId::MIN, |(id, _)| id);

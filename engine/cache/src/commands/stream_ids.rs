@@ -91,6 +91,11 @@ pub(super) fn answer(reply: &mut Reply<'_>, id: StreamId) {
 pub(super) fn answer_entry(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     reply.array(2);
     answer(reply, entry.id);
+    answer_fields(reply, entry);
+}
+
+/// Writes an entry's field names and values as one array.
+pub(super) fn answer_fields(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     reply.array(entry.field_count() * 2);
     for (name, value) in entry.fields() {
         reply.bulk(name);

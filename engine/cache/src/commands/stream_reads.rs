@@ -1,9 +1,10 @@
 //! XREAD and XREADGROUP. With BLOCK they wait, and run once more when a stream has something new (`serve::waits`).
 
 use item::Key;
-use keyspace::{Delivery, Entry, Stream, StreamDeed, StreamId, Type};
+use keyspace::{ConsumerGroup, Delivery, Entry, Stream, StreamDeed, StreamId, Type};
 use protocol::{Arg, Reply, Request, Version};
 
+use crate::commands::stream_claims::Claim;
 use crate::commands::stream_ids::{self, answer_entry, parse, shown};
 use crate::commands::streams::{answer_entries, entries};
 use crate::serve::{Awaited, Cache, Call, Outcome, Refusal};
@@ -18,6 +19,8 @@ struct Query<'a> {
     count: usize,
     /// NOACK: what is read is not pending.
     is_settled: bool,
+    /// CLAIM: pending entries that have been idle for so many milliseconds are read first.
+    min_idle_ms: Option<u64>,
     /// The group and the consumer.
     reader: Option<(&'a [u8], &'a [u8])>,
     keys: &'a [Arg<'a>],
@@ -40,8 +43,15 @@ impl<'a> Query<'a> {
             let text = format!("ERR The {name} option is only supported by XREADGROUP. You called XREAD instead.");
             Err(Refusal::new(text))
         };
-        let mut query =
-            Query { block_ms: None, count: usize::MAX, is_settled: false, reader: None, keys: &[], ids: &[] };
+        let mut query = Query {
+            block_ms: None,
+            count: usize::MAX,
+            is_settled: false,
+            min_idle_ms: None,
+            reader: None,
+            keys: &[],
+            ids: &[],
+        };
         let mut options = args;
         while let [word, rest @ ..] = options {
             options = rest;
@@ -58,6 +68,8 @@ impl<'a> Query<'a> {
                 }
                 (b"noack", _) if !is_of_group => return option_of_group("NOACK"),
                 (b"noack", _) => query.is_settled = true,
+                (b"claim", [_, ..]) if !is_of_group => return option_of_group("CLAIM"),
+                (b"claim", [ms, rest @ ..]) => (query.min_idle_ms, options) = (Some(min_idle_ms(ms)?), rest),
                 (b"streams", [_, ..]) => {
                     if !rest.len().is_multiple_of(2) {
                         let (name, symbol) = (call.command.name(), if is_of_group { '>' } else { '$' });
@@ -104,6 +116,16 @@ impl<'a> Query<'a> {
         }
     }
 
+    fn claim(&self, cache: &Cache) -> Option<Claim> {
+        self.min_idle_ms.map(|min_idle_ms| Claim { min_idle_ms, now_ms: cache.clock_ms() })
+    }
+
+    /// Whether `>` finds anything: new entries, or with CLAIM idle ones.
+    fn finds_entries(&self, cache: &Cache, stream: &Stream, group: &ConsumerGroup) -> bool {
+        stream.top_id().is_some_and(|top_id| top_id > group.last_id)
+            || self.claim(cache).is_some_and(|claim| claim.finds_any(stream, group))
+    }
+
     /// The keys that are here, each with what is said of it.
     fn here(&self, cache: &Cache, call: &Call<'_>) -> Result<Vec<(Key<'a>, &'a Arg<'a>)>, Refusal> {
         let mut here = Vec::with_capacity(self.keys.len());
@@ -141,7 +163,8 @@ impl<'a> Query<'a> {
         let ids = ids.iter().map(|id| Arg::new(id));
         let args: Vec<Arg<'_>> = call.request.args()[..before].iter().copied().chain(ids).collect();
         let names = self.keys.iter().map(|key| key.bytes().into()).collect();
-        let awaited = Awaited { names, kind: Type::Stream, is_ready, until_us };
+        let recheck_in_ms = self.min_idle_ms.map(|_| next_claim_in_ms as _);
+        let awaited = Awaited { names, kind: Type::Stream, is_ready, until_us, recheck_in_ms };
         Ok(cache.wait_with(call, OwnedRequest::new(Request::new(&args)), awaited))
     }
 }
@@ -149,6 +172,11 @@ impl<'a> Query<'a> {
 fn timeout_ms(arg: &Arg<'_>) -> Result<u64, Refusal> {
     let ms = number::parse(arg.bytes()).ok_or(Refusal::text("ERR timeout is not an integer or out of range"))?;
     u64::try_from(ms).map_err(|_| Refusal::text("ERR timeout is negative"))
+}
+
+fn min_idle_ms(arg: &Arg<'_>) -> Result<u64, Refusal> {
+    let ms = number::parse(arg.bytes()).ok_or(Refusal::text("ERR min-idle-time is not an integer or out of range"))?;
+    u64::try_from(ms).map_err(|_| Refusal::text("ERR min-idle-time must be a positive integer"))
 }
 
 /// Begins an answer of several streams: RESP3 has a map.
@@ -220,11 +248,11 @@ pub(crate) fn xreadgroup(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
             let due = cache.stream_seen(&key)?.map_or(0, |stream| stream.len().min(query.count));
             cache.stream_to_change(&key, ASKING_BYTES + due * DELIVERY_BYTES)?;
         }
-        let stream = cache.stream(&key)?;
-        let found = stream.and_then(|stream| Some((stream, stream.group(group)?)));
+        cache.stream(&key)?;
+        let found = cache.stream_seen(&key)?.and_then(|stream| Some((stream, stream.group(group)?)));
         let (stream, own) = found.ok_or_else(|| no_group(key.bytes, group, " in XREADGROUP with GROUP option"))?;
         let from = query.from(id, Some(stream))?;
-        let is_answered = from != From::New || stream.top_id().is_some_and(|top_id| top_id > own.last_id);
+        let is_answered = from != From::New || query.finds_entries(cache, stream, own);
         readings.push(Reading { key, from, is_answered });
     }
     let answered = readings.iter().filter(|reading| reading.is_answered).count();
@@ -258,8 +286,27 @@ fn has_news_for_group(cache: &Cache, call: &Call<'_>, _: &Awaited) -> bool {
     let (Ok(here), Some((group, _))) = (query.here(cache, call), query.reader) else { return true };
     here.iter().any(|(key, _)| {
         let Ok(Some(stream)) = cache.stream_seen(key) else { return true };
-        stream.group(group).is_none_or(|group| stream.top_id().is_some_and(|top_id| top_id > group.last_id))
+        stream.group(group).is_none_or(|group| query.finds_entries(cache, stream, group))
     })
+}
+
+/// Milliseconds until a blocked XREADGROUP CLAIM may find an idle entry although no key has changed.
+fn next_claim_in_ms(cache: &Cache, call: &Call<'_>) -> u64 {
+    /// XCLAIM with IDLE or TIME can make an entry idle earlier than was computed here.
+    const RECHECK_MS_MAX: u64 = 1000;
+    let earliest = || {
+        let query = Query::parse(call, call.args_from(1), true).ok()?;
+        let (claim, (name, _)) = (query.claim(cache)?, query.reader?);
+        let here = query.here(cache, call).ok()?;
+        let groups = here.iter().filter_map(|(key, _)| cache.stream_seen(key).ok()??.group(name));
+        groups.filter_map(|group| claim.next_idle_in_ms(group)).min()
+    };
+    earliest().map_or(RECHECK_MS_MAX, |ms| ms.min(RECHECK_MS_MAX))
+}
+
+/// The delivery count after one more delivery. It stops where XCLAIM's RETRYCOUNT, which propagates it, does.
+pub(super) fn redelivered(count: u64) -> u64 {
+    count.saturating_add(1).min(i64::MAX.unsigned_abs())
 }
 
 /// What a delivery takes.
@@ -284,14 +331,24 @@ fn read_new(
         return answer_entries(&[], reply);
     };
     let from = own.last_id.next().unwrap_or(StreamId::MAX);
-    let found = entries(stream, from, StreamId::MAX, false, query.count);
-    answer_entries(&found, reply)?;
+    let claim = query.claim(cache);
+    let claimed = claim.map_or(Vec::new(), |claim| claim.oldest(stream, own, query.count));
+    let found = match query.count - claimed.len() {
+        0 => Vec::new(),
+        count => entries(stream, from, StreamId::MAX, false, count),
+    };
+    match claim {
+        Some(claim) => claim.answer(&claimed, &found, reply)?,
+        None => answer_entries(&found, reply)?,
+    }
     let read = found.iter().fold(own.read, |read, entry| stream.read_with(read, entry.id));
     let last_id = found.last().map_or(own.last_id, |entry| entry.id);
     let deliver = |entry: &Entry<'_>| Delivery { id: entry.id, delivered_ms: now_ms, count: 1 };
-    let entries: Vec<Delivery> = found.iter().filter(|_| !query.is_settled).map(deliver).collect();
+    let again = claimed.iter().map(|(entry, before)| Delivery { count: redelivered(before.count), ..deliver(entry) });
+    let entries: Vec<Delivery> = again.chain(found.iter().filter(|_| !query.is_settled).map(deliver)).collect();
+    let is_active = !query.is_settled || !claimed.is_empty();
     let set = StreamDeed::SetGroup { group, last_id, read };
-    cache.edit_stream(key, &[set, see(!query.is_settled), StreamDeed::Deliver { group, consumer, entries: &entries }])
+    cache.edit_stream(key, &[set, see(is_active), StreamDeed::Deliver { group, consumer, entries: &entries }])
 }
 
 /// Answers what a consumer has got and not acknowledged, behind an id.
@@ -315,7 +372,7 @@ fn read_again(
                 match entries(stream, id, id, false, 1).first() {
                     Some(entry) => {
                         answer_entry(reply, entry);
-                        let count = own.pending(id).map_or(1, |pending| pending.count + 1);
+                        let count = own.pending(id).map_or(1, |pending| redelivered(pending.count));
                         again.push(Delivery { id, delivered_ms: now_ms, count });
                     }
                     // It was deleted meanwhile.

@@ -7,116 +7,12 @@ use protocol::{Arg, Reply};
 
 use crate::commands::sets::REPLY_TOO_LARGE;
 use crate::commands::stream_ids::{self, NewId, answer_entry, parse, parse_end, parse_start};
+use crate::commands::stream_trims::Options;
 use crate::serve::{Cache, Call, Refusal, with_names};
 use crate::words::number;
 
-/// Which of the first entries are to go.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Bound {
-    /// All but so many of the last.
-    Len(usize),
-    /// Those below an id.
-    Id(StreamId),
-}
-
-/// How XADD and XTRIM trim.
-#[derive(Clone, Copy, Debug)]
-struct Trim {
-    bound: Bound,
-    /// Whole blocks alone, which is quicker.
-    is_rough: bool,
-    /// Entries that may go; 0 for any number.
-    limit: usize,
-}
-
-impl Trim {
-    /// Removes what is to go; how many entries it were.
-    fn run(self, cache: &mut Cache, key: &Key<'_>) -> Result<usize, Refusal> {
-        let Some(stream) = cache.stream_seen(key)? else { return Ok(0) };
-        let before = stream.len();
-        let below = match self.bound {
-            Bound::Len(len_max) => stream.cut_to(len_max, self.is_rough, self.limit),
-            Bound::Id(id) => stream.cut_below(id, self.is_rough, self.limit),
-        };
-        let Some(below) = below else { return Ok(0) };
-        cache.call_changes("xtrim");
-        cache.edit_stream(key, &[StreamDeed::Trim(below)])?;
-        Ok(before - cache.stream_seen(key)?.map_or(0, Stream::len))
-    }
-}
-
-/// What stands before the id of XADD, and all of XTRIM.
-struct Options<'a> {
-    trim: Option<Trim>,
-    /// NOMKSTREAM.
-    only_old: bool,
-    rest: &'a [Arg<'a>],
-}
-
-impl<'a> Options<'a> {
-    fn parse(cache: &Cache, mut args: &'a [Arg<'a>], adds: bool) -> Result<Options<'a>, Refusal> {
-        let (mut bound, mut is_rough, mut limit, mut only_old) = (None, false, None, false);
-        while let [word, rest @ ..] = args {
-            match (word.bytes().to_ascii_lowercase().as_slice(), rest) {
-                (name @ (b"maxlen" | b"minid"), [_, ..]) => {
-                    if bound.is_some() {
-                        return Err(Refusal::text(
-                            "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
-                        ));
-                    }
-                    let (mark, value, after) = match rest {
-                        [mark, value, after @ ..] if matches!(mark.bytes(), b"~" | b"=") => {
-                            (mark.bytes(), value, after)
-                        }
-                        [value, after @ ..] => (&b"="[..], value, after),
-                        [] => return Err(Refusal::SYNTAX),
-                    };
-                    is_rough = mark == b"~";
-                    bound = Some(if name == b"minid" { Bound::Id(parse(value.bytes(), 0)?) } else { len(value)? });
-                    args = after;
-                }
-                (b"limit", [count, after @ ..]) => {
-                    let count = number::parse(count.bytes()).ok_or(Refusal::NOT_INTEGER)?;
-                    let count = usize::try_from(count);
-                    limit = Some(count.map_err(|_| Refusal::text("ERR The LIMIT argument must be >= 0."))?);
-                    args = after;
-                }
-                (b"nomkstream", _) if adds => (only_old, args) = (true, rest),
-                _ if adds => break,
-                _ => return Err(Refusal::SYNTAX),
-            }
-        }
-        if limit.is_some_and(|limit| limit > 0) && bound.is_none() {
-            return Err(Refusal::text("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"));
-        }
-        if bound.is_none() && !adds {
-            return Err(Refusal::text("ERR syntax error, XTRIM must be called with a trimming strategy"));
-        }
-        if limit.is_some() && !is_rough {
-            return Err(Refusal::text("ERR syntax error, LIMIT cannot be used without the special ~ option"));
-        }
-        let usual = rough_limit(cache.in_force.stream_blocks.count);
-        let limit = if is_rough { limit.unwrap_or(usual) } else { 0 };
-        Ok(Options { trim: bound.map(|bound| Trim { bound, is_rough, limit }), only_old, rest: args })
-    }
-}
-
-fn len(arg: &Arg<'_>) -> Result<Bound, Refusal> {
-    let len = number::parse(arg.bytes()).ok_or(Refusal::NOT_INTEGER)?;
-    let len = usize::try_from(len).map_err(|_| Refusal::text("ERR The MAXLEN argument must be >= 0."))?;
-    Ok(Bound::Len(len))
-}
-
-/// Entries that a rough trim takes at most unless it is told otherwise: a hundred blocks.
-fn rough_limit(block_entries: usize) -> usize {
-    const BLOCKS: usize = 100;
-    const WITHOUT_BLOCKS: usize = 10_000;
-    const MOST: usize = 1_000_000;
-    if block_entries == 0 { WITHOUT_BLOCKS } else { block_entries.saturating_mul(BLOCKS).min(MOST) }
-}
-
 pub(crate) fn xadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
-    let options = Options::parse(cache, call.args_from(2), true)?;
+    let options = Options::parse(cache, call, true)?;
     let [id, fields @ ..] = options.rest else { return Err(Refusal::arity(call.command)) };
     let new_id = NewId::parse(id.bytes())?;
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
@@ -157,7 +53,7 @@ pub(crate) fn xlen(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
 }
 
 pub(crate) fn xtrim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
-    let options = Options::parse(cache, call.args_from(2), false)?;
+    let options = Options::parse(cache, call, false)?;
     let trimmed = options.trim.map_or(Ok(0), |trim| trim.run(cache, &call.key()))?;
     reply.integer(trimmed as i64);
     Ok(())

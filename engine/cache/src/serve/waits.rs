@@ -38,6 +38,8 @@ pub(crate) struct Awaited {
     pub is_ready: fn(&Cache, &Call<'_>, &Awaited) -> bool,
     /// When it gives up, in monotonic microseconds; `None`: never.
     pub until_us: Option<u64>,
+    /// For a command that can become ready with time alone: in how many milliseconds to check it again.
+    pub recheck_in_ms: Option<fn(&Cache, &Call<'_>) -> u64>,
 }
 
 impl Awaited {
@@ -50,7 +52,7 @@ impl Awaited {
             };
             awaited.names.iter().any(|name| is_there(cache.key_named(call.keyspace, name)))
         };
-        Awaited { names: names.map(Box::from).collect(), kind, is_ready, until_us }
+        Awaited { names: names.map(Box::from).collect(), kind, is_ready, until_us, recheck_in_ms: None }
     }
 }
 
@@ -96,6 +98,9 @@ pub(crate) struct Waits {
     of: HashMap<ClientIndex, Arc<Wait>>,
     /// When they give up.
     deadlines: BTreeSet<(u64, ClientIndex)>,
+    /// When blocked commands are checked again, by time and by client.
+    rechecks: BTreeSet<(u64, ClientIndex)>,
+    recheck_us: HashMap<ClientIndex, u64>,
     /// A command runs for a client that waits: it does not wait again.
     is_serving: bool,
     /// In bytes.
@@ -108,10 +113,16 @@ impl Waits {
         self.deadlines.len()
     }
 
-    /// When the first one gives up, in monotonic microseconds.
+    /// When the first one gives up or is checked again, in monotonic microseconds.
     #[inline]
     pub fn next_deadline_us(&self) -> Option<u64> {
-        self.deadlines.first().map(|(us, _)| *us)
+        self.deadlines.first().into_iter().chain(self.rechecks.first()).map(|(us, _)| *us).min()
+    }
+
+    fn cancel_recheck(&mut self, client: ClientIndex) {
+        if let Some(us) = self.recheck_us.remove(&client) {
+            self.rechecks.remove(&(us, client));
+        }
     }
 }
 
@@ -166,6 +177,7 @@ impl Cache {
         self.waits.held_bytes += wait.held_bytes();
         self.waits.deadlines.extend(until_us.map(|us| (us, call.client)));
         self.waits.of.insert(call.client, wait.clone());
+        self.schedule_recheck(&wait);
         self.clients.get_mut(call.client).set_waiting(Some(Waiting::Keys));
         Outcome::Job(Box::new(Job::awaiting(wait)))
     }
@@ -193,6 +205,7 @@ impl Cache {
             }
             *fetching_since_us = None;
             self.serve_called(wait);
+            self.schedule_recheck(wait);
         }
         if let Some(piece) = wait.reply.get() {
             self.end_wait(client, wait.awaited.names.len() > 1);
@@ -265,12 +278,44 @@ impl Cache {
             self.waits.deadlines.pop_first();
             self.effects.push(Effect::Wake(client));
         }
+        while let Some(&(us, client)) = self.waits.rechecks.first()
+            && us <= self.now.mono_us
+        {
+            self.waits.cancel_recheck(client);
+            if let Some(wait) = self.waits.of.get(&client) {
+                wait.is_called.store(true, Ordering::Release);
+                self.effects.push(Effect::Wake(client));
+            }
+        }
+    }
+
+    /// Sets the timer of a command that can become ready with time alone. Its keys must be on this core.
+    fn schedule_recheck(&mut self, wait: &Wait) {
+        let Some(recheck_in_ms) = wait.awaited.recheck_in_ms else { return };
+        let ms = wait.request.with(|request| recheck_in_ms(self, &self.call_of(wait, request)));
+        let us = self.now.mono_us.saturating_add(ms.saturating_mul(1000));
+        self.waits.cancel_recheck(wait.client);
+        self.waits.recheck_us.insert(wait.client, us);
+        self.waits.rechecks.insert((us, wait.client));
+    }
+
+    fn call_of<'a>(&self, wait: &Wait, request: Request<'a>) -> Call<'a> {
+        let first_key = request.arg(wait.command.shape().first_key.into());
+        Call {
+            client: ClientIndex::PROXY,
+            command: wait.command,
+            keyspace: self.shards.keyspace(wait.principal.database()),
+            place: self.shards.place(first_key),
+            request,
+            is_part: false,
+        }
     }
 
     /// Forgets a client's wait; `in_line` if it may still stand in a line somewhere.
     fn end_wait(&mut self, client: ClientIndex, in_line: bool) {
         let Some(wait) = self.waits.of.remove(&client) else { return };
         self.waits.held_bytes -= wait.held_bytes();
+        self.waits.cancel_recheck(client);
         if let Some(us) = wait.awaited.until_us {
             self.waits.deadlines.remove(&(us, client));
         }
@@ -355,18 +400,9 @@ impl Cache {
             return Turn::Over;
         }
         wait.request.with(|request| {
-            let keyspace = self.shards.keyspace(wait.principal.database());
-            let first_key = request.arg(wait.command.shape().first_key.into());
-            let call = Call {
-                client: ClientIndex::PROXY,
-                command: wait.command,
-                keyspace,
-                place: self.shards.place(first_key),
-                request,
-                is_part: false,
-            };
+            let call = self.call_of(wait, request);
             let is_ready = (wait.awaited.is_ready)(self, &call, &wait.awaited);
-            if !is_ready && !self.has_cold_key(wait, keyspace) {
+            if !is_ready && !self.has_cold_key(wait, call.keyspace) {
                 return Turn::NotYet;
             }
             if !is_ready || self.lacks_key(wait, &call) {

@@ -17,8 +17,8 @@ pub(crate) const XREAD: Spec = Spec {
 pub(crate) const XREADGROUP: Spec = Spec {
     name: "xreadgroup",
     arity: -7,
-    syntax: "<group-block: GROUP group consumer> [COUNT count] [BLOCK milliseconds] [NOACK] <streams: STREAMS key [key \
-             ...] id [id ...]>",
+    syntax: "<group-block: GROUP group consumer> [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time/integer] \
+             [NOACK] <streams: STREAMS key [key ...] id [id ...]>",
     flags: flag::WRITE | flag::BLOCKING | flag::MOVABLEKEYS | flag::BARRIER | flag::AS_WHOLE,
     keys: Keys::behind("streams", ACCESS_UPDATE),
     events: Names::SILENT,

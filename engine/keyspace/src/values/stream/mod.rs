@@ -123,6 +123,11 @@ impl Stream {
         self.blocks.len()
     }
 
+    /// The last id and the entry count of each block, in order.
+    pub fn block_ends(&self) -> impl Iterator<Item = (StreamId, usize)> {
+        self.blocks.iter().map(|(_, block)| (block.last_id, block.count()))
+    }
+
     /// The id of the first entry.
     pub fn first_id(&self) -> Option<StreamId> {
         self.blocks.first().and_then(|(base, block)| block.entries(base).next()).map(|entry| entry.id)
