@@ -5,6 +5,7 @@
 //! - A field whose deadline has passed is missing, whether or not it was removed yet.
 //! - A deadline that is not in the future removes the field at once.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 
 use keyspace::{DEADLINE_MS_MAX, Deed, Lifetime, Type};
@@ -37,17 +38,34 @@ fn fields<'a>(args: &'a [Arg<'a>], step: usize, not_positive: Refusal) -> Result
     if count.checked_mul(step) == Some(fields.len()) { Ok(fields) } else { Err(WRONG_COUNT) }
 }
 
+/// Moves options that follow the fields in front of `FIELDS`. Redis 8.4 and later accept them on either side, and
+/// replicate them where the client put them.
+fn options_first<'a>(args: &'a [Arg<'a>], step: usize) -> Cow<'a, [Arg<'a>]> {
+    const WORDS: [&str; 8] = ["nx", "xx", "gt", "lt", "fnx", "fxx", "keepttl", "persist"];
+    let reordered = || {
+        let start = args.iter().position(|arg| arg.bytes().eq_ignore_ascii_case(b"fields"))?;
+        let count = usize::try_from(number::parse(args.get(start + 1)?.bytes())?).ok()?;
+        let end = count.checked_mul(step)?.checked_add(start + 2)?;
+        let next = args.get(end)?.bytes();
+        let is_word = WORDS.iter().any(|word| next.eq_ignore_ascii_case(word.as_bytes()));
+        (is_word || Unit::of_option(next).is_some()).then(|| [&args[..start], &args[end..], &args[start..end]].concat())
+    };
+    reordered().map_or(Cow::Borrowed(args), Cow::Owned)
+}
+
 fn invalid(call: &Call<'_>) -> Refusal {
     Refusal::new(format!("ERR invalid expire time in '{}' command", call.command.name()))
 }
 
-/// The deadline that a number means; at most `LAST_MS`.
-fn deadline_ms(call: &Call<'_>, text: &[u8], unit: Unit, now_ms: u64) -> Result<u64, Refusal> {
+/// The deadline that a number means; at most `LAST_MS`. Valkey accepts later ones, so a primary's are clamped.
+fn deadline_ms(cache: &Cache, call: &Call<'_>, text: &[u8], unit: Unit) -> Result<u64, Refusal> {
     let number = number::parse(text).ok_or(Refusal::NOT_INTEGER)?;
     if number < 0 {
         return Err(Refusal::text("ERR invalid expire time, must be >= 0"));
     }
-    let at_ms = unit.deadline_ms(number, now_ms).filter(|at_ms| *at_ms <= LAST_MS).ok_or_else(|| invalid(call))?;
+    let at_ms = unit.deadline_ms(number, cache.now.unix_ms);
+    let at_ms = if cache.is_master(call.client) { at_ms.map(|at_ms| at_ms.min(LAST_MS)) } else { at_ms };
+    let at_ms = at_ms.filter(|at_ms| *at_ms <= LAST_MS).ok_or_else(|| invalid(call))?;
     u64::try_from(at_ms).map_err(|_| invalid(call))
 }
 
@@ -72,8 +90,11 @@ fn change_deadlines(cache: &mut Cache, call: &Call<'_>, unit: Unit, reply: &mut 
     const REMOVED: i64 = 2;
     let now_ms = cache.now.unix_ms;
     cache.elements_to_change(call, Type::Hash)?;
-    let at_ms = deadline_ms(call, call.arg(2), unit, now_ms)?;
-    let (conditions, rest) = Conditions::first_of(call.args_from(3));
+    let at_ms = deadline_ms(cache, call, call.arg(2), unit)?;
+    let args = options_first(call.args_from(3), 1);
+    // A condition may be repeated.
+    let repeats = args.windows(2).take_while(|pair| pair[0].bytes().eq_ignore_ascii_case(pair[1].bytes())).count();
+    let (conditions, rest) = Conditions::first_of(&args[repeats..]);
     let names = fields(rest, 1, Refusal::text("ERR Parameter `numFields` should be greater than 0"))?;
     let hash = cache.elements_seen(&call.key(), Type::Hash);
     let (mut changed, mut answers, mut seen) = (Vec::new(), Vec::with_capacity(names.len()), HashSet::new());
@@ -209,16 +230,17 @@ impl<'a> Lifespan<'a> {
         Ok((lifespan, args))
     }
 
-    fn resolve(self, call: &Call<'_>, now_ms: u64) -> Result<Option<u64>, Refusal> {
-        self.given.map(|(unit, text)| deadline_ms(call, text, unit, now_ms)).transpose()
+    fn resolve(self, cache: &Cache, call: &Call<'_>) -> Result<Option<u64>, Refusal> {
+        self.given.map(|(unit, text)| deadline_ms(cache, call, text, unit)).transpose()
     }
 }
 
 pub(crate) fn hgetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), Refusal> {
     let now_ms = cache.now.unix_ms;
-    let (lifespan, rest) = Lifespan::take(call.args_from(2), "PERSIST", |_| Ok(false))?;
+    let args = options_first(call.args_from(2), 1);
+    let (lifespan, rest) = Lifespan::take(&args, "PERSIST", |_| Ok(false))?;
     let names = fields(rest, 1, NOT_POSITIVE)?;
-    let at_ms = lifespan.resolve(call, now_ms)?;
+    let at_ms = lifespan.resolve(cache, call)?;
     cache.elements_to_change(call, Type::Hash)?;
     hash::answer_fields(cache, call, names, reply)?;
     let Some(hash) = cache.elements_seen(&call.key(), Type::Hash) else { return Ok(()) };
@@ -232,7 +254,14 @@ pub(crate) fn hsetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let now_ms = cache.now.unix_ms;
     // Whether all fields have to exist, or none may.
     let mut condition = None;
-    let (lifespan, rest) = Lifespan::take(call.args_from(2), "KEEPTTL", |option| {
+    // Whether the key has to exist (XX), or must not (NX).
+    let mut key_condition = None;
+    let args = options_first(call.args_from(2), 2);
+    let (lifespan, rest) = Lifespan::take(&args, "KEEPTTL", |option| {
+        let is_xx = option.eq_ignore_ascii_case(b"xx");
+        if is_xx || option.eq_ignore_ascii_case(b"nx") {
+            return if key_condition.replace(is_xx) == Some(!is_xx) { Err(Refusal::SYNTAX) } else { Ok(true) };
+        }
         let wanted =
             [(&b"fxx"[..], true), (b"fnx", false)].into_iter().find(|(name, _)| option.eq_ignore_ascii_case(name));
         let Some((_, wanted)) = wanted else { return Ok(false) };
@@ -242,10 +271,11 @@ pub(crate) fn hsetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
         Ok(true)
     })?;
     let pairs = fields(rest, 2, NOT_POSITIVE)?;
-    let at_ms = lifespan.resolve(call, now_ms)?;
+    let at_ms = lifespan.resolve(cache, call)?;
     let hash = cache.elements_to_change(call, Type::Hash)?;
     let exists = |pair: &[Arg<'_>]| hash.is_some_and(|hash| hash.get(pair[0].bytes(), now_ms).is_some());
-    if condition.is_some_and(|wanted| pairs.chunks(2).any(|pair| exists(pair) != wanted)) {
+    let key_fails = key_condition.is_some_and(|wanted| hash.is_some_and(|hash| hash.len(now_ms) > 0) != wanted);
+    if key_fails || condition.is_some_and(|wanted| pairs.chunks(2).any(|pair| exists(pair) != wanted)) {
         reply.integer(0);
         return Ok(());
     }
@@ -345,6 +375,35 @@ mod tests {
             ("EXISTS h", ":0"),
             ("HSETEX h EXAT 1 FIELDS 1 a 1", ":1"),
             ("EXISTS h", ":0"),
+        ]);
+    }
+
+    #[test]
+    fn hsetex_nx_and_xx_test_the_key() {
+        let mut rig = Rig::new();
+        rig.check(&[
+            ("HSETEX h XX FIELDS 1 a 1", ":0"),
+            ("HSETEX h NX FXX FIELDS 1 a 1", ":0"),
+            ("HSETEX h NX PX 10 FIELDS 1 a 1", ":1"),
+            ("HSETEX h NX NX FIELDS 1 b 1", ":0"),
+            ("HSETEX h XX FNX PX 10 FIELDS 1 b 1", ":1"),
+            ("HSETEX h NX XX FIELDS 1 a 1", "-ERR syntax error"),
+        ]);
+        rig.advance_ms(10);
+        rig.check(&[("HSETEX h XX FIELDS 1 c 1", ":0"), ("HSETEX h NX FIELDS 1 c 1", ":1"), ("HKEYS h", "['c']")]);
+    }
+
+    #[test]
+    fn options_may_follow_the_fields() {
+        check(&[
+            ("HSETEX h FNX FIELDS 2 fields 1 ex 2 EX 10", ":1"),
+            ("HSETEX h FIELDS 1 ex 3 KEEPTTL FXX", ":1"),
+            ("HEXPIRE h 5 FIELDS 1 ex GT", "[:0]"),
+            ("HEXPIRE h 5 LT FIELDS 1 ex lt", "[:1]"),
+            ("HGETEX h FIELDS 1 fields PERSIST", "['1']"),
+            ("HTTL h FIELDS 2 fields ex", "[:-1 :5]"),
+            ("HEXPIRE h 5 FIELDS 1 ex other", "-ERR The `numfields` parameter must match the number of arguments"),
+            ("HSETEX h FNX FIELDS 1 a 1 FXX", "-ERR Only one of FXX or FNX arguments can be specified"),
         ]);
     }
 

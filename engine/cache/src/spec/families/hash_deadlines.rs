@@ -89,8 +89,9 @@ pub(crate) const HGETEX: Spec = Spec {
 pub(crate) const HSETEX: Spec = Spec {
     name: "hsetex",
     arity: -6,
-    syntax: "key [condition: FNX | FXX] [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | \
-             PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
+    syntax: "key [key-condition: NX | XX] [condition: FNX | FXX] [expiration: EX seconds | PX milliseconds | \
+             EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value \
+             [field value ...]",
     events: Names::stored("hset"),
     since: "8.0.0",
     summary: "Sets fields with a deadline, if all or none of them exist.",
