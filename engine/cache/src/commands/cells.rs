@@ -181,34 +181,44 @@ impl Shape {
         let width = (width_m / EARTH_RADIUS_M / nearest.to_radians().cos()).to_degrees();
         let longitudes = middle.longitude - width..middle.longitude + width;
         let latitudes = middle.latitude - height..middle.latitude + height;
-        let mut cell = Cell::of(middle, LATITUDE_MAX, step_for(reach_m, middle.latitude));
-        let is_covered = cell.moved(0, 1).latitudes().end >= latitudes.end
-            && cell.moved(0, -1).latitudes().start <= latitudes.start
-            && cell.moved(1, 0).longitudes().end >= longitudes.end
-            && cell.moved(-1, 0).longitudes().start <= longitudes.start;
-        if cell.step > 1 && !is_covered {
-            cell = Cell::of(middle, LATITUDE_MAX, cell.step - 1);
-        }
-        let may_skip = cell.step >= 2;
-        let is_needed = |columns: i32, rows: i32| {
-            let (own_longitudes, own_latitudes) = (cell.longitudes(), cell.latitudes());
-            let is_inside = rows < 0 && own_latitudes.start < latitudes.start
-                || rows > 0 && own_latitudes.end > latitudes.end
-                || columns < 0 && own_longitudes.start < longitudes.start
-                || columns > 0 && own_longitudes.end > longitudes.end;
-            !(may_skip && is_inside)
-        };
-        const ORDER: [(i32, i32); 9] = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
-        let needed = ORDER.into_iter().filter(|(columns, rows)| is_needed(*columns, *rows));
-        // Of few large cells several are the same.
-        let mut cells: Vec<Cell> = Vec::new();
-        for other in needed.map(|(columns, rows)| cell.moved(columns, rows)) {
-            if !cells.contains(&other) {
-                cells.push(other);
-            }
-        }
-        cells.into_iter().map(Cell::scores).collect()
+        scores_around(middle, reach_m, longitudes, latitudes)
     }
+}
+
+/// The scores of the cells that cover a bounding box, whose corners are at most `reach_m` from `middle`.
+pub(super) fn scores_around(
+    middle: Point,
+    reach_m: f64,
+    longitudes: Range<f64>,
+    latitudes: Range<f64>,
+) -> Vec<Range<u64>> {
+    let mut cell = Cell::of(middle, LATITUDE_MAX, step_for(reach_m, middle.latitude));
+    let is_covered = cell.moved(0, 1).latitudes().end >= latitudes.end
+        && cell.moved(0, -1).latitudes().start <= latitudes.start
+        && cell.moved(1, 0).longitudes().end >= longitudes.end
+        && cell.moved(-1, 0).longitudes().start <= longitudes.start;
+    if cell.step > 1 && !is_covered {
+        cell = Cell::of(middle, LATITUDE_MAX, cell.step - 1);
+    }
+    let may_skip = cell.step >= 2;
+    let is_needed = |columns: i32, rows: i32| {
+        let (own_longitudes, own_latitudes) = (cell.longitudes(), cell.latitudes());
+        let is_inside = rows < 0 && own_latitudes.start < latitudes.start
+            || rows > 0 && own_latitudes.end > latitudes.end
+            || columns < 0 && own_longitudes.start < longitudes.start
+            || columns > 0 && own_longitudes.end > longitudes.end;
+        !(may_skip && is_inside)
+    };
+    const ORDER: [(i32, i32); 9] = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
+    let needed = ORDER.into_iter().filter(|(columns, rows)| is_needed(*columns, *rows));
+    // Of few large cells several are the same.
+    let mut cells: Vec<Cell> = Vec::new();
+    for other in needed.map(|(columns, rows)| cell.moved(columns, rows)) {
+        if !cells.contains(&other) {
+            cells.push(other);
+        }
+    }
+    cells.into_iter().map(Cell::scores).collect()
 }
 
 /// Bits of each coordinate of cells of which nine cover so much around a place.

@@ -6,6 +6,7 @@ use keyspace::{Elements, Score, Type, pack};
 use protocol::{Arg, Reply, Version};
 
 use crate::commands::cells::{Point, Shape};
+use crate::commands::polygon::Polygon;
 use crate::commands::sets::REPLY_TOO_LARGE;
 use crate::commands::sorted_sets::{NOT_A_FLOAT, Rules, put_by_rules};
 use crate::serve::{Cache, Call, Refusal};
@@ -149,6 +150,8 @@ enum Middle<'a> {
 struct Query<'a> {
     middle: Option<Middle<'a>>,
     shape: Option<Shape>,
+    /// BYPOLYGON, which replaces both the middle and the shape.
+    polygon: Option<Polygon>,
     unit_m: f64,
     order: Order,
     /// Places to answer; 0 for all.
@@ -177,6 +180,7 @@ impl<'a> Query<'a> {
     const NONE: Query<'static> = Query {
         middle: None,
         shape: None,
+        polygon: None,
         unit_m: 1.0,
         order: Order::None,
         count: 0,
@@ -207,6 +211,17 @@ impl<'a> Query<'a> {
         self.unit_m = unit_m(unit)?;
         self.shape = Some(Shape::Box { width_m: width * self.unit_m, height_m: height * self.unit_m });
         Ok(())
+    }
+
+    /// Parses the vertices of BYPOLYGON and returns the arguments after them.
+    fn take_polygon(&mut self, count: &Arg<'_>, args: &'a [Arg<'a>]) -> Result<&'a [Arg<'a>], Refusal> {
+        const TOO_FEW: Refusal = Refusal::text("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
+        let count = number::parse(count.bytes()).ok_or(Refusal::text("ERR invalid number of vertices"))?;
+        let count = usize::try_from(count).ok().filter(|count| (3..=args.len() / 2).contains(count)).ok_or(TOO_FEW)?;
+        let (coordinates, rest) = args.split_at(2 * count);
+        let vertices = coordinates.as_chunks::<2>().0.iter().map(|[longitude, latitude]| point(longitude, latitude));
+        self.polygon = Some(Polygon(vertices.collect::<Result<_, _>>()?));
+        Ok(rest)
     }
 
     /// Reads what follows the source. `may_store`: GEORADIUS may name a target.
@@ -242,6 +257,7 @@ impl<'a> Query<'a> {
     ) -> Result<&'a [Arg<'a>], Refusal> {
         let searches = form == Form::Search;
         match (word.bytes().to_ascii_lowercase().as_slice(), rest) {
+            (b"bypolygon", [count, rest @ ..]) if searches => return self.take_polygon(count, rest),
             (b"withdist", _) => self.with_distance = true,
             (b"withhash", _) => self.with_score = true,
             (b"withcoord", _) => self.with_point = true,
@@ -293,11 +309,14 @@ impl<'a> Query<'a> {
             let text = format!("ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
             return Err(Refusal::new(text));
         }
-        if self.middle.is_none() {
+        if self.polygon.is_some() && (self.middle.is_some() || self.shape.is_some()) {
+            return Err(Refusal::SYNTAX);
+        }
+        if self.middle.is_none() && self.polygon.is_none() {
             let text = format!("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}");
             return Err(Refusal::new(text));
         }
-        if self.shape.is_none() {
+        if self.shape.is_none() && self.polygon.is_none() {
             return Err(Refusal::new(format!("ERR exactly one of BYRADIUS and BYBOX can be specified for {name}")));
         }
         if self.takes_any && self.count == 0 {
@@ -313,13 +332,17 @@ impl<'a> Query<'a> {
         let middle = match self.middle {
             Some(Middle::Point(point)) => Some(point),
             Some(Middle::Member(name)) => place_of(Some(places), name),
-            None => None,
+            None => self.polygon.as_ref().map(Polygon::center),
         };
         let middle = middle.ok_or(Refusal::text("ERR could not decode requested zset member"))?;
         let shape = self.shape.unwrap_or(Shape::Circle { radius_m: 0.0 });
         let enough = if self.takes_any { self.count } else { usize::MAX };
         let mut found: Vec<Found<'c>> = Vec::new();
-        for scores in shape.scores(middle) {
+        let distance_inside_m = |point| match &self.polygon {
+            Some(polygon) => polygon.contains(point).then(|| middle.distance_m(point)),
+            None => shape.distance_m(middle, point),
+        };
+        for scores in self.polygon.as_ref().map_or_else(|| shape.scores(middle), Polygon::scores) {
             let rank = |score: u64| places.rank(|other, _| other < score as f64);
             let (mut from, to) = (rank(scores.start), rank(scores.end));
             while from < to && found.len() < enough {
@@ -327,7 +350,7 @@ impl<'a> Query<'a> {
                 places.ranked(from..until, false, |name, score| {
                     let point = Point::from_score(score);
                     if found.len() < enough
-                        && let Some(distance_m) = shape.distance_m(middle, point)
+                        && let Some(distance_m) = distance_inside_m(point)
                     {
                         found.push(Found { name, score, point, distance: distance_m / self.unit_m });
                     }

@@ -52,6 +52,7 @@ pub(crate) mod object;
 pub(crate) mod origins;
 pub(crate) mod pause;
 pub(crate) mod pinion;
+mod polygon;
 pub(crate) mod pubsub;
 pub(crate) mod ranges;
 mod registers;

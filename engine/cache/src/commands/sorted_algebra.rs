@@ -28,12 +28,14 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// Scores are ignored: each set that has the member adds its weight.
+    Count,
 }
 
 impl Aggregate {
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
-            Aggregate::Sum => number_or_zero(a + b),
+            Aggregate::Sum | Aggregate::Count => number_or_zero(a + b),
             Aggregate::Min => a.min(b),
             Aggregate::Max => a.max(b),
         }
@@ -95,6 +97,7 @@ impl<'a> Query<'a> {
                     b"sum" => Aggregate::Sum,
                     b"min" => Aggregate::Min,
                     b"max" => Aggregate::Max,
+                    b"count" => Aggregate::Count,
                     _ => return Err(Refusal::SYNTAX),
                 };
                 options = rest;
@@ -113,6 +116,11 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
+    /// What a member of `set` contributes to the aggregate.
+    fn weighted(&self, set: Elements<'_>, score: f64, weight: f64) -> f64 {
+        if matches!(self.aggregate, Aggregate::Count) { weight } else { number_or_zero(score_in(set, score) * weight) }
+    }
+
     /// The members of the one set, in no order.
     fn members<'c>(&self, cache: &'c mut Cache, call: &Call<'_>) -> Result<Vec<(&'c [u8], f64)>, Refusal> {
         let sets = cache.several(call, self.keys, &[Type::SortedSet, Type::Set])?;
@@ -124,7 +132,7 @@ impl<'a> Query<'a> {
                 for (set, weight) in sets {
                     let Some(set) = set else { continue };
                     set.each(0, |member| {
-                        let score = number_or_zero(score_in(set, member.score()) * weight);
+                        let score = self.weighted(set, member.score(), weight);
                         let sum = |old: &mut f64| *old = self.aggregate.of(*old, score);
                         scores.entry(member.name).and_modify(sum).or_insert(score);
                     });
@@ -143,10 +151,10 @@ impl<'a> Query<'a> {
                     if self.limit > 0 && found.len() == self.limit {
                         return;
                     }
-                    let first = number_or_zero(score_in(smallest, member.score()) * weight);
+                    let first = self.weighted(smallest, member.score(), weight);
                     let score = others.iter().try_fold(first, |score, (set, weight)| {
-                        let other = score_in(*set, set.get(member.name, 0)?.score()) * weight;
-                        Some(self.aggregate.of(score, number_or_zero(other)))
+                        let other = self.weighted(*set, set.get(member.name, 0)?.score(), *weight);
+                        Some(self.aggregate.of(score, other))
                     });
                     found.extend(score.map(|score| (member.name, score)));
                 });
@@ -262,6 +270,17 @@ mod tests {
             ("ZUNIONSTORE d 1 a WITHSCORES", "-ERR syntax error"),
             ("ZINTERCARD 1 a LIMIT -1", "-ERR LIMIT can't be negative"),
             ("COMMAND GETKEYS ZUNIONSTORE d 2 a b WEIGHTS 1 2", "['d' 'a' 'b']"),
+        ]);
+    }
+
+    #[test]
+    fn aggregate_count_adds_the_weights_of_the_sets_that_have_a_member() {
+        check(&[
+            ("ZADD x 10 a 20 b", ":2"),
+            ("ZADD y 50 a", ":1"),
+            ("ZUNIONSTORE z 2 x y WEIGHTS 2 3 AGGREGATE COUNT", ":2"),
+            ("ZRANGE z 0 -1 WITHSCORES", "['b' '2' 'a' '5']"),
+            ("ZINTER 2 x y AGGREGATE COUNT WITHSCORES", "['a' '2']"),
         ]);
     }
 }

@@ -200,6 +200,7 @@ macro_rules! for_each_command {
             Move => moves::move_key, MOVE;
             Dump => dump::dump, DUMP;
             Restore => dump::restore, RESTORE;
+            RestoreAsking => dump::restore, RESTORE_ASKING;
             Randomkey => scan::randomkey, RANDOMKEY;
             Expire => expiry::expire, EXPIRE;
             Pexpire => expiry::pexpire, PEXPIRE;

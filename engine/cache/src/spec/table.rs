@@ -206,8 +206,8 @@ const fn word_of(name: &[u8]) -> u128 {
     let mut word = 0u128;
     let mut i = 0;
     while i < name.len() {
-        // An underscore becomes the byte that DEL stays: such a misspelling is found, and nothing else is.
-        assert!(name[i].is_ascii_lowercase() || name[i] == b'_');
+        // Case folding also maps DEL to an underscore and CR to a hyphen: those misspellings match, and no others.
+        assert!(name[i].is_ascii_lowercase() || matches!(name[i], b'_' | b'-'));
         word = word << 8 | name[i] as u128;
         i += 1;
     }

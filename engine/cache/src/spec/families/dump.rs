@@ -30,3 +30,11 @@ pub(crate) const RESTORE: Spec = Spec {
     summary: "Stores a value that DUMP has answered.",
     ..DUMP
 };
+
+pub(crate) const RESTORE_ASKING: Spec = Spec {
+    name: "restore-asking",
+    group: "server",
+    since: "3.0.0",
+    summary: "RESTORE, as a Redis Cluster node replicates it while it imports a slot.",
+    ..RESTORE
+};

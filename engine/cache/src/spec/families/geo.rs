@@ -47,11 +47,13 @@ pub(crate) const GEODIST: Spec = Spec {
 pub(crate) const GEOSEARCH: Spec = Spec {
     name: "geosearch",
     arity: -7,
-    syntax: "key <from: FROMMEMBER member | fromlonlat: FROMLONLAT longitude/double latitude/double> <by: circle: \
-             BYRADIUS radius/double unit | box: BYBOX width/double height/double unit> [order: ASC | DESC] \
+    syntax: "key <area: centered: <from: FROMMEMBER member | fromlonlat: FROMLONLAT longitude/double \
+             latitude/double> <by: circle: BYRADIUS radius/double unit | box: BYBOX width/double height/double unit> \
+             | polygon: BYPOLYGON num-vertices/integer first-longitude/double first-latitude/double \
+             longitude/double latitude/double [longitude/double latitude/double ...]> [order: ASC | DESC] \
              [count-block: COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
     since: "6.2.0",
-    summary: "Answers the places in a circle or a box.",
+    summary: "Answers the places in a circle, a box or a polygon.",
     complexity: "O(N+log(M)), N places around, M in all",
     ..READ
 };
@@ -59,13 +61,15 @@ pub(crate) const GEOSEARCH: Spec = Spec {
 pub(crate) const GEOSEARCHSTORE: Spec = Spec {
     name: "geosearchstore",
     arity: -8,
-    syntax: "destination source <from: FROMMEMBER member | fromlonlat: FROMLONLAT longitude/double latitude/double> \
-             <by: circle: BYRADIUS radius/double unit | box: BYBOX width/double height/double unit> [order: ASC | \
-             DESC] [count-block: COUNT count [ANY]] [STOREDIST]",
+    syntax: "destination source <area: centered: <from: FROMMEMBER member | fromlonlat: FROMLONLAT longitude/double \
+             latitude/double> <by: circle: BYRADIUS radius/double unit | box: BYBOX width/double height/double unit> \
+             | polygon: BYPOLYGON num-vertices/integer first-longitude/double first-latitude/double \
+             longitude/double latitude/double [longitude/double latitude/double ...]> [order: ASC | DESC] \
+             [count-block: COUNT count [ANY]] [STOREDIST]",
     flags: flag::WRITE | flag::DENYOOM,
     keys: Keys::two(ACCESS_OVERWRITE, ACCESS_READ),
     events: Names::stored("geosearchstore"),
-    summary: "Stores the places in a circle or a box.",
+    summary: "Stores the places in a circle, a box or a polygon.",
     ..GEOSEARCH
 };
 

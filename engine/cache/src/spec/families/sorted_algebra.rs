@@ -8,7 +8,8 @@ use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, Spec, flag};
 pub(crate) const ZUNION: Spec = Spec {
     name: "zunion",
     arity: -3,
-    syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <aggregate: SUM | MIN | MAX>] [WITHSCORES]",
+    syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>] \
+             [WITHSCORES]",
     flags: flag::READONLY | flag::MOVABLEKEYS,
     keys: Keys::counted(1, 1, ACCESS_READ),
     since: "6.2.0",
@@ -44,7 +45,8 @@ pub(crate) const ZINTERCARD: Spec = Spec {
 pub(crate) const ZUNIONSTORE: Spec = Spec {
     name: "zunionstore",
     arity: -4,
-    syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <aggregate: SUM | MIN | MAX>]",
+    syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
+             [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
     flags: flag::WRITE | flag::DENYOOM | flag::MOVABLEKEYS,
     keys: Keys::stored_counted(ACCESS_OVERWRITE, ACCESS_READ),
     events: Names::stored("zunionstore"),
