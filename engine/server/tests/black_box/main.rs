@@ -38,6 +38,8 @@ mod log;
 mod memcached;
 mod messages;
 #[cfg(not(feature = "glommio"))]
+mod newer_commands;
+#[cfg(not(feature = "glommio"))]
 mod ops;
 #[cfg(not(feature = "glommio"))]
 mod origins;
