@@ -1,7 +1,7 @@
 //! INFO: the state of the server in Redis's sections and field names.
 //!
 //! Fields that monitoring tools read are there even where Pinion has no such thing, as modules; then they say what a
-//! Redis without it says.
+//! Redis without it says. docs/metrics.md lists these constants, and a test compares that list with the literals here.
 
 mod persistence;
 mod replication;
@@ -145,7 +145,7 @@ fn clients(_: &Cache, report: &Report, text: &mut String) -> fmt::Result {
 }
 
 fn memory(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {
-    let usage = &report.usage;
+    let (usage, replication) = (&report.usage, &report.replication);
     let shelf = cache.scripts.shelf.figures();
     let used = report.used_bytes;
     let rss = report.facts.rss_bytes;
@@ -171,9 +171,11 @@ fn memory(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {
         "mem_fragmentation_ratio": format_args!("{fragmentation:.2}"),
         "mem_fragmentation_bytes": i128::from(rss) - i128::from(used),
         "mem_not_counted_for_evict": 0,
-        "mem_clients_slaves": 0,
+        "mem_replication_backlog": replication.backlog_bytes,
+        "mem_total_replication_buffers": replication.backlog_bytes + replication.replica_buffer_bytes,
+        "mem_clients_slaves": replication.replica_buffer_bytes,
         "mem_clients_normal": report.client_bytes(),
-        "mem_aof_buffer": 0,
+        "mem_aof_buffer": replication.aof_buffer_bytes,
         "mem_allocator": "pinion-log",
         "active_defrag_running": 0,
         "used_memory_vm_eval": report.script_bytes,
@@ -204,23 +206,23 @@ fn memory(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {
 
 fn stats(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {
     let (facts, before, lag) = (&report.facts, &report.facts_at_reset, &report.expiry_lag);
-    let reclaim = &report.usage.statistics;
+    let (reclaim, replication) = (&report.usage.statistics, &report.replication);
     fields!(text,
         "total_connections_received": facts.connections_received - before.connections_received,
         "total_commands_processed": report.commands_processed,
         "instantaneous_ops_per_sec": report.commands_per_second,
         "total_net_input_bytes": facts.net_input_bytes - before.net_input_bytes,
         "total_net_output_bytes": facts.net_output_bytes - before.net_output_bytes,
-        "total_net_repl_input_bytes": 0,
-        "total_net_repl_output_bytes": 0,
+        "total_net_repl_input_bytes": replication.input_bytes,
+        "total_net_repl_output_bytes": replication.output_bytes,
         "instantaneous_input_kbps": kilobytes(report.input_bytes_per_second),
         "instantaneous_output_kbps": kilobytes(report.output_bytes_per_second),
-        "instantaneous_input_repl_kbps": "0.00",
-        "instantaneous_output_repl_kbps": "0.00",
+        "instantaneous_input_repl_kbps": kilobytes(replication.input_bytes_per_second),
+        "instantaneous_output_repl_kbps": kilobytes(replication.output_bytes_per_second),
         "rejected_connections": facts.connections_rejected - before.connections_rejected,
-        "sync_full": 0,
-        "sync_partial_ok": 0,
-        "sync_partial_err": 0,
+        "sync_full": replication.full_syncs,
+        "sync_partial_ok": replication.partial_syncs,
+        "sync_partial_err": replication.partial_syncs_refused,
         "expired_keys": report.expired_keys,
         "evicted_keys": report.evicted_keys,
         "evicted_clients": facts.clients_evicted - before.clients_evicted,

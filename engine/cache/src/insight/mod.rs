@@ -23,7 +23,7 @@ pub(crate) use latency::{Event, LatencyMonitor, Sample, Series};
 pub(crate) use memcache::{MemcacheCounters, MemcacheState};
 pub(crate) use rates::Rates;
 pub(crate) use report::HOT_RATES_MAX;
-pub use report::{CommandReport, CoreReport, DatabaseReport, Report};
+pub use report::{CommandReport, CoreReport, DatabaseReport, ReplicationReport, Report};
 pub(crate) use slowlog::{Asked, LOG_CORE, SlowLog, is_secret};
 pub(crate) use statistics::Statistics;
 pub use timing::Stopwatch;

@@ -37,12 +37,23 @@ pub(crate) struct Rates {
     pub input_bytes: Rate,
     /// Bytes sent.
     pub output_bytes: Rate,
+    /// Bytes that the process received from its primary.
+    pub replication_input_bytes: Rate,
+    /// Bytes that the process sent to replicas.
+    pub replication_output_bytes: Rate,
     sampled_us: u64,
 }
 
 impl Rates {
-    /// Takes a sample; `mono_us` is the time now.
-    pub fn sample(&mut self, mono_us: u64, commands: u64, input_bytes: u64, output_bytes: u64) {
+    /// Takes a sample; `mono_us` is the time now, `replication_bytes` are the input and the output.
+    pub fn sample(
+        &mut self,
+        mono_us: u64,
+        commands: u64,
+        input_bytes: u64,
+        output_bytes: u64,
+        replication_bytes: [u64; 2],
+    ) {
         let elapsed_us = mono_us.saturating_sub(self.sampled_us);
         if elapsed_us == 0 {
             return;
@@ -51,6 +62,8 @@ impl Rates {
         self.commands.sample(commands, elapsed_us);
         self.input_bytes.sample(input_bytes, elapsed_us);
         self.output_bytes.sample(output_bytes, elapsed_us);
+        self.replication_input_bytes.sample(replication_bytes[0], elapsed_us);
+        self.replication_output_bytes.sample(replication_bytes[1], elapsed_us);
     }
 }
 
@@ -62,12 +75,13 @@ mod tests {
     fn a_rate_is_the_mean_of_the_last_samples() {
         let mut rates = Rates::default();
         for i in 1..=100 {
-            rates.sample(i * 100_000, i * 50, i * 1024, 0);
+            rates.sample(i * 100_000, i * 50, i * 1024, 0, [i, i * 2]);
         }
         assert_eq!((rates.commands.per_second(), rates.input_bytes.per_second()), (500, 10_240));
-        rates.sample(10_100_000, 10, 0, 0);
+        assert_eq!((rates.replication_input_bytes.per_second(), rates.replication_output_bytes.per_second()), (10, 20));
+        rates.sample(10_100_000, 10, 0, 0, [0, 0]);
         assert_eq!(rates.commands.per_second(), (500 * 15 + 100) / 16, "a reset counter has grown by what it shows");
-        rates.sample(10_100_000, 1_000_000, 0, 0);
+        rates.sample(10_100_000, 1_000_000, 0, 0, [0, 0]);
         assert_eq!(rates.commands.per_second(), (500 * 15 + 100) / 16, "no time has passed");
     }
 }

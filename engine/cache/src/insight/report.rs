@@ -105,6 +105,8 @@ pub struct Report {
     pub errors: Vec<(String, u64)>,
     /// Error replies of all codes.
     pub error_replies: u64,
+    /// Replication, for the whole process.
+    pub replication: ReplicationReport,
     /// What the SSD tiers have counted; `None`: there are none.
     pub tiers: Option<TierReport>,
     /// Each core for itself.
@@ -115,12 +117,38 @@ pub struct Report {
     pub(crate) durations: Vec<(Command, Durations)>,
 }
 
+/// Replication counters and buffers. They belong to the process, so a merge takes the first core's instead of a sum.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReplicationReport {
+    /// Full syncs of replicas.
+    pub full_syncs: u64,
+    /// Partial resyncs that were accepted.
+    pub partial_syncs: u64,
+    /// Partial resyncs that were refused.
+    pub partial_syncs_refused: u64,
+    /// Bytes received from primaries.
+    pub input_bytes: u64,
+    /// Bytes sent to replicas.
+    pub output_bytes: u64,
+    /// The recent rate of `input_bytes`.
+    pub input_bytes_per_second: u64,
+    /// The recent rate of `output_bytes`.
+    pub output_bytes_per_second: u64,
+    /// Memory of the backlog.
+    pub backlog_bytes: u64,
+    /// Memory of the stream that is kept beyond the backlog for lagging replicas.
+    pub replica_buffer_bytes: u64,
+    /// Memory of the stream that is not yet written to the append-only file.
+    pub aof_buffer_bytes: u64,
+}
+
 impl Report {
-    /// Memory of clients' buffers and requests under way: what else is held, but for the SSD tiers.
+    /// Memory of clients' buffers and requests in flight: what remains after the SSD tiers, scripts and replication.
     pub fn client_bytes(&self) -> u64 {
         let tiers = self.tiers.unwrap_or_default();
         let of_others = (tiers.held_bytes + tiers.index_bytes) as u64 + self.script_bytes + self.function_bytes;
-        self.usage.other_bytes.saturating_sub(of_others)
+        let ReplicationReport { backlog_bytes, replica_buffer_bytes, aof_buffer_bytes, .. } = self.replication;
+        self.usage.other_bytes.saturating_sub(of_others + backlog_bytes + replica_buffer_bytes + aof_buffer_bytes)
     }
 }
 

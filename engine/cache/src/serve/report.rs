@@ -3,7 +3,7 @@
 use keyspace::DATABASE_COUNT;
 use protocol::Reply;
 
-use crate::insight::{CommandReport, CoreReport, DatabaseReport, Durations, HOT_RATES_MAX, Report};
+use crate::insight::{CommandReport, CoreReport, DatabaseReport, Durations, HOT_RATES_MAX, ReplicationReport, Report};
 use crate::serve::{Cache, Outcome, Refusal, waits};
 use crate::session::Session;
 use crate::spec::Command;
@@ -65,6 +65,7 @@ impl Cache {
             commands: Command::all().iter().filter_map(|&command| self.command_report(command)).collect(),
             errors: statistics.errors.iter().map(|(code, count)| (code.clone(), *count)).collect(),
             error_replies: statistics.error_replies,
+            replication: self.replication_report(),
             tiers: self.has_tiers().then(|| self.shards.tier_report()),
             cores: vec![self.core_report()],
             memcache: self.memcache.counters(),
@@ -95,6 +96,22 @@ impl Cache {
                 Ok(Outcome::Done)
             },
         )
+    }
+
+    pub(super) fn replication_report(&self) -> ReplicationReport {
+        let feed = self.feeding.figures();
+        ReplicationReport {
+            full_syncs: feed.sync_full,
+            partial_syncs: feed.sync_partial_ok,
+            partial_syncs_refused: feed.sync_partial_err,
+            input_bytes: self.following.figures().input_bytes,
+            output_bytes: feed.output_bytes,
+            input_bytes_per_second: self.rates.replication_input_bytes.per_second(),
+            output_bytes_per_second: self.rates.replication_output_bytes.per_second(),
+            backlog_bytes: feed.backlog_bytes,
+            replica_buffer_bytes: feed.replica_buffer_bytes,
+            aof_buffer_bytes: feed.log.pending_bytes,
+        }
     }
 
     fn core_report(&self) -> CoreReport {

@@ -93,7 +93,11 @@ impl Cache {
     pub fn sample(&mut self) {
         let facts = &self.facts;
         let (input_bytes, output_bytes) = (facts.net_input_bytes, facts.net_output_bytes);
-        self.rates.sample(self.now.mono_us, self.statistics.commands_processed(), input_bytes, output_bytes);
+        // Reports take replication from the first core, so the others leave its locks alone.
+        let replication = if self.core().index() == 0 { self.replication_report() } else { Default::default() };
+        let replication_bytes = [replication.input_bytes, replication.output_bytes];
+        let commands = self.statistics.commands_processed();
+        self.rates.sample(self.now.mono_us, commands, input_bytes, output_bytes, replication_bytes);
         self.used_bytes_max = self.used_bytes_max.max(self.shards.memory().accounted_bytes());
         self.sample_hot_keys();
         self.sample_tiers();

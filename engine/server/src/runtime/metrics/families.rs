@@ -237,6 +237,27 @@ pub const FAMILIES: &[Family] = &[
     gauge("pinion_snapshot_failed", "1 if the last attempt has failed.", |r| {
         only(f64::from(u8::from(r.snapshot_has_failed)))
     }),
+    counter("pinion_replication_full_syncs_total", "Full syncs of replicas.", |r| {
+        only(r.replication.full_syncs as f64)
+    }),
+    counter("pinion_replication_partial_syncs_total", "Partial resyncs that were accepted.", |r| {
+        only(r.replication.partial_syncs as f64)
+    }),
+    counter("pinion_replication_partial_syncs_refused_total", "Partial resyncs that were refused.", |r| {
+        only(r.replication.partial_syncs_refused as f64)
+    }),
+    counter("pinion_replication_received_bytes_total", "Bytes received from primaries, snapshots included.", |r| {
+        only(r.replication.input_bytes as f64)
+    }),
+    counter("pinion_replication_sent_bytes_total", "Bytes sent to replicas, snapshots included.", |r| {
+        only(r.replication.output_bytes as f64)
+    }),
+    gauge("pinion_replication_backlog_bytes", "Memory of the replication backlog.", |r| {
+        only(r.replication.backlog_bytes as f64)
+    }),
+    gauge("pinion_replication_lagging_bytes", "Memory kept beyond the backlog for lagging replicas.", |r| {
+        only(r.replication.replica_buffer_bytes as f64)
+    }),
     gauge("pinion_slowlog_entries", "Entries of the slow log.", |r| only(r.slowlog_entries as f64)),
     counter("pinion_hot_key_alerts_total", "Keys that came over hotkeys-alert-threshold.", |r| {
         only(r.hot_alerts as f64)
