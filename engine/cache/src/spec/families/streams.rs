@@ -20,8 +20,8 @@ pub(super) const READ: Spec = Spec {
 pub(crate) const XADD: Spec = Spec {
     name: "xadd",
     arity: -5,
-    syntax: "key [NOMKSTREAM] [condition: KEEPREF | DELREF | ACKED] [trim: <strategy: MAXLEN | MINID> [operator: = | ~] \
-             threshold [LIMIT count]] <id-selector: auto-id: * | id> field value [field value ...]",
+    syntax: "key [NOMKSTREAM] [condition: KEEPREF | DELREF | ACKED] [trim: <strategy: MAXLEN | MINID> \
+             [operator: = | ~] threshold [LIMIT count]] <id-selector: auto-id: * | id> field value [field value ...]",
     flags: flag::WRITE | flag::DENYOOM | flag::FAST,
     keys: Keys::one(ACCESS_UPDATE),
     tips: &["nondeterministic_output"],
