@@ -3,6 +3,7 @@
 //! Invariant: between actions every server runs, no link is damaged, and the primary holds the model's newest version.
 //! Replicas may lag, and saves, rewrites and full syncs may be in progress.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use super::host::Host;
 use super::node::Node;
 use super::read;
 use super::settings::{MIB, Product, Settings, pick};
-use super::writes::{Request, Write, Writer};
+use super::writes::{LARGE_KEYS, Request, Write, Writer};
 use crate::clock::Clock;
 use crate::print;
 
@@ -163,6 +164,7 @@ impl<'a> Run<'a> {
             Request::Resp(commands) => commands[0][0].clone(),
             Request::Memcached(_) => "a memcached write".to_owned(),
         };
+        let (database, keys) = (write.database, write.key_names());
         let mut answer = Answer::Acknowledged;
         if self.had_full_disk {
             self.host.wait_until(|| {
@@ -174,15 +176,10 @@ impl<'a> Run<'a> {
         }
         match answer {
             Answer::Acknowledged => Ok(()),
-            Answer::Refused(error) if self.is_out_of_memory(&error) => Ok(()),
+            Answer::Refused(error) if self.is_out_of_memory(&error) && name != "DEL" => self.make_room(database, &keys),
             Answer::Refused(error) => Err(self.primary().refusal(&name, &error)),
             Answer::Lost(error) => Err(self.primary().explain(&name, &error)),
         }
-    }
-
-    /// True for an error that large values explain.
-    pub fn is_out_of_memory(&self, error: &str) -> bool {
-        self.settings.large_bytes > 0 && (error.contains("OOM ") || error.contains("out of memory"))
     }
 
     /// Sends `count` small writes.
@@ -262,6 +259,21 @@ impl<'a> Run<'a> {
             self.report(Check::InfoCounter.violated(format!("node {number} has {name}:{text}, not {least} or more")));
         }
         Ok(())
+    }
+
+    /// True for an error that large values explain.
+    fn is_out_of_memory(&self, error: &str) -> bool {
+        self.settings.large_bytes > 0 && (error.contains("OOM ") || error.contains("out of memory"))
+    }
+
+    /// Deletes the large values, and the keys of a write that ran out of memory: a refused memcached `set` removes the
+    /// old value, and a transaction may have been applied in part.
+    fn make_room(&mut self, database: u8, keys: &BTreeSet<String>) -> Outcome {
+        self.note("out of memory: delete the large values");
+        if !keys.is_empty() {
+            self.send(Write::delete(database, &keys.iter().map(String::as_str).collect::<Vec<_>>()))?;
+        }
+        self.send(Write::delete(0, &LARGE_KEYS))
     }
 
     fn compare(&mut self, replica: usize) -> Outcome {

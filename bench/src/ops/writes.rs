@@ -5,6 +5,8 @@
 //! - Each write is atomic, and its effect follows from the model alone.
 //! - TTLs are decades away: nothing expires during a seed.
 
+use std::collections::BTreeSet;
+
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -18,6 +20,8 @@ pub const MEMCACHED_PREFIX: &str = "memcached:";
 pub const GROUP: &str = "workers";
 /// The types, as TYPE names them.
 pub const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
+/// A large value and its copy, in database 0.
+pub const LARGE_KEYS: [&str; 2] = ["large", "large-copy"];
 const KEYS_PER_TYPE: usize = 4;
 const STREAM_LENGTH_MAX: usize = 6;
 /// A Unix time in 2096.
@@ -45,6 +49,22 @@ impl Write {
     pub fn command(database: u8, words: &[&str], edits: Vec<Edit>) -> Write {
         let words = words.iter().map(|word| (*word).to_owned()).collect();
         Write { database, request: Request::Resp(vec![words]), edits }
+    }
+
+    /// DEL of keys in one database.
+    pub fn delete(database: u8, names: &[&str]) -> Write {
+        let edits = names.iter().map(|name| Edit::Delete(Key { database, name: (*name).to_owned() })).collect();
+        Write::command(database, &[&["DEL"], names].concat(), edits)
+    }
+
+    /// The names of the keys that it changes in its database.
+    pub fn key_names(&self) -> BTreeSet<String> {
+        let keys = self.edits.iter().filter_map(|edit| match edit {
+            Edit::Set(key, ..) | Edit::Unset(key, _) | Edit::Delete(key) | Edit::Copy { to: key, .. } => Some(key),
+            Edit::Flush => None,
+        });
+        let names: BTreeSet<&String> = keys.filter(|key| key.database == self.database).map(|key| &key.name).collect();
+        names.into_iter().cloned().collect()
     }
 
     /// RESP writes to one database as a transaction.

@@ -17,7 +17,7 @@ use crate::ops::host::SPARE;
 use crate::ops::node::Node;
 use crate::ops::read;
 use crate::ops::run::{Answer, Run};
-use crate::ops::settings::{NodeSettings, Save, pick};
+use crate::ops::settings::{NodeSettings, pick};
 
 /// Writes that are sent after the signal, unless the connection ends first.
 const LATE_WRITES_MAX: usize = 50;
@@ -56,11 +56,7 @@ pub fn replica(run: &mut Run) -> Outcome {
     }
     let before = run.primary().info("stats")?;
     start_replica_alone(run, number, version)?;
-    // Redis and Valkey keep the offset in snapshots only.
-    if settings.save != Save::Off && !settings.has_aof {
-        replication::expect_partial_resync(run, &before)?;
-    }
-    Ok(())
+    replication::expect_partial_resync(run, &before)
 }
 
 /// SIGTERM while the replicas lag. The primary must wait for them: bytes in flight when it exits are lost.

@@ -7,7 +7,7 @@ use crate::ops::dataset::Key;
 use crate::ops::history::{Edit, Promise};
 use crate::ops::run::Run;
 use crate::ops::settings::{Save, pick};
-use crate::ops::writes::{TYPES, Write};
+use crate::ops::writes::{LARGE_KEYS, TYPES, Write};
 
 const BATCH_BYTES: usize = 100_000;
 const BATCH_ELEMENTS_MAX: usize = 2000;
@@ -31,23 +31,23 @@ pub fn fill(run: &mut Run) -> Outcome {
         run.send(write)?;
     }
     let key = Key::new("medium");
-    run.send(Write::command(0, &["DEL", &key.name], vec![Edit::Delete(key.clone())]))?;
+    run.send(Write::delete(0, &[&key.name]))?;
     let write = run.writer.add(&key, kind, elements, 200);
     run.send(write)
 }
 
 /// Replaces the large values: by one that takes the seed's whole allowance, or by one of half the size and its copy.
 pub fn write_large(run: &mut Run) -> Outcome {
-    let (from, to) = (Key::new("large"), Key::new("large-copy"));
-    let edits = vec![Edit::Delete(from.clone()), Edit::Delete(to.clone())];
-    run.send(Write::command(0, &["DEL", &from.name, &to.name], edits))?;
+    let (from, to) = (Key::new(LARGE_KEYS[0]), Key::new(LARGE_KEYS[1]));
+    run.send(Write::delete(0, &LARGE_KEYS))?;
     let (kind, is_copied, is_stored): (_, bool, bool) =
         (pick(&mut run.rng, &TYPES), run.rng.random(), run.rng.random());
     let total_bytes = run.settings.large_bytes / if is_copied { 2 } else { 1 };
     let (count, bytes) = match (kind, pick(&mut run.rng, &[40, 1000, 1000])) {
         // A request may take a quarter of a core's memory.
         ("string", _) => (1, run.settings.large_bytes / 4),
-        ("stream", _) => (total_bytes / (1000 + ELEMENT_OVERHEAD_BYTES), 1000),
+        // Such entries fill a stream's blocks to about two thirds.
+        ("stream", _) => (total_bytes / 1500, 1000),
         // A sorted set stores each member twice.
         ("zset", bytes) => (total_bytes / (2 * bytes + ELEMENT_OVERHEAD_BYTES), bytes),
         (_, bytes) => (total_bytes / (bytes + ELEMENT_OVERHEAD_BYTES), bytes),
