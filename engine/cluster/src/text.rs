@@ -4,6 +4,7 @@
 //! <id> <ip>:<port>@<bus port>[,<host name>[,<name>=<value>]...] <flags> <master or -> <ping> <pong> <epoch> <link>
 //!     [<slots>...], all in one line
 //! vars currentEpoch <epoch> lastVoteEpoch <epoch>
+//! vars pinionFormat <version>        in nodes.conf; a text without it has version 1
 //! ```
 //!
 //! Behind the epochs Pinion notes since which epoch slots have had their owners. Of the named values `weight` and
@@ -24,14 +25,50 @@ pub struct Parsed {
     pub myself: Option<NodeId>,
 }
 
+/// The version of the text. It grows when an older reader would misread it.
+const FORMAT_VERSION: u32 = 1;
+const FORMAT_NAME: &str = "pinionFormat";
+
+/// The flags that Redis and Valkey write.
+const FLAGS: [&str; 11] = [
+    "myself",
+    "master",
+    "primary",
+    "slave",
+    "replica",
+    "fail?",
+    "fail",
+    "handshake",
+    "noaddr",
+    "nofailover",
+    "noflags",
+];
+
 const INFALLIBLE: &str = "writing to a string succeeds";
 
 impl View {
+    /// Checks that this version of Pinion can read a text.
+    ///
+    /// # Errors
+    /// One line that names the version of the text.
+    pub fn check_format(text: &str) -> Result<(), String> {
+        for line in text.lines().filter(|line| line.starts_with("vars")) {
+            let version = line.split_ascii_whitespace().skip_while(|word| *word != FORMAT_NAME).nth(1);
+            if let Some(version) = version.filter(|version| !matches!(version.parse(), Ok(1..=FORMAT_VERSION))) {
+                return Err(format!(
+                    "it has format version {version}, and this Pinion reads version {FORMAT_VERSION}; upgrade Pinion"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Reads a view.
     ///
     /// # Errors
     /// One line: what is wrong, and in which line of the text.
     pub fn parse(text: &str) -> Result<Parsed, String> {
+        View::check_format(text)?;
         let (mut nodes, mut epoch, mut myself) = (Vec::new(), 0, None);
         let mut since = Vec::new();
         for (number, line) in (1..).zip(text.lines()) {
@@ -40,13 +77,17 @@ impl View {
                 [] => {}
                 [first, ..] if first.starts_with('#') => {}
                 ["vars", ref vars @ ..] => {
-                    for pair in vars.chunks_exact(2) {
+                    for pair in vars.chunks(2) {
+                        let bad =
+                            || format!("line {number}: '{}' is not a variable with a valid value", pair.join(" "));
                         match pair {
-                            ["currentEpoch", current] => epoch = current.parse().unwrap_or(epoch),
+                            ["currentEpoch", current] => epoch = current.parse().map_err(|_| bad())?,
                             ["since", runs] => {
-                                since = runs.split(',').filter_map(parse_since).collect();
+                                since = runs.split(',').map(parse_since).collect::<Option<_>>().ok_or_else(bad)?
                             }
-                            _ => {}
+                            // Other variables of Redis do not describe the view.
+                            [_, _] => {}
+                            _ => return Err(bad()),
                         }
                     }
                 }
@@ -64,6 +105,11 @@ impl View {
             return Err("there is no node".to_owned());
         }
         Ok(Parsed { view: View::new(epoch, nodes)?.with_since(since), myself })
+    }
+
+    /// The text of nodes.conf for node `myself`, with the version of the format.
+    pub fn versioned_file(&self, myself: NodeId) -> String {
+        format!("{}vars {FORMAT_NAME} {FORMAT_VERSION}\n", self.file(Some(myself)))
     }
 
     /// The text of a file; of node `myself`, if it is one's.
@@ -146,6 +192,9 @@ fn parse_node(words: &[&str]) -> Result<Node, String> {
     let (ip, ports) = address.rsplit_once(':').ok_or_else(no_address)?;
     let (port, bus_port) = ports.split_once('@').unwrap_or((ports, "0"));
     let (port, bus_port) = port.parse().ok().zip(bus_port.parse().ok()).ok_or_else(no_address)?;
+    if let Some(flag) = flags.split(',').find(|flag| !FLAGS.contains(flag)) {
+        return Err(format!("'{flag}' is not a known flag, such as master or slave"));
+    }
     let is_replica = flags.split(',').any(|flag| flag == "slave" || flag == "replica");
     let master = match (is_replica, NodeId::parse(master)) {
         (false, _) => None,
@@ -208,6 +257,10 @@ mod tests {
             (":1@2", "", "line 2: '127.0.0.1' is no address, such as 192.0.2.1:6379"),
             (":1@2", ":x", "line 2: '127.0.0.1:x' is no address, such as 192.0.2.1:6379"),
             ("master", "slave", "line 2: '-' is no id of a master"),
+            ("master", "witness", "line 2: 'witness' is not a known flag"),
+            ("0-5", "0-5\nvars currentEpoch x", "line 3: 'currentEpoch x' is not a variable with a valid value"),
+            ("0-5", "0-5\nvars since 0-5", "line 3: 'since 0-5' is not a variable with a valid value"),
+            ("0-5", "x\nvars pinionFormat 2", "it has format version 2, and this Pinion reads version 1"),
             ("0 0 1", "0 0 x", "line 2: 'x' is no epoch"),
             ("0-5", "5-0", "line 2: '5-0' are no slots, such as 0-5460"),
             ("connected 0-5", "", "line 2: a node has an id, an address, flags"),

@@ -215,7 +215,7 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
             master: read_id(&it.master)?,
             replica: read_id(&it.replica)?,
             is_down: it.is_down,
-            loss: read_loss(it.loss),
+            loss: read_loss(it.loss)?,
         },
         Kind::Health(it) => Change::Health { node: read_id(&it.node)?, is_down: it.is_down },
         Kind::Forget(id) => Change::Forget { node: read_id(&id)? },
@@ -238,16 +238,18 @@ fn loss(Loss { cause, at_ms, whole_until_ms }: Loss) -> wire::Loss {
     wire::Loss { cause: cause.into(), at_ms, whole_until_ms }
 }
 
-fn read_loss(loss: Option<wire::Loss>) -> Loss {
+fn read_loss(loss: Option<wire::Loss>) -> Result<Loss, Malformed> {
     let loss = loss.unwrap_or_default();
-    let cause = match loss.cause() {
+    let cause = wire::loss::Cause::try_from(loss.cause)
+        .map_err(|_| Malformed("this version does not know the cause of a failover"))?;
+    let cause = match cause {
         wire::loss::Cause::Unknown => Cause::Unknown,
         wire::loss::Cause::Planned => Cause::Planned,
         wire::loss::Cause::Forced => Cause::Forced,
         wire::loss::Cause::Silent => Cause::Silent,
         wire::loss::Cause::Restarted => Cause::Restarted,
     };
-    Loss { cause, at_ms: loss.at_ms, whole_until_ms: loss.whole_until_ms }
+    Ok(Loss { cause, at_ms: loss.at_ms, whole_until_ms: loss.whole_until_ms })
 }
 
 fn past_failover(it: &Failover) -> wire::PastFailover {
@@ -256,7 +258,7 @@ fn past_failover(it: &Failover) -> wire::PastFailover {
 }
 
 fn read_past_failover(it: &wire::PastFailover) -> Result<Failover, Malformed> {
-    Ok(Failover { epoch: it.epoch, master: read_id(&it.master)?, heir: read_id(&it.heir)?, loss: read_loss(it.loss) })
+    Ok(Failover { epoch: it.epoch, master: read_id(&it.master)?, heir: read_id(&it.heir)?, loss: read_loss(it.loss)? })
 }
 
 pub fn state(applied: Option<&LogId>, members: &StoredMembership, view: &View) -> State {

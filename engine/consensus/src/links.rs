@@ -33,6 +33,27 @@ use crate::wire::raft_client::RaftClient;
 /// How long a node may take to accept a connection.
 const CONNECT_WITHIN: Duration = Duration::from_millis(500);
 
+/// The header that has the version of a request. A request without it has version 1.
+const VERSION_HEADER: &str = "pinion-protocol";
+/// The version of the messages. It grows when an older node would misread one, not for a field that it may ignore.
+const VERSION: u32 = 1;
+
+/// Checks that this node understands a request.
+///
+/// # Errors
+/// One line that names both versions.
+pub fn check_version<T>(request: &Request<T>) -> Result<(), String> {
+    let Some(header) = request.metadata().get(VERSION_HEADER) else { return Ok(()) };
+    let version = header.to_str().unwrap_or("?");
+    if matches!(version.parse(), Ok(1..=VERSION)) {
+        return Ok(());
+    }
+    Err(format!(
+        "a node speaks version {version:.16} of the cluster protocol to one that knows version {VERSION}; upgrade the \
+         older node"
+    ))
+}
+
 /// What nodes of one cluster show each other.
 #[derive(Clone)]
 pub struct Secret {
@@ -67,6 +88,7 @@ impl Secret {
 
 impl Interceptor for Secret {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        request.metadata_mut().insert(VERSION_HEADER, VERSION.into());
         if let Some(secret) = &self.password {
             request.metadata_mut().insert("authorization", secret.clone());
         }
@@ -215,7 +237,10 @@ fn read_vote_reply(reply: wire::VoteReply) -> Result<VoteResponse<Types>, Malfor
 
 fn read_append_reply(reply: wire::AppendReply) -> Result<AppendEntriesResponse<Types>, Malformed> {
     use wire::append_reply::Result as Outcome;
-    Ok(match reply.result() {
+    // The generated accessor would read an unknown result as a success.
+    let outcome =
+        Outcome::try_from(reply.result).map_err(|_| Malformed("this version does not know the result of an append"))?;
+    Ok(match outcome {
         Outcome::Success => AppendEntriesResponse::Success,
         Outcome::Partial => AppendEntriesResponse::PartialSuccess(reply.last.map(codec::read_log_id)),
         Outcome::Conflict => AppendEntriesResponse::Conflict,
@@ -289,5 +314,27 @@ impl RaftNetworkV2<Types> for Link {
         };
         let vote = codec::read_vote(reply.into_inner().vote).map_err(|error| malformed(&error))?;
         Ok(SnapshotResponse::new(vote))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_of_a_newer_protocol_is_refused_by_name() {
+        let mut request = Request::new(());
+        assert_eq!(check_version(&request), Ok(()), "the first release sends no version");
+        request = Secret::new(None, None).unwrap().call(request).unwrap();
+        assert_eq!(request.metadata().get(VERSION_HEADER).unwrap(), "1");
+        assert_eq!(check_version(&request), Ok(()));
+        request.metadata_mut().insert(VERSION_HEADER, 2.into());
+        assert!(check_version(&request).unwrap_err().contains("version 2 of the cluster protocol"));
+    }
+
+    #[test]
+    fn an_unknown_result_is_not_a_success() {
+        assert!(read_append_reply(wire::AppendReply::default()).is_ok());
+        assert!(read_append_reply(wire::AppendReply { result: 9, ..wire::AppendReply::default() }).is_err());
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //!   log     index -> entry
 //!   notes   vote, purged, state, member, joining
+//!   format  version -> number; a file without it has version 1
 //! ```
 //!
 //! Invariants
@@ -32,6 +33,12 @@ use crate::wire;
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 const NOTES: TableDefinition<&str, &[u8]> = TableDefinition::new("notes");
 
+const FORMAT: TableDefinition<&str, u32> = TableDefinition::new("format");
+
+/// The version of the file. It grows when an older Pinion would misread it.
+const FORMAT_VERSION: u32 = 1;
+
+const VERSION: &str = "version";
 const VOTE: &str = "vote";
 const PURGED: &str = "purged";
 const STATE: &str = "state";
@@ -57,11 +64,12 @@ impl Store {
     /// Opens the file, or begins one with a log of its own.
     ///
     /// # Errors
-    /// The file cannot be read or written, or is another program's.
+    /// The file cannot be read or written, is another program's, or has a newer version.
     pub fn open(path: &Path) -> io::Result<Store> {
         let database = Database::create(path).map_err(failed)?;
         let store = Store(Arc::new(database));
         store.write(Durability::Immediate, |write| {
+            check_format(write)?;
             write.open_table(LOG).map_err(failed)?;
             write.open_table(NOTES).map_err(failed).map(|_| ())
         })?;
@@ -131,6 +139,26 @@ impl Store {
     }
 }
 
+/// Refuses a file of a newer version, and marks any other with ours.
+fn check_format(write: &WriteTransaction) -> io::Result<()> {
+    let mut format = write.open_table(FORMAT).map_err(failed)?;
+    let found = format.get(VERSION).map_err(failed)?.map(|version| version.value());
+    if let Some(version) = found.filter(|version| *version > FORMAT_VERSION) {
+        let what = format!("it has format version {version}, and this Pinion reads version {FORMAT_VERSION}");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{what}; upgrade Pinion")));
+    }
+    format.insert(VERSION, FORMAT_VERSION).map_err(failed).map(drop)
+}
+
+/// Decodes an entry of the log. A payload of an unknown kind would otherwise look like a blank entry.
+fn read_entry(bytes: &[u8]) -> io::Result<Entry> {
+    let entry = wire::Entry::decode(bytes).map_err(io::Error::other)?;
+    if entry.payload.is_none() && entry.encoded_len() != bytes.len() {
+        return Err(codec::Malformed("this version does not know an entry of the log").into());
+    }
+    Ok(codec::read_entry(entry)?)
+}
+
 fn note(write: &WriteTransaction, name: &str, message: &impl Message) -> io::Result<()> {
     let mut notes = write.open_table(NOTES).map_err(failed)?;
     notes.insert(name, &message.encode_to_vec()[..]).map_err(failed)?;
@@ -146,7 +174,7 @@ impl RaftLogReader<Types> for Store {
         let entries =
             log.range((range.start_bound().cloned(), range.end_bound().cloned())).map_err(failed)?.map(|entry| {
                 let (_, entry) = entry.map_err(failed)?;
-                Ok(codec::read_entry(wire::Entry::decode(entry.value()).map_err(io::Error::other)?)?)
+                read_entry(entry.value())
             });
         entries.collect()
     }
@@ -389,6 +417,30 @@ mod tests {
     #[tokio::test]
     async fn it_does_what_openraft_expects() {
         Suite::test_all(Builder).await.expect("all hold");
+    }
+
+    #[test]
+    fn a_file_of_a_newer_version_is_refused_by_name() {
+        let folder = tempfile::tempdir().expect("there is room");
+        let path = folder.path().join("log");
+        let store = Store::open(&path).expect("it is new");
+        let raise = |write: &WriteTransaction| {
+            write.open_table(FORMAT).map_err(failed)?.insert(VERSION, 2).map_err(failed).map(drop)
+        };
+        store.write(Durability::Immediate, raise).expect("there is room");
+        drop(store);
+        for _ in 0..2 {
+            let error = Store::open(&path).map(drop).expect_err("it is newer");
+            assert!(error.to_string().contains("format version 2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_entry_of_an_unknown_kind_is_not_blank() {
+        let blank = wire::Entry { id: Some(wire::LogId { term: 1, index: 2 }), payload: None }.encode_to_vec();
+        assert!(read_entry(&blank).is_ok());
+        // Field 4, an empty message.
+        assert!(read_entry(&[&blank[..], &[0x22, 0]].concat()).is_err());
     }
 
     #[tokio::test]

@@ -291,10 +291,15 @@ impl Member {
         Ok(current.raft)
     }
 
-    /// Refuses who does not know the password.
+    /// Refuses a request without the password, or of a newer protocol.
     pub(crate) fn check_secret<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let refusal = "wrong password: all nodes of a cluster need the same masterauth, or requirepass";
-        if self.0.secret.admits(request) { Ok(()) } else { Err(Status::unauthenticated(refusal)) }
+        if !self.0.secret.admits(request) {
+            return Err(Status::unauthenticated(refusal));
+        }
+        crate::links::check_version(request)
+            .inspect_err(|why| self.0.told.warn(why.clone()))
+            .map_err(Status::unimplemented)
     }
 
     /// Refuses to vote while a leader may rely on what this node has said before it was started.

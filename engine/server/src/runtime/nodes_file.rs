@@ -75,6 +75,7 @@ impl NodesFile {
             // Redis leaves an empty file where it has failed to start.
             Ok(_) | Err(_) => return Ok(self.begin()),
         };
+        View::check_format(&text).map_err(|why| format!("{name}: {why}"))?;
         let mend = "mend the line, or remove the file to begin as an empty node";
         let Parsed { view, myself } = View::parse(&text).map_err(|why| format!("{name}: {why}; {mend}"))?;
         let own = myself.or_else(|| self.recognize(&view)).ok_or_else(|| {
@@ -105,7 +106,7 @@ impl NodesFile {
     fn write(&self, standing: &Standing) -> io::Result<()> {
         let temporary = self.path.with_extension("temp");
         let mut file = File::create(&temporary)?;
-        file.write_all(standing.view.file(Some(standing.own)).as_bytes())?;
+        file.write_all(standing.view.versioned_file(standing.own).as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, &self.path)?;
         File::open(self.path.parent().unwrap_or(Path::new(".")))?.sync_all()
