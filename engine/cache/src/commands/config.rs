@@ -49,6 +49,8 @@ pub(crate) fn resetstat(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_
         cache.statistics = Statistics::default();
         cache.shards.reset_departures();
         cache.facts_at_reset = cache.facts.clone();
+        cache.feeding.reset_stats();
+        cache.following.reset_stats();
     })
 }
 

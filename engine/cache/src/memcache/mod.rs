@@ -244,6 +244,7 @@ fn run_keyless(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>) -> Outco
         Verb::Quit => return Outcome::Close,
         Verb::Unknown if is_http(ask.words) => return Outcome::Close,
         Verb::Stats => stats::stats(cache, ask, reply),
+        Verb::FlushAll => server::flush_all(cache, ask, reply),
         Verb::Verbosity => server::verbosity(cache, ask, reply),
         Verb::CacheMemlimit => server::cache_memlimit(cache, ask, reply),
         _ => run(cache, ask, reply).map(|()| Outcome::Done),
@@ -275,7 +276,7 @@ fn run(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>) -> Result<(), Fa
         Verb::Delete => keys::delete(cache, ask, reply),
         Verb::Touch => keys::touch(cache, ask, reply),
         Verb::Incr | Verb::Decr => arithmetic::change(cache, ask, reply),
-        Verb::FlushAll => server::flush_all(cache, ask, reply),
+
         Verb::Version => server::version(reply),
         Verb::Meta(meta) => meta::run(cache, meta, ask, reply),
         Verb::Noop => {
@@ -288,7 +289,7 @@ fn run(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>) -> Result<(), Fa
         Verb::Shutdown => Err(Failure::new("SERVER_ERROR: shutdown not enabled")),
         Verb::Unknown if is_too_short(ask.words) => Err(Failure::LINE),
         Verb::Unknown => Err(Failure::UNKNOWN),
-        Verb::Stats | Verb::Verbosity | Verb::CacheMemlimit | Verb::Quit => {
+        Verb::Stats | Verb::FlushAll | Verb::Verbosity | Verb::CacheMemlimit | Verb::Quit => {
             unreachable!("what has no key and may wait for other cores is answered before")
         }
     }

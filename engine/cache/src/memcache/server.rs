@@ -3,7 +3,7 @@
 use protocol::{Protocol, Reply};
 
 use super::{Ask, Failure, VERSION};
-use crate::serve::{Cache, Outcome};
+use crate::serve::{Cache, Job, Outcome};
 use crate::spec::memcache::number::Deadline;
 use crate::spec::memcache::{DATABASE, number};
 
@@ -17,7 +17,7 @@ const MEMORY_MIB_MIN: u64 = 8;
 const MEMORY_MIB_MAX: u64 = 1_000_000_000;
 
 /// Empties the database, now or at a time to come; the last command holds.
-pub(super) fn flush_all(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+pub(super) fn flush_all(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
     cache.memcache.counters.flush_commands += 1;
     let given = ask.words.len() != if ask.is_silent() { 2 } else { 1 };
     let exptime = match given {
@@ -34,11 +34,13 @@ pub(super) fn flush_all(cache: &mut Cache, ask: &Ask<'_>, reply: &mut Reply<'_>)
             cache.shards.clear(DATABASE);
             cache.shards.set_flush_at_ms(None);
             cache.save_after_delayed_flush(None);
-            cache.save_after_flush(Protocol::Memcache);
+            if let Some(wait) = cache.save_after_flush(Protocol::Memcache) {
+                return Ok(Outcome::Job(Box::new(Job::flush_save(wait))));
+            }
         }
     }
     reply.memcache_line(b"OK");
-    Ok(())
+    Ok(Outcome::Done)
 }
 
 impl Cache {

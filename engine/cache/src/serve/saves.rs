@@ -19,7 +19,7 @@ use keyspace::rdb::{self, Piece};
 use keyspace::{Busy, CORES_MAX};
 
 use crate::config::SavePoint;
-use crate::serve::{Cache, LogMailbox, Refusal, Reload, ShutdownGate, cache_mode};
+use crate::serve::{Cache, LogMailbox, Place, Refusal, Reload, ShutdownGate, cache_mode};
 
 /// After a failure nobody but a client tries again for so long, in seconds: Redis's.
 const RETRY_S: u64 = 5;
@@ -55,6 +55,8 @@ pub struct SaveFigures {
     pub follows_flush: bool,
     /// When one is due because of a delayed flush, in Unix milliseconds.
     pub flush_due_ms: Option<u64>,
+    /// The position of the last one in the primary's stream, and the selected database; `None`: not known exactly.
+    pub position: Option<(Place, u64)>,
     /// What is being loaded.
     pub load: LoadFigures,
 }
@@ -285,8 +287,10 @@ impl Cache {
         debug_assert!(self.held().contains_all(self.all_cores()));
         let all = self.held();
         let sums = self.shards.of_each(all, |shards| [shards.changes(), shards.key_count()]);
+        let position = self.following.figures().applied;
         let mut figures = self.saves.lock();
         figures.number += 1;
+        figures.position = position;
         if !is_for_replicas {
             figures.began_ms = self.now.unix_ms;
             (figures.is_scheduled, figures.follows_flush) = (false, false);

@@ -24,6 +24,7 @@ use crate::reactor::saves::Outlet;
 use crate::runtime::aof::{self, Manifest, Replay};
 use crate::runtime::core::Common;
 use crate::runtime::data_files::DataFiles;
+use crate::runtime::load_plan::LoadPlan;
 use crate::runtime::peers::Connector;
 use crate::runtime::reload::Reloader;
 use crate::runtime::{consensus, feed, follow, load, moves, saves, seeds};
@@ -86,13 +87,13 @@ impl Companions {
         common: &Common,
         live: &Live,
         files: &DataFiles,
-        has_warm_ssd: bool,
+        plan: LoadPlan,
     ) -> Result<(Companions, Vec<Wires>), String> {
         let core_count = common.cpus.len();
         let (posts, mailboxes): (Vec<Sender<Post>>, Vec<_>) = (0..core_count).map(|_| mpsc::channel()).unzip();
         let manifest = open_manifest(&live.settings(), files)?;
         let replays = manifest.is_some();
-        let loader = open_files(live, common, files, has_warm_ssd, manifest.as_ref(), &posts[0])?;
+        let loader = open_files(live, common, files, plan, manifest.as_ref(), &posts[0])?;
         let settings = live.settings().clone();
         let opened = common
             .clustering
@@ -237,28 +238,27 @@ fn open_files(
     live: &Live,
     common: &Common,
     files: &DataFiles,
-    has_warm_ssd: bool,
+    plan: LoadPlan,
     manifest: Option<&Manifest>,
     post: &Sender<Post>,
 ) -> Result<Option<(load::Loader, Vec<Intake>)>, String> {
     let settings = live.settings();
-    if has_warm_ssd && !settings.save.is_empty() {
-        // Of a key that both have the file may have the older value.
-        warn_of_unloaded_snapshot(files, "what the SSD has is newer");
-        return Ok(None);
-    }
-    if manifest.is_some() {
+    if plan.skips_keys {
+        warn_of_unloaded_snapshot(files, "the SSD tier may have newer values, so only its functions are taken");
+    } else if manifest.is_some() {
         warn_of_unloaded_snapshot(files, "the append-only file takes precedence");
     } else if settings.save.is_empty() {
         warn_of_unloaded_snapshot(files, "set save or appendonly to load it");
     }
     let routing = common.routing;
     let layout = load::Layout { routing, shard_count: common.shard_count, core_count: common.cpus.len() };
-    let Some(manifest) = manifest else { return load::open(&settings, layout, &common.saves, &common.stop, files) };
+    let start = load::Start { files: files.clone(), following: common.following.clone(), plan, position: None };
+    let Some(manifest) = manifest else { return load::open(&settings, layout, &common.saves, &common.stop, start) };
     let (files, shared) = (manifest.files(), (common.following.clone(), common.feeding.clone()));
-    let base = files.base.clone();
+    let (base, position) = (files.base.clone(), follow::take_aof_position(&files));
     let replay = Replay::new(files, &settings, post.clone(), shared);
-    load::open_base(&settings, layout.dealer(), (&common.saves, &common.stop), base, replay).map(Some)
+    let (loader, intakes) = load::open_base(&settings, layout.dealer(), (&common.saves, &common.stop), base, replay)?;
+    Ok(Some((loader.at_start(load::Start { position, ..start }), intakes)))
 }
 
 /// Starts a thread beside the cores.

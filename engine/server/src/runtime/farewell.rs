@@ -1,9 +1,9 @@
 //! Farewell: the shutdown protocol. It decides whether the server may end, and what has to happen before.
 //!
 //! ```text
-//!   serving --> handing over --> completing the AOF --> waiting for replicas --> saving --> ending
-//!      ^        (cluster only)       |                   | (writes paused)         |
-//!      +------ failed, or aborted ---+----- aborted -----+------- failed ----------+
+//!   serving --> handing over --> closing the link --> completing the AOF --> awaiting replicas --> saving --> ending
+//!      ^        (cluster node)   (replica)                 |                   | (writes paused)     |
+//!      +------------------ failed, or aborted -------------+----- aborted -----+------ failed -------+
 //! ```
 //!
 //! A step with nothing to do is skipped. The first core drives the steps; every core pauses its own writes.
@@ -26,6 +26,8 @@ use crate::settings::Live;
 
 /// How long a replica and the cluster may take, in microseconds.
 const HAND_OVER_US_MAX: u64 = 10_000_000;
+/// How long a replica may take to apply the commands in flight, in microseconds.
+const CLOSE_LINK_US_MAX: u64 = 2_000_000;
 /// A write that was between two cores when they paused lands after the first request for acknowledgements.
 const ACK_ROUNDS: u32 = 2;
 
@@ -52,6 +54,10 @@ enum Step {
     Serving,
     /// Times are by the cores' clock.
     HandingOver {
+        until_us: u64,
+    },
+    /// The final files of a replica then match one offset of its primary's stream.
+    ClosingLink {
         until_us: u64,
     },
     CompletingAof(LogFlush),
@@ -156,6 +162,7 @@ impl State {
         }
         node.cache.saves().shutdown().close();
         node.cache.saves().take_last_back();
+        node.cache.following().resume_after_shutdown();
         *self =
             State { cancellations: self.cancellations + 1, has_handed_over: self.has_handed_over, ..State::default() };
         false
@@ -175,7 +182,13 @@ impl State {
                 Next::Wait
             }
             Step::HandingOver { until_us } if node.now.mono_us < *until_us && is_leaving(node) => Next::Wait,
-            Step::Serving | Step::HandingOver { .. } => self.begin_aof(node, settings),
+            Step::Serving | Step::HandingOver { .. } => {
+                Next::Step(Step::ClosingLink { until_us: node.now.mono_us + CLOSE_LINK_US_MAX })
+            }
+            Step::ClosingLink { until_us } => {
+                let is_closed = node.cache.following().pause_for_shutdown() || node.now.mono_us >= *until_us;
+                if is_closed { self.begin_aof(node, settings) } else { Next::Wait }
+            }
             Step::CompletingAof(flush) => match flush.outcome().cloned() {
                 _ if !settings.appendonly || node.cache.saves().is_loading() => self.begin_replicas(node, settings),
                 None if !self.order.is_forced => Next::Wait,

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cache::rdb::{Part, Parts};
-use cache::{CoreId, DATABASE_COUNT, Routing, SLOT_COUNT, Saves, first_owner};
+use cache::{CoreId, DATABASE_COUNT, Following, Place, Routing, SLOT_COUNT, Saves, first_owner};
 
 use l2::DataKey;
 
@@ -19,6 +19,7 @@ use crate::reactor::load::Intake;
 use crate::runtime::aof::{self, Replay};
 use crate::runtime::data_files::DataFiles;
 use crate::runtime::deal::Dealer;
+use crate::runtime::load_plan::LoadPlan;
 use crate::runtime::sealed::{self, SnapshotSource};
 use crate::runtime::{keep, notify, saves};
 use crate::settings::{ModuleValues, Settings, binary};
@@ -70,8 +71,20 @@ pub struct Loader {
     replay: Option<Replay>,
     /// The keys that open its incremental files.
     keys: Vec<DataKey>,
+    /// `None` for DEBUG LOADAOF.
+    start: Option<Start>,
+}
+
+/// What only the load at the start of the process needs.
+pub struct Start {
     /// Told when all of the snapshot is loaded.
-    files: Option<DataFiles>,
+    pub files: DataFiles,
+    /// Told where the data stands in the primary's stream.
+    pub following: Following,
+    /// What is taken from a snapshot.
+    pub plan: LoadPlan,
+    /// That position and the selected database; `None` if they are unknown, or the load was incomplete.
+    pub position: Option<(Place, u64)>,
 }
 
 /// Opens the file of the last snapshot, if the settings want it read and it is there: a loader, and the end of each
@@ -84,7 +97,7 @@ pub fn open(
     layout: Layout,
     saves: &Saves,
     stop: &Arc<AtomicBool>,
-    files: &DataFiles,
+    start: Start,
 ) -> Result<Option<(Loader, Vec<Intake>)>, String> {
     if settings.save.is_empty() {
         return Ok(None);
@@ -94,12 +107,20 @@ pub fn open(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file,
     };
-    let keys = saves::keys(settings)?;
-    let opened = file.and_then(|file| Ok((file.metadata()?.len(), sealed::open(file, &keys)?)));
-    let (bytes, source) = opened.map_err(|error| unreadable(&path, &error))?;
+    let opened = saves::keys(settings).and_then(|keys| {
+        let opened = file.and_then(|file| Ok((file.metadata()?.len(), sealed::open(file, &keys)?)));
+        opened.map_err(|error| unreadable(&path, &error))
+    });
+    let (bytes, source) = match opened {
+        Err(why) if start.plan.skips_keys => {
+            tracing::warn!("no functions are loaded: {why}");
+            return Ok(None);
+        }
+        opened => opened?,
+    };
     let opened = Opened { path, source: Some(source), bytes };
     let (loader, intakes) = loader(settings, layout.dealer(), (saves, stop), opened, None);
-    Ok(Some((Loader { files: Some(files.clone()), ..loader }, intakes)))
+    Ok(Some((loader.at_start(start), intakes)))
 }
 
 /// The same for the base of an append-only file, if there is one, and the commands behind it.
@@ -161,12 +182,17 @@ fn loader(
         skipped: 0,
         replay,
         keys: Vec::new(),
-        files: None,
+        start: None,
     };
     (loader, intakes)
 }
 
 impl Loader {
+    /// Makes this the load at the start of the process.
+    pub fn at_start(self, start: Start) -> Loader {
+        Loader { start: Some(start), ..self }
+    }
+
     /// Reads the file and waits until the cores have all of it. After that clients are served.
     ///
     /// # Errors
@@ -182,10 +208,14 @@ impl Loader {
         if self.is_stopped() {
             return Ok(());
         }
-        let finished = self.keep_if_incomplete(result.and_then(|()| self.find_fault())).and_then(|()| self.replay());
+        let result = result.and_then(|()| self.find_fault());
+        // A replay skips damage only if it is allowed to.
+        let is_exact = result.is_ok() && self.skipped == 0 && !(self.replay.is_some() && self.load_damaged);
+        let finished = self.keep_if_incomplete(result).and_then(|()| self.replay());
         if self.is_stopped() {
             return Ok(());
         }
+        let finished = finished.and_then(|commands| self.finish_start(is_exact).map(|()| commands));
         let commands = finished.inspect_err(|_| self.stop.store(true, Ordering::Relaxed))?;
         self.report(commands, (clock.now().mono_us - began_us) / 1000);
         self.saves.set_loading(false);
@@ -201,8 +231,24 @@ impl Loader {
         Ok(Some(commands))
     }
 
+    /// The last step of a start before clients are served. `is_exact`: memory holds just what the files do.
+    fn finish_start(&self, is_exact: bool) -> Result<(), String> {
+        let Some(start) = &self.start else { return Ok(()) };
+        if is_exact && !start.plan.skips_keys {
+            start.following.set_restored(start.position.clone());
+        }
+        start.plan.finish()
+    }
+
+    fn skips_keys(&self) -> bool {
+        self.start.as_ref().is_some_and(|start| start.plan.skips_keys)
+    }
+
     /// Logs what is in memory now, and records it for INFO.
     fn report(&self, commands: Option<u64>, took_ms: u64) {
+        if self.skips_keys() {
+            return tracing::info!("loaded 0 keys, and the functions, in {took_ms} ms from {}", self.path.display());
+        }
         let report = &self.dealer.report;
         let [stored, expired] = [&report.stored, &report.expired].map(|count| count.load(Ordering::Relaxed));
         self.saves.note_load(|load| (load.keys, load.expired_keys) = (stored, expired));
@@ -260,6 +306,10 @@ impl Loader {
                 }
                 Some(Part::Library(code)) => self.dealer.library(code),
                 Some(Part::Item { key, expires_at_ms, notes, value }) => {
+                    let is_skipped = |start: &Start| start.plan.skips(database, || clock.now().unix_ms);
+                    // A core drops what has expired, together with any chunks of the value that it has received.
+                    let expires_at_ms =
+                        if self.start.as_ref().is_some_and(is_skipped) { Some(0) } else { expires_at_ms };
                     self.dealer.item(database, key, expires_at_ms, notes, value);
                 }
                 Some(Part::Module { key, name }) => self.meet_module(key.as_deref(), &name)?,
@@ -322,6 +372,11 @@ impl Loader {
     /// save or rewrite would replace it.
     fn keep_if_incomplete(&self, result: Result<(), String>) -> Result<(), String> {
         let suffix = match result {
+            // The next save keeps it.
+            _ if self.skips_keys() => {
+                result.err().into_iter().for_each(|fault| tracing::warn!("functions may be missing: {fault}"));
+                return Ok(());
+            }
             Err(fault) if !self.load_damaged => return Err(fault),
             Err(fault) => {
                 tracing::error!("{fault}. The server goes on with what was read");
@@ -329,7 +384,9 @@ impl Loader {
             }
             Ok(()) if self.skipped > 0 && self.replay.is_some() => "kept",
             Ok(()) => {
-                self.files.iter().filter(|_| self.skipped == 0).for_each(DataFiles::note_current_snapshot);
+                if let Some(start) = self.start.as_ref().filter(|_| self.skipped == 0 && self.replay.is_none()) {
+                    start.files.note_current_snapshot();
+                }
                 return Ok(());
             }
         };

@@ -20,6 +20,7 @@ mod keep;
 mod key_file;
 pub mod listen;
 pub mod load;
+mod load_plan;
 mod log_writer;
 pub mod logs;
 pub mod meeting;

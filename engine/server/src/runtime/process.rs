@@ -26,6 +26,7 @@ use crate::runtime::data_files::{self, DataFiles};
 #[cfg(feature = "glommio")]
 use crate::runtime::glommio;
 use crate::runtime::journal::Journal;
+use crate::runtime::load_plan::LoadPlan;
 use crate::runtime::log_writer::write_stream;
 use crate::runtime::logs::{self, Logs};
 use crate::runtime::metrics::{self, Pages, Process};
@@ -121,11 +122,11 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: Facts) -> Res
     let control = Control::new(pages, pages_listener, prefault)?;
     let (run, uring_refusal) = runtime(&loaded.settings, cpus.len())?;
     let (seed, storage, mut tiers) = open_storage(&loaded.settings, cpus.len())?;
-    let has_warm_ssd = tiers.iter().flatten().any(|tier| !tier.is_empty());
+    let plan = LoadPlan::new(&loaded.settings, storage.as_ref(), &tiers);
     let common = Common::new(&cpus, stop, seed, storage.map(Arc::new), &loaded.settings);
     let common = Common { uring_refusal, saves, clustering, origins, ..common };
     let live = Live::new(loaded, facts);
-    let (companions, wires) = Companions::start(&common, &live, &files, has_warm_ssd)?;
+    let (companions, wires) = Companions::start(&common, &live, &files, plan)?;
     live.guard_with(move |before, after| files.prepare_change(before, after));
     health::start(&common, &live, &figures, facts)?;
     let journal = Journal::new(signals, logs.clone(), live.clone(), common.board.clone());

@@ -36,10 +36,14 @@ pub fn run<R: Ring>(core: Core, mut ring: R) -> Result<(), String> {
     let Core { mut node, clock, listening: Listening { listeners, sockets, unix }, upkeep, .. } = core;
     node.disk.prepare(&mut ring);
     let mut reactor = Reactor::new(ring, clock, node, listeners);
-    let storage = upkeep.storage();
+    let (storage, saves) = (upkeep.storage(), reactor.node().cache.saves().clone());
     let ended = serve(&mut reactor, upkeep);
     drop((sockets, unix));
     if let (Ok(()), Some(storage)) = (&ended, storage) {
+        let node = reactor.node();
+        if node.links.core().index() == 0 && saves.last_outcome() == Some(true) {
+            storage.pairing().record();
+        }
         return keep(&mut reactor, &storage);
     }
     ended

@@ -31,6 +31,9 @@ use crate::settings::{AppendSync, Settings};
 /// How often what was written is to reach the disk, in microseconds.
 const SYNC_EVERY_US: u64 = 1_000_000;
 
+/// Capacity that the write buffer keeps after a large change.
+const SPARE_BYTES_MAX: usize = 1 << 20;
+
 /// A base that is being written.
 struct Rewrite {
     /// The number of its snapshot.
@@ -295,6 +298,9 @@ impl Log {
         self.written += taken as u64;
         self.changes_bytes += taken as u64;
         self.pending.drain(..taken);
+        if self.pending.is_empty() {
+            self.pending.shrink_to(SPARE_BYTES_MAX);
+        }
         self.note(result);
     }
 

@@ -53,10 +53,8 @@ pub struct Replay {
 struct Out<W> {
     cores: W,
     bytes: Vec<u8>,
-    /// A transaction whose end has not come.
-    open: Option<Vec<u8>>,
-    /// Commands in `open`.
-    open_count: u64,
+    /// A transaction has begun and not ended. The cores queue it, so it is not held here too.
+    is_open: bool,
     /// Commands that were sent, or are in `bytes`.
     count: u64,
 }
@@ -87,23 +85,21 @@ fn lost(error: io::Error) -> String {
 
 impl<W: Write> Out<W> {
     fn add(&mut self, command: &Command) -> io::Result<()> {
-        if command.is("multi") {
-            (self.open, self.open_count) = (Some(Vec::new()), 0);
+        self.is_open = command.is("multi") || self.is_open && !command.is("exec");
+        self.count += 1;
+        if self.bytes.len() + command.bytes.len() < FORWARD_BYTES {
+            self.bytes.extend_from_slice(&command.bytes);
+            return Ok(());
         }
-        match &mut self.open {
-            Some(open) => open.extend_from_slice(&command.bytes),
-            None => self.bytes.extend_from_slice(&command.bytes),
+        self.flush().and_then(|()| self.cores.write_all(&command.bytes))
+    }
+
+    /// Drops a transaction whose end is missing.
+    fn discard(&mut self) {
+        if std::mem::take(&mut self.is_open) {
+            self.bytes.extend_from_slice(&request(&[b"DISCARD"]));
+            self.count += 1;
         }
-        if command.is("exec")
-            && let Some(open) = self.open.take()
-        {
-            self.bytes.extend(open);
-        }
-        self.open_count += 1;
-        if self.open.is_none() {
-            self.count += std::mem::take(&mut self.open_count);
-        }
-        if self.bytes.len() >= FORWARD_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -170,14 +166,14 @@ impl Replay {
     }
 
     fn write_files(&self, cores: impl Write, keys: &[DataKey], base: Option<&Path>) -> Result<u64, String> {
-        let mut out = Out { cores, bytes: Vec::new(), open: None, open_count: 0, count: 0 };
+        let mut out = Out { cores, bytes: Vec::new(), is_open: false, count: 0 };
         for (at, (path, from)) in self.files.iter().enumerate() {
             let is_empty = |(path, _): &Commands| fs::metadata(path).is_ok_and(|file| file.len() == 0);
             let is_last = self.files[at + 1..].iter().all(is_empty);
             let mut source = Source { path, is_base: base == Some(path), is_encrypted: false, key: None, is_last };
             let reader = source.open(*from, keys).map_err(|error| source.unreadable(&error))?;
             if let Some(cut) = source.send(reader, *from, &mut out)? {
-                (out.open, out.open_count) = (None, 0);
+                out.discard();
                 self.cut(&source, &cut)?;
             }
         }
@@ -263,7 +259,7 @@ impl Source<'_> {
                     }
                     at += command.length() as u64;
                     out.add(&command).map_err(lost)?;
-                    whole = if out.open.is_none() { at } else { whole };
+                    whole = if out.is_open { whole } else { at };
                 }
             }
             Ok(Some(_)) => io::ErrorKind::InvalidData.into(),

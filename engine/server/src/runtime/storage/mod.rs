@@ -4,6 +4,7 @@
 //! DIR/lock            held while a server uses the folder; with several folders each has a part of the shards
 //! DIR/shard-000.l2    one per shard: superblock, regions
 //! DIR/shard-000.index its index after a clean stop
+//! DIR/snapshot-pairing  after a clean stop: the snapshot that agrees with the tiers
 //! /dev/shm/pinion-HASH-000   its index while a server runs, and after one was killed
 //!
 //!            stopped in order: index saved, superblock says so --> warm, unless the file was changed since
@@ -20,6 +21,7 @@
 mod files;
 mod folders;
 mod keys;
+mod pairing;
 mod plan;
 mod rewrite;
 #[cfg(test)]
@@ -45,6 +47,7 @@ use crate::runtime::key_file;
 use crate::settings::{Cores, Settings};
 use folders::Folders;
 pub use folders::index_path;
+pub use pairing::Pairing;
 use plan::Plan;
 pub use rewrite::rewrite;
 
@@ -85,6 +88,7 @@ pub struct Storage {
     superblocks: Mutex<Vec<Superblock>>,
     /// By folder.
     locks: Vec<File>,
+    pairing: Pairing,
 }
 
 /// What a start finds.
@@ -132,7 +136,10 @@ pub fn open(settings: &Settings, core_count: usize) -> Result<Option<Opened>, St
     folders.remove_unfinished()?;
     let indexes = start.open_indexes(&folders)?;
     let mut keyrings = std::mem::take(&mut start.keyrings).into_iter();
+    let (snapshot, previous_stamp) =
+        (settings.dir.join(&settings.dbfilename), start.found.as_ref().map(|found| found[0].stamp));
     let mut storage = Storage {
+        pairing: Pairing::new(&settings.l2_path[0], snapshot, previous_stamp, start.stamp),
         folders,
         shard_count: start.shard_count,
         files: Vec::new(),
@@ -429,6 +436,11 @@ impl Storage {
     /// The files as the ring names them, by shard.
     pub fn handles(&self) -> Vec<FileHandle> {
         self.files.iter().map(|file| FileHandle(file.as_raw_fd())).collect()
+    }
+
+    /// Whether the snapshot agrees with the tiers.
+    pub fn pairing(&self) -> &Pairing {
+        &self.pairing
     }
 
     /// Shards that there are files for.
