@@ -1,1 +1,138 @@
 //! Shutdown: every acknowledged write is persisted and replicated, or the server says that it is not.
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+use std::path::Path;
+
+use redis::Connection;
+
+use crate::data_files::{AOF, await_info, await_rewrite, get, start};
+use crate::process::{Server, exchange};
+use crate::redis_server::run;
+
+const SHUTDOWN_FAILED: &[u8] = b"-ERR Errors trying to SHUTDOWN. Check logs.\r\n";
+
+/// Starts a full sync that does not end while the returned connection is open, so no other snapshot can begin.
+fn stall_snapshots(server: &Server, client: &mut Connection) -> TcpStream {
+    // More than the sockets buffer, and nothing that compresses.
+    let hashes = (0u64..8192).map(|number| xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes()));
+    let value: Vec<u8> = hashes.flat_map(u64::to_le_bytes).collect();
+    (0..400).for_each(|key| redis::cmd("SET").arg(key).arg(&value).exec(client).unwrap());
+    let mut replica = server.connect();
+    exchange(&mut replica, b"REPLCONF capa eof\r\n", b"+OK\r\n");
+    exchange(&mut replica, b"PSYNC ? -1\r\n", b"");
+    await_info(client, &["rdb_bgsave_in_progress:1"]);
+    replica
+}
+
+/// A primary, and a replica that is stopped and lacks the key `late`.
+fn with_lagging_replica(dir: &Path, flags: &[&str]) -> (Server, Connection, Server) {
+    let (primary, mut client) = start(dir, flags);
+    let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+    await_info(&mut replica.client(), &["master_link_status:up"]);
+    await_info(&mut client, &["state=online"]);
+    replica.signal("-STOP");
+    // More than the sockets buffer.
+    let value = "x".repeat(1 << 20);
+    (0..16).for_each(|key| redis::cmd("SET").arg(key).arg(&value).exec(&mut client).unwrap());
+    assert_eq!(run(&mut client, "SET late 1"), "ok");
+    (primary, client, replica)
+}
+
+/// A server whose append-only file takes nothing, with one acknowledged write.
+fn with_full_disk(dir: &Path) -> (Server, Connection) {
+    let files = dir.join("appendonlydir");
+    fs::create_dir(&files).unwrap();
+    fs::write(files.join("appendonly.aof.manifest"), "file appendonly.aof.1.incr.aof seq 1 type i\n").unwrap();
+    std::os::unix::fs::symlink("/dev/full", files.join("appendonly.aof.1.incr.aof")).unwrap();
+    let (server, mut client) = start(dir, &["--appendonly", "yes"]);
+    assert_eq!(run(&mut client, "SET k 1"), "ok");
+    (server, client)
+}
+
+#[test]
+fn a_shutdown_waits_for_the_first_aof_base() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut server, mut client) = start(dir.path(), &[]);
+    let stalled = stall_snapshots(&server, &mut client);
+    assert_eq!(run(&mut client, "CONFIG SET appendonly yes"), "ok");
+    let info = run(&mut client, "INFO persistence");
+    assert!(info.contains("aof_rewrite_scheduled:1") || info.contains("aof_rewrite_in_progress:1"), "{info}");
+    server.signal("-TERM");
+    server.log_line("completing the append-only file");
+    assert_eq!(run(&mut client, "SET during 1"), "ok");
+    drop(stalled);
+    assert!(server.wait().0.success());
+    assert_eq!(run(&mut start(dir.path(), &AOF).1, "DBSIZE"), "int(401)");
+}
+
+#[test]
+fn a_shutdown_waits_until_a_replica_has_caught_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut primary, mut client, replica) = with_lagging_replica(dir.path(), &["--shutdown-timeout", "600"]);
+    primary.signal("-TERM");
+    primary.log_line("writes are paused");
+    assert_eq!(get(&mut client, "late").as_deref(), Some("1"), "reads are served meanwhile");
+    replica.signal("-CONT");
+    assert!(primary.wait().0.success());
+    assert_eq!(get(&mut replica.client(), "late").as_deref(), Some("1"));
+}
+
+#[test]
+fn an_aborted_shutdown_resumes_writes_and_now_does_not_wait() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut primary, mut client, _replica) = with_lagging_replica(dir.path(), &["--shutdown-timeout", "600"]);
+    let (mut asker, mut writer) = (primary.connect(), primary.connect());
+    asker.write_all(b"SHUTDOWN\r\n").unwrap();
+    primary.log_line("writes are paused");
+    writer.write_all(b"SET late 2\r\n").unwrap();
+    await_info(&mut client, &["blocked_clients:1"]);
+    assert_eq!(get(&mut client, "late").as_deref(), Some("1"));
+    assert_eq!(run(&mut client, "SHUTDOWN ABORT"), "ok");
+    exchange(&mut asker, b"", SHUTDOWN_FAILED);
+    exchange(&mut writer, b"", b"+OK\r\n");
+    assert!(run(&mut client, "SHUTDOWN ABORT").contains("No shutdown in progress"));
+    run(&mut client, "SHUTDOWN NOW");
+    assert!(primary.wait().0.success());
+}
+
+#[test]
+fn a_replica_that_stays_behind_is_named_after_the_timeout() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut primary, _, replica) = with_lagging_replica(dir.path(), &["--shutdown-timeout", "1"]);
+    primary.signal("-TERM");
+    assert!(primary.log_line("shutdown-timeout has passed").contains(&format!(":{} is ", replica.port)));
+    assert!(primary.wait().0.success());
+}
+
+#[test]
+fn a_server_whose_aof_lacks_writes_stays_up_unless_told_otherwise() {
+    for (command, code) in [("SHUTDOWN NOSAVE", 1), ("SHUTDOWN FORCE", 0)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut server, mut client) = with_full_disk(dir.path());
+        server.signal("-TERM");
+        server.log_line("the server goes on, as the append-only file lacks acknowledged writes");
+        exchange(&mut server.connect(), b"SHUTDOWN\r\n", SHUTDOWN_FAILED);
+        assert_eq!(get(&mut client, "k").as_deref(), Some("1"));
+        run(&mut client, command);
+        let (status, _, log) = server.wait();
+        assert_eq!(status.code(), Some(code), "{command}: {log}");
+    }
+}
+
+#[test]
+fn a_scheduled_save_follows_a_full_sync() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, mut client) = start(dir.path(), &AOF[..2]);
+    let stalled = stall_snapshots(&server, &mut client);
+    assert!(run(&mut client, "BGSAVE").contains("already in progress"));
+    assert!(run(&mut client, "BGSAVE SCHEDULE").contains("Background saving scheduled"));
+    await_info(&mut client, &["rdb_bgsave_scheduled:1", "rdb_saves:0"]);
+    drop(stalled);
+    await_info(&mut client, &["rdb_bgsave_scheduled:0", "rdb_saves:1"]);
+    assert!(dir.path().join("dump.rdb").exists());
+    run(&mut client, "BGREWRITEAOF");
+    await_rewrite(&mut client);
+    assert!(run(&mut client, "INFO persistence").contains("aof_rewrites:1"), "no poll misses a requested rewrite");
+}
