@@ -21,12 +21,14 @@ use crate::runtime::data_files::DataFiles;
 use crate::runtime::deal::Dealer;
 use crate::runtime::load_plan::LoadPlan;
 use crate::runtime::sealed::{self, SnapshotSource};
-use crate::runtime::{keep, notify, saves};
+use crate::runtime::{follow, keep, notify, saves};
 use crate::settings::{ModuleValues, Settings, binary};
 
 /// How often the log says how far it is, in seconds.
 const TELL_EVERY_S: u64 = 5;
 const TELL_EVERY_PARTS: u64 = 4096;
+/// A snapshot is kept if the load has evicted more than this part of its keys, as a divisor.
+const EVICTED_SHARE_MAX: u64 = 10;
 /// How long it sleeps between two looks at the cores.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
@@ -210,7 +212,8 @@ impl Loader {
         }
         let result = result.and_then(|()| self.find_fault());
         // A replay skips damage only if it is allowed to.
-        let is_exact = result.is_ok() && self.skipped == 0 && !(self.replay.is_some() && self.load_damaged);
+        let is_exact =
+            result.is_ok() && self.skipped + self.evicted() == 0 && !(self.replay.is_some() && self.load_damaged);
         let finished = self.keep_if_incomplete(result).and_then(|()| self.replay());
         if self.is_stopped() {
             return Ok(());
@@ -240,6 +243,16 @@ impl Loader {
         start.plan.finish()
     }
 
+    /// Keys that were evicted during the load.
+    fn evicted(&self) -> u64 {
+        self.dealer.report.evicted.load(Ordering::Relaxed)
+    }
+
+    /// True if memory holds about all of the file. A cache that was saved when it was full may evict a few keys.
+    fn has_loaded_all(&self) -> bool {
+        self.skipped == 0 && self.evicted() <= self.dealer.report.stored.load(Ordering::Relaxed) / EVICTED_SHARE_MAX
+    }
+
     fn skips_keys(&self) -> bool {
         self.start.as_ref().is_some_and(|start| start.plan.skips_keys)
     }
@@ -251,6 +264,8 @@ impl Loader {
         }
         let report = &self.dealer.report;
         let [stored, expired] = [&report.stored, &report.expired].map(|count| count.load(Ordering::Relaxed));
+        let evicted = self.evicted();
+        let stored = stored.saturating_sub(evicted);
         self.saves.note_load(|load| (load.keys, load.expired_keys) = (stored, expired));
         let (bytes, path) = (binary(self.bytes), self.path.display());
         match commands {
@@ -262,6 +277,9 @@ impl Loader {
                 );
             }
             None => tracing::info!("loaded {stored} keys, {bytes}, in {took_ms} ms from {path}; {expired} had expired"),
+        }
+        if evicted > 0 {
+            tracing::warn!("{evicted} more keys of {path} were evicted during the load; raise maxmemory to keep them");
         }
         if self.skipped > 0 {
             tracing::warn!("{} values of modules were left out", self.skipped);
@@ -289,9 +307,13 @@ impl Loader {
                 .next_part(&mut parts)
                 .map_err(|fault| format!("{} {fault}, {}; {mend}", path.display(), parts.place()))?;
             match part {
-                None if !is_plain => return Ok(()),
                 None => {
-                    self.find_commands(parts.position());
+                    if let Some(start) = self.start.as_mut().filter(|_| self.replay.is_none()) {
+                        start.position = follow::snapshot_position(|name| parts.note(name).map(<[u8]>::to_vec));
+                    }
+                    if is_plain {
+                        self.find_commands(parts.position());
+                    }
                     return Ok(());
                 }
                 Some(Part::Database(number)) => {
@@ -384,7 +406,7 @@ impl Loader {
             }
             Ok(()) if self.skipped > 0 && self.replay.is_some() => "kept",
             Ok(()) => {
-                if let Some(start) = self.start.as_ref().filter(|_| self.skipped == 0 && self.replay.is_none()) {
+                if let Some(start) = self.start.as_ref().filter(|_| self.has_loaded_all() && self.replay.is_none()) {
                     start.files.note_current_snapshot();
                 }
                 return Ok(());

@@ -21,7 +21,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use cache::rdb::{self, Check, Encoder, Parts, Piece};
-use cache::{REDIS_VERSION, Saves};
+use cache::{Place, REDIS_VERSION, Saves};
 use l2::DataKey;
 
 use crate::pace::clock::{Clock, HostClock};
@@ -29,7 +29,7 @@ use crate::reactor::saves::Outlet;
 use crate::runtime::data_files::DataFiles;
 use crate::runtime::feed::{Copier, CopyDesk};
 use crate::runtime::sealed::{self, Sealer};
-use crate::runtime::{keep, key_file};
+use crate::runtime::{follow, keep, key_file};
 use crate::settings::{Live, Settings, binary};
 
 /// Written bytes that the disk may be behind by: else all of them would have to reach it at the end, and other writes
@@ -112,7 +112,7 @@ pub fn keys(settings: &Settings) -> Result<Vec<DataKey>, String> {
 }
 
 impl Writing {
-    fn begin(number: u64, settings: &Settings, now_s: u64) -> Result<Writing, String> {
+    fn begin(number: u64, settings: &Settings, now_s: u64, position: Option<(Place, u64)>) -> Result<Writing, String> {
         let keys = keys(settings)?;
         // The lock on the snapshot covers this name, so what a killed server has left there is overwritten.
         let path = settings.dir.join(format!("temp-pinion-{}", settings.dbfilename));
@@ -128,7 +128,10 @@ impl Writing {
         let sealer = keys.first().map(|key| Sealer::begin(key, &mut sealed));
         let (bytes, unsynced_bytes, complete) = (0, 0, 0);
         let encoder = Encoder::new(rdb::Options { compresses: settings.rdbcompression, ..rdb::Options::default() });
-        let head = encoder.head(&[("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &now_s.to_string())]);
+        let (created, position) = (now_s.to_string(), follow::position_notes(position));
+        let mut notes = vec![("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &created)];
+        notes.extend(position.iter().map(|(name, value)| (*name, value.as_str())));
+        let head = encoder.head(&notes);
         let mut writing = Writing {
             number,
             encoder: Some(encoder),
@@ -310,7 +313,8 @@ impl Writer {
             self.drop_writing();
             self.files.lock_snapshot()?;
             let now_s = self.now_s();
-            self.writing = Some(Writing::begin(number, &self.live.settings(), now_s)?);
+            let position = self.saves.figures().position;
+            self.writing = Some(Writing::begin(number, &self.live.settings(), now_s, position)?);
         }
         let Some(writing) = &mut self.writing else { return Ok(()) };
         pieces.iter().try_for_each(|piece| writing.encode(piece))?;

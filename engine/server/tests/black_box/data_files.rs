@@ -160,6 +160,35 @@ fn a_lost_manifest_does_not_start_an_empty_server() {
 }
 
 #[test]
+fn a_crash_before_the_first_base_does_not_block_the_next_start() {
+    let dir = tempfile::tempdir().unwrap();
+    write_aof(dir.path(), &set_command("order", "without its base"));
+    fs::rename(dir.path().join(MANIFEST), dir.path().join("appendonlydir/temp-appendonly.aof.manifest")).unwrap();
+    fs::write(dir.path().join("dump.rdb"), VALKEY_DUMP).unwrap();
+    let (server, mut client) = start(dir.path(), &AOF);
+    assert_eq!(get(&mut client, "order").as_deref(), Some("paid"));
+    assert!(stop(server).contains("appendonly.aof.1.incr.aof.kept"));
+}
+
+#[test]
+fn keys_that_a_load_evicts_are_reported_and_their_snapshot_is_kept() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, mut client) = start(dir.path(), &[]);
+    let value = "x".repeat(40_000);
+    (0..2000).for_each(|key| redis::cmd("SET").arg(key).arg(&value).exec(&mut client).unwrap());
+    assert_eq!(run(&mut client, "SAVE"), "ok");
+    stop(server);
+    let (mut server, mut client) = start(dir.path(), &[&SAVE[..], &["--maxmemory", "40mb"]].concat());
+    let number_before =
+        |line: String, word| line.split_once(word).unwrap().0.rsplit(' ').next().unwrap().parse::<u64>();
+    let loaded = number_before(server.log_line("loaded "), " keys").unwrap();
+    let evicted = number_before(server.log_line("were evicted during the load"), " more keys").unwrap();
+    let remaining: u64 = redis::cmd("DBSIZE").query(&mut client).unwrap();
+    assert!(loaded + evicted == 2000 && (remaining..1000).contains(&loaded), "{loaded} + {evicted}, {remaining}");
+    assert!(stop(server).contains("dump.rdb.kept"));
+}
+
+#[test]
 fn switching_the_aof_on_destroys_no_earlier_one() {
     let dir = tempfile::tempdir().unwrap();
     write_aof(dir.path(), &set_command("a", "precious"));

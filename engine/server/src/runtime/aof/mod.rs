@@ -96,11 +96,7 @@ pub fn open_or_adopt(settings: &Settings) -> Result<(Manifest, bool), String> {
 /// One line: the manifest is damaged, or the files cannot be kept.
 pub fn prepare_begin(settings: &Settings, owns: bool) -> Result<(), String> {
     let manifest = read_manifest(settings)?;
-    if owns {
-        return Ok(());
-    }
-    set_unlisted_aside(&manifest, true)?;
-    if manifest.lengths() == (0, 0) {
+    if owns || manifest.lengths() == (0, 0) {
         return Ok(());
     }
     let shown = manifest.folder.display();
@@ -120,8 +116,10 @@ pub fn prepare_begin(settings: &Settings, owns: bool) -> Result<(), String> {
 /// # Errors
 /// One line: the manifest is damaged, or the files cannot be created.
 pub fn begin(settings: &Settings) -> Result<Log, String> {
+    let manifest = read_manifest(settings)?;
+    set_unlisted_aside(&manifest, true)?;
     // Of numbers that older files have none is used again.
-    Log::open_with(read_manifest(settings)?, false, Encryption::of(settings)?).map_err(|error| error.to_string())
+    Log::open_with(manifest, false, Encryption::of(settings)?).map_err(|error| error.to_string())
 }
 
 /// True if the base at `path` is a snapshot, plain or encrypted, and not a file of commands. Whatever does not look
