@@ -135,7 +135,7 @@ fn a_file_that_cannot_be_read_is_named_and_kept() {
 #[test]
 fn large_values_are_saved_however_many_there_are() {
     let folder = tempfile::tempdir().unwrap();
-    let (server, mut client) = start(folder.path(), &[]);
+    let (server, mut client) = start(folder.path(), &["--rdbcompression", "no"]);
     let value = "x".repeat(1 << 20);
     for number in 0..100 {
         redis::cmd("SET").arg(number).arg(&value).exec(&mut client).unwrap();
@@ -154,7 +154,7 @@ fn a_server_that_cannot_save_goes_on_and_keeps_the_old_file() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().to_str().unwrap();
     fs::write(folder.path().join("dump.rdb"), "old").unwrap();
-    let mut server = Server::start_under("ulimit -f 8", &["--dir", dir], &[]);
+    let mut server = Server::start_under("ulimit -f 8", &["--dir", dir, "--rdbcompression", "no"], &[]);
     let mut client = server.client();
     run(&mut client, &format!("SET long {}", "x".repeat(100_000)));
     let refused = run(&mut client, "SAVE");
