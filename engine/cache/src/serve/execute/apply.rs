@@ -1,7 +1,7 @@
 //! Apply: runs the commands of a primary or of the append-only file, and stops at the first one that fails.
 //!
-//! With several cores the replica link wraps commands that can fail between `REPLCONF batch` and `EXEC`. A batch runs in
-//! order on borrowed shards, like a transaction, but it is not atomic: an unknown command fails only when its turn comes.
+//! With several cores the replica link wraps commands that can fail between `REPLCONF batch` and `EXEC`. A batch runs
+//! in order on borrowed shards, like a transaction, but it is not atomic: an unknown command fails only in its turn.
 //!
 //! Invariants
 //! - The error reply to such a command names the command and its first argument.

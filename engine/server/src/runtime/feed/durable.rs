@@ -1,8 +1,8 @@
 //! Durable: matches a replica's append-only file against the offsets of its primary.
 //!
-//! The file holds the effects of the primary's commands, not their bytes, so its length says nothing about offsets. The
-//! feeder samples both, and reports an offset once the file is synced up to the length sampled with it. The replica link
-//! sends that offset as `FACK`, which WAITAOF counts.
+//! The file holds the effects of the primary's commands, not their bytes, so its length says nothing about offsets.
+//! The feeder samples both, and reports an offset once the file is synced up to the length sampled with it. The replica
+//! link sends that offset as `FACK`, which WAITAOF counts.
 //!
 //! Invariant: a reported offset survives a crash of the host.
 

@@ -51,11 +51,14 @@ impl Follower {
         let counter = Counter { master, shared };
         let outbox = Outbox::new(&self.position).for_cores(self.posts.len());
         let result = thread::scope(|scope| {
-            scope.spawn(move || counter.run(answers));
-            let Err(error) = forward(link, outbox, &ours, shared);
-            // What was handed over still runs; then the cores close their end.
-            let _ = ours.shutdown(Shutdown::Write);
-            error
+            let forwarder = scope.spawn(|| {
+                let Err(error) = forward(link, outbox, &ours, shared);
+                // What was handed over still runs; then the cores close their end.
+                let _ = ours.shutdown(Shutdown::Write);
+                error
+            });
+            counter.run(answers, &*self.has_ended);
+            forwarder.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         });
         let progress = progress.into_inner().expect("nobody panics with it");
         let refused = progress.refused().map(str::to_owned);
@@ -127,7 +130,7 @@ struct Counter<'a> {
 
 impl Counter<'_> {
     /// Counts the cores' replies, until they close or refuse something, and tells the master where this replica stands.
-    fn run(self, mut answers: UnixStream) {
+    fn run(self, mut answers: UnixStream, has_ended: &dyn Fn() -> bool) {
         let _ = answers.set_read_timeout(Some(FSYNCED_EVERY));
         let (mut buffer, mut clock) = (vec![0; FORWARD_BYTES], HostClock::new());
         let (mut told_us, mut fsynced) = (clock.now().mono_us, 0);
@@ -137,6 +140,8 @@ impl Counter<'_> {
             let count = match answers.read(&mut buffer) {
                 Ok(0) => break,
                 Ok(count) => count,
+                // Cores that stop before they have adopted the connection never close it.
+                Err(_) if has_ended() => break,
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => 0,
                 Err(_) => break,
             };
