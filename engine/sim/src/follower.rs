@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use cache::rdb::Piece;
 use cache::{
-    Cache, CacheOptions, Chunk, ClientIndex, ClientOrigin, CoreId, Feeding, Following, Load, LoadedItem, Now, Outcome,
-    Routing, Saves, Shelf, SlotMap,
+    Cache, CacheOptions, Chunk, ClientIndex, ClientOrigin, CoreId, Feeding, Following, Now, Outcome, Routing, Saves,
+    Shelf, SlotMap,
 };
 use protocol::{Arg, Reply, Request, Version};
 use server::reactor::feed::{Feed, News};

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Greeting --+CONTINUE--> Stream
-//!       \--+FULLRESYNC--> Copy: all data are gone --it is complete--> Stream
+//!       \--+FULLRESYNC--> Copy: the old data stays --it is complete--> Load: the old data is gone --> Stream
 //! ```
 
 use std::io;
@@ -22,6 +22,8 @@ enum Stage {
     Greeting,
     /// The copy whose end this position is; its mark, once that is known.
     Copy(Position, Option<Vec<u8>>),
+    /// The same, once all of it has arrived.
+    Load(Position, Vec<u8>),
     Stream(Box<Streaming>),
 }
 
@@ -90,13 +92,8 @@ impl Link {
                         Ok(Event::Continued)
                     }
                     Answer::Copy(next) => {
-                        *position = Position::default();
                         self.stage = Stage::Copy(next, None);
-                        server
-                            .node
-                            .cache
-                            .following()
-                            .note(self.revision, |figures| (figures.is_copying, figures.offset) = (true, 0));
+                        server.node.cache.following().note(self.revision, |figures| figures.is_copying = true);
                         Ok(Event::None)
                     }
                 }
@@ -105,17 +102,23 @@ impl Link {
                 let Some(head) = line(&mut self.wire.arrived) else { return Ok(Event::None) };
                 let name = head.strip_prefix("$EOF:").ok_or_else(|| format!("no copy comes, but {head}"))?;
                 *mark = Some(name.as_bytes().to_vec());
-                server.node.cache.empty_for_copy();
-                server.node.cache.take_effects();
-                Ok(Event::Emptied)
+                Ok(Event::None)
             }
             Stage::Copy(next, Some(mark)) => {
                 let arrived = &mut self.wire.arrived;
                 let Some(end) = arrived.windows(mark.len()).position(|bytes| bytes == mark) else {
                     return Ok(Event::None);
                 };
-                let database = load_copy(&mut server.node.cache, &arrived[..end])?;
-                arrived.drain(..end + mark.len());
+                let snapshot = arrived.drain(..end + mark.len()).take(end).collect();
+                self.stage = Stage::Load(next.clone(), snapshot);
+                *position = Position::default();
+                server.node.cache.following().note(self.revision, |figures| figures.offset = 0);
+                server.node.cache.empty_for_copy();
+                server.node.cache.take_effects();
+                Ok(Event::Emptied)
+            }
+            Stage::Load(next, snapshot) => {
+                let database = load_copy(&mut server.node.cache, &snapshot[..])?;
                 *position = Position { database, ..next.clone() };
                 server.node.cache.saves().set_loading(false);
                 server.node.cache.set_loading(false);
