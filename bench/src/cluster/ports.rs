@@ -3,9 +3,11 @@
 //! Invariant: the kernel gives none of them to an outgoing connection. One would else take the port of a dead node, or
 //! a client that looks for the node would reach itself.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
+use std::sync::Mutex;
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -16,7 +18,10 @@ const FIRST: u16 = 10_000;
 const OUTGOING: u16 = 32_768;
 const TRIES_MAX: usize = 10_000;
 
-/// So many ports that nobody listens on now, each another.
+/// Ports that this process has handed out. Tests run side by side, and a stopped node does not hold its port.
+static TAKEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+
+/// So many distinct ports that are not in use, and that no earlier call has returned.
 pub fn free(count: usize, rng: &mut StdRng) -> io::Result<Vec<u16>> {
     let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let outgoing = range.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or(OUTGOING);
@@ -28,7 +33,9 @@ pub fn free(count: usize, rng: &mut StdRng) -> io::Result<Vec<u16>> {
             return Ok(listeners.into_iter().map(|(port, _)| port).collect());
         }
         let port = rng.random_range(FIRST..end);
-        listeners.extend(TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok().map(|listener| (port, listener)));
+        if TAKEN.lock().expect("no thread panics while it holds the lock").insert(port) {
+            listeners.extend(TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok().map(|listener| (port, listener)));
+        }
     }
     Err(io::Error::other(format!("127.0.0.1 has no {count} free ports: end other servers")))
 }
@@ -45,5 +52,11 @@ mod tests {
         ports.sort_unstable();
         ports.dedup();
         assert_eq!(ports.len(), 20);
+    }
+
+    #[test]
+    fn no_port_is_handed_out_twice() {
+        let [first, second] = [2, 2].map(|seed| free(5, &mut StdRng::seed_from_u64(seed)).unwrap());
+        assert!(first.iter().all(|port| !second.contains(port)), "{first:?} {second:?}");
     }
 }

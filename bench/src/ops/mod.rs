@@ -142,8 +142,8 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
         return Err(io::Error::other("cannot read which CPUs this process may use"));
     }
     let jobs = options.jobs.min(options.seed_count()) as usize;
-    // Runs at the same time must not draw the same ports.
-    let entropy = u64::from(std::process::id()) << 32 ^ options.seed.unwrap_or(options.first_seed);
+    // Processes that run at the same time must not draw the same ports.
+    let entropy = u64::from(std::process::id());
     let ports = ports::free(jobs * (SPARE + 1) * 2, &mut StdRng::seed_from_u64(entropy))?;
     let ports: Vec<[u16; 2]> = ports.chunks(2).map(|pair| [pair[0], pair[1]]).collect();
     let (next, summary) = (AtomicU64::new(0), Summary::new(options.seed_count()));

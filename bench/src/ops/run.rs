@@ -169,7 +169,8 @@ impl<'a> Run<'a> {
         if self.had_full_disk {
             self.host.wait_until(|| {
                 answer = self.try_send(write.clone());
-                Ok(!matches!(&answer, Answer::Refused(error) if FULL_DISK_ERRORS.iter().any(|text| error.contains(text))))
+                let Answer::Refused(error) = &answer else { return Ok(true) };
+                Ok(!FULL_DISK_ERRORS.iter().any(|text| error.contains(text)))
             })?;
         } else {
             answer = self.try_send(write);

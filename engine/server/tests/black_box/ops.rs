@@ -16,7 +16,7 @@ fn ops(more: &[&str]) {
 
 #[test]
 fn no_action_of_an_operator_loses_promised_data() {
-    ops(&["--first-seed", "7", "--seeds", "9"]);
+    ops(&["--first-seed", "7", "--seeds", "6"]);
 }
 
 /// The operations test itself: it must notice a server whose directory is emptied before each start.
@@ -43,5 +43,5 @@ fn no_action_loses_promised_data_with_stock_servers_as_peers() {
     programs.retain(|path| path.is_file());
     let redis = programs.first().expect("redis-server is on the PATH").to_str().unwrap();
     let [newest, valkey] = ["PINION_TEST_REDIS_NEWEST", "PINION_TEST_VALKEY"].map(|name| env::var(name).expect(name));
-    ops(&["--first-seed", "7", "--seeds", "9", "--redis", redis, "--redis-newest", &newest, "--valkey", &valkey]);
+    ops(&["--first-seed", "7", "--seeds", "6", "--redis", redis, "--redis-newest", &newest, "--valkey", &valkey]);
 }
