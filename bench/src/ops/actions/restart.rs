@@ -21,8 +21,9 @@ use crate::ops::settings::{NodeSettings, pick};
 
 /// Writes that are sent after the signal, unless the connection ends first.
 const LATE_WRITES_MAX: usize = 50;
-/// How long an obstacle to a shutdown stays in place. No check depends on it.
-const OBSTACLE: Duration = Duration::from_millis(400);
+/// How long an obstacle to a shutdown stays in place: longer than a shutdown takes that ignores it. A correct server
+/// passes with any value.
+const OBSTACLE: Duration = Duration::from_millis(1500);
 /// Part of key names that every seed writes, and too long to occur in ciphertext by chance.
 const PLAINTEXTS: [&[u8]; 2] = [b"string:", b"stream:"];
 const TORN_COMMAND: &[u8] = b"*3\r\n$3\r\nSET\r\n$4\r\ntorn\r\n$10\r\nhalf";
