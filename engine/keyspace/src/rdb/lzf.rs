@@ -74,7 +74,16 @@ impl Compressor {
 
 #[inline]
 fn common_bytes(earlier: &[u8], later: &[u8]) -> usize {
-    earlier.iter().zip(later).take(MATCH_BYTES_MAX).take_while(|(a, b)| a == b).count()
+    let later = &later[..later.len().min(MATCH_BYTES_MAX)];
+    let mut count = 0;
+    for (a, b) in earlier.as_chunks::<WORD_BYTES>().0.iter().zip(later.as_chunks::<WORD_BYTES>().0) {
+        let difference = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
+        if difference != 0 {
+            return count + difference.trailing_zeros() as usize / 8;
+        }
+        count += WORD_BYTES;
+    }
+    count + earlier[count..].iter().zip(&later[count..]).take_while(|(a, b)| a == b).count()
 }
 
 #[inline]

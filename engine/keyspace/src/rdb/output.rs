@@ -6,6 +6,9 @@ use super::special;
 /// The buffer is handed over from this size on, and long strings are compressed in parts of it.
 const CHUNK_BYTES: usize = 64 * 1024;
 
+/// A string with more compressed bytes is compressed twice, as their number comes first, rather than held twice.
+const KEPT_BYTES_MAX: usize = 256 * 1024;
+
 /// Shorter strings are not compressed, as in Redis.
 const COMPRESSED_BYTES_MIN: usize = 21;
 
@@ -26,10 +29,26 @@ impl Compression {
         Compression { compressor: Compressor::new(), bytes: Vec::new() }
     }
 
-    fn of(&mut self, part: &[u8]) -> &[u8] {
+    /// Compresses the parts at the start of `bytes` into its room, and returns the others.
+    fn take<'b>(&mut self, mut bytes: &'b [u8]) -> &'b [u8] {
         self.bytes.clear();
-        self.compressor.compress(part, &mut self.bytes);
-        &self.bytes
+        while !bytes.is_empty() && self.bytes.len() < KEPT_BYTES_MAX {
+            let (part, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES));
+            self.compressor.compress(part, &mut self.bytes);
+            bytes = rest;
+        }
+        bytes
+    }
+
+    /// Compresses `bytes`, and hands the result over in parts. Returns how many there were.
+    fn each(&mut self, mut bytes: &[u8], mut each: impl FnMut(&[u8])) -> usize {
+        let mut count = 0;
+        while !bytes.is_empty() {
+            bytes = self.take(bytes);
+            each(&self.bytes);
+            count += 1;
+        }
+        count
     }
 }
 
@@ -122,17 +141,17 @@ impl<'a> Output<'a> {
     /// Writes a string compressed; false, and nothing is written, if that is off or does not pay.
     fn compressed(&mut self, bytes: &[u8]) -> bool {
         let Some(compression) = self.compression.take() else { return false };
-        // The length comes first. A long string is compressed twice rather than held twice.
-        let length: usize = bytes.chunks(CHUNK_BYTES).map(|part| compression.of(part).len()).sum();
+        let mut length = 0;
+        let part_count = compression.each(bytes, |part| length += part.len());
         let pays = length + SAVED_BYTES_MIN <= bytes.len();
         if pays {
             self.byte(0xC0 | special::LZF);
             self.length(length as u64);
             self.length(bytes.len() as u64);
-            if bytes.len() <= CHUNK_BYTES {
+            if part_count == 1 {
                 self.raw(&compression.bytes);
             } else {
-                bytes.chunks(CHUNK_BYTES).for_each(|part| self.raw(compression.of(part)));
+                compression.each(bytes, |part| self.raw(part));
             }
         }
         self.compression = Some(compression);

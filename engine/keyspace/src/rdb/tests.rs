@@ -151,6 +151,24 @@ fn a_collection_is_saved_as_it_was_while_it_changes_and_loads_in_bounded_chunks(
 }
 
 #[test]
+fn a_string_is_compressed_whatever_its_length_and_only_where_that_pays() {
+    let mut random = crate::random::Random::new(1);
+    for (length, letters, is_shorter) in
+        [(20, 1, false), (500, 1, true), (500, 256, false), (3 << 20, 3, true), (3 << 20, 256, false)]
+    {
+        let (mut source, value) = (shards(), (0..length).map(|_| random.below(letters) as u8).collect::<Vec<u8>>());
+        assert!(source.load(0, b"key", Value::Inline(&value), Fields::STRING));
+        source.begin_snapshot(1, Vec::new());
+        let file = Encoder::new(Options { compresses: true, ..Options::default() }).file(&pieces(&mut source));
+        let mut parts = Parts::new(&file[..]).unwrap();
+        parts.next().unwrap();
+        let Some(Part::Item { value: written, .. }) = parts.next().unwrap() else { panic!("there is one key") };
+        assert_eq!((written.len() < length, written.len() <= length + 6), (is_shorter, true), "{length}");
+        assert!(read(&written, 0) == Some(Loaded::String(value)));
+    }
+}
+
+#[test]
 fn fields_are_kept_without_their_ttls_for_a_reader_that_knows_none() {
     let (mut source, mut loaded) = (shards(), shards());
     (0..20).for_each(|number| add(&mut source, Type::Hash, number));
