@@ -165,6 +165,8 @@ pub struct Connection {
     pub active_us: u64,
     /// When its receive was last started anew to find a missed reset, in microseconds.
     pub rearmed_us: u64,
+    /// It is a unix socket.
+    pub is_unix: bool,
     /// While `Lingering`: when the wait for the peer's end is over.
     pub linger_until_us: u64,
     /// The request that is split over receives or carries a large value; its kind is the connection's protocol.
@@ -234,6 +236,7 @@ impl Connection {
             over_soft_since_us: None,
             active_us: now_us,
             rearmed_us: now_us,
+            is_unix: false,
             linger_until_us: 0,
             assembler: Assembler::new(protocol),
             backlog: Backlog::default(),

@@ -111,6 +111,7 @@ fn admit_unless<R: Ring>(
     let client = node.cache.connect(origin, now);
     let index = node.connections.insert(socket, listener.protocol, Some(client), now.mono_us);
     node.cache.session_mut(client).connection = index;
+    node.connections.at(index).expect("just inserted").is_unix = matches!(peer, Peer::Unix);
     node.mark_dirty(index);
     Some(index)
 }

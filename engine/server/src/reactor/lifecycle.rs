@@ -279,8 +279,10 @@ pub fn enforce_time_limits<R: Ring>(node: &mut Node, ring: &mut R, index: u32) {
         node.mark_dirty(index);
         return;
     }
-    // No send has shown since its last bytes that the peer is still there.
-    let is_unconfirmed = connection.active_us >= connection.progress_us && connection.active_us > connection.rearmed_us;
+    // No send has shown since its last bytes that the peer is still there. On a unix socket none can: the receive may
+    // also miss a half-close, which sends survive.
+    let is_unanswered = connection.is_unix || connection.active_us >= connection.progress_us;
+    let is_unconfirmed = is_unanswered && connection.active_us > connection.rearmed_us;
     if is_unconfirmed && now_us - connection.active_us >= REARM_AFTER_US {
         connection.rearmed_us = now_us;
         cancel_stream(ring, connection);
