@@ -3,8 +3,8 @@
 //! `floor` is the least a server can cost, `load` puts requests on a server and counts what came back, `sweep` does so
 //! at growing rates, `compare` runs both against every server at hand, `replay` takes recorded requests, `report` makes
 //! a page of what they wrote, `soak` looks for what goes wrong in an hour, `kill` for what survives that should not,
-//! `ops` for data that an operator's actions lose, `cluster` for what a failover costs, `origin` for what reaches a
-//! database behind the cache.
+//! `ops` for data that an operator's actions lose, `large-values` for what a huge collection costs, `cluster` for what
+//! a failover costs, `origin` for what reaches a database behind the cache.
 
 //! A library, so that the server's tests can soak the server that they built; `main.rs` is the program.
 
@@ -21,6 +21,7 @@ mod floor;
 mod host;
 mod input;
 mod kill;
+mod large_values;
 mod load;
 mod numerals;
 mod ops;
@@ -64,6 +65,8 @@ enum Command {
     Kill(kill::Options),
     /// Restart, save, replicate and fail over under seeded settings, and check that no promised data is lost
     Ops(Box<ops::Options>),
+    /// Save, replicate and load collections of millions of elements: stalls, memory, CPU and file size beside Redis
+    LargeValues(large_values::Options),
     /// Make a cluster on this machine, kill its masters, and see what that costs
     Cluster(Box<cluster::Options>),
     /// Start PostgreSQL and servers that read through to it, and count the queries that reach it
@@ -84,6 +87,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::Soak(options) => soak::run(options, &*stop_on_signal()?),
         Command::Kill(options) => kill::run(options, &*stop_on_signal()?),
         Command::Ops(options) => ops::run(options, &*stop_on_signal()?),
+        Command::LargeValues(options) => large_values::run(options),
         Command::Cluster(options) => cluster::run(options, &*stop_on_signal()?),
         Command::Origin(options) => origin::run(options, &*stop_on_signal()?),
         Command::Replay(options) => replay::run(options, &*stop_on_signal()?),

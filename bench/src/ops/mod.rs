@@ -19,7 +19,7 @@
 
 mod actions;
 mod check;
-mod client;
+pub(crate) mod client;
 mod dataset;
 mod durability;
 mod history;
