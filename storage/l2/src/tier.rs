@@ -14,6 +14,8 @@
 //! - An id is in `pending` only while its frame is in memory; the piece is in a stream or in `writing`.
 //! - An item is pending or in the index, not both, unless reclaim carries it from one place to another.
 
+mod writes;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -21,17 +23,17 @@ use std::sync::atomic::AtomicU64;
 use hashbrown::HashMap;
 use item::{Key, Keyspace, Place, Record};
 
-use crate::admission::{Admission, AdmissionOptions, Refusal};
+use crate::admission::{Admission, AdmissionOptions};
 use crate::cipher::{Cipher, DataKey, TAG_BYTES};
 use crate::figures::Figures;
-use crate::frame::{self, FRAME_BYTES_MAX, Frame, Origin, Payload};
+use crate::frame::{self, Frame, Origin};
 use crate::geometry::{BLOCK_BYTES, Geometry, whole_blocks};
 use crate::keyring::Salt;
 use crate::raw::{Blocks, Words};
 use crate::reclaim::Reclaim;
 use crate::shared::{KEYSPACES_MAX, Shared, Sizes, key_slots_of};
 use crate::slot::Slot;
-use crate::stream::{Gathered, Kind, Piece, Stream, WriteId};
+use crate::stream::{Kind, Piece, Stream, WriteId};
 
 /// Items that expire sooner lie apart.
 const SHORT_LIFE_MS: u64 = 60 * 60 * 1000;
@@ -640,153 +642,6 @@ impl Tier {
         self.figures.hits += 1;
         self.shared.index.replace_if(words, id, slot, Some(slot.hit()));
         Fetched::Hit { item: Item { record, value: frame.value }, promotes }
-    }
-
-    /// Takes an item that leaves memory, if that is worth a write.
-    ///
-    /// # Errors
-    /// Why not. The item is gone then.
-    pub fn offer(&mut self, offer: &Offer<'_>, now_ms: u64) -> Result<(), Refusal> {
-        self.take(offer, now_ms).map_err(|refusal| self.refuse(refusal))
-    }
-
-    /// True if half as many writes wait for the disk as may before items are refused.
-    pub fn is_behind(&self) -> bool {
-        !self.trouble.is_off && self.writing.len() >= self.pieces_max.div_ceil(2)
-    }
-
-    /// Counts an item that is not taken, for a reason that whoever would offer it knows.
-    pub fn refuse(&mut self, refusal: Refusal) -> Refusal {
-        self.figures.refused[refusal as usize] += 1;
-        refusal
-    }
-
-    fn take(&mut self, offer: &Offer<'_>, now_ms: u64) -> Result<(), Refusal> {
-        if self.trouble.is_off {
-            return Err(Refusal::Off);
-        }
-        let keyspace = offer.record.keyspace().0;
-        if usize::from(keyspace) >= KEYSPACES_MAX {
-            return Err(Refusal::Keyspace);
-        }
-        let payload_bytes = offer.record.bytes().len() + offer.value.map_or(0, <[u8]>::len);
-        let bytes = frame::bytes_for(payload_bytes, self.tag_bytes);
-        if bytes > FRAME_BYTES_MAX {
-            return Err(Refusal::Size);
-        }
-        let (id, expires_at_ms) = (id_of(keyspace, offer.hash), offer.record.expires_at_ms());
-        if self.holds(id) {
-            return Err(Refusal::Held);
-        }
-        if self.writing.len() >= self.pieces_max {
-            return Err(Refusal::Busy);
-        }
-        self.admission.judge(id, bytes, offer.uses, expires_at_ms, now_ms)?;
-        let is_short = expires_at_ms.is_some_and(|at_ms| at_ms < now_ms + SHORT_LIFE_MS);
-        let kind = if is_short { Kind::ShortLived } else { Kind::Normal };
-        self.gather(kind, id, offer.record, offer.value, None).ok_or(Refusal::NoRegion)?;
-        self.figures.admitted += 1;
-        self.figures.admitted_bytes += bytes as u64;
-        Ok(())
-    }
-
-    /// True if the item is here, unchanged: any change would have cleared it.
-    fn holds(&self, id: u64) -> bool {
-        let slot = self.shared.index.find(&self.shared.words, id);
-        self.pending.contains_key(&id) || slot.is_some_and(|slot| self.life_of(slot).is_some())
-    }
-
-    /// Puts an item into a stream; `None` if no region is free.
-    pub(crate) fn gather(
-        &mut self,
-        kind: Kind,
-        id: u64,
-        record: Record<'_>,
-        value: Option<&[u8]>,
-        carried: Option<Slot>,
-    ) -> Option<()> {
-        let bytes = frame::bytes_for(record.bytes().len() + value.map_or(0, <[u8]>::len), self.tag_bytes);
-        self.make_place(kind, bytes)?;
-        let keyspace = record.keyspace().0;
-        let key_slot = (self.slot_of)(record.key());
-        let epoch = self.shared.epoch_of(record, key_slot);
-        let payload = Payload { id, epoch, record: record.bytes(), value };
-        let (place, write) = self.streams[kind as usize].append(self.shared.era, &payload, self.tag_bytes);
-        if let Some(slot) = carried {
-            let (region, _) = self.geometry.region_of(slot.place());
-            self.pins[region as usize] += 1;
-        }
-        let before = self.pending.insert(id, Pending { place, write, keyspace, key_slot, carried });
-        debug_assert!(before.is_none(), "an item is on its way once");
-        Some(())
-    }
-
-    /// Sees to it that a stream has a piece with room for a frame of `bytes`.
-    fn make_place(&mut self, kind: Kind, bytes: usize) -> Option<()> {
-        if self.streams[kind as usize].fits(bytes) {
-            return Some(());
-        }
-        self.send(kind);
-        if !self.streams[kind as usize].has_room(self.geometry, bytes) {
-            self.sealed.extend(self.streams[kind as usize].seal());
-            let reserved = if kind == Kind::Reinserted { 0 } else { RESERVED_REGIONS };
-            if self.clean.len() <= reserved {
-                return None;
-            }
-            let region = self.clean.pop_front()?;
-            let generation = self.shared.begin_life(region, self.salt);
-            self.streams[kind as usize].open(region, generation);
-        }
-        let write = WriteId(self.name());
-        self.streams[kind as usize].begin(self.geometry, write, bytes);
-        Some(())
-    }
-
-    /// Sends what a stream has gathered to the disk.
-    pub(crate) fn send(&mut self, kind: Kind) {
-        let Some(piece) = self.streams[kind as usize].take() else { return };
-        self.pins[piece.region as usize] += 1;
-        self.figures.written_bytes += whole_blocks(piece.filled) as u64;
-        let piece = Arc::new(piece);
-        self.writing.insert(piece.id, Arc::clone(&piece));
-        let sealed = self.cipher.as_ref().map(|cipher| Arc::new(piece.sealed(cipher, self.shared.era)));
-        self.ops.push_back(DiskOp::Write(PieceWrite { piece, sealed }));
-    }
-
-    /// Sends all that has gathered: before a stop, or when nothing has come for a while.
-    pub fn send_all(&mut self) {
-        Kind::ALL.into_iter().for_each(|kind| self.send(kind));
-    }
-
-    /// A write has ended: from now on the index names its items, if all of it is on the disk and nobody has changed
-    /// them.
-    pub fn write_done(&mut self, write: WriteId, is_whole: bool) {
-        let Some(piece) = self.writing.remove(&write) else { return };
-        self.pins[piece.region as usize] -= 1;
-        if is_whole {
-            self.trouble.failed_writes = 0;
-        } else {
-            self.note_error(true, 0);
-        }
-        for Gathered { id, place, bytes, .. } in &piece.items {
-            let Some(pending) = self.pending.get(id).filter(|pending| pending.place == *place).copied() else {
-                continue;
-            };
-            if !is_whole {
-                self.cancel(*id);
-                continue;
-            }
-            self.pending.remove(id);
-            let slot = Slot::new(*id, *place, *bytes, piece.generation);
-            let Shared { index, words, .. } = &self.shared;
-            match pending.carried {
-                None => self.figures.displaced += u64::from(index.insert(words, *id, slot)),
-                Some(old) => {
-                    self.figures.reinserted += u64::from(index.replace_if(words, *id, old, Some(slot)));
-                    self.unpin(old.place());
-                }
-            }
-        }
     }
 
     /// Asks for a part of a region, for reclaim.
