@@ -18,6 +18,9 @@ use crate::values::{self, Builder, Built, DEADLINE_MS_MAX, PackingLimits, Score,
 const NODE_IS_PLAIN: u64 = 1;
 const NODE_IS_PACKED: u64 = 2;
 
+/// A count of elements is believed up to so many for each byte of the first chunk.
+const EXPECTED_PER_BYTE_MAX: u64 = 256;
+
 /// What a value is decoded for.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
@@ -195,7 +198,9 @@ impl Collection {
             kind::HASH_METADATA | kind::HASH_LISTPACK_EX => u64::from_le_bytes(reader.take()?),
             _ => 1,
         };
-        self.left = Some(if kind::is_one_string(self.kind) { 1 } else { reader.length()? });
+        let count = if kind::is_one_string(self.kind) { 1 } else { reader.length()? };
+        self.builder.expect(count.min(reader.len() as u64 * EXPECTED_PER_BYTE_MAX) as usize);
+        self.left = Some(count);
         Some(())
     }
 

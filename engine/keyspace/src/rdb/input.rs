@@ -158,7 +158,7 @@ impl<R: Read> Input<R> {
     }
 
     /// A length, or how else a string is written.
-    #[inline]
+    #[inline(always)]
     fn length_or_special(&mut self) -> Result<Result<u64, u8>, FileFault> {
         let first = self.byte()?;
         Ok(Ok(match (first >> 6, first) {
@@ -179,7 +179,7 @@ impl<R: Read> Input<R> {
         (0..count).try_for_each(|_| self.length().map(drop))
     }
 
-    #[inline]
+    #[inline(always)]
     fn skip_string(&mut self) -> Result<(), FileFault> {
         let bytes = match self.length_or_special()? {
             Ok(bytes) => bytes,

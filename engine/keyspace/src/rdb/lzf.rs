@@ -139,13 +139,14 @@ pub(super) fn inflate(mut input: &[u8], length: usize) -> Option<Vec<u8>> {
 }
 
 /// Writes `count` bytes at `at` that repeat those from `distance` back, which may include what it has just written.
-#[inline]
+#[inline(always)]
 fn repeat(bytes: &mut [u8], at: usize, distance: usize, count: usize) -> Option<()> {
     let from = at.checked_sub(distance)?;
     if distance >= WORD_BYTES {
         let mut done = 0;
         while done < count {
-            bytes.copy_within(from + done..from + done + WORD_BYTES, at + done);
+            let word: [u8; WORD_BYTES] = *bytes[from + done..].first_chunk()?;
+            *bytes[at + done..].first_chunk_mut()? = word;
             done += WORD_BYTES;
         }
     } else if distance == 1 {

@@ -20,6 +20,11 @@ impl<'a> Reader<'a> {
         Reader { rest }
     }
 
+    /// Bytes that are left.
+    pub fn len(&self) -> usize {
+        self.rest.len()
+    }
+
     /// True if all is read.
     #[inline]
     pub fn is_empty(&self) -> bool {

@@ -13,16 +13,10 @@ use super::kind;
 use super::listpack::{Digits, Items};
 use super::reader::Reader;
 use super::stream::{HAS_SAME_NAMES, IS_DELETED, UNKNOWN, id_of};
-use crate::values::{Built, PackingLimits, Pending, Stream, StreamDeed, StreamId};
+use crate::values::{BlockBuilder, Built, PackingLimits, Pending, Stream, StreamDeed, StreamId};
 
-/// How many bytes of names one byte of a listpack can stand for, at most, and how many are always possible.
-const INFLATION_MAX: usize = 64;
-const INFLATION_BYTES_MIN: usize = 16 << 20;
-
-const LIMITS: PackingLimits = PackingLimits { count: 100, bytes: 4096, numbers: 0 };
-
-/// Names and values of an entry that are listed without an allocation.
-const FEW: usize = 16;
+/// No entry is added one by one, so these make no difference.
+const LIMITS: PackingLimits = PackingLimits::NONE;
 
 /// What is read next; with a number, how many of them are left.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -176,55 +170,28 @@ impl StreamDecoder {
     fn block(&mut self, base: StreamId, bytes: &[u8]) -> Option<()> {
         let (mut items, mut digits) = (Items::new(bytes)?, Digits::new());
         let (count, deleted) = (items.number()?, items.number()?);
-        let names = (0..items.number()?).map(|_| items.text(&mut digits).map(<[u8]>::to_vec));
-        let names: Vec<Vec<u8>> = names.collect::<Option<_>>()?;
+        let name_count = u64::try_from(items.number()?).ok()?;
+        let mut block = BlockBuilder::new(base, name_count, bytes.len());
+        for _ in 0..name_count {
+            block.add_name(items.text(&mut digits)?)?;
+        }
         (items.number()? == 0).then_some(())?;
-        // Entries take their names from here: a few bytes of a payload must not stand for gigabytes.
-        let names_bytes: usize = names.iter().map(Vec::len).sum();
-        let mut inflation_left = bytes.len().saturating_mul(INFLATION_MAX).max(INFLATION_BYTES_MIN);
-        // The strings of one entry, and where each ends.
-        let (mut texts, mut ends) = (Vec::new(), Vec::new());
         for _ in 0..count.checked_add(deleted)? {
             let marks = items.number()?;
             let ms = base.ms.wrapping_add_signed(items.number()?);
             let id = StreamId { ms, seq: base.seq.wrapping_add_signed(items.number()?) };
-            let names = (marks & HAS_SAME_NAMES != 0).then_some(&names[..]);
-            inflation_left = inflation_left.checked_sub(names.map_or(0, |_| names_bytes))?;
-            let string_count = match names {
-                Some(names) => names.len(),
-                None => usize::try_from(items.number()?).ok()?.checked_mul(2)?,
+            let (own_names, string_count) = match marks & HAS_SAME_NAMES {
+                0 => u64::try_from(items.number()?).map(|count| (count, count * 2)).ok()?,
+                _ => (0, name_count),
             };
-            texts.clear();
-            ends.clear();
             for _ in 0..string_count {
-                texts.extend_from_slice(items.text(&mut digits)?);
-                ends.push(texts.len());
+                block.add_string(items.text(&mut digits)?);
             }
             items.number()?;
-            if marks & IS_DELETED == 0 {
-                (id > self.stream.last_id && string_count > 0).then_some(())?;
-                self.add(id, names, &texts, &ends);
-            }
+            if marks & IS_DELETED == 0 { block.end_entry(id, own_names)? } else { block.skip_entry() }
         }
-        items.is_at_end().then_some(())
-    }
-
-    /// Adds an entry whose strings are its values if it has `names`, and else names and values in turns.
-    fn add(&mut self, id: StreamId, names: Option<&[Vec<u8>]>, texts: &[u8], ends: &[usize]) {
-        let text = |at: usize| &texts[at.checked_sub(1).map_or(0, |before| ends[before])..ends[at]];
-        let field = |at: usize| match names {
-            Some(names) if at.is_multiple_of(2) => &names[at / 2][..],
-            Some(_) => text(at / 2),
-            None => text(at),
-        };
-        let count = ends.len() * if names.is_some() { 2 } else { 1 };
-        if count <= FEW {
-            let mut fields: [&[u8]; FEW] = [&[]; FEW];
-            (0..count).for_each(|at| fields[at] = field(at));
-            self.stream.add(id, &fields[..count], LIMITS);
-        } else {
-            self.stream.add(id, &(0..count).map(field).collect::<Vec<_>>(), LIMITS);
-        }
+        items.is_at_end().then_some(())?;
+        self.stream.add_block(block)
     }
 }
 

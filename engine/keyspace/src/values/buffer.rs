@@ -60,12 +60,17 @@ impl Buffer {
     }
 
     /// Appends bytes.
+    #[inline]
     pub fn append(&mut self, bytes: &[u8]) {
+        if self.len() + bytes.len() <= self.0.capacity() && self.0.is_unique() {
+            return self.push(bytes);
+        }
         let end = self.len();
         self.open(end..end, bytes.len()).copy_from_slice(bytes);
     }
 
-    fn with_room(bytes: usize) -> Buffer {
+    /// An empty buffer that takes so many bytes without moving.
+    pub fn with_room(bytes: usize) -> Buffer {
         Buffer(EcoVec::with_capacity(capacity_for(bytes)))
     }
 

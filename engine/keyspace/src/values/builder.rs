@@ -7,8 +7,9 @@ use item::Class;
 use l1::{Object, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::packed::{COUNT_MAX, Packed, Packing};
-use super::run::{Content, Entry, push_name};
+use super::packed::{COUNT_MAX, Packing};
+use super::run::{self, Content, Entry};
+use super::table::{BATCH_ELEMENTS, LONG_BYTES_MIN};
 use super::{Elements, Holder, PackingLimits, Table, Type, order, pack};
 
 /// A finished value, in the form in which it is stored.
@@ -29,13 +30,15 @@ pub(crate) struct Builder {
     kind: Type,
     limits: PackingLimits,
     seed: u64,
-    /// The packed collection; once a list is a table, the elements of its next block.
+    /// The packed collection; once it is a table, the next batch of elements.
     bytes: Vec<u8>,
     /// Elements in `bytes`.
     count: usize,
     /// Of the names in a packed collection, to find duplicates.
     hashes: Vec<u64>,
     table: Option<Table>,
+    /// Elements that are expected in all; 0 if that is not known.
+    expected: usize,
 }
 
 impl Builder {
@@ -43,32 +46,30 @@ impl Builder {
     pub fn new(kind: Type, limits: PackingLimits, seed: u64) -> Builder {
         let mut bytes = Vec::new();
         Packing::begin(&mut bytes, kind);
-        Builder { kind, limits, seed, bytes, count: 0, hashes: Vec::new(), table: None }
+        Builder { kind, limits, seed, bytes, count: 0, hashes: Vec::new(), table: None, expected: 0 }
     }
 
-    /// Adds an element. `None` if its name is there already.
-    #[inline]
+    /// Prepares for `count` elements in all, which costs about a byte each.
+    pub fn expect(&mut self, count: usize) {
+        self.expected = count;
+    }
+
+    /// Adds an element. `None` if a name, this one or an earlier one, is there twice.
+    #[inline(always)]
     pub fn add(&mut self, name: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> Option<()> {
-        if self.table.is_none() && !self.fits(name, value) {
-            self.table = Some(self.to_table()?);
-            (self.bytes, self.count, self.hashes) = (Vec::new(), 0, Vec::new());
+        let Some(table) = &mut self.table else { return self.add_while_packed(name, value, expires_at_ms) };
+        if value.len() >= LONG_BYTES_MIN {
+            let len = table.len();
+            table.put(name, &Value::Inline(value), |_| expires_at_ms);
+            return (table.len() > len).then_some(());
         }
-        match &mut self.table {
-            None => self.add_packed(&Entry { name, content: Content::Bytes(value), expires_at_ms }),
-            Some(table) if self.kind == Type::List => {
-                if !order::has_room(self.count, self.bytes.len() + name.len()) {
-                    table.push_block(&self.bytes, std::mem::take(&mut self.count));
-                    self.bytes.clear();
-                }
-                push_name(&mut self.bytes, name);
-                self.count += 1;
-            }
-            Some(table) => {
-                let len = table.len();
-                table.put(name, &Value::Inline(value), |_| expires_at_ms);
-                return (table.len() > len).then_some(());
-            }
+        let count_max = if self.kind == Type::List { order::LIST_BLOCK_ELEMENTS } else { BATCH_ELEMENTS };
+        if self.count == count_max || self.bytes.len() + name.len() > order::BLOCK_BYTES {
+            table.add_batch(&self.bytes, std::mem::take(&mut self.count))?;
+            self.bytes.clear();
         }
+        run::push(&mut self.bytes, name, self.kind.has_values().then_some(value), expires_at_ms);
+        self.count += 1;
         Some(())
     }
 
@@ -80,7 +81,7 @@ impl Builder {
     /// The collection. `None` if a name was there twice.
     pub fn finish(mut self) -> Option<Built> {
         if let Some(mut table) = self.table {
-            table.push_block(&self.bytes, self.count);
+            table.add_batch(&self.bytes, self.count)?;
             return Some(Built::Object(Box::new(table)));
         }
         if self.count == 0 {
@@ -88,7 +89,8 @@ impl Builder {
         }
         let elements = Elements::of_bytes(&self.bytes)?;
         if elements.class(self.limits) == Class::Object {
-            return Some(Built::Object(Box::new(self.to_table()?)));
+            self.become_table()?;
+            return self.finish();
         }
         self.hashes.sort_unstable();
         if self.hashes.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -109,15 +111,31 @@ impl Builder {
             && before_bytes + self.kind.listed_bytes(name, value.len()) <= self.limits.bytes
     }
 
-    fn add_packed(&mut self, entry: &Entry<'_>) {
-        Packing::resume(&mut self.bytes, self.kind).append(entry);
+    #[inline(never)]
+    fn add_while_packed(&mut self, name: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> Option<()> {
+        if !self.fits(name, value) {
+            self.become_table()?;
+            return self.add(name, value, expires_at_ms);
+        }
+        Packing::resume(&mut self.bytes, self.kind).append(&Entry {
+            name,
+            content: Content::Bytes(value),
+            expires_at_ms,
+        });
         self.count += 1;
         if self.kind != Type::List {
-            self.hashes.push(xxh3_64_with_seed(entry.name, self.seed));
+            self.hashes.push(xxh3_64_with_seed(name, self.seed));
         }
+        Some(())
     }
 
-    fn to_table(&self) -> Option<Table> {
-        Some(Table::of(Packed::parse(&self.bytes)?, self.seed)).filter(|table| table.len() == self.count)
+    fn become_table(&mut self) -> Option<()> {
+        let (packed, mut is_sound) = (std::mem::take(&mut self.bytes), true);
+        self.table = Some(Table::with_capacity(self.kind, self.seed, self.expected.max(self.count)));
+        (self.count, self.hashes) = (0, Vec::new());
+        Elements::of_bytes(&packed)?.each(0, |element| {
+            is_sound &= self.add(element.name, element.value, element.expires_at_ms).is_some();
+        });
+        is_sound.then_some(())
     }
 }

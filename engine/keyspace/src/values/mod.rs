@@ -39,6 +39,7 @@ pub(crate) use self::packed::{Packed, Packing};
 pub use self::run::DEADLINE_MS_MAX;
 pub use self::score::Score;
 pub(crate) use self::score::score_text;
+pub(crate) use self::stream::BlockBuilder;
 pub use self::stream::{Consumer, Delivery, Entry, Group, Pending, Stream, StreamDeed, StreamId};
 pub(crate) use self::table::Table;
 

@@ -13,6 +13,8 @@
 //! - One change moves elements of two blocks at most, and the list of one group's blocks.
 //! - A clone shares the lists of blocks and their runs, which are copied on write.
 
+use std::cmp::Ordering;
+
 use ecow::EcoVec;
 
 use super::buffer::Buffer;
@@ -21,8 +23,8 @@ use super::score::{Score, compare};
 
 const SCORED_BLOCK_ELEMENTS: usize = 32;
 /// Lists are changed at their ends for the most part, and there full blocks cost nothing.
-const LIST_BLOCK_ELEMENTS: usize = 128;
-const BLOCK_BYTES: usize = 4096;
+pub(super) const LIST_BLOCK_ELEMENTS: usize = 128;
+pub(super) const BLOCK_BYTES: usize = 4096;
 const GROUP_BLOCKS: usize = 128;
 /// Blocks for which a group makes room at once.
 const SPARE_BLOCKS: usize = 16;
@@ -187,15 +189,41 @@ impl Order {
         entries.skip(behind).take(rank)
     }
 
-    /// Appends a run of `count` elements of a list as one block.
-    pub fn push_block(&mut self, run: &[u8], count: usize) {
-        if self.groups.last().is_none_or(|group| group.blocks.len() >= GROUP_BLOCKS) {
-            self.groups.push(Group { blocks: EcoVec::new(), count: 0 });
+    /// Adds a run of `count` elements, no more than fill a block: to a list at its end, to a sorted set where they
+    /// belong. Those that continue the order at either end become one block.
+    pub fn add_batch(&mut self, run: &[u8], count: usize) {
+        if !self.has_scores {
+            return self.push_block(false, Buffer::of(run), count);
         }
-        let (group, run) = (self.groups.last_mut().expect("one was added"), Buffer::of(run));
+        let members: Vec<_> = Run::new(run, true).map(|(range, entry)| (range, (entry.score(), entry.name))).collect();
+        let last = self.groups.last().and_then(|group| group.blocks.last());
+        let continues = |end: Option<Entry<'_>>, direction: Ordering| {
+            let all =
+                end.map(|end| (end.score(), end.name)).into_iter().chain(members.iter().map(|(_, member)| *member));
+            all.is_sorted_by(|a, b| compare(*a, *b) == direction)
+        };
+        if continues(self.forwards(0).next(), Ordering::Greater) {
+            let mut reversed = Buffer::with_room(run.len());
+            members.iter().rev().for_each(|(range, _)| reversed.append(&run[range.clone()]));
+            self.push_block(true, reversed, count);
+        } else if continues(last.and_then(|block| self.entries(block).last()), Ordering::Less) {
+            self.push_block(false, Buffer::of(run), count);
+        } else {
+            members.iter().for_each(|(_, (score, name))| self.insert(name, *score));
+        }
+    }
+
+    /// Adds a block before all others or after them.
+    fn push_block(&mut self, is_first: bool, run: Buffer, count: usize) {
+        let end = if is_first { self.groups.first() } else { self.groups.last() };
+        if end.is_none_or(|group| group.blocks.len() >= GROUP_BLOCKS) {
+            self.groups.insert(if is_first { 0 } else { self.groups.len() }, Group { blocks: EcoVec::new(), count: 0 });
+        }
         (self.run_bytes, self.block_count) = (self.run_bytes + run.held_bytes(), self.block_count + 1);
+        let at = if is_first { 0 } else { self.groups.len() - 1 };
+        let group = &mut self.groups[at];
         group.count += count;
-        group.insert(group.blocks.len(), Block { run, count });
+        group.insert(if is_first { 0 } else { group.blocks.len() }, Block { run, count });
     }
 
     /// Bytes of all runs, without room to spare.
@@ -302,12 +330,6 @@ impl Group {
         }
         self.blocks.insert(at, block);
     }
-}
-
-/// True if a block of a list with `count` elements takes one more, with which it has about `bytes`.
-#[inline]
-pub(super) fn has_room(count: usize, bytes: usize) -> bool {
-    count < LIST_BLOCK_ELEMENTS && bytes <= BLOCK_BYTES
 }
 
 /// Where an element of a run begins that has so many before it.

@@ -216,15 +216,19 @@ pub(super) fn replace(run: &mut impl Splice, range: Range<usize>, entry: &Entry<
     }
 }
 
-/// Appends an element of a run without values.
-#[inline]
-pub(super) fn push_name(run: &mut Vec<u8>, name: &[u8]) {
-    if name.len() < usize::from(TWO_BYTES) {
-        run.push(name.len() as u8);
-        run.extend_from_slice(name);
-    } else {
-        let end = run.len();
-        replace(run, end..end, &Entry { name, content: Content::Bytes(&[]), expires_at_ms: None }, false);
+/// Appends an element.
+#[inline(always)]
+pub(super) fn push(run: &mut Vec<u8>, name: &[u8], value: Option<&[u8]>, expires_at_ms: Option<u64>) {
+    let is_short = |bytes: &[u8]| bytes.len() < usize::from(TWO_BYTES);
+    if !is_short(name) || !value.is_none_or(is_short) || expires_at_ms.is_some() {
+        let entry = Entry { name, content: Content::Bytes(value.unwrap_or_default()), expires_at_ms };
+        return replace(run, run.len()..run.len(), &entry, value.is_some());
+    }
+    run.push(name.len() as u8);
+    run.extend_from_slice(name);
+    if let Some(value) = value {
+        run.push(value.len() as u8);
+        run.extend_from_slice(value);
     }
 }
 

@@ -15,6 +15,8 @@
 //!
 //! Absent on purpose: who its owner is, and the time.
 
+mod bulk;
+
 use std::any::Any;
 use std::collections::BTreeSet;
 
@@ -23,6 +25,7 @@ use ecow::EcoVec;
 use l1::{Object, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub(super) use self::bulk::BATCH_ELEMENTS;
 use super::buffer::{Buffer, Splice};
 use super::long::LongValues;
 use super::order::Order;
@@ -35,7 +38,7 @@ const LEAF_ELEMENTS: usize = 16;
 /// Leaves that are listed together: no list is long enough for its growth to be felt.
 const PAGE_LEAVES: usize = 64;
 /// Values of this length have allocations of their own, so that a change of one does not move the others.
-const LONG_BYTES_MIN: usize = 1024;
+pub(super) const LONG_BYTES_MIN: usize = 1024;
 /// What a deadline takes in the order of deadlines.
 const DEADLINE_BYTES: usize = 28;
 /// Bits of a cursor.
@@ -112,14 +115,6 @@ impl Table {
     pub(super) fn freeze(&self) -> Table {
         let pages = if self.order.is_some() { Vec::new() } else { self.pages.clone() };
         Table { pages, long: self.long.clone(), deadlines: BTreeSet::new(), order: self.order.clone(), ..*self }
-    }
-
-    /// Appends a run of `count` elements to a list, as one block.
-    pub(super) fn push_block(&mut self, run: &[u8], count: usize) {
-        if let Some(order) = self.order.as_mut().filter(|_| count > 0) {
-            order.push_block(run, count);
-            self.len += count;
-        }
     }
 
     /// Writes all elements down as a packed collection; false if there are more than that can count, or if it would be

@@ -73,6 +73,7 @@ impl<'a> Iterator for FieldsOfEntry<'a> {
     }
 }
 
+#[inline]
 pub(super) fn put_number(into: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         into.push(number as u8 | 0x80);
@@ -82,10 +83,12 @@ pub(super) fn put_number(into: &mut Vec<u8>, mut number: u64) {
 }
 
 /// How many bytes a number takes.
+#[inline]
 fn number_bytes(number: u64) -> usize {
     (number.max(1).ilog2() / 7 + 1) as usize
 }
 
+#[inline]
 pub(super) fn take_number(from: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
@@ -99,16 +102,70 @@ pub(super) fn take_number(from: &mut &[u8]) -> Option<u64> {
     None
 }
 
+#[inline]
 pub(super) fn put_string(into: &mut Vec<u8>, string: &[u8]) {
     put_number(into, string.len() as u64);
     into.extend_from_slice(string);
 }
 
+#[inline]
 pub(super) fn take_string<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(take_number(from)?).ok()?;
     let (string, rest) = from.split_at_checked(length)?;
     *from = rest;
     Some(string)
+}
+
+/// Makes a block of entries that are read from a file, where they are grouped the same way.
+pub(crate) struct BlockBuilder {
+    pub(super) base: StreamId,
+    pub(super) block: Block,
+    /// The strings of the next entry.
+    strings: Vec<u8>,
+}
+
+impl BlockBuilder {
+    /// An empty one for entries from `base` on, of about `bytes`. `add_name` follows `name_count` times.
+    pub fn new(base: StreamId, name_count: u64, bytes: usize) -> BlockBuilder {
+        let mut bytes = Vec::with_capacity(bytes);
+        put_number(&mut bytes, name_count);
+        let block = Block { head_bytes: bytes.len() as u32, bytes, count: 0, last_id: StreamId::MIN };
+        BlockBuilder { base, block, strings: Vec::new() }
+    }
+
+    /// Adds one of the names that its entries share.
+    pub fn add_name(&mut self, name: &[u8]) -> Option<()> {
+        put_string(&mut self.block.bytes, name);
+        self.block.head_bytes = u32::try_from(self.block.bytes.len()).ok()?;
+        Some(())
+    }
+
+    /// Adds a name or value to the next entry.
+    #[inline(always)]
+    pub fn add_string(&mut self, string: &[u8]) {
+        put_string(&mut self.strings, string);
+    }
+
+    /// Drops the strings since the last entry.
+    pub fn skip_entry(&mut self) {
+        self.strings.clear();
+    }
+
+    /// Ends an entry with `own_names` fields; 0 if it has only values. `None` if its id is out of order.
+    #[inline(always)]
+    pub fn end_entry(&mut self, id: StreamId, own_names: u64) -> Option<()> {
+        let BlockBuilder { base, block, strings } = self;
+        (id >= *base && id > block.last_id && !strings.is_empty()).then_some(())?;
+        let ms = id.ms - base.ms;
+        let seq = if ms == 0 { id.seq - base.seq } else { id.seq };
+        let length = number_bytes(ms) + number_bytes(seq) + number_bytes(own_names) + strings.len();
+        for number in [length as u64, ms, seq, own_names] {
+            put_number(&mut block.bytes, number);
+        }
+        block.bytes.append(strings);
+        (block.count, block.last_id) = (block.count.checked_add(1)?, id);
+        Some(())
+    }
 }
 
 impl Block {

@@ -26,6 +26,7 @@ use std::collections::BTreeMap;
 use l1::{Item, Object, Stored, rounded};
 
 use self::block::Block;
+pub(crate) use self::block::BlockBuilder;
 pub use self::block::Entry;
 use self::blocks::Blocks;
 pub use self::deed::{Delivery, StreamDeed};
@@ -279,7 +280,7 @@ impl Stream {
     }
 
     /// Adds an entry behind all others.
-    pub(crate) fn add(&mut self, id: StreamId, fields: &[&[u8]], limits: PackingLimits) {
+    pub(super) fn add(&mut self, id: StreamId, fields: &[&[u8]], limits: PackingLimits) {
         debug_assert!(id > self.last_id, "ids rise");
         let bytes: usize = fields.iter().map(|field| field.len()).sum();
         match self.blocks.last_mut() {
@@ -303,6 +304,19 @@ impl Stream {
         self.len += 1;
         self.added += 1;
         self.last_id = id;
+    }
+
+    /// Adds the entries of a block behind all others. `None` if they do not belong there.
+    pub(crate) fn add_block(&mut self, BlockBuilder { base, mut block, .. }: BlockBuilder) -> Option<()> {
+        if block.count() > 0 {
+            self.top_id().is_none_or(|top_id| base > top_id).then_some(())?;
+            block.shrink();
+            (self.len, self.added, self.last_id) =
+                (self.len + block.count(), self.added + block.count() as u64, block.last_id);
+            self.block_bytes += block.held_bytes();
+            self.blocks.push(base, block);
+        }
+        Some(())
     }
 
     /// Removes an entry; false if there is none.
