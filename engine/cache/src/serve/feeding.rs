@@ -421,6 +421,9 @@ impl Cache {
 
     /// Ends the journal if nobody has a copy any more, and looks for replicas; ten times a second.
     pub(super) fn sample_feeding(&mut self) {
+        if self.feeding.has_stock_replica() {
+            self.shards.journal_for_stock_replicas();
+        }
         if self.shards.is_journaled() && !self.feeding.is_on() {
             self.shards.end_journal();
         }

@@ -279,6 +279,9 @@ impl Cache {
             return None;
         }
         self.shards.begin_journal();
+        if self.feeding.has_stock_replica() {
+            self.shards.journal_for_stock_replicas();
+        }
         self.feeding.set_on(true);
         Some(self.start_save(true))
     }

@@ -69,6 +69,8 @@ pub(crate) struct Journal {
     pub marker: [u8; 16],
     /// Its readers are Pinions, as in a cluster: a string is sent with its flags and marks in one command.
     pub tells_flags: bool,
+    /// Redis or Valkey may read it.
+    pub has_stock_reader: bool,
     pub scratch: Vec<u8>,
 }
 
@@ -136,9 +138,10 @@ impl Journal {
         }
     }
 
-    /// Appends a command that only Pinion knows. It makes no transaction of the one before, which Redis would refuse.
+    /// Appends a command that only Pinion knows. Redis would discard a whole transaction for it, so it makes none of the
+    /// command before, and ends the transaction if such a replica reads along.
     pub fn push_own(&mut self, words: &[&[u8]]) {
-        write(&mut self.chunk.bytes, words);
+        write(if self.has_stock_reader { &mut self.apart } else { &mut self.chunk.bytes }, words);
     }
 
     /// Appends a command that a transaction may not have.

@@ -29,6 +29,11 @@ impl Shards {
         });
     }
 
+    /// Has the journal, here and where guests come from, keep Pinion's own commands out of transactions.
+    pub fn journal_for_stock_replicas(&mut self) {
+        self.on_held(|shards| shards.listeners.journal.iter_mut().for_each(|journal| journal.has_stock_reader = true));
+    }
+
     /// Ends the journal here and where guests come from: nobody has a copy, or all is to be read from one.
     pub fn end_journal(&mut self) {
         self.on_held(|shards| shards.listeners.set_journal(None));

@@ -113,7 +113,17 @@ fn memcached_flags_reach_the_aof_and_replicas_and_redis_reads_the_value() {
     }
     let writes = b"set a 4294967295 900 2\r\nhi\r\nappend a 0 0 1\r\n!\r\nset n 7 0 1\r\n1\r\nincr n 1\r\n";
     exchange(&mut server.connect_memcached(), writes, b"STORED\r\nSTORED\r\nSTORED\r\n2\r\n");
+    // Tags, which Redis does not know either, must not cost it the transaction.
+    redis::pipe()
+        .atomic()
+        .cmd("SET")
+        .arg(&["x", "1", "TAG", "t"])
+        .cmd("SET")
+        .arg(&["y", "1"])
+        .exec(&mut client)
+        .unwrap();
     assert_eq!(run(&mut client, "WAIT 2 20000"), "int(2)");
+    assert_eq!(run(&mut replicas[1], "EXISTS x y"), "int(2)");
     let expected = b"VALUE a 4294967295 3\r\nhi!\r\nVALUE n 7 1\r\n2\r\nEND\r\n";
     exchange(&mut replica.connect_memcached(), b"get a n\r\n", expected);
     assert!(run(&mut replicas[1], "GET a").contains("hi!"));
