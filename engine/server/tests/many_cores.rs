@@ -10,6 +10,8 @@ mod appends;
 mod bad_input;
 #[path = "black_box/clients.rs"]
 mod clients;
+#[path = "black_box/data_files.rs"]
+mod data_files;
 #[path = "black_box/followed.rs"]
 mod followed;
 #[path = "black_box/follows.rs"]

@@ -388,7 +388,8 @@ impl Nodes {
         };
         let port: &[&[u8]] = &[b"REPLCONF", b"listening-port", port.as_bytes()];
         let host: &[&[u8]] = &[b"REPLCONF", b"ip-address", host.as_bytes()];
-        let answer = server.ask_stream(&[port, host, &[b"REPLCONF", b"capa", b"eof"], psync], now)?;
+        let answer =
+            server.ask_stream(&[port, host, &[b"REPLCONF", b"capa", b"eof", b"capa", b"pinion"], psync], now)?;
         trace::line(|| format!("{number} asks {master}: {} -> {answer:?}", shown(psync)));
         match answer {
             Ok(newcomer) => {

@@ -14,8 +14,8 @@ use std::sync::mpsc::{self, Receiver};
 
 use cache::rdb::Piece;
 use cache::{
-    Cache, CacheOptions, ClientIndex, ClientOrigin, CoreId, Effect, Feeding, Following, Load, LoadedItem, Mark, Master,
-    Newcomer, Now, Outcome, Routing, Saves, Shelf, SlotMap,
+    Cache, CacheOptions, ClientIndex, ClientOrigin, CoreId, Effect, Feeding, Following, Mark, Master, Newcomer, Now,
+    Outcome, Routing, Saves, Shelf, SlotMap,
 };
 use protocol::resp::{Limits, Parsed, parse};
 use protocol::{Arg, Reply, Request, Version};
