@@ -162,6 +162,18 @@ impl Following {
         !self.lock().is_connected
     }
 
+    /// True from `pause_for_shutdown` on, unless the shutdown was abandoned.
+    pub fn is_stopping(&self) -> bool {
+        self.0.is_stopping.load(Ordering::Acquire)
+    }
+
+    /// Runs `change` unless a shutdown has begun, which then sees its effect; false if one has.
+    pub fn unless_stopping(&self, change: impl FnOnce()) -> bool {
+        // `pause_for_shutdown` takes this lock after it has set the flag.
+        let _figures = self.lock();
+        (!self.is_stopping()).then(change).is_some()
+    }
+
     /// Reconnects after a shutdown was abandoned.
     pub fn resume_after_shutdown(&self) {
         self.set_pause(&self.0.is_stopping, false);

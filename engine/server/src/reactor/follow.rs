@@ -125,7 +125,9 @@ pub fn run(node: &mut Node) {
     }
     if let Some((answer, revision)) = node.emptying.take()
         && node.cache.following().stands(revision)
-        && (node.cache.following().figures().has_snapshot || node.cache.saves().is_loading() || !node.cache.has_data())
+// A shutdown has decided what to write by the data that are here.
+&& !node.cache.following().is_stopping()
+&& (node.cache.following().figures().has_snapshot || node.cache.saves().is_loading() || !node.cache.has_data())
     {
         break_stream(node);
         node.cache.empty_for_copy();

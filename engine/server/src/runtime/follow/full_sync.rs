@@ -144,7 +144,10 @@ impl Follower {
         if let Some(fault) = fault {
             return Err(End::Fault(fault));
         }
-        self.end_loading();
+        // A shutdown that has seen the load leaves the old files as they are, so the new data must not be served.
+        if !self.following.clone().unless_stopping(|| self.end_loading()) {
+            return Err(End::Cut("this server stops".to_owned()));
+        }
         Ok((dealer.report.stored.load(Ordering::Relaxed), stream_database))
     }
 
@@ -215,7 +218,7 @@ impl Follower {
     }
 
     /// Removes all data, and prepares the cores for a snapshot. `None` if the cores keep the data: the order has
-    /// changed, or there is data and no complete snapshot to replace it.
+    /// changed, the server stops, or there is data and no complete snapshot to replace it.
     fn remove_data(&mut self, revision: u64) -> Result<Option<Dealer>, End> {
         // A snapshot that begins from here on may hold the old data or none.
         self.following.note(revision, |figures| figures.applied = None);
