@@ -303,7 +303,12 @@ impl Writer {
     }
 
     fn take(&mut self, number: u64, pieces: &[Piece], is_last: bool) -> Result<(), String> {
-        if self.saves.is_for_replicas() {
+        let is_for_replicas = self.saves.is_for_replicas();
+        // The last snapshot may just have replaced this one: its pieces must not be taken for a whole file.
+        if self.saves.figures().number != number {
+            return Ok(());
+        }
+        if is_for_replicas {
             if self.copier.take(number, pieces, is_last)? {
                 self.end(number, Ok(()));
             }

@@ -56,6 +56,8 @@ impl Feeder {
         if self.saves.current() == Some(number) {
             let _ = self.orders.send(CopyOrder { number, replicas, base, field_ttls });
         } else {
+            // The writer may have taken a piece just before, and be waiting for its order.
+            let _ = self.orders.send(CopyOrder { number, replicas: Vec::new(), base: None, field_ttls });
             let base = base.map(|_| Err("the snapshot was given up".to_owned()));
             self.put_online(Copied { number, replicas: Vec::new(), base });
         }
