@@ -29,11 +29,14 @@ pub struct Options {
     pub compresses: bool,
     /// The form of TTLs of hash fields.
     pub field_ttls: FieldTtls,
+    /// The reader is Redis 8 or Valkey 9, not Redis 7. They disagree on how a listpack holds a string of exactly 16,378
+    /// or 2,097,146 bytes, which only streams put there. Pinion reads both forms.
+    pub has_tight_lengths: bool,
 }
 
 /// See the module.
 pub struct Encoder {
-    field_ttls: FieldTtls,
+    options: Options,
     compression: Option<Compression>,
     buffer: Vec<u8>,
     database: Option<usize>,
@@ -42,14 +45,15 @@ pub struct Encoder {
 
 impl Encoder {
     /// An encoder for one file.
-    pub fn new(Options { compresses, field_ttls }: Options) -> Encoder {
-        let compression = compresses.then(Compression::new);
-        Encoder { field_ttls, compression, buffer: Vec::new(), database: None, omitted_ttls: 0 }
+    pub fn new(options: Options) -> Encoder {
+        let compression = options.compresses.then(Compression::new);
+        Encoder { options, compression, buffer: Vec::new(), database: None, omitted_ttls: 0 }
     }
 
     /// What the file begins with: the header, and AUX fields by name.
     pub fn head(&self, notes: &[(&str, &str)]) -> Vec<u8> {
-        let mut head = if self.field_ttls == FieldTtls::Valkey { file::VALKEY_HEAD } else { file::HEAD }.to_vec();
+        let mut head =
+            if self.options.field_ttls == FieldTtls::Valkey { file::VALKEY_HEAD } else { file::HEAD }.to_vec();
         file::write_notes(&[(file::FORMAT_NOTE, &file::FORMAT.to_string())], &mut head);
         file::write_notes(notes, &mut head);
         head
@@ -66,8 +70,9 @@ impl Encoder {
             result.is_ok()
         };
         let out = Output::chunked(&mut self.buffer, &mut take, self.compression.as_mut());
+        let Options { field_ttls, has_tight_lengths, .. } = self.options;
         let mut writer =
-            Writer { out, now_ms: piece.now_ms, is_compact: true, field_ttls: self.field_ttls, omitted: 0 };
+            Writer { out, now_ms: piece.now_ms, is_compact: true, field_ttls, has_tight_lengths, omitted: 0 };
         for entry in piece.entries() {
             match entry {
                 Entry::Raw(bytes) => writer.out.raw(bytes),

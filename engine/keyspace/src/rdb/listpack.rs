@@ -77,7 +77,9 @@ impl<'a> Items<'a> {
             0xF4 => number(8)?,
             0xF5..=0xFF => return None,
         };
-        self.rest = tail.get(content_bytes + backwards_bytes(1 + content_bytes)..)?;
+        let rest = tail.get(content_bytes..)?;
+        // A length that is one byte longer than it has to be begins with 0.
+        self.rest = rest.get(backwards_bytes(1 + content_bytes) + usize::from(rest.first() == Some(&0))..)?;
         Some(item)
     }
 }
@@ -116,12 +118,15 @@ impl Nodes {
 pub(super) struct Listpack {
     bytes: Vec<u8>,
     count: usize,
+    /// Lengths are as Redis 8 and Valkey 9 expect them. Redis 7.0 has one byte more for the three largest that fit
+    /// two, three and four bytes.
+    has_tight_lengths: bool,
 }
 
 impl Listpack {
     /// An empty one.
-    pub fn new() -> Listpack {
-        Listpack { bytes: vec![0; HEAD_BYTES], count: 0 }
+    pub fn new(has_tight_lengths: bool) -> Listpack {
+        Listpack { bytes: vec![0; HEAD_BYTES], count: 0, has_tight_lengths }
     }
 
     /// Appends a number.
@@ -153,7 +158,7 @@ impl Listpack {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(content);
         let length = head.len() + content.len();
-        let last = backwards_bytes(length) - 1;
+        let last = backwards_bytes(length + usize::from(!self.has_tight_lengths && length > 127)) - 1;
         for at in 0..=last {
             let part = (length >> (7 * (last - at))) as u8 & 0x7F;
             self.bytes.push(if at == 0 { part } else { part | 0x80 });
@@ -188,9 +193,32 @@ impl Listpack {
 fn backwards_bytes(entry_bytes: usize) -> usize {
     match entry_bytes {
         0..=127 => 1,
-        128..16_383 => 2,
-        16_383..2_097_151 => 3,
-        2_097_151..268_435_455 => 4,
+        128..=16_383 => 2,
+        16_384..=2_097_151 => 3,
+        2_097_152..=268_435_455 => 4,
         _ => 5,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_element_at_the_limit_of_a_length_is_read_in_both_forms() {
+        for (length, differs) in [(125, false), (16_377, false), (16_378, true), (16_379, false), (2_097_146, true)] {
+            let packs = [false, true].map(|has_tight_lengths| {
+                let mut pack = Listpack::new(has_tight_lengths);
+                pack.string(&vec![b'x'; length]);
+                pack.number(0);
+                pack.finish().to_vec()
+            });
+            assert_eq!(packs[0].len(), packs[1].len() + usize::from(differs), "{length}");
+            for pack in &packs {
+                let mut items = Items::new(pack).unwrap();
+                assert_eq!(items.text(&mut Digits::new()).map(<[u8]>::len), Some(length));
+                assert_eq!((items.number(), items.is_at_end()), (Some(0), true));
+            }
+        }
     }
 }

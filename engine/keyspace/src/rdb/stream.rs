@@ -36,8 +36,8 @@ fn put_id(out: &mut Output<'_>, id: StreamId) {
 }
 
 /// Writes a stream, without its type. The number of listpacks comes first, so the entries are visited twice.
-pub(super) fn write(stream: &Stream, out: &mut Output<'_>) {
-    let (mut count, mut pack) = (0, Listpack::new());
+pub(super) fn write(stream: &Stream, mut pack: Listpack, out: &mut Output<'_>) {
+    let mut count = 0;
     each_block(stream, |_| count += 1);
     out.length(count);
     each_block(stream, |entries| {

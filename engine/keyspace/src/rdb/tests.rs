@@ -33,7 +33,7 @@ fn edit(shards: &mut Shards, kind: Type, deed: Deed<'_>) {
 /// Numbers, short names and a few long ones.
 fn name(number: u64) -> Vec<u8> {
     match number % 1000 {
-        999 => format!("{number:x}").repeat(700),
+        999 => format!("{number:x}").repeat(if number == 999 { 5000 } else { 700 }),
         _ if number.is_multiple_of(3) => (number as i64 * -999_331).to_string(),
         _ => format!("element:{number}"),
     }
@@ -135,11 +135,14 @@ fn a_collection_is_saved_as_it_was_while_it_changes_and_loads_in_bounded_chunks(
         let pieces = pieces(&mut source);
         assert!(pieces.iter().map(Piece::weight).sum::<usize>() < 1_100_000, "{kind:?} was copied");
         for (compresses, field_ttls) in forms {
-            let mut encoder = Encoder::new(Options { compresses, field_ttls });
+            let mut encoder = Encoder::new(Options { compresses, field_ttls, has_tight_lengths: compresses });
             let mut is_bounded = |chunk: &[u8]| if chunk.len() < 70_000 { Ok(()) } else { Err(chunk.len()) };
             assert_eq!(pieces.iter().try_for_each(|piece| encoder.encode(piece, &mut is_bounded)), Ok(()));
             let mut loaded = shards();
-            let longest = load(&Encoder::new(Options { compresses, field_ttls }).file(&pieces), &mut loaded);
+            let longest = load(
+                &Encoder::new(Options { compresses, field_ttls, has_tight_lengths: compresses }).file(&pieces),
+                &mut loaded,
+            );
             assert!(longest < 50_000, "{kind:?}: a chunk of {longest} bytes");
             assert!(content(&loaded) == expected, "{kind:?} of {count}, {field_ttls:?}");
             // What was loaded takes changes like what was built by commands.
@@ -173,7 +176,8 @@ fn fields_are_kept_without_their_ttls_for_a_reader_that_knows_none() {
     let (mut source, mut loaded) = (shards(), shards());
     (0..20).for_each(|number| add(&mut source, Type::Hash, number));
     source.begin_snapshot(1, Vec::new());
-    let (pieces, options) = (pieces(&mut source), Options { compresses: true, field_ttls: FieldTtls::Omit });
+    let (pieces, options) =
+        (pieces(&mut source), Options { compresses: true, field_ttls: FieldTtls::Omit, ..Options::default() });
     load(&Encoder::new(options).file(&pieces), &mut loaded);
     let expected: Vec<_> = content(&source).into_iter().map(|(name, value, _)| (name, value, None)).collect();
     assert_eq!(content(&loaded), expected);

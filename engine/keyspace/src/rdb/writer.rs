@@ -20,7 +20,8 @@ const VERSION_OF_FIELD_TTLS: u16 = 12;
 /// A node of a list has about this many bytes, as with Redis's default `list-max-listpack-size`.
 const NODE_BYTES: usize = 8192;
 
-/// The container type of a node that is a listpack.
+/// Container types of a node: one element, or a listpack.
+const NODE_IS_PLAIN: u64 = 1;
 const NODE_IS_PACKED: u64 = 2;
 
 /// Hashes and sorted sets up to this length are one listpack in a file, as with Redis's defaults.
@@ -29,8 +30,14 @@ const LISTPACK_ELEMENTS_MAX: usize = 128;
 /// Appends a value as DUMP has it, without elements that have expired, and returns the version of the format that its
 /// reader has to know. `None` if nothing is left of it, and nothing was appended.
 pub fn write(item: &Item<'_>, now_ms: u64, into: &mut Vec<u8>) -> Option<u16> {
-    let mut writer =
-        Writer { out: Output::new(into), now_ms, is_compact: false, field_ttls: FieldTtls::Redis, omitted: 0 };
+    let mut writer = Writer {
+        out: Output::new(into),
+        now_ms,
+        is_compact: false,
+        field_ttls: FieldTtls::Redis,
+        has_tight_lengths: false,
+        omitted: 0,
+    };
     writer.value(item.record.kind().class(), item.value, &|out, kind| out.byte(kind))
 }
 
@@ -53,6 +60,8 @@ pub(super) struct Writer<'a> {
     /// Uses listpacks, which need Redis 7.0 and compress well.
     pub is_compact: bool,
     pub field_ttls: FieldTtls,
+    /// See `Options`.
+    pub has_tight_lengths: bool,
     /// Hashes whose fields were written without their TTLs.
     pub omitted: u64,
 }
@@ -83,14 +92,18 @@ impl Writer<'_> {
                 };
                 let stream = Stream::of_object(object)?;
                 begin(&mut self.out, kind::STREAM_LISTPACKS_2);
-                stream::write(stream, &mut self.out);
+                stream::write(stream, Listpack::new(self.has_tight_lengths), &mut self.out);
                 Some(VERSION_OF_LISTPACKS)
             }
         }
     }
 
     fn is_listpack(&self, elements: Elements<'_>, count: usize) -> bool {
-        self.is_compact && matches!(elements, Elements::Packed(_)) && count <= LISTPACK_ELEMENTS_MAX
+        let mut is_one = self.is_compact && matches!(elements, Elements::Packed(_)) && count <= LISTPACK_ELEMENTS_MAX;
+        if is_one {
+            elements.each(0, |element| is_one &= element.name.len().max(element.value.len()) < NODE_BYTES);
+        }
+        is_one
     }
 
     fn hash(&mut self, fields: Elements<'_>, begin: Begin<'_>) -> Option<u16> {
@@ -105,7 +118,7 @@ impl Writer<'_> {
         let form = if first_ms.is_some() { self.field_ttls } else { FieldTtls::Omit };
         self.omitted += u64::from(first_ms.is_some() && form == FieldTtls::Omit);
         if form == FieldTtls::Omit && self.is_listpack(fields, count) {
-            let mut pack = Listpack::new();
+            let mut pack = Listpack::new(self.has_tight_lengths);
             fields.each(now_ms, |field| [field.name, field.value].into_iter().for_each(|text| pack.string(text)));
             begin(&mut self.out, kind::HASH_LISTPACK);
             self.out.binary(pack.finish());
@@ -137,7 +150,7 @@ impl Writer<'_> {
     fn sorted_set(&mut self, members: Elements<'_>, begin: Begin<'_>) -> u16 {
         let count = members.len(0);
         if self.is_listpack(members, count) {
-            let mut pack = Listpack::new();
+            let mut pack = Listpack::new(self.has_tight_lengths);
             members.ranked(0..count, false, |name, score| {
                 pack.string(name);
                 pack.string(values::score_text(score).as_bytes());
@@ -162,21 +175,28 @@ impl Writer<'_> {
         values.each(0, |value| count += u64::from(nodes.begins_with(value.name.len())));
         begin(&mut self.out, kind::LIST_QUICKLIST_2);
         self.out.length(count);
-        let (mut nodes, mut pack) = (listpack::Nodes::new(usize::MAX, NODE_BYTES), Listpack::new());
-        let mut end_node = |pack: &mut Listpack| {
+        let (mut nodes, mut pack) =
+            (listpack::Nodes::new(usize::MAX, NODE_BYTES), Listpack::new(self.has_tight_lengths));
+        let end_node = |pack: &mut Listpack, out: &mut Output<'_>| {
             if !pack.is_empty() {
-                self.out.length(NODE_IS_PACKED);
-                self.out.binary(pack.finish());
+                out.length(NODE_IS_PACKED);
+                out.binary(pack.finish());
                 pack.clear();
             }
         };
         values.each(0, |value| {
             if nodes.begins_with(value.name.len()) {
-                end_node(&mut pack);
+                end_node(&mut pack, &mut self.out);
             }
-            pack.string(value.name);
+            // A long element fills its node. Outside a listpack it is not copied, and every version reads it alike.
+            if value.name.len() >= NODE_BYTES {
+                self.out.length(NODE_IS_PLAIN);
+                self.out.binary(value.name);
+            } else {
+                pack.string(value.name);
+            }
         });
-        end_node(&mut pack);
+        end_node(&mut pack, &mut self.out);
         VERSION_OF_LISTPACKS
     }
 }

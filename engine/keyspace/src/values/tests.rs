@@ -105,7 +105,7 @@ proptest! {
         prop_assert!(table.write_down(&mut written, usize::MAX));
         let again = Table::of(Packed::parse(&written).expect("it was written"), 9);
         check(Elements::Table(&again), &model);
-        check(Elements::Table(&table.duplicate()), &model);
+        check(Elements::Table(&table.clone()), &model);
     }
 }
 
@@ -177,7 +177,7 @@ proptest! {
         let mut written = Vec::new();
         prop_assert!(table.write_down(&mut written, usize::MAX));
         check_order(Elements::Packed(Packed::parse(&written).expect("it was written")), &model);
-        check_order(Elements::Table(&table.duplicate()), &model);
+        check_order(Elements::Table(&table.clone()), &model);
         for name in model.keys() {
             table.remove(name);
         }

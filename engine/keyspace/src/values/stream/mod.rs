@@ -468,7 +468,7 @@ mod tests {
         let mut stream = Stream::default();
         (0..23).for_each(|number| stream.add(id(number), &[b"a", b"b"], LIMITS));
         let left = |cut: Option<StreamId>| {
-            let mut stream = stream.duplicate();
+            let mut stream = stream.clone();
             cut.map_or(23, |below| 23 - stream.trim(below))
         };
         assert_eq!(left(stream.cut_to(7, false, 0)), 7);

@@ -78,6 +78,9 @@ impl Sending {
         };
         let mark = random_name();
         let (check, number, complete) = (Check::default(), order.number, 0);
+        // Only Redis 8 and Valkey 9 announce a form for field TTLs. Files and older nodes get the form of Redis 7.
+        let has_tight_lengths =
+            order.field_ttls != rdb::FieldTtls::Omit && order.base.is_none() && !settings.cluster_enabled;
         let base = order.base.map(|path| BaseFile::create(path, &settings));
         let patience = settings.repl_timeout;
         let mut sending = Sending {
@@ -95,7 +98,11 @@ impl Sending {
         };
         let greeting = format!("$EOF:{}\r\n", sending.mark);
         sending.send_to_marked(greeting.as_bytes());
-        let encoder = Encoder::new(rdb::Options { compresses: settings.rdbcompression, field_ttls: order.field_ttls });
+        let encoder = Encoder::new(rdb::Options {
+            compresses: settings.rdbcompression,
+            field_ttls: order.field_ttls,
+            has_tight_lengths,
+        });
         sending.write(&encoder.head(&[("redis-ver", REDIS_VERSION), ("redis-bits", "64")]))?;
         Ok((sending, encoder))
     }
