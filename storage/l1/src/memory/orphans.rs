@@ -14,6 +14,9 @@ const SWEEP_STEPS: usize = 256;
 /// Allocations of objects freed in one step: some tens of microseconds.
 const SHED_STEPS: usize = 1024;
 
+/// Smaller objects are freed at once. A step frees only one object, and eviction may drop hundreds of them per tick.
+const FREED_AT_ONCE_BYTES_MAX: usize = 64 * 1024;
+
 /// Values that outlive their items, and what they are charged.
 #[derive(Default)]
 pub(super) struct Orphans {
@@ -41,6 +44,7 @@ impl Orphans {
                 self.values.push(bytes);
                 charge
             }
+            Held::Object(object) if object.held_bytes() <= FREED_AT_ONCE_BYTES_MAX => return 0,
             Held::Object(object) => {
                 let charge = object.held_bytes() as u64;
                 self.objects.push(object);

@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! - What an object is charged is what it says that it takes, after each change of it.
-//! - None is freed at once: what it is made of goes in steps (`crate::memory`).
+//! - No large one is freed at once: what it is made of goes in steps (`crate::memory`).
 //!
 //! Absent on purpose: what an object is. Whoever stores one knows.
 

@@ -62,6 +62,18 @@ fn an_object_is_charged_what_it_takes_until_the_last_step_has_freed_it() {
     rig.audit();
 }
 
+/// Evicted collections were freed one per tick. What waited counted as used, so more was evicted, until nothing was left.
+#[test]
+fn small_objects_do_not_wait_to_be_freed() {
+    let mut rig = Rig::new(1 << 24);
+    let key = rig.key(0, b"key");
+    let (memory, store) = rig.store_of(&key);
+    for _ in 0..1000 {
+        store.put_object(memory, &key, &Parcel::new(Box::new(Pieces(200))), &Fields::STRING).unwrap();
+    }
+    assert_eq!(rig.memory.usage().other_bytes, 0);
+}
+
 /// The limit was as good as 0 for a moment, and in a build that checks sums the server ended.
 #[test]
 fn who_gives_back_more_than_was_charged_leaves_objects_that_are_being_freed_alone() {
