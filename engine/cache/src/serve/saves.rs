@@ -76,6 +76,8 @@ pub struct LoadFigures {
     pub expired_keys: u64,
     /// Keys that are here after the commands of the append-only file have run.
     pub keys_after_replay: u64,
+    /// Bytes by which they exceed `maxmemory` under a policy that evicts.
+    pub excess_bytes: u64,
 }
 
 #[derive(Debug)]

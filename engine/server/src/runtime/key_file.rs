@@ -10,11 +10,34 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use l2::DataKey;
 
 const KEY_BYTES: usize = 32;
+/// A key file as it was at one moment: a new key may be written to the same path.
+#[derive(Clone, Debug)]
+pub struct KeyFile {
+    path: PathBuf,
+    modified: Option<SystemTime>,
+}
+
+impl KeyFile {
+    /// The file at `path`, now.
+    pub fn of(path: &Path) -> KeyFile {
+        KeyFile { path: path.to_owned(), modified: path.metadata().and_then(|file| file.modified()).ok() }
+    }
+
+    /// True if the keys may be others `now`. A file that is gone has no other keys.
+    pub fn differ(before: Option<&KeyFile>, now: Option<&KeyFile>) -> bool {
+        match before.zip(now) {
+            Some((before, now)) => before.path != now.path || now.modified.is_some() && before.modified != now.modified,
+            None => before.is_some() != now.is_some(),
+        }
+    }
+}
+
 /// Permissions by which anybody may read a file.
 const READABLE_BY_ALL: u32 = 0o004;
 

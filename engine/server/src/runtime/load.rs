@@ -278,6 +278,14 @@ impl Loader {
             }
             None => tracing::info!("loaded {stored} keys, {bytes}, in {took_ms} ms from {path}; {expired} had expired"),
         }
+        let excess_bytes = self.saves.figures().load.excess_bytes;
+        if commands.is_some() && excess_bytes > 0 {
+            tracing::warn!(
+                "the loaded keys exceed maxmemory by {}: some are evicted now, from the append-only file too; \
+                 raise maxmemory to keep them",
+                binary(excess_bytes)
+            );
+        }
         if evicted > 0 {
             tracing::warn!("{evicted} more keys of {path} were evicted during the load; raise maxmemory to keep them");
         }

@@ -334,6 +334,12 @@ fn a_change_of_the_key_rewrites_the_aof() {
         stop(server);
         assert_eq!(!files_with(dir.path(), b"secret").is_empty(), is_plain, "{command}");
     }
+    // A new key in the same file: after the next shutdown the old one is not needed.
+    let (server, _) = start(dir.path(), &flags);
+    fs::write(&keys, format!("{}\n{}", "02".repeat(32), "01".repeat(32))).unwrap();
+    stop(server);
+    fs::write(&keys, "02".repeat(32)).unwrap();
+    assert_eq!(get(&mut start(dir.path(), &flags).1, "a").as_deref(), Some("secret"));
 }
 
 #[test]

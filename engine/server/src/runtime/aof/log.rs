@@ -24,6 +24,7 @@ use super::manifest::{Manifest, Part};
 use super::syncer::Syncer;
 use crate::pace::clock::monotonic_ns;
 use crate::reactor::feed::LogFiles;
+use crate::runtime::key_file::KeyFile;
 use crate::runtime::saves::{self, FILE_MODE};
 use crate::runtime::sealed;
 use crate::settings::{AppendSync, Settings};
@@ -46,7 +47,7 @@ struct Rewrite {
     /// When it began, in monotonic nanoseconds.
     began_ns: u64,
     /// The `save-key-file` that was set then.
-    key_file: Option<PathBuf>,
+    key_file: Option<KeyFile>,
     /// The setting has changed since.
     is_key_stale: bool,
 }
@@ -54,7 +55,7 @@ struct Rewrite {
 /// How new files are encrypted.
 #[derive(Default)]
 pub struct Encryption {
-    key_file: Option<PathBuf>,
+    key_file: Option<KeyFile>,
     key: Option<DataKey>,
 }
 
@@ -64,7 +65,10 @@ impl Encryption {
     /// # Errors
     /// One line: the key file cannot be read.
     pub fn of(settings: &Settings) -> Result<Encryption, String> {
-        Ok(Encryption { key_file: settings.save_key_file.clone(), key: saves::keys(settings)?.into_iter().next() })
+        Ok(Encryption {
+            key_file: settings.save_key_file.as_deref().map(KeyFile::of),
+            key: saves::keys(settings)?.into_iter().next(),
+        })
     }
 
     /// True if a file holds nothing, or is encrypted with the current key.
@@ -105,7 +109,7 @@ pub struct Log {
     failure: Option<String>,
     rewrites: RewriteFigures,
     /// The `save-key-file` that all files are known to follow.
-    key_file: Option<PathBuf>,
+    key_file: Option<KeyFile>,
     /// Some file is not encrypted as the settings say.
     is_key_stale: bool,
     /// A shutdown waits for the files to be complete.
@@ -211,11 +215,12 @@ impl Log {
         !self.is_whole || self.is_key_stale
     }
 
-    /// Notes a change of `save-key-file`. A base in progress may have been created with either key.
+    /// Notes a change of `save-key-file`, or of its file. A base in progress may have been created with either key.
     pub fn obey_key_file(&mut self, key_file: Option<&Path>) {
-        self.is_key_stale |= self.key_file.as_deref() != key_file;
+        let now = key_file.map(KeyFile::of);
+        self.is_key_stale |= KeyFile::differ(self.key_file.as_ref(), now.as_ref());
         if let Some(rewrite) = &mut self.rewrite {
-            rewrite.is_key_stale |= rewrite.key_file.as_deref() != key_file;
+            rewrite.is_key_stale |= KeyFile::differ(rewrite.key_file.as_ref(), now.as_ref());
         }
     }
 
