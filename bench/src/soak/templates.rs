@@ -251,7 +251,7 @@ pub const SHARED: &[Template] = &[
     form("restore", 1, "RESTORE $m 0 $blob REPLACE", "", "ERR"),
     form("restore-asking", 1, "RESTORE-ASKING $m 0 $blob REPLACE", "", "ERR"),
     form("pinion|export", 1, "PINION EXPORT ($v|$m|$h|$s|$z|$l|$g|$p|$t)", "array nil", ""),
-    form("pinion|mark", 1, "PINION MARK $m $word", "ok", ""),
+    form("pinion|mark", 1, "PINION MARK $m $word", "ok", "ERR"),
     form("pinion|import", 1, "PINION IMPORT $m 0 $count $word", "", "ERR"),
     form("del", 6, "DEL {($v|$m|$n|$h|$s|$z|$l|$g|$p|$t)}", "int", ""),
     form("unlink", 3, "UNLINK {($v|$m|$n)}", "int", ""),

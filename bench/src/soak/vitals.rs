@@ -51,6 +51,10 @@ pub fn descriptors(pid: u32) -> io::Result<Vec<String>> {
         let link = link.to_string_lossy().into_owned();
         links.push(link.split(":[").next().unwrap_or_default().to_owned());
     }
+    // The first SAVE locks the snapshot for good; a second such descriptor would be a leak.
+    if let Some(at) = links.iter().position(|link| link.ends_with(".rdb.lock")) {
+        links.remove(at);
+    }
     links.sort();
     Ok(links)
 }
