@@ -93,8 +93,12 @@ fn content(shards: &Shards) -> Vec<(Vec<u8>, Vec<u8>, Option<u64>)> {
 }
 
 fn pieces(shards: &mut Shards) -> Vec<Piece> {
-    while !shards.advance_snapshot(usize::MAX) {}
-    shards.take_snapshot()
+    let mut pieces = Vec::new();
+    while !shards.advance_snapshot(usize::MAX) {
+        pieces.extend(shards.take_snapshot());
+    }
+    pieces.extend(shards.take_snapshot());
+    pieces
 }
 
 /// Loads the one key of a file in chunks; returns the length of the longest.
