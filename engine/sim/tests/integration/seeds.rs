@@ -18,6 +18,12 @@ const SEED_COUNT: u64 = 50;
 const CORES_SEED_COUNT: u64 = 210;
 /// Steps of storm in those: a third of what a run by hand has.
 const CORES_STEPS: u64 = 1_000;
+/// Steps of the seeds over failing SSDs that follow while a fault is still unseen: enough to fill a small SSD.
+const LONG_STEPS: u64 = 6_000;
+/// Those run in batches of this many.
+const LONG_BATCH_SEEDS: u64 = 10;
+/// The test fails if a fault is unseen after this many batches.
+const LONG_BATCHES_MAX: u64 = 20;
 /// Seeds of several servers.
 const NODES_SEED_COUNT: u64 = 150;
 
@@ -26,6 +32,12 @@ fn run(world: World, seed: u64, steps: u64) -> Summary {
         Ok(summary) => summary,
         Err(violation) => panic!("{}\nviolation in seed {seed} of {world:?}: {}", trace::tail(), violation.0),
     }
+}
+
+/// The names of the faults and rare events that these seeds did not meet.
+fn unseen(summary: &Summary) -> Vec<&'static str> {
+    let table = summary.seen.table().into_iter().chain(summary.trouble.table());
+    table.filter(|(_, count)| *count == 0).map(|(name, _)| name).collect()
 }
 
 /// Runs all, and adds up what they have seen.
@@ -48,9 +60,17 @@ fn seeds_of_all_worlds_keep_every_promise_and_meet_every_fault() {
     let alone = (SEED_FIRST..SEED_FIRST + SEED_COUNT).map(|seed| (World::OneCore, seed, STEPS_DEFAULT));
     let worlds = [World::Cores, World::Ssd, World::BadSsd];
     let several = (0..CORES_SEED_COUNT).flat_map(|seed| worlds.map(|world| (world, seed, CORES_STEPS)));
-    let seen = on_two_threads(alone.chain(several), |(world, seed, steps)| run(world, seed, steps));
-    let table = seen.seen.table().into_iter().chain(seen.trouble.table());
-    let never: Vec<&str> = table.filter(|(_, count)| *count == 0).map(|(name, _)| name).collect();
+        let mut never = unseen(&on_two_threads(alone.chain(several), |(world, seed, steps)| run(world, seed, steps)));
+    // Short seeds seldom reuse a region, and any change to the workload changes which of them do.
+    for batch in 0..LONG_BATCHES_MAX {
+        if never.is_empty() {
+            break;
+        }
+        let seeds = batch * LONG_BATCH_SEEDS..(batch + 1) * LONG_BATCH_SEEDS;
+        let still = unseen(&on_two_threads(seeds, |seed| run(World::BadSsd, seed, LONG_STEPS)));
+        never.retain(|name| still.contains(name));
+    }
+
     assert!(never.is_empty(), "never seen, so not tested: {never:?}");
 }
 
