@@ -138,8 +138,8 @@ impl Journal {
         }
     }
 
-    /// Appends a command that only Pinion knows. Redis would discard a whole transaction for it, so it makes none of the
-    /// command before, and ends the transaction if such a replica reads along.
+    /// Appends a command that only Pinion knows. Redis would discard a whole transaction for it, so it makes none of
+    /// the command before, and ends the transaction if such a replica reads along.
     pub fn push_own(&mut self, words: &[&[u8]]) {
         write(if self.has_stock_reader { &mut self.apart } else { &mut self.chunk.bytes }, words);
     }

@@ -37,6 +37,7 @@ pub struct Decoder {
     state: State,
 }
 
+#[allow(clippy::large_enum_variant, reason = "a box would cost every small collection an allocation")]
 enum State {
     String(Option<Vec<u8>>),
     Collection(Collection),

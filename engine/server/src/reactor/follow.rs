@@ -47,7 +47,7 @@ pub enum Post {
     /// All data are to go, as they come back from the append-only file; `None`: that lacks some now, and they stay.
     Reload(Sender<Option<Emptied>>),
     /// A part of a copy.
-    Intake(Intake),
+    Intake(Box<Intake>),
     /// A link to another node of the cluster, or why there is none.
     Peer(Token, io::Result<TcpStream>),
     /// This server is to follow another one, or nobody.
@@ -67,7 +67,7 @@ pub fn look<R: Ring>(node: &mut Node, ring: &mut R) {
             }
             Post::Master(..) => {}
             Post::Peer(token, result) => peers::opened(node, ring, token, result),
-            Post::Intake(intake) => node.intake = Some(intake),
+            Post::Intake(intake) => node.intake = Some(*intake),
             Post::Order(master) => {
                 node.ordered = Some(master);
                 want(node);

@@ -81,7 +81,7 @@ impl Reloader {
         let replay = Replay::new(files, &settings, self.posts[0].clone(), self.shared.clone());
         let (loader, intakes) = load::open_base(&settings, dealt, (&self.saves, &self.stop), base, replay)?;
         for (post, intake) in self.posts.iter().zip(intakes) {
-            let _ = post.send(Post::Intake(intake));
+            let _ = post.send(Post::Intake(Box::new(intake)));
         }
         loader.run()
     }

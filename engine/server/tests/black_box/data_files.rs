@@ -72,10 +72,17 @@ pub fn await_rewrite(client: &mut Connection) {
 /// The files below `dir` that contain `bytes`.
 fn files_with(dir: &Path, bytes: &[u8]) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in fs::read_dir(dir)
+        .expect("the test owns its directory")
+        .map(|entry| entry.expect("the test owns its directory").path())
+    {
         if path.is_dir() {
             found.extend(files_with(&path, bytes));
-        } else if fs::read(&path).unwrap().windows(bytes.len()).any(|window| window == bytes) {
+        } else if fs::read(&path)
+            .expect("the test owns its directory")
+            .windows(bytes.len())
+            .any(|window| window == bytes)
+        {
             found.push(path);
         }
     }
@@ -84,9 +91,10 @@ fn files_with(dir: &Path, bytes: &[u8]) -> Vec<PathBuf> {
 
 /// Writes an append-only file with one incremental file.
 fn write_aof(dir: &Path, commands: &[u8]) {
-    fs::create_dir_all(dir.join("appendonlydir")).unwrap();
-    fs::write(dir.join(MANIFEST), "file appendonly.aof.1.incr.aof seq 1 type i\n").unwrap();
-    fs::write(dir.join(FIRST_INCREMENT), commands).unwrap();
+    fs::create_dir_all(dir.join("appendonlydir")).expect("the test owns its directory");
+    fs::write(dir.join(MANIFEST), "file appendonly.aof.1.incr.aof seq 1 type i\n")
+        .expect("the test owns its directory");
+    fs::write(dir.join(FIRST_INCREMENT), commands).expect("the test owns its directory");
 }
 
 fn set_command(key: &str, value: &str) -> Vec<u8> {

@@ -17,10 +17,14 @@ fn fixture(name: &str) -> PathBuf {
 
 /// A directory with a copy of the fixture's append-only file.
 fn with_aof() -> tempfile::TempDir {
-    let dir = tempfile::tempdir().unwrap();
-    fs::create_dir(dir.path().join("appendonlydir")).unwrap();
-    for entry in fs::read_dir(fixture("appendonlydir")).unwrap().map(Result::unwrap) {
-        fs::copy(entry.path(), dir.path().join("appendonlydir").join(entry.file_name())).unwrap();
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    fs::create_dir(dir.path().join("appendonlydir")).expect("the test owns its directory");
+    for entry in fs::read_dir(fixture("appendonlydir"))
+        .expect("the test owns its directory")
+        .map(|entry| entry.expect("a fixture"))
+    {
+        fs::copy(entry.path(), dir.path().join("appendonlydir").join(entry.file_name()))
+            .expect("the test owns its directory");
     }
     dir
 }

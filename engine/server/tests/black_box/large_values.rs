@@ -13,7 +13,7 @@ use crate::redis_server::{await_ready, redis_server, run};
 const TIGHT: [&str; 4] = ["--proto-max-bulk-len", "1mb", "--client-query-buffer-limit", "1mb"];
 
 fn start(dir: &Path, flags: &[&str]) -> (Server, Connection) {
-    let server = Server::start(&[&["--dir", dir.to_str().unwrap()], flags].concat());
+    let server = Server::start(&[&["--dir", dir.to_str().expect("a UTF-8 path")], flags].concat());
     let mut client = server.client();
     await_ready(&mut client);
     (server, client)
@@ -30,14 +30,14 @@ fn add(client: &mut Connection, command: &str, count: usize, element: impl Fn(us
     let words: Vec<&str> = command.split(' ').collect();
     for first in (0..count).step_by(500) {
         let elements: Vec<String> = (first..count.min(first + 500)).flat_map(&element).collect();
-        redis::cmd(words[0]).arg(&words[1..]).arg(elements).exec(client).unwrap();
+        redis::cmd(words[0]).arg(&words[1..]).arg(elements).exec(client).expect("the server answers");
     }
 }
 
 fn resident_peak_bytes(server: &Server) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("a UTF-8 path");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux reports it");
+    line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
 }
 
 #[test]

@@ -119,12 +119,12 @@ fn assert_contents(client: &mut Connection, expected: &[String]) {
 /// Pinion loads what the peer has appended, and knows each of its write commands or documents that it does not.
 fn check_peer(variable: &str, name: &str) {
     let program = std::env::var(variable).unwrap_or_else(|_| panic!("set {variable} to the server's path"));
-    let directory = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let (peer, mut client) = start_peer(&program, directory.path());
     write_all(&mut client, &[name]);
     let payload: Vec<u8> = query(&mut client, "DUMP z:1");
     for command in ["RESTORE", "RESTORE-ASKING"] {
-        redis::cmd(command).arg(command).arg(1_000_000).arg(&payload).exec(&mut client).unwrap();
+        redis::cmd(command).arg(command).arg(1_000_000).arg(&payload).exec(&mut client).expect("the server answers");
     }
     let expected = contents(&mut client);
     let writes = sorted(&mut client, "COMMAND LIST FILTERBY ACLCAT write");

@@ -18,7 +18,7 @@ const MARK: &str = "0123456789012345678901234567890123456789";
 
 /// A field of INFO; empty if there is none.
 pub fn info_field(client: &mut Connection, name: &str) -> String {
-    let text: String = redis::cmd("INFO").arg("everything").query(client).unwrap();
+    let text: String = redis::cmd("INFO").arg("everything").query(client).expect("the server answers");
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default().to_owned()
 }
 
@@ -62,14 +62,14 @@ struct Link {
 impl Primary {
     /// Starts it, and a replica of it.
     fn with_replica(flags: &[&str]) -> (Primary, Server) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = format!("127.0.0.1 {}", listener.local_addr().unwrap().port());
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = format!("127.0.0.1 {}", listener.local_addr().expect("it is bound").port());
         (Primary(listener), Server::start(&[&["--replicaof", &address], flags].concat()))
     }
 
     fn accept_silently(&self) -> Link {
-        let socket = self.0.accept().unwrap().0;
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let socket = self.0.accept().expect("the replica is connected").0;
+        socket.set_read_timeout(Some(PATIENCE)).expect("the replica is connected");
         Link { reader: BufReader::new(socket), handshake: Vec::new() }
     }
 
@@ -98,19 +98,24 @@ impl Primary {
 
 impl Link {
     fn send(&mut self, bytes: &[u8]) {
-        self.reader.get_mut().write_all(bytes).unwrap();
+        self.reader.get_mut().write_all(bytes).expect("the replica is connected");
     }
 
     fn line(&mut self) -> String {
         let mut line = String::new();
-        assert_ne!(self.reader.read_line(&mut line).unwrap(), 0, "the replica has closed the link");
+        assert_ne!(
+            self.reader.read_line(&mut line).expect("the replica is connected"),
+            0,
+            "the replica has closed the link"
+        );
         line.trim_end().to_owned()
     }
 
     /// The replica's next command; keep-alive newlines are skipped.
     fn command(&mut self) -> String {
-        let head = std::iter::repeat_with(|| self.line()).find(|line| !line.is_empty()).unwrap();
-        let lines: Vec<String> = (0..2 * head[1..].parse::<usize>().unwrap()).map(|_| self.line()).collect();
+        let head =
+            std::iter::repeat_with(|| self.line()).find(|line| !line.is_empty()).expect("the replica is connected");
+        let lines: Vec<String> = (0..2 * head[1..].parse::<usize>().expect("a number")).map(|_| self.line()).collect();
         lines.into_iter().skip(1).step_by(2).collect::<Vec<_>>().join(" ")
     }
 
@@ -129,7 +134,7 @@ fn replica_of(primary: &Server, flags: &[&str]) -> (Server, Connection) {
 }
 
 fn path_text(path: &Path) -> &str {
-    path.to_str().unwrap()
+    path.to_str().expect("a UTF-8 path")
 }
 
 #[test]

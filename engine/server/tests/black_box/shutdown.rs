@@ -18,7 +18,7 @@ fn stall_snapshots(server: &Server, client: &mut Connection) -> TcpStream {
     // More than the sockets buffer, and nothing that compresses.
     let hashes = (0u64..8192).map(|number| xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes()));
     let value: Vec<u8> = hashes.flat_map(u64::to_le_bytes).collect();
-    (0..400).for_each(|key| redis::cmd("SET").arg(key).arg(&value).exec(client).unwrap());
+    (0..400).for_each(|key| redis::cmd("SET").arg(key).arg(&value).exec(client).expect("the server answers"));
     let mut replica = server.connect();
     exchange(&mut replica, b"REPLCONF capa eof\r\n", b"+OK\r\n");
     exchange(&mut replica, b"PSYNC ? -1\r\n", b"");
@@ -35,7 +35,7 @@ fn with_lagging_replica(dir: &Path, flags: &[&str]) -> (Server, Connection, Serv
     replica.signal("-STOP");
     // More than the sockets buffer.
     let value = "x".repeat(1 << 20);
-    (0..16).for_each(|key| redis::cmd("SET").arg(key).arg(&value).exec(&mut client).unwrap());
+    (0..16).for_each(|key| redis::cmd("SET").arg(key).arg(&value).exec(&mut client).expect("the server answers"));
     assert_eq!(run(&mut client, "SET late 1"), "ok");
     (primary, client, replica)
 }
@@ -43,9 +43,11 @@ fn with_lagging_replica(dir: &Path, flags: &[&str]) -> (Server, Connection, Serv
 /// A server whose append-only file takes nothing, with one acknowledged write.
 fn with_full_disk(dir: &Path) -> (Server, Connection) {
     let files = dir.join("appendonlydir");
-    fs::create_dir(&files).unwrap();
-    fs::write(files.join("appendonly.aof.manifest"), "file appendonly.aof.1.incr.aof seq 1 type i\n").unwrap();
-    std::os::unix::fs::symlink("/dev/full", files.join("appendonly.aof.1.incr.aof")).unwrap();
+    fs::create_dir(&files).expect("the test owns its directory");
+    fs::write(files.join("appendonly.aof.manifest"), "file appendonly.aof.1.incr.aof seq 1 type i\n")
+        .expect("the test owns its directory");
+    std::os::unix::fs::symlink("/dev/full", files.join("appendonly.aof.1.incr.aof"))
+        .expect("the test owns its directory");
     let (server, mut client) = start(dir, &["--appendonly", "yes"]);
     assert_eq!(run(&mut client, "SET k 1"), "ok");
     (server, client)

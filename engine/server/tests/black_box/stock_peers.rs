@@ -22,7 +22,11 @@ struct Peer {
 
 impl Peer {
     fn redis_7() -> Peer {
-        Peer { program: "redis-server".to_owned(), has_field_ttls: false, directory: tempfile::tempdir().unwrap() }
+        Peer {
+            program: "redis-server".to_owned(),
+            has_field_ttls: false,
+            directory: tempfile::tempdir().expect("a temporary directory"),
+        }
     }
 
     fn named_by(variable: &str) -> Peer {
@@ -71,8 +75,8 @@ fn contents(client: &mut Connection, has_field_ttls: bool) -> BTreeMap<String, V
     let mut found = BTreeMap::new();
     for database in 0..2 {
         run(client, &format!("SELECT {database}"));
-        for key in redis::cmd("KEYS").arg("*").query::<Vec<String>>(client).unwrap() {
-            let kind: String = redis::cmd("TYPE").arg(&key).query(client).unwrap();
+        for key in redis::cmd("KEYS").arg("*").query::<Vec<String>>(client).expect("the server answers") {
+            let kind: String = redis::cmd("TYPE").arg(&key).query(client).expect("the server answers");
             let fields = "field:0 field:1 field:2 field:3 field:4 field:5 field:6 name";
             let mut reads = match kind.as_str() {
                 "string" => vec![format!("GET {key}")],
@@ -98,7 +102,7 @@ fn check_full_sync((primary, port): (&mut Connection, u16), replica: &mut Connec
     rounds.by_ref().take(60).for_each(|round| write_round(primary, round, writes_ttls));
     assert_eq!([run(replica, "SET old data"), run(replica, &format!("REPLICAOF 127.0.0.1 {port}"))], ["ok"; 2]);
     while info_field(replica, "master_link_status") != "up" {
-        let round = rounds.next().unwrap();
+        let round = rounds.next().expect("the test ends in time");
         assert!(round < 20_000, "the full sync does not complete");
         write_round(primary, round, writes_ttls);
     }

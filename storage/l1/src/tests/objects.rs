@@ -62,7 +62,7 @@ fn an_object_is_charged_what_it_takes_until_the_last_step_has_freed_it() {
     rig.audit();
 }
 
-/// Evicted collections were freed one per tick. What waited counted as used, so more was evicted, until nothing was left.
+/// Evicted collections were freed one per tick. What waited counted as used, so more and more was evicted.
 #[test]
 fn small_objects_do_not_wait_to_be_freed() {
     let mut rig = Rig::new(1 << 24);

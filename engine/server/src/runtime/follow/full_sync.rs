@@ -234,7 +234,7 @@ impl Follower {
         let homes = homes.map_err(|_| End::Cut("the cores are busy with other things".to_owned()))?;
         let (dealer, intakes) = Dealer::to_homes(self.posts.len(), self.routing, homes);
         for (post, intake) in self.posts.iter().zip(intakes) {
-            let _ = post.send(Post::Intake(intake));
+            let _ = post.send(Post::Intake(Box::new(intake)));
         }
         Ok(Some(dealer))
     }
