@@ -60,7 +60,7 @@ fn seeds_of_all_worlds_keep_every_promise_and_meet_every_fault() {
     let alone = (SEED_FIRST..SEED_FIRST + SEED_COUNT).map(|seed| (World::OneCore, seed, STEPS_DEFAULT));
     let worlds = [World::Cores, World::Ssd, World::BadSsd];
     let several = (0..CORES_SEED_COUNT).flat_map(|seed| worlds.map(|world| (world, seed, CORES_STEPS)));
-        let mut never = unseen(&on_two_threads(alone.chain(several), |(world, seed, steps)| run(world, seed, steps)));
+    let mut never = unseen(&on_two_threads(alone.chain(several), |(world, seed, steps)| run(world, seed, steps)));
     // Short seeds seldom reuse a region, and any change to the workload changes which of them do.
     for batch in 0..LONG_BATCHES_MAX {
         if never.is_empty() {
