@@ -73,8 +73,6 @@ pub struct FeedFigures {
     pub backlog: (u64, u64),
     /// What is kept at most, in bytes; 0: there is no stream.
     pub backlog_max: u64,
-    /// What INFO says of a handing over.
-    pub failover: &'static str,
     /// The append-only file.
     pub log: LogFigures,
     /// Full syncs that replicas needed.

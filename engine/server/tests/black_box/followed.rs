@@ -145,6 +145,23 @@ fn the_role_of_the_master_is_handed_over_and_back() {
     second.log_line("goes on at");
 }
 
+/// Tools wait for `no-failover` before they send REPLICAOF, which is refused until then.
+#[test]
+fn info_reports_a_failover_until_the_replica_has_answered() {
+    let primary = Server::start(&[]);
+    let mut client = primary.client();
+    let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+    await_report(&mut client, "state=online");
+    replica.signal("-STOP");
+    assert_eq!(run(&mut client, &format!("FAILOVER TO 127.0.0.1 {} FORCE TIMEOUT 50", replica.port)), "ok");
+    await_report(&mut client, "role:slave");
+    let report = run(&mut client, "INFO replication");
+    replica.signal("-CONT");
+    assert!(report.contains("master_failover_state:failover-in-progress"), "{report}");
+    await_report(&mut client, "master_failover_state:no-failover");
+    assert_eq!(run(&mut client, "REPLICAOF NO ONE"), "ok");
+}
+
 /// Both had copied the other's data, which it had removed to make room for them.
 #[test]
 fn two_servers_that_follow_each_other_keep_their_data() {

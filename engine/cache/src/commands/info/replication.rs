@@ -44,9 +44,14 @@ pub(super) fn replication(cache: &Cache, _: &Report, text: &mut String) -> fmt::
         (None, false) => (&feed.id, feed.offset),
         (None, true) => (&cache.facts.run_id, 0),
     };
+    let failover_state = match (cache.feeding.is_failing_over(), &link.master) {
+        (false, _) => "no-failover",
+        (true, None) => "waiting-for-sync",
+        (true, Some(_)) => "failover-in-progress",
+    };
     let (id_before, offset_before) = feed.before.clone().unwrap_or_else(|| ("0".repeat(40), 0));
     fields!(text,
-        "master_failover_state": if feed.failover.is_empty() { "no-failover" } else { feed.failover },
+        "master_failover_state": failover_state,
         "master_replid": if id.is_empty() { &cache.facts.run_id } else { id },
         "master_replid2": id_before,
         "master_repl_offset": offset,

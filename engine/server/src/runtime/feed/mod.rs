@@ -601,7 +601,6 @@ impl Feeder {
             replicas: self.replicas.iter().map(Replica::figures).collect(),
             backlog: if is_on { (backlog.start() + 1, backlog.end() - backlog.start()) } else { (0, 0) },
             backlog_max: if is_on { backlog_max } else { 0 },
-            failover: if self.handover.is_some() { "waiting-for-sync" } else { "no-failover" },
             log: self.log_figures(),
             ..FeedFigures::default()
         };
