@@ -27,10 +27,10 @@ impl FlushSave {
         self.may_wait = false;
     }
 
-    /// Answers once the snapshot has ended, or is queued behind a full sync or rewrite, which may take minutes.
+    /// Answers once the snapshot has ended, also if it is queued behind that of a full sync or rewrite.
     pub fn go_on(&self, cache: &mut Cache, reply: &mut Reply<'_>) -> JobState {
-        let is_queued = cache.saves.current().is_some() && cache.saves.is_for_replicas() || cache.saves.is_loading();
-        if self.may_wait && !is_queued && cache.saves.figures().ended_for_file <= self.after {
+        // A load replaces the data, and no snapshot starts meanwhile.
+        if self.may_wait && !cache.saves.is_loading() && cache.saves.figures().ended_for_file <= self.after {
             cache.wake_at(cache.now.mono_us + LOOK_EVERY_US);
             return JobState::Parked;
         }

@@ -292,6 +292,20 @@ fn flushed_keys_do_not_return_after_a_crash() {
 }
 
 #[test]
+fn a_flush_during_a_rewrite_is_in_the_snapshot_when_it_is_answered() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut server, mut client) = start(dir.path(), &[&SAVE[..], &AOF].concat());
+    let fill = "for i = 1, 100000 do redis.call('SET', 'key:' .. i, i) end";
+    redis::cmd("EVAL").arg(fill).arg(0).exec(&mut client).unwrap();
+    assert_eq!(run(&mut client, "SAVE"), "ok");
+    redis::cmd("BGREWRITEAOF").exec(&mut client).unwrap();
+    await_info(&mut client, &["aof_rewrite_scheduled:0"]);
+    assert_eq!(run(&mut client, "FLUSHALL"), "ok");
+    server.kill();
+    assert_eq!(run(&mut start(dir.path(), &SAVE).1, "DBSIZE"), "int(0)");
+}
+
+#[test]
 fn an_encrypted_aof_survives_crashes_and_torn_tails() {
     let (dir, keys) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
     fs::write(&keys, "01".repeat(32)).unwrap();
