@@ -11,10 +11,9 @@ use super::{Change, Names};
 use crate::rdb;
 use crate::values::{Deed, Delivery, Edit, Elements, Lifetime, Score, StreamDeed, StreamId, Type, score_text};
 
-/// Deadlines of fields are unknown to Redis 7.0, which keeps the fields until they are removed. It refuses these, and
-/// would refuse a whole transaction because of them: they stand apart.
+/// Deadlines of fields are unknown to Redis 7.0, which keeps the fields until they are removed. It refuses this, and
+/// would refuse a whole transaction because of it: it stands apart.
 const SET_FIELD_DEADLINE: &[u8] = b"HPEXPIREAT";
-const CLEAR_FIELD_DEADLINE: &[u8] = b"HPERSIST";
 /// A larger collection is propagated as commands that add its elements, not as one RESTORE.
 const RESTORED_BYTES_MAX: usize = 256 * 1024;
 
@@ -203,15 +202,17 @@ fn edited(journal: &mut Journal, key: &[u8], edit: &Edit<'_>, names: Names, item
             };
             put_all(journal, command, key, names);
         }
-        Deed::Expire { names, at_ms } => {
+        Deed::Expire { names, at_ms: Some(at_ms) } => {
             let (mut at, mut count) = (Digits::default(), Digits::default());
             let count = count.of(names.len() as u64);
-            match at_ms {
-                Some(at_ms) => {
-                    journal.push_apart(&[SET_FIELD_DEADLINE, key, at.of(*at_ms), b"FIELDS", count], names);
-                }
-                None => journal.push_apart(&[CLEAR_FIELD_DEADLINE, key, b"FIELDS", count], names),
-            }
+            journal.push_apart(&[SET_FIELD_DEADLINE, key, at.of(*at_ms), b"FIELDS", count], names);
+        }
+        Deed::Expire { names, at_ms: None } => {
+            // Not HPERSIST: a Redis replica that lags ignores it for a field whose TTL has run out on its own clock.
+            let fields = item.and_then(|item| Elements::of(item, Type::Hash));
+            let found = names.iter().filter_map(|name| fields.as_ref()?.get(name, 0));
+            let kept: Vec<_> = found.map(|field| (field.name, Value::Inline(field.value))).collect();
+            add(journal, key, Type::Hash, &kept);
         }
         Deed::Purge => {
             let names = edit.purged.borrow();
