@@ -159,3 +159,21 @@ fn replicas_that_need_different_formats_sync_at_the_same_time() {
     assert_eq!(info_field(&mut client, "sync_full"), "3");
     primary.log_line("without hash field TTLs");
 }
+
+/// The paused replica applies both commands after the TTL has run out on its own clock.
+#[test]
+#[ignore = "needs the newest Redis and Valkey 9 in PINION_TEST_REDIS_NEWEST and PINION_TEST_VALKEY"]
+fn a_persisted_field_stays_on_a_replica_that_lags() {
+    for peer in ["PINION_TEST_REDIS_NEWEST", "PINION_TEST_VALKEY"].map(Peer::named_by) {
+        let (primary, (_stock, mut replica)) = (Server::start(&[]), peer.start());
+        let mut client = primary.client();
+        assert_eq!(run(&mut replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port)), "ok");
+        await_field(&mut replica, "master_link_status", "up");
+        assert_eq!([run(&mut client, "HSET h f v"), run(&mut client, "WAIT 1 9000")], ["int(1)"; 2]);
+        assert_eq!(run(&mut replica, "CLIENT PAUSE 500"), "ok");
+        for command in ["MULTI", "HPEXPIRE h 100 FIELDS 1 f", "HPERSIST h FIELDS 1 f", "EXEC"] {
+            run(&mut client, command);
+        }
+        assert_eq!([run(&mut client, "WAIT 1 9000"), run(&mut replica, "HEXISTS h f")], ["int(1)"; 2]);
+    }
+}
