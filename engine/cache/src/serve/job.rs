@@ -294,12 +294,12 @@ impl Job {
         }
     }
 
-    /// True if it waits for an SSD, a database or other masters, which answer or are given up soon, or for a script:
-    /// whoever has ended only his own direction still reads.
+    /// True if it waits for an SSD, a database or other masters, which answer or are given up soon, or for a script or
+    /// the snapshot after a flush: whoever has ended only his own direction still reads.
     pub fn is_fetching(&self) -> bool {
         self.is_behind_script
             || self.prefetch.is_waiting()
-            || matches!(self.kind, Kind::Deferred(..) | Kind::Everywhere(_))
+            || matches!(self.kind, Kind::Deferred(..) | Kind::Everywhere(_) | Kind::FlushSave(_))
             || matches!(
                 self.kind,
                 Kind::Loan { fetching_since_us: Some(_), .. }
