@@ -295,7 +295,7 @@ impl Job {
     }
 
     /// True if it waits for an SSD, a database or other masters, which answer or are given up soon, or for a script or
-    /// the snapshot after a flush: whoever has ended only his own direction still reads.
+    /// the snapshot after a flush: a client that has half-closed still reads the reply.
     pub fn is_fetching(&self) -> bool {
         self.is_behind_script
             || self.prefetch.is_waiting()

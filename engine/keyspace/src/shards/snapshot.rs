@@ -105,7 +105,7 @@ impl Shards {
         }
     }
 
-    /// Takes what was written down since the last time, for an `Encoder`.
+    /// Takes what was recorded since the last call, for an `Encoder`.
     pub fn take_snapshot(&mut self) -> Vec<Piece> {
         self.listeners.snapshot_mut().map(Snapshot::take).unwrap_or_default()
     }

@@ -15,7 +15,7 @@ use super::{Copied, CopyOrder, Feeder};
 const VALKEY_WITH_FIELD_TTLS: u32 = 9;
 
 impl Feeder {
-    /// A copy of this moment has begun: who waits for one gets it.
+    /// A snapshot has started: the replicas that wait for a full sync get it.
     pub(super) fn begin_copy(&mut self, number: u64) {
         if self.stream.unsettled_until_us.is_some() {
             // Nobody can have waited for that.
@@ -81,7 +81,7 @@ impl Feeder {
         self.let_go(|replica| (replica.stage == Stage::Copying(number)).then(|| "its copy has failed".to_owned()));
     }
 
-    /// A new replica: the stream goes on for it if that is possible.
+    /// A new replica: it gets a partial resync if that is possible.
     pub(super) fn welcome(&mut self, socket: OwnedFd, newcomer: Newcomer) {
         self.replicas_so_far += 1;
         let Ok(replica) = Replica::new(self.replicas_so_far, socket, newcomer, self.now.mono_us) else { return };
