@@ -64,7 +64,9 @@ pub use keyspace::{
 };
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
 pub use l1::{ArenaMappings, Budget, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
-pub use origins::{Database, Flight, FlightId, Flights, Origins, Query, Row, RowValue, SlowQuery, Template};
+pub use origins::{
+    Database, Fetched, Flight, FlightId, Flights, Origins, Query, Row, RowValue, SlowQuery, Source, Template,
+};
 pub use persistence::{
     AofFlush, AofMailbox, AofStats, LoadStats, Reload, RewriteStats, SaveState, SaveStats, ShutdownGate, StreamPosition,
 };

@@ -1,97 +1,130 @@
 //! Validates the templates against their databases before a server relies on them.
 //!
 //! Invariants
-//! - Nothing changes: the session is read-only, `write` is only planned, and no slot is created.
+//! - Nothing changes: statements are only planned, no slot is created, and no setting outlasts its transaction.
 
 use crate::Template;
-use crate::changes::Control;
-use crate::connection::{CONTROL_TIMEOUT, Failure, within};
-use crate::queries::{Read, Write};
-use crate::template::{Invalidate, Published};
-use tokio_postgres::Client;
+use crate::catalog::{Report, inspect};
+use crate::changes::{Link, open_pair, publication_oid};
+use crate::feed::{STANDBY_COLUMNS, ServerId, Standby};
+use crate::postgres::{CONTROL_TIMEOUT, Failure, Session, within};
+use crate::queries::{Limit, Write, describe};
+use crate::template::{Format, Invalidate, Published, Servers};
+use crate::worker::{resolve, runtime};
 
-/// Connects, prepares each statement and checks what invalidation needs. Blocks.
+const LIMIT: Limit<'_> = ("statement_timeout", "5s");
+
+/// Connects, plans each statement and checks what invalidation needs. Blocks.
 ///
 /// Returns a line per template, each followed by its warnings, or the first problem as one line.
 pub fn check(templates: &[Template]) -> Result<Vec<String>, String> {
-    let runtime = crate::worker::runtime()?;
-    let mut lines = Vec::new();
-    for template in templates {
-        let found = runtime.block_on(within(CONTROL_TIMEOUT, check_one(template)));
+    let (runtime, mut lines) = (runtime()?, Vec::new());
+    for (template, servers) in resolve(templates.to_vec())? {
+        let found = runtime.block_on(async { within(3 * CONTROL_TIMEOUT, check_one(&template, &servers)).await });
         let found = found.map_err(|failure| template.labelled(&failure.text))?;
         lines.extend(found.iter().map(|line| template.labelled(line)));
     }
     Ok(lines)
 }
 
-async fn check_one(template: &Template) -> Result<Vec<String>, Failure> {
-    let mut control = Control::open(&template.dsn.resolve()?).await?;
-    let is_standby: bool = control.row("SELECT pg_is_in_recovery()", &[]).await?.get(0);
-    if is_standby && (template.write.is_some() || template.invalidate.is_some()) {
-        return Err("the database is a standby; `write` and `invalidate` need the primary".into());
-    }
-    let client = control.client();
-    client.batch_execute("SET default_transaction_read_only = on").await?;
-    Read::prepare(client, template).await?;
-    plan(client, "read", &template.read, "NULL").await?;
-    let mut summary = format!("ok, reads {}", if template.is_hash { "hashes" } else { "strings" });
-    let mut warnings = Vec::new();
-    match &template.invalidate {
-        None => {}
-        Some(Invalidate::Channel(channel)) => summary += &format!(", listens on {channel}"),
-        Some(Invalidate::Replication(published)) => {
-            warnings = check_replication(&mut control, template, published).await?;
-            summary += &format!(", follows {} in publication {}", published.table, published.publication);
-        }
-    }
-    // Last, because a wrong publication also fails the plan of a write, with a less helpful error.
-    if let Some(write) = &template.write {
-        Write::prepare(control.client(), template).await?;
-        plan(control.client(), "write", write, "NULL, NULL").await?;
-        summary += ", writes through";
-    }
-    Ok([vec![summary], warnings].concat())
+/// Checks only what a server needs to start: the connection strings, and the files that they name.
+pub fn check_offline(templates: &[Template]) -> Result<(), String> {
+    resolve(templates.to_vec()).map(drop)
 }
 
-/// Checks the privileges that a statement needs by running EXPLAIN on it, since preparing it checks none. Only syntax
-/// and access errors (SQLSTATE class 42) count; others may be caused by the NULL arguments.
-async fn plan(client: &Client, name: &str, sql: &str, arguments: &str) -> Result<(), Failure> {
-    let explain = format!("PREPARE pinion_{name} AS {sql}\n; EXPLAIN EXECUTE pinion_{name}({arguments})");
-    match client.batch_execute(&explain).await {
-        Err(error) if error.code().is_some_and(|code| code.code().starts_with("42")) => Err(error.into()),
+async fn check_one(template: &Template, servers: &Servers) -> Result<Vec<String>, Failure> {
+    let mut session = Session::open(&servers.queries).await?;
+    let mut control = None;
+    if let Some(published) = template.published() {
+        publication_oid(control.insert(Session::open(&servers.direct).await?), &published.publication).await?;
+    }
+    let mut report = inspect(&mut session, template, LIMIT).await?;
+    let kind = match template.format {
+        Format::String => "strings",
+        Format::Hash => "hashes",
+        Format::Json | Format::JsonArray => "JSON",
+    };
+    let mut summary = format!("ok, reads {kind}");
+    if let Some(Invalidate::Channel(channel)) = &template.invalidate {
+        control = Some(open_pair(&servers.direct).await?.0);
+        summary += &format!(", listens on {channel}");
+    }
+    if let Some(control) = &mut control {
+        let sql = format!("SELECT {}", ServerId::COLUMNS);
+        if ServerId::of_primary(&session.row(&sql, &[]).await?)?
+            != ServerId::of_primary(&control.row(&sql, &[]).await?)?
+        {
+            return Err("`dsn` and `direct-dsn` lead to different databases; point both at the primary".into());
+        }
+    }
+    if let (Some(published), Some(control)) = (template.published(), &mut control) {
+        check_replication(control, servers, &mut report).await?;
+        summary += &follows(published);
+        summary += if servers.standby.is_some() { ", reads from a standby" } else { "" };
+    }
+    // Last, because a wrong publication also fails the plan of a write, with a less helpful error.
+    if let Some(sql) = &template.write {
+        let Write(described) = Write::prepare(&mut session, template, LIMIT).await?;
+        plan(&mut session, sql, &described.declared, described.parameters.len()).await?;
+        summary += ", writes through";
+    }
+    for (watched, table) in template.published().iter().flat_map(|it| &it.tables).zip(&report.tables) {
+        if let Some(sql) = &watched.lookup {
+            plan(&mut session, sql, &table.lookup_types, watched.columns.len()).await?;
+        }
+    }
+    if let Some(sql) = &template.warm {
+        let described = describe(&mut session, sql, &[], LIMIT).await?;
+        if !described.parameters.is_empty() {
+            return Err("`warm` takes no parameter; select the ids to load".into());
+        }
+        described.check_ids(&mut session, "warm", &template.key).await?;
+        plan(&mut session, sql, &[], 0).await?;
+        summary += ", is warmed";
+    }
+    Ok([summary].into_iter().chain(report.warnings.iter().map(|what| format!("warning: {what}"))).collect())
+}
+
+fn follows(published: &Published) -> String {
+    let tables = Vec::from_iter(published.tables.iter().map(|watched| &watched.table[..])).join(", ");
+    format!(", follows {tables} in publication {}", published.publication)
+}
+
+/// Checks the privileges that a statement needs by running EXPLAIN on it, since parsing it checks none. Only access
+/// errors and a missing replica identity count; others may be caused by the NULL arguments, or by a CALL.
+async fn plan(session: &mut Session, sql: &str, types: &[u32], parameter_count: usize) -> Result<(), Failure> {
+    session.queue_settings(&[LIMIT, ("transaction_read_only", "on")], "NULL")?;
+    session.queue_parse(&format!("EXPLAIN {sql}"), types)?;
+    session.queue_bind_nulls(parameter_count)?;
+    session.queue_execute()?;
+    match session.run(|_, _| ()).await {
+        Err(failure) if failure.code.starts_with("42") && failure.code != "42601" => Err(failure),
+        Err(failure) if ["", "55000"].contains(&&failure.code[..]) => Err(failure),
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-/// Checks that the table can be followed by logical replication, and returns any warnings.
-async fn check_replication(
-    control: &mut Control,
-    template: &Template,
-    published: &Published,
-) -> Result<Vec<String>, Failure> {
-    control.publication_oid(&published.publication).await?;
-    let table = control.table(published).await?;
-    if let Some(problem) = table.problem {
+/// Checks that the tables can be followed by logical replication, and adds to the report's warnings.
+async fn check_replication(control: &mut Session, servers: &Servers, report: &mut Report) -> Result<(), Failure> {
+    if let Some(problem) = report.problem.take().or(report.identity_problem.take()) {
         return Err(problem.into());
     }
-    template.key.id_type.check("the key column of `invalidate`", &table.column_type)?;
-    if !table.identity_has_column {
-        let Published { table, column, .. } = published;
-        return Err(
-            format!("the replica identity lacks {column}; run ALTER TABLE {table} REPLICA IDENTITY FULL").into()
-        );
-    }
     // Test the REPLICATION privilege by connecting, since hosted databases grant it in different ways.
-    let config = control.replication_config().await?;
-    let mut stream = pgwire_replication::ReplicationClient::connect_gated(config).await?;
-    let hint = "the role needs the REPLICATION right and a free WAL sender";
-    stream.identify_system().await.map_err(|error| format!("{error}; {hint}"))?;
+    let link = Link::open(&servers.direct, control).await?;
+    if let Some(config) = &servers.standby {
+        let asking = async { Session::open(config).await?.row(&format!("SELECT {STANDBY_COLUMNS}"), &[]).await };
+        let row = asking.await.map_err(|failure| format!("the standby cannot be used: {}", failure.text))?;
+        if Standby::parse(&row)?.history.0 != link.history.0 {
+            return Err("the standby is not a physical copy of the primary; change `standby-dsn`".into());
+        }
+    }
     let sql = "SELECT current_setting('max_slot_wal_keep_size') = '-1', \
                count(*) >= current_setting('max_replication_slots')::int FROM pg_replication_slots";
     let row = control.row(sql, &[]).await?;
     let warnings = [
-        (row.get(0), "max_slot_wal_keep_size is -1, so a stopped server's slot can fill the disk; set a limit"),
-        (row.get(1), "all replication slots are taken; raise max_replication_slots unless one is this server's"),
+        "max_slot_wal_keep_size is -1, so a stopped server's slot can fill the disk; set a limit",
+        "all replication slots are taken; raise max_replication_slots unless one is this server's",
     ];
-    Ok(warnings.iter().filter(|(applies, _)| *applies).map(|(_, what)| format!("warning: {what}")).collect())
+    report.warnings.extend((0..warnings.len()).filter(|index| row.is_true(*index)).map(|index| warnings[index].into()));
+    Ok(())
 }

@@ -1,48 +1,57 @@
 //! Origin: everything that talks to PostgreSQL.
 //!
-//! A [`Template`] maps keys to rows. The server sends each [`Query`] through a [`Handle`]; the [`Worker`] batches them
-//! over a pool of connections (`queries`) and reports the database's changes to a [`Sink`] (`changes`).
+//! A [`Template`] maps keys to rows. The server sends each [`Query`] through the template's [`Client`]; the [`Worker`]
+//! batches them over a pool of connections (`queries`), and reports changes to rows (`changes`) and to the schema
+//! (`catalog`) to the template's [`Sink`].
 //!
 //! Invariants
 //! - A client's key or value is always a parameter, never part of the SQL.
 //! - A read is answered by a statement that began after the read was sent.
 //! - A change is reported only once a new read would see it, and at least once.
+//! - Nothing is left in a session that a pooler may pass to another client.
 //! - No error, log line or `Debug` shows a connection string.
 //!
 //! Absent on purpose: cores, commands and items. The cache decides what to query and how long to keep it.
 
 #![forbid(unsafe_code)]
 
+mod catalog;
 mod changes;
 mod check;
-mod connection;
+mod draft;
+mod feed;
+mod postgres;
 mod queries;
+mod state;
 mod stats;
 mod template;
 mod worker;
 
-pub use check::check;
+pub use check::{check, check_offline};
+pub use draft::draft;
 pub use queries::{Answer, Query, Row, Value};
 pub use stats::{SlowQuery, Stats};
 pub use template::{Pattern, Template, templates};
-pub use worker::{Handle, Options, Worker, open};
+pub use worker::{Client, Handle, Options, Worker, open};
 
-/// Receives what the database reports. Called on the worker's thread, so no method may block. `template` is an index
-/// into the templates given to [`open`].
+/// Receives what the database reports about one template. Called on the worker's thread, so no method may block.
 pub trait Sink: Send + Sync {
     /// The rows of at most 1024 keys changed. Call `applied`, from any thread and in any order, once the cache has
-    /// dropped them. If it is dropped uncalled, the keys are reported again or the template is flushed.
-    fn changed(&self, template: usize, keys: Vec<Vec<u8>>, applied: Box<dyn FnOnce() + Send>);
+    /// dropped or replaced them. If it is dropped uncalled, the keys are reported again or the template is flushed.
+    fn changed(&self, keys: Vec<Vec<u8>>, applied: Box<dyn FnOnce() + Send>);
 
     /// Sets the template's stamp, a random number that is stored with each of its items. Once this returns, items
     /// stored under any other stamp are invalid. The stamp is never 0, and only templates with `invalidate` have one.
-    fn stamp(&self, template: usize, stamp: u64);
+    fn stamp(&self, stamp: u64);
 
     /// Every change that was visible before this time, on this host's clock, has been applied.
-    fn caught_up(&self, template: usize, unix_ms: u64);
+    fn caught_up(&self, unix_ms: u64);
 
     /// The template's circuit breaker has opened (`is_failing`) or closed.
-    fn failing(&self, template: usize, is_failing: bool);
+    fn failing(&self, is_failing: bool);
+
+    /// These keys should be read unless they are cached.
+    fn warm(&self, keys: Vec<Vec<u8>>);
 }
 
 #[allow(clippy::disallowed_methods, reason = "the cache compares these times with the host's clock")]

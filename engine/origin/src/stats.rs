@@ -10,7 +10,7 @@ const QUERY_US_MAX: u64 = 3_600_000_000;
 /// Totals of one template since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Batches of reads, and writes. A write and the read after it count as one; the breaker's probes do not count.
+    /// Batches of reads or of writes. Writes and the read after them count as one; the breaker's probes do not count.
     pub queries: u64,
     /// Keys in those queries, duplicates included.
     pub keys: u64,
@@ -40,13 +40,15 @@ pub struct Stats {
     pub changes: u64,
     /// How often changes may have been missed, because the replication slot or the LISTEN connection was lost.
     pub gaps: u64,
+    /// Keys that a standby has answered.
+    pub standby_keys: u64,
+    /// Keys that `warm` has named.
+    pub warmed: u64,
 }
 
 /// A query that took `slow-ms` or longer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowQuery {
-    /// Index of its template.
-    pub template: usize,
     /// When it ended, in Unix time.
     pub at_ms: u64,
     /// How long it took, without queueing.
@@ -59,25 +61,26 @@ pub struct SlowQuery {
     pub is_write: bool,
 }
 
-/// The stats of all templates. The worker writes them, and any thread may read them.
+/// The stats of a template. The worker writes them, and any thread may read them.
 pub(crate) struct Recorder {
-    templates: Vec<Mutex<(Stats, Histogram<u64>)>>,
+    totals: Mutex<(Stats, Histogram<u64>)>,
     slow: Mutex<VecDeque<SlowQuery>>,
 }
 
-impl Recorder {
-    pub fn new(template_count: usize) -> Recorder {
-        let times = || Histogram::new_with_max(QUERY_US_MAX, 2).expect("the bounds are valid constants");
-        let templates = (0..template_count).map(|_| Mutex::new((Stats::default(), times()))).collect();
-        Recorder { templates, slow: Mutex::default() }
+impl Default for Recorder {
+    fn default() -> Recorder {
+        let times = Histogram::new_with_max(QUERY_US_MAX, 2).expect("the bounds are valid constants");
+        Recorder { totals: Mutex::new((Stats::default(), times)), slow: Mutex::default() }
     }
+}
 
-    pub fn count(&self, template: usize, change: impl FnOnce(&mut Stats)) {
-        change(&mut lock(&self.templates[template]).0);
+impl Recorder {
+    pub fn count(&self, change: impl FnOnce(&mut Stats)) {
+        change(&mut lock(&self.totals).0);
     }
 
     pub fn record(&self, query: SlowQuery, is_slow: bool) {
-        let (stats, times) = &mut *lock(&self.templates[query.template]);
+        let (stats, times) = &mut *lock(&self.totals);
         stats.queries += 1;
         stats.keys += query.key_count as u64;
         stats.writes += u64::from(query.is_write);
@@ -91,8 +94,8 @@ impl Recorder {
         }
     }
 
-    pub fn stats(&self, template: usize) -> Stats {
-        let (stats, times) = &*lock(&self.templates[template]);
+    pub fn stats(&self) -> Stats {
+        let (stats, times) = &*lock(&self.totals);
         Stats { query_p50_us: times.value_at_quantile(0.5), query_p99_us: times.value_at_quantile(0.99), ..*stats }
     }
 

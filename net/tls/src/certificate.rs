@@ -1,5 +1,7 @@
 //! The fields of an X.509 certificate that rustls does not expose.
 
+use std::net::IpAddr;
+
 use rustls::pki_types::{SignatureVerificationAlgorithm, UnixTime};
 use rustls::{CertificateError, Error};
 use x509_cert::Version;
@@ -82,6 +84,22 @@ impl Certificate {
             _ => None,
         };
         alternatives.flat_map(|(_, names)| names.0).filter_map(of_field).collect()
+    }
+
+    /// The IP addresses among the subject alternative names.
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        let alternatives = self.0.tbs_certificate().get_extension::<SubjectAltName>().into_iter().flatten();
+        let address = |name| {
+            let GeneralName::IpAddress(octets) = name else { return None };
+            let version_4 = <[u8; 4]>::try_from(octets.as_bytes()).map(IpAddr::from);
+            version_4.or_else(|_| <[u8; 16]>::try_from(octets.as_bytes()).map(IpAddr::from)).ok()
+        };
+        alternatives.flat_map(|(_, names)| names.0).filter_map(address).collect()
+    }
+
+    /// The OID of the algorithm that it is signed with, in dotted form.
+    pub fn signature_algorithm(&self) -> String {
+        self.0.tbs_certificate().signature().oid.to_string()
     }
 
     /// True if `issuer` has signed this certificate. An issuer with name constraints never counts, because they are

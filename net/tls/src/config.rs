@@ -194,7 +194,7 @@ impl Parts<'_> {
 
 /// The certificate that this side presents to every peer, if it has one.
 #[derive(Debug)]
-struct OwnKey(Option<Arc<CertifiedKey>>);
+pub(crate) struct OwnKey(pub Option<Arc<CertifiedKey>>);
 
 impl ResolvesServerCert for OwnKey {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {

@@ -65,6 +65,7 @@ pub(crate) fn certificate_fault(error: &Error) -> String {
             "is not valid for this side of a connection; create one with extendedKeyUsage=serverAuth,clientAuth"
                 .to_owned()
         }
+        CertificateError::NotValidForName => "is for another host; connect by a name that it lists".to_owned(),
         CertificateError::Other(cause) if cause.to_string().contains("CaUsedAsEndEntity") => {
             "is marked as a CA and is not in tls-ca-cert-file; create one with basicConstraints=CA:FALSE".to_owned()
         }

@@ -62,7 +62,7 @@ impl Source<'_> {
     }
 
     /// The file's certificates; there is at least one.
-    fn certificates(self) -> Result<Vec<CertificateDer<'static>>, LoadError> {
+    pub fn certificates(self) -> Result<Vec<CertificateDer<'static>>, LoadError> {
         let bytes = self.read()?;
         match CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>() {
             Ok(found) if found.first().is_some_and(|first| Certificate::parse(first).is_some()) => Ok(found),

@@ -8,12 +8,14 @@
 //! - A session does no I/O, so event loops and blocking streams share it.
 //! - Files that cannot work are rejected when they are loaded, with one line that names the setting.
 //!
-//! Absent on purpose: host name verification, which Redis lacks too, and early data, which could replay a write.
+//! Absent on purpose: host name verification between cache servers, which Redis lacks too, and early data, which could
+//! replay a write.
 
 #![forbid(unsafe_code)]
 
 mod certificate;
 mod config;
+mod database;
 mod failure;
 mod files;
 mod options;
@@ -24,6 +26,7 @@ mod trust;
 
 pub use certificate::NameField;
 pub use config::{Config, Expiries, LINK_TLS_PROTOCOL, Service, SharedConfig, Target};
+pub use database::{DatabaseOptions, server_end_point};
 pub use failure::Failure;
 pub use files::LoadError;
 pub use options::{ClientAuth, KeyPairFiles, Options};

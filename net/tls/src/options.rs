@@ -16,7 +16,7 @@ pub enum ClientAuth {
 }
 
 /// A certificate and its private key.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPairFiles {
     /// The certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,

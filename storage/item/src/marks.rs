@@ -65,6 +65,9 @@ impl Fill {
     /// A stamp with this bit identifies one server's uninterrupted subscription to the database's changes, so it is
     /// meaningful only on that server.
     pub const WATCHED: u64 = 1 << 63;
+    /// What such a stamp becomes in a copy. It is valid only on a replica, whose primary passes on invalidations. A
+    /// copy of a copy gets the stamp 0, which is valid nowhere: the server that it comes from did not trust it either.
+    const COPIED: u64 = 2;
 
     fn read(bytes: &[u8]) -> Option<Fill> {
         let ([stamp, read_ms], took_us) = bytes.as_chunks() else { return None };
@@ -110,7 +113,11 @@ impl<'a> Marks<'a> {
     /// may have missed changes to the database row.
     pub fn of_copy(bytes: &'a [u8]) -> Marks<'a> {
         let marks = Marks::of(Block::new(bytes));
-        let distrust = |fill: Fill| if fill.stamp & Fill::WATCHED == 0 { fill } else { Fill { stamp: 0, ..fill } };
+        let distrust = |fill: Fill| match fill.stamp {
+            Fill::WATCHED.. => Fill { stamp: Fill::COPIED, ..fill },
+            Fill::COPIED => Fill { stamp: 0, ..fill },
+            _ => fill,
+        };
         Marks { fill: marks.fill.map(distrust), ..marks }
     }
 
@@ -157,6 +164,10 @@ mod tests {
     fn a_copy_loses_a_watched_stamp() {
         let (fill, mut bytes) = (Fill { stamp: Fill::WATCHED | 7, read_ms: 1, took_us: 2 }, Vec::new());
         Marks { fill: Some(fill), ..Marks::default() }.write(&mut bytes);
-        assert_eq!(Marks::of_copy(&bytes).fill, Some(Fill { stamp: 0, ..fill }));
+        for stamp in [Fill::COPIED, 0, 0] {
+            let copied = Marks::of_copy(&bytes).fill;
+            assert_eq!(copied, Some(Fill { stamp, ..fill }));
+            Marks { fill: copied, ..Marks::default() }.write(&mut bytes);
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 mod commands;
 mod connection;
+mod pgbouncer;
 mod pinion;
 mod postgres;
 mod redis_server;
@@ -10,6 +11,7 @@ use std::path::Path;
 
 pub use commands::{connect, info_field, query, run, wait_for_field, wait_for_info, wait_for_reply, wait_until_loaded};
 pub use connection::{RawConnection, TIMEOUT, exchange, free_port, read_to_close, read_until};
+pub use pgbouncer::PgBouncer;
 pub use pinion::{Server, StartFailure, pinion_program, two_cores};
 pub use postgres::{Postgres, Session};
 pub use redis_server::{RedisServer, program_from};

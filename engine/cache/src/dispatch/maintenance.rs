@@ -84,7 +84,7 @@ impl Cache {
         self.fetches.sample(&mut self.shards);
         self.saves.sample_changes(&self.shards);
         role::sample(self);
-        origin::report_lag(self);
+        origin::sample(self);
         self.shards.observers.maintain_tracking();
     }
 

@@ -67,6 +67,8 @@ pub struct FanOut {
 pub enum ReplyMerge {
     /// Concatenated in key order, followed by these bytes.
     Concatenation(&'static [u8]),
+    /// The elements of an array whose header is not written yet. If any is an error, that is the whole reply.
+    Array,
     /// The replies are integers, and the result is their sum.
     Sum,
 }
@@ -275,6 +277,8 @@ pub(super) fn fan_out(
     begin_remote(cache, client, command);
     cache.timing.count(command);
     let merge = match command.spec().parts {
+        // Clients would take an error among the elements for a value.
+        Parts::Elements(_) if cache.flights.may_name_origin(request.args()) => ReplyMerge::Array,
         Parts::Elements(_) => {
             reply.array(request.len() - 1);
             ReplyMerge::Concatenation(b"")

@@ -11,7 +11,8 @@ use item::{KEY_BYTES_MAX, Tag};
 use protocol::Arg;
 
 use crate::error::CommandError;
-use crate::origins::{Flight, FlightId, Origins, Query};
+use crate::origins::heat::Heat;
+use crate::origins::{Flight, FlightId, Origins, Query, Source};
 use crate::session::{ClientIndex, Clients};
 use crate::spec::memcache;
 use crate::time::Now;
@@ -26,17 +27,27 @@ pub(crate) enum OriginEvent {
     Completed(Arc<Flight>),
     /// A flight's result is to be stored; sent to the owner of its key.
     Store(Arc<Flight>),
-    Changed(Changed),
+    Keys(KeyEvent),
     /// The items of the template with this tag are invalid; sent to all cores.
     Flushed(Tag),
 }
 
-/// Keys whose rows have changed.
+/// Keys that the database has reported.
 #[derive(Clone)]
-pub(crate) struct Changed {
+pub(crate) struct KeyEvent {
     pub batch: Arc<Batch>,
     /// The keys of the batch that this event covers.
     pub indexes: Vec<usize>,
+    pub action: KeyAction,
+}
+
+#[derive(Clone)]
+pub(crate) enum KeyAction {
+    /// Their rows have changed.
+    Invalidate,
+    /// The key keeps its item only if this flight has replaced it.
+    EndRefetch(Arc<Flight>),
+    Warm,
 }
 
 pub(crate) struct Batch {
@@ -45,11 +56,13 @@ pub(crate) struct Batch {
     pub applied: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
-impl Changed {
-    pub fn new(mut keys: Vec<Vec<u8>>, applied: Box<dyn FnOnce() + Send>) -> Changed {
+impl KeyEvent {
+    pub fn new(mut keys: Vec<Vec<u8>>, action: KeyAction, applied: Option<Box<dyn FnOnce() + Send>>) -> KeyEvent {
         keys.retain(|key| key.len() <= KEY_BYTES_MAX);
+        keys.sort_unstable();
+        keys.dedup();
         let (indexes, left) = ((0..keys.len()).collect(), keys.len().into());
-        Changed { batch: Arc::new(Batch { keys, left, applied: Mutex::new(Some(applied)) }), indexes }
+        KeyEvent { batch: Arc::new(Batch { keys, left, applied: Mutex::new(applied) }), indexes, action }
     }
 }
 
@@ -77,6 +90,14 @@ impl Mailbox {
 #[derive(Default)]
 pub struct Flights {
     pub(crate) origins: Option<Arc<Origins>>,
+    /// The templates as of `revision`. An index into them holds only until the next event is handled.
+    pub(crate) sources: Arc<[Arc<Source>]>,
+    pub(crate) revision: u64,
+    /// There are templates, or there have been.
+    pub(crate) has_origins: bool,
+    pub(crate) heat: Heat,
+    /// The changes that wait for a hot key's new value, each until a time in monotonic microseconds.
+    pub(crate) refetches: VecDeque<(u64, KeyEvent)>,
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) pending: VecDeque<OriginEvent>,
     pub(crate) watched: HashMap<FlightId, Arc<Flight>>,
@@ -102,7 +123,7 @@ impl Flights {
     /// True if `Cache::poll_origins`, `Cache::origin_poll_us` and `send_queries` need to be called.
     #[inline]
     pub fn is_active(&self) -> bool {
-        self.origins.is_some() | !self.watched.is_empty()
+        self.has_origins | !self.watched.is_empty()
     }
 
     /// Subscribes this core to the completion of a flight.
@@ -125,16 +146,24 @@ impl Flights {
 
     /// Sends this tick's queries to the database.
     pub fn send_queries(&mut self) {
-        let queries = std::mem::take(&mut self.queries);
-        let database = self.origins.as_ref().and_then(|origins| origins.database.get());
-        if let Some(database) = database.filter(|_| !queries.is_empty()) {
-            database.send(queries);
+        while let Some(source) = self.queries.first().map(|query| Arc::clone(query.source())) {
+            source.database.send(self.queries.extract_if(.., |query| Arc::ptr_eq(query.source(), &source)).collect());
         }
+    }
+
+    pub(crate) fn source(&self, template: usize) -> &Source {
+        &self.sources[template]
+    }
+
+    /// The template that matches a key.
+    #[inline]
+    pub(crate) fn find(&self, key: &[u8]) -> Option<usize> {
+        self.sources.iter().position(|source| source.template.matches(key))
     }
 
     /// The template that matches a key in the client's database.
     pub(crate) fn template_of(&self, clients: &Clients, client: ClientIndex, key: &[u8]) -> Option<usize> {
-        let template = self.origins.as_ref()?.find(key)?;
+        let template = self.find(key)?;
         (clients.get(client).database() == DATABASE && key.len() <= KEY_BYTES_MAX).then_some(template)
     }
 
@@ -145,10 +174,12 @@ impl Flights {
 
     /// True if any argument matches a template.
     pub(crate) fn may_name_origin(&self, args: &[Arg<'_>]) -> bool {
-        self.origins.as_ref().is_some_and(|origins| args.iter().any(|arg| origins.find(arg.bytes()).is_some()))
+        !self.sources.is_empty() && args.iter().any(|arg| self.find(arg.bytes()).is_some())
     }
+}
 
-    pub(crate) fn error_for(&self, template: usize, why: &str) -> CommandError {
-        CommandError::new(format!("ORIGIN {}: {}", self.source(template).template.name, why.replace(['\r', '\n'], " ")))
+impl Source {
+    pub(crate) fn error(&self, why: &str) -> CommandError {
+        CommandError::new(format!("ORIGIN {}: {}", self.name(), why.replace(['\r', '\n'], " ")))
     }
 }

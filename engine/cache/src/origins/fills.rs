@@ -42,17 +42,12 @@ pub(crate) struct Fills<'a> {
     pub is_replica: bool,
 }
 
-impl Flights {
-    pub(crate) fn source(&self, template: usize) -> &Source {
-        &self.origins.as_ref().expect("templates exist only with origins").sources[template]
-    }
-}
-
 impl Fills<'_> {
     /// Checks an origin key before a read. Returns the flight to wait for, or `None` if the cached state can be served.
     pub(crate) fn look_up(&mut self, template: usize, key: &Key<'_>) -> Option<Arc<Flight>> {
         let (count, flight) = self.decide(template, key);
         self.flights.source(template).count(self.shards.core(), count);
+        self.flights.heat.note_read(key.place.hash, self.now.unix_ms);
         flight
     }
 
@@ -69,7 +64,7 @@ impl Fills<'_> {
             Freshness::Stale | Freshness::Fallback => Count::StaleHit,
             Freshness::Nothing => Count::Miss,
         };
-        let current = self.flight_of(template, key);
+        let current = self.flight_of(self.flights.source(template), key);
         let has_failed = current.as_ref().and_then(|flight| flight.result()).is_some_and(|it| it.item.is_err());
         let stands_in =
             matches!(freshness, Freshness::Fallback) && (has_failed || self.flights.source(template).is_failing());
@@ -82,6 +77,12 @@ impl Fills<'_> {
             self.begin_query(template, key, None);
         }
         (count, None)
+    }
+
+    /// True if a key has a fresh item, and no query for it is under way.
+    pub(crate) fn is_settled(&mut self, template: usize, key: &Key<'_>) -> bool {
+        matches!(self.freshness_of(template, key), Freshness::Fresh | Freshness::Due)
+            && self.flight_of(self.flights.source(template), key).is_none()
     }
 
     fn freshness_of(&mut self, template: usize, key: &Key<'_>) -> Freshness {
@@ -112,17 +113,30 @@ impl Fills<'_> {
     }
 
     /// True if an item that was read from the database with this `fill` record is still valid: it has the template's
-    /// current stamp, and a plausible read time. A replica ignores stamps, because its primary propagates
-    /// invalidations.
+    /// current stamp, and a plausible read time. A replica takes any stamp that its primary has trusted, because that
+    /// propagates invalidations.
     fn is_valid(&self, source: &Source, fill: Fill) -> bool {
-        (fill.stamp == source.stamp() || self.is_replica) && fill.read_ms <= self.now.unix_ms + SKEW_MS_MAX
+        (fill.stamp == source.stamp() || self.is_replica && fill.stamp != 0)
+            && fill.read_ms <= self.now.unix_ms + SKEW_MS_MAX
     }
 
     /// The query that holds a key's lease.
-    fn flight_of(&self, template: usize, key: &Key<'_>) -> Option<Arc<Flight>> {
-        let source = self.flights.source(template);
+    fn flight_of(&self, source: &Source, key: &Key<'_>) -> Option<Arc<Flight>> {
         let LeaseHolder(flight) = self.shards.lease(key, &source.tags)?.holder.downcast_ref()?;
         (flight.query.as_ref()?.fill.stamp == source.stamp()).then(|| Arc::clone(flight))
+    }
+
+    /// Writes values to the database in one transaction, and reads their rows back. Returns the flight that completes
+    /// last. The keys must be distinct.
+    pub(crate) fn write(&mut self, template: usize, pairs: &[(Key<'_>, &[u8])]) -> Option<Arc<Flight>> {
+        let mut last = None;
+        for (index, (key, value)) in pairs.iter().enumerate() {
+            last = Some(self.begin_query(template, key, Some(value)));
+            self.flights.queries.last_mut()?.joins_next = index + 1 < pairs.len();
+        }
+        // The shard may be lent before this tick ends, and the database must get its writes in the order of the leases.
+        self.flights.send_queries();
+        last
     }
 
     /// Queries the database for a key, after writing `write` if it is given. The query takes the key's lease.
@@ -136,13 +150,12 @@ impl Fills<'_> {
             Some((ItemCopy::new(key, item.value, item.record.fields()), fallback_until_ms(source, key, fill)))
         });
         let fill = Fill { stamp: source.stamp(), read_ms: now_ms, took_us: 0 };
-        let flight =
-            Flight::new(key, Some(QueryState { template, fill, cas: self.shards.next_cas(key.place.slot), fallback }));
+        let (source, cas) = (Arc::clone(&self.flights.sources[template]), self.shards.next_cas(key.place.slot));
+        let flight = Flight::new(key, Some(QueryState { source, fill, cas, fallback }));
         self.shards.grant_lease(key, now_ms + TOMBSTONE_MS, Box::new(LeaseHolder(Arc::clone(&flight))));
         self.flights.watch(self.now, &flight);
-        let origins = self.flights.origins.clone().expect("templates exist only with origins");
         let write = write.map(<[u8]>::to_vec);
-        self.flights.queries.push(Query { origins, flight: Arc::clone(&flight), template, write });
+        self.flights.queries.push(Query { flight: Arc::clone(&flight), write, joins_next: false });
         flight
     }
 
@@ -153,8 +166,8 @@ impl Fills<'_> {
         if !flight.claim() {
             return;
         }
-        let source = self.flights.source(query.template);
-        if self.flight_of(query.template, &key).is_none_or(|current| current.id() != flight.id()) {
+        let source = &query.source;
+        if self.flight_of(source, &key).is_none_or(|current| current.id() != flight.id()) {
             // The result is outdated. If a ban or a new stamp caused that, this flight still holds the lease, so end it
             // to free the fetched value.
             self.shards.end_lease_if(&key, |lease| {
@@ -167,9 +180,9 @@ impl Fills<'_> {
             return;
         };
         self.shards.end_lease_if(&key, |_| true);
-        if !may_store {
+        let Some(fill) = result.fill.filter(|_| may_store && !source.is_retired()) else {
             return source.count(self.shards.core(), Count::VoidFill);
-        }
+        };
         source.count(self.shards.core(), Count::Fill);
         let stored = item.as_ref().map(ItemCopy::item).map(|item| {
             let value = match item.value {
@@ -184,15 +197,17 @@ impl Fills<'_> {
             let _ = self.shards.commit_as_server(Change::Remove { key });
         }
         if item.is_none() {
-            self.shards.note_absence(&key, query.fill, query.fill.read_ms + source.template.negative_ttl_ms);
+            self.shards.note_absence(&key, fill, fill.read_ms + source.template.negative_ttl_ms);
         }
+        flight.note_stored();
     }
 
     /// Adds a query's result as a temporary copy that reads see until `Shards::end_stand_ins`, unless the cached item
     /// can be served.
     pub(crate) fn stand_in(&mut self, flight: &Flight) {
-        if let (Some(query), Some(Ok(item))) = (&flight.query, flight.result().map(|result| &result.item))
-            && matches!(self.freshness_of(query.template, &flight.key()), Freshness::Fallback | Freshness::Nothing)
+        if let (Some(template), Some(Ok(item))) =
+            (self.flights.find(flight.key().bytes), flight.result().map(|it| &it.item))
+            && matches!(self.freshness_of(template, &flight.key()), Freshness::Fallback | Freshness::Nothing)
         {
             self.shards.add_stand_in(&flight.key(), item.clone());
         }

@@ -12,7 +12,8 @@ use item::{Class, Fields, Fill, Key, KeyPlace, Keyspace, Marks};
 use keyspace::{ItemCopy, Type};
 use l1::Stored;
 
-use crate::origins::{Mailbox, OriginEvent, Origins};
+use crate::error::CommandError;
+use crate::origins::{Mailbox, OriginEvent, Source};
 
 /// Identifies a flight while a core watches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,12 +29,13 @@ pub struct Flight {
     pub(crate) query: Option<QueryState>,
     result: OnceLock<FlightResult>,
     is_claimed: AtomicBool,
+    is_stored: AtomicBool,
     watchers: Mutex<Vec<Arc<Mailbox>>>,
 }
 
 /// The state of the key when its query was sent.
 pub(crate) struct QueryState {
-    pub template: usize,
+    pub source: Arc<Source>,
     pub fill: Fill,
     pub cas: u64,
     /// The old item, and until when it may be served if the query fails.
@@ -44,6 +46,8 @@ pub(crate) struct QueryState {
 pub(crate) struct FlightResult {
     pub item: Result<Option<ItemCopy>, String>,
     pub written: Result<(), String>,
+    /// What to store with the result; `None` if it may not be cached.
+    pub fill: Option<Fill>,
 }
 
 impl fmt::Debug for Flight {
@@ -55,8 +59,8 @@ impl fmt::Debug for Flight {
 impl Flight {
     pub(crate) fn new(key: &Key<'_>, query: Option<QueryState>) -> Arc<Flight> {
         let (bytes, keyspace, place) = (key.bytes.into(), key.keyspace, key.place);
-        let (result, is_claimed, watchers) = Default::default();
-        Arc::new(Flight { bytes, keyspace, place, query, result, is_claimed, watchers })
+        let (result, is_claimed, is_stored, watchers) = Default::default();
+        Arc::new(Flight { bytes, keyspace, place, query, result, is_claimed, is_stored, watchers })
     }
 
     /// The id that `Outcome::Deferred` uses.
@@ -79,6 +83,24 @@ impl Flight {
     /// True for the first caller only, which then stores the result.
     pub(crate) fn claim(&self) -> bool {
         !self.is_claimed.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_claimed(&self) -> bool {
+        self.is_claimed.load(Ordering::Relaxed)
+    }
+
+    /// Records that the result has replaced whatever its key had.
+    pub(crate) fn note_stored(&self) {
+        self.is_stored.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_stored(&self) -> bool {
+        self.is_stored.load(Ordering::Acquire)
+    }
+
+    /// The error for clients that is made of `why`.
+    pub(crate) fn error(&self, why: &str) -> CommandError {
+        self.query.as_ref().expect("only a query fails").source.error(why)
     }
 
     /// Posts to `mailbox` when the flight completes, or immediately if it already has.
@@ -113,7 +135,7 @@ impl LeaseHolder {
     pub fn deliver(&self, item: impl FnOnce() -> Option<ItemCopy>) {
         // Only complete the flight if a request is waiting for it, which shows as an extra reference.
         if self.0.query.is_none() && Arc::strong_count(&self.0) > 1 {
-            self.0.complete(|| FlightResult { item: Ok(item()), written: Ok(()) });
+            self.0.complete(|| FlightResult { item: Ok(item()), written: Ok(()), fill: None });
         }
     }
 }
@@ -142,14 +164,28 @@ pub struct Row {
     pub version: Option<u64>,
 }
 
+/// The outcome of a query. Error texts are shown to clients.
+#[derive(Clone, Debug)]
+pub struct Fetched {
+    /// The key's row, after the write if there was one.
+    pub row: Result<Option<Row>, String>,
+    /// The result of the write; `Ok` if there was none.
+    pub written: Result<(), String>,
+    /// How long the query took.
+    pub took_us: u32,
+    /// False if changes to the row would not be reported for this key.
+    pub is_cacheable: bool,
+    /// The Unix time at which the row is known to have been current, if that may be before the query was sent.
+    pub current_at_ms: Option<u64>,
+}
+
 /// A database query for one key.
 pub struct Query {
-    pub(crate) origins: Arc<Origins>,
     pub(crate) flight: Arc<Flight>,
-    /// The index of the key's template.
-    pub template: usize,
     /// A value to write before the row is read.
     pub write: Option<Vec<u8>>,
+    /// The next query writes another key, and either both writes take effect or neither.
+    pub joins_next: bool,
 }
 
 impl Query {
@@ -158,15 +194,24 @@ impl Query {
         &self.flight.bytes
     }
 
-    /// Completes the query, from any thread. Error texts are shown to clients.
-    pub fn answer(self, row: Result<Option<Row>, String>, written: Result<(), String>, took_us: u32) {
-        let item = row.map(|row| row.and_then(|row| self.item_of(row, took_us)));
-        self.flight.complete(|| FlightResult { item, written });
+    /// Completes the query, from any thread.
+    pub fn answer(self, Fetched { row, written, took_us, is_cacheable, current_at_ms }: Fetched) {
+        let sent = self.state().fill;
+        let fill = Fill { took_us, read_ms: sent.read_ms.min(current_at_ms.unwrap_or(u64::MAX)), ..sent };
+        let item = row.map(|row| row.and_then(|row| self.item_of(row, fill)));
+        self.flight.complete(|| FlightResult { item, written, fill: is_cacheable.then_some(fill) });
     }
 
-    fn item_of(&self, row: Row, took_us: u32) -> Option<ItemCopy> {
-        let (query, source, key) =
-            (self.flight.query.as_ref()?, &self.origins.sources[self.template], self.flight.key());
+    pub(crate) fn source(&self) -> &Arc<Source> {
+        &self.state().source
+    }
+
+    fn state(&self) -> &QueryState {
+        self.flight.query.as_ref().expect("the flight of a query has its state")
+    }
+
+    fn item_of(&self, row: Row, fill: Fill) -> Option<ItemCopy> {
+        let (query, source, key) = (self.state(), self.source(), self.flight.key());
         let (class, mut bytes) = match row.value {
             RowValue::String(bytes) => (Class::String, bytes),
             RowValue::Hash(fields) if fields.is_empty() => return None,
@@ -177,9 +222,9 @@ impl Query {
         };
         // The shard may keep this allocation but accounts only for its length, so release the spare capacity.
         bytes.shrink_to_fit();
-        let (fill, mut block) = (Some(Fill { took_us, ..query.fill }), Vec::new());
-        let block = Marks { version: row.version, tags: &source.tags, fill, ..Marks::default() }.write(&mut block);
-        let deadline_ms = source.template.deadline_ms(query.fill.read_ms, key.place.slot);
+        let (deadline_ms, mut block) = (source.template.deadline_ms(fill.read_ms, key.place.slot), Vec::new());
+        let block =
+            Marks { version: row.version, tags: &source.tags, fill: Some(fill), ..Marks::default() }.write(&mut block);
         let fields = Fields { class, block, cas: Some(query.cas), ..Fields::until(Some(deadline_ms)) };
         Some(ItemCopy::new(&key, Stored::Large(&Bytes::from(bytes)), fields))
     }
@@ -189,7 +234,11 @@ impl Drop for Query {
     fn drop(&mut self) {
         const STOPPED: &str = "the database client has stopped";
         if !self.flight.has_completed() {
-            self.flight.complete(|| FlightResult { item: Err(STOPPED.to_owned()), written: Err(STOPPED.to_owned()) });
+            self.flight.complete(|| FlightResult {
+                item: Err(STOPPED.to_owned()),
+                written: Err(STOPPED.to_owned()),
+                fill: None,
+            });
         }
     }
 }

@@ -4,7 +4,7 @@
 //! request --> fresh: runs normally
 //!             else:  joins the flight that holds the key's lease, or starts one --Query--> database
 //! event <-- a flight has completed: stored if its lease is valid; deferred requests are answered from its result
-//! event <-- rows have changed: their items and leases are removed
+//! event <-- rows have changed: their items and leases are removed, or replaced if they are hot
 //! ```
 //!
 //! Invariants
@@ -18,14 +18,15 @@
 mod events;
 mod fills;
 mod flight;
+mod heat;
 mod shared;
 mod template;
 
 pub use self::events::Flights;
-pub(crate) use self::events::{Changed, DATABASE, Mailbox, OriginEvent};
+pub(crate) use self::events::{DATABASE, KeyAction, KeyEvent, Mailbox, OriginEvent};
 pub(crate) use self::fills::Fills;
-pub use self::flight::{Flight, FlightId, Query, Row, RowValue};
+pub use self::flight::{Fetched, Flight, FlightId, Query, Row, RowValue};
 pub(crate) use self::flight::{LeaseHolder, QueryState};
-pub(crate) use self::shared::{Count, Source};
-pub use self::shared::{Database, Origins, SlowQuery};
+pub(crate) use self::shared::Count;
+pub use self::shared::{Database, Origins, SlowQuery, Source};
 pub use self::template::Template;

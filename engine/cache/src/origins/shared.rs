@@ -1,21 +1,26 @@
 //! The origin templates of a process, shared by the cores and the database client.
+//!
+//! Invariant: when a reload removes a template or changes its values, its items are removed, and none is stored later.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use item::{Fill, Tag};
 use keyspace::{CoreId, tag_of};
 
-use crate::origins::{Changed, Mailbox, OriginEvent, Query, Template};
+use crate::origins::{KeyAction, KeyEvent, Mailbox, OriginEvent, Query, Template};
 
-/// The database client that answers queries.
+/// The database client that answers a template's queries.
 pub trait Database: Send + Sync {
     /// Accepts queries without blocking. Each is answered within a bounded time. Queries for one key are answered in
     /// order if one of them writes.
     fn send(&self, queries: Vec<Query>);
 
-    /// The client's named counters for a template.
-    fn stats(&self, template: usize) -> Vec<(&'static str, u64)>;
+    /// Asks for the keys to warm, which arrive through [`Origins::warm`].
+    fn warm(&self);
+
+    /// The client's named counters.
+    fn stats(&self) -> Vec<(&'static str, u64)>;
 
     /// The last slow queries, newest first.
     fn slow_queries(&self) -> Vec<SlowQuery>;
@@ -24,8 +29,6 @@ pub trait Database: Send + Sync {
 /// An entry of the slow query log.
 #[derive(Clone, Debug)]
 pub struct SlowQuery {
-    /// The index of its template.
-    pub template: usize,
     /// When it ran, in Unix milliseconds.
     pub at_ms: u64,
     /// Its duration.
@@ -59,43 +62,78 @@ struct Counts([AtomicU64; COUNT_NAMES.len()]);
 
 /// A template and its runtime state. The atomics are written only a few times a second, so all cores can read them
 /// without contending for their cache line.
-pub(crate) struct Source {
-    pub template: Template,
+pub struct Source {
+    pub(crate) template: Template,
     /// The tags of its items. The first identifies the template itself.
-    pub tags: Vec<Tag>,
+    pub(crate) tags: Vec<Tag>,
+    pub(crate) database: Box<dyn Database>,
+    /// Warming was asked for since this server last became able to store items.
+    pub(crate) is_warm: AtomicBool,
     stamp: AtomicU64,
     heard_ms: AtomicU64,
     is_failing: AtomicBool,
+    /// A reload has replaced or removed it.
+    is_retired: AtomicBool,
     /// One set per core.
-    counts: Box<[Counts]>,
+    counts: Arc<[Counts]>,
 }
 
 impl Source {
-    fn new(template: Template, core_count: usize) -> Source {
-        let own = format!("origin:{}", template.name);
-        let tags = std::iter::once(&own).chain(&template.tags).map(|name| tag_of(name.as_bytes())).collect();
-        // The stamp must never be 0, which marks copied items as invalid. With a change feed, `Origins::set_stamp`
-        // replaces this initial value.
-        let stamp = if template.lag_ms_max.is_some() { Fill::WATCHED } else { template.fingerprint >> 1 | 1 };
-        let counts = (0..core_count).map(|_| Counts::default()).collect();
-        Source { template, tags, stamp: stamp.into(), heard_ms: 0.into(), is_failing: false.into(), counts }
+    /// The name of its template.
+    pub fn name(&self) -> &str {
+        &self.template.name
     }
 
-    pub fn stamp(&self) -> u64 {
+    /// Records that all changes up to `at_ms`, in Unix milliseconds, have been applied.
+    pub fn set_heard_ms(&self, at_ms: u64) {
+        self.heard_ms.store(at_ms, Ordering::Release);
+    }
+
+    /// Sets whether queries currently fail immediately.
+    pub fn set_failing(&self, is_failing: bool) {
+        self.is_failing.store(is_failing, Ordering::Relaxed);
+    }
+
+    /// All named counters.
+    pub fn stats(&self, now_ms: u64) -> Vec<(&'static str, u64)> {
+        let sum = |at: usize| self.counts.iter().map(|counts| counts.0[at].load(Ordering::Relaxed)).sum();
+        let mut stats = vec![("failing", self.is_failing().into())];
+        if self.template.lag_ms_max.is_some() {
+            let heard_ms = self.heard_ms.load(Ordering::Relaxed);
+            stats.push(("behind", (self.trusted_until_ms(0) <= now_ms).into()));
+            stats.extend((heard_ms > 0).then(|| ("lag_ms", now_ms.saturating_sub(heard_ms))));
+        }
+        stats.extend(COUNT_NAMES.iter().enumerate().map(|(at, name)| (*name, sum(at))));
+        stats.extend(self.database.stats());
+        stats
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Acquire)
+    }
+
+    /// True if what was read under this source is valid under one for `template`.
+    fn has_values_of(&self, template: &Template) -> bool {
+        let identity = |it: &Template| (it.fingerprint, it.lag_ms_max.is_some());
+        let own = &self.template;
+        own.name == template.name && own.tags == template.tags && identity(own) == identity(template)
+    }
+
+    pub(crate) fn stamp(&self) -> u64 {
         self.stamp.load(Ordering::Acquire)
     }
 
-    pub fn is_failing(&self) -> bool {
+    pub(crate) fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }
 
     /// Until when a value read at `read_ms` is known to be within the allowed lag.
-    pub fn trusted_until_ms(&self, read_ms: u64) -> u64 {
+    pub(crate) fn trusted_until_ms(&self, read_ms: u64) -> u64 {
         let known_ms = read_ms.max(self.heard_ms.load(Ordering::Acquire));
         self.template.lag_ms_max.map_or(u64::MAX, |lag_ms| known_ms.saturating_add(lag_ms))
     }
 
-    pub fn count(&self, core: CoreId, count: Count) {
+    pub(crate) fn count(&self, core: CoreId, count: Count) {
         let counter = &self.counts[core.index()].0[count as usize];
         counter.store(counter.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
     }
@@ -103,82 +141,85 @@ impl Source {
 
 /// All origin templates, with an event queue per core.
 pub struct Origins {
-    pub(crate) sources: Vec<Source>,
     /// One per core.
     pub(crate) mailboxes: Vec<Arc<Mailbox>>,
-    pub(crate) database: OnceLock<Box<dyn Database>>,
+    /// Each core works with a copy, which it replaces when `revision` has changed.
+    sources: Mutex<Arc<[Arc<Source>]>>,
+    revision: AtomicU64,
 }
 
 impl Origins {
-    /// Creates the origins. No two templates may match the same key.
-    pub fn new(templates: Vec<Template>, core_count: usize) -> Origins {
-        Origins {
-            sources: templates.into_iter().map(|template| Source::new(template, core_count)).collect(),
-            mailboxes: (0..core_count).map(|_| Arc::default()).collect(),
-            database: OnceLock::new(),
-        }
+    /// Creates the origins, without templates.
+    pub fn new(core_count: usize) -> Origins {
+        let mailboxes = (0..core_count).map(|_| Arc::default()).collect();
+        Origins { mailboxes, sources: Mutex::default(), revision: 0.into() }
     }
 
-    /// Sets the database client, once. Until then queries fail.
-    pub fn connect(&self, database: Box<dyn Database>) {
-        assert!(self.database.set(database).is_ok(), "there is one database");
+    /// The current templates.
+    pub fn sources(&self) -> Arc<[Arc<Source>]> {
+        Arc::clone(&self.sources.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Creates a source for `publish`. It continues the counters of the current one with its name, and keeps that one's
+    /// items if they are the same.
+    pub fn create(&self, template: Template, database: Box<dyn Database>) -> Arc<Source> {
+        let sources = self.sources();
+        let old = sources.iter().find(|old| old.name() == template.name);
+        let own = format!("origin:{}", template.name);
+        let tags = std::iter::once(&own).chain(&template.tags).map(|name| tag_of(name.as_bytes())).collect();
+        let (stamp, heard_ms) = match old.filter(|old| old.has_values_of(&template)) {
+            Some(old) => (old.stamp(), old.heard_ms.load(Ordering::Acquire)),
+            // `set_stamp` replaces this.
+            None if template.lag_ms_max.is_some() => (Fill::WATCHED, 0),
+            // An even stamp would mark a copied item.
+            None => (template.fingerprint >> 1 | 1, 0),
+        };
+        let new_counts = || self.mailboxes.iter().map(|_| Counts::default()).collect();
+        let counts = old.map_or_else(new_counts, |old| Arc::clone(&old.counts));
+        let (stamp, heard_ms, (is_warm, is_failing, is_retired)) = (stamp.into(), heard_ms.into(), Default::default());
+        Arc::new(Source { template, tags, database, is_warm, stamp, heard_ms, is_failing, is_retired, counts })
+    }
+
+    /// Replaces the templates. No two may match the same key. The cores follow within their sampling interval.
+    pub fn publish(&self, sources: Vec<Arc<Source>>) {
+        let before =
+            std::mem::replace(&mut *self.sources.lock().unwrap_or_else(PoisonError::into_inner), sources[..].into());
+        self.revision.fetch_add(1, Ordering::Release);
+        for old in before.iter().filter(|old| !sources.iter().any(|new| Arc::ptr_eq(old, new))) {
+            old.is_retired.store(true, Ordering::Release);
+            if !sources.iter().any(|new| old.has_values_of(&new.template)) {
+                self.flush(old);
+            }
+        }
     }
 
     /// Reports changed rows. `applied` is called once no core has their old values.
     pub fn changed(&self, keys: Vec<Vec<u8>>, applied: Box<dyn FnOnce() + Send>) {
-        self.mailboxes[0].post(OriginEvent::Changed(Changed::new(keys, applied)));
+        self.mailboxes[0].post(OriginEvent::Keys(KeyEvent::new(keys, KeyAction::Invalidate, Some(applied))));
+    }
+
+    /// Reads those of the keys that this server owns and has not cached.
+    pub fn warm(&self, keys: Vec<Vec<u8>>) {
+        self.mailboxes[0].post(OriginEvent::Keys(KeyEvent::new(keys, KeyAction::Warm, None)));
     }
 
     /// Sets a new stamp for a template with a change feed, which invalidates everything read under earlier stamps.
-    pub fn set_stamp(&self, template: usize, stamp: u64) {
-        let source = &self.sources[template];
+    pub fn set_stamp(&self, source: &Source, stamp: u64) {
         if source.template.lag_ms_max.is_some() {
             let stamp = (stamp ^ source.template.fingerprint) | Fill::WATCHED;
             // Remove the template's items, unless the stamp is unchanged or is the first since startup. The first may
             // equal that of the previous process, whose items on the SSD are then still valid.
             if ![stamp, Fill::WATCHED].contains(&source.stamp.swap(stamp, Ordering::AcqRel)) {
-                self.mailboxes.iter().for_each(|mailbox| mailbox.post(OriginEvent::Flushed(source.tags[0])));
+                self.flush(source);
             }
         }
     }
 
-    /// Records that all changes of a template up to `at_ms`, in Unix milliseconds, have been applied.
-    pub fn set_heard_ms(&self, template: usize, at_ms: u64) {
-        self.sources[template].heard_ms.store(at_ms, Ordering::Release);
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
     }
 
-    /// Sets whether the template's queries currently fail immediately.
-    pub fn set_failing(&self, template: usize, is_failing: bool) {
-        self.sources[template].is_failing.store(is_failing, Ordering::Relaxed);
-    }
-
-    /// The template names, in index order.
-    pub fn names(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.sources.iter().map(|source| source.template.name.as_str())
-    }
-
-    /// All named counters of a template.
-    pub fn stats(&self, template: usize, now_ms: u64) -> Vec<(&'static str, u64)> {
-        let source = &self.sources[template];
-        let sum = |at: usize| source.counts.iter().map(|counts| counts.0[at].load(Ordering::Relaxed)).sum();
-        let mut stats = vec![("failing", source.is_failing().into())];
-        if source.template.lag_ms_max.is_some() {
-            let heard_ms = source.heard_ms.load(Ordering::Relaxed);
-            stats.push(("behind", (source.trusted_until_ms(0) <= now_ms).into()));
-            stats.extend((heard_ms > 0).then(|| ("lag_ms", now_ms.saturating_sub(heard_ms))));
-        }
-        stats.extend(COUNT_NAMES.iter().enumerate().map(|(at, name)| (*name, sum(at))));
-        stats.extend(self.database.get().into_iter().flat_map(|database| database.stats(template)));
-        stats
-    }
-
-    pub(crate) fn slow_queries(&self) -> Vec<SlowQuery> {
-        self.database.get().map(|database| database.slow_queries()).unwrap_or_default()
-    }
-
-    /// The template that matches a key.
-    #[inline]
-    pub(crate) fn find(&self, key: &[u8]) -> Option<usize> {
-        self.sources.iter().position(|source| source.template.matches(key))
+    fn flush(&self, source: &Source) {
+        self.mailboxes.iter().for_each(|mailbox| mailbox.post(OriginEvent::Flushed(source.tags[0])));
     }
 }

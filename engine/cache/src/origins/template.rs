@@ -7,6 +7,8 @@
 //! and never more than max-lag after the last time at which the change feed was up to date
 //! ```
 
+use std::sync::Arc;
+
 use item::Fill;
 
 /// The lead time, which scales how early a value is refreshed, is normally the duration of its last query. It is at
@@ -16,8 +18,10 @@ const LEAD_MS_MAX: u64 = 100;
 /// No early refresh is attempted more than this many lead times before expiry, where its probability is below 10^-10.
 const LEADS_MAX: f64 = 24.0;
 
+type IdCheck = dyn Fn(&[u8]) -> bool + Send + Sync;
+
 /// A key pattern and its caching policy.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Template {
     /// The name shown in INFO and in errors.
     pub name: String,
@@ -26,7 +30,7 @@ pub struct Template {
     /// The part of a key after the id.
     pub suffix: Vec<u8>,
     /// Validates the id.
-    pub is_id: fn(&[u8]) -> bool,
+    pub is_id: Arc<IdCheck>,
     /// A hash of the configuration that determines the values.
     pub fingerprint: u64,
     /// The maximum time for which a value is fresh.
@@ -48,6 +52,10 @@ pub struct Template {
     pub tags: Vec<String>,
     /// SET writes through to the database.
     pub is_written: bool,
+    /// A hot key is read again as soon as its row changes.
+    pub refetches: bool,
+    /// The database can name keys to load after a start or a failover.
+    pub is_warmed: bool,
 }
 
 impl Template {
@@ -57,7 +65,7 @@ impl Template {
             && key
                 .strip_prefix(&self.prefix[..])
                 .and_then(|rest| rest.strip_suffix(&self.suffix[..]))
-                .is_some_and(self.is_id)
+                .is_some_and(&*self.is_id)
     }
 
     /// Until when a value is fresh. The jitter depends on the slot, so keys that were read together expire at different

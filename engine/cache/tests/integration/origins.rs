@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
-use cache::{CoreId, Database, Origins, Query, Row, RowValue, SlowQuery, Template};
+use cache::{CoreId, Database, Fetched, Origins, Query, Row, RowValue, SlowQuery, Source, Template};
 use keyspace::Random;
 
 use crate::rig::{Rig, START_MS, Written, words};
@@ -17,7 +17,9 @@ impl Database for Queue {
         queries.into_iter().for_each(|query| self.0.send(query).expect("the test holds the receiver"));
     }
 
-    fn stats(&self, _: usize) -> Vec<(&'static str, u64)> {
+    fn warm(&self) {}
+
+    fn stats(&self) -> Vec<(&'static str, u64)> {
         Vec::new()
     }
 
@@ -31,7 +33,7 @@ fn template() -> Template {
         name: "p".to_owned(),
         prefix: b"p:".into(),
         suffix: Vec::new(),
-        is_id: |id| matches!(id, [b'0'..=b'9']),
+        is_id: Arc::new(|id| matches!(id, [b'0'..=b'9'])),
         fingerprint: 1,
         ttl_ms: 1000,
         jitter: 0.0,
@@ -42,12 +44,15 @@ fn template() -> Template {
         lag_ms_max: None,
         tags: vec!["t".to_owned()],
         is_written: true,
+        refetches: true,
+        is_warmed: false,
     }
 }
 
 struct Fixture {
     rig: Rig,
     origins: Arc<Origins>,
+    source: Arc<Source>,
     queries: mpsc::Receiver<Query>,
     core_count: u16,
 }
@@ -61,13 +66,18 @@ fn row(version: u64) -> Result<Option<Row>, String> {
     Ok(Some(Row { value: RowValue::String(version.to_string().into()), version: Some(version) }))
 }
 
+fn fetched(row: Result<Option<Row>, String>) -> Fetched {
+    Fetched { row, written: Ok(()), took_us: 500, is_cacheable: true, current_at_ms: None }
+}
+
 impl Fixture {
     fn new(mut rig: Rig, template: Template) -> Fixture {
         let (core_count, (queue, queries)) = (rig.cache().shards.core_count(), mpsc::channel());
-        let origins = Arc::new(Origins::new(vec![template], core_count));
-        origins.connect(Box::new(Queue(queue)));
+        let origins = Arc::new(Origins::new(core_count));
+        let source = origins.create(template, Box::new(Queue(queue)));
+        origins.publish(vec![Arc::clone(&source)]);
         rig.node().each(|cache| cache.set_origins(Arc::clone(&origins)));
-        Fixture { rig, origins, queries, core_count: core_count as u16 }
+        Fixture { rig, origins, source, queries, core_count: core_count as u16 }
     }
 
     fn run(&mut self, command: &str) -> String {
@@ -80,14 +90,25 @@ impl Fixture {
     /// Answers the only pending query, and returns the replies to the deferred requests.
     #[track_caller]
     fn answer(&mut self, row: Result<Option<Row>, String>) -> Vec<String> {
-        self.queries.try_recv().expect("a query").answer(row, Ok(()), 500);
+        self.queries.try_recv().expect("a query").answer(fetched(row));
         assert!(self.queries.try_recv().is_err(), "a second query");
         self.poll_origins()
     }
 
     fn poll_origins(&mut self) -> Vec<String> {
         let cores = (0..self.core_count).chain(0..self.core_count).map(CoreId);
-        cores.flat_map(|core| self.rig.node().poll_origins(core)).map(|(_, written)| text(&written)).collect()
+        let replies =
+            cores.flat_map(|core| self.rig.node().poll_origins(core)).map(|(_, written)| text(&written)).collect();
+        self.rig.node().each(|cache| cache.flights.send_queries());
+        replies
+    }
+
+    /// Reports `p:1` as changed. The receiver gets a message when that has been applied.
+    fn change(&mut self) -> mpsc::Receiver<()> {
+        let (sender, receiver) = mpsc::channel();
+        self.origins.changed(vec![b"p:1".into(); 2], Box::new(move || _ = sender.send(())));
+        self.poll_origins();
+        receiver
     }
 
     /// A fixture in which `p:1` is cached with version 1.
@@ -130,7 +151,7 @@ fn a_stale_value_is_served_within_its_bounds_and_no_longer() {
 #[test]
 fn a_value_is_read_again_when_the_changes_lag() {
     let mut fixture = Fixture::filled(Template { lag_ms_max: Some(100), ..template() });
-    fixture.origins.set_heard_ms(0, START_MS + 400);
+    fixture.source.set_heard_ms(START_MS + 400);
     fixture.rig.advance_ms(499);
     assert_eq!(fixture.run("GET p:1"), "1");
     fixture.rig.advance_ms(1);
@@ -165,10 +186,62 @@ fn a_hot_key_is_refreshed_before_it_expires() {
     for _ in 0..4000 {
         (0..10).for_each(|_| assert_eq!(fixture.run("GET p:1"), "1"));
         fixture.rig.advance_ms(5);
-        queries += fixture.queries.try_iter().map(|query| query.answer(row(1), Ok(()), 500)).count();
+        queries += fixture.queries.try_iter().map(|query| query.answer(fetched(row(1)))).count();
         fixture.poll_origins();
     }
     assert!((20..25).contains(&queries), "{queries} queries in 20 times to live");
+}
+
+#[test]
+fn a_hot_key_keeps_its_value_only_until_it_is_replaced_or_its_time_is_up() {
+    let ends: [(fn(&mut Fixture), &str); 4] = [
+        (|fixture| drop(fixture.answer(row(2))), "2"),
+        (|fixture| drop(fixture.answer(Err("it is down".to_owned()))), ""),
+        (|fixture| fixture.rig.advance_ms(50), ""),
+        (|fixture| (drop(fixture.change()), drop(fixture.answer(row(2)))).0, ""),
+    ];
+    for (end, expected) in ends {
+        let mut fixture = Fixture::filled(Template { lag_ms_max: Some(900), ..template() });
+        (0..20).for_each(|_| assert_eq!(fixture.run("GET p:1"), "1"));
+        let applied = fixture.change();
+        assert!(fixture.run("GET p:1") == "1" && applied.try_recv().is_err());
+        end(&mut fixture);
+        fixture.poll_origins();
+        assert!(applied.try_recv().is_ok());
+        assert_eq!(fixture.run("GET p:1"), expected);
+    }
+    let mut cold = Fixture::filled(Template { lag_ms_max: Some(900), ..template() });
+    assert!(cold.change().try_recv().is_ok() && cold.queries.try_recv().is_err());
+}
+
+#[test]
+fn a_row_is_cached_only_as_far_as_its_answer_allows() {
+    let mut fixture = Fixture::new(Rig::on_cores(1), Template { lag_ms_max: Some(100), ..template() });
+    let from_standby = Fetched { current_at_ms: Some(START_MS - 40), ..fetched(row(1)) };
+    for (answer, expected) in [(Fetched { is_cacheable: false, ..fetched(row(1)) }, ""), (from_standby, "1")] {
+        fixture.run("GET p:1");
+        fixture.queries.try_recv().unwrap().answer(answer);
+        assert!(fixture.poll_origins().contains(&"1".to_owned()));
+        assert_eq!(fixture.run("GET p:1"), expected);
+    }
+    fixture.rig.advance_ms(60);
+    assert_eq!(fixture.run("GET p:1"), "");
+}
+
+#[test]
+fn a_reload_keeps_items_only_if_their_values_stay_the_same() {
+    for (next, expected) in [
+        (Some(Template { ttl_ms: 2000, ..template() }), "1"),
+        (Some(Template { fingerprint: 8, ..template() }), ""),
+        (None, "$-1"),
+    ] {
+        let mut fixture = Fixture::filled(template());
+        fixture.run("GET p:2");
+        let (queue, _queries) = mpsc::channel();
+        fixture.origins.publish(Vec::from_iter(next.map(|next| fixture.origins.create(next, Box::new(Queue(queue))))));
+        assert_eq!(fixture.answer(row(2)), ["2"]);
+        assert_eq!([fixture.run("GET p:1"), fixture.run("OBJECT ENCODING p:2")], [expected, "$-1"]);
+    }
 }
 
 #[test]
@@ -244,11 +317,7 @@ impl RandomRun {
             8..11 => self.take_query(),
             11..14 if !self.answers.is_empty() => {
                 let (query, version) = self.answers.swap_remove(self.random.below(self.answers.len() as u64) as usize);
-                query.answer(
-                    if self.random.below(8) == 0 { Err("down".to_owned()) } else { row(version) },
-                    Ok(()),
-                    500,
-                );
+                query.answer(fetched(if self.random.below(8) == 0 { Err("down".to_owned()) } else { row(version) }));
             }
             14..19 => self.poll_origins(core as u16),
             19 => self.commit(key),
@@ -281,6 +350,7 @@ impl RandomRun {
         for (number, written) in self.fixture.rig.node().poll_origins(CoreId(core)) {
             check_version(&text(&written), self.deferred[number].take().expect("a request is answered once"));
         }
+        self.fixture.rig.node().each(|cache| cache.flights.send_queries());
     }
 
     /// Changes a row outside of the cache, and invalidates it in one of several ways.
@@ -291,7 +361,7 @@ impl RandomRun {
         let commands = [&format!("DEL p:{key}"), "INVALIDATE TAG t", "INVALIDATE PREFIX p", "FLUSHDB"];
         match self.random.below(8) as usize {
             way @ 0..4 => drop(self.fixture.run(commands[way])),
-            4 => self.fixture.origins.set_stamp(0, self.random.below(u64::MAX)),
+            4 => self.fixture.origins.set_stamp(&self.fixture.source, self.random.below(u64::MAX)),
             _ => return self.fixture.origins.changed(vec![format!("p:{key}").into()], Box::new(applied)),
         }
         applied();
@@ -321,7 +391,7 @@ fn no_order_of_fills_and_invalidations_leaves_an_old_value() {
         };
         (0..1500).for_each(|_| random_run.step());
         (0..1500).for_each(|_| random_run.take_query());
-        random_run.answers.drain(..).for_each(|(query, version)| query.answer(row(version), Ok(()), 500));
+        random_run.answers.drain(..).for_each(|(query, version)| query.answer(fetched(row(version))));
         (0..30).for_each(|turn| random_run.poll_origins(turn % random_run.fixture.core_count));
         assert!(random_run.deferred.len() > 20 && random_run.deferred.iter().all(Option::is_none));
     }

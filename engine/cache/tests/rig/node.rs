@@ -432,6 +432,9 @@ impl Node {
     fn spread(&mut self, spread: FanOut, prepared: &Prepared, request: Request<'_>, reply: &mut Reply<'_>) {
         let (index, mut sum) = (self.index(), 0);
         let caller = self.home().caller(index);
+        if spread.merge == ReplyMerge::Array {
+            reply.array(request.len() - spread.first);
+        }
         for key in &request.args()[spread.first..] {
             let mut args = request.args()[..spread.first].to_vec();
             args.push(*key);
@@ -440,7 +443,7 @@ impl Node {
                 node.run_for(core, &caller, &part, Request::new(&args), reply);
             };
             match spread.merge {
-                ReplyMerge::Concatenation(_) => part_of(self, reply),
+                ReplyMerge::Concatenation(_) | ReplyMerge::Array => part_of(self, reply),
                 ReplyMerge::Sum => {
                     let mut own = Written::default();
                     part_of(self, &mut Reply::new(&mut own.bytes, &mut own.splices, reply.version()));
@@ -452,6 +455,7 @@ impl Node {
         }
         match spread.merge {
             ReplyMerge::Concatenation(end) => reply.raw(end),
+            ReplyMerge::Array => {}
             ReplyMerge::Sum => reply.integer(sum),
         }
     }

@@ -22,11 +22,11 @@ pub(super) struct Checkpoint {
     pub entries: Vec<Entry>,
 }
 
-/// A template's stamp, with hashes of the table's definition (`shape`) and of how it is published (`membership`) for
-/// which the stamp is valid. The hashes are 0 if unknown.
+/// A template's stamp, with hashes of the definitions that it uses (`shape`) and of how its tables are published
+/// (`membership`) for which the stamp is valid. The hashes are 0 if unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Entry {
-    /// Hash of the names of template, table and key column.
+    /// Hash of the template's name, and of its tables with their mappings.
     pub name: u64,
     pub stamp: u64,
     pub shape: u64,

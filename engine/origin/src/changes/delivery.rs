@@ -3,8 +3,8 @@
 //! Invariants
 //! - A position counts as applied only when all keys before it are, in whatever order the cache completes the calls.
 
-use crate::connection::Failure;
-use crate::worker::Origin;
+use crate::postgres::Failure;
+use crate::state::Origin;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
@@ -13,8 +13,8 @@ const CALLS_IN_FLIGHT_MAX: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Delivery {
-    /// The position up to which the cache has applied all keys. It is a WAL position or a time, whichever the caller
-    /// passes to `mark`.
+    /// The position up to which the cache has applied all keys. It is a WAL position or the number of a heartbeat,
+    /// whichever the caller passes to `mark`.
     pub applied: u64,
     /// For each unfinished call to the cache: its completion signal, and the latest position marked after it, or 0.
     in_flight: VecDeque<(oneshot::Receiver<()>, u64)>,
@@ -30,7 +30,7 @@ impl Delivery {
         let (sender, receiver) = oneshot::channel();
         self.in_flight.push_back((receiver, 0));
         origin.count(|stats| stats.changes += keys.len() as u64);
-        origin.sink.changed(origin.index, keys, Box::new(move || sender.send(()).unwrap_or_default()));
+        origin.sink.changed(keys, Box::new(move || sender.send(()).unwrap_or_default()));
         Ok(())
     }
 

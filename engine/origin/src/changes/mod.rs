@@ -6,24 +6,32 @@
 //! - If changes may have been missed, the template gets a new stamp, which invalidates all its items, before the next
 //!   `caught_up`.
 
+mod affected;
 mod checkpoint;
 mod control;
 mod delivery;
+mod link;
 mod listener;
+mod names;
 mod pgoutput;
 mod slot;
 mod stream;
 
-use crate::Options;
-use crate::template::{Invalidate, Published};
-use crate::worker::Origin;
-pub(crate) use control::Control;
+use crate::postgres::{Config, Reader};
+use crate::state::Origin;
+use crate::template::{Invalidate, Servers};
+use crate::{Options, Template};
+pub(crate) use control::publication_oid;
+pub(crate) use link::Link;
 use listener::Listener;
+pub(crate) use listener::open_pair;
+use names::Orphans;
 use slot::Slot;
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -33,55 +41,161 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const HEARTBEATS_PER_LAG: u64 = 10;
 const HEARTBEAT_PAUSE_MS_MAX: u64 = 1000;
 
-pub(crate) enum Follower {
-    Slot(Slot),
+const RECONNECTING: &str = "queries reach another server than the changes come from; reconnecting";
+
+/// The followers of a server: one per replication slot, and one per database for all templates that use LISTEN.
+#[derive(Default)]
+pub(crate) struct Followers {
+    running: Vec<Running>,
+    /// Read or created when the first slot needs it.
+    server_id: Option<String>,
+    /// The names of their slots.
+    in_use: Arc<Mutex<Vec<String>>>,
+}
+
+/// What the templates of one follower have in common.
+#[derive(Clone, PartialEq)]
+enum Source {
+    /// The name in the settings, if there is one, and the hash of the database and the publication.
+    Slot(Option<String>, u64),
+    Listener(Box<Config>),
+}
+
+struct Running {
+    source: Source,
+    members: Vec<Arc<Origin>>,
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<Follower>,
+}
+
+enum Follower {
+    Slot(Box<Slot>),
     Listener(Listener),
 }
 
-/// Creates one follower per replication slot and one per template that uses LISTEN, and passes each template's initial
-/// stamp to the cache.
-pub(crate) fn followers(origins: &[Arc<Origin>], options: &Options) -> Result<Vec<Follower>, String> {
-    let mut followers = Vec::new();
-    let mut slots: BTreeMap<_, Vec<(Arc<Origin>, Published)>> = BTreeMap::new();
-    for origin in origins {
-        match &origin.template.invalidate {
-            None => {}
-            Some(Invalidate::Channel(channel)) => {
-                followers.push(Follower::Listener(Listener::new(origin.clone(), channel.clone())));
+impl Source {
+    fn of(template: &Template, servers: &Servers) -> Option<Source> {
+        Some(match template.invalidate.as_ref()? {
+            Invalidate::Channel(_) => Source::Listener(Box::new(servers.direct.clone())),
+            Invalidate::Replication(published) => {
+                Source::Slot(published.slot.clone(), names::source_hash(&servers.direct, &published.publication))
             }
-            Some(Invalidate::Replication(published)) => {
-                let source = slot::source_hash(&origin.config, &published.publication);
-                let name = published.slot.clone().unwrap_or_else(|| slot::name(&options.instance, source));
-                let members = slots.entry((name, crate::template::address(&origin.config))).or_default();
-                if members.iter().any(|(other, its)| slot::source_hash(&other.config, &its.publication) != source) {
-                    return Err(origin.template.labelled("its slot serves another dsn or publication; rename it"));
-                }
-                members.push((origin.clone(), published.clone()));
-            }
+        })
+    }
+}
+
+/// Fails if templates name the same slot of one server, but cannot share it.
+pub(crate) fn check_slots(templates: &[(Template, Servers)]) -> Result<(), String> {
+    for (index, (template, servers)) in templates.iter().enumerate() {
+        let Some(Source::Slot(Some(name), hash)) = Source::of(template, servers) else { continue };
+        let is_rival = |(other, its): &(Template, Servers)| {
+            let is_rival = |source| matches!(source, Source::Slot(Some(slot), it) if slot == name && it != hash);
+            its.direct.hosts == servers.direct.hosts && Source::of(other, its).is_some_and(is_rival)
+        };
+        if templates[..index].iter().any(is_rival) {
+            return Err(template.labelled("its slot serves another dsn or publication; rename it"));
         }
     }
-    followers.extend(slots.into_iter().map(|((name, _), members)| Follower::Slot(Slot::new(name, members, options))));
-    Ok(followers)
+    Ok(())
+}
+
+impl Followers {
+    /// Follows the changes of these templates from now on. Followers whose templates are the same keep running. The
+    /// others first pass each template's stamp to the cache.
+    pub async fn update(&mut self, origins: &[Arc<Origin>], options: &Options) {
+        let mut groups: Vec<(Source, Vec<Arc<Origin>>)> = Vec::new();
+        for origin in origins {
+            let Some(source) = Source::of(&origin.template, &origin.servers) else { continue };
+            match groups.iter_mut().find(|(other, _)| *other == source) {
+                Some((_, members)) => members.push(origin.clone()),
+                None => groups.push((source, vec![origin.clone()])),
+            }
+        }
+        let mut slots = Vec::new();
+        for running in std::mem::take(&mut self.running) {
+            let members = groups.iter().find(|(source, _)| *source == running.source).map(|(_, members)| members);
+            if members.is_some_and(|it| it.iter().map(Arc::as_ptr).eq(running.members.iter().map(Arc::as_ptr))) {
+                self.running.push(running);
+                continue;
+            }
+            drop(running.stop);
+            match running.task.await {
+                Ok(Follower::Slot(slot)) if members.is_some() => slots.push((running.source, *slot)),
+                Ok(Follower::Slot(slot)) => drop(tokio::spawn(slot.retire())),
+                Ok(Follower::Listener(_)) | Err(_) => {}
+            }
+        }
+        let names = Vec::from_iter(groups.iter().map(|(_, members)| self.slot_name(&members[0], options)));
+        for ((source, members), name) in groups.into_iter().zip(&names) {
+            if self.running.iter().any(|running| running.source == source) {
+                continue;
+            }
+            let follower = match name {
+                None => Follower::Listener(Listener::new(members.clone())),
+                Some(name) => {
+                    let place = (&members[0].servers.direct, &slot::published(&members[0]).publication[..]);
+                    let in_use = self.in_use.clone();
+                    let orphans = Orphans::new(options, self.server_id(options), place, in_use);
+                    let before = slots.iter().position(|(other, _)| *other == source).map(|at| slots.remove(at).1);
+                    Follower::Slot(Box::new(Slot::new(name.clone(), members.clone(), orphans, before)))
+                }
+            };
+            let (stop, stopped) = oneshot::channel();
+            self.running.push(Running { source, members, stop, task: tokio::spawn(follower.run_until(stopped)) });
+        }
+        *self.in_use.lock().unwrap_or_else(PoisonError::into_inner) = names.into_iter().flatten().collect();
+    }
+
+    fn server_id(&mut self, options: &Options) -> &str {
+        self.server_id.get_or_insert_with(|| names::server_id(options))
+    }
+
+    fn slot_name(&mut self, origin: &Origin, options: &Options) -> Option<String> {
+        let published = origin.template.published()?;
+        let derived = || names::slot_name(self.server_id(options), &origin.servers.direct, &published.publication);
+        Some(published.slot.clone().unwrap_or_else(derived))
+    }
 }
 
 impl Follower {
+    async fn run_until(mut self, stopped: oneshot::Receiver<()>) -> Follower {
+        tokio::select! {
+            () = self.run() => {}
+            _ = stopped => {}
+        }
+        self.stop_following();
+        self
+    }
+
     /// Follows for ever, and reconnects after each failure.
-    pub async fn run(mut self) {
+    async fn run(&mut self) {
         let (mut pause, mut logged) = (RETRY_PAUSE_MIN, None);
         loop {
             let started_at = Instant::now();
-            let (Err(failure), source) = match &mut self {
-                Follower::Slot(slot) => (stream::follow(slot, &mut logged).await, &slot.name),
-                Follower::Listener(listener) => (listener.follow(&mut logged).await, &listener.channel),
+            let (Err(failure), source) = match self {
+                Follower::Slot(slot) => (stream::follow(slot, &mut logged).await, &slot.name[..]),
+                Follower::Listener(it) => (it.follow(&mut logged).await, listener::channel(&it.members[0])),
             };
             if logged.as_ref() != Some(&failure.text) {
                 tracing::warn!(source, error = failure.text, "invalidation is interrupted");
-                logged = Some(failure.text);
             }
+            // While it only checks where the address leads, queries must not take the doubt for an answer.
+            if failure.text != RECONNECTING {
+                self.stop_following();
+            }
+            logged = Some(failure.text);
             pause =
                 if started_at.elapsed() > RETRY_PAUSE_MAX { RETRY_PAUSE_MIN } else { RETRY_PAUSE_MAX.min(pause * 2) };
             tokio::time::sleep(pause).await;
         }
+    }
+
+    fn stop_following(&self) {
+        let members = match self {
+            Follower::Slot(slot) => &slot.members,
+            Follower::Listener(listener) => &listener.members,
+        };
+        members.iter().for_each(|origin| origin.shared.feed.lock().stop_following());
     }
 }
 
@@ -92,8 +206,9 @@ fn log_recovery(source: &str, logged: &mut Option<String>) {
     }
 }
 
-fn heartbeat<'a>(origins: impl Iterator<Item = &'a Arc<Origin>>) -> Interval {
-    let pauses_ms = origins.filter_map(|origin| origin.template.lag_ms_max).map(|lag_ms| lag_ms / HEARTBEATS_PER_LAG);
+fn heartbeat(origins: &[Arc<Origin>]) -> Interval {
+    let pauses_ms =
+        origins.iter().filter_map(|origin| origin.template.lag_ms_max).map(|lag_ms| lag_ms / HEARTBEATS_PER_LAG);
     let pause_ms = pauses_ms.fold(HEARTBEAT_PAUSE_MS_MAX, u64::min).max(1);
     let mut interval = tokio::time::interval(Duration::from_millis(pause_ms));
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,9 +1,17 @@
-//! The messages of pgoutput inside a transaction, in protocol version 1 with values as text.
+//! The messages of pgoutput, in protocol version 1 with values as text.
 //!
 //! PostgreSQL's manual specifies them under "Logical Replication Message Formats".
 
+use super::Reader;
+
 #[derive(Debug, PartialEq)]
 pub(super) enum Message<'a> {
+    Begin {
+        xid: u32,
+    },
+    Commit {
+        end_lsn: u64,
+    },
     Relation {
         oid: u32,
         columns: Vec<Column>,
@@ -44,26 +52,46 @@ enum Cell<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// The distinct old and new values of a column, or `None` if the message does not include them.
-    pub fn values(&self, columns: &[Column], name: &str) -> Option<[Option<&'a [u8]>; 2]> {
-        let index = columns.iter().position(|column| column.name == name.as_bytes())?;
-        if !self.is_insert && !columns[index].is_identity {
-            return None;
+    /// The distinct old and new values of some columns, leaving out a row that has a NULL among them. `None` if the
+    /// message does not include them.
+    pub fn values(&self, columns: &[Column], names: &[String]) -> Option<[Option<Vec<&'a [u8]>>; 2]> {
+        let (mut old_values, mut new_values) = (Some(Vec::new()), Some(Vec::new()));
+        for name in names {
+            let index = columns.iter().position(|column| column.name == name.as_bytes())?;
+            if !self.is_insert && !columns[index].is_identity {
+                return None;
+            }
+            let cell =
+                |row: &Option<Vec<Cell<'a>>>| row.as_ref().map_or(Some(Cell::Null), |row| row.get(index).copied());
+            let (old, new) = match (cell(&self.old)?, cell(&self.new)?) {
+                (Cell::Unchanged, _) | (Cell::Null, Cell::Unchanged) => return None,
+                (old, Cell::Unchanged) => (old, old),
+                cells => cells,
+            };
+            for (values, cell) in [(&mut old_values, old), (&mut new_values, new)] {
+                match (values.as_mut(), cell) {
+                    (Some(values), Cell::Text(text)) => values.push(text),
+                    _ => *values = None,
+                }
+            }
         }
-        let cell = |row: &Option<Vec<Cell<'a>>>| row.as_ref().map_or(Some(Cell::Null), |row| row.get(index).copied());
-        match (cell(&self.old)?, cell(&self.new)?) {
-            (Cell::Unchanged, _) | (Cell::Null, Cell::Unchanged) => None,
-            (Cell::Null, Cell::Null) => Some([None, None]),
-            (Cell::Text(old), Cell::Text(new)) => Some([Some(old), (new != old).then_some(new)]),
-            (Cell::Text(one), Cell::Null | Cell::Unchanged) | (Cell::Null, Cell::Text(one)) => Some([Some(one), None]),
-        }
+        new_values.take_if(|new| old_values.as_ref() == Some(new));
+        Some([old_values, new_values])
     }
+}
+
+/// The table that a row message is about, even if the rest of it is missing.
+pub(super) fn table_of_row(bytes: &[u8]) -> Option<u32> {
+    let mut reader = Reader(bytes);
+    reader.byte().filter(|tag| b"IUD".contains(tag)).and_then(|_| reader.u32())
 }
 
 /// `None` for a message that is malformed or unknown.
 pub(super) fn parse(bytes: &[u8]) -> Option<Message<'_>> {
     let mut reader = Reader(bytes);
     match reader.byte()? {
+        b'B' => reader.take(16).and_then(|_| reader.u32()).map(|xid| Message::Begin { xid }),
+        b'C' => reader.take(9).and_then(|_| reader.u64()).map(|end_lsn| Message::Commit { end_lsn }),
         b'R' => {
             let (oid, _schema, _name, _identity) = (reader.u32()?, reader.name()?, reader.name()?, reader.byte()?);
             Some(Message::Relation {
@@ -87,26 +115,7 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Message<'_>> {
     }
 }
 
-struct Reader<'a>(&'a [u8]);
-
 impl<'a> Reader<'a> {
-    fn byte(&mut self) -> Option<u8> {
-        self.0.split_off_first().copied()
-    }
-
-    fn u16(&mut self) -> Option<u16> {
-        self.0.split_off(..2)?.try_into().ok().map(u16::from_be_bytes)
-    }
-
-    fn u32(&mut self) -> Option<u32> {
-        self.0.split_off(..4)?.try_into().ok().map(u32::from_be_bytes)
-    }
-
-    fn name(&mut self) -> Option<&'a [u8]> {
-        let end = self.0.iter().position(|byte| *byte == 0)?;
-        self.0.split_off(..=end)?.get(..end)
-    }
-
     fn column(&mut self) -> Option<Column> {
         let (is_identity, name) = (self.byte()? & 1 == 1, self.name()?.to_vec());
         Some(Column { name, is_identity, type_oid: self.u32()?, type_modifier: self.u32()? })
@@ -141,9 +150,10 @@ mod tests {
         let bytes = format!("{tag}\0\0\0\x07{}", rows.iter().map(row).collect::<String>()).into_bytes();
         let Some(Message::Row { oid: 7, change }) = parse(&bytes) else { panic!("{tag} {rows:?}") };
         let columns = [Column { name: b"id".to_vec(), is_identity, type_oid: 0, type_modifier: 0 }];
-        let found = change.values(&columns, "id").map(|values| values.map(Option::unwrap_or_default).concat());
+        let found =
+            change.values(&columns, &["id".into()]).map(|rows| rows.map(Option::unwrap_or_default).concat().concat());
         assert_eq!(found.as_deref(), expected.map(str::as_bytes), "{tag} {rows:?}");
-        assert_eq!(change.values(&columns, "other"), None);
+        assert_eq!(change.values(&columns, &["other".into()]), None);
         (0..bytes.len()).for_each(|end| assert_eq!(parse(&bytes[..end]), None));
     }
 

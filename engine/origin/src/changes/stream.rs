@@ -13,47 +13,51 @@
 //!
 //! Invariants
 //! - Transactions are delivered in commit order, and the stream is not read while one waits.
-//! - A change whose ids are not known for certain flushes its template.
+//! - A template that has not been inspected misses changes, so it is flushed once it has been.
 
-use super::control::{Control, Table};
+use super::affected::Affected;
+use super::control::{self, Position, Snapshot};
 use super::delivery::{CALL_KEYS_MAX, Delivery};
-use super::pgoutput::{self, Change, Column, Message};
-use super::slot::{EVENTS_MAX, Link, Slot};
-use super::{heartbeat, log_recovery};
-use crate::connection::{CONTROL_TIMEOUT, Failure};
+use super::link::{Event, Link};
+use super::pgoutput::{self, Column, Message};
+use super::slot::Slot;
+use super::{RECONNECTING, heartbeat, log_recovery};
+use crate::catalog::Catalog;
+use crate::postgres::{CONTROL_TIMEOUT, Failure, Session};
+use crate::stable_hash;
 use futures_util::FutureExt;
-use pgwire_replication::{Lsn, PgWireError, ReplicationEvent};
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::mem::take;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-/// The most bytes of changed ids kept for one template in one transaction, about two million ids of seven digits.
-/// Beyond that the template is flushed.
-const ID_BYTES_MAX: usize = 16 << 20;
+/// The most messages that share one visibility check.
+const EVENTS_MAX: usize = 4096;
 const HEARTBEATS_MAX: usize = 64;
 /// The shortest interval between confirmations to PostgreSQL, each of which costs a write of the checkpoint.
 const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
+const SWEEP_PAUSE: Duration = Duration::from_secs(60);
 /// While waiting for commits to become visible, the pause between polls starts at zero and grows by a millisecond after
 /// every this many polls.
 const SNAPSHOTS_PER_STEP: u64 = 4;
 const SNAPSHOT_PAUSE_MS_MAX: u64 = 10;
-/// Errors that would recur on every attempt to resume the slot: the publication did not exist at that position, or the
-/// WAL is gone.
-const PERMANENT_ERRORS: [&str; 2] = ["SQLSTATE 42704", "SQLSTATE 58P01"];
 
 /// Follows the slot until something fails.
 pub(super) async fn follow(slot: &mut Slot, logged: &mut Option<String>) -> Result<Infallible, Failure> {
-    let mut control = Control::open(&slot.members[0].0.config).await?;
+    let mut control = Session::open(&slot.members[0].servers.direct).await?;
     let link = slot.connect(&mut control).await?;
     let mut stream = Stream {
         members: slot.members.iter().map(|_| Member::default()).collect(),
+        catalog: Catalog::new(slot.members.iter()),
         received_lsn: slot.checkpoint.lsn,
         slot,
         control,
         link,
+        snapshot: None,
         relations: HashMap::new(),
         open_xid: None,
         has_changes: false,
@@ -62,20 +66,25 @@ pub(super) async fn follow(slot: &mut Slot, logged: &mut Option<String>) -> Resu
         heartbeats: VecDeque::new(),
         alive_at: Instant::now(),
         confirmed_at: Instant::now(),
+        swept_at: Instant::now(),
+        error: None,
     };
     let Err(failure) = stream.run(logged).await;
-    if PERMANENT_ERRORS.iter().any(|code| failure.text.contains(code)) {
-        stream.slot.note_gap().await;
+    if let Some(error) = &stream.error {
+        stream.slot.note_error(error, stream.received_lsn).await;
     }
     Err(failure)
 }
 
 struct Stream<'a> {
     slot: &'a mut Slot,
-    control: Control,
+    control: Session,
     link: Link,
-    /// The state of each template, in the order of the slot's members.
+    /// The state of each template, in the order of the slot's members. So are the catalog's reviews.
     members: Vec<Member>,
+    catalog: Catalog,
+    /// The snapshot from before the last look at the catalog.
+    snapshot: Option<Snapshot>,
     relations: HashMap<u32, Vec<Column>>,
     open_xid: Option<u32>,
     /// Whether the open transaction changed any table, including one that is not yet known to belong to a template.
@@ -88,23 +97,20 @@ struct Stream<'a> {
     /// When the stream last sent something or had nothing to send.
     alive_at: Instant,
     confirmed_at: Instant,
+    swept_at: Instant,
+    /// The error with which the replication connection has ended.
+    error: Option<Failure>,
 }
 
 #[derive(Default)]
 struct Member {
-    table: Table,
-    /// Set when the table's publication changes. Transactions up to this ID may have written rows that the stream
-    /// omits, so the template is flushed once they have all finished.
+    /// A hash of how its tables are published, and of why that is not enough.
+    membership: u64,
+    /// Set when that changes. Transactions up to this ID may have written rows that the stream omits, so the template
+    /// is flushed once they have all finished.
     unstreamed_xid: Option<u32>,
-    open: Ids,
-    committed: Ids,
-}
-
-#[derive(Default)]
-struct Ids {
-    /// Each id ends with NUL.
-    bytes: Vec<u8>,
-    is_all: bool,
+    open: Affected,
+    committed: Affected,
 }
 
 struct Heartbeat {
@@ -116,21 +122,27 @@ struct Heartbeat {
 
 impl Stream<'_> {
     async fn run(&mut self, logged: &mut Option<String>) -> Result<Infallible, Failure> {
-        let mut heartbeat = heartbeat(self.slot.members.iter().map(|(origin, _)| origin));
+        let (mut heartbeat, reconnect) = (heartbeat(&self.slot.members), Arc::new(Notify::new()));
         self.delivery.mark(self.received_lsn);
+        let end_lsn = control::position(&mut self.control).await?.end_lsn;
+        for (origin, entry) in self.slot.members.iter().zip(&mut self.slot.checkpoint.entries) {
+            let mut feed = origin.shared.feed.lock();
+            feed.restart_at(self.link.history, end_lsn);
+            if feed.follow(self.link.server, reconnect.clone()) {
+                entry.shape = 0;
+            }
+        }
         // Messages can be matched to templates only once the tables are known.
         heartbeat.tick().await;
         self.beat().await?;
         loop {
             while let Some(passed) = self.heartbeats.pop_front_if(|first| first.lsn <= self.delivery.applied) {
-                for (origin, _) in passed.member_indexes.iter().map(|index| &self.slot.members[*index]) {
-                    origin.sink.caught_up(origin.index, passed.unix_ms);
-                }
+                passed.member_indexes.iter().for_each(|index| self.slot.members[*index].caught_up(passed.unix_ms));
                 self.slot.silence_max = CONTROL_TIMEOUT;
                 log_recovery(&self.slot.name, logged);
             }
             tokio::select! {
-                event = self.link.0.recv() => {
+                event = self.link.next() => {
                     self.receive(event)?;
                     self.receive_waiting()?;
                     self.deliver().await?;
@@ -142,6 +154,7 @@ impl Stream<'_> {
                     self.confirm().await?;
                     self.beat().await?;
                 }
+                () = reconnect.notified() => return Err(RECONNECTING.into()),
             }
         }
     }
@@ -149,95 +162,99 @@ impl Stream<'_> {
     /// Reads all messages that have already arrived, so that one visibility check covers all their transactions.
     fn receive_waiting(&mut self) -> Result<(), Failure> {
         for _ in 0..EVENTS_MAX {
-            let Some(event) = unconstrained(self.link.0.recv()).now_or_never() else { break };
+            let Some(event) = unconstrained(self.link.next()).now_or_never() else { break };
             self.receive(event)?;
         }
         Ok(())
     }
 
-    fn receive(&mut self, event: Result<Option<ReplicationEvent>, PgWireError>) -> Result<(), Failure> {
-        match event?.ok_or("the replication stream ended")? {
-            ReplicationEvent::Begin { xid, .. } => self.open_xid = Some(xid),
-            ReplicationEvent::XLogData { data, .. } => self.decode(&data),
-            ReplicationEvent::Commit { end_lsn, .. } => {
-                let xid = self.open_xid.take().ok_or("the replication stream has a commit without a begin")?;
-                self.committed_xids.extend(take(&mut self.has_changes).then_some(xid));
-                for member in &mut self.members {
-                    let open = take(&mut member.open);
-                    member.committed.is_all |= open.is_all;
-                    member.committed.bytes.extend(open.bytes);
+    fn receive(&mut self, event: Result<Event, Failure>) -> Result<(), Failure> {
+        match event.inspect_err(|failure| self.error = Some(failure.clone()))? {
+            Event::Data(message) => self.decode(&message)?,
+            Event::KeepAlive { lsn, wants_reply } => {
+                if self.open_xid.is_none() {
+                    self.received_lsn = self.received_lsn.max(lsn);
                 }
-                self.received_lsn = self.received_lsn.max(end_lsn.as_u64());
+                if wants_reply {
+                    self.link.confirm(self.slot.checkpoint.lsn, false);
+                }
             }
-            ReplicationEvent::KeepAlive { wal_end, .. } if self.open_xid.is_none() => {
-                self.received_lsn = self.received_lsn.max(wal_end.as_u64());
-            }
-            _ => {}
         }
         Ok(())
     }
 
-    fn decode(&mut self, message: &[u8]) {
-        self.has_changes = true;
+    fn decode(&mut self, message: &[u8]) -> Result<(), Failure> {
         match pgoutput::parse(message) {
-            Some(Message::Row { oid, change }) => self.note_row(oid, &change),
+            Some(Message::Begin { xid }) => self.open_xid = Some(xid),
+            Some(Message::Commit { end_lsn }) => {
+                let xid = self.open_xid.take().ok_or("the replication stream has a commit without a begin")?;
+                self.committed_xids.extend(take(&mut self.has_changes).then_some(xid));
+                self.members.iter_mut().for_each(|member| member.committed.append(take(&mut member.open)));
+                self.received_lsn = self.received_lsn.max(end_lsn);
+            }
+            Some(Message::Row { oid, change }) => {
+                self.note_change();
+                let columns = self.relations.get(&oid).map(Vec::as_slice);
+                for (index, member) in self.members.iter_mut().enumerate() {
+                    if let Some(report) = &self.catalog.reviews[index].report {
+                        member.open.note_row(&self.slot.members[index], report, oid, &change, columns);
+                    }
+                }
+            }
             Some(Message::Relation { oid, columns }) => {
                 // Flush only if the columns differ: PostgreSQL also resends a table's description after VACUUM and
                 // ANALYZE.
                 if self.relations.get(&oid).is_some_and(|known| *known != columns) {
-                    self.note_all_rows(oid);
+                    self.note_all_rows(Some(oid));
                 }
                 self.relations.insert(oid, columns);
             }
-            Some(Message::Truncate { oids }) => oids.into_iter().for_each(|oid| self.note_all_rows(oid)),
+            Some(Message::Truncate { oids }) => oids.into_iter().for_each(|oid| self.note_all_rows(Some(oid))),
             Some(Message::Other) => {}
-            None => self.members.iter_mut().for_each(|member| member.open.is_all = true),
+            None => self.note_all_rows(pgoutput::table_of_row(message)),
+        }
+        Ok(())
+    }
+
+    fn note_change(&mut self) {
+        self.has_changes = true;
+        for (review, entry) in self.catalog.reviews.iter().zip(&mut self.slot.checkpoint.entries) {
+            entry.shape = if review.report.is_some() { entry.shape } else { 0 };
         }
     }
 
-    fn note_all_rows(&mut self, oid: u32) {
-        self.members.iter_mut().for_each(|member| member.open.is_all |= member.table.oids.contains(&oid));
-    }
-
-    fn note_row(&mut self, oid: u32, change: &Change) {
-        for (Member { table, open, .. }, (origin, published)) in self.members.iter_mut().zip(&self.slot.members) {
-            if open.is_all || !table.oids.contains(&oid) {
-                continue;
-            }
-            let columns = self.relations.get(&oid).filter(|_| change.is_insert || table.identity_has_column);
-            let ids = columns.and_then(|columns| change.values(columns, &published.column));
-            open.is_all = ids.is_none();
-            // Skip an empty id: no key can match it.
-            for id in ids.into_iter().flatten().flatten().filter(|id| !id.is_empty()) {
-                open.is_all |= !origin.template.key.is_id()(id) || open.bytes.len() + id.len() >= ID_BYTES_MAX;
-                if !open.is_all {
-                    open.bytes.extend(id.iter().chain(&[0]));
-                }
-            }
+    /// Notes that any row of a table may have changed, or of any table.
+    fn note_all_rows(&mut self, oid: Option<u32>) {
+        self.note_change();
+        for (member, review) in self.members.iter_mut().zip(&self.catalog.reviews) {
+            let mut tables = review.report.iter().flat_map(|report| &report.tables);
+            member.open.is_all |= tables.any(|table| oid.is_none_or(|oid| table.oids.contains(&oid)));
         }
     }
 
     async fn deliver(&mut self) -> Result<(), Failure> {
         self.wait_until_visible().await?;
-        for index in 0..self.members.len() {
-            let Ids { bytes, is_all } = take(&mut self.members[index].committed);
-            if is_all {
-                self.slot.flush(index).await;
+        let mut flushed = Vec::new();
+        for (index, origin) in self.slot.members.iter().enumerate() {
+            let mut affected = take(&mut self.members[index].committed);
+            affected.look_up(origin, &mut self.catalog.reviews[index], &mut self.control).await;
+            if affected.is_all {
+                flushed.push(index);
                 continue;
             }
-            let (origin, _) = &self.slot.members[index];
-            let mut rest = &bytes[..];
-            while !rest.is_empty() {
-                let mut keys = Vec::new();
-                for id in rest.split_inclusive(|byte| *byte == 0).take(CALL_KEYS_MAX) {
-                    keys.push(origin.template.key.key(&id[..id.len() - 1]));
-                    rest = &rest[id.len()..];
+            let mut ids = affected.ids().peekable();
+            while ids.peek().is_some() {
+                let ids = Vec::from_iter(ids.by_ref().take(CALL_KEYS_MAX));
+                if origin.servers.standby.is_some() {
+                    let mut feed = origin.shared.feed.lock();
+                    ids.iter().for_each(|id| feed.note_change(id, self.received_lsn));
                 }
-                self.delivery.send(origin, keys).await?;
+                self.delivery.send(origin, ids.iter().map(|id| origin.template.key.key(id)).collect()).await?;
                 // Yield, because the origin queries run on this thread too.
                 tokio::task::yield_now().await;
             }
         }
+        self.slot.flush(&flushed, self.received_lsn).await;
         self.delivery.mark(self.received_lsn);
         Ok(())
     }
@@ -247,18 +264,22 @@ impl Stream<'_> {
         while !self.committed_xids.is_empty() {
             let pause_ms = SNAPSHOT_PAUSE_MS_MAX.min(snapshot_count / SNAPSHOTS_PER_STEP);
             if pause_ms > 0 {
-                self.control.check_not_synchronous().await?;
+                control::check_not_synchronous(&mut self.control).await?;
                 tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             }
-            let snapshot = self.control.snapshot().await?;
+            let snapshot = control::position(&mut self.control).await?.snapshot;
             self.committed_xids.retain(|xid| !snapshot.shows(*xid));
             snapshot_count += 1;
         }
         Ok(())
     }
 
+    fn is_behind(&self) -> bool {
+        self.heartbeats.back().is_some_and(|last| last.lsn > self.received_lsn)
+    }
+
     fn check_silence(&mut self) -> Result<(), Failure> {
-        if self.heartbeats.back().is_none_or(|last| last.lsn <= self.received_lsn) {
+        if !self.is_behind() {
             self.alive_at = Instant::now();
         } else if self.alive_at.elapsed() > self.slot.silence_max {
             // PostgreSQL may be busy decoding a large transaction, so allow the next connection a longer silence.
@@ -268,59 +289,70 @@ impl Stream<'_> {
         Ok(())
     }
 
+    /// Confirms what has been applied, which also keeps the connection alive.
     async fn confirm(&mut self) -> Result<(), Failure> {
-        if self.delivery.applied > self.slot.checkpoint.lsn && self.confirmed_at.elapsed() >= CONFIRM_PAUSE {
-            self.control.check_not_synchronous().await?;
+        if self.confirmed_at.elapsed() < CONFIRM_PAUSE {
+            return Ok(());
+        }
+        if self.delivery.applied > self.slot.checkpoint.lsn {
+            control::check_not_synchronous(&mut self.control).await?;
             self.slot.checkpoint.lsn = self.delivery.applied;
             self.slot.save().await;
-            self.link.0.update_applied_lsn(Lsn(self.slot.checkpoint.lsn));
-            self.confirmed_at = Instant::now();
+        }
+        self.link.confirm(self.slot.checkpoint.lsn, false);
+        self.confirmed_at = Instant::now();
+        if self.swept_at.elapsed() >= SWEEP_PAUSE {
+            self.slot.orphans.sweep(&mut self.control, false).await?;
+            self.swept_at = Instant::now();
         }
         Ok(())
     }
 
     async fn beat(&mut self) -> Result<(), Failure> {
         let unix_ms = crate::unix_ms();
-        let mut member_indexes = Vec::new();
-        for index in 0..self.members.len() {
-            member_indexes.extend(self.review_table(index).await?.then_some(index));
+        let mut position = control::position(&mut self.control).await?;
+        let has_commits = self.snapshot.replace(position.snapshot.clone()).as_ref() != Some(&position.snapshot);
+        let lsn = position.end_lsn;
+        if self.catalog.refresh(&mut self.control, has_commits).await? {
+            position = control::position(&mut self.control).await?;
         }
-        let (lsn, flushed_lsn) = self.control.wal_end().await?;
-        if self.heartbeats.back().is_some_and(|previous| previous.lsn > flushed_lsn) {
-            self.control.flush_wal().await?;
+        let (mut member_indexes, mut flushed) = (Vec::new(), Vec::new());
+        for index in 0..self.members.len() {
+            flushed.extend(self.needs_flush(index, &position).await?.then_some(index));
+            let is_complete = self.catalog.reviews[index].is_current() && self.members[index].unstreamed_xid.is_none();
+            member_indexes.extend(is_complete.then_some(index));
+        }
+        self.slot.flush(&flushed, position.end_lsn).await;
+        if self.heartbeats.back().is_some_and(|previous| previous.lsn > position.flushed_lsn) {
+            control::flush_wal(&mut self.control).await?;
+        } else if self.is_behind() {
+            self.link.confirm(self.slot.checkpoint.lsn, true);
         }
         self.heartbeats.truncate(HEARTBEATS_MAX - 1);
         self.heartbeats.push_back(Heartbeat { unix_ms, lsn, member_indexes });
         Ok(())
     }
 
-    /// Checks the catalog for changes to a template's table, which the stream does not report, and flushes the template
-    /// if there are any. Returns whether the stream has every change since the template was last flushed.
-    async fn review_table(&mut self, index: usize) -> Result<bool, Failure> {
-        let (origin, published) = &self.slot.members[index];
-        let table = self.control.table(published).await?;
+    /// Compares a template's catalog state with the one that its stamp is valid for, and records the new one.
+    async fn needs_flush(&mut self, index: usize, position: &Position) -> Result<bool, Failure> {
+        let review = &self.catalog.reviews[index];
+        let Some(report) = &review.report else { return Ok(false) };
+        let problem = report.problem.as_deref().unwrap_or_default();
+        let membership = stable_hash(&[&review.digest.membership.to_string(), problem]);
         let (member, entry) = (&mut self.members[index], &mut self.slot.checkpoint.entries[index]);
-        if table.membership != member.table.membership && table.membership != entry.membership {
-            member.unstreamed_xid = Some(self.control.next_xid().await?);
+        let mut snapshot = position.snapshot.clone();
+        if membership != member.membership && membership != entry.membership {
+            member.unstreamed_xid = Some(control::next_xid(&mut self.control).await?);
+            snapshot = control::position(&mut self.control).await?.snapshot;
         }
-        if let Some(problem) = table.problem.as_ref().filter(|_| table.problem != member.table.problem) {
-            tracing::warn!(origin = origin.template.name, error = problem, "invalidation is interrupted");
-        }
-        let mut is_flush = table.shape != entry.shape;
-        // If the table changed during the open transaction, rows of a new partition may have been skipped, so flush
-        // again when it commits.
+        let mut is_flush = review.digest.shape != entry.shape;
+        // If a table changed during the open transaction, rows of a new partition may have been skipped, so flush again
+        // when it commits.
         member.open.is_all |= is_flush && self.has_changes;
-        if let Some(xid) = member.unstreamed_xid
-            && self.control.snapshot().await?.shows_all_up_to(xid)
-        {
-            (member.unstreamed_xid, entry.membership, is_flush) = (None, table.membership, true);
+        if member.unstreamed_xid.take_if(|xid| snapshot.shows_all_up_to(*xid)).is_some() {
+            (entry.membership, is_flush) = (membership, true);
         }
-        entry.shape = table.shape;
-        let is_complete = table.problem.is_none() && member.unstreamed_xid.is_none();
-        member.table = table;
-        if is_flush {
-            self.slot.flush(index).await;
-        }
-        Ok(is_complete)
+        (entry.shape, member.membership) = (review.digest.shape, membership);
+        Ok(is_flush)
     }
 }

@@ -3,88 +3,110 @@
 //! Invariants
 //! - A request is answered exactly once: dropping it answers it.
 
-use super::{Answer, Query, Row};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use super::{Answer, Query};
+use crate::state::{Origin, Shared};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+/// What a pool receives. It ends when it has answered all requests and its inbox is gone.
+pub(crate) enum Input {
+    Requests(Vec<Request>),
+    /// Later requests are for this version of the template.
+    Reloaded(Arc<Origin>),
+}
+
 pub(crate) struct Inbox {
-    sender: mpsc::UnboundedSender<Vec<Request>>,
-    waiting_max: usize,
-    waiting_count: Arc<AtomicUsize>,
-    /// Separate from the other stats, so that a sender takes no lock.
-    refused_count: AtomicU64,
+    sender: mpsc::UnboundedSender<Input>,
+    waiting_max: AtomicUsize,
+    shared: Arc<Shared>,
 }
 
 impl Inbox {
-    pub(super) fn new(waiting_max: usize) -> (Inbox, mpsc::UnboundedReceiver<Vec<Request>>) {
+    pub fn new(waiting_max: usize, shared: Arc<Shared>) -> (Inbox, mpsc::UnboundedReceiver<Input>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        (Inbox { sender, waiting_max, waiting_count: Arc::default(), refused_count: AtomicU64::new(0) }, receiver)
+        (Inbox { sender, waiting_max: waiting_max.into(), shared }, receiver)
+    }
+
+    pub fn reload(&self, origin: Arc<Origin>) {
+        self.waiting_max.store(origin.template.waiting_max, Relaxed);
+        let _ = self.sender.send(Input::Reloaded(origin));
     }
 
     pub fn send(&self, queries: Vec<Query>) {
-        if queries.is_empty() {
-            return;
+        let (sent_at, mut requests, mut queries) = (Instant::now(), Vec::new(), queries.into_iter().peekable());
+        while queries.peek().is_some() {
+            let (mut keys, mut values, mut done) = (Vec::new(), Vec::new(), Vec::new());
+            for query in queries.by_ref() {
+                keys.push(query.key.into());
+                values.extend(query.write);
+                done.push(query.done);
+                if !query.joins_next {
+                    break;
+                }
+            }
+            let waiting_count = keys.len() + self.shared.waiting_count.fetch_add(keys.len(), Relaxed);
+            let write = (!values.is_empty()).then(|| Arc::new(PendingWrite { values, ..PendingWrite::default() }));
+            let (keys, shared) = (keys.into(), self.shared.clone());
+            let request = Request { keys, write, sent_at, batch_keys_max: usize::MAX, done, shared };
+            if waiting_count <= self.waiting_max.load(Relaxed) {
+                requests.push(request);
+            } else {
+                self.shared.refused_count.fetch_add(request.keys.len() as u64, Relaxed);
+                request.fail("too many keys wait for the database (max-waiting)");
+            }
         }
-        let room = self.waiting_max.saturating_sub(self.waiting_count.fetch_add(queries.len(), Relaxed));
-        let sent_at = Instant::now();
-        let mut requests = queries.into_iter().map(|query| Request {
-            key: query.key.into(),
-            write: query.write.map(|value| Arc::new(PendingWrite { value, ..PendingWrite::default() })),
-            sent_at,
-            done: Some(query.done),
-            waiting_count: self.waiting_count.clone(),
-        });
-        if room > 0 {
-            let _ = self.sender.send(requests.by_ref().take(room).collect());
-        }
-        for request in requests {
-            self.refused_count.fetch_add(1, Relaxed);
-            request.answer(Err("too many keys wait for the database (max-waiting)".into()));
-        }
-    }
-
-    pub fn refused_count(&self) -> u64 {
-        self.refused_count.load(Relaxed)
+        let _ = self.sender.send(Input::Requests(requests));
     }
 }
 
-/// A query that has no answer yet.
-pub(super) struct Request {
-    pub key: Arc<[u8]>,
+/// A read, or the writes of one transaction, without an answer yet.
+pub(crate) struct Request {
+    /// Distinct, and only one for a read.
+    pub keys: Arc<[Arc<[u8]>]>,
     pub write: Option<Arc<PendingWrite>>,
     pub sent_at: Instant,
-    done: Option<Box<dyn FnOnce(Answer) + Send>>,
-    waiting_count: Arc<AtomicUsize>,
+    /// The size of the batches that it may be part of. Lowered when one has failed because of some of its keys.
+    pub batch_keys_max: usize,
+    /// One per key.
+    done: Vec<Box<dyn FnOnce(Answer) + Send>>,
+    shared: Arc<Shared>,
 }
 
 impl Request {
-    pub fn answer(mut self, row: Result<Option<Row>, String>) {
-        self.call_done(row);
+    /// `answer_for` gives the answer for a key, apart from the write's result.
+    pub fn answer(mut self, answer_for: impl FnMut(&[u8]) -> Answer) {
+        self.call_done(answer_for);
     }
 
-    fn call_done(&mut self, row: Result<Option<Row>, String>) {
-        let done = self.done.take().expect("answering consumes the request");
-        let why = row.as_ref().err().map_or("the write did not finish", String::as_str);
-        let written = self.write.as_ref().map_or(Ok(()), |write| write.conclude(why));
-        self.waiting_count.fetch_sub(1, Relaxed);
-        done(Answer { row, written });
+    pub fn fail(self, why: &str) {
+        self.answer(|_| Answer::failed(why));
+    }
+
+    fn call_done(&mut self, mut answer_for: impl FnMut(&[u8]) -> Answer) {
+        self.shared.waiting_count.fetch_sub(self.done.len(), Relaxed);
+        for (key, done) in self.keys.iter().zip(std::mem::take(&mut self.done)) {
+            let answer = answer_for(key);
+            let why = answer.row.as_ref().err().map_or("the write did not finish", String::as_str);
+            let written = self.write.as_ref().map_or(Ok(()), |write| write.conclude(why));
+            done(Answer { written, ..answer });
+        }
     }
 }
 
 impl Drop for Request {
     fn drop(&mut self) {
-        if self.done.is_some() {
-            self.call_done(Err("the server is stopping".into()));
-        }
+        self.call_done(|_| Answer::failed("the server is stopping"));
     }
 }
 
-/// The progress of a write. Shared by its request and its session, because the timeout may fire between any two steps.
+/// The progress of a write. Shared by its request and its runner, because the timeout may fire between any two steps.
 #[derive(Default)]
-pub(super) struct PendingWrite {
-    pub value: Vec<u8>,
+pub(crate) struct PendingWrite {
+    /// One per key of the request.
+    pub values: Vec<Vec<u8>>,
+    /// It is in a transaction that has committed, or may yet.
     pub is_sent: AtomicBool,
     /// The outcome of the write. Once it is set, for example by a timeout, the write is no longer sent.
     pub result: OnceLock<Result<(), String>>,

@@ -5,13 +5,14 @@
 //! ```
 //!
 //! Invariants
-//! - Per key, either reads or one write are active (ready or in a batch). The rest is blocked, in order of arrival.
-//! - A request that times out while in a batch keeps its key locked until the batch ends, since its statement may still
-//!   be running.
+//! - Per key, either reads or one write hold its lock. The rest is blocked, in order of arrival, so requests with
+//!   several keys cannot deadlock. A request is ready once it holds all its locks.
+//! - A request that times out while in a batch keeps its keys locked until the batch ends, since its statement may
+//!   still be running.
 //! - A batch never grows once it is taken, so no request gets a result from before its arrival.
 
 use super::inbox::{PendingWrite, Request};
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -23,36 +24,47 @@ pub(super) struct Queue {
     /// All unanswered requests by serial number, which is also the order of their deadlines.
     requests: BTreeMap<u64, Request>,
     last_serial: u64,
+    /// For each blocked request, how many locks it lacks.
+    missing_counts: HashMap<u64, usize>,
     ready_reads: BTreeSet<u64>,
     ready_writes: BTreeSet<u64>,
     locks: HashMap<Arc<[u8]>, KeyLock>,
 }
 
-/// The requests that one connection runs together: several reads, or one write. An empty batch is the circuit breaker's
+/// The requests that one connection runs together: only reads, or only writes. An empty batch is the circuit breaker's
 /// probe.
 #[derive(Default)]
 pub(super) struct Batch {
-    /// Serial number and key of each request.
-    pub members: Vec<(u64, Arc<[u8]>)>,
-    pub keys: HashSet<Arc<[u8]>>,
-    pub write: Option<Arc<PendingWrite>>,
+    pub members: Vec<Member>,
+    pub key_count: usize,
+    pub is_write: bool,
     pub queue_us: u64,
+}
+
+/// A request in a batch.
+pub(super) struct Member {
+    serial: u64,
+    pub keys: Arc<[Arc<[u8]>]>,
+    pub write: Option<Arc<PendingWrite>>,
 }
 
 #[derive(Default)]
 struct KeyLock {
-    active_count: usize,
+    holder_count: usize,
     is_writing: bool,
     blocked: VecDeque<u64>,
 }
 
 impl Queue {
     pub fn push(&mut self, request: Request) {
-        let key = request.key.clone();
+        let keys = request.keys.clone();
         self.last_serial += 1;
         self.requests.insert(self.last_serial, request);
-        self.locks.entry(key.clone()).or_default().blocked.push_back(self.last_serial);
-        self.unblock(&key);
+        self.missing_counts.insert(self.last_serial, keys.len());
+        for key in keys.iter() {
+            self.locks.entry(key.clone()).or_default().blocked.push_back(self.last_serial);
+            self.unblock(key);
+        }
     }
 
     pub fn has_ready(&self) -> bool {
@@ -63,45 +75,40 @@ impl Queue {
         !self.ready_reads.is_empty()
     }
 
-    /// Takes a batch that consists of the oldest ready request and, if that is a read, other ready reads.
-    pub fn take_batch(&mut self, now: Instant, read_keys_max: usize, may_write: bool) -> Batch {
+    /// Takes a batch that consists of the oldest ready request, and others of its kind.
+    pub fn take_batch(&mut self, now: Instant, mut keys_max: usize, may_write: bool) -> Batch {
         let oldest = |ready: &BTreeSet<u64>| ready.first().copied().unwrap_or(u64::MAX);
         let is_write = may_write && oldest(&self.ready_writes) < oldest(&self.ready_reads);
-        let (ready, keys_max) =
-            if is_write { (&mut self.ready_writes, 1) } else { (&mut self.ready_reads, read_keys_max) };
-        let (mut batch, mut key_bytes) = (Batch::default(), 0);
-        while batch.keys.len() < keys_max
-            && key_bytes < BATCH_BYTES_MAX
-            && let Some(serial) = ready.pop_first()
-        {
-            let request = &self.requests[&serial];
-            if batch.keys.insert(request.key.clone()) {
-                key_bytes += request.key.len();
+        let ready = if is_write { &mut self.ready_writes } else { &mut self.ready_reads };
+        let (mut batch, mut bytes) = (Batch { is_write, ..Batch::default() }, 0);
+        while let Some(&serial) = ready.first() {
+            let Request { keys, write, sent_at, batch_keys_max, .. } = &self.requests[&serial];
+            keys_max = keys_max.min(*batch_keys_max);
+            bytes += keys.iter().map(|key| key.len()).sum::<usize>();
+            bytes += write.iter().flat_map(|write| &write.values).map(Vec::len).sum::<usize>();
+            if batch.key_count > 0 && (batch.key_count + keys.len() > keys_max || bytes > BATCH_BYTES_MAX) {
+                break;
             }
-            batch.members.push((serial, request.key.clone()));
-            batch.write = request.write.clone();
-            batch.queue_us += (now - request.sent_at).as_micros() as u64;
+            ready.pop_first();
+            batch.key_count += keys.len();
+            batch.queue_us += (now - *sent_at).as_micros() as u64 * keys.len() as u64;
+            batch.members.push(Member { serial, keys: keys.clone(), write: write.clone() });
         }
         batch
     }
 
-    /// Makes the requests of a batch ready again.
-    pub fn put_back(&mut self, batch: Batch) {
-        for (serial, key) in batch.members {
-            if !self.requests.contains_key(&serial) {
-                self.release(&key);
-            } else if batch.write.is_some() {
-                self.ready_writes.insert(serial);
-            } else {
-                self.ready_reads.insert(serial);
-            }
-        }
+    /// Makes a request of a batch ready again, for batches of at most `keys_max` keys.
+    pub fn put_back(&mut self, member: &Member, keys_max: usize) {
+        let Some(request) = self.requests.get_mut(&member.serial) else { return self.release(&member.keys) };
+        request.batch_keys_max = request.batch_keys_max.min(keys_max);
+        let ready = if member.write.is_some() { &mut self.ready_writes } else { &mut self.ready_reads };
+        ready.insert(member.serial);
     }
 
-    /// Ends a batch and returns its requests that have not expired.
-    pub fn finish(&mut self, batch: &Batch) -> Vec<Request> {
-        batch.members.iter().for_each(|(_, key)| self.release(key));
-        batch.members.iter().filter_map(|(serial, _)| self.requests.remove(serial)).collect()
+    /// Ends a request of a batch, and returns it unless it has expired.
+    pub fn finish(&mut self, member: &Member) -> Option<Request> {
+        self.release(&member.keys);
+        self.requests.remove(&member.serial)
     }
 
     pub fn oldest_sent_at(&self) -> Option<Instant> {
@@ -111,9 +118,13 @@ impl Queue {
     pub fn pop_oldest(&mut self) -> Option<Request> {
         let (serial, request) = self.requests.pop_first()?;
         if self.ready_reads.remove(&serial) || self.ready_writes.remove(&serial) {
-            self.release(&request.key);
-        } else if self.lock(&request.key).blocked.pop_front_if(|first| *first == serial).is_some() {
-            self.unblock(&request.key);
+            self.release(&request.keys);
+        } else if self.missing_counts.remove(&serial).is_some() {
+            for key in request.keys.iter() {
+                let lock = self.lock(key);
+                lock.holder_count -= usize::from(lock.blocked.pop_front_if(|first| *first == serial).is_none());
+                self.unblock(key);
+            }
         }
         Some(request)
     }
@@ -122,25 +133,30 @@ impl Queue {
         self.locks.get_mut(key).expect("a key keeps its lock while it has requests")
     }
 
-    fn release(&mut self, key: &[u8]) {
-        self.lock(key).active_count -= 1;
-        self.unblock(key);
+    fn release(&mut self, keys: &[Arc<[u8]>]) {
+        for key in keys {
+            self.lock(key).holder_count -= 1;
+            self.unblock(key);
+        }
     }
 
     fn unblock(&mut self, key: &[u8]) {
         let lock = self.locks.get_mut(key).expect("the caller has just used the lock");
         while let Some(&serial) = lock.blocked.front() {
             let is_write = self.requests[&serial].write.is_some();
-            if lock.active_count > 0 && (is_write || lock.is_writing) {
+            if lock.holder_count > 0 && (is_write || lock.is_writing) {
                 break;
             }
             lock.blocked.pop_front();
-            lock.active_count += 1;
+            lock.holder_count += 1;
             lock.is_writing = is_write;
-            let ready = if is_write { &mut self.ready_writes } else { &mut self.ready_reads };
-            ready.insert(serial);
+            match self.missing_counts.remove(&serial) {
+                Some(count @ 2..) => _ = self.missing_counts.insert(serial, count - 1),
+                _ if is_write => _ = self.ready_writes.insert(serial),
+                _ => _ = self.ready_reads.insert(serial),
+            }
         }
-        if lock.active_count == 0 {
+        if lock.holder_count == 0 {
             self.locks.remove(key);
         }
     }
@@ -148,51 +164,60 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use super::super::inbox::Input;
     use super::super::{Inbox, Query};
     use super::*;
 
-    /// Builds a queue with one request per letter: a lowercase letter reads that key, and an uppercase one writes it.
-    fn queue(letters: &str) -> Queue {
-        let (inbox, mut receiver) = Inbox::new(100);
-        let query = |letter: u8| Query {
-            template: 0,
+    /// Builds a queue with one request per word: a lowercase letter reads that key, and uppercase ones write theirs.
+    fn queue(words: &str) -> Queue {
+        let (inbox, mut receiver) = Inbox::new(100, Arc::default());
+        let query = |(at, letter): (usize, u8)| Query {
             key: vec![letter.to_ascii_lowercase()],
             write: letter.is_ascii_uppercase().then(Vec::new),
+            joins_next: words.as_bytes().get(at + 1).is_some_and(|next| *next != b' '),
             done: Box::new(drop),
         };
-        inbox.send(letters.bytes().map(query).collect());
-        let mut queue = Queue::default();
-        receiver.try_recv().unwrap().into_iter().for_each(|request| queue.push(request));
+        inbox.send(words.bytes().enumerate().filter(|(_, letter)| *letter != b' ').map(query).collect());
+        let (Ok(Input::Requests(requests)), mut queue) = (receiver.try_recv(), Queue::default()) else { panic!() };
+        requests.into_iter().for_each(|request| queue.push(request));
         queue
     }
 
-    fn take(queue: &mut Queue, expected: &[u64]) -> Batch {
-        let batch = queue.take_batch(Instant::now(), BATCH_KEYS_MAX, true);
-        assert_eq!(Vec::from_iter(batch.members.iter().map(|(serial, _)| *serial)), expected);
-        batch
+    fn take(queue: &mut Queue, expected: &[u64]) -> Vec<Member> {
+        let members = queue.take_batch(Instant::now(), BATCH_KEYS_MAX, true).members;
+        assert_eq!(Vec::from_iter(members.iter().map(|member| member.serial)), expected);
+        members
     }
 
     #[test]
-    fn a_write_runs_alone_between_the_reads_of_its_key() {
-        let mut queue = queue("aaAAaba");
-        for expected in [&[1, 2, 6][..], &[3], &[4], &[5, 7]] {
-            let batch = take(&mut queue, expected);
-            assert!(!queue.has_ready());
-            queue.finish(&batch);
+    fn a_write_runs_between_the_requests_of_its_keys() {
+        for (words, batches) in [
+            ("a a A A a b a", &[&[1, 2, 6][..], &[3], &[4], &[5, 7]][..]),
+            ("A B AC CD E c", &[&[1, 2, 5], &[3], &[4], &[6]]),
+        ] {
+            let mut queue = queue(words);
+            for expected in batches {
+                let members = take(&mut queue, expected);
+                assert!(!queue.has_ready());
+                members.iter().for_each(|member| drop(queue.finish(member)));
+            }
+            assert!(queue.locks.is_empty() && queue.requests.is_empty() && queue.missing_counts.is_empty());
         }
-        assert!(queue.locks.is_empty() && queue.requests.is_empty());
     }
 
     #[test]
-    fn an_expired_write_holds_its_key_while_it_runs() {
-        let mut queue = queue("AAa");
+    fn an_expired_write_holds_its_keys_only_while_it_runs() {
+        let mut queue = queue("A AB a b");
         let running = take(&mut queue, &[1]);
         queue.pop_oldest();
-        queue.pop_oldest();
         assert!(!queue.has_ready());
-        queue.put_back(running);
+        queue.pop_oldest();
+        let other = take(&mut queue, &[4]);
+        queue.put_back(&running[0], 1);
+        queue.put_back(&other[0], 1);
         let last = take(&mut queue, &[3]);
-        queue.put_back(last);
+        queue.put_back(&last[0], 1);
+        queue.pop_oldest();
         queue.pop_oldest();
         assert!(queue.locks.is_empty() && !queue.has_ready());
     }

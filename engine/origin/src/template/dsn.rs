@@ -1,16 +1,8 @@
-//! The sources of a template's connection string.
-//!
-//! Absent on purpose: the parser's own error, which may quote part of a password.
+//! The sources of a template's connection strings, and which server is used for what.
 
-use std::time::Duration;
+use super::Template;
+use crate::postgres::{Config, Target};
 use std::{env, fmt, fs};
-use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode};
-
-/// The longest idle time before a TCP keepalive, which detects dead connections and keeps firewalls from dropping live
-/// ones.
-const KEEPALIVE: Duration = Duration::from_secs(30);
-const DEFAULT_PORT: u16 = 5432;
 
 #[derive(Clone, PartialEq)]
 pub(crate) enum Dsn {
@@ -20,32 +12,17 @@ pub(crate) enum Dsn {
 }
 
 impl Dsn {
-    /// Reads and parses the connection string.
-    pub fn resolve(&self) -> Result<Config, String> {
+    /// Reads and parses the connection string of the setting `key`.
+    pub fn resolve(&self, key: &str) -> Result<Config, String> {
         let text = match self {
             Dsn::Text(text) => text.clone(),
-            Dsn::Env(name) => env::var(name).map_err(|_| "the variable that `dsn-env` names is not set; set it")?,
+            Dsn::Env(name) => {
+                env::var(name).map_err(|_| format!("the variable that `{key}-env` names is not set; set it"))?
+            }
             Dsn::File(path) => fs::read_to_string(path)
-                .map_err(|error| format!("`dsn-file` cannot be read: {error}; check its path and permissions"))?,
+                .map_err(|error| format!("`{key}-file` cannot be read: {error}; check its path and permissions"))?,
         };
-        let no_tls = "the dsn requires TLS, which origins do not support; connect through a local TLS tunnel";
-        let mut config: Config = text.trim().parse().map_err(|_| {
-            let wants_tls =
-                ["verify-ca", "verify-full", "sslrootcert", "sslcert"].iter().any(|word| text.contains(word));
-            if wants_tls { no_tls } else { "the dsn is malformed; write \"host=... user=... dbname=...\" or a URL" }
-        })?;
-        if !matches!(config.get_ssl_mode(), SslMode::Disable | SslMode::Prefer) {
-            return Err(no_tls.into());
-        }
-        // With several hosts, reads and changes could come from different servers.
-        if config.get_hosts().len().max(config.get_hostaddrs().len()) != 1 {
-            return Err("the dsn names no host or several; name exactly one".into());
-        }
-        if config.get_application_name().is_none() {
-            config.application_name("pinion");
-        }
-        config.keepalives_idle(config.get_keepalives_idle().min(KEEPALIVE));
-        Ok(config)
+        Config::parse(&text).map_err(|what| what.replacen("the dsn", &format!("the {key}"), 1))
     }
 }
 
@@ -55,17 +32,30 @@ impl fmt::Debug for Dsn {
     }
 }
 
-/// The host (or socket directory) and the port of a resolved DSN.
-pub(crate) fn address(config: &Config) -> (String, u16) {
-    let named = || match &config.get_hosts()[0] {
-        Host::Tcp(name) => name.clone(),
-        Host::Unix(directory) => directory.display().to_string(),
-    };
-    let host = config.get_hostaddrs().first().map_or_else(named, ToString::to_string);
-    (host, config.get_ports().first().copied().unwrap_or(DEFAULT_PORT))
+/// The resolved connection strings of a template.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Servers {
+    /// For reads and writes. It may lead through a pooler.
+    pub queries: Config,
+    /// For replication and LISTEN.
+    pub direct: Config,
+    /// For reads, while it has replayed their keys' changes.
+    pub standby: Option<Config>,
 }
 
-/// The name of the database. If the DSN has none, PostgreSQL uses the name of the user.
-pub(crate) fn database_name(config: &Config) -> &str {
-    config.get_dbname().or(config.get_user()).unwrap_or_default()
+impl Servers {
+    /// Reads the variables and files that the template names.
+    pub fn of(template: &Template) -> Result<Servers, String> {
+        let given = template.dsn.resolve("dsn")?;
+        let direct = template.direct_dsn.as_ref().map(|dsn| dsn.resolve("direct-dsn")).transpose()?;
+        let standby = template.standby_dsn.as_ref().map(|dsn| dsn.resolve("standby-dsn")).transpose()?;
+        [Some(&given), direct.as_ref(), standby.as_ref()].into_iter().flatten().try_for_each(Config::check_files)?;
+        let wants_standby = matches!(given.target, Target::Standby | Target::PreferStandby | Target::ReadOnly);
+        let needs_primary = template.write.is_some() || template.invalidate.is_some();
+        Ok(Servers {
+            queries: if needs_primary { given.for_primary() } else { given.clone() },
+            direct: direct.as_ref().unwrap_or(&given).for_primary(),
+            standby: standby.or(Some(given).filter(|_| wants_standby && template.published().is_some())),
+        })
+    }
 }

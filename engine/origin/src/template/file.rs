@@ -3,21 +3,18 @@
 //! Invariants
 //! - An error never quotes a value, since a DSN may have been put under the wrong key.
 
-use super::{Dsn, Invalidate, Pattern, Published, Template};
-use crate::connection::one_line;
-use std::ops::RangeInclusive;
+use super::table::{HOUR_MS, ParseError, Table, is_name, text};
+use super::{Dsn, Format, Invalidate, Pattern, Template, invalidate};
+use crate::postgres::one_line;
 use std::time::Duration;
-use toml::Spanned;
-use toml::de::{DeTable, DeValue};
+use toml::de::DeTable;
 
-const KEYS: &str = "name, dsn, dsn-env, dsn-file, key, read, type, version, write, ttl-s, jitter, beta, \
+const KEYS: &str = "name, dsn, dsn-env, dsn-file, direct-dsn, direct-dsn-env, direct-dsn-file, standby-dsn, \
+                    standby-dsn-env, standby-dsn-file, key, read, type, version, write, ttl-s, jitter, beta, \
                     stale-while-revalidate-s, stale-if-error-s, negative-ttl-s, tags, pool, timeout-ms, max-waiting, \
-                    slow-ms, invalidate";
+                    slow-ms, invalidate, refetch, warm, warm-rate";
 const TAGS_MAX: usize = 8;
-/// PostgreSQL cuts longer names short.
-const NAME_BYTES_MAX: usize = 63;
 const YEAR_S: f64 = 365.0 * 86_400.0;
-const HOUR_MS: u64 = 3_600_000;
 
 /// The templates in a settings file; its other keys are ignored. Reads neither files nor the environment.
 ///
@@ -27,11 +24,6 @@ pub fn templates(file_name: &str, content: &str) -> Result<Vec<Template>, String
         let line = 1 + content.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         format!("{file_name}:{line}: {}", one_line(&what))
     })
-}
-
-struct ParseError {
-    offset: usize,
-    what: String,
 }
 
 fn parse(content: &str) -> Result<Vec<Template>, ParseError> {
@@ -63,22 +55,27 @@ fn template(table: &Table) -> Result<Template, ParseError> {
     if !is_name(&name, b"_-") {
         return Err(table.error_at("name", "`name` is malformed; use at most 63 of a-z, 0-9, _ and -"));
     }
-    let is_hash = match table.text("type")?.as_deref() {
-        None | Some("string") => false,
-        Some("hash") => true,
-        Some(_) => return Err(table.error_at("type", "`type` is unknown; write \"string\" or \"hash\"")),
-    };
-    if is_hash && table.get("write").is_some() {
-        return Err(table.error_at("write", "only strings are written through; remove `write` or `type`"));
+    let format = format(table)?;
+    let key = Pattern::parse(&table.required("key")?).map_err(|what| table.error_at("key", what))?;
+    let (invalidate, lag_ms_max) = invalidate::parse(table, &key)?.unzip();
+    let standby_dsn = dsn(table, "standby-dsn")?;
+    if standby_dsn.is_some() && !matches!(invalidate, Some(Invalidate::Replication(_))) {
+        let what = "only a publication tells when a standby is current; add one to `invalidate`, or remove the standby";
+        return Err(table.error_at("standby-dsn", what));
     }
-    let (invalidate, lag_ms_max) = invalidate(table)?.unzip();
     let seconds_as_ms = |key, default, min| table.number(key, default, min..=YEAR_S).map(|s| (s * 1e3).round() as u64);
     Ok(Template {
         name,
-        dsn: dsn(table)?,
-        key: Pattern::parse(&table.required("key")?).map_err(|what| table.error_at("key", what))?,
-        read: table.required("read")?.trim().trim_end_matches(';').into(),
-        is_hash,
+        dsn: dsn(table, "dsn")?
+            .ok_or_else(|| table.error_at("dsn", "`dsn` is missing; add it, dsn-env or dsn-file"))?,
+        direct_dsn: dsn(table, "direct-dsn")?,
+        standby_dsn,
+        key,
+        read: table.sql("read")?.map_or_else(|| table.required("read"), Ok)?,
+        format,
+        refetches: table.flag("refetch", true)?,
+        warm: table.sql("warm")?,
+        warm_keys_per_s: table.integer("warm-rate", 1000, 1..=1_000_000)?,
         version: table.text("version")?,
         write: table.text("write")?,
         ttl_ms: seconds_as_ms("ttl-s", 300.0, 0.001)?,
@@ -97,12 +94,33 @@ fn template(table: &Table) -> Result<Template, ParseError> {
     })
 }
 
-fn dsn(table: &Table) -> Result<Dsn, ParseError> {
-    match (table.text("dsn")?.map(Dsn::Text), table.text("dsn-env")?, table.text("dsn-file")?) {
-        (Some(dsn), None, None) => dsn.resolve().map(|_| dsn).map_err(|what| table.error_at("dsn", what)),
-        (None, Some(name), None) => Ok(Dsn::Env(name)),
-        (None, None, Some(path)) => Ok(Dsn::File(path)),
-        _ => Err(table.error_at("dsn", "an origin has one database; set exactly one of dsn, dsn-env and dsn-file")),
+fn format(table: &Table) -> Result<Format, ParseError> {
+    let name = table.text("type")?.unwrap_or_else(|| "string".into());
+    let mut formats = [Format::String, Format::Hash, Format::Json, Format::JsonArray].into_iter();
+    match formats.find(|format| format.name() == name) {
+        None => Err(table.error_at("type", "`type` is unknown; write string, hash, json or json-array")),
+        Some(Format::Hash) if table.get("write").is_some() => {
+            Err(table.error_at("write", "only strings are written through; remove `write` or `type`"))
+        }
+        Some(Format::JsonArray) if table.get("version").is_some() => {
+            Err(table.error_at("version", "a list of rows has no version; remove `version`"))
+        }
+        Some(format) => Ok(format),
+    }
+}
+
+/// The connection string that is set by `key`, `key-env` or `key-file`.
+fn dsn(table: &Table, key: &'static str) -> Result<Option<Dsn>, ParseError> {
+    match (table.text(key)?, table.text(&format!("{key}-env"))?, table.text(&format!("{key}-file"))?) {
+        (Some(text), None, None) => {
+            let dsn = Dsn::Text(text);
+            dsn.resolve(key).map(|_| Some(dsn)).map_err(|what| table.error_at(key, what))
+        }
+        (None, Some(name), None) => Ok(Some(Dsn::Env(name))),
+        (None, None, path) => Ok(path.map(Dsn::File)),
+        _ => {
+            Err(table.error_at(key, format!("an origin has one database; set one of {key}, {key}-env and {key}-file")))
+        }
     }
 }
 
@@ -112,94 +130,6 @@ fn tags(table: &Table) -> Result<Vec<String>, ParseError> {
     list.and_then(|list| list.iter().map(|tag| text(tag.get_ref())).collect()).ok_or_else(|| {
         table.error_at("tags", format!("`tags` is malformed; list at most {TAGS_MAX} non-empty strings"))
     })
-}
-
-/// Parses the `invalidate` table, and returns it with its `max-lag-ms`.
-fn invalidate(parent: &Table) -> Result<Option<(Invalidate, u64)>, ParseError> {
-    let Some(value) = parent.entries.get("invalidate") else { return Ok(None) };
-    let no_table = "`invalidate` is not a table; write { publication = ..., table = ..., key = ... }";
-    let table = Table::new(value).ok_or_else(|| parent.error_at("invalidate", no_table))?;
-    let invalidate = if let Some(channel) = table.text("channel")? {
-        table.allow_only("channel, max-lag-ms")?;
-        if channel.len() > NAME_BYTES_MAX {
-            return Err(table.error_at("channel", "`channel` is too long; use at most 63 bytes"));
-        }
-        Invalidate::Channel(channel)
-    } else {
-        table.allow_only("publication, table, key, slot, channel, max-lag-ms")?;
-        let slot = table.text("slot")?;
-        if slot.as_ref().is_some_and(|slot| !is_name(slot, b"_")) {
-            return Err(table.error_at("slot", "`slot` is malformed; use at most 63 of a-z, 0-9 and _"));
-        }
-        Invalidate::Replication(Published {
-            publication: table.required("publication")?,
-            table: table.required("table")?,
-            column: table.required("key")?,
-            slot,
-        })
-    };
-    Ok(Some((invalidate, table.integer("max-lag-ms", 1000, 10..=HOUR_MS)?)))
-}
-
-fn is_name(name: &str, signs: &[u8]) -> bool {
-    name.len() <= NAME_BYTES_MAX
-        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || signs.contains(&byte))
-}
-
-fn text(value: &DeValue) -> Option<String> {
-    value.as_str().filter(|text| !text.is_empty() && !text.contains('\0')).map(String::from)
-}
-
-fn integer(value: &DeValue) -> Option<u64> {
-    value.as_integer().and_then(|integer| u64::from_str_radix(integer.as_str(), integer.radix()).ok())
-}
-
-struct Table<'a> {
-    entries: &'a DeTable<'a>,
-    offset: usize,
-}
-
-impl<'a> Table<'a> {
-    fn new(value: &'a Spanned<DeValue<'a>>) -> Option<Table<'a>> {
-        Some(Table { entries: value.get_ref().as_table()?, offset: value.span().start })
-    }
-
-    fn get(&self, key: &str) -> Option<&'a DeValue<'a>> {
-        self.entries.get(key).map(Spanned::get_ref)
-    }
-
-    /// An error located at `key`, or at the table if the key is missing.
-    fn error_at(&self, key: &str, what: impl Into<String>) -> ParseError {
-        ParseError { offset: self.entries.get(key).map_or(self.offset, |value| value.span().start), what: what.into() }
-    }
-
-    fn allow_only(&self, keys: &str) -> Result<(), ParseError> {
-        let unknown = self.entries.keys().map(Spanned::get_ref).find(|key| keys.split(", ").all(|known| known != *key));
-        unknown.map_or(Ok(()), |key| Err(self.error_at(key, format!("`{key}` is unknown here; use {keys}"))))
-    }
-
-    fn text(&self, key: &str) -> Result<Option<String>, ParseError> {
-        let error_at = || self.error_at(key, format!("`{key}` is malformed; write a non-empty string"));
-        self.get(key).map(|value| text(value).ok_or_else(error_at)).transpose()
-    }
-
-    fn required(&self, key: &str) -> Result<String, ParseError> {
-        self.text(key)?.ok_or_else(|| self.error_at(key, format!("`{key}` is missing; add it")))
-    }
-
-    fn integer(&self, key: &str, default: u64, range: RangeInclusive<u64>) -> Result<u64, ParseError> {
-        let what = format!("`{key}` is invalid; write an integer from {} to {}", range.start(), range.end());
-        let found = self.get(key).map_or(Some(default), integer);
-        found.filter(|number| range.contains(number)).ok_or_else(|| self.error_at(key, what))
-    }
-
-    fn number(&self, key: &str, default: f64, range: RangeInclusive<f64>) -> Result<f64, ParseError> {
-        let what = format!("`{key}` is invalid; write a number from {} to {}", range.start(), range.end());
-        let found = self.get(key).map_or(Some(default), |value| {
-            integer(value).map(|whole| whole as f64).or_else(|| value.as_float()?.as_str().parse().ok())
-        });
-        found.filter(|number| range.contains(number)).ok_or_else(|| self.error_at(key, what))
-    }
 }
 
 #[cfg(test)]
@@ -236,10 +166,12 @@ mod tests {
             (with(&BASE.replace("'p'", "'q'")), "f:9: a key may also match origin p"),
             (BASE.replace("'p'", "'P'"), "f:2: `name`"),
             (BASE.replace("secret'", "secret"), "f:3: "),
-            (BASE.replace("secret", "a secret=b"), "f:3: the dsn is malformed"),
-            (BASE.replace("=db", "=db sslmode=require"), "f:3: the dsn requires TLS"),
-            (BASE.replace("=db", "=db sslmode=verify-full"), "f:3: the dsn requires TLS"),
-            (BASE.replace("=db", "=a,b"), "f:3: the dsn names no host or several"),
+            (BASE.replace("secret", "a secret=b"), "f:3: the dsn has an unknown parameter"),
+            (with("direct-dsn = 'host=a sslmode=x'"), "f:6: the direct-dsn has an invalid sslmode"),
+            (with("standby-dsn = 'host=a'"), "f:6: only a publication"),
+            (with("invalidate = { publication = 'c', tables = [] }"), "f:6: `tables`"),
+            (with("invalidate = { publication = 'c', table = 't', key = ['a', 'b'] }"), "f:6: `key` names 2"),
+            (with("invalidate = { publication = 'c', tables = [{ table = 't', lookup = 'x' }] }"), "f:6: `key` is"),
             (BASE.replace("[[origin]]", "[origin]"), "f:1: `origin` is not a list"),
         ] {
             let error = templates("f", &content).unwrap_err();
@@ -249,7 +181,12 @@ mod tests {
 
     #[test]
     fn the_fingerprint_follows_what_decides_the_values() {
-        let fingerprint = |content: &str| templates("f", content).unwrap()[0].fingerprint();
+        let fingerprint = |content: &str| {
+            let template = templates("f", content).unwrap().remove(0);
+            template.fingerprint(&crate::template::Servers::of(&template).unwrap())
+        };
+        // Items on an SSD and in snapshots carry it, so it is the same in every release.
+        assert_eq!(fingerprint(BASE), crate::stable_hash(&["shop", "p:", "{id:i64}", "", "SELECT 1", "string", ""]));
         for (old, new, is_same) in [
             ("secret", "other", true),
             ("read", "ttl-s = 1\nread", true),

@@ -2,11 +2,16 @@
 
 mod dsn;
 mod file;
+mod invalidate;
 mod pattern;
+pub(crate) mod sql;
+mod table;
 
-pub(crate) use dsn::{Dsn, address, database_name};
+pub(crate) use dsn::{Dsn, Servers};
 pub use file::templates;
+pub(crate) use invalidate::{Invalidate, Published, Watched};
 pub use pattern::Pattern;
+pub(crate) use pattern::{IdType, folded};
 use std::time::Duration;
 
 /// One `[[origin]]` table of the settings file.
@@ -16,8 +21,6 @@ pub struct Template {
     pub name: String,
     /// The keys that it fills.
     pub key: Pattern,
-    /// Whether a row becomes a hash rather than a string.
-    pub is_hash: bool,
     /// How long a value is fresh; at least 1.
     pub ttl_ms: u64,
     /// The share of the ttl over which expiries are spread, from 0 to 1.
@@ -34,12 +37,20 @@ pub struct Template {
     pub lag_ms_max: Option<u64>,
     /// Tags of every item, at most 8.
     pub tags: Vec<String>,
-    /// The statement that stores the value `$2` under the id `$1`.
+    /// Whether a hot key is read again as soon as its row changes.
+    pub refetches: bool,
+    /// The statement that stores a value. It takes the values of the key's parameters, and then that value.
     pub write: Option<String>,
     /// The longest time from sending a query to its answer.
     pub timeout: Duration,
     pub(crate) dsn: Dsn,
+    pub(crate) direct_dsn: Option<Dsn>,
+    pub(crate) standby_dsn: Option<Dsn>,
     pub(crate) read: String,
+    pub(crate) format: Format,
+    /// The query for the ids to load after a start or a failover.
+    pub warm: Option<String>,
+    pub(crate) warm_keys_per_s: u64,
     pub(crate) version: Option<String>,
     pub(crate) connections_max: usize,
     pub(crate) waiting_max: usize,
@@ -49,18 +60,25 @@ pub struct Template {
 
 impl Template {
     /// A stable hash of the settings that determine the cached values: database name, `key`, `read`, `type` and
-    /// `version`. Each call reads `dsn-env` or `dsn-file` to get the database name, so call it only once.
-    pub fn fingerprint(&self) -> u64 {
-        let config = self.dsn.resolve();
+    /// `version`.
+    pub(crate) fn fingerprint(&self, servers: &Servers) -> u64 {
         crate::stable_hash(&[
-            config.as_ref().map_or("", database_name),
+            &servers.queries.database,
             &String::from_utf8_lossy(&self.key.prefix),
-            self.key.id_type.name(),
+            &self.key.signature(),
             &String::from_utf8_lossy(&self.key.suffix),
             &self.read,
-            if self.is_hash { "hash" } else { "string" },
+            self.format.name(),
             self.version.as_deref().unwrap_or_default(),
         ])
+    }
+
+    /// Its publication and tables, if it is invalidated by logical replication.
+    pub(crate) fn published(&self) -> Option<&Published> {
+        match &self.invalidate {
+            Some(Invalidate::Replication(published)) => Some(published),
+            Some(Invalidate::Channel(_)) | None => None,
+        }
     }
 
     /// Puts the template's name before a message.
@@ -69,20 +87,25 @@ impl Template {
     }
 }
 
-/// How the database reports changes.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Invalidate {
-    Replication(Published),
-    Channel(String),
+/// What the rows of a key become.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// One column.
+    String,
+    Hash,
+    /// The row as an object.
+    Json,
+    /// Any number of rows, as an array of objects.
+    JsonArray,
 }
 
-/// A table in a publication.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Published {
-    pub publication: String,
-    /// The table's name as written in SQL: with or without its schema, quoted or not.
-    pub table: String,
-    /// The column that holds the id.
-    pub column: String,
-    pub slot: Option<String>,
+impl Format {
+    pub fn name(self) -> &'static str {
+        match self {
+            Format::String => "string",
+            Format::Hash => "hash",
+            Format::Json => "json",
+            Format::JsonArray => "json-array",
+        }
+    }
 }

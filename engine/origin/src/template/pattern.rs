@@ -1,12 +1,18 @@
-//! A key pattern with one typed id.
+//! A key pattern with typed parameters, such as `order:{shop:i64}:{id:uuid}`.
+//!
+//! The *id* of a key is the text from its first parameter to its last. It is empty if there are no parameters.
 //!
 //! Invariants
-//! - Only the spelling that PostgreSQL prints is a valid id. A row therefore has exactly one key, which can be derived
-//!   from a change to the row.
+//! - Only the spelling that PostgreSQL prints is a valid value. A row therefore has exactly one key, which can be
+//!   derived from a change to the row.
+//! - The exception is `citext`, which has many spellings. Only the one in lower case is canonical, and may be cached.
 
+use crate::postgres::Type;
 use std::collections::HashSet;
 
 const UUID_BYTES: usize = 36;
+const PARAMETERS_MAX: usize = 8;
+const ID_TYPES: [IdType; 4] = [IdType::Integer, IdType::Uuid, IdType::Text, IdType::Citext];
 
 /// The keys that consist of a prefix, an id and a suffix.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,41 +21,103 @@ pub struct Pattern {
     pub prefix: Vec<u8>,
     /// What comes after the id.
     pub suffix: Vec<u8>,
-    pub(crate) id_type: IdType,
+    /// Each parameter's type, and the text between it and the next one.
+    parameters: Vec<(IdType, Vec<u8>)>,
 }
 
 impl Pattern {
-    /// Returns the function that checks whether the bytes between prefix and suffix are a valid id. That function does
-    /// not allocate.
-    pub fn is_id(&self) -> fn(&[u8]) -> bool {
-        match self.id_type {
-            IdType::Integer => is_integer,
-            IdType::Uuid => is_uuid,
-            IdType::Text => is_text,
-        }
+    /// Whether the bytes between prefix and suffix are a valid id. Does not allocate.
+    pub fn is_id(&self, id: &[u8]) -> bool {
+        self.split(id, |_| ())
     }
 
     /// The id in a key, if the key matches.
     pub fn id<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
-        key.strip_prefix(&self.prefix[..])?.strip_suffix(&self.suffix[..]).filter(|id| self.is_id()(id))
+        key.strip_prefix(&self.prefix[..])?.strip_suffix(&self.suffix[..]).filter(|id| self.is_id(id))
     }
 
     pub(crate) fn key(&self, id: &[u8]) -> Vec<u8> {
         [&self.prefix[..], id, &self.suffix[..]].concat()
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Pattern, &'static str> {
-        let malformed = "`key` needs exactly one parameter; write {id:i64}, {id:uuid} or {id:text}, \
-                         and {{ or }} for a brace";
-        let (prefix, rest) = literal(text.as_bytes());
-        let parameter = |id_type: IdType| Some((id_type, rest.strip_prefix(id_type.name().as_bytes())?));
-        let (id_type, rest) =
-            [IdType::Integer, IdType::Uuid, IdType::Text].into_iter().find_map(parameter).ok_or(malformed)?;
-        let (suffix, []) = literal(rest) else { return Err(malformed) };
-        if prefix.is_empty() {
-            return Err("`key` begins with its parameter and matches too much; put a prefix before it");
+    pub(crate) fn types(&self) -> impl ExactSizeIterator<Item = IdType> + Clone {
+        self.parameters.iter().map(|(id_type, _)| *id_type)
+    }
+
+    /// The values of the parameters in an id.
+    pub(crate) fn values<'a>(&self, id: &'a [u8]) -> Option<Vec<&'a [u8]>> {
+        let mut values = Vec::with_capacity(self.parameters.len());
+        self.split(id, |value| values.push(value)).then_some(values)
+    }
+
+    /// The canonical id with these values. `None` if no key can have them.
+    pub(crate) fn id_of(&self, values: &[&[u8]]) -> Option<Vec<u8>> {
+        let (mut id, mut lengths) = (Vec::new(), [0; PARAMETERS_MAX]);
+        for (index, (id_type, separator)) in self.parameters.iter().enumerate() {
+            let start = id.len();
+            match id_type {
+                IdType::Citext => id.extend(folded(str::from_utf8(values.get(index)?).ok()?).bytes()),
+                IdType::Integer | IdType::Uuid | IdType::Text => id.extend(*values.get(index)?),
+            }
+            lengths[index] = id.len() - start;
+            id.extend(separator);
         }
-        Ok(Pattern { prefix, suffix, id_type })
+        // A value that contains its separator would give the id of another row.
+        let (mut lengths, mut is_same) = (lengths.into_iter(), true);
+        (self.split(&id, |value| is_same &= lengths.next() == Some(value.len())) && is_same).then_some(id)
+    }
+
+    /// The canonical spelling of an id.
+    pub(crate) fn canonical(&self, id: &[u8]) -> Option<Vec<u8>> {
+        self.id_of(&self.values(id)?)
+    }
+
+    /// The pattern of the id, without the names of its parameters.
+    pub(crate) fn signature(&self) -> String {
+        let one = |(id_type, separator): &(IdType, Vec<u8>)| {
+            format!("{{id:{}}}{}", id_type.name(), String::from_utf8_lossy(separator))
+        };
+        self.parameters.iter().map(one).collect()
+    }
+
+    /// Passes each value to `each`, and returns whether the id is valid.
+    fn split<'a>(&self, mut rest: &'a [u8], mut each: impl FnMut(&'a [u8])) -> bool {
+        for (id_type, separator) in &self.parameters {
+            let is_separator = |at: &usize| rest[*at..].starts_with(separator);
+            let end = match id_type {
+                _ if separator.is_empty() => Some(rest.len()),
+                IdType::Uuid => (UUID_BYTES..rest.len()).find(is_separator),
+                IdType::Integer | IdType::Text | IdType::Citext => (1..rest.len()).find(is_separator),
+            };
+            let Some(end) = end.filter(|end| id_type.is_value(&rest[..*end])) else { return false };
+            each(&rest[..end]);
+            rest = &rest[end + separator.len()..];
+        }
+        rest.is_empty()
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Pattern, &'static str> {
+        let malformed = "`key` is malformed; write a parameter as {name:i64}, {name:uuid}, {name:text} or \
+                         {name:citext}, and {{ or }} for a brace";
+        let (prefix, mut rest) = literal(text.as_bytes());
+        let mut parameters: Vec<(IdType, Vec<u8>)> = Vec::new();
+        while !rest.is_empty() {
+            if parameters.last().is_some_and(|(_, separator)| separator.first().is_none_or(u8::is_ascii_digit)) {
+                return Err("two parameters of `key` run together; put a separator such as : between them");
+            }
+            let (id_type, after) = parameter(rest).ok_or(malformed)?;
+            let (separator, after) = literal(after);
+            parameters.push((id_type, separator));
+            rest = after;
+        }
+        if prefix.is_empty() {
+            return Err("`key` begins with a parameter and matches too much; put a prefix before it");
+        }
+        if parameters.len() > PARAMETERS_MAX {
+            return Err("`key` has too many parameters; use at most 8");
+        }
+        let suffix = parameters.last_mut().map(|(_, last)| std::mem::take(last)).unwrap_or_default();
+        Ok(Pattern { prefix, suffix, parameters })
     }
 
     /// True if some key could match both patterns. Walks the two patterns in step over every byte that both accept.
@@ -76,14 +144,21 @@ impl Pattern {
         let one = |bytes: &[u8]| Step { bytes: bytes.to_vec(), repeats: false };
         let many = |bytes: &[u8]| Step { bytes: bytes.to_vec(), repeats: true };
         let any = || 1..=u8::MAX;
-        let id = match self.id_type {
-            IdType::Integer => vec![one(b"-0123456789"), many(b"0123456789")],
-            IdType::Uuid => {
-                (0..UUID_BYTES).map(|at| one(&Vec::from_iter(any().filter(|byte| fits_uuid(at, *byte))))).collect()
+        let mut steps = Vec::from_iter(self.prefix.chunks(1).map(one));
+        for (id_type, separator) in &self.parameters {
+            match id_type {
+                IdType::Integer => steps.extend([one(b"-0123456789"), many(b"0123456789")]),
+                IdType::Uuid => steps
+                    .extend((0..UUID_BYTES).map(|at| one(&Vec::from_iter(any().filter(|byte| fits_uuid(at, *byte)))))),
+                IdType::Text | IdType::Citext => {
+                    let others = Vec::from_iter(any().filter(|byte| separator[..] != [*byte]));
+                    steps.extend([one(&Vec::from_iter(any())), many(&others)]);
+                }
             }
-            IdType::Text => vec![one(&Vec::from_iter(any())), many(&Vec::from_iter(any()))],
-        };
-        self.prefix.chunks(1).map(one).chain(id).chain(self.suffix.chunks(1).map(one)).collect()
+            steps.extend(separator.chunks(1).map(one));
+        }
+        steps.extend(self.suffix.chunks(1).map(one));
+        steps
     }
 }
 
@@ -92,29 +167,68 @@ pub(crate) enum IdType {
     Integer,
     Uuid,
     Text,
+    Citext,
 }
 
 impl IdType {
     pub fn name(self) -> &'static str {
         match self {
-            IdType::Integer => "{id:i64}",
-            IdType::Uuid => "{id:uuid}",
-            IdType::Text => "{id:text}",
+            IdType::Integer => "i64",
+            IdType::Uuid => "uuid",
+            IdType::Text => "text",
+            IdType::Citext => "citext",
         }
     }
 
-    /// Refuses a PostgreSQL type that cannot hold such ids, or has several spellings for one value.
-    pub fn check(self, what: &str, type_name: &str) -> Result<(), String> {
-        let fitting: &[&str] = match self {
-            IdType::Integer => &["int2", "int4", "int8"],
+    /// The PostgreSQL types that hold such values, and spell each in one way. The first is the widest.
+    pub fn sql_types(self) -> &'static [&'static str] {
+        match self {
+            IdType::Integer => &["int8", "int4", "int2"],
             IdType::Uuid => &["uuid"],
-            IdType::Text => &["text", "varchar"],
-        };
-        if fitting.contains(&type_name) {
+            IdType::Text => &["text", "varchar", "enum"],
+            IdType::Citext => &["citext", "text", "varchar"],
+        }
+    }
+
+    /// The type of parameter for a column of this PostgreSQL type.
+    pub fn for_column(column: &Type) -> Option<IdType> {
+        ID_TYPES.into_iter().find(|id_type| id_type.sql_types().iter().any(|name| column.is(name)))
+    }
+
+    /// Refuses a PostgreSQL type that does not fit.
+    pub fn check(self, what: &str, found: &Type) -> Result<(), String> {
+        if self.sql_types().iter().any(|name| found.is(name)) {
             return Ok(());
         }
-        Err(format!("{what} has the type {type_name}; {} needs {}", self.name(), fitting.join(" or ")))
+        let (name, fitting) = (self.name(), self.sql_types().join(" or "));
+        let other = IdType::for_column(found).map(|other| format!(", so write {{id:{}}} in `key`", other.name()));
+        Err(format!(
+            "{what} has the type {}; {{id:{name}}} needs {fitting}{}",
+            found.label(),
+            other.unwrap_or_default()
+        ))
     }
+
+    fn is_value(self, value: &[u8]) -> bool {
+        match self {
+            IdType::Integer => is_integer(value),
+            IdType::Uuid => is_uuid(value),
+            IdType::Text | IdType::Citext => is_text(value),
+        }
+    }
+}
+
+/// Lower case, letter by letter as in PostgreSQL.
+pub(crate) fn folded(text: &str) -> String {
+    text.chars().filter_map(|letter| letter.to_lowercase().next()).collect()
+}
+
+/// Parses `{name:type}`, and returns the rest.
+fn parameter(text: &[u8]) -> Option<(IdType, &[u8])> {
+    let (inner, rest) = text.strip_prefix(b"{").and_then(|text| str::from_utf8(text).ok())?.split_once('}')?;
+    let (name, type_name) = inner.split_once(':')?;
+    let is_name = !name.is_empty() && name.chars().all(|letter| letter.is_alphanumeric() || letter == '_');
+    Some((ID_TYPES.into_iter().find(|id_type| is_name && id_type.name() == type_name)?, rest.as_bytes()))
 }
 
 /// One element of a pattern. It matches any one of `bytes`: exactly once or, if `repeats`, any number of times.
@@ -180,10 +294,30 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_has_a_prefix_and_one_parameter() {
+    fn a_pattern_has_a_prefix_and_separated_parameters() {
         assert_eq!(Pattern::parse("u:{{{id:i64}}}:x").unwrap().key(b"7"), b"u:{7}:x");
-        for bad in ["", "a", "{id:i64}", "a{id}", "a{id:u8}", "a{id:i64}{id:i64}", "a}{id:i64}", "a{id:i64}}"] {
+        let keyless = Pattern::parse("all").unwrap();
+        assert_eq!((keyless.id(b"all"), keyless.id(b"all1")), (Some(&b""[..]), None));
+        for bad in ["", "{id:i64}", "a{id}", "a{id:u8}", "a{a:i64}{b:i64}", "a{a:i64}0{b:i64}", "a}", "a{id:i64}}"] {
             assert!(Pattern::parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn an_id_belongs_to_one_list_of_values() {
+        let uuid = "0123abcd-0000-4000-8000-00000000ffff";
+        for (pattern, values, expected) in [
+            ("k{a:i64}-{b:i64}", ["-1", "-2"], Some("-1--2")),
+            ("k{a:uuid}-{b:text}", [uuid, "x-y"], Some(&format!("{uuid}-x-y")[..])),
+            ("k{a:text}:{b:text}", ["x", "y:z"], Some("x:y:z")),
+            ("k{a:text}:{b:text}", ["x:y", "z"], None),
+            ("k{a:text}:{b:text}", ["x", ""], None),
+            ("k{a:citext}:{b:text}", ["ÉΣ", "É"], Some("éσ:É")),
+        ] {
+            let (pattern, values) = (Pattern::parse(pattern).unwrap(), values.map(str::as_bytes));
+            let id = pattern.id_of(&values);
+            assert_eq!(id.as_deref(), expected.map(str::as_bytes));
+            assert_eq!(id.as_ref().and_then(|id| pattern.canonical(id)), id);
         }
     }
 
@@ -198,6 +332,9 @@ mod tests {
             ("u:{id:i64}", "u:{id:i64}:x", false),
             ("u:{id:i64}", "u:name:{id:text}", false),
             ("u:{id:text}:a", "u:{id:text}:b", false),
+            ("u:{id:i64}", "u:{a:i64}:{b:i64}", false),
+            ("u:{id:i64}", "u:all", false),
+            ("u:{id:text}", "u:all", true),
         ] {
             let (first, second) = (Pattern::parse(a).unwrap(), Pattern::parse(b).unwrap());
             assert_eq!((first.overlaps(&second), second.overlaps(&first)), (expected, expected), "{a} {b}");

@@ -6,12 +6,12 @@ use crate::proxy::Proxy;
 use std::sync::atomic::Ordering::SeqCst;
 use testkit::{Postgres, wait_until};
 
-const UPDATE: &str = "UPDATE product SET body = 'new' WHERE id = 1";
+pub const UPDATE: &str = "UPDATE product SET body = 'new' WHERE id = 1";
 const IS_SLOT_FREE: &str = "SELECT NOT active FROM pg_replication_slots";
 
 /// Runs each statement, and checks that it invalidates the expected keys, or changes the stamp if "flush" is expected.
 #[track_caller]
-fn check(postgres: &Postgres, harness: &Harness, steps: &[(&str, &str)]) {
+pub fn check(postgres: &Postgres, harness: &Harness, steps: &[(&str, &str)]) {
     let mut session = postgres.session();
     for (sql, expected) in steps {
         let (_, before) = harness.catch_up();
@@ -23,7 +23,7 @@ fn check(postgres: &Postgres, harness: &Harness, steps: &[(&str, &str)]) {
 
 /// Checks that the worker does not report having caught up, although it keeps polling the database.
 #[track_caller]
-fn check_not_caught_up(postgres: &Postgres, harness: &Harness) {
+pub fn check_not_caught_up(postgres: &Postgres, harness: &Harness) {
     let (since_ms, mut session) = (now_ms(), postgres.session());
     let sql = "SELECT max(query_start) FROM pg_stat_activity WHERE application_name = 'pinion'";
     for _ in 0..12 {
@@ -53,7 +53,7 @@ fn changes_invalidate_their_keys_or_flush() {
         ("UPDATE product SET id = -id", "flush"),
         ("TRUNCATE product", "flush"),
     ];
-    check(&postgres, &Harness::start(&postgres.dsn(), &[INVALIDATE]), &steps);
+    check(&postgres, &Harness::start(&postgres.settings(), &[INVALIDATE]), &steps);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn partitions_count_as_their_table() {
             ("TRUNCATE s.b", "flush"),
             ("DROP TABLE s.a", "flush"),
         ];
-        check(&postgres, &Harness::start(&postgres.dsn(), &[&INVALIDATE.replace("product", "s.\"P\"")]), &steps);
+        check(&postgres, &Harness::start(&postgres.settings(), &[&INVALIDATE.replace("product", "s.\"P\"")]), &steps);
     }
 }
 
@@ -86,7 +86,7 @@ fn a_commit_that_waits_for_a_standby_is_held_until_it_is_visible() {
     let mut postgres = product_database();
     postgres.set("synchronous_standby_names", "absent");
     postgres.restart();
-    let harness = Harness::start(&postgres.dsn(), &[INVALIDATE]);
+    let harness = Harness::start(&postgres.settings(), &[INVALIDATE]);
     harness.catch_up();
     let mut session = postgres.session();
     session.send(UPDATE);
@@ -104,7 +104,7 @@ fn a_commit_that_waits_for_a_standby_is_held_until_it_is_visible() {
 #[ignore = "needs PostgreSQL"]
 fn restarts_of_either_side_keep_the_stamp_and_miss_nothing() {
     let mut postgres = product_database();
-    let (dir, templates) = (tempfile::tempdir().unwrap(), vec![template(&postgres.dsn(), &[INVALIDATE])]);
+    let (dir, templates) = (tempfile::tempdir().unwrap(), vec![template(&postgres.settings(), &[INVALIDATE])]);
     let harness = Harness::start_in(dir.path(), templates.clone());
     let (_, stamp) = harness.catch_up();
     postgres.restart();
@@ -120,7 +120,7 @@ fn restarts_of_either_side_keep_the_stamp_and_miss_nothing() {
     postgres.sql("DELETE FROM product WHERE id = 3");
     postgres.crash();
     let harness = Harness::start_in(dir.path(), templates);
-    assert_eq!(harness.seen().stamp, stamp);
+    wait_until("the stored stamp is passed on", || harness.seen().stamp == stamp);
     postgres.restart();
     assert_eq!(harness.catch_up(), (vec!["p:2".into(), "p:3".into()], stamp));
 }
@@ -129,7 +129,7 @@ fn restarts_of_either_side_keep_the_stamp_and_miss_nothing() {
 #[ignore = "needs PostgreSQL"]
 fn a_gap_gives_a_new_stamp() {
     let postgres = product_database();
-    let (dir, templates) = (tempfile::tempdir().unwrap(), vec![template(&postgres.dsn(), &[INVALIDATE])]);
+    let (dir, templates) = (tempfile::tempdir().unwrap(), vec![template(&postgres.settings(), &[INVALIDATE])]);
     let (_, mut stamp) = Harness::start_in(dir.path(), templates.clone()).catch_up();
     postgres.set("max_slot_wal_keep_size", "2MB");
     for sql in [
@@ -142,7 +142,7 @@ fn a_gap_gives_a_new_stamp() {
         postgres.session().sql(&format!("{UPDATE}; {sql}"));
         let harness = Harness::start_in(dir.path(), templates.clone());
         let before = std::mem::replace(&mut stamp, harness.catch_up().1);
-        assert!(stamp != before && harness.handle.stats(0).gaps == 1, "{sql}");
+        assert!(stamp != before && harness.client().stats().gaps == 1, "{sql}");
         check(&postgres, &harness, &[(UPDATE, "p:1")]);
     }
 }
@@ -176,8 +176,8 @@ fn the_worker_is_not_caught_up_while_changes_may_be_missing() {
 fn many_changes_are_delivered_in_bounded_calls_and_unapplied_ones_are_replayed() {
     let postgres = product_database();
     let dir = tempfile::tempdir().unwrap();
-    let second = template(&postgres.dsn(), &[INVALIDATE, "name = 'q'", "key = 'q:{id:text}'"]);
-    let harness = Harness::start_in(dir.path(), vec![template(&postgres.dsn(), &[INVALIDATE]), second]);
+    let second = template(&postgres.settings(), &[INVALIDATE, "name = 'q'", "key = 'q:{id:i64}'"]);
+    let harness = Harness::start_in(dir.path(), vec![template(&postgres.settings(), &[INVALIDATE]), second]);
     harness.catch_up();
     assert_eq!(postgres.sql("SELECT count(*) FROM pg_replication_slots"), "1");
     harness.seen().held = Some(Vec::new());
@@ -189,24 +189,31 @@ fn many_changes_are_delivered_in_bounded_calls_and_unapplied_ones_are_replayed()
     assert_eq!(harness.catch_up().0.len(), 100_000);
     drop(harness);
 
-    let harness = Harness::start(&postgres.dsn(), &[&INVALIDATE.replace("'id'", "'body'"), "key = 'p:{id:text}'"]);
-    let too_large = "INSERT INTO product SELECT -n, repeat('x', 1000000) FROM generate_series(1, 20) n";
-    check(&postgres, &harness, &[("INSERT INTO product VALUES (0, 'x')", "p:x"), (too_large, "flush")]);
+    let read = "read = 'SELECT body, id FROM product WHERE body = ANY($1)'";
+    let lines = [read, &INVALIDATE.replace("'id'", "'body'"), "key = 'p:{id:text}'"];
+    let harness = Harness::start(&postgres.settings(), &lines);
+    let too_large = "INSERT INTO product SELECT -n, repeat('x', 1000000) || n FROM generate_series(1, 20) n";
+    let too_long = "INSERT INTO product VALUES (4, repeat('x', 17000000))";
+    check(
+        &postgres,
+        &harness,
+        &[("INSERT INTO product VALUES (0, 'x')", "p:x"), (too_large, "flush"), (too_long, "flush")],
+    );
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn notifications_invalidate_keys_and_a_lost_connection_flushes() {
     let postgres = product_database();
-    let harness = Harness::start(&postgres.dsn(), &["invalidate = { channel = 'News', max-lag-ms = 200 }"]);
+    let harness = Harness::start(&postgres.settings(), &["invalidate = { channel = 'News', max-lag-ms = 200 }"]);
     let steps = [
         ("SELECT pg_notify('News', id::text) FROM product", "p:1 p:2 p:3"),
         ("NOTIFY other, '1'", ""),
         ("NOTIFY \"News\"", "flush"),
         ("NOTIFY \"News\", '007'", "flush"),
-        ("SELECT pg_terminate_backend(pid, 50000) FROM pg_stat_activity WHERE application_name = 'pinion'", "flush"),
+        ("SELECT pg_terminate_backend(pid, 50000) FROM pg_stat_activity WHERE query ^@ 'LISTEN'", "flush"),
         ("NOTIFY \"News\", '7'", "p:7"),
     ];
     check(&postgres, &harness, &steps);
-    assert_eq!(harness.handle.stats(0).gaps, 1);
+    assert_eq!(harness.client().stats().gaps, 1);
 }

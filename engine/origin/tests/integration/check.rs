@@ -16,8 +16,8 @@ fn each_problem_is_reported_and_the_database_is_not_modified() {
     postgres.sql("DROP PUBLICATION \"Pub\"; ALTER TABLE product REPLICA IDENTITY NOTHING");
     for (expected, remedy) in [
         ("authentication failed", "CREATE USER app PASSWORD 'secret'"),
-        ("permission denied", "GRANT SELECT ON product TO app"),
         ("Pub does not exist", "CREATE PUBLICATION \"Pub\" WITH (publish = 'insert')"),
+        ("permission denied", "GRANT SELECT ON product TO app"),
         ("not published", "ALTER PUBLICATION \"Pub\" ADD TABLE product WHERE (id > 1)"),
         ("leaves out", "ALTER PUBLICATION \"Pub\" SET (publish = 'insert, update, delete, truncate')"),
         ("row filter", "ALTER PUBLICATION \"Pub\" SET TABLE product"),
@@ -36,13 +36,14 @@ fn each_problem_is_reported_and_the_database_is_not_modified() {
         ("read = 'SELECT id, body FROM product WHERE id = $1'", "one array"),
         ("read = 'SELECT body, id FROM product WHERE id = ANY($1)'", "first column"),
         ("read = 'SELECT * FROM product WHERE id = ANY($1)'", "one column"),
+        ("warm = 'SELECT body FROM product'", "first column of `warm`"),
         ("version = 'v'", "no column v"),
         ("write = 'DELETE FROM product WHERE id = $1'", "two parameters"),
         (&INVALIDATE.replace("product", "gone"), "table gone"),
         (&INVALIDATE.replace("'id'", "'gone'"), "no column gone"),
         (&INVALIDATE.replace("'id'", "'body'"), "type text"),
     ] {
-        check(&postgres.dsn(), &[line], expected);
+        check(&postgres.settings(), &[line], expected);
     }
     postgres.sql("ALTER SYSTEM SET wal_level = replica");
     postgres.restart();

@@ -1,6 +1,6 @@
 //! Replaces the server in tests: runs a worker and records the calls to its sink.
 
-use origin::{Answer, Handle, Options, Query, Sink, Template, Value};
+use origin::{Answer, Client, Handle, Options, Query, Sink, Template, Value};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use testkit::{Postgres, WAIT_TIMEOUT, wait_until};
 
 pub const INVALIDATE: &str = "invalidate = { publication = 'Pub', table = 'product', key = 'id', max-lag-ms = 200 }";
+pub const ROW_BYTES_MAX: usize = 1 << 20;
 pub const WRITE: &str = "write = 'UPDATE product SET body = $2, version = version + 1 WHERE id = $1'";
 
 /// Starts a PostgreSQL with a table of three products.
@@ -21,13 +22,15 @@ pub fn product_database() -> Postgres {
     postgres
 }
 
-/// The template for products, with `lines` added or replacing the defaults.
-pub fn template(dsn: &str, lines: &[&str]) -> Template {
+/// The template for products, with `lines` added or replacing the defaults. `servers` is a connection string, or the
+/// settings that contain them.
+pub fn template(servers: &str, lines: &[&str]) -> Template {
+    let servers = if servers.starts_with("dsn") { servers.into() } else { format!("dsn = '{servers}'") };
     let read = "read = 'SELECT id, body FROM product WHERE id = ANY($1);'";
     let mut all = vec!["name = 'p'", "key = 'p:{id:i64}'", "timeout-ms = 50000", read];
     all.retain(|default| lines.iter().all(|line| line.split(' ').next() != default.split(' ').next()));
     all.extend(lines);
-    origin::templates("test", &format!("[[origin]]\ndsn = '{dsn}'\n{}", all.join("\n"))).unwrap().remove(0)
+    origin::templates("test", &format!("[[origin]]\n{servers}\n{}", all.join("\n"))).unwrap().remove(0)
 }
 
 pub fn now_ms() -> u64 {
@@ -37,19 +40,32 @@ pub fn now_ms() -> u64 {
 #[derive(Default)]
 pub struct Seen {
     pub keys: Vec<String>,
+    pub warmed: Vec<String>,
     pub stamp: u64,
+    pub stamp_count: usize,
     pub heard_ms: u64,
     pub failing: Vec<bool>,
     /// While `Some`, the callbacks that confirm changes are collected here instead of called.
     pub held: Option<Vec<Box<dyn FnOnce() + Send>>>,
 }
 
-#[derive(Default)]
-struct RecordingSink(Mutex<Seen>);
+/// Records the keys of all templates, and the rest only of the first.
+struct RecordingSink {
+    seen: Arc<Mutex<Seen>>,
+    is_first: bool,
+}
+
+impl RecordingSink {
+    fn note(&self, change: impl FnOnce(&mut Seen)) {
+        if self.is_first {
+            change(&mut self.seen.lock().unwrap());
+        }
+    }
+}
 
 impl Sink for RecordingSink {
-    fn changed(&self, _: usize, keys: Vec<Vec<u8>>, applied: Box<dyn FnOnce() + Send>) {
-        let mut seen = self.0.lock().unwrap();
+    fn changed(&self, keys: Vec<Vec<u8>>, applied: Box<dyn FnOnce() + Send>) {
+        let mut seen = self.seen.lock().unwrap();
         seen.keys.extend(keys.into_iter().map(|key| String::from_utf8(key).unwrap()));
         match &mut seen.held {
             Some(held) => held.push(applied),
@@ -57,53 +73,85 @@ impl Sink for RecordingSink {
         }
     }
 
-    fn stamp(&self, _: usize, stamp: u64) {
-        self.0.lock().unwrap().stamp = stamp;
+    fn stamp(&self, stamp: u64) {
+        self.note(|seen| (seen.stamp, seen.stamp_count) = (stamp, seen.stamp_count + 1));
     }
 
-    fn caught_up(&self, _: usize, unix_ms: u64) {
-        self.0.lock().unwrap().heard_ms = unix_ms;
+    fn caught_up(&self, unix_ms: u64) {
+        self.note(|seen| seen.heard_ms = unix_ms);
     }
 
-    fn failing(&self, _: usize, is_failing: bool) {
-        self.0.lock().unwrap().failing.push(is_failing);
+    fn failing(&self, is_failing: bool) {
+        self.note(|seen| seen.failing.push(is_failing));
+    }
+
+    fn warm(&self, keys: Vec<Vec<u8>>) {
+        self.note(|seen| seen.warmed.extend(keys.into_iter().map(|key| String::from_utf8(key).unwrap())));
     }
 }
 
 pub struct Harness {
-    pub handle: Handle,
-    sink: Arc<RecordingSink>,
-    thread: Option<JoinHandle<()>>,
+    running: Option<(Handle, JoinHandle<()>)>,
+    /// The client of the first template.
+    client: Option<Client>,
+    seen: Arc<Mutex<Seen>>,
 }
 
 impl Harness {
     /// Starts a worker whose state directory is not writable.
-    pub fn start(dsn: &str, lines: &[&str]) -> Harness {
-        Harness::start_in(&std::env::current_exe().unwrap(), vec![template(dsn, lines)])
+    pub fn start(servers: &str, lines: &[&str]) -> Harness {
+        Harness::start_in(&std::env::current_exe().unwrap(), vec![template(servers, lines)])
     }
 
     pub fn start_in(dir: &Path, templates: Vec<Template>) -> Harness {
-        let (sink, options) =
-            (Arc::new(RecordingSink::default()), Options { dir: dir.into(), instance: "test:1".into() });
-        let (handle, worker) = origin::open(templates, options, sink.clone()).unwrap();
-        Harness { handle, sink, thread: Some(thread::spawn(|| worker.run())) }
+        Harness::start_on("test", dir, templates)
+    }
+
+    pub fn start_on(host: &str, dir: &Path, templates: Vec<Template>) -> Harness {
+        let options = Options { dir: dir.into(), host: host.into(), place: "1".into(), row_bytes_max: ROW_BYTES_MAX };
+        let (handle, worker) = origin::open(options).unwrap();
+        let running = Some((handle, thread::spawn(|| worker.run())));
+        let mut harness = Harness { running, client: None, seen: Arc::default() };
+        harness.configure(templates);
+        harness
+    }
+
+    pub fn configure(&mut self, templates: Vec<Template>) {
+        let first = templates.first().map(|template| template.name.clone());
+        let attach = |template: &Template, _, client| {
+            let is_first = first.as_ref() == Some(&template.name);
+            self.client = Some(client).filter(|_| is_first).or(self.client.take());
+            Box::new(RecordingSink { seen: self.seen.clone(), is_first }) as Box<dyn Sink>
+        };
+        self.running.as_mut().unwrap().0.configure(templates, attach).unwrap();
+    }
+
+    pub fn client(&self) -> &Client {
+        self.client.as_ref().unwrap()
     }
 
     pub fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.sink.0.lock().unwrap()
+        self.seen.lock().unwrap()
     }
 
-    /// Sends requests as one batch: `id` reads, `id=value` writes.
+    /// Sends requests as one batch: `id` reads, `id=value` writes, and `&` joins writes into a transaction.
     pub fn send(&self, requests: &[&str]) -> Vec<Receiver<Answer>> {
-        let query = |request: &&str| {
-            let (id, write) = request.split_once('=').map_or((*request, None), |(id, value)| (id, Some(value.into())));
-            let (sender, receiver) = channel();
-            let done = Box::new(move |answer| drop(sender.send(answer)));
-            (Query { template: 0, key: format!("p:{id}").into(), write, done }, receiver)
-        };
-        let (queries, receivers) = requests.iter().map(query).unzip();
-        self.handle.send(queries);
+        let parts = requests.iter().flat_map(|it| it.split_inclusive('&').chain(it.is_empty().then_some("")));
+        let (queries, receivers) = parts.map(|part| query(&format!("p:{part}"))).unzip();
+        self.client().send(queries);
         receivers
+    }
+
+    /// The answer to one request with a whole key.
+    pub fn get(&self, request: &str) -> String {
+        let (query, receiver) = query(request);
+        self.client().send(vec![query]);
+        show(receiver.recv_timeout(WAIT_TIMEOUT).unwrap())
+    }
+
+    /// Waits for a stamp other than the initial one.
+    pub fn wait_for_flush(&self) {
+        wait_until("the template is flushed", || self.seen().stamp_count > 1);
     }
 
     #[track_caller]
@@ -123,9 +171,17 @@ impl Harness {
 
 impl Drop for Harness {
     fn drop(&mut self) {
-        self.handle.stop();
-        let _ = self.thread.take().unwrap().join();
+        let (handle, thread) = self.running.take().unwrap();
+        drop(handle);
+        let _ = thread.join();
     }
+}
+
+fn query(request: &str) -> (Query, Receiver<Answer>) {
+    let (joins_next, request) = (request.ends_with('&'), request.trim_end_matches('&'));
+    let (key, write) = request.split_once('=').map_or((request, None), |(key, value)| (key, Some(value.into())));
+    let (sender, receiver) = channel();
+    (Query { key: key.into(), write, joins_next, done: Box::new(move |answer| drop(sender.send(answer))) }, receiver)
 }
 
 /// Checks each answer against `expected`, where an entry `!text` stands for an error that contains `text`.
@@ -152,5 +208,7 @@ fn show(answer: Answer) -> String {
             value + &row.version.map_or(String::new(), |version| format!("@{version}"))
         }
     };
-    answer.written.err().map_or(String::new(), |error| format!("!{error} / ")) + &row
+    let source =
+        answer.current_at_ms.map_or(if answer.is_cacheable { "" } else { " uncached" }, |_| " from the standby");
+    answer.written.err().map_or(String::new(), |error| format!("!{error} / ")) + &row + source
 }

@@ -4,7 +4,9 @@
 
 mod changes;
 mod check;
-
+mod harmless;
 mod harness;
+mod managed;
 mod proxy;
 mod queries;
+mod schema;

@@ -1,9 +1,9 @@
-//! A TCP proxy in front of PostgreSQL that can stall connections or drop them silently.
+//! A TCP proxy in front of PostgreSQL that can stall connections, drop them silently, or lead to another server.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering::SeqCst};
 use std::thread;
 
 use testkit::{Postgres, RawConnection, wait_until};
@@ -13,14 +13,16 @@ pub struct Proxy {
     pub dsn: String,
     pub holds_all: AtomicBool,
     pub holds_replication: AtomicBool,
+    /// Where new connections go.
+    pub target_port: AtomicU16,
     generation: AtomicU32,
 }
 
 impl Proxy {
     pub fn start(postgres: &Postgres) -> Arc<Proxy> {
-        let (listener, port) = (TcpListener::bind("127.0.0.1:0").unwrap(), postgres.port);
-        let dsn = format!("postgres://postgres@{}", listener.local_addr().unwrap());
-        let proxy = Arc::new(Proxy { dsn, ..Proxy::default() });
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let dsn = format!("postgres://postgres@{}?sslmode=disable", listener.local_addr().unwrap());
+        let proxy = Arc::new(Proxy { dsn, target_port: postgres.port.into(), ..Proxy::default() });
         let shared = proxy.clone();
         thread::spawn(move || {
             loop {
@@ -28,7 +30,7 @@ impl Proxy {
                 let mut startup = [0; 256];
                 let _ = client.peek(&mut startup);
                 let is_replication = String::from_utf8_lossy(&startup).contains("replication");
-                let server = RawConnection::open(port);
+                let server = RawConnection::open(shared.target_port.load(SeqCst));
                 for (from, to) in [(client.duplicate(), server.duplicate()), (server, client)] {
                     let proxy = shared.clone();
                     thread::spawn(move || proxy.forward(from, to, is_replication));

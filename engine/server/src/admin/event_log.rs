@@ -18,7 +18,7 @@ use cache::{Incident, IncidentSummary, Incidents};
 use crate::admin::logs::Logs;
 
 use crate::admin::signals::Signals;
-use crate::settings::{FileText, LiveSettings, Settings, SettingsError};
+use crate::settings::{FileText, LiveSettings, Settings, SettingsError, read_origins};
 
 /// The minimum time between two lines for one kind of incident, in microseconds.
 const QUIET_US: u64 = 10_000_000;
@@ -78,8 +78,11 @@ impl Throttle {
     }
 }
 
+/// Replaces the origins, and returns what has changed.
+pub type SetOrigins<'a> = Box<dyn FnMut(Vec<origin::Template>) -> Result<Option<String>, String> + 'a>;
+
 /// Handles SIGHUP and logs signals and incidents.
-pub struct EventLog {
+pub struct EventLog<'a> {
     /// The pending signals.
     pub signals: Signals,
     /// The log.
@@ -89,18 +92,20 @@ pub struct EventLog {
     queue: IncidentQueue,
     throttle: Throttle,
     read_file: fn(&Path) -> io::Result<FileText>,
+    set_origins: SetOrigins<'a>,
 }
 
-impl EventLog {
-    /// Creates a logger for the incidents in `queue`. `read_file` rereads the password file on SIGHUP.
+impl<'a> EventLog<'a> {
+    /// Creates a logger for the incidents in `queue`. `read_file` rereads the password and config files on SIGHUP.
     pub fn new(
         signals: Signals,
         logs: Logs,
         live: LiveSettings,
         queue: IncidentQueue,
         read_file: fn(&Path) -> io::Result<FileText>,
-    ) -> EventLog {
-        EventLog { signals, logs, live, queue, throttle: Throttle::default(), read_file }
+        set_origins: SetOrigins<'a>,
+    ) -> EventLog<'a> {
+        EventLog { signals, logs, live, queue, throttle: Throttle::default(), read_file, set_origins }
     }
 
     /// Handles signals and logs the incidents that are due. Call it ten times per second.
@@ -128,8 +133,9 @@ impl EventLog {
         self.advance(0);
     }
 
-    /// Handles SIGHUP: reopens the log file, which may have been rotated, and rereads passwords and certificates.
-    fn reload(&self) {
+    /// Handles SIGHUP: reopens the log file, which may have been rotated, and rereads passwords, certificates and
+    /// origins.
+    fn reload(&mut self) {
         self.logs.reopen();
         let log = if self.logs.is_in_file() { "reopened the log" } else { "logging to standard error" };
         let mut warnings = Vec::new();
@@ -147,6 +153,13 @@ impl EventLog {
             Ok(true) => tracing::info!("SIGHUP: reloaded the TLS certificates"),
             Ok(false) => {}
             Err(error) => tracing::warn!("SIGHUP: keeping the old TLS certificates: {error}"),
+        }
+        let Some(path) = self.live.file() else { return };
+        let templates = read_origins(path, &self.read_file).map_err(|error| error.to_string());
+        match templates.and_then(&mut self.set_origins) {
+            Ok(Some(changes)) => tracing::info!("SIGHUP: reloaded the origins: {changes}"),
+            Ok(None) => {}
+            Err(why) => tracing::warn!("SIGHUP: keeping the old origins: {why}"),
         }
     }
 }

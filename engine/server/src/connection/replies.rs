@@ -73,7 +73,11 @@ enum Slot<J> {
     Pending {
         /// The client does not want the reply.
         is_silent: bool,
+        /// If it is an element of an `Array`, how many slots before it that is; otherwise 0.
+        array_distance: u32,
     },
+    /// The header of an array whose elements are in the next slots. It holds them back until none can fail any more.
+    Array(Box<Array>),
     /// A request that was split into parts, whose integer replies are summed.
     Sum(Box<Sum>),
     /// Finished replies.
@@ -90,6 +94,16 @@ struct Sum {
     parts_left: usize,
     is_silent: bool,
     /// The first reply of a part that was not an integer, which means that it is an error.
+    error: Option<Vec<u8>>,
+}
+
+#[derive(Debug, Default)]
+struct Array {
+    length: usize,
+    /// How many slots its elements take; `None` while they are being added.
+    slot_count: Option<usize>,
+    pending_count: usize,
+    /// The first element that was an error, which replaces the whole array.
     error: Option<Vec<u8>>,
 }
 
@@ -145,7 +159,7 @@ pub struct Replies<J = Box<Job>> {
     front: SlotNumber,
     /// The number of `Job` slots.
     jobs: usize,
-    /// The number of `Pending` and `Sum` slots.
+    /// The number of `Pending`, `Sum` and `Array` slots.
     pending: usize,
     /// Finished replies after the front slot.
     reorder: ReorderBuffer,
@@ -175,7 +189,7 @@ impl Replies<Box<Job>> {
     fn jobs(&self) -> impl Iterator<Item = &Job> {
         self.slots.iter().filter_map(|slot| match slot {
             Slot::Job(job) => Some(&**job),
-            Slot::Ready(_) | Slot::Pending { .. } | Slot::Sum(_) => None,
+            Slot::Ready(_) | Slot::Pending { .. } | Slot::Sum(_) | Slot::Array(_) => None,
         })
     }
 }
@@ -281,7 +295,68 @@ impl<J> Replies<J> {
     /// Reserves a slot for a reply that arrives later.
     pub fn reserve(&mut self, is_silent: bool) -> SlotNumber {
         self.pending += 1;
-        self.push(Slot::Pending { is_silent })
+        self.push(Slot::Pending { is_silent, array_distance: 0 })
+    }
+
+    /// Begins an array that fails as a whole if a reserved element does. Until `end_array`, all replies are its elements.
+    pub fn begin_array(&mut self, length: usize) -> SlotNumber {
+        self.pending += 1;
+        self.push(Slot::Array(Box::new(Array { length, ..Array::default() })))
+    }
+
+    /// Makes the slot that was reserved last an element of the open array.
+    pub fn add_to_array(&mut self, array: SlotNumber) {
+        let index = array.0.wrapping_sub(self.front.0) as usize;
+        let distance = self.slots.len().saturating_sub(index + 1) as u32;
+        if let Some(Slot::Pending { array_distance, .. }) = self.slots.back_mut() {
+            *array_distance = distance;
+        }
+        if let Some(Slot::Array(array)) = self.slots.get_mut(index) {
+            array.pending_count += 1;
+        }
+    }
+
+    /// Ends the open array.
+    pub fn end_array(&mut self, array: SlotNumber) {
+        self.slots.extend(self.reorder.close().map(Slot::Ready));
+        let (index, count) = (array.0.wrapping_sub(self.front.0) as usize, self.slots.len());
+        if let Some(Slot::Array(array)) = self.slots.get_mut(index) {
+            array.slot_count = Some(count - index - 1);
+            self.complete_array(index);
+        }
+    }
+
+    /// Completes the array at `index`, if all its elements are there. Returns true if it was the front slot.
+    fn complete_array(&mut self, index: usize) -> bool {
+        let Slot::Array(array) = &mut self.slots[index] else { return false };
+        let (Some(slot_count), 0) = (array.slot_count, array.pending_count) else { return false };
+        let Some(error) = array.error.take() else {
+            let header = format!("*{}\r\n", array.length);
+            return self.complete(index, header.as_bytes(), std::iter::empty());
+        };
+        self.slots.extend(self.reorder.close().map(Slot::Ready));
+        for element in index + 1..=index + slot_count {
+            if let Slot::Ready(part) = self.slots[element] {
+                self.reorder.take(part, &mut Encoded::default());
+                self.slots[element] = Slot::Ready(self.reorder.put(b"", std::iter::empty()));
+            }
+        }
+        self.complete(index, &error, std::iter::empty())
+    }
+
+    #[cold]
+    fn deliver_element(
+        &mut self,
+        [index, array_index]: [usize; 2],
+        bytes: &[u8],
+        splices: impl Iterator<Item = Spliced>,
+    ) -> bool {
+        if let Slot::Array(array) = &mut self.slots[array_index] {
+            array.pending_count -= 1;
+            array.error = array.error.take().or_else(|| bytes.starts_with(b"-").then(|| bytes.to_vec()));
+        }
+        self.complete(index, bytes, splices);
+        self.complete_array(array_index)
     }
 
     /// Reserves a slot for the sum of `parts` replies.
@@ -325,8 +400,11 @@ impl<J> Replies<J> {
     pub fn deliver(&mut self, number: SlotNumber, bytes: &[u8], splices: impl Iterator<Item = Spliced>) -> bool {
         let index = number.0.wrapping_sub(self.front.0) as usize;
         match self.slots.get_mut(index) {
-            Some(Slot::Pending { is_silent: false }) => self.complete(index, bytes, splices),
-            Some(Slot::Pending { is_silent: true }) => self.complete(index, b"", std::iter::empty()),
+            Some(Slot::Pending { is_silent: false, array_distance: 0 }) => self.complete(index, bytes, splices),
+            Some(&mut Slot::Pending { is_silent: false, array_distance }) => {
+                self.deliver_element([index, index - array_distance as usize], bytes, splices)
+            }
+            Some(Slot::Pending { is_silent: true, .. }) => self.complete(index, b"", std::iter::empty()),
             Some(Slot::Sum(sum)) => {
                 sum.add(bytes);
                 if sum.parts_left > 0 {
@@ -336,7 +414,7 @@ impl<J> Replies<J> {
                 sum.write(&mut reply);
                 self.complete(index, &reply, std::iter::empty())
             }
-            Some(Slot::Job(_) | Slot::Ready(_)) | None => false,
+            Some(Slot::Job(_) | Slot::Ready(_) | Slot::Array(_)) | None => false,
         }
     }
 
@@ -375,7 +453,7 @@ impl<J> Replies<J> {
         } else if self.reorder.is_sparse() {
             self.reorder.compact(self.slots.iter_mut().filter_map(|slot| match slot {
                 Slot::Ready(part) => Some(part),
-                Slot::Job(_) | Slot::Pending { .. } | Slot::Sum(_) => None,
+                Slot::Job(_) | Slot::Pending { .. } | Slot::Sum(_) | Slot::Array(_) => None,
             }));
         }
     }
@@ -384,7 +462,7 @@ impl<J> Replies<J> {
     pub fn job(&mut self) -> Option<&mut J> {
         match self.slots.front_mut() {
             Some(Slot::Job(job)) => Some(job),
-            Some(Slot::Ready(_) | Slot::Pending { .. } | Slot::Sum(_)) | None => None,
+            Some(Slot::Ready(_) | Slot::Pending { .. } | Slot::Sum(_) | Slot::Array(_)) | None => None,
         }
     }
 
@@ -407,7 +485,7 @@ impl<J> Replies<J> {
             match slot {
                 Slot::Job(job) => return (encoded, Some(job)),
                 Slot::Ready(part) => self.reorder.take(part, &mut encoded),
-                Slot::Pending { .. } | Slot::Sum(_) => unreachable!("no request starts after a job"),
+                Slot::Pending { .. } | Slot::Sum(_) | Slot::Array(_) => unreachable!("no request starts after a job"),
             }
             (encoded, None)
         });

@@ -117,7 +117,7 @@ impl Control {
     }
 
     /// Runs until `has_ended` returns true.
-    pub fn run(self, stats: &HostStats, mut event_log: EventLog, has_ended: impl Fn() -> bool) {
+    pub fn run(self, stats: &HostStats, mut event_log: EventLog<'_>, has_ended: impl Fn() -> bool) {
         yield_to_core();
         let Control { runtime, endpoints, listener, tls, handed_over } = self;
         let tasks = LocalSet::new();
@@ -133,7 +133,7 @@ async fn watch(
     stats: &HostStats,
     endpoints: &Endpoints,
     handed_over: &Receiver<Prefault>,
-    event_log: &mut EventLog,
+    event_log: &mut EventLog<'_>,
     has_ended: impl Fn() -> bool,
 ) {
     let mut reader = HostReader::open();

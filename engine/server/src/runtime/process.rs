@@ -59,7 +59,11 @@ pub fn main() -> Result<(), Failure> {
     let facts = host_facts()?;
     let loaded = match settings::load(std::env::args_os(), &read_file, &facts).map_err(|error| error.to_string())? {
         Startup::Run(loaded) => *loaded,
-        Startup::Check(loaded) => return Ok(check(&loaded)?),
+        Startup::Check { loaded, is_offline } => return Ok(check(&loaded, is_offline)?),
+        Startup::Draft { table, dsn } => {
+            show(&origin::draft(&table, dsn.as_deref()).map_err(|why| format!("--draft-origin: {why}"))?);
+            return Ok(());
+        }
         Startup::Print(text) => {
             show(&text);
             return Ok(());
@@ -125,8 +129,9 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -
     let saves = SaveState::default();
     let files = DataFiles::open(&loaded.settings)?;
     let (clustering, node_files) = nodes_file::open(&loaded.settings)?.unzip();
-    let origin_thread = origins::OriginThread::start(&loaded, cpus.len())?;
-    let origins = origin_thread.as_ref().map(|origin_thread| Arc::clone(&origin_thread.origins));
+    let mut origin_thread = origins::OriginThread::new(&loaded.settings, cpus.len());
+    origin_thread.configure(std::mem::take(&mut loaded.origins))?;
+    let origins = Some(Arc::clone(&origin_thread.origins));
     let endpoints = Endpoints::new(
         receivers,
         Arc::clone(&stop),
@@ -146,7 +151,9 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -
     background.start_handshakes(tls_listeners, &mut channels, (&common, &live), &stats.handshakes)?;
     live.guard_with(move |before, after| files.prepare_change(before, after));
     start_health(&common, &live, &stats, facts.memory_bytes)?;
-    let event_log = EventLog::new(signals, logs.clone(), live.clone(), common.incidents.clone(), read_file);
+    let set_origins = Box::new(|templates| origin_thread.configure(templates));
+    let event_log =
+        EventLog::new(signals, logs.clone(), live.clone(), common.incidents.clone(), read_file, set_origins);
     let ends = mesh::mesh(cpus.len()).into_iter().zip(reporters).zip(listenings).zip(channels);
     let start_args = ends.enumerate().map(|(number, (((port, reporter), listening), channels))| CoreStart {
         number,
@@ -170,7 +177,7 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -
         ended = ended.and(thread.join().map_err(|_| "a thread has panicked".to_owned())?);
     }
     ended = ended.and(background.join(&common));
-    origin_thread.into_iter().for_each(origins::OriginThread::stop);
+    origin_thread.stop();
     if ended.is_ok() {
         tracing::info!("stopped");
     }
@@ -292,7 +299,7 @@ fn start_core(start_args: CoreStart, run: RunCore) -> Result<CoreThread, String>
 type CoreThread = thread::JoinHandle<Result<(), String>>;
 
 /// Implements `--check-config`: reports whether the server would start, without listening.
-fn check(loaded: &Loaded) -> Result<(), String> {
+fn check(loaded: &Loaded, is_offline: bool) -> Result<(), String> {
     check_host(loaded)?;
     check::listeners(&loaded.settings)?;
     logs::check(&loaded.settings)?;
@@ -306,7 +313,10 @@ fn check(loaded: &Loaded) -> Result<(), String> {
         Runtime::Uring => uring::check().map_err(|error| error.to_string())?,
         Runtime::Glommio => glommio().1(&loaded.settings)?,
     }
-    origin::check(&loaded.origins)?.iter().for_each(|line| show(&format_args!("{line}\n")));
+    match is_offline {
+        true => origin::check_offline(&loaded.origins)?,
+        false => origin::check(&loaded.origins)?.iter().for_each(|line| show(&format_args!("{line}\n"))),
+    }
     for warning in &warnings {
         print_error(warning);
     }

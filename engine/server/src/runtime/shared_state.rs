@@ -60,7 +60,7 @@ pub struct SharedState {
     pub primary_role: PrimaryRole,
     /// The cluster state, if this server is a cluster node.
     pub clustering: Option<Clustering>,
-    /// The read-through origins, if any are configured.
+    /// The read-through origins.
     pub origins: Option<Arc<Origins>>,
     /// Why io_uring is unavailable, if `auto` has fallen back to epoll.
     pub uring_error: Option<Arc<str>>,

@@ -33,6 +33,7 @@ FILE is a TOML config file. Flags override it.
   --l2-size BYTES           Disk space to use in --l2-path
 
   --check-config            Validate the configuration and exit
+  --draft-origin TABLE      Print settings that cache a PostgreSQL table
   --print-config            Print a sample config file with all settings
   --import-redis-conf FILE  Convert a redis.conf to a config file
   -v, --version             Print the version
@@ -55,6 +56,8 @@ Examples:
 
 /// Flags that print or check something instead of starting the server.
 const CHECK: &str = "check-config";
+const OFFLINE: &str = "offline";
+const DRAFT: &str = "draft-origin";
 const SAMPLE: &str = "print-config";
 const SHORT: &str = "short-help";
 const VERSION: &str = "version";
@@ -67,6 +70,8 @@ pub(super) enum Task {
     Run,
     /// Only validate the settings.
     Check,
+    /// Likewise, without connecting to the databases of origins.
+    CheckOffline,
 }
 
 /// The parsed command line.
@@ -87,6 +92,8 @@ pub(super) enum CommandLine {
     Print(String),
     /// Convert this redis.conf to a config file, print it and exit.
     Import(PathBuf),
+    /// Print an origin for this table and exit.
+    Draft { table: String, dsn: Option<String> },
 }
 
 impl CommandLine {
@@ -109,12 +116,23 @@ impl CommandLine {
         if let Some(path) = matches.get_one::<PathBuf>(IMPORT) {
             return Ok(CommandLine::Import(path.clone()));
         }
+        if let Some(mut values) = matches.get_many::<String>(DRAFT).map(Iterator::cloned) {
+            return Ok(CommandLine::Draft { table: values.next().unwrap_or_default(), dsn: values.next() });
+        }
         let given = |setting: &'static Setting| {
             let values: Vec<&str> = matches.get_many::<String>(setting.name)?.map(String::as_str).collect();
             Some((setting, values.join("\n")))
         };
         let values = Settings::by_group().filter_map(given).collect();
-        let task = if matches.get_flag(CHECK) { Task::Check } else { Task::Run };
+        let task = match (matches.get_flag(CHECK), matches.get_flag(OFFLINE)) {
+            (true, true) => Task::CheckOffline,
+            (true, false) => Task::Check,
+            (false, false) => Task::Run,
+            (false, true) => {
+                let invalid = InvalidValue::new("it applies only to a check", "add --check-config, or remove it");
+                return Err(SettingsError::new("--offline", invalid));
+            }
+        };
         Ok(CommandLine::Start { task, file: file(&matches)?, flag_before_file, values })
     }
 }
@@ -185,6 +203,10 @@ fn command() -> Command {
         .arg(Arg::new("help").long("help").help("Prints all flags").action(ArgAction::HelpShort))
         .arg(switch(VERSION, "Prints the version and Redis compatibility").short('v'))
         .arg(switch(CHECK, "Validates the flags and the config file, and exits without listening"))
+        .arg(switch(OFFLINE, "Makes --check-config skip the databases of origins, which the server can start without"))
+        .arg(Arg::new(DRAFT).long(DRAFT).value_names(["TABLE", "DSN"]).num_args(1..=2).help(
+            "Prints an origin that caches the rows of a PostgreSQL table. DSN defaults to the variable DATABASE_URL",
+        ))
         .arg(
             Arg::new(IMPORT)
                 .long(IMPORT)

@@ -34,7 +34,19 @@ pub enum Startup {
     /// Run with these settings.
     Run(Box<Loaded>),
     /// Report whether the server would start with these settings.
-    Check(Box<Loaded>),
+    Check {
+        /// The settings.
+        loaded: Box<Loaded>,
+        /// Do not connect to the databases of origins.
+        is_offline: bool,
+    },
+    /// Print an origin for a table.
+    Draft {
+        /// The table's name.
+        table: String,
+        /// The connection string, if it is not in the environment.
+        dsn: Option<String>,
+    },
     /// Print this to standard output and exit with 0.
     Print(String),
     /// Convert this redis.conf, print the result, and print the notes to standard error.
@@ -71,6 +83,7 @@ pub fn load(
     let (task, path, flag_before_file, flags) = match CommandLine::parse(args)? {
         CommandLine::Print(text) => return Ok(Startup::Print(text)),
         CommandLine::Import(path) => return Ok(Startup::Import(path)),
+        CommandLine::Draft { table, dsn } => return Ok(Startup::Draft { table, dsn }),
         CommandLine::Start { task, file, flag_before_file, values } => (task, file, flag_before_file, values),
     };
     let (mut entries, mut origins) = (Vec::new(), Vec::new());
@@ -121,8 +134,16 @@ pub fn load(
     let loaded = Box::new(Loaded { settings, requested, file, warnings, planned_nodes, origins, users });
     Ok(match task {
         Task::Run => Startup::Run(loaded),
-        Task::Check => Startup::Check(loaded),
+        Task::Check | Task::CheckOffline => Startup::Check { loaded, is_offline: task == Task::CheckOffline },
     })
+}
+
+/// Reads the `[[origin]]` tables of a config file.
+///
+/// # Errors
+/// The file cannot be read, or a table is invalid.
+pub fn read_origins(path: &Path, read_file: ReadFile<'_>) -> Result<Vec<origin::Template>, SettingsError> {
+    file::origins(&path.display().to_string(), &content(path, "config file", read_file)?)
 }
 
 /// Reads a settings file, up to one byte beyond the size limit, so that the loader can detect and reject an oversized
@@ -348,7 +369,9 @@ mod tests {
 
     #[test]
     fn check_config_loads_like_startup() {
-        let Ok(Startup::Check(loaded)) = load_with(&["--check-config", "f.toml"], "port = 1", &HOST) else { panic!() };
+        let Ok(Startup::Check { loaded, .. }) = load_with(&["--check-config", "f.toml"], "port = 1", &HOST) else {
+            panic!()
+        };
         assert_eq!(loaded.settings.port, 1);
         assert!(loaded.file.is_some_and(|path| path.is_absolute() && path.ends_with("f.toml")));
         let expected = "f.toml:1: port: argument must be between 0 and 65535 inclusive";

@@ -50,7 +50,7 @@ pub use import::{Imported, import};
 pub use included::Files;
 pub use kind::{LogFormat, LogLevel, NumaPolicy};
 pub use live::{LiveSettings, REQUIREPASS_IGNORED};
-pub use load::{FILE_BYTES_MAX, FileText, Loaded, ReadFile, Startup, load, read_file};
+pub use load::{FILE_BYTES_MAX, FileText, Loaded, ReadFile, Startup, load, read_file, read_origins};
 pub use network::{BindAddress, OutputLimits};
 #[cfg(test)]
 pub(crate) use reference::check_generated;

@@ -15,7 +15,7 @@ const SCHEMA: &str = "CREATE TABLE product (id bigint PRIMARY KEY, body text CHE
 const SETTINGS: &str = r#"
 [[origin]]
 name = "product"
-dsn = "DSN"
+DSN
 key = "product:{id:i64}"
 read = "SELECT id, body, version FROM product WHERE id = ANY($1)"
 write = "UPDATE product SET body = $2, version = version + 1 WHERE id = $1"
@@ -26,7 +26,7 @@ invalidate = { publication = "cache_pub", table = "product", key = "id", max-lag
 
 [[origin]]
 name = "row"
-dsn = "DSN"
+DSN
 key = "row:{id:i64}"
 type = "hash"
 read = "SELECT id, body, id / 2.0::float AS half FROM product WHERE id = ANY($1)"
@@ -43,8 +43,13 @@ impl Database {
     fn open() -> Database {
         let (postgres, file) = (Postgres::start(), NamedTempFile::new().expect("a file"));
         postgres.sql(SCHEMA);
-        std::fs::write(&file, SETTINGS.replace("DSN", &postgres.dsn())).expect("a file");
-        Database { postgres, file }
+        let database = Database { postgres, file };
+        database.configure(SETTINGS);
+        database
+    }
+
+    fn configure(&self, settings: &str) {
+        std::fs::write(&self.file, settings.replace("DSN", &self.postgres.settings())).expect("a file");
     }
 
     fn path(&self) -> &str {
@@ -174,6 +179,8 @@ fn a_commit_reaches_the_cache_and_its_tracking_clients() {
 #[ignore = "needs PostgreSQL"]
 fn a_database_outage_fails_only_the_keys_of_its_templates() {
     let mut database = Database::open();
+    // A pooler would keep its clients waiting instead.
+    database.configure(&SETTINGS.replace("DSN", &format!("dsn = '{}'", database.postgres.dsn())));
     let (server, path) = (database.server(), database.path().to_owned());
     let check =
         || Command::new(env!("CARGO_BIN_EXE_pinion")).args([&path, "--check-config"]).output().expect("pinion runs");
@@ -189,6 +196,12 @@ fn a_database_outage_fails_only_the_keys_of_its_templates() {
         b"END\r\nSERVER_ERROR ORIGIN product: ",
     );
     exchange(&mut server.connect(), b"SET k v\r\nGET product:1\r\n", b"+OK\r\n$2\r\nv1\r\n");
+    let mut stream = server.connect();
+    stream.write_all(b"MGET k product:1 product:2 product:3 k\r\nMGET k product:1\r\n").expect("the server reads");
+    let replies = String::from_utf8(read_until(&mut stream, b"*2\r\n$1\r\nv\r\n$2\r\nv1\r\n")).expect("text");
+    assert!(replies.starts_with("-ORIGIN product: ") && replies.lines().count() == 6, "{replies}");
+    let offline = Command::new(env!("CARGO_BIN_EXE_pinion")).args([&path, "--check-config", "--offline"]).output();
+    assert!(offline.expect("pinion runs").status.success());
     database.postgres.restart();
     database.postgres.sql("UPDATE product SET body = 'new' WHERE id = 1");
     wait_for_value(&mut client, "product:1", Some("new"));
@@ -229,4 +242,87 @@ fn a_replica_serves_replicated_rows_and_queries_the_origin_for_others() {
     assert!(run(&mut reader, "EVAL_RO return(redis.call('get',KEYS[1])) 1 product:3").contains("v3"));
     database.postgres.sql("UPDATE product SET body = 'new' WHERE id = 1");
     wait_for_value(&mut reader, "product:1", Some("new"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn mset_and_pipelined_sets_are_written_in_batches() {
+    let database = Database::open();
+    let server = database.server();
+    let requests = b"MSET product:1 a product:2 x product:3 c product:2 b\r\nMGET product:1 product:2 product:3\r\n";
+    exchange(&mut server.connect(), requests, b"+OK\r\n*3\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n");
+    let mut client = server.client();
+    for (command, error) in [("product:2 bad", "check constraint"), ("product:0 x", "no row"), ("k x", "keys alone")] {
+        assert!(run(&mut client, &format!("MSET product:1 x {command}")).contains(error), "{command}");
+        wait_for_value(&mut client, "product:1", Some("a"));
+    }
+    let sets: String = (1001..=3000).map(|id| format!("SET product:{id} w\r\n")).collect();
+    exchange(&mut server.connect(), sets.as_bytes(), "+OK\r\n".repeat(2000).as_bytes());
+    let written = "SELECT count(*), count(DISTINCT xmin::text) < 1000 FROM product WHERE body = 'w'";
+    assert_eq!(database.postgres.sql(written), "2000|t");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn sighup_adds_changes_and_removes_origins() {
+    let database = Database::open();
+    database.configure("");
+    let mut server = Server::start(&["--cores", &two_cores(), database.path()]);
+    let mut client = server.client();
+    let mut reload = |settings: &str, logged: &str| {
+        database.configure(settings);
+        server.signal("HUP");
+        server.log_line(logged);
+    };
+    reload(SETTINGS, "added product, added row");
+    wait_for_reply(&mut client, "INFO origin", |info| info.contains("behind=0,"));
+    (1..9).for_each(|id| wait_for_value(&mut client, &format!("product:{id}"), Some(&format!("v{id}"))));
+    reload(&SETTINGS.replace("key =", "kye ="), "keeping the old origins");
+    let mut lock = database.lock();
+    reload(&SETTINGS.replace("slow-ms = 1", "ttl-s = 900"), "origins: changed product");
+    assert_eq!(client.get::<_, String>("product:1").expect("GET"), "v1");
+    lock.sql("UPDATE product SET body = 'new' WHERE id = 1; COMMIT");
+    wait_for_value(&mut client, "product:1", Some("new"));
+    reload(&SETTINGS.replace("id, body, ", "id, upper(body), "), "changed product, changed row");
+    wait_for_value(&mut client, "product:2", Some("V2"));
+    reload("", "removed product, removed row");
+    wait_for_value(&mut client, "product:2", None);
+    database.postgres.wait_for("SELECT count(*) = 0 FROM pg_replication_slots");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_origin_is_warmed_after_a_start_and_after_a_promotion() {
+    let database = Database::open();
+    database.configure(&SETTINGS.replace("slow-ms = 1", "warm = 'SELECT id FROM product WHERE id <= 100'"));
+    let primary = database.server();
+    wait_for_stats(&primary, "misses=0,refreshes=0,fills=100,");
+    let replica = Server::start(&[database.path(), "--replicaof", "127.0.0.1", &testkit::free_port().to_string()]);
+    wait_for_stats(&replica, "behind=0,");
+    wait_for_stats(&replica, "warmed=0\r\norigin_row");
+    assert_eq!(run(&mut replica.client(), "REPLICAOF NO ONE"), "ok");
+    wait_for_stats(&replica, "misses=0,refreshes=0,fills=100,");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_replica_does_not_serve_rows_that_its_primary_has_loaded_from_a_snapshot() {
+    let (database, dir) = (Database::open(), tempfile::tempdir().expect("a temporary directory"));
+    let start = || Server::start(&[database.path(), "--dir", path_text(dir.path()), "--save", "3600 1"]);
+    let (mut first, replica) = (start(), database.server());
+    wait_for_stats(&first, "behind=0,");
+    exchange(&mut first.connect(), b"GET product:1\r\nSET k v\r\nSAVE\r\n", b"$2\r\nv1\r\n+OK\r\n+OK\r\n");
+    first.kill();
+    database.postgres.sql("UPDATE product SET body = 'new' WHERE id = 1");
+    database.postgres.wait_for(&format!(
+        "SELECT bool_and(confirmed_flush_lsn >= '{}') FROM pg_replication_slots WHERE active",
+        database.postgres.sql("SELECT pg_current_wal_lsn()")
+    ));
+    // Without a stream, the primary does not remove the row later on.
+    database.configure(&SETTINGS.replace("cache_pub", "missing"));
+    let (primary, mut client) = (start(), replica.client());
+    assert_eq!(run(&mut client, &format!("REPLICAOF 127.0.0.1 {}", primary.port)), "ok");
+    wait_for_value(&mut client, "k", Some("v"));
+    assert_eq!(run(&mut client, "DBSIZE"), "int(2)");
+    assert_eq!(client.get::<_, String>("product:1").expect("GET"), "new");
 }

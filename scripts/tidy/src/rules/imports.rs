@@ -28,7 +28,7 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         directory: "net/tls",
-        dependencies: Some(&["rustls", "x509-cert"]),
+        dependencies: Some(&["ring", "rustls", "x509-cert"]),
         std_banned: &["os", "process", "thread"],
     },
     Crate {
@@ -124,11 +124,16 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         directory: "engine/origin",
-        // PostgreSQL's protocols, and no Pinion crate. `toml`: templates. `hdrhistogram`: query latencies.
+        // PostgreSQL's protocols, and of Pinion only TLS. `toml`: templates. `serde_json`: query plans.
         dependencies: Some(&[
             "tokio",
-            "tokio-postgres",
-            "pgwire-replication",
+            "tls",
+            "tokio-rustls",
+            "postgres-protocol",
+            "percent-encoding",
+            "socket2",
+            "whoami",
+            "serde_json",
             "futures-util",
             "bytes",
             "toml",

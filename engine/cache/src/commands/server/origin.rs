@@ -9,12 +9,13 @@ use crate::dispatch::{Cache, Call};
 use crate::spec::{Spec, flag};
 use crate::stats::Report;
 
+const SLOW_QUERIES_MAX: usize = 128;
+
 /// Writes the INFO section, with one line per configured origin.
 pub(crate) fn section(cache: &Cache, _: &Report, text: &mut String) -> fmt::Result {
-    let Some(origins) = &cache.flights.origins else { return text.write_str("origins:0\r\n") };
-    write!(text, "origins:{}\r\n", origins.names().len())?;
-    for (template, name) in origins.names().enumerate() {
-        let stats = origins.stats(template, cache.now.unix_ms);
+    write!(text, "origins:{}\r\n", cache.flights.sources.len())?;
+    for source in cache.flights.sources.iter() {
+        let (name, stats) = (source.name(), source.stats(cache.now.unix_ms));
         let stats: Vec<String> = stats.iter().map(|(name, value)| format!("{name}={value}")).collect();
         write!(text, "origin_{name}:{}\r\n", stats.join(","))?;
     }
@@ -30,11 +31,14 @@ pub(crate) const PINION_SLOW_QUERIES: Spec = Spec {
 };
 
 pub(crate) fn slow_queries(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) {
-    let Some(origins) = &cache.flights.origins else { return reply.array(0) };
-    let queries = origins.slow_queries();
+    let mut queries = Vec::new();
+    for source in cache.flights.sources.iter() {
+        queries.extend(source.database.slow_queries().into_iter().map(|query| (source.name(), query)));
+    }
+    queries.sort_by_key(|(_, query)| std::cmp::Reverse(query.at_ms));
+    queries.truncate(SLOW_QUERIES_MAX);
     reply.array(queries.len());
-    for query in queries {
-        let name = origins.names().nth(query.template).unwrap_or_default();
+    for (name, query) in queries {
         let statement = if query.is_write { "write" } else { "read" };
         reply.map(6);
         for (name, text) in

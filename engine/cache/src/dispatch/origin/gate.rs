@@ -4,10 +4,13 @@
 //! single-key read       -> runs, or Outcome::Deferred: runs later on the flight's result
 //! MGET, EXISTS, get     -> Outcome::FanOut: each key separately
 //! EXEC, scripts, others -> a job that waits for the declared keys (`prefetch`); other uncached keys are an error
-//! SET                   -> Outcome::Deferred, if the template has a write statement
+//! SET, MSET             -> Outcome::Deferred, if the template has a write statement
 //! deletes, TTL changes  -> run; all other writes are rejected
 //! ```
 
+use std::sync::Arc;
+
+use hashbrown::HashSet;
 use item::Key;
 use protocol::{Reply, Request};
 
@@ -21,7 +24,8 @@ use crate::spec::{Command, flag, keys, sort_pattern};
 use crate::text::number;
 
 const NOT_WRITTEN: &str = "this key comes from the database; change it there, or give the origin a write statement";
-const NOT_PLAIN: &str = "only a plain SET writes this key: no flags, no option but a valid time, no MULTI or script";
+const NOT_PLAIN: &str = "only a plain SET writes this key, or an MSET of this origin's keys alone: no flags, no option \
+                         but a valid time, no MULTI or script";
 const NOT_CACHED: CommandError =
     CommandError::text("TRYAGAIN a key is being read from its origin; a script that names its keys waits for them");
 
@@ -46,13 +50,12 @@ impl Cache {
         reply: &mut Reply<'_>,
     ) {
         let result = flight.result().expect("the flight has completed");
-        let template = flight.query.as_ref().map_or(0, |query| query.template);
-        if let KeyUse::Set(_) = use_of(prepared, request, 1) {
+        if matches!(use_of(prepared, request, 1), KeyUse::Set(_)) || prepared.is(Command::Mset) {
             // Check that this node still serves the key. If the slot has moved, its new owner may have cached the row
             // from before the write, so the write must not be confirmed.
             let served =
                 self.cluster.check_slot(&self.settings, keyspace::slot(flight.key().bytes), false, true, false);
-            let written = result.written.as_ref().map_err(|why| self.flights.error_for(template, why));
+            let written = result.written.as_ref().map_err(|why| flight.error(why));
             let served = served.map_err(|error| error.into_error(&self.cluster, &self.settings, caller.is_tls_port));
             return match written.and(served) {
                 Ok(()) => confirm_write(self, prepared, request, reply),
@@ -62,11 +65,11 @@ impl Cache {
         let item = match (&result.item, flight.query.as_ref().and_then(|query| query.fallback.as_ref())) {
             (Ok(item), _) => item.as_ref(),
             (Err(_), Some((item, until_ms))) if self.now.unix_ms < *until_ms => {
-                self.flights.source(template).count(self.shards.core(), Count::StaleHit);
+                flight.query.iter().for_each(|query| query.source.count(self.shards.core(), Count::StaleHit));
                 Some(item)
             }
             (Err(why), _) => {
-                return reply_error(self, prepared, request, &self.flights.error_for(template, why), reply);
+                return reply_error(self, prepared, request, &flight.error(why), reply);
             }
         };
         let key = Key { keyspace: self.shards.keyspace(caller.database()), ..flight.key() };
@@ -80,7 +83,7 @@ impl Cache {
 pub(crate) fn check(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Option<Outcome> {
     let Context { client, prepared, request } = cx;
     // Commands replicated from the primary bypass origins. They are recognised by the clock being set to 0.
-    if cache.flights.origins.is_none() || cache.now.unix_ms == 0 {
+    if cache.flights.sources.is_empty() || cache.now.unix_ms == 0 {
         return None;
     }
     let passed = match only_key(prepared, request) {
@@ -106,7 +109,7 @@ fn check_one(
     let flight = match used {
         KeyUse::Read if cache.may_block() => cache.fills().look_up(template, key),
         KeyUse::Set(value) if cache.may_block() && cache.flights.source(template).template.is_written => {
-            Some(cache.fills().begin_query(template, key, Some(value)))
+            cache.fills().write(template, &[(*key, value)])
         }
         KeyUse::Read | KeyUse::Pass | KeyUse::Set(_) | KeyUse::OtherWrite => {
             return check_now(cache, template, key, used).map(|()| None);
@@ -125,13 +128,13 @@ fn check_now(cache: &mut Cache, template: usize, key: &Key<'_>, used: KeyUse<'_>
         }
         KeyUse::Read => {
             cache.fills().look_up(template, key).map_or(Ok(()), |flight| match flight.result().map(|it| &it.item) {
-                Some(Err(why)) => Err(cache.flights.error_for(template, why)),
+                Some(Err(why)) => Err(flight.error(why)),
                 Some(Ok(_)) | None => Err(NOT_CACHED),
             })
         }
         KeyUse::Set(_) | KeyUse::OtherWrite => {
             let is_written = cache.flights.source(template).template.is_written;
-            Err(cache.flights.error_for(template, if is_written { NOT_PLAIN } else { NOT_WRITTEN }))
+            Err(cache.flights.source(template).error(if is_written { NOT_PLAIN } else { NOT_WRITTEN }))
         }
     }
 }
@@ -143,6 +146,9 @@ fn check_many(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Resu
     }
     if (prepared.is(Command::Sort) || prepared.is(Command::SortRo)) && sorts_by_origin(cache, client, request) {
         return Err(CommandError::text("ERR BY, GET and STORE of SORT take no keys of origins; read them with MGET"));
+    }
+    if let Some(flight) = prepared.is(Command::Mset).then(|| write_all(cache, cx)).flatten() {
+        return Ok(Some(Outcome::Deferred { flight: cache.flights.watch(cache.now, &flight), is_silent: false }));
     }
     if !cache.fetches.is_done && !prefetch::missing_flights(cache, cx, &Prefetch::default()).is_empty() {
         let is_short = request.len() <= FAN_OUT_KEYS_MAX;
@@ -160,6 +166,22 @@ fn check_many(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Resu
         }
     }
     Ok(None)
+}
+
+/// Writes an MSET through, if all its keys belong to one template that has a write statement.
+fn write_all(cache: &mut Cache, cx: Context<'_>) -> Option<Arc<Flight>> {
+    let keys = template_keys(cache, cx);
+    let template = keys.first()?.0;
+    let is_whole = 2 * keys.len() + 1 == cx.request.len() && keys.iter().all(|(other, ..)| *other == template);
+    if !is_whole || !cache.may_block() || !cache.flights.source(template).template.is_written {
+        return None;
+    }
+    // A key that appears twice gets its last value.
+    let values = cx.request.args()[2..].iter().step_by(2).map(|value| value.bytes());
+    let (mut pairs, mut seen) = (Vec::from_iter(keys.iter().map(|(_, key, _)| *key).zip(values).rev()), HashSet::new());
+    pairs.retain(|(key, _)| seen.insert(key.bytes));
+    pairs.reverse();
+    cache.fills().write(template, &pairs)
 }
 
 fn sorts_by_origin(cache: &Cache, client: ClientIndex, request: Request<'_>) -> bool {

@@ -1,16 +1,17 @@
 //! Connects origins to a core: handles their events, and stores the results of flights on the owners of their keys.
 
 pub(crate) mod gate;
+mod keys;
 pub(crate) mod prefetch;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use item::Ban;
 use keyspace::{Busy, CoreId, CoreSet};
 
 use crate::dispatch::Cache;
-use crate::origins::{Changed, DATABASE, Fills, Flight, Flights, LeaseHolder, OriginEvent, Origins};
+use crate::origins::{DATABASE, Fills, Flight, Flights, LeaseHolder, OriginEvent, Origins};
 
 /// Limit on the keys that `poll_origins` handles per tick, which takes a few hundred microseconds. An event is never
 /// split, so the last one may exceed the limit.
@@ -20,27 +21,29 @@ const PAUSE_DIVISOR: u64 = 8;
 const PAUSE_US: [u64; 2] = [50, 1000];
 /// The longest sleep of the first core, which receives row changes.
 const CHANGES_PAUSE_US: u64 = 2000;
+/// Every this many slots one is asked whether this server serves it, to find out whether it should be warmed.
+const SLOT_STEP: usize = 16;
 
 impl Cache {
     /// Enables read-through from origins on this core.
     pub fn set_origins(&mut self, origins: Arc<Origins>) {
         self.flights.mailbox = Arc::clone(&origins.mailboxes[self.shards.core().index()]);
         self.flights.origins = Some(origins);
-        self.fetches.use_origins();
+        follow_reload(self);
     }
 
     /// How long this core may sleep, since origin events do not wake it.
     pub fn origin_poll_us(&self) -> Option<u64> {
-        let Flights { origins, pending, watched, watched_us, mailbox, .. } = &self.flights;
+        let Flights { sources, pending, watched, watched_us, mailbox, refetches, .. } = &self.flights;
         if !pending.is_empty() || mailbox.has_events.load(Ordering::Relaxed) {
             return Some(if may_modify(self) { 0 } else { PAUSE_US[1] });
         }
-        if !watched.is_empty() {
+        if !watched.is_empty() || !refetches.is_empty() {
             return Some(
                 (self.now.mono_us.saturating_sub(*watched_us) / PAUSE_DIVISOR).clamp(PAUSE_US[0], PAUSE_US[1]),
             );
         }
-        let watches_changes = origins.as_ref()?.sources.iter().any(|source| source.template.lag_ms_max.is_some());
+        let watches_changes = sources.iter().any(|it| it.template.lag_ms_max.is_some() || it.template.is_warmed);
         (watches_changes && self.shards.core().index() == 0).then_some(CHANGES_PAUSE_US)
     }
 
@@ -53,12 +56,14 @@ impl Cache {
             flight.upgrade().into_iter().for_each(|flight| LeaseHolder(flight).deliver(|| None));
         }
         self.flights.mailbox.take_into(&mut self.flights.pending);
-        let mut keys = 0;
-        while keys < KEYS_PER_TICK
+        follow_reload(self);
+        keys::end_refetches(self);
+        let mut key_count = 0;
+        while key_count < KEYS_PER_TICK
             && may_modify(self)
             && let Some(event) = self.flights.pending.pop_front()
         {
-            keys += 1;
+            key_count += 1;
             match event {
                 OriginEvent::Completed(flight) => {
                     store_at_owner(self, &flight);
@@ -66,7 +71,7 @@ impl Cache {
                     self.flights.watched.remove(&flight.id()).into_iter().for_each(&mut completed);
                 }
                 OriginEvent::Store(flight) => store_at_owner(self, &flight),
-                OriginEvent::Changed(changed) => keys += invalidate_keys(self, &changed),
+                OriginEvent::Keys(event) => key_count += keys::handle(self, &event),
                 OriginEvent::Flushed(tag) => {
                     let keyspace = self.shards.keyspace(DATABASE);
                     self.shards.ban(keyspace, Ban::Tag(tag));
@@ -82,14 +87,41 @@ impl Cache {
     }
 }
 
+/// Follows reloads, starts warming, and reports lag. Called every 100 ms.
+pub(crate) fn sample(cache: &mut Cache) {
+    follow_reload(cache);
+    if cache.shards.core().index() == 0 {
+        report_lag(cache);
+        warm(cache);
+    }
+}
+
+fn follow_reload(cache: &mut Cache) {
+    let flights = &mut cache.flights;
+    if let Some(origins) = flights.origins.as_ref().filter(|origins| origins.revision() != flights.revision) {
+        (flights.revision, flights.sources, flights.has_origins) = (origins.revision(), origins.sources(), true);
+        cache.fetches.use_origins();
+    }
+}
+
 /// Invalidates all client-side caches if an origin's change feed lags by more than its allowed lag. While the feed
 /// stays behind, this repeats at intervals of the allowed lag.
-pub(crate) fn report_lag(cache: &mut Cache) {
-    let (Some(origins), 0) = (&cache.flights.origins, cache.shards.core().index()) else { return };
-    if origins.sources.iter().any(|source| source.trusted_until_ms(cache.flights.lag_reported_ms) <= cache.now.unix_ms)
-    {
+fn report_lag(cache: &mut Cache) {
+    let Flights { sources, lag_reported_ms, .. } = &cache.flights;
+    if sources.iter().any(|source| source.trusted_until_ms(*lag_reported_ms) <= cache.now.unix_ms) {
         cache.flights.lag_reported_ms = cache.now.unix_ms;
         cache.effects.run_on(cache.shards.all_cores(), |cache| cache.shards.observers.invalidate_clients());
+    }
+}
+
+/// Asks for each template to be warmed when this server becomes able to store its items: after it has loaded its data,
+/// and after a promotion.
+fn warm(cache: &Cache) {
+    for source in cache.flights.sources.iter().filter(|source| source.template.is_warmed && cache.pause.is_none()) {
+        let is_able = (0..keyspace::SLOT_COUNT as u16).step_by(SLOT_STEP).any(|slot| may_store(cache, slot));
+        if !source.is_warm.swap(is_able, Ordering::Relaxed) && is_able {
+            source.database.warm();
+        }
     }
 }
 
@@ -105,28 +137,6 @@ fn store_at_owner(cache: &mut Cache, flight: &Arc<Flight>) {
     }
 }
 
-/// Invalidates the changed keys that this core owns and returns their number. Passes the others on.
-fn invalidate_keys(cache: &mut Cache, Changed { batch, indexes }: &Changed) -> usize {
-    let (keyspace, mut by_core) = (cache.shards.keyspace(DATABASE), vec![Vec::new(); cache.shards.core_count()]);
-    for index in indexes {
-        by_core[cache.shards.owner(cache.shards.slot(&batch.keys[*index])).index()].push(*index);
-    }
-    let own = std::mem::take(&mut by_core[cache.shards.core().index()]);
-    for (core, indexes) in (0..).zip(by_core).filter(|(_, indexes)| !indexes.is_empty()) {
-        send_event(cache, CoreId(core), OriginEvent::Changed(Changed { batch: Arc::clone(batch), indexes }));
-    }
-    for index in &own {
-        let key = cache.shards.key_of(keyspace, &batch.keys[*index]);
-        cache.shards.invalidate(&key);
-    }
-    if batch.left.fetch_sub(own.len(), Ordering::AcqRel) == own.len()
-        && let Some(applied) = batch.applied.lock().unwrap_or_else(PoisonError::into_inner).take()
-    {
-        applied();
-    }
-    own.len()
-}
-
 /// Sends an event to another core through the mesh, which, unlike the origin mailbox, wakes the receiver.
 fn send_event(cache: &mut Cache, core: CoreId, event: OriginEvent) {
     cache.effects.run_on(CoreSet::only(core), move |cache| cache.flights.pending.push_back(event.clone()));
@@ -134,8 +144,12 @@ fn send_event(cache: &mut Cache, core: CoreId, event: OriginEvent) {
 
 /// Stores the result of a flight, provided that a client could write its key now.
 pub(crate) fn store(cache: &mut Cache, flight: &Arc<Flight>) {
-    let is_frozen = cache.is_replica() || cache.pause.is_some() || cache.saves.is_loading();
-    let may_store = !is_frozen
-        && cache.cluster.check_slot(&cache.settings, keyspace::slot(flight.key().bytes), false, true, false).is_ok();
+    let may_store = may_store(cache, keyspace::slot(flight.key().bytes));
     cache.fills().store(flight, may_store);
+}
+
+/// True if a client could write the keys of a cluster slot now.
+fn may_store(cache: &Cache, slot: u16) -> bool {
+    let is_frozen = cache.is_replica() || cache.pause.is_some() || cache.saves.is_loading();
+    !is_frozen && cache.cluster.check_slot(&cache.settings, slot, false, true, false).is_ok()
 }

@@ -48,7 +48,7 @@ enum Values {
 pub struct Process {
     /// The cluster state, on a cluster node.
     pub clustering: Option<Clustering>,
-    /// The read-through origins, if any are configured.
+    /// The read-through origins.
     pub origins: Option<Arc<Origins>>,
 }
 
@@ -403,6 +403,8 @@ const DERIVED: &[Family] = &[
         "Times that all of a template's keys were dropped because changes may have been missed.",
         &["gaps"],
     ),
+    of_origins("pinion_origin_standby_keys_total", "Keys that a standby has answered.", &["standby_keys"]),
+    of_origins("pinion_origin_warmed_keys_total", "Keys that the warm query has named.", &["warmed"]),
     of_origins("pinion_origin_lag_seconds", "Time since the change feed was last known to be current.", &["lag_ms"]),
     of_origins("pinion_origin_behind", "1 while the change feed lags by more than max-lag-ms.", &["behind"]),
 ];
@@ -541,10 +543,10 @@ fn by_node(clustering: &Clustering, values: fn(&Health) -> Labeled<f64>) -> Labe
 
 fn by_origin(origins: &Origins, names: &[&str]) -> Labeled<f64> {
     let (now_ms, mut all) = (HostClock::new().now().unix_ms, Vec::new());
-    for (template, origin) in origins.names().enumerate() {
-        for (name, value) in origins.stats(template, now_ms).into_iter().filter(|(name, _)| names.contains(name)) {
+    for source in origins.sources().iter() {
+        for (name, value) in source.stats(now_ms).into_iter().filter(|(name, _)| names.contains(name)) {
             let per_second = [("_us", 1e6), ("_ms", 1e3)].iter().find(|(unit, _)| name.ends_with(unit));
-            let labels = [origin, name].into_iter().take(names.len().min(2)).map(str::to_owned).collect();
+            let labels = [source.name(), name].into_iter().take(names.len().min(2)).map(str::to_owned).collect();
             all.push((labels, value as f64 / per_second.map_or(1.0, |(_, count)| *count)));
         }
     }

@@ -25,13 +25,21 @@ struct Destination {
     is_silent: bool,
     /// The position in the reply order where the parts' replies are summed. With `None`, each part gets its own.
     sum: Option<SlotNumber>,
+    /// The array that the parts' replies are elements of, if it fails as a whole.
+    array: Option<SlotNumber>,
 }
 
 impl Destination {
     /// Returns the target for a part that completes later.
     #[inline]
     fn reserve(self, core: &mut Core) -> Option<ReplyTarget> {
-        let Some(slot) = self.sum else { return core.reserve_reply(self.index, self.is_silent) };
+        let Some(slot) = self.sum else {
+            let target = core.reserve_reply(self.index, self.is_silent)?;
+            if let Some(array) = self.array {
+                core.connections.at(self.index)?.replies.add_to_array(array);
+            }
+            return Some(target);
+        };
         let connection = core.connections.at(self.index)?;
         Some(ReplyTarget { token: connection.token(), slot, caller: core.cache.caller(connection.client?) })
     }
@@ -42,10 +50,12 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
     let Some(connection) = core.connections.at(index) else { return };
     let keys = &request.args()[plan.first..];
     let sum = match plan.merge {
-        ReplyMerge::Concatenation(_) => None,
+        ReplyMerge::Concatenation(_) | ReplyMerge::Array => None,
         ReplyMerge::Sum => Some(connection.replies.reserve_sum(keys.len(), plan.is_silent)),
     };
-    let destination = Destination { index, is_silent: plan.is_silent, sum };
+    let array =
+        (plan.merge == ReplyMerge::Array && !plan.is_silent).then(|| connection.replies.begin_array(keys.len()));
+    let destination = Destination { index, is_silent: plan.is_silent, sum, array };
     let mut part = Vec::with_capacity(plan.first + 1);
     part.extend_from_slice(&request.args()[..plan.first]);
     let mut parts = Vec::with_capacity(BATCH_MAX);
@@ -70,11 +80,11 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
             }
         }
     }
-    if let (ReplyMerge::Concatenation(end), false) = (plan.merge, plan.is_silent)
-        && let Some(connection) = core.connections.at(index)
-    {
+    let Some(connection) = core.connections.at(index) else { return };
+    if let (ReplyMerge::Concatenation(end), false) = (plan.merge, plan.is_silent) {
         connection.replies.tail().bytes.extend_from_slice(end);
     }
+    array.into_iter().for_each(|array| connection.replies.end_array(array));
 }
 
 /// Runs a postponed multi-key request key by key, in place of the job that held it. `head` is the start of its reply.

@@ -1,0 +1,283 @@
+//! Finds what a template's `read` depends on, and whether `invalidate` reports every change to it. The configuration
+//! check and a running server use the same inspection.
+//!
+//! Invariant: it changes nothing, and runs none of the template's statements.
+
+use super::digest::{Objects, oids};
+use super::plan::{Plan, samples};
+use crate::Template;
+use crate::postgres::{Cause, Failure, Row, Session, Type, array, quoted};
+use crate::queries::{Limit, Read, describe};
+use crate::template::{Published, Watched, sql};
+use std::collections::{BTreeSet, HashSet};
+
+#[derive(Default)]
+pub(crate) struct Report {
+    /// One per watched table.
+    pub tables: Vec<Table>,
+    /// Why changes would be missed.
+    pub problem: Option<String>,
+    /// Why updates and deletes flush the whole template.
+    pub identity_problem: Option<String>,
+    /// What else can make a value stale until its TTL ends.
+    pub warnings: Vec<String>,
+    pub(super) objects: Objects,
+}
+
+#[derive(Default)]
+pub(crate) struct Table {
+    /// The table with its partitions and children.
+    pub oids: HashSet<u32>,
+    /// Whether the replica identity has the key columns, so that updates and deletes report their old values.
+    pub has_identity: bool,
+    /// The types to parse `lookup` with.
+    pub lookup_types: Vec<u32>,
+    /// The schema and the name of each of `oids`.
+    names: Vec<[String; 2]>,
+}
+
+/// Fails if `read` cannot run.
+pub(crate) async fn inspect(session: &mut Session, template: &Template, limit: Limit<'_>) -> Result<Report, Failure> {
+    let read = Read::prepare(session, template, limit).await?;
+    let mut report = Report::default();
+    let (plan_text, used, has_samples) = match explain(session, template, (&read, limit), true).await {
+        // An enum or a domain refuses the samples.
+        Err(failure) if failure.cause == Cause::Value => explain(session, template, (&read, limit), false).await?,
+        result => result?,
+    };
+    let plan = Plan::parse(&plan_text).filter(|_| has_samples).unwrap_or_default();
+    if let Some(published) = template.published() {
+        for watched in &published.tables {
+            let table = report.inspect_table(session, template, (published, watched), limit).await?;
+            report.tables.push(table);
+        }
+        report.check_mappings(template, published, &plan);
+    }
+    let expressions = expressions_in(&plan_text);
+    let views = used.iter().map(|relation| relation.text(6));
+    let texts = Vec::from_iter([template.read.clone(), expressions].into_iter().chain(views));
+    report.note_relations(template, &used)?;
+    report.note_functions(session, &texts.join("\n;")).await?;
+    for row in session.query(include_str!("types.sql"), &[&oids(&report.objects.roots)]).await? {
+        report.objects.types.insert(row.number(0)?);
+        report.objects.roots.extend(Some(row.number::<u32>(1)?).filter(|oid| *oid != 0));
+    }
+    if template.invalidate.is_none() {
+        report.warnings.clear();
+    }
+    if read.is_per_key {
+        report.warnings.push("`read` has a LIMIT, OFFSET or window over all ids, so it runs once per key".into());
+    }
+    Ok(report)
+}
+
+/// Plans `read`, which also checks its privileges. Returns the plan, the rows of `used.sql`, and `has_samples`.
+async fn explain(
+    session: &mut Session,
+    template: &Template,
+    (read, limit): (&Read, Limit<'_>),
+    has_samples: bool,
+) -> Result<(String, Vec<Row>, bool), Failure> {
+    let ids = |(index, id_type)| array(samples(index, id_type).into_iter().filter(|_| has_samples));
+    let arrays = Vec::from_iter(template.key.types().enumerate().map(ids));
+    session.queue_settings(&[limit, ("transaction_read_only", "on"), ("jit", "off")], "NULL")?;
+    session.queue_parse(&format!("EXPLAIN (VERBOSE, COSTS OFF, FORMAT JSON) {}", template.read), &read.declared)?;
+    session.queue_bind(&Vec::from_iter(arrays.iter().map(Vec::as_slice)), &[], &[])?;
+    session.queue_execute()?;
+    session.queue(include_str!("used.sql"), &[])?;
+    let [_, plan, used] = <[_; 3]>::try_from(session.run_for_rows().await?).map_err(|_| Failure::malformed())?;
+    Ok((plan.first().map(|row| row.text(0)).unwrap_or_default(), used, has_samples))
+}
+
+/// All strings of a plan, among them the expressions of row security policies and inlined functions.
+fn expressions_in(plan: &str) -> String {
+    let (json, mut strings) = (serde_json::from_str(plan).unwrap_or_default(), Vec::new());
+    let mut open: Vec<&serde_json::Value> = vec![&json];
+    while let Some(value) = open.pop() {
+        strings.extend(value.as_str());
+        open.extend(value.as_array().into_iter().flatten());
+        open.extend(value.as_object().into_iter().flat_map(|object| object.values()));
+    }
+    strings.join("\n;")
+}
+
+impl Report {
+    fn refuse(&mut self, problem: String) {
+        self.problem.get_or_insert(problem);
+    }
+
+    async fn inspect_table(
+        &mut self,
+        session: &mut Session,
+        template: &Template,
+        (published, watched): (&Published, &Watched),
+        limit: Limit<'_>,
+    ) -> Result<Table, Failure> {
+        let (publication, name) = (&published.publication, &watched.table);
+        let parameters = [publication.as_bytes(), name.as_bytes(), &array(&watched.columns)];
+        let rows = session.query(include_str!("table.sql"), &parameters).await?;
+        let Some(root) = rows.first() else {
+            self.refuse(format!("table {name} does not exist; check its name and schema"));
+            return Ok(Table::default());
+        };
+        let mut table = Table { has_identity: true, ..Table::default() };
+        let mut column_types = Vec::new();
+        for (column, oid) in watched.columns.iter().zip(root.oids(12)) {
+            match oid {
+                0 => self.refuse(format!("table {name} has no column {column}; change `key` of `invalidate`")),
+                _ => column_types.push(session.type_of(oid).await?),
+            }
+        }
+        for row in &rows {
+            table.oids.insert(row.number(0)?);
+            table.names.push([row.text(2), row.text(1)]);
+            self.objects.published.extend(row.oids(3));
+            self.objects.schemas.extend(row.oids(4));
+            self.problem = self.problem.take().or_else(|| publication_problem(row, publication, name));
+            if !row.is_true(10) {
+                let (part, columns) = (row.text(11), watched.columns.join(", "));
+                let problem =
+                    format!("the replica identity lacks {columns}; run ALTER TABLE {part} REPLICA IDENTITY FULL");
+                table.has_identity = false;
+                self.identity_problem.get_or_insert(problem);
+            }
+        }
+        self.objects.relations.extend(&table.oids);
+        self.objects.roots.insert(root.number(0)?);
+        self.objects.names.insert(root.text(1));
+        match &watched.lookup {
+            Some(lookup) => {
+                table.lookup_types = self.check_lookup(session, template, (lookup, &column_types), limit).await?
+            }
+            None => {
+                for ((id_type, found), column) in template.key.types().zip(&column_types).zip(&watched.columns) {
+                    let checked = id_type.check(&format!("the key column {column} of {name}"), found);
+                    checked.err().into_iter().for_each(|problem| self.refuse(problem));
+                }
+            }
+        }
+        Ok(table)
+    }
+
+    /// Returns the types to parse the lookup with.
+    async fn check_lookup(
+        &mut self,
+        session: &mut Session,
+        template: &Template,
+        (lookup, column_types): (&str, &[Type]),
+        limit: Limit<'_>,
+    ) -> Result<Vec<u32>, Failure> {
+        let hints = Vec::from_iter(column_types.iter().map(|found| Type::oids(&found.name)[1]));
+        let checked = async {
+            let described = describe(session, lookup, &hints, limit).await?;
+            if described.parameters.len() != hints.len() || described.parameters.iter().any(|it| !it.is_array) {
+                return Err(Failure::schema("it must take one array per key column; write WHERE column = ANY($1)"));
+            }
+            if sql::depends_on_batch(lookup) {
+                return Err(Failure::schema("it would miss ids; remove its LIMIT"));
+            }
+            described.check_ids(session, "lookup", &template.key).await.map(|()| described.declared)
+        };
+        checked.await.or_else(|failure| {
+            if failure.cause != Cause::Schema {
+                return Err(failure);
+            }
+            self.refuse(format!("`lookup` cannot be used: {}", failure.text));
+            Ok(Vec::new())
+        })
+    }
+
+    /// Checks that each watched column is equal to its parameter in the rows that `read` uses.
+    fn check_mappings(&mut self, template: &Template, published: &Published, plan: &Plan) {
+        let equal = |(index, id_type)| plan.columns_equal_to(index, id_type);
+        let equal = Vec::from_iter(template.key.types().enumerate().map(equal));
+        let covers = |watched: &Watched, alias: &str| {
+            let mut pairs = watched.columns.iter().zip(&equal);
+            watched.lookup.is_some() || pairs.all(|(column, equal)| equal.contains(&(alias.into(), column.clone())))
+        };
+        let tables = Vec::from_iter(published.tables.iter().zip(&self.tables));
+        let (mut problems, mut warnings) = (Vec::new(), BTreeSet::new());
+        for (watched, table) in &tables {
+            let (name, columns, aliases) = (&watched.table, watched.columns.join(", "), plan.aliases(&table.names));
+            let is_covered =
+                |alias: &&str| tables.iter().any(|(other, its)| its.oids == table.oids && covers(other, alias));
+            if aliases.iter().all(is_covered) {
+                continue;
+            }
+            if plan.is_opaque || aliases.iter().any(is_covered) {
+                warnings.insert(format!(
+                    "it is not certain that `read` uses only rows of {name} whose {columns} is the id; if it uses \
+                     others, watch the table with another `key` or a `lookup` too"
+                ));
+            } else {
+                problems.push(format!(
+                    "{columns} of {name} is not the id that `read` returns; name the column that is, add a `lookup`, \
+                     or write {{id:citext}} for lower()"
+                ));
+            }
+        }
+        problems.into_iter().for_each(|problem| self.refuse(problem));
+        self.warnings.extend(warnings);
+    }
+
+    fn note_relations(&mut self, template: &Template, used: &[Row]) -> Result<(), Failure> {
+        for relation in used {
+            let oid = relation.number(0)?;
+            self.objects.relations.insert(oid);
+            if relation.is_true(5) {
+                continue;
+            }
+            self.objects.roots.insert(oid);
+            self.objects.names.insert(relation.text(1));
+            self.objects.schemas.insert(relation.number(2)?);
+            let (name, is_watched) = (relation.text(3), self.tables.iter().any(|table| table.oids.contains(&oid)));
+            match &relation.text(4)[..] {
+                "v" => {}
+                _ if is_watched || template.published().is_none() => {}
+                "r" | "p" => self.warnings.push(format!(
+                    "`read` uses {name}, whose changes appear only after ttl-s; add it to `tables` of `invalidate`"
+                )),
+                _ => self.warnings.push(format!("`read` uses {name}, which cannot be followed; rely on ttl-s")),
+            }
+        }
+        Ok(())
+    }
+
+    async fn note_functions(&mut self, session: &mut Session, text: &str) -> Result<(), Failure> {
+        let sql = "SELECT proname, bool_or(provolatile <> 'i') FROM pg_proc \
+                   WHERE proname = ANY($1::name[]) AND oid >= 16384 GROUP BY 1 ORDER BY 1";
+        for row in session.query(sql, &[&array(BTreeSet::from_iter(sql::called_names(text)))]).await? {
+            let name = row.text(0);
+            if row.is_true(1) {
+                self.warnings
+                    .push(format!("`read` calls {name}, which is not immutable; watch the tables that it reads"));
+            }
+            self.objects.function_names.insert(name);
+        }
+        if let Some(word) = sql::unstable_word(text) {
+            self.warnings.push(format!("`read` uses {word}, so results change without a commit; rely on ttl-s"));
+        }
+        Ok(())
+    }
+}
+
+/// Why changes to the relation in a row of `table.sql` are not streamed.
+fn publication_problem(row: &Row, publication: &str, table: &str) -> Option<String> {
+    let is_plain = publication.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
+    let (in_sql, part) = (if is_plain { publication.into() } else { quoted(publication) }, row.text(11));
+    Some(if !row.is_true(5) {
+        format!("{part} is a view, or an unlogged or foreign table; watch a table whose changes are in the WAL")
+    } else if row.text(8).is_empty() {
+        format!("publication {publication} does not exist; run CREATE PUBLICATION {in_sql} FOR TABLE {table}")
+    } else if !row.is_true(6) {
+        format!("{part} is not published; run ALTER PUBLICATION {in_sql} ADD TABLE {part}")
+    } else if row.is_true(7) {
+        format!("{publication} reports changes to {part} as those of its parent; watch the partitioned table")
+    } else if !row.is_true(8) {
+        format!("{publication} leaves out operations; publish insert, update, delete and truncate")
+    } else if row.is_true(9) {
+        format!("{publication} has a row filter on {part}; remove it")
+    } else {
+        return None;
+    })
+}

@@ -1,0 +1,179 @@
+//! Finds out from the plan of `read` which columns are equal to the key's parameters.
+//!
+//! A change to a row invalidates the right key only if the watched column is one of them. The plan is made for sample
+//! ids, which mark the conditions on each parameter. From there, and from the returned ids, equalities are followed.
+
+use crate::template::IdType;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+const CONDITIONS: [&str; 7] =
+    ["Filter", "Index Cond", "Recheck Cond", "Hash Cond", "Merge Cond", "Join Filter", "One-Time Filter"];
+/// Nodes whose columns have other names than those of their inputs.
+const RENAMING_NODES: [&str; 4] = ["Subquery Scan", "CTE Scan", "Recursive Union", "SetOp"];
+
+#[derive(Default)]
+pub(super) struct Plan {
+    /// The schema, name and alias of each scanned table.
+    scans: Vec<[String; 3]>,
+    outputs: Vec<String>,
+    equalities: Vec<[String; 2]>,
+    /// Some equalities cannot be followed.
+    pub is_opaque: bool,
+}
+
+/// A column, as its table's alias and its name.
+type Column = (String, String);
+
+impl Plan {
+    /// Parses the result of `EXPLAIN (VERBOSE, FORMAT JSON)`.
+    pub fn parse(text: &str) -> Option<Plan> {
+        let (json, mut plan) = (serde_json::from_str::<Value>(text).ok()?, Plan::default());
+        let mut open = vec![json.get(0)?.get("Plan")?];
+        while let Some(node) = open.pop() {
+            let text = |name: &str| node.get(name).and_then(Value::as_str);
+            if let (Some(outputs), true) = (node.get("Output").and_then(Value::as_array), plan.outputs.is_empty()) {
+                plan.outputs = outputs.iter().filter_map(Value::as_str).map(String::from).collect();
+            }
+            if let (Some(schema), Some(name), Some(alias)) = (text("Schema"), text("Relation Name"), text("Alias")) {
+                plan.scans.push([schema, name, without_number(alias)].map(String::from));
+            }
+            plan.is_opaque |= text("Node Type").is_some_and(|kind| RENAMING_NODES.contains(&kind));
+            CONDITIONS.into_iter().filter_map(text).for_each(|condition| plan.add_condition(condition));
+            open.extend(node.get("Plans").and_then(Value::as_array).into_iter().flatten().rev());
+        }
+        plan.is_opaque |= plan.outputs.first().is_some_and(|id| id.contains("COALESCE("));
+        Some(plan)
+    }
+
+    /// The aliases under which any of these tables, given by schema and name, is scanned.
+    pub fn aliases(&self, tables: &[[String; 2]]) -> BTreeSet<&str> {
+        let is_among = |[schema, name, _]: &&[String; 3]| tables.iter().any(|it| it[0] == *schema && it[1] == *name);
+        self.scans.iter().filter(is_among).map(|[.., alias]| &alias[..]).collect()
+    }
+
+    /// The columns that are equal to a parameter.
+    pub fn columns_equal_to(&self, index: usize, id_type: IdType) -> BTreeSet<Column> {
+        let column = |expression: &str| self.column(expression, id_type == IdType::Citext);
+        let is_parameter = |side: &str| {
+            let side = bare(side);
+            (side.starts_with("ANY ") || side.starts_with("unnest(")) && side.contains(&samples(index, id_type)[0])
+        };
+        let mut found = BTreeSet::from_iter(self.outputs.get(index).and_then(|id| column(id)));
+        loop {
+            let count = found.len();
+            for (one, other) in self.equalities.iter().flat_map(|[a, b]| [(a, b), (b, a)]) {
+                if is_parameter(one) || column(one).is_some_and(|it| found.contains(&it)) {
+                    found.extend(column(other));
+                }
+            }
+            if found.len() == count {
+                return found;
+            }
+        }
+    }
+
+    fn add_condition(&mut self, condition: &str) {
+        let condition = unwrapped(condition);
+        if let Some((one, other)) = [" AND ", " OR "].into_iter().find_map(|word| split(condition, word)) {
+            [one, other].into_iter().for_each(|part| self.add_condition(part));
+        } else {
+            self.is_opaque |=
+                condition.contains("SubPlan") || condition.contains("InitPlan") || condition.contains('$');
+            self.equalities.extend(split(condition, " = ").map(|(one, other)| [one.into(), other.into()]));
+        }
+    }
+
+    /// The column that an expression is, apart from casts and, if `ignores_case`, from `lower`.
+    fn column(&self, expression: &str, ignores_case: bool) -> Option<Column> {
+        let expression = bare(expression);
+        let expression =
+            expression.strip_prefix("lower").filter(|it| ignores_case && it.starts_with('(')).map_or(expression, bare);
+        match split(expression, ".") {
+            Some((alias, name)) => Some((without_number(&identifier(alias)?).into(), identifier(name)?)),
+            // With a single table, outputs have no alias.
+            None => Some((self.scans.first()?[2].clone(), identifier(expression)?)),
+        }
+    }
+}
+
+/// Two values for a parameter, which appear nowhere else in a plan.
+pub(super) fn samples(index: usize, id_type: IdType) -> [String; 2] {
+    [31, 32].map(|lead| match id_type {
+        IdType::Uuid => format!("{lead}70{index}000-0000-4000-8000-000000000000"),
+        IdType::Integer | IdType::Text | IdType::Citext => format!("{lead}70{index}"),
+    })
+}
+
+/// PostgreSQL numbers the aliases of a table's partitions.
+fn without_number(alias: &str) -> &str {
+    let is_numbered = |(_, number): &(&str, &str)| number.parse::<u32>().is_ok();
+    alias.rsplit_once('_').filter(is_numbered).map_or(alias, |(name, _)| name)
+}
+
+fn identifier(text: &str) -> Option<String> {
+    match text.strip_prefix('"').and_then(|inner| inner.strip_suffix('"')) {
+        Some(inner) => (!inner.replace("\"\"", "").contains('"')).then(|| inner.replace("\"\"", "\"")),
+        None => text.chars().all(|letter| letter.is_alphanumeric() || letter == '_').then(|| text.into()),
+    }
+}
+
+/// An expression without the parentheses and casts around it.
+fn bare(expression: &str) -> &str {
+    let expression = unwrapped(expression);
+    let is_cast = |(value, _): &(&str, &str)| value.starts_with('(') && split(value, " ").is_none();
+    let is_type = |(_, name): &(&str, &str)| !name.contains(['|', '+', '-', '*', '/', '%', '\'']);
+    split(expression, "::").filter(is_cast).filter(is_type).map_or(expression, |(value, _)| bare(value))
+}
+
+fn unwrapped(mut text: &str) -> &str {
+    // In `(a) + (b)`, the first parenthesis closes before the end.
+    while text.starts_with('(') && text.ends_with(')') && top_level(text).nth(1).is_none() {
+        text = &text[1..text.len() - 1];
+    }
+    text
+}
+
+/// Splits at the first `word` outside parentheses and quotes.
+fn split<'a>(text: &'a str, word: &str) -> Option<(&'a str, &'a str)> {
+    top_level(text).find(|at| text[*at..].starts_with(word)).map(|at| (&text[..at], &text[at + word.len()..]))
+}
+
+/// The positions that no parenthesis or quote before them encloses.
+fn top_level(text: &str) -> impl Iterator<Item = usize> {
+    let (mut depth, mut quote) = (0_usize, None);
+    text.char_indices().filter_map(move |(at, letter)| {
+        let is_top = depth == 0 && quote.is_none();
+        match (letter, quote) {
+            (_, Some(open)) => quote = (letter != open).then_some(open),
+            ('\'' | '"', None) => quote = Some(letter),
+            ('(', None) => depth += 1,
+            (')', None) => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        is_top.then_some(at)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_equalities_of_plain_columns_are_followed() {
+        for (id, condition, id_type, expected) in [
+            ("id", "(t.a > 1)", IdType::Integer, "t.id"),
+            ("(t.id)::bigint", "((u_1.\"T id\" = t.id) AND (v.id = u.v))", IdType::Integer, "t.id u.T id"),
+            ("k.id", "((t.a)::text = ANY ('{31700,32700}'::text[]))", IdType::Text, "k.id t.a"),
+            ("k.id", "(t.a = ANY ('{31701,32701}'::text[]))", IdType::Text, "k.id"),
+            ("lower(t.a)", "(lower(t.a) = ANY ('{31700,32700}'::text[]))", IdType::Text, ""),
+            ("lower(t.a)", "(lower((t.a)::text) = u.b)", IdType::Citext, "t.a u.b"),
+            ("((t.a)::text || t.b)", "(((t.a)::text || ' = '::text) = ANY ('{31700}'::text[]))", IdType::Text, ""),
+        ] {
+            let scan = serde_json::json!({ "Schema": "s", "Relation Name": "t", "Alias": "t", "Filter": condition });
+            let plan = Plan::parse(&serde_json::json!([{ "Plan": { "Output": [id], "Plans": [scan] } }]).to_string());
+            let found = plan.unwrap().columns_equal_to(0, id_type).into_iter().map(|(alias, name)| alias + "." + &name);
+            assert_eq!(Vec::from_iter(found).join(" "), expected, "{id} {condition}");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! What the tasks of one template share.
+
+use crate::feed::Feed;
+use crate::stats::Recorder;
+use crate::template::Servers;
+use crate::{Sink, Stats, Template};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use tokio::sync::Notify;
+
+/// One version of a template. A reload that changes the template replaces it.
+pub(crate) struct Origin {
+    pub template: Template,
+    pub servers: Servers,
+    pub row_bytes_max: usize,
+    pub sink: Box<dyn Sink>,
+    pub shared: Arc<Shared>,
+}
+
+/// The state that lasts as long as a template of the same name exists.
+#[derive(Default)]
+pub(crate) struct Shared {
+    pub recorder: Recorder,
+    pub feed: Feed,
+    /// Keys that have no answer yet.
+    pub waiting_count: AtomicUsize,
+    /// Separate from the other stats, so that a sender takes no lock.
+    pub refused_count: AtomicU64,
+    /// The circuit breaker is open.
+    pub is_failing: AtomicBool,
+    /// Asks for the template to be warmed.
+    pub warm: Notify,
+}
+
+impl Origin {
+    pub fn count(&self, change: impl FnOnce(&mut Stats)) {
+        self.shared.recorder.count(change);
+    }
+
+    /// Reports that every change that was visible before this time has been applied.
+    pub fn caught_up(&self, unix_ms: u64) {
+        self.shared.feed.lock().heard_ms = unix_ms;
+        self.sink.caught_up(unix_ms);
+    }
+
+    /// Records that changes may have been missed. The template is flushed, so it is warmed again.
+    pub fn note_gap(&self) {
+        self.count(|stats| stats.gaps += 1);
+        self.shared.feed.lock().heard_ms = 0;
+        self.shared.warm.notify_one();
+    }
+}

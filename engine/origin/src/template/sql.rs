@@ -1,0 +1,108 @@
+//! What the words of a statement tell without a parser.
+
+/// True if the rows of one id may depend on which other ids are asked for: LIMIT, OFFSET, FETCH or a window function
+/// applies to a part of the query that contains a parameter.
+pub(crate) fn depends_on_batch(sql: &str) -> bool {
+    // For each open parenthesis: whether it contains a parameter, and whether it has such a clause itself.
+    let (mut open, mut current, mut has_with) = (Vec::new(), (false, false), false);
+    for token in tokens(sql) {
+        match &token[..] {
+            "(" => open.push(std::mem::take(&mut current)),
+            ")" => {
+                let outer: (bool, bool) = open.pop().unwrap_or_default();
+                current = (outer.0 || current.0, outer.1);
+            }
+            "$" => current.0 = true,
+            "with" => has_with = true,
+            "limit" | "offset" | "fetch" | "over" => current.1 = true,
+            _ => {}
+        }
+        // The name of a WITH query may stand for a parameter anywhere.
+        if current.1 && (current.0 || has_with) {
+            return true;
+        }
+    }
+    false
+}
+
+/// The names that a parenthesis follows, among them those of all functions that are called.
+pub(crate) fn called_names(sql: &str) -> Vec<String> {
+    let tokens = tokens(sql);
+    let called = tokens.windows(2).filter(|pair| pair[1] == "(" && !["(", ")", "$", ","].contains(&&pair[0][..]));
+    called.map(|pair| pair[0].trim_start_matches('"').into()).collect()
+}
+
+/// A word that makes the result depend on the time or on chance.
+pub(crate) fn unstable_word(sql: &str) -> Option<String> {
+    let keywords = ["current_date", "current_time", "current_timestamp", "localtime", "localtimestamp"];
+    let functions = ["now", "clock_timestamp", "statement_timestamp", "transaction_timestamp", "random"];
+    let keyword = tokens(sql).into_iter().find(|token| keywords.contains(&&token[..]));
+    keyword.or_else(|| called_names(sql).into_iter().find(|name| functions.contains(&&name[..])))
+}
+
+/// Words in lower case, quoted names after a `"`, parentheses, `$` for a parameter and `,` for anything else.
+fn tokens(sql: &str) -> Vec<String> {
+    let (mut tokens, mut rest) = (Vec::<String>::new(), sql);
+    let is_letter = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let after = |text: &str, start: usize, end: &str| text[start..].find(end).map(|at| start + at + end.len());
+    while let Some(first) = rest.chars().next() {
+        let word_bytes = rest[first.len_utf8()..].find(|it| !is_letter(it)).map(|at| at + first.len_utf8());
+        let word_bytes = word_bytes.unwrap_or(rest.len());
+        let (token, end) = match first {
+            _ if first.is_whitespace() => (None, Some(first.len_utf8())),
+            '-' if rest.starts_with("--") => (None, after(rest, 2, "\n")),
+            '/' if rest.starts_with("/*") => (None, after(rest, 2, "*/")),
+            'e' | 'E' if rest[1..].starts_with('\'') => (Some(",".into()), end_of_escaped(rest)),
+            '\'' => (Some(",".into()), after(rest, 1, "'")),
+            '"' => (after(rest, 1, "\"").map(|end| rest[..end - 1].into()), after(rest, 1, "\"")),
+            '$' if rest[1..].starts_with(|it: char| it.is_ascii_digit()) => (Some("$".into()), Some(word_bytes)),
+            '$' if rest[word_bytes..].starts_with('$') => {
+                (Some(",".into()), after(rest, word_bytes + 1, &rest[..=word_bytes]))
+            }
+            '(' | ')' => (Some(first.into()), Some(1)),
+            _ if is_letter(first) => (Some(rest[..word_bytes].to_ascii_lowercase()), Some(word_bytes)),
+            _ => (Some(",".into()), Some(first.len_utf8())),
+        };
+        tokens.extend(token);
+        rest = &rest[end.unwrap_or(rest.len())..];
+    }
+    tokens
+}
+
+/// Where a string of the form `E'...'` ends.
+fn end_of_escaped(text: &str) -> Option<usize> {
+    let mut is_escaped = false;
+    let is_end = |(_, letter): &(usize, char)| {
+        let is_end = *letter == '\'' && !is_escaped;
+        is_escaped = *letter == '\\' && !is_escaped;
+        is_end
+    };
+    text.char_indices().skip(2).find(is_end).map(|(at, _)| at + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_counts_where_it_spans_several_ids() {
+        for (sql, expected) in [
+            ("SELECT * FROM t WHERE id = ANY($1) LIMIT 1", true),
+            ("SELECT * FROM (SELECT * FROM t WHERE id = ANY($1) fetch first row only) x", true),
+            ("SELECT rank() OVER (ORDER BY n) FROM t WHERE id = ANY($1)", true),
+            ("WITH x AS (SELECT $1) SELECT * FROM (SELECT * FROM x OFFSET 1) y", true),
+            ("SELECT id, (SELECT a FROM u WHERE u.t = t.id LIMIT 1) FROM t WHERE id = ANY($1)", false),
+            ("SELECT \"limit\", 'limit', E'\\' limit', $é$ limit $é$ /* limit */ FROM t WHERE $1 -- limit", false),
+            ("SELECT $1 ') $a$ \" é", false),
+        ] {
+            assert_eq!(depends_on_batch(sql), expected, "{sql}");
+        }
+    }
+
+    #[test]
+    fn calls_are_found_by_name() {
+        assert_eq!(called_names("SELECT s.Price (a), \"Tax\"(b), 'f(x)', 1 + (2)"), ["price", "Tax"]);
+        assert_eq!(unstable_word("SELECT now FROM t"), None);
+        assert_eq!(unstable_word("SELECT 1 WHERE NOW() > a").as_deref(), Some("now"));
+    }
+}
