@@ -70,6 +70,8 @@ enum Command {
     Ops(Box<ops::Options>),
     /// Restart, cut off, replace and scale the nodes of a cluster, and check that it repairs itself and loses nothing
     ClusterOps(Box<ops::cluster::Options>),
+    /// Change, migrate, restart and switch over PostgreSQL under a server, and check that no read is stale or wrong
+    OriginOps(Box<ops::origins::Options>),
     /// Send seeded random commands to Pinion and to Valkey, and compare the replies
     Diff(diff::Options),
     /// Measure stalls, memory, CPU and file size for huge collections, compared with Redis
@@ -97,6 +99,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::Kill(options) => kill::run(options, &*stop_on_signal()?),
         Command::Ops(options) => ops::run(options, &*stop_on_signal()?),
         Command::ClusterOps(options) => ops::cluster::run(options, &*stop_on_signal()?),
+        Command::OriginOps(options) => ops::origins::run(options, &*stop_on_signal()?),
         Command::Diff(options) => diff::run(options, &*stop_on_signal()?),
         Command::LargeValues(options) => large_values::run(options),
         Command::Costs(options) => costs::run(options, &*stop_on_signal()?),

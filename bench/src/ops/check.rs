@@ -47,12 +47,16 @@ pub enum Check {
     FunctionMissing,
     UserMissing,
     DeletedUserServed,
+    StaleRead,
+    ValueOfOtherKey,
 }
 
 impl Check {
     /// The stable name that reports use.
     pub fn name(self) -> &'static str {
         match self {
+            Check::StaleRead => "stale-read",
+            Check::ValueOfOtherKey => "value-of-other-key",
             Check::Setup => "setup",
             Check::StartFailed => "start-failed",
             Check::Crashed => "crashed",

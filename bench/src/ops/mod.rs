@@ -27,6 +27,7 @@ mod durability;
 mod history;
 mod host;
 mod node;
+pub mod origins;
 mod read;
 mod run;
 mod scenario;

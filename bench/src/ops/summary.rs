@@ -30,6 +30,8 @@ struct Totals {
     writes: u64,
     seeds_by_check: BTreeMap<String, BTreeSet<u64>>,
     longest_recovery: Option<Duration>,
+    /// How many reads of origin keys were checked, and for how long the stalest value had been out of date.
+    reads: Option<(u64, Duration)>,
 }
 
 /// What is reported about a seed that failed.
@@ -53,6 +55,13 @@ impl Summary {
     pub fn add_recovery(&self, took: Duration) {
         let mut totals = self.totals.lock().expect("no job panics while it holds the lock");
         totals.longest_recovery = totals.longest_recovery.max(Some(took));
+    }
+
+    /// Counts reads of origin keys.
+    pub fn add_reads(&self, count: u64, stalest: Duration) {
+        let mut totals = self.totals.lock().expect("no job panics while it holds the lock");
+        let (total, before) = totals.reads.unwrap_or_default();
+        totals.reads = Some((total + count, before.max(stalest)));
     }
 
     /// Counts a finished seed with its steps. A failed one is reported at once.
@@ -85,7 +94,7 @@ impl Summary {
     /// Prints the totals; an error if a seed has failed or the run was interrupted.
     pub fn finish(self) -> io::Result<()> {
         self.progress.finish();
-        let Totals { seeds, failed, steps, writes, seeds_by_check, longest_recovery } =
+        let Totals { seeds, failed, steps, writes, seeds_by_check, longest_recovery, reads } =
             self.totals.into_inner().expect("no job panics while it holds the lock");
         print::line(format_args!(
             "{seeds} seeds, {} steps, {} writes, {failed} failed",
@@ -94,6 +103,9 @@ impl Summary {
         ))?;
         if let Some(took) = longest_recovery {
             print::line(format_args!("longest time from an action to the wanted layout: {:.1} s", took.as_secs_f64()))?;
+        }
+        if let Some((count, stalest)) = reads {
+            print::line(format_args!("{} reads, out of date by {} ms at most", grouped(count), stalest.as_millis()))?;
         }
         let width = seeds_by_check.keys().map(String::len).max().unwrap_or_default();
         for (check, seeds) in &seeds_by_check {

@@ -10,8 +10,10 @@
 //! - Every value is checked; a wrong or stale one ends the run with an error.
 //! - Each measurement has new servers, so it starts cold.
 
+mod changes;
 mod client_pool;
 mod herd;
+pub(crate) mod instance;
 mod invalidation;
 pub mod outcome;
 mod paths;
@@ -19,7 +21,7 @@ mod postgres;
 mod reads;
 mod servers;
 mod session;
-mod timer;
+pub(crate) mod timer;
 
 use std::io;
 use std::path::PathBuf;
@@ -59,7 +61,8 @@ pub struct Options {
     /// GETs of `zipf`
     #[arg(long, default_value_t = 5_000_000, value_parser = value_parser!(u64).range(1..))]
     reads: u64,
-    /// Length of each of the three runs of `hot`, with 5 expiries a second; `expiry` takes about half as long as one
+    /// Length of each of the three runs of `hot`, with 5 expiries a second; `expiry` takes about half as long as
+    /// one, `writes` and `changing` as long, and `idle` twice as long
     #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: u64,
     /// Numbers of primaries for `invalidation`; 1 is a server without a cluster
@@ -80,7 +83,7 @@ pub struct Options {
     json: Option<PathBuf>,
 }
 
-/// The measurements, in the order in which they run. Only the last one changes rows.
+/// The measurements, in the order in which they run. Only the last one changes values.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
     /// All clients miss one key, with cache-aside and with read-through
@@ -93,6 +96,12 @@ enum Part {
     Hot,
     /// Breakdown of the latency of a hit and of a miss
     Paths,
+    /// Pipelined SETs that write through
+    Writes,
+    /// One key that is read 1,000 times and changed 10 times a second
+    Changing,
+    /// The database's CPU time for 20 templates among 1,000 published tables
+    Idle,
     /// Delay from a commit until tracking clients on all nodes are notified
     Invalidation,
 }
@@ -151,6 +160,9 @@ impl Context<'_> {
                 Part::Zipf => report.zipf = Some(reads::zipf(self)?),
                 Part::Hot => report.hot = reads::hot(self)?,
                 Part::Paths => report.paths = Some(paths::measure(self)?),
+                Part::Writes => report.writes = Some(changes::writes(self)?),
+                Part::Changing => report.changing = Some(changes::changing(self)?),
+                Part::Idle => report.idle = Some(changes::idle(self)?),
                 Part::Invalidation => invalidation::measure(self, &mut report.invalidation)?,
             }
         }

@@ -24,6 +24,51 @@ pub struct OriginReport {
     pub invalidation: Vec<Invalidation>,
     /// A hit and a miss.
     pub paths: Option<Paths>,
+    /// Writing through.
+    pub writes: Option<Writes>,
+    /// A hot key that keeps changing.
+    pub changing: Option<Changing>,
+    /// The cost of watching the database.
+    pub idle: Option<Idle>,
+}
+
+/// Pipelined SETs on one connection.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Writes {
+    /// SETs per pipeline.
+    pub pipeline: u64,
+    /// SETs answered.
+    pub writes: u64,
+    /// Those that failed.
+    pub errors: u64,
+    /// The transactions that they took, from INFO origin.
+    pub transactions: u64,
+    /// The duration of the run.
+    pub seconds: f64,
+}
+
+/// Reads of a key whose row keeps changing.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Changing {
+    /// GETs answered.
+    pub reads: u64,
+    /// Changes that the server has received.
+    pub changes: u64,
+    /// Reads that waited for a query.
+    pub misses: u64,
+}
+
+/// The CPU time of the server's database sessions without any reads, in percent of one core.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Idle {
+    /// Templates.
+    pub templates: u64,
+    /// Published tables.
+    pub tables: u64,
+    /// Without commits.
+    pub idle_percent: f64,
+    /// With commits to a table that no template reads.
+    pub busy_percent: f64,
 }
 
 /// Waves of clients that miss one key.

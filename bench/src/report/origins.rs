@@ -6,7 +6,7 @@ use super::page::{Note, Section};
 use super::sections::titled;
 use super::unit::Unit;
 use crate::load::report::Latency;
-use crate::origin::outcome::{Herd, Invalidation, OriginReport, Paths, Reads, Side};
+use crate::origin::outcome::{Changing, Herd, Idle, Invalidation, OriginReport, Paths, Reads, Side, Writes};
 use crate::stats::grouped;
 
 /// The sections of the parts that ran, with `name` before each heading.
@@ -24,6 +24,9 @@ pub fn of_origin(name: &str, report: &OriginReport) -> Vec<Section> {
         report.hot.first().map(|first| hot(first.ttl_s, &report.hot)),
         report.invalidation.first().map(|first| invalidation(first.nodes, &report.invalidation)),
         report.paths.as_ref().map(paths),
+        report.writes.as_ref().map(writes),
+        report.changing.as_ref().map(changing),
+        report.idle.as_ref().map(idle),
     ];
     let named = |section: Section| Section { heading: format!("{name}{}", section.heading), ..section };
     sections.into_iter().flatten().map(named).collect()
@@ -146,6 +149,37 @@ fn paths(paths: &Paths) -> Section {
         paths.nodes
     );
     Section { charts: vec![titled("Where the time goes", chart)], ..section("A hit and a miss", &note, &heads, rows) }
+}
+
+fn writes(run: &Writes) -> Section {
+    let [writes, transactions, errors] = [run.writes, run.transactions, run.errors].map(|count| count as f64);
+    section(
+        "Writing through",
+        "Pipelines of SETs to different keys on one connection. Each row is read back, and its change is streamed.",
+        &["pipeline", "writes/s", "writes per transaction", "errors"],
+        [row(&grouped(run.pipeline), [writes / run.seconds, writes / transactions, errors])],
+    )
+}
+
+fn changing(run: &Changing) -> Section {
+    let [reads, changes, misses] = [run.reads, run.changes, run.misses].map(|count| count as f64);
+    section(
+        "A hot key keeps changing",
+        "It is read 1,000 times and updated 10 times a second. A miss is a read that waits for the database.",
+        &["keys", "reads", "changes", "misses", "misses / reads"],
+        [[row("1", [reads, changes, misses]), vec![Cell::figure(100.0 * misses / reads, Unit::Percent)]].concat()],
+    )
+}
+
+fn idle(run: &Idle) -> Section {
+    let percents = [run.idle_percent, run.busy_percent].map(|percent| Cell::figure(percent, Unit::Percent));
+    section(
+        "The cost of watching the database",
+        "CPU time of the server's sessions in PostgreSQL, as a share of one core, while no key is read. The commits \
+         go to a published table that no template uses, 20 a second.",
+        &["templates", "published tables", "idle", "with commits"],
+        [[row(&grouped(run.templates), [run.tables as f64]), percents.into()].concat()],
+    )
 }
 
 fn section(heading: &str, note: &str, heads: &[&str], rows: impl IntoIterator<Item = Vec<Cell>>) -> Section {

@@ -12,6 +12,7 @@ mod end_to_end;
 mod kill;
 mod ops;
 mod origin;
+mod origin_ops;
 mod replay;
 mod soak;
 

@@ -64,7 +64,10 @@ impl Fills<'_> {
             Freshness::Stale | Freshness::Fallback => Count::StaleHit,
             Freshness::Nothing => Count::Miss,
         };
-        let current = self.flight_of(self.flights.source(template), key);
+        // While changes lag, a query that has taken longer than the allowed lag may return too old a row.
+        let source = self.flights.source(template);
+        let is_trusted = |query: &QueryState| self.now.unix_ms < source.trusted_until_ms(query.fill.read_ms);
+        let current = self.flight_of(source, key).filter(|flight| flight.query.as_ref().is_some_and(is_trusted));
         let has_failed = current.as_ref().and_then(|flight| flight.result()).is_some_and(|it| it.item.is_err());
         let stands_in =
             matches!(freshness, Freshness::Fallback) && (has_failed || self.flights.source(template).is_failing());

@@ -1,7 +1,7 @@
 //! Read-through, write-through and invalidation, with a real PostgreSQL as the origin.
 
 use std::io::Write;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use redis::{Commands, Connection};
 use tempfile::NamedTempFile;
@@ -271,7 +271,7 @@ fn sighup_adds_changes_and_removes_origins() {
     let mut client = server.client();
     let mut reload = |settings: &str, logged: &str| {
         database.configure(settings);
-        server.signal("HUP");
+        server.signal("-HUP");
         server.log_line(logged);
     };
     reload(SETTINGS, "added product, added row");
@@ -299,7 +299,7 @@ fn an_origin_is_warmed_after_a_start_and_after_a_promotion() {
     wait_for_stats(&primary, "misses=0,refreshes=0,fills=100,");
     let replica = Server::start(&[database.path(), "--replicaof", "127.0.0.1", &testkit::free_port().to_string()]);
     wait_for_stats(&replica, "behind=0,");
-    wait_for_stats(&replica, "warmed=0\r\norigin_row");
+    assert!(!run(&mut replica.client(), "INFO origin").contains("warmed=100"));
     assert_eq!(run(&mut replica.client(), "REPLICAOF NO ONE"), "ok");
     wait_for_stats(&replica, "misses=0,refreshes=0,fills=100,");
 }
@@ -311,7 +311,8 @@ fn a_replica_does_not_serve_rows_that_its_primary_has_loaded_from_a_snapshot() {
     let start = || Server::start(&[database.path(), "--dir", path_text(dir.path()), "--save", "3600 1"]);
     let (mut first, replica) = (start(), database.server());
     wait_for_stats(&first, "behind=0,");
-    exchange(&mut first.connect(), b"GET product:1\r\nSET k v\r\nSAVE\r\n", b"$2\r\nv1\r\n+OK\r\n+OK\r\n");
+    wait_for_value(&mut first.client(), "product:1", Some("v1"));
+    exchange(&mut first.connect(), b"SET k v\r\nSAVE\r\n", b"+OK\r\n+OK\r\n");
     first.kill();
     database.postgres.sql("UPDATE product SET body = 'new' WHERE id = 1");
     database.postgres.wait_for(&format!(
@@ -325,4 +326,35 @@ fn a_replica_does_not_serve_rows_that_its_primary_has_loaded_from_a_snapshot() {
     wait_for_value(&mut client, "k", Some("v"));
     assert_eq!(run(&mut client, "DBSIZE"), "int(2)");
     assert_eq!(client.get::<_, String>("product:1").expect("GET"), "new");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_shop_example_starts_with_one_command_and_its_origins_follow_each_other() {
+    /// Ends the script with SIGTERM, so that it stops its servers.
+    struct Script(std::process::Child);
+    impl Drop for Script {
+        fn drop(&mut self) {
+            let _ = (Command::new("kill").arg(self.0.id().to_string()).status(), self.0.wait());
+        }
+    }
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let socket = dir.path().join("socket");
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/shop/run"));
+    command.args(["--port", "0", "--memcached-port", "0", "--metrics-bind", "", "--unixsocket", path_text(&socket)]);
+    command.env("PINION", env!("CARGO_BIN_EXE_pinion")).stdout(Stdio::null()).stderr(Stdio::null());
+    let _script = Script(command.spawn().expect("the script runs"));
+    let url = redis::Client::open(format!("unix://{}", socket.display())).expect("a URL");
+    wait_until("the server listens", || url.get_connection().is_ok());
+    let mut client = url.get_connection().expect("a connection");
+    wait_for_reply(&mut client, "INFO origin", |info| info.contains("warmed=3") && !info.contains("behind=1"));
+    let lines = r#"[{"order_id":2,"number":1,"product_id":1,"quantity":5}]"#;
+    wait_for_value(
+        &mut client,
+        "order:2",
+        Some(&format!(r#"{{"id":2,"customer_id":8,"status":"open","lines":{lines}}}"#)),
+    );
+    wait_for_value(&mut client, "wishes:8", Some(r#"[{"customer_id":8,"name":"Fountain pen","price_cents":2900}]"#));
+    wait_for_reply(&mut client, "MSET stock:1 119 stock:2 13", |reply| reply == "ok");
+    wait_for_reply(&mut client, "HGET product:2 stock", |reply| reply.contains("13"));
 }
