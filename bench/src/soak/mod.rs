@@ -58,9 +58,8 @@ use crate::stats::grouped;
 
 /// How long the server may take to notice that all clients are gone.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
-/// The control connection's own buffers vary with its last request. `mem_clients_normal` is also a remainder of other
-/// memory, which can stay near 200 KiB after a run.
-const CLIENT_BYTES_SLACK: u64 = 512 * 1024;
+/// The control connection's own buffers vary with its last request.
+const CLIENT_BYTES_SLACK: u64 = 64 * 1024;
 /// Settings that templates in `templates.rs` change.
 const CHANGED: &[&str] = &[
     "maxmemory",

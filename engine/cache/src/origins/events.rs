@@ -144,7 +144,8 @@ impl Flights {
         Arc::clone(&self.watched[&id])
     }
 
-    /// Sends this tick's queries to the database.
+    /// Sends this tick's queries to the database. Also call it before shards go to another core, so that the database
+    /// gets the writes of a key in the order of their leases.
     pub fn send_queries(&mut self) {
         while let Some(source) = self.queries.first().map(|query| Arc::clone(query.source())) {
             source.database.send(self.queries.extract_if(.., |query| Arc::ptr_eq(query.source(), &source)).collect());

@@ -137,8 +137,6 @@ impl Fills<'_> {
             last = Some(self.begin_query(template, key, Some(value)));
             self.flights.queries.last_mut()?.joins_next = index + 1 < pairs.len();
         }
-        // The shard may be lent before this tick ends, and the database must get its writes in the order of the leases.
-        self.flights.send_queries();
         last
     }
 

@@ -64,7 +64,8 @@ impl Template {
         key.first() == self.prefix.first()
             && key
                 .strip_prefix(&self.prefix[..])
-                .and_then(|rest| rest.strip_suffix(&self.suffix[..]))
+                // Comparing an empty vector passes a dangling pointer to memcmp, which is slow with AVX-512.
+                .and_then(|rest| if self.suffix.is_empty() { Some(rest) } else { rest.strip_suffix(&self.suffix[..]) })
                 .is_some_and(&*self.is_id)
     }
 

@@ -25,10 +25,10 @@ pub struct Placement {
 
 impl Report {
     /// Memory of client buffers and requests in flight, in bytes. It is computed as `usage.other_bytes` minus the
-    /// memory of the SSD tier, scripts and replication.
+    /// memory of the SSD tier, of state about keys, and of replication.
     pub fn client_bytes(&self) -> u64 {
         let tiers = self.tiers.unwrap_or_default();
-        let of_others = (tiers.held_bytes + tiers.index_bytes) as u64 + self.script_bytes + self.function_bytes;
+        let of_others = (tiers.held_bytes + tiers.index_bytes) as u64 + self.key_state_bytes;
         let ReplicationReport { backlog_bytes, replica_buffer_bytes, aof_buffer_bytes, .. } = self.replication;
         self.usage.other_bytes.saturating_sub(of_others + backlog_bytes + replica_buffer_bytes + aof_buffer_bytes)
     }

@@ -17,6 +17,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 pub(super) const BATCH_KEYS_MAX: usize = 1000;
+/// A transaction holds its row locks until it ends, and several smaller ones run side by side.
+const WRITE_KEYS_MAX: usize = 200;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
@@ -80,6 +82,7 @@ impl Queue {
         let oldest = |ready: &BTreeSet<u64>| ready.first().copied().unwrap_or(u64::MAX);
         let is_write = may_write && oldest(&self.ready_writes) < oldest(&self.ready_reads);
         let ready = if is_write { &mut self.ready_writes } else { &mut self.ready_reads };
+        keys_max = if is_write { keys_max.min(WRITE_KEYS_MAX) } else { keys_max };
         let (mut batch, mut bytes) = (Batch { is_write, ..Batch::default() }, 0);
         while let Some(&serial) = ready.first() {
             let Request { keys, write, sent_at, batch_keys_max, .. } = &self.requests[&serial];

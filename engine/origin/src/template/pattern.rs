@@ -33,7 +33,10 @@ impl Pattern {
 
     /// The id in a key, if the key matches.
     pub fn id<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
-        key.strip_prefix(&self.prefix[..])?.strip_suffix(&self.suffix[..]).filter(|id| self.is_id(id))
+        let rest = key.strip_prefix(&self.prefix[..])?;
+        // Comparing an empty vector passes a dangling pointer to memcmp, which is slow with AVX-512.
+        (if self.suffix.is_empty() { Some(rest) } else { rest.strip_suffix(&self.suffix[..]) })
+            .filter(|id| self.is_id(id))
     }
 
     pub(crate) fn key(&self, id: &[u8]) -> Vec<u8> {

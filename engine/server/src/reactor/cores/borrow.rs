@@ -23,6 +23,7 @@ pub fn advance(core: &mut Core) {
         core.cache.shards.add_borrowed(shards);
     }
     run_requests(core, cores);
+    core.cache.flights.send_queries();
     for (lender, shards) in core.cache.shards.return_borrowed() {
         core.mesh.control(lender, MeshMessage::Loan(LoanMessage::Returned(shards)));
     }
@@ -87,6 +88,7 @@ pub fn report_if_quiescent(core: &mut Core) {
 pub fn lend_if_asked(core: &mut Core) -> bool {
     let Some(borrower) = core.loans.begin_lending(&core.mesh) else { return false };
     core.cache.shards.set_disk_busy(!core.disk.is_idle());
+    core.cache.flights.send_queries();
     let shards = core.cache.shards.lend();
     core.mesh.control(borrower, MeshMessage::Loan(LoanMessage::Lent(shards)));
     true
