@@ -27,7 +27,8 @@ const PARTS: &str = "\
         (SELECT string_agg('part.' || quote_ident(attname), ', ' ORDER BY array_position(i.indkey::int2[], attnum)) \
             FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY(i.indkey)) \
     FROM pg_constraint f JOIN pg_class c ON c.oid = f.conrelid \
-    LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indisprimary CROSS JOIN unnest(f.conkey, f.confkey) k(own, parent) \
+    LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indisprimary \
+    CROSS JOIN unnest(f.conkey, f.confkey) k(own, parent) \
     JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = k.own \
     WHERE f.contype = 'f' AND f.confrelid = to_regclass($1::text) AND f.conrelid <> f.confrelid \
         AND NOT c.relispartition AND f.confkey @> $2::int2[] AND f.confkey <@ $2::int2[] \
@@ -35,7 +36,8 @@ const PARTS: &str = "\
     ORDER BY 1, array_position($2::int2[], k.parent), f.oid";
 const UNPUBLISHED: &str = "\
     SELECT string_agg(name, ', '), EXISTS (SELECT FROM pg_publication WHERE pubname = $1::text) \
-    FROM unnest($2::text[]) name WHERE NOT EXISTS (SELECT FROM pg_publication p WHERE pubname = $1::text AND (puballtables \
+    FROM unnest($2::text[]) name WHERE NOT EXISTS (SELECT FROM pg_publication p \
+        WHERE pubname = $1::text AND (puballtables \
         OR EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = to_regclass(name))))";
 
 /// Returns an `[[origin]]` table for `table`, after comments with the statements that the database still needs. It

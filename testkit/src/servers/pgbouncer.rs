@@ -24,8 +24,10 @@ impl PgBouncer {
             let [settings, log] =
                 ["ini", "log"].map(|extension| postgres.directory().join(format!("{port}.{extension}")));
             let text = format!(
-                "[databases]\npostgres = {}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nauth_type = any\n\
-                 unix_socket_dir =\npool_mode = transaction\ndefault_pool_size = {pool_size}\nserver_login_retry = 0.1\n",
+                "[databases]\npostgres = {}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
+                 auth_type = any\n\
+                 unix_socket_dir =\npool_mode = transaction\ndefault_pool_size = {pool_size}\n\
+                     server_login_retry = 0.1\n",
                 postgres.dsn()
             );
             fs::write(&settings, text).unwrap();

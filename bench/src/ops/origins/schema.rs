@@ -13,13 +13,15 @@ pub const SCHEMA: &str = "
     CREATE TABLE item (id int PRIMARY KEY, name text, kind kind DEFAULT 'a0');
     CREATE TABLE orders (shop int, id int, customer int, note text, PRIMARY KEY (shop, id));
     ALTER TABLE orders REPLICA IDENTITY FULL;
-    CREATE TABLE line (shop int, order_id int, n int, item int, PRIMARY KEY (shop, order_id, n)) PARTITION BY LIST (shop);
+    CREATE TABLE line (shop int, order_id int, n int, item int, PRIMARY KEY (shop, order_id, n)) \
+        PARTITION BY LIST (shop);
     CREATE TABLE line_1 PARTITION OF line FOR VALUES IN (1);
     CREATE TABLE line_2 PARTITION OF line FOR VALUES IN (2);
     CREATE FUNCTION label(text) RETURNS text IMMUTABLE RETURN $1;
     CREATE VIEW shown AS SELECT id, name, kind FROM item;
     CREATE FUNCTION notify() RETURNS trigger LANGUAGE plpgsql AS
-        $$ BEGIN PERFORM pg_notify('items', id::text) FROM unnest(ARRAY[OLD.id, NEW.id]) id WHERE id > 0; RETURN NULL; END $$;
+        $$ BEGIN PERFORM pg_notify('items', id::text) FROM unnest(ARRAY[OLD.id, NEW.id]) id WHERE id > 0; \
+            RETURN NULL; END $$;
     CREATE TRIGGER notify AFTER INSERT OR UPDATE OR DELETE ON item FOR EACH ROW EXECUTE FUNCTION notify();
     INSERT INTO item SELECT id, 'new' FROM generate_series(1, 3) id;
     INSERT INTO orders SELECT shop, id, id, 'new' FROM generate_series(1, 2) shop, generate_series(1, 3) id;
@@ -46,7 +48,8 @@ pub fn templates(servers: &str, standby: &str, ttl_s: u64) -> String {
     let order = format!("read = 'SELECT {ORDER} WHERE (o.shop, o.id) IN (SELECT * FROM unnest($1, $2))'");
     let order_tables = "publication = 'cache_pub', tables = [{ table = 'orders', key = ['shop', 'id'] }, \
                         { table = 'line', key = ['shop', 'order_id'] }, \
-                        { table = 'item', key = 'id', lookup = 'SELECT shop, order_id FROM line WHERE item = ANY($1)' }]";
+                        { table = 'item', key = 'id', lookup = 'SELECT shop, order_id FROM line \
+                            WHERE item = ANY($1)' }]";
     let list = format!("read = 'SELECT {LIST} WHERE customer = ANY($1) ORDER BY shop, id'");
     let published = |table: &str, key: &str| format!("publication = 'cache_pub', table = '{table}', key = '{key}'");
     [

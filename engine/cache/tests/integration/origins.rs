@@ -194,7 +194,8 @@ fn a_hot_key_is_refreshed_before_it_expires() {
 
 #[test]
 fn a_hot_key_keeps_its_value_only_until_it_is_replaced_or_its_time_is_up() {
-    let ends: [(fn(&mut Fixture), &str); 4] = [
+    type End = fn(&mut Fixture);
+    let ends: [(End, &str); 4] = [
         (|fixture| drop(fixture.answer(row(2))), "2"),
         (|fixture| drop(fixture.answer(Err("it is down".to_owned()))), ""),
         (|fixture| fixture.rig.advance_ms(50), ""),

@@ -19,7 +19,8 @@ const SHAPE: &str = "concat(\
 const CONTEXT: &str = "concat(\
     ARRAY(SELECT oid FROM pg_class WHERE relname = ANY($5::name[]) ORDER BY oid), \
     ARRAY(SELECT xmin FROM pg_namespace WHERE oid = ANY($6::oid[]) ORDER BY oid), \
-    ARRAY(SELECT xmin FROM pg_index WHERE indrelid = ANY($2) AND (indisprimary OR indisreplident) ORDER BY indexrelid))";
+    ARRAY(SELECT xmin FROM pg_index WHERE indrelid = ANY($2) AND (indisprimary OR indisreplident) \
+        ORDER BY indexrelid))";
 const MEMBERSHIP: &str = "(SELECT concat(p.xmin, \
     ARRAY(SELECT oid FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = ANY($8::oid[]) ORDER BY oid), \
     ARRAY(SELECT oid FROM pg_publication_namespace WHERE pnpubid = p.oid AND pnnspid = ANY($6) ORDER BY oid)) \

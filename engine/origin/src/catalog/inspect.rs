@@ -58,7 +58,7 @@ pub(crate) async fn inspect(session: &mut Session, template: &Template, limit: L
     let texts = Vec::from_iter([template.read.clone(), expressions].into_iter().chain(views));
     report.note_relations(template, &used)?;
     report.note_functions(session, &texts.join("\n;")).await?;
-    for row in session.query(include_str!("types.sql"), &[&oids(&report.objects.roots)]).await? {
+    for row in session.query(include_str!("column_types.sql"), &[&oids(&report.objects.roots)]).await? {
         report.objects.types.insert(row.number(0)?);
         report.objects.roots.extend(Some(row.number::<u32>(1)?).filter(|oid| *oid != 0));
     }

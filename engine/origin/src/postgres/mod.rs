@@ -14,7 +14,7 @@ mod failure;
 mod message;
 mod reader;
 mod session;
-mod types;
+mod sql_type;
 
 pub(crate) use config::{Config, Target};
 pub(crate) use connect::Purpose;
@@ -22,4 +22,4 @@ pub(crate) use failure::{Cause, Failure, one_line, within};
 pub(crate) use message::{Column, Message, Row};
 pub(crate) use reader::Reader;
 pub(crate) use session::{CONTROL_TIMEOUT, Event, Session};
-pub(crate) use types::{Type, array, quoted};
+pub(crate) use sql_type::{Type, array, quoted};

@@ -17,7 +17,10 @@ fn check_login(dsn: &str, expected: &str) {
 #[ignore = "needs PostgreSQL"]
 fn every_sslmode_checks_what_libpq_checks() {
     let (mut postgres, authority, stranger) = (product_database(), Authority::default(), Authority::default());
-    postgres.sql("CREATE USER app SUPERUSER PASSWORD U&'m\\00B2\\00A0x'; CREATE USER plain SUPERUSER; CREATE USER holder SUPERUSER");
+    postgres.sql(
+        "CREATE USER app SUPERUSER PASSWORD U&'m\\00B2\\00A0x'; CREATE USER plain SUPERUSER; \
+        CREATE USER holder SUPERUSER",
+    );
     let port = postgres.port;
     let dsn = |host: &str, more: &str| {
         format!(

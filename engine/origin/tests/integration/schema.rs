@@ -28,7 +28,8 @@ fn a_composite_key_follows_all_its_tables() {
     let lines = [
         "key = 'p:{shop:i64}:{id:uuid}'",
         "type = 'json'",
-        "read = '''SELECT o.shop, o.id, (SELECT tax FROM rate), ARRAY(SELECT name FROM line l JOIN item i ON i.id = l.item
+        "read = '''SELECT o.shop, o.id, (SELECT tax FROM rate), ARRAY(SELECT name FROM line l \
+         JOIN item i ON i.id = l.item
              WHERE (l.shop, l.order_id) = (o.shop, o.id) ORDER BY l.id) AS items
              FROM orders o WHERE (o.shop, o.id) IN (SELECT * FROM unnest($1, $2))'''",
         "invalidate = { publication = 'Pub', max-lag-ms = 200, tables = [
@@ -146,7 +147,8 @@ fn what_the_check_refuses_is_never_reported_as_caught_up() {
     let postgres = product_database();
     postgres.sql(
         "ALTER TABLE product ADD code char(5), ADD sku int, REPLICA IDENTITY FULL; CREATE UNLOGGED TABLE draft (id int);
-         CREATE TABLE part (id int PRIMARY KEY, product int); DROP PUBLICATION \"Pub\"; CREATE PUBLICATION \"Pub\" FOR ALL TABLES",
+         CREATE TABLE part (id int PRIMARY KEY, product int); DROP PUBLICATION \"Pub\"; \
+             CREATE PUBLICATION \"Pub\" FOR ALL TABLES",
     );
     let joined = "p.id, count(*) FROM product p JOIN part ON part.product = p.id WHERE p.id = ANY($1) GROUP BY 1";
     for (id_type, read, table, column, expected) in [
@@ -180,7 +182,8 @@ fn the_check_accepts_common_queries_and_warns_of_what_it_cannot_follow() {
     let postgres = product_database();
     postgres.sql(
         "CREATE TABLE other (id int, n int); CREATE MATERIALIZED VIEW summary AS SELECT 1 AS n;
-         CREATE VIEW shown AS SELECT * FROM product; CREATE FUNCTION price(int) RETURNS int RETURN (random() * $1)::int",
+         CREATE VIEW shown AS SELECT * FROM product; \
+             CREATE FUNCTION price(int) RETURNS int RETURN (random() * $1)::int",
     );
     for (read, warning) in [
         ("SELECT id::bigint, body FROM shown WHERE id IN (SELECT unnest($1::int[]))", ""),

@@ -298,7 +298,8 @@ impl<J> Replies<J> {
         self.push(Slot::Pending { is_silent, array_distance: 0 })
     }
 
-    /// Begins an array that fails as a whole if a reserved element does. Until `end_array`, all replies are its elements.
+    /// Begins an array that fails as a whole if a reserved element does. Until `end_array`, all replies are its
+    /// elements.
     pub fn begin_array(&mut self, length: usize) -> SlotNumber {
         self.pending += 1;
         self.push(Slot::Array(Box::new(Array { length, ..Array::default() })))
@@ -655,6 +656,33 @@ mod tests {
         let tail = replies.tail();
         let at = tail.bytes.len();
         tail.splices.push(Spliced { at, value: Bytes::from_static(value) });
+    }
+
+    #[test]
+    fn an_array_is_sent_whole_or_replaced_by_its_first_error() {
+        let orders = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+        for ((last, expected), order) in
+            [("d", "<*4\r\n[A]bcd>"), ("-e", "<-e>")].iter().flat_map(|it| orders.map(|order| (it, order)))
+        {
+            let mut replies = Replies::<()>::default();
+            let (before, array) = (replies.reserve(false), replies.begin_array(4));
+            let mut element = |direct: &[u8]| {
+                if direct.is_empty() {
+                    replies.tail().bytes.push(b'[');
+                    large(&mut replies, b"A");
+                }
+                replies.tail().bytes.extend_from_slice(if direct.is_empty() { b"]" } else { direct });
+                let slot = replies.reserve(false);
+                replies.add_to_array(array);
+                slot
+            };
+            let late = [(before, "<"), (element(b""), "b"), (element(b"c"), last)];
+            replies.end_array(array);
+            replies.tail().bytes.push(b'>');
+            order.iter().for_each(|at| _ = replies.deliver(late[*at].0, late[*at].1.as_bytes(), std::iter::empty()));
+            assert_eq!(replies.encoded_bytes(), expected.len());
+            assert_eq!((wire(&replies.take()), replies.pending_count()), (expected.as_bytes().to_vec(), 0));
+        }
     }
 
     #[test]

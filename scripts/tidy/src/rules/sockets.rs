@@ -7,7 +7,8 @@ const ALLOWED: &[&str] = &[
     // The connection layer, and the rings below it.
     "net/",
     "engine/server/src/runtime/glommio/",
-    // HTTP and gRPC, which run on tokio.
+    // HTTP, gRPC and PostgreSQL, which run on tokio.
+    "engine/origin/src/postgres/connect.rs",
     "engine/server/src/admin/metrics/http.rs",
     "engine/consensus/",
     // Tests that control every byte and socket option.

@@ -118,7 +118,7 @@ fn report_lag(cache: &mut Cache) {
 /// and after a promotion.
 fn warm(cache: &Cache) {
     for source in cache.flights.sources.iter().filter(|source| source.template.is_warmed && cache.pause.is_none()) {
-        let is_able = (0..keyspace::SLOT_COUNT as u16).step_by(SLOT_STEP).any(|slot| may_store(cache, slot));
+        let is_able = (0..keyspace::SLOT_COUNT).step_by(SLOT_STEP).any(|slot| may_store(cache, slot));
         if !source.is_warm.swap(is_able, Ordering::Relaxed) && is_able {
             source.database.warm();
         }
