@@ -6,7 +6,7 @@
 use crate::Template;
 use crate::catalog::{Report, inspect};
 use crate::changes::{Link, open_pair, publication_oid};
-use crate::feed::{STANDBY_COLUMNS, ServerId, Standby};
+use crate::feed::{History, STANDBY_COLUMNS, ServerId, Standby};
 use crate::postgres::{CONTROL_TIMEOUT, Failure, Session, within};
 use crate::queries::{Limit, Write, describe};
 use crate::template::{Format, Invalidate, Published, Servers};
@@ -114,8 +114,8 @@ async fn check_replication(control: &mut Session, servers: &Servers, report: &mu
     if let Some(config) = &servers.standby {
         let asking = async { Session::open(config).await?.row(&format!("SELECT {STANDBY_COLUMNS}"), &[]).await };
         let row = asking.await.map_err(|failure| format!("the standby cannot be used: {}", failure.text))?;
-        if Standby::parse(&row)?.history.0 != link.history.0 {
-            return Err("the standby is not a physical copy of the primary; change `standby-dsn`".into());
+        if (History { timeline: link.history.timeline, ..Standby::parse(&row)?.history }) != link.history {
+            return Err("the standby is not a physical copy of the same database; change `standby-dsn`".into());
         }
     }
     let sql = "SELECT current_setting('max_slot_wal_keep_size') = '-1', \

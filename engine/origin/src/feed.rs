@@ -24,7 +24,8 @@ const STANDBY_QUIET_MS: u64 = 60_000;
 pub(crate) const STANDBY_COLUMNS: &str = "\
     (pg_control_system()).system_identifier, \
     greatest((pg_control_checkpoint()).timeline_id, (pg_control_recovery()).min_recovery_end_timeline), \
-    CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END";
+    CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END, \
+    current_database()";
 
 /// Identifies a database in one run of one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +45,19 @@ impl ServerId {
     }
 }
 
-/// The system identifier and the timeline. Positions in the WAL can be compared only within one history.
-pub(crate) type History = (u64, u32);
+/// A database and its past. Positions in the WAL can be compared only within one history.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct History {
+    pub system_id: u64,
+    pub timeline: u32,
+    pub database_hash: u64,
+}
+
+impl History {
+    pub fn new(system_id: u64, timeline: u32, database: &str) -> History {
+        History { system_id, timeline, database_hash: xxh3_64(database.as_bytes()) }
+    }
+}
 
 pub(crate) struct Standby {
     pub history: History,
@@ -55,7 +67,8 @@ pub(crate) struct Standby {
 impl Standby {
     /// Reads `STANDBY_COLUMNS`.
     pub fn parse(row: &Row) -> Result<Standby, Failure> {
-        Ok(Standby { history: (row.number::<i64>(0)? as u64, row.number(1)?), replayed_lsn: row.lsn(2)? })
+        let history = History::new(row.number::<i64>(0)? as u64, row.number(1)?, &row.text(3));
+        Ok(Standby { history, replayed_lsn: row.lsn(2)? })
     }
 }
 
@@ -141,6 +154,11 @@ impl FeedState {
         Ok(())
     }
 
+    /// True if the feed has gone on to another server.
+    pub fn has_left(&self, server: ServerId) -> bool {
+        self.followed.as_ref().is_some_and(|(followed, _)| *followed != server)
+    }
+
     pub fn is_current(&self, lag_ms: u64) -> bool {
         self.followed.is_some() && crate::unix_ms() < self.heard_ms.saturating_add(lag_ms)
     }
@@ -199,11 +217,16 @@ mod tests {
     #[test]
     fn a_standby_counts_only_within_the_same_history() {
         let mut feed = FeedState::default();
-        feed.restart_at((7, 2), 10);
+        let own = History::new(7, 2, "d");
+        feed.restart_at(own, 10);
         feed.note_change(b"1", 20);
-        for (history, replayed_lsn, expected) in
-            [((7, 2), 9, [false; 2]), ((7, 2), 19, [false, true]), ((7, 2), 20, [true; 2]), ((7, 1), 30, [false; 2])]
-        {
+        for (history, replayed_lsn, expected) in [
+            (own, 9, [false; 2]),
+            (own, 19, [false, true]),
+            (own, 20, [true; 2]),
+            (History::new(7, 1, "d"), 30, [false; 2]),
+            (History::new(7, 2, "e"), 30, [false; 2]),
+        ] {
             assert_eq!([b"1", b"2"].map(|id| feed.is_replayed(&Standby { history, replayed_lsn }, id)), expected);
         }
     }

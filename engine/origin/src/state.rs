@@ -1,12 +1,17 @@
 //! What the tasks of one template share.
 
-use crate::feed::Feed;
+use crate::feed::{Feed, ServerId};
+use crate::postgres::{Failure, Row};
 use crate::stats::Recorder;
 use crate::template::Servers;
 use crate::{Sink, Stats, Template};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::Duration;
 use tokio::sync::Notify;
+
+/// How long after `statement_timeout` the server's error may take.
+const GRACE: Duration = Duration::from_secs(1);
 
 /// One version of a template. A reload that changes the template replaces it.
 pub(crate) struct Origin {
@@ -35,6 +40,20 @@ pub(crate) struct Shared {
 impl Origin {
     pub fn count(&self, change: impl FnOnce(&mut Stats)) {
         self.shared.recorder.count(change);
+    }
+
+    /// How long a statement may take before its connection counts as dead. The server cancels it earlier.
+    pub fn patience(&self) -> Duration {
+        self.template.timeout + GRACE
+    }
+
+    /// Fails unless the server that has described itself in `row` may be used.
+    pub fn admit(&self, row: Option<&Row>, is_new_connection: bool) -> Result<ServerId, Failure> {
+        let server = ServerId::of_primary(row.ok_or_else(Failure::malformed)?)?;
+        if self.template.invalidate.is_some() {
+            self.shared.feed.lock().admit(server, is_new_connection)?;
+        }
+        Ok(server)
     }
 
     /// Reports that every change that was visible before this time has been applied.

@@ -3,6 +3,7 @@
 //! Invariants
 //! - The query reads only catalogs, by index, and so locks no table of the application.
 //! - A catalog row's `xmin` changes with every update, so a change that was undone between two looks still shows.
+//!   Only an object that has come and gone in between leaves no trace.
 
 use crate::postgres::{Failure, Session, array};
 use crate::stable_hash;
@@ -20,11 +21,12 @@ const CONTEXT: &str = "concat(\
     ARRAY(SELECT oid FROM pg_class WHERE relname = ANY($5::name[]) ORDER BY oid), \
     ARRAY(SELECT xmin FROM pg_namespace WHERE oid = ANY($6::oid[]) ORDER BY oid), \
     ARRAY(SELECT xmin FROM pg_index WHERE indrelid = ANY($2) AND (indisprimary OR indisreplident) \
-        ORDER BY indexrelid))";
+        ORDER BY indexrelid), \
+    ARRAY(SELECT inhparent FROM pg_inherits WHERE inhrelid = ANY($7::oid[]) ORDER BY inhrelid, inhparent))";
 const MEMBERSHIP: &str = "(SELECT concat(p.xmin, \
-    ARRAY(SELECT oid FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = ANY($8::oid[]) ORDER BY oid), \
+    ARRAY(SELECT oid FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = ANY($7) ORDER BY oid), \
     ARRAY(SELECT oid FROM pg_publication_namespace WHERE pnpubid = p.oid AND pnnspid = ANY($6) ORDER BY oid)) \
-    FROM pg_publication p WHERE pubname = $7::name)";
+    FROM pg_publication p WHERE pubname = $8::name)";
 
 /// What a template depends on.
 #[derive(Clone, Default, PartialEq)]
@@ -46,7 +48,7 @@ pub(super) struct Objects {
 pub(crate) struct Digest {
     /// Changes when results may: with tables, columns, partitions, views, policies, enums and functions.
     pub shape: u64,
-    /// Changes when a name may mean something else, or a replica identity has changed.
+    /// Changes when a name may mean something else, or a table has another replica identity or parent.
     context: u64,
     /// Changes with the publication's options, and when a table is added to it or removed from it.
     pub membership: u64,
@@ -66,8 +68,13 @@ impl Objects {
 
     pub async fn digest(&self, session: &mut Session, publication: Option<&str>) -> Result<Digest, Failure> {
         let mut parameters = vec![oids(&self.relations), oids(&self.roots), oids(&self.types)];
-        parameters.extend([array(&self.function_names), array(&self.names), oids(&self.schemas)]);
-        parameters.extend(publication.into_iter().flat_map(|name| [name.into(), oids(&self.published)]));
+        parameters.extend([
+            array(&self.function_names),
+            array(&self.names),
+            oids(&self.schemas),
+            oids(&self.published),
+        ]);
+        parameters.extend(publication.map(Vec::from));
         let sql = format!("SELECT {SHAPE}, {CONTEXT}, {}", publication.map_or("NULL", |_| MEMBERSHIP));
         let row = session.row(&sql, &Vec::from_iter(parameters.iter().map(Vec::as_slice))).await?;
         let [shape, context, membership] = [0, 1, 2].map(|index| stable_hash(&[&row.text(index)]));

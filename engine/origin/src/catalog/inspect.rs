@@ -40,25 +40,26 @@ pub(crate) struct Table {
 pub(crate) async fn inspect(session: &mut Session, template: &Template, limit: Limit<'_>) -> Result<Report, Failure> {
     let read = Read::prepare(session, template, limit).await?;
     let mut report = Report::default();
-    let (plan_text, used, has_samples) = match explain(session, template, (&read, limit), true).await {
-        // An enum or a domain refuses the samples.
-        Err(failure) if failure.cause == Cause::Value => explain(session, template, (&read, limit), false).await?,
-        result => result?,
-    };
-    let plan = Plan::parse(&plan_text).filter(|_| has_samples).unwrap_or_default();
+    let (mut plan, mut used) = explain(session, template, &read, &[limit]).await?;
     if let Some(published) = template.published() {
         for watched in &published.tables {
             let table = report.inspect_table(session, template, (published, watched), limit).await?;
             report.tables.push(table);
         }
+        // The samples may fit no partition.
+        if report.tables.iter().any(|table| plan.aliases(&table.names).is_empty()) {
+            let settings = [limit, ("enable_partition_pruning", "off"), ("constraint_exclusion", "off")];
+            (plan, used) = explain(session, template, &read, &settings).await?;
+        }
         report.check_mappings(template, published, &plan);
     }
-    let expressions = expressions_in(&plan_text);
-    let views = used.iter().map(|relation| relation.text(6));
-    let texts = Vec::from_iter([template.read.clone(), expressions].into_iter().chain(views));
+    // Views and policies may call functions that the plan has inlined.
+    let definitions = used.iter().map(|relation| relation.text(6));
+    let text = Vec::from_iter([template.read.clone(), plan.text].into_iter().chain(definitions)).join("\n;");
     report.note_relations(template, &used)?;
-    report.note_functions(session, &texts.join("\n;")).await?;
-    for row in session.query(include_str!("column_types.sql"), &[&oids(&report.objects.roots)]).await? {
+    report.note_functions(session, &text).await?;
+    let cast_names = array(BTreeSet::from_iter(sql::cast_names(&text)));
+    for row in session.query(include_str!("column_types.sql"), &[&oids(&report.objects.roots), &cast_names]).await? {
         report.objects.types.insert(row.number(0)?);
         report.objects.roots.extend(Some(row.number::<u32>(1)?).filter(|oid| *oid != 0));
     }
@@ -71,34 +72,34 @@ pub(crate) async fn inspect(session: &mut Session, template: &Template, limit: L
     Ok(report)
 }
 
-/// Plans `read`, which also checks its privileges. Returns the plan, the rows of `used.sql`, and `has_samples`.
+/// Plans `read`, which also checks its privileges. Returns the plan, and the rows of `used.sql`.
 async fn explain(
     session: &mut Session,
     template: &Template,
-    (read, limit): (&Read, Limit<'_>),
-    has_samples: bool,
-) -> Result<(String, Vec<Row>, bool), Failure> {
-    let ids = |(index, id_type)| array(samples(index, id_type).into_iter().filter(|_| has_samples));
-    let arrays = Vec::from_iter(template.key.types().enumerate().map(ids));
-    session.queue_settings(&[limit, ("transaction_read_only", "on"), ("jit", "off")], "NULL")?;
-    session.queue_parse(&format!("EXPLAIN (VERBOSE, COSTS OFF, FORMAT JSON) {}", template.read), &read.declared)?;
-    session.queue_bind(&Vec::from_iter(arrays.iter().map(Vec::as_slice)), &[], &[])?;
-    session.queue_execute()?;
-    session.queue(include_str!("used.sql"), &[])?;
-    let [_, plan, used] = <[_; 3]>::try_from(session.run_for_rows().await?).map_err(|_| Failure::malformed())?;
-    Ok((plan.first().map(|row| row.text(0)).unwrap_or_default(), used, has_samples))
-}
-
-/// All strings of a plan, among them the expressions of row security policies and inlined functions.
-fn expressions_in(plan: &str) -> String {
-    let (json, mut strings) = (serde_json::from_str(plan).unwrap_or_default(), Vec::new());
-    let mut open: Vec<&serde_json::Value> = vec![&json];
-    while let Some(value) = open.pop() {
-        strings.extend(value.as_str());
-        open.extend(value.as_array().into_iter().flatten());
-        open.extend(value.as_object().into_iter().flat_map(|object| object.values()));
+    read: &Read,
+    settings: &[Limit<'_>],
+) -> Result<(Plan, Vec<Row>), Failure> {
+    let mut has_samples = true;
+    loop {
+        let ids = |(index, id_type)| array(samples(index, id_type).into_iter().filter(|_| has_samples));
+        let arrays = Vec::from_iter(template.key.types().enumerate().map(ids));
+        session.queue_settings(&[settings, &[("transaction_read_only", "on"), ("jit", "off")]].concat(), "NULL")?;
+        session.queue_parse(&format!("EXPLAIN (VERBOSE, COSTS OFF, FORMAT JSON) {}", template.read), &read.declared)?;
+        session.queue_bind(&Vec::from_iter(arrays.iter().map(Vec::as_slice)), &[], &[])?;
+        session.queue_execute()?;
+        session.queue(include_str!("used.sql"), &[])?;
+        match session.run_for_rows().await {
+            // An enum or a domain refuses the samples.
+            Err(failure) if failure.cause == Cause::Value && has_samples => has_samples = false,
+            results => {
+                let [_, plan, used] = <[_; 3]>::try_from(results?).map_err(|_| Failure::malformed())?;
+                let plan = plan.first().and_then(|row| Plan::parse(&row.text(0)));
+                let mut plan = plan.ok_or("the plan of `read` is too large or too deep to check; simplify it")?;
+                plan.is_opaque |= !has_samples;
+                return Ok((plan, used));
+            }
+        }
     }
-    strings.join("\n;")
 }
 
 impl Report {
@@ -233,7 +234,7 @@ impl Report {
             let (name, is_watched) = (relation.text(3), self.tables.iter().any(|table| table.oids.contains(&oid)));
             match &relation.text(4)[..] {
                 "v" => {}
-                _ if is_watched || template.published().is_none() => {}
+                "r" | "p" if is_watched || template.published().is_none() => {}
                 "r" | "p" => self.warnings.push(format!(
                     "`read` uses {name}, whose changes appear only after ttl-s; add it to `tables` of `invalidate`"
                 )),
@@ -244,9 +245,12 @@ impl Report {
     }
 
     async fn note_functions(&mut self, session: &mut Session, text: &str) -> Result<(), Failure> {
-        let sql = "SELECT proname, bool_or(provolatile <> 'i') FROM pg_proc \
-                   WHERE proname = ANY($1::name[]) AND oid >= 16384 GROUP BY 1 ORDER BY 1";
-        for row in session.query(sql, &[&array(BTreeSet::from_iter(sql::called_names(text)))]).await? {
+        let sql = "SELECT proname, bool_or(provolatile <> 'i') FROM pg_proc WHERE oid >= 16384 AND ( \
+                   proname = ANY($1::name[]) OR proname = ANY($2::name[]) AND pronargs = 1 \
+                   AND proargtypes[0] IN (SELECT reltype FROM pg_class WHERE oid = ANY($3::oid[]))) GROUP BY 1 ORDER BY 1";
+        let [called, fields] =
+            [sql::called_names(text), sql::field_names(text)].map(|it| array(BTreeSet::from_iter(it)));
+        for row in session.query(sql, &[&called, &fields, &oids(&self.objects.roots)]).await? {
             let name = row.text(0);
             if row.is_true(1) {
                 self.warnings

@@ -43,15 +43,18 @@ pub(crate) struct Review {
     /// The digest has changed since the report, or there is none.
     is_outdated: bool,
     retry_at: Instant,
-    /// A connection like those of the pool, if those lead elsewhere than the follower's.
+    /// The follower's connection is like those of the template's pool. Otherwise `session` is.
+    shares_control: bool,
     session: Option<Session>,
     logged: Vec<String>,
 }
 
 impl Catalog {
-    pub fn new<'a>(origins: impl Iterator<Item = &'a Arc<Origin>>) -> Catalog {
+    /// The follower's connection has the settings of the first template.
+    pub fn new(origins: &[Arc<Origin>]) -> Catalog {
         let review = |origin: &Arc<Origin>| Review {
             origin: origin.clone(),
+            shares_control: origin.servers.queries == origins[0].servers.direct,
             report: None,
             digest: Digest::default(),
             is_outdated: true,
@@ -59,7 +62,7 @@ impl Catalog {
             session: None,
             logged: Vec::new(),
         };
-        Catalog { reviews: origins.map(review).collect(), combined: None }
+        Catalog { reviews: origins.iter().map(review).collect(), combined: None }
     }
 
     /// Brings the reviews up to date. `has_commits` is false if nothing was committed since the last call. Returns
@@ -98,7 +101,7 @@ impl Review {
     /// A session with the rights and the search path of the template's reads.
     pub async fn session<'a>(&'a mut self, control: &'a mut Session) -> Result<&'a mut Session, Failure> {
         let servers = &self.origin.servers;
-        if servers.queries == servers.direct {
+        if self.shares_control {
             return Ok(control);
         }
         let kept = self.session.take().and_then(|mut session| (!session.is_closed()).then_some(session));

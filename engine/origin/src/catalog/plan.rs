@@ -16,10 +16,14 @@ const RENAMING_NODES: [&str; 4] = ["Subquery Scan", "CTE Scan", "Recursive Union
 pub(super) struct Plan {
     /// The schema, name and alias of each scanned table.
     scans: Vec<[String; 3]>,
+    /// The aliases of scans that are not below an Append.
+    own_aliases: BTreeSet<String>,
     outputs: Vec<String>,
     equalities: Vec<[String; 2]>,
     /// Some equalities cannot be followed.
     pub is_opaque: bool,
+    /// All its strings, among them the expressions of row security policies and inlined functions.
+    pub text: String,
 }
 
 /// A column, as its table's alias and its name.
@@ -29,20 +33,34 @@ impl Plan {
     /// Parses the result of `EXPLAIN (VERBOSE, FORMAT JSON)`.
     pub fn parse(text: &str) -> Option<Plan> {
         let (json, mut plan) = (serde_json::from_str::<Value>(text).ok()?, Plan::default());
-        let mut open = vec![json.get(0)?.get("Plan")?];
-        while let Some(node) = open.pop() {
+        let mut open = vec![(json.get(0)?.get("Plan")?, false)];
+        while let Some((node, is_part)) = open.pop() {
             let text = |name: &str| node.get(name).and_then(Value::as_str);
             if let (Some(outputs), true) = (node.get("Output").and_then(Value::as_array), plan.outputs.is_empty()) {
                 plan.outputs = outputs.iter().filter_map(Value::as_str).map(String::from).collect();
             }
             if let (Some(schema), Some(name), Some(alias)) = (text("Schema"), text("Relation Name"), text("Alias")) {
-                plan.scans.push([schema, name, without_number(alias)].map(String::from));
+                plan.own_aliases.extend((!is_part).then(|| alias.into()));
+                plan.scans.push([schema, name, plan.table_alias(alias)].map(String::from));
             }
-            plan.is_opaque |= text("Node Type").is_some_and(|kind| RENAMING_NODES.contains(&kind));
-            CONDITIONS.into_iter().filter_map(text).for_each(|condition| plan.add_condition(condition));
-            open.extend(node.get("Plans").and_then(Value::as_array).into_iter().flatten().rev());
+            let kind = text("Node Type").unwrap_or_default();
+            plan.is_opaque |= RENAMING_NODES.contains(&kind);
+            // The conditions of a bitmap may be alternatives. The scan above it has them all.
+            CONDITIONS
+                .into_iter()
+                .filter(|_| kind != "Bitmap Index Scan")
+                .filter_map(text)
+                .for_each(|it| plan.add_condition(it));
+            let children = node.get("Plans").and_then(Value::as_array).into_iter().flatten();
+            open.extend(children.rev().map(|child| (child, is_part || kind.ends_with("Append"))));
         }
         plan.is_opaque |= plan.outputs.first().is_some_and(|id| id.contains("COALESCE("));
+        let mut open = vec![&json];
+        while let Some(value) = open.pop() {
+            plan.text.extend(value.as_str().into_iter().chain(["\n;"]));
+            open.extend(value.as_array().into_iter().flatten());
+            open.extend(value.as_object().into_iter().flat_map(|object| object.values()));
+        }
         Some(plan)
     }
 
@@ -75,7 +93,15 @@ impl Plan {
 
     fn add_condition(&mut self, condition: &str) {
         let condition = unwrapped(condition);
-        if let Some((one, other)) = [" AND ", " OR "].into_iter().find_map(|word| split(condition, word)) {
+        if let Some((one, other)) = split(condition, " OR ") {
+            // An equality in one alternative does not hold for all rows. It matters unless it is with a constant.
+            let count = self.equalities.len();
+            [one, other].into_iter().for_each(|part| self.add_condition(part));
+            self.is_opaque |= self
+                .equalities
+                .drain(count..)
+                .any(|[_, it]| !it.starts_with(|c: char| c == '\'' || c.is_ascii_digit()));
+        } else if let Some((one, other)) = split(condition, " AND ") {
             [one, other].into_iter().for_each(|part| self.add_condition(part));
         } else {
             self.is_opaque |=
@@ -84,13 +110,20 @@ impl Plan {
         }
     }
 
+    /// PostgreSQL numbers the aliases of a table's partitions, and also that of a second use of a table.
+    fn table_alias<'a>(&self, alias: &'a str) -> &'a str {
+        let is_partition =
+            |(_, number): &(&str, &str)| number.parse::<u32>().is_ok() && !self.own_aliases.contains(alias);
+        alias.rsplit_once('_').filter(is_partition).map_or(alias, |(name, _)| name)
+    }
+
     /// The column that an expression is, apart from casts and, if `ignores_case`, from `lower`.
     fn column(&self, expression: &str, ignores_case: bool) -> Option<Column> {
         let expression = bare(expression);
         let expression =
             expression.strip_prefix("lower").filter(|it| ignores_case && it.starts_with('(')).map_or(expression, bare);
         match split(expression, ".") {
-            Some((alias, name)) => Some((without_number(&identifier(alias)?).into(), identifier(name)?)),
+            Some((alias, name)) => Some((self.table_alias(&identifier(alias)?).into(), identifier(name)?)),
             // With a single table, outputs have no alias.
             None => Some((self.scans.first()?[2].clone(), identifier(expression)?)),
         }
@@ -103,12 +136,6 @@ pub(super) fn samples(index: usize, id_type: IdType) -> [String; 2] {
         IdType::Uuid => format!("{lead}70{index}000-0000-4000-8000-000000000000"),
         IdType::Integer | IdType::Text | IdType::Citext => format!("{lead}70{index}"),
     })
-}
-
-/// PostgreSQL numbers the aliases of a table's partitions.
-fn without_number(alias: &str) -> &str {
-    let is_numbered = |(_, number): &(&str, &str)| number.parse::<u32>().is_ok();
-    alias.rsplit_once('_').filter(is_numbered).map_or(alias, |(name, _)| name)
 }
 
 fn identifier(text: &str) -> Option<String> {
@@ -165,6 +192,7 @@ mod tests {
             ("id", "(t.a > 1)", IdType::Integer, "t.id"),
             ("(t.id)::bigint", "((u_1.\"T id\" = t.id) AND (v.id = u.v))", IdType::Integer, "t.id u.T id"),
             ("k.id", "((t.a)::text = ANY ('{31700,32700}'::text[]))", IdType::Text, "k.id t.a"),
+            ("k.id", "((t.a = k.id) OR (t.b = k.id))", IdType::Text, "k.id"),
             ("k.id", "(t.a = ANY ('{31701,32701}'::text[]))", IdType::Text, "k.id"),
             ("lower(t.a)", "(lower(t.a) = ANY ('{31700,32700}'::text[]))", IdType::Text, ""),
             ("lower(t.a)", "(lower((t.a)::text) = u.b)", IdType::Citext, "t.a u.b"),

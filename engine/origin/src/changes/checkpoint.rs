@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Checkpoint {
-    /// Hash of PostgreSQL's system ID, timeline and publication; 0 while there is no replication slot to resume.
+    /// Hash of PostgreSQL's system ID, timeline, last crash and publication; 0 while there is no slot to resume.
     pub identity: u64,
     /// Every change before this WAL position is applied, and no later position has been confirmed to PostgreSQL.
     pub lsn: u64,

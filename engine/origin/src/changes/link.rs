@@ -46,7 +46,8 @@ impl Link {
         if ServerId::of_primary(&session.command(&sql).await?.ok_or_else(Failure::malformed)?)? != server {
             return Err("the dsn leads to several servers; name the primary alone in `direct-dsn`".into());
         }
-        Ok(Link { session, server, history: (system.number(0)?, system.number(1)?), flushed_lsn: system.lsn(2)? })
+        let history = History::new(system.number(0)?, system.number(1)?, &system.text(3));
+        Ok(Link { session, server, history, flushed_lsn: system.lsn(2)? })
     }
 
     pub(super) async fn start(&mut self, slot: &str, publication: &str, lsn: u64) -> Result<(), Failure> {

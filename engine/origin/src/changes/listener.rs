@@ -72,7 +72,7 @@ impl Listener {
             receiver,
             sender,
             private,
-            catalog: Catalog::new(self.members.iter()),
+            catalog: Catalog::new(&self.members),
             shapes: vec![None; self.members.len()],
             heartbeats: VecDeque::new(),
             sent_count: 0,

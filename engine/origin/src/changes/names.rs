@@ -101,7 +101,7 @@ impl Orphans {
 
     /// Returns whether slots are scarce.
     async fn sweep_once(&mut self, control: &mut Session, patience: Duration) -> Result<bool, Failure> {
-        let sql = "SELECT slot_name, NOT active AND plugin = 'pgoutput' AND database = current_database(), \
+        let sql = "SELECT slot_name, NOT active AND plugin = 'pgoutput', \
                    2 * count(*) OVER () >= current_setting('max_replication_slots')::int FROM pg_replication_slots";
         let (rows, before) = (control.query(sql, &[]).await?, std::mem::take(&mut self.inactive_since));
         for name in rows.iter().filter(|row| row.is_true(1)).map(|row| row.text(0)) {

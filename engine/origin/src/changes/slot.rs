@@ -11,6 +11,7 @@ use super::checkpoint::{Checkpoint, Entry};
 use super::link::Link;
 use super::names::{self, Orphans};
 use super::{control, random_stamp};
+use crate::feed::History;
 use crate::postgres::{CONTROL_TIMEOUT, Failure, Session};
 use crate::stable_hash;
 use crate::state::Origin;
@@ -77,10 +78,12 @@ impl Slot {
         let publication = &published(&first).publication;
         let publication_oid = control::publication_oid(control, publication).await?;
         let mut link = Link::open(&first.servers.direct, control).await?;
-        // After a timeline change, or if the WAL ends before the checkpoint, the database may have lost commits whose
-        // rows are cached.
-        let (system_id, timeline) = link.history;
-        let identity = stable_hash(&[&system_id.to_string(), &timeline.to_string(), &publication_oid.to_string()]);
+        // After a timeline change or a crash, or if the WAL ends before the checkpoint, the database may have lost
+        // commits whose rows are cached. A crash, unlike a clean restart, resets the statistics.
+        let reset =
+            control.row("SELECT date_part('epoch', stats_reset)::numeric(20, 5) FROM pg_stat_bgwriter", &[]).await?;
+        let History { system_id, timeline, .. } = link.history;
+        let identity = stable_hash(&[&format!("{system_id} {timeline} {publication_oid}"), &reset.text(0)]);
         let is_same_history = identity == self.checkpoint.identity && self.checkpoint.lsn <= link.flushed_lsn;
         let is_kept = self.is_resumable(control).await? && is_same_history;
         self.orphans.sweep(control, !is_kept).await?;

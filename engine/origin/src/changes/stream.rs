@@ -52,7 +52,7 @@ pub(super) async fn follow(slot: &mut Slot, logged: &mut Option<String>) -> Resu
     let link = slot.connect(&mut control).await?;
     let mut stream = Stream {
         members: slot.members.iter().map(|_| Member::default()).collect(),
-        catalog: Catalog::new(slot.members.iter()),
+        catalog: Catalog::new(&slot.members),
         received_lsn: slot.checkpoint.lsn,
         slot,
         control,
@@ -316,13 +316,15 @@ impl Stream<'_> {
         if self.catalog.refresh(&mut self.control, has_commits).await? {
             position = control::position(&mut self.control).await?;
         }
-        let (mut member_indexes, mut flushed) = (Vec::new(), Vec::new());
+        let mut member_indexes = Vec::new();
         for index in 0..self.members.len() {
-            flushed.extend(self.needs_flush(index, &position).await?.then_some(index));
+            // Nothing that can fail may come between recording a template's new state and flushing it.
+            if self.needs_flush(index, &position).await? {
+                self.slot.flush(&[index], position.end_lsn).await;
+            }
             let is_complete = self.catalog.reviews[index].is_current() && self.members[index].unstreamed_xid.is_none();
             member_indexes.extend(is_complete.then_some(index));
         }
-        self.slot.flush(&flushed, position.end_lsn).await;
         if self.heartbeats.back().is_some_and(|previous| previous.lsn > position.flushed_lsn) {
             control::flush_wal(&mut self.control).await?;
         } else if self.is_behind() {
@@ -342,8 +344,12 @@ impl Stream<'_> {
         let (member, entry) = (&mut self.members[index], &mut self.slot.checkpoint.entries[index]);
         let mut snapshot = position.snapshot.clone();
         if membership != member.membership && membership != entry.membership {
-            member.unstreamed_xid = Some(control::next_xid(&mut self.control).await?);
+            let xid = *member.unstreamed_xid.insert(control::next_xid(&mut self.control).await?);
             snapshot = control::position(&mut self.control).await?.snapshot;
+            if !snapshot.shows_all_up_to(xid) {
+                let origin = &self.slot.members[index].template.name;
+                tracing::info!(origin, "invalidation starts once the transactions that are open now have ended");
+            }
         }
         let mut is_flush = review.digest.shape != entry.shape;
         // If a table changed during the open transaction, rows of a new partition may have been skipped, so flush again

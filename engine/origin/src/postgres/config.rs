@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
 
-const DEFAULT_PORT: u16 = 5432;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest idle time before a TCP keepalive, which detects dead connections and keeps firewalls from dropping live
 /// ones.
 const KEEPALIVE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the server's host may leave data or keepalives unacknowledged. Nothing else ends the wait for a commit.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(45);
 /// Where Linux distributions keep their trusted certificates.
 const SYSTEM_CA_FILES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -46,8 +48,8 @@ pub(crate) struct Config {
     pub(super) search_path: Option<String>,
     pub(super) connect_timeout: Duration,
     pub(super) keepalive_idle: Duration,
-    pub(super) keepalive_interval: Option<Duration>,
-    pub(super) tcp_user_timeout: Option<Duration>,
+    pub(super) keepalive_interval: Duration,
+    pub(super) tcp_user_timeout: Duration,
     pub(super) ssl_mode: SslMode,
     pub(super) tls: tls::DatabaseOptions,
     pub(super) omits_sni: bool,
@@ -102,7 +104,13 @@ struct Lists {
 impl Config {
     /// Reads no file. The error is one line that contains no password.
     pub fn parse(text: &str) -> Result<Config, String> {
-        let mut config = Config { connect_timeout: CONNECT_TIMEOUT, keepalive_idle: KEEPALIVE, ..Config::default() };
+        let mut config = Config {
+            connect_timeout: CONNECT_TIMEOUT,
+            keepalive_idle: KEEPALIVE,
+            keepalive_interval: KEEPALIVE_INTERVAL,
+            tcp_user_timeout: TCP_USER_TIMEOUT,
+            ..Config::default()
+        };
         let mut lists = Lists::default();
         for parameter in dsn::parameters(text)? {
             config.set(&parameter, &mut lists)?;
@@ -153,10 +161,10 @@ impl Config {
             ("connecttimeout" | "timeout", _) => self.connect_timeout = seconds()?.unwrap_or(CONNECT_TIMEOUT),
             ("keepalives", _) => _ = number()?,
             ("keepalivesidle", _) => self.keepalive_idle = seconds()?.unwrap_or(KEEPALIVE).min(KEEPALIVE),
-            ("keepalivesinterval", _) => self.keepalive_interval = seconds()?,
+            ("keepalivesinterval", _) => self.keepalive_interval = seconds()?.unwrap_or(KEEPALIVE_INTERVAL),
             ("keepalivesretries", _) | ("gssencmode", "disable" | "prefer") => {}
             ("gssencmode", _) => return Err(invalid("disable, and use sslmode for encryption")),
-            ("tcpusertimeout", _) => self.tcp_user_timeout = Some(Duration::from_millis(number()?)),
+            ("tcpusertimeout", _) => self.tcp_user_timeout = Duration::from_millis(number()?),
             ("targetsessionattrs" | "targetsessionattributes" | "targetservertype", word) => {
                 let all = "any, read-write, read-only, primary, standby or prefer-standby";
                 self.target = target(word).ok_or_else(|| invalid(all))?;
@@ -252,13 +260,10 @@ impl Lists {
         }
         let host = |index: usize| {
             let written = names.get(index).unwrap_or_else(|| &addresses[index]);
-            let (name, own_port) = match written.rsplit_once(':') {
-                Some((name, port)) if name.ends_with(']') || !name.contains([':', '/']) => (name, Some(port)),
-                _ => (&written[..], None),
-            };
+            let (name, own_port) = dsn::host_and_port(written);
             let name = name.trim_matches(['[', ']']).to_owned();
             let port = own_port.or(ports.get(index).or(ports.first()).map(String::as_str)).filter(|it| !it.is_empty());
-            let port = port.map_or(Ok(DEFAULT_PORT), str::parse).ok().filter(|_| !name.is_empty())?;
+            let port = port.unwrap_or(dsn::DEFAULT_PORT).parse().ok().filter(|_| !name.is_empty())?;
             Some(Host { address: addresses.get(index).unwrap_or(&name).clone(), name, port })
         };
         let invalid = "the dsn has an invalid host or port; in a URL, write special characters in the password as %XX";
@@ -327,6 +332,7 @@ mod tests {
             "postgres://u:p%20'%40%2F;@a:1,[::1]:2/d?sslmode=require",
             "\u{feff}postgresql+asyncpg://u:p%20'@%2F;@a:1,[::1]:2/d?ssl=require&pgbouncer=true\r\n",
             "jdbc:postgresql://a:1,[::1]:2/d?user=u&password=p%20'@/;&ssl=true&prepareThreshold=0",
+            "postgresql://x:1,y:2/d?host=a,::1&user=u&password=p%20'@/;&sslmode=require",
             "postgresql:///d?host=a,::1&port=1,2&user=u&password=p%20'@/;&sslmode=require",
             "Host=a:1,[::1]:2;User ID=u; Password=\"p '@/;\";Database=d;SSL Mode=Require;Maximum Pool Size=5;",
             "host = a,::1\nport = 1,2\nuser = u password = p\\ \\'@/; dbname=d sslmode=require",

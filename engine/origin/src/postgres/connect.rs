@@ -105,10 +105,9 @@ async fn open_socket(config: &Config, host: &Host) -> io::Result<Box<dyn Socket>
     }
     let stream = TcpStream::connect((&host.address[..], host.port)).await?;
     stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new().with_time(config.keepalive_idle);
-    let keepalive = config.keepalive_interval.into_iter().fold(keepalive, TcpKeepalive::with_interval);
+    let keepalive = TcpKeepalive::new().with_time(config.keepalive_idle).with_interval(config.keepalive_interval);
     SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
-    SockRef::from(&stream).set_tcp_user_timeout(config.tcp_user_timeout)?;
+    SockRef::from(&stream).set_tcp_user_timeout(Some(config.tcp_user_timeout))?;
     Ok(Box::new(stream))
 }
 

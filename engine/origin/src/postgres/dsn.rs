@@ -2,6 +2,7 @@
 //!
 //! Invariant: an error never quotes the string, which may contain a password.
 
+pub(super) const DEFAULT_PORT: &str = "5432";
 const MALFORMED: &str = "the dsn is malformed; write \"host=... user=... dbname=...\" or postgresql://user@host/dbname";
 const MALFORMED_URL: &str = "the dsn is a malformed URL; write special characters in its password as %XX";
 
@@ -78,7 +79,14 @@ fn url(text: &str) -> Option<Vec<Parameter>> {
     if database.contains('@') {
         return None;
     }
-    for (name, value) in [("user", user), ("password", password), ("host", hosts), ("dbname", database)] {
+    // Hosts and ports are separate parameters, since the query may replace either.
+    let hosts = Vec::from_iter(hosts.split(',').map(host_and_port));
+    let names = Vec::from_iter(hosts.iter().map(|(name, _)| *name)).join(",");
+    let ports = Vec::from_iter(hosts.iter().map(|(_, port)| port.unwrap_or(DEFAULT_PORT))).join(",");
+    let ports = if hosts.iter().any(|(_, port)| port.is_some()) { &ports[..] } else { "" };
+    for (name, value) in
+        [("user", user), ("password", password), ("host", &names), ("port", ports), ("dbname", database)]
+    {
         if !value.is_empty() {
             add(name, value, false)?;
         }
@@ -90,6 +98,14 @@ fn url(text: &str) -> Option<Vec<Parameter>> {
         follows_password = name == "password";
     }
     Some(found)
+}
+
+/// Splits `host:port` or `[address]:port`.
+pub(super) fn host_and_port(text: &str) -> (&str, Option<&str>) {
+    match text.rsplit_once(':') {
+        Some((name, port)) if name.ends_with(']') || !name.contains([':', '/']) => (name, Some(port)),
+        _ => (text, None),
+    }
 }
 
 /// True if an `@` after this text belongs to a parameter, as in `host?user=name@server`.

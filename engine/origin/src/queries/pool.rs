@@ -33,6 +33,10 @@ const PROBE_PAUSE: Duration = Duration::from_millis(250);
 const GROW_PAUSE: Duration = Duration::from_secs(1);
 /// The most keys in a batch until the size of a row is known.
 const FIRST_KEYS_MAX: usize = 16;
+/// A transaction holds its row locks until it ends, and several smaller ones run side by side.
+const WRITE_KEYS_MAX: usize = 200;
+/// A batch of writes is sized to take this fraction of the timeout.
+const WRITE_TIME_DIVISOR: u32 = 8;
 const SLOW_KEY_BYTES_MAX: usize = 256;
 const INPUTS_AT_ONCE: usize = 1024;
 const NO_MATCH: &str = "the key does not match the template";
@@ -47,6 +51,8 @@ pub(crate) struct Pool {
     write_count: usize,
     /// The most keys in the next batch, derived from the size of the last batch's rows.
     keys_max: usize,
+    /// The most keys in the next batch of writes, derived from the duration of the last one.
+    write_keys_max: usize,
     /// The connection attempt in progress; there is at most one.
     connecting: JoinSet<Result<Runner, Failure>>,
     grow_at: Instant,
@@ -73,6 +79,7 @@ impl Pool {
             running: JoinSet::new(),
             write_count: 0,
             keys_max: FIRST_KEYS_MAX,
+            write_keys_max: FIRST_KEYS_MAX,
             connecting: JoinSet::new(),
             grow_at: Instant::now(),
             failure_count: 0,
@@ -125,8 +132,16 @@ impl Pool {
     }
 
     fn admit(&mut self, request: Request) {
-        if request.keys.iter().any(|key| self.origin.template.key.id(key).is_none()) {
+        let pattern = &self.origin.template.key;
+        let mut ids = request.keys.iter().map(|key| pattern.id(key));
+        if ids.clone().any(|id| id.is_none()) {
             request.fail(NO_MATCH);
+        } else if request.write.is_some()
+            && ids.any(|id| {
+                id.is_some_and(|id| !pattern.is_cacheable(id) && pattern.canonical(id).as_deref() != Some(id))
+            })
+        {
+            request.fail("the key in lower case would keep its old value; write to that key");
         } else {
             self.queue.push(request);
         }
@@ -157,7 +172,8 @@ impl Pool {
         while self.has_work()
             && let Some(runner) = self.idle.pop()
         {
-            let batch = self.queue.take_batch(now, self.keys_max, self.may_write());
+            let batch =
+                self.queue.take_batch(now, self.keys_max, if self.may_write() { self.write_keys_max } else { 0 });
             self.start(runner, batch);
         }
         let count = self.connection_count();
@@ -201,7 +217,12 @@ impl Pool {
     }
 
     fn finish(&mut self, Finished { runner, batch, outcome, took }: Finished) {
-        self.write_count -= usize::from(batch.is_write);
+        if batch.is_write {
+            let fitting =
+                (self.origin.template.timeout / WRITE_TIME_DIVISOR).div_duration_f64(took) * batch.key_count as f64;
+            (self.write_count, self.write_keys_max) =
+                (self.write_count - 1, (fitting as usize).clamp(1, WRITE_KEYS_MAX));
+        }
         let origin = runner.origin.clone();
         if outcome.as_ref().is_err_and(|failure| failure.cause == Cause::Lost) {
             // The idle connections have probably died too, so drop them. The batch is retried only if its connection
@@ -255,7 +276,12 @@ impl Pool {
                 };
                 error_count += u64::from(row.is_err() || has_failed_write(member));
                 let current_at_ms = from_standby.0.contains(&id).then_some(from_standby.1);
-                Answer { row, written: Ok(()), is_cacheable: pattern.id(key) == Some(&id[..]), current_at_ms }
+                Answer {
+                    row,
+                    written: Ok(()),
+                    is_cacheable: pattern.id(key).is_some_and(|id| pattern.is_cacheable(id)),
+                    current_at_ms,
+                }
             });
         }
         origin.count(|stats| {
@@ -278,7 +304,7 @@ impl Pool {
 
     fn fail_ready(&mut self, why: &str, counter: fn(&mut Stats) -> &mut u64) {
         while self.queue.has_ready() {
-            let batch = self.queue.take_batch(Instant::now(), BATCH_KEYS_MAX, true);
+            let batch = self.queue.take_batch(Instant::now(), BATCH_KEYS_MAX, BATCH_KEYS_MAX);
             self.fail(&batch, why, counter);
         }
     }

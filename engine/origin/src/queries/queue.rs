@@ -17,8 +17,6 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 pub(super) const BATCH_KEYS_MAX: usize = 1000;
-/// A transaction holds its row locks until it ends, and several smaller ones run side by side.
-const WRITE_KEYS_MAX: usize = 200;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
@@ -77,12 +75,13 @@ impl Queue {
         !self.ready_reads.is_empty()
     }
 
-    /// Takes a batch that consists of the oldest ready request, and others of its kind.
-    pub fn take_batch(&mut self, now: Instant, mut keys_max: usize, may_write: bool) -> Batch {
+    /// Takes a batch that consists of the oldest ready request, and others of its kind. No write is taken if
+    /// `write_keys_max` is 0.
+    pub fn take_batch(&mut self, now: Instant, read_keys_max: usize, write_keys_max: usize) -> Batch {
         let oldest = |ready: &BTreeSet<u64>| ready.first().copied().unwrap_or(u64::MAX);
-        let is_write = may_write && oldest(&self.ready_writes) < oldest(&self.ready_reads);
+        let is_write = write_keys_max > 0 && oldest(&self.ready_writes) < oldest(&self.ready_reads);
         let ready = if is_write { &mut self.ready_writes } else { &mut self.ready_reads };
-        keys_max = if is_write { keys_max.min(WRITE_KEYS_MAX) } else { keys_max };
+        let mut keys_max = if is_write { write_keys_max.min(read_keys_max) } else { read_keys_max };
         let (mut batch, mut bytes) = (Batch { is_write, ..Batch::default() }, 0);
         while let Some(&serial) = ready.first() {
             let Request { keys, write, sent_at, batch_keys_max, .. } = &self.requests[&serial];
@@ -187,7 +186,7 @@ mod tests {
     }
 
     fn take(queue: &mut Queue, expected: &[u64]) -> Vec<Member> {
-        let members = queue.take_batch(Instant::now(), BATCH_KEYS_MAX, true).members;
+        let members = queue.take_batch(Instant::now(), BATCH_KEYS_MAX, BATCH_KEYS_MAX).members;
         assert_eq!(Vec::from_iter(members.iter().map(|member| member.serial)), expected);
         members
     }

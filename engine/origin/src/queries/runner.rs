@@ -8,9 +8,9 @@
 
 use super::queue::Batch;
 use super::read::{Found, Ids, Read, Rows};
-use super::write::{RolledBack, Write};
+use super::write::{RolledBack, Write, write_of};
 use crate::feed::{STANDBY_COLUMNS, ServerId, Standby};
-use crate::postgres::{Cause, Failure, Row, Session, within};
+use crate::postgres::{Cause, Failure, Session, within};
 use crate::state::Origin;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,8 +18,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long after `statement_timeout` the server's error may take before the connection counts as dead.
-const GRACE: Duration = Duration::from_secs(1);
 /// A connection counts as new for this long. If its first batch fails within this time, idleness was not the cause, so
 /// the batch is not retried.
 const NEW_FOR: Duration = Duration::from_millis(100);
@@ -28,6 +26,8 @@ pub(super) struct Runner {
     pub origin: Arc<Origin>,
     primary: Connection,
     standby: Option<Connection>,
+    /// The write statement, as long as it has worked.
+    write: Option<Write>,
     /// When the connection was opened; `None` once it has run a batch.
     opened_at: Option<Instant>,
     /// Whether the connection was idle before its last batch, and may have died unnoticed.
@@ -53,7 +53,7 @@ pub(super) enum Outcome {
 impl Runner {
     pub async fn open(origin: Arc<Origin>) -> Result<Runner, Failure> {
         let primary = Connection::new(Session::open(&origin.servers.queries).await?, &origin);
-        Ok(Runner { origin, primary, standby: None, opened_at: Some(Instant::now()), was_idle: false })
+        Ok(Runner { origin, primary, standby: None, write: None, opened_at: Some(Instant::now()), was_idle: false })
     }
 
     pub fn is_closed(&mut self) -> bool {
@@ -62,10 +62,9 @@ impl Runner {
 
     pub async fn run(&mut self, batch: &Batch) -> Result<Outcome, Failure> {
         self.was_idle = self.opened_at.take().is_none_or(|at| at.elapsed() > NEW_FOR);
-        let limit = self.origin.template.timeout + GRACE;
         if batch.is_write {
-            let writes = || batch.members.iter().filter_map(|member| member.write.as_ref());
-            match within(limit, self.write(batch)).await {
+            let writes = || batch.members.iter().map(write_of);
+            match self.write(batch).await {
                 Ok(Ok(())) => {}
                 Ok(Err(RolledBack { member_index, .. })) if batch.members.len() > 1 => {
                     return Ok(Outcome::Split(member_index));
@@ -83,23 +82,33 @@ impl Runner {
         let ids = batch.members.iter().flat_map(|member| member.keys.iter()).filter_map(|it| key.id(it));
         let ids: Ids<'_> = ids.filter_map(|id| Some((key.canonical(id)?, id))).collect();
         let is_shared = ids.len() > 1 && batch.members.len() > 1;
-        match within(limit, self.read(ids, batch)).await {
+        match within(self.origin.patience(), self.read(ids, batch)).await {
             Err(failure) if failure.cause == Cause::Value && is_shared => Ok(Outcome::Split(None)),
             result => result,
         }
     }
 
     async fn write(&mut self, batch: &Batch) -> Result<Result<(), RolledBack>, Failure> {
-        let (session, template) = (&mut self.primary.session, &self.origin.template);
-        if batch.members.iter().flat_map(|member| &member.write).all(|write| write.result.get().is_some()) {
+        let (session, origin, is_new) = (&mut self.primary.session, &*self.origin, !self.was_idle);
+        if batch.members.iter().all(|member| write_of(member).result.get().is_some()) {
             return Ok(Ok(()));
         }
-        // These find a wrong server, a dead connection or a changed schema while it is still safe to try again.
-        let server = session.row(&format!("SELECT {}", ServerId::COLUMNS), &[]).await?;
-        admit(&self.origin, Some(&server), !self.was_idle)?;
-        let timeout_ms = template.timeout.as_millis().to_string();
-        let write = Write::prepare(session, template, ("statement_timeout", &timeout_ms)).await?;
-        write.run(session, template, &batch.members).await
+        // A single write commits at once. So a wrong server, a dead connection or a changed schema is looked for first,
+        // while it is still safe to try again. A batch notices them before its commit.
+        let mut server = None;
+        if batch.key_count == 1 {
+            let sql = format!("SELECT {}", ServerId::COLUMNS);
+            server = Some(origin.admit(Some(&within(origin.patience(), session.row(&sql, &[])).await?), is_new)?);
+        }
+        let timeout_ms = origin.template.timeout.as_millis().to_string();
+        let limit = ("statement_timeout", &timeout_ms[..]);
+        let write = match self.write.take().filter(|_| batch.members.len() > 1) {
+            Some(write) => write,
+            None => within(origin.patience(), Write::prepare(session, &origin.template, limit)).await?,
+        };
+        let result = write.run((session, origin), &batch.members, server, is_new).await;
+        self.write = matches!(result, Ok(Ok(()))).then_some(write);
+        result
     }
 
     async fn read(&mut self, mut ids: Ids<'_>, batch: &Batch) -> Result<Outcome, Failure> {
@@ -124,7 +133,7 @@ impl Runner {
         let unplaced = notes_position.then(|| origin.shared.feed.unplaced_write());
         let primary = self.primary.read(&origin, &ids, columns, may_postpone).await?;
         if needs_primary {
-            admit(&origin, primary.preamble.as_ref(), !self.was_idle)?;
+            origin.admit(primary.preamble.as_ref(), !self.was_idle)?;
         }
         if let (Some(unplaced), Some(preamble)) = (unplaced, &primary.preamble) {
             unplaced.place(ids.keys(), preamble.lsn(ServerId::COLUMN_COUNT)?);
@@ -206,14 +215,5 @@ impl Connection {
                 result => return result,
             }
         }
-    }
-}
-
-/// Fails unless the server that has described itself in `row` may be used.
-fn admit(origin: &Origin, row: Option<&Row>, is_new_connection: bool) -> Result<(), Failure> {
-    let server = ServerId::of_primary(row.ok_or_else(Failure::malformed)?)?;
-    match origin.template.invalidate {
-        Some(_) => origin.shared.feed.lock().admit(server, is_new_connection),
-        None => Ok(()),
     }
 }

@@ -12,6 +12,7 @@ pub(crate) type Limit<'a> = (&'a str, &'a str);
 pub(crate) struct Description {
     /// The types to parse the statement with.
     pub declared: Vec<u32>,
+    pub parameter_oids: Vec<u32>,
     pub parameters: Vec<Type>,
     pub columns: Vec<Column>,
 }
@@ -48,10 +49,10 @@ async fn describe_with(
     };
     session.run(note).await?;
     let mut parameters = Vec::new();
-    for oid in oids {
+    for oid in oids.iter().copied() {
         parameters.push(within(CONTROL_TIMEOUT, session.type_of(oid)).await?);
     }
-    Ok(Description { declared: types.to_vec(), parameters, columns })
+    Ok(Description { declared: types.to_vec(), parameter_oids: oids, parameters, columns })
 }
 
 impl Description {

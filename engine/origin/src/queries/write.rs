@@ -2,17 +2,27 @@
 //!
 //! Invariants
 //! - A write is sent again only if PostgreSQL has reported that its transaction was rolled back.
+//! - Several writes are committed in a round trip of their own, so a batch that is abandoned before it rolls back.
+//! - A commit is never abandoned while its server lives. The keys stay locked and the connection counts against the
+//!   pool, so later writes cannot overtake it, and waiting sessions do not pile up.
 //! - The writes of one request take effect together or not at all.
 //! - A transaction of several requests gives up a lock wait long before PostgreSQL looks for deadlocks, so batching
 //!   never aborts a transaction of the application.
 
+use super::inbox::PendingWrite;
 use super::queue::Member;
 use super::statement::{Description, Limit, describe};
 use crate::Template;
-use crate::postgres::{Cause, Event, Failure, Session, Type};
+use crate::feed::ServerId;
+use crate::postgres::{Cause, Event, Failure, Session, Type, within};
+use crate::state::Origin;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+/// How often a wait for a commit checks whether another server has taken over.
+const TAKEOVER_POLL: Duration = Duration::from_millis(250);
 const BATCH_LOCK_TIMEOUT: &str = "20ms";
+const NOT_COMMITTED: &str = "the write was rolled back; try again";
 const NO_ROW: &str = "the write changed no row";
 
 pub(crate) struct Write(pub Description);
@@ -44,43 +54,52 @@ impl Write {
     }
 
     /// Runs the writes that have no result yet, and sets their results if the transaction commits. The outer error
-    /// means that the connection is lost.
+    /// means that the connection is lost. `server` is known for a single write; several find it out themselves.
     pub(super) async fn run(
         &self,
-        session: &mut Session,
-        template: &Template,
+        (session, origin): (&mut Session, &Origin),
         members: &[Member],
+        server: Option<ServerId>,
+        is_new_connection: bool,
     ) -> Result<Result<(), RolledBack>, Failure> {
-        let is_due = |member: &Member| member.write.as_ref().is_some_and(|write| write.result.get().is_none());
-        let due = Vec::from_iter(members.iter().enumerate().filter(|(_, member)| is_due(member)));
-        let writes = || due.iter().filter_map(|(_, member)| member.write.as_ref());
-        // A write that changes no row must undo the others of its request, so the commit waits for their counts.
-        let is_explicit = due.iter().any(|(_, member)| member.keys.len() > 1);
-        let statements = self.queue(session, template, &due, is_explicit)?;
-        writes().for_each(|write| write.is_sent.store(true, Relaxed));
-        let mut unchanged = Vec::new();
-        let note = |index: usize, event| {
-            if let Event::Done(Some(0)) = event {
-                unchanged.extend(statements.get(index).copied().flatten());
-            }
+        let due =
+            Vec::from_iter(members.iter().enumerate().filter(|(_, member)| write_of(member).result.get().is_none()));
+        let statements = self.queue(session, &origin.template, &due, server.is_none())?;
+        let (mut unchanged, mut preamble, mut has_changed) = (Vec::new(), None, false);
+        let note = |index: usize, event| match event {
+            Event::Done(Some(0)) => unchanged.extend(statements.get(index).copied().flatten()),
+            Event::Row(row) => _ = preamble.get_or_insert(row),
+            Event::Parameters(oids) => has_changed = oids != self.0.parameter_oids,
+            Event::Done(_) | Event::Columns(_) => {}
         };
-        let mut result = session.run(note).await;
+        let set_sent = |is_sent| due.iter().for_each(|(_, member)| write_of(member).is_sent.store(is_sent, Relaxed));
+        set_sent(server.is_some());
+        let mut result = match server {
+            Some(server) => until_takeover(origin, server, session.run(note)).await,
+            None => within(origin.patience(), session.run(note)).await,
+        };
         let mut member_index = statements.get(session.completed_count).copied().flatten();
-        if is_explicit && result.is_ok() {
+        if server.is_none() && result.is_ok() {
+            let server = origin.admit(preamble.as_ref(), is_new_connection)?;
+            // A write that changes no row undoes the others of its request. One that has timed out was reported as failed.
             member_index = unchanged.iter().copied().find(|index| members[*index].keys.len() > 1);
-            session.queue(if member_index.is_some() { "ROLLBACK" } else { "COMMIT" }, &[])?;
-            result = session.run(|_, _| ()).await.and(member_index.map_or(Ok(()), |_| Err(NO_ROW.into())));
+            let is_late = due.iter().any(|(_, member)| write_of(member).result.get().is_some());
+            let refusal = member_index.map(|_| NO_ROW).or((has_changed || is_late).then_some(NOT_COMMITTED));
+            session.queue(if refusal.is_some() { "ROLLBACK" } else { "COMMIT" }, &[])?;
+            set_sent(refusal.is_none());
+            let ended = until_takeover(origin, server, session.run(|_, _| ())).await;
+            result = ended.and(refusal.map_or(Ok(()), |why| Err(why.into())));
         }
         match result {
             Err(failure) if failure.cause == Cause::Lost => Err(failure),
             Err(failure) => {
-                writes().for_each(|write| write.is_sent.store(false, Relaxed));
+                set_sent(false);
                 Ok(Err(RolledBack { member_index, failure }))
             }
             Ok(()) => {
-                for ((index, _), write) in due.iter().zip(writes()) {
+                for (index, member) in &due {
                     let is_unchanged = unchanged.binary_search(index).is_ok();
-                    let _ = write.result.set(if is_unchanged { Err(NO_ROW.into()) } else { Ok(()) });
+                    let _ = write_of(member).result.set(if is_unchanged { Err(NO_ROW.into()) } else { Ok(()) });
                 }
                 Ok(Ok(()))
             }
@@ -102,12 +121,13 @@ impl Write {
             settings.push(("idle_in_transaction_session_timeout", "5s"));
             session.queue("BEGIN", &[])?;
         }
-        session.queue_settings(&settings, "NULL")?;
+        session.queue_settings(&settings, if is_explicit { ServerId::COLUMNS } else { "NULL" })?;
         session.queue_parse(template.write.as_deref().unwrap_or_default(), &self.0.declared)?;
+        session.queue_describe()?;
         let binary = Vec::from_iter(self.0.parameters.iter().map(|parameter| parameter.is("bytea")));
         let mut statements = vec![None; 1 + usize::from(is_explicit)];
         for (index, member) in due {
-            for (key, value) in member.keys.iter().zip(member.write.iter().flat_map(|write| &write.values)) {
+            for (key, value) in member.keys.iter().zip(&write_of(member).values) {
                 let mut parameters = template.key.id(key).and_then(|id| template.key.values(id)).unwrap_or_default();
                 parameters.push(value);
                 session.queue_bind(&parameters, &binary, &[])?;
@@ -116,5 +136,27 @@ impl Write {
             }
         }
         Ok(statements)
+    }
+}
+
+pub(super) fn write_of(member: &Member) -> &PendingWrite {
+    member.write.as_ref().expect("a batch of writes has no reads")
+}
+
+/// Waits for a commit, unless the changes come from another server by now.
+async fn until_takeover(
+    origin: &Origin,
+    server: ServerId,
+    commit: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let takeover = async {
+        while !origin.shared.feed.lock().has_left(server) {
+            tokio::time::sleep(TAKEOVER_POLL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        result = commit => result,
+        () = takeover => Err(Failure::lost("another server has become the primary")),
     }
 }

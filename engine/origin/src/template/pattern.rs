@@ -75,6 +75,16 @@ impl Pattern {
         self.id_of(&self.values(id)?)
     }
 
+    /// False if changes to the row of an id may be reported under another spelling.
+    pub(crate) fn is_cacheable(&self, id: &[u8]) -> bool {
+        if self.types().all(|id_type| id_type != IdType::Citext) {
+            return true;
+        }
+        // Some locales give these letters as the lower case of others than `folded` does.
+        let is_ambiguous = String::from_utf8_lossy(id).contains(['ς', 'ı', '\u{307}']);
+        !is_ambiguous && self.canonical(id).as_deref() == Some(id)
+    }
+
     /// The pattern of the id, without the names of its parameters.
     pub(crate) fn signature(&self) -> String {
         let one = |(id_type, separator): &(IdType, Vec<u8>)| {

@@ -3,22 +3,30 @@
 /// True if the rows of one id may depend on which other ids are asked for: LIMIT, OFFSET, FETCH or a window function
 /// applies to a part of the query that contains a parameter.
 pub(crate) fn depends_on_batch(sql: &str) -> bool {
-    // For each open parenthesis: whether it contains a parameter, and whether it has such a clause itself.
-    let (mut open, mut current, mut has_with) = (Vec::new(), (false, false), false);
+    #[derive(Default)]
+    struct Scope {
+        has_parameter: bool,
+        has_clause: bool,
+        is_query: bool,
+    }
+    let (mut open, mut current, mut has_with) = (Vec::new(), Scope::default(), false);
     for token in tokens(sql) {
         match &token[..] {
             "(" => open.push(std::mem::take(&mut current)),
             ")" => {
-                let outer: (bool, bool) = open.pop().unwrap_or_default();
-                current = (outer.0 || current.0, outer.1);
+                let inner = std::mem::replace(&mut current, open.pop().unwrap_or_default());
+                current.has_parameter |= inner.has_parameter;
+                // A window function inside an expression belongs to the query around it.
+                current.has_clause |= inner.has_clause && !inner.is_query;
             }
-            "$" => current.0 = true,
+            "$" => current.has_parameter = true,
+            "select" => current.is_query = true,
             "with" => has_with = true,
-            "limit" | "offset" | "fetch" | "over" => current.1 = true,
+            "limit" | "offset" | "fetch" | "over" => current.has_clause = true,
             _ => {}
         }
         // The name of a WITH query may stand for a parameter anywhere.
-        if current.1 && (current.0 || has_with) {
+        if current.has_clause && (current.has_parameter || has_with) {
             return true;
         }
     }
@@ -27,20 +35,49 @@ pub(crate) fn depends_on_batch(sql: &str) -> bool {
 
 /// The names that a parenthesis follows, among them those of all functions that are called.
 pub(crate) fn called_names(sql: &str) -> Vec<String> {
+    tokens(sql).windows(2).filter(|pair| pair[1] == "(").filter_map(|pair| name(&pair[0])).collect()
+}
+
+/// The names after a dot. `row.f` may call the function `f`.
+pub(crate) fn field_names(sql: &str) -> Vec<String> {
+    tokens(sql).windows(2).filter(|pair| pair[0] == ".").filter_map(|pair| name(&pair[1])).collect()
+}
+
+/// The names of the types that are cast to with `::`, and of their schemas.
+pub(crate) fn cast_names(sql: &str) -> Vec<String> {
     let tokens = tokens(sql);
-    let called = tokens.windows(2).filter(|pair| pair[1] == "(" && !["(", ")", "$", ","].contains(&&pair[0][..]));
-    called.map(|pair| pair[0].trim_start_matches('"').into()).collect()
+    let casts = tokens.split(|token| token == "::").skip(1);
+    casts
+        .flat_map(|rest| rest.iter().take(if rest.get(1).is_some_and(|it| it == ".") { 3 } else { 1 }))
+        .filter_map(|it| name(it))
+        .collect()
+}
+
+fn name(token: &str) -> Option<String> {
+    let is_word = token.starts_with(|letter: char| letter.is_alphanumeric() || letter == '_');
+    token.strip_prefix('"').or(is_word.then_some(token)).map(String::from)
 }
 
 /// A word that makes the result depend on the time or on chance.
 pub(crate) fn unstable_word(sql: &str) -> Option<String> {
-    let keywords = ["current_date", "current_time", "current_timestamp", "localtime", "localtimestamp"];
+    let keywords = [
+        "current_date",
+        "current_time",
+        "current_timestamp",
+        "localtime",
+        "localtimestamp",
+        "'now'",
+        "'today'",
+        "'tomorrow'",
+        "'yesterday'",
+    ];
     let functions = ["now", "clock_timestamp", "statement_timestamp", "transaction_timestamp", "random"];
     let keyword = tokens(sql).into_iter().find(|token| keywords.contains(&&token[..]));
     keyword.or_else(|| called_names(sql).into_iter().find(|name| functions.contains(&&name[..])))
 }
 
-/// Words in lower case, quoted names after a `"`, parentheses, `$` for a parameter and `,` for anything else.
+/// Words and plain strings in lower case, quoted names after a `"`, `$` for a parameter, parentheses, `.` and `::`, and
+/// `,` for anything else.
 fn tokens(sql: &str) -> Vec<String> {
     let (mut tokens, mut rest) = (Vec::<String>::new(), sql);
     let is_letter = |letter: char| letter.is_alphanumeric() || letter == '_';
@@ -53,13 +90,14 @@ fn tokens(sql: &str) -> Vec<String> {
             '-' if rest.starts_with("--") => (None, after(rest, 2, "\n")),
             '/' if rest.starts_with("/*") => (None, after(rest, 2, "*/")),
             'e' | 'E' if rest[1..].starts_with('\'') => (Some(",".into()), end_of_escaped(rest)),
-            '\'' => (Some(",".into()), after(rest, 1, "'")),
+            '\'' => (after(rest, 1, "'").map(|end| rest[..end].to_ascii_lowercase()), after(rest, 1, "'")),
+            ':' if rest.starts_with("::") => (Some("::".into()), Some(2)),
             '"' => (after(rest, 1, "\"").map(|end| rest[..end - 1].into()), after(rest, 1, "\"")),
             '$' if rest[1..].starts_with(|it: char| it.is_ascii_digit()) => (Some("$".into()), Some(word_bytes)),
             '$' if rest[word_bytes..].starts_with('$') => {
                 (Some(",".into()), after(rest, word_bytes + 1, &rest[..=word_bytes]))
             }
-            '(' | ')' => (Some(first.into()), Some(1)),
+            '(' | ')' | '.' => (Some(first.into()), Some(1)),
             _ if is_letter(first) => (Some(rest[..word_bytes].to_ascii_lowercase()), Some(word_bytes)),
             _ => (Some(",".into()), Some(first.len_utf8())),
         };
@@ -90,6 +128,7 @@ mod tests {
             ("SELECT * FROM t WHERE id = ANY($1) LIMIT 1", true),
             ("SELECT * FROM (SELECT * FROM t WHERE id = ANY($1) fetch first row only) x", true),
             ("SELECT rank() OVER (ORDER BY n) FROM t WHERE id = ANY($1)", true),
+            ("SELECT round(100 * n / sum(n) OVER ()) FROM t WHERE id = ANY($1)", true),
             ("WITH x AS (SELECT $1) SELECT * FROM (SELECT * FROM x OFFSET 1) y", true),
             ("SELECT id, (SELECT a FROM u WHERE u.t = t.id LIMIT 1) FROM t WHERE id = ANY($1)", false),
             ("SELECT \"limit\", 'limit', E'\\' limit', $é$ limit $é$ /* limit */ FROM t WHERE $1 -- limit", false),
@@ -102,6 +141,11 @@ mod tests {
     #[test]
     fn calls_are_found_by_name() {
         assert_eq!(called_names("SELECT s.Price (a), \"Tax\"(b), 'f(x)', 1 + (2)"), ["price", "Tax"]);
+        assert_eq!(
+            (field_names("t.a, 1"), cast_names("a::b, c::s.\"D\"[]")),
+            (vec!["a".into()], ["b", "s", "D"].map(String::from).into())
+        );
+        assert_eq!(unstable_word("SELECT a > 'Today'").as_deref(), Some("'today'"));
         assert_eq!(unstable_word("SELECT now FROM t"), None);
         assert_eq!(unstable_word("SELECT 1 WHERE NOW() > a").as_deref(), Some("now"));
     }

@@ -118,11 +118,15 @@ fn restarts_of_either_side_keep_the_stamp_and_miss_nothing() {
     (0..6).for_each(|_| check_not_caught_up(&postgres, &harness));
     drop(harness);
     postgres.sql("DELETE FROM product WHERE id = 3");
-    postgres.crash();
+    postgres.stop();
     let harness = Harness::start_in(dir.path(), templates);
     wait_until("the stored stamp is passed on", || harness.seen().stamp == stamp);
     postgres.restart();
     assert_eq!(harness.catch_up(), (vec!["p:2".into(), "p:3".into()], stamp));
+    // A crash may lose asynchronous commits that were visible, and so cached.
+    postgres.crash();
+    postgres.restart();
+    assert_ne!(harness.catch_up().1, stamp);
 }
 
 #[test]

@@ -219,3 +219,32 @@ fn warming_names_its_keys_on_request_and_after_a_gap() {
     postgres.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_replication");
     wait_until("they are named again", || harness.seen().warmed.ends_with(&["p:2".into(), "p:2".into()]));
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_batch_that_times_out_is_not_committed_later() {
+    let postgres = product_database();
+    postgres.sql("INSERT INTO product SELECT generate_series(4, 9)");
+    let write = "write = 'UPDATE product SET body = $2 || pg_sleep(0.15)::text WHERE id = $1'";
+    let harness = Harness::start(&postgres.settings(), &[write, "timeout-ms = 200"]);
+    harness.check(&["4=a", "5=a", "6=a", "7=a", "8=a", "9=a"], &["!timeout"; 6]);
+    postgres.wait_for("SELECT count(*) = 1 FROM pg_stat_activity WHERE xact_start IS NOT NULL");
+    assert_eq!(postgres.sql("SELECT count(*) FROM product WHERE body = 'a'"), "0");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn commits_that_wait_for_a_standby_take_no_more_connections_than_the_pool_has() {
+    let mut postgres = product_database();
+    postgres.sql("INSERT INTO product SELECT generate_series(4, 999)");
+    postgres.set("synchronous_standby_names", "absent");
+    postgres.restart();
+    let harness = Harness::start(&postgres.dsn(), &[WRITE, "timeout-ms = 100", "pool = 2"]);
+    let (waiting, mut ids) = ("FROM pg_stat_activity WHERE wait_event = 'SyncRep'", 4..);
+    wait_until("a commit has waited for long", || {
+        harness.check(&[&format!("{}=a", ids.next().unwrap())], &["!timeout"]);
+        postgres.sql(&format!("SELECT bool_or(now() - query_start > '2 s') {waiting}")) == "t"
+    });
+    assert_eq!(postgres.sql(&format!("SELECT count(*) {waiting}")), "1");
+    wait_until("reads go on", || harness.get("p:1") == "one");
+}

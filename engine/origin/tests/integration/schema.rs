@@ -102,6 +102,7 @@ fn citext_is_cached_under_its_spelling_in_lower_case() {
         let read = format!("read = 'SELECT id, body FROM product WHERE {id} = ANY($1)'");
         let harness = Harness::start(&postgres.settings(), &[&read, "key = 'p:{id:citext}'", INVALIDATE]);
         harness.check(&["ann", "ANN", "bob"], &["a", "a uncached", "-"]);
+        harness.check(&["Ann=b", "ı"], &["!lower case", "- uncached"]);
         check(&postgres, &harness, &[("UPDATE product SET body = 'b'", "p:ann")]);
         postgres.sql("DROP TABLE product");
     }
@@ -134,7 +135,8 @@ fn ddl_that_changes_results_flushes_with_a_publication_and_with_a_channel() {
             ("CREATE OR REPLACE VIEW shown AS SELECT id, body::text FROM product", "flush"),
             ("TRUNCATE one", "flush"),
             ("ALTER TABLE product ENABLE ROW LEVEL SECURITY", "flush"),
-            ("CREATE POLICY few ON product USING (id > 1)", "flush"),
+            ("CREATE POLICY few ON product USING (label(id) > '')", "flush"),
+            ("CREATE OR REPLACE FUNCTION label(int) RETURNS text IMMUTABLE RETURN 'c'", "flush"),
             ("CREATE SCHEMA postgres; CREATE VIEW postgres.shown AS SELECT id, 'x' AS body FROM product", "flush"),
         ];
         check(&postgres, &Harness::start(&postgres.settings(), &[read, invalidate]), &steps);
@@ -150,6 +152,7 @@ fn what_the_check_refuses_is_never_reported_as_caught_up() {
          CREATE TABLE part (id int PRIMARY KEY, product int); DROP PUBLICATION \"Pub\"; \
              CREATE PUBLICATION \"Pub\" FOR ALL TABLES",
     );
+    postgres.sql("CREATE TABLE parted (id int, sku int) PARTITION BY LIST (sku); CREATE TABLE one PARTITION OF parted FOR VALUES IN (1)");
     let joined = "p.id, count(*) FROM product p JOIN part ON part.product = p.id WHERE p.id = ANY($1) GROUP BY 1";
     for (id_type, read, table, column, expected) in [
         (
@@ -162,6 +165,7 @@ fn what_the_check_refuses_is_never_reported_as_caught_up() {
         ("text", "lower(body), id FROM product WHERE lower(body) = ANY($1)", "product", "body", "not the id"),
         ("text", "body || id, id FROM product WHERE body || id = ANY($1)", "product", "body", "not the id"),
         ("i64", "sku, body FROM product WHERE sku = ANY($1)", "product", "id", "not the id"),
+        ("i64", "sku, id FROM parted WHERE sku = ANY($1)", "parted", "id", "not the id"),
         ("i64", joined, "part", "id", "not the id"),
         ("i64", "id, 1 FROM draft WHERE id = ANY($1)", "draft", "id", "unlogged"),
     ] {
@@ -193,6 +197,8 @@ fn the_check_accepts_common_queries_and_warns_of_what_it_cannot_follow() {
         ("SELECT id, n FROM product JOIN other USING (id) WHERE id = ANY($1)", "uses other, whose changes"),
         ("SELECT id, n FROM product, summary WHERE id = ANY($1)", "summary, which cannot be followed"),
         ("SELECT a.id, b.body FROM product a JOIN product b ON b.id = a.version WHERE a.id = ANY($1)", "not certain"),
+        ("SELECT id, (SELECT sum(version) FROM product) FROM product WHERE id = ANY($1)", "not certain"),
+        ("SELECT k, max(body) FROM unnest($1) k JOIN product ON id = k OR version = k GROUP BY 1", "not certain"),
         ("SELECT id, now() FROM product WHERE id = ANY($1)", "uses now"),
         ("SELECT id, price(id) FROM product WHERE id = ANY($1)", "calls price"),
         ("SELECT id, body FROM product WHERE id = ANY($1) LIMIT 1", "once per key"),
@@ -205,4 +211,17 @@ fn the_check_accepts_common_queries_and_warns_of_what_it_cannot_follow() {
             "{lines:?}"
         );
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn templates_that_share_a_slot_keep_their_own_search_paths() {
+    let postgres = product_database();
+    postgres.sql("CREATE SCHEMA s; CREATE TABLE s.product (LIKE product INCLUDING ALL)");
+    postgres.sql("ALTER PUBLICATION \"Pub\" ADD TABLE s.product");
+    let in_schema = template(&format!("{} schema=s", postgres.dsn()), &[INVALIDATE]);
+    let other = template(&postgres.dsn(), &[INVALIDATE, "name = 'q'", "key = 'q:{id:i64}'"]);
+    let dir = tempfile::tempdir().unwrap();
+    let steps = [("INSERT INTO s.product VALUES (7)", "p:7"), ("INSERT INTO product VALUES (8)", "q:8")];
+    check(&postgres, &Harness::start_in(dir.path(), vec![in_schema, other]), &steps);
 }
