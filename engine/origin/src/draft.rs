@@ -2,6 +2,7 @@
 //!
 //! Invariant: the draft never contains the connection string, which may have a password.
 
+use crate::catalog::identity_fixes;
 use crate::postgres::{Config, Failure, Row, Session, array, one_line};
 use crate::template::IdType;
 
@@ -23,7 +24,7 @@ const COLUMNS: &str = "\
 /// it is deleted with it, or if its own primary key begins with the reference.
 const PARTS: &str = "\
     SELECT DISTINCT ON (1, array_position($2::int2[], k.parent)) f.conrelid::regclass::text, quote_ident(c.relname), \
-        quote_ident(a.attname), a.attname, c.relreplident = 'f' OR i.indkey::int2[] @> f.conkey, \
+        quote_ident(a.attname), a.attname, \
         (SELECT string_agg('part.' || quote_ident(attname), ', ' ORDER BY array_position(i.indkey::int2[], attnum)) \
             FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY(i.indkey)) \
     FROM pg_constraint f JOIN pg_class c ON c.oid = f.conrelid \
@@ -46,6 +47,9 @@ const UNPUBLISHED: &str = "\
 /// # Errors
 /// One line.
 pub fn draft(table: &str, dsn: Option<&str>) -> Result<String, String> {
+    if table.contains("://") || table.contains("password=") {
+        return Err("the table is missing; name it before the dsn".into());
+    }
     let dsn = dsn.map(String::from).or_else(|| std::env::var(DSN_VARIABLE).ok());
     let config = Config::parse(&dsn.ok_or("no database is named; set DATABASE_URL, or put a dsn after the table")?)?;
     let drafting = async { draft_in(&mut Session::open(&config).await?, table).await };
@@ -70,9 +74,12 @@ async fn draft_in(session: &mut Session, table: &str) -> Result<String, Failure>
     let tables = Vec::from_iter([&ids[..]].into_iter().chain(parts.iter().copied()));
     let names = array(tables.iter().map(|columns| columns[0].text(0)));
     let unpublished = session.row(UNPUBLISHED, &[PUBLICATION.as_bytes(), &names]).await?;
-    let lacks_identity = parts.iter().filter(|columns| !columns[0].is_true(4));
-    let mut needed =
-        Vec::from_iter(lacks_identity.map(|it| format!("ALTER TABLE {} REPLICA IDENTITY FULL", it[0].text(0))));
+    // These come first: publishing a table that has no replica identity makes its updates fail.
+    let mut needed = Vec::new();
+    for columns in &tables {
+        let names = Vec::from_iter(columns.iter().map(|column| column.text(3)));
+        needed.extend(identity_fixes(session, &columns[0].text(0), &names).await?);
+    }
     match (unpublished.text(0), unpublished.is_true(1)) {
         (names, _) if names.is_empty() => {}
         (names, true) => needed.push(format!("ALTER PUBLICATION {PUBLICATION} ADD TABLE {names}")),
@@ -92,7 +99,7 @@ fn read(table: &str, columns: &str, ids: &[Row], parts: &[&[Row]]) -> String {
         |alias: &str, columns: &[Row]| Vec::from_iter(columns.iter().map(|it| format!("{alias}.{}", it.text(2))));
     let tuple = |items: Vec<String>| if items.len() == 1 { items.concat() } else { format!("({})", items.join(", ")) };
     let part = |columns: &&[Row]| {
-        let order = Some(columns[0].text(5)).filter(|it| !it.is_empty()).map(|it| format!(" ORDER BY {it}"));
+        let order = Some(columns[0].text(4)).filter(|it| !it.is_empty()).map(|it| format!(" ORDER BY {it}"));
         let (own, parent) = (tuple(list("part", columns)), tuple(list("t", ids)));
         let (table, name, order) = (columns[0].text(0), columns[0].text(1), order.unwrap_or_default());
         format!(",\n  ARRAY(SELECT to_json(part.*) FROM {table} part WHERE {own} = {parent}{order}) AS {name}")

@@ -61,6 +61,12 @@ impl Certificate {
         }
     }
 
+    /// True if it may sign the certificate of another CA.
+    pub fn allows_intermediates(&self) -> bool {
+        let constraints = self.0.tbs_certificate().get_extension::<BasicConstraints>();
+        constraints.is_ok_and(|found| found.is_none_or(|(_, it)| it.path_len_constraint != Some(0)))
+    }
+
     /// Its SubjectPublicKeyInfo in DER.
     pub fn public_key(&self) -> Vec<u8> {
         self.0.tbs_certificate().subject_public_key_info().to_der().unwrap_or_default()

@@ -83,7 +83,7 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.checks_chain {
+        if self.checks_chain && !self.trust.has_version_1_chain((leaf, intermediates), now) {
             self.trust.check_server((leaf, intermediates), now)?;
         }
         if self.checks_name && !Certificate::parse(leaf).is_some_and(|leaf| is_issued_for(&leaf, &name.to_str())) {

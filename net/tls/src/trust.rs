@@ -96,6 +96,20 @@ impl Trust {
             .or_else(|error| self.check_exceptions(chain.0, now, error))
     }
 
+    /// True for a version 1 certificate that a trusted CA has signed through one intermediate, which is what
+    /// PostgreSQL's manual makes.
+    pub fn has_version_1_chain(&self, chain: (&CertificateDer<'_>, &[CertificateDer<'_>]), now: UnixTime) -> bool {
+        let Some(leaf) = Certificate::parse_version_1(chain.0) else { return false };
+        let (roots, algorithms) = (&self.authorities(now).parsed, self.algorithms.all);
+        let is_link = |middle: Certificate| {
+            middle.is_authority()
+                && middle.check_validity(now).is_ok()
+                && leaf.is_issued_by(&middle, algorithms)
+                && roots.iter().any(|root| root.allows_intermediates() && middle.is_issued_by(root, algorithms))
+        };
+        leaf.check_validity(now).is_ok() && chain.1.first().and_then(|der| Certificate::parse(der)).is_some_and(is_link)
+    }
+
     pub fn check_client(
         &self,
         chain: (&CertificateDer<'_>, &[CertificateDer<'_>]),

@@ -4,12 +4,13 @@
 //! Invariant: it changes nothing, and runs none of the template's statements.
 
 use super::digest::{Objects, oids};
-use super::plan::{Plan, samples};
 use crate::Template;
 use crate::postgres::{Cause, Failure, Row, Session, Type, array, quoted};
-use crate::queries::{Limit, Read, describe};
+use crate::queries::{Limit, Plan, Read, describe};
 use crate::template::{Published, Watched, sql};
 use std::collections::{BTreeSet, HashSet};
+
+const USED: Option<&str> = Some(include_str!("used.sql"));
 
 #[derive(Default)]
 pub(crate) struct Report {
@@ -40,7 +41,7 @@ pub(crate) struct Table {
 pub(crate) async fn inspect(session: &mut Session, template: &Template, limit: Limit<'_>) -> Result<Report, Failure> {
     let read = Read::prepare(session, template, limit).await?;
     let mut report = Report::default();
-    let (mut plan, mut used) = explain(session, template, &read, &[limit]).await?;
+    let (mut plan, mut used) = Plan::of(session, template, &read, &[limit], USED).await?;
     if let Some(published) = template.published() {
         for watched in &published.tables {
             let table = report.inspect_table(session, template, (published, watched), limit).await?;
@@ -49,7 +50,7 @@ pub(crate) async fn inspect(session: &mut Session, template: &Template, limit: L
         // The samples may fit no partition.
         if report.tables.iter().any(|table| plan.aliases(&table.names).is_empty()) {
             let settings = [limit, ("enable_partition_pruning", "off"), ("constraint_exclusion", "off")];
-            (plan, used) = explain(session, template, &read, &settings).await?;
+            (plan, used) = Plan::of(session, template, &read, &settings, USED).await?;
         }
         report.check_mappings(template, published, &plan);
     }
@@ -67,38 +68,32 @@ pub(crate) async fn inspect(session: &mut Session, template: &Template, limit: L
         report.warnings.clear();
     }
     if read.is_per_key {
-        report.warnings.push("`read` has a LIMIT, OFFSET or window over all ids, so it runs once per key".into());
+        report
+            .warnings
+            .push("`read` may combine the rows of several ids, as LIMIT does, so it runs once per key".into());
     }
     Ok(report)
 }
 
-/// Plans `read`, which also checks its privileges. Returns the plan, and the rows of `used.sql`.
-async fn explain(
+/// The statements that give a table a replica identity with these columns. Fails if no plain statement does.
+pub(crate) async fn identity_fixes(
     session: &mut Session,
-    template: &Template,
-    read: &Read,
-    settings: &[Limit<'_>],
-) -> Result<(Plan, Vec<Row>), Failure> {
-    let mut has_samples = true;
-    loop {
-        let ids = |(index, id_type)| array(samples(index, id_type).into_iter().filter(|_| has_samples));
-        let arrays = Vec::from_iter(template.key.types().enumerate().map(ids));
-        session.queue_settings(&[settings, &[("transaction_read_only", "on"), ("jit", "off")]].concat(), "NULL")?;
-        session.queue_parse(&format!("EXPLAIN (VERBOSE, COSTS OFF, FORMAT JSON) {}", template.read), &read.declared)?;
-        session.queue_bind(&Vec::from_iter(arrays.iter().map(Vec::as_slice)), &[], &[])?;
-        session.queue_execute()?;
-        session.queue(include_str!("used.sql"), &[])?;
-        match session.run_for_rows().await {
-            // An enum or a domain refuses the samples.
-            Err(failure) if failure.cause == Cause::Value && has_samples => has_samples = false,
-            results => {
-                let [_, plan, used] = <[_; 3]>::try_from(results?).map_err(|_| Failure::malformed())?;
-                let plan = plan.first().and_then(|row| Plan::parse(&row.text(0)));
-                let mut plan = plan.ok_or("the plan of `read` is too large or too deep to check; simplify it")?;
-                plan.is_opaque |= !has_samples;
-                return Ok((plan, used));
-            }
-        }
+    table: &str,
+    columns: &[String],
+) -> Result<Vec<String>, Failure> {
+    let rows = session.query(include_str!("table.sql"), &[b"", table.as_bytes(), &array(columns)]).await?;
+    Ok(rows.iter().filter(|row| !row.is_true(10)).map(identity_fix).collect::<Result<_, _>>()?)
+}
+
+/// The statement for the relation in a row of `table.sql`, or else what to do.
+fn identity_fix(row: &Row) -> Result<String, String> {
+    let part = row.text(11);
+    match row.is_true(13) {
+        false => Ok(format!("ALTER TABLE {part} REPLICA IDENTITY FULL")),
+        true => Err(format!(
+            "{part} has generated columns, so REPLICA IDENTITY FULL makes its updates fail; give it a unique index \
+             with its key columns, and run ALTER TABLE {part} REPLICA IDENTITY USING INDEX"
+        )),
     }
 }
 
@@ -136,11 +131,10 @@ impl Report {
             self.objects.schemas.extend(row.oids(4));
             self.problem = self.problem.take().or_else(|| publication_problem(row, publication, name));
             if !row.is_true(10) {
-                let (part, columns) = (row.text(11), watched.columns.join(", "));
-                let problem =
-                    format!("the replica identity lacks {columns}; run ALTER TABLE {part} REPLICA IDENTITY FULL");
+                let columns = if watched.columns.is_empty() { "a key".into() } else { watched.columns.join(", ") };
+                let fix = identity_fix(row).map_or_else(|advice| advice, |sql| format!("run {sql}"));
                 table.has_identity = false;
-                self.identity_problem.get_or_insert(problem);
+                self.identity_problem.get_or_insert(format!("the replica identity lacks {columns}; {fix}"));
             }
         }
         self.objects.relations.extend(&table.oids);
@@ -174,7 +168,7 @@ impl Report {
             if described.parameters.len() != hints.len() || described.parameters.iter().any(|it| !it.is_array) {
                 return Err(Failure::schema("it must take one array per key column; write WHERE column = ANY($1)"));
             }
-            if sql::depends_on_batch(lookup) {
+            if sql::has_limit(lookup) {
                 return Err(Failure::schema("it would miss ids; remove its LIMIT"));
             }
             described.check_ids(session, "lookup", &template.key).await.map(|()| described.declared)
@@ -274,7 +268,11 @@ fn publication_problem(row: &Row, publication: &str, table: &str) -> Option<Stri
     } else if row.text(8).is_empty() {
         format!("publication {publication} does not exist; run CREATE PUBLICATION {in_sql} FOR TABLE {table}")
     } else if !row.is_true(6) {
-        format!("{part} is not published; run ALTER PUBLICATION {in_sql} ADD TABLE {part}")
+        // Publishing a table that has no replica identity makes its updates fail.
+        let first = if row.is_true(10) { "" } else { "give it a replica identity with its key columns, and then " };
+        format!("{part} is not published; {first}run ALTER PUBLICATION {in_sql} ADD TABLE {part}")
+    } else if row.is_true(14) {
+        identity_fix(row).err()?
     } else if row.is_true(7) {
         format!("{publication} reports changes to {part} as those of its parent; watch the partitioned table")
     } else if !row.is_true(8) {

@@ -10,13 +10,12 @@
 
 mod digest;
 mod inspect;
-mod plan;
 
 use crate::postgres::{CONTROL_TIMEOUT, Cause, Failure, Session, within};
 use crate::queries::Limit;
 use crate::state::Origin;
 use digest::{Digest, Objects};
-pub(crate) use inspect::{Report, inspect};
+pub(crate) use inspect::{Report, identity_fixes, inspect};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -133,7 +133,7 @@ impl Slot {
         if std::mem::take(&mut self.checkpoint.identity) == 0 {
             return;
         }
-        tracing::warn!(slot = self.name, "the replication slot cannot be resumed; its templates will be flushed");
+        tracing::warn!(slot = self.name, "the replication slot cannot be resumed; its origins will be flushed");
         for (origin, entry) in self.members.iter().zip(&mut self.checkpoint.entries) {
             origin.note_gap();
             (entry.shape, entry.membership) = (0, 0);
@@ -199,7 +199,7 @@ impl Slot {
     async fn replace(&mut self, control: &mut Session, identity: u64) -> Result<(), Failure> {
         self.note_gap().await;
         self.drop_slot(control).await?;
-        tracing::info!(slot = self.name, "creating the replication slot");
+        tracing::info!(slot = self.name, "creating the replication slot, which waits for open transactions");
         // No timeout: this waits for all open transactions that have written. If this server goes away meanwhile,
         // PostgreSQL notices and stops waiting.
         let settings = [("statement_timeout", "0"), ("lock_timeout", "0"), ("client_connection_check_interval", "1s")];

@@ -45,7 +45,8 @@ pub(crate) struct Config {
     pub(super) password: Option<String>,
     pub(super) password_file: Option<PathBuf>,
     pub(super) application_name: Option<String>,
-    pub(super) search_path: Option<String>,
+    /// The settings to make in each transaction.
+    pub settings: Vec<(&'static str, String)>,
     pub(super) connect_timeout: Duration,
     pub(super) keepalive_idle: Duration,
     pub(super) keepalive_interval: Duration,
@@ -99,6 +100,8 @@ struct Lists {
     certificate: Option<PathBuf>,
     key: Option<PathBuf>,
     ssl_mode: Option<SslMode>,
+    /// Prisma's way to ask for `verify-full`.
+    is_strict: bool,
 }
 
 impl Config {
@@ -156,8 +159,11 @@ impl Config {
             ("options", _) => self.options = value,
             ("applicationname", _) => self.application_name = Some(value),
             ("fallbackapplicationname", _) => _ = self.application_name.get_or_insert(value),
-            ("schema", _) => self.search_path = Some(super::quoted(&value)),
-            ("currentschema" | "searchpath", _) => self.search_path = Some(value),
+            ("schema", _) => self.settings.push(("search_path", super::quoted(&value))),
+            ("currentschema" | "searchpath", _) => self.settings.push(("search_path", value)),
+            ("timezone", _) => self.settings.push(("TimeZone", value)),
+            ("sslaccept", "strict") => lists.is_strict = true,
+            ("sslaccept", "acceptinvalidcerts") | ("sslfactory", "org.postgresql.ssl.nonvalidatingfactory") => {}
             ("connecttimeout" | "timeout", _) => self.connect_timeout = seconds()?.unwrap_or(CONNECT_TIMEOUT),
             ("keepalives", _) => _ = number()?,
             ("keepalivesidle", _) => self.keepalive_idle = seconds()?.unwrap_or(KEEPALIVE).min(KEEPALIVE),
@@ -198,6 +204,9 @@ impl Config {
     fn choose_tls(&mut self, lists: Lists) -> Result<(), &'static str> {
         let is_system = self.tls.ca_file.as_deref() == Some(Path::new("system"));
         self.ssl_mode = lists.ssl_mode.unwrap_or(if is_system { SslMode::VerifyFull } else { SslMode::Prefer });
+        if lists.is_strict && self.ssl_mode != SslMode::Disable {
+            self.ssl_mode = SslMode::VerifyFull;
+        }
         self.tls.checks_name = self.ssl_mode == SslMode::VerifyFull;
         if is_system && !self.tls.checks_name {
             return Err("sslrootcert=system trusts any public certificate; set sslmode=verify-full");
@@ -332,6 +341,7 @@ mod tests {
             "postgres://u:p%20'%40%2F;@a:1,[::1]:2/d?sslmode=require",
             "\u{feff}postgresql+asyncpg://u:p%20'@%2F;@a:1,[::1]:2/d?ssl=require&pgbouncer=true\r\n",
             "jdbc:postgresql://a:1,[::1]:2/d?user=u&password=p%20'@/;&ssl=true&prepareThreshold=0",
+            "\"postgres://u:p%20'%40%2F;@a:1,[::1]:2/d?sslmode=require\"",
             "postgresql://x:1,y:2/d?host=a,::1&user=u&password=p%20'@/;&sslmode=require",
             "postgresql:///d?host=a,::1&port=1,2&user=u&password=p%20'@/;&sslmode=require",
             "Host=a:1,[::1]:2;User ID=u; Password=\"p '@/;\";Database=d;SSL Mode=Require;Maximum Pool Size=5;",
@@ -351,6 +361,8 @@ mod tests {
             ("host=a password='secret", "malformed"),
             ("postgres://u:1/secret@a/d", "%XX"),
             ("postgres://u:1/x?secret=2@a/d", "after the password"),
+            ("x postgres://u:secret@a/d?sslmode=require", "malformed"),
+            ("\"postgres://u:secret@a/d?sslmode=require", "malformed"),
             ("mysql://u:secret@a/d", "another kind"),
             ("host=a sslmode=secret", "invalid sslmode"),
             ("host=a,b port=1,2,3", "different lengths"),

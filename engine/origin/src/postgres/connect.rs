@@ -79,7 +79,7 @@ impl Session {
             Err(first_failure.unwrap_or_else(Failure::malformed))
         };
         let mut session = within(config.connect_timeout, try_all).await?;
-        (session.host_index, session.search_path) = (host_index, config.search_path.clone());
+        (session.host_index, session.settings) = (host_index, config.settings.clone());
         Ok(session)
     }
 
@@ -160,5 +160,6 @@ async fn start(
 
 fn handshake_failure(error: &io::Error, host: &Host) -> Failure {
     let reason = tls::Failure::inside(error).map_or_else(|| error.to_string(), |failure| failure.to_string());
+    let reason = reason.replace("create one with basicConstraints=CA:FALSE", "name its own file there");
     Failure::lost(&format!("TLS with {} failed: {}", host.name, reason.replace("tls-ca-cert-file", "sslrootcert")))
 }

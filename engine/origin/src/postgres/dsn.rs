@@ -16,6 +16,9 @@ pub(super) struct Parameter {
 
 pub(super) fn parameters(text: &str) -> Result<Vec<Parameter>, &'static str> {
     let text = text.trim_start_matches('\u{feff}').trim();
+    // An env file passes its quotes on.
+    let unquoted = |quote| text.strip_prefix(quote).and_then(|inner| inner.strip_suffix(quote));
+    let text = unquoted('"').or_else(|| unquoted('\'')).unwrap_or(text);
     let is_scheme = |scheme: &str| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+:_".contains(&byte));
     let first_value = text.split_once('=').map_or("", |(_, rest)| rest.split('=').next().unwrap_or(rest));
     match text.split_once("://").filter(|(scheme, _)| is_scheme(scheme)) {
@@ -37,7 +40,7 @@ fn keywords(mut rest: &str, is_separator: fn(char) -> bool) -> Option<Vec<Parame
     while !rest.is_empty() {
         let (name, after) = rest.split_once('=')?;
         let (name, after) = (name.trim(), after.trim_start());
-        if name.is_empty() || name.contains(is_separator) {
+        if !is_name(name) || name.contains(is_separator) {
             return None;
         }
         let quote = after.chars().next().filter(|first| *first == '\'' || (*first == '"' && !is_libpq));
@@ -93,11 +96,16 @@ fn url(text: &str) -> Option<Vec<Parameter>> {
     }
     let mut follows_password = false;
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=')?;
+        let (name, value) = pair.split_once('=').filter(|(name, _)| is_name(name))?;
         add(name, value, follows_password || query.contains('@'))?;
         follows_password = name == "password";
     }
     Some(found)
+}
+
+/// Anything else is not shown in an error, since it may be a whole URL.
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_- ".contains(&byte))
 }
 
 /// Splits `host:port` or `[address]:port`.

@@ -49,7 +49,8 @@ pub(crate) struct Session {
     pub host_index: usize,
     /// The process ID that the server has announced. A pooler makes one up.
     pub process_id: u32,
-    pub(super) search_path: Option<String>,
+    /// The settings of the connection string.
+    pub(super) settings: Vec<(&'static str, String)>,
     pub(super) types: HashMap<u32, Type>,
 }
 
@@ -74,7 +75,7 @@ impl Session {
             completed_count: 0,
             host_index: 0,
             process_id: 0,
-            search_path: None,
+            settings: Vec::new(),
             types: HashMap::new(),
         }
     }
@@ -106,9 +107,9 @@ impl Session {
 
     /// Queues a statement that selects `columns`, and changes settings until the end of the transaction.
     pub fn queue_settings(&mut self, settings: &[(&str, &str)], columns: &str) -> Result<(), Failure> {
-        let path = self.search_path.clone();
+        let own = self.settings.clone();
         let (mut sql, mut values) = (format!("SELECT {columns}"), Vec::new());
-        for (name, value) in settings.iter().copied().chain(path.as_deref().map(|path| ("search_path", path))) {
+        for (name, value) in settings.iter().copied().chain(own.iter().map(|(name, value)| (*name, &value[..]))) {
             values.push(value.as_bytes());
             sql += &format!(", pg_catalog.set_config('{name}', ${}, true)", values.len());
         }

@@ -2,6 +2,7 @@
 //! template's `read` and `write`.
 
 mod inbox;
+mod plan;
 mod pool;
 mod queue;
 mod read;
@@ -11,6 +12,7 @@ mod warm;
 mod write;
 
 pub(crate) use inbox::Inbox;
+pub(crate) use plan::Plan;
 pub(crate) use pool::Pool;
 pub(crate) use read::Read;
 pub(crate) use statement::{Limit, describe, ids_of};

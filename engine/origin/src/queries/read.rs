@@ -24,7 +24,7 @@ pub(crate) struct Read {
     sql: String,
     pub declared: Vec<u32>,
     /// The element type of each parameter.
-    id_types: Vec<Type>,
+    pub id_types: Vec<Type>,
     columns: Vec<Column>,
     version_index: Option<usize>,
     /// The columns that make the value.

@@ -6,6 +6,7 @@
 //! - With `invalidate`, rows are accepted only from the server whose changes are followed, or from a standby of it that
 //!   has replayed the last change reported for their key.
 
+use super::plan::Plan;
 use super::queue::Batch;
 use super::read::{Found, Ids, Read, Rows};
 use super::write::{RolledBack, Write, write_of};
@@ -198,7 +199,12 @@ impl Connection {
             let is_new = self.read.is_none();
             let read = match &mut self.read {
                 Some(read) => read,
-                None => self.read.insert(Read::prepare(session, template, ("statement_timeout", &timeout_ms)).await?),
+                None => {
+                    let limit = ("statement_timeout", &timeout_ms[..]);
+                    let read = Read::prepare(session, template, limit).await?;
+                    Plan::of(session, template, &read, &[limit], None).await?;
+                    self.read.insert(read)
+                }
             };
             // A standby's position counts only if the read takes its snapshot afterwards.
             let is_explicit = columns == STANDBY_COLUMNS;

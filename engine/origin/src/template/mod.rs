@@ -59,11 +59,12 @@ pub struct Template {
 }
 
 impl Template {
-    /// A stable hash of the settings that determine the cached values: database name, `key`, `read`, `type` and
+    /// A stable hash of the settings that determine the cached values: database name and settings, `key`, `read`, `type` and
     /// `version`.
     pub(crate) fn fingerprint(&self, servers: &Servers) -> u64 {
+        let settings = servers.queries.settings.iter().map(|(name, value)| format!(" {name}={value}"));
         crate::stable_hash(&[
-            &servers.queries.database,
+            &(servers.queries.database.clone() + &settings.collect::<String>()),
             &String::from_utf8_lossy(&self.key.prefix),
             &self.key.signature(),
             &String::from_utf8_lossy(&self.key.suffix),

@@ -1,7 +1,7 @@
 //! What the words of a statement tell without a parser.
 
-/// True if the rows of one id may depend on which other ids are asked for: LIMIT, OFFSET, FETCH or a window function
-/// applies to a part of the query that contains a parameter.
+/// True if the rows of one id may depend on which other ids are asked for: LIMIT, OFFSET, FETCH, DISTINCT ON or a window
+/// function applies to a part of the query that contains a parameter, or a parameter is used twice.
 pub(crate) fn depends_on_batch(sql: &str) -> bool {
     #[derive(Default)]
     struct Scope {
@@ -10,7 +10,8 @@ pub(crate) fn depends_on_batch(sql: &str) -> bool {
         is_query: bool,
     }
     let (mut open, mut current, mut has_with) = (Vec::new(), Scope::default(), false);
-    for token in tokens(sql) {
+    let tokens = tokens(sql);
+    for (index, token) in tokens.iter().enumerate() {
         match &token[..] {
             "(" => open.push(std::mem::take(&mut current)),
             ")" => {
@@ -19,7 +20,9 @@ pub(crate) fn depends_on_batch(sql: &str) -> bool {
                 // A window function inside an expression belongs to the query around it.
                 current.has_clause |= inner.has_clause && !inner.is_query;
             }
-            "$" => current.has_parameter = true,
+            _ if token.starts_with('$') && tokens[..index].contains(token) => return true,
+            _ if token.starts_with('$') => current.has_parameter = true,
+            "on" if tokens[..index].last().is_some_and(|last| last == "distinct") => current.has_clause = true,
             "select" => current.is_query = true,
             "with" => has_with = true,
             "limit" | "offset" | "fetch" | "over" => current.has_clause = true,
@@ -31,6 +34,11 @@ pub(crate) fn depends_on_batch(sql: &str) -> bool {
         }
     }
     false
+}
+
+/// True if a LIMIT, OFFSET or FETCH may leave out rows that belong to a parameter.
+pub(crate) fn has_limit(sql: &str) -> bool {
+    depends_on_batch(sql) && tokens(sql).iter().any(|token| ["limit", "offset", "fetch"].contains(&&token[..]))
 }
 
 /// The names that a parenthesis follows, among them those of all functions that are called.
@@ -76,7 +84,7 @@ pub(crate) fn unstable_word(sql: &str) -> Option<String> {
     keyword.or_else(|| called_names(sql).into_iter().find(|name| functions.contains(&&name[..])))
 }
 
-/// Words and plain strings in lower case, quoted names after a `"`, `$` for a parameter, parentheses, `.` and `::`, and
+/// Words and plain strings in lower case, quoted names after a `"`, parameters, parentheses, `.` and `::`, and
 /// `,` for anything else.
 fn tokens(sql: &str) -> Vec<String> {
     let (mut tokens, mut rest) = (Vec::<String>::new(), sql);
@@ -93,7 +101,9 @@ fn tokens(sql: &str) -> Vec<String> {
             '\'' => (after(rest, 1, "'").map(|end| rest[..end].to_ascii_lowercase()), after(rest, 1, "'")),
             ':' if rest.starts_with("::") => (Some("::".into()), Some(2)),
             '"' => (after(rest, 1, "\"").map(|end| rest[..end - 1].into()), after(rest, 1, "\"")),
-            '$' if rest[1..].starts_with(|it: char| it.is_ascii_digit()) => (Some("$".into()), Some(word_bytes)),
+            '$' if rest[1..].starts_with(|it: char| it.is_ascii_digit()) => {
+                (Some(rest[..word_bytes].into()), Some(word_bytes))
+            }
             '$' if rest[word_bytes..].starts_with('$') => {
                 (Some(",".into()), after(rest, word_bytes + 1, &rest[..=word_bytes]))
             }
@@ -129,6 +139,9 @@ mod tests {
             ("SELECT * FROM (SELECT * FROM t WHERE id = ANY($1) fetch first row only) x", true),
             ("SELECT rank() OVER (ORDER BY n) FROM t WHERE id = ANY($1)", true),
             ("SELECT round(100 * n / sum(n) OVER ()) FROM t WHERE id = ANY($1)", true),
+            ("SELECT DISTINCT ON (a) * FROM t WHERE id = ANY($1)", true),
+            ("SELECT (SELECT count(*) FROM t WHERE id = ANY($1)) FROM t WHERE id = ANY($1)", true),
+            ("SELECT DISTINCT * FROM t JOIN u ON true WHERE a = ANY($1) AND b = ANY($2)", false),
             ("WITH x AS (SELECT $1) SELECT * FROM (SELECT * FROM x OFFSET 1) y", true),
             ("SELECT id, (SELECT a FROM u WHERE u.t = t.id LIMIT 1) FROM t WHERE id = ANY($1)", false),
             ("SELECT \"limit\", 'limit', E'\\' limit', $é$ limit $é$ /* limit */ FROM t WHERE $1 -- limit", false),

@@ -3,8 +3,9 @@
 use crate::changes::{UPDATE, check};
 use crate::harness::{Harness, INVALIDATE, WRITE, product_database, template};
 use crate::proxy::Proxy;
+use std::process::Command;
 use std::sync::atomic::Ordering::SeqCst;
-use testkit::{Authority, Postgres, free_port, path_text, wait_until};
+use testkit::{Authority, Postgres, TlsFiles, free_port, path_text, wait_until};
 
 /// The check opens a connection for queries and one for replication.
 #[track_caller]
@@ -64,6 +65,32 @@ fn every_sslmode_checks_what_libpq_checks() {
         postgres.sql("SELECT bool_and(ssl) FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = 'app'"),
         "t"
     );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and openssl"]
+fn a_chain_with_a_version_1_certificate_is_verified() {
+    let (mut postgres, dir) = (product_database(), tempfile::tempdir().unwrap());
+    let script = "echo basicConstraints=CA:TRUE > ca.ext; echo basicConstraints=CA:FALSE > plain.ext
+        request() { openssl req -new -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -keyout $1.key -subj /CN=$1; }
+        request root > root.csr; openssl x509 -req -in root.csr -signkey root.key -extfile ca.ext -out root.crt
+        for kind in ca plain; do
+            request $kind | openssl x509 -req -CA root.crt -CAkey root.key -extfile $kind.ext -out $kind.crt
+            request localhost | openssl x509 -req -CA $kind.crt -CAkey $kind.key | cat - $kind.crt > $kind.chain
+            mv localhost.key $kind.chain.key
+        done";
+    assert!(Command::new("sh").args(["-ec", script]).current_dir(&dir).output().unwrap().status.success());
+    for (kind, expected) in [("ca", ": ok"), ("plain", "TLS with localhost failed")] {
+        let [certificate, key, ca] =
+            [&format!("{kind}.chain"), &format!("{kind}.chain.key"), "root.crt"].map(|it| dir.path().join(it));
+        let dsn = format!(
+            "{} host=localhost hostaddr=127.0.0.1 sslmode=verify-full sslrootcert={}",
+            postgres.dsn(),
+            path_text(&ca)
+        );
+        postgres.enable_tls(&TlsFiles { certificate, key, ca }, "");
+        check_login(&dsn, expected);
+    }
 }
 
 fn hosts(ports: &[u16]) -> String {

@@ -225,3 +225,52 @@ fn templates_that_share_a_slot_keep_their_own_search_paths() {
     let steps = [("INSERT INTO s.product VALUES (7)", "p:7"), ("INSERT INTO product VALUES (8)", "q:8")];
     check(&postgres, &Harness::start_in(dir.path(), vec![in_schema, other]), &steps);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_read_that_writes_or_returns_another_column_as_the_id_never_runs() {
+    let postgres = product_database();
+    for (key, read, expected) in [
+        ("i64", "SELECT id, body FROM product WHERE version = ANY($1)", "looks for version but returns id"),
+        ("i64", "UPDATE product SET body = NULL WHERE id = ANY($1) RETURNING id, version", "changes rows"),
+        (
+            "i64",
+            "WITH gone AS (DELETE FROM product WHERE id = ANY($1) RETURNING id) SELECT id, 1 AS n FROM gone",
+            "changes rows",
+        ),
+        ("citext", "SELECT body, id FROM product WHERE body = ANY($1)", "write lower(column)"),
+    ] {
+        let lines = [&format!("key = 'p:{{id:{key}}}'")[..], &format!("read = '{read}'")];
+        assert!(origin::check(&[template(&postgres.settings(), &lines)]).unwrap_err().contains(expected), "{read}");
+        Harness::start(&postgres.settings(), &lines).check(&["1"], &[&format!("!{expected}")]);
+    }
+    assert_eq!(postgres.sql("SELECT count(body) FROM product"), "2");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_statements_of_a_draft_never_break_the_updates_of_the_application() {
+    let postgres = Postgres::start();
+    postgres.sql(
+        "CREATE TABLE a (id int PRIMARY KEY DEFERRABLE); CREATE TABLE b (id int PRIMARY KEY);
+         CREATE TABLE b_part (n int, b int REFERENCES b ON DELETE CASCADE) PARTITION BY LIST (n);
+         CREATE TABLE b_rest PARTITION OF b_part DEFAULT; CREATE TABLE c (id int PRIMARY KEY);
+         CREATE TABLE c_part (n int PRIMARY KEY, c int REFERENCES c ON DELETE CASCADE,
+             twice int GENERATED ALWAYS AS (2 * n) STORED)",
+    );
+    for table in ["a", "b", "c"] {
+        match origin::draft(table, Some(&postgres.dsn())) {
+            Err(error) => assert!(table == "c" && error.contains("USING INDEX"), "{error}"),
+            Ok(draft) => {
+                draft
+                    .lines()
+                    .filter_map(|line| line.strip_prefix("# Run first: "))
+                    .for_each(|sql| drop(postgres.sql(sql)));
+                let text = draft.replace("dsn-env = \"DATABASE_URL\"", &postgres.settings());
+                origin::check(&origin::templates("draft", &text).unwrap()).unwrap();
+            }
+        }
+    }
+    postgres.sql("DELETE FROM a; DELETE FROM b_part; DELETE FROM c_part");
+    assert!(!origin::draft("postgres://u:secret@h", Some(&postgres.dsn())).unwrap_err().contains("secret"));
+}

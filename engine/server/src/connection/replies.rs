@@ -34,6 +34,8 @@ const SPLICES_PER_SEND: usize = 32;
 /// A message of at least this size is sent from one buffer that all its recipients share.
 const SHARED_BYTES_MIN: usize = 16 * 1024;
 
+const ARRAY_TOO_LARGE: &[u8] = b"-OOM the values of these keys do not fit into memory together; ask for fewer\r\n";
+
 /// Encoded replies. Large values are not copied into `bytes`: each is a splice, a reference that is inserted at its
 /// position when the replies are sent.
 #[derive(Debug, Default)]
@@ -103,6 +105,8 @@ struct Array {
     /// How many slots its elements take; `None` while they are being added.
     slot_count: Option<usize>,
     pending_count: usize,
+    /// How many more bytes the elements that arrive later may have.
+    room_bytes: usize,
     /// The first element that was an error, which replaces the whole array.
     error: Option<Vec<u8>>,
 }
@@ -300,9 +304,9 @@ impl<J> Replies<J> {
 
     /// Begins an array that fails as a whole if a reserved element does. Until `end_array`, all replies are its
     /// elements.
-    pub fn begin_array(&mut self, length: usize) -> SlotNumber {
+    pub fn begin_array(&mut self, length: usize, room_bytes: usize) -> SlotNumber {
         self.pending += 1;
-        self.push(Slot::Array(Box::new(Array { length, ..Array::default() })))
+        self.push(Slot::Array(Box::new(Array { length, room_bytes, ..Array::default() })))
     }
 
     /// Makes the slot that was reserved last an element of the open array.
@@ -352,11 +356,16 @@ impl<J> Replies<J> {
         bytes: &[u8],
         splices: impl Iterator<Item = Spliced>,
     ) -> bool {
-        if let Slot::Array(array) = &mut self.slots[array_index] {
-            array.pending_count -= 1;
-            array.error = array.error.take().or_else(|| bytes.starts_with(b"-").then(|| bytes.to_vec()));
-        }
-        self.complete(index, bytes, splices);
+        let Slot::Array(array) = &mut self.slots[array_index] else { unreachable!("an array outlasts its elements") };
+        let splices = Vec::from_iter(splices);
+        let room = array.room_bytes.checked_sub(bytes.len() + splices.iter().map(|it| it.value.len()).sum::<usize>());
+        let error = if bytes.starts_with(b"-") { Some(bytes) } else { room.is_none().then_some(ARRAY_TOO_LARGE) };
+        array.error = array.error.take().or_else(|| error.map(Vec::from));
+        (array.room_bytes, array.pending_count) = (room.unwrap_or(0), array.pending_count - 1);
+        match array.error {
+            Some(_) => self.complete(index, b"", std::iter::empty()),
+            None => self.complete(index, bytes, splices.into_iter()),
+        };
         self.complete_array(array_index)
     }
 
@@ -660,12 +669,14 @@ mod tests {
 
     #[test]
     fn an_array_is_sent_whole_or_replaced_by_its_first_error() {
+        let too_large = format!("<{}>", String::from_utf8_lossy(ARRAY_TOO_LARGE));
         let orders = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
-        for ((last, expected), order) in
-            [("d", "<*4\r\n[A]bcd>"), ("-e", "<-e>")].iter().flat_map(|it| orders.map(|order| (it, order)))
+        for ((last, expected), order) in [("d", "<*4\r\n[A]bcd>"), ("-e", "<-e>"), ("dd", &too_large)]
+            .iter()
+            .flat_map(|it| orders.map(|order| (it, order)))
         {
             let mut replies = Replies::<()>::default();
-            let (before, array) = (replies.reserve(false), replies.begin_array(4));
+            let (before, array) = (replies.reserve(false), replies.begin_array(4, 2));
             let mut element = |direct: &[u8]| {
                 if direct.is_empty() {
                     replies.tail().bytes.push(b'[');

@@ -47,14 +47,16 @@ impl Destination {
 
 /// Executes a request key by key.
 pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>, plan: &FanOut) {
+    // Values from an origin need not fit into the cache, so the reply could otherwise have any size.
+    let room_bytes = core.limits.incoming_bytes_max.saturating_mul(2);
     let Some(connection) = core.connections.at(index) else { return };
     let keys = &request.args()[plan.first..];
     let sum = match plan.merge {
         ReplyMerge::Concatenation(_) | ReplyMerge::Array => None,
         ReplyMerge::Sum => Some(connection.replies.reserve_sum(keys.len(), plan.is_silent)),
     };
-    let array =
-        (plan.merge == ReplyMerge::Array && !plan.is_silent).then(|| connection.replies.begin_array(keys.len()));
+    let array = (plan.merge == ReplyMerge::Array && !plan.is_silent)
+        .then(|| connection.replies.begin_array(keys.len(), room_bytes));
     let destination = Destination { index, is_silent: plan.is_silent, sum, array };
     let mut part = Vec::with_capacity(plan.first + 1);
     part.extend_from_slice(&request.args()[..plan.first]);

@@ -1,8 +1,11 @@
-//! Finds out from the plan of `read` which columns are equal to the key's parameters.
+//! Finds out from the plan of `read` whether it only reads, and which columns are equal to the key's parameters.
 //!
 //! A change to a row invalidates the right key only if the watched column is one of them. The plan is made for sample
 //! ids, which mark the conditions on each parameter. From there, and from the returned ids, equalities are followed.
 
+use super::Read;
+use crate::Template;
+use crate::postgres::{Cause, Failure, Row, Session, array};
 use crate::template::IdType;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -13,7 +16,7 @@ const CONDITIONS: [&str; 7] =
 const RENAMING_NODES: [&str; 4] = ["Subquery Scan", "CTE Scan", "Recursive Union", "SetOp"];
 
 #[derive(Default)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// The schema, name and alias of each scanned table.
     scans: Vec<[String; 3]>,
     /// The aliases of scans that are not below an Append.
@@ -22,6 +25,7 @@ pub(super) struct Plan {
     equalities: Vec<[String; 2]>,
     /// Some equalities cannot be followed.
     pub is_opaque: bool,
+    is_writing: bool,
     /// All its strings, among them the expressions of row security policies and inlined functions.
     pub text: String,
 }
@@ -30,8 +34,70 @@ pub(super) struct Plan {
 type Column = (String, String);
 
 impl Plan {
+    /// Plans `read`, which also checks its privileges, and fails if it would return wrong values. Returns the plan, and
+    /// the rows of `then`, which runs in the same transaction.
+    pub async fn of(
+        session: &mut Session,
+        template: &Template,
+        read: &Read,
+        settings: &[(&str, &str)],
+        then: Option<&str>,
+    ) -> Result<(Plan, Vec<Row>), Failure> {
+        let mut has_samples = true;
+        let mut results = loop {
+            let ids = |(index, id_type)| array(samples(index, id_type).into_iter().filter(|_| has_samples));
+            let arrays = Vec::from_iter(template.key.types().enumerate().map(ids));
+            session.queue_settings(&[settings, &[("transaction_read_only", "on"), ("jit", "off")]].concat(), "NULL")?;
+            session
+                .queue_parse(&format!("EXPLAIN (VERBOSE, COSTS OFF, FORMAT JSON) {}", template.read), &read.declared)?;
+            session.queue_bind(&Vec::from_iter(arrays.iter().map(Vec::as_slice)), &[], &[])?;
+            session.queue_execute()?;
+            then.into_iter().try_for_each(|sql| session.queue(sql, &[]))?;
+            match session.run_for_rows().await {
+                // An enum or a domain refuses the samples.
+                Err(failure) if failure.cause == Cause::Value && has_samples => has_samples = false,
+                results => break results?.into_iter().skip(1),
+            }
+        };
+        // A plan that is too large or too deep to parse tells nothing.
+        let plan = results.next().and_then(|rows| Plan::parse(&rows.first()?.text(0)));
+        let mut plan = plan.unwrap_or_else(|| Plan { is_opaque: true, ..Plan::default() });
+        plan.is_opaque |= !has_samples;
+        plan.check(template, read).map_err(|what| Failure::schema(&what))?;
+        Ok((plan, results.next().unwrap_or_default()))
+    }
+
+    fn check(&self, template: &Template, read: &Read) -> Result<(), String> {
+        if self.is_writing {
+            return Err("`read` changes rows; write a SELECT".into());
+        }
+        for (index, id_type) in template.key.types().enumerate().filter(|_| !self.is_opaque) {
+            let (asked, number) = (self.follow(index, id_type, None), index + 1);
+            let returned =
+                self.returned(index, id_type).filter(|(alias, _)| self.scans.iter().any(|it| it[2] == *alias));
+            if let (Some((_, wanted)), Some(returned)) = (asked.first(), returned)
+                && !asked.contains(&returned)
+            {
+                return Err(format!(
+                    "`read` looks for {wanted} but returns {} as the id; select {wanted} as column {number}",
+                    returned.1
+                ));
+            }
+            if id_type == IdType::Citext
+                && !read.id_types[index].is("citext")
+                && !asked.is_empty()
+                && !self.text.contains("lower(")
+            {
+                return Err(format!(
+                    "`read` compares ${number} with regard to case; write lower(column) = ANY(${number})"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Parses the result of `EXPLAIN (VERBOSE, FORMAT JSON)`.
-    pub fn parse(text: &str) -> Option<Plan> {
+    fn parse(text: &str) -> Option<Plan> {
         let (json, mut plan) = (serde_json::from_str::<Value>(text).ok()?, Plan::default());
         let mut open = vec![(json.get(0)?.get("Plan")?, false)];
         while let Some((node, is_part)) = open.pop() {
@@ -44,6 +110,7 @@ impl Plan {
                 plan.scans.push([schema, name, plan.table_alias(alias)].map(String::from));
             }
             let kind = text("Node Type").unwrap_or_default();
+            plan.is_writing |= kind == "ModifyTable";
             plan.is_opaque |= RENAMING_NODES.contains(&kind);
             // The conditions of a bitmap may be alternatives. The scan above it has them all.
             CONDITIONS
@@ -72,12 +139,21 @@ impl Plan {
 
     /// The columns that are equal to a parameter.
     pub fn columns_equal_to(&self, index: usize, id_type: IdType) -> BTreeSet<Column> {
+        self.follow(index, id_type, self.returned(index, id_type))
+    }
+
+    fn returned(&self, index: usize, id_type: IdType) -> Option<Column> {
+        self.column(self.outputs.get(index)?, id_type == IdType::Citext)
+    }
+
+    /// The columns that are equal to `start`, or that are compared with a parameter.
+    fn follow(&self, index: usize, id_type: IdType, start: Option<Column>) -> BTreeSet<Column> {
         let column = |expression: &str| self.column(expression, id_type == IdType::Citext);
         let is_parameter = |side: &str| {
             let side = bare(side);
             (side.starts_with("ANY ") || side.starts_with("unnest(")) && side.contains(&samples(index, id_type)[0])
         };
-        let mut found = BTreeSet::from_iter(self.outputs.get(index).and_then(|id| column(id)));
+        let mut found = BTreeSet::from_iter(start);
         loop {
             let count = found.len();
             for (one, other) in self.equalities.iter().flat_map(|[a, b]| [(a, b), (b, a)]) {
@@ -131,7 +207,7 @@ impl Plan {
 }
 
 /// Two values for a parameter, which appear nowhere else in a plan.
-pub(super) fn samples(index: usize, id_type: IdType) -> [String; 2] {
+fn samples(index: usize, id_type: IdType) -> [String; 2] {
     [31, 32].map(|lead| match id_type {
         IdType::Uuid => format!("{lead}70{index}000-0000-4000-8000-000000000000"),
         IdType::Integer | IdType::Text | IdType::Citext => format!("{lead}70{index}"),
