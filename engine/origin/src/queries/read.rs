@@ -113,8 +113,7 @@ impl Read {
 
     /// Queues the read of these ids. It runs even if no id fits its column's type, so that a widened column is noticed.
     pub(super) fn queue(&self, session: &mut Session, template: &Template, ids: &Ids<'_>) -> Result<(), Failure> {
-        let values = ids.values().filter_map(|id| template.key.values(id));
-        let values = Vec::from_iter(values.filter(|values| values.iter().zip(&self.id_types).all(is_in_range)));
+        let values = Vec::from_iter(self.askable(template, ids).map(|(_, values)| values));
         let binary = Vec::from_iter(self.columns.iter().map(|column| column.type_oid == BYTEA));
         session.queue_parse(&self.sql, &self.declared)?;
         session.queue_describe()?;
@@ -134,6 +133,12 @@ impl Read {
         Ok(())
     }
 
+    /// The canonical ids that fit their columns' types, with their values.
+    fn askable<'i>(&self, template: &Template, ids: &'i Ids<'_>) -> impl Iterator<Item = (&'i Vec<u8>, Vec<&'i [u8]>)> {
+        let split = ids.iter().filter_map(|(canonical, id)| Some((canonical, template.key.values(id)?)));
+        split.filter(|(_, values)| values.iter().zip(&self.id_types).all(is_in_range))
+    }
+
     /// Runs what is queued: statements up to `preamble_index`, and then the read. If `may_postpone`, the rows are kept
     /// only up to a size.
     pub(super) async fn run(
@@ -146,11 +151,15 @@ impl Read {
         let mut rows = Rows { found: ids.keys().map(|id| (id.clone(), Found::Nothing)).collect(), ..Rows::default() };
         let (mut is_checked, mut has_changed, mut first_id) = (false, false, None);
         let bytes_max = session.message_bytes_max;
+        // A statement for one key may also return rows of others, which get their own.
+        let own_ids = self.is_per_key.then(|| Vec::from_iter(self.askable(template, ids).map(|(id, _)| id)));
         let result = session.run(|index, event| match event {
             Event::Row(row) if index <= preamble_index => rows.preamble = Some(row),
             Event::Columns(columns) => (is_checked, has_changed) = (columns == self.columns, columns != self.columns),
             Event::Row(row) if is_checked => {
-                let Some(id) = ids_of(&row, &template.key) else { return };
+                let is_own =
+                    |id: &Vec<u8>| own_ids.as_ref().is_none_or(|own| own.get(index - preamble_index - 1) == Some(&id));
+                let Some(id) = ids_of(&row, &template.key).filter(is_own) else { return };
                 let Some(found) = rows.found.get_mut(&id) else { return };
                 rows.row_count += 1;
                 rows.bytes += row.0.body.len();

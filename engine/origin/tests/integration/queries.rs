@@ -168,8 +168,10 @@ fn a_limit_applies_to_each_key() {
     let postgres = product_database();
     let harness =
         Harness::start(&postgres.settings(), &["read = 'SELECT id, body FROM product WHERE id = ANY($1) LIMIT 1'"]);
-    harness.check(&["1", "2", "4"], &["one", "two", "-"]);
+    harness.check(&["1", "2", "99999999999", "4"], &["one", "two", "-", "-"]);
     assert_eq!(harness.client().stats().queries, 1);
+    let read = "read = 'SELECT id, body FROM product WHERE id = ANY($1) OR version = ANY($1)'";
+    Harness::start(&postgres.settings(), &[read]).check(&["1", "2"], &["one", "two"]);
 }
 
 #[test]
