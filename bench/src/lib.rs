@@ -3,7 +3,8 @@
 //! - `load` sends requests and verifies the replies; `sweep` repeats that at increasing rates.
 //! - `compare` runs one load against several servers, including the minimal `floor` server.
 //! - `replay` measures hit ratios on recorded traces, and `report` renders results as a page.
-//! - `soak`, `kill`, `ops` and `cluster-ops` test correctness over long runs, crashes and operator actions.
+//! - `soak`, `kill`, `ops`, `cluster-ops` and `origin-ops` test correctness over long runs, crashes and operator
+//!   actions.
 //! - `costs` compares the CPU time of each command with a stock server's.
 //! - `diff` compares Pinion's replies with Valkey's.
 //! - `large-values`, `cluster` and `origin` measure huge collections, failovers and read-through.

@@ -241,7 +241,8 @@ impl Report {
     async fn note_functions(&mut self, session: &mut Session, text: &str) -> Result<(), Failure> {
         let sql = "SELECT proname, bool_or(provolatile <> 'i') FROM pg_proc WHERE oid >= 16384 AND ( \
                    proname = ANY($1::name[]) OR proname = ANY($2::name[]) AND pronargs = 1 \
-                   AND proargtypes[0] IN (SELECT reltype FROM pg_class WHERE oid = ANY($3::oid[]))) GROUP BY 1 ORDER BY 1";
+                   AND proargtypes[0] IN (SELECT reltype FROM pg_class WHERE oid = ANY($3::oid[]))) \
+                   GROUP BY 1 ORDER BY 1";
         let [called, fields] =
             [sql::called_names(text), sql::field_names(text)].map(|it| array(BTreeSet::from_iter(it)));
         for row in session.query(sql, &[&called, &fields, &oids(&self.objects.roots)]).await? {

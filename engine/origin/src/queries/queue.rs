@@ -12,7 +12,9 @@
 //! - A batch never grows once it is taken, so no request gets a result from before its arrival.
 
 use super::inbox::{PendingWrite, Request};
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -59,7 +61,17 @@ impl Queue {
     pub fn push(&mut self, request: Request) {
         let keys = request.keys.clone();
         self.last_serial += 1;
+        let is_write = request.write.is_some();
         self.requests.insert(self.last_serial, request);
+        // Usually no other request has its key.
+        if let [key] = &keys[..]
+            && let Entry::Vacant(entry) = self.locks.entry(key.clone())
+        {
+            entry.insert(KeyLock { holder_count: 1, is_writing: is_write, blocked: VecDeque::new() });
+            let ready = if is_write { &mut self.ready_writes } else { &mut self.ready_reads };
+            ready.insert(self.last_serial);
+            return;
+        }
         self.missing_counts.insert(self.last_serial, keys.len());
         for key in keys.iter() {
             self.locks.entry(key.clone()).or_default().blocked.push_back(self.last_serial);

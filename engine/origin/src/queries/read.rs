@@ -11,7 +11,7 @@ use super::{Row, Value};
 use crate::Template;
 use crate::postgres::{self, Column, Event, Failure, Session, Type, array, quoted};
 use crate::template::{Format, IdType, folded, sql};
-use std::collections::{HashMap, HashSet};
+use hashbrown::{HashMap, HashSet};
 
 /// The size of a batch's rows that the pool aims for. Twice as much is kept.
 pub(super) const ROWS_BYTES: usize = 2 << 20;
@@ -92,13 +92,14 @@ impl Read {
         let (id_count, is_json) = (self.id_types.len(), matches!(template.format, Format::Json | Format::JsonArray));
         let is_field = |index: &usize| template.format != Format::String || Some(*index) != self.version_index;
         self.field_indexes = (if is_json { 0 } else { id_count }..self.columns.len()).filter(is_field).collect();
-        let names: HashSet<_> = self.field_indexes.iter().map(|index| &self.columns[*index].name).collect();
+        let name_count =
+            self.field_indexes.iter().map(|index| &self.columns[*index].name).collect::<HashSet<_>>().len();
         match self.field_indexes.len() {
             0 => return Err("`read` returns too few columns; select the id first, then the value"),
             2.. if template.format == Format::String => {
                 return Err("a string is one column beside id and version; change `read`, or set type = \"json\"");
             }
-            count if names.len() < count => return Err("two columns of `read` have the same name; rename one with AS"),
+            count if name_count < count => return Err("two columns of `read` have the same name; rename one with AS"),
             _ if !is_json => return Ok(()),
             _ => {}
         }

@@ -81,7 +81,8 @@ impl Write {
         let mut member_index = statements.get(session.completed_count).copied().flatten();
         if server.is_none() && result.is_ok() {
             let server = origin.admit(preamble.as_ref(), is_new_connection)?;
-            // A write that changes no row undoes the others of its request. One that has timed out was reported as failed.
+            // A write that changes no row undoes the others of its request. One that has timed out was reported as
+            // failed.
             member_index = unchanged.iter().copied().find(|index| members[*index].keys.len() > 1);
             let is_late = due.iter().any(|(_, member)| write_of(member).result.get().is_some());
             let refusal = member_index.map(|_| NO_ROW).or((has_changed || is_late).then_some(NOT_COMMITTED));

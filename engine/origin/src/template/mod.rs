@@ -59,8 +59,8 @@ pub struct Template {
 }
 
 impl Template {
-    /// A stable hash of the settings that determine the cached values: database name and settings, `key`, `read`, `type` and
-    /// `version`.
+    /// A stable hash of the settings that determine the cached values: database name and settings, `key`, `read`,
+    /// `type` and `version`.
     pub(crate) fn fingerprint(&self, servers: &Servers) -> u64 {
         let settings = servers.queries.settings.iter().map(|(name, value)| format!(" {name}={value}"));
         crate::stable_hash(&[

@@ -72,12 +72,19 @@ impl Pattern {
 
     /// The canonical spelling of an id.
     pub(crate) fn canonical(&self, id: &[u8]) -> Option<Vec<u8>> {
+        if self.has_one_spelling() {
+            return self.is_id(id).then(|| id.to_vec());
+        }
         self.id_of(&self.values(id)?)
+    }
+
+    fn has_one_spelling(&self) -> bool {
+        self.types().all(|id_type| id_type != IdType::Citext)
     }
 
     /// False if changes to the row of an id may be reported under another spelling.
     pub(crate) fn is_cacheable(&self, id: &[u8]) -> bool {
-        if self.types().all(|id_type| id_type != IdType::Citext) {
+        if self.has_one_spelling() {
             return true;
         }
         // Some locales give these letters as the lower case of others than `folded` does.

@@ -1,7 +1,7 @@
 //! What the words of a statement tell without a parser.
 
-/// True if the rows of one id may depend on which other ids are asked for: LIMIT, OFFSET, FETCH, DISTINCT ON or a window
-/// function applies to a part of the query that contains a parameter, or a parameter is used twice.
+/// True if the rows of one id may depend on which other ids are asked for: LIMIT, OFFSET, FETCH, DISTINCT ON or a
+/// window function applies to a part of the query that contains a parameter, or a parameter is used twice.
 pub(crate) fn depends_on_batch(sql: &str) -> bool {
     #[derive(Default)]
     struct Scope {

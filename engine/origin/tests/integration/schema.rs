@@ -152,7 +152,10 @@ fn what_the_check_refuses_is_never_reported_as_caught_up() {
          CREATE TABLE part (id int PRIMARY KEY, product int); DROP PUBLICATION \"Pub\"; \
              CREATE PUBLICATION \"Pub\" FOR ALL TABLES",
     );
-    postgres.sql("CREATE TABLE parted (id int, sku int) PARTITION BY LIST (sku); CREATE TABLE one PARTITION OF parted FOR VALUES IN (1)");
+    postgres.sql(
+        "CREATE TABLE parted (id int, sku int) PARTITION BY LIST (sku); \
+    CREATE TABLE one PARTITION OF parted FOR VALUES IN (1)",
+    );
     let joined = "p.id, count(*) FROM product p JOIN part ON part.product = p.id WHERE p.id = ANY($1) GROUP BY 1";
     for (id_type, read, table, column, expected) in [
         (

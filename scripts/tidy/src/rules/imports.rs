@@ -133,6 +133,7 @@ const CRATES: &[Crate] = &[
             "percent-encoding",
             "socket2",
             "whoami",
+            "hashbrown",
             "serde_json",
             "futures-util",
             "bytes",
