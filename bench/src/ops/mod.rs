@@ -31,6 +31,7 @@ pub mod origins;
 mod read;
 mod run;
 mod scenario;
+mod seeds;
 mod settings;
 mod summary;
 mod writes;
@@ -46,6 +47,7 @@ use tempfile::TempDir;
 
 use self::host::{Host, SPARE};
 use self::run::Run;
+use self::seeds::Seeds;
 use self::settings::Product;
 use self::summary::{Failure, Summary};
 use crate::clock::Clock;
@@ -60,18 +62,8 @@ pub struct Options {
     /// Server binary to start on free loopback ports
     #[arg(long, value_name = "PATH")]
     server: PathBuf,
-    /// Number of seeds to run
-    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=u64::from(u32::MAX)))]
-    seeds: u64,
-    /// The first of these seeds
-    #[arg(long, default_value_t = 1)]
-    first_seed: u64,
-    /// Run only this seed, and print its actions as they happen
-    #[arg(long, conflicts_with_all = ["seeds", "first_seed"])]
-    seed: Option<u64>,
-    /// Seeds to run at the same time; a seed mostly waits
-    #[arg(long, default_value_t = 4, value_parser = value_parser!(u64).range(1..=64))]
-    jobs: u64,
+    #[command(flatten)]
+    seeds: Seeds,
     /// redis-server 7.0, to use as primary, replica and source of dumps
     #[arg(long, value_name = "PATH")]
     redis: Option<PathBuf>,
@@ -123,10 +115,6 @@ impl Options {
         words.extend((!self.flags.is_empty()).then(|| format!("-- {}", self.flags.join(" "))));
         words.join(" ")
     }
-
-    fn seed_count(&self) -> u64 {
-        if self.seed.is_some() { 1 } else { self.seeds }
-    }
 }
 
 /// Runs the seeds; an error if any of them violates a check.
@@ -141,12 +129,12 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     if cpus.is_empty() {
         return Err(io::Error::other("cannot read which CPUs this process may use"));
     }
-    let jobs = options.jobs.min(options.seed_count()) as usize;
+    let jobs = options.seeds.jobs.min(options.seeds.count()) as usize;
     // Processes that run at the same time must not draw the same ports.
     let entropy = u64::from(std::process::id());
     let ports = ports::free(jobs * (SPARE + 1) * 2, &mut StdRng::seed_from_u64(entropy))?;
     let ports: Vec<[u16; 2]> = ports.chunks(2).map(|pair| [pair[0], pair[1]]).collect();
-    let (next, summary) = (AtomicU64::new(0), Summary::new(options.seed_count()));
+    let (next, summary) = (AtomicU64::new(0), Summary::new(options.seeds.count()));
     thread::scope(|scope| {
         let (cpus, next, summary) = (&cpus, &next, &summary);
         let job = move |ports| {
@@ -173,10 +161,10 @@ fn work(host: &Host, next: &AtomicU64, summary: &Summary) -> io::Result<()> {
         let _done = Done(&is_done);
         loop {
             let index = next.fetch_add(1, Ordering::Relaxed);
-            if index >= options.seed_count() || host.stop.load(Ordering::Relaxed) {
+            if index >= options.seeds.count() || host.stop.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            run_seed(host, options.seed.unwrap_or(options.first_seed.wrapping_add(index)), summary)?;
+            run_seed(host, options.seeds.at(index), summary)?;
         }
     })
 }
@@ -185,7 +173,7 @@ fn run_seed(host: &Host, seed: u64, summary: &Summary) -> io::Result<()> {
     let directory = seed_directory(host.options.dir.as_deref(), seed)?;
     host.repair();
     let mut run = Run::new(host, directory.path(), seed);
-    if host.options.seed.is_some() {
+    if host.options.seeds.seed.is_some() {
         print::stderr(format_args!("seed {seed}: {}", run.settings));
     }
     let outcome = scenario::play(&mut run);

@@ -98,7 +98,7 @@ impl<'a> Run<'a> {
     /// Adds a line to the action log.
     pub fn note(&mut self, what: impl Display) {
         let line = format!("  {:6.2} s, version {:4}: {what}", self.clock.now() as f64 / 1e9, self.history.version());
-        if self.host.options.seed.is_some() {
+        if self.host.options.seeds.seed.is_some() {
             print::stderr(&line);
         }
         self.log.push(line);

@@ -32,6 +32,7 @@ use clap::{Args, value_parser};
 
 use self::network::{Network, NetworkKind};
 use self::run::Run;
+use super::seeds::Seeds;
 use super::summary::{Failure, Summary};
 use super::{require_program, seed_directory};
 use crate::compare::peer::on_path;
@@ -43,18 +44,8 @@ pub struct Options {
     /// Server binary to start on loopback addresses
     #[arg(long, value_name = "PATH")]
     server: PathBuf,
-    /// Number of seeds to run
-    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=u64::from(u32::MAX)))]
-    seeds: u64,
-    /// The first of these seeds
-    #[arg(long, default_value_t = 1)]
-    first_seed: u64,
-    /// Run only this seed, and print its actions as they happen
-    #[arg(long, conflicts_with_all = ["seeds", "first_seed"])]
-    seed: Option<u64>,
-    /// Seeds to run at the same time; a seed mostly waits
-    #[arg(long, default_value_t = 4, value_parser = value_parser!(u64).range(1..=64))]
-    jobs: u64,
+    #[command(flatten)]
+    seeds: Seeds,
     /// Perform only these actions, in this order, instead of those that the seed chooses
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = scenario::action_names())]
     actions: Vec<String>,
@@ -94,7 +85,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     if on_path("strace").is_none() {
         print::stderr("strace is not installed: seeds run without slow disks");
     }
-    let count = if options.seed.is_some() { 1 } else { options.seeds };
+    let count = options.seeds.count();
     let (next, summary) = (AtomicU64::new(0), Summary::new(count));
     let work = |job| {
         Network::with(kind, job, |network| {
@@ -103,13 +94,14 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
                 if index >= count || stop.load(Ordering::Relaxed) {
                     return Ok(());
                 }
-                let seed = options.seed.unwrap_or(options.first_seed.wrapping_add(index));
+                let seed = options.seeds.at(index);
                 run_seed(options, network, seed, &summary, stop)?;
             }
         })
     };
     thread::scope(|scope| {
-        let jobs: Vec<_> = (0..options.jobs.min(count)).map(|job| scope.spawn(move || work(job as u32))).collect();
+        let jobs: Vec<_> =
+            (0..options.seeds.jobs.min(count)).map(|job| scope.spawn(move || work(job as u32))).collect();
         jobs.into_iter().try_for_each(|job| job.join().expect("a job does not panic"))
     })?;
     summary.finish()

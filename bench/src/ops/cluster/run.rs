@@ -93,7 +93,7 @@ impl<'a> Run<'a> {
     /// Records a step.
     pub fn note(&mut self, step: impl fmt::Display) {
         self.log.push(format!("  {:5.1} s  {step}", self.began.elapsed().as_secs_f64()));
-        if self.options.seed.is_some() {
+        if self.options.seeds.seed.is_some() {
             self.log.last().into_iter().for_each(print::stderr);
         }
     }

@@ -22,9 +22,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{io, thread};
 
-use clap::{Args, value_parser};
+use clap::Args;
 
 use self::run::Plan;
+use super::seeds::Seeds;
 use super::summary::{Failure, Summary};
 use super::{require_program, seed_directory};
 use crate::compare::peer::on_path;
@@ -36,18 +37,8 @@ pub struct Options {
     /// Server binary to start on a free loopback port
     #[arg(long, value_name = "PATH")]
     server: PathBuf,
-    /// Number of seeds to run
-    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=u64::from(u32::MAX)))]
-    seeds: u64,
-    /// The first of these seeds
-    #[arg(long, default_value_t = 1)]
-    first_seed: u64,
-    /// Run only this seed, and print its actions as they happen
-    #[arg(long, conflicts_with_all = ["seeds", "first_seed"])]
-    seed: Option<u64>,
-    /// Seeds to run at the same time; a seed mostly waits
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..=64))]
-    jobs: u64,
+    #[command(flatten)]
+    seeds: Seeds,
     /// Perform only these actions, in this order, instead of those that the seed chooses
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = actions::names())]
     actions: Vec<String>,
@@ -76,14 +67,14 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     if pooler.is_none() {
         print::stderr("pgbouncer is not installed: seeds run without a pooler");
     }
-    let count = if options.seed.is_some() { 1 } else { options.seeds };
+    let count = options.seeds.count();
     let (next, summary) = (AtomicU64::new(0), Summary::new(count));
     let work = || loop {
         let index = next.fetch_add(1, Ordering::Relaxed);
         if index >= count || stop.load(Ordering::Relaxed) {
             return Ok::<(), io::Error>(());
         }
-        let seed = options.seed.unwrap_or(options.first_seed.wrapping_add(index));
+        let seed = options.seeds.at(index);
         let (plan, directory) = (Plan::of(seed, pooler.as_deref()), seed_directory(options.dir.as_deref(), seed)?);
         let mut record = run::Record::default();
         let outcome = run::play(options, &plan, directory.path(), stop, &mut record);
@@ -97,7 +88,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
         summary.add(seed, &record.steps, record.commit_count, failure)?;
     };
     thread::scope(|scope| {
-        let jobs: Vec<_> = (0..options.jobs.min(count)).map(|_| scope.spawn(work)).collect();
+        let jobs: Vec<_> = (0..options.seeds.jobs.min(count)).map(|_| scope.spawn(work)).collect();
         jobs.into_iter().try_for_each(|job| job.join().expect("a job does not panic"))
     })?;
     summary.finish()

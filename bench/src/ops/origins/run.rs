@@ -152,7 +152,7 @@ impl Run<'_> {
 
     pub fn note(&mut self, step: &str) {
         let line = format!("{:>7.2} s  {step}", self.timer.now() as f64 / 1e9);
-        if self.options.seed.is_some() {
+        if self.options.seeds.seed.is_some() {
             print::stderr(&line);
         }
         self.record.steps.push(line);
