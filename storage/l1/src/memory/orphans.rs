@@ -44,7 +44,8 @@ impl Orphans {
     /// freed.
     pub(super) fn add(&mut self, value: HeapValue) -> u64 {
         let charge = match value {
-            HeapValue::Bytes(bytes) if bytes.is_unique() => return 0,
+            // An empty buffer, as in a vacant place of the heap, is static, and so would never become unique.
+            HeapValue::Bytes(bytes) if bytes.is_empty() || bytes.is_unique() => return 0,
             HeapValue::Bytes(bytes) => {
                 let charge = Heap::charge_of(bytes.len()) as u64;
                 self.values.push(bytes);
@@ -103,6 +104,7 @@ mod tests {
         let mut orphans = Orphans::default();
         let value = || Bytes::from(vec![1; 100_000]);
         assert_eq!(orphans.add(HeapValue::Bytes(value())), 0, "an unshared value is freed at once");
+        assert_eq!(orphans.add(HeapValue::Bytes(Bytes::new())), 0, "an empty one holds nothing");
         let kept: Vec<Bytes> = (0..1000).map(|_| value()).collect();
         let charged: u64 = kept.iter().map(|value| orphans.add(HeapValue::Bytes(value.clone()))).sum();
         assert!(charged >= 100_000_000 && orphans.bytes() == charged);
