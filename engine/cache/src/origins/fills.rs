@@ -82,7 +82,7 @@ impl Fills<'_> {
         (count, None)
     }
 
-    /// True if a key has a fresh item, and no query for it is under way.
+    /// True if a key has a fresh item, and no query for it is in progress.
     pub(crate) fn is_settled(&mut self, template: usize, key: &Key<'_>) -> bool {
         matches!(self.freshness_of(template, key), Freshness::Fresh | Freshness::Due)
             && self.flight_of(self.flights.source(template), key).is_none()
