@@ -24,6 +24,11 @@ pub fn process_ns(pid: u32) -> io::Result<u64> {
     Ok(total)
 }
 
+/// The number of live threads of `pid`.
+pub fn thread_count(pid: u32) -> usize {
+    fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count)
+}
+
 /// True if a thread of `pid` is running or waiting for a CPU.
 pub fn is_runnable(pid: u32) -> bool {
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();

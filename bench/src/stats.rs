@@ -73,6 +73,18 @@ pub fn median(values: &[f64]) -> Option<f64> {
     }
 }
 
+/// The median of `ratios` with their quartiles, as in "1.20 (1.15..1.31)"; a dash if there are none.
+pub fn with_quartiles(ratios: &[f64]) -> String {
+    let mut sorted = ratios.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    // Both halves include the middle value of an odd number of values.
+    let (lower, upper) = (&sorted[..sorted.len().div_ceil(2)], &sorted[sorted.len() / 2..]);
+    match [lower, &sorted, upper].map(median) {
+        [Some(low), Some(middle), Some(high)] => format!("{middle:.2} ({low:.2}..{high:.2})"),
+        _ => "-".to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -90,6 +102,14 @@ mod tests {
         for (ns, text) in [(1_234, "1.23"), (99_990, "99.99"), (456_789, "456.8"), (12_345_678, "12,346")] {
             assert_eq!(micros(ns), text);
         }
+    }
+
+    #[test]
+    fn quartiles_are_the_medians_of_the_halves() {
+        assert_eq!(with_quartiles(&[9.0, 1.0, 3.0, 2.0, 4.0]), "3.00 (2.00..4.00)");
+        assert_eq!(with_quartiles(&[4.0, 1.0, 2.0, 3.0]), "2.50 (1.50..3.50)");
+        assert_eq!(with_quartiles(&[1.0]), "1.00 (1.00..1.00)");
+        assert_eq!(with_quartiles(&[]), "-");
     }
 
     #[test]

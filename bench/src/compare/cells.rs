@@ -14,12 +14,14 @@ pub struct Loop {
     pub pipeline: u32,
     /// The rate and arrival process of an open loop; `None` for a closed loop.
     pub open: Option<(f64, Arrivals)>,
+    /// The rate only limits a closed loop.
+    pub is_rate_limited: bool,
 }
 
 impl Loop {
     /// A closed loop.
     pub fn closed(pipeline: u32) -> Loop {
-        Loop { pipeline, open: None }
+        Loop { pipeline, open: None, is_rate_limited: false }
     }
 }
 
@@ -92,6 +94,7 @@ impl Cell {
             rss_bytes_per_item: self.rss_bytes_per_item,
             pipeline: self.setup.pipeline,
             open_rate: self.setup.open.map(|(rate, _)| rate),
+            is_rate_limited: self.setup.is_rate_limited,
             hits: Some(self.tally.hits),
             misses: self.tally.misses,
             faults: self.tally.faults(),

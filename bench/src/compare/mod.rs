@@ -5,11 +5,13 @@
 //! closed-loop rates and latencies depend on the load generator as much as on the server.
 
 mod cells;
+mod generator;
 mod lock;
 pub mod memory;
 pub mod peer;
 pub mod process;
 pub mod report;
+mod spread;
 mod syscalls;
 mod workloads;
 
@@ -20,6 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cells::{Cell, Loop};
+use generator::{Demands, External, GeneratorKind};
 use lock::MachineLock;
 use memory::MemoryOptions;
 use peer::{Kind, Peer};
@@ -45,6 +48,7 @@ const WARM_UP: Duration = Duration::from_millis(300);
 
 /// Flags of `pinion-bench compare`.
 #[derive(clap::Args)]
+#[command(mut_arg("ratio", |ratio| ratio.default_value_if("generator", "redis-benchmark", "1:1")))]
 pub struct Options {
     /// Servers to compare
     #[arg(long, value_delimiter = ',', default_value = "pinion,floor,pogocache,redis,valkey,memcached")]
@@ -57,6 +61,12 @@ pub struct Options {
     /// Also run Pinion on glommio, as `pinion-glommio`, if it was built with that feature
     #[arg(long)]
     glommio: bool,
+    /// The program that sends the requests
+    #[arg(long, value_enum, default_value_t = GeneratorKind::Pinion)]
+    generator: GeneratorKind,
+    /// The binary of an external generator [default: from PATH]
+    #[arg(long, value_name = "PATH")]
+    generator_program: Option<PathBuf>,
     /// Core for the servers
     #[arg(long, default_value_t = 0)]
     server_core: usize,
@@ -86,12 +96,12 @@ pub struct Options {
     /// Seconds per server and round
     #[arg(long, short, default_value_t = 3.0)]
     seconds: f64,
-    /// Also run an open loop at this rate, or at a share such as 70% of the slowest server's closed-loop rate
-    #[arg(long)]
-    rate: Option<Rate>,
-    /// Open loop: how the requests are spread over time
-    #[arg(long, value_enum, default_value_t = Arrivals::Poisson)]
-    arrivals: Arrivals,
+    /// Also run at these rates, or at shares such as 10%,70% of the slowest server's closed-loop rate
+    #[arg(long, value_delimiter = ',')]
+    rate: Vec<Rate>,
+    /// Open loop: how the requests are spread over time [default: poisson]
+    #[arg(long, value_enum)]
+    arrivals: Option<Arrivals>,
     /// Memory that each server may use, MiB
     #[arg(long, default_value_t = 8192)]
     limit_mib: u64,
@@ -127,6 +137,8 @@ impl FromStr for Rate {
 
 /// Runs the comparison. Fails if any server returned a wrong reply.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
+    load::seconds(options.seconds)?;
+    let external = options.external_generator()?;
     let _turn = MachineLock::take(stop)?;
     host::pin_to(options.load_core)?;
     let mut servers = options.servers.clone();
@@ -141,9 +153,10 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     // With several workloads, keys per read can differ between them, so the report as a whole gets the default of 1.
     let has_kinds = options.types || options.scenarios || !options.workload.is_empty();
     let keys_per_get = if has_kinds { 1 } else { options.requests.keys_per_get };
-    let mut report = CompareReport::new(Machine::read(options.server_core), options.setting(), keys_per_get);
+    let setting = options.setting(external.as_ref());
+    let mut report = CompareReport::new(Machine::read(options.server_core), setting.clone(), keys_per_get);
     report.absent = absent;
-    report.about = Some(About::new(options.setting()));
+    report.about = Some(About::new(setting));
     if options.server_core == options.load_core {
         report.notes.push("server and load share a core: rates and latencies are not meaningful".into());
     }
@@ -152,14 +165,8 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     if options.memory.is_wanted() {
         report.memory = memory::measure(&options.memory, &peers, options, stop)?;
     } else {
-        let mut kinds = options.workload.clone();
-        kinds.extend(workloads::of(workloads::TYPES).filter(|_| options.types));
-        kinds.extend(workloads::of(workloads::SCENARIOS).filter(|_| options.scenarios));
-        if kinds.is_empty() {
-            kinds.push((String::new(), options.requests.clone()));
-        }
-        for (name, requests) in &kinds {
-            if let Err(error) = compare_speed(options, (name, requests), &peers, &mut report, stop) {
+        for (name, requests) in &options.workloads() {
+            if let Err(error) = compare_speed(options, external.as_ref(), (name, requests), &peers, &mut report, stop) {
                 report.notes.push(format!("ended early: {error}"));
                 failure = Some(error);
                 break;
@@ -186,12 +193,13 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
 
 fn compare_speed(
     options: &Options,
+    external: Option<&External>,
     (name, requests): (&str, &RequestOptions),
     peers: &[Peer],
     report: &mut CompareReport,
     stop: &AtomicBool,
 ) -> io::Result<()> {
-    let workload = requests.workload();
+    let workload = Workload { key_digits: external.map_or(0, External::key_digits), ..requests.workload() };
     let mut running = Vec::new();
     for peer in peers {
         if stop.load(Ordering::Relaxed) {
@@ -199,6 +207,10 @@ fn compare_speed(
         }
         if !workload.commands.is_empty() && !matches!(peer.kind.protocol(), Protocol::Resp | Protocol::Resp3) {
             report.absent.push(format!("{}: --command requires RESP", peer.name));
+            continue;
+        }
+        if let Some(external) = external.filter(|external| !external.speaks(peer.kind.protocol())) {
+            report.absent.push(format!("{}: {} requires RESP", peer.name, external.name()));
             continue;
         }
         match start_filled(options, peer, &workload, stop) {
@@ -214,17 +226,13 @@ fn compare_speed(
         }
     }
     let closed: Vec<Loop> = options.pipeline.iter().map(|&pipeline| Loop::closed(pipeline)).collect();
-    let (closed_cells, failure) = options.run_rounds(&running, &closed, &workload, stop)?;
-    let open: Vec<Loop> = match options.rate {
-        None => Vec::new(),
-        Some(_) if failure.is_some() => Vec::new(),
-        Some(rate) => options
-            .pipeline
-            .iter()
-            .filter_map(|&pipeline| open_loop(rate, pipeline, options.arrivals, &closed_cells))
-            .collect(),
-    };
-    let (open_cells, open_failure) = options.run_rounds(&running, &open, &workload, stop)?;
+    let (closed_cells, failure) = options.run_rounds(external, &running, &closed, &workload, stop)?;
+    let (mut open, arrivals) = (Vec::new(), options.arrivals.unwrap_or(Arrivals::Poisson));
+    for &pipeline in options.pipeline.iter().filter(|_| failure.is_none()) {
+        let loops = options.rate.iter().filter_map(|&rate| open_loop(rate, pipeline, arrivals, &closed_cells));
+        open.extend(loops.map(|setup| Loop { is_rate_limited: external.is_some(), ..setup }));
+    }
+    let (open_cells, open_failure) = options.run_rounds(external, &running, &open, &workload, stop)?;
     for mut cell in closed_cells.into_iter().chain(open_cells).filter(Cell::has_rounds) {
         cell.workload = name.to_owned();
         report.cells.push(cell.into_report());
@@ -248,7 +256,7 @@ fn open_loop(rate: Rate, pipeline: u32, arrivals: Arrivals, closed: &[Cell]) -> 
             share * rates.min_by(f64::total_cmp)?
         }
     };
-    Some(Loop { pipeline, open: Some((rate, arrivals)) })
+    Some(Loop { open: Some((rate, arrivals)), ..Loop::closed(pipeline) })
 }
 
 fn check_stop(stop: &AtomicBool) -> io::Result<()> {
@@ -259,6 +267,33 @@ fn check_stop(stop: &AtomicBool) -> io::Result<()> {
 }
 
 impl Options {
+    /// The workloads to compare, with their names.
+    fn workloads(&self) -> Vec<(String, RequestOptions)> {
+        let mut kinds = self.workload.clone();
+        kinds.extend(workloads::of(workloads::TYPES).filter(|_| self.types));
+        kinds.extend(workloads::of(workloads::SCENARIOS).filter(|_| self.scenarios));
+        if kinds.is_empty() {
+            kinds.push((String::new(), self.requests.clone()));
+        }
+        kinds
+    }
+
+    /// Finds the external generator, if one is wanted, and checks that it can honor the other flags.
+    fn external_generator(&self) -> io::Result<Option<External>> {
+        let Some(external) = External::find(self.generator, self.generator_program.as_deref())? else {
+            return Ok(None);
+        };
+        if self.memory.is_wanted() {
+            return Err(io::Error::other(format!("{} cannot be used to measure memory", external.name())));
+        }
+        let demands =
+            Demands { seconds: self.seconds, has_rate: !self.rate.is_empty(), has_arrivals: self.arrivals.is_some() };
+        for (_, requests) in self.workloads() {
+            external.check(&requests.workload(), &demands)?;
+        }
+        Ok(Some(external))
+    }
+
     /// Starts a server on its core, then pins this thread back to the load's core.
     fn start(&self, peer: &Peer) -> io::Result<ServerProcess> {
         host::pin_to(self.server_core)?;
@@ -269,12 +304,12 @@ impl Options {
 
     fn run_rounds(
         &self,
+        external: Option<&External>,
         servers: &[ServerProcess],
         loops: &[Loop],
         workload: &Workload,
         stop: &AtomicBool,
     ) -> io::Result<(Vec<Cell>, Option<io::Error>)> {
-        let duration = load::seconds(self.seconds)?;
         let of_server = |setup: Loop, server: &ServerProcess| {
             let mut cell = Cell::new(setup, server.name());
             cell.rss_bytes_per_item = server.rss_bytes().map(|bytes| bytes as f64 / workload.key_count as f64);
@@ -293,7 +328,7 @@ impl Options {
                     let workload = Workload { seed: workload.seed + round as u64, ..workload.clone() };
                     let cell = &mut cells[setup * servers.len() + at];
                     progress.label(format!("{} P={} round {}", cell.server, cell.setup.pipeline, round + 1));
-                    if let Err(error) = self.measure(&servers[at], cell, &workload, duration, round == 0, stop) {
+                    if let Err(error) = self.measure(external, &servers[at], cell, &workload, stop) {
                         // A signal to the process group also kills the servers, so report the interruption instead.
                         let is_news = !stop.load(Ordering::Relaxed);
                         let name = servers[at].name();
@@ -310,13 +345,15 @@ impl Options {
 
     fn measure(
         &self,
+        external: Option<&External>,
         server: &ServerProcess,
         cell: &mut Cell,
         workload: &Workload,
-        duration: Duration,
-        counts_calls: bool,
         stop: &AtomicBool,
     ) -> io::Result<()> {
+        let duration = load::seconds(self.seconds)?;
+        // The warm-up always uses our own generator, so its system calls say nothing about another's.
+        let counts_calls = !cell.has_rounds() && external.is_none();
         let load = |duration| Load {
             connections: self.connections as usize,
             pipeline: cell.setup.pipeline,
@@ -331,19 +368,22 @@ impl Options {
         let calls = counts_calls.then(|| SyscallCounter::count(server.pid(), WARM_UP)).flatten();
         // The warm-up must last longer than the counting of system calls, which starts slightly later.
         let warm_up = drive(&load(if calls.is_some() { 3 * WARM_UP } else { WARM_UP }), &|_| {}, stop)?;
+        let rate = warm_up.tally.answered() as f64 / (warm_up.elapsed_ns as f64 / 1e9);
         if let Some(calls_per_second) = calls.and_then(SyscallCounter::per_second) {
-            let rate = warm_up.tally.answered() as f64 / (warm_up.elapsed_ns as f64 / 1e9);
             cell.syscalls_per_request = Some(calls_per_second / rate);
         }
         let busy_before = crate::cpu::core_busy_ns(self.server_core);
-        let outcome = drive(&load(duration), &|_| {}, stop)?;
+        let outcome = match external {
+            None => drive(&load(duration), &|_| {}, stop)?,
+            Some(external) => external.drive(&load(duration), duration, rate, stop)?,
+        };
         let busy_after = crate::cpu::core_busy_ns(self.server_core);
         check_stop(stop)?;
         cell.add(&outcome, busy_before.zip(busy_after).map(|(before, after)| after.saturating_sub(before)));
         Ok(())
     }
 
-    fn setting(&self) -> String {
+    fn setting(&self, external: Option<&External>) -> String {
         let one = |requests: &RequestOptions| {
             format!(
                 "{}{} keys {}, SET:GET {}, values {}",
@@ -357,7 +397,8 @@ impl Options {
         let several: Vec<String> =
             self.workload.iter().map(|(name, requests)| format!("{name}: {}", one(requests))).collect();
         let requests = if several.is_empty() { one(&self.requests) } else { several.join("; ") };
-        format!("{} connections, {requests}, {} rounds of {} s", self.connections, self.rounds, self.seconds)
+        let generator = external.map_or_else(String::new, |external| format!(", {}", external.name()));
+        format!("{} connections, {requests}, {} rounds of {} s{generator}", self.connections, self.rounds, self.seconds)
     }
 }
 

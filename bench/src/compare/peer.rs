@@ -256,7 +256,7 @@ pub fn find(kind: Kind) -> Option<Vec<String>> {
 }
 
 /// Resolves the path of the program in `command`.
-fn locate(mut command: Vec<String>) -> Option<Vec<String>> {
+pub fn locate(mut command: Vec<String>) -> Option<Vec<String>> {
     let program = Path::new(&command[0]);
     let path = if program.components().count() > 1 {
         is_program(program).then(|| program.to_path_buf())?

@@ -63,6 +63,9 @@ pub struct CellReport {
     pub pipeline: u32,
     /// Requests per second of an open loop.
     pub open_rate: Option<f64>,
+    /// `open_rate` only limited a closed loop, which is all that an external generator offers.
+    #[serde(default)]
+    pub is_rate_limited: bool,
     /// Hits in all rounds.
     #[serde(default)]
     pub hits: Option<u64>,
@@ -95,8 +98,8 @@ fn known_or_nan<'de, D: Deserializer<'de>>(input: D) -> Result<f64, D::Error> {
 impl CellReport {
     /// A short label: the server and the load.
     fn name(&self) -> String {
-        let open = if self.open_rate.is_some() { "open loop, " } else { "" };
-        format!("{}, {open}pipeline {}", self.server, self.pipeline)
+        let rate = self.open_rate.map_or_else(String::new, |rate| format!("{} per second, ", grouped(rate as u64)));
+        format!("{}, {rate}pipeline {}", self.server, self.pipeline)
     }
 
     /// Warnings about these results.
@@ -159,10 +162,21 @@ impl CellReport {
         median(&self.series(figure)).unwrap_or(f64::NAN)
     }
 
+    /// The lowest and the highest value of a metric over the rounds.
+    pub fn range_of(&self, figure: impl Fn(&Round) -> f64) -> (f64, f64) {
+        self.rounds.iter().map(figure).fold((f64::INFINITY, 0.0), |(low, high), it| (low.min(it), high.max(it)))
+    }
+
+    /// A metric divided by that of `other`, round by round. Within a round both servers ran back to back, so drift in
+    /// the machine's speed cancels out.
+    pub fn ratios(&self, other: &CellReport, figure: impl Fn(&Round) -> f64) -> Vec<f64> {
+        self.rounds.iter().zip(&other.rounds).map(|(own, other)| figure(own) / figure(other)).collect()
+    }
+
     /// The largest difference in CPU time between rounds, relative to the median: a measure of noise.
     pub fn spread(&self) -> f64 {
         let cpu = self.cpu_us();
-        let (low, high) = cpu.iter().fold((f64::INFINITY, 0.0_f64), |(low, high), us| (low.min(*us), high.max(*us)));
+        let (low, high) = self.range_of(|round| round.cpu_us_per_request);
         if cpu.is_empty() { 0.0 } else { (high - low) / median(&cpu).unwrap_or(high) }
     }
 
@@ -175,6 +189,13 @@ impl CellReport {
     pub fn setup(&self) -> String {
         let loops = match self.open_rate {
             None => format!("closed loop, pipeline {}", self.pipeline),
+            Some(rate) if self.is_rate_limited => {
+                format!(
+                    "closed loop limited to {} requests per second, pipeline {}",
+                    grouped(rate as u64),
+                    self.pipeline
+                )
+            }
             Some(rate) => {
                 format!("open loop at {} requests per second, {} at a time", grouped(rate as u64), self.pipeline)
             }
@@ -184,13 +205,6 @@ impl CellReport {
 
     fn cpu_us(&self) -> Vec<f64> {
         self.series(|round| round.cpu_us_per_request)
-    }
-
-    /// The median of the per-round CPU ratios. Within a round both servers ran back to back, so drift in the machine's
-    /// speed cancels out.
-    fn cpu_ratio(&self, other: &CellReport) -> Option<f64> {
-        let ratios: Vec<f64> = self.cpu_us().iter().zip(other.cpu_us()).map(|(own, other)| own / other).collect();
-        median(&ratios)
     }
 }
 
@@ -269,6 +283,7 @@ impl CompareReport {
         }
         for cells in self.cells.chunk_by(CellReport::is_beside) {
             let _ = write!(out, "\n{}{}\n{}", cells[0].setup(), per_get(self.keys_per_get), speed_table(cells));
+            let _ = write!(out, "\n{}", super::spread::table(cells));
         }
         if !self.memory.is_empty() {
             let _ = write!(out, "{}", super::memory::describe(&self.memory));
@@ -320,10 +335,9 @@ fn speed_table(cells: &[CellReport]) -> Table {
     let (floor, pinion) = (reference("floor"), reference("pinion"));
     for cell in cells {
         let cpu = cell.cpu_us();
-        let low = cpu.iter().copied().fold(f64::INFINITY, f64::min);
-        let high = cpu.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+        let (low, high) = cell.range_of(|round| round.cpu_us_per_request);
         let ratio = |other: Option<&CellReport>| {
-            let ratio = other.and_then(|other| cell.cpu_ratio(other));
+            let ratio = other.and_then(|other| median(&cell.ratios(other, |round| round.cpu_us_per_request)));
             ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"))
         };
         let system = cell.median_of(|round| round.system_share.unwrap_or(0.0)) * 100.0;
@@ -363,6 +377,7 @@ mod tests {
             workload: String::new(),
             pipeline: 16,
             open_rate: None,
+            is_rate_limited: false,
             hits: None,
             misses: 0,
             faults: 0,
@@ -392,6 +407,18 @@ mod tests {
         let args: Vec<_> = line("redis").split_whitespace().map(String::from).collect();
         assert_eq!(args[3..5], ["2.50", "2.00"]);
         assert!(text.contains("closed loop, pipeline 16"), "{text}");
+    }
+
+    #[test]
+    fn latency_has_a_range_and_ratios_to_the_first_server() {
+        let mut report = report();
+        for (round, us) in report.cells[2].rounds.iter_mut().zip([100.0, 50.0, 200.0]) {
+            round.p50_us = us;
+        }
+        let text = report.describe();
+        let line = text.lines().rfind(|line| line.trim_start().starts_with("redis ")).unwrap();
+        let words: Vec<_> = line.split_whitespace().collect();
+        assert_eq!(words[1..7], ["2.00", "(2.00..3.00)", "100.0", "50.00..200.0", "2.00", "(1.50..3.00)"]);
     }
 
     #[test]

@@ -171,6 +171,7 @@ impl RequestOptions {
         let weights = self.command_ratio.iter().copied().chain(std::iter::repeat(1.0));
         Workload {
             key_prefix: self.key_prefix.clone(),
+            key_digits: 0,
             key_count: self.distribution.key_count().unwrap_or(self.keys),
             popularity: self.distribution.clone(),
             keys_per_get: self.keys_per_get,

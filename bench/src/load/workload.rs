@@ -76,6 +76,8 @@ impl FromStr for TtlRange {
 pub struct Workload {
     /// The prefix of every key.
     pub key_prefix: String,
+    /// The width to which the numbers in keys are padded with zeros.
+    pub key_digits: usize,
     /// Number of keys.
     pub key_count: u64,
     /// How keys are chosen.
@@ -101,6 +103,7 @@ impl Default for Workload {
     fn default() -> Workload {
         Workload {
             key_prefix: "key:".into(),
+            key_digits: 0,
             key_count: 100_000,
             popularity: Popularity::Uniform,
             keys_per_get: 1,
@@ -225,16 +228,20 @@ const SHOWN_BYTES: usize = 40;
 struct KeyName {
     text: Vec<u8>,
     prefix_bytes: usize,
+    digits_min: usize,
 }
 
 impl KeyName {
-    fn new(prefix: &str) -> KeyName {
-        KeyName { text: prefix.as_bytes().to_vec(), prefix_bytes: prefix.len() }
+    fn new(prefix: &str, digits_min: usize) -> KeyName {
+        KeyName { text: prefix.as_bytes().to_vec(), prefix_bytes: prefix.len(), digits_min }
     }
 
     fn of(&mut self, key: u64) -> &[u8] {
+        let mut buffer = itoa::Buffer::new();
+        let digits = buffer.format(key).as_bytes();
         self.text.truncate(self.prefix_bytes);
-        self.text.extend_from_slice(itoa::Buffer::new().format(key).as_bytes());
+        self.text.resize(self.prefix_bytes + self.digits_min.saturating_sub(digits.len()), b'0');
+        self.text.extend_from_slice(digits);
         &self.text
     }
 }
@@ -258,7 +265,7 @@ impl Generator {
             values: Values::new(&workload.sizes),
             versions,
             rng: Xoshiro256PlusPlus::seed_from_u64(workload.seed),
-            name: KeyName::new(&workload.key_prefix),
+            name: KeyName::new(&workload.key_prefix, workload.key_digits),
         }
     }
 
@@ -505,6 +512,13 @@ mod tests {
         assert!(!generator.is_right(0, 2, &old) && generator.is_right(0, 1, &old));
         assert!(generator.explain(0, 2, &old).contains("key:0: wanted write 2"));
         assert!(generator.explain(0, 2, b"abc").contains("3 bytes that begin with \"abc\""));
+    }
+
+    #[test]
+    fn numbers_in_keys_are_padded_to_a_minimum_width() {
+        let mut name = KeyName::new("key:", 3);
+        assert_eq!(name.of(1234), b"key:1234");
+        assert_eq!(name.of(7), b"key:007");
     }
 
     #[test]

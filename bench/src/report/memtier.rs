@@ -1,6 +1,7 @@
 //! Imports memtier_benchmark's JSON as the results of a load: its totals, and its histogram or, in old versions, the
 //! printed percentiles.
 
+use hdrhistogram::Histogram;
 use serde_json::Value;
 
 use super::hdr;
@@ -23,6 +24,12 @@ pub fn stats(value: &Value) -> Option<&Value> {
 pub fn repaired(text: &str) -> Option<String> {
     let is_ours = ["\"ALL STATS\"", MEAN_RESULTS].iter().any(|name| text.contains(name));
     is_ours.then(|| text.replace(": -nan", ": null").replace(": nan", ": null"))
+}
+
+/// The latency histogram of `totals`, in microseconds; `None` if it is missing or empty.
+pub fn histogram_us(totals: &Value) -> Option<Histogram<u64>> {
+    let packed = totals["Percentile Latencies"]["Histogram log format"]["Compressed Histogram"].as_str();
+    packed.and_then(hdr::histogram).filter(|histogram| !histogram.is_empty())
 }
 
 /// Describes the run's configuration, as far as the file records it.
@@ -71,9 +78,7 @@ pub fn read(file: &Value, stats: &Value) -> Result<LoadReport, String> {
         }
     }
     curve.sort_by(|a, b| a.0.total_cmp(&b.0));
-    // The histogram is in microseconds.
-    let packed = totals["Percentile Latencies"]["Histogram log format"]["Compressed Histogram"].as_str();
-    let histogram = packed.and_then(hdr::histogram).filter(|histogram| !histogram.is_empty());
+    let histogram = histogram_us(totals);
     let max_us = number("Max Latency")? * US_PER_MS;
     let at = |quantile: f64| match &histogram {
         Some(histogram) => histogram.value_at_quantile(quantile) as f64,
