@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde::{Deserialize, Serialize};
 
 const CORE_COUNT_MAX: usize = libc::CPU_SETSIZE as usize;
@@ -17,6 +18,27 @@ pub fn pin_to(core: usize) -> io::Result<()> {
     }
     let online = read_line("/sys/devices/system/cpu/online").unwrap_or_else(|| "unknown".into());
     Err(io::Error::other(format!("cannot run on core {core}; cores of this machine: {online}")))
+}
+
+/// The CPUs that the calling thread may use, in ascending order; at least one.
+pub fn allowed_cpus() -> io::Result<Vec<usize>> {
+    let allowed = sched_getaffinity(None)?;
+    Ok((0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).collect())
+}
+
+/// Runs `action` with the calling thread confined to `cpus`. A process that it starts stays confined.
+pub fn on_cpus<T>(cpus: &[usize], action: impl FnOnce() -> T) -> io::Result<T> {
+    let (before, mut wanted) = (sched_getaffinity(None)?, CpuSet::new());
+    cpus.iter().filter(|cpu| **cpu < CpuSet::MAX_CPU).for_each(|cpu| wanted.set(*cpu));
+    sched_setaffinity(None, &wanted).map_err(|_| io::Error::other(format!("cannot run on CPUs {}", cpu_list(cpus))))?;
+    let result = action();
+    sched_setaffinity(None, &before)?;
+    Ok(result)
+}
+
+/// CPU numbers, separated by commas.
+pub fn cpu_list(cpus: &[usize]) -> String {
+    cpus.iter().map(usize::to_string).collect::<Vec<_>>().join(",")
 }
 
 /// Machine properties that affect the results.

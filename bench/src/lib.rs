@@ -2,6 +2,7 @@
 //!
 //! - `load` sends requests and verifies the replies; `sweep` repeats that at increasing rates.
 //! - `compare` runs one load against several servers, including the minimal `floor` server.
+//! - `scale` measures Pinion on more and more cores.
 //! - `replay` measures hit ratios on recorded traces, and `report` renders results as a page.
 //! - `soak`, `kill`, `ops`, `cluster-ops` and `origin-ops` test correctness over long runs, crashes and operator
 //!   actions.
@@ -24,6 +25,7 @@ mod host;
 mod input;
 mod kill;
 mod large_values;
+mod launch;
 mod load;
 mod number_format;
 mod ops;
@@ -33,6 +35,7 @@ mod progress;
 mod query;
 mod replay;
 mod report;
+mod scale;
 mod sheet;
 mod soak;
 mod stats;
@@ -63,6 +66,8 @@ enum Command {
     Load(Box<load::Options>),
     /// Compare servers: CPU per request, rate, latency, memory per item
     Compare(Box<compare::Options>),
+    /// Measure throughput and CPU per request on 1, 2, 4 and more cores
+    Scale(Box<scale::Options>),
     /// Send every command over short-lived connections and verify every reply
     Soak(Box<soak::Options>),
     /// Repeatedly kill a server with an SSD tier, and check that no stale value returns
@@ -96,6 +101,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
     match &Cli::parse_from(arguments).command {
         Command::Floor(options) => floor::run(options),
         Command::Compare(options) => compare::run(options, &*stop_on_signal()?),
+        Command::Scale(options) => scale::run(options, &*stop_on_signal()?),
         Command::Soak(options) => soak::run(options, &*stop_on_signal()?),
         Command::Kill(options) => kill::run(options, &*stop_on_signal()?),
         Command::Ops(options) => ops::run(options, &*stop_on_signal()?),

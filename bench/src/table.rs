@@ -1,4 +1,4 @@
-//! Plain-text tables. The first column is left-aligned, the others right-aligned.
+//! Tables in plain text or Markdown. The first column is left-aligned, the others right-aligned.
 
 use std::fmt;
 
@@ -21,6 +21,20 @@ impl Table {
         assert!(cells.len() <= self.rows[0].len(), "more cells than headers");
         cells.resize(self.rows[0].len(), String::new());
         self.rows.push(cells);
+    }
+
+    /// The table in Markdown, padded so that it is also readable as text.
+    pub fn markdown(&self) -> String {
+        let widths = self.widths();
+        let line = |row: &Vec<String>| {
+            let padded = row.iter().zip(&widths).enumerate().map(|(at, (cell, &width))| match at {
+                0 => format!("| {cell:<width$} "),
+                _ => format!("| {cell:>width$} "),
+            });
+            padded.collect::<String>() + "|\n"
+        };
+        let rule = widths.iter().enumerate().map(|(at, &width)| format!("{:->width$}", if at == 0 { "" } else { ":" }));
+        [&self.rows[0], &rule.collect()].into_iter().chain(&self.rows[1..]).map(line).collect()
     }
 
     fn widths(&self) -> Vec<usize> {

@@ -4,9 +4,9 @@
 //! The server runs on one core and the load on another. The main result is server CPU time per request, since
 //! closed-loop rates and latencies depend on the load generator as much as on the server.
 
-mod cells;
+pub mod cells;
 mod generator;
-mod lock;
+pub mod lock;
 pub mod memory;
 pub mod peer;
 pub mod process;
@@ -259,7 +259,13 @@ fn open_loop(rate: Rate, pipeline: u32, arrivals: Arrivals, closed: &[Cell]) -> 
     Some(Loop { open: Some((rate, arrivals)), ..Loop::closed(pipeline) })
 }
 
-fn check_stop(stop: &AtomicBool) -> io::Result<()> {
+/// The order of `count` servers in a round. It rotates, so that no server always has the same turn.
+pub fn turns(round: usize, count: usize) -> impl Iterator<Item = usize> {
+    (0..count).map(move |turn| (turn + round) % count)
+}
+
+/// Fails once `stop` is set.
+pub fn check_stop(stop: &AtomicBool) -> io::Result<()> {
     if stop.load(Ordering::Relaxed) {
         return Err(io::Error::new(io::ErrorKind::Interrupted, "interrupted; the servers were stopped"));
     }
@@ -322,9 +328,7 @@ impl Options {
         let mut step = 0.0;
         for round in 0..self.rounds as usize {
             for setup in 0..loops.len() {
-                for turn in 0..servers.len() {
-                    // Rotate the order each round, so that no server always follows the same one.
-                    let at = (turn + round) % servers.len();
+                for at in turns(round, servers.len()) {
                     let workload = Workload { seed: workload.seed + round as u64, ..workload.clone() };
                     let cell = &mut cells[setup * servers.len() + at];
                     progress.label(format!("{} P={} round {}", cell.server, cell.setup.pipeline, round + 1));

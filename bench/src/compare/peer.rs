@@ -1,6 +1,7 @@
 //! The servers that can be compared: how to find their binaries and start them without persistence.
 
 use std::env;
+use std::fmt::Display;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -34,7 +35,7 @@ pub enum Kind {
 }
 
 /// The placeholder for the port in a verbatim command.
-const PORT: &str = "{port}";
+pub const PORT: &str = "{port}";
 
 impl Kind {
     /// All kinds. Server names are matched by prefix, so a name comes before any shorter name that it starts with.
@@ -124,8 +125,8 @@ impl Kind {
 }
 
 /// Arguments for Pinion on `ports` only. Metrics are off, because they would bind their default port.
-fn pinion(ports: &str, core: usize, limit_mib: u64) -> Vec<String> {
-    let options = format!("{ports} --cores {core} --spin-us 0 --maxmemory {limit_mib}mb --metrics-bind");
+pub fn pinion(ports: &str, cores: impl Display, limit_mib: u64) -> Vec<String> {
+    let options = format!("{ports} --cores {cores} --spin-us 0 --maxmemory {limit_mib}mb --metrics-bind");
     // An empty argument disables the listener.
     options.split(' ').map(String::from).chain([String::new()]).collect()
 }

@@ -88,7 +88,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
 }
 
 /// Fails if any request got a wrong reply or none.
-fn judge(outcome: &Outcome) -> io::Result<()> {
+pub fn judge(outcome: &Outcome) -> io::Result<()> {
     let tally = &outcome.tally;
     let hint = match tally.errors.keys().any(|text| text.starts_with("NOAUTH") || text.contains("unauthenticated")) {
         true => "; the server requires a password: --authenticate [USER:]PASSWORD",

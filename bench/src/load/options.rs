@@ -179,6 +179,7 @@ impl RequestOptions {
             sizes: self.value_bytes.clone(),
             ttls: self.expire,
             commands: self.command.iter().cloned().zip(weights).collect(),
+            is_sequence: false,
             filling: self.fill_command.clone(),
             seed: self.seed,
         }

@@ -17,7 +17,7 @@ pub fn begin_get_many(count: usize, out: &mut Vec<u8>) {
 
 /// Appends one key of an `MGET`.
 pub fn write_key(key: &[u8], out: &mut Vec<u8>) {
-    write_bulk_header(key.len(), out);
+    write_header(b'$', key.len(), out);
     out.extend_from_slice(key);
     out.extend_from_slice(b"\r\n");
 }
@@ -32,21 +32,22 @@ pub fn write_set(
 ) {
     out.extend_from_slice(if expire_s.is_some() { b"*5\r\n$3\r\nSET\r\n" } else { b"*3\r\n$3\r\nSET\r\n" });
     write_key(key, out);
-    write_bulk_header(value_bytes, out);
+    write_header(b'$', value_bytes, out);
     write_value(out);
     if let Some(seconds) = expire_s {
         let mut digits = itoa::Buffer::new();
         let seconds = digits.format(seconds).as_bytes();
         out.extend_from_slice(b"\r\n$2\r\nEX\r\n");
-        write_bulk_header(seconds.len(), out);
+        write_header(b'$', seconds.len(), out);
         out.extend_from_slice(seconds);
     }
     out.extend_from_slice(b"\r\n");
 }
 
-fn write_bulk_header(bytes: usize, out: &mut Vec<u8>) {
-    out.push(b'$');
-    out.extend_from_slice(itoa::Buffer::new().format(bytes).as_bytes());
+/// Appends the line that starts an array (`*`) or a bulk string (`$`).
+pub fn write_header(kind: u8, length: usize, out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
     out.extend_from_slice(b"\r\n");
 }
 

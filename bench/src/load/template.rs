@@ -4,6 +4,8 @@
 
 use std::str::FromStr;
 
+use super::resp;
+
 const KEY: &str = "__key__";
 const DATA: &str = "__data__";
 const NUMBER: &str = "__number__";
@@ -70,20 +72,23 @@ fn pieces(word: &str) -> Vec<Piece> {
 impl Template {
     /// Appends the command for this key and number; `write_value` appends a value.
     pub fn write(&self, (key, number): (&[u8], u32), mut write_value: impl FnMut(&mut Vec<u8>), out: &mut Vec<u8>) {
-        let word = |pieces: &Vec<Piece>| {
-            let mut word = Vec::new();
+        resp::write_header(b'*', self.words.len(), out);
+        for pieces in &self.words {
+            let start = out.len();
             for piece in pieces {
                 match piece {
-                    Piece::Text(text) => word.extend_from_slice(text.as_bytes()),
-                    Piece::Key => word.extend_from_slice(key),
-                    Piece::Data => write_value(&mut word),
-                    Piece::Number => word.extend_from_slice(itoa::Buffer::new().format(number).as_bytes()),
+                    Piece::Text(text) => out.extend_from_slice(text.as_bytes()),
+                    Piece::Key => out.extend_from_slice(key),
+                    Piece::Data => write_value(out),
+                    Piece::Number => out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes()),
                 }
             }
-            word
-        };
-        let words: Vec<Vec<u8>> = self.words.iter().map(word).collect();
-        client::encode(&words, out);
+            // The length is known only now. Moving the header to the front avoids an allocation per argument.
+            let bytes = out.len() - start;
+            resp::write_header(b'$', bytes, out);
+            out[start..].rotate_left(bytes);
+            out.extend_from_slice(b"\r\n");
+        }
     }
 }
 

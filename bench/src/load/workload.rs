@@ -92,6 +92,9 @@ pub struct Workload {
     pub ttls: Option<TtlRange>,
     /// Commands to send in place of GET and SET, with their weights.
     pub commands: Vec<(Template, f64)>,
+    /// Send `commands` in order and with one key, instead of drawing each. The pipeline depth must be a multiple of
+    /// their number, so that a sequence stays on one connection.
+    pub is_sequence: bool,
     /// Commands that fill a server instead of SET, used in turn.
     pub filling: Vec<Template>,
     /// The random seed.
@@ -111,6 +114,7 @@ impl Default for Workload {
             sizes: Sizes::fixed(64),
             ttls: None,
             commands: Vec::new(),
+            is_sequence: false,
             filling: Vec::new(),
             seed: 1,
         }
@@ -139,6 +143,8 @@ pub struct Generator {
     ttls: Option<TtlRange>,
     commands: Vec<Template>,
     command_weights: Option<Weights>,
+    /// The index and the key of the latest command, if the commands form a sequence.
+    sequence: Option<(usize, u64)>,
     filling: Vec<Template>,
     values: Values,
     /// Write numbers per key, if stale values are to be detected.
@@ -261,6 +267,7 @@ impl Generator {
             ttls: workload.ttls,
             commands: workload.commands.iter().map(|(template, _)| template.clone()).collect(),
             command_weights: Weights::new(workload.commands.iter().map(|(_, weight)| *weight)),
+            sequence: workload.is_sequence.then(|| (workload.commands.len() - 1, 0)),
             filling: workload.filling.clone(),
             values: Values::new(&workload.sizes),
             versions,
@@ -274,7 +281,7 @@ impl Generator {
         self.name.of(draft.key)
     }
 
-    /// Encodes a chosen request into `out`, and appends the keys of a multi-key read to `keys`.
+    /// Encodes the latest chosen request into `out`, and appends the keys of a multi-key read to `keys`.
     pub fn write(&mut self, draft: &DraftRequest, out: &mut Vec<u8>, keys: &mut VecDeque<u64>) -> RequestKind {
         let DraftRequest { request_kind, key, version } = *draft;
         match request_kind {
@@ -299,6 +306,7 @@ impl Generator {
             RequestKind::Command => {
                 let template = match self.order {
                     Order::Sequential => &self.filling[key as usize % self.filling.len()],
+                    Order::Drawn if let Some((index, _)) = self.sequence => &self.commands[index],
                     Order::Drawn => {
                         let weights = self.command_weights.as_ref();
                         &self.commands[weights.map_or(0, |weights| weights.at(self.rng.random()))]
@@ -376,6 +384,13 @@ impl Generator {
             self.next_key = (key + 1) % self.key_count;
             let request_kind = if self.filling.is_empty() { RequestKind::Set { key } } else { RequestKind::Command };
             return DraftRequest { request_kind, key, version: 0 };
+        }
+        if let Some((index, key)) = &mut self.sequence {
+            *index = (*index + 1) % self.commands.len();
+            if *index == 0 {
+                *key = self.keys.draw(&mut self.rng);
+            }
+            return DraftRequest { request_kind: RequestKind::Command, key: *key, version: 0 };
         }
         let key = self.keys.draw(&mut self.rng);
         if !self.commands.is_empty() {
@@ -519,6 +534,21 @@ mod tests {
         let mut name = KeyName::new("key:", 3);
         assert_eq!(name.of(1234), b"key:1234");
         assert_eq!(name.of(7), b"key:007");
+    }
+
+    #[test]
+    fn a_sequence_keeps_its_order_and_its_key() {
+        let commands = ["A __key__", "B __key__"].map(|text| (text.parse().unwrap(), 1.0)).to_vec();
+        let workload = Workload { commands, is_sequence: true, ..Workload::default() };
+        let (mut generator, mut out) = (Generator::new(&workload, Protocol::Resp, Order::Drawn, None), Vec::new());
+        for _ in 0..4 {
+            let draft = generator.draw();
+            generator.write(&draft, &mut out, &mut VecDeque::new());
+        }
+        let text = String::from_utf8(out).unwrap();
+        let words: Vec<&str> = text.lines().filter(|line| !line.starts_with(['*', '$'])).collect();
+        assert_eq!(words, ["A", words[1], "B", words[1], "A", words[5], "B", words[5]]);
+        assert_ne!(words[1], words[5]);
     }
 
     #[test]

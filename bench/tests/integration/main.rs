@@ -14,6 +14,7 @@ mod ops;
 mod origin;
 mod origin_ops;
 mod replay;
+mod scale;
 mod soak;
 
 use std::process::{Command, Output};
