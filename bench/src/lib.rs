@@ -2,7 +2,7 @@
 //!
 //! - `load` sends requests and verifies the replies; `sweep` repeats that at increasing rates.
 //! - `compare` runs one load against several servers, including the minimal `floor` server.
-//! - `scale` measures Pinion on more and more cores.
+//! - `scale` measures Pinion on more and more cores, and `overload` beyond its capacity.
 //! - `replay` measures hit ratios on recorded traces, and `report` renders results as a page.
 //! - `soak`, `kill`, `ops`, `cluster-ops` and `origin-ops` test correctness over long runs, crashes and operator
 //!   actions.
@@ -30,6 +30,7 @@ mod load;
 mod number_format;
 mod ops;
 mod origin;
+mod overload;
 mod print;
 mod progress;
 mod query;
@@ -68,6 +69,8 @@ enum Command {
     Compare(Box<compare::Options>),
     /// Measure throughput and CPU per request on 1, 2, 4 and more cores
     Scale(Box<scale::Options>),
+    /// Offer twice the peak throughput, and measure what is served, other clients' latency, memory and recovery
+    Overload(Box<overload::Options>),
     /// Send every command over short-lived connections and verify every reply
     Soak(Box<soak::Options>),
     /// Repeatedly kill a server with an SSD tier, and check that no stale value returns
@@ -102,6 +105,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::Floor(options) => floor::run(options),
         Command::Compare(options) => compare::run(options, &*stop_on_signal()?),
         Command::Scale(options) => scale::run(options, &*stop_on_signal()?),
+        Command::Overload(options) => overload::run(options, &*stop_on_signal()?),
         Command::Soak(options) => soak::run(options, &*stop_on_signal()?),
         Command::Kill(options) => kill::run(options, &*stop_on_signal()?),
         Command::Ops(options) => ops::run(options, &*stop_on_signal()?),

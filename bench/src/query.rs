@@ -24,8 +24,7 @@ pub trait Query {
     /// Reads a numeric INFO field.
     fn info_number(&mut self, section: &str, field: &str) -> io::Result<u64> {
         let text = self.text(&["INFO", section])?;
-        let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.trim().parse().ok());
-        value.ok_or_else(|| io::Error::other(format!("INFO {section} has no field {field}")))
+        info_field(&text, field).ok_or_else(|| io::Error::other(format!("INFO {section} has no field {field}")))
     }
 
     /// Reads a setting with CONFIG GET.
@@ -46,6 +45,11 @@ impl Query for Connection {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// Finds a numeric field in a reply to INFO.
+pub fn info_field(text: &str, field: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.trim().parse().ok())
 }
 
 /// Whether a server accepts connections at `address`.

@@ -47,12 +47,7 @@ impl OpenSocket {
         if let Target::Tls(..) = target {
             return OpenSocket::open(target);
         }
-        let (socket, address) = raw(target)?;
-        socket.set_nonblocking(true)?;
-        match socket.connect(&address) {
-            Err(e) if e.raw_os_error() != Some(libc::EINPROGRESS) => return Err(e),
-            Ok(()) | Err(_) => {}
-        }
+        let socket = begin_nonblocking(target)?;
         socket.set_nonblocking(false)?;
         Ok(OpenSocket::of(socket))
     }
@@ -66,6 +61,19 @@ impl OpenSocket {
     fn of(socket: RawSocket) -> OpenSocket {
         let owned = OwnedFd::from(socket);
         OpenSocket { socket: Socket(owned.as_raw_fd()), session: None, _owned: Some(owned) }
+    }
+}
+
+/// Starts connecting a non-blocking socket, without TLS.
+///
+/// # Errors
+/// No socket could be created, or the server refused at once.
+pub fn begin_nonblocking(target: &Target) -> io::Result<RawSocket> {
+    let (socket, address) = raw(target)?;
+    socket.set_nonblocking(true)?;
+    match socket.connect(&address) {
+        Err(e) if e.raw_os_error() != Some(libc::EINPROGRESS) => Err(e),
+        Ok(()) | Err(_) => Ok(socket),
     }
 }
 

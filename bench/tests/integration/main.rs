@@ -13,6 +13,7 @@ mod kill;
 mod ops;
 mod origin;
 mod origin_ops;
+mod overload;
 mod replay;
 mod scale;
 mod soak;
