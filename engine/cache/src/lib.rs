@@ -50,9 +50,9 @@ pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, ViewStore};
 pub use commands::load_functions;
 pub use config::{CacheSettings, Config, SavePoint};
 pub use dispatch::{
-    Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, Job, JobState, LoadOutcome, LoadedItem,
-    Outcome, PartialValue, Prepared, PreviousPause, RemoteReply, ReplyMerge, SCRIPT_QUEUE, ScriptState, TaskResult,
-    shard_count,
+    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, Job, JobState, LoadOutcome,
+    LoadedItem, Outcome, PartialValue, Prepared, PreviousPause, RemoteReply, ReplyMerge, Reroute, SCRIPT_QUEUE,
+    ScriptState, TaskResult, shard_count,
 };
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::rdb;

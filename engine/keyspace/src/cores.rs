@@ -54,6 +54,12 @@ impl CoreSet {
         CoreSet(self.0 | other.0)
     }
 
+    /// This set minus the cores of `other`.
+    #[must_use]
+    pub fn except(self, other: CoreSet) -> CoreSet {
+        CoreSet(self.0 & !other.0)
+    }
+
     /// True if the sets share no core.
     pub fn is_disjoint(self, other: CoreSet) -> bool {
         self.0 & other.0 == 0

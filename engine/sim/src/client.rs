@@ -252,8 +252,7 @@ impl Client {
         let Some(conversation) = &mut self.conversation else { return };
         let mut wire = command.encode();
         if self.workload.has_scripts && rng.random_bool(0.5) {
-            let names_keys = rng.random_bool(0.5);
-            wire = command.encode_in_script(names_keys).unwrap_or(wire);
+            wire = crate::script_form::encode(&command, rng, self.workload.may_be_refused()).unwrap_or(wire);
         } else if rng.random_bool(self.behavior.inline) {
             wire = command.encode_inline().unwrap_or(wire);
         }

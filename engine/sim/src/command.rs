@@ -350,27 +350,6 @@ impl Command {
         encoded(&self.args())
     }
 
-    /// Encodes the request as an equivalent EVAL, if there is one. With `names_keys`, the EVAL declares its keys.
-    pub fn encode_in_script(&self, names_keys: bool) -> Option<Vec<u8>> {
-        let keys: Vec<&Key> = match self {
-            Command::Silent(command) => return command.encode_in_script(names_keys),
-            // Inside MULTI, always declare the keys: a transaction does not wait for access to undeclared ones.
-            Command::Queued(command) => return command.encode_in_script(true),
-            // These replies would not survive a script: it gets RESP2, which loses types, and holds numbers as floats.
-            Command::One(_, KeyOp::Hash(_) | KeyOp::Add(_)) => return None,
-            Command::One(key, _) => vec![key],
-            Command::Mset(pairs) | Command::MsetNx(pairs) => pairs.iter().map(|(key, _)| key).collect(),
-            Command::Rename(from, to) | Command::Copy(from, to) => vec![from, to],
-            Command::Mget(keys) | Command::Delete(keys, _) | Command::Exists(keys) => keys.iter().collect(),
-            _ => return None,
-        };
-        let named = if names_keys { &keys[..] } else { &[] };
-        let mut args = words(&["EVAL", "return redis.pcall(unpack(ARGV))", &named.len().to_string()]);
-        args.extend(named.iter().map(|key| key.name.clone()));
-        args.extend(self.args());
-        Some(encoded(&args))
-    }
-
     /// The request as an inline command, if its arguments can be written so.
     pub fn encode_inline(&self) -> Option<Vec<u8>> {
         let args = self.args();
@@ -379,7 +358,8 @@ impl Command {
     }
 }
 
-fn encoded(args: &[Bytes]) -> Vec<u8> {
+/// Encodes a request as a RESP array.
+pub fn encoded(args: &[Bytes]) -> Vec<u8> {
     let mut wire = format!("*{}\r\n", args.len()).into_bytes();
     for arg in args {
         wire.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());

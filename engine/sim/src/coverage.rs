@@ -155,6 +155,8 @@ coverage! {
     monitors_gone,
     /// Envelopes of requests from core to core.
     envelopes,
+    /// Quiescing loans that were withdrawn for a script.
+    loans_withdrawn,
     /// Envelopes that had to wait for flow-control credit.
     envelopes_without_credit,
     /// Turns in which a core had lent its shards and was waiting to get them back.

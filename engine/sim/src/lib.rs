@@ -44,6 +44,7 @@ pub mod nodes;
 pub mod pool;
 pub mod reply;
 pub mod ring;
+mod script_form;
 pub mod simulation;
 pub mod streams;
 pub mod terms;

@@ -22,7 +22,7 @@ struct Args {
     /// One seed to run.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// The scenario: one core, several cores, healthy or failing SSDs, or several servers.
+    /// The scenario: one core, several cores, 16 or 64 cores, healthy or failing SSDs, or several servers.
     #[arg(long, value_enum, default_value_t = Choice::All)]
     world: Choice,
     /// Fault-injection steps per seed with one core.
@@ -50,6 +50,7 @@ const CORES_STEPS_DEFAULT: u64 = 3_000;
 enum Choice {
     OneCore,
     Cores,
+    ManyCores,
     Ssd,
     BadSsd,
     Nodes,
@@ -61,10 +62,11 @@ impl Choice {
         match self {
             Choice::OneCore => &[World::OneCore],
             Choice::Cores => &[World::Cores],
+            Choice::ManyCores => &[World::ManyCores],
             Choice::Ssd => &[World::Ssd],
             Choice::BadSsd => &[World::BadSsd],
             Choice::Nodes => &[],
-            Choice::All => &[World::OneCore, World::Cores, World::Ssd, World::BadSsd],
+            Choice::All => &[World::OneCore, World::Cores, World::ManyCores, World::Ssd, World::BadSsd],
         }
     }
 }

@@ -58,8 +58,8 @@ const STILL_US_MAX: u64 = 10_000_000;
 const NAP_US_MAX: u64 = 2_000;
 /// A run uses collections if `seed % .1 < .0`.
 const SEEDS_PER_HASHES: (u64, u64) = (2, 8);
-/// A run uses scripts if `seed % .1 == .0`.
-const SEEDS_PER_SCRIPTS: (u64, u64) = (5, 8);
+/// A run uses scripts if its seed, modulo 8, is one of these.
+const SEEDS_WITH_SCRIPTS: [u64; 3] = [1, 5, 7];
 /// A run uses client tracking if its seed, modulo this number, is in `SEEDS_WITH_TRACKING`.
 pub const SEEDS_PER_TRACKING: u64 = 16;
 /// The remainders of the seeds that use client tracking.
@@ -222,7 +222,7 @@ fn choose_commands(terms: &mut SimSettings, seed: u64, feature_rng: &mut StdRng)
     if seed % SEEDS_PER_HASHES.1 < SEEDS_PER_HASHES.0 {
         (terms.has_hashes, terms.packed_fields) = (true, pick(feature_rng, &[2, 6, 512]));
     }
-    terms.has_scripts = seed % SEEDS_PER_SCRIPTS.1 == SEEDS_PER_SCRIPTS.0;
+    terms.has_scripts = SEEDS_WITH_SCRIPTS.contains(&(seed % 8));
     terms.has_tracking = SEEDS_WITH_TRACKING.contains(&(seed % SEEDS_PER_TRACKING));
     terms.has_saves = SEEDS_WITH_SAVES.contains(&(seed % SEEDS_PER_SAVES));
 }
@@ -354,8 +354,10 @@ impl Simulation {
         if self.cores.len() == 1 {
             self.tick()?;
         } else {
-            let number = self.rng.random_range(0..self.cores.len());
-            self.take_turn(number)?;
+            for _ in 0..self.layout.turns_per_step() {
+                let number = self.rng.random_range(0..self.cores.len());
+                self.take_turn(number)?;
+            }
         }
         self.check_liveness()
     }

@@ -16,6 +16,8 @@ pub enum World {
     OneCore,
     /// Usually several cores, without SSDs.
     Cores,
+    /// 16 or 64 cores, without SSDs.
+    ManyCores,
     /// Several cores with healthy SSDs. All items are repeatedly evicted to them.
     Ssd,
     /// Several cores with SSDs that fail, corrupt data and hang. A key may be missing, but never wrong.
@@ -52,7 +54,11 @@ impl Layout {
     /// Draws a random layout. `rng` is separate from that of the faults and clients.
     pub fn random(world: World, rng: &mut StdRng) -> Layout {
         let several = rng.random_range(2..=4);
-        let cores = if world == World::OneCore || rng.random_bool(ALONE) { 1 } else { several };
+        let cores = match world {
+            World::ManyCores => pick(rng, &[16, 16, 16, 64]),
+            World::Cores | World::Ssd | World::BadSsd if !rng.random_bool(ALONE) => several,
+            World::OneCore | World::Cores | World::Ssd | World::BadSsd => 1,
+        };
         let shards = shard_count(cores);
         let map = SlotMap::interleaved(shards).filter(|_| world != World::OneCore && rng.random_bool(IN_TURN));
         Layout { world, cores, shards, map: map.unwrap_or_default(), has_moves: cores > 1 && rng.random_bool(MOVING) }
@@ -81,6 +87,11 @@ impl Layout {
         self.cores == 1 && !self.has_ssd()
     }
 
+    /// How many cores get a turn in one step, so that each gets about as many turns as on a small server.
+    pub fn turns_per_step(&self) -> usize {
+        self.cores.div_ceil(4)
+    }
+
     /// True if there is an SSD.
     pub fn has_ssd(&self) -> bool {
         matches!(self.world, World::Ssd | World::BadSsd)
@@ -89,7 +100,7 @@ impl Layout {
     /// The SSDs.
     pub fn ssds(&self, rng: &mut StdRng) -> Ssds {
         match self.world {
-            World::OneCore | World::Cores => Ssds::sound(0),
+            World::OneCore | World::Cores | World::ManyCores => Ssds::sound(0),
             World::Ssd => Ssds::sound(self.shards),
             World::BadSsd => {
                 let is_tight = rng.random_bool(TIGHT);
@@ -104,6 +115,10 @@ impl Layout {
             return;
         }
         terms.text_keys = pick(rng, &[3, 6, 12]);
+        if self.world == World::ManyCores {
+            // The smallest memory limit is less than so many cores need.
+            terms.memory_bytes = SimSettings::generous().memory_bytes;
+        }
         if self.has_ssd() {
             (terms.memory_bytes, terms.policy) = (SimSettings::generous().memory_bytes, "allkeys-s3fifo");
             terms.large_bytes_max = SSD_VALUE_BYTES_MAX;

@@ -153,7 +153,7 @@ pub(crate) const WATCH: Spec = Spec {
 pub(crate) fn watch(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     call.check_keys(1)?;
     let keys = call.args_from(1);
-    if !transaction::may_watch(cache, keys.len(), keys.iter().map(|key| key.bytes().len()).sum()) {
+    if !transaction::may_watch(cache, keys) {
         return Err(CommandError::NO_ROOM);
     }
     for arg in keys {

@@ -7,12 +7,13 @@
 
 use std::sync::Arc;
 
+use keyspace::CoreSet;
 use protocol::{Arg, Reply, Request};
 
 use crate::acl::{LogEntry, NODE_USER, Reason, User, UserChange, Violation};
 use crate::dispatch::{Cache, Context, Effect, FILE_POLL_US, JobState, Lookup, blocking};
 use crate::error::CommandError;
-use crate::session::{ClientIndex, Session, SubscriptionKind, TrackingMode, mode};
+use crate::session::{ClientIndex, OwnedRequest, Session, SubscriptionKind, TrackingMode, mode};
 use crate::spec::Command;
 use crate::stats::Incident;
 
@@ -121,10 +122,23 @@ pub(super) fn deny_in_script(
     violation: Violation,
     request: Request<'_>,
 ) -> CommandError {
+    let home = cache.clients.core_of(client_id);
+    if home == cache.shards.core() {
+        record_in_script(cache, (user, client_id), violation, request);
+    } else {
+        // Only the client's core knows its address and name.
+        let (user, request) = (user.clone(), OwnedRequest::new(request));
+        cache.effects.run_on(CoreSet::only(home), move |cache| {
+            request.with(|request| record_in_script(cache, (&user, client_id), violation, request));
+        });
+    }
+    CommandError::new(format!("ERR ACL failure in script: {}", violation.text(user, None)))
+}
+
+fn record_in_script(cache: &mut Cache, (user, client_id): (&User, u64), violation: Violation, request: Request<'_>) {
     // The client of a slow script may have disconnected.
     let line = cache.clients.by_id(client_id).map(|client| cache.clients.get(client).line(cache.now));
     record(cache, user, ("lua", line.unwrap_or_default()), violation, request.args());
-    CommandError::new(format!("ERR ACL failure in script: {}", violation.text(user, None)))
 }
 
 /// Applies the users in effect to this core's sessions, if they have changed.

@@ -22,6 +22,7 @@ use protocol::Reply;
 use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
 use crate::config::{CacheSettings, Config};
+use crate::dispatch::attachment::ScriptCaller;
 use crate::dispatch::room::Verdict;
 use crate::dispatch::script::slow;
 use crate::dispatch::{
@@ -128,6 +129,10 @@ pub struct Cache {
     /// The id of the real client while `ClientIndex::PROXY` runs a command on its behalf, for example for a script or
     /// another core.
     pub(crate) proxied_id: u64,
+    /// The client of the script that is about to start, if it is on another core.
+    pub(super) script_caller: Option<ScriptCaller>,
+    /// Requests are being served during a loan that was not taken for them.
+    pub(super) is_sharing_loan: bool,
     /// Bits of `read_mode`; usually none.
     pub(super) read_modes: Modes,
     pub(super) host_memory_bytes: u64,
@@ -187,6 +192,8 @@ impl Cache {
             transaction_bytes: 0,
             verdict: Verdict::None,
             proxied_id: 0,
+            script_caller: None,
+            is_sharing_loan: false,
             read_modes: Modes::default(),
             scratch: Vec::new(),
             host_memory_bytes: options.host_memory_bytes,

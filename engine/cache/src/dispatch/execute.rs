@@ -12,7 +12,7 @@ use protocol::{Reply, Request};
 use crate::dispatch::admission::Denial;
 use crate::dispatch::{
     Cache, Call, Context, Job, JobState, Lookup, Outcome, Prepared, access, admission, apply, blocking, fetch, hotkeys,
-    invalid, monitor, role, room, routing, timing, tracking, transaction,
+    invalid, monitor, role, room, routing, script, timing, tracking, transaction,
 };
 use crate::error::CommandError;
 use crate::modes::{cache_mode, read_mode};
@@ -87,7 +87,7 @@ fn run_memcache(
     request: Request<'_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    if cache.shards.may_be_remote()
+    if routing::is_needed(cache)
         && let Some(outcome) = routing::route_memcache(cache, Context::new(client, prepared, request), verb, reply)
     {
         return outcome;
@@ -129,10 +129,10 @@ fn run(
     request: Request<'_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    if cache.shards.may_be_remote() {
+    if routing::is_needed(cache) {
         if command.shape().has_one_key {
             let core = cache.shards.owner(prepared.place.slot);
-            if core != cache.shards.core() {
+            if core != cache.shards.core() && !routing::is_borrowed(cache, core) {
                 cache.clients.get_mut(client).begin(command, cache.now.mono_us);
                 return Outcome::OtherCore { core, is_silent: false };
             }
@@ -305,7 +305,10 @@ fn run_on_loan(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Out
                 .read_modes
                 .set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch() && !command.always_touches());
             tracking::record_own_reads(cache, client, command, request);
-            run_here(cache, client, command, prepared, request, reply)
+            match command.spec().flags & flag::RUNS_SCRIPT {
+                0 => run_here(cache, client, command, prepared, request, reply),
+                _ => script::run_or_borrow(cache, cx, command, reply),
+            }
         }
         Lookup::Memcache(verb) => run_memcache_here(cache, client, verb, prepared, request, reply),
         Lookup::Invalid(_) => unreachable!("an invalid request borrows no shards"),
@@ -323,7 +326,11 @@ pub(super) fn retry(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -
         return None;
     }
     cache.clients.get_mut(client).set_waiting(None);
-    Some(cache.execute(client, prepared, request, reply))
+    // If shards are borrowed, the loan was not planned for this request.
+    let was_sharing = std::mem::replace(&mut cache.is_sharing_loan, cache.shards.is_borrowing());
+    let outcome = cache.execute(client, prepared, request, reply);
+    cache.is_sharing_loan = was_sharing;
+    Some(outcome)
 }
 
 /// Queues a command between MULTI and EXEC.

@@ -112,6 +112,11 @@ impl Gather {
         (!std::mem::replace(&mut self.is_sent, true)).then(|| (self.cores, self.task.clone()))
     }
 
+    /// True once the task has been taken.
+    pub fn is_sent(&self) -> bool {
+        self.is_sent
+    }
+
     /// Stores the result of a core.
     pub fn put_result(&mut self, core: CoreId, result: TaskResult) {
         debug_assert!(self.cores.contains(core) && self.results.iter().all(|(other, _)| *other != core));

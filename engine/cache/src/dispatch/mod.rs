@@ -10,6 +10,7 @@
 pub(crate) mod access;
 mod admission;
 mod apply;
+mod attachment;
 pub(crate) mod blocking;
 mod cache;
 mod call;
@@ -28,6 +29,7 @@ pub(crate) mod load;
 mod maintenance;
 pub(crate) mod monitor;
 mod notifications;
+mod ordering;
 mod origin;
 mod pause;
 mod pending_exec;
@@ -48,6 +50,7 @@ pub(crate) mod tracking;
 pub(crate) mod transaction;
 pub(crate) mod views;
 
+pub use self::attachment::Attachment;
 pub(crate) use self::blocking::{BlockCondition, BlockedClients, BlockedCommand};
 pub use self::cache::{Cache, CacheOptions, shard_count};
 pub(crate) use self::call::{Call, KEY_TOO_LONG};
@@ -62,7 +65,7 @@ pub(crate) use self::gather::Gather;
 pub use self::gather::{CoreTask, TaskResult};
 pub(crate) use self::invalid::LookupError;
 pub(crate) use self::job::{FILE_POLL_US, SLICE_KEYS, WaitTarget};
-pub use self::job::{Job, JobState};
+pub use self::job::{Job, JobState, Reroute};
 pub use self::load::{LoadOutcome, LoadedItem, PartialValue};
 
 pub(crate) use self::origin::prefetch::Prefetch;

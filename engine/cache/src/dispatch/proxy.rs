@@ -141,7 +141,7 @@ pub(super) fn script_caller<'r>(
 }
 
 /// The name in the last argument of a script, after the script and the number of keys.
-fn named_user(request: Request<'_>) -> Option<&[u8]> {
+pub(super) fn named_user(request: Request<'_>) -> Option<&[u8]> {
     request.args().get(3..)?.last()?.bytes().strip_prefix(USER_MARK)
 }
 

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! keys on this core  -> runs here
-//! on one other core  -> Outcome::OtherCore: runs there on behalf of a `Caller`
+//! on one other core  -> Outcome::OtherCore: runs there on behalf of a `Caller`, perhaps with an `Attachment`
+//!                    -> blocking commands -> a job that asks that core
 //! on several cores   -> MGET, DEL, ...  -> Outcome::FanOut: one request per key, replies merged in order
 //!                    -> atomic commands -> a job that borrows the shards of those cores and runs here
 //! ```
@@ -12,17 +13,18 @@
 //!   where the client's output limit applies as on a single core.
 //! - Everything that depends on the session (authentication, transactions, pauses, monitors) is decided on the client's
 //!   core, before the request leaves.
-//! - A command that runs on borrowed shards is never routed further: all its keys are local.
+//! - A command for which shards were borrowed is never routed further: all its keys are local.
 //!
 //! The queues between cores belong to the server.
 
-use keyspace::{Busy, CoreId, CoreSet};
+use keyspace::{CoreId, CoreSet};
 use protocol::{Arg, Reply, Request, Version};
 
 use crate::dispatch::{
-    Cache, Call, Context, Job, Lookup, Outcome, Prepared, SCRIPT_QUEUE, admission, apply, blocking, execute, fetch,
-    hotkeys, role, script, tracking,
+    Cache, Call, Context, Job, Lookup, Outcome, Prepared, SCRIPT_QUEUE, admission, apply, attachment, blocking,
+    execute, fetch, hotkeys, role, script, tracking,
 };
+use crate::error::CommandError;
 use crate::modes::{cache_mode, read_mode};
 use crate::session::ClientIndex;
 use crate::spec::{Command, Parts, flag, keys, memcache};
@@ -117,10 +119,7 @@ impl Cache {
                 apply::run(cache, request, reply, |cache, reply| cache.execute_for(caller, prepared, request, reply))
             });
         }
-        let session = self.clients.get_mut(ClientIndex::PROXY);
-        session.select(usize::from(caller.database));
-        session.set_version(caller.version);
-        self.proxied_id = caller.id;
+        self.act_for(caller);
         let is_touch = matches!(prepared.lookup, Lookup::Command(command) if command.always_touches());
         self.read_modes.set(read_mode::NO_TOUCH, caller.is_no_touch && !is_touch);
         if caller.tracks_reads
@@ -140,14 +139,45 @@ impl Cache {
         };
         self.read_modes.set(read_mode::NO_TOUCH, false);
         hotkeys::end_command(self, measurement, prepared, request, &outcome, reply);
-        debug_assert!(
-            matches!(outcome, Outcome::Done | Outcome::OnDisk { .. } | Outcome::Deferred { .. }),
-            "a routed request never becomes a job"
-        );
-        outcome
+        match outcome {
+            Outcome::Job(_) | Outcome::FanOut(_) => refuse_new_origin(self, reply),
+            outcome => outcome,
+        }
     }
 
-    /// Prepares the part of a fan-out for `key`, and returns it with the core that owns the key. The part's arguments
+    /// Like `execute_for`, for a script. If the script lock is taken, it waits under `SCRIPT_QUEUE`.
+    pub(super) fn execute_script_for(
+        &mut self,
+        caller: &Caller,
+        prepared: &Prepared,
+        request: Request<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        let (Lookup::Command(command), false) = (prepared.lookup, self.modes.any(cache_mode::BUSY)) else {
+            return self.execute_for(caller, prepared, request, reply);
+        };
+        self.act_for(caller);
+        self.read_modes.set(read_mode::NO_TOUCH, caller.is_no_touch);
+        let outcome = script::run_locked(self, Context::new(ClientIndex::PROXY, prepared, request), command, reply);
+        self.read_modes.set(read_mode::NO_TOUCH, false);
+        self.scripts.awaits_lock = outcome.is_none();
+        match outcome {
+            None => Outcome::OnDisk { key: SCRIPT_QUEUE, is_silent: false },
+            Some(Outcome::Job(_)) if !self.scripts.has_slow_script() => refuse_new_origin(self, reply),
+            Some(outcome) => outcome,
+        }
+    }
+
+    /// Gives the proxy session the state of `caller`.
+    #[inline]
+    fn act_for(&mut self, caller: &Caller) {
+        let session = self.clients.get_mut(ClientIndex::PROXY);
+        session.select(usize::from(caller.database));
+        session.set_version(caller.version);
+        self.proxied_id = caller.id;
+    }
+
+    /// Prepares the part of a fan-out for `key`, and returns it with the core that runs it. The part's arguments
     /// are those of the whole request before the first key, followed by `key`.
     #[inline]
     pub fn prepare_part(&self, client: ClientIndex, whole: &Prepared, key: &[u8]) -> (CoreId, Prepared) {
@@ -164,6 +194,8 @@ impl Cache {
             Lookup::Command(_) | Lookup::Invalid(_) => self.shards.keyspace(self.clients.get(client).database()),
         };
         let owner = self.shards.owner(place.slot);
+        // Later requests use borrowed shards directly, and would overtake a part that was sent to their owner.
+        let owner = if is_borrowed(self, owner) { self.shards.core() } else { owner };
         let is_home = owner == self.shards.core();
         (owner, Prepared { lookup, place, keyspace, has_key: true, is_home, is_part: true, ..*whole })
     }
@@ -175,6 +207,14 @@ impl Cache {
     }
 }
 
+/// Rejects a multi-key request that would have to wait for an origin. Its client's core has sent it here before it knew
+/// of that origin.
+#[cold]
+fn refuse_new_origin(cache: &mut Cache, reply: &mut Reply<'_>) -> Outcome {
+    cache.reply_error(&CommandError::text("TRYAGAIN an origin for one of the keys has just been created"), reply);
+    Outcome::Done
+}
+
 /// Queues or rejects a request from another core while a slow script holds the shards.
 #[cold]
 fn wait_for_script(
@@ -184,7 +224,7 @@ fn wait_for_script(
     request: Request<'_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    if cache.shards.busy() == Busy::Held {
+    if cache.must_wait_for_script(caller) {
         // Earlier requests may have been queued on this key before the script started.
         let key = fetch::queue_of(cache, caller, prepared, request).unwrap_or(SCRIPT_QUEUE);
         return Outcome::OnDisk { key, is_silent: false };
@@ -226,33 +266,64 @@ fn run_part(
     outcome
 }
 
+/// True if a request may need other cores: there are several, and no loan was taken for this request.
+#[inline]
+pub(super) fn is_needed(cache: &Cache) -> bool {
+    !cache.shards.is_single_core() && (!cache.shards.is_borrowing() || cache.is_sharing_loan)
+}
+
+/// True if a request that shares a loan may use the shards of `core` as if they were this core's.
+#[inline]
+pub(super) fn is_borrowed(cache: &Cache, core: CoreId) -> bool {
+    cache.is_sharing_loan && usable_cores(cache).contains(core)
+}
+
+/// The cores whose keys a request may use without a job. A wait for the SSD or an origin is tied to the key's owner, so
+/// with either of them only a job may use borrowed shards.
+fn usable_cores(cache: &Cache) -> CoreSet {
+    if cache.fetches.sources == 0 { cache.shards.held_cores() } else { CoreSet::only(cache.shards.core()) }
+}
+
+/// The cores that a routed command needs; `None` if it is malformed, and fails on any core.
+pub(super) fn cores_needed(cache: &mut Cache, cx: Context<'_>, command: Command) -> Option<CoreSet> {
+    let Context { client, prepared, request } = cx;
+    Some(match command {
+        Command::Exec => cores_of_transaction(cache, client),
+        _ if command.spec().flags & flag::RUNS_SCRIPT != 0 => script::cores_of(cache, cx, command),
+        _ if command.spec().flags & flag::BORROWS_ALL != 0 => cache.shards.all_cores(),
+        _ if (command.spec().has_undeclared_keys)(request.args()) => cache.shards.all_cores(),
+        _ if !command.shape().has_more_keys => CoreSet::only(cache.shards.owner(prepared.place.slot)),
+        _ => cores_of(cache, command, request)?,
+    })
+}
+
 /// Routes a command that may need other cores; `None` if it can run here.
 pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Reply<'_>) -> Option<Outcome> {
     let Context { client, prepared, request } = cx;
-    let shape = command.shape();
+    let (shape, flags) = (command.shape(), command.spec().flags);
     let home = cache.shards.core();
     if !shape.is_routed {
         return None;
     }
-    let cores = match command {
-        Command::Exec => cores_of_transaction(cache, client),
-        _ if command.spec().flags & flag::RUNS_SCRIPT != 0 => script::cores_of(cache, command, request),
-        _ if command.spec().flags & flag::BORROWS_ALL != 0 => cache.shards.all_cores(),
-        _ if (command.spec().has_undeclared_keys)(request.args()) => cache.shards.all_cores(),
-        _ if !shape.has_more_keys => CoreSet::only(cache.shards.owner(prepared.place.slot)),
-        _ => cores_of(cache, command, request)?,
-    };
-    let here = CoreSet::only(home);
-    if here.contains_all(cores) {
-        return None;
+    let cores = cores_needed(cache, cx, command)?;
+    if usable_cores(cache).contains_all(cores) {
+        return (flags & flag::RUNS_SCRIPT != 0).then(|| script::run_or_borrow(cache, cx, command, reply));
     }
-    let needs_session = shape.first_key == 0 || command.spec().flags & flag::NEEDS_SESSION != 0;
     // A multi-key command that may wait for the SSD or an origin needs a job, which only the client's core can run.
     let is_many = shape.may_wait || shape.has_more_keys && request.len() > usize::from(shape.first_key) + 1;
     let may_stall = is_many && (cache.fetches.is_on || cache.flights.may_name_origin(request.args()));
-    if cores.len() == 1 && !needs_session && !may_stall {
-        begin_remote(cache, client, command);
-        return Some(Outcome::OtherCore { core: cores.lowest().unwrap_or(home), is_silent: false });
+    if let (Some(core), 1, false) = (cores.lowest(), cores.len(), may_stall) {
+        if may_block(command, request) {
+            return Some(Outcome::Job(Box::new(Job::attempt(cache, cx, core))));
+        }
+        let may_leave = match attachment::needs_attachment(command) {
+            true => attachment::may_attach(cache, cx, command),
+            false => !command.spec().keys.is_empty() && flags & flag::NEEDS_SESSION == 0,
+        };
+        if may_leave {
+            begin_remote(cache, client, command);
+            return Some(Outcome::OtherCore { core, is_silent: false });
+        }
     }
     let is_fan_out = match command.spec().parts {
         Parts::Whole => false,
@@ -264,6 +335,14 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
         return Some(Outcome::Job(Box::new(job)));
     }
     Some(fan_out(cache, client, command, reply, request))
+}
+
+/// True if a request may block its client. A stream is read with blocking only if an argument says so.
+fn may_block(command: Command, request: Request<'_>) -> bool {
+    let spec = command.spec();
+    spec.flags & flag::BLOCKING != 0
+        && (spec.flags & flag::NEEDS_SESSION != 0
+            || request.args().iter().any(|arg| arg.bytes().eq_ignore_ascii_case(b"block")))
 }
 
 /// Splits a request into one request per key, and writes the header of the merged reply.
@@ -313,7 +392,7 @@ pub(super) fn route_memcache(
     let home = cache.shards.core();
     let Some(keys) = memcache::keys_of(verb, request) else {
         let owner = cache.shards.owner(prepared.place.slot);
-        if owner == home {
+        if owner == home || is_borrowed(cache, owner) {
             return None;
         }
         cache.clients.get_mut(client).note_request(cache.now.mono_us);
@@ -324,7 +403,7 @@ pub(super) fn route_memcache(
     for key in request.args()[keys.clone()].iter().filter(is_short) {
         cores = cores.with(cache.shards.owner(cache.shards.slot(key.bytes())));
     }
-    if CoreSet::only(home).contains_all(cores) || !memcache::is_well_formed(verb, request) {
+    if usable_cores(cache).contains_all(cores) || !memcache::is_well_formed(verb, request) {
         return None;
     }
     if keys.len() > FAN_OUT_KEYS_MAX {
@@ -339,22 +418,6 @@ pub(super) fn route_memcache(
     Some(fan_out)
 }
 
-/// Reverts the statistics that were updated when a request was routed to other cores, because it will run on this core
-/// after all and be counted again.
-#[cold]
-pub(super) fn undo(cache: &mut Cache, client: ClientIndex, prepared: &Prepared, is_fan_out: bool) {
-    match prepared.lookup {
-        Lookup::Command(command) => {
-            cache.clients.get_mut(client).undo_begin();
-            if is_fan_out {
-                cache.timing.uncount(command);
-            }
-        }
-        Lookup::Memcache(_) if is_fan_out => cache.timing.uncount_memcache(),
-        Lookup::Memcache(_) | Lookup::Invalid(_) => {}
-    }
-}
-
 pub(super) fn begin_remote(cache: &mut Cache, client: ClientIndex, command: Command) {
     cache.clients.get_mut(client).begin(command, cache.now.mono_us);
 }
@@ -362,7 +425,7 @@ pub(super) fn begin_remote(cache: &mut Cache, client: ClientIndex, command: Comm
 /// The cores that own a request's keys; `None` if the arguments are malformed or a key is too long, in which case
 /// the command fails anyway.
 pub(super) fn cores_of(cache: &Cache, command: Command, request: Request<'_>) -> Option<CoreSet> {
-    let positions = keys::positions(command.spec().keys, request.args())?;
+    let positions = keys::indexes(command.spec().keys, request.args())?;
     let mut cores = CoreSet::default();
     for at in positions {
         let key = request.arg(at);
@@ -374,20 +437,32 @@ pub(super) fn cores_of(cache: &Cache, command: Command, request: Request<'_>) ->
     Some(cores)
 }
 
-/// The cores that EXEC needs: the owners of all queued and watched keys.
-fn cores_of_transaction(cache: &mut Cache, client: ClientIndex) -> CoreSet {
-    let here = CoreSet::only(cache.shards.core());
-    let watched = cache.clients.get(client).watched_slots();
-    let watched = watched.fold(here, |cores, slot| cores.with(cache.shards.owner(slot)));
-    if cache.clients.get_mut(client).transaction().is_none_or(|transaction| transaction.aborted) {
-        return watched;
+/// True if this core holds the shards of everything that a script's command accesses.
+pub(super) fn holds_keys(cache: &Cache, prepared: &Prepared, request: Request<'_>) -> bool {
+    match prepared.lookup {
+        _ if cache.shards.holds_all_cores() => true,
+        Lookup::Command(command) if command.shape().has_one_key => cache.shards.holds_slot(prepared.place.slot),
+        Lookup::Command(command) => cache.shards.held_cores().contains_all(cores_of_nested(cache, command, request)),
+        Lookup::Memcache(_) | Lookup::Invalid(_) => true,
     }
-    let queued = cache.clients.get(client).queued().iter();
-    queued.fold(watched, |cores, request| cores.or(request.with(|request| cores_of_queued(cache, client, request))))
 }
 
-pub(super) fn cores_of_queued(cache: &Cache, client: ClientIndex, request: Request<'_>) -> CoreSet {
-    let Lookup::Command(command) = cache.prepare(client, request).lookup else { return CoreSet::default() };
+/// The cores that EXEC needs: the owners of all queued and watched keys.
+fn cores_of_transaction(cache: &Cache, client: ClientIndex) -> CoreSet {
+    let session = cache.clients.get(client);
+    let watched = session.watched_slots().fold(CoreSet::default(), |cores, slot| cores.with(cache.shards.owner(slot)));
+    if session.open_transaction().is_none_or(|transaction| transaction.aborted) {
+        return watched;
+    }
+    let cores_of_queued = |request: Request<'_>| match cache.prepare(client, request).lookup {
+        Lookup::Command(command) => cores_of_nested(cache, command, request),
+        Lookup::Memcache(_) | Lookup::Invalid(_) => CoreSet::default(),
+    };
+    session.queued().iter().fold(watched, |cores, request| cores.or(request.with(cores_of_queued)))
+}
+
+/// The cores that a command needs inside a transaction or script.
+fn cores_of_nested(cache: &Cache, command: Command, request: Request<'_>) -> CoreSet {
     let needs_all_cores = command.spec().flags & (flag::BORROWS_ALL | flag::QUERIES_SHARDS | flag::RUNS_SCRIPT) != 0;
     if needs_all_cores || (command.spec().has_undeclared_keys)(request.args()) {
         return cache.shards.all_cores();

@@ -1,11 +1,12 @@
 //! Transactions and WATCH: memory limits, registration of watched keys, and cleanup.
 
-use hashbrown::hash_table::Entry;
+use hashbrown::HashTable;
 use item::Key;
+use protocol::Arg;
 
 use crate::dispatch::Cache;
 use crate::error::CommandError;
-use crate::session::{ClientIndex, Transaction, Watch};
+use crate::session::{ClientIndex, Transaction, Watch, WatchedState};
 
 impl Cache {
     /// The resources held for clients, apart from their connections.
@@ -26,37 +27,83 @@ pub(super) fn may_hold(cache: &Cache, bytes: usize) -> bool {
     bytes <= memory.even_limit() / 8 || bytes + memory.other_bytes_elsewhere() <= memory.limit() / 4 * 3
 }
 
-/// True if `count` more keys with a total length of `key_bytes` may be watched.
-pub(crate) fn may_watch(cache: &Cache, count: usize, key_bytes: usize) -> bool {
-    may_hold(cache, count * size_of::<Watch>() + key_bytes)
+/// True if there is memory to watch these keys too.
+pub(crate) fn may_watch(cache: &Cache, keys: &[Arg<'_>]) -> bool {
+    may_hold(cache, keys.iter().map(|key| size_of::<Watch>() + key.bytes().len()).sum())
 }
 
 /// Watches a key for a client, unless it already does.
 pub(crate) fn watch(cache: &mut Cache, client: ClientIndex, key: &Key<'_>) {
-    let session = cache.clients.get_mut(client);
-    let database = session.database();
-    let hash = |watch: &Watch| watch.place.hash;
-    let Entry::Vacant(entry) = session.watches.entry(key.place.hash, |watch| watch.is(database, key), hash) else {
-        return;
-    };
+    if !is_watching(cache, client, key) {
+        let state = begin_watch(cache, key);
+        add(cache, client, Watch::new(cache.clients.get(client).database(), key, Some(state)));
+    }
+}
+
+/// Watches keys of another core for a client. Returns the new watches, which that core must `register`.
+pub(super) fn watch_remote(cache: &mut Cache, client: ClientIndex, keys: &[Arg<'_>]) -> Vec<Watch> {
+    let (database, mut added) = (cache.clients.get(client).database(), Vec::new());
+    for name in keys {
+        let key = cache.shards.key_of(cache.shards.keyspace(database), name.bytes());
+        if !is_watching(cache, client, &key) {
+            let watch = Watch::new(database, &key, None);
+            added.push(watch.clone());
+            add(cache, client, watch);
+        }
+    }
+    added
+}
+
+/// Registers a watch from `watch_remote` with its shard, unless it has already ended.
+pub(super) fn register(cache: &mut Cache, watch: &Watch) {
+    watch.register(|key| begin_watch(cache, key));
+}
+
+fn is_watching(cache: &Cache, client: ClientIndex, key: &Key<'_>) -> bool {
+    let session = cache.clients.get(client);
+    session.watches.find(key.place.hash, |watch| watch.is(session.database(), key)).is_some()
+}
+
+fn begin_watch(cache: &mut Cache, key: &Key<'_>) -> WatchedState {
     let existed = cache.shards.peek(key).is_some();
     if !existed {
         // The key may be absent only because its SSD read failed, so discard any SSD copy. Otherwise a later read could
         // bring it back and eviction remove it again, and the watch would miss both changes.
         cache.shards.invalidate_on_ssd(key);
     }
-    let changes = cache.shards.watch(key);
-    let (keyspace, place) = (key.keyspace, key.place);
-    entry.insert(Watch { database, keyspace, place, bytes: key.bytes.into(), existed, changes });
-    cache.transaction_bytes += size_of::<Watch>() + key.bytes.len();
+    WatchedState { existed, changes: cache.shards.watch(key) }
+}
+
+fn add(cache: &mut Cache, client: ClientIndex, watch: Watch) {
+    cache.transaction_bytes += watch.held_bytes();
+    cache.clients.get_mut(client).watches.insert_unique(watch.place.hash, watch, |watch| watch.place.hash);
+}
+
+/// Removes the watches from a client's session, without ending them.
+pub(super) fn take_watches(cache: &mut Cache, client: ClientIndex) -> HashTable<Watch> {
+    let watches = std::mem::take(&mut cache.clients.get_mut(client).watches);
+    cache.transaction_bytes -= watches.iter().map(Watch::held_bytes).sum::<usize>();
+    watches
+}
+
+/// Gives a session the transaction and the watches that were taken from another.
+pub(super) fn adopt(
+    cache: &mut Cache,
+    client: ClientIndex,
+    transaction: Option<Transaction>,
+    watches: HashTable<Watch>,
+) {
+    cache.transaction_bytes += transaction.as_ref().map_or(0, Transaction::held_bytes);
+    cache.transaction_bytes += watches.iter().map(Watch::held_bytes).sum::<usize>();
+    let session = cache.clients.get_mut(client);
+    session.watches = watches;
+    transaction.into_iter().for_each(|transaction| session.set_transaction(transaction));
 }
 
 /// Ends all watches of a client. True if none of the keys has changed.
 pub(crate) fn unwatch(cache: &mut Cache, client: ClientIndex) -> bool {
-    let watches = std::mem::take(&mut cache.clients.get_mut(client).watches);
     let (mut unchanged, mut elsewhere) = (true, Vec::new());
-    for watch in watches {
-        cache.transaction_bytes -= size_of::<Watch>() + watch.bytes.len();
+    for watch in take_watches(cache, client) {
         if cache.shards.holds_slot(watch.slot()) {
             unchanged &= watch.end(&mut cache.shards);
         } else {
@@ -78,7 +125,7 @@ fn unwatch_remote(cache: &mut Cache, watches: Vec<Watch>) {
         let own = cache.shards.core();
         for watch in &watches {
             if cache.shards.owner(watch.slot()) == own {
-                cache.shards.unwatch(&watch.key());
+                watch.end(&mut cache.shards);
             }
         }
     };

@@ -6,28 +6,31 @@
 //! ```
 //!
 //! Invariants
-//! - A script borrows all shards, unless it is limited to its declared keys. Its changes form one atomic group.
+//! - A script's changes form one atomic group, on however many cores.
 //! - A core creates a Lua state only when it first runs a script.
 //!
 //! The Lua integration itself is in the `scripts` crate.
 
+mod lock;
 mod program;
+mod reach;
 mod script_cache;
 
 use std::sync::Arc;
 
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
-use keyspace::Busy;
-use protocol::{Piece, Request, resp};
+use keyspace::{Busy, CoreSet};
+use protocol::{Piece, resp};
 use scripts::{Flag, Flags, Scope, Step, Vm, VmOptions, hex_of_sha1};
 
 pub(crate) use self::program::{KillOutcome, Program, Running, SlowProgram, SlowScript, key_count};
+pub(crate) use self::reach::Reach;
+use self::reach::Reaches;
 pub use self::script_cache::ScriptCache;
 pub(crate) use self::script_cache::{Digest, Library, Script};
 use crate::error::CommandError;
 use crate::session::ClientIndex;
-use crate::spec::Command;
 use crate::stats::{REDIS_VERSION, Timing};
 use crate::time::Now;
 
@@ -45,6 +48,11 @@ pub struct Scripts {
     evictable: Vec<(Digest, Arc<Script>)>,
     /// Compiled functions, by lower-case name.
     functions: Engine<Vec<u8>, (Arc<Library>, Flags)>,
+    reaches: Reaches,
+    /// The running or slow script holds the script lock, so it may borrow more shards.
+    pub(crate) holds_lock: bool,
+    /// A script from another core waits for the script lock, so later requests from other cores queue after it.
+    pub(crate) awaits_lock: bool,
     /// The script that has yielded, if any.
     pub(crate) slow: Option<Box<SlowScript>>,
     /// The reply of a finished slow script, until its client takes it.
@@ -174,6 +182,7 @@ impl Scripts {
 
     /// Frees the compiled code of removed scripts.
     pub(crate) fn forget_scripts(&mut self) {
+        self.reaches = Reaches::default();
         self.evictable.retain(|(_, script)| !script.is_removed());
         self.eval.free(|script| script.is_removed());
     }
@@ -263,41 +272,40 @@ impl Scripts {
         Ok(found.map(|(number, (_, flags))| Program::of_function(*number, name, *flags)))
     }
 
-    /// True if a script or function has the flag that limits it to its declared keys. Compiles nothing, because a slow
-    /// script may be using the Lua state.
-    pub(crate) fn has_declared_keys(&self, command: Command, request: Request<'_>) -> bool {
-        let name = request.arg(1);
-        let flags = match command {
-            Command::Fcall | Command::FcallRo => self.function_flags(name),
-            Command::Eval | Command::EvalRo => flags_of(name).ok().and_then(|(flags, _)| flags),
-            _ => Scripts::digest_of(name, true).and_then(|digest| match self.eval.compiled.get(&digest) {
-                Some((_, script)) => script.flags,
-                None => self.script_cache.script(&digest)?.flags,
-            }),
-        };
-        flags.is_some_and(|flags| flags.has(Flag::DeclaredKeys))
-    }
-
-    fn function_flags(&self, name: &[u8]) -> Option<Flags> {
-        if let Some((_, (library, flags))) = self.functions.compiled.get(&name.to_ascii_lowercase())
-            && !library.is_removed()
-        {
-            return Some(*flags);
-        }
-        let library = self.script_cache.library_of(name)?;
-        library.functions.iter().find(|function| function.name.eq_ignore_ascii_case(name)).map(|found| found.flags)
-    }
-
     /// True while this core has a slow script.
     #[inline]
     pub fn has_slow_script(&self) -> bool {
         self.slow.is_some()
     }
 
-    /// True if this core should keep the shards that it has borrowed for its slow script. That is the case while other
-    /// commands wait for the script anyway, instead of getting -BUSY.
-    pub fn keeps_loan(&self) -> bool {
-        self.slow.as_ref().is_some_and(|slow| slow.busy == Busy::Held)
+    /// True if this core should keep its grant of `cores`, which it has just borrowed for its slow script. That is the
+    /// case while other commands wait for the script anyway, instead of getting -BUSY.
+    pub fn keeps_loan(&self, cores: CoreSet) -> bool {
+        self.slow.as_ref().is_some_and(|slow| slow.busy == Busy::Held && slow.cores == cores && !slow.needs_all_cores)
+            && cores.len() > 1
+    }
+
+    /// True while a script on any core keeps requests in flight that only a loan, or SCRIPT KILL, lets finish.
+    pub fn blocks_quiescence(&self) -> bool {
+        self.script_cache.lock.blocks_quiescence()
+    }
+
+    /// True while requests from other cores must queue under `SCRIPT_QUEUE` without being tried.
+    #[inline]
+    pub fn awaits_lock(&self) -> bool {
+        self.awaits_lock
+    }
+
+    /// Lets the script that waits for the lock try again.
+    pub fn retry_lock(&mut self) {
+        self.awaits_lock = false;
+    }
+
+    /// Frees the script lock, if this core holds it.
+    pub(crate) fn release_lock(&mut self) {
+        if std::mem::take(&mut self.holds_lock) {
+            self.script_cache.lock.release();
+        }
     }
 
     /// Takes the reply of a client's slow script, once it has finished.

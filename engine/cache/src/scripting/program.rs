@@ -63,7 +63,7 @@ pub(crate) struct Running {
     pub program: Program,
     /// The command that started it.
     pub command: Command,
-    /// The calling client.
+    /// The calling client; `ClientIndex::PROXY` if it is on another core.
     pub client: ClientIndex,
     pub client_id: u64,
     /// The user whose permissions its commands need; `None` if that user is unrestricted.
@@ -119,6 +119,10 @@ pub(crate) struct SlowScript {
     pub running: Running,
     /// The cores whose shards it holds.
     pub cores: CoreSet,
+    /// It waits for the shards of all other cores.
+    pub needs_all_cores: bool,
+    /// It counts for `ScriptLock::blocks_quiescence`.
+    pub is_stalled: bool,
     /// The atomic group that its changes belong to.
     pub group: Group,
     /// The busy mark on those shards.

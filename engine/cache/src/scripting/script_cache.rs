@@ -16,6 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use scripts::{Account, Flags, Registered};
 
+use super::lock::ScriptLock;
+
 /// Maximum number of cached scripts that came only from EVAL.
 const EVALUATED_MAX: usize = 500;
 /// The scripts that came only from EVAL may take this fraction of `script-memory-limit`.
@@ -134,6 +136,7 @@ pub struct ScriptCache {
     entries: Arc<Mutex<Entries>>,
     /// The memory of all cores' Lua states.
     pub(crate) account: Account,
+    pub(crate) lock: ScriptLock,
 }
 
 /// Statistics for INFO.

@@ -332,9 +332,19 @@ impl Session {
         if self.transaction.is_some() {
             return false;
         }
-        self.set_mode(mode::TRANSACTION, true);
-        self.transaction = Some(Box::default());
+        self.set_transaction(Transaction::default());
         true
+    }
+
+    /// Makes `transaction` its open transaction.
+    pub(crate) fn set_transaction(&mut self, transaction: Transaction) {
+        self.set_mode(mode::TRANSACTION, true);
+        self.transaction = Some(Box::new(transaction));
+    }
+
+    /// Like `transaction`, read-only.
+    pub(crate) fn open_transaction(&self) -> Option<&Transaction> {
+        self.transaction.as_deref()
     }
 
     /// Queues a request in the transaction.

@@ -11,4 +11,4 @@ pub use clients::{BufferStats, ClientIndex, ClientOrigin, Session};
 pub use owned::OwnedRequest;
 pub(crate) use subscriptions::{Subscriber, SubscriptionKind, Subscriptions};
 pub(crate) use tracking::{Caching, ClientTracking, TrackingMode};
-pub(crate) use transaction::{Transaction, Watch};
+pub(crate) use transaction::{Transaction, Watch, WatchedState};

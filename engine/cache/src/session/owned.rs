@@ -5,6 +5,9 @@
 use bytes::Bytes;
 use protocol::{Arg, Request};
 
+/// A request with at most this many arguments is lent without an allocation.
+const FEW_ARGS: usize = 8;
+
 /// A request that outlives the receive buffer.
 #[derive(Debug, Default)]
 pub struct OwnedRequest {
@@ -42,6 +45,11 @@ impl OwnedRequest {
             OwnedArg::SmallTo(to) => Arg::new(&self.small[std::mem::replace(&mut from, *to)..*to]),
             OwnedArg::Large(large) => Arg::large(large),
         });
+        if self.args.len() <= FEW_ARGS {
+            let mut few = [Arg::new(b""); FEW_ARGS];
+            few.iter_mut().zip(args).for_each(|(place, arg)| *place = arg);
+            return each(Request::new(&few[..self.args.len()]));
+        }
         let args: Vec<Arg<'_>> = args.collect();
         each(Request::new(&args))
     }

@@ -10,6 +10,8 @@
 //! - The memory of transactions counts towards `maxmemory`, and is bounded over all clients together.
 //! - Watched keys stay registered with their shards until EXEC, DISCARD, UNWATCH, RESET or a disconnect.
 
+use std::sync::{Arc, OnceLock};
+
 use item::{Key, KeyPlace, Keyspace};
 use keyspace::Shards;
 
@@ -46,17 +48,48 @@ impl Transaction {
 }
 
 /// A watched key, and its state when WATCH ran.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Watch {
     pub database: usize,
     pub keyspace: Keyspace,
     pub place: KeyPlace,
     pub bytes: Box<[u8]>,
+    registration: Registration,
+}
+
+/// The state of a key when a watch was registered with its shard.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WatchedState {
     pub existed: bool,
     pub changes: u64,
 }
 
+#[derive(Clone, Debug)]
+enum Registration {
+    Done(WatchedState),
+    /// The core that owns the key registers the watch, and ends it. If it ends the watch first, it sets `None`.
+    Remote(Arc<OnceLock<Option<WatchedState>>>),
+}
+
 impl Watch {
+    /// A watch that is registered with this state. With `None`, it or a clone of it is to be passed to `register`.
+    pub fn new(database: usize, key: &Key<'_>, state: Option<WatchedState>) -> Watch {
+        let registration = state.map_or_else(|| Registration::Remote(Arc::default()), Registration::Done);
+        Watch { database, keyspace: key.keyspace, place: key.place, bytes: key.bytes.into(), registration }
+    }
+
+    /// Calls `begin` to register the watch, unless it is registered or has ended.
+    pub fn register(&self, begin: impl FnOnce(&Key<'_>) -> WatchedState) {
+        if let Registration::Remote(state) = &self.registration {
+            state.get_or_init(|| Some(begin(&self.key())));
+        }
+    }
+
+    /// Bytes held, for accounting.
+    pub fn held_bytes(&self) -> usize {
+        size_of::<Watch>() + self.bytes.len()
+    }
+
     /// The slot of the key.
     pub fn slot(&self) -> u16 {
         self.place.slot
@@ -78,13 +111,18 @@ impl Watch {
 
     /// Unregisters the watch; true if the key is unchanged.
     pub fn end(&self, shards: &mut Shards) -> bool {
+        let state = match &self.registration {
+            Registration::Done(state) => Some(*state),
+            Registration::Remote(state) => *state.get_or_init(|| None),
+        };
+        let Some(state) = state else { return false };
         let changes = shards.unwatch(&self.key());
         let now_keyspace = shards.keyspace(self.database);
         let exists = shards.peek(&Key { keyspace: now_keyspace, ..self.key() }).is_some();
         if now_keyspace != self.keyspace {
             // After SWAPDB, a key that is missing in both databases counts as unchanged.
-            return !self.existed && !exists;
+            return !state.existed && !exists;
         }
-        changes == self.changes && exists == self.existed
+        changes == state.changes && exists == state.existed
     }
 }

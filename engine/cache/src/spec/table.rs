@@ -277,10 +277,12 @@ const fn shapes() -> [Shape; COMMAND_COUNT] {
 }
 
 /// Whether a command may have to wait for other cores: it involves all of them, or is atomic over several keys or
-/// databases. Other multi-key commands are split into one request per key instead.
+/// databases. Other multi-key commands are split into one request per key instead. Scripts may be on their way to
+/// other cores, so the commands that manage them wait too.
 const fn may_wait(spec: &Spec) -> bool {
     spec.flags & (flag::QUERIES_CORES | flag::QUERIES_SHARDS | flag::BORROWS_ALL | flag::COMPLEX_ROUTING) != 0
         || (has_more_keys(spec) && matches!(spec.parts, Parts::Whole))
+        || matches!(spec.group.as_bytes(), b"scripting")
 }
 
 const fn has_more_keys(spec: &Spec) -> bool {

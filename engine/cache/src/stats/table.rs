@@ -211,6 +211,11 @@ define_stats! {
         spins_with_work: u64 = sum, info("tick", "pinion_spins_with_work"), metric("pinion_spins_with_work_total");
         /// Times that a core went to sleep.
         sleeps: u64 = sum, info("tick", "pinion_sleeps"), metric("pinion_sleeps_total");
+        /// Requests, or keys of a request, that were sent to the core that owns them.
+        forwarded_requests: u64 = sum,
+            info("tick", "pinion_forwarded_requests"), metric("pinion_forwarded_requests_total");
+        /// Loans: times that a core borrowed the shards of other cores, which had to wait meanwhile.
+        loans: u64 = sum, info("tick", "pinion_loans"), metric("pinion_loans_total");
         /// Times that the provided receive buffers ran out (ENOBUFS).
         buffer_shortages: u64 = sum, info("tick", "pinion_buffer_shortages"), metric("pinion_buffer_shortages_total");
         /// Provided receive buffers.

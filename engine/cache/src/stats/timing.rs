@@ -118,23 +118,6 @@ impl Timing {
         self.note(command);
     }
 
-    /// Uncounts a command of this span that will be counted again.
-    pub fn uncount(&mut self, command: Command) {
-        let count = &mut self.counts[command.index()];
-        *count -= 1;
-        if *count == 0
-            && let Some(position) = self.seen[..self.seen_count].iter().position(|seen| *seen == command)
-        {
-            self.seen_count -= 1;
-            self.seen[position] = self.seen[self.seen_count];
-        }
-    }
-
-    /// Uncounts a memcached request of this span that will be counted again.
-    pub fn uncount_memcache(&mut self) {
-        self.others -= 1;
-    }
-
     /// Counts a command that shares the span's time.
     #[inline]
     pub fn note(&mut self, command: Command) {

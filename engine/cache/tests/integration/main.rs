@@ -4,7 +4,7 @@
 use cache::{
     Acl, Cache, CacheOptions, CacheSettings, Caller, ClientIndex, ClientOrigin, Config, CoreId, CoreSet, Effect,
     FanOut, FinishedRead, FlightId, Job, JobState, MemoryBudget, Now, Outcome, OwnedRequest, Prepared, PrimaryRole,
-    ReplicaRole, ReplyMerge, Routing, SaveState, ScriptCache, ScriptState, shard_count, slot,
+    ReplicaRole, ReplyMerge, Reroute, Routing, SaveState, ScriptCache, ScriptState, shard_count, slot,
 };
 
 mod allocations;

@@ -95,7 +95,17 @@ impl Pair {
             Outcome::Done | Outcome::Close => {}
             Outcome::OtherCore { core: owner, .. } => {
                 let caller = self.cache(core).caller(client);
-                self.cache(owner.index()).execute_for(&caller, &prepared.for_owner(), request, &mut reply);
+                if prepared.needs_attachment() {
+                    let mut attachment = self.cache(core).take_attachment(client, &prepared, request);
+                    self.cache(owner.index()).execute_attached(
+                        (&caller, &mut attachment),
+                        &prepared,
+                        request,
+                        &mut reply,
+                    );
+                } else {
+                    self.cache(owner.index()).execute_for(&caller, &prepared.for_owner(), request, &mut reply);
+                }
             }
             Outcome::Job(mut job) => self.finish(core, &mut job, command, &mut reply),
             Outcome::OnDisk { .. } | Outcome::Deferred { .. } => unreachable!("there is no SSD"),

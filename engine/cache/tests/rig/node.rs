@@ -11,8 +11,8 @@ use super::settings::Settings;
 use super::text::{on_the_wire, render, words};
 use crate::{
     Cache, CacheOptions, Caller, ClientIndex, ClientOrigin, CoreId, CoreSet, Effect, FanOut, FlightId, Job, JobState,
-    Now, Outcome, OwnedRequest, Prepared, PrimaryRole, ReplicaRole, ReplyMerge, Routing, SaveState, ScriptCache,
-    ScriptState, shard_count,
+    Now, Outcome, OwnedRequest, Prepared, PrimaryRole, ReplicaRole, ReplyMerge, Reroute, Routing, SaveState,
+    ScriptCache, ScriptState, shard_count,
 };
 
 /// A client's core and its index there.
@@ -274,6 +274,18 @@ impl Node {
     pub fn execute(&mut self, prepared: &Prepared, request: Request<'_>, reply: &mut Reply<'_>) -> Outcome {
         let (index, start) = (self.index(), reply.mark());
         let outcome = self.home().execute(index, prepared, request, reply);
+        self.route(outcome, start, (prepared, request), reply)
+    }
+
+    /// Takes a request to the cores that its outcome names. Its reply begins at `start`.
+    fn route(
+        &mut self,
+        outcome: Outcome,
+        start: protocol::Mark,
+        (prepared, request): (&Prepared, Request<'_>),
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        let index = self.index();
         let outcome = match outcome {
             Outcome::OtherCore { .. } | Outcome::OnDisk { .. } => {
                 let (core, is_silent) = match outcome {
@@ -380,12 +392,16 @@ impl Node {
         request: Request<'_>,
         reply: &mut Reply<'_>,
     ) {
-        let is_home = core == self.location().core;
+        let (is_home, index) = (core == self.location().core, self.index());
+        let attachment = prepared.needs_attachment().then(|| self.home().take_attachment(index, prepared, request));
         let cache = self.cache(core);
         if !is_home {
             cache.begin_batch();
         }
-        let mut outcome = cache.execute_for(caller, prepared, request, reply);
+        let mut outcome = match attachment {
+            Some(mut attachment) => cache.execute_attached((caller, &mut attachment), prepared, request, reply),
+            None => cache.execute_for(caller, prepared, request, reply),
+        };
         while let Outcome::OnDisk { key, .. } = outcome {
             let mut disk = self.disk.take().expect("keys come from a disk");
             self.cache(core).fetches.add_awaited(key);
@@ -406,6 +422,12 @@ impl Node {
         }
         if !is_home {
             self.cache(core).end_batch();
+        }
+        if let Outcome::Job(mut job) = outcome {
+            while self.cache(core).scripts.has_slow_script() {
+                self.run_script_slice(core);
+            }
+            self.cache(core).finish_forwarded_script(&mut job, reply);
         }
     }
 
@@ -484,31 +506,38 @@ impl Node {
                     self.home().run_job(index, job, &mut reply)
                 }
                 JobState::Asleep if self.home().scripts.has_slow_script() => {
-                    self.run_script_slice();
+                    self.run_script_slice(self.location().core);
                     self.home().run_job(index, job, &mut reply)
                 }
                 JobState::Done | JobState::Close | JobState::More | JobState::Parked | JobState::Asleep => break,
             };
         }
+        if let Some((prepared, request, to)) = job.take_reroute() {
+            let outcome = match to {
+                Reroute::OtherCore { core, is_silent } => Outcome::OtherCore { core, is_silent },
+                Reroute::FanOut(plan) => Outcome::FanOut(plan),
+            };
+            request.with(|request| self.route(outcome, reply.mark(), (&prepared, request), &mut reply));
+        }
         self.carry();
         state
     }
 
-    /// Advances the clock and runs one slice of a slow script.
-    fn run_script_slice(&mut self) {
+    /// Advances the clock and runs one slice of the slow script on `core`.
+    fn run_script_slice(&mut self, core: CoreId) {
         const TURN_US: u64 = 1000;
         self.settle_disk();
         let is_hung = self.disk.as_ref().is_some_and(|disk| disk.is_hung);
         self.now.mono_us += if is_hung { super::disk::TIMEOUT_US + 1 } else { TURN_US };
         self.begin_tick();
-        if let Some((cores, task)) = self.home().take_script_task() {
-            for core in cores.iter() {
-                let result = task.run(self.cache(core));
-                self.home().put_script_result(core, result);
+        if let Some((cores, task)) = self.cache(core).take_script_task() {
+            for other in cores.iter() {
+                let result = task.run(self.cache(other));
+                self.cache(core).put_script_result(other, result);
             }
         }
-        if let ScriptState::Borrows(cores) = self.home().resume_script() {
-            self.lend(cores, Cache::resume_script);
+        if let ScriptState::Borrows(cores) = self.cache(core).resume_script() {
+            self.lend_to(core, cores, Cache::resume_script);
         }
     }
 
@@ -529,13 +558,16 @@ impl Node {
 
     /// Calls `run` while the client's core has borrowed the shards of `cores`.
     fn lend<T>(&mut self, cores: CoreSet, run: impl FnOnce(&mut Cache) -> T) -> T {
-        let core = self.location().core;
+        self.lend_to(self.location().core, cores, run)
+    }
+
+    fn lend_to<T>(&mut self, core: CoreId, cores: CoreSet, run: impl FnOnce(&mut Cache) -> T) -> T {
         for other in cores.without(core).iter() {
             let data = self.cache(other).shards.lend();
-            self.home().shards.add_borrowed(data);
+            self.cache(core).shards.add_borrowed(data);
         }
-        let result = run(self.home());
-        let borrowed: Vec<_> = self.home().shards.return_borrowed().collect();
+        let result = run(self.cache(core));
+        let borrowed: Vec<_> = self.cache(core).shards.return_borrowed().collect();
         borrowed.into_iter().for_each(|(other, data)| self.cache(other).take_back(data));
         result
     }

@@ -80,10 +80,16 @@ impl Shards {
         owner == self.core || self.borrowed.iter().any(|lender| lender.core == owner)
     }
 
-    /// True if a key may be on another core: there are several cores and nothing is borrowed.
+    /// True if any other core's data is here.
     #[inline]
-    pub fn may_be_remote(&self) -> bool {
-        !self.is_single_core() && self.borrowed.is_empty()
+    pub fn is_borrowing(&self) -> bool {
+        !self.borrowed.is_empty()
+    }
+
+    /// True if the data of all cores is here.
+    #[inline]
+    pub fn holds_all_cores(&self) -> bool {
+        self.borrowed.len() + 1 == self.core_count
     }
 
     /// This core and those whose data it has borrowed.

@@ -10,7 +10,7 @@
 use item::Key;
 use l1::{Cause, Growth, NoRoom, RemovedItem, Stored};
 
-use super::{RemovalCounts, Shard, Shards};
+use super::{Busy, RemovalCounts, Shard, Shards};
 use crate::changes::Observers;
 use crate::cores::{CoreId, CoreSet};
 use crate::route::{DATABASE_COUNT, Routing};
@@ -38,6 +38,15 @@ impl Shards {
     /// memory, and none evicts unless the operation outgrows the reserve. Calls may nest.
     pub fn begin_operation(&mut self) {
         self.for_each_held(|shards| shards.memory.begin_operation());
+    }
+
+    /// Extends the current operation to `cores`, which must be held. False if a script is using any of them.
+    pub fn join_operation(&mut self, cores: CoreSet) -> bool {
+        let are_free = self.map_cores(cores, |shards| shards.busy).iter().all(|busy| *busy == Busy::No);
+        if are_free {
+            self.map_cores(cores, |shards| shards.memory.begin_operation());
+        }
+        are_free
     }
 
     /// Ends an operation, and evicts for the memory that it has used.

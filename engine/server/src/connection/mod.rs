@@ -19,6 +19,7 @@ pub mod assembler;
 pub mod backlog;
 pub mod connections;
 mod encryption;
+pub mod in_flight;
 pub mod reorder;
 pub mod replies;
 pub mod transport;
@@ -29,6 +30,7 @@ use uring::{Ring, Socket, Token};
 
 use crate::connection::assembler::Assembler;
 use crate::connection::backlog::Backlog;
+use crate::connection::in_flight::InFlight;
 use crate::connection::replies::Replies;
 use crate::connection::transport::Transport;
 
@@ -135,6 +137,8 @@ pub struct Connection {
     pub close_asap: bool,
     /// True if the first queued job (such as a blocking command) is blocked, and does not run until it is woken.
     pub is_parked: bool,
+    /// The first queued job has requested a loan, and does not run until that is granted.
+    pub awaits_loan: bool,
     /// Once all replies are sent, the socket moves to another thread.
     pub handover: Option<Box<Handover>>,
     /// The client has to authenticate, and had not at its last request.
@@ -181,6 +185,8 @@ pub struct Connection {
     pub backlog: Backlog,
     /// Outstanding replies, in request order.
     pub replies: Replies,
+    /// Where the requests for the pending replies are.
+    pub in_flight: InFlight,
     /// Until when finished replies are held back, to be sent together with those from other cores.
     pub corked_until_us: Option<u64>,
     /// Buffer bytes currently charged to the memory limit.
@@ -212,6 +218,7 @@ impl Connection {
             backlog_extensions: 0,
             close_asap: false,
             is_parked: false,
+            awaits_loan: false,
             handover: None,
             is_unauthenticated: false,
             opened_us: now_us,
@@ -234,6 +241,7 @@ impl Connection {
             assembler: Assembler::new(protocol),
             backlog: Backlog::default(),
             replies: Replies::default(),
+            in_flight: InFlight::default(),
             corked_until_us: None,
             charged_bytes: 0,
             unread_bytes: 0,

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use cache::{BufferStats, Cache, ClientIndex, ConnectionCounters, CoreId, Now, Prepared, StatsNeeded};
+use cache::{
+    BufferStats, Cache, ClientIndex, ConnectionCounters, CoreId, Job, Now, Prepared, SCRIPT_QUEUE, StatsNeeded,
+};
 use cluster::View;
 use protocol::resp::Limits;
 use protocol::{ArgBuffer, Spliced, memcache};
@@ -67,6 +69,8 @@ pub struct Core {
     pub disk_waiters: DiskWaiters,
     /// Requests waiting for a value from an origin or from a client that holds a lease.
     pub flight_waiters: FlightWaiters,
+    /// The request from another core whose script is this core's slow script, and its job.
+    pub forwarded_script: Option<(Waiter, Box<Job>)>,
     /// Links to the other nodes of the cluster.
     pub peers: Peers,
     /// The cluster view to apply during the next loan of all shards.
@@ -140,6 +144,7 @@ impl Core {
             disk: Disk::default(),
             disk_waiters: DiskWaiters::default(),
             flight_waiters: FlightWaiters::default(),
+            forwarded_script: None,
             peers: Peers::default(),
             pending_view: None,
             saver: Saver::default(),
@@ -304,11 +309,13 @@ impl Core {
         }
     }
 
-    /// Reserves a position in a connection's reply order, for a request that completes later.
+    /// Reserves a position in a connection's reply order, for a request that completes later. `to` is the core to which
+    /// it is forwarded as a whole, if any.
     #[inline]
-    pub fn reserve_reply(&mut self, index: u32, is_silent: bool) -> Option<ReplyTarget> {
+    pub fn reserve_reply(&mut self, index: u32, to: Option<CoreId>, is_silent: bool) -> Option<ReplyTarget> {
         let connection = self.connections.at(index)?;
         let client = connection.client?;
+        connection.in_flight.add(to, connection.replies.pending_count() == 0);
         let slot = connection.replies.reserve(is_silent);
         Some(ReplyTarget { token: connection.token(), slot, caller: self.cache.caller(client) })
     }
@@ -333,7 +340,7 @@ impl Core {
     /// Queues a request until `key` has been read from the SSD.
     pub fn wait_for_disk(&mut self, key: u64, waiter: Waiter) {
         self.cache.fetches.add_awaited(key);
-        self.disk.stats.waits += 1;
+        self.disk.stats.waits += u64::from(key != SCRIPT_QUEUE);
         self.disk_waiters.push(key, waiter);
     }
 
@@ -499,6 +506,7 @@ impl Core {
         let info = self.cache.server_info_mut();
         info.clients_max = self.limits.clients_max as u64;
         info.connections = self.counters;
+        (info.tick.forwarded_requests, info.tick.loans) = (self.mesh.forwarded_requests, self.loans.count);
         info.disk = self.disk.stats;
     }
 }

@@ -61,7 +61,7 @@ const SWEEP_SHARE: usize = 10;
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 /// The longest sleep of the first core in a cluster, which has to poll its inbox for new views.
 const VIEW_POLL: Duration = Duration::from_millis(5);
-/// The longest sleep while another thread reads or writes a snapshot, or connects to a node.
+/// The longest sleep while another thread reads or writes a snapshot, connects to a node, or holds the script lock.
 const THREAD_POLL: Duration = Duration::from_micros(200);
 /// How long a shutdown waits for outstanding replies to be sent.
 const DRAIN_US_MAX: u64 = 5_000_000;
@@ -302,8 +302,11 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if self.core.cache.scripts.has_slow_script() {
             scripts::advance(&mut self.core);
         }
+        if self.core.cache.scripts.awaits_lock() {
+            scripts::release_waiters(&mut self.core);
+        }
         if self.core.loans.has_requests() {
-            borrow::advance(&mut self.core);
+            borrow::advance(&mut self.core, &mut self.storage);
         }
         if self.core.has_snapshot_work() {
             self.advance_snapshots();
@@ -409,6 +412,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         // A connection that is queued again during this loop waits for the next tick.
         for _ in 0..self.core.run_list.len() {
             let Some(index) = self.core.run_list.pop_front() else { return };
+            self.core.connections.at(index).into_iter().for_each(|connection| connection.on_run_list = false);
             input::serve_backlog(&mut self.core, &mut self.storage, index);
             self.core.mark_dirty(index);
         }
@@ -498,7 +502,8 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         let until_wake = core.cache.wake_at_us().map_or(SLEEP_MAX, until);
         let until_loan = core.loans.sleep_us_max().map_or(SLEEP_MAX, Duration::from_micros);
         let until_uncork = core.corks.next_due_us().map_or(SLEEP_MAX, until);
-        let until_poll = if has_snapshot || core.peers.is_connecting() { THREAD_POLL } else { SLEEP_MAX };
+        let polls = has_snapshot || core.peers.is_connecting() || core.cache.scripts.awaits_lock();
+        let until_poll = if polls { THREAD_POLL } else { SLEEP_MAX };
         let until_poll = if core.receives_views() { until_poll.min(VIEW_POLL) } else { until_poll };
         let mut sleep = until_expiry.min(until_poll);
         if core.flight_waiters.needs_polling(&core.cache)

@@ -16,6 +16,8 @@ const SEED_FIRST: u64 = 100;
 const SEED_COUNT: u64 = 50;
 /// The number of seeds for each multi-core scenario.
 const CORES_SEED_COUNT: u64 = 210;
+/// The number of seeds with 16 or 64 cores.
+const MANY_CORES_SEED_COUNT: u64 = 40;
 /// Fault-injection steps per multi-core run: a third of the command line's default.
 const CORES_STEPS: u64 = 1_000;
 /// Steps of the extra `BadSsd` runs that are added while some fault has not occurred yet: enough to fill a small SSD.
@@ -60,7 +62,9 @@ fn seeds_of_all_worlds_keep_every_promise_and_meet_every_fault() {
     let alone = (SEED_FIRST..SEED_FIRST + SEED_COUNT).map(|seed| (World::OneCore, seed, STEPS_DEFAULT));
     let worlds = [World::Cores, World::Ssd, World::BadSsd];
     let several = (0..CORES_SEED_COUNT).flat_map(|seed| worlds.map(|world| (world, seed, CORES_STEPS)));
-    let mut never = unseen(&on_two_threads(alone.chain(several), |(world, seed, steps)| run(world, seed, steps)));
+    let many = (0..MANY_CORES_SEED_COUNT).map(|seed| (World::ManyCores, seed, CORES_STEPS));
+    let mut never =
+        unseen(&on_two_threads(alone.chain(several).chain(many), |(world, seed, steps)| run(world, seed, steps)));
     // Add long runs until every fault has occurred. Short runs seldom reuse an SSD region, and any change to the
     // workload changes which seeds do.
     for batch in 0..LONG_BATCHES_MAX {

@@ -92,7 +92,7 @@ pub(crate) const KEYS: Spec = Spec {
 
 pub(crate) fn keys(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Outcome {
     let mut job = Job::keys(call.keyspace, call.arg(1));
-    if cache.shards.may_be_remote() || cache.shards.len(call.keyspace) > SLICE_KEYS as u64 {
+    if !cache.shards.holds_all_cores() || cache.shards.len(call.keyspace) > SLICE_KEYS as u64 {
         return Outcome::Job(Box::new(job));
     }
     while job.run(cache, call.client, reply) == JobState::More {}

@@ -37,13 +37,13 @@ pub(crate) fn advance(cache: &mut Cache, running: &mut Running, policy: YieldPol
         }
         running.step = match step {
             Step::Call(version) => {
-                let job = match cache.script_job.take() {
+                let stop = match cache.script_job.take() {
                     Some(job) => continue_call(cache, running, version, job),
                     None => run_call(cache, running, version),
                 };
-                if job.is_some() {
-                    (cache.script_job, running.step) = (job, step);
-                    return Stop::QueriesCores;
+                if let Some(stop) = stop {
+                    running.step = step;
+                    return stop;
                 }
                 running.vm.go_on()
             }
@@ -105,8 +105,8 @@ fn must_fetch(cache: &mut Cache, running: &mut Running) -> bool {
     fetch::must_wait_in_script(cache, running.database, Request::new(&args), &mut running.fetching_since_us)
 }
 
-/// Runs the command that a script calls, and writes the reply for it. Returns its job if it waits for other cores.
-fn run_call(cache: &mut Cache, running: &mut Running, version: Version) -> Option<Box<Job>> {
+/// Runs the command that a script calls, and writes the reply for it. Returns why the script must stop, if so.
+fn run_call(cache: &mut Cache, running: &mut Running, version: Version) -> Option<Stop> {
     let mut splices = std::mem::take(&mut cache.scripts.splices);
     let Running {
         vm,
@@ -133,7 +133,7 @@ fn run_call(cache: &mut Cache, running: &mut Running, version: Version) -> Optio
         version,
         room_bytes: vm.room_bytes(),
     };
-    let job = vm.answer(|words, answer| {
+    let stop = vm.answer(|words, answer| {
         let mut few = [Arg::new(b""); FEW_ARGS];
         let count = words.len();
         let has_large = words.iter().any(|word| word.len() >= LARGE_BULK_MIN);
@@ -152,19 +152,21 @@ fn run_call(cache: &mut Cache, running: &mut Running, version: Version) -> Optio
     }
     (running.has_written, running.database) = (state.has_written, state.database);
     cache.scripts.splices = splices;
-    job
+    stop
 }
 
-/// Continues a command once the other cores have answered. Returns its job if it waits for them again.
+/// Continues a command once the other cores have answered. Returns `Stop::QueriesCores` if it waits for them again.
 #[cold]
-fn continue_call(cache: &mut Cache, running: &mut Running, version: Version, job: Box<Job>) -> Option<Box<Job>> {
+fn continue_call(cache: &mut Cache, running: &mut Running, version: Version, job: Box<Job>) -> Option<Stop> {
     let room_bytes = running.vm.room_bytes();
     running.vm.answer(|_, answer| {
         let mut splices = Vec::new();
         let mut reply = Reply::new(answer, &mut splices, version).with_limit(room_bytes);
         let outcome = execute::finish_now(cache, ClientIndex::PROXY, Outcome::Job(job), &mut reply);
         finish_answer(answer, &mut splices, room_bytes);
-        if let Outcome::Job(job) = outcome { Some(job) } else { None }
+        let Outcome::Job(job) = outcome else { return None };
+        cache.script_job = Some(job);
+        Some(Stop::QueriesCores)
     })
 }
 
@@ -174,20 +176,23 @@ fn run_command(
     request: Request<'_>,
     answer: &mut Vec<u8>,
     splices: &mut Vec<Spliced>,
-) -> Option<Box<Job>> {
+) -> Option<Stop> {
     let session = cache.clients.get_mut(ClientIndex::PROXY);
     session.select(state.database);
     session.set_version(state.version);
     cache.proxied_id = state.client_id;
     let prepared = cache.prepare(ClientIndex::PROXY, request);
+    let is_held = routing::holds_keys(cache, &prepared, request);
+    if !is_held && cache.scripts.holds_lock {
+        return Some(Stop::NeedsAllCores);
+    }
     let had_written = state.has_written;
-    let checked = check_call(cache, state, &prepared, request);
+    let checked = check_call(cache, state, (&prepared, is_held), request);
     if state.has_written && !had_written {
         // The reserve already applies to the reply of the first write, such as a pop.
         state.room_bytes = state.room_bytes.saturating_add(cache.script_limit_bytes());
     }
     let mut reply = Reply::new(answer, splices, state.version).with_limit(state.room_bytes);
-    let mut waiting = None;
     match checked {
         Ok(command) => {
             if cache.modes.any(cache_mode::MONITORED) {
@@ -212,7 +217,7 @@ fn run_command(
                     let text = "ERR This command is not allowed from scripts inside MULTI on a multi-core server";
                     cache.reply_error(&CommandError::text(text), &mut reply);
                 }
-                Outcome::Job(job) => waiting = Some(job),
+                Outcome::Job(job) => cache.script_job = Some(job),
                 _ => {}
             }
         }
@@ -226,14 +231,14 @@ fn run_command(
     notifications::publish_if_many(cache);
     state.database = cache.clients.get(ClientIndex::PROXY).database();
     finish_answer(answer, splices, state.room_bytes);
-    waiting
+    cache.script_job.is_some().then_some(Stop::QueriesCores)
 }
 
-/// Checks whether a script may run a command now.
+/// Checks whether a script may run a command now. `is_held`: this core holds the shards of all its keys.
 fn check_call(
     cache: &mut Cache,
     state: &mut CallState<'_>,
-    prepared: &Prepared,
+    (prepared, is_held): (&Prepared, bool),
     request: Request<'_>,
 ) -> Result<Command, CommandError> {
     let command = match prepared.lookup {
@@ -263,11 +268,8 @@ fn check_call(
         room::note_refusal(cache);
         return Err(CommandError::NO_ROOM);
     }
-    if !cache.shards.is_single_core() && !cache.shards.held_cores().contains_all(cache.shards.all_cores()) {
-        let cores = routing::cores_of_queued(cache, ClientIndex::PROXY, request);
-        if !cache.shards.held_cores().contains_all(cores) {
-            return Err(CommandError::text("ERR Script attempted to access a key that it has not declared"));
-        }
+    if !is_held {
+        return Err(CommandError::text("ERR Script attempted to access a key that it has not declared"));
     }
     state.has_written |= flags & flag::WRITE != 0;
     Ok(command)

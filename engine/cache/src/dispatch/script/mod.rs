@@ -9,11 +9,11 @@ use scripts::{Ending, Flag, Step};
 
 use self::slow::{Stop, YieldPolicy};
 use crate::dispatch::room::Verdict;
-use crate::dispatch::{Cache, Call, Job, Outcome, proxy, room, routing};
+use crate::dispatch::{Cache, Call, Context, Job, Outcome, execute, proxy, room, routing};
 use crate::error::CommandError;
-use crate::scripting::{Program, Running, key_count};
-use crate::session::OwnedRequest;
-use crate::spec::{Command, keys};
+use crate::scripting::{Program, Reach, Running, key_count};
+use crate::session::{ClientIndex, OwnedRequest};
+use crate::spec::Command;
 
 /// By default, a script may use this fraction of `maxmemory`, but at least `LIMIT_BYTES_MIN`. The minimum lets scripts
 /// that read tens of megabytes run on a small server.
@@ -62,13 +62,17 @@ pub(crate) fn run(
     let version = cache.clients.get(call.client).version();
     let step = vm.run(scripts::Program { script: program.number, key_count, version }, words);
     let session = cache.clients.get(call.client);
+    let (client_id, user, tracks_reads) = match cache.script_caller.take() {
+        Some(caller) => (cache.proxied_id, caller.user, caller.tracks_reads),
+        None => (session.id(), user, session.tracks_reads()),
+    };
     let mut running = Running {
         vm,
         command: call.command,
         client: call.client,
-        client_id: session.id(),
+        client_id,
         user,
-        tracks_reads: session.tracks_reads(),
+        tracks_reads,
         database: session.database(),
         is_read_only: is_read_only || program.has(Flag::NoWrites),
         program,
@@ -147,14 +151,47 @@ pub(crate) fn finish(cache: &mut Cache, running: Running, reply: &mut Reply<'_>)
     cache.scripts.put_vm(program.scope(), vm);
 }
 
-/// The cores whose shards a script needs.
-pub(crate) fn cores_of(cache: &mut Cache, command: Command, request: Request<'_>) -> CoreSet {
-    let uses_declared_keys = cache.settings.script_declared_keys || cache.scripts.has_declared_keys(command, request);
-    if !uses_declared_keys {
+/// The keys that the script of a request may access.
+pub(super) fn reach(cache: &mut Cache, command: Command, request: Request<'_>) -> Reach {
+    if cache.settings.script_declared_keys { Reach::Declared } else { cache.scripts.reach(command, request) }
+}
+
+/// The cores whose shards a script needs to start. Without keys, it runs on its client's core.
+pub(super) fn cores_of(cache: &mut Cache, cx: Context<'_>, command: Command) -> CoreSet {
+    if cache.replication.is_primary(cx.client) || reach(cache, command, cx.request) == Reach::AllCores {
         return cache.shards.all_cores();
     }
-    // A script without keys runs on its client's core.
-    let positions = keys::positions(command.spec().keys, request.args());
-    let cores = positions.and_then(|_| routing::cores_of(cache, command, request));
-    cores.unwrap_or_default().with(cache.shards.core())
+    routing::cores_of(cache, command, cx.request).unwrap_or_default()
+}
+
+/// Runs a request for a script whose declared keys are held. `None` if it needs the script lock, and that is taken.
+pub(super) fn run_locked(
+    cache: &mut Cache,
+    cx: Context<'_>,
+    command: Command,
+    reply: &mut Reply<'_>,
+) -> Option<Outcome> {
+    let Context { client, prepared, request } = cx;
+    if cache.shards.holds_all_cores() || reach(cache, command, request) == Reach::Declared {
+        return Some(execute::run_here(cache, client, command, prepared, request, reply));
+    }
+    if !cache.scripts.script_cache.lock.acquire() {
+        return None;
+    }
+    cache.scripts.holds_lock = true;
+    let outcome = execute::run_here(cache, client, command, prepared, request, reply);
+    if cache.scripts.has_slow_script() {
+        cache.scripts.script_cache.lock.suspend();
+    } else {
+        cache.scripts.release_lock();
+    }
+    Some(outcome)
+}
+
+/// Like `run_locked`, for a client of this core. Without the lock, the script borrows all shards.
+pub(super) fn run_or_borrow(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Reply<'_>) -> Outcome {
+    debug_assert!(cx.client != ClientIndex::PROXY, "only the client's core can run a job");
+    run_locked(cache, cx, command, reply).unwrap_or_else(|| {
+        Outcome::Job(Box::new(Job::loan(cache.shards.all_cores(), cache.shards.moves(), *cx.prepared, cx.request)))
+    })
 }

@@ -1,4 +1,5 @@
 //! Slow scripts: those that yield the core, to wait for the SSD or other cores, or after `busy-reply-threshold`.
+//! A script that holds the script lock also yields at a key of another core, and then continues with all shards.
 //!
 //! ```text
 //! started --SSD, INFO, ...--> Busy::Held:    shards are returned with a mark, other commands wait --+--> reply,
@@ -15,9 +16,10 @@ use keyspace::{Busy, CoreId, CoreSet};
 use protocol::{Reply, Version};
 
 use crate::dispatch::script::calls;
-use crate::dispatch::{Cache, CoreTask, Effect, FETCH_POLL_US, TaskResult, blocking, script};
+use crate::dispatch::{Cache, Caller, CoreTask, Effect, FETCH_POLL_US, Job, JobState, TaskResult, blocking, script};
 use crate::modes::cache_mode;
 use crate::scripting::{Running, SlowScript};
+use crate::session::ClientIndex;
 use crate::stats::Incident;
 
 /// How long a slow script runs before it yields, in nanoseconds.
@@ -59,6 +61,8 @@ pub(crate) enum Stop {
     Yield,
     /// Its next command needs shards that are not here.
     NeedsShards,
+    /// Its next command needs shards that it has not had so far.
+    NeedsAllCores,
     /// Its next command waits for the SSD.
     Disk,
     /// Its command, in `Cache::script_job`, waits for results from other cores.
@@ -71,9 +75,20 @@ impl Cache {
         self.scripts.slow.as_ref().is_some_and(|slow| slow.due_us <= self.now.mono_us)
     }
 
-    /// Resumes the slow script for one time slice.
+    /// Resumes the slow script for one time slice. Shards may be borrowed only as `ScriptState::Borrows` has asked.
     pub fn resume_script(&mut self) -> ScriptState {
         let Some(mut slow) = self.scripts.slow.take() else { return ScriptState::Over };
+        if slow.needs_all_cores && !widen(self, &mut slow) {
+            let state = if self.shards.holds_all_cores() {
+                // Another slow script has some of the shards.
+                schedule(self, &mut slow, Stop::Disk);
+                ScriptState::More
+            } else {
+                ScriptState::Borrows(self.shards.all_cores())
+            };
+            self.scripts.slow = Some(slow);
+            return state;
+        }
         let has_data = self.shards.held_cores().contains_all(slow.cores);
         let until_ns = self.timing.read() + SLICE_NS;
         let has_fetched = std::mem::replace(&mut self.fetches.is_done, true);
@@ -117,6 +132,22 @@ impl Cache {
         }
     }
 
+    /// Writes the reply of a script from another core that was slow and has ended. `job` is its `Outcome::Job`.
+    pub fn finish_forwarded_script(&mut self, job: &mut Job, reply: &mut Reply<'_>) {
+        let state = self.run_job(ClientIndex::PROXY, job, reply);
+        assert_eq!(state, JobState::Done, "the script has ended");
+    }
+
+    /// True if a request from another core must wait for the slow script. Its own client's requests never get -BUSY.
+    pub(crate) fn must_wait_for_script(&self, caller: &Caller) -> bool {
+        self.is_held_by_script() || self.scripts.slow.as_ref().is_some_and(|slow| slow.running.client_id == caller.id)
+    }
+
+    /// True while commands get -BUSY because of a script.
+    pub fn is_refusing(&self) -> bool {
+        self.shards.busy() == Busy::Refused
+    }
+
     /// True while commands must wait for a script.
     pub fn is_held_by_script(&self) -> bool {
         self.modes.any(cache_mode::BUSY) && self.shards.busy() == Busy::Held
@@ -133,7 +164,16 @@ pub(crate) fn is_past_threshold(cache: &Cache, running: &Running) -> bool {
 /// Suspends a script that has yielded for the first time.
 pub(crate) fn suspend(cache: &mut Cache, running: Running, stop: Stop) {
     let (cores, group) = (cache.shards.held_cores(), cache.shards.group());
-    let mut slow = SlowScript { running, cores, group, busy: Busy::No, due_us: 0, is_disconnected: false };
+    let mut slow = SlowScript {
+        running,
+        cores,
+        needs_all_cores: false,
+        is_stalled: false,
+        group,
+        busy: Busy::No,
+        due_us: 0,
+        is_disconnected: false,
+    };
     mark_busy(cache, &mut slow);
     schedule(cache, &mut slow, stop);
     cache.scripts.slow = Some(Box::new(slow));
@@ -141,11 +181,16 @@ pub(crate) fn suspend(cache: &mut Cache, running: Running, stop: Stop) {
 
 /// Sets when a script that has stopped is resumed, and keeps the core from sleeping through its next step.
 fn schedule(cache: &mut Cache, slow: &mut SlowScript, stop: Stop) {
+    if stop == Stop::NeedsAllCores {
+        let name = slow.running.program.name();
+        cache.run_on_all_cores(move |cache| cache.scripts.note_spanning(&name));
+        need_all_cores(cache, slow);
+    }
     let now_us = cache.now.mono_us;
     let (due_us, wake_us) = match stop {
         Stop::Disk => (now_us + FETCH_POLL_US, now_us + FETCH_POLL_US),
         Stop::QueriesCores => (u64::MAX, now_us),
-        Stop::Yield | Stop::NeedsShards | Stop::Finished => (0, now_us),
+        Stop::Yield | Stop::NeedsShards | Stop::NeedsAllCores | Stop::Finished => (0, now_us),
     };
     slow.due_us = due_us;
     cache.wake_at(wake_us);
@@ -160,11 +205,45 @@ fn mark_busy(cache: &mut Cache, slow: &mut SlowScript) {
     }
     slow.busy = if is_late { Busy::Refused } else { Busy::Held };
     cache.shards.set_busy(slow.busy);
+    if is_late {
+        stall(cache, slow);
+        // A script that may access any key makes the whole server busy, as in Redis.
+        if cache.scripts.holds_lock && slow.cores != cache.shards.all_cores() {
+            need_all_cores(cache, slow);
+        }
+    }
     refresh_busy(cache);
 }
 
+fn need_all_cores(cache: &Cache, slow: &mut SlowScript) {
+    slow.needs_all_cores = true;
+    stall(cache, slow);
+}
+
+/// Keeps quiescing loans from waiting for the requests behind this script, until it ends.
+fn stall(cache: &Cache, slow: &mut SlowScript) {
+    if !std::mem::replace(&mut slow.is_stalled, true) {
+        cache.scripts.script_cache.lock.set_stalled(true);
+    }
+}
+
+/// Adds the shards of all other cores to those of the script. False unless they are here, and free.
+fn widen(cache: &mut Cache, slow: &mut SlowScript) -> bool {
+    let all = cache.shards.all_cores();
+    if !cache.shards.holds_all_cores() || !cache.shards.join_operation(all.except(slow.cores)) {
+        return false;
+    }
+    (slow.cores, slow.group.cores, slow.needs_all_cores) = (all, all, false);
+    cache.shards.set_busy(slow.busy);
+    true
+}
+
 fn finish(cache: &mut Cache, slow: SlowScript) {
-    let SlowScript { running, is_disconnected, .. } = slow;
+    let SlowScript { running, is_disconnected, is_stalled, .. } = slow;
+    cache.scripts.release_lock();
+    if is_stalled {
+        cache.scripts.script_cache.lock.set_stalled(false);
+    }
     let client = running.client;
     let version = if is_disconnected { Version::Resp2 } else { cache.clients.get(client).version() };
     let (mut bytes, mut splices) = (Vec::new(), Vec::new());
@@ -173,6 +252,8 @@ fn finish(cache: &mut Cache, slow: SlowScript) {
     script::finish(cache, running, &mut reply);
     if !is_disconnected {
         cache.scripts.ended = Some((client, reply.take_since(start)));
+    }
+    if !is_disconnected && client != ClientIndex::PROXY {
         cache.effects.push(Effect::Wake(client));
     }
 }

@@ -57,7 +57,6 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
 pub fn serve_backlog(core: &mut Core, storage: &mut BatchStorage, index: u32) {
     let tick = core.tick;
     let Some(connection) = core.connections.at(index) else { return };
-    connection.on_run_list = false;
     connection.begin_tick(tick);
     let mut backlog = std::mem::take(&mut connection.backlog);
     backlog.serve(|input| {
@@ -74,6 +73,19 @@ pub fn serve_backlog(core: &mut Core, storage: &mut BatchStorage, index: u32) {
     connection.backlog = backlog;
     core.schedule_backlog(index);
     core.recharge(index);
+}
+
+/// Like `serve_backlog`, for at most `count` requests.
+pub fn serve_some(core: &mut Core, storage: &mut BatchStorage, index: u32, count: u32) {
+    let tick = core.tick;
+    let Some(connection) = core.connections.at(index) else { return };
+    connection.begin_tick(tick);
+    let withheld = connection.commands_left.saturating_sub(count);
+    connection.commands_left -= withheld;
+    serve_backlog(core, storage, index);
+    if let Some(connection) = core.connections.at(index) {
+        connection.commands_left += withheld;
+    }
 }
 
 fn defer(core: &mut Core, index: u32, rest: &[u8]) {

@@ -11,8 +11,10 @@
 //!
 //! Absent on purpose: queues and credits, which are in `mesh`.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
-use cache::Prepared;
+use cache::{Attachment, Prepared};
 use protocol::Arg;
 
 use crate::connection::replies::{Encoded, ReplyTarget};
@@ -49,6 +51,7 @@ struct ArgRef(u32);
 pub(super) struct Args {
     bytes: Vec<u8>,
     large: Vec<Bytes>,
+    /// The size of `large` and of the envelope's attachments.
     large_bytes: usize,
     refs: Vec<ArgRef>,
 }
@@ -86,6 +89,8 @@ impl ReplyEnd {
 pub struct Envelope {
     pub(super) args: Args,
     pub(super) entries: Vec<Entry>,
+    /// One for each request that needs one, in order.
+    pub(super) attachments: VecDeque<Attachment>,
     pub(super) replies: Encoded,
     pub(super) ends: Vec<ReplyEnd>,
     /// The indexes, ascending, of the requests whose replies follow later in another envelope. Usually empty.
@@ -112,6 +117,12 @@ impl Envelope {
             }
         }
         self.entries.push(Entry { target, prepared, args_to: refs.len() as u32 });
+    }
+
+    /// Adds the attachment of the next request.
+    pub fn attach(&mut self, attachment: Attachment) {
+        self.args.large_bytes += attachment.held_bytes();
+        self.attachments.push_back(attachment);
     }
 
     /// Adds the reply to a request that has already run.

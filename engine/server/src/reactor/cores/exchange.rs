@@ -4,7 +4,7 @@
 //! - Messages from one core are handled in the order in which they were sent.
 //! - While this core's shards are lent, only loan messages are handled. The others are stashed, in order.
 
-use cache::{CoreId, Outcome};
+use cache::{Attachment, Cache, CoreId, Outcome, SCRIPT_QUEUE};
 use mesh::Received;
 use protocol::{Reply, Request, Spliced};
 use uring::Ring;
@@ -121,7 +121,7 @@ fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners,
 /// Executes the requests from core `from` in order. A request whose value must first be fetched from the SSD or an
 /// origin is queued, and its reply follows in a later envelope.
 fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
-    let Envelope { args, entries, replies, ends, late, cold_count } = envelope;
+    let Envelope { args, entries, attachments, replies, ends, late, cold_count } = envelope;
     let mut cold = Vec::new();
     let mut storage = std::mem::take(&mut core.envelope_args);
     let mut list = storage.lend();
@@ -141,15 +141,27 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
             let bytes_max = replies.bytes.len().saturating_add(reply_bytes_max);
             let reply = Reply::new(&mut replies.bytes, &mut replies.splices, caller.version());
             let mut reply = reply.with_limit(bytes_max);
-            let outcome = cache.execute_for(caller, &entry.prepared, request, &mut reply);
-            if let Outcome::OnDisk { key, .. } = outcome {
+            let mut attachment = None;
+            let outcome = if entry.prepared.needs_attachment() | cache.scripts.awaits_lock() {
+                attachment = entry.prepared.needs_attachment().then(|| attachments.pop_front()).flatten();
+                execute_slow(cache, entry, attachment.as_mut(), request, &mut reply)
+            } else {
+                cache.execute_for(caller, &entry.prepared, request, &mut reply)
+            };
+            if !matches!(outcome, Outcome::Done) {
                 late.push(ends.len() as u32);
-                // Later requests for this key have to queue after this one.
-                cache.fetches.add_awaited(key);
-                cold.push((key, Waiter::new(from, entry.target, &entry.prepared, request)));
-            } else if let Outcome::Deferred { flight, .. } = outcome {
-                late.push(ends.len() as u32);
-                core.flight_waiters.push(flight, Waiter::new(from, entry.target, &entry.prepared, request));
+                let mut waiter = Waiter::new(from, entry.target, &entry.prepared, request);
+                match outcome {
+                    Outcome::OnDisk { key, .. } => {
+                        // Later requests for this key have to queue after this one.
+                        cache.fetches.add_awaited(key);
+                        waiter.attachment = attachment.map(Box::new);
+                        cold.push((key, waiter));
+                    }
+                    Outcome::Deferred { flight, .. } => core.flight_waiters.push(flight, waiter),
+                    Outcome::Job(job) => core.forwarded_script = Some((waiter, job)),
+                    _ => unreachable!("a routed request is not routed again"),
+                }
             }
             ends.push(ReplyEnd::of(replies));
         }
@@ -163,6 +175,21 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     storage.reclaim(list);
     core.envelope_args = storage;
     effects::apply(core);
+}
+
+/// Executes a request that has an attachment, or queues one that follows a script which waits for the script lock.
+#[inline(never)]
+fn execute_slow(
+    cache: &mut Cache,
+    entry: &Entry,
+    attachment: Option<&mut Attachment>,
+    request: Request<'_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    match attachment.filter(|_| !cache.scripts.awaits_lock()) {
+        Some(attachment) => cache.execute_attached((&entry.target.caller, attachment), &entry.prepared, request, reply),
+        None => Outcome::OnDisk { key: SCRIPT_QUEUE, is_silent: false },
+    }
 }
 
 /// Delivers an envelope's replies to their connections.

@@ -16,6 +16,8 @@
 //! Invariants
 //! - A loan includes its borrower, and active loans have no core in common, so loans cannot deadlock.
 //! - A core has at most one loan. Conflicting requests are granted in arrival order.
+//! - A quiescing loan does not wait for a script that needs a loan itself. It sends `Resume`, and is requested again
+//!   once the script has ended.
 //! - A lender lends only at the end of a tick, so it serves a whole tick between two loans.
 //!
 //! Absent on purpose: the operations that run during a loan, which are in `borrow`.
@@ -36,6 +38,9 @@ const GATHER_TIMEOUT_US: u64 = 1_000;
 /// served in that time.
 const DISK_TIMEOUT_US: u64 = 100_000;
 
+/// How often a quiescing loan checks whether a script is in its way.
+const SCRIPT_POLL_US: u64 = 1_000;
+
 /// The state of a core's own loan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
@@ -45,6 +50,8 @@ enum Stage {
     Requested(CoreSet),
     /// Waiting until nothing is in flight between the cores. Those in `busy` have not confirmed that yet.
     Quiescing { cores: CoreSet, busy: CoreSet },
+    /// The loan is withdrawn, and ends once the cores in the set have answered its `Quiesce`.
+    Withdrawing(CoreSet),
     /// The shards have been returned, but no other core may borrow them: a slow script will borrow them again.
     Kept(CoreSet),
     /// Waiting for the shards of the cores in `missing`. The cores in `unasked` got their shards back after a timeout,
@@ -115,6 +122,14 @@ pub struct Loans {
     pub(super) borrowed: Vec<(CoreId, Box<Shards>)>,
     /// True if the requested or active loan needs its cores to have nothing in flight.
     pub(super) must_quiesce: bool,
+    /// A script keeps quiescing loans from starting.
+    pub(super) is_quiescing_blocked: bool,
+    /// A request that shares the active loan would have needed one of its own.
+    pub(in crate::reactor) is_in_use: bool,
+    /// Loans that this core has had.
+    pub count: u64,
+    /// Quiescing loans that were withdrawn for a script.
+    pub withdrawals: u64,
     /// When this core last asked lenders for their shards.
     asked_us: u64,
     /// Retries of the current loan.
@@ -165,7 +180,8 @@ impl Loans {
     /// True if the next loan can start without waiting for a message.
     pub fn is_due(&self) -> bool {
         match self.stage {
-            Stage::None => self.has_requests(),
+            Stage::None => self.next_request().is_some(),
+            Stage::Withdrawing(busy) => busy.is_empty(),
             Stage::Kept(_) => self.is_requested_for(Purpose::Script),
             Stage::Requested(_) | Stage::Quiescing { .. } | Stage::Granted { .. } => false,
         }
@@ -204,9 +220,19 @@ impl Loans {
             && self.grants.active.is_empty()
     }
 
-    /// The longest that the core may sleep while it waits for borrowed shards. `None` if it is not waiting.
+    /// The longest that the core may sleep while it waits for its loan. `None` if a message will wake it.
     pub fn sleep_us_max(&self) -> Option<u64> {
-        matches!(self.stage, Stage::Granted { .. }).then(|| self.gather_timeout_us())
+        match self.stage {
+            Stage::Granted { .. } => Some(self.gather_timeout_us()),
+            Stage::Quiescing { .. } => Some(SCRIPT_POLL_US),
+            Stage::None => self.has_requests().then_some(SCRIPT_POLL_US),
+            Stage::Requested(_) | Stage::Withdrawing(_) | Stage::Kept(_) => None,
+        }
+    }
+
+    /// The oldest operation whose loan can be requested now.
+    fn next_request(&self) -> Option<&LoanRequest> {
+        self.requests.iter().find(|request| !(request.must_quiesce && self.is_quiescing_blocked))
     }
 
     fn gather_timeout_us(&self) -> u64 {
@@ -218,7 +244,7 @@ impl Loans {
     pub(super) fn advance(&mut self, mesh: &mut Mesh, now_us: u64, is_quiescent: bool) -> Option<CoreSet> {
         match self.stage {
             Stage::None => {
-                let &LoanRequest { cores, must_quiesce, .. } = self.requests.front()?;
+                let &LoanRequest { cores, must_quiesce, .. } = self.next_request()?;
                 (self.must_quiesce, self.stage) = (must_quiesce, Stage::Requested(cores));
                 self.send_to_granter(mesh, LoanMessage::Request(cores), now_us);
                 // On a single core, an uncontended loan is complete at once.
@@ -228,8 +254,14 @@ impl Loans {
             Stage::Granted { cores, missing, .. } if missing.is_empty() => return Some(cores),
             Stage::Granted { cores, missing, unasked } => self.wait_for_slow(mesh, cores, missing, unasked, now_us),
             Stage::Quiescing { cores, busy } if busy.is_empty() && is_quiescent => self.ask(mesh, cores, now_us),
+            Stage::Quiescing { cores, busy } if self.is_quiescing_blocked => {
+                cores.without(mesh.id()).iter().for_each(|it| mesh.control(it, MeshMessage::Loan(LoanMessage::Resume)));
+                self.withdrawals += 1;
+                self.stage = Stage::Withdrawing(busy);
+            }
             Stage::Kept(cores) if self.is_requested_for(Purpose::Script) => self.ask(mesh, cores, now_us),
-            Stage::Requested(_) | Stage::Quiescing { .. } | Stage::Kept(_) => {}
+            Stage::Withdrawing(busy) if busy.is_empty() => self.end(mesh, CoreSet::default(), false, now_us),
+            Stage::Requested(_) | Stage::Quiescing { .. } | Stage::Withdrawing(_) | Stage::Kept(_) => {}
         }
         None
     }
@@ -291,8 +323,16 @@ impl Loans {
                 (self.owes_quiescent_to, self.quiesced_for) = (Some(from), Some(from));
             }
             LoanMessage::Quiescent => {
-                let Stage::Quiescing { busy, .. } = &mut self.stage else { unreachable!("Quiescent answers Quiesce") };
+                let (Stage::Quiescing { busy, .. } | Stage::Withdrawing(busy)) = &mut self.stage else {
+                    unreachable!("Quiescent answers Quiesce")
+                };
                 *busy = busy.without(from);
+            }
+            LoanMessage::Resume => {
+                if self.owes_quiescent_to == Some(from) {
+                    self.confirm_quiescent(mesh);
+                }
+                self.stop_quiescing_for(mesh, from);
             }
             LoanMessage::Ask => {
                 // `lent_to` may still be set: the previous borrower's `Returned` can arrive after this `Ask`, because
@@ -308,15 +348,19 @@ impl Loans {
             }
             LoanMessage::Returned(shards) => {
                 assert_eq!(self.lent_to.take(), Some(from), "shards are returned by their borrower");
-                // The next borrower's `Quiesce` can overtake the previous borrower's `Returned`.
-                if self.quiesced_for.take_if(|borrower| *borrower == from).is_some() {
-                    // Keep quiescing if our own loan was granted before the shards came back and is now quiescing.
-                    mesh.is_quiescing = matches!(self.stage, Stage::Quiescing { .. });
-                }
+                self.stop_quiescing_for(mesh, from);
                 return Some(shards);
             }
         }
         None
+    }
+
+    fn stop_quiescing_for(&mut self, mesh: &mut Mesh, borrower: CoreId) {
+        // The next borrower's `Quiesce` can overtake the previous borrower's last message.
+        if self.quiesced_for.take_if(|current| *current == borrower).is_some() {
+            // Keep quiescing if our own loan was granted meanwhile, and is now quiescing.
+            mesh.is_quiescing = matches!(self.stage, Stage::Quiescing { .. });
+        }
     }
 
     /// True if a borrower is waiting for `confirm_quiescent`.

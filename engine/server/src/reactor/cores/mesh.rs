@@ -16,7 +16,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use cache::{Cache, CoreId, CoreSet, CoreTask, Prepared, Published, QueuedInvalidation, Shards, TaskResult};
+use cache::{
+    Attachment, Cache, CoreId, CoreSet, CoreTask, Prepared, Published, QueuedInvalidation, Shards, TaskResult,
+};
 use mesh::{MeshFacts, Port, Received};
 use protocol::Arg;
 use uring::{Op, Ring, RingHandle, Socket, Token};
@@ -79,7 +81,9 @@ pub enum LoanMessage {
     Ask,
     /// To a lender: finish what is in flight, start nothing new, then reply `Quiescent`.
     Quiesce,
-    /// From a lender: it has nothing in flight.
+    /// To a lender: the loan that sent `Quiesce` is withdrawn. Reply `Quiescent` now, if that is still due.
+    Resume,
+    /// From a lender: it has nothing in flight, or was told to `Resume`.
     Quiescent,
     /// From a lender: its shards.
     Lent(Box<Shards>),
@@ -117,6 +121,8 @@ pub struct Mesh {
     pub is_frozen: bool,
     /// How often an envelope had to wait for a flow-control credit.
     pub credit_shortages: u64,
+    /// Requests in the envelopes sent so far.
+    pub forwarded_requests: u64,
     /// An envelope with this many requests is sent before the tick ends.
     pub envelope_commands_max: usize,
     /// For each core, the handle for waking its ring.
@@ -151,6 +157,7 @@ impl Mesh {
             is_quiescing: false,
             is_frozen: false,
             credit_shortages: 0,
+            forwarded_requests: 0,
             envelope_commands_max: COMMANDS_MAX,
             handles,
             loads,
@@ -191,6 +198,11 @@ impl Mesh {
         }
     }
 
+    /// Adds the attachment of the request that is forwarded to `core` next.
+    pub fn attach(&mut self, core: CoreId, attachment: Attachment) {
+        self.open[core.index()].get_or_insert_with(|| self.pool.take()).attach(attachment);
+    }
+
     /// True while no client may be served.
     #[inline]
     pub fn is_stopped(&self) -> bool {
@@ -207,9 +219,9 @@ impl Mesh {
             self.credit_shortages += 1;
             return;
         }
-        if let Some(envelope) = self.open[core.index()].take()
-            && port.request(to, MeshMessage::Envelope(envelope)).is_err()
-        {
+        let Some(envelope) = self.open[core.index()].take() else { return };
+        self.forwarded_requests += envelope.entries.len() as u64;
+        if port.request(to, MeshMessage::Envelope(envelope)).is_err() {
             unreachable!("a credit was available");
         }
     }

@@ -18,7 +18,7 @@ use crate::reactor::cluster::codec::ForwardedRequest;
 use crate::reactor::cluster::forward;
 use crate::reactor::cluster::peers::Recipient;
 use crate::reactor::core::Core;
-use crate::reactor::execute::{effects, fan_out};
+use crate::reactor::execute::{effects, fan_out, order};
 use crate::reactor::fetch::waiters::Waiter;
 
 /// The allocations of a batch, kept between ticks.
@@ -78,10 +78,14 @@ impl Batch<'_> {
     ) {
         let args_to = self.args.len();
         let request = Request::new(&self.args[args_from..args_to]);
-        let Some(client) = core.client(connection) else { return };
+        let Some(&mut Connection { client: Some(client), ref in_flight, .. }) = core.connections.at(connection) else {
+            return;
+        };
+        // Each request after a script may have to wait for it.
+        let follows_script = in_flight.has_script;
         let prepared = prepare(&core.cache, client, request);
         core.cache.prefetch_slot(&prepared);
-        self.ends_with_barrier = prepared.is_barrier();
+        self.ends_with_barrier = prepared.is_barrier() | follows_script;
         self.has_object |= prepared.has_object();
         // The casts are safe: a batch has at most BATCH_MAX requests of 2^20 arguments each.
         self.entries.push(Entry { connection, args_from: args_from as u32, args_to: args_to as u32, prepared });
@@ -154,22 +158,12 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
     if connection.state != State::Open {
         return;
     }
-    if prepared.is_barrier() {
-        core.refresh_stats_for(index, prepared);
+    if prepared.is_barrier() | connection.in_flight.has_script | connection.replies.is_blocked()
+        && !prepare_in_order(core, index, prepared, request)
+    {
+        return;
     }
     let Some(connection) = core.connections.at(index) else { return };
-    let may_overtake = prepared.is_barrier()
-        && connection.replies.is_waiting()
-        && (core.cache.has_tiers()
-            || core.cache.cluster.is_rerouting()
-            || core.cache.has_subscribers() && prepared.may_notify_others());
-    if may_overtake || connection.replies.is_blocked() {
-        // Postpone this request to keep the order: an earlier one may still be waiting for the SSD, another core,
-        // another node or a slow script.
-        connection.replies.push_job(Box::new(Job::postponed(*prepared, request)));
-        core.jobs.push(index);
-        return core.mark_dirty(index);
-    }
     let outcome = execute_on(&mut core.cache, connection, core.limits.reply_bytes_max(), prepared, request);
     match outcome {
         Outcome::Done => {}
@@ -181,16 +175,31 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
         Outcome::OtherCore { core: to, is_silent } => forward_to_core(core, index, prepared, request, to, is_silent),
         Outcome::OtherNode { node: to, is_silent } => forward_to_node(core, index, prepared, request, to, is_silent),
         Outcome::OnDisk { key, is_silent } => {
-            let Some(target) = core.reserve_reply(index, is_silent) else { return };
+            let Some(target) = core.reserve_reply(index, None, is_silent) else { return };
             core.wait_for_disk(key, Waiter::new(core.id(), target, prepared, request));
         }
         Outcome::Deferred { flight, is_silent } => {
-            let Some(target) = core.reserve_reply(index, is_silent) else { return };
+            let Some(target) = core.reserve_reply(index, None, is_silent) else { return };
             core.flight_waiters.push(flight, Waiter::new(core.id(), target, prepared, request));
         }
         Outcome::FanOut(plan) => fan_out::execute(core, index, prepared, request, &plan),
     }
     core.mark_dirty(index);
+}
+
+/// Readies a request that may depend on earlier ones. Returns false if it was postponed until they are answered.
+#[inline(never)]
+fn prepare_in_order(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>) -> bool {
+    if !order::must_wait(core, index, prepared, request) {
+        core.refresh_stats_for(index, prepared);
+        return true;
+    }
+    if let Some(connection) = core.connections.at(index) {
+        connection.replies.push_job(Box::new(Job::postponed(*prepared, request)));
+    }
+    core.jobs.push(index);
+    core.mark_dirty(index);
+    false
 }
 
 /// Forwards a request to the core that owns its keys.
@@ -203,8 +212,20 @@ pub fn forward_to_core(
     to: CoreId,
     is_silent: bool,
 ) {
-    let Some(target) = core.reserve_reply(index, is_silent) else { return };
+    let Some(target) = core.reserve_reply(index, Some(to), is_silent) else { return };
+    if prepared.needs_attachment() {
+        attach(core, index, prepared, request, to);
+    }
     core.mesh.forward(to, target, prepared.for_owner(), request.args().iter().copied());
+}
+
+/// Puts the session state that a script or transaction needs into the envelope for `to`, ahead of its request.
+#[inline(never)]
+fn attach(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>, to: CoreId) {
+    let connection = core.connections.at(index).expect("a reply has just been reserved");
+    let client = connection.client.expect("only connections with a session are served");
+    connection.in_flight.has_script |= core.cache.may_access_any_key(prepared, request);
+    core.mesh.attach(to, core.cache.take_attachment(client, prepared, request));
 }
 
 /// Forwards a request to the cluster node that serves its keys.
@@ -217,7 +238,7 @@ pub fn forward_to_node(
     to: NodeId,
     is_silent: bool,
 ) {
-    let Some(target) = core.reserve_reply(index, is_silent) else { return };
+    let Some(target) = core.reserve_reply(index, None, is_silent) else { return };
     let request = ForwardedRequest::new(request, prepared.is_memcache(), is_silent);
     forward::send(core, to, Recipient::Client(target), &request);
 }

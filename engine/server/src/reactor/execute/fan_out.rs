@@ -34,7 +34,7 @@ impl Destination {
     #[inline]
     fn reserve(self, core: &mut Core) -> Option<ReplyTarget> {
         let Some(slot) = self.sum else {
-            let target = core.reserve_reply(self.index, self.is_silent)?;
+            let target = core.reserve_reply(self.index, None, self.is_silent)?;
             if let Some(array) = self.array {
                 core.connections.at(self.index)?.replies.add_to_array(array);
             }
@@ -50,6 +50,7 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
     // Values from an origin need not fit into the cache, so the reply could otherwise have any size.
     let room_bytes = core.limits.incoming_bytes_max.saturating_mul(2);
     let Some(connection) = core.connections.at(index) else { return };
+    connection.in_flight.add(None, connection.replies.pending_count() == 0);
     let keys = &request.args()[plan.first..];
     let sum = match plan.merge {
         ReplyMerge::Concatenation(_) | ReplyMerge::Array => None,
@@ -87,22 +88,6 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
         connection.replies.tail().bytes.extend_from_slice(end);
     }
     array.into_iter().for_each(|array| connection.replies.end_array(array));
-}
-
-/// Runs a postponed multi-key request key by key, in place of the job that held it. `head` is the start of its reply.
-#[cold]
-pub fn resume(core: &mut Core, index: u32, head: Encoded, (prepared, args, plan): &(Prepared, Vec<Vec<u8>>, FanOut)) {
-    let Some(connection) = core.connections.at(index) else { return };
-    let queued = connection.replies.take_queued();
-    connection.replies.job_done(head);
-    let args: Vec<Arg<'_>> = args.iter().map(|arg| Arg::new(arg)).collect();
-    execute(core, index, prepared, Request::new(&args), plan);
-    if let Some(connection) = core.connections.at(index) {
-        connection.replies.requeue(queued);
-    }
-    core.schedule_next(index);
-    core.mark_dirty(index);
-    core.recharge(index);
 }
 
 /// Fills `parts` with each key's owning core and prepared request, and prefetches the local keys.

@@ -3,7 +3,7 @@
 //! Only the first job in a connection's queue, its front job, runs. When it finishes, its reply and those queued after
 //! it can be sent. A job that needs answers or shards from other cores runs again once they have arrived.
 
-use cache::{CoreId, JobState, TaskResult};
+use cache::{CoreId, JobState, OwnedRequest, Prepared, Reroute, TaskResult};
 use protocol::Reply;
 use uring::Token;
 
@@ -11,7 +11,7 @@ use crate::connection::State;
 use crate::connection::replies::Encoded;
 use crate::reactor::core::Core;
 use crate::reactor::cores::loans::Purpose;
-use crate::reactor::execute::{effects, fan_out};
+use crate::reactor::execute::{batch, effects, fan_out};
 
 /// Runs one slice of every runnable job. No job runs once a shutdown's final snapshot has started: either the server
 /// exits without them, or they continue after the shutdown is cancelled.
@@ -34,21 +34,27 @@ pub fn run(core: &mut Core) {
     }
 }
 
+/// Runs a connection's front job during the loan that it has requested.
+pub fn run_on_loan(core: &mut Core, index: u32) {
+    core.connections.at(index).into_iter().for_each(|connection| connection.awaits_loan = false);
+    run_front(core, index);
+}
+
 /// Runs one slice of a connection's front job.
 pub fn run_front(core: &mut Core, index: u32) {
     let Some(connection) = core.connections.at(index) else { return };
-    if connection.state == State::Closing || connection.close_asap {
+    if connection.state == State::Closing || connection.close_asap || connection.awaits_loan {
         return;
     }
-    if core.mesh.is_quiescing
-        && core.cache.is_clustered()
-        && connection.replies.job().is_some_and(|job| job.is_postponed())
-    {
+    if core.mesh.is_quiescing && connection.replies.job().is_some_and(|job| job.is_postponed()) {
         // Retry later: the postponed request may be forwarded to other cores, but nothing may be in flight while shards
         // move.
         return core.jobs.push(index);
     }
     if let Some(prepared) = connection.replies.job().and_then(|job| job.held_request()) {
+        if borrows_for_pipeline(core, index, &prepared) {
+            return;
+        }
         core.refresh_stats_for(index, &prepared);
     }
     let Some(connection) = core.connections.at(index) else { return };
@@ -57,15 +63,22 @@ pub fn run_front(core: &mut Core, index: u32) {
     let mut encoded = Encoded::default();
     let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, core.cache.session(client).version());
     let state = core.cache.run_job(client, job, &mut reply.with_limit(core.limits.reply_bytes_max()));
+    connection.awaits_loan = matches!(state, JobState::Borrows { .. });
     connection.is_parked = matches!(state, JobState::Parked | JobState::Asleep);
     // During a shutdown, close a blocked client, since it may never be woken. A job that waits for the SSD is the
     // exception.
     connection.close_asap |= core.stopping && connection.is_parked && !job.is_fetching();
-    if let Some(rest) = job.take_fan_out() {
-        fan_out::resume(core, index, encoded, &rest);
+    if let Some(rest) = job.take_reroute() {
+        reroute(core, index, encoded, &rest);
         return effects::apply(core);
     }
     match state {
+        // A pipeline that needs a second loan right after the first is likely to need all cores sooner or later.
+        JobState::Borrows { is_quiet: false, .. }
+            if core.cache.shards.is_borrowing() && !connection.backlog.is_empty() =>
+        {
+            core.loans.request_all(Purpose::Job(token), &core.cache, false);
+        }
         JobState::Borrows { cores, is_quiet } => core.loans.request(Purpose::Job(token), cores, is_quiet),
         JobState::QueriesCores => ask_cores(core, token),
         JobState::More => core.jobs.push(index),
@@ -90,6 +103,41 @@ pub fn run_front(core: &mut Core, index: u32) {
         core.mark_dirty(index);
     }
     effects::apply(core);
+}
+
+/// Requests a loan for a request that had to wait for other cores, if more follow it. They are likely to alternate
+/// between cores too, and one loan for all of them is cheaper than a round trip for each.
+fn borrows_for_pipeline(core: &mut Core, index: u32, prepared: &Prepared) -> bool {
+    let Some(connection) = core.connections.at(index) else { return false };
+    let borrows = std::mem::take(&mut connection.in_flight.has_conflict)
+        && !connection.backlog.is_empty()
+        && !core.cache.shards.holds_all_cores()
+        && connection.client.is_some_and(|client| core.cache.may_share_loan(client, prepared));
+    if borrows {
+        connection.awaits_loan = true;
+        core.loans.request_all(Purpose::Job(connection.token()), &core.cache, false);
+    }
+    borrows
+}
+
+/// Routes a postponed request in place of the job that held it. `head` is the start of its reply.
+#[cold]
+fn reroute(core: &mut Core, index: u32, head: Encoded, (prepared, request, to): &(Prepared, OwnedRequest, Reroute)) {
+    let Some(connection) = core.connections.at(index) else { return };
+    let queued = connection.replies.take_queued();
+    connection.replies.job_done(head);
+    request.with(|request| match *to {
+        Reroute::OtherCore { core: to, is_silent } => {
+            batch::forward_to_core(core, index, prepared, request, to, is_silent)
+        }
+        Reroute::FanOut(plan) => fan_out::execute(core, index, prepared, request, &plan),
+    });
+    if let Some(connection) = core.connections.at(index) {
+        connection.replies.requeue(queued);
+    }
+    core.schedule_next(index);
+    core.mark_dirty(index);
+    core.recharge(index);
 }
 
 /// Sends the front job's task to the cores that it is addressed to.

@@ -4,4 +4,5 @@ pub(super) mod batch;
 pub(super) mod effects;
 mod fan_out;
 pub(super) mod jobs;
+mod order;
 pub(super) mod scripts;

@@ -1,8 +1,10 @@
 //! Runs a slow script in slices, one per tick, and borrows other cores' shards when it needs them.
 
 use cache::{FinishedRead, ReadOutcome, SCRIPT_QUEUE, ScriptState};
+use protocol::Reply;
 use uring::Token;
 
+use crate::connection::replies::Encoded;
 use crate::reactor::core::Core;
 use crate::reactor::cores::loans::Purpose;
 use crate::reactor::execute::effects;
@@ -51,7 +53,18 @@ pub fn run(core: &mut Core) {
 /// Once no script blocks this core, runs the requests from other cores that were queued behind the script, before any
 /// later ones.
 pub fn release_waiters(core: &mut Core) {
-    if core.disk_waiters.has_queue(SCRIPT_QUEUE) && !core.cache.is_held_by_script() {
+    if !core.cache.scripts.has_slow_script()
+        && let Some((waiter, mut job)) = core.forwarded_script.take()
+    {
+        let mut encoded = Encoded::default();
+        let mut reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, waiter.target.caller.version());
+        core.cache.finish_forwarded_script(&mut job, &mut reply);
+        core.mesh.reply_late(waiter.from, waiter.target, waiter.prepared, encoded);
+    }
+    // The waiters may start scripts, which must not use shards that were borrowed for another.
+    let may_run = !core.cache.is_held_by_script() && !core.cache.shards.is_borrowing();
+    if may_run && core.disk_waiters.has_queue(SCRIPT_QUEUE) {
+        core.cache.scripts.retry_lock();
         resume::after_read(core, FinishedRead { key: SCRIPT_QUEUE, outcome: ReadOutcome::Changed });
     }
 }

@@ -1,6 +1,8 @@
 //! Resumes waiting requests once their values have been fetched, and sends each reply to its client's core.
 
-use cache::{FinishedRead, Outcome};
+use std::collections::VecDeque;
+
+use cache::{FinishedRead, Outcome, SCRIPT_QUEUE};
 use protocol::Reply;
 
 use crate::connection::replies::Encoded;
@@ -17,13 +19,24 @@ const REPLIES_PER_TICK_MAX: usize = 512;
 pub fn after_read(core: &mut Core, arrival: FinishedRead) {
     let Some(mut queue) = core.disk_waiters.queues.remove(&arrival.key) else { return };
     core.cache.begin_batch();
-    while let Some(waiter) = queue.pop_front() {
+    // The requests of a slow script's own client wait for it, even while those of others get -BUSY.
+    let mut skipped = VecDeque::new();
+    while let Some(mut waiter) = queue.pop_front() {
         let mut encoded = Encoded::default();
-        let Waiter { target, prepared, request, .. } = &waiter;
+        let Waiter { target, prepared, request, attachment, .. } = &mut waiter;
         let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, target.caller.version());
-        let mut reply = reply.with_limit(core.limits.reply_bytes_max());
-        let outcome = core.cache.execute_fetched(&target.caller, prepared, request, arrival, &mut reply);
+        let (cache, mut reply) = (&mut core.cache, reply.with_limit(core.limits.reply_bytes_max()));
+        let outcome = match attachment {
+            Some(it) => {
+                request.with(|request| cache.execute_attached((&target.caller, it), prepared, request, &mut reply))
+            }
+            None => cache.execute_fetched(&target.caller, prepared, request, arrival, &mut reply),
+        };
         match outcome {
+            Outcome::OnDisk { key: SCRIPT_QUEUE, .. } if arrival.key == SCRIPT_QUEUE && cache.is_refusing() => {
+                skipped.push_back(waiter);
+                continue;
+            }
             Outcome::OnDisk { key, .. } if key == arrival.key => {
                 queue.push_front(waiter);
                 break;
@@ -42,9 +55,11 @@ pub fn after_read(core: &mut Core, arrival: FinishedRead) {
         }
         match outcome {
             Outcome::Deferred { flight, .. } => core.flight_waiters.push(flight, waiter),
+            Outcome::Job(job) => core.forwarded_script = Some((waiter, job)),
             _ => send_reply(core, &waiter, encoded),
         }
     }
+    skipped.into_iter().rev().for_each(|waiter| queue.push_front(waiter));
     core.cache.end_batch();
     core.cache.shards.drop_cold_read();
     if queue.is_empty() {

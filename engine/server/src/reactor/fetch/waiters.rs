@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cache::{Cache, CoreId, Flight, FlightId, OwnedRequest, Prepared};
+use cache::{Attachment, Cache, CoreId, Flight, FlightId, OwnedRequest, Prepared};
 use hashbrown::HashMap;
 use protocol::{Reply, Request, Spliced};
 
@@ -30,16 +30,18 @@ const SHARED_MAX: usize = 4;
 #[derive(Debug)]
 pub struct Waiter {
     /// The core that serves its client.
-    pub(super) from: CoreId,
-    pub(super) target: ReplyTarget,
-    pub(super) prepared: Prepared,
+    pub(in crate::reactor) from: CoreId,
+    pub(in crate::reactor) target: ReplyTarget,
+    pub(in crate::reactor) prepared: Prepared,
     pub(super) request: OwnedRequest,
+    /// Only a request that waits for a script can have one.
+    pub(in crate::reactor) attachment: Option<Box<Attachment>>,
 }
 
 impl Waiter {
     /// Copies a request from a client of core `from`.
     pub fn new(from: CoreId, target: ReplyTarget, prepared: &Prepared, request: Request<'_>) -> Waiter {
-        Waiter { from, target, prepared: *prepared, request: OwnedRequest::new(request) }
+        Waiter { from, target, prepared: *prepared, request: OwnedRequest::new(request), attachment: None }
     }
 
     fn held_bytes(&self) -> usize {

@@ -15,6 +15,8 @@
 //!   other cores is recalled instead: it borrows those shards, and keeps its position in the queue.
 //! - A blocked command is not a request in flight: shards can move, and their queues move with them.
 
+pub(super) mod remote;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +27,7 @@ use item::{Key, Keyspace};
 use keyspace::{Busy, CoreId, CoreSet, ReadyKey, Type, Waiter};
 use protocol::{Piece, Reply, Request};
 
+use self::remote::Unserved;
 use crate::cluster::SlotError;
 use crate::dispatch::{
     Cache, Call, Caller, Context, Effect, Job, JobState, Outcome, access, admission, fetch, routing, slots, tracking,
@@ -113,6 +116,9 @@ pub(crate) struct BlockedClients {
     recheck_us: HashMap<ClientIndex, u64>,
     /// A blocked command is being served, and must not block again.
     is_serving: bool,
+    /// A command of another core's client is running. Instead of blocking, it leaves its condition in `unserved`.
+    is_attempting: bool,
+    unserved: Option<Unserved>,
     /// Tells whether the peer of a socket has closed it.
     hang_up_probe: Option<fn(i32) -> bool>,
     /// Memory used, in bytes.
@@ -176,13 +182,37 @@ pub(crate) fn block_with(
     if cache.blocked.is_serving {
         return Outcome::Done;
     }
-    let until_us = condition.until_us;
+    if cache.blocked.is_attempting {
+        let recheck_in_ms =
+            condition.recheck_in_ms.map(|in_ms| request.with(|request| in_ms(cache, &Call { request, ..*call })));
+        cache.blocked.unserved = Some(Unserved { request, condition, recheck_in_ms });
+        return Outcome::Done;
+    }
+    let blocked = register(cache, call.client, call.command, request, condition);
+    let waiter: Waiter = blocked.clone();
+    for name in &blocked.condition.names {
+        let key = cache.shards.key_of(call.keyspace, name);
+        cache.shards.block_on_key(&key, blocked.condition.kind, &waiter);
+    }
+    schedule_recheck(cache, &blocked);
+    Outcome::Job(Box::new(Job::awaiting(blocked)))
+}
+
+/// Records that a client is blocked. The caller queues the command on its keys.
+fn register(
+    cache: &mut Cache,
+    client: ClientIndex,
+    command: Command,
+    request: OwnedRequest,
+    condition: BlockCondition,
+) -> Arc<BlockedCommand> {
+    cache.blocked.deadlines.extend(condition.until_us.map(|us| (us, client)));
     let blocked = Arc::new(BlockedCommand {
-        client: call.client,
+        client,
         home: cache.shards.core(),
-        fd: cache.clients.get(call.client).origin().fd,
-        caller: cache.caller(call.client),
-        command: call.command,
+        fd: cache.clients.get(client).origin().fd,
+        caller: cache.caller(client),
+        command,
         request,
         condition,
         is_claimed: AtomicBool::new(false),
@@ -190,17 +220,10 @@ pub(crate) fn block_with(
         has_hung_up: AtomicBool::new(false),
         reply: OnceLock::new(),
     });
-    let waiter: Waiter = blocked.clone();
-    for name in &blocked.condition.names {
-        let key = cache.shards.key_of(call.keyspace, name);
-        cache.shards.block_on_key(&key, blocked.condition.kind, &waiter);
-    }
     cache.blocked.held_bytes += blocked.held_bytes();
-    cache.blocked.deadlines.extend(until_us.map(|us| (us, call.client)));
-    cache.blocked.by_client.insert(call.client, blocked.clone());
-    schedule_recheck(cache, &blocked);
-    cache.clients.get_mut(call.client).set_waiting(Some(BlockedOn::Keys));
-    Outcome::Job(Box::new(Job::awaiting(blocked)))
+    cache.blocked.by_client.insert(client, blocked.clone());
+    cache.clients.get_mut(client).set_waiting(Some(BlockedOn::Keys));
+    blocked
 }
 
 /// Resumes the job of a blocked client, and writes the reply if there is one.
@@ -304,12 +327,24 @@ pub(super) fn unblock_if_denied(cache: &mut Cache, client: ClientIndex) {
 /// Unblocks the clients whose keys have moved to another node.
 pub(super) fn unblock_moved(cache: &mut Cache) {
     let waits: Vec<Arc<BlockedCommand>> = cache.blocked.by_client.values().cloned().collect();
-    for blocked in waits {
-        let slot_error =
-            blocked.request.with(|request| slots::check_command(cache, blocked.client, blocked.command, request));
-        if slot_error.is_err_and(|slot_error| !matches!(slot_error, SlotError::Held)) {
-            unblock(cache, blocked.client, UnblockReason::Moved);
-        }
+    waits.iter().for_each(|blocked| unblock_if_moved(cache, blocked));
+}
+
+fn unblock_if_moved(cache: &mut Cache, blocked: &BlockedCommand) {
+    let checked = blocked.request.with(|request| slots::check_command(cache, blocked.client, blocked.command, request));
+    if checked.is_err_and(|slot_error| !matches!(slot_error, SlotError::Held)) {
+        unblock(cache, blocked.client, UnblockReason::Moved);
+    }
+}
+
+/// Unblocks a command that has just blocked, if a change of the role, the slots or the users has missed it because it
+/// was on its way between cores.
+fn unblock_if_revoked(cache: &mut Cache, blocked: &BlockedCommand) {
+    unblock_if_denied(cache, blocked.client);
+    if cache.is_replica() && cache.settings.replica_read_only && blocked.command.spec().flags & flag::WRITE != 0 {
+        unblock(cache, blocked.client, UnblockReason::Demoted);
+    } else if cache.is_clustered() {
+        unblock_if_moved(cache, blocked);
     }
 }
 
@@ -344,10 +379,14 @@ pub(super) fn expire(cache: &mut Cache) {
 fn schedule_recheck(cache: &mut Cache, blocked: &BlockedCommand) {
     let Some(recheck_in_ms) = blocked.condition.recheck_in_ms else { return };
     let ms = blocked.request.with(|request| recheck_in_ms(cache, &call_of(cache, blocked, request)));
-    let us = cache.now.mono_us.saturating_add(ms.saturating_mul(1000));
-    cache.blocked.cancel_recheck(blocked.client);
-    cache.blocked.recheck_us.insert(blocked.client, us);
-    cache.blocked.rechecks.insert((us, blocked.client));
+    set_recheck(cache, blocked.client, ms);
+}
+
+fn set_recheck(cache: &mut Cache, client: ClientIndex, in_ms: u64) {
+    let us = cache.now.mono_us.saturating_add(in_ms.saturating_mul(1000));
+    cache.blocked.cancel_recheck(client);
+    cache.blocked.recheck_us.insert(client, us);
+    cache.blocked.rechecks.insert((us, client));
 }
 
 fn call_of<'a>(cache: &Cache, blocked: &BlockedCommand, request: Request<'a>) -> Call<'a> {

@@ -6,26 +6,31 @@
 //!
 //! As with SCAN, concurrent changes may or may not be seen. Keys that exist throughout are always found.
 
+mod key_scan;
+mod waits;
+
 use std::sync::Arc;
 
 use item::Keyspace;
 use keyspace::{Busy, CoreId, CoreSet};
-use protocol::{Reply, Request, Version};
+use protocol::{Reply, Request};
 
+use self::key_scan::KeyScan;
+pub(crate) use self::waits::{FILE_POLL_US, WaitTarget};
+use self::waits::{poll_acks, poll_reload, poll_save};
 use crate::acl::UserChange;
 use crate::dispatch::origin::prefetch;
 use crate::dispatch::{
-    BlockedCommand, Cache, ClusterWide, Context, CoreTask, Effect, FanOut, FlushSave, Gather, Outcome, PendingExec,
-    Prefetch, Prepared, RemoteReply, TaskResult, access, admission, apply, blocking, execute, fetch, routing, views,
+    BlockedCommand, Cache, ClusterWide, Context, CoreTask, Effect, FanOut, FlushSave, Gather, Lookup, Outcome,
+    PendingExec, Prefetch, Prepared, RemoteReply, TaskResult, access, admission, apply, blocking, execute, fetch,
+    views,
 };
-use crate::error::CommandError;
 use crate::origins::Flight;
 use crate::persistence::Reload;
 use crate::replication::AckCounts;
-use crate::session::{BlockedOn, ClientIndex, OwnedRequest, UnblockReason};
+use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::Command;
 use crate::stats::SlowRequest;
-use crate::text::glob::{self, Case};
 
 /// Keys per slice, which takes some tens of microseconds.
 pub(crate) const SLICE_KEYS: usize = 1000;
@@ -55,6 +60,20 @@ pub enum JobState {
     QueriesCores,
 }
 
+/// Where a request goes once it is no longer held, as with the `Outcome` of the same name.
+#[derive(Clone, Copy, Debug)]
+pub enum Reroute {
+    /// To the core that owns its keys.
+    OtherCore {
+        /// That core.
+        core: CoreId,
+        /// The reply is suppressed.
+        is_silent: bool,
+    },
+    /// To the owner of each key separately.
+    FanOut(FanOut),
+}
+
 /// A command in progress. The default job is a KEYS that matches nothing.
 #[derive(Debug, Default)]
 pub struct Job {
@@ -67,8 +86,8 @@ pub struct Job {
     subscribes: bool,
     /// The job was waiting for a slow script to release the shards when it last ran.
     waits_for_script: bool,
-    /// Set if the job's request, after being held, has to be split into one request per key; see `take_fan_out`.
-    fan_out: Option<FanOut>,
+    /// Set if the job's request, after being held, has to be sent elsewhere; see `take_reroute`.
+    reroute: Option<Reroute>,
     /// The job starts only once no request is in flight, even on a single core.
     pub(crate) needs_quiesce_first: bool,
     /// The origin flights that it waits for.
@@ -95,6 +114,8 @@ enum Kind {
         /// When it began to wait for the SSD, in monotonic microseconds.
         fetching_since_us: Option<u64>,
     },
+    /// A blocking command that is tried on the core of its keys.
+    Attempt(Prepared, OwnedRequest, Gather),
     /// A command that waits for results from other cores.
     Gather(Gather),
     /// An EXEC with commands that wait for results from other cores.
@@ -140,18 +161,6 @@ impl Default for Kind {
     }
 }
 
-#[derive(Debug, Default)]
-struct KeyScan {
-    keyspace: Keyspace,
-    pattern: Vec<u8>,
-    cursor: u64,
-    /// Encoded elements of the reply.
-    found: Vec<u8>,
-    found_count: usize,
-    /// The slice that another core is scanning.
-    remote_slice: Option<Gather>,
-}
-
 impl From<Kind> for Job {
     fn from(kind: Kind) -> Job {
         Job { kind, ..Job::default() }
@@ -161,7 +170,7 @@ impl From<Kind> for Job {
 impl Job {
     /// Lists the keys of `keyspace` that match `pattern`.
     pub(crate) fn keys(keyspace: Keyspace, pattern: &[u8]) -> Job {
-        Kind::Keys(KeyScan { keyspace, pattern: pattern.to_vec(), ..KeyScan::default() }).into()
+        Kind::Keys(KeyScan::new(keyspace, pattern)).into()
     }
 
     /// Runs `request` once it is no longer held.
@@ -194,6 +203,12 @@ impl Job {
     pub(crate) fn loan(cores: CoreSet, moves: u64, prepared: Prepared, request: Request<'_>) -> Job {
         let request = OwnedRequest::new(request);
         Kind::Loan { cores, moves, prepared, request, fetching_since_us: None }.into()
+    }
+
+    /// Tries a blocking command on the core that owns its keys.
+    pub(super) fn attempt(cache: &Cache, cx: Context<'_>, owner: CoreId) -> Job {
+        let gather = blocking::remote::attempt(cache, cx.client, owner, cx.prepared, cx.request);
+        Kind::Attempt(*cx.prepared, OwnedRequest::new(cx.request), gather).into()
     }
 
     /// Waits until a blocking command is served or times out.
@@ -250,7 +265,7 @@ impl Job {
 
     fn pending_gather(&mut self) -> Option<&mut Gather> {
         match &mut self.kind {
-            Kind::Gather(gather) => Some(gather),
+            Kind::Gather(gather) | Kind::Attempt(.., gather) => Some(gather),
             Kind::Keys(scan) => scan.remote_slice.as_mut(),
             Kind::PendingExec(pending_exec) => pending_exec.awaited()?.pending_gather(),
             _ => None,
@@ -289,19 +304,19 @@ impl Job {
             | Kind::Draining(_)
             | Kind::UserChange(..)
             | Kind::ClusterWide(_) => false,
-            Kind::Deferred(..) => true,
+            Kind::Deferred(..) | Kind::Attempt(..) => true,
             Kind::Awaiting { wait, .. } => wait.has_run(),
             Kind::Keys(_) | Kind::Loan { .. } | Kind::Gather(_) | Kind::PendingExec(_) | Kind::Script => true,
         }
     }
 
-    /// If the job has ended by splitting its request into one request per key, returns the request, its arguments and
-    /// how to split it. The job has written only the header of the reply; the caller must run the parts.
-    pub fn take_fan_out(&mut self) -> Option<(Prepared, Vec<Vec<u8>>, FanOut)> {
-        let (Some(fan_out), Kind::Postponed(prepared, request)) = (self.fan_out.take(), &self.kind) else {
+    /// If the job has ended without running its held request, returns that request and where it goes. The job has
+    /// written at most the header of the reply.
+    pub fn take_reroute(&mut self) -> Option<(Prepared, OwnedRequest, Reroute)> {
+        let (Some(reroute), Kind::Postponed(prepared, request)) = (self.reroute.take(), &mut self.kind) else {
             return None;
         };
-        Some((*prepared, request.with(args_of), fan_out))
+        Some((*prepared, std::mem::take(request), reroute))
     }
 
     /// True if the job's request is held.
@@ -351,6 +366,7 @@ impl Job {
             Kind::PendingExec(pending_exec) => pending_exec.held_bytes(),
             Kind::Postponed(..)
             | Kind::Loan { .. }
+            | Kind::Attempt(..)
             | Kind::Gather(_)
             | Kind::Saving(_)
             | Kind::FlushSave(_)
@@ -368,7 +384,9 @@ impl Job {
     pub fn held_bytes(&self) -> usize {
         match &self.kind {
             Kind::Keys(scan) => scan.found.capacity() + scan.pattern.capacity(),
-            Kind::Postponed(_, request) | Kind::Loan { request, .. } => request.held_bytes(),
+            Kind::Postponed(_, request) | Kind::Loan { request, .. } | Kind::Attempt(_, request, _) => {
+                request.held_bytes()
+            }
             Kind::PendingExec(pending_exec) => pending_exec.held_bytes(),
             // `BlockedClients` accounts for blocking commands.
             Kind::Gather(_)
@@ -411,7 +429,13 @@ impl Job {
             Kind::Loan { cores, prepared, .. } if !cache.shards.held_cores().contains_all(*cores) => {
                 JobState::Borrows { cores: *cores, is_quiet: prepared.needs_quiet(cache.clients.get(client)) }
             }
-            Kind::Loan { .. } if cache.shards.busy() == Busy::Held => JobState::Parked,
+            Kind::Loan { .. } if cache.shards.busy() == Busy::Held => {
+                // The script's end wakes only the jobs of the cores whose shards it has.
+                cache.wake_at(cache.now.mono_us + FILE_POLL_US);
+                self.waits_for_script = true;
+                JobState::Parked
+            }
+            Kind::Attempt(..) => self.continue_attempt(cache, client, reply),
             Kind::Loan { .. } => self.run_borrowing(cache, client, reply),
             Kind::Deferred(.., flight) if !flight.has_completed() || cache.has_busy_data() => await_flight(cache),
             Kind::Deferred(prepared, request, flight) => {
@@ -422,21 +446,12 @@ impl Job {
             Kind::UserChange(command, change) => access::poll_change(cache, client, *command, change, reply),
             Kind::Draining(began_us) => views::poll_drained(cache, *began_us, reply),
             Kind::Gather(gather) if !gather.is_complete() => JobState::QueriesCores,
-            Kind::Gather(gather) => match gather.finish(cache, reply) {
-                Outcome::Done => JobState::Done,
-                Outcome::Close => JobState::Close,
-                Outcome::Job(job) => {
-                    self.kind = job.kind;
-                    JobState::More
-                }
-                Outcome::OtherCore { .. }
-                | Outcome::OnDisk { .. }
-                | Outcome::Deferred { .. }
-                | Outcome::FanOut(_)
-                | Outcome::OtherNode { .. } => {
-                    unreachable!("a gather never routes a request")
-                }
-            },
+            Kind::Gather(gather) => {
+                let outcome = gather.finish(cache, reply);
+                self.continue_with(outcome)
+            }
+            // Admission knows only of scripts on this core's shards, so the request is retried after the loan.
+            Kind::Postponed(..) if cache.shards.is_borrowing() && cache.has_busy_data() => JobState::More,
             Kind::Postponed(..) => self.try_again(cache, client, reply),
             Kind::Wait { wanted, acknowledged, until_us } => {
                 if !acknowledged.is_awaited() && cache.shards.observers.is_journaled() {
@@ -472,6 +487,23 @@ impl Job {
 }
 
 impl Job {
+    /// Ends the job, or continues it as the job in the outcome of a step that routes no request.
+    fn continue_with(&mut self, outcome: Outcome) -> JobState {
+        match outcome {
+            Outcome::Done => JobState::Done,
+            Outcome::Close => JobState::Close,
+            Outcome::Job(job) => {
+                self.kind = job.kind;
+                JobState::More
+            }
+            Outcome::OtherCore { .. }
+            | Outcome::OnDisk { .. }
+            | Outcome::Deferred { .. }
+            | Outcome::FanOut(_)
+            | Outcome::OtherNode { .. } => unreachable!("a result from other cores is not routed"),
+        }
+    }
+
     /// Runs a command on borrowed shards, once its keys are in memory.
     fn run_borrowing(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         let Kind::Loan { prepared, request, fetching_since_us, .. } = &mut self.kind else {
@@ -512,6 +544,28 @@ impl Job {
         }
     }
 
+    /// Asks the owner of a blocking command's keys to run it, and continues with the result.
+    fn continue_attempt(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        let Kind::Attempt(prepared, request, gather) = &mut self.kind else {
+            unreachable!("the caller has matched the kind")
+        };
+        let is_revoked = |request: Request<'_>| admission::is_revoked(cache, Context::new(client, prepared, request));
+        if !gather.is_sent() && request.with(is_revoked) {
+            self.kind = Kind::Postponed(*prepared, std::mem::take(request));
+            return JobState::More;
+        }
+        if !gather.is_complete() {
+            return JobState::QueriesCores;
+        }
+        let Lookup::Command(command) = prepared.lookup else { unreachable!("only RESP commands block") };
+        if let Some(outcome) = blocking::remote::finish(cache, client, command, gather, reply) {
+            return self.continue_with(outcome);
+        }
+        let (cores, moves, request) = (cache.shards.all_cores(), cache.shards.moves(), std::mem::take(request));
+        self.kind = Kind::Loan { cores, moves, prepared: *prepared, request, fetching_since_us: None };
+        JobState::More
+    }
+
     /// Runs a held request if it is no longer held.
     fn try_again(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         let Kind::Postponed(prepared, request) = &mut self.kind else {
@@ -531,10 +585,13 @@ impl Job {
                 self.is_silent = is_silent;
                 JobState::More
             }
-            // In a cluster some keys may be on other nodes, so the request must be split by key: borrowing this node's
-            // shards, as below, would not reach them.
-            Some(Outcome::FanOut(fan_out)) if cache.is_clustered() => {
-                self.fan_out = Some(FanOut { is_silent: self.is_silent | fan_out.is_silent, ..fan_out });
+            Some(Outcome::FanOut(fan_out)) => {
+                let is_silent = self.is_silent | fan_out.is_silent;
+                self.reroute = Some(Reroute::FanOut(FanOut { is_silent, ..fan_out }));
+                JobState::Done
+            }
+            Some(Outcome::OtherCore { core, is_silent }) => {
+                self.reroute = Some(Reroute::OtherCore { core, is_silent: self.is_silent | is_silent });
                 JobState::Done
             }
             // The job already has its position in the reply order, so it forwards the request itself.
@@ -555,17 +612,16 @@ impl Job {
                 self.kind = Kind::Remote(remote);
                 JobState::Asleep
             }
-            // The job already has its position in the reply order, so it borrows the shards instead of routing.
-            Some(
-                outcome @ (Outcome::OtherCore { is_silent, .. }
-                | Outcome::OnDisk { is_silent, .. }
-                | Outcome::FanOut(FanOut { is_silent, .. })),
-            ) => {
+            // The job already has its position in the reply order, so it waits for the SSD itself.
+            Some(Outcome::OnDisk { is_silent, .. }) => {
                 reply.rewind(start);
-                routing::undo(cache, client, prepared, matches!(outcome, Outcome::FanOut(_)));
+                if !prepared.is_memcache() {
+                    // The command will be counted again.
+                    cache.clients.get_mut(client).undo_begin();
+                }
                 self.is_silent = is_silent;
                 let request = std::mem::take(request);
-                let (cores, moves) = (cache.shards.all_cores(), cache.shards.moves());
+                let (cores, moves) = (CoreSet::only(cache.shards.core()), cache.shards.moves());
                 self.kind = Kind::Loan { cores, moves, prepared: *prepared, request, fetching_since_us: None };
                 JobState::More
             }
@@ -582,111 +638,6 @@ impl Job {
     }
 }
 
-impl KeyScan {
-    /// Scans the next slice, locally or on the core that owns it.
-    fn run(&mut self, cache: &mut Cache, reply: &mut Reply<'_>) -> JobState {
-        match &mut self.remote_slice {
-            Some(gather) if !gather.is_complete() => return JobState::QueriesCores,
-            Some(gather) => {
-                let visited = gather.take_results::<Slice>().pop().expect("one core was asked");
-                self.remote_slice = None;
-                let Some(next) = visited.next else { return JobState::More };
-                self.found.extend_from_slice(&visited.found);
-                (self.found_count, self.cursor) = (self.found_count + visited.found_count, next);
-            }
-            None => match cache.shards.owner_of_cursor(self.cursor) {
-                Some(core) if !cache.shards.held_cores().contains(core) => {
-                    let (keyspace, cursor, pattern) = (self.keyspace, self.cursor, self.pattern.clone());
-                    let visit = move |cache: &mut Cache| {
-                        let mut slice = Slice::default();
-                        slice.visit(cache, keyspace, cursor, &pattern);
-                        slice
-                    };
-                    self.remote_slice = Some(Gather::new(Some(Command::Keys), CoreSet::only(core), visit));
-                    return JobState::QueriesCores;
-                }
-                Some(_) | None => {
-                    let found = std::mem::take(&mut self.found);
-                    let mut slice = Slice { found, ..Slice::default() };
-                    slice.visit(cache, self.keyspace, self.cursor, &self.pattern);
-                    self.found = slice.found;
-                    let next = slice.next.expect("the owner was looked up just now");
-                    (self.found_count, self.cursor) = (self.found_count + slice.found_count, next);
-                }
-            },
-        }
-        if self.cursor != 0 {
-            return JobState::More;
-        }
-        reply.array(self.found_count);
-        reply.raw(&self.found);
-        JobState::Done
-    }
-}
-
-/// The result of scanning one slice.
-#[derive(Debug, Default)]
-struct Slice {
-    /// The next cursor; `None` if the shard has moved to another core.
-    next: Option<u64>,
-    /// Encoded keys.
-    found: Vec<u8>,
-    found_count: usize,
-}
-
-impl Slice {
-    /// Visits the keys from `cursor` on.
-    fn visit(&mut self, cache: &Cache, keyspace: Keyspace, cursor: u64, pattern: &[u8]) {
-        // Bulk strings are encoded identically in RESP2 and RESP3.
-        let mut splices = Vec::new();
-        let mut found = Reply::new(&mut self.found, &mut splices, Version::Resp2);
-        let (matches_all, first) = (glob::matches_all(pattern), glob::first_literal(pattern));
-        self.next = cache.shards.scan(keyspace, cursor, SLICE_KEYS, |key, _| {
-            let may_match = first.is_none() || key.first() == first;
-            if matches_all || may_match && glob::matches(pattern, key, Case::Sensitive) {
-                found.bulk(key);
-                self.found_count += 1;
-            }
-        });
-    }
-}
-
-/// How often a job polls for a snapshot or reload to finish, in microseconds.
-pub(crate) const FILE_POLL_US: u64 = 1000;
-
-/// The acknowledgements that WAIT or WAITAOF requires.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum WaitTarget {
-    /// This many replicas.
-    Replicas(usize),
-    /// This many fsynced AOFs: the local one, and those of replicas.
-    Files([usize; 2]),
-}
-
-impl WaitTarget {
-    fn is_reached(self, found: &AckCounts) -> bool {
-        match self {
-            WaitTarget::Replicas(count) => found.replicas() >= count,
-            WaitTarget::Files(counts) => found.files().iter().zip(counts).all(|(found, count)| *found >= count),
-        }
-    }
-
-    fn answer(self, found: &AckCounts, reply: &mut Reply<'_>) {
-        match self {
-            WaitTarget::Replicas(_) => reply.integer(found.replicas() as i64),
-            WaitTarget::Files(_) => {
-                reply.array(2);
-                found.files().iter().for_each(|count| reply.integer(*count as i64));
-            }
-        }
-    }
-}
-
-/// How often WAIT polls for the first replica to connect, in microseconds.
-const REPLICA_POLL_US: u64 = 100_000;
-/// How often WAIT polls for acknowledgements, in microseconds.
-const ACK_POLL_US: u64 = 250;
-
 fn await_flight(cache: &mut Cache) -> JobState {
     cache.flights.has_jobs = true;
     if cache.has_busy_data() {
@@ -697,66 +648,4 @@ fn await_flight(cache: &mut Cache) -> JobState {
 
 pub(super) fn args_of(request: Request<'_>) -> Vec<Vec<u8>> {
     request.args().iter().map(|arg| arg.bytes().to_vec()).collect()
-}
-
-fn poll_reload(cache: &mut Cache, reload: &Reload, reply: &mut Reply<'_>) -> JobState {
-    match reload.outcome() {
-        None => {
-            cache.wake_at(cache.now.mono_us + FILE_POLL_US);
-            return JobState::Parked;
-        }
-        Some(Ok(())) => reply.ok(),
-        Some(Err(why)) => cache.reply_error(&CommandError::new(format!("ERR {why}")), reply),
-    }
-    JobState::Done
-}
-
-fn poll_save(cache: &mut Cache, number: u64, reply: &mut Reply<'_>) -> JobState {
-    if cache.saves.current() == Some(number) {
-        cache.wake_at(cache.now.mono_us + FILE_POLL_US);
-        return JobState::Parked;
-    }
-    let stats = cache.saves.stats();
-    if stats.ended != number {
-        cache.reply_error(&CommandError::text("ERR the snapshot was superseded by a later one"), reply);
-        return JobState::Done;
-    }
-    match stats.failure {
-        Some(why) => cache.reply_error(&CommandError::new(format!("ERR {why}")), reply),
-        None => reply.ok(),
-    }
-    JobState::Done
-}
-
-fn poll_acks(
-    cache: &mut Cache,
-    client: ClientIndex,
-    (wanted, acknowledged): (WaitTarget, &AckCounts),
-    until_us: Option<u64>,
-    reply: &mut Reply<'_>,
-) -> JobState {
-    let now_us = cache.now.mono_us;
-    let is_journaled = cache.shards.observers.is_journaled();
-    let session = cache.clients.get_mut(client);
-    let unblocked = session.was_unblocked();
-    if !wanted.is_reached(acknowledged)
-        && !acknowledged.has_ended()
-        && unblocked.is_none()
-        && until_us.is_none_or(|until_us| now_us < until_us)
-    {
-        session.set_waiting(Some(BlockedOn::Replicas));
-        if let Some(until_us) = until_us {
-            cache.wake_at(until_us);
-        }
-        cache.wake_at(now_us + if is_journaled { ACK_POLL_US } else { REPLICA_POLL_US });
-        return JobState::Parked;
-    }
-    session.set_waiting(None);
-    match unblocked {
-        Some(UnblockReason::Error | UnblockReason::Demoted | UnblockReason::Moved | UnblockReason::Denied) => {
-            cache.reply_error(&CommandError::UNBLOCKED, reply);
-        }
-        Some(UnblockReason::Timeout) | None => wanted.answer(acknowledged, reply),
-    }
-    JobState::Done
 }
