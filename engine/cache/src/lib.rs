@@ -22,6 +22,7 @@ mod balance;
 mod cluster;
 mod commands;
 pub mod config;
+mod copies;
 mod dispatch;
 mod error;
 mod memcache;
@@ -49,6 +50,7 @@ pub use balance::{Balance, Move, ShardLoad};
 pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, ViewStore};
 pub use commands::load_functions;
 pub use config::{CacheSettings, Config, SavePoint};
+pub use copies::Grants;
 pub use dispatch::{
     Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, Job, JobState, LoadOutcome,
     LoadedItem, Outcome, PartialValue, Prepared, PreviousPause, RemoteReply, ReplyMerge, Reroute, SCRIPT_QUEUE,

@@ -37,6 +37,8 @@ pub enum Plant {
     SkippedMessage,
     /// The first core reports each flush late, after its next other event.
     LateFlushes,
+    /// A write ends the hot key copies of its key only some turns after it was acknowledged.
+    LateInvalidation,
 }
 
 #[derive(Debug, Default)]

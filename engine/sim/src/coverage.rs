@@ -155,6 +155,8 @@ coverage! {
     monitors_gone,
     /// Envelopes of requests from core to core.
     envelopes,
+    /// Reads that were served from a hot key copy.
+    reads_of_copies,
     /// Quiescing loans that were withdrawn for a script.
     loans_withdrawn,
     /// Envelopes that had to wait for flow-control credit.

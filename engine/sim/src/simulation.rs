@@ -15,6 +15,7 @@
 
 mod core;
 mod end;
+mod late_epochs;
 mod observe;
 
 use cache::{Cache, CacheOptions, CoreId, MemoryBudget, ReplicaRole, Routing, ScriptCache};
@@ -30,6 +31,7 @@ use server::reactor::{Listener, Reactor, Scope};
 use uring::{RingHandle, Socket};
 
 use self::core::SimulatedCore;
+use self::late_epochs::LateEpochs;
 use crate::behavior::Behavior;
 use crate::change_log::{ChangeLog, Plant};
 use crate::checker::Checker;
@@ -60,6 +62,8 @@ const NAP_US_MAX: u64 = 2_000;
 const SEEDS_PER_HASHES: (u64, u64) = (2, 8);
 /// A run uses scripts if its seed, modulo 8, is one of these.
 const SEEDS_WITH_SCRIPTS: [u64; 3] = [1, 5, 7];
+/// Clients mostly read a few keys if the seed is a multiple of this.
+pub const SEEDS_PER_HOT_KEYS: u64 = 3;
 /// A run uses client tracking if its seed, modulo this number, is in `SEEDS_WITH_TRACKING`.
 pub const SEEDS_PER_TRACKING: u64 = 16;
 /// The remainders of the seeds that use client tracking.
@@ -146,6 +150,7 @@ pub struct Simulation {
     /// In this turn the server resumed, or re-evaluated, a client that had stopped reading.
     has_resumed_client: bool,
     still: Still,
+    late_epochs: Option<LateEpochs>,
 }
 
 /// When progress was last made.
@@ -223,6 +228,7 @@ fn choose_commands(terms: &mut SimSettings, seed: u64, feature_rng: &mut StdRng)
         (terms.has_hashes, terms.packed_fields) = (true, pick(feature_rng, &[2, 6, 512]));
     }
     terms.has_scripts = SEEDS_WITH_SCRIPTS.contains(&(seed % 8));
+    terms.has_hot_keys = seed % SEEDS_PER_HOT_KEYS == 0;
     terms.has_tracking = SEEDS_WITH_TRACKING.contains(&(seed % SEEDS_PER_TRACKING));
     terms.has_saves = SEEDS_WITH_SAVES.contains(&(seed % SEEDS_PER_SAVES));
 }
@@ -289,9 +295,10 @@ impl Simulation {
             let ring = SimRing::new(number, rng.random(), fault_rates.clone(), time.clone(), ssds.flights());
             SimulatedCore::new(Reactor::new(ring, SimClock(time.clone()), node, listeners()))
         });
-        let cores = cores.collect();
+        let mut cores: Vec<SimulatedCore> = cores.collect();
         let clients = clients(&mut rng, &terms, &fault_rates, layout, plant);
         Simulation {
+            late_epochs: (plant == Some(Plant::LateInvalidation)).then(|| LateEpochs::new(&mut cores)),
             cores,
             network: Network::new(LISTENERS.len()),
             layout,

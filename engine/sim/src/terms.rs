@@ -68,6 +68,8 @@ pub struct SimSettings {
     pub packed_fields: usize,
     /// Clients send some of their commands as scripts.
     pub has_scripts: bool,
+    /// With several cores, clients often read the same key many times.
+    pub has_hot_keys: bool,
     /// Clients use client tracking and pub/sub.
     pub has_tracking: bool,
     /// Snapshots are written, one after the other.
@@ -101,6 +103,7 @@ impl SimSettings {
             has_hashes: false,
             packed_fields: 512,
             has_scripts: false,
+            has_hot_keys: false,
             has_tracking: false,
             has_saves: false,
         }
@@ -127,6 +130,7 @@ impl SimSettings {
             has_hashes: false,
             packed_fields: 512,
             has_scripts: false,
+            has_hot_keys: false,
             has_tracking: false,
             has_saves: false,
         }

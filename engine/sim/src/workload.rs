@@ -34,6 +34,8 @@ pub const CLIENTS_MAX: usize = 12;
 const NUMBER_KEYS: u32 = 6;
 /// The share of requests taken from the multi-core workload, in every scenario but `World::OneCore`.
 const BETWEEN_CORES: f64 = 0.2;
+/// The share of requests that read hot keys, in runs that have them.
+const HOT_READS: f64 = 0.8;
 /// The share of requests that use collections, in runs that have them.
 const WITH_HASHES: f64 = 0.4;
 /// Keys in a private database; KEYS runs incrementally above 1000.
@@ -89,6 +91,8 @@ pub struct Workload {
     has_hashes: bool,
     /// Some commands are sent as scripts.
     pub has_scripts: bool,
+    /// Many requests read one of a few keys.
+    has_hot_keys: bool,
     /// The client uses client tracking and pub/sub.
     pub has_tracking: bool,
     layout: Layout,
@@ -115,6 +119,7 @@ impl Workload {
             text_keys: terms.text_keys,
             has_hashes: terms.has_hashes,
             has_scripts: terms.has_scripts,
+            has_hot_keys: terms.has_hot_keys && layout.cores > 1,
             has_tracking: terms.has_tracking && client % 4 != 3,
             layout,
             script: VecDeque::new(),
@@ -172,6 +177,9 @@ impl Workload {
         if !SHARED_DBS.contains(&self.db) || rng.random_bool(0.01) {
             self.db = pick(rng, &SHARED_DBS);
             return Command::Select(self.db);
+        }
+        if self.has_hot_keys && rng.random_bool(HOT_READS) {
+            return self.hot_read(rng);
         }
         if self.has_hashes && rng.random_bool(WITH_HASHES) {
             return self.with_hash(rng, behavior);

@@ -200,6 +200,10 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// Moves shards from busy cores to idle ones, at most one per second, while the load of any core differs
         /// from the mean by 9 % or more.
         rebalance: bool = "no" in YesNo, AnyTime;
+
+        /// Lets each core keep copies of the strings of other cores that its clients read most. A write ends the copies
+        /// before it is acknowledged.
+        hotkeys_copies: bool = "yes" in YesNo, AnyTime;
     }
 } $($more)* } }; }
 

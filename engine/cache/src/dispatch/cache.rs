@@ -22,6 +22,7 @@ use protocol::Reply;
 use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
 use crate::config::{CacheSettings, Config};
+use crate::copies::HotCopies;
 use crate::dispatch::attachment::ScriptCaller;
 use crate::dispatch::room::Verdict;
 use crate::dispatch::script::slow;
@@ -84,6 +85,7 @@ pub struct Cache {
     pub(crate) latency: LatencyMonitor,
     pub(crate) rates: Rates,
     pub(crate) hot: HotKeys,
+    pub(super) copies: HotCopies,
     pub(crate) now: Now,
     pub(crate) settings: CacheSettings,
     pub(crate) server_info: ServerInfo,
@@ -164,6 +166,7 @@ impl Cache {
             latency: LatencyMonitor::default(),
             rates: Rates::default(),
             hot: HotKeys::new(&settings),
+            copies: HotCopies::default(),
             server_info_at_reset: ServerInfo::default(),
             used_bytes_max: 0,
             now: Now::default(),
@@ -198,6 +201,7 @@ impl Cache {
             scratch: Vec::new(),
             host_memory_bytes: options.host_memory_bytes,
         };
+        cache.copies.set_enabled(cache.settings.hotkeys_copies, options.core_count);
         notifications::update_interest(&mut cache);
         admission::refresh_write_error(&mut cache);
         Ok(cache)

@@ -58,6 +58,7 @@ impl Cache {
         let own_bytes = self.transaction_bytes
             + self.slowlog.held_bytes()
             + self.hot.held_bytes()
+            + self.copies.held_bytes()
             + self.fetches.held_bytes
             + self.blocked.held_bytes
             + self.pubsub.held_bytes()
@@ -81,6 +82,7 @@ impl Cache {
             self.effects.incidents.note(Incident::QueueEvicted, String::new);
         }
         hotkeys::tick(self);
+        self.copies.sweep();
         self.fetches.sample(&mut self.shards);
         self.saves.sample_changes(&self.shards);
         role::sample(self);
@@ -104,6 +106,7 @@ impl Cache {
         access::refresh(self);
         self.timing.apply_settings(&self.settings);
         self.hot.apply_settings(&self.settings);
+        self.copies.set_enabled(self.settings.hotkeys_copies, self.shards.core_count());
         notifications::update_interest(self);
         admission::refresh_write_error(self);
         role::refresh_staleness(self);

@@ -16,6 +16,7 @@ mod cache;
 mod call;
 mod cluster_wide;
 mod collections;
+mod copies;
 mod effect;
 mod execute;
 pub(crate) mod fetch;

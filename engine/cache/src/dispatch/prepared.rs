@@ -28,6 +28,8 @@ pub struct Prepared {
     /// The request handles one key of a multi-key command that was split by key. The statistics count only the whole
     /// command.
     pub(crate) is_part: bool,
+    /// Set if the request asks the key's owner for a copy: the reads from the last copy that were not reported yet.
+    pub(crate) copy_reads: Option<u8>,
     pub(crate) keyspace: Keyspace,
     pub(crate) place: KeyPlace,
 }
@@ -53,6 +55,7 @@ impl Prepared {
             is_home,
             has_object: false,
             is_part: false,
+            copy_reads: None,
             keyspace,
             place,
         }
@@ -198,6 +201,7 @@ impl Cache {
             is_home: false,
             has_object: false,
             is_part: false,
+            copy_reads: None,
             keyspace: Keyspace(0),
             place: KeyPlace { slot: 0, hash: 0 },
         };

@@ -125,6 +125,8 @@ define_stats! {
         keyspace_hits: u64 = sum, info("stats", "keyspace_hits"), metric("pinion_keyspace_hits_total");
         /// Failed key lookups by reads, excluding memcached requests.
         keyspace_misses: u64 = sum, info("stats", "keyspace_misses"), metric("pinion_keyspace_misses_total");
+        /// Reads that were served from a hot key copy, instead of by the core that owns the key.
+        copy_hits: u64 = sum, info("tick", "pinion_copy_hits"), metric("pinion_copy_hits_total");
         /// Error replies.
         error_replies: u64 = sum, info("stats", "total_error_replies");
         /// Failed logins.

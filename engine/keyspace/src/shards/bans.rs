@@ -21,6 +21,7 @@ impl Shards {
         let flush = if self.held_cores() == self.all_cores() { self.next_flush() } else { 0 };
         self.for_each_held(|shards| {
             shards.has_bans = true;
+            shards.granted.end_all();
             let observers = &mut shards.observers;
             observers.use_fences();
             observers.fences.iter_mut().for_each(|fences| fences.bans.add(keyspace, ban));

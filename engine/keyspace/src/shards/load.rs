@@ -21,6 +21,7 @@ impl Shards {
         let key = Key { keyspace: self.databases[database], place: self.routing.place(key), bytes: key };
         let holder = self.holder_mut(key.place.slot);
         holder.observers.break_journal();
+        holder.granted.end(|| key.place.hash);
         holder.store_silently(holder.index_of(key.place.slot), &key, &Put { value, fields })
     }
 

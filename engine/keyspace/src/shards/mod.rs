@@ -16,6 +16,7 @@ mod bans;
 mod borrowed;
 mod cold_read;
 mod collections;
+mod copies;
 mod copy;
 mod fences;
 mod journal;
@@ -39,6 +40,8 @@ use self::borrowed::Borrowed;
 pub use self::borrowed::{BorrowedUse, Lendable};
 pub use self::cold_read::ItemCopy;
 use self::cold_read::{ColdRead, Doorkeeper};
+use self::copies::Granted;
+pub use self::copies::{CopyGrant, Epochs};
 use self::owners::Owner;
 pub use self::owners::{MoveError, ShardStats, initial_owner};
 use self::shard::Shard;
@@ -61,6 +64,8 @@ pub struct Shards {
     shards: Vec<Shard>,
     /// The observers of this core's keys, with the notifications, snapshot and journal that they collect.
     pub observers: Observers,
+    /// The copies of this core's keys on other cores.
+    granted: Granted,
     /// An item that reads see although it is not in memory.
     cold_read: ColdRead,
     doorkeeper: Doorkeeper,
@@ -152,6 +157,7 @@ impl Shards {
             moves: 0,
             observers: Observers::new(shards.len()),
             shards,
+            granted: Granted::new(core_count),
             cold_read: ColdRead::default(),
             doorkeeper: Doorkeeper::idle(),
             has_bans: false,
@@ -444,6 +450,7 @@ impl Shards {
         let slot = change.key().place.slot;
         let holder = self.holder_mut(slot);
         let shard = holder.index_of(slot);
+        holder.granted.end(|| change.key().place.hash);
         if holder.observers.is_active() || change.has_marks() {
             let is_fenced = holder.observers.is_fenced || change.has_marks();
             return if is_fenced { self.apply_fenced(change) } else { self.apply_observed(change) };
@@ -525,6 +532,7 @@ impl Shards {
         let (source, flush) = (self.source, self.next_flush());
         self.for_each_held(|shards| {
             shards.observers.swap_waiters([shards.databases[a], shards.databases[b]]);
+            shards.granted.end_all();
             shards.databases.swap(a, b);
             // SWAPDB counts as one change, which the first shard records.
             if let Some(first) = shards.shards.iter_mut().find(|shard| shard.slots().contains(&0)) {
@@ -557,6 +565,7 @@ impl Shards {
 
     fn clear_own(&mut self, database: usize, source: &EventSource, flush: u64) {
         let keyspace = self.databases[database];
+        self.granted.end_all();
         for shard in &mut self.shards {
             shard.clear(&mut self.memory, keyspace);
         }
@@ -571,6 +580,8 @@ impl Shards {
     }
 
     fn set_own_flush_at_ms(&mut self, at_ms: Option<u64>) {
+        // The flush is due at that time even if this core is asleep.
+        self.granted.end_all();
         self.flush_at_ms = at_ms;
         self.observers.tiers.iter_mut().for_each(|tier| tier.set_flush_at_ms(at_ms));
     }
@@ -582,9 +593,10 @@ impl Shards {
         if self.shards.is_empty() {
             self.memory.maintain(now_ms);
         }
-        let Shards { shards, memory, observers, removal_counts, routing, databases, .. } = self;
+        let Shards { shards, memory, observers, granted, removal_counts, routing, databases, .. } = self;
         for (index, shard) in shards.iter_mut().enumerate() {
             more |= shard.store_mut().maintain(memory, now_ms, Budget { entries: MAINTENANCE_ENTRIES }, |removed| {
+                granted.end(|| routing.place(removed.key).hash);
                 removal_counts.count(removed.cause);
                 if observers.is_active() {
                     observers.on_removed(index, &removed, (*routing, databases), now_ms);

@@ -213,6 +213,7 @@ impl Shards {
     fn hand_over(&mut self, number: usize, to: &mut Shards) {
         let from = usize::from(self.owners[number].position);
         let mut shard = self.shards.remove(from);
+        self.granted.end_all();
         l1::transfer(shard.store_mut(), &mut self.memory, &mut to.memory);
         let position = to.own().take_while(|(other, _)| *other < number).count();
         to.shards.insert(position, shard);

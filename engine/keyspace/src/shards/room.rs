@@ -131,8 +131,9 @@ impl Shards {
         &mut self,
         reclaim: impl FnOnce(&mut l1::Memory, &mut [Shard], &mut dyn FnMut(usize, RemovedItem<'_>)) -> T,
     ) -> T {
-        let Shards { removal_counts, observers, memory, shards, routing, databases, now_ms, .. } = self;
+        let Shards { removal_counts, observers, granted, memory, shards, routing, databases, now_ms, .. } = self;
         reclaim(memory, shards, &mut |shard, removed| {
+            granted.end(|| routing.place(removed.key).hash);
             note_removed(removal_counts, observers, shard, &removed, (*routing, databases), *now_ms);
         })
     }

@@ -12,6 +12,8 @@ pub struct InFlight {
     pub only_core: Option<CoreId>,
     /// One of them is a script that may access any key. Later requests may only follow it to its core.
     pub has_script: bool,
+    /// One bit for the hash of each key that they may access.
+    keys: [u64; 4],
     /// The first queued job is a request that had to wait for requests on other cores.
     pub has_conflict: bool,
 }
@@ -22,9 +24,29 @@ impl InFlight {
     #[inline]
     pub fn add(&mut self, core: Option<CoreId>, is_first: bool) {
         if is_first {
-            (self.only_core, self.has_script) = (core, false);
+            (self.only_core, self.has_script, self.keys) = (core, false, [0; 4]);
         } else if self.only_core != core {
             self.only_core = None;
         }
     }
+
+    /// Records the key of a request that is forwarded to another core; `None` if it may access several.
+    #[inline]
+    pub fn add_key(&mut self, hash: Option<u64>) {
+        match hash {
+            Some(hash) => self.keys[word(hash)] |= 1 << (hash % 64),
+            None => self.keys = [u64::MAX; 4],
+        }
+    }
+
+    /// True if a forwarded request may access the key with this hash.
+    #[inline]
+    pub fn may_access(&self, hash: u64) -> bool {
+        self.keys[word(hash)] >> (hash % 64) & 1 == 1
+    }
+}
+
+#[inline]
+fn word(hash: u64) -> usize {
+    (hash / 64 % 4) as usize
 }

@@ -14,7 +14,7 @@ use cache::{
 };
 use cluster::View;
 use protocol::resp::Limits;
-use protocol::{ArgBuffer, Spliced, memcache};
+use protocol::{Arg, ArgBuffer, Spliced, memcache};
 use uring::{RingUsage, Token};
 
 use crate::connection::connections::Connections;
@@ -318,6 +318,15 @@ impl Core {
         connection.in_flight.add(to, connection.replies.pending_count() == 0);
         let slot = connection.replies.reserve(is_silent);
         Some(ReplyTarget { token: connection.token(), slot, caller: self.cache.caller(client) })
+    }
+
+    /// Sends a request whose reply has been reserved to the core that owns its keys.
+    #[inline]
+    pub fn forward(&mut self, to: CoreId, target: ReplyTarget, prepared: Prepared, args: &[Arg<'_>]) {
+        if let Some(connection) = self.connections.at(target.token.slot) {
+            connection.in_flight.add_key(prepared.only_key_hash());
+        }
+        self.mesh.forward(to, target, prepared, args.iter().copied());
     }
 
     /// Delivers a reply to its reserved position. If the client has disconnected, the reply is dropped.

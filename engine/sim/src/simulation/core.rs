@@ -12,7 +12,7 @@ use server::reactor::core::Core;
 use server::reactor::{Progress, Reactor};
 use uring::{Ring, Wait};
 
-use super::Simulation;
+use super::{LateEpochs, Simulation};
 use crate::history::{History, Moment};
 use crate::network::LinkId;
 use crate::ring::SimRing;
@@ -207,6 +207,7 @@ impl Simulation {
             trace::line(|| format!("step {}: turn of core {number}", self.summary.ticks));
         }
         let progress = self.on(number, run).map_err(|error| format!("the tick failed: {error}"))?;
+        self.late_epochs.iter_mut().for_each(LateEpochs::after_turn);
         let core = &mut self.cores[number];
         core.progress = progress;
         core.has_drained |= progress == Progress::Drained;

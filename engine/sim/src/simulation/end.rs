@@ -294,6 +294,7 @@ impl Simulation {
             seen.wakes += facts.wakes_sent;
             seen.envelopes_without_credit += node.mesh.credit_shortages;
             seen.loans_begun_again += node.loans.retries;
+            seen.reads_of_copies += node.cache.report().counters.copy_hits;
             seen.loans_withdrawn += node.loans.withdrawals;
             self.summary.disk_coverage.add(&node.disk.stats, &node.cache.report().tiers.unwrap_or_default());
         }

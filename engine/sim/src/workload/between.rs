@@ -1,4 +1,4 @@
-//! The multi-core workload: atomic commands across cores, and shard moves.
+//! The multi-core workload: atomic commands across cores, reads of hot keys, and shard moves.
 
 use bytes::Bytes;
 use rand::RngExt;
@@ -9,6 +9,9 @@ use crate::command::{Command, Key, KeyOp};
 
 /// Keys that one command names at most.
 const KEYS_MAX: usize = 6;
+
+/// The number of hot keys per database.
+const HOT_KEYS: u32 = 3;
 
 impl Workload {
     /// Generates a command that may involve several cores.
@@ -30,6 +33,13 @@ impl Workload {
             }
             _ => Command::One(self.text_key(rng), KeyOp::GetDel),
         }
+    }
+
+    /// Reads one or two of the keys that every run writes.
+    pub(super) fn hot_read(&self, rng: &mut StdRng) -> Command {
+        let is_single = rng.random_bool(0.8);
+        let mut key = || Key { db: self.db, name: Bytes::from(format!("k{}", rng.random_range(0..HOT_KEYS))) };
+        if is_single { Command::One(key(), KeyOp::Get) } else { Command::Mget(vec![key(), key()]) }
     }
 
     /// Different keys with new values.

@@ -114,6 +114,16 @@ fn faults_planted_in_push_messages_are_found() {
     }
 }
 
+/// A write that ends its key's copies only after its reply lets other cores serve the old value.
+#[test]
+fn a_late_invalidation_of_hot_key_copies_is_found() {
+    let plant = Some(Plant::LateInvalidation);
+    let run = |seed| simulation::run_planted(World::Cores, seed, CORES_STEPS, false, plant).err();
+    let found: Vec<Violation> = (0..40).map(|seed| seed * simulation::SEEDS_PER_HOT_KEYS).filter_map(run).collect();
+    assert!(found.len() >= 5, "it was found in {} of 40 seeds: {found:?}", found.len());
+    assert!(found.iter().all(|violation| violation.0.contains("right at no moment")), "{found:?}");
+}
+
 /// Simulates replication between two or three servers.
 #[test]
 fn replicas_keep_every_promise_whatever_happens_between_servers() {

@@ -110,6 +110,17 @@ impl Detection {
         self.until_next == 0
     }
 
+    /// How many of the next `requests` are to be sampled.
+    pub fn samples_among(&mut self, mut requests: u32) -> u32 {
+        let mut samples = 0;
+        while requests >= self.until_next {
+            requests -= self.until_next;
+            samples += u32::from(self.step());
+        }
+        self.until_next -= requests;
+        samples
+    }
+
     /// Schedules the next sample. Returns whether sampling is enabled.
     pub fn step(&mut self) -> bool {
         self.until_next = match self.sample_ratio {

@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use cache::{Attachment, Prepared};
+use cache::{Attachment, Grants, Prepared};
 use protocol::Arg;
 
 use crate::connection::replies::{Encoded, ReplyTarget};
@@ -93,6 +93,8 @@ pub struct Envelope {
     pub(super) attachments: VecDeque<Attachment>,
     pub(super) replies: Encoded,
     pub(super) ends: Vec<ReplyEnd>,
+    /// The hot key copies that requests have asked for.
+    pub(super) grants: Grants,
     /// The indexes, ascending, of the requests whose replies follow later in another envelope. Usually empty.
     pub(super) late: Vec<u32>,
     /// How many of the `late` requests wait for the SSD; the sender counts them as still in flight. In an envelope of
@@ -151,6 +153,7 @@ impl Envelope {
             + self.args.refs.capacity() * size_of::<ArgRef>()
             + self.entries.capacity() * size_of::<Entry>()
             + self.replies.bytes.capacity()
+            + self.grants.held_bytes()
     }
 
     /// Empties the envelope, and shrinks oversized buffers.

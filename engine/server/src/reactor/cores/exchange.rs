@@ -66,6 +66,9 @@ fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: C
         }
         Received::Answer(MeshMessage::Envelope(mut envelope)) => {
             core.mesh.cold_requests += envelope.cold_count;
+            if !envelope.grants.is_empty() {
+                core.cache.store_copies(from, &mut envelope.grants);
+            }
             deliver(core, &mut envelope);
             core.mesh.recycle(envelope);
         }
@@ -121,7 +124,7 @@ fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners,
 /// Executes the requests from core `from` in order. A request whose value must first be fetched from the SSD or an
 /// origin is queued, and its reply follows in a later envelope.
 fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
-    let Envelope { args, entries, attachments, replies, ends, late, cold_count } = envelope;
+    let Envelope { args, entries, attachments, replies, ends, grants, late, cold_count } = envelope;
     let mut cold = Vec::new();
     let mut storage = std::mem::take(&mut core.envelope_args);
     let mut list = storage.lend();
@@ -162,6 +165,8 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
                     Outcome::Job(job) => core.forwarded_script = Some((waiter, job)),
                     _ => unreachable!("a routed request is not routed again"),
                 }
+            } else if entry.prepared.wants_copy() {
+                cache.grant_copy(caller, &entry.prepared, request, grants);
             }
             ends.push(ReplyEnd::of(replies));
         }

@@ -212,11 +212,27 @@ pub fn forward_to_core(
     to: CoreId,
     is_silent: bool,
 ) {
+    let mut prepared = prepared.for_owner();
+    if !is_silent && core.cache.is_hot_read(&prepared) && read_copy(core, index, &mut prepared, request.arg(1)) {
+        return;
+    }
     let Some(target) = core.reserve_reply(index, Some(to), is_silent) else { return };
     if prepared.needs_attachment() {
-        attach(core, index, prepared, request, to);
+        attach(core, index, &prepared, request, to);
     }
-    core.mesh.forward(to, target, prepared.for_owner(), request.args().iter().copied());
+    core.forward(to, target, prepared, request.args());
+}
+
+/// Replies to a read of a hot key from this core's copy, if that is possible.
+#[inline(never)]
+pub fn read_copy(core: &mut Core, index: u32, prepared: &mut Prepared, key: &[u8]) -> bool {
+    let Some(connection) = core.connections.at(index) else { return false };
+    let is_in_flight = |hash| connection.replies.pending_count() > 0 && connection.in_flight.may_access(hash);
+    let (Some(client), false) = (connection.client, prepared.only_key_hash().is_none_or(is_in_flight)) else {
+        return false;
+    };
+    let (version, tail) = (core.cache.session(client).version(), connection.replies.tail());
+    core.cache.read_copy(client, prepared, key, &mut Reply::new(&mut tail.bytes, &mut tail.splices, version))
 }
 
 /// Puts the session state that a script or transaction needs into the envelope for `to`, ahead of its request.

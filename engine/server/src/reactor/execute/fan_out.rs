@@ -15,6 +15,7 @@ use crate::reactor::cluster::codec::ForwardedRequest;
 use crate::reactor::cluster::forward;
 use crate::reactor::cluster::peers::Recipient;
 use crate::reactor::core::Core;
+use crate::reactor::execute::batch;
 use crate::reactor::fetch::waiters::Waiter;
 
 /// Where the replies to the parts go.
@@ -78,8 +79,8 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
                 forward::send(core, to, Recipient::Client(target), &request);
             } else if *owner == core.id() {
                 run_local(core, prepared, Request::new(&part), destination);
-            } else if let Some(target) = destination.reserve(core) {
-                core.mesh.forward(*owner, target, prepared.for_owner(), part.iter().copied());
+            } else {
+                forward_part(core, *owner, prepared.for_owner(), &part, destination);
             }
         }
     }
@@ -99,6 +100,18 @@ fn prepare(core: &mut Core, index: u32, whole: &Prepared, keys: &[Arg<'_>], part
     parts.iter().for_each(|(_, prepared)| cache.prefetch_slot(prepared));
     parts.iter().for_each(|(_, prepared)| cache.prefetch_bucket(prepared));
     parts.iter().for_each(|(_, prepared)| cache.prefetch_record(prepared));
+}
+
+/// Sends a part to the core that owns its key, unless this core has a copy.
+#[inline]
+fn forward_part(core: &mut Core, owner: CoreId, mut prepared: Prepared, part: &[Arg<'_>], destination: Destination) {
+    let is_hot = !destination.is_silent && core.cache.is_hot_read(&prepared);
+    if is_hot && batch::read_copy(core, destination.index, &mut prepared, part[1].bytes()) {
+        return;
+    }
+    if let Some(target) = destination.reserve(core) {
+        core.forward(owner, target, prepared, part);
+    }
 }
 
 /// Executes a part whose key this core owns.
