@@ -260,7 +260,8 @@ pub fn find(kind: Kind) -> Option<Vec<String>> {
 pub fn locate(mut command: Vec<String>) -> Option<Vec<String>> {
     let program = Path::new(&command[0]);
     let path = if program.components().count() > 1 {
-        is_program(program).then(|| program.to_path_buf())?
+        // Servers are started in another directory.
+        std::path::absolute(program).ok().filter(|path| is_program(path))?
     } else {
         on_path(&command[0])?
     };

@@ -59,10 +59,10 @@ pub use dispatch::{
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::rdb;
 pub use keyspace::{
-    CORES_MAX, Change, Chunk, CoreId, CoreSet, DATABASE_COUNT, Delivery, Edit, EditOp, Elements, Event, EventNames,
-    EventSource, FinishedRead, FrozenValue, Group, Lifetime, MoveError, QueuedInvalidation, ReadOutcome, Recorder,
-    Routing, SLOT_COUNT, Score, ShardStats, Shards, SlotMap, SpillCursor, Stream, StreamEdit, StreamId, TierReport,
-    Type, initial_owner, slot,
+    CORES_MAX, Change, Chunk, CoreId, CoreSet, DATABASE_COUNT, Delivery, Duty, Edit, EditOp, Elements, Event,
+    EventNames, EventSource, FinishedRead, FrozenValue, Group, Lifetime, MoveError, QueuedInvalidation, ReadOutcome,
+    Recorder, Routing, SLOT_COUNT, Score, ShardStats, Shards, SlotMap, SpillCursor, Stream, StreamEdit, StreamId,
+    TierReport, Type, initial_owner, slot,
 };
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
 pub use l1::{ArenaMappings, Budget, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
@@ -74,11 +74,12 @@ pub use persistence::{
 };
 pub use pubsub::{PubSub, Published};
 pub use replication::{
-    AckCounts, Failover, JournalEvent, LinkTarget, PendingReplica, Primary, PrimaryRole, PrimaryStats,
+    AckCounts, Failover, JournalEvent, LinkTarget, PINION_PRIMARY, PendingReplica, Primary, PrimaryRole, PrimaryStats,
     ReplicaLinkStats, ReplicaRole, ReplicaStats, Replication,
 };
 pub use scripting::{ScriptCache, Scripts};
 pub use session::{BufferStats, ClientIndex, ClientOrigin, OwnedRequest, Session};
+pub use spec::keys::only_written_key;
 pub use spec::{Command, StatsNeeded};
 pub use ssd::DiskFetches;
 pub use stats::{

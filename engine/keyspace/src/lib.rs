@@ -37,7 +37,7 @@ pub use changes::{
     Change, Chunk, Event, EventNames, EventSource, FrozenValue, Group, Interest, Lease, Notification, Observers,
     QueuedInvalidation, ReadyKey, Recorder, TOMBSTONE_MS, Waiter, tag_of,
 };
-pub use cores::{CORES_MAX, CoreId, CoreSet};
+pub use cores::{CORES_MAX, CoreId, CoreSet, Duty};
 pub use random::Random;
 pub use route::{DATABASE_COUNT, Routing, SLOT_COUNT, SlotMap, padded, slot};
 pub use shards::{

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! Port --- Outgoing, Incoming   per peer: a queue each way, credits, answers owed
+//!     |--- Arrivals             per core: which peers have sent something
 //!     |--- Sleeper              per core: awake or sleeping
 //!     '--- MeshFacts            counters
 //! ```
@@ -26,6 +27,7 @@
 
 #![forbid(unsafe_code)]
 
+mod arrivals;
 mod atomics;
 mod facts;
 mod handshake;
@@ -38,6 +40,7 @@ pub use facts::MeshFacts;
 pub use link::{CONTROLS_MAX, REQUESTS_MAX, Received};
 pub use port::{CoreId, Port};
 
+use arrivals::Arrivals;
 use handshake::Sleeper;
 
 /// Maximum cores in a mesh. The number of queues is quadratic: 256 cores need 65,280 queues, of about 1.5 KiB each with
@@ -60,8 +63,9 @@ pub fn mesh<T: Send>(core_count: usize) -> Vec<Port<T>> {
             ends[to].1.push(incoming);
         }
     }
+    let arrivals = Arrivals::new(core_count);
     let ports = (0..).map(CoreId).zip(ends).map(|(id, (outgoing, incoming))| {
-        Port::new(id, outgoing.into_boxed_slice(), incoming.into_boxed_slice(), Arc::clone(&sleepers))
+        Port::new(id, outgoing.into_boxed_slice(), incoming.into_boxed_slice(), Arc::clone(&sleepers), arrivals.clone())
     });
     ports.collect()
 }

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use crate::arrivals::Arrivals;
 use crate::facts::MeshFacts;
 use crate::handshake::{Sleeper, wake_sleepers};
 use crate::link::{Incoming, Outgoing, Received};
@@ -30,6 +31,7 @@ pub struct Port<T> {
     /// The sleep state of every core, by number. Shared because any core may wake any other; the reference count
     /// changes only when a port is created or dropped.
     sleepers: Arc<[Sleeper]>,
+    arrivals: Arrivals,
     facts: MeshFacts,
 }
 
@@ -39,11 +41,12 @@ impl<T> Port<T> {
         outgoing: Box<[Outgoing<T>]>,
         incoming: Box<[Incoming<T>]>,
         sleepers: Arc<[Sleeper]>,
+        arrivals: Arrivals,
     ) -> Port<T> {
         assert_eq!(outgoing.len() + 1, sleepers.len(), "a queue to each peer");
         assert_eq!(incoming.len() + 1, sleepers.len(), "a queue from each peer");
         let unpublished = Vec::with_capacity(outgoing.len());
-        Port { id, outgoing, incoming, unpublished, sleepers, facts: MeshFacts::default() }
+        Port { id, outgoing, incoming, unpublished, sleepers, arrivals, facts: MeshFacts::default() }
     }
 
     /// The core's own number.
@@ -116,10 +119,26 @@ impl<T> Port<T> {
         Ok(())
     }
 
+    /// The first peer that may have sent a message. Together with `next_sender`, this visits every peer that has.
+    #[inline]
+    pub fn first_sender(&mut self) -> Option<CoreId> {
+        self.arrivals.collect(usize::from(self.id.0));
+        self.arrivals.next(0).map(|peer| CoreId(peer as u16))
+    }
+
+    /// The next peer after `after` that may have sent a message.
+    #[inline]
+    pub fn next_sender(&self, after: CoreId) -> Option<CoreId> {
+        self.arrivals.next(usize::from(after.0) + 1).map(|peer| CoreId(peer as u16))
+    }
+
     /// The next message from `from`, in the order in which it was sent. An answer brings its request's credit back.
     pub fn receive(&mut self, from: CoreId) -> Option<Received<T>> {
         let index = self.index(from);
-        let received = self.incoming[index].receive()?;
+        let Some(received) = self.incoming[index].receive() else {
+            self.arrivals.remove(usize::from(from.0));
+            return None;
+        };
         if let Received::Answer(_) = received {
             self.outgoing[index].return_credit();
         }
@@ -127,12 +146,11 @@ impl<T> Port<T> {
         Some(received)
     }
 
-    /// True if any peer has sent an unreceived message. Reads one cache line per peer, which stays cached until that
-    /// peer sends, so it is cheap enough to spin on. A shared word with a bit per sender would need only one read, but
-    /// every message would move that word's cache line between cores twice, which `benches/exchange.rs` shows to be
-    /// slower.
+    /// True if any peer has sent an unreceived message. Reads a few cache lines, which stay cached until a peer sends,
+    /// so it is cheap enough to spin on.
+    #[inline]
     pub fn has_messages(&self) -> bool {
-        self.incoming.iter().any(|incoming| !incoming.is_empty())
+        self.arrivals.any(usize::from(self.id.0), |peer| !self.incoming[self.index(CoreId(peer as u16))].is_empty())
     }
 
     /// Called after a tick's sends: calls `wake` for each sleeping peer that this core must wake. Costs one fence, or
@@ -178,6 +196,7 @@ impl<T> Port<T> {
     }
 
     fn note_sent(&mut self, to: CoreId) {
+        self.arrivals.announce(usize::from(self.id.0), usize::from(to.0));
         let outgoing = self.outgoing_to(to);
         if !outgoing.is_unpublished {
             outgoing.is_unpublished = true;

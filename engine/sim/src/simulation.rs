@@ -228,7 +228,7 @@ fn choose_commands(terms: &mut SimSettings, seed: u64, feature_rng: &mut StdRng)
         (terms.has_hashes, terms.packed_fields) = (true, pick(feature_rng, &[2, 6, 512]));
     }
     terms.has_scripts = SEEDS_WITH_SCRIPTS.contains(&(seed % 8));
-    terms.has_hot_keys = seed % SEEDS_PER_HOT_KEYS == 0;
+    terms.has_hot_keys = seed.is_multiple_of(SEEDS_PER_HOT_KEYS);
     terms.has_tracking = SEEDS_WITH_TRACKING.contains(&(seed % SEEDS_PER_TRACKING));
     terms.has_saves = SEEDS_WITH_SAVES.contains(&(seed % SEEDS_PER_SAVES));
 }

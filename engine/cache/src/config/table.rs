@@ -89,7 +89,7 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         busy_reply_threshold: u64 = "5000" in Unsigned::<u64>(0..=LONG_MAX), AnyTime;
 
         /// Restricts scripts to the keys passed in KEYS, so that scripts on different cores run in parallel.
-        /// Otherwise a script locks the data of all cores, unless it starts with "#!lua flags=declared-keys".
+        /// Otherwise only scripts that start with "#!lua flags=declared-keys" do.
         script_declared_keys: bool = "no" in YesNo, AnyTime;
 
         /// Memory that one script may use, in addition to maxmemory; twice as much once it has written. Half of it

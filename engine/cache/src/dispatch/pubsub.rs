@@ -236,7 +236,9 @@ pub(super) fn route_message(
 fn home_of(cache: &Cache, message: &Published) -> CoreId {
     match message.kind {
         SubscriptionKind::Shard => CoreId(message.slot % cache.shards.core_count() as u16),
-        SubscriptionKind::Channel | SubscriptionKind::Pattern => CoreId(0),
+        SubscriptionKind::Channel | SubscriptionKind::Pattern => {
+            keyspace::Duty::Channels.core(cache.shards.core_count())
+        }
     }
 }
 

@@ -99,10 +99,13 @@ impl Cache {
             || !self.scripts.script_cache.libraries().is_empty()
     }
 
-    /// Marks a client as the primary's connection.
+    /// Marks a client as the primary's connection. Each core may have one, but only that of the first is listed.
     pub fn attach_primary(&mut self, client: ClientIndex) {
         self.replication.apply_state = ApplyState::default();
         self.trust(client);
+        if self.shards.core().index() > 0 {
+            self.clients.hide(client);
+        }
         self.replication.primary = Some(client);
     }
 

@@ -11,6 +11,9 @@ pub use self::primary_role::{
 pub use self::replica_role::{LinkTarget, Primary, ReplicaLinkStats, ReplicaRole};
 use crate::session::{ClientIndex, Clients};
 
+/// The reply to `REPLCONF capa pinion`, by which a replica knows that its primary is a Pinion server too.
+pub const PINION_PRIMARY: &str = "OK pinion";
+
 /// The replication state of one core.
 #[derive(Debug, Default)]
 pub struct Replication {

@@ -505,6 +505,8 @@ impl Session {
 pub(crate) struct Clients {
     sessions: Slab<Session>,
     by_id: HashMap<u64, ClientIndex>,
+    /// The sessions that are not listed or counted, apart from the proxy.
+    hidden: Vec<ClientIndex>,
     last_id: u64,
     /// The distance between this core's ids. The ids in between belong to the other cores.
     id_step: u64,
@@ -516,7 +518,8 @@ const PROXY_ID: u64 = 0;
 impl Clients {
     /// An empty table for `core`.
     pub fn new(core: CoreId, core_count: usize, proxy_user: Arc<User>) -> Clients {
-        let mut clients = Clients { sessions: Slab::new(), by_id: HashMap::new(), last_id: PROXY_ID, id_step: 0 };
+        let mut clients =
+            Clients { sessions: Slab::new(), by_id: HashMap::new(), hidden: Vec::new(), last_id: PROXY_ID, id_step: 0 };
         let proxy = clients.connect(ClientOrigin::default(), proxy_user, true, Now::default());
         assert_eq!(proxy, ClientIndex::PROXY, "the first session is the proxy's");
         // The first id is the core's index plus one.
@@ -579,10 +582,16 @@ impl Clients {
         self.by_id.remove(&id);
     }
 
+    /// Hides one of the server's own connections from `iter` and `len`.
+    pub fn hide(&mut self, client: ClientIndex) {
+        self.hidden.push(client);
+    }
+
     /// Ends a session.
     pub fn disconnect(&mut self, client: ClientIndex) {
         let session = self.sessions.remove(client.0 as usize);
         self.by_id.remove(&session.id);
+        self.hidden.retain(|hidden| *hidden != client);
     }
 
     /// The session of a connected client.
@@ -600,11 +609,11 @@ impl Clients {
     /// All clients with their sessions, in arbitrary order.
     pub fn iter(&self) -> impl Iterator<Item = (ClientIndex, &Session)> {
         let all = self.sessions.iter().filter(|(_, session)| session.id != PROXY_ID);
-        all.map(|(index, session)| (ClientIndex(index as u32), session))
+        all.map(|(index, session)| (ClientIndex(index as u32), session)).filter(|(it, _)| !self.hidden.contains(it))
     }
 
     /// Number of connected clients.
     pub fn len(&self) -> usize {
-        self.sessions.len() - 1
+        self.sessions.len() - 1 - self.hidden.len()
     }
 }

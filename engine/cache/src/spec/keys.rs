@@ -2,7 +2,7 @@
 
 use protocol::Arg;
 
-use crate::spec::{ACCESS_MODIFY, ACCESS_OVERWRITE, ACCESS_READ, Command, Keys};
+use crate::spec::{ACCESS_MODIFY, ACCESS_OVERWRITE, ACCESS_READ, Command, Keys, flag};
 use crate::text::number;
 
 /// The flag in `Keys::access` that marks access as dependent on the arguments.
@@ -42,6 +42,16 @@ pub(crate) fn indexes(keys: Keys, args: &[Arg<'_>]) -> Option<impl Iterator<Item
         return None;
     }
     Some(before.into_iter().chain((first..last + 1).step_by(step)))
+}
+
+/// The index of the key of a write command that accesses nothing else. `second` is its second argument, which may name
+/// a subcommand, and `arg_count` includes its name.
+pub fn only_written_key(name: &[u8], second: &[u8], arg_count: usize) -> Option<usize> {
+    let command = Command::find(name)?;
+    let command = if command.shape().is_container { command.subcommand(second)? } else { command };
+    let (shape, index) = (command.shape(), usize::from(command.shape().first_key));
+    let has_one_key = shape.has_one_key || index > 0 && !shape.may_wait && arg_count == index + 1;
+    (has_one_key && command.spec().flags & flag::WRITE != 0).then_some(index)
 }
 
 /// The indexes of the option names from argument `first` on. `value_count` gives the number of values after a name.

@@ -5,24 +5,33 @@
 
 use client::{RawCommand, Reader};
 use libfuzzer_sys::fuzz_target;
-use server::replication::replica::{Outbox, Position, Progress, parse_psync_reply};
+use server::replication::replica::{Outbox, Position, Progress, Splitter, parse_psync_reply};
 
 fuzz_target!(|input: &[u8]| {
     let _ = parse_psync_reply(&String::from_utf8_lossy(input));
-    for core_count in [1, 2] {
+    for (core_count, is_split) in [(1, false), (2, false), (2, true)] {
         let (position, mut command) = (Position::default(), RawCommand::default());
         let (mut outbox, mut progress) = (Outbox::new(&position).for_cores(core_count), Progress::new(&position));
         let (mut primary, mut received) = (Reader::new(input), 0);
+        let mut splitter = Splitter::new(cache::Routing::with_seed(1), core_count);
         while command.read(&mut primary).is_ok() {
             received += command.consumed() as u64;
-            outbox.add(&command, || 1_700_000_000_000);
+            if !is_split {
+                outbox.add(&command, || 1_700_000_000_000);
+            } else if let Some((commands, core)) = splitter.push(&mut command) {
+                commands.iter().for_each(|command| outbox.add_for(core.unwrap_or(0), command));
+            }
         }
-        let mut sent = outbox.mark_in_flight(&mut progress);
-        let (mut left, mut cores) = (sent.len(), Reader::new(&mut sent));
-        while command.read(&mut cores).is_ok() {
-            left -= command.consumed();
-            progress.feed(b"+OK\r\n");
+        outbox.mark_in_flight(&mut progress);
+        for core in 0..core_count {
+            let mut sent = outbox.bytes_for(core);
+            let (mut left, mut reader) = (sent.len(), Reader::new(&mut sent));
+            while command.read(&mut reader).is_ok() {
+                left -= command.consumed();
+                progress.feed(core, b"+OK\r\n");
+            }
+            assert_eq!(left, 0);
         }
-        assert!(left == 0 && progress.offset() <= received && received <= input.len() as u64);
+        assert!(progress.is_idle() && progress.offset() <= received && received <= input.len() as u64);
     }
 });

@@ -12,6 +12,8 @@ pub struct InFlight {
     pub only_core: Option<CoreId>,
     /// One of them is a script that may access any key. Later requests may only follow it to its core.
     pub has_script: bool,
+    /// One of them is for a congested core, so no more are started.
+    pub is_congested: bool,
     /// One bit for the hash of each key that they may access.
     keys: [u64; 4],
     /// The first queued job is a request that had to wait for requests on other cores.
@@ -24,7 +26,7 @@ impl InFlight {
     #[inline]
     pub fn add(&mut self, core: Option<CoreId>, is_first: bool) {
         if is_first {
-            (self.only_core, self.has_script, self.keys) = (core, false, [0; 4]);
+            (self.only_core, self.has_script, self.is_congested, self.keys) = (core, false, false, [0; 4]);
         } else if self.only_core != core {
             self.only_core = None;
         }

@@ -304,6 +304,7 @@ impl Connection {
     #[inline]
     pub fn is_runnable(&self, pending_max: usize) -> bool {
         // No request runs while a job is queued, because the job must not see the effects of later requests.
+        let pending_max = if self.in_flight.is_congested { 1 } else { pending_max };
         let may_run = !self.replies.is_blocked() && self.replies.pending_count() < pending_max;
         self.state == State::Open && !self.paused && may_run
     }

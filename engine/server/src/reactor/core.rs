@@ -323,10 +323,11 @@ impl Core {
     /// Sends a request whose reply has been reserved to the core that owns its keys.
     #[inline]
     pub fn forward(&mut self, to: CoreId, target: ReplyTarget, prepared: Prepared, args: &[Arg<'_>]) {
+        let has_room = self.mesh.forward(to, target, prepared, args.iter().copied());
         if let Some(connection) = self.connections.at(target.token.slot) {
             connection.in_flight.add_key(prepared.only_key_hash());
+            connection.in_flight.is_congested |= !has_room;
         }
-        self.mesh.forward(to, target, prepared, args.iter().copied());
     }
 
     /// Delivers a reply to its reserved position. If the client has disconnected, the reply is dropped.

@@ -25,6 +25,9 @@ use crate::reactor::cores::loans::{Loans, Purpose};
 /// The last reply on the connection that carries the primary's commands, sent when the server stops replicating.
 pub const PARTED: &[u8] = b"+PARTED\r\n";
 
+/// How long a quiescing loan waits for the primary's commands in flight. They take longer only during CLIENT PAUSE.
+const STREAM_WAIT_US_MAX: u64 = 1_000_000;
+
 /// Ranges of slots, each with the core that owns it. Slots are numbered by `SlotMap::position`, which makes each
 /// shard's slots contiguous.
 pub type SlotOwners = Vec<(RangeInclusive<u16>, CoreId)>;
@@ -70,9 +73,11 @@ pub trait ReplicationSink: Send {
     fn spare(&mut self) -> Vec<u8>;
 }
 
-/// A core's replication state. Each field but `sink` holds a `CoreMessage` that waits for a loan of all shards.
+/// A core's replication state. The fields after `sink` hold `CoreMessage`s that wait for a loan of all shards.
 #[derive(Default)]
 pub struct Replication {
+    /// Since when this core has held the primary's stream, in monotonic microseconds.
+    held_since_us: Option<u64>,
     /// The channel to the replication thread.
     pub sink: Option<Box<dyn ReplicationSink>>,
     pub(super) set_primary: Option<Option<Primary>>,
@@ -87,6 +92,17 @@ impl Replication {
         if let Some(sink) = &mut self.sink {
             sink.send(event);
         }
+    }
+
+    /// Holds the primary's stream for a quiescing loan, or releases it. Returns true while the loan must wait: a
+    /// promotion or a final snapshot needs the data at one point of the stream.
+    pub(super) fn hold_stream(&mut self, cache: &Cache, is_held: bool, now_us: u64) -> bool {
+        if is_held != self.held_since_us.is_some() {
+            cache.replica_role.hold_stream(is_held);
+            self.held_since_us = is_held.then_some(now_us);
+        }
+        self.held_since_us.is_some_and(|since_us| now_us - since_us < STREAM_WAIT_US_MAX)
+            && cache.replica_role.is_applying_in_parallel()
     }
 
     /// Hands the journal to the replication thread, and waits until its writes may be acknowledged.

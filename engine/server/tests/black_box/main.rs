@@ -28,6 +28,8 @@ mod cluster_tls;
 #[cfg(not(feature = "glommio"))]
 mod cluster_users;
 #[cfg(not(feature = "glommio"))]
+mod cores;
+#[cfg(not(feature = "glommio"))]
 mod data_files;
 #[cfg(not(feature = "glommio"))]
 mod direct_ports;

@@ -5,6 +5,7 @@ use protocol::Reply;
 use crate::commands::server::SERVER;
 use crate::config::HOST_NAME_BYTES_MAX;
 use crate::dispatch::{Cache, Call, CommandError, Effect, Outcome};
+use crate::replication::PINION_PRIMARY;
 use crate::replication::{Failover, Primary, ReplicaStats};
 use crate::session::ClientIndex;
 use crate::spec::{Spec, category, flag};
@@ -31,6 +32,7 @@ pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     if pairs.len() % 2 == 1 {
         return Err(CommandError::SYNTAX);
     }
+    let mut answer = "OK";
     for pair in pairs.chunks_exact(2) {
         let (name, value) = (pair[0].bytes().to_ascii_lowercase(), pair[1].bytes());
         match &name[..] {
@@ -49,7 +51,8 @@ pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
                 cache.replication.pending_replica(call.client).supports_eof_marker = true
             }
             b"capa" if value.eq_ignore_ascii_case(b"pinion") => {
-                cache.replication.pending_replica(call.client).is_pinion = true
+                cache.replication.pending_replica(call.client).is_pinion = true;
+                answer = PINION_PRIMARY;
             }
             b"capa" if value.eq_ignore_ascii_case(REDIS_8_CAPABILITY) => {
                 cache.replication.pending_replica(call.client).is_redis_8 = true
@@ -71,7 +74,7 @@ pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
             }
         }
     }
-    reply.ok();
+    reply.simple(answer);
     Ok(())
 }
 

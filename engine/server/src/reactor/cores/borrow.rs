@@ -22,7 +22,7 @@ const UNUSED_REQUESTS_MAX: u32 = 16;
 /// Continues borrowing other cores' shards. Once all have arrived, runs the operations that waited for them and gives
 /// the shards back.
 pub fn advance(core: &mut Core, storage: &mut BatchStorage) {
-    core.loans.is_quiescing_blocked = core.cache.scripts.blocks_quiescence();
+    check_quiescence(core);
     let (now_us, is_quiescent) = (core.now.mono_us, core.loans.must_quiesce && core.is_quiescent());
     let Some(cores) = core.loans.advance(&mut core.mesh, now_us, is_quiescent) else { return };
     assert!(!(core.loans.must_quiesce && core.mesh.awaits_replies()), "no request is in flight while shards move");
@@ -39,6 +39,15 @@ pub fn advance(core: &mut Core, storage: &mut BatchStorage) {
     effects::apply(core);
     core.loans.end(&mut core.mesh, cores, core.cache.scripts.keeps_loan(cores), now_us);
     scripts::release_waiters(core);
+    check_quiescence(core);
+}
+
+/// Finds out whether a quiescing loan must wait, and holds the primary's stream for one that can start.
+fn check_quiescence(core: &mut Core) {
+    let needs_quiescence = core.loans.needs_quiescence();
+    let has_script = needs_quiescence && core.cache.scripts.blocks_quiescence();
+    let has_stream = core.replication.hold_stream(&core.cache, needs_quiescence && !has_script, core.now.mono_us);
+    core.loans.is_quiescing_blocked = has_script || has_stream;
 }
 
 /// Runs the waiting operations that need only the shards of `cores`.

@@ -134,12 +134,6 @@ impl Envelope {
         self.ends.push(ReplyEnd::of(&self.replies));
     }
 
-    /// True if it has no requests.
-    #[inline]
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
     /// True if it should be sent now.
     #[inline]
     pub fn is_full(&self, commands_max: usize) -> bool {

@@ -30,8 +30,8 @@ pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) ->
     while let Some((from, received)) = core.mesh.stash.pop_front() {
         handle(core, ring, listeners, from, received);
     }
-    let mut more = false;
-    for from in core.mesh.others() {
+    let (mut more, mut next) = (false, core.mesh.first_sender());
+    while let Some(from) = next {
         let mut left = MESSAGES_PER_TICK_MAX;
         while left > 0
             && let Some(received) = core.mesh.receive(from)
@@ -40,19 +40,28 @@ pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) ->
             handle(core, ring, listeners, from, received);
         }
         more |= left == 0;
+        next = core.mesh.next_sender(from);
+    }
+    if !core.mesh.executed.is_empty() {
+        core.flush_journal();
+        let mut executed = std::mem::take(&mut core.mesh.executed);
+        executed.drain(..).for_each(|(from, envelope)| core.mesh.reply(from, envelope));
+        core.mesh.executed = executed;
     }
     more
 }
 
 /// Handles loan messages and stashes the rest. Returns true once the shards are back.
 pub fn receive_while_lent(core: &mut Core) -> bool {
-    for from in core.mesh.others() {
+    let mut next = core.mesh.first_sender();
+    while let Some(from) = next {
         while let Some(received) = core.mesh.receive(from) {
             match received {
                 Received::Control(MeshMessage::Loan(message)) => borrow::on_message(core, from, message),
                 received => core.mesh.stash.push_back((from, received)),
             }
         }
+        next = core.mesh.next_sender(from);
     }
     !core.cache.shards.is_lent()
 }
@@ -61,8 +70,12 @@ fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: C
     match message {
         Received::Request(MeshMessage::Envelope(mut envelope)) => {
             execute(core, &mut envelope, from);
-            core.flush_journal();
-            core.mesh.reply(from, envelope);
+            if core.cache.shards.observers.is_journaled() {
+                // All cores share the journal's queue, so it is flushed once for all envelopes of a tick.
+                core.mesh.executed.push((from, envelope));
+            } else {
+                core.mesh.reply(from, envelope);
+            }
         }
         Received::Answer(MeshMessage::Envelope(mut envelope)) => {
             core.mesh.cold_requests += envelope.cold_count;

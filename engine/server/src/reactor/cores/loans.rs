@@ -1,7 +1,7 @@
 //! The loan protocol: a core borrows other cores' shards to run an operation that is atomic across them.
 //!
 //! ```text
-//! borrower                     granting core (0)                 lenders
+//! borrower                     granting core                     lenders
 //!   Request {a, b, c} ---------> waits for conflicting loans
 //!   <--------------- Granted
 //!   (Quiesce -----------------------------------------------------> stop serving clients, finish what is in flight
@@ -24,13 +24,11 @@
 
 use std::collections::VecDeque;
 
-use cache::{Cache, CoreId, CoreSet, Shards};
+use cache::{Cache, CoreId, CoreSet, Duty, Shards};
 use uring::Token;
 
 use crate::reactor::cores::mesh::{LoanMessage, Mesh, MeshMessage};
 
-/// The core that grants loans.
-const GRANTING: CoreId = CoreId(0);
 /// How long a borrower keeps the shards that have arrived while it waits for the rest. The timeout doubles on each
 /// retry; otherwise lenders that are busy in turns could keep the loan from ever starting.
 const GATHER_TIMEOUT_US: u64 = 1_000;
@@ -38,8 +36,8 @@ const GATHER_TIMEOUT_US: u64 = 1_000;
 /// served in that time.
 const DISK_TIMEOUT_US: u64 = 100_000;
 
-/// How often a quiescing loan checks whether a script is in its way.
-const SCRIPT_POLL_US: u64 = 1_000;
+/// How often a quiescing loan checks whether it is blocked.
+const BLOCKED_POLL_US: u64 = 1_000;
 
 /// The state of a core's own loan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,7 +108,7 @@ impl Grants {
     }
 }
 
-/// A core's state as a borrower, as a lender and, on the first core, as the granter.
+/// A core's state as a borrower, as a lender and, on one core, as the granter.
 #[derive(Default)]
 pub struct Loans {
     stage: Stage,
@@ -122,7 +120,7 @@ pub struct Loans {
     pub(super) borrowed: Vec<(CoreId, Box<Shards>)>,
     /// True if the requested or active loan needs its cores to have nothing in flight.
     pub(super) must_quiesce: bool,
-    /// A script keeps quiescing loans from starting.
+    /// A script, or the replication stream, keeps quiescing loans from starting.
     pub(super) is_quiescing_blocked: bool,
     /// A request that shares the active loan would have needed one of its own.
     pub(in crate::reactor) is_in_use: bool,
@@ -170,6 +168,11 @@ impl Loans {
     /// True if an operation with this purpose is waiting for a loan.
     pub fn is_requested_for(&self, purpose: Purpose) -> bool {
         self.requests.iter().any(|request| request.purpose == purpose)
+    }
+
+    /// True if an operation is waiting for a loan with nothing in flight.
+    pub(super) fn needs_quiescence(&self) -> bool {
+        self.requests.iter().any(|request| request.must_quiesce)
     }
 
     /// True if any operation is waiting for a loan.
@@ -224,8 +227,8 @@ impl Loans {
     pub fn sleep_us_max(&self) -> Option<u64> {
         match self.stage {
             Stage::Granted { .. } => Some(self.gather_timeout_us()),
-            Stage::Quiescing { .. } => Some(SCRIPT_POLL_US),
-            Stage::None => self.has_requests().then_some(SCRIPT_POLL_US),
+            Stage::Quiescing { .. } => Some(BLOCKED_POLL_US),
+            Stage::None => self.has_requests().then_some(BLOCKED_POLL_US),
             Stage::Requested(_) | Stage::Withdrawing(_) | Stage::Kept(_) => None,
         }
     }
@@ -407,10 +410,11 @@ impl Loans {
     }
 
     fn send_to_granter(&mut self, mesh: &mut Mesh, message: LoanMessage, now_us: u64) {
-        if mesh.id() == GRANTING {
-            self.on_message(mesh, GRANTING, message, now_us);
+        let granter = Duty::Loans.core(mesh.core_count());
+        if mesh.id() == granter {
+            self.on_message(mesh, granter, message, now_us);
         } else {
-            mesh.control(GRANTING, MeshMessage::Loan(message));
+            mesh.control(granter, MeshMessage::Loan(message));
         }
     }
 

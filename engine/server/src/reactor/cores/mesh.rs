@@ -8,8 +8,9 @@
 //!
 //! Invariants
 //! - Requests to a core arrive in the order in which they were forwarded.
-//! - An envelope needs a flow-control credit to be sent. At most one full envelope per core waits for a credit, and
-//!   while one does, this core serves no clients.
+//! - An envelope needs a flow-control credit to be sent. While a full one waits for a credit, a client that adds to it
+//!   is not served again until it has its replies. Other clients are not affected.
+//! - The work of a tick grows with the cores that it has dealings with, not with the number of cores.
 //!
 //! Absent on purpose: handling the messages, which `exchange` does.
 
@@ -100,11 +101,17 @@ pub struct Mesh {
     port: Option<Port<MeshMessage>>,
     /// For each core, the envelope that collects this tick's requests to it.
     open: Vec<Option<Box<Envelope>>>,
+    /// The cores that have an entry in `open`.
+    open_cores: CoreSet,
     pool: Pool,
     /// For each core, this tick's replies to requests whose envelope has already been returned.
     late: Vec<Option<Box<Envelope>>>,
     /// For each core, the control messages that did not fit into its queue.
     outbox: Vec<VecDeque<MeshMessage>>,
+    /// The cores that have an entry in `late` or `outbox`.
+    unsent_cores: CoreSet,
+    /// Executed envelopes that wait for the journal to be flushed.
+    pub(super) executed: Vec<(CoreId, Box<Envelope>)>,
     /// Messages that arrived while our shards were lent. They are handled once the shards are back.
     pub(super) stash: VecDeque<(CoreId, Received<MeshMessage>)>,
     /// Tasks that other cores have not answered yet.
@@ -113,8 +120,6 @@ pub struct Mesh {
     pub(super) cold_requests: usize,
     /// Broadcasts postponed until shards have moved.
     deferred: Vec<(CoreSet, CoreTask)>,
-    /// True while a full envelope waits for a flow-control credit.
-    is_congested: bool,
     /// Shards are about to move, so no clients are served.
     pub is_quiescing: bool,
     /// A shutdown's final snapshot has started, so no clients are served.
@@ -146,14 +151,16 @@ impl Mesh {
             id: CoreId(port.id().0),
             port: (count > 1).then_some(port),
             open: (0..count).map(|_| None).collect(),
+            open_cores: CoreSet::default(),
             pool: Pool::default(),
             late: (0..count).map(|_| None).collect(),
             outbox: (0..count).map(|_| VecDeque::new()).collect(),
+            unsent_cores: CoreSet::default(),
+            executed: Vec::new(),
             stash: VecDeque::new(),
             unanswered: 0,
             cold_requests: 0,
             deferred: Vec::new(),
-            is_congested: false,
             is_quiescing: false,
             is_frozen: false,
             credit_shortages: 0,
@@ -170,19 +177,31 @@ impl Mesh {
         self.id
     }
 
+    /// The number of cores.
+    pub fn core_count(&self) -> usize {
+        self.handles.len()
+    }
+
     /// True if there is no other core.
     #[inline]
     pub fn is_single_core(&self) -> bool {
         self.port.is_none()
     }
 
-    /// All other cores.
-    pub fn others(&self) -> impl Iterator<Item = CoreId> + use<> {
-        let own = self.id;
-        (0..self.handles.len() as u16).map(CoreId).filter(move |core| *core != own)
+    /// The first core that may have sent a message.
+    #[inline]
+    pub fn first_sender(&mut self) -> Option<CoreId> {
+        self.port.as_mut()?.first_sender().map(|core| CoreId(core.0))
     }
 
-    /// Adds a request to the envelope for `core`.
+    /// The next core after `after` that may have sent a message.
+    #[inline]
+    pub fn next_sender(&self, after: CoreId) -> Option<CoreId> {
+        self.port.as_ref()?.next_sender(mesh::CoreId(after.0)).map(|core| CoreId(core.0))
+    }
+
+    /// Adds a request to the envelope for `core`. Returns false if that core is congested: the envelope is full, and
+    /// cannot be sent yet.
     #[inline]
     pub fn forward<'a>(
         &mut self,
@@ -190,79 +209,77 @@ impl Mesh {
         target: ReplyTarget,
         prepared: Prepared,
         args: impl Iterator<Item = Arg<'a>>,
-    ) {
-        let envelope = self.open[core.index()].get_or_insert_with(|| self.pool.take());
+    ) -> bool {
+        let commands_max = self.envelope_commands_max;
+        let envelope = self.open_envelope(core);
         envelope.push(target, prepared, args);
-        if envelope.is_full(self.envelope_commands_max) {
-            self.send_open(core);
-        }
+        !envelope.is_full(commands_max) || self.send_open(core)
     }
 
     /// Adds the attachment of the request that is forwarded to `core` next.
     pub fn attach(&mut self, core: CoreId, attachment: Attachment) {
-        self.open[core.index()].get_or_insert_with(|| self.pool.take()).attach(attachment);
+        self.open_envelope(core).attach(attachment);
+    }
+
+    #[inline]
+    fn open_envelope(&mut self, core: CoreId) -> &mut Envelope {
+        self.open[core.index()].get_or_insert_with(|| {
+            self.open_cores = self.open_cores.with(core);
+            self.pool.take()
+        })
     }
 
     /// True while no client may be served.
     #[inline]
     pub fn is_stopped(&self) -> bool {
-        self.is_congested | self.is_quiescing | self.is_frozen
+        self.is_quiescing | self.is_frozen
     }
 
-    /// Sends the envelope that is being filled for `core`, if a flow-control credit is available.
-    fn send_open(&mut self, core: CoreId) {
-        let Some(port) = &mut self.port else { return };
-        let to = mesh::CoreId(core.0);
+    /// Sends the envelope that is being filled for `core`. Returns false if there is no flow-control credit.
+    fn send_open(&mut self, core: CoreId) -> bool {
+        let (port, to) = (self.port.as_mut().expect("only other cores get envelopes"), mesh::CoreId(core.0));
         if port.credits(to) == 0 {
-            let commands_max = self.envelope_commands_max;
-            self.is_congested |= self.open[core.index()].as_ref().is_some_and(|open| open.is_full(commands_max));
             self.credit_shortages += 1;
-            return;
+            return false;
         }
-        let Some(envelope) = self.open[core.index()].take() else { return };
+        let envelope = self.open[core.index()].take().expect("the core has an open envelope");
+        self.open_cores = self.open_cores.without(core);
         self.forwarded_requests += envelope.entries.len() as u64;
-        if port.request(to, MeshMessage::Envelope(envelope)).is_err() {
-            unreachable!("a credit was available");
-        }
+        assert!(port.request(to, MeshMessage::Envelope(envelope)).is_ok(), "a credit was available");
+        true
     }
 
     /// Sends the open envelopes, late replies and queued control messages, as far as credits and queues allow.
+    #[inline]
     pub fn flush(&mut self) {
-        if self.port.is_none() {
-            return;
-        }
-        self.is_congested = false;
-        for core in 0..self.open.len() {
-            let is_filled = self.open[core].as_ref().is_some_and(|envelope| !envelope.is_empty());
-            if is_filled {
-                self.send_open(CoreId(core as u16));
-            }
-            if let Some(late) = self.late[core].take() {
-                self.outbox[core].push_back(MeshMessage::LateReplies(late));
-            }
+        self.open_cores.iter().for_each(|core| _ = self.send_open(core));
+        for core in self.unsent_cores.iter() {
+            self.outbox[core.index()].extend(self.late[core.index()].take().map(MeshMessage::LateReplies));
             self.flush_outbox(core);
         }
     }
 
     /// Sends only the queued control messages.
     pub fn flush_controls(&mut self) {
-        (0..self.outbox.len()).for_each(|core| self.flush_outbox(core));
+        self.unsent_cores.iter().for_each(|core| self.flush_outbox(core));
     }
 
-    fn flush_outbox(&mut self, core: usize) {
-        let Some(port) = &mut self.port else { return };
-        while let Some(message) = self.outbox[core].pop_front() {
-            if let Err(message) = port.control(mesh::CoreId(core as u16), message) {
-                self.outbox[core].push_front(message);
-                return;
+    fn flush_outbox(&mut self, core: CoreId) {
+        let (Some(port), outbox) = (&mut self.port, &mut self.outbox[core.index()]) else { return };
+        while let Some(message) = outbox.pop_front() {
+            if let Err(message) = port.control(mesh::CoreId(core.0), message) {
+                outbox.push_front(message);
+                break;
             }
         }
+        let is_sent = outbox.is_empty() && self.late[core.index()].is_none();
+        self.unsent_cores = if is_sent { self.unsent_cores.without(core) } else { self.unsent_cores.with(core) };
     }
 
     /// Sends a message that is exempt from flow control. If the queue is full, the message waits in the outbox.
     pub fn control(&mut self, core: CoreId, message: MeshMessage) {
         self.outbox[core.index()].push_back(message);
-        self.flush_outbox(core.index());
+        self.flush_outbox(core);
     }
 
     /// Sends a task to another core. Its answer will carry `token`.
@@ -305,12 +322,17 @@ impl Mesh {
 
     /// Queues a reply for a client of `core` whose request's envelope has already been returned.
     pub fn reply_late(&mut self, core: CoreId, target: ReplyTarget, prepared: Prepared, reply: Encoded) {
-        self.late[core.index()].get_or_insert_with(|| self.pool.take()).push_reply(target, prepared, reply);
+        self.late_envelope(core).push_reply(target, prepared, reply);
     }
 
     /// Notifies `core` that one of its requests has run after waiting for the SSD.
     pub fn report_cold_done(&mut self, core: CoreId) {
-        self.late[core.index()].get_or_insert_with(|| self.pool.take()).cold_count += 1;
+        self.late_envelope(core).cold_count += 1;
+    }
+
+    fn late_envelope(&mut self, core: CoreId) -> &mut Envelope {
+        self.unsent_cores = self.unsent_cores.with(core);
+        self.late[core.index()].get_or_insert_with(|| self.pool.take())
     }
 
     /// Takes the next message from `core`.
@@ -347,9 +369,10 @@ impl Mesh {
         self.port.as_ref().is_some_and(Port::has_messages)
     }
 
-    /// True if a message is waiting for a credit or for queue space.
+    /// True if a late reply or a control message has not been sent yet.
+    #[inline]
     pub fn is_backlogged(&self) -> bool {
-        self.is_congested || self.outbox.iter().any(|outbox| !outbox.is_empty())
+        !self.unsent_cores.is_empty()
     }
 
     /// Tells the other cores that this one is about to sleep. Returns false if messages are waiting, in which case it
@@ -369,7 +392,7 @@ impl Mesh {
 
     /// Bytes allocated by open and pooled envelopes.
     pub fn held_bytes(&self) -> usize {
-        let open = self.open.iter().flatten().map(|envelope| envelope.held_bytes());
+        let open = self.open_cores.iter().flat_map(|core| &self.open[core.index()]).map(|open| open.held_bytes());
         open.sum::<usize>() + self.pool.held_bytes()
     }
 
@@ -383,15 +406,12 @@ impl Mesh {
         let is_settled = |port: &Port<MeshMessage>| port.peers().all(|peer| port.is_settled(peer));
         self.unanswered > 0
             || self.cold_requests > 0
-            || self.open.iter().flatten().any(|envelope| !envelope.is_empty())
+            || !self.open_cores.is_empty()
             || !self.port.as_ref().is_none_or(is_settled)
     }
 
     /// True if no request or task awaits an answer, and no message is waiting to be sent or handled.
     pub fn is_quiescent(&self) -> bool {
-        !self.awaits_replies()
-            && self.late.iter().all(Option::is_none)
-            && self.outbox.iter().all(VecDeque::is_empty)
-            && self.stash.is_empty()
+        !self.awaits_replies() && self.unsent_cores.is_empty() && self.stash.is_empty()
     }
 }

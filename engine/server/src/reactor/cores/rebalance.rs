@@ -51,7 +51,7 @@ impl Rebalancer {
         }
         (self.asked_us, self.is_asking) = (now_us, true);
         let task = CoreTask::of_accesses();
-        for core in mesh.others() {
+        for core in cache.shards.all_cores().without(mesh.id()).iter() {
             mesh.ask(core, TOKEN, task.clone());
         }
         let own = task.run(cache);

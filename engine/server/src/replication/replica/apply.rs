@@ -1,11 +1,11 @@
 //! Applies the replication stream: passes the primary's commands to the cores, and acknowledges what they have run.
 //!
 //! ```text
-//!   primary --commands--> Applier --socket pair--> first core
-//!   primary <----ACK----- Applier <---replies----- first core
+//!   primary --commands--> Applier --a socket pair each--> the first core, or all cores
+//!   primary <----ACK----- Applier <-------replies-------- the first core, or all cores
 //! ```
 //!
-//! One thread serves both sockets. Whenever it waits for either, it also reads replies and sends acknowledgements.
+//! One thread serves all sockets. Whenever it waits for any, it also reads replies and sends acknowledgements.
 //!
 //! Invariants
 //! - Every command sent to the cores is accounted for by a reply, or the position is dropped and a full sync follows.
@@ -23,6 +23,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::progress::{Outbox, Progress};
 use super::socket::PrimarySocket;
+use super::split::Splitter;
 use super::{LinkError, ReplicaLink};
 use crate::pace::clock::{Clock, HostClock, monotonic_ns};
 use crate::reactor::message::CoreMessage;
@@ -35,19 +36,27 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The pause after sending a small batch, to let more commands accumulate. All cores but the first stop while a batch
 /// runs, so a few large batches leave them more time for reads than many small ones.
 const BATCH_PAUSE: Duration = Duration::from_micros(500);
-/// Bytes of commands that are sent to the cores at once, and of replies that are read at once.
+/// How often a held stream checks whether it may continue.
+const HELD_POLL: Duration = Duration::from_micros(200);
+/// Bytes of commands that are sent to a core at once, and of replies that are read at once.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 impl ReplicaLink {
     /// Applies the stream until the link fails or the primary is changed.
     pub(super) fn apply_stream(&mut self, link: Reader<PrimarySocket>, revision: u64) -> Result<Infallible, LinkError> {
-        let (cores, cores_end) = UnixStream::pair()?;
-        let cores = Stream::from(cores);
-        cores.set_nonblocking(true)?;
-        let _ = self.inboxes[0].send(CoreMessage::PrimaryLink(cores_end, revision));
+        let splitter =
+            (self.is_primary_pinion && self.inboxes.len() > 1).then(|| Splitter::new(self.routing, self.inboxes.len()));
+        let mut cores = Vec::new();
+        for inbox in &self.inboxes[..if splitter.is_some() { self.inboxes.len() } else { 1 }] {
+            let (ours, cores_end) = UnixStream::pair()?;
+            ours.set_nonblocking(true)?;
+            let _ = inbox.send(CoreMessage::PrimaryLink(cores_end, revision));
+            cores.push(Some(Stream::from(ours)));
+        }
         let mut applier = Applier {
             primary: link,
             cores,
+            is_parallel: false,
             is_closed: false,
             replies: vec![0; CHUNK_BYTES],
             progress: Progress::new(&self.position),
@@ -61,7 +70,7 @@ impl ReplicaLink {
         // After a full sync the primary may hold the stream back until the first acknowledgement.
         applier.acknowledge(0);
         let mut input = Reader::new(applier);
-        let Err(error) = forward(&mut input, Outbox::new(&self.position).for_cores(self.inboxes.len()));
+        let Err(error) = forward(&mut input, Outbox::new(&self.position).for_cores(self.inboxes.len()), splitter);
         let progress = input.into_inner().finish();
         let apply_error = progress.error().map(str::to_owned);
         progress.end(&mut self.position);
@@ -73,10 +82,15 @@ impl ReplicaLink {
 }
 
 /// Reads commands from the primary and sends them to the cores, until either side fails.
-fn forward(input: &mut Reader<Applier<'_>>, mut outbox: Outbox) -> io::Result<Infallible> {
+fn forward(
+    input: &mut Reader<Applier<'_>>,
+    mut outbox: Outbox,
+    mut splitter: Option<Splitter>,
+) -> io::Result<Infallible> {
     let (mut command, mut clock) = (RawCommand::default(), HostClock::new());
     loop {
-        if !outbox.is_empty() && (input.buffered().is_empty() || outbox.len() >= CHUNK_BYTES) {
+        let bytes_max = CHUNK_BYTES * if input.get_ref().is_parallel { input.get_ref().cores.len() } else { 1 };
+        if !outbox.is_empty() && (input.buffered().is_empty() || outbox.len() >= bytes_max) {
             let may_pause = outbox.may_pause() && outbox.len() < CHUNK_BYTES / 2;
             input.get_mut().send(&mut outbox)?;
             if may_pause {
@@ -90,7 +104,22 @@ fn forward(input: &mut Reader<Applier<'_>>, mut outbox: Outbox) -> io::Result<In
             }
             return Err(error);
         }
-        outbox.add(&command, || clock.now().unix_ms);
+        let Some(splitter) = &mut splitter else {
+            outbox.add(&command, || clock.now().unix_ms);
+            continue;
+        };
+        let Some((commands, core)) = splitter.push(&mut command) else { continue };
+        if core.is_some() != input.get_ref().is_parallel {
+            input.get_mut().send(&mut outbox)?;
+            input.get_mut().drain()?;
+            input.get_mut().is_parallel = core.is_some();
+        }
+        for command in commands {
+            match core {
+                Some(core) => outbox.add_for(core, command),
+                None => outbox.add(command, || clock.now().unix_ms),
+            }
+        }
     }
 }
 
@@ -98,16 +127,18 @@ fn forward(input: &mut Reader<Applier<'_>>, mut outbox: Outbox) -> io::Result<In
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Interest {
     PrimaryReadable,
-    CoresWritable,
+    CoreWritable(usize),
     RepliesOnly,
 }
 
-/// Owns both sockets. Reading from it yields the replication stream.
+/// Owns all sockets. Reading from it yields the replication stream.
 struct Applier<'a> {
     primary: Reader<PrimarySocket>,
-    /// The nonblocking socket to the first core.
-    cores: Stream,
-    /// The cores will run no more commands: they have closed their end, have stopped, or a command has failed.
+    /// The nonblocking socket to each core that applies the stream; `None` once the core has closed it.
+    cores: Vec<Option<Stream>>,
+    /// The commands in the outbox and in flight are for all cores.
+    is_parallel: bool,
+    /// The cores will run no more commands: one has closed its end, they have stopped, or a command has failed.
     is_closed: bool,
     replies: Vec<u8>,
     progress: Progress,
@@ -141,16 +172,32 @@ impl Read for Applier<'_> {
 impl Applier<'_> {
     /// Writes the whole outbox to the cores.
     fn send(&mut self, outbox: &mut Outbox) -> io::Result<()> {
-        let mut bytes = outbox.mark_in_flight(&mut self.progress);
+        while self.is_parallel && !outbox.is_empty() && !self.replica_role.begin_parallel() {
+            self.drain()?;
+            self.replica_role.end_parallel();
+            self.wait(Interest::RepliesOnly, HELD_POLL)?;
+        }
+        outbox.mark_in_flight(&mut self.progress);
         self.publish();
-        while !bytes.is_empty() {
-            match self.cores.write(bytes) {
-                Ok(count) => bytes = &bytes[count..],
-                Err(error) if is_retryable(&error) => _ = self.wait(Interest::CoresWritable, POLL_EVERY)?,
-                Err(error) => return Err(error),
+        for core in 0..self.cores.len() {
+            let mut bytes = outbox.bytes_for(core);
+            while !bytes.is_empty() {
+                match self.cores[core].as_mut().ok_or(io::ErrorKind::BrokenPipe)?.write(bytes) {
+                    Ok(count) => bytes = &bytes[count..],
+                    Err(error) if is_retryable(&error) => _ = self.wait(Interest::CoreWritable(core), POLL_EVERY)?,
+                    Err(error) => return Err(error),
+                }
             }
         }
         outbox.clear();
+        Ok(())
+    }
+
+    /// Waits until no command is in flight.
+    fn drain(&mut self) -> io::Result<()> {
+        while !self.progress.is_idle() {
+            self.wait(Interest::RepliesOnly, POLL_EVERY)?;
+        }
         Ok(())
     }
 
@@ -163,11 +210,15 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Lets the cores run the commands in flight, and closes both sockets.
+    /// Lets the cores run the commands in flight, and closes all sockets.
     fn finish(mut self) -> Progress {
-        // The cores close their end once they have replied to everything.
-        let _ = self.cores.shutdown(Shutdown::Write);
-        while !self.is_closed && self.wait(Interest::RepliesOnly, POLL_EVERY).is_ok() {}
+        // A core closes its end once it has replied to everything.
+        self.cores.iter().flatten().for_each(|core| _ = core.shutdown(Shutdown::Write));
+        while self.cores.iter().any(Option::is_some)
+            && self.progress.error().is_none()
+            && self.poll(Interest::RepliesOnly, POLL_EVERY).is_ok()
+        {}
+        self.replica_role.end_parallel();
         let _ = self.primary.get_ref().stream.shutdown(Shutdown::Both);
         self.progress
     }
@@ -175,18 +226,7 @@ impl Applier<'_> {
     /// Polls once, handles replies, and acknowledges if that is due. True if the primary's socket is readable.
     /// Fails once `is_closed` is set.
     fn wait(&mut self, interest: Interest, timeout: Duration) -> io::Result<bool> {
-        // Check for shutdown before reading replies, so that the last replies of stopping cores are not missed.
-        let has_ended = (self.has_ended)();
-        let events = if interest == Interest::CoresWritable { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN };
-        let mut sockets =
-            [PollFd::new(&self.cores, events), PollFd::new(&self.primary.get_ref().stream, PollFlags::IN)];
-        let polled = &mut sockets[..if interest == Interest::PrimaryReadable { 2 } else { 1 }];
-        match poll(polled, Some(&Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() })) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-        let [has_replies, has_input] = sockets.map(|socket| !(socket.revents() - PollFlags::OUT).is_empty());
-        let is_ack_requested = (has_replies || has_ended) && self.read_replies(has_ended);
+        let (has_input, is_ack_requested) = self.poll(interest, timeout)?;
         if self.is_closed {
             return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the connection was closed by this server"));
         }
@@ -200,20 +240,51 @@ impl Applier<'_> {
         Ok(has_input)
     }
 
-    /// Reads replies from the cores once. True if all commands before a REPLCONF GETACK have now run, so an
+    /// Polls once, and handles replies. Returns whether the primary's socket is readable, and whether the primary
+    /// expects an acknowledgement now.
+    fn poll(&mut self, interest: Interest, timeout: Duration) -> io::Result<(bool, bool)> {
+        // Check for shutdown before reading replies, so that the last replies of stopping cores are not missed.
+        let has_ended = (self.has_ended)();
+        let open = self.cores.iter().enumerate().filter_map(|(core, socket)| Some((core, socket.as_ref()?)));
+        let events = |core| {
+            if interest == Interest::CoreWritable(core) { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN }
+        };
+        let mut sockets: Vec<_> = open.clone().map(|(core, socket)| PollFd::new(socket, events(core))).collect();
+        if interest == Interest::PrimaryReadable {
+            sockets.push(PollFd::new(&self.primary.get_ref().stream, PollFlags::IN));
+        }
+        match poll(&mut sockets, Some(&Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() })) {
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let is_readable = |socket: &PollFd<'_>| !(socket.revents() - PollFlags::OUT).is_empty();
+        let has_input = interest == Interest::PrimaryReadable && sockets.last().is_some_and(is_readable);
+        let readable = open.zip(&sockets).filter(|(_, socket)| has_ended || is_readable(socket));
+        let readable: Vec<usize> = readable.map(|((core, _), _)| core).collect();
+        let is_ack_requested = readable.iter().fold(false, |any, core| self.read_replies(*core, has_ended) | any);
+        if !readable.is_empty() {
+            self.publish();
+            if self.progress.is_idle() {
+                self.replica_role.end_parallel();
+            }
+        }
+        Ok((has_input, is_ack_requested))
+    }
+
+    /// Reads replies from a core once. True if all commands before a REPLCONF GETACK have now run, so an
     /// acknowledgement is due.
-    fn read_replies(&mut self, has_ended: bool) -> bool {
-        match self.cores.read(&mut self.replies) {
+    fn read_replies(&mut self, core: usize, has_ended: bool) -> bool {
+        let Some(socket) = &mut self.cores[core] else { return false };
+        match socket.read(&mut self.replies) {
             Ok(count @ 1..) => {
-                let is_ack_requested = self.progress.feed(&self.replies[..count]);
-                self.publish();
-                self.is_closed = self.progress.error().is_some();
+                let is_ack_requested = self.progress.feed(core, &self.replies[..count]);
+                self.is_closed |= self.progress.error().is_some();
                 return is_ack_requested;
             }
             // No reply yet. If the server has stopped, treat the socket as closed: a core that stops before it has
             // adopted the socket never closes it.
-            Err(error) if is_retryable(&error) => self.is_closed = has_ended,
-            Ok(0) | Err(_) => self.is_closed = true,
+            Err(error) if is_retryable(&error) && !has_ended => {}
+            Ok(0) | Err(_) => (self.cores[core], self.is_closed) = (None, true),
         }
         false
     }

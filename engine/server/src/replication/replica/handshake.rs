@@ -93,8 +93,9 @@ fn explain_tls_error(error: io::Error) -> io::Error {
     error
 }
 
-/// Authenticates, and announces this replica's address and capabilities.
-pub fn introduce(link: &mut PrimaryConnection, live: &LiveSettings, settings: &Settings) -> Result<(), Error> {
+/// Authenticates, and announces this replica's address and capabilities. Returns true if the primary is a Pinion server
+/// that says so.
+pub fn introduce(link: &mut PrimaryConnection, live: &LiveSettings, settings: &Settings) -> Result<bool, Error> {
     log_in(link, live).map_err(|error| match error {
         Error::Server(text) => unexpected(format!("the primary rejected masterauth: {text}")),
         other => other,
@@ -119,8 +120,9 @@ pub fn introduce(link: &mut PrimaryConnection, live: &LiveSettings, settings: &S
     if !settings.replica_announce_ip.is_empty() {
         call(link, &["REPLCONF", "ip-address", &settings.replica_announce_ip])?;
     }
-    call(link, &["REPLCONF", "capa", "eof", "capa", "psync2", "capa", "pinion"])?;
-    call(link, &["REPLCONF", "version", VALKEY_VERSION]).map(drop)
+    let answer = call(link, &["REPLCONF", "capa", "eof", "capa", "psync2", "capa", "pinion"])?;
+    call(link, &["REPLCONF", "version", VALKEY_VERSION])?;
+    Ok(answer.strip_prefix('+') == Some(cache::PINION_PRIMARY))
 }
 
 /// Requests the stream after `position`, or a full sync if there is no position.

@@ -16,6 +16,7 @@ mod full_sync;
 mod handshake;
 mod progress;
 mod socket;
+mod split;
 mod spool;
 
 use std::convert::Infallible;
@@ -29,6 +30,7 @@ use client::{Backoff, Connection};
 pub use self::handshake::{Position, PsyncReply, parse_psync_reply};
 pub use self::progress::{Outbox, Progress};
 use self::socket::{PrimaryConnection, PrimarySocket};
+pub use self::split::Splitter;
 use crate::pace::clock::{Clock, HostClock};
 use crate::persistence::demoted::DemotedFiles;
 use crate::reactor::message::CoreMessage;
@@ -91,6 +93,8 @@ pub struct ReplicaLink {
     routing: Routing,
     inboxes: Vec<Sender<CoreMessage>>,
     position: Position,
+    /// The current primary is a Pinion server.
+    is_primary_pinion: bool,
     /// During FAILOVER: the revision (change counter) of the REPLICAOF target that points this server at its own
     /// replica. Cleared once that replica is promoted.
     failover_revision: Option<u64>,
@@ -131,6 +135,7 @@ impl ReplicaLink {
             inboxes,
             position: Position::default(),
             failover_revision: None,
+            is_primary_pinion: false,
             may_be_promoted: false,
             has_started_load: false,
             // The first reconnect is immediate, because the primary's backlog is short.
@@ -294,7 +299,7 @@ impl ReplicaLink {
     }
 
     /// Connects and runs the handshake up to PSYNC.
-    fn connect(&self, primary: &Primary, revision: u64) -> Result<PrimaryConnection, LinkError> {
+    fn connect(&mut self, primary: &Primary, revision: u64) -> Result<PrimaryConnection, LinkError> {
         // Cloned so that the settings lock is not held while waiting for the primary.
         let settings = self.live.settings().clone();
         let stream = handshake::connect(primary, &self.live, self.clustering.as_ref())?;
@@ -305,7 +310,7 @@ impl ReplicaLink {
         let mut link =
             Connection::new(PrimarySocket::new(stream, self.live.clone(), self.replica_role.clone(), revision));
         link.set_reply_bytes_max(HANDSHAKE_REPLY_BYTES_MAX);
-        handshake::introduce(&mut link, &self.live, &settings)?;
+        self.is_primary_pinion = handshake::introduce(&mut link, &self.live, &settings)?;
         if let Some(clustering) = &self.clustering {
             // An empty node may have taken over the primary's address, and a full sync from it would wipe the data.
             let id = clustering.cluster_state().myself().primary;

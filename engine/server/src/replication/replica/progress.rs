@@ -4,9 +4,11 @@
 //!   commands --Outbox--> cores --replies--> Progress: the offset after the last applied command
 //! ```
 //!
-//! With several cores, commands for different cores run in parallel, so later commands could be applied before an
-//! earlier one fails. The outbox therefore wraps a command that can fail, and those after it, between `REPLCONF batch`
-//! and `EXEC`. The first core runs this batch in order, with exclusive access to the other cores' shards.
+//! Each core has its own connection. A stream that `Splitter` has split uses all of them, and any other only the first.
+//!
+//! The first core forwards commands to other cores, where they run in parallel, so later commands could be applied
+//! before an earlier one fails. The outbox therefore wraps a command that can fail, and those after it, between
+//! `REPLCONF batch` and `EXEC`. The first core runs this batch in order, with exclusive access to the other shards.
 //!
 //! Invariants
 //! - The applied offset is never inside a transaction or a batch.
@@ -16,7 +18,7 @@
 
 use std::collections::VecDeque;
 
-use client::{Decoder, RETAINED_BYTES_MAX, RawCommand, encode};
+use client::{Decoder, RETAINED_BYTES_MAX, RawCommand, request};
 
 use super::commands::{is_infallible, number_at, with_absolute_expiry};
 use super::handshake::Position;
@@ -36,8 +38,9 @@ struct Checkpoint {
 
 /// An entry in the queue of commands in flight.
 enum Pending {
-    /// A reply is expected, and advances the offset to this checkpoint; `None` inside a transaction or a batch.
-    Reply(Option<Checkpoint>),
+    /// A reply is expected from this core, and advances the offset to this checkpoint; `None` inside a transaction or a
+    /// batch.
+    Reply(usize, Option<Checkpoint>),
     /// The primary has requested an acknowledgement here.
     AckRequest,
 }
@@ -53,35 +56,40 @@ pub struct Outbox {
     batch_len: usize,
     /// The outbox holds a batch with no acknowledgement request after it, so the sender may pause after sending.
     may_pause: bool,
-    bytes: Vec<u8>,
+    /// The commands for each core.
+    lanes: Vec<Lane>,
+    /// The size of all lanes, in bytes.
+    len: usize,
     pending: Vec<Pending>,
+}
+
+#[derive(Default)]
+struct Lane {
+    bytes: Vec<u8>,
+    /// The database that the core's connection has selected, once it has run these commands.
+    database: u64,
 }
 
 impl Outbox {
     /// Creates an outbox for the stream after `position`.
     pub fn new(position: &Position) -> Outbox {
         let checkpoint = Checkpoint { offset: position.offset, database: position.database, time_ms: 0 };
-        let (bytes, pending) = (Vec::new(), Vec::new());
-        let mut outbox = Outbox {
+        Outbox {
             checkpoint,
             is_in_transaction: false,
             uses_batches: false,
             batch_len: 0,
             may_pause: false,
-            bytes,
-            pending,
-        };
-        if checkpoint.database > 0 {
-            encode(["SELECT", &checkpoint.database.to_string()], &mut outbox.bytes);
-            outbox.pending.push(Pending::Reply(None));
+            lanes: vec![Lane::default()],
+            len: 0,
+            pending: Vec::new(),
         }
-        outbox
     }
 
     /// Adapts the outbox to a server with `core_count` cores.
     #[must_use]
     pub fn for_cores(self, core_count: usize) -> Outbox {
-        Outbox { uses_batches: core_count > 1, ..self }
+        Outbox { uses_batches: core_count > 1, lanes: (0..core_count).map(|_| Lane::default()).collect(), ..self }
     }
 
     /// True if the sender may pause after sending: the outbox holds a batch with no acknowledgement request after it.
@@ -91,37 +99,63 @@ impl Outbox {
 
     /// The number of buffered bytes.
     pub fn len(&self) -> usize {
-        self.bytes.len()
+        self.len
     }
 
     /// True if nothing is buffered.
     pub fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.len == 0
     }
 
-    /// Adds the next command of the stream.
+    /// Adds the next command of the stream, to be applied through the first core.
     pub fn add(&mut self, command: &RawCommand, now_ms: impl FnMut() -> u64) {
+        self.select(0);
         if self.uses_batches {
             self.batch(command);
         }
+        let rewritten = with_absolute_expiry(command, now_ms);
+        self.push(0, command, rewritten.as_deref().unwrap_or(command.bytes()));
+    }
+
+    /// Adds the next command of a split stream, to be applied by `core`.
+    pub fn add_for(&mut self, core: usize, command: &RawCommand) {
+        self.select(core);
+        self.push(core, command, command.bytes());
+    }
+
+    /// Makes a core's connection select the stream's database, if it has not.
+    fn select(&mut self, core: usize) {
+        if std::mem::replace(&mut self.lanes[core].database, self.checkpoint.database) != self.checkpoint.database {
+            self.write(core, &request(["SELECT", &self.checkpoint.database.to_string()]), None);
+        }
+    }
+
+    /// Adds `command`, which is sent as `bytes`.
+    fn push(&mut self, core: usize, command: &RawCommand, bytes: &[u8]) {
         self.checkpoint.offset += command.bytes().len() as u64;
         if command.is("select") {
             self.checkpoint.database = number_at(command, 1).unwrap_or(0);
+            self.lanes[core].database = self.checkpoint.database;
         } else if command.is("ping") {
             self.checkpoint.time_ms = number_at(command, 1).unwrap_or(self.checkpoint.time_ms);
         }
         self.is_in_transaction = command.is("multi") || self.is_in_transaction && !command.is("exec");
-        self.pending.push(Pending::Reply((!self.is_in_transaction && self.batch_len == 0).then_some(self.checkpoint)));
+        let checkpoint = (!self.is_in_transaction && self.batch_len == 0).then_some(self.checkpoint);
         if command.is("replconf") {
             // A PING takes the place of GETACK: its reply shows that all earlier commands have run.
-            encode(["PING"], &mut self.bytes);
+            self.write(core, &request(["PING"]), checkpoint);
             self.pending.push(Pending::AckRequest);
             self.may_pause = false;
-        } else if let Some(rewritten) = with_absolute_expiry(command, now_ms) {
-            self.bytes.extend_from_slice(&rewritten);
         } else {
-            self.bytes.extend_from_slice(command.bytes());
+            self.write(core, bytes, checkpoint);
         }
+    }
+
+    #[inline]
+    fn write(&mut self, core: usize, bytes: &[u8], checkpoint: Option<Checkpoint>) {
+        self.lanes[core].bytes.extend_from_slice(bytes);
+        self.len += bytes.len();
+        self.pending.push(Pending::Reply(core, checkpoint));
     }
 
     /// Opens, extends or closes the batch for the command that is added next.
@@ -134,8 +168,7 @@ impl Outbox {
             return;
         }
         if self.batch_len == 0 {
-            encode(["REPLCONF", "batch", "1"], &mut self.bytes);
-            self.pending.push(Pending::Reply(None));
+            self.write(0, &request(["REPLCONF", "batch", "1"]), None);
             self.may_pause = true;
         }
         self.batch_len += 1;
@@ -143,33 +176,47 @@ impl Outbox {
 
     fn close_batch(&mut self) {
         if std::mem::take(&mut self.batch_len) > 0 {
-            encode(["EXEC"], &mut self.bytes);
-            self.pending.push(Pending::Reply(Some(self.checkpoint)));
+            self.write(0, &request(["EXEC"]), Some(self.checkpoint));
         }
     }
 
-    /// Records the buffered commands as in flight, and returns their bytes. Call `clear` once they are sent.
-    pub fn mark_in_flight(&mut self, progress: &mut Progress) -> &[u8] {
+    /// Records the buffered commands as in flight. Send `bytes_for` each core, then call `clear`.
+    pub fn mark_in_flight(&mut self, progress: &mut Progress) {
         self.close_batch();
+        progress.lanes.resize_with(self.lanes.len(), LaneProgress::default);
         progress.pending.extend(self.pending.drain(..));
-        &self.bytes
     }
 
-    /// Empties the buffer.
-    pub fn clear(&mut self) {
-        self.bytes.clear();
-        self.bytes.shrink_to(RETAINED_BYTES_MAX);
-        self.may_pause = false;
+    /// The buffered commands for a core.
+    pub fn bytes_for(&self, core: usize) -> &[u8] {
+        &self.lanes[core].bytes
     }
+
+    /// Empties the buffers.
+    pub fn clear(&mut self) {
+        for lane in &mut self.lanes {
+            lane.bytes.clear();
+            lane.bytes.shrink_to(RETAINED_BYTES_MAX);
+        }
+        (self.len, self.may_pause) = (0, false);
+    }
+}
+
+/// The replies of one core.
+#[derive(Default)]
+struct LaneProgress {
+    replies: Decoder,
+    /// Replies that have arrived before those to earlier commands on other cores.
+    early_count: usize,
+    /// The core has reported that it will run no more commands, because this server was promoted.
+    is_detached: bool,
 }
 
 /// The commands in flight, and the offset up to which the stream is applied.
 pub struct Progress {
     pending: VecDeque<Pending>,
     applied: Checkpoint,
-    /// The cores have reported that they will run no more commands, because this server was promoted.
-    is_detached: bool,
-    replies: Decoder,
+    lanes: Vec<LaneProgress>,
     error: Option<String>,
 }
 
@@ -177,7 +224,7 @@ impl Progress {
     /// Starts tracking at `position`.
     pub fn new(position: &Position) -> Progress {
         let applied = Checkpoint { offset: position.offset, database: position.database, time_ms: 0 };
-        Progress { pending: VecDeque::new(), applied, is_detached: false, replies: Decoder::default(), error: None }
+        Progress { pending: VecDeque::new(), applied, lanes: vec![LaneProgress::default()], error: None }
     }
 
     /// The applied offset.
@@ -190,6 +237,11 @@ impl Progress {
         (self.pending.is_empty() && self.error.is_none()).then_some((self.applied.offset, self.applied.database))
     }
 
+    /// True if no command is in flight.
+    pub fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
     /// Every write that the primary acknowledged before this time on its clock has been applied; 0 if unknown.
     pub fn time_ms(&self) -> u64 {
         self.applied.time_ms
@@ -200,38 +252,51 @@ impl Progress {
         self.error.as_deref()
     }
 
-    /// Consumes replies from the cores. True if the primary expects an acknowledgement now.
-    pub fn feed(&mut self, bytes: &[u8]) -> bool {
-        self.replies.feed(bytes);
-        let mut must_ack = false;
+    /// Consumes replies from a core. True if the primary expects an acknowledgement now.
+    pub fn feed(&mut self, core: usize, bytes: &[u8]) -> bool {
+        self.lanes.resize_with(self.lanes.len().max(core + 1), LaneProgress::default);
+        let lane = &mut self.lanes[core];
+        lane.replies.feed(bytes);
         loop {
             let on_error = |text: &[u8]| _ = self.error.get_or_insert_with(|| String::from_utf8_lossy(text).into());
-            match self.replies.next_reply(on_error) {
-                Ok(Some(PARTED)) => self.is_detached = true,
-                Ok(Some(_)) => must_ack |= self.error.is_none() && self.advance(),
-                Ok(None) => return must_ack,
+            match lane.replies.next_reply(on_error) {
+                Ok(Some(PARTED)) => lane.is_detached = true,
+                Ok(Some(_)) => lane.early_count += usize::from(self.error.is_none()),
+                Ok(None) => break,
                 Err(error) => {
                     self.error.get_or_insert_with(|| error.to_string());
-                    return must_ack;
+                    break;
                 }
             }
         }
+        self.advance()
     }
 
+    /// Moves the offset past the commands that have been answered, up to the first that has not.
     fn advance(&mut self) -> bool {
-        if let Some(Pending::Reply(Some(checkpoint))) = self.pending.pop_front() {
-            self.applied = checkpoint;
-        }
-        let before = self.pending.len();
-        while let Some(Pending::AckRequest) = self.pending.front() {
+        let mut must_ack = false;
+        while let Some(front) = self.pending.front() {
+            match *front {
+                Pending::AckRequest => must_ack = true,
+                Pending::Reply(core, _) if self.lanes[core].early_count == 0 => break,
+                Pending::Reply(core, checkpoint) => {
+                    self.lanes[core].early_count -= 1;
+                    self.applied = checkpoint.unwrap_or(self.applied);
+                }
+            }
             self.pending.pop_front();
         }
-        self.pending.len() < before
+        must_ack
     }
 
-    /// Advances `position` to the applied offset. Clears it if a command failed or the outcome of one is unknown.
+    /// Advances `position` to the applied offset. Clears it if a command failed, or if one after that offset may have
+    /// run.
     pub fn end(self, position: &mut Position) {
-        if self.error.is_some() || !(self.pending.is_empty() || self.is_detached) {
+        let has_not_run = |pending: &Pending| match *pending {
+            Pending::Reply(core, _) => self.lanes[core].is_detached && self.lanes[core].early_count == 0,
+            Pending::AckRequest => true,
+        };
+        if self.error.is_some() || !self.pending.iter().all(has_not_run) {
             *position = Position::default();
         } else {
             (position.offset, position.database) = (self.applied.offset, self.applied.database);
@@ -241,7 +306,7 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use client::{Reader, request};
+    use client::Reader;
 
     use super::*;
 
@@ -263,9 +328,35 @@ mod tests {
                 outbox.add(&command, || 0);
             }
             outbox.mark_in_flight(&mut progress);
-            replies.as_bytes().chunks(3).for_each(|piece| _ = progress.feed(piece));
+            replies.as_bytes().chunks(3).for_each(|piece| _ = progress.feed(0, piece));
             progress.end(&mut position);
             assert_eq!(position.known().map(|_| position.offset), expected, "{replies:?}");
+        }
+    }
+
+    #[test]
+    fn the_offset_of_a_split_stream_does_not_pass_the_slowest_core() {
+        let sent = request(["SET", "k", "v"]);
+        let mut command = RawCommand::default();
+        command.read(&mut Reader::new(&sent[..])).unwrap();
+        // The commands go to cores 0, 1 and 0. Each core first gets a SELECT.
+        for (replies, applied, is_exact) in [
+            (["+OK\r\n+OK\r\n+OK\r\n", "+OK\r\n+OK\r\n"], 3, true),
+            (["+OK\r\n+OK\r\n+OK\r\n", ""], 1, false),
+            (["+OK\r\n+OK\r\n+OK\r\n", "+PARTED\r\n"], 1, false),
+            (["+OK\r\n+OK\r\n+PARTED\r\n", "+PARTED\r\n"], 1, true),
+            (["+OK\r\n+OK\r\n+PARTED\r\n", ""], 1, false),
+            (["+OK\r\n+OK\r\n+OK\r\n", "+OK\r\n-ERR no\r\n"], 1, false),
+        ] {
+            let mut position = Position { id: "id".to_owned(), offset: 0, database: 5 };
+            let (mut outbox, mut progress) = (Outbox::new(&position).for_cores(2), Progress::new(&position));
+            [0, 1, 0].into_iter().for_each(|core| outbox.add_for(core, &command));
+            outbox.mark_in_flight(&mut progress);
+            assert_eq!(outbox.bytes_for(1), [request(["SELECT", "5"]), sent.clone()].concat());
+            replies.iter().enumerate().for_each(|(core, replies)| _ = progress.feed(core, replies.as_bytes()));
+            assert_eq!(progress.offset(), applied * sent.len() as u64, "{replies:?}");
+            progress.end(&mut position);
+            assert_eq!(position.known().is_some(), is_exact, "{replies:?}");
         }
     }
 }
