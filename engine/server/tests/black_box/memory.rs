@@ -11,6 +11,12 @@ fn number(client: &mut Connection, field: &str) -> u64 {
     info_field(client, field).parse().unwrap()
 }
 
+fn resident_bytes(server: &Server) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
+    line.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
+}
+
 /// Starts a server of 64 MiB, and waits until its limit allows for the program itself.
 fn start(flags: &[&str]) -> (Server, Connection) {
     let server = Server::start(&[&["--maxmemory", "64mb"], flags].concat());
@@ -45,7 +51,7 @@ fn push_until_refused(client: &mut Connection, queue: &str) -> u64 {
 #[test]
 fn resident_memory_stays_within_two_percent_of_maxmemory() {
     for value_bytes in [1000, 5000] {
-        let (_server, mut client) = start(&[]);
+        let (server, mut client) = start(&[]);
         let value = "v".repeat(value_bytes);
         let most_resident = |client: &mut Connection, rounds: Range<u32>| {
             let write = |round| {
@@ -60,8 +66,10 @@ fn resident_memory_stays_within_two_percent_of_maxmemory() {
         let first = most_resident(&mut client, 0..150);
         assert!(first <= LIMIT_BYTES / 100 * 105, "{first} bytes while filling with values of {value_bytes}");
         assert!(number(&mut client, "evicted_keys") > 0);
-        wait_until("resident memory is within the limit", || {
-            number(&mut client, "used_memory_rss") <= LIMIT_BYTES / 200 * 201
+        // Filling can take less time than there is between two samples, so INFO may still show one from before.
+        wait_until("a current sample of resident memory is within the limit", || {
+            let (sampled, current) = (number(&mut client, "used_memory_rss"), resident_bytes(&server));
+            sampled.max(current) <= LIMIT_BYTES / 200 * 201 && sampled.abs_diff(current) <= 1 << 18
         });
         wait_for_limit(&mut client);
         let most = most_resident(&mut client, 150..350);
