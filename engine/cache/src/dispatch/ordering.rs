@@ -1,7 +1,7 @@
 //! Whether a request may start while earlier requests of its connection are on other cores, or during a loan.
 //!
 //! Requests for the same key stay in order by themselves, because they go to the same core. That is not enough for a
-//! script that may access any key, or for a request whose effect other clients hear of.
+//! script that may access any key, or for a request that may notify other clients.
 
 use keyspace::{CoreId, CoreSet};
 use protocol::Request;

@@ -17,8 +17,8 @@
 use cache::{Routing, SLOT_COUNT, initial_owner, shard_count};
 use client::RawCommand;
 
-/// The stream is split again after this many commands or transactions that each need only one core. A change of the
-/// mode takes about as long as a few hundred commands.
+/// The stream is split again after this many commands or transactions that each need only one core. Each change of
+/// the mode waits for all commands in flight, so it should be rare.
 const SERIAL_STRETCH: usize = 2048;
 /// A transaction with more commands or bytes is applied serially, instead of being buffered until its end.
 const BUFFERED_COMMANDS_MAX: usize = 256;
