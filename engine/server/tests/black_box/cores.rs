@@ -117,7 +117,6 @@ fn a_hot_key_is_read_from_a_copy_until_anything_changes_it() {
 }
 
 fn replica_of(primary: &Server) -> (Server, Connection) {
-    run(&mut primary.client(), "CONFIG SET repl-diskless-sync-delay 0");
     let (replica, [mut client, _]) = start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
     wait_for_info(&mut client, &["master_link_status:up"]);
     (replica, client)
