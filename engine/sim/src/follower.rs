@@ -139,6 +139,9 @@ impl Replica {
     }
 
     fn run(&mut self, chunk: &Chunk) -> Result<(), String> {
+        trace::line(|| {
+            format!("the replica applies a chunk from database {} to {}", chunk.database, chunk.database_after)
+        });
         if chunk.database != self.database {
             self.request(&[b"SELECT", chunk.database.to_string().as_bytes()])?;
         }
@@ -166,6 +169,7 @@ impl Replica {
         let prepared = self.cache.prepare(self.client, request);
         let outcome = self.cache.execute(self.client, &prepared, request, &mut reply);
         let shown = || words.iter().map(|word| trace::shown(word)).collect::<Vec<_>>().join(" ");
+        trace::line(|| format!("  {}", shown()));
         if !matches!(outcome, Outcome::Done) || bytes.first() == Some(&b'-') {
             return Err(format!("a replica answers {} to {}", trace::shown(&bytes), shown()));
         }

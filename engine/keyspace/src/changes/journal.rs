@@ -59,7 +59,7 @@ pub(crate) struct Journal {
     group_len: usize,
     /// Whether the next commands belong to `group`.
     is_of_group: bool,
-    /// The database that was selected before `group` started.
+    /// The database that is selected at `group_at`.
     database_before: usize,
     /// Commands that are not allowed in a transaction, to be written after the group.
     deferred: Vec<u8>,
@@ -91,7 +91,7 @@ impl Journal {
         if group != 0 && group != self.group {
             self.end_group();
             (self.group, self.group_at, self.group_len) = (group, self.chunk.bytes.len(), 0);
-            self.database_before = if self.chunk.bytes.is_empty() { database } else { self.chunk.database_after };
+            self.database_before = self.chunk.database_after;
         }
         self.is_of_group = group != 0;
         self.select(database);
@@ -99,7 +99,7 @@ impl Journal {
 
     fn select(&mut self, database: usize) {
         if self.chunk.bytes.is_empty() {
-            self.chunk.database = database;
+            (self.chunk.database, self.database_before) = (database, database);
         } else if self.chunk.database_after != database {
             let number = database.to_string();
             write(&mut self.chunk.bytes, &[b"SELECT", number.as_bytes()]);
@@ -174,11 +174,9 @@ impl Journal {
         if is_other {
             self.end_group();
         }
-        let database_before =
-            if self.chunk.bytes.is_empty() { other.chunk.database } else { self.chunk.database_after };
         self.select(other.chunk.database);
         if is_other {
-            self.database_before = database_before;
+            self.database_before = other.database_before;
             (self.group, self.group_at) = (other.group, self.chunk.bytes.len() + other.group_at);
         }
         self.chunk.bytes.append(&mut other.chunk.bytes);
@@ -325,6 +323,42 @@ mod tests {
         journal.push(&[b"d"]);
         let chunk = journal.take(Vec::new(), false).expect("the second group is complete");
         assert_eq!((text(&chunk).as_str(), chunk.database), ("MULTI SELECT 3 b c SELECT 0 d EXEC", 0));
+    }
+
+    /// Each step begins a command in one of two journals, perhaps without writing it, and is followed by
+    /// nothing, or by a take with an open group. Every command names its database.
+    #[test]
+    fn every_command_reaches_its_database_however_chunks_are_cut() {
+        const STEPS: u32 = 4;
+        const CHOICES: usize = 32;
+        for mut case in 0..CHOICES.pow(STEPS) {
+            let (mut own, mut other, mut chunks) = (Journal::default(), Journal::default(), Vec::new());
+            for step in 0..STEPS {
+                let [database, is_grouped, writes, is_other, takes] = [0, 1, 2, 3, 4].map(|bit| case >> bit & 1);
+                case /= CHOICES;
+                let journal = if is_other == 1 { &mut other } else { &mut own };
+                journal.begin(database, is_grouped as u64 * u64::from(1 + step / 2));
+                if writes == 1 {
+                    journal.push(&[format!("in{database}").as_bytes()]);
+                }
+                if takes == 1 {
+                    own.absorb(&mut other);
+                    chunks.extend(own.take(Vec::new(), true));
+                }
+            }
+            own.absorb(&mut other);
+            chunks.extend(own.take(Vec::new(), false));
+            chunks.iter().for_each(check_databases);
+        }
+    }
+
+    fn check_databases(chunk: &Chunk) {
+        let (text, mut selected) = (text(chunk), chunk.database);
+        for word in text.split(' ') {
+            selected = word.parse().unwrap_or(selected);
+            assert!(!word.starts_with("in") || word == format!("in{selected}"), "from {}: {text}", chunk.database);
+        }
+        assert_eq!(selected, chunk.database_after, "from {}: {text}", chunk.database);
     }
 
     #[test]
