@@ -91,7 +91,7 @@ impl<'a> Node<'a> {
         let mut status = None;
         let is_decided = host.wait_until(|| {
             status = self.exit_status()?;
-            self.client = self.client.take().or_else(|| Client::connect(resp, memcached, host.timeout()).ok());
+            self.client = self.client.take().or_else(|| self.connect().ok());
             let Some(Ok(replies)) = self.client.as_mut().map(|client| client.pipeline(&[vec!["INFO"]])) else {
                 self.client = None;
                 return Ok(status.is_some());
@@ -148,6 +148,12 @@ impl<'a> Node<'a> {
         let fields = Fields::parse(&status);
         let kib = |name| fields.text(name).trim().strip_suffix(" kB")?.parse::<usize>().ok();
         Some(kib("VmHWM")?.saturating_sub(kib("RssFile")?) * 1024)
+    }
+
+    /// Opens another connection.
+    pub fn connect(&self) -> io::Result<Client> {
+        let [resp, memcached] = self.host.addresses(self.number);
+        Client::connect(resp, memcached, self.host.timeout())
     }
 
     /// The connection, for requests that may fail because the server is stopping.

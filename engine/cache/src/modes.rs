@@ -61,4 +61,6 @@ pub(crate) mod cache_mode {
     pub const CLUSTERED: u32 = 1 << 31;
     /// Requests for some slots are held until their owner is decided.
     pub const HOLDS_SLOTS: u32 = 1 << 9;
+    /// The client being served has waited too long on an overloaded core, so expensive commands are rejected.
+    pub const SHEDDING: u32 = 1 << 10;
 }

@@ -70,6 +70,8 @@ pub struct SimSettings {
     pub has_scripts: bool,
     /// With several cores, clients often read the same key many times.
     pub has_hot_keys: bool,
+    /// The length of a time slice, by a stopwatch that advances 100 ns per reading.
+    pub slice_ns: u64,
     /// Clients use client tracking and pub/sub.
     pub has_tracking: bool,
     /// Snapshots are written, one after the other.
@@ -78,6 +80,8 @@ pub struct SimSettings {
 
 /// Shared string keys per database, unless the seed uses fewer for more contention.
 const TEXT_KEYS: u32 = 12;
+/// A time slice that is never spent.
+const SLICE_NS: u64 = 1_000_000_000;
 
 impl SimSettings {
     /// Draws random settings.
@@ -104,6 +108,7 @@ impl SimSettings {
             packed_fields: 512,
             has_scripts: false,
             has_hot_keys: false,
+            slice_ns: SLICE_NS,
             has_tracking: false,
             has_saves: false,
         }
@@ -131,6 +136,7 @@ impl SimSettings {
             packed_fields: 512,
             has_scripts: false,
             has_hot_keys: false,
+            slice_ns: SLICE_NS,
             has_tracking: false,
             has_saves: false,
         }
@@ -152,10 +158,13 @@ impl SimSettings {
             unauthenticated_bytes_max: usize::MAX,
             subscribers: SubscriberLimits::default(),
             clients_max: self.clients_max,
+            admin_reserved: 0,
             idle: self.idle,
             unsent_pause_bytes: self.unsent_pause_bytes,
             pending_max: self.pending_max,
             backlog_bytes: self.backlog_bytes,
+            slice_ns: self.slice_ns,
+            overload_timeout_us: None,
             unsent_hard_bytes: self.unsent_hard_bytes,
             unsent_soft_bytes: self.unsent_soft.map(|(bytes, _)| bytes),
             unsent_soft_time: self.unsent_soft.map_or(Duration::ZERO, |(_, time)| time),

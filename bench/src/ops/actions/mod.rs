@@ -3,6 +3,7 @@
 //! An action logs what it does, runs its checks, and restores the invariant of [`Run`] before it returns.
 
 mod backlog;
+mod overload;
 mod persistence;
 mod replication;
 pub mod restart;
@@ -35,6 +36,7 @@ const ACTIONS: &[Action] = &[
     action(values::fill, always, 2, 20),
     action(values::write_large, |run| run.settings.large_bytes > 0, 1, 30),
     action(backlog::drain, backlog::applies, 4, 20),
+    action(overload::flood, |run| primary(run).is_pinion() && !run.had_full_disk, 1, 30),
     action(values::flush, always, 1, 60),
     action(restart::primary, always, 4, 10),
     action(restart::replica, has_replicas, 5, 0),

@@ -28,6 +28,16 @@ const SAVE_FAILED: CommandError = CommandError::text(
     "MISCONF the last snapshot could not be saved, and stop-writes-on-bgsave-error is set; the log says why, and \
      BGSAVE tries again",
 );
+const OVERLOADED: CommandError =
+    CommandError::text("TRYAGAIN The server is overloaded and did not run this command; retry after a delay");
+
+impl Cache {
+    /// Sets whether the expensive commands among the next requests are rejected because of overload.
+    #[inline]
+    pub fn shed_expensive(&mut self, sheds: bool) {
+        self.modes.set(cache_mode::SHEDDING, sheds);
+    }
+}
 
 /// Why a request may not run now.
 #[derive(Debug)]
@@ -50,6 +60,8 @@ pub(super) enum Denial {
     SubscriberMode,
     /// A script has exceeded `busy-reply-threshold`.
     Busy,
+    /// The command is expensive, and its client has waited too long on an overloaded core.
+    Overloaded,
     /// The request must wait for a pause to end, or for a script.
     Held,
 }
@@ -117,7 +129,8 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
             if cache.clients.get(cx.client).is_in_subscriber_mode() && !command.is_allowed_while_subscribed() {
                 return Err(Denial::SubscriberMode);
             }
-            check_not_held(cache, flags)
+            check_not_held(cache, flags)?;
+            check_not_shed(cache, cx.client, command, flags)
         }
         Lookup::Memcache(_) | Lookup::Invalid(_) => {
             check_permitted(cache, cx)?;
@@ -205,6 +218,7 @@ impl Denial {
                 command.name()
             )),
             Denial::Busy => cache.scripts.busy_error(),
+            Denial::Overloaded => OVERLOADED,
             Denial::Held => unreachable!("a held request gets no reply"),
             Denial::Forbidden(_) => unreachable!("its error names the user, so `access::deny` makes it"),
         }
@@ -236,7 +250,12 @@ fn deny_resp(cache: &mut Cache, cx: Context<'_>, command: Command, denial: Denia
             }
             error.into_error(&cache.cluster, &cache.settings, cache.clients.get(cx.client).origin().is_tls_port)
         }
-        Denial::Loading | Denial::PrimaryDown | Denial::ReadOnly | Denial::WritesRefused(_) | Denial::Busy
+        Denial::Loading
+        | Denial::PrimaryDown
+        | Denial::ReadOnly
+        | Denial::WritesRefused(_)
+        | Denial::Busy
+        | Denial::Overloaded
             if is_exec =>
         {
             let cause = denial.into_error(cache, command);
@@ -264,8 +283,8 @@ fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial,
         Denial::ReadOnly => b"SERVER_ERROR read only replica",
         Denial::WritesRefused(_) => b"SERVER_ERROR writes are refused for now",
         Denial::Busy => MEMCACHE_BUSY,
-        Denial::SubscriberMode | Denial::Held => {
-            unreachable!("memcached has no pub/sub, and held requests get no reply")
+        Denial::SubscriberMode | Denial::Overloaded | Denial::Held => {
+            unreachable!("memcached has no pub/sub or expensive commands, and held requests get no reply")
         }
     });
     Outcome::Done
@@ -356,6 +375,18 @@ fn check_not_held(cache: &Cache, flags: Flags) -> Result<(), Denial> {
     if is_paused(cache, flags) { Err(Denial::Held) } else { Ok(()) }
 }
 
+/// A transaction is rejected as a whole, at EXEC.
+fn check_not_shed(cache: &mut Cache, client: ClientIndex, command: Command, flags: Flags) -> Result<(), Denial> {
+    if !cache.modes.any(cache_mode::SHEDDING)
+        || flags.any & (flag::EXPENSIVE | flag::RUNS_SCRIPT) == 0
+        || command != Command::Exec && cache.clients.get(client).modes() & mode::TRANSACTION != 0
+    {
+        return Ok(());
+    }
+    cache.statistics.counters.overload_rejections += 1;
+    Err(Denial::Overloaded)
+}
+
 fn is_paused(cache: &Cache, flags: Flags) -> bool {
     let writes = flags.any & (flag::WRITE | flag::MAY_REPLICATE) != 0;
     flags.own & flag::PAUSE_EXEMPT == 0 && cache.pause.is_some_and(|pause| pause.all || writes)
@@ -376,6 +407,33 @@ mod tests {
             ("GET k", "nil"),
             ("EVAL 'return redis.pcall([[set]], [[k]], 1)' 0", NO_REPLICAS),
         ]);
+    }
+
+    #[test]
+    fn shedding_rejects_only_expensive_commands_and_runs_none_of_them() {
+        let overloaded = "-TRYAGAIN The server is overloaded and did not run this command; retry after a delay";
+        let aborted = format!("-EXECABORT Transaction discarded because of: {}", &overloaded[1..]);
+        let mut rig = Rig::new().alone();
+        rig.cache().shed_expensive(true);
+        rig.check(&[
+            ("SADD s 1", ":1"),
+            ("EVAL 'return redis.call([[set]], KEYS[1], 1)' 1 k", overloaded),
+            ("SUNIONSTORE k s", overloaded),
+            ("ZDIFFSTORE k 1 s", overloaded),
+            ("SORT s STORE k", overloaded),
+            ("KEYS *", overloaded),
+            ("MULTI", "+OK"),
+            ("SET k v", "+QUEUED"),
+            ("KEYS *", "+QUEUED"),
+            ("EXEC", &aborted),
+            ("EXISTS k", ":0"),
+            ("MULTI", "+OK"),
+            ("SET k v", "+QUEUED"),
+            ("EXEC", "[+OK]"),
+        ]);
+        assert_eq!(rig.cache().statistics.counters.overload_rejections, 6);
+        rig.cache().shed_expensive(false);
+        rig.check(&[("SUNIONSTORE k s", ":1")]);
     }
 
     #[test]

@@ -31,6 +31,13 @@ impl Cache {
         }
     }
 
+    /// The stopwatch's latest reading, which is cheaper than a new one. `begin_batch` takes one, and so does the end of
+    /// commands that have run.
+    #[inline]
+    pub fn last_reading_ns(&self) -> u64 {
+        self.timing.since_ns
+    }
+
     /// Runs a job for a bounded time. Its reply is written only when it returns `Done` or `Close`.
     pub fn run_job(&mut self, client: ClientIndex, job: &mut Job, reply: &mut Reply<'_>) -> JobState {
         self.begin_batch();

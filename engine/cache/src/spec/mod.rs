@@ -252,6 +252,8 @@ pub(crate) mod flag {
     pub const BORROWS_ALL: u64 = 1 << 30;
     /// Later requests on its connection wait until it has run.
     pub const BARRIER: u64 = 1 << 31;
+    /// Costs far more than an error reply, so an overloaded core may reject it. `RUNS_SCRIPT` implies this.
+    pub const EXPENSIVE: u64 = 1 << 32;
 
     /// The public flags, in the order of COMMAND INFO.
     pub const NAMES: &[(u64, &str)] = &[

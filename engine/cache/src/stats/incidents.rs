@@ -35,6 +35,8 @@ pub enum Incident {
     Unauthenticated,
     /// Reads arrived faster than the SSD served them for 100 ms. There is no example.
     DiskOverloaded,
+    /// A core has been overloaded for a second. The example is its queueing delay in milliseconds.
+    Overloaded,
     /// A script called `redis.log`. The example is the message.
     ScriptLog,
     /// A script exceeded `busy-reply-threshold`. The example is its SHA1 or the function's name.
@@ -45,7 +47,7 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 16] = [
+    pub const ALL: [Incident; 17] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -59,6 +61,7 @@ impl Incident {
         Incident::TlsFailed,
         Incident::Unauthenticated,
         Incident::DiskOverloaded,
+        Incident::Overloaded,
         Incident::ScriptLog,
         Incident::SlowScript,
         Incident::QueueEvicted,

@@ -127,6 +127,9 @@ define_stats! {
         keyspace_misses: u64 = sum, info("stats", "keyspace_misses"), metric("pinion_keyspace_misses_total");
         /// Reads that were served from a hot key copy, instead of by the core that owns the key.
         copy_hits: u64 = sum, info("tick", "pinion_copy_hits"), metric("pinion_copy_hits_total");
+        /// Expensive commands that got -TRYAGAIN because their client had waited longer than overload-timeout.
+        overload_rejections: u64 = sum,
+            info("tick", "pinion_overload_rejections"), metric("pinion_overload_rejections_total");
         /// Error replies.
         error_replies: u64 = sum, info("stats", "total_error_replies");
         /// Failed logins.
@@ -158,6 +161,8 @@ define_stats! {
         /// Connections rejected by maxclients or protected mode.
         connections_refused: u64 = sum,
             info("stats", "rejected_connections"), metric("pinion_connections_refused_total");
+        /// Times that an overloaded core stopped accepting connections, for up to 100 ms.
+        accept_pauses: u64 = sum, info("tick", "pinion_accept_pauses"), metric("pinion_accept_pauses_total");
         /// Failed accepts, for example for lack of file descriptors.
         accept_errors: u64 = sum;
         /// Requests that violated the protocol.
@@ -218,6 +223,10 @@ define_stats! {
             info("tick", "pinion_forwarded_requests"), metric("pinion_forwarded_requests_total");
         /// Loans: times that a core borrowed the shards of other cores, which had to wait meanwhile.
         loans: u64 = sum, info("tick", "pinion_loans"), metric("pinion_loans_total");
+        /// Cores on which requests have queued for more than 5 ms throughout the last 100 ms.
+        overloaded_cores: u64 = sum, info("tick", "pinion_overloaded_cores"), metric("pinion_overloaded_cores");
+        /// Longest time that a client waited for its turn during the last 100 ms.
+        queue_delay_us: u64 = max, info("tick", "pinion_queue_delay_us"), metric("pinion_queue_delay_seconds");
         /// Times that the provided receive buffers ran out (ENOBUFS).
         buffer_shortages: u64 = sum, info("tick", "pinion_buffer_shortages"), metric("pinion_buffer_shortages_total");
         /// Provided receive buffers.

@@ -202,6 +202,10 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
                 "SSD tier: reads arrive faster than the disk serves them; reads that are queued too long become misses"
             );
         }
+        Incident::Overloaded => tracing::warn!(
+            "overloaded: requests arrive faster than a core serves them, and wait up to {example} ms for their turn; \
+             heavy senders are slowed first; see INFO tick and INFO commandstats"
+        ),
         Incident::ScriptLog => tracing::info!("script log: {example}{more}"),
         Incident::SlowScript => {
             let threshold_ms = settings.busy_reply_threshold;

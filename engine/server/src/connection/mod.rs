@@ -60,6 +60,17 @@ pub enum State {
     Closing,
 }
 
+/// Who is at the other end of a connection, as far as overload is concerned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// An ordinary client.
+    Client,
+    /// A client of the admin port. It receives into its own memory, since the ring's buffers run out under load.
+    Admin,
+    /// The primary's stream, or the slot migration thread.
+    Internal,
+}
+
 /// Why a connection was closed, for the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
@@ -120,11 +131,16 @@ pub struct Connection {
     pub client: Option<ClientIndex>,
     /// The stage of the connection's life.
     pub state: State,
+    /// Whether the connection is exempt from overload control.
+    pub lane: Lane,
     /// The first reason that was recorded for closing the connection.
     pub close_reason: Option<CloseReason>,
     /// How many more receives are small single ones (`Receiving::Head`) instead of multishot, because the client
     /// recently sent a large value.
     pub heads_left: u8,
+    /// The client sends faster than it is served. It gets single receives, and none while it waits for a turn, so its
+    /// input stays in the kernel, where TCP's window slows it down.
+    pub is_throttled: bool,
     /// The client has closed its side. The connection drains once all requests are served.
     pub peer_ended: bool,
     /// The client is not reading its replies. Until it does, its input is queued in `backlog` and not parsed.
@@ -210,8 +226,10 @@ impl Connection {
             transport: Transport::new(socket, token),
             client,
             state: State::Open,
+            lane: Lane::Client,
             close_reason: None,
             heads_left: 0,
+            is_throttled: false,
             peer_ended: false,
             paused: false,
             output_extensions: 0,
@@ -292,6 +310,11 @@ impl Connection {
             self.commands_left = COMMANDS_PER_TICK_MAX;
             self.bytes_left = BYTES_PER_TICK_MAX;
         }
+    }
+
+    /// True if a request of this connection has been served in `tick`.
+    pub fn was_served_in(&self, tick: u64) -> bool {
+        self.served_in_tick == tick && self.commands_left < COMMANDS_PER_TICK_MAX
     }
 
     /// True if the connection is runnable and has quota left in this tick.

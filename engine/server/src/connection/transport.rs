@@ -27,8 +27,8 @@ pub enum Receiving {
     Cancelling,
     /// A single receive straight into the buffer of a large value.
     Direct,
-    /// A single short receive. It reads the start of a request, and leaves most of a large value in the socket for a
-    /// `Direct` receive.
+    /// A single short receive into a buffer of our own. It leaves the rest in the socket: most of a large value, for a
+    /// `Direct` receive, or the input of a throttled client.
     Head,
 }
 

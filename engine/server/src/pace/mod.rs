@@ -1,7 +1,11 @@
-//! Timing policies without I/O: the clock, spinning, wake-up coalescing, SSD queue timeouts and tick stats.
+//! Timing policies without I/O: the clock, spinning, wake-up coalescing, time slices, overload, SSD queue timeouts and
+//! tick stats.
 
 pub mod clock;
 pub mod coalesce;
+pub mod cost;
 pub mod idle;
+pub mod overload;
 pub mod read_queue;
+pub mod slice;
 pub mod tick;

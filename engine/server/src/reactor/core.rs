@@ -4,7 +4,6 @@
 //!
 //! Absent on purpose: the ring. Methods here only record what is due, and the tick does the I/O.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
@@ -20,10 +19,13 @@ use uring::{RingUsage, Token};
 use crate::connection::connections::Connections;
 use crate::connection::replies::ReplyTarget;
 use crate::connection::transport::Transport;
-use crate::connection::{Connection, State};
+use crate::connection::{Connection, Lane, State};
+use crate::pace::overload::Overload;
+use crate::pace::slice::TimeSlice;
 use crate::pace::tick::TickStats;
 use crate::reactor::clients::cork::Corks;
 use crate::reactor::clients::limits::{BufferUsage, ConnectionLimits};
+use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, RunList, Waiting};
 use crate::reactor::clients::tls::UpgradeSink;
 use crate::reactor::cluster::peers::Peers;
 use crate::reactor::cores::loans::Loans;
@@ -105,7 +107,11 @@ pub struct Core {
     /// started.
     pub dirty: Vec<u32>,
     /// Connections with received input that is still to be served.
-    pub run_list: VecDeque<u32>,
+    pub run_list: RunList,
+    /// The time that the current phase of the tick has spent on requests.
+    pub slice: TimeSlice,
+    /// Whether requests queue for too long.
+    pub overload: Overload,
     /// Connections whose first queued job (a blocking or long-running command) can run. May contain duplicates.
     pub jobs: Vec<u32>,
     /// Connections whose first queued job is blocked. At most half of the entries refer to closed connections.
@@ -161,7 +167,9 @@ impl Core {
             now: Now { unix_ms: 0, mono_us: 0 },
             tick: 0,
             dirty: Vec::new(),
-            run_list: VecDeque::new(),
+            run_list: RunList::default(),
+            slice: TimeSlice::default(),
+            overload: Overload::default(),
             jobs: Vec::new(),
             parked: Vec::new(),
             parked_stale: 0,
@@ -293,10 +301,41 @@ impl Core {
     pub fn schedule_backlog(&mut self, index: u32) {
         let pending_max = self.limits.pending_max;
         let Some(connection) = self.connections.at(index) else { return };
-        if !connection.on_run_list && !connection.backlog.is_empty() && connection.is_runnable(pending_max) {
-            connection.on_run_list = true;
-            self.run_list.push_back(index);
+        if connection.on_run_list || connection.backlog.is_empty() || !connection.is_runnable(pending_max) {
+            return;
         }
+        connection.on_run_list = true;
+        let is_heavy = connection.backlog.len() > LIGHT_BYTES_MAX || connection.was_served_in(self.tick);
+        let class = match self.has_priority(index) {
+            true => Class::Priority,
+            false if is_heavy => Class::Heavy,
+            false => Class::Light,
+        };
+        self.run_list.push(class, Waiting { index, since_us: self.now.mono_us });
+    }
+
+    /// True for a connection that overload must not delay: one to the admin port, or a link between nodes.
+    pub fn has_priority(&mut self, index: u32) -> bool {
+        self.connections.at(index).is_some_and(|connection| {
+            connection.lane != Lane::Client
+                || connection.client.is_some_and(|client| self.cache.session(client).is_peer())
+        })
+    }
+
+    /// Runs requests, and charges the time to the current slice.
+    #[inline]
+    pub fn in_batch(&mut self, work: impl FnOnce(&mut Core)) {
+        self.cache.begin_batch();
+        let began_ns = self.cache.last_reading_ns();
+        work(self);
+        self.cache.end_batch();
+        self.charge_slice(began_ns);
+    }
+
+    /// Charges the current slice for work that began at `began_ns` and has just ended.
+    #[inline]
+    pub fn charge_slice(&mut self, began_ns: u64) {
+        self.slice.record(began_ns, self.cache.last_reading_ns(), self.limits.slice_ns);
     }
 
     /// Schedules a connection's next job, or else its backlog, after the reply at the front has completed.
@@ -517,6 +556,8 @@ impl Core {
         info.clients_max = self.limits.clients_max as u64;
         info.connections = self.counters;
         (info.tick.forwarded_requests, info.tick.loans) = (self.mesh.forwarded_requests, self.loans.count);
+        info.tick.overloaded_cores = u64::from(self.overload.is_overloaded());
+        info.tick.queue_delay_us = self.overload.delay_us;
         info.disk = self.disk.stats;
     }
 }

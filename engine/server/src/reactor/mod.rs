@@ -14,6 +14,7 @@
 //! - There is one `enter` (the ring's system call) per tick. It submits the previous tick's operations and collects
 //!   completions.
 //! - A tick uses one timestamp, read after `enter`. The clock is read again only for stats and the cluster lease.
+//! - Each phase that serves requests stops after a time slice, and leaves the rest for the next tick.
 //! - A receive buffer is returned to the ring in the tick that received it, after the last request that borrows from
 //!   it.
 //! - Every connection whose state changed (is dirty) has its next I/O started (is settled) before the next `enter`.
@@ -224,7 +225,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.reap();
         let buffers_used = self.arrivals.len();
         self.serve_arrivals();
-        self.serve_run_list();
+        if !self.core.run_list.is_empty() {
+            input::serve_run_list(&mut self.core, &mut self.storage);
+        }
         self.resume_long_work();
         self.core.flush_journal();
         self.core.mesh.flush();
@@ -356,6 +359,11 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     fn reap(&mut self) {
         let mut completions = std::mem::take(&mut self.completions);
         self.ring.reap(&mut completions, COMPLETIONS_PER_TICK_MAX);
+        let is_behind = completions.len() == COMPLETIONS_PER_TICK_MAX || self.exchange_more;
+        let now_us = self.core.now.mono_us;
+        self.core.overload.record_tick(now_us, self.core.run_list.longest_wait_us(now_us), is_behind);
+        // New input has one slice, which includes the single receives that are served here.
+        self.core.slice.restart();
         for Completion { token, event } in completions.drain(..) {
             let (core, ring) = (&mut self.core, &mut self.ring);
             match event {
@@ -364,7 +372,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
                 }
                 Event::Sent { out, result } => lifecycle::on_sent(core, ring, token, out, result),
                 Event::Accepted { result, more } => self.on_accepted(token, result, more),
-                Event::Filled { into, got } => lifecycle::on_filled(core, ring, &mut self.storage, token, into, got),
+                Event::Filled { into, got } => {
+                    lifecycle::on_filled(core, ring, token, into, got, (&mut self.storage, &mut self.decrypted));
+                }
                 Event::Read { into, got } => ssd::on_read(core, token, into, got),
                 Event::Written { result } => core.disk.on_written(&mut core.cache, token, result),
             }
@@ -378,6 +388,10 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         match result {
             Ok(socket) if self.drain_until_us.is_none() => {
                 accept::assign(&mut self.core, &mut self.ring, socket, listener, &self.listeners);
+                if self.core.overload.count_accept() {
+                    self.core.counters.accept_pauses += 1;
+                    self.listeners.pause_accepts(&mut self.ring);
+                }
             }
             Ok(socket) => self.ring.close(socket),
             Err(Errno::CANCELED) => {}
@@ -408,16 +422,6 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
     }
 
-    fn serve_run_list(&mut self) {
-        // A connection that is queued again during this loop waits for the next tick.
-        for _ in 0..self.core.run_list.len() {
-            let Some(index) = self.core.run_list.pop_front() else { return };
-            self.core.connections.at(index).into_iter().for_each(|connection| connection.on_run_list = false);
-            input::serve_backlog(&mut self.core, &mut self.storage, index);
-            self.core.mark_dirty(index);
-        }
-    }
-
     fn settle(&mut self) {
         if self.core.cache.flights.is_active() {
             self.core.cache.flights.send_queries();
@@ -445,6 +449,11 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             return;
         }
         self.swept_us = now_us;
+        core.overload.end_interval(now_us);
+        if core.overload.is_lasting(now_us) {
+            let delay_ms = core.overload.delay_us.div_ceil(1000);
+            core.cache.incidents().note(Incident::Overloaded, || delay_ms.to_string());
+        }
         self.listeners.retry_failed();
         self.decrypted.shrink();
         let count = core.connections.slot_count();

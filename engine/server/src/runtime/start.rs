@@ -19,7 +19,7 @@ use crate::handshakes::TlsListener;
 use crate::reactor::clients::limits::{ConnectionLimits, SubscriberLimits};
 use crate::reactor::{Listener, Scope};
 use crate::runtime::listen::{self, TcpOptions, UnixListener};
-use crate::settings::{Requirement, Settings, cpus_text, human_bytes};
+use crate::settings::{ADMIN_RESERVED, Requirement, Settings, cpus_text, human_bytes};
 
 use protocol::resp::Limits;
 use protocol::{Protocol, memcache};
@@ -53,6 +53,15 @@ pub fn listen(settings: &Settings, core_count: usize) -> Result<Vec<Listening>, 
         }
         if listening.listeners.is_empty() && !settings.has_tls_ports() {
             return Err(NO_ADDRESS.to_owned());
+        }
+    }
+    if settings.admin_port != 0 {
+        let (first, port) = (&mut listenings[0], settings.admin_port);
+        first.tcp(settings, Scope::Admin, Protocol::Resp, port, "--admin-port")?;
+        if first.listeners.last().is_none_or(|listener| listener.scope != Scope::Admin) {
+            return Err(
+                "none of the addresses in admin-bind exists on this host; name one with --admin-bind".to_owned()
+            );
         }
     }
     Ok(listenings)
@@ -115,7 +124,7 @@ impl Listening {
     ) -> Result<(), String> {
         let keepalive = (!settings.tcp_keepalive.is_zero()).then_some(settings.tcp_keepalive);
         let options = TcpOptions { backlog: settings.tcp_backlog, keepalive, flag };
-        for bind in &settings.bind {
+        for bind in if scope == Scope::Admin { &settings.admin_bind } else { &settings.bind } {
             let address = SocketAddr::new(bind.ip, port);
             match listen::tcp(address, options) {
                 Ok(socket) => self.add(socket, address.to_string(), protocol, scope),
@@ -148,6 +157,8 @@ const PENDING_MAX: usize = 1024;
 /// Replaces `PENDING_MAX` with an SSD tier. It equals the default `l2-read-depth`, so that one client's long pipeline
 /// cannot fill the read queue that all clients share.
 const PENDING_WITH_SSD_MAX: usize = 128;
+/// The length of a time slice. A tick has at most five, and mostly two.
+const SLICE_NS: u64 = 1_000_000;
 /// All clients' incomplete requests together may take 1 / `INCOMING_SHARE` of the memory limit.
 const INCOMING_SHARE: u64 = 4;
 /// The buffers of all unauthenticated clients together may take 1 / `UNAUTHENTICATED_SHARE` of the memory limit.
@@ -168,10 +179,13 @@ pub fn connection_limits(settings: &Settings) -> ConnectionLimits {
     let request_bytes_max = request_bytes_max.min(settings.client_query_buffer_limit);
     ConnectionLimits {
         clients_max: settings.maxclients as usize,
+        admin_reserved: ADMIN_RESERVED,
         idle: (!settings.timeout.is_zero()).then_some(settings.timeout),
         unsent_pause_bytes: bound(output.soft_bytes).unwrap_or(usize::MAX),
         pending_max: if settings.l2_path.is_empty() { PENDING_MAX } else { PENDING_WITH_SSD_MAX },
         backlog_bytes: BYTES_PER_TICK_MAX as usize,
+        slice_ns: SLICE_NS,
+        overload_timeout_us: (settings.overload_timeout != 0).then_some(settings.overload_timeout * 1000),
         unsent_hard_bytes: bound(output.hard_bytes),
         unsent_soft_bytes: if output.soft_time.is_zero() { None } else { bound(output.soft_bytes) },
         unsent_soft_time: output.soft_time,
@@ -291,6 +305,9 @@ impl fmt::Display for Banner<'_> {
         }
         if let Some((first, last)) = settings.tls_direct_port(0).zip(settings.tls_direct_port(self.cores.len() - 1)) {
             writeln!(f, "  direct   TLS ports {first} to {last}, one for each core")?;
+        }
+        for listener in self.listeners.iter().filter(|listener| listener.scope == Scope::Admin) {
+            writeln!(f, "  admin    {}", listener.address)?;
         }
         if settings.has_tls_ports() {
             let clients = match settings.tls_auth_clients {

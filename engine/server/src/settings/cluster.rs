@@ -225,6 +225,7 @@ impl Settings {
             ("port", self.port),
             ("memcached-port", self.memcached_port),
             ("metrics-bind", self.metrics_bind.map_or(0, |address| address.port())),
+            ("admin-port", self.admin_port),
             ("tls-port", self.tls_port),
             ("tls-memcached-port", self.tls_memcached_port),
             ("direct-ports", self.direct_ports),

@@ -10,9 +10,12 @@ use super::{HostLimits, InvalidValue, Requirement, Settings};
 /// Descriptors that every server needs: the standard streams and the log, files in /proc, the control thread's event
 /// loop, /metrics connections, and connections that are being rejected or are waiting for the peer to close.
 pub const DESCRIPTORS_RESERVED: u32 = 4 + 6 + 6 + 16 + 64;
+/// Connections to the admin port that are admitted even if `maxclients` has been reached.
+pub const ADMIN_RESERVED: usize = 16;
 
-/// A core's ring or epoll instance and its auxiliary descriptors.
-const PER_CORE: u32 = 4;
+/// A core's ring or epoll instance and its auxiliary descriptors, and the socket pair for its part of a primary's
+/// stream.
+const PER_CORE: u32 = 4 + 2;
 /// A shard's data file on the SSD. Its index file is closed once it is mapped.
 const PER_SHARD: u32 = 1;
 /// The event loop of the TLS handshake thread, and the socket pair with which it wakes a core.
@@ -33,7 +36,8 @@ impl Settings {
         };
         let has_handshakes = self.has_tls_ports() || self.node_tls() != Requirement::No;
         let tls = if has_handshakes { HANDSHAKE_THREAD + self.core_count() as u32 * DOORBELL } else { 0 };
-        listeners as u32 + self.direct_listener_count() + self.core_count() as u32 * PER_CORE + ssd + tls
+        let admin = if self.admin_port == 0 { 0 } else { self.admin_bind.len() + ADMIN_RESERVED };
+        (listeners + admin) as u32 + self.direct_listener_count() + self.core_count() as u32 * PER_CORE + ssd + tls
     }
 
     /// The number of clients that fit in the open file limit.

@@ -43,7 +43,7 @@ mod users;
 pub use self::tls::{Requirement, UserField};
 pub use cluster::{BUS_PORT_OFFSET, Seed};
 pub use cores::{Cores, cpus_of, cpus_text};
-pub use descriptors::DESCRIPTORS_RESERVED;
+pub use descriptors::{ADMIN_RESERVED, DESCRIPTORS_RESERVED};
 pub use error::SettingsError;
 pub use host::{HostLimits, ReadText, cgroups, human_bytes, memory_allowed, memory_bound, size_in};
 pub use import::{Imported, import};
@@ -147,6 +147,13 @@ with_cache_settings! { define_settings {
         /// Unix socket for the memcached text protocol.
         memcached_unixsocket: Option<PathBuf> = "" in Path::SOCKET, AtStart;
 
+        /// TCP port for health checks and operators, without TLS. Its clients are served first during overload, and up
+        /// to 16 are admitted beyond maxclients. They authenticate like all others. 0 disables it.
+        admin_port: u16 = "0" in Unsigned::<u16>(0..=65535), AtStart;
+
+        /// Addresses of admin-port, in the format of bind.
+        admin_bind: Vec<BindAddress> = "127.0.0.1" in AddressList, AtStart;
+
         /// Length of the kernel's queue of connections that wait to be accepted.
         tcp_backlog: u32 = "511" in Unsigned::<u32>(1..=65535), AtStart;
 
@@ -160,6 +167,10 @@ with_cache_settings! { define_settings {
     "Clients" {
         /// Maximum number of connected clients. Further connections get an error and are closed.
         maxclients: u32 = "10000" in Unsigned::<u32>(1..=1_000_000), AnyTime;
+
+        /// Milliseconds that a client may wait for its turn on an overloaded core before its scripts, KEYS, SORT and
+        /// set operations get -TRYAGAIN instead of running. 0 never rejects them.
+        overload_timeout: u64 = "1000" in Unsigned::<u64>(0..=3_600_000), AnyTime;
 
         /// File that contains the password, as an alternative to requirepass. It is read at startup and on SIGHUP.
         requirepass_file: Option<PathBuf> = "" in Path::FILE, AtStart;

@@ -53,6 +53,7 @@ mod newer_commands;
 mod observability;
 #[cfg(not(feature = "glommio"))]
 mod origins;
+mod overload;
 #[cfg(not(feature = "glommio"))]
 mod primary;
 mod pubsub;

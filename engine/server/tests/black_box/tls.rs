@@ -59,6 +59,14 @@ fn pipelines_large_values_and_pushes_travel_over_tls() {
 }
 
 #[test]
+fn throttled_tls_clients_get_every_reply_in_order() {
+    let authority = Authority::default();
+    let files = authority.issue("server");
+    let (_server, port) = start(&files, "--tls-port", &["--maxmemory", "32mb"]);
+    crate::overload::check_heavy_senders(|| open(port, &files));
+}
+
+#[test]
 fn a_request_that_arrives_with_the_handshake_and_the_end_of_the_stream_is_served() {
     let authority = Authority::default();
     let files = authority.issue("server");

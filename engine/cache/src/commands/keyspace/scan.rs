@@ -80,7 +80,7 @@ pub(crate) const KEYS: Spec = Spec {
     name: "keys",
     arity: 2,
     syntax: "pattern",
-    flags: flag::READONLY | flag::BARRIER | flag::QUERIES_SHARDS,
+    flags: flag::READONLY | flag::BARRIER | flag::QUERIES_SHARDS | flag::EXPENSIVE,
     categories: category::KEYSPACE | category::DANGEROUS,
     keys: Keys::NONE,
     tips: &["request_policy:all_shards", "nondeterministic_output_order"],

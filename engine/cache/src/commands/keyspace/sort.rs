@@ -185,7 +185,7 @@ pub(crate) const SORT: Spec = Spec {
     arity: -2,
     syntax: "key [BY by-pattern/string] [LIMIT offset count] [GET get-pattern/string [GET get-pattern/string ...]] \
              [order: ASC | DESC] [ALPHA] [STORE destination]",
-    flags: flag::WRITE | flag::DENYOOM | flag::MOVABLEKEYS | flag::COMPLEX_ROUTING,
+    flags: flag::WRITE | flag::DENYOOM | flag::MOVABLEKEYS | flag::COMPLEX_ROUTING | flag::EXPENSIVE,
     categories: category::SET | category::SORTED_SET | category::LIST | category::DANGEROUS,
     keys: Keys::one(ACCESS_READ),
     has_undeclared_keys: |args| args.len() > 3,
@@ -204,7 +204,7 @@ pub(crate) const SORT_RO: Spec = Spec {
     name: "sort_ro",
     syntax: "key [BY by-pattern/string] [LIMIT offset count] [GET get-pattern/string [GET get-pattern/string ...]] \
              [order: ASC | DESC] [ALPHA]",
-    flags: flag::READONLY | flag::MOVABLEKEYS | flag::COMPLEX_ROUTING,
+    flags: flag::READONLY | flag::MOVABLEKEYS | flag::COMPLEX_ROUTING | flag::EXPENSIVE,
     since: "7.0.0",
     summary: "Returns the sorted elements of a list, set or sorted set.",
     ..SORT

@@ -250,7 +250,7 @@ pub(crate) const ZUNION: Spec = Spec {
     arity: -3,
     syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>] \
              [WITHSCORES]",
-    flags: flag::READONLY | flag::MOVABLEKEYS,
+    flags: flag::READONLY | flag::MOVABLEKEYS | flag::EXPENSIVE,
     keys: Keys::counted(1, 1, ACCESS_READ),
     since: "6.2.0",
     summary: "Returns the union of sorted sets.",
@@ -309,7 +309,7 @@ pub(crate) const ZUNIONSTORE: Spec = Spec {
     arity: -4,
     syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
              [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
-    flags: flag::WRITE | flag::DENYOOM | flag::MOVABLEKEYS,
+    flags: flag::WRITE | flag::DENYOOM | flag::MOVABLEKEYS | flag::EXPENSIVE,
     keys: Keys::stored_counted(ACCESS_OVERWRITE, ACCESS_READ),
     events: EventNames::stored("zunionstore"),
     since: "2.0.0",

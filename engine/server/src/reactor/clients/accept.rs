@@ -9,7 +9,7 @@ use cache::{ClientIndex, ClientOrigin, Incident};
 use protocol::Protocol;
 use uring::{Peer, Ring, Socket};
 
-use crate::connection::State;
+use crate::connection::{Lane, State};
 use crate::reactor::clients::listeners::{Listener, Listeners, Scope};
 use crate::reactor::clients::tls::TlsClient;
 use crate::reactor::core::Core;
@@ -55,7 +55,7 @@ impl Rejection {
 pub fn assign<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket, listener: usize, listeners: &Listeners) {
     let owner = match listeners.get(listener).scope {
         Scope::Shared => core.mesh.loads.least_loaded(),
-        Scope::Own => core.id(),
+        Scope::Own | Scope::Admin => core.id(),
     };
     core.mesh.loads.add(owner);
     if owner == core.id() {
@@ -68,9 +68,13 @@ pub fn assign<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket, listener: 
 /// Admits or rejects a connection that was assigned to this core.
 pub fn admit<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket, listener: &Listener) {
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
-    match rejection(core, &peer) {
+    let lane = if listener.scope == Scope::Admin { Lane::Admin } else { Lane::Client };
+    match rejection(core, &peer, lane) {
         Some(rejection) => _ = reject(core, ring, socket, listener.protocol, &peer, rejection),
-        None => _ = open_session(core, ring, socket, listener, &peer, false),
+        None => {
+            let client = open_session(core, ring, socket, listener, &peer, false);
+            set_lane(core, client, lane);
+        }
     }
 }
 
@@ -79,7 +83,7 @@ pub fn admit_tls<R: Ring>(core: &mut Core, ring: &mut R, arrived: TlsClient) {
     let TlsClient { socket, session, listener, is_tls_port, user_names, input } = arrived;
     let socket = Socket(socket.into_raw_fd());
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
-    let index = match rejection(core, &peer) {
+    let index = match rejection(core, &peer, Lane::Client) {
         Some(rejection) => reject(core, ring, socket, listener.protocol, &peer, rejection),
         None => {
             let client = open_session(core, ring, socket, &listener, &peer, is_tls_port);
@@ -105,19 +109,28 @@ pub fn admit_primary<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket) {
     let listener = Listener { socket, address: "master".to_owned(), protocol: Protocol::Resp, scope: Scope::Own };
     let client = open_session(core, ring, socket, &listener, &peer, false);
     core.cache.attach_primary(client);
+    set_lane(core, client, Lane::Internal);
 }
 
 /// Admits the connection of the slot migration thread as an ordinary client that needs no password.
 pub fn admit_migration<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket) {
     core.mesh.loads.add(core.id());
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
-    if let Some(rejection) = rejection(core, &peer) {
+    if let Some(rejection) = rejection(core, &peer, Lane::Internal) {
         reject(core, ring, socket, Protocol::Resp, &peer, rejection);
         return;
     }
     let listener = Listener { socket, address: "migration".to_owned(), protocol: Protocol::Resp, scope: Scope::Own };
     let client = open_session(core, ring, socket, &listener, &peer, false);
     core.cache.trust(client);
+    set_lane(core, client, Lane::Internal);
+}
+
+fn set_lane(core: &mut Core, client: ClientIndex, lane: Lane) {
+    let index = core.cache.session(client).connection;
+    let connection = core.connections.at(index).expect("a session has a connection");
+    connection.lane = lane;
+    connection.is_throttled &= lane == Lane::Client;
 }
 
 /// Returns the socket's peer. Closes the socket instead if the peer is gone or the server is shutting down.
@@ -144,7 +157,10 @@ fn open_session<R: Ring>(
     let client = core.cache.connect(origin, core.now);
     let index = core.connections.insert(socket, listener.protocol, Some(client), core.now.mono_us);
     core.cache.session_mut(client).connection = index;
-    core.connections.at(index).expect("just inserted").is_unix = matches!(peer, Peer::Unix);
+    let connection = core.connections.at(index).expect("just inserted");
+    connection.is_unix = matches!(peer, Peer::Unix);
+    // Its first receive shows whether the client is a heavy sender.
+    connection.is_throttled = core.overload.is_overloaded();
     core.mark_dirty(index);
     client
 }
@@ -182,8 +198,14 @@ fn other_connections(core: &Core) -> usize {
     core.mesh.loads.total().saturating_sub(1)
 }
 
-fn rejection(core: &Core, peer: &Peer) -> Option<Rejection> {
-    if other_connections(core).saturating_sub(core.mesh.loads.lingering()) >= core.limits.clients_max {
+fn admin_connections(core: &mut Core) -> usize {
+    let slots = core.connections.slots();
+    slots.filter(|index| core.connections.at(*index).is_some_and(|it| it.lane == Lane::Admin)).count()
+}
+
+fn rejection(core: &mut Core, peer: &Peer, lane: Lane) -> Option<Rejection> {
+    let is_full = other_connections(core).saturating_sub(core.mesh.loads.lingering()) >= core.limits.clients_max;
+    if is_full && (lane != Lane::Admin || admin_connections(core) >= core.limits.admin_reserved) {
         return Some(Rejection::TooMany);
     }
     let is_local = match peer {

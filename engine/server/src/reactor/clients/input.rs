@@ -4,8 +4,8 @@
 //! large value, is assembled in its own buffer and executed alone, after all earlier requests.
 //!
 //! For fairness, a connection gets `COMMANDS_PER_TICK_MAX` requests and `BYTES_PER_TICK_MAX` bytes per tick, not
-//! counting large values. The rest stays in its backlog of unserved input. A client that does not read its replies is
-//! not served.
+//! counting large values, and only while the time slice lasts. The rest stays in its backlog of unserved input, and the
+//! connection waits for a turn in the run list. A client that does not read its replies is not served.
 //!
 //! This module does no I/O. `lifecycle` chooses the next receive from the state that this module leaves.
 
@@ -13,8 +13,9 @@ use protocol::resp::{FedState, Parsed};
 use protocol::{Protocol, Reply};
 
 use crate::connection::assembler::Assembler;
-use crate::connection::{CloseReason, State};
+use crate::connection::{CloseReason, Lane, State};
 use crate::reactor::clients::protocols::{ClientProtocol, Memcache, Resp};
+use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, Waiting};
 use crate::reactor::clients::{tls, unauthenticated};
 use crate::reactor::core::Core;
 use crate::reactor::execute::batch::{Batch, BatchStorage};
@@ -26,6 +27,8 @@ const HEADS_AFTER_BYTES: usize = 64 * 1024;
 /// How many `Receiving::Head` receives follow a large value. Each costs a submission, which is cheap compared to
 /// copying a large value.
 const HEAD_COUNT: u8 = 32;
+/// A client with more unserved input than this is throttled if others are waiting for a turn too.
+const THROTTLE_AFTER_BYTES: usize = 8 * 1024;
 
 /// Serves newly received bytes. Whatever cannot be served now goes to the connection's backlog.
 pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, input: &'t [u8]) {
@@ -39,9 +42,7 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
         return;
     }
     if !connection.backlog.is_empty() {
-        connection.backlog.push(input);
-        unauthenticated::enforce_memory_limit(core, index);
-        return;
+        return defer(core, index, input);
     }
     if let Some(missing) = connection.assembler.filling() {
         // The rest of a large value is exempt from the quota: deferring it would only add a copy to the backlog.
@@ -53,8 +54,36 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
     }
 }
 
+/// Gives the waiting connections a turn each, for one time slice per class.
+pub fn serve_run_list(core: &mut Core, storage: &mut BatchStorage) {
+    // A connection that is queued again during this loop waits for the next tick.
+    for (class, count) in Class::ALL.map(|class| (class, core.run_list.len_of(class))) {
+        core.slice.restart();
+        for _ in 0..count {
+            let Some(waiting) = core.run_list.pop(class) else { break };
+            take_turn(core, storage, waiting);
+            if core.slice.is_spent() && class != Class::Priority {
+                break;
+            }
+        }
+    }
+}
+
+fn take_turn(core: &mut Core, storage: &mut BatchStorage, Waiting { index, since_us }: Waiting) {
+    let Some(connection) = core.connections.at(index) else { return };
+    connection.on_run_list = false;
+    // The slot may have been reused since it was queued.
+    let waited_us = core.now.mono_us - since_us.max(connection.opened_us);
+    let sheds = core.overload.sheds(core.now.mono_us, waited_us, core.limits.overload_timeout_us);
+    let sheds = sheds && !core.has_priority(index);
+    core.cache.shed_expensive(sheds);
+    serve_backlog(core, storage, index);
+    core.cache.shed_expensive(false);
+    core.mark_dirty(index);
+}
+
 /// Serves a connection's backlog, up to its quota for this tick.
-pub fn serve_backlog(core: &mut Core, storage: &mut BatchStorage, index: u32) {
+fn serve_backlog(core: &mut Core, storage: &mut BatchStorage, index: u32) {
     let tick = core.tick;
     let Some(connection) = core.connections.at(index) else { return };
     connection.begin_tick(tick);
@@ -94,7 +123,16 @@ fn defer(core: &mut Core, index: u32, rest: &[u8]) {
         return;
     }
     connection.backlog.push(rest);
+    core.buffers.recharge(connection);
+    let allowed_bytes = match core.buffers.is_crowded(&core.limits) {
+        true => LIGHT_BYTES_MAX,
+        false if core.run_list.len() > usize::from(connection.on_run_list) => THROTTLE_AFTER_BYTES,
+        false => usize::MAX,
+    };
+    connection.is_throttled |= connection.backlog.len() > allowed_bytes && connection.lane == Lane::Client;
     core.schedule_backlog(index);
+    // `settle` reconsiders the receive.
+    core.mark_dirty(index);
     unauthenticated::enforce_memory_limit(core, index);
 }
 
@@ -113,6 +151,9 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
     let mut limits = P::limits(core, index);
     let pending_max = core.limits.pending_max;
     while at < input.len() {
+        if core.slice.is_spent() && must_yield(core, index) {
+            return at;
+        }
         let Some(connection) = core.connections.at(index) else { return at };
         if !connection.may_serve(pending_max) || core.mesh.is_stopped() {
             return at;
@@ -149,6 +190,13 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
         }
     }
     at
+}
+
+/// True if a connection has to wait once the time slice is spent. Deferring part of a large value would only add a
+/// copy.
+#[cold]
+fn must_yield(core: &mut Core, index: u32) -> bool {
+    !core.has_priority(index) && core.connections.at(index).is_none_or(|it| it.assembler.filling().is_none())
 }
 
 /// Feeds the connection's assembler, and executes the request if it is complete. Returns `None` if no more

@@ -8,7 +8,7 @@ use cache::Incident;
 use uring::{Chunk, Errno, Outgoing, Ring, Token};
 
 use crate::connection::transport::{NoData, Receiving, Sent};
-use crate::connection::{CloseReason, Connection, Handover, State};
+use crate::connection::{CloseReason, Connection, Handover, Lane, State};
 use crate::reactor::clients::input;
 use crate::reactor::clients::tls::{self, Decrypted};
 use crate::reactor::cluster::forward;
@@ -24,6 +24,8 @@ use crate::reactor::{doorbell, inbox};
 const DIRECT_RECEIVE_MIN: usize = 32 * 1024;
 /// The size of a `Receiving::Head` receive.
 const HEAD_BYTES: usize = 4096;
+/// The same for a throttled client, unless memory for buffers is scarce.
+const THROTTLED_BYTES: usize = 16 * 1024;
 /// How long a half-closed connection waits for the client to close its side.
 const LINGER_US: u64 = 500_000;
 /// The most connections that may linger (wait for the client to close its side) at once. They do not count towards
@@ -50,7 +52,8 @@ pub fn on_received<R: Ring>(
         Ok(chunk) => {
             core.counters.received_bytes += u64::from(chunk.len);
             if connection.transport.is_encrypted() {
-                tls::decrypt(core, ring, token.slot, chunk, decrypted);
+                tls::decrypt(core, token.slot, ring.chunk(&chunk), decrypted);
+                ring.recycle(chunk);
             } else {
                 arrivals.push((token.slot, chunk));
             }
@@ -66,10 +69,10 @@ pub fn on_received<R: Ring>(
 pub fn on_filled<R: Ring>(
     core: &mut Core,
     ring: &mut R,
-    storage: &mut BatchStorage,
     token: Token,
     into: BytesMut,
     result: Result<usize, Errno>,
+    (storage, decrypted): (&mut BatchStorage, &mut Decrypted),
 ) {
     let Some(connection) = core.connections.get(token) else { return };
     let was_direct = connection.transport.receiving() == Receiving::Direct;
@@ -81,10 +84,16 @@ pub fn on_filled<R: Ring>(
         connection.active_us = core.now.mono_us;
         connection.received_bytes += count as u64;
     } else if count > 0 {
-        let mut batch = storage.lend();
-        input::serve_received(core, &mut batch, token.slot, &into);
-        batch.run(core);
-        storage.reclaim(batch);
+        // A client that has not filled the buffer has no more input waiting.
+        connection.is_throttled &= into.len() == into.capacity();
+        if connection.transport.is_encrypted() {
+            tls::decrypt(core, token.slot, &into, decrypted);
+        } else {
+            let mut batch = storage.lend();
+            input::serve_received(core, &mut batch, token.slot, &into);
+            batch.run(core);
+            storage.reclaim(batch);
+        }
     }
     if let Err(reason) = result {
         on_no_data(core, ring, token.slot, reason);
@@ -166,7 +175,10 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     if connection.handover.is_some() && may_detach(connection) {
         return hand_over(core, ring, index);
     }
-    start_receive(ring, connection, backlog_bytes, is_output_full);
+    let is_full = connection.backlog.len() >= connection.backlog_bytes_max(backlog_bytes, is_output_full)
+        || connection.is_throttled && connection.on_run_list;
+    let is_large = connection.is_throttled && connection.heads_left == 0 && !core.buffers.is_crowded(&core.limits);
+    start_receive(ring, connection, is_full, if is_large { THROTTLED_BYTES } else { HEAD_BYTES });
 }
 
 /// Closes every connection with outstanding replies after this node has lost its cluster lease. Another node may have
@@ -247,8 +259,7 @@ fn start_send<R: Ring>(ring: &mut R, connection: &mut Connection) {
 
 /// Starts, keeps or cancels the receive, according to the connection's state.
 #[inline]
-fn start_receive<R: Ring>(ring: &mut R, connection: &mut Connection, backlog_bytes: usize, is_output_full: bool) {
-    let is_full = connection.backlog.len() >= connection.backlog_bytes_max(backlog_bytes, is_output_full);
+fn start_receive<R: Ring>(ring: &mut R, connection: &mut Connection, is_full: bool, head_bytes: usize) {
     let wanted = wanted_receive(connection, is_full && !connection.is_probing);
     let transport = &mut connection.transport;
     match (transport.receiving(), wanted) {
@@ -257,8 +268,8 @@ fn start_receive<R: Ring>(ring: &mut R, connection: &mut Connection, backlog_byt
             transport.receive_into(ring, wanted, connection.assembler.take_filling());
         }
         (Receiving::Off, Receiving::Head) => {
-            transport.receive_into(ring, wanted, BytesMut::with_capacity(HEAD_BYTES));
-            connection.heads_left -= 1;
+            transport.receive_into(ring, wanted, BytesMut::with_capacity(head_bytes));
+            connection.heads_left = connection.heads_left.saturating_sub(1);
         }
         (Receiving::Stream, Receiving::Off | Receiving::Direct | Receiving::Head) => {
             transport.cancel(ring, Receiving::Stream);
@@ -285,11 +296,14 @@ fn wanted_receive(connection: &Connection, is_full: bool) -> Receiving {
         State::Draining | State::Lingering => return Receiving::Stream,
         State::Closing => return Receiving::Off,
     }
-    let is_single = connection.heads_left > 0;
+    let is_single = connection.heads_left > 0 || connection.is_throttled || connection.lane == Lane::Admin;
     match connection.assembler.filling() {
         None if !is_single => Receiving::Stream,
-        // The other kinds would receive ciphertext into a value.
-        Some(_) | None if connection.transport.is_encrypted() => Receiving::Stream,
+        // A direct receive would put ciphertext into a value.
+        Some(_) | None if connection.transport.is_encrypted() => match connection.is_throttled {
+            true => Receiving::Head,
+            false => Receiving::Stream,
+        },
         Some(missing) if (missing >= DIRECT_RECEIVE_MIN || is_single) && connection.backlog.is_empty() => {
             Receiving::Direct
         }

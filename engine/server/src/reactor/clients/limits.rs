@@ -11,11 +11,16 @@ use crate::connection::Connection;
 /// they execute: 32 KiB is 512 lines, and a request touches about five.
 pub const BATCH_MAX: usize = 64;
 
+/// Heavy senders are throttled sooner once buffers take 1 / `CROWDED_SHARE` of `incoming_bytes_max`.
+const CROWDED_SHARE: usize = 8;
+
 /// Limits on client connections. `None` disables a limit.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimits {
     /// Concurrent connections. Further ones get an error and are closed.
     pub clients_max: usize,
+    /// Connections to the admin port that are admitted even if `clients_max` has been reached.
+    pub admin_reserved: usize,
     /// A client that is idle for longer is closed.
     pub idle: Option<Duration>,
     /// Unsent reply bytes above which a client is paused, until they drop to a quarter of this.
@@ -24,6 +29,10 @@ pub struct ConnectionLimits {
     pub pending_max: usize,
     /// The amount of received but unserved input at which the server stops receiving from a client.
     pub backlog_bytes: usize,
+    /// The length of a time slice: how long each phase of a tick serves requests before the rest have to wait.
+    pub slice_ns: u64,
+    /// How long a client may wait for its turn on an overloaded core before its expensive commands are rejected.
+    pub overload_timeout_us: Option<u64>,
     /// Unsent reply bytes above which a client is closed at once.
     pub unsent_hard_bytes: Option<usize>,
     /// Unsent reply bytes above which a client is closed after `unsent_soft_time`.
@@ -104,6 +113,12 @@ impl BufferUsage {
     #[inline]
     pub fn is_output_full(&self, limits: &ConnectionLimits) -> bool {
         self.unread_bytes + self.other_cores.unread >= limits.incoming_bytes_max
+    }
+
+    /// True if unserved input and unsent replies take so much memory that further input should stay in the kernel.
+    #[inline]
+    pub fn is_crowded(&self, limits: &ConnectionLimits) -> bool {
+        self.unread_bytes + self.other_cores.unread >= limits.incoming_bytes_max / CROWDED_SHARE
     }
 
     /// This core's part of the unread replies beyond their limit. A single reply can exceed it many times over, until

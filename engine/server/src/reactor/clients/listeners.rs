@@ -18,6 +18,8 @@ pub enum Scope {
     Shared,
     /// The core that has the listener. This is for a core's direct port, which lets a client choose that core.
     Own,
+    /// The first core, which alone has this listener. Its connections have priority.
+    Admin,
 }
 
 /// A listening socket.
@@ -39,8 +41,8 @@ enum Accept {
     /// No accept is in flight. The next tick starts one.
     Off,
     InFlight,
-    /// The accept failed, for example for lack of file descriptors. It is retried by the next 100 ms sweep, not by the
-    /// next tick.
+    /// The accept was cancelled or has failed, for example for lack of file descriptors. It is retried by the next
+    /// 100 ms sweep, not by the next tick.
     Failed,
     /// The first core accepts on this listener.
     OtherCore,
@@ -54,10 +56,10 @@ impl Listeners {
     /// Takes a core's listeners, shared ones first.
     pub fn new(listeners: Vec<Listener>, is_first_core: bool) -> Listeners {
         assert!(listeners.len() <= LISTENERS_MAX, "the settings limit the number of addresses");
-        debug_assert!(listeners.is_sorted_by_key(|listener| listener.scope == Scope::Own));
+        debug_assert!(listeners.is_sorted_by_key(|listener| listener.scope != Scope::Shared));
         let with_state = |listener: Listener| match listener.scope {
             Scope::Shared if !is_first_core => (listener, Accept::OtherCore),
-            Scope::Shared | Scope::Own => (listener, Accept::Off),
+            Scope::Shared | Scope::Own | Scope::Admin => (listener, Accept::Off),
         };
         Listeners(listeners.into_iter().map(with_state).collect())
     }
@@ -80,8 +82,19 @@ impl Listeners {
 
     /// Cancels the accepts in flight.
     pub fn cancel_accepts(&self, ring: &mut impl Ring) {
-        for (index, _) in self.0.iter().enumerate().filter(|(_, (_, accept))| *accept == Accept::InFlight) {
-            ring.push(token(index), Op::Cancel);
+        self.cancel(ring, |_| true);
+    }
+
+    /// Stops accepting clients until the next sweep, except on the admin port.
+    pub fn pause_accepts(&self, ring: &mut impl Ring) {
+        self.cancel(ring, |listener| listener.scope != Scope::Admin);
+    }
+
+    fn cancel(&self, ring: &mut impl Ring, is_chosen: fn(&Listener) -> bool) {
+        for (index, (listener, accept)) in self.0.iter().enumerate() {
+            if *accept == Accept::InFlight && is_chosen(listener) {
+                ring.push(token(index), Op::Cancel);
+            }
         }
     }
 

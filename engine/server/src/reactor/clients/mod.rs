@@ -7,6 +7,7 @@ pub(super) mod lifecycle;
 pub mod limits;
 pub mod listeners;
 mod protocols;
+pub mod run_list;
 pub mod timeouts;
 pub mod tls;
 mod unauthenticated;

@@ -33,6 +33,7 @@ pub(in crate::reactor) fn enforce<R: Ring>(core: &mut Core, ring: &mut R, index:
     // A client that is waiting for the server is not idle.
     let is_exempt = connection.is_subscriber
         || connection.is_parked
+        || connection.on_run_list
         || session_is(Session::is_monitor)
         || session_is(Session::is_peer)
         || client.is_some_and(|client| core.cache.replication.is_primary(client));

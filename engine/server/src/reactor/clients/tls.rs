@@ -10,7 +10,7 @@ use std::os::fd::OwnedFd;
 use cache::Incident;
 use protocol::Protocol;
 use tls::Session;
-use uring::{Chunk, Peer, Ring};
+use uring::{Peer, Ring};
 
 use crate::connection::{CloseReason, Handover, State};
 use crate::reactor::clients::listeners::Listener;
@@ -88,20 +88,20 @@ impl Decrypted {
     }
 }
 
-/// Decrypts a received buffer, and gives it back to the ring.
+/// Decrypts received bytes.
 #[inline(never)]
-pub fn decrypt<R: Ring>(core: &mut Core, ring: &mut R, index: u32, chunk: Chunk, decrypted: &mut Decrypted) {
-    let Some(connection) = core.connections.at(index) else { return ring.recycle(chunk) };
-    let Some(session) = connection.transport.session() else { return ring.recycle(chunk) };
+pub fn decrypt(core: &mut Core, index: u32, input: &[u8], decrypted: &mut Decrypted) {
+    let Some(connection) = core.connections.at(index) else { return };
+    let Some(session) = connection.transport.session() else { return };
     let from = decrypted.bytes.len();
     let opened = match connection.state {
-        State::Open => session.open(ring.chunk(&chunk), &mut decrypted.bytes),
+        State::Open => session.open(input, &mut decrypted.bytes),
         State::Draining | State::Lingering | State::Closing => Ok(()),
     };
-    ring.recycle(chunk);
     let (has_peer_closed, is_incomplete) = (session.has_peer_closed(), session.incomplete_bytes() > 0);
     if let Err(failure) = opened {
-        connection.abort(ring, CloseReason::Protocol);
+        (connection.state, connection.close_asap) = (State::Draining, true);
+        connection.set_close_reason(CloseReason::Protocol);
         let address = connection.client.map(|client| core.cache.session(client).origin().address.clone());
         core.cache.incidents().note(Incident::TlsFailed, || format!("{}: {failure}", address.unwrap_or_default()));
         return core.mark_dirty(index);

@@ -100,6 +100,8 @@ pub struct Envelope {
     /// How many of the `late` requests wait for the SSD; the sender counts them as still in flight. In an envelope of
     /// late replies: how many requests that waited for the SSD have now run.
     pub(super) cold_count: usize,
+    /// How long the requests took to execute.
+    pub(super) spent_ns: u64,
 }
 
 impl Envelope {

@@ -22,11 +22,13 @@ use crate::reactor::fetch::waiters::Waiter;
 /// Messages handled per tick from each core. The rest stay in the queue.
 const MESSAGES_PER_TICK_MAX: usize = 64;
 
-/// Handles the messages that have arrived. Returns true if more may be waiting.
+/// Handles the messages that have arrived; once the time slice is spent, only one from each core. Returns true if more
+/// may be waiting.
 pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) -> bool {
     if core.mesh.is_single_core() {
         return false;
     }
+    core.slice.restart();
     while let Some((from, received)) = core.mesh.stash.pop_front() {
         handle(core, ring, listeners, from, received);
     }
@@ -36,8 +38,8 @@ pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) ->
         while left > 0
             && let Some(received) = core.mesh.receive(from)
         {
-            left -= 1;
             handle(core, ring, listeners, from, received);
+            left = if core.slice.is_spent() { 0 } else { left - 1 };
         }
         more |= left == 0;
         next = core.mesh.next_sender(from);
@@ -79,6 +81,8 @@ fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: C
         }
         Received::Answer(MeshMessage::Envelope(mut envelope)) => {
             core.mesh.cold_requests += envelope.cold_count;
+            core.mesh.commands_per_slice =
+                core.mesh.cost.record(envelope.entries.len(), envelope.spent_ns, core.limits.slice_ns);
             if !envelope.grants.is_empty() {
                 core.cache.store_copies(from, &mut envelope.grants);
             }
@@ -137,7 +141,8 @@ fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners,
 /// Executes the requests from core `from` in order. A request whose value must first be fetched from the SSD or an
 /// origin is queued, and its reply follows in a later envelope.
 fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
-    let Envelope { args, entries, attachments, replies, ends, grants, late, cold_count } = envelope;
+    let Envelope { args, entries, attachments, replies, ends, grants, late, cold_count, spent_ns } = envelope;
+    *spent_ns = 0;
     let mut cold = Vec::new();
     let mut storage = std::mem::take(&mut core.envelope_args);
     let mut list = storage.lend();
@@ -150,6 +155,7 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
         batch.iter().for_each(|entry| cache.prefetch_bucket(&entry.prepared));
         batch.iter().for_each(|entry| cache.prefetch_record(&entry.prepared));
         cache.begin_batch();
+        let began_ns = cache.last_reading_ns();
         for entry in batch {
             let args_to = entry.args_to as usize;
             let request = Request::new(&list[std::mem::replace(&mut args_from, args_to)..args_to]);
@@ -184,6 +190,8 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
             ends.push(ReplyEnd::of(replies));
         }
         cache.end_batch();
+        *spent_ns += cache.last_reading_ns() - began_ns;
+        core.charge_slice(began_ns);
         core.ticks.record_batch(batch.len());
     }
     *cold_count = cold.len();

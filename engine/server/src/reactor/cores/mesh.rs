@@ -25,6 +25,7 @@ use protocol::Arg;
 use uring::{Op, Ring, RingHandle, Socket, Token};
 
 use crate::connection::replies::{Encoded, ReplyTarget};
+use crate::pace::cost::MeanCost;
 use crate::reactor::cores::envelope::{COMMANDS_MAX, Envelope};
 use crate::reactor::cores::loads::Loads;
 use crate::reactor::cores::pool::Pool;
@@ -130,6 +131,9 @@ pub struct Mesh {
     pub forwarded_requests: u64,
     /// An envelope with this many requests is sent before the tick ends.
     pub envelope_commands_max: usize,
+    /// The same limit, from the time that recent requests took.
+    pub(super) commands_per_slice: usize,
+    pub(super) cost: MeanCost,
     /// For each core, the handle for waking its ring.
     handles: Vec<RingHandle>,
     /// The client load of all cores.
@@ -166,6 +170,8 @@ impl Mesh {
             credit_shortages: 0,
             forwarded_requests: 0,
             envelope_commands_max: COMMANDS_MAX,
+            commands_per_slice: COMMANDS_MAX,
+            cost: MeanCost::default(),
             handles,
             loads,
         }
@@ -210,7 +216,7 @@ impl Mesh {
         prepared: Prepared,
         args: impl Iterator<Item = Arg<'a>>,
     ) -> bool {
-        let commands_max = self.envelope_commands_max;
+        let commands_max = self.envelope_commands_max.min(self.commands_per_slice);
         let envelope = self.open_envelope(core);
         envelope.push(target, prepared, args);
         !envelope.is_full(commands_max) || self.send_open(core)

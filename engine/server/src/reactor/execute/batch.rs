@@ -114,12 +114,12 @@ impl Batch<'_> {
             }
         }
         core.ticks.record_batch(self.entries.len());
-        core.cache.begin_batch();
-        for entry in &self.entries {
-            let request = Request::new(&self.args[entry.args_from as usize..entry.args_to as usize]);
-            execute(core, entry.connection, &entry.prepared, request);
-        }
-        core.cache.end_batch();
+        core.in_batch(|core| {
+            for entry in &self.entries {
+                let request = Request::new(&self.args[entry.args_from as usize..entry.args_to as usize]);
+                execute(core, entry.connection, &entry.prepared, request);
+            }
+        });
         self.entries.clear();
         self.args.clear();
         (self.has_object, self.ends_with_barrier) = (false, false);
@@ -144,9 +144,7 @@ impl Batch<'_> {
 
 /// Executes a single request outside any batch, and applies its effects.
 pub fn execute_alone(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>) {
-    core.cache.begin_batch();
-    execute(core, index, prepared, request);
-    core.cache.end_batch();
+    core.in_batch(|core| execute(core, index, prepared, request));
     effects::apply(core);
 }
 

@@ -1,4 +1,4 @@
-//! Runs jobs: commands that block or take long. Each gets a bounded slice per tick, so other clients are still served.
+//! Runs jobs: commands that block or take long. Each gets a bounded step per tick, so other clients are still served.
 //!
 //! Only the first job in a connection's queue, its front job, runs. When it finishes, its reply and those queued after
 //! it can be sent. A job that needs answers or shards from other cores runs again once they have arrived.
@@ -13,8 +13,8 @@ use crate::reactor::core::Core;
 use crate::reactor::cores::loans::Purpose;
 use crate::reactor::execute::{batch, effects, fan_out};
 
-/// Runs one slice of every runnable job. No job runs once a shutdown's final snapshot has started: either the server
-/// exits without them, or they continue after the shutdown is cancelled.
+/// Runs one step of each runnable job, until the time slice is spent. No job runs once a shutdown's final snapshot has
+/// started: either the server exits without them, or they continue after the shutdown is cancelled.
 pub fn run(core: &mut Core) {
     if core.mesh.is_frozen && !core.stopping {
         return;
@@ -23,15 +23,33 @@ pub fn run(core: &mut Core) {
         core.wakes_seen = core.cache.wakes();
         core.unpark();
     }
-    // A connection that is pushed again during this loop runs in the next tick.
-    for index in std::mem::take(&mut core.jobs) {
+    if core.jobs.is_empty() {
+        return;
+    }
+    core.slice.restart();
+    let began_ns = core.cache.stopwatch_ns();
+    let mut jobs = std::mem::take(&mut core.jobs);
+    jobs.retain(|&index| {
+        if core.slice.is_spent() && may_wait(core, index) {
+            return true;
+        }
         if !core.mesh.is_frozen {
             run_front(core, index);
+            core.charge_slice(began_ns);
         } else if let Some(connection) = core.connections.at(index) {
             connection.close_asap = true;
             core.mark_dirty(index);
         }
-    }
+        false
+    });
+    // In the next tick, the jobs that were left out come before those that were pushed during the loop.
+    jobs.append(&mut core.jobs);
+    core.jobs = jobs;
+}
+
+/// True if a job can be left for the next tick. A blocked client that has been woken runs at once.
+fn may_wait(core: &mut Core, index: u32) -> bool {
+    core.connections.at(index).is_some_and(|connection| !connection.is_parked) && !core.has_priority(index)
 }
 
 /// Runs a connection's front job during the loan that it has requested.
@@ -40,7 +58,7 @@ pub fn run_on_loan(core: &mut Core, index: u32) {
     run_front(core, index);
 }
 
-/// Runs one slice of a connection's front job.
+/// Runs one step of a connection's front job.
 pub fn run_front(core: &mut Core, index: u32) {
     let Some(connection) = core.connections.at(index) else { return };
     if connection.state == State::Closing || connection.close_asap || connection.awaits_loan {
