@@ -104,6 +104,12 @@ impl Prepared {
         self.is_barrier
     }
 
+    /// True for a script, a set operation or the like, which may take longer than a whole batch of other requests.
+    #[inline]
+    pub fn is_expensive(&self) -> bool {
+        matches!(self.lookup, Lookup::Command(command) if command.shape().is_expensive)
+    }
+
     /// True if the request may notify other clients, which must then see the client's earlier writes.
     pub fn may_notify_others(&self) -> bool {
         let Lookup::Command(command) = self.lookup else { return false };

@@ -131,6 +131,8 @@ pub(crate) struct Shape {
     pub first_key: u8,
     /// Whether it is a barrier: later requests on its connection wait until it has run.
     pub is_barrier: bool,
+    /// The command has `flag::EXPENSIVE`, or runs a script.
+    pub is_expensive: bool,
     /// Whether argument 1 may name a subcommand.
     pub is_container: bool,
     /// Whether it may have to run somewhere other than on the client's core.
@@ -245,6 +247,7 @@ const fn shapes() -> [Shape; COMMAND_COUNT] {
         args_max: 0,
         first_key: 0,
         is_barrier: false,
+        is_expensive: false,
         is_container: false,
         is_routed: false,
         has_one_key: false,
@@ -262,6 +265,7 @@ const fn shapes() -> [Shape; COMMAND_COUNT] {
             args_max: if spec.arity < 0 { u32::MAX } else { spec.arity.unsigned_abs() },
             first_key: spec.keys.first as u8,
             is_barrier: spec.flags & flag::BARRIER != 0,
+            is_expensive: spec.flags & (flag::EXPENSIVE | flag::RUNS_SCRIPT) != 0,
             is_container: is_container(spec.name.as_bytes()),
             is_routed: spec.keys.first > 0 || spec.flags & (flag::BORROWS_ALL | flag::COMPLEX_ROUTING) != 0,
             has_one_key: spec.keys.first > 0 && !has_more_keys(spec) && !may_wait(spec),

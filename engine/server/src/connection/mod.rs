@@ -141,6 +141,8 @@ pub struct Connection {
     /// The client sends faster than it is served. It gets single receives, and none while it waits for a turn, so its
     /// input stays in the kernel, where TCP's window slows it down.
     pub is_throttled: bool,
+    /// The client's last request was expensive and ended a time slice, so its next one queues with the heavy senders.
+    pub is_costly: bool,
     /// The client has closed its side. The connection drains once all requests are served.
     pub peer_ended: bool,
     /// The client is not reading its replies. Until it does, its input is queued in `backlog` and not parsed.
@@ -230,6 +232,7 @@ impl Connection {
             close_reason: None,
             heads_left: 0,
             is_throttled: false,
+            is_costly: false,
             peer_ended: false,
             paused: false,
             output_extensions: 0,

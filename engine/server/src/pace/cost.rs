@@ -1,7 +1,7 @@
 //! The recent cost of forwarded requests, which limits how many travel in one envelope.
 //!
-//! An envelope runs to its end, and flow control counts envelopes. Limiting each to one time slice therefore bounds both
-//! the other core's ticks and the work that is queued there.
+//! An envelope runs to its end, and flow control counts envelopes. Limiting each to one time slice therefore bounds
+//! both the other core's ticks and the work that is queued there.
 
 /// The latest envelope has a weight of 1 / `DECAY`, so a single stall of the other core changes little.
 const DECAY: u64 = 8;

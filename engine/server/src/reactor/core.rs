@@ -305,7 +305,8 @@ impl Core {
             return;
         }
         connection.on_run_list = true;
-        let is_heavy = connection.backlog.len() > LIGHT_BYTES_MAX || connection.was_served_in(self.tick);
+        let is_heavy =
+            connection.is_costly || connection.backlog.len() > LIGHT_BYTES_MAX || connection.was_served_in(self.tick);
         let class = match self.has_priority(index) {
             true => Class::Priority,
             false if is_heavy => Class::Heavy,

@@ -41,9 +41,10 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
     if connection.state != State::Open {
         return;
     }
-    if !connection.backlog.is_empty() {
+    if !connection.backlog.is_empty() || connection.is_costly && !core.run_list.is_empty() {
         return defer(core, index, input);
     }
+    connection.is_costly = false;
     if let Some(missing) = connection.assembler.filling() {
         // The rest of a large value is exempt from the quota: deferring it would only add a copy to the backlog.
         connection.bytes_left += missing.min(input.len()) as u32;
@@ -71,7 +72,7 @@ pub fn serve_run_list(core: &mut Core, storage: &mut BatchStorage) {
 
 fn take_turn(core: &mut Core, storage: &mut BatchStorage, Waiting { index, since_us }: Waiting) {
     let Some(connection) = core.connections.at(index) else { return };
-    connection.on_run_list = false;
+    (connection.on_run_list, connection.is_costly) = (false, false);
     // The slot may have been reused since it was queued.
     let waited_us = core.now.mono_us - since_us.max(connection.opened_us);
     let sheds = core.overload.sheds(core.now.mono_us, waited_us, core.limits.overload_timeout_us);
@@ -173,7 +174,11 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
                 connection.bytes_left = connection.bytes_left.saturating_sub(consumed as u32);
                 batch.push(core, index, args_from, P::prepare);
                 if batch.is_full() || !P::is_authenticated(&limits) {
+                    let is_expensive = batch.ends_with_expensive();
                     batch.run(core);
+                    if is_expensive && let Some(connection) = core.connections.at(index) {
+                        connection.is_costly = core.slice.is_spent();
+                    }
                     core.pause_if_unread(index);
                     if !P::is_authenticated(&limits) {
                         unauthenticated::enforce_memory_limit(core, index);

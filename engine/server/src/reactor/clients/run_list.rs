@@ -13,7 +13,7 @@ pub const LIGHT_BYTES_MAX: usize = 2 * 1024;
 pub enum Class {
     /// The admin port and links between nodes. They all get a turn in every tick.
     Priority,
-    /// Clients with little input that have not just had a turn.
+    /// Clients with little input that have not just had a turn or run an expensive command.
     Light,
     /// All other clients.
     Heavy,

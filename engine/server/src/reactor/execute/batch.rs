@@ -35,8 +35,8 @@ pub struct Batch<'t> {
     entries: Vec<Entry>,
     /// Some request accesses a value that is stored outside its record, such as a collection.
     has_object: bool,
-    /// True if the last request may become a job (a blocking or long-running command), so it has to run before the next
-    /// one is parsed.
+    /// True if the last request has to run before the next one is parsed: it may become a job (a blocking or
+    /// long-running command), or spend the time slice.
     ends_with_barrier: bool,
 }
 
@@ -85,7 +85,7 @@ impl Batch<'_> {
         let follows_script = in_flight.has_script;
         let prepared = prepare(&core.cache, client, request);
         core.cache.prefetch_slot(&prepared);
-        self.ends_with_barrier = prepared.is_barrier() | follows_script;
+        self.ends_with_barrier = prepared.is_barrier() | prepared.is_expensive() | follows_script;
         self.has_object |= prepared.has_object();
         // The casts are safe: a batch has at most BATCH_MAX requests of 2^20 arguments each.
         self.entries.push(Entry { connection, args_from: args_from as u32, args_to: args_to as u32, prepared });
@@ -95,6 +95,12 @@ impl Batch<'_> {
     #[inline]
     pub fn is_full(&self) -> bool {
         self.entries.len() >= BATCH_MAX || self.ends_with_barrier
+    }
+
+    /// True if the last request is expensive.
+    #[inline]
+    pub fn ends_with_expensive(&self) -> bool {
+        self.entries.last().is_some_and(|entry| entry.prepared.is_expensive())
     }
 
     /// Executes all requests in order, and empties the batch.
