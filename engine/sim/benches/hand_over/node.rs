@@ -1,0 +1,177 @@
+//! A server of any number of cores on one thread: the real reactors, which take turns.
+//!
+//! Invariants
+//! - A core ticks only if it has work, so waiting costs nothing: neither spinning nor polling for lent shards.
+//! - Routing, shard count and settings are those of a standalone server with the defaults, so no shard moves.
+
+use std::time::{Duration, Instant};
+
+use cache::{
+    Cache, CacheOptions, CacheSettings, CoreId, MemoryBudget, PrimaryRole, ReplicaRole, Routing, SaveState,
+    ScriptCache, shard_count,
+};
+use client::Decoder;
+use pinion_sim::terms::SimSettings;
+use pinion_sim::time::{SimClock, VirtualTime};
+use protocol::Protocol;
+use server::reactor::core::Core;
+use server::reactor::cores::loads::Loads;
+use server::reactor::cores::mesh::{Mesh, MeshMessage};
+use server::reactor::{Listener, Progress, Reactor, Scope};
+use uring::{RingHandle, Socket, Wait};
+
+use crate::callgrind;
+use crate::ring::{CONNECTIONS_PER_CORE, PromptRing};
+
+const MEMORY_BYTES_PER_CORE: u64 = 64 << 20;
+
+/// Totals over all cores.
+#[derive(Clone, Copy)]
+pub struct Counts {
+    /// Time spent in `Node::settle`.
+    pub elapsed: Duration,
+    pub forwarded_requests: u64,
+    pub loans: u64,
+}
+
+/// The cores of one server.
+pub struct Node {
+    pub cores: Vec<Reactor<PromptRing, SimClock>>,
+    pub time: VirtualTime,
+    /// The result of each core's last tick.
+    progress: Vec<Progress>,
+    /// The core whose turn is first. It rotates, because later cores find more messages per tick.
+    first: usize,
+    elapsed: Duration,
+}
+
+/// The routing of a standalone server.
+pub fn routing() -> Routing {
+    Routing::with_seed(1)
+}
+
+impl Node {
+    /// Starts a server, and connects its clients.
+    pub fn new(core_count: usize, has_copies: bool) -> Node {
+        let time = VirtualTime::default();
+        time.pass(1_000_000);
+        let maxmemory = MEMORY_BYTES_PER_CORE * core_count as u64;
+        let (loads, memory_budget) = (Loads::new(core_count), MemoryBudget::new(core_count));
+        let (script_cache, saves) = (ScriptCache::default(), SaveState::default());
+        let (replica_role, primary_role) = (ReplicaRole::default(), PrimaryRole::default());
+        let terms = SimSettings { clients_max: 10_000, memory_bytes: maxmemory, ..SimSettings::generous() };
+        let cores = mesh::mesh::<MeshMessage>(core_count).into_iter().enumerate().map(|(number, port)| {
+            let settings =
+                CacheSettings { maxmemory, hotkeys_copies: has_copies, save: <_>::default(), ..<_>::default() };
+            let options = CacheOptions {
+                routing: routing(),
+                shard_count: shard_count(core_count),
+                core: CoreId(number as u16),
+                core_count,
+                host_memory_bytes: maxmemory,
+                config: Box::new(settings),
+                stopwatch: || 0,
+                memory_budget: memory_budget.clone(),
+                script_cache: script_cache.clone(),
+                saves: saves.clone(),
+                replica_role: replica_role.clone(),
+                primary_role: primary_role.clone(),
+            };
+            let cache = Cache::new(options).expect("the host has memory");
+            let mesh = Mesh::new(port, vec![RingHandle(0); core_count], loads.clone());
+            let address = "127.0.0.1:6379".to_owned();
+            let listener = Listener { socket: Socket(0), address, protocol: Protocol::Resp, scope: Scope::Own };
+            let core = Core::new(cache, terms.connection_limits(), mesh);
+            Reactor::new(PromptRing::new(), SimClock(time.clone()), core, vec![listener])
+        });
+        let (cores, progress) = (cores.collect(), vec![Progress::Busy; core_count]);
+        let mut node = Node { cores, time, progress, first: 0, elapsed: Duration::ZERO };
+        node.settle();
+        for core in &mut node.cores {
+            (0..CONNECTIONS_PER_CORE).for_each(|wire| core.ring().connect(wire));
+        }
+        node.settle();
+        node
+    }
+
+    /// Lets the cores take turns until none has work.
+    pub fn settle(&mut self) {
+        let (began, count) = (Instant::now(), self.cores.len());
+        let mut has_ticked = true;
+        while std::mem::take(&mut has_ticked) {
+            for number in (self.first..count).chain(0..self.first) {
+                if self.has_work(number) {
+                    let core = &mut self.cores[number];
+                    let mut tick = || self.progress[number] = core.tick(Wait::No).expect("this ring never fails");
+                    callgrind::count_for_core(number, &mut tick);
+                    core.ring().complete_sends();
+                    has_ticked = true;
+                }
+            }
+        }
+        self.first = (self.first + 1) % count;
+        self.elapsed += began.elapsed();
+    }
+
+    /// Lets enough time pass that every core reads its inbox.
+    pub fn read_inboxes(&mut self) {
+        self.time.pass(1_000_000);
+        self.progress.fill(Progress::Busy);
+        self.settle();
+    }
+
+    /// Every connection sends the `depth` requests that `write` appends, given the core's number, and gets its replies.
+    pub fn round(&mut self, depth: usize, mut write: impl FnMut(usize, &mut Vec<u8>)) {
+        for (number, core) in self.cores.iter_mut().enumerate() {
+            for wire in 0..CONNECTIONS_PER_CORE {
+                let input = &mut core.ring().wires[wire].input;
+                input.clear();
+                (0..depth).for_each(|_| write(number, input));
+                core.ring().arrive(wire);
+            }
+        }
+        self.settle();
+        self.check_replies(depth * CONNECTIONS_PER_CORE * self.cores.len());
+    }
+
+    /// One connection sends `requests`, and gets its replies.
+    pub fn send(&mut self, requests: &[Vec<u8>]) {
+        self.cores[0].ring().wires[0].input = requests.concat();
+        self.cores[0].ring().arrive(0);
+        self.settle();
+        self.check_replies(requests.len());
+    }
+
+    /// The totals since the start.
+    pub fn counts(&mut self) -> Counts {
+        let mut counts = Counts { elapsed: self.elapsed, forwarded_requests: 0, loans: 0 };
+        for core in &mut self.cores {
+            counts.forwarded_requests += core.core().mesh.forwarded_requests;
+            counts.loans += core.core().loans.count;
+        }
+        counts
+    }
+
+    fn has_work(&mut self, number: usize) -> bool {
+        let core = &mut self.cores[number];
+        match self.progress[number] {
+            Progress::Busy => true,
+            Progress::Idle(_) | Progress::Drained => core.is_ready(),
+            Progress::Lent => core.core().mesh.has_messages() || core.core().mesh.is_backlogged(),
+        }
+    }
+
+    /// Consumes the replies. A model that counted errors or misses would be too fast.
+    fn check_replies(&mut self, expected: usize) {
+        let (mut decoder, mut count) = (Decoder::default(), 0);
+        for wire in self.cores.iter_mut().flat_map(|core| &mut core.ring().wires) {
+            decoder.feed(&wire.output);
+            wire.output.clear();
+            while let Some(reply) = decoder.next_reply(|_| {}).expect("replies are well-formed") {
+                assert!(reply[0] != b'-' && reply != b"$-1\r\n", "a request has failed: {}", reply.escape_ascii());
+                count += 1;
+            }
+        }
+        assert_eq!(count, expected, "every request is answered");
+    }
+}

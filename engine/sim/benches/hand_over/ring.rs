@@ -1,0 +1,115 @@
+//! A fake ring on which data arrives when the model says so, and every send completes immediately.
+//!
+//! Absent on purpose: the kernel's work inside a tick. Sent bytes are copied by `complete_sends`, between ticks, so
+//! that they are not counted for the core.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use uring::{Chunk, Completion, Event, Op, Outgoing, Peer, Ring, RingHandle, Socket, Token, Wait};
+
+pub const CONNECTIONS_PER_CORE: usize = 50;
+/// The wire on which a replica's core receives the replication stream.
+pub const PRIMARY_WIRE: usize = CONNECTIONS_PER_CORE;
+/// Above every real descriptor, such as that of a primary's connection.
+const FIRST_CLIENT_SOCKET: i32 = 1 << 30;
+
+/// The model's end of a connection.
+#[derive(Default)]
+pub struct Wire {
+    /// The token of the core's pending receive.
+    token: Option<Token>,
+    /// The bytes for the next `arrive`. They also serve as the receive buffer.
+    pub input: Vec<u8>,
+    /// The bytes that the core has sent.
+    pub output: Vec<u8>,
+}
+
+/// The ring of one core.
+pub struct PromptRing {
+    /// The connections of the clients, then that of a primary.
+    pub wires: Vec<Wire>,
+    ready: VecDeque<Completion>,
+    accepting: Option<Token>,
+    sends: Vec<(Token, Socket, Outgoing)>,
+}
+
+impl PromptRing {
+    pub fn new() -> PromptRing {
+        let wires = (0..=PRIMARY_WIRE).map(|_| Wire::default()).collect();
+        PromptRing { wires, ready: VecDeque::new(), accepting: None, sends: Vec::new() }
+    }
+
+    /// Connects a client.
+    pub fn connect(&mut self, wire: usize) {
+        let event = Event::Accepted { result: Ok(Socket(FIRST_CLIENT_SOCKET + wire as i32)), more: true };
+        self.ready.push_back(Completion { token: self.accepting.expect("the first tick accepts"), event });
+    }
+
+    /// Delivers a wire's input, which must not change until the core has ticked.
+    pub fn arrive(&mut self, index: usize) {
+        let wire = &self.wires[index];
+        let chunk = Chunk { buffer: index as u16, len: wire.input.len() as u32 };
+        let event = Event::Received { result: Ok(Some(chunk)), more: true };
+        self.ready.push_back(Completion { token: wire.token.expect("the core receives on this socket"), event });
+    }
+
+    /// Moves the last tick's sends to their wires, and queues their completions.
+    pub fn complete_sends(&mut self) {
+        for (token, socket, mut out) in self.sends.drain(..) {
+            let count = out.len();
+            self.wires[wire_of(socket)].output.extend_from_slice(&out.bytes);
+            out.sent = count;
+            self.ready.push_back(Completion { token, event: Event::Sent { out, result: Ok(count) } });
+        }
+    }
+}
+
+impl Ring for PromptRing {
+    fn push(&mut self, token: Token, op: Op) {
+        match op {
+            Op::Accept { .. } => self.accepting = Some(token),
+            Op::Recv { socket } => self.wires[wire_of(socket)].token = Some(token),
+            Op::Send { socket, out, .. } => self.sends.push((token, socket, out)),
+            Op::Wake { .. } => {}
+            Op::RecvInto { .. } | Op::Cancel => unreachable!("values are small and no client leaves"),
+            Op::Read { .. } | Op::Write { .. } => unreachable!("there is no SSD"),
+        }
+    }
+
+    fn enter(&mut self, _: Wait) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn reap(&mut self, completions: &mut Vec<Completion>, limit: usize) {
+        let count = self.ready.len().min(limit);
+        completions.extend(self.ready.drain(..count));
+    }
+
+    fn is_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    fn handle(&self) -> RingHandle {
+        RingHandle(0)
+    }
+
+    fn chunk(&self, chunk: &Chunk) -> &[u8] {
+        &self.wires[usize::from(chunk.buffer)].input
+    }
+
+    fn recycle(&mut self, _: Chunk) {}
+
+    fn peer(&self, _: Socket) -> Option<Peer> {
+        Some(Peer::Inet(SocketAddr::from((Ipv4Addr::LOCALHOST, 40_000))))
+    }
+
+    fn shutdown(&mut self, _: Socket) {}
+
+    fn close(&mut self, _: Socket) {}
+}
+
+fn wire_of(socket: Socket) -> usize {
+    usize::try_from(socket.0 - FIRST_CLIENT_SOCKET).unwrap_or(PRIMARY_WIRE)
+}
