@@ -22,6 +22,10 @@ pub const CORES_MAX: usize = 64;
 const OPTIONS: [&str; 5] =
     ["--tool=callgrind", "--quiet", "--instr-atstart=no", "--demangle=no", "--compress-strings=no"];
 
+/// Callgrind counts `rep movsb` and `rep stosb` once per byte, so glibc is told to use its vector loops instead.
+const GLIBC_TUNABLES: &str =
+    "glibc.cpu.x86_rep_movsb_threshold=0x10000000:glibc.cpu.x86_rep_stosb_threshold=0x10000000";
+
 type Frame = fn(&mut dyn FnMut());
 
 macro_rules! frames {
@@ -60,6 +64,7 @@ pub fn measure(case: Case, path: &Path) -> Result<(Costs, Instructions), String>
     let Case { workload, core_count, depth, requests_per_core } = case;
     let arguments = format!("{} --child --cores {core_count} -P {depth} -n {requests_per_core}", workload.name());
     let output = Command::new("valgrind")
+        .env("GLIBC_TUNABLES", GLIBC_TUNABLES)
         .args(OPTIONS)
         .arg(format!("--callgrind-out-file={}", path.display()))
         .arg(env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?)
@@ -68,7 +73,7 @@ pub fn measure(case: Case, path: &Path) -> Result<(Costs, Instructions), String>
         .output()
         .map_err(|error| format!("cannot run valgrind: {error}; install it, or omit --instructions"))?;
     let numbers = Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace().flat_map(str::parse));
-    let (true, &[ns, hand_offs, loans]) = (output.status.success(), &numbers[..]) else {
+    let (true, &[ns, hand_offs, loans, lenders]) = (output.status.success(), &numbers[..]) else {
         return Err(format!("`{arguments}` has failed under valgrind: {}", output.status));
     };
     let profile = fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
@@ -82,13 +87,13 @@ pub fn measure(case: Case, path: &Path) -> Result<(Costs, Instructions), String>
         busiest: per_request(cores.into_iter().max().unwrap_or(0)),
         follower: per_request(inclusive_costs(&profile, "follower_frame").iter().sum()),
     };
-    Ok((Costs { ns, hand_offs, loans }, instructions))
+    Ok((Costs { ns, hand_offs, loans, lenders }, instructions))
 }
 
 /// The child's side of `measure`.
 pub fn run_as_child(case: Case) {
-    let Costs { ns, hand_offs, loans } = case.run(start_instrumentation);
-    println!("{ns} {hand_offs} {loans}");
+    let Costs { ns, hand_offs, loans, lenders } = case.run(start_instrumentation);
+    println!("{ns} {hand_offs} {loans} {lenders}");
 }
 
 /// Makes callgrind count from now on. Until then the program runs many times faster.

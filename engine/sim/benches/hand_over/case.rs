@@ -32,6 +32,8 @@ pub struct Costs {
     pub ns: f64,
     pub hand_offs: f64,
     pub loans: f64,
+    /// The cores that have stopped to lend their shards.
+    pub lenders: f64,
 }
 
 impl Case {
@@ -60,7 +62,7 @@ impl Case {
         let mut streams = Vec::from_iter((0..warm_up + rounds).map(|_| serve(&mut node))).into_iter();
         let mut follower = Follower::attach(&mut replica);
         self.measure(&mut replica, [warm_up, rounds], begin, |replica| {
-            follower.apply(replica, &streams.next().expect("each round has its stream"));
+            follower.apply(replica, streams.next().expect("each round has its stream"));
         })
     }
 
@@ -85,6 +87,7 @@ impl Case {
             ns: after.elapsed.saturating_sub(before.elapsed).as_nanos() as f64 / requests,
             hand_offs: (after.forwarded_requests - before.forwarded_requests) as f64 / requests,
             loans: (after.loans - before.loans) as f64 / requests,
+            lenders: (after.lenders - before.lenders) as f64 / requests,
         }
     }
 

@@ -32,6 +32,8 @@ pub struct Counts {
     pub elapsed: Duration,
     pub forwarded_requests: u64,
     pub loans: u64,
+    /// How often a core has lent its shards.
+    pub lenders: u64,
 }
 
 /// The cores of one server.
@@ -43,6 +45,7 @@ pub struct Node {
     /// The core whose turn is first. It rotates, because later cores find more messages per tick.
     first: usize,
     elapsed: Duration,
+    lenders: u64,
 }
 
 /// The routing of a standalone server.
@@ -85,7 +88,7 @@ impl Node {
             Reactor::new(PromptRing::new(), SimClock(time.clone()), core, vec![listener])
         });
         let (cores, progress) = (cores.collect(), vec![Progress::Busy; core_count]);
-        let mut node = Node { cores, time, progress, first: 0, elapsed: Duration::ZERO };
+        let mut node = Node { cores, time, progress, first: 0, elapsed: Duration::ZERO, lenders: 0 };
         node.settle();
         for core in &mut node.cores {
             (0..CONNECTIONS_PER_CORE).for_each(|wire| core.ring().connect(wire));
@@ -101,10 +104,11 @@ impl Node {
         while std::mem::take(&mut has_ticked) {
             for number in (self.first..count).chain(0..self.first) {
                 if self.has_work(number) {
-                    let core = &mut self.cores[number];
+                    let (core, was_lent) = (&mut self.cores[number], self.progress[number] == Progress::Lent);
                     let mut tick = || self.progress[number] = core.tick(Wait::No).expect("this ring never fails");
                     callgrind::count_for_core(number, &mut tick);
                     core.ring().complete_sends();
+                    self.lenders += u64::from(!was_lent && self.progress[number] == Progress::Lent);
                     has_ticked = true;
                 }
             }
@@ -144,7 +148,7 @@ impl Node {
 
     /// The totals since the start.
     pub fn counts(&mut self) -> Counts {
-        let mut counts = Counts { elapsed: self.elapsed, forwarded_requests: 0, loans: 0 };
+        let mut counts = Counts { elapsed: self.elapsed, forwarded_requests: 0, loans: 0, lenders: self.lenders };
         for core in &mut self.cores {
             counts.forwarded_requests += core.core().mesh.forwarded_requests;
             counts.loans += core.core().loans.count;

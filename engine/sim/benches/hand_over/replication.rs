@@ -8,6 +8,7 @@
 //! Absent on purpose: the full sync (both servers start with the same keys), the primary's `pinion-feed` thread, and
 //! the system calls of `pinion-follow`.
 
+use std::io::Cursor;
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{self, Receiver, Sender};
 
@@ -45,6 +46,7 @@ pub struct Follower {
     splitter: Option<Splitter>,
     outbox: Outbox,
     progress: Progress,
+    input: Reader<Cursor<Vec<u8>>>,
     command: RawCommand,
 }
 
@@ -108,14 +110,16 @@ impl Follower {
             splitter: (core_count > 1).then(|| Splitter::new(node::routing(), core_count)),
             outbox: Outbox::new(&position).for_cores(core_count),
             progress: Progress::new(&position),
+            input: Reader::new(Cursor::default()),
             command: RawCommand::default(),
         }
     }
 
     /// Applies a part of the stream that ends with a complete command.
-    pub fn apply(&mut self, node: &mut Node, stream: &[u8]) {
+    pub fn apply(&mut self, node: &mut Node, stream: Vec<u8>) {
         let offset = self.progress.offset() + stream.len() as u64;
-        callgrind::count_for_follower(&mut || self.split(stream));
+        *self.input.get_mut() = Cursor::new(stream);
+        callgrind::count_for_follower(&mut || self.split());
         for piece in 0.. {
             if self.progress.is_idle() {
                 break;
@@ -128,16 +132,15 @@ impl Follower {
     }
 
     /// The loop of `forward` in the server's `replica/apply.rs`, for a stream that never becomes serial.
-    fn split(&mut self, stream: &[u8]) {
-        let mut input = Reader::new(stream);
-        while !(input.buffered().is_empty() && input.get_ref().is_empty()) {
-            self.command.read(&mut input).expect("the stream is well-formed");
+    fn split(&mut self) {
+        while self.command.read(&mut self.input).is_ok() {
             let Some(splitter) = &mut self.splitter else {
                 self.outbox.add(&self.command, || 0);
                 continue;
             };
             let Some((commands, core)) = splitter.push(&mut self.command) else { continue };
             commands.iter().for_each(|command| self.outbox.add_for(core.expect("SET needs one core"), command));
+            self.input.consume(splitter.split_writes(self.input.buffered(), &mut self.outbox));
         }
         self.outbox.mark_in_flight(&mut self.progress);
     }

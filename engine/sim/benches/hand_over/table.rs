@@ -4,7 +4,7 @@ use crate::callgrind::Instructions;
 use crate::case::{Case, Costs};
 
 const CASE_TITLES: &str = "case   workload        pipeline  cores";
-const COST_TITLES: &str = "  hand-offs  loans/1000";
+const COST_TITLES: &str = "  hand-offs  loans/1000  cores/loan";
 
 /// A table that is being printed. All figures are per request.
 pub struct Table {
@@ -40,7 +40,8 @@ impl Table {
         }
         self.printed_count += 1;
         let (number, name) = (format!("{}/{}", self.printed_count, self.case_count), case.workload.name());
-        let costs = format!("{:11.3}{:12.1}", costs.hand_offs, costs.loans * 1000.0);
+        let loan = if costs.loans > 0.0 { format!("{:.1}", 1.0 + costs.lenders / costs.loans) } else { "-".to_owned() };
+        let costs = format!("{:11.3}{:12.1}{loan:>12}", costs.hand_offs, costs.loans * 1000.0);
         println!("{number:7}{name:16}{:8}{:7}{columns}{costs}", case.depth, case.core_count);
     }
 

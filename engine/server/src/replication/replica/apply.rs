@@ -97,6 +97,12 @@ fn forward(
                 input.get_mut().pause()?;
             }
         }
+        if let Some(splitter) = splitter.as_ref().filter(|_| input.get_ref().is_parallel)
+            && let len @ 1.. = splitter.split_writes(input.buffered(), &mut outbox)
+        {
+            input.consume(len);
+            continue;
+        }
         if let Err(error) = command.read(input) {
             // Apply the complete commands received before the disconnect: this replica may be promoted next.
             if !input.get_ref().is_closed {

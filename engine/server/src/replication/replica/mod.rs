@@ -14,6 +14,7 @@ mod apply;
 mod commands;
 mod full_sync;
 mod handshake;
+mod in_place;
 mod progress;
 mod socket;
 mod split;

@@ -123,11 +123,27 @@ impl Outbox {
         self.push(core, command, command.bytes());
     }
 
+    /// Like `add_for`, for an encoded write that is not part of a transaction.
+    #[inline]
+    pub fn add_write_for(&mut self, core: usize, command: &[u8]) {
+        debug_assert!(!self.is_in_transaction && self.batch_len == 0, "the stream can resume after this write");
+        self.select(core);
+        self.checkpoint.offset += command.len() as u64;
+        self.write(core, command, Some(self.checkpoint));
+    }
+
     /// Makes a core's connection select the stream's database, if it has not.
+    #[inline]
     fn select(&mut self, core: usize) {
-        if std::mem::replace(&mut self.lanes[core].database, self.checkpoint.database) != self.checkpoint.database {
-            self.write(core, &request(["SELECT", &self.checkpoint.database.to_string()]), None);
+        if self.lanes[core].database != self.checkpoint.database {
+            self.write_select(core);
         }
+    }
+
+    #[cold]
+    fn write_select(&mut self, core: usize) {
+        self.lanes[core].database = self.checkpoint.database;
+        self.write(core, &request(["SELECT", &self.checkpoint.database.to_string()]), None);
     }
 
     /// Adds `command`, which is sent as `bytes`.

@@ -17,6 +17,9 @@
 use cache::{Routing, SLOT_COUNT, initial_owner, shard_count};
 use client::RawCommand;
 
+use super::in_place::single_key_write;
+use super::progress::Outbox;
+
 /// The stream is split again after this many commands or transactions that each need only one core. Each change of
 /// the mode waits for all commands in flight, so it should be rare.
 const SERIAL_STRETCH: usize = 2048;
@@ -100,13 +103,30 @@ impl Splitter {
         Some((&self.buffered[..std::mem::take(&mut self.count)], core))
     }
 
+    /// A faster `push` for the usual stream. Adds the complete single-key writes at the start of `bytes` to `outbox`,
+    /// each for its core, and returns their length. Call it only while the stream is applied in parallel.
+    pub fn split_writes(&self, bytes: &[u8], outbox: &mut Outbox) -> usize {
+        if self.is_in_transaction || self.serial_left > 0 {
+            return 0;
+        }
+        let mut rest = bytes;
+        while let Some((command, key)) = single_key_write(rest) {
+            outbox.add_write_for(self.core_of(key), command);
+            rest = &rest[command.len()..];
+        }
+        bytes.len() - rest.len()
+    }
+
+    #[inline]
+    fn core_of(&self, key: &[u8]) -> usize {
+        let (position, shards) =
+            (usize::from(self.routing.map.position(cache::slot(key))), shard_count(self.core_count));
+        initial_owner(position * shards / usize::from(SLOT_COUNT), shards, self.core_count).index()
+    }
+
     fn needs_of(&self, command: &RawCommand) -> Needs {
         if let Some(index) = cache::only_written_key(command.arg(0), command.arg(1), command.args().len()) {
-            let shards = shard_count(self.core_count);
-            let position = usize::from(self.routing.map.position(cache::slot(command.arg(index))));
-            return Needs::One(
-                initial_owner(position * shards / usize::from(SLOT_COUNT), shards, self.core_count).index(),
-            );
+            return Needs::One(self.core_of(command.arg(index)));
         }
         // Only the first core is told of SELECT, so a transaction with one must run there.
         let is_local = ["multi", "exec"].iter().any(|name| command.is(name))
@@ -120,6 +140,7 @@ mod tests {
     use client::{Reader, request};
 
     use super::*;
+    use crate::replication::replica::{Position, Progress};
 
     /// A number of commands, and their core.
     type Group = (usize, Option<usize>);
@@ -148,6 +169,43 @@ mod tests {
         ];
         for (commands, expected) in table {
             assert_eq!(split(&mut Splitter::new(Routing::with_seed(1), 2), commands), expected, "{commands:?}");
+        }
+    }
+
+    /// Sends `stream` to two cores, and replies to it. Returns what each core gets, and the applied position.
+    fn apply(stream: &[u8], is_in_place: bool) -> ([Vec<u8>; 2], Option<(u64, u64)>) {
+        let (position, mut splitter) = (Position::default(), Splitter::new(Routing::with_seed(1), 2));
+        let (mut outbox, mut progress) = (Outbox::new(&position).for_cores(2), Progress::new(&position));
+        let (mut input, mut command) = (Reader::new(stream), RawCommand::default());
+        while command.read(&mut input).is_ok() {
+            let Some((commands, core)) = splitter.push(&mut command) else {
+                assert_eq!(splitter.split_writes(input.buffered(), &mut outbox), 0, "a transaction stays whole");
+                continue;
+            };
+            commands.iter().for_each(|command| outbox.add_for(core.unwrap_or(0), command));
+            if is_in_place {
+                input.consume(splitter.split_writes(input.buffered(), &mut outbox));
+            }
+        }
+        outbox.mark_in_flight(&mut progress);
+        let lanes = [0, 1].map(|core| outbox.bytes_for(core).to_vec());
+        for (core, lane) in lanes.iter().enumerate() {
+            lane.iter().filter(|byte| **byte == b'*').for_each(|_| _ = progress.feed(core, b"+OK\r\n"));
+        }
+        (lanes, progress.exact_position())
+    }
+
+    #[test]
+    fn splitting_in_place_gives_the_same_commands_and_offset() {
+        for (commands, database) in [
+            ("PING,SET a 1,HSET b f v,SELECT 3,SET a 2,UNLINK b", 3),
+            ("PING,SET b 1,MULTI,SET a 1,SET a 2,EXEC,SET b 2", 0),
+            ("PING,SET a 1,DEL a b,SET a 2", 0),
+        ] {
+            let encode = |text: &str| request(Vec::from_iter(text.split(' ')));
+            let stream = Vec::from_iter(commands.split(',').flat_map(encode));
+            let (lanes, _) = apply(&stream, false);
+            assert_eq!(apply(&stream, true), (lanes, Some((stream.len() as u64, database))), "{commands}");
         }
     }
 
