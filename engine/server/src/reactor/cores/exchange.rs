@@ -222,6 +222,21 @@ fn execute_slow(
 fn deliver(core: &mut Core, envelope: &mut Envelope) {
     let Envelope { entries, replies, ends, late, .. } = envelope;
     assert_eq!(ends.len(), entries.len(), "each request has a reply");
+    if late.is_empty() && replies.splices.is_empty() {
+        let mut from = 0;
+        for (Entry { target, .. }, to) in entries.iter().zip(ends.iter()) {
+            let to = to.bytes as usize;
+            core.deliver(target, &replies.bytes[std::mem::replace(&mut from, to)..to], std::iter::empty());
+        }
+    } else {
+        deliver_mixed(core, envelope);
+    }
+}
+
+/// Delivers replies of which some have large values, or follow later.
+#[inline(never)]
+fn deliver_mixed(core: &mut Core, envelope: &mut Envelope) {
+    let Envelope { entries, replies, ends, late, .. } = envelope;
     let mut splices = replies.splices.drain(..);
     let mut late = late.iter().peekable();
     let mut from = ReplyEnd::default();
