@@ -249,3 +249,144 @@ fn index(hash: u64) -> usize {
 fn tag(hash: u64) -> u16 {
     (hash >> 48) as u16
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use item::KeyPlace;
+
+    use super::*;
+
+    const KEY: Key<'static> = Key { keyspace: Keyspace(0), place: KeyPlace { slot: 0, hash: 1 << 48 }, bytes: b"k" };
+    const EXPIRES_AT_MS: u64 = 1000;
+    const EPOCH_COUNT: usize = 4096;
+
+    #[derive(Debug, PartialEq, Eq)]
+    enum Read {
+        Forwarded,
+        /// Forwarded with a request for a copy, and this many reads to report.
+        Asked(u8),
+        Served(Vec<u8>),
+    }
+
+    /// The copies of a core, and the epochs of the core that owns the keys.
+    struct Fixture {
+        copies: HotCopies,
+        epochs: Epochs,
+    }
+
+    impl Fixture {
+        fn new() -> Fixture {
+            let mut copies = HotCopies::default();
+            copies.set_enabled(true, 2);
+            Fixture { copies, epochs: Epochs((0..EPOCH_COUNT).map(|_| AtomicU64::new(0)).collect()) }
+        }
+
+        fn with_copy() -> Fixture {
+            let mut fixture = Fixture::new();
+            assert_eq!(fixture.reads_until_asked(), SCORE_WANTED as usize);
+            fixture.grant(b"old", usize::MAX);
+            fixture
+        }
+
+        fn grant(&mut self, value: &[u8], bytes_max: usize) {
+            let (mut grants, epoch) = (Grants::default(), self.epochs.of(KEY.place.hash));
+            grants.push(&KEY, CopyGrant { value, flags: 0, expires_at_ms: Some(EXPIRES_AT_MS), epoch });
+            grants.set_epochs(&self.epochs);
+            self.copies.store(CoreId(1), &mut grants, bytes_max);
+            assert!(grants.is_empty());
+        }
+
+        fn write(&self) {
+            self.epochs.0.iter().for_each(|epoch| _ = epoch.fetch_add(1, Ordering::Release));
+        }
+
+        fn read(&mut self, key: &Key<'_>, now_ms: u64) -> Read {
+            if !self.copies.is_hot(key.place.hash) {
+                return Read::Forwarded;
+            }
+            match self.copies.look_up(key, now_ms) {
+                Lookup::Hit(value, _) => Read::Served(value.to_vec()),
+                Lookup::Miss(reads) => reads.map_or(Read::Forwarded, Read::Asked),
+            }
+        }
+
+        fn reads_until_asked(&mut self) -> usize {
+            (1..1000).find(|_| matches!(self.read(&KEY, 0), Read::Asked(_))).unwrap()
+        }
+    }
+
+    #[test]
+    fn a_copy_is_served_until_a_write_and_then_asked_for_again() {
+        let mut fixture = Fixture::with_copy();
+        assert_eq!(fixture.read(&KEY, 0), Read::Served(b"old".into()));
+        fixture.write();
+        assert_eq!(fixture.read(&KEY, 0), Read::Asked(1));
+        fixture.grant(b"newer", usize::MAX);
+        assert_eq!(fixture.read(&KEY, 0), Read::Served(b"newer".into()));
+    }
+
+    #[test]
+    fn a_copy_serves_only_its_own_key_before_it_expires() {
+        for (key, now_ms, is_served) in [
+            (KEY, EXPIRES_AT_MS - 1, true),
+            (KEY, EXPIRES_AT_MS, false),
+            (Key { bytes: b"same hash", ..KEY }, 0, false),
+            (Key { keyspace: Keyspace(1), ..KEY }, 0, false),
+        ] {
+            let read = Fixture::with_copy().read(&key, now_ms);
+            assert_eq!(matches!(read, Read::Served(_)), is_served, "{key:?} at {now_ms}");
+        }
+    }
+
+    #[test]
+    fn a_copy_that_ends_unused_delays_the_next() {
+        let mut fixture = Fixture::with_copy();
+        fixture.write();
+        assert_eq!(fixture.read(&KEY, 0), Read::Forwarded);
+        assert_eq!(fixture.reads_until_asked(), (SCORE_WANTED - SCORE_ASKED) as usize);
+    }
+
+    #[test]
+    fn keys_that_alternate_in_one_entry_are_not_hot() {
+        let (mut fixture, rival) = (Fixture::new(), Key { place: KeyPlace { slot: 0, hash: 2 << 48 }, ..KEY });
+        assert!([KEY, rival].iter().cycle().take(100).all(|key| fixture.read(key, 0) == Read::Forwarded));
+    }
+
+    #[test]
+    fn reads_are_reported_after_a_maximum_and_after_a_sweep() {
+        let mut fixture = Fixture::with_copy();
+        assert_eq!(fixture.reads_until_asked(), usize::from(UNREPORTED_READS_MAX) + 1);
+        (0..20).for_each(|_| _ = fixture.read(&KEY, 0));
+        fixture.copies.sweep();
+        assert_eq!(fixture.read(&KEY, 0), Read::Asked(20));
+        assert_eq!(fixture.read(&KEY, 0), Read::Served(b"old".into()));
+    }
+
+    #[test]
+    fn an_idle_copy_is_freed() {
+        let mut fixture = Fixture::with_copy();
+        (0..IDLE_SWEEPS_MAX).for_each(|_| fixture.copies.sweep());
+        assert!(fixture.copies.held_bytes() > 0);
+        fixture.copies.sweep();
+        assert_eq!((fixture.copies.held_bytes(), fixture.read(&KEY, 0)), (0, Read::Forwarded));
+    }
+
+    #[test]
+    fn a_copy_over_the_memory_limit_is_not_stored() {
+        let (mut fixture, bytes) = (Fixture::new(), size_of::<HotCopy>() + b"kold".len());
+        fixture.grant(b"old", bytes - 1);
+        assert_eq!(fixture.copies.held_bytes(), 0);
+        fixture.grant(b"old", bytes);
+        assert_eq!(fixture.copies.held_bytes(), bytes);
+    }
+
+    #[test]
+    fn disabling_frees_the_copies_and_ignores_late_grants() {
+        let mut fixture = Fixture::with_copy();
+        fixture.copies.set_enabled(false, 2);
+        fixture.grant(b"late", usize::MAX);
+        assert_eq!((fixture.copies.held_bytes(), fixture.read(&KEY, 0)), (0, Read::Forwarded));
+    }
+}
