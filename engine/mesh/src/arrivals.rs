@@ -99,3 +99,67 @@ impl Arrivals {
         ((1 << self.core_count.min(POLLED_CORES_MAX)) - 1) & !(1 << (own % SENDERS_PER_WORD))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The private set of core `own`, after it has collected.
+    fn collected(arrivals: &mut Arrivals, own: usize) -> Vec<usize> {
+        arrivals.collect(own);
+        std::iter::successors(arrivals.next(0), |peer| arrivals.next(peer + 1)).collect()
+    }
+
+    #[test]
+    fn a_small_mesh_polls_every_peer() {
+        let mut arrivals = Arrivals::new(POLLED_CORES_MAX);
+        assert_eq!(collected(&mut arrivals, 1), [0, 2, 3]);
+        arrivals.remove(2);
+        assert!(arrivals.any(1, |peer| peer == 2) && !arrivals.any(1, |peer| peer == 1));
+        assert_eq!(collected(&mut arrivals, 1), [0, 2, 3]);
+    }
+
+    #[test]
+    fn a_large_mesh_reports_only_the_senders_to_this_core() {
+        let table: [(usize, usize, &[usize]); 4] =
+            [(5, 0, &[4]), (16, 3, &[0, 15]), (17, 16, &[1, 15]), (64, 20, &[0, 15, 16, 31, 48, 63])];
+        for (core_count, own, senders) in table {
+            let mut arrivals = Arrivals::new(core_count);
+            let mut other = arrivals.clone();
+            senders.iter().for_each(|from| other.announce(*from, own));
+            assert_eq!(collected(&mut other, 2), [], "{core_count} cores");
+            assert_eq!(collected(&mut arrivals, own), senders, "{core_count} cores");
+        }
+    }
+
+    #[test]
+    fn a_sender_is_reported_until_it_is_removed() {
+        let mut arrivals = Arrivals::new(64);
+        [5, 40].into_iter().for_each(|from| arrivals.announce(from, 0));
+        assert_eq!(collected(&mut arrivals, 0), [5, 40]);
+        arrivals.remove(5);
+        assert_eq!(collected(&mut arrivals, 0), [40]);
+    }
+
+    /// A message that is pushed just after its queue was found empty must not be lost.
+    #[test]
+    fn an_announcement_survives_a_later_removal() {
+        let mut arrivals = Arrivals::new(64);
+        arrivals.announce(40, 0);
+        arrivals.collect(0);
+        arrivals.announce(40, 0);
+        arrivals.remove(40);
+        assert_eq!(collected(&mut arrivals, 0), [40]);
+    }
+
+    #[test]
+    fn any_checks_both_shared_and_private_senders() {
+        let mut arrivals = Arrivals::new(64);
+        assert!(!arrivals.any(0, |_| true));
+        arrivals.announce(33, 0);
+        arrivals.collect(0);
+        arrivals.announce(47, 0);
+        let found = (0..64).filter(|wanted| arrivals.any(0, |peer| peer == *wanted));
+        assert_eq!(Vec::from_iter(found), [33, 47]);
+    }
+}
