@@ -45,7 +45,7 @@ use crate::pace::clock::{Clock, HostClock};
 use crate::persistence::aof::AofLog;
 use crate::reactor::message::CoreMessage;
 use crate::reactor::replication::{ReplicationEvent, ReplicationSink};
-use crate::settings::{AppendSync, LiveSettings};
+use crate::settings::{AppendSync, LiveSettings, Settings};
 
 /// How long writes may be held to be sent in one batch.
 const BATCH_DELAY: Duration = Duration::from_micros(500);
@@ -86,6 +86,8 @@ pub struct Propagator {
     /// When a replica last needed the stream. This and the following times are in monotonic microseconds.
     last_needed_us: u64,
     last_maintenance_us: u64,
+    /// The numbers of the replicas that were online when `publish_online_change` last looked.
+    online: Vec<u64>,
     last_keep_alive_us: u64,
     last_ping_us: u64,
     has_ended: Box<dyn Fn() -> bool + Send>,
@@ -155,6 +157,7 @@ pub fn create_propagator(
         clock,
         last_needed_us: 0,
         last_maintenance_us: 0,
+        online: Vec::new(),
         last_keep_alive_us: 0,
         last_ping_us: 0,
         has_ended,
@@ -208,6 +211,7 @@ impl Propagator {
         while let Ok(result) = self.snapshot_results.try_recv() {
             self.finish_full_sync(result);
         }
+        self.publish_online_change();
         let has_progressed = self.serve_replicas();
         self.poll_previous_stream();
         self.failovers.advance(&self.replicas, &self.stream.backlog, now.mono_us);
@@ -376,9 +380,18 @@ impl Propagator {
             let lag = replica.excess_lag(end, [hard, soft, seconds], now_us)?;
             Some(format!("it lags by {lag} bytes; raise client-output-buffer-limit replica to let it catch up"))
         });
-        let backlog_max = settings.repl_backlog_size.min(memory / BACKLOG_SHARE);
-        self.stream.backlog.drop_before(self.oldest_needed_offset().min(end.saturating_sub(backlog_max)));
-        self.publish_stats(backlog_max, settings.min_replicas_max_lag);
+        self.stream.backlog.drop_before(self.oldest_needed_offset().min(end.saturating_sub(backlog_max(&settings))));
+        self.publish_stats(&settings);
+    }
+
+    /// Publishes stats as soon as other replicas are online, so that INFO and FAILOVER know every replica that WAIT has
+    /// counted.
+    fn publish_online_change(&mut self) {
+        let online = self.replicas.iter().filter(|replica| replica.stage == Stage::Online).map(|it| it.number);
+        if !online.clone().eq(self.online.iter().copied()) {
+            self.online = online.collect();
+            self.publish_stats(&self.live.settings().clone());
+        }
     }
 
     /// The lowest offset that has not been sent to every replica.
@@ -419,7 +432,8 @@ impl Propagator {
         }
     }
 
-    fn publish_stats(&self, backlog_max: u64, lag_max: Duration) {
+    fn publish_stats(&self, settings: &Settings) {
+        let (backlog_max, lag_max) = (backlog_max(settings), settings.min_replicas_max_lag);
         let backlog = &self.stream.backlog;
         let good_replicas = self.replicas.iter().filter(|replica| {
             replica.stage == Stage::Online && (lag_max.is_zero() || !self.has_elapsed(replica.last_input_us, lag_max))
@@ -451,4 +465,10 @@ impl Propagator {
         // A signal only ends the wait early.
         let _ = poll(&mut descriptors, Some(&Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() }));
     }
+}
+
+/// The size of the replication backlog, in bytes.
+fn backlog_max(settings: &Settings) -> u64 {
+    let memory = if settings.maxmemory == 0 { u64::MAX } else { settings.maxmemory };
+    settings.repl_backlog_size.min(memory / BACKLOG_SHARE)
 }
