@@ -13,6 +13,10 @@ use crate::reactor::core::Core;
 use crate::reactor::cores::loans::Purpose;
 use crate::reactor::execute::{batch, effects, fan_out};
 
+/// Up to this many cores, a pipeline that alternates between cores borrows all of them. With more, stalling the others
+/// would cost more than it saves.
+const PIPELINE_LOAN_CORES_MAX: usize = 4;
+
 /// Runs one step of each runnable job, until the time slice is spent. No job runs once a shutdown's final snapshot has
 /// started: either the server exits without them, or they continue after the shutdown is cancelled.
 pub fn run(core: &mut Core) {
@@ -90,10 +94,11 @@ pub fn run_front(core: &mut Core, index: u32) {
         reroute(core, index, encoded, &rest);
         return effects::apply(core);
     }
+    let has_few_cores = core.mesh.core_count() <= PIPELINE_LOAN_CORES_MAX;
     match state {
         // A pipeline that needs a second loan right after the first is likely to need all cores sooner or later.
         JobState::Borrows { is_quiet: false, .. }
-            if core.cache.shards.is_borrowing() && !connection.backlog.is_empty() =>
+            if core.cache.shards.is_borrowing() && !connection.backlog.is_empty() && has_few_cores =>
         {
             core.loans.request_all(Purpose::Job(token), &core.cache, false);
         }
@@ -129,6 +134,7 @@ fn borrows_for_pipeline(core: &mut Core, index: u32, prepared: &Prepared) -> boo
     let Some(connection) = core.connections.at(index) else { return false };
     let borrows = std::mem::take(&mut connection.in_flight.has_conflict)
         && !connection.backlog.is_empty()
+        && core.mesh.core_count() <= PIPELINE_LOAN_CORES_MAX
         && !core.cache.shards.holds_all_cores()
         && connection.client.is_some_and(|client| core.cache.may_share_loan(client, prepared));
     if borrows {
