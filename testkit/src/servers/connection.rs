@@ -45,7 +45,7 @@ impl Deref for RawConnection {
 
 impl Read for RawConnection {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        read_uninterrupted(&mut self.0, buffer)
+        self.0.read(buffer)
     }
 }
 
@@ -73,7 +73,7 @@ pub fn exchange(stream: &mut (impl Read + Write), request: &[u8], expected: &[u8
     let mut reply = vec![0; expected.len()];
     let (mut received, mut matched) = (0, 0);
     while received < reply.len() && matched == received {
-        let count = read_uninterrupted(stream, &mut reply[received..]).expect("the server replies");
+        let count = stream.read(&mut reply[received..]).expect("the server replies");
         if count == 0 {
             break;
         }
@@ -103,14 +103,4 @@ pub fn read_to_close(stream: &mut impl Read) -> Vec<u8> {
     // A reset after the last reply counts as a close.
     let _ = stream.read_to_end(&mut all);
     all
-}
-
-/// A read with a timeout is not restarted after a signal, such as that from another test's child process.
-fn read_uninterrupted(stream: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
-    loop {
-        match stream.read(buffer) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            result => return result,
-        }
-    }
 }

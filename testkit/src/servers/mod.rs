@@ -6,6 +6,7 @@ mod pgbouncer;
 mod pinion;
 mod postgres;
 mod redis_server;
+mod signals;
 
 use std::path::Path;
 

@@ -139,3 +139,11 @@ fn flags_override_the_settings_file() {
     let refused = b"-ERR CONFIG SET failed (possibly related to argument 'port') - can't set immutable config\r\n";
     exchange(&mut stream, b"CONFIG SET port 1\r\n", refused);
 }
+
+/// Otherwise a read fails with EINTR now and then, when a process of another test exits.
+#[test]
+fn test_threads_block_the_signal_of_exiting_children() {
+    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).unwrap();
+    assert_ne!(u64::from_str_radix(mask.trim(), 16).unwrap() & 1 << (libc::SIGCHLD - 1), 0, "{mask}");
+}

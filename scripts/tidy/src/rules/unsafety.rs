@@ -18,6 +18,8 @@ const PLACES: &[&str] = &[
     "bench/src/floor.rs",
     // The tests' counting allocator.
     "testkit/src/allocator.rs",
+    // Sets the signal mask of test programs before `main`.
+    "testkit/src/servers/signals.rs",
 ];
 
 /// The `unsafe_code` lint level that a crate's root must declare.
