@@ -3,14 +3,14 @@
 //! A burst makes requests wait, but the queue empties again. So, as in CoDel, the signal is the *least* delay of an
 //! interval: a core is overloaded if none of its ticks in the last 100 ms found its queues within `TARGET_US`.
 //!
-//! An overloaded core limits its accepts, and rejects the expensive commands of clients that have waited too long.
-//! Cheap commands are never rejected, because an error costs as much as their reply.
+//! An overloaded core slows the server's accepts, and rejects the expensive commands of clients that have waited too
+//! long. Cheap commands are never rejected, because an error costs as much as their reply.
 //!
 //! Absent on purpose: clocks and queues. The measurements are arguments.
 
 /// The queueing delay above which a tick is late.
 const TARGET_US: u64 = 5_000;
-/// The accepts per interval after which an overloaded core stops accepting until the next interval.
+/// The accepts per interval after which an overloaded server stops accepting until the next interval.
 const ACCEPTS_MAX: u32 = 100;
 /// Overload is logged once it has lasted this long.
 const LOG_AFTER_US: u64 = 1_000_000;
@@ -64,10 +64,10 @@ impl Overload {
         self.has_lasted(now_us, LOG_AFTER_US)
     }
 
-    /// Counts an accepted connection. Returns true if accepting should stop for the rest of the interval.
+    /// Counts an accepted connection. Returns true for the last one that an overloaded server takes in this interval.
     pub fn count_accept(&mut self) -> bool {
         self.accepts += 1;
-        self.accepts == ACCEPTS_MAX && self.is_overloaded()
+        self.accepts == ACCEPTS_MAX
     }
 
     /// True if a client that has waited `waited_us` for its turn gets errors for its expensive commands. The overload
@@ -115,10 +115,13 @@ mod tests {
     }
 
     #[test]
-    fn accepts_pause_only_during_overload() {
-        let pauses = |mut overload: Overload| (0..1000).filter(|_| overload.count_accept()).count();
-        assert_eq!(pauses(after(&[&[0]]).0), 0);
-        assert_eq!(pauses(after(&[&[6_000]]).0), 1);
+    fn accepts_reach_their_limit_once_per_interval() {
+        let mut overload = Overload::default();
+        for now_us in [100_000, 200_000] {
+            let limits: Vec<u32> = (1..1000).filter(|_| overload.count_accept()).collect();
+            assert_eq!(limits, [ACCEPTS_MAX]);
+            overload.end_interval(now_us);
+        }
     }
 
     #[test]

@@ -388,7 +388,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         match result {
             Ok(socket) if self.drain_until_us.is_none() => {
                 accept::assign(&mut self.core, &mut self.ring, socket, listener, &self.listeners);
-                if self.core.overload.count_accept() {
+                if self.core.overload.count_accept() && self.core.mesh.loads.is_any_overloaded() {
                     self.core.counters.accept_pauses += 1;
                     self.listeners.pause_accepts(&mut self.ring);
                 }
@@ -450,6 +450,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
         self.swept_us = now_us;
         core.overload.end_interval(now_us);
+        core.mesh.loads.set_overloaded(core.id(), core.overload.is_overloaded());
         if core.overload.is_lasting(now_us) {
             let delay_ms = core.overload.delay_us.div_ceil(1000);
             core.cache.incidents().note(Incident::Overloaded, || delay_ms.to_string());

@@ -115,6 +115,21 @@ fn overload_is_logged_and_slows_accepts_without_losing_any() {
     server.log_line("overloaded: requests arrive faster");
 }
 
+#[test]
+fn a_pipeline_behind_auth_is_not_held_against_the_client_during_overload() {
+    let (server, admin_port) = start(&["--overload-timeout", "0", "--maxmemory", "32mb"]);
+    let (mut admin, port) = (connect(admin_port).unwrap(), server.port);
+    let request = ["AUTH secret\r\n", &"PING\r\n".repeat(2500)].concat();
+    let replies = ["+OK\r\n", &"+PONG\r\n".repeat(2500)].concat();
+    with_flood(&server, || {
+        wait_until("overload", || counter(&mut admin, "pinion_overloaded_cores") > 0);
+        run(&mut admin, "CONFIG SET requirepass secret");
+        let mut clients: Vec<RawConnection> = (0..300).map(|_| RawConnection::open(port)).collect();
+        clients.iter_mut().for_each(|client| client.write_all(request.as_bytes()).unwrap());
+        clients.iter_mut().for_each(|client| exchange(client, b"", replies.as_bytes()));
+    });
+}
+
 /// Each client writes far more than a turn serves, so all but the first are throttled.
 pub fn check_heavy_senders(open: impl Fn() -> Stream + Sync) {
     const REQUESTS: i64 = 20_000;

@@ -13,7 +13,7 @@ use protocol::resp::{FedState, Parsed};
 use protocol::{Protocol, Reply};
 
 use crate::connection::assembler::Assembler;
-use crate::connection::{CloseReason, Lane, State};
+use crate::connection::{CloseReason, Connection, State};
 use crate::reactor::clients::protocols::{ClientProtocol, Memcache, Resp};
 use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, Waiting};
 use crate::reactor::clients::{tls, unauthenticated};
@@ -73,6 +73,8 @@ pub fn serve_run_list(core: &mut Core, storage: &mut BatchStorage) {
 fn take_turn(core: &mut Core, storage: &mut BatchStorage, Waiting { index, since_us }: Waiting) {
     let Some(connection) = core.connections.at(index) else { return };
     (connection.on_run_list, connection.is_costly) = (false, false);
+    // The wait for this turn was not idle time.
+    connection.active_us = core.now.mono_us;
     // The slot may have been reused since it was queued.
     let waited_us = core.now.mono_us - since_us.max(connection.opened_us);
     let sheds = core.overload.sheds(core.now.mono_us, waited_us, core.limits.overload_timeout_us);
@@ -119,6 +121,7 @@ pub fn serve_some(core: &mut Core, storage: &mut BatchStorage, index: u32, count
 }
 
 fn defer(core: &mut Core, index: u32, rest: &[u8]) {
+    let has_priority = core.has_priority(index);
     let Some(connection) = core.connections.at(index) else { return };
     if connection.state != State::Open {
         return;
@@ -130,7 +133,7 @@ fn defer(core: &mut Core, index: u32, rest: &[u8]) {
         false if core.run_list.len() > usize::from(connection.on_run_list) => THROTTLE_AFTER_BYTES,
         false => usize::MAX,
     };
-    connection.is_throttled |= connection.backlog.len() > allowed_bytes && connection.lane == Lane::Client;
+    connection.is_throttled = !has_priority && (connection.is_throttled || connection.backlog.len() > allowed_bytes);
     core.schedule_backlog(index);
     // `settle` reconsiders the receive.
     core.mark_dirty(index);
@@ -198,10 +201,13 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
 }
 
 /// True if a connection has to wait once the time slice is spent. Deferring part of a large value would only add a
-/// copy.
+/// copy. A client that has not authenticated gets one request per tick regardless: if that is AUTH, the pipeline behind
+/// it does not count towards the memory limit of such clients.
 #[cold]
 fn must_yield(core: &mut Core, index: u32) -> bool {
-    !core.has_priority(index) && core.connections.at(index).is_none_or(|it| it.assembler.filling().is_none())
+    let (tick, is_authenticated) = (core.tick, core.is_authenticated(index));
+    let is_exempt = |it: &Connection| it.assembler.filling().is_some() || !is_authenticated && !it.was_served_in(tick);
+    !core.has_priority(index) && !core.connections.at(index).is_some_and(|it| is_exempt(it))
 }
 
 /// Feeds the connection's assembler, and executes the request if it is complete. Returns `None` if no more

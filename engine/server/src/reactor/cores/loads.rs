@@ -1,7 +1,7 @@
 //! Connection counts and buffer usage of all cores, for assigning new connections and for server-wide limits.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use cache::CoreId;
 
@@ -17,12 +17,13 @@ pub struct Loads {
     usage: Arc<[UsageCell]>,
 }
 
-/// A core's last published `BufferBytes`, on a cache line of its own.
+/// A core's last published `BufferBytes` and overload state, on a cache line of its own.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct UsageCell {
     incoming: AtomicUsize,
     unread: AtomicUsize,
+    is_overloaded: AtomicBool,
 }
 
 impl Loads {
@@ -46,6 +47,16 @@ impl Loads {
             }
         }
         others
+    }
+
+    /// Publishes whether `core` is overloaded.
+    pub fn set_overloaded(&self, core: CoreId, is_overloaded: bool) {
+        self.usage[core.index()].is_overloaded.store(is_overloaded, Ordering::Relaxed);
+    }
+
+    /// True if some core is overloaded.
+    pub fn is_any_overloaded(&self) -> bool {
+        self.usage.iter().any(|cell| cell.is_overloaded.load(Ordering::Relaxed))
     }
 
     /// Connections on all cores.

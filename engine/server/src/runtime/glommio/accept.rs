@@ -30,7 +30,7 @@ pub(super) struct Acceptor {
     wanted: Cell<Option<Token>>,
     /// A duplicate of the listener's descriptor, used to wait for the next connection.
     wait: RefCell<Option<TcpStream>>,
-    /// Wakes the task while it is idle.
+    /// Wakes the task for a new accept.
     task: RefCell<Option<Waker>>,
 }
 
@@ -74,11 +74,10 @@ impl Acceptor {
 
     /// Never returns `Ready`: a listener lives as long as the executor.
     fn poll(&self, cx: &mut Context<'_>, events: &Events) -> Poll<()> {
+        // Also while a wait is in progress: glommio wakes nobody when `end` drops a wait that it has not submitted.
+        *self.task.borrow_mut() = Some(cx.waker().clone());
         loop {
-            let Some(token) = self.wanted.get() else {
-                *self.task.borrow_mut() = Some(cx.waker().clone());
-                return Poll::Pending;
-            };
+            let Some(token) = self.wanted.get() else { return Poll::Pending };
             if self.poll_readable(cx).is_pending() {
                 return Poll::Pending;
             }
