@@ -5,6 +5,7 @@ pub mod clock;
 pub mod coalesce;
 pub mod cost;
 pub mod idle;
+pub mod lender;
 pub mod overload;
 pub mod read_queue;
 pub mod slice;

@@ -12,6 +12,7 @@ use uring::{Ring, Wait};
 
 use crate::pace::clock::{Clock, HostClock};
 use crate::pace::idle::Spinner;
+use crate::pace::lender::Lender;
 use crate::reactor::{Progress, Reactor};
 use crate::runtime::start::Listening;
 use crate::runtime::worker::{Maintenance, Worker};
@@ -23,10 +24,7 @@ const DRAINED_SLEEP: Duration = Duration::from_millis(1);
 /// How long a shutdown may spend writing items from memory to the SSD.
 const SPILL_US_MAX: u64 = 10_000_000;
 
-/// How many times a core polls for the return of its lent shards before it starts to sleep between polls. That takes a
-/// few tens of microseconds.
-const POLLS_BEFORE_SLEEP: u32 = 200;
-/// The sleep between later polls. Timer slack may add 50 us.
+/// The sleep between polls for the return of lent shards. Timer slack may add 50 us.
 const LENT_SLEEP: Duration = Duration::from_micros(20);
 
 /// Serves on this thread until the core has drained.
@@ -85,10 +83,12 @@ fn save_ssd_tiers<R: Ring>(reactor: &mut Reactor<R, HostClock>, storage: &Storag
 /// Ticks until the drain is complete.
 fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, mut maintenance: Maintenance) -> Result<(), String> {
     let mut spinner = Spinner::new(maintenance.settings().spin_us);
-    let (mut wait, mut polls) = (Wait::No, 0);
+    let (mut wait, mut lender) = (Wait::No, Lender::default());
     loop {
         let progress = reactor.tick(wait).map_err(ring_failed)?;
-        polls = if progress == Progress::Lent { polls } else { 0 };
+        if progress != Progress::Lent {
+            lender.has_shards();
+        }
         wait = match progress {
             Progress::Busy => Wait::No,
             Progress::Idle(longest) if spin(reactor, &mut spinner) => maintenance.wait(longest),
@@ -99,7 +99,7 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, mut maintenance: Maintena
                 Progress::Busy | Progress::Idle(_) | Progress::Drained => Wait::No,
             },
             Progress::Lent => {
-                wait_for_shards(&mut polls);
+                wait_for_shards(&mut lender);
                 continue;
             }
             Progress::Drained if maintenance.may_end() => return Ok(()),
@@ -122,15 +122,13 @@ fn ring_failed(error: io::Error) -> String {
     format!("the kernel's ring failed: {error}")
 }
 
-/// Waits for lent shards. A loan usually takes microseconds, which is too short to sleep. If it takes longer, the
-/// borrower may need our CPU. A short sleep gives it up and returns soon, whereas a yield could cost a whole time slice
-/// of several milliseconds.
-fn wait_for_shards(polls: &mut u32) {
-    *polls += 1;
-    if *polls < POLLS_BEFORE_SLEEP {
-        std::hint::spin_loop();
-    } else {
+/// Waits for lent shards. If the loan takes long, the borrower may need our CPU. A short sleep gives it up and returns
+/// soon, whereas a yield could cost a whole time slice of several milliseconds.
+fn wait_for_shards(lender: &mut Lender) {
+    if lender.must_sleep() {
         std::thread::sleep(LENT_SLEEP);
+    } else {
+        std::hint::spin_loop();
     }
 }
 
