@@ -14,6 +14,8 @@ const TARGET_US: u64 = 5_000;
 const ACCEPTS_MAX: u32 = 100;
 /// Overload is logged once it has lasted this long.
 const LOG_AFTER_US: u64 = 1_000_000;
+/// The least time between two passes over all connections.
+const THROTTLE_EVERY_US: u64 = 1_000_000;
 
 /// The overload state of one core.
 #[derive(Debug, Default)]
@@ -26,6 +28,8 @@ pub struct Overload {
     behind_at_us: Option<u64>,
     /// When the overload was detected.
     since_us: Option<u64>,
+    /// When all clients were last throttled.
+    throttled_all_us: Option<u64>,
     /// The longest queueing delay of the last interval.
     pub delay_us: u64,
 }
@@ -68,6 +72,15 @@ impl Overload {
     pub fn count_accept(&mut self) -> bool {
         self.accepts += 1;
         self.accepts == ACCEPTS_MAX
+    }
+
+    /// True at most once per `THROTTLE_EVERY_US`.
+    pub fn may_throttle_all(&mut self, now_us: u64) -> bool {
+        let is_due = self.throttled_all_us.is_none_or(|last_us| now_us - last_us >= THROTTLE_EVERY_US);
+        if is_due {
+            self.throttled_all_us = Some(now_us);
+        }
+        is_due
     }
 
     /// True if a client that has waited `waited_us` for its turn gets errors for its expensive commands. The overload
@@ -122,6 +135,12 @@ mod tests {
             assert_eq!(limits, [ACCEPTS_MAX]);
             overload.end_interval(now_us);
         }
+    }
+
+    #[test]
+    fn all_clients_are_throttled_at_most_once_per_second() {
+        let mut overload = Overload::default();
+        assert_eq!([5, 900_000, 1_000_005].map(|now_us| overload.may_throttle_all(now_us)), [true, false, true]);
     }
 
     #[test]

@@ -29,6 +29,10 @@ const HEADS_AFTER_BYTES: usize = 64 * 1024;
 const HEAD_COUNT: u8 = 32;
 /// A client with more unserved input than this is throttled if others are waiting for a turn too.
 const THROTTLE_AFTER_BYTES: usize = 8 * 1024;
+/// With this many clients waiting and little memory for buffers, all active clients are throttled.
+const THROTTLE_ALL_WAITING: usize = 256;
+/// For that purpose, a client is active if it has connected or sent something within this time.
+const ACTIVE_US: u64 = 10_000_000;
 
 /// Serves newly received bytes. Whatever cannot be served now goes to the connection's backlog.
 pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, input: &'t [u8]) {
@@ -57,6 +61,9 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
 
 /// Gives the waiting connections a turn each, for one time slice per class.
 pub fn serve_run_list(core: &mut Core, storage: &mut BatchStorage) {
+    if core.run_list.len() >= THROTTLE_ALL_WAITING && core.buffers.is_crowded(&core.limits) {
+        throttle_all(core);
+    }
     // A connection that is queued again during this loop waits for the next tick.
     for (class, count) in Class::ALL.map(|class| (class, core.run_list.len_of(class))) {
         core.slice.restart();
@@ -66,6 +73,25 @@ pub fn serve_run_list(core: &mut Core, storage: &mut BatchStorage) {
             if core.slice.is_spent() && class != Class::Priority {
                 break;
             }
+        }
+    }
+}
+
+/// Throttles clients before they prove heavy. Otherwise each would first deliver all that its socket holds.
+#[cold]
+fn throttle_all(core: &mut Core) {
+    let now_us = core.now.mono_us;
+    if !core.overload.may_throttle_all(now_us) {
+        return;
+    }
+    for index in core.connections.slots() {
+        if !core.has_priority(index)
+            && let Some(connection) = core.connections.at(index)
+            && !connection.is_throttled
+            && now_us - connection.active_us < ACTIVE_US
+        {
+            connection.is_throttled = true;
+            core.mark_dirty(index);
         }
     }
 }

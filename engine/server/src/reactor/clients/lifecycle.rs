@@ -134,6 +134,11 @@ pub fn on_sent<R: Ring>(core: &mut Core, ring: &mut R, token: Token, out: Outgoi
         Sent::Failed => connection.abort(ring, CloseReason::IoError),
         Sent::Done(out) => {
             connection.replies.recycle(out);
+            if connection.is_throttled && core.buffers.is_crowded(&core.limits) {
+                // Its next turn is far off, and thousands of others may be waiting too.
+                connection.replies.shrink();
+                core.buffers.recharge(connection);
+            }
             if !connection.replies.is_ready() {
                 // The client has caught up, so the normal limits apply again.
                 (connection.output_extensions, connection.backlog_extensions) = (0, 0);
