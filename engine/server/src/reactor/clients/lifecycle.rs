@@ -84,8 +84,10 @@ pub fn on_filled<R: Ring>(
         connection.active_us = core.now.mono_us;
         connection.received_bytes += count as u64;
     } else if count > 0 {
-        // A client that has not filled the buffer has no more input waiting.
-        connection.is_throttled &= into.len() == into.capacity();
+        // A client that has not filled the buffer has no more input waiting. But lost packets also cause short reads,
+        // and the burst that follows them must not arrive all at once while memory is scarce.
+        connection.is_throttled &=
+            into.len() == into.capacity() || core.overload.is_overloaded() && core.buffers.is_crowded(&core.limits);
         if connection.transport.is_encrypted() {
             tls::decrypt(core, token.slot, &into, decrypted);
         } else {
