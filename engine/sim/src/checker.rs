@@ -289,6 +289,9 @@ impl Checker {
             }
         }
         known.ran(history, &plan, place, is_barrier, rules);
+        if place.is_ambiguous {
+            known.add_unknown(plan);
+        }
         Ok(())
     }
 
@@ -399,6 +402,8 @@ struct Place {
     group: Option<u64>,
     /// The reply is correct only if the server missed an existing key, as a failing SSD allows.
     has_missed: bool,
+    /// A command with an unknown outcome may have made the group instead. This command then made a later one.
+    is_ambiguous: bool,
 }
 
 /// The earliest point in the history at which a command can have run; `None` if its reply is wrong at every point.
@@ -410,11 +415,12 @@ fn place(history: &History, known: &Known, plan: &Plan, window: (Moment, Moment)
     for (at, group) in groups {
         let changes = history.group(known.id, group, plan.part());
         let explains = |rules: Rules| plan.explains(history, &changes, history.before(changes[0].1), rules);
-        let found = Place { at: changes[changes.len() - 1].1, group: Some(group), has_missed: false };
+        let may_be_another = changes.iter().all(|(key, when)| known.may_have_changed(history, key, *when, rules));
+        let ended_at = changes[changes.len() - 1].1;
+        let found = Place { at: ended_at, group: Some(group), has_missed: false, is_ambiguous: may_be_another };
         if explains(Rules { forgets: false, ..rules }) {
             return Some(found);
         }
-        let may_be_another = changes.iter().all(|(key, when)| known.may_have_changed(history, key, *when, rules));
         if explains(rules) {
             // This group fits only if the server missed a key. Keep it as a fallback, since a command with an unknown
             // outcome may have made it instead.
@@ -436,7 +442,7 @@ fn place(history: &History, known: &Known, plan: &Plan, window: (Moment, Moment)
     let unchanged = |rules: Rules| moments.iter().copied().find(|at| plan.explains(history, &[], *at, rules));
     let at = unchanged(rules)?;
     let has_missed = rules.forgets && unchanged(Rules { forgets: false, ..rules }).is_none();
-    Some(Place { at, group: None, has_missed })
+    Some(Place { at, group: None, has_missed, is_ambiguous: false })
 }
 
 /// One moment for each interval of `from..=to` in which neither these keys nor the time changed.

@@ -32,6 +32,8 @@ struct SnapshotBuffer {
     is_behind: bool,
     /// The last snapshot's number, and the moments between which it began.
     begun: (u64, Moment, Moment),
+    /// The latest time since then. The clock can step back after a key has expired.
+    latest_ms: u64,
 }
 
 /// The snapshot sink of all cores.
@@ -82,14 +84,17 @@ impl Copies {
             && number != self.snapshot_buffer().begun.0
         {
             self.snapshot_buffer().begun = (number, turn, history.now());
+            self.snapshot_buffer().latest_ms = now_ms;
             trace::line(|| format!("snapshot {number} begins"));
         }
+        let latest_ms = self.snapshot_buffer().latest_ms.max(now_ms);
+        self.snapshot_buffer().latest_ms = latest_ms;
         let (begun, from, to) = self.snapshot_buffer().begun;
         let Some((number, pieces)) = self.take() else { return Ok(None) };
         if number != begun {
             return Err(format!("snapshot {number} is complete, and {begun} was in progress"));
         }
-        check(history, &pieces, (from, to), now_ms, forgets)?;
+        check(history, &pieces, (from, to), latest_ms, forgets)?;
         self.saves.ended(number, Ok(()), now_ms / 1000);
         Ok(Some((number, pieces)))
     }
@@ -113,6 +118,7 @@ impl SnapshotSink for Copies {
                 number,
                 is_behind: snapshot_buffer.is_behind,
                 begun: snapshot_buffer.begun,
+                latest_ms: snapshot_buffer.latest_ms,
                 ..SnapshotBuffer::default()
             };
         }
