@@ -571,6 +571,7 @@ pub(super) fn move_one(
         return Err(CommandError::WRONG_TYPE);
     }
     cache.as_one_operation(|cache| {
+        cache.shards.pin(&source);
         // Push before popping, so that an error leaves both lists unchanged.
         cache.set_event_name(if to == Side::Left { "lpush" } else { "rpush" });
         cache.edit(&target, Type::List, EditOp::Splice { at: to.insert_index(), removed: 0, added: &[&value] })?;

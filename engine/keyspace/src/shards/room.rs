@@ -89,10 +89,15 @@ impl Shards {
         }
         for (key, _) in keys {
             if self.holds_slot(key.place.slot) {
-                self.holder_mut(key.place.slot).memory.pin(key);
+                self.pin(key);
             }
         }
         Ok(())
+    }
+
+    /// Keeps the current operation from evicting a key that it has yet to write.
+    pub fn pin(&mut self, key: &Key<'_>) {
+        self.holder_mut(key.place.slot).memory.pin(key);
     }
 
     fn fits_on_all_cores(&mut self, growth: Growth, kept_bytes: u64) -> bool {

@@ -286,6 +286,7 @@ pub(crate) fn smove(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
     if is_member && to.bytes != call.arg(1) {
         let elements = &[(name, Value::Inline(&[]))];
         let outcome = cache.as_one_operation(|cache| {
+            cache.shards.pin(&call.key());
             let outcome = cache.edit(&to, Type::Set, EditOp::Put { elements, lifetime: Lifetime::Forever })?;
             cache.notify(&call.key(), "srem");
             cache.edit(&call.key(), Type::Set, EditOp::Remove(&[name])).map(|_| outcome)
