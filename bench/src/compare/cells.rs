@@ -55,11 +55,11 @@ impl Cell {
         }
     }
 
-    /// Adds a round. `core_busy_ns` is the total busy time of the server's core during it, from any process.
-    pub fn add(&mut self, outcome: &Outcome, core_busy_ns: Option<u64>) {
+    /// Adds a round. `core_busy_ns` is the busy time of the server's core, from any process, and the time observed.
+    pub fn add(&mut self, outcome: &Outcome, core_busy_ns: Option<(u64, u64)>) {
         let report = LoadReport::of(outcome);
         let server_ns = outcome.server_cpu_ns.unwrap_or(0);
-        let foreign = core_busy_ns.map(|busy| busy.saturating_sub(server_ns) as f64 / outcome.elapsed_ns.max(1) as f64);
+        let foreign = core_busy_ns.map(|(busy, wall_ns)| busy.saturating_sub(server_ns) as f64 / wall_ns.max(1) as f64);
         self.rounds.push(Round {
             cpu_us_per_request: report.server_cpu_us_per_request.unwrap_or(f64::NAN),
             system_share: outcome.server_usage.system_share(),

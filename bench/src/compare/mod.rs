@@ -376,14 +376,15 @@ impl Options {
         if let Some(calls_per_second) = calls.and_then(SyscallCounter::per_second) {
             cell.syscalls_per_request = Some(calls_per_second / rate);
         }
-        let busy_before = crate::cpu::core_busy_ns(self.server_core);
+        let (busy_before, clock) = (crate::cpu::core_busy_ns(self.server_core), crate::clock::Clock::start());
         let outcome = match external {
             None => drive(&load(duration), &|_| {}, stop)?,
             Some(external) => external.drive(&load(duration), duration, rate, stop)?,
         };
         let busy_after = crate::cpu::core_busy_ns(self.server_core);
         check_stop(stop)?;
-        cell.add(&outcome, busy_before.zip(busy_after).map(|(before, after)| after.saturating_sub(before)));
+        let busy_ns = busy_before.zip(busy_after).map(|(before, after)| after.saturating_sub(before));
+        cell.add(&outcome, busy_ns.zip(Some(clock.now())));
         Ok(())
     }
 

@@ -51,10 +51,10 @@ pub struct Options {
     /// Use the running server on this port of 127.0.0.1 instead of starting one. Its keys are overwritten
     #[arg(long, short, conflicts_with_all = ["server", "server_flags", "server_cores", "limit_mib"])]
     port: Option<u16>,
-    /// Send PING and INFO to this port of 127.0.0.1 [default: the server's port]
+    /// Send PING and INFO to this port of 127.0.0.1, which the server must listen on [default: the server's port]
     #[arg(long, value_name = "PORT")]
     admin_port: Option<u16>,
-    /// CPUs for the server [default: the first]
+    /// CPUs for the server, separated by commas [default: the first]
     #[arg(long, value_delimiter = ',', value_name = "CPUS")]
     server_cores: Vec<usize>,
     /// CPUs for the load, with one thread of senders each [default: the last]

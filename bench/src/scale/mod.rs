@@ -37,7 +37,7 @@ const CONNECTIONS_PER_CORE: usize = 16;
 pub struct Options {
     #[command(flatten)]
     launch: Launch,
-    /// Core counts; one core is always included [default: 1,2,4 and so on, up to half of the CPUs]
+    /// Core counts; one core is always included [default: 1,2,4 and so on, up to half of the CPUs, or 2]
     #[arg(long, value_delimiter = ',', value_name = "COUNTS", value_parser = clap::value_parser!(u16).range(1..))]
     cores: Vec<u16>,
     /// Also measure this server on one core: a name such as valkey, or NAME=COMMAND as in `compare --server`
