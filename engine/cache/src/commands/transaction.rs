@@ -351,6 +351,11 @@ mod tests {
         check_watch(&[], &["FLUSHALL", "DEL k"], runs);
         check_watch(&[], &["SET k 1"], fails);
         check_watch(&[], &["SET k 1", "DEL k"], fails);
+        check_watch(&[], &["SET k 1", "SWAPDB 0 1"], fails);
+        check_watch(&[], &["SET k 1", "DEL k", "SWAPDB 0 1"], fails);
+        check_watch(&["SET k 1"], &["SWAPDB 0 1", "SWAPDB 0 1"], fails);
+        check_watch(&["SET k 1"], &["SWAPDB 0 0", "SWAPDB 1 2"], runs);
+        check_watch(&["SET x 1"], &["SWAPDB 0 1"], runs);
     }
 
     #[test]

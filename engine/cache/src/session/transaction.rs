@@ -121,7 +121,7 @@ impl Watch {
         let exists = shards.peek(&Key { keyspace: now_keyspace, ..self.key() }).is_some();
         if now_keyspace != self.keyspace {
             // After SWAPDB, a key that is missing in both databases counts as unchanged.
-            return !state.existed && !exists;
+            return changes == state.changes && !state.existed && !exists;
         }
         changes == state.changes && exists == state.existed
     }

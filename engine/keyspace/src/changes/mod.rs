@@ -475,6 +475,16 @@ impl Observers {
         changes
     }
 
+    /// The watched keys in these keyspaces.
+    pub(crate) fn watched_in(&self, keyspaces: [Keyspace; 2]) -> Vec<(Keyspace, Box<[u8]>)> {
+        self.watches.iter().flat_map(|watches| watches.keys_in(keyspaces)).collect()
+    }
+
+    /// Makes the transactions that watch a key fail.
+    pub(crate) fn touch_watched(&mut self, shard: usize, key: &Key<'_>) {
+        self.watches[shard].changed(key);
+    }
+
     /// The number of distinct watched keys.
     pub fn watched_keys(&self) -> usize {
         self.watches.iter().map(Watches::len).sum()

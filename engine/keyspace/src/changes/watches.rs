@@ -64,6 +64,12 @@ impl Watches {
         changes
     }
 
+    /// The watched keys in these keyspaces.
+    pub fn keys_in(&self, keyspaces: [Keyspace; 2]) -> impl Iterator<Item = (Keyspace, Box<[u8]>)> {
+        let watched = self.keys.iter().filter(move |watched| keyspaces.contains(&watched.keyspace));
+        watched.map(|watched| (watched.keyspace, watched.bytes.clone()))
+    }
+
     /// Counts a change of `key`, if it is watched.
     pub fn changed(&mut self, key: &Key<'_>) {
         if let Some(watched) = self.keys.find_mut(key.place.hash, |watched| watched.is(key)) {

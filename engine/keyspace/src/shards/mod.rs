@@ -532,6 +532,7 @@ impl Shards {
         let (source, flush) = (self.source, self.next_flush());
         self.for_each_held(|shards| {
             shards.observers.swap_waiters([shards.databases[a], shards.databases[b]]);
+            shards.touch_swapped([shards.databases[a], shards.databases[b]]);
             shards.granted.end_all();
             shards.databases.swap(a, b);
             // SWAPDB counts as one change, which the first shard records.
@@ -542,6 +543,19 @@ impl Shards {
         });
         let [a, b] = [a, b].map(|database| database.to_string());
         self.propagate_command(&[b"SWAPDB", a.as_bytes(), b.as_bytes()]);
+    }
+
+    /// Counts a change for each watched key that exists in one of two keyspaces that are swapped.
+    fn touch_swapped(&mut self, keyspaces: [Keyspace; 2]) {
+        if keyspaces[0] == keyspaces[1] {
+            return;
+        }
+        for (keyspace, bytes) in self.observers.watched_in(keyspaces) {
+            let key = self.key_of(keyspace, &bytes);
+            if keyspaces.into_iter().any(|keyspace| self.peek(&Key { keyspace, ..key }).is_some()) {
+                self.observers.touch_watched(self.index_of(key.place.slot), &key);
+            }
+        }
     }
 
     /// Flushes a database on all held cores.
