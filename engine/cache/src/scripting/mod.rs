@@ -301,6 +301,11 @@ impl Scripts {
         self.awaits_lock = false;
     }
 
+    /// Makes requests from other cores keep queuing, because the queue has not been served to its end.
+    pub fn keep_queuing(&mut self) {
+        self.awaits_lock = true;
+    }
+
     /// Frees the script lock, if this core holds it.
     pub(crate) fn release_lock(&mut self) {
         if std::mem::take(&mut self.holds_lock) {

@@ -265,8 +265,8 @@ impl Handshaker {
         let Some(client) = handshake.into_client(user_field) else { return };
         counts.completed.fetch_add(1, Ordering::Relaxed);
         counts.resumed.fetch_add(client.session.is_resumed().into(), Ordering::Relaxed);
-        loads.add(core);
-        cores[core.index()].send(CoreMessage::TlsClient(Box::new(client)));
+        let others = loads.add(core);
+        cores[core.index()].send(CoreMessage::TlsClient(Box::new(client), others));
     }
 
     fn note_failure(&mut self, handshake: &Handshake, why: &str) {

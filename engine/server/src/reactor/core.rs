@@ -73,6 +73,8 @@ pub struct Core {
     pub flight_waiters: FlightWaiters,
     /// The request from another core whose script is this core's slow script, and its job.
     pub forwarded_script: Option<(Waiter, Box<Job>)>,
+    /// Requests that were queued behind a script could run, but their time slice has ended.
+    pub(super) has_script_backlog: bool,
     /// Links to the other nodes of the cluster.
     pub peers: Peers,
     /// The cluster view to apply during the next loan of all shards.
@@ -151,6 +153,7 @@ impl Core {
             disk_waiters: DiskWaiters::default(),
             flight_waiters: FlightWaiters::default(),
             forwarded_script: None,
+            has_script_backlog: false,
             peers: Peers::default(),
             pending_view: None,
             saver: Saver::default(),

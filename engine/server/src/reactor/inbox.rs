@@ -21,7 +21,7 @@ pub fn read<R: Ring>(core: &mut Core, ring: &mut R) {
             }
             CoreMessage::PrimaryLink(..) => {}
             CoreMessage::MigrationLink(stream) => accept::admit_migration(core, ring, Socket(stream.into_raw_fd())),
-            CoreMessage::TlsClient(client) => accept::admit_tls(core, ring, *client),
+            CoreMessage::TlsClient(client, others) => accept::admit_tls(core, ring, *client, others),
             CoreMessage::PeerConnected(token, result) => forward::on_connected(core, ring, token, result),
             CoreMessage::Load(source) => core.snapshot_input = Some(*source),
             CoreMessage::View(view) => core.pending_view = Some(view),

@@ -38,8 +38,8 @@ pub enum CoreMessage {
     Load(Box<SnapshotInput>),
     /// The result of `Connect::connect`. The core takes ownership of the socket.
     PeerConnected(Token, io::Result<PeerSocket>),
-    /// A new connection whose TLS handshake is complete.
-    TlsClient(Box<TlsClient>),
+    /// A new connection whose TLS handshake is complete, and the result of `Loads::add` for it.
+    TlsClient(Box<TlsClient>, usize),
     /// Apply a new cluster view.
     View(Arc<View>),
 }

@@ -359,7 +359,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     fn reap(&mut self) {
         let mut completions = std::mem::take(&mut self.completions);
         self.ring.reap(&mut completions, COMPLETIONS_PER_TICK_MAX);
-        let is_behind = completions.len() == COMPLETIONS_PER_TICK_MAX || self.exchange_more;
+        let is_behind = completions.len() == COMPLETIONS_PER_TICK_MAX
+            || self.exchange_more
+            || self.core.cache.scripts.awaits_lock();
         let now_us = self.core.now.mono_us;
         self.core.overload.record_tick(now_us, self.core.run_list.longest_wait_us(now_us), is_behind);
         // New input has one slice, which includes the single receives that are served here.
@@ -496,7 +498,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         // A job may have woken others that ran earlier in this tick.
         let has_jobs = !core.jobs.is_empty() || core.wakes_seen != core.cache.wakes();
         let has_more = self.maintain_more || self.exchange_more || core.mesh.is_backlogged() || core.loans.is_due();
-        let has_script = core.cache.is_script_due() && !core.loans.is_borrowing();
+        let has_script = core.cache.is_script_due() && !core.loans.is_borrowing() || core.has_script_backlog;
         // Cleanup left by clients that disconnected in this tick.
         let has_cleanup = core.cache.has_effects() || core.cache.pubsub.must_sweep();
         let has_snapshot = core.has_snapshot_work();

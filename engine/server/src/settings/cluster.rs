@@ -204,8 +204,18 @@ impl Settings {
         }
     }
 
-    /// Rejects a range of direct ports that exceeds 65535 or overlaps another listener.
-    pub(super) fn check_direct_ports(&self) -> Result<(), (&'static str, InvalidValue)> {
+    /// Rejects an admin port or a range of direct ports that overlaps another listener, and a range beyond 65535.
+    pub(super) fn check_ports(&self) -> Result<(), (&'static str, InvalidValue)> {
+        let others = [
+            ("port", self.port),
+            ("memcached-port", self.memcached_port),
+            ("tls-port", self.tls_port),
+            ("tls-memcached-port", self.tls_memcached_port),
+            ("cluster-port", self.cluster_port),
+        ];
+        if let Some((name, _)) = others.into_iter().find(|(_, port)| *port != 0 && *port == self.admin_port) {
+            return Err(("admin-port", InvalidValue::new(format!("{name} is the same port"), "choose another port")));
+        }
         self.check_port_range("direct-ports", self.direct_ports)?;
         self.check_port_range("tls-direct-ports", self.tls_direct_ports)
     }
@@ -288,7 +298,7 @@ mod tests {
     fn check(direct_ports: u16, core_count: usize, expected: Result<Option<u16>, &str>) {
         let cores = Cores::List((0..core_count).collect());
         let settings = Settings { direct_ports, cores, ..Settings::default() };
-        let checked = settings.check_direct_ports().map_err(|(_, invalid)| invalid.reason);
+        let checked = settings.check_ports().map_err(|(_, invalid)| invalid.reason);
         let last = checked.map(|()| settings.direct_port(core_count - 1));
         assert_eq!(last, expected.map_err(|reason| format!("the cores would use ports {reason}")));
     }

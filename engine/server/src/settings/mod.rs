@@ -585,7 +585,7 @@ impl Settings {
                 return Err(("maxmemory", InvalidValue::new(reason, hint)));
             }
         }
-        self.check_direct_ports()?;
+        self.check_ports()?;
         self.cluster_enabled |= !self.cluster_seeds.is_empty();
         self.check_cluster()?;
         self.check_tls()?;

@@ -165,6 +165,24 @@ fn throttled_clients_get_every_reply_in_order() {
 }
 
 #[test]
+fn a_burst_beyond_maxclients_fills_every_slot() {
+    let server = Server::start(&["--maxclients", "20"]);
+    // The connections wait in the kernel, so the server accepts them all at once.
+    server.freeze();
+    let mut clients: Vec<RawConnection> = (0..40).map(|_| server.connect()).collect();
+    server.signal("-CONT");
+    clients[..20].iter_mut().for_each(|client| exchange(client, b"PING\r\n", b"+PONG\r\n"));
+    assert_eq!(read_to_close(&mut clients[20]), b"-ERR max number of clients reached\r\n");
+}
+
+#[test]
+fn the_admin_port_must_differ_from_the_others() {
+    let port = free_port();
+    let failure = Server::try_start(port, &["--admin-port", &port.to_string()]).err().unwrap();
+    assert!(failure.stderr.contains("port is the same port"), "{}", failure.stderr);
+}
+
+#[test]
 fn the_admin_port_admits_a_few_clients_beyond_maxclients_and_needs_the_password() {
     let (server, admin_port) = start(&["--maxclients", "1", "--requirepass", "secret"]);
     let mut only = server.connect();

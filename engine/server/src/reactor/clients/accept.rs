@@ -57,19 +57,19 @@ pub fn assign<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket, listener: 
         Scope::Shared => core.mesh.loads.least_loaded(),
         Scope::Own | Scope::Admin => core.id(),
     };
-    core.mesh.loads.add(owner);
+    let others = core.mesh.loads.add(owner);
     if owner == core.id() {
-        admit(core, ring, socket, listeners.get(listener));
+        admit(core, ring, socket, listeners.get(listener), others);
     } else {
-        core.mesh.control(owner, MeshMessage::Connection { socket, listener });
+        core.mesh.control(owner, MeshMessage::Connection { socket, listener, others });
     }
 }
 
-/// Admits or rejects a connection that was assigned to this core.
-pub fn admit<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket, listener: &Listener) {
+/// Admits or rejects a connection that was assigned to this core while `others` were open.
+pub fn admit<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket, listener: &Listener, others: usize) {
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
     let lane = if listener.scope == Scope::Admin { Lane::Admin } else { Lane::Client };
-    match rejection(core, &peer, lane) {
+    match rejection(core, &peer, lane, others) {
         Some(rejection) => _ = reject(core, ring, socket, listener.protocol, &peer, rejection),
         None => {
             let client = open_session(core, ring, socket, listener, &peer, false);
@@ -79,11 +79,11 @@ pub fn admit<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket, listener: &
 }
 
 /// Admits or rejects a connection whose TLS handshake is complete. The handshake thread has counted it for this core.
-pub fn admit_tls<R: Ring>(core: &mut Core, ring: &mut R, arrived: TlsClient) {
+pub fn admit_tls<R: Ring>(core: &mut Core, ring: &mut R, arrived: TlsClient, others: usize) {
     let TlsClient { socket, session, listener, is_tls_port, user_names, input } = arrived;
     let socket = Socket(socket.into_raw_fd());
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
-    let index = match rejection(core, &peer, Lane::Client) {
+    let index = match rejection(core, &peer, Lane::Client, others) {
         Some(rejection) => reject(core, ring, socket, listener.protocol, &peer, rejection),
         None => {
             let client = open_session(core, ring, socket, &listener, &peer, is_tls_port);
@@ -114,9 +114,9 @@ pub fn admit_primary<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket) {
 
 /// Admits the connection of the slot migration thread as an ordinary client that needs no password.
 pub fn admit_migration<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket) {
-    core.mesh.loads.add(core.id());
+    let others = core.mesh.loads.add(core.id());
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
-    if let Some(rejection) = rejection(core, &peer, Lane::Internal) {
+    if let Some(rejection) = rejection(core, &peer, Lane::Internal, others) {
         reject(core, ring, socket, Protocol::Resp, &peer, rejection);
         return;
     }
@@ -203,8 +203,11 @@ fn admin_connections(core: &mut Core) -> usize {
     slots.filter(|index| core.connections.at(*index).is_some_and(|it| it.lane == Lane::Admin)).count()
 }
 
-fn rejection(core: &mut Core, peer: &Peer, lane: Lane) -> Option<Rejection> {
-    let is_full = other_connections(core).saturating_sub(core.mesh.loads.lingering()) >= core.limits.clients_max;
+/// `others` counts the connections that came earlier. Later ones, which may be on their way to a core, do not take this
+/// one's place.
+fn rejection(core: &mut Core, peer: &Peer, lane: Lane, others: usize) -> Option<Rejection> {
+    let others = others.min(other_connections(core).saturating_sub(core.mesh.loads.lingering()));
+    let is_full = others >= core.limits.clients_max;
     if is_full && (lane != Lane::Admin || admin_connections(core) >= core.limits.admin_reserved) {
         return Some(Rejection::TooMany);
     }

@@ -133,7 +133,9 @@ fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners,
             core.cache.receive_invalidations(from, stale);
             effects::apply(core);
         }
-        MeshMessage::Connection { socket, listener } => accept::admit(core, ring, socket, listeners.get(listener)),
+        MeshMessage::Connection { socket, listener, others } => {
+            accept::admit(core, ring, socket, listeners.get(listener), others);
+        }
         MeshMessage::Loan(message) => borrow::on_message(core, from, message),
     }
 }

@@ -70,9 +70,10 @@ impl Loads {
         CoreId(least.expect("there is at least one core") as u16)
     }
 
-    /// Counts a new connection of `core`.
-    pub fn add(&self, core: CoreId) {
+    /// Counts a new connection of `core`. Returns how many others count towards `maxclients`.
+    pub fn add(&self, core: CoreId) -> usize {
         self.open[core.index()].fetch_add(1, Ordering::Relaxed);
+        self.total().saturating_sub(1 + self.lingering())
     }
 
     /// Counts a closed connection of `core`.

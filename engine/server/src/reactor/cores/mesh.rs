@@ -8,8 +8,8 @@
 //!
 //! Invariants
 //! - Requests to a core arrive in the order in which they were forwarded.
-//! - An envelope needs a flow-control credit to be sent. While a full one waits for a credit, a client that adds to it
-//!   is not served again until it has its replies. Other clients are not affected.
+//! - An envelope needs a flow-control credit to be sent. While full ones wait for a credit, a client that adds to
+//!   them is not served again until it has its replies. Other clients are not affected.
 //! - The work of a tick grows with the cores that it has dealings with, not with the number of cores.
 //!
 //! Absent on purpose: handling the messages, which `exchange` does.
@@ -67,6 +67,8 @@ pub enum MeshMessage {
         socket: Socket,
         /// The index of the listener that accepted it.
         listener: usize,
+        /// The result of `Loads::add`.
+        others: usize,
     },
     /// A step of the protocol in `loans`.
     Loan(LoanMessage),
@@ -102,7 +104,11 @@ pub struct Mesh {
     port: Option<Port<MeshMessage>>,
     /// For each core, the envelope that collects this tick's requests to it.
     open: Vec<Option<Box<Envelope>>>,
-    /// The cores that have an entry in `open`.
+    /// For each core, the full envelopes that wait for a credit. They precede the open one.
+    waiting: Vec<VecDeque<Box<Envelope>>>,
+    /// The bytes of all envelopes in `waiting`.
+    waiting_bytes: usize,
+    /// The cores that have an entry in `open` or `waiting`.
     open_cores: CoreSet,
     pool: Pool,
     /// For each core, this tick's replies to requests whose envelope has already been returned.
@@ -155,6 +161,8 @@ impl Mesh {
             id: CoreId(port.id().0),
             port: (count > 1).then_some(port),
             open: (0..count).map(|_| None).collect(),
+            waiting: (0..count).map(|_| VecDeque::new()).collect(),
+            waiting_bytes: 0,
             open_cores: CoreSet::default(),
             pool: Pool::default(),
             late: (0..count).map(|_| None).collect(),
@@ -206,8 +214,8 @@ impl Mesh {
         self.port.as_ref()?.next_sender(mesh::CoreId(after.0)).map(|core| CoreId(core.0))
     }
 
-    /// Adds a request to the envelope for `core`. Returns false if that core is congested: the envelope is full, and
-    /// cannot be sent yet.
+    /// Adds a request to the envelope for `core`. Returns false if that core is congested: full envelopes are waiting
+    /// for it.
     #[inline]
     pub fn forward<'a>(
         &mut self,
@@ -219,7 +227,18 @@ impl Mesh {
         let commands_max = self.envelope_commands_max.min(self.commands_per_slice);
         let envelope = self.open_envelope(core);
         envelope.push(target, prepared, args);
-        !envelope.is_full(commands_max) || self.send_open(core)
+        if envelope.is_full(commands_max) {
+            return self.send_full(core);
+        }
+        self.waiting_bytes == 0 || self.waiting[core.index()].is_empty()
+    }
+
+    /// Closes the open envelope even if it cannot be sent yet, since the other core runs each envelope to its end.
+    fn send_full(&mut self, core: CoreId) -> bool {
+        let envelope = self.open[core.index()].take().expect("the core has an open envelope");
+        self.waiting_bytes += envelope.held_bytes();
+        self.waiting[core.index()].push_back(envelope);
+        self.send_open(core)
     }
 
     /// Adds the attachment of the request that is forwarded to `core` next.
@@ -241,17 +260,21 @@ impl Mesh {
         self.is_quiescing | self.is_frozen
     }
 
-    /// Sends the envelope that is being filled for `core`. Returns false if there is no flow-control credit.
+    /// Sends the waiting envelopes for `core`, then the open one. Returns false if flow-control credits ran out.
     fn send_open(&mut self, core: CoreId) -> bool {
         let (port, to) = (self.port.as_mut().expect("only other cores get envelopes"), mesh::CoreId(core.0));
-        if port.credits(to) == 0 {
-            self.credit_shortages += 1;
-            return false;
+        let (waiting, open) = (&mut self.waiting[core.index()], &mut self.open[core.index()]);
+        while !waiting.is_empty() || open.is_some() {
+            if port.credits(to) == 0 {
+                self.credit_shortages += 1;
+                return false;
+            }
+            let full = waiting.pop_front().inspect(|envelope| self.waiting_bytes -= envelope.held_bytes());
+            let envelope = full.or_else(|| open.take()).expect("an envelope is left");
+            self.forwarded_requests += envelope.entries.len() as u64;
+            assert!(port.request(to, MeshMessage::Envelope(envelope)).is_ok(), "a credit was available");
         }
-        let envelope = self.open[core.index()].take().expect("the core has an open envelope");
         self.open_cores = self.open_cores.without(core);
-        self.forwarded_requests += envelope.entries.len() as u64;
-        assert!(port.request(to, MeshMessage::Envelope(envelope)).is_ok(), "a credit was available");
         true
     }
 
@@ -396,10 +419,10 @@ impl Mesh {
         }
     }
 
-    /// Bytes allocated by open and pooled envelopes.
+    /// Bytes allocated by open, waiting and pooled envelopes.
     pub fn held_bytes(&self) -> usize {
         let open = self.open_cores.iter().flat_map(|core| &self.open[core.index()]).map(|open| open.held_bytes());
-        open.sum::<usize>() + self.pool.held_bytes()
+        open.sum::<usize>() + self.waiting_bytes + self.pool.held_bytes()
     }
 
     /// The port's counters.

@@ -53,6 +53,7 @@ pub fn run(core: &mut Core) {
 /// Once no script blocks this core, runs the requests from other cores that were queued behind the script, before any
 /// later ones.
 pub fn release_waiters(core: &mut Core) {
+    core.has_script_backlog = false;
     if !core.cache.scripts.has_slow_script()
         && let Some((waiter, mut job)) = core.forwarded_script.take()
     {

@@ -15,10 +15,11 @@ use crate::reactor::fetch::waiters::{LONG_BYTES, Waiter};
 const REPLIES_PER_TICK_MAX: usize = 512;
 
 /// Runs the requests that were waiting for a key's SSD read, in order. Stops early if one needs another read of that
-/// key.
+/// key. Those that were waiting for a script run for one time slice.
 pub fn after_read(core: &mut Core, arrival: FinishedRead) {
     let Some(mut queue) = core.disk_waiters.queues.remove(&arrival.key) else { return };
     core.cache.begin_batch();
+    let until_ns = core.cache.last_reading_ns() + core.limits.slice_ns;
     // The requests of a slow script's own client wait for it, even while those of others get -BUSY.
     let mut skipped = VecDeque::new();
     while let Some(mut waiter) = queue.pop_front() {
@@ -57,6 +58,12 @@ pub fn after_read(core: &mut Core, arrival: FinishedRead) {
             Outcome::Deferred { flight, .. } => core.flight_waiters.push(flight, waiter),
             Outcome::Job(job) => core.forwarded_script = Some((waiter, job)),
             _ => send_reply(core, &waiter, encoded),
+        }
+        let is_late = arrival.key == SCRIPT_QUEUE && core.cache.last_reading_ns() > until_ns;
+        if is_late && !queue.is_empty() && !core.cache.scripts.has_slow_script() && !core.cache.is_refusing() {
+            core.cache.scripts.keep_queuing();
+            core.has_script_backlog = true;
+            break;
         }
     }
     skipped.into_iter().rev().for_each(|waiter| queue.push_front(waiter));
