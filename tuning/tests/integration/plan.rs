@@ -61,8 +61,10 @@ fn each_host_has_its_plan() {
 fn loaded(plan: &str) -> Loaded {
     let read = |_: &Path| Ok(FileText { text: plan.to_owned(), mode: 0o644 });
     let args = ["pinion", "--plan", "plan.toml"].map(OsString::from);
-    let host = server::settings::HostLimits { memory_bytes: 512 * GIB, clients_max: 100_000 };
-    let Ok(Startup::Run(loaded)) = load(args, &read, &host) else { panic!("{plan}") };
+    let host = server::settings::HostLimits { memory_bytes: 512 * GIB, clients_max: 100_000, cpus: 256 };
+    let Ok(Startup::Run(loaded)) = load(args, &server::settings::Environment::default(), &read, &host) else {
+        panic!("{plan}")
+    };
     *loaded
 }
 

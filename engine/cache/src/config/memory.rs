@@ -1,6 +1,6 @@
-//! Memory sizes in Redis's units: `1k` is 1000 bytes and `1kb` is 1024.
+//! Memory sizes in Redis's units: `1k` is 1000 bytes and `1kb` is 1024, as are Kubernetes's `1Ki` and `1KiB`.
 
-use super::kind::{Form, InvalidValue, Kind, LONG_MAX};
+use super::kind::{Form, InvalidValue, Kind, LONG_MAX, parse_unsigned};
 use std::ops::RangeInclusive;
 
 /// One kibibyte.
@@ -12,9 +12,10 @@ pub const GIB: u64 = 1024 * MIB;
 /// The maximum `maxmemory`: the address space of a user process.
 pub const MEMORY_BYTES_MAX: u64 = 128 * 1024 * GIB;
 
-/// Units by suffix.
-const UNITS: [(&str, u64); 8] =
-    [("", 1), ("b", 1), ("k", 1_000), ("kb", KIB), ("m", 1_000_000), ("mb", MIB), ("g", 1_000_000_000), ("gb", GIB)];
+/// The letters of the units, in ascending order.
+const UNIT_LETTERS: &str = "kmgt";
+/// The most digits after a decimal point.
+const DECIMALS_MAX: usize = 6;
 
 /// A memory size within a range.
 pub struct Memory {
@@ -34,7 +35,7 @@ impl Kind for Memory {
 
     fn parse(&self, text: &str) -> Result<u64, InvalidValue> {
         let bytes = parse_bytes(text).ok_or_else(|| {
-            let hint = "use an integer with an optional unit (k, kb, m, mb, g or gb), such as 4gb";
+            let hint = "use a number with an optional unit, such as 4gb, 0.5gb or 64Mi";
             InvalidValue::new("argument must be a memory value", hint)
         })?;
         let valid = self.range.contains(&bytes) || (self.zero && bytes == 0);
@@ -71,12 +72,75 @@ impl Kind for Memory {
     }
 }
 
-/// Parses a size such as `4gb`.
+/// The kind of `maxmemory`: a size, 0, or a share of the host's memory such as `75%`.
+///
+/// A share is stored as `MEMORY_BYTES_MAX` plus its percentage, until `memory_share` resolves it.
+pub struct MemoryLimit;
+
+impl MemoryLimit {
+    const SIZE: Memory = Memory { range: 1..=MEMORY_BYTES_MAX, zero: true };
+}
+
+impl Kind for MemoryLimit {
+    type Value = u64;
+
+    fn parse(&self, text: &str) -> Result<u64, InvalidValue> {
+        let Some(percent) = text.strip_suffix('%') else { return MemoryLimit::SIZE.parse(text) };
+        match parse_unsigned(percent, 1, 100) {
+            Ok(percent) => Ok(MEMORY_BYTES_MAX + percent),
+            Err(_) => Err(InvalidValue::new("a percentage must be a whole number from 1 to 100", "for example, 75%")),
+        }
+    }
+
+    fn show(&self, value: &u64) -> String {
+        if *value > MEMORY_BYTES_MAX { format!("{}%", value - MEMORY_BYTES_MAX) } else { value.to_string() }
+    }
+
+    fn placeholder(&self) -> &'static str {
+        MemoryLimit::SIZE.placeholder()
+    }
+
+    fn form(&self) -> Form {
+        Form::Bytes
+    }
+
+    fn range(&self) -> String {
+        MemoryLimit::SIZE.range()
+    }
+
+    fn example(&self) -> String {
+        MemoryLimit::SIZE.example()
+    }
+}
+
+/// The bytes that a `MemoryLimit` stands for, if it is a share of `host_bytes`.
+pub fn memory_share(limit: u64, host_bytes: u64) -> Option<u64> {
+    (limit > MEMORY_BYTES_MAX).then(|| host_bytes / 100 * (limit - MEMORY_BYTES_MAX))
+}
+
+/// Parses a size such as `4gb`, `64Mi` or `0.5gb`. A fraction of a byte is dropped.
 pub fn parse_bytes(text: &str) -> Option<u64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, suffix) = text.split_at(digits);
-    let (_, unit) = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(suffix))?;
-    number.parse::<u64>().ok()?.checked_mul(*unit)
+    let (number, suffix) = text.split_at(text.bytes().take_while(|b| b.is_ascii_digit() || *b == b'.').count());
+    let unit = unit_of(&suffix.to_ascii_lowercase())?;
+    let (whole, decimals) = number.split_once('.').unwrap_or((number, "0"));
+    if decimals.len() > DECIMALS_MAX || unit == 1 && whole != number {
+        return None;
+    }
+    let fraction = decimals.parse::<u64>().ok()? * unit / 10_u64.pow(decimals.len() as u32);
+    whole.parse::<u64>().ok()?.checked_mul(unit)?.checked_add(fraction)
+}
+
+fn unit_of(suffix: &str) -> Option<u64> {
+    if matches!(suffix, "" | "b") {
+        return Some(1);
+    }
+    let (letter, rest) = suffix.split_at_checked(1)?;
+    let power = UNIT_LETTERS.find(letter)? as u32 + 1;
+    match rest {
+        "" => Some(1000_u64.pow(power)),
+        "b" | "i" | "ib" => Some(KIB.pow(power)),
+        _ => None,
+    }
 }
 
 /// Formats a size exactly, with the largest unit that divides it.
@@ -110,6 +174,16 @@ mod tests {
     }
 
     #[test]
+    fn kubernetes_units_fractions_and_shares_parse() {
+        let sizes = ["64Mi", "64MiB", "0.5gb", "1.5k", "0.999999Ti", "2t"].map(|text| parse_bytes(text).unwrap());
+        assert_eq!(sizes, [64 * MIB, 64 * MIB, 512 * MIB, 1500, 1_099_510_528_264, 2_000_000_000_000]);
+        let share = MemoryLimit.parse("75%").unwrap();
+        assert_eq!((MemoryLimit.show(&share).as_str(), memory_share(share, 2000)), ("75%", Some(1500)));
+        assert_eq!(memory_share(MEMORY_BYTES_MAX, 2000), None);
+        assert!(["0%", "101%", "7.5%", "%"].iter().all(|text| MemoryLimit.parse(text).is_err()));
+    }
+
+    #[test]
     fn malformed_sizes_are_rejected() {
         for text in [
             "",
@@ -117,11 +191,16 @@ mod tests {
             "gb",
             "-1",
             "+1",
-            "1.5gb",
+            "1.5",
+            "1.gb",
+            ".5gb",
+            "1.2.3gb",
+            "1.1234567gb",
+            "1é",
             " 1",
             "1 ",
             "1 gb",
-            "1tb",
+            "1pb",
             "1gbb",
             "18446744073709551616",
             "99999999999gb",
@@ -140,7 +219,7 @@ mod tests {
         assert_eq!(kind.parse("32mb"), Ok(32 * MIB));
         assert_eq!(kind.parse("1gb"), Ok(GIB));
         assert!(Memory { range: 1..=2, zero: false }.parse("0").is_err());
-        assert_eq!(kind.parse("4tb").unwrap_err().reason, "argument must be a memory value");
+        assert_eq!(kind.parse("4pb").unwrap_err().reason, "argument must be a memory value");
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub use kind::{
     Choice, Form, INT_MAX, Integer, InvalidValue, Kind, LONG_MAX, Named, PASSWORD_BYTES_MAX, SECRET_PLACEHOLDER,
     Secret, SecretText, Unsigned, YesNo, parse_unsigned,
 };
-pub use memory::{GIB, KIB, MEMORY_BYTES_MAX, MIB, Memory, format_bytes, parse_bytes};
+pub use memory::{GIB, KIB, MEMORY_BYTES_MAX, MIB, Memory, MemoryLimit, format_bytes, memory_share, parse_bytes};
 pub use table::{CacheSettings, setting_name};
 pub use values::{
     AnnouncedIp, DebugAccess, EndpointType, EventClassList, HOST_NAME_BYTES_MAX, HostName, Percentiles, PubsubDefault,

@@ -10,8 +10,8 @@ use l1::Policy;
 
 use super::{
     AnnouncedIp, Choice, DebugAccess, EndpointType, EventClassList, GIB, HostName, INT_MAX, Integer, InvalidValue, KIB,
-    Kind, LONG_MAX, MEMORY_BYTES_MAX, MIB, Memory, Percentiles, PubsubDefault, SavePoint, SavePoints, Secret,
-    SecretText, Unsigned, YesNo,
+    Kind, LONG_MAX, MEMORY_BYTES_MAX, MIB, Memory, MemoryLimit, Percentiles, PubsubDefault, SavePoint, SavePoints,
+    Secret, SecretText, Unsigned, YesNo,
 };
 use crate::text::classes::EventClasses;
 
@@ -19,9 +19,9 @@ use crate::text::classes::EventClasses;
 #[macro_export]
 macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define! { cache {
     "Memory" {
-        /// Memory limit of the whole process; at least 32mb at startup. 0 uses half of the memory that the host or
-        /// its cgroup allows.
-        maxmemory: u64 = "0" in Memory { range: 1..=MEMORY_BYTES_MAX, zero: true }, AnyTime;
+        /// Memory limit of the whole process; at least 32mb at startup. A percentage, such as 75%, is a share of the
+        /// memory that the host or its cgroup allows; 0 uses half of it.
+        maxmemory: u64 = "0" in MemoryLimit, AnyTime;
 
         /// How keys are chosen for eviction when maxmemory is reached.
         maxmemory_policy: Policy = "allkeys-s3fifo" in Choice::<Policy>::new(), AnyTime;

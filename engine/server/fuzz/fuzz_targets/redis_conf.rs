@@ -7,7 +7,7 @@ use server::settings::{self, FileText, Files, HostLimits, Imported, Startup};
 use std::ffi::OsString;
 use std::path::Path;
 
-const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000 };
+const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000, cpus: 256 };
 
 fuzz_target!(|input: &[u8]| {
     let read = |path: &Path| match path.to_str() {
@@ -22,7 +22,12 @@ fuzz_target!(|input: &[u8]| {
         let text = if path == Path::new("\0") { Ok(toml.clone()) } else { String::from_utf8(read(path)?) };
         Ok(FileText { text: text.map_err(std::io::Error::other)?, mode: 0o600 })
     };
-    match settings::load(["pinion", "--config", "\0"].map(OsString::from), &read_file, &HOST) {
+    match settings::load(
+        ["pinion", "--config", "\0"].map(OsString::from),
+        &settings::Environment::default(),
+        &read_file,
+        &HOST,
+    ) {
         Ok(Startup::Run(_)) => assert!(problem.is_none(), "{problem:?}: {toml}"),
         Ok(other) => panic!("{other:?}"),
         Err(error) => assert!(problem.is_some(), "{error}: {toml}"),

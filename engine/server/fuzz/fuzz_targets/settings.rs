@@ -13,7 +13,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
-const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000 };
+const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000, cpus: 256 };
 
 fuzz_target!(|input: &str| {
     let (file, changes) = input.split_once("\n%\n").unwrap_or((input, ""));
@@ -40,12 +40,12 @@ fuzz_target!(|input: &str| {
 
 fn load(file: &str) -> Option<Loaded> {
     let read_file = |path: &Path| match path.to_str() {
-        Some("f") => Ok(FileText { text: file.to_owned(), mode: 0o600 }),
+        Some("f.toml") => Ok(FileText { text: file.to_owned(), mode: 0o600 }),
         Some("password") => Ok(FileText { text: "pass\n".to_owned(), mode: 0o644 }),
         _ => Err(io::ErrorKind::NotFound.into()),
     };
-    let args = ["pinion", "--config", "f"].map(OsString::from);
-    match settings::load(args, &read_file, &HOST) {
+    let args = ["pinion", "--config", "f.toml"].map(OsString::from);
+    match settings::load(args, &settings::Environment::default(), &read_file, &HOST) {
         Ok(Startup::Run(loaded)) => Some(*loaded),
         Ok(other) => panic!("{other:?}"),
         Err(error) => {

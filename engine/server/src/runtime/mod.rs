@@ -12,6 +12,7 @@ mod glommio;
 pub mod listen;
 pub mod numa;
 pub mod origins;
+mod placement;
 pub mod process;
 pub mod serve;
 pub mod shared_state;

@@ -27,10 +27,11 @@ use crate::runtime::control::{Control, HostStats};
 use crate::runtime::numa::NumaNodes;
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::start::print_error;
-use crate::runtime::worker::{self, CoreStart};
-use crate::runtime::{check, epoll, origins, start, uring};
+use crate::runtime::worker::CoreStart;
+use crate::runtime::{check, epoll, origins, placement, start, uring};
 use crate::settings::{
-    self, Files, HostLimits, Imported, LiveSettings, Loaded, LogFormat, Runtime, Settings, Startup, read_file,
+    self, Environment, Files, HostLimits, Imported, LiveSettings, Loaded, LogFormat, Runtime, Settings, Startup,
+    read_file,
 };
 use crate::ssd::{self, Storage};
 use crate::threads::start_thread;
@@ -56,8 +57,14 @@ impl From<String> for Failure {
 /// The server could not start, or had to stop.
 pub fn main() -> Result<(), Failure> {
     let signals = Signals::install()?;
-    let facts = host_facts()?;
-    let loaded = match settings::load(std::env::args_os(), &read_file, &facts).map_err(|error| error.to_string())? {
+    let args: Vec<_> = std::env::args_os().collect();
+    // This needs nothing from the host, not even /proc.
+    if let Some(text) = settings::help_or_version(&args).map_err(|error| error.to_string())? {
+        show(&text);
+        return Ok(());
+    }
+    let (facts, environment) = (host_facts()?, Environment { variables: std::env::vars_os().collect(), matching });
+    let loaded = match settings::load(args, &environment, &read_file, &facts).map_err(|error| error.to_string())? {
         Startup::Run(loaded) => *loaded,
         Startup::Check { loaded, is_offline } => return Ok(check(&loaded, is_offline)?),
         Startup::Draft { table, dsn } => {
@@ -117,9 +124,9 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -
     let stop = Arc::new(AtomicBool::new(false));
     signals.stop_with(&stop)?;
     prepare_process(&mut loaded)?;
-    let cpus = worker::choose(&loaded.settings)?;
+    let cpus = placement::choose(&loaded.settings, &placement::allowed_cpus())?;
     let tls = loaded.settings.load_tls().map_err(|error| error.to_string())?;
-    let listenings = start::listen(&loaded.settings, cpus.len())?;
+    let listenings = start::listen(&loaded.settings, cpus.len(), loaded.given.contains(&"memcached-port"))?;
     let tls_listeners = start::listen_with_tls(&loaded.settings, cpus.len())?;
     let pages_listener = metrics::listen(&loaded.settings)?;
     // Arc: shared by all threads. A core reads it once every 100 ms, never per request.
@@ -132,18 +139,15 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -
     let mut origin_thread = origins::OriginThread::new(&loaded.settings, cpus.len());
     origin_thread.configure(std::mem::take(&mut loaded.origins))?;
     let origins = Some(Arc::clone(&origin_thread.origins));
-    let endpoints = Endpoints::new(
-        receivers,
-        Arc::clone(&stop),
-        saves.clone(),
-        Process { clustering: clustering.clone(), origins: origins.clone() },
-    );
+    let process = Process { clustering: clustering.clone(), origins: origins.clone() };
+    let endpoints = Endpoints::new(receivers, Arc::clone(&stop), saves.clone(), process);
     let (run, uring_error) = runtime(&loaded.settings, cpus.len())?;
     let (seed, storage, mut tiers) = open_storage(&loaded.settings, cpus.len())?;
     let plan = LoadPlan::new(&loaded.settings, storage.as_ref().map(Storage::pairing), &tiers);
     let common = SharedState::new(&cpus, stop, seed, storage.map(Arc::new), &loaded.settings);
     let common = SharedState { script_cache: stats.scripts.clone(), uring_error, saves, clustering, origins, ..common };
-    let live = LiveSettings::new(loaded, facts);
+    let http_address = pages_listener.as_ref().and_then(|listener| listener.local_addr().ok());
+    let (common, live) = (SharedState { http_address, ..common }, LiveSettings::new(loaded, facts));
     live.tls().replace(tls);
     let https = live.settings().tls_metrics.then(|| live.tls().clone());
     let control = Control::new(endpoints, pages_listener, https, prefault)?;
@@ -305,7 +309,7 @@ fn check(loaded: &Loaded, is_offline: bool) -> Result<(), String> {
     logs::check(&loaded.settings)?;
     data_files::check_directory(&loaded.settings)?;
     loaded.settings.load_tls().map_err(|error| error.to_string())?;
-    worker::choose(&loaded.settings)?;
+    placement::choose(&loaded.settings, &placement::allowed_cpus())?;
     let mut warnings = loaded.warnings.clone();
     ssd::check(&loaded.settings, &mut warnings)?;
     match loaded.settings.runtime {
@@ -387,7 +391,8 @@ fn host_facts() -> Result<HostLimits, String> {
     let memory_bytes = settings::memory_allowed(&read).ok_or("cannot read /proc/meminfo; mount /proc")?;
     let files = raise_descriptor_limit().map_err(|error| format!("cannot read the limit of open files: {error}"))?;
     let clients_max = u32::try_from(files).unwrap_or(u32::MAX).saturating_sub(settings::DESCRIPTORS_RESERVED);
-    Ok(HostLimits { memory_bytes, clients_max })
+    let cpus = (placement::allowed_cpus().len() as u32).clamp(1, settings::cpu_quota(&read).unwrap_or(u32::MAX));
+    Ok(HostLimits { memory_bytes, clients_max, cpus })
 }
 
 /// Raises the soft limit on open files to the hard limit, and returns the limit in effect.

@@ -44,8 +44,8 @@ pub struct SharedState {
     pub incidents: IncidentQueue,
     /// The CPU that each core is pinned to.
     pub cpus: Arc<[Option<usize>]>,
-    /// The number of CPUs that the process may use.
-    pub cpus_allowed: usize,
+    /// The address of the HTTP server, if it is listening.
+    pub http_address: Option<std::net::SocketAddr>,
     /// The host's NUMA nodes.
     pub nodes: Arc<NumaNodes>,
     /// Divides `maxmemory` between the cores.
@@ -92,8 +92,7 @@ impl SharedState {
             drained: Arc::new(AtomicUsize::new(0)),
             incidents: IncidentQueue::default(),
             cpus: cpus.into(),
-            // This must be read before any thread is pinned.
-            cpus_allowed: core_affinity::get_core_ids().map_or(1, |cpus| cpus.len()),
+            http_address: None,
             nodes: Arc::new(NumaNodes::read(&|path| std::fs::read_to_string(path).ok())),
             script_cache: ScriptCache::default(),
             saves: SaveState::default(),

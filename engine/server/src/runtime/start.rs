@@ -19,7 +19,7 @@ use crate::handshakes::TlsListener;
 use crate::reactor::clients::limits::{ConnectionLimits, SubscriberLimits};
 use crate::reactor::{Listener, Scope};
 use crate::runtime::listen::{self, TcpOptions, UnixListener};
-use crate::settings::{ADMIN_RESERVED, Requirement, Settings, cpus_text, human_bytes};
+use crate::settings::{ADMIN_RESERVED, Cores, Requirement, Settings, cpus_text, human_bytes};
 
 use protocol::resp::Limits;
 use protocol::{Protocol, memcache};
@@ -38,12 +38,13 @@ pub struct Listening {
     pub unix: Vec<UnixListener>,
 }
 
-/// Opens all configured listening sockets, and returns them by core.
+/// Opens all configured listening sockets, and returns them by core. Unless `needs_memcached`, the server can do
+/// without the memcached port.
 ///
 /// # Errors
 /// A one-line message with the problem and its fix.
-pub fn listen(settings: &Settings, core_count: usize) -> Result<Vec<Listening>, String> {
-    let shared = listen_for_all(settings)?;
+pub fn listen(settings: &Settings, core_count: usize, needs_memcached: bool) -> Result<Vec<Listening>, String> {
+    let shared = listen_for_all(settings, needs_memcached)?;
     let others = (1..core_count).map(|_| Listening { listeners: shared.listeners.clone(), ..Listening::default() });
     let mut listenings = others.collect::<Vec<_>>();
     listenings.insert(0, shared);
@@ -93,13 +94,20 @@ pub(crate) fn listen_with_tls(settings: &Settings, core_count: usize) -> Result<
 }
 
 /// Opens the sockets whose connections are distributed over all cores.
-fn listen_for_all(settings: &Settings) -> Result<Listening, String> {
+fn listen_for_all(settings: &Settings, needs_memcached: bool) -> Result<Listening, String> {
     let mut listening = Listening::default();
-    for (protocol, port, flag) in
-        [(Protocol::Resp, settings.port, "--port"), (Protocol::Memcache, settings.memcached_port, "--memcached-port")]
-    {
-        if port != 0 {
-            listening.tcp(settings, Scope::Shared, protocol, port, flag)?;
+    if settings.port != 0 {
+        listening.tcp(settings, Scope::Shared, Protocol::Resp, settings.port, "--port")?;
+    }
+    if settings.memcached_port != 0 {
+        let mut memcached = Listening::default();
+        match memcached.tcp(settings, Scope::Shared, Protocol::Memcache, settings.memcached_port, "--memcached-port") {
+            Ok(()) => {
+                listening.listeners.extend(memcached.listeners);
+                listening.sockets.extend(memcached.sockets);
+            }
+            Err(line) if needs_memcached || settings.client_port() == 0 => return Err(line),
+            Err(line) => tracing::warn!("no memcached port: {line}"),
         }
     }
     for (protocol, path, flag) in [
@@ -238,6 +246,8 @@ pub struct Banner<'a> {
     pub cores: &'a [Option<usize>],
     /// The number of CPUs that the process may use.
     pub cores_allowed: usize,
+    /// The address of the HTTP server.
+    pub http: Option<SocketAddr>,
     /// The current settings.
     pub settings: &'a Settings,
     /// Clients must authenticate.
@@ -278,17 +288,19 @@ impl fmt::Display for Banner<'_> {
         let settings = self.settings;
         writeln!(f, "Pinion {}: a thread-per-core cache on {}", env!("CARGO_PKG_VERSION"), self.api)?;
         writeln!(f, "  kernel   {}", self.ring)?;
-        match self.cores {
-            [Some(core)] => write!(f, "  core     {core}, of {} allowed", self.cores_allowed)?,
-            [None] | [] => write!(f, "  core     not pinned: this host does not allow it")?,
-            cores => {
-                let cpus: Vec<usize> = cores.iter().flatten().copied().collect();
-                write!(f, "  cores    {}, of {} allowed", cpus_text(&cpus), self.cores_allowed)?;
-            }
+        let (count, allowed) = (self.cores.len(), self.cores_allowed);
+        let cpus: Vec<usize> = self.cores.iter().flatten().copied().collect();
+        let label = if count == 1 { "core " } else { "cores" };
+        match cpus.is_empty() {
+            true => write!(f, "  {label}    {count} of {allowed} allowed, not pinned")?,
+            false => write!(f, "  {label}    {}, of {allowed} allowed", cpus_text(&cpus))?,
         }
         match settings.spin_us {
             0 => writeln!(f, "; sleeps at once when idle")?,
             us => writeln!(f, "; spins up to {us} us before it sleeps")?,
+        }
+        if settings.cores == Cores::Auto && count < allowed {
+            writeln!(f, "  idle     {} of {allowed} CPUs; --cores all uses them", allowed - count)?;
         }
         let (limit, host) = (human_bytes(settings.maxmemory), human_bytes(self.host_bytes));
         writeln!(f, "  memory   {limit} of {host} allowed, {} shards", self.shards)?;
@@ -309,6 +321,9 @@ impl fmt::Display for Banner<'_> {
         for listener in self.listeners.iter().filter(|listener| listener.scope == Scope::Admin) {
             writeln!(f, "  admin    {}", listener.address)?;
         }
+        if let Some(address) = self.http {
+            writeln!(f, "  http     {}://{address}/metrics", if settings.tls_metrics { "https" } else { "http" })?;
+        }
         if settings.has_tls_ports() {
             let clients = match settings.tls_auth_clients {
                 Requirement::Yes => "clients need a certificate (tls-auth-clients)",
@@ -318,5 +333,22 @@ impl fmt::Display for Banner<'_> {
             writeln!(f, "  tls      {clients}")?;
         }
         writeln!(f, "  ready    {}", self.addresses())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_memcached_port_that_nobody_asked_for_may_be_taken() {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let memcached_port = taken.local_addr().unwrap().port();
+        // With a TLS port, the server is reachable without opening a port here.
+        let settings = Settings { port: 0, tls_port: 1, memcached_port, ..Settings::default() };
+        assert!(listen(&settings, 1, false).unwrap()[0].listeners.is_empty());
+        assert!(listen(&Settings { tls_port: 0, ..settings }, 1, false).unwrap_err().contains("in use"));
     }
 }

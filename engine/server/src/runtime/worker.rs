@@ -35,7 +35,7 @@ use crate::runtime::control::{HostReader, HostStats};
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::shutdown::Participant;
 use crate::runtime::start::{self, Banner, Listening};
-use crate::settings::{Cores, HostLimits, LiveSettings, NumaPolicy, Settings, cpus_text};
+use crate::settings::{HostLimits, LiveSettings, NumaPolicy, Settings};
 use crate::ssd::Storage;
 
 /// The timeout of an SSD read in flight.
@@ -56,7 +56,7 @@ pub struct CoreStart {
     pub port: Port<MeshMessage>,
     /// The state that all cores share.
     pub common: SharedState,
-    /// The CPU to pin it to, or `None` if the host does not allow pinning.
+    /// The CPU to pin it to, or `None` if the kernel chooses.
     pub cpu: Option<usize>,
     /// The current settings.
     pub live: LiveSettings,
@@ -91,7 +91,6 @@ pub struct Worker {
     number: usize,
     api: &'static str,
     cpus: Arc<[Option<usize>]>,
-    cpus_allowed: usize,
     facts: HostLimits,
 }
 
@@ -175,9 +174,9 @@ impl Worker {
         let started_us = clock.now().mono_us;
         describe(&mut core, &live.settings(), &facts, kernel, &common.run_id, started_us);
         core.cache.server_info_mut().multiplexing_api = api;
-        let (cpus, cpus_allowed) = (Arc::clone(&common.cpus), common.cpus_allowed);
+        let cpus = Arc::clone(&common.cpus);
         let maintenance = Maintenance::new(number, live, logs, stats, reporter, common);
-        Ok(Some(Worker { core, clock, listening, maintenance, number, api, cpus, cpus_allowed, facts }))
+        Ok(Some(Worker { core, clock, listening, maintenance, number, api, cpus, facts }))
     }
 
     /// On the first core, prints the startup banner and notifies the service manager. `ring` describes the kernel
@@ -192,7 +191,8 @@ impl Worker {
             api: self.api,
             ring,
             cores: &self.cpus,
-            cores_allowed: self.cpus_allowed,
+            cores_allowed: self.facts.cpus as usize,
+            http: self.maintenance.common.http_address,
             settings: &settings,
             requires_auth: self.core.cache.requires_auth(),
             host_bytes: self.facts.memory_bytes,
@@ -446,32 +446,6 @@ fn describe(core: &mut Core, settings: &Settings, host: &HostLimits, kernel: &st
     facts.executable = std::env::current_exe().map(|path| path.display().to_string()).unwrap_or_default();
     facts.host_memory_bytes = host.memory_bytes;
     facts.started_us = started_us;
-}
-
-/// Returns the CPU of each core. With `--cores auto` on a host that does not allow pinning, the only entry is `None`.
-///
-/// # Errors
-/// The process may not use a requested CPU, or `maxmemory` is too small for this many cores.
-pub(super) fn choose(settings: &Settings) -> Result<Vec<Option<usize>>, String> {
-    let allowed = core_affinity::get_core_ids().unwrap_or_default();
-    let list = match &settings.cores {
-        Cores::Auto => return Ok(vec![allowed.first().map(|first| first.id)]),
-        Cores::List(list) => list,
-    };
-    if let Some(closed) = list.iter().find(|&&wanted| allowed.iter().all(|core| core.id != wanted)) {
-        let open: Vec<usize> = allowed.iter().map(|core| core.id).collect();
-        let open = cpus_text(&open);
-        return Err(format!("--cores: core {closed} is not available to this process; choose from {open}"));
-    }
-    let per_core = settings.maxmemory / list.len() as u64;
-    if per_core < cache::MEMORY_PER_CORE_MIN {
-        let (count, least) = (list.len(), cache::MEMORY_PER_CORE_MIN >> 20);
-        return Err(format!(
-            "--cores: {count} cores share {} MiB, and each needs {least} MiB; name fewer, or raise --maxmemory",
-            settings.maxmemory >> 20
-        ));
-    }
-    Ok(list.iter().copied().map(Some).collect())
 }
 
 fn thread_id() -> u32 {

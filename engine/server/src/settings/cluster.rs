@@ -12,7 +12,7 @@ use std::time::Duration;
 use cache::SlotMap;
 use cache::config::{HOST_NAME_BYTES_MAX, Kind};
 
-use super::{Cores, InvalidValue, Requirement, Runtime, Settings};
+use super::{InvalidValue, Requirement, Runtime, Settings};
 
 /// The port of a `cluster-seeds` entry that does not specify one: Redis's default port.
 const SEED_PORT_DEFAULT: u16 = 6379;
@@ -114,13 +114,6 @@ impl Settings {
     /// The port that identifies this server: `port`, or `tls-port` if it accepts only TLS.
     pub fn client_port(&self) -> u16 {
         if self.port == 0 { self.tls_port } else { self.port }
-    }
-
-    pub(super) fn core_count(&self) -> usize {
-        match &self.cores {
-            Cores::Auto => 1,
-            Cores::List(list) => list.len(),
-        }
     }
 
     /// The maximum number of sockets that listen on direct ports.
@@ -296,7 +289,7 @@ mod tests {
     }
 
     fn check(direct_ports: u16, core_count: usize, expected: Result<Option<u16>, &str>) {
-        let cores = Cores::List((0..core_count).collect());
+        let cores = crate::settings::Cores::List((0..core_count).collect());
         let settings = Settings { direct_ports, cores, ..Settings::default() };
         let checked = settings.check_ports().map_err(|(_, invalid)| invalid.reason);
         let last = checked.map(|()| settings.direct_port(core_count - 1));

@@ -5,6 +5,7 @@
 //!   needs no quotes, as in `--bind 127.0.0.1 ::1`.
 //! - An error is one line.
 
+use super::environment::variable_of;
 use super::table::{Change, Setting};
 use super::{InvalidValue, Settings, SettingsError, redis_only, sample};
 use cache::config::Form;
@@ -19,13 +20,14 @@ const ABOUT: &str = "Pinion is a Redis- and memcached-compatible cache server fo
 /// The output of `-h` after `ABOUT`. It must fit a terminal of 80 by 24.
 const SHORT_HELP: &str = "\
 Usage: pinion [FILE] [--SETTING VALUE]...
-FILE is a TOML config file. Flags override it.
+FILE is TOML or a redis.conf. Variables such as PINION_PORT override it.
 
-  --port NUMBER             Redis protocol port (default 6379)
+  -p, --port NUMBER         Redis protocol port (default 6379)
   --bind ADDRESSES          Addresses to listen on (default 127.0.0.1)
   --requirepass PASSWORD    Password that clients must send with AUTH
-  --maxmemory BYTES         Memory limit, such as 4gb (default: half of RAM)
-  --cores LIST              CPUs to run on, such as 0-3 (default: one)
+  --maxmemory BYTES         Memory limit, such as 4gb or 75% (default 50%)
+  --cores all|LIST          CPUs to run on, such as all or 0-3 (default: one)
+  --threads NUMBER          Or a number of CPUs
   --dir PATH                Directory for snapshots and the append-only file
   --appendonly yes|no       Log every write to disk (default no)
   --replicaof HOST PORT     Replicate from a Pinion, Redis or Valkey server
@@ -35,21 +37,24 @@ FILE is a TOML config file. Flags override it.
   --check-config            Validate the configuration and exit
   --draft-origin TABLE      Print settings that cache a PostgreSQL table
   --print-config            Print a sample config file with all settings
-  --import-redis-conf FILE  Convert a redis.conf to a config file
+  --import-redis-conf FILE  Convert a redis.conf to TOML
   -v, --version             Print the version
 
 For all settings, run pinion --help or see docs/reference/settings.md.
 ";
 
 const EXAMPLES: &str = "\
-Every setting is also a key in the TOML config file, as in maxmemory = \"4gb\". Flags override the file.
-Sizes use Redis's units: k, m and g are powers of 1000; kb, mb and gb are powers of 1024.
+Every setting is also a key in the TOML config file, as in maxmemory = \"4gb\", and an environment variable, as in
+PINION_MAXMEMORY=4gb. Flags override variables, which override the file.
+In sizes, k, m and g are powers of 1000; kb, mb, gb, Ki, Mi and Gi are powers of 1024.
 Settings marked CONFIG SET can also be changed at run time.
 
 Examples:
   pinion
   pinion --port 7000 --maxmemory 4gb
-  pinion /etc/pinion.toml --cores 2
+  pinion /etc/pinion.toml --cores all
+  pinion /etc/redis/redis.conf
+  pinion help maxmemory
   pinion --print-config > pinion.toml
   pinion --check-config pinion.toml
   pinion --import-redis-conf /etc/redis/redis.conf > pinion.toml";
@@ -99,17 +104,12 @@ pub(super) enum CommandLine {
 impl CommandLine {
     /// Parses the arguments, the first of which is the program name.
     pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<CommandLine, SettingsError> {
+        let args: Vec<OsString> = args.into_iter().collect();
+        if let Some(text) = help_or_version(&args)? {
+            return Ok(CommandLine::Print(text));
+        }
         let (args, flag_before_file) = joined(args);
-        let matches = match command().try_get_matches_from(args) {
-            Ok(matches) => matches,
-            Err(error) => return printed(error).map(CommandLine::Print),
-        };
-        if matches.get_flag(SHORT) {
-            return Ok(CommandLine::Print(format!("{ABOUT}\n\n{SHORT_HELP}")));
-        }
-        if matches.get_flag(VERSION) {
-            return Ok(CommandLine::Print(version()));
-        }
+        let matches = command().try_get_matches_from(args).map_err(refusal)?;
         if matches.get_flag(SAMPLE) {
             return Ok(CommandLine::Print(sample::toml()));
         }
@@ -135,6 +135,36 @@ impl CommandLine {
         };
         Ok(CommandLine::Start { task, file: file(&matches)?, flag_before_file, values })
     }
+}
+
+/// The help text or the version, if an argument asks for it. The other arguments may then be invalid.
+///
+/// # Errors
+/// `pinion help` names an unknown setting.
+pub fn help_or_version(args: &[OsString]) -> Result<Option<String>, SettingsError> {
+    let args: Vec<&str> = args.iter().map(|arg| arg.to_str().unwrap_or_default()).collect();
+    let short_help = || format!("{ABOUT}\n\n{SHORT_HELP}");
+    match args.get(1..).unwrap_or_default() {
+        ["help"] => return Ok(Some(short_help())),
+        ["version"] => return Ok(Some(version())),
+        ["help", name, ..] => {
+            let name = name.trim_start_matches('-');
+            let setting = Setting::find(name).ok_or_else(|| SettingsError::new(name, unknown(name, "")))?;
+            let (value, variable) = ((setting.placeholder)(), variable_of(setting.name));
+            return Ok(Some(format!("--{} {value}, or {variable}\n{}\n", setting.name, help(setting))));
+        }
+        _ => {}
+    }
+    Ok(args.windows(2).find_map(|pair| {
+        // The value of a setting may begin with a hyphen, and a password may be anything.
+        let setting = pair[0].strip_prefix("--").and_then(Setting::find);
+        match (pair[1], setting.map(Setting::is_secret)) {
+            ("--help", None | Some(false)) => Some(command().render_help().to_string()),
+            ("--version", None | Some(false)) | ("-v" | "-V", None) => Some(version()),
+            ("-h", None) => Some(short_help()),
+            _ => None,
+        }
+    }))
 }
 
 /// Joins multi-word values into single arguments. Also returns the flag whose value precedes the config file.
@@ -163,7 +193,7 @@ fn joined(args: impl IntoIterator<Item = OsString>) -> (Vec<OsString>, Option<&'
 fn continues_value(setting: &Setting, value: &OsString, word: &OsString) -> bool {
     let (Some(value), Some(word)) = (value.to_str(), word.to_str()) else { return false };
     let is_amount = word.starts_with(|c: char| c.is_ascii_digit())
-        && word.bytes().all(|byte| byte.is_ascii_digit() || b".:bkmgBKMG".contains(&byte));
+        && word.bytes().all(|byte| byte.is_ascii_digit() || b".:bikmgtBKMGT".contains(&byte));
     // Numbers always continue the value, so that an invalid `--save 60 1 5` is reported for that flag.
     is_amount || (setting.put)(&mut Settings::default(), &format!("{value} {word}")).is_ok()
 }
@@ -191,16 +221,16 @@ fn command() -> Command {
         .args_override_self(true)
         .disable_help_flag(true)
         .disable_version_flag(true)
-        .arg(Arg::new("FILE").help("Config file in TOML format").value_parser(path.clone()))
+        .arg(Arg::new("FILE").help("Config file: TOML, or a redis.conf").value_parser(path.clone()))
         .arg(
             Arg::new("config")
                 .long("config")
                 .value_name("FILE")
-                .help("Config file in TOML format")
+                .help("Config file: TOML, or a redis.conf")
                 .value_parser(path.clone()),
         )
         .arg(Arg::new(SHORT).short('h').help("Prints the most common flags").action(ArgAction::SetTrue))
-        .arg(Arg::new("help").long("help").help("Prints all flags").action(ArgAction::HelpShort))
+        .arg(Arg::new("help").long("help").help("Prints all flags").action(ArgAction::SetTrue))
         .arg(switch(VERSION, "Prints the version and Redis compatibility").short('v'))
         .arg(switch(CHECK, "Validates the flags and the config file, and exits without listening"))
         .arg(switch(OFFLINE, "Makes --check-config skip the databases of origins, which the server can start without"))
@@ -222,6 +252,7 @@ fn command() -> Command {
             .value_name((setting.placeholder)())
             .help(help(setting))
             .help_heading(setting.group)
+            .short((setting.name == "port").then_some('p'))
             .allow_hyphen_values(true);
         command = command.arg(if (setting.form)() == Form::Lines { flag.action(ArgAction::Append) } else { flag });
     }
@@ -251,20 +282,19 @@ fn help(setting: &Setting) -> StyledStr {
     format!("{} [{}]", setting.doc.trim(), details.join("; ")).into()
 }
 
-/// Converts a clap error to help text or to a one-line error.
-fn printed(error: clap::Error) -> Result<String, SettingsError> {
+/// Converts a clap error to a one-line error.
+fn refusal(error: clap::Error) -> SettingsError {
     let context = |kind| error.get(kind).map(|value| value.to_string()).unwrap_or_default();
     let argument = context(ContextKind::InvalidArg);
     // Reduces `--port <NUMBER>` to `--port`.
     let flag = argument.split([' ', '=']).next().unwrap_or_default().to_string();
     match error.kind() {
-        ErrorKind::DisplayHelp => Ok(error.render().to_string()),
         ErrorKind::UnknownArgument if flag.starts_with('-') => {
-            Err(SettingsError::new(&flag, unknown(flag.trim_start_matches('-'), "--")))
+            SettingsError::new(&flag, unknown(flag.trim_start_matches('-'), "--"))
         }
         ErrorKind::UnknownArgument => {
             let invalid = InvalidValue::new("unexpected argument", "quote values that contain spaces");
-            Err(SettingsError::new(argument, invalid))
+            SettingsError::new(argument, invalid)
         }
         ErrorKind::InvalidValue if context(ContextKind::InvalidValue).is_empty() => {
             let example = Setting::find(flag.trim_start_matches('-')).map(|setting| (setting.example)());
@@ -273,12 +303,12 @@ fn printed(error: clap::Error) -> Result<String, SettingsError> {
                 Some(example) if !example.is_empty() => format!("for example, {flag} {example}"),
                 _ => format!("write {flag} \"...\""),
             };
-            Err(SettingsError::new(flag, InvalidValue::new("missing value", hint)))
+            SettingsError::new(flag, InvalidValue::new("missing value", hint))
         }
         kind => {
             let reason = kind.as_str().unwrap_or("invalid argument");
             let location = if flag.is_empty() { "command line" } else { flag.as_str() };
-            Err(SettingsError::new(location, InvalidValue::new(reason, "see pinion --help")))
+            SettingsError::new(location, InvalidValue::new(reason, "see pinion --help"))
         }
     }
 }
@@ -376,7 +406,7 @@ mod tests {
         let commands = "--rename-command: commands cannot be renamed; \
                         remove it: deny it in the rules of the users";
         check_error(&["--rename-command", "FLUSHALL", ""], commands);
-        check_error(&["-p", "1"], "-p: there is no such setting; pinion --help lists them all");
+        check_error(&["-x", "1"], "-x: there is no such setting; pinion --help lists them all");
         check_error(&["--port"], "--port: missing value; for example, --port 65535");
         check_error(&["--bind"], "--bind: missing value; for example, --bind \"* -::*\"");
         check_error(&["--save"], "--save: missing value; for example, --save \"3600 1 300 100\"");

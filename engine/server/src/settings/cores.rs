@@ -1,6 +1,8 @@
-//! The `cores` setting and CPU lists.
+//! The `cores` and `threads` settings, and CPU lists.
 
 use cache::config::{InvalidValue, Kind};
+
+use super::{HostLimits, Settings};
 
 /// Exclusive upper bound of CPU numbers, the same as Linux's.
 const CORE_NUMBER_LIMIT: usize = 8192;
@@ -8,13 +10,52 @@ const CORE_NUMBER_LIMIT: usize = 8192;
 /// The cores to run on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cores {
-    /// The first core that this process may use.
+    /// One core, unless `threads` gives another count.
     Auto,
+    /// As many as the affinity mask and the cgroup's CPU quota allow.
+    All,
     /// A non-empty list of distinct CPUs, in ascending order.
     List(Vec<usize>),
 }
 
-/// `auto`, or numbers and ranges separated by commas or spaces.
+impl Settings {
+    /// The number of cores. With `cores all`, it is known once the settings are resolved.
+    pub fn core_count(&self) -> usize {
+        match (&self.cores, self.threads) {
+            (Cores::List(list), 0) => list.len(),
+            (Cores::Auto | Cores::All, 0) => 1,
+            (_, threads) => threads as usize,
+        }
+    }
+
+    /// Sets `threads` to the number of cores. `maxmemory` must be resolved.
+    pub(super) fn resolve_threads(&mut self, host: &HostLimits) -> Result<(), (&'static str, InvalidValue)> {
+        match (&self.cores, self.threads as usize) {
+            (Cores::All, 0) => {
+                let fitting = (self.maxmemory / cache::MEMORY_PER_CORE_MIN).min(cache::CORES_MAX as u64);
+                self.threads = host.cpus.min(fitting as u32).max(1);
+            }
+            (Cores::List(list), threads) if threads > list.len() => {
+                let reason = format!("cores lists only {} CPUs", list.len());
+                return Err(("threads", InvalidValue::new(reason, "remove one of the two settings")));
+            }
+            _ => self.threads = self.core_count() as u32,
+        }
+        Ok(())
+    }
+
+    /// A warning if the cores compete with each other for CPU time.
+    pub(super) fn threads_warning(&self, host: &HostLimits) -> Option<String> {
+        (self.threads > host.cpus).then(|| {
+            format!(
+                "{} threads share the {} CPUs that this process may use, which raises latency; set cores to all",
+                self.threads, host.cpus
+            )
+        })
+    }
+}
+
+/// `auto`, `all`, or numbers and ranges separated by commas or spaces.
 pub(super) struct CoreList {
     /// The maximum number of cores.
     pub count_max: usize,
@@ -26,6 +67,9 @@ impl Kind for CoreList {
     fn parse(&self, text: &str) -> Result<Cores, InvalidValue> {
         if text.eq_ignore_ascii_case("auto") {
             return Ok(Cores::Auto);
+        }
+        if text.eq_ignore_ascii_case("all") {
+            return Ok(Cores::All);
         }
         let mut list = Vec::new();
         for part in text.split([',', ' ']).filter(|part| !part.is_empty()) {
@@ -48,12 +92,13 @@ impl Kind for CoreList {
     fn show(&self, value: &Cores) -> String {
         match value {
             Cores::Auto => "auto".into(),
+            Cores::All => "all".into(),
             Cores::List(list) => list.iter().map(usize::to_string).collect::<Vec<_>>().join(","),
         }
     }
 
     fn placeholder(&self) -> &'static str {
-        "auto|LIST"
+        "auto|all|LIST"
     }
 
     fn example(&self) -> String {
@@ -89,7 +134,7 @@ fn cores_of(part: &str) -> Option<std::ops::RangeInclusive<usize>> {
 }
 
 fn malformed() -> InvalidValue {
-    InvalidValue::new("argument must be a list of CPU cores", "use auto, or numbers and ranges such as 0-3,8")
+    InvalidValue::new("argument must be a list of CPU cores", "use all, or numbers and ranges such as 0-3,8")
 }
 
 #[cfg(test)]
@@ -113,6 +158,22 @@ mod tests {
         check("8,0-3", &[0, 1, 2, 3, 8]);
         check("2, 1", &[1, 2]);
         assert_eq!(CoreList { count_max: 1 }.parse("AUTO"), Ok(Cores::Auto));
+    }
+
+    #[test]
+    fn all_cores_are_as_many_as_cpus_and_memory_allow() {
+        let count = |cores: &Cores, threads, maxmemory, cpus| {
+            let mut settings = Settings { cores: cores.clone(), threads, maxmemory, ..Settings::default() };
+            let host = HostLimits { memory_bytes: 1 << 40, clients_max: 1000, cpus };
+            settings.resolve_threads(&host).ok().map(|()| settings.core_count())
+        };
+        assert_eq!(count(&Cores::All, 0, 1 << 30, 16), Some(16));
+        assert_eq!(count(&Cores::All, 0, 3 * cache::MEMORY_PER_CORE_MIN, 16), Some(3));
+        assert_eq!(count(&Cores::All, 0, 1 << 40, 1000), Some(cache::CORES_MAX));
+        assert_eq!(count(&Cores::All, 4, 1 << 30, 16), Some(4));
+        assert_eq!(count(&Cores::Auto, 0, 1 << 30, 16), Some(1));
+        let list = Cores::List(vec![2, 3]);
+        assert_eq!([0, 1, 3].map(|threads| count(&list, threads, 1 << 30, 16)), [Some(2), Some(1), None]);
     }
 
     #[test]

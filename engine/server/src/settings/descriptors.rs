@@ -83,7 +83,7 @@ mod tests {
     use crate::settings::Cores;
 
     fn host(limit: u32) -> HostLimits {
-        HostLimits { memory_bytes: 8 << 30, clients_max: limit.saturating_sub(DESCRIPTORS_RESERVED) }
+        HostLimits { memory_bytes: 8 << 30, clients_max: limit.saturating_sub(DESCRIPTORS_RESERVED), cpus: 256 }
     }
 
     #[test]

@@ -3,8 +3,10 @@
 //! A value is a string, an integer, a boolean (for `yes` and `no`) or an array of those. Each is converted to the text
 //! that the corresponding flag would take.
 //!
-//! Most syntax errors are an unquoted value, `yes` for `true`, or a redis.conf given by mistake. In these cases the
+//! Most syntax errors are an unquoted value, `yes` for `true`, or a line of a redis.conf. In these cases the
 //! error shows the correct form.
+
+use std::path::Path;
 
 use super::command_line::unknown;
 use super::table::Setting;
@@ -74,6 +76,15 @@ pub(super) fn entries_of(name: &str, content: &str, section: Option<&str>) -> Re
         entries.push(Entry { setting, location, text });
     }
     Ok(entries)
+}
+
+/// True if a config file is a redis.conf: it is not named `*.toml`, and its first line is a directive, not TOML.
+pub(super) fn is_redis_conf(path: &Path, content: &str) -> bool {
+    let mut lines = content.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let Some(first) = lines.find(|line| !line.is_empty() && !line.starts_with('#')) else { return false };
+    let (name, rest) = first.split_once(char::is_whitespace).unwrap_or((first, "="));
+    let is_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    is_name && !rest.trim_start().starts_with('=') && path.extension().is_none_or(|extension| extension != "toml")
 }
 
 /// Parses the `[[origin]]` tables, which `entries` skips.
@@ -151,6 +162,17 @@ mod tests {
     fn check_error(content: &str, expected: &str) {
         let error = entries("f.toml", content).err().unwrap_or_else(|| panic!("{content} was understood"));
         assert_eq!(error.to_string(), expected, "{content}");
+    }
+
+    #[test]
+    fn a_redis_conf_is_told_by_its_first_directive() {
+        for content in ["port 7000", "\u{feff}# port = 1\r\n\r\n  include a.conf\r\n", "requirepass a=b"] {
+            assert!(is_redis_conf(Path::new("redis.conf"), content), "{content}");
+            assert!(!is_redis_conf(Path::new("pinion.toml"), content), "{content}");
+        }
+        for content in ["", "# port 1", "port = 1\nbind *", "port=1", "maxmemory =4gb", "[[origin]]", "port"] {
+            assert!(!is_redis_conf(Path::new("pinion.conf"), content), "{content}");
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Host limits: the installed memory, or less if a cgroup limits the process.
+//! Host limits: the installed memory and CPUs, or less if a cgroup limits the process.
 //!
 //! In both cgroup versions, every group on the path from the root to the process's own applies, so the lowest limit
 //! wins. In a container that path may be the host's and not exist under the mount point. The root of the mount is then
@@ -20,6 +20,8 @@ pub struct HostLimits {
     pub memory_bytes: u64,
     /// The open file limit minus `DESCRIPTORS_RESERVED`.
     pub clients_max: u32,
+    /// The CPUs that the affinity mask and the CPU quota allow; at least one.
+    pub cpus: u32,
 }
 
 /// The files that limit a cgroup's memory: two in version 2, one in version 1.
@@ -37,6 +39,19 @@ pub fn memory_allowed(read: ReadText<'_>) -> Option<u64> {
         least = least.min(size_in(&host, "CommitLimit:").unwrap_or(u64::MAX));
     }
     Some(cgroups("memory", read).iter().filter_map(|directory| memory_bound(directory, read)).fold(least, u64::min))
+}
+
+/// The whole CPUs that the cgroups' quotas allow, but at least one; `None` without a quota. It rounds down, because
+/// threads that exceed a quota are all stopped until its next period.
+pub fn cpu_quota(read: ReadText<'_>) -> Option<u32> {
+    let quota = |directory: &PathBuf| {
+        let file = |name| read(&directory.join(name));
+        let text = file("cpu.max").or_else(|| Some(file("cpu.cfs_quota_us")? + " " + &file("cpu.cfs_period_us")?))?;
+        // No quota is `max` in version 2, and -1 in version 1.
+        let mut numbers = text.split_whitespace().map(|word| word.parse::<u64>().ok());
+        numbers.next()??.checked_div(numbers.next()??)
+    };
+    cgroups("cpu", read).iter().filter_map(quota).min().map(|cpus| cpus.clamp(1, u32::MAX.into()) as u32)
 }
 
 /// The cgroup directories in which `controller` may limit this process: its own groups and all their ancestors.
@@ -99,6 +114,22 @@ mod tests {
         check("", &[], Some(INSTALLED));
         check("0::/\n", &[], Some(INSTALLED));
         check("0::/user.slice\n", &[("/sys/fs/cgroup/user.slice/memory.max", "max\n")], Some(INSTALLED));
+    }
+
+    #[test]
+    fn the_lowest_cpu_quota_counts_in_whole_cpus() {
+        let quota = |cgroup: &str, files: &[(&str, &str)]| {
+            cpu_quota(&|path: &Path| match path.to_str().unwrap().strip_prefix("/sys/fs/cgroup/") {
+                Some(path) => files.iter().find(|(name, _)| *name == path).map(|(_, text)| text.to_string()),
+                None => Some(cgroup.to_string()),
+            })
+        };
+        assert_eq!(quota("0::/a\n", &[("a/cpu.max", "max 100000\n")]), None);
+        assert_eq!(quota("0::/\n", &[("cpu.max", "50000 100000\n")]), Some(1));
+        assert_eq!(quota("0::/a/b\n", &[("a/b/cpu.max", "800000 100000"), ("a/cpu.max", "250000 100000")]), Some(2));
+        let period = ("cpu/cpu.cfs_period_us", "100000\n");
+        assert_eq!(quota("4:cpu,cpuacct:/docker/1\n", &[("cpu/cpu.cfs_quota_us", "300000\n"), period]), Some(3));
+        assert_eq!(quota("4:cpu,cpuacct:/\n", &[("cpu/cpu.cfs_quota_us", "-1\n"), period]), None);
     }
 
     #[test]

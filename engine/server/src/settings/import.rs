@@ -64,17 +64,32 @@ const REDIS_DEFAULTS: [(&str, &str); 5] = [
 /// # Errors
 /// A line cannot be parsed, or a required file cannot be read.
 pub fn import(path: &Path, files: &Files<'_>, host: &HostLimits) -> Result<Imported, SettingsError> {
-    let mut importer = Importer::default();
-    for line in included::lines(path, files)? {
-        importer.take(line);
-    }
-    let name = path.display().to_string();
-    importer.resolve_users();
-    importer.resolve_listeners();
-    importer.note_memory_limit(&name);
+    let (importer, name) = (Importer::read(path, files)?, path.display().to_string());
     let toml = importer.toml(&name);
     let problem = problem(&toml, files, host).err();
     Ok(Imported { toml, remarks: importer.remarks, problem })
+}
+
+/// Reads the redis.conf at `path` as the config file. Returns its settings, and the notes of the conversion.
+///
+/// # Errors
+/// As `import`, or a value cannot be converted safely.
+pub(super) fn entries(path: &Path, files: &Files<'_>) -> Result<(Vec<file::Entry>, Vec<String>), SettingsError> {
+    let importer = Importer::read(path, files)?;
+    let entry = |setting: &'static Setting, text: &str| file::Entry {
+        setting,
+        location: format!("{}: {}", path.display(), setting.name),
+        text: text.to_owned(),
+    };
+    let mut entries: Vec<_> = importer.redis_defaults().map(|(setting, text)| entry(setting, text)).collect();
+    for setting in Settings::by_group() {
+        match importer.value(setting.name) {
+            Some(Value::Text(text)) => entries.push(entry(setting, text)),
+            Some(Value::Missing(error)) => return Err(error.clone()),
+            None => {}
+        }
+    }
+    Ok((entries, importer.remarks))
 }
 
 /// Checks whether the server would start with `toml`.
@@ -97,7 +112,7 @@ enum Value {
     /// The value, in Pinion's syntax.
     Text(String),
     /// A placeholder that the operator must fill in, with the note that explains why.
-    Missing(String),
+    Missing(SettingsError),
 }
 
 /// The state of an import. The last line for a setting wins.
@@ -114,6 +129,24 @@ struct Importer {
 }
 
 impl Importer {
+    fn read(path: &Path, files: &Files<'_>) -> Result<Importer, SettingsError> {
+        let mut importer = Importer::default();
+        for line in included::lines(path, files)? {
+            importer.take(line);
+        }
+        importer.resolve_users();
+        importer.resolve_listeners();
+        importer.note_memory_limit(&path.display().to_string());
+        Ok(importer)
+    }
+
+    /// The entries of `REDIS_DEFAULTS` that apply.
+    fn redis_defaults(&self) -> impl Iterator<Item = (&'static Setting, &'static str)> {
+        let applies = |(name, _): &(&str, &str)| self.value(name).is_none() && !(*name == "bind" && self.has_no_tcp);
+        let defaults = REDIS_DEFAULTS.into_iter().filter(applies);
+        defaults.map(|(name, text)| (Setting::find(name).expect("a test checks these names"), text))
+    }
+
     /// Converts a line, or adds a note on why it was dropped.
     fn take(&mut self, Line { location, directive }: Line) {
         self.location = format!("{location}: {}", directive.name);
@@ -283,9 +316,9 @@ impl Importer {
 
     /// Sets a placeholder for the operator to fill in, and adds a note on why.
     fn set_placeholder(&mut self, name: &'static str, invalid: InvalidValue) {
-        self.remark(invalid);
-        let remark = self.remarks.last().cloned().unwrap_or_default();
-        self.set(name, Value::Missing(remark));
+        let error = SettingsError::new(&self.location, invalid);
+        self.remarks.push(error.to_string());
+        self.set(name, Value::Missing(error));
     }
 
     fn set(&mut self, name: &'static str, value: Value) {
@@ -319,13 +352,9 @@ impl Importer {
                 None => {}
             }
         }
-        for (name, text) in REDIS_DEFAULTS {
-            let setting = Setting::find(name).expect("a test checks these names");
-            let is_moot = name == "bind" && self.has_no_tcp;
-            if self.value(name).is_none() && !is_moot {
-                toml.push_str("\n# Not set in the original; this is Redis's default.\n");
-                toml.push_str(&line(setting, text));
-            }
+        for (setting, text) in self.redis_defaults() {
+            toml.push_str("\n# Not set in the original; this is Redis's default.\n");
+            toml.push_str(&line(setting, text));
         }
         toml
     }
@@ -359,7 +388,7 @@ fn unknown(name: &str) -> InvalidValue {
 mod tests {
     use super::*;
 
-    const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000 };
+    const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000, cpus: 256 };
 
     /// Imports a redis.conf with this content, next to a `users.acl` that contains `users`.
     fn import_with(content: &str, users: &str) -> Result<Imported, SettingsError> {
@@ -480,7 +509,7 @@ mod tests {
     fn unconvertible_limits_become_placeholders() {
         check_missing("bind 127.0.0.1 cache-host-7", "bind", "'cache-host-7' is not an IP address");
         check_missing("bind 127.0.0.1\nbind fe80::1%eth0", "bind", "redis.conf:2: bind: ");
-        check_missing("maxmemory 1.5gb", "maxmemory", "argument must be a memory value");
+        check_missing("maxmemory 1,5gb", "maxmemory", "argument must be a memory value");
         check_missing("maxmemory 100 mb", "maxmemory", "wrong number of arguments");
         check_missing("port 70000", "port", "between 0 and 65535");
         check_missing("unixsocketperm 888", "unixsocketperm", "octal");

@@ -9,6 +9,7 @@
 //! Absent on purpose: glob patterns, which the command handles, and applying a change, which each user of a setting
 //! does.
 
+use super::environment::EnvironmentSecrets;
 use super::host::HostLimits;
 use super::load::{self, Loaded, ReadFile};
 use super::redis_only;
@@ -48,6 +49,7 @@ struct Shared {
     /// Held across read, modify and write, so that CONFIG SET and SIGHUP cannot overwrite each other's changes.
     changing: Mutex<()>,
     file: Option<PathBuf>,
+    secrets: EnvironmentSecrets,
     host: HostLimits,
     revision: AtomicU64,
     guard: OnceLock<Guard>,
@@ -88,7 +90,7 @@ impl State {
             return None;
         }
         // As in Redis, a `maxmemory` of 0 reads back as 0. INFO shows the effective limit.
-        let is_requested = setting.name == "maxmemory";
+        let is_requested = setting.name == "maxmemory" && self.requested.maxmemory == 0;
         Some((setting.show)(if is_requested { &self.requested } else { &self.settings }))
     }
 
@@ -113,12 +115,12 @@ impl Deref for SettingsGuard<'_> {
 impl LiveSettings {
     /// Starts with the `loaded` settings. Later changes are checked against the host's limits.
     pub fn new(loaded: Loaded, host: HostLimits) -> LiveSettings {
-        let Loaded { settings, requested, file, warnings: _, planned_nodes: _, origins: _, users } = loaded;
+        let Loaded { settings, requested, file, users, from_variables: secrets, .. } = loaded;
         let acl = Acl::new(users, settings.requirepass.expose());
         let state = RwLock::new(State { settings, requested, redis_only: BTreeMap::new() });
         let (changing, revision, guard) = (Mutex::new(()), AtomicU64::new(0), OnceLock::new());
         let tls = SharedConfig::default();
-        LiveSettings { shared: Arc::new(Shared { state, changing, file, host, revision, guard, tls, acl }) }
+        LiveSettings { shared: Arc::new(Shared { state, changing, file, secrets, host, revision, guard, tls, acl }) }
     }
 
     /// Installs `guard` as the last check of CONFIG SET, called with the old and the new settings. Only the first call
@@ -216,7 +218,8 @@ impl Config for LiveSettings {
                 .map_err(|InvalidValue { reason, .. }| set_failed(setting.name, &reason))?;
         }
         requested.keep_password_file(&self.state().requested);
-        let mut settings = requested.clone();
+        // The number of cores does not follow a change of `maxmemory`.
+        let mut settings = Settings { threads: self.state().settings.threads, ..requested.clone() };
         let refused = |(name, InvalidValue { reason, .. }): (&str, InvalidValue)| set_failed(name, &reason);
         settings.resolve(&self.shared.host).map_err(refused)?;
         let sets = |name| own.iter().any(|(setting, _)| setting.name == name);
@@ -267,6 +270,7 @@ impl Config for LiveSettings {
             requested.user =
                 UserLines::of(&self.shared.acl.users().following(requested.requirepass.expose()).lines_beside(None));
         }
+        self.shared.secrets.remove_from(&mut requested);
         rewrite::rewrite(path, &requested).map_err(|error| {
             tracing::warn!("CONFIG REWRITE of {} failed: {error}", path.display());
             format!("ERR Rewriting config file: {error}")
@@ -362,7 +366,7 @@ mod tests {
     use super::*;
     use crate::settings::{FileText, Secret};
 
-    const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000 };
+    const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000, cpus: 256 };
 
     fn live() -> LiveSettings {
         let requested = Settings::default();
@@ -481,7 +485,7 @@ mod tests {
         let mut live = live();
         live.set(&[("Timeout", "5"), ("maxclients", "19991")]).unwrap();
         assert_eq!((live.get("TIMEOUT").as_deref(), live.get("maxclients").as_deref()), (Some("5"), Some("19991")));
-        assert!(live.set(&[("timeout", "6"), ("maxmemory", "1tb")]).is_err());
+        assert!(live.set(&[("timeout", "6"), ("maxmemory", "1pb")]).is_err());
         assert_eq!((live.get("timeout").as_deref(), live.revision()), (Some("5"), 1));
     }
 

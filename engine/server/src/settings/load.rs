@@ -1,8 +1,9 @@
-//! Loads the settings. Flags override the config file, which overrides the tuning plan (`--plan`) and the defaults.
+//! Loads the settings. In descending precedence: flags, environment variables, the config file, the tuning plan.
 
 use super::command_line::{CommandLine, Task};
+use super::environment::{Environment, EnvironmentSecrets};
 use super::host::HostLimits;
-use super::{InvalidValue, Secret, Settings, SettingsError, file, plan, users};
+use super::{Files, InvalidValue, Secret, Settings, SettingsError, file, import, plan, users};
 use cache::Users;
 use cache::config::PASSWORD_BYTES_MAX;
 use std::ffi::OsString;
@@ -70,6 +71,10 @@ pub struct Loaded {
     pub origins: Vec<origin::Template>,
     /// The users of `user` or `aclfile`.
     pub users: Users,
+    /// The passwords from environment variables.
+    pub from_variables: EnvironmentSecrets,
+    /// The names of the settings that were given, in any way.
+    pub given: Vec<&'static str>,
 }
 
 /// Loads the settings from the process's arguments, program name first. Files are read through `read_file`.
@@ -77,6 +82,7 @@ pub struct Loaded {
 /// The error is one line, to be printed after `pinion: ` with exit code 1.
 pub fn load(
     args: impl IntoIterator<Item = OsString>,
+    environment: &Environment,
     read_file: ReadFile<'_>,
     host: &HostLimits,
 ) -> Result<Startup, SettingsError> {
@@ -86,7 +92,8 @@ pub fn load(
         CommandLine::Draft { table, dsn } => return Ok(Startup::Draft { table, dsn }),
         CommandLine::Start { task, file, flag_before_file, values } => (task, file, flag_before_file, values),
     };
-    let (mut entries, mut origins) = (Vec::new(), Vec::new());
+    let path = path.or_else(|| environment.config_file());
+    let (mut entries, mut origins, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
     if let Some(path) = &path {
         let content = content(path, "config file", read_file).map_err(|mut error| {
             if let Some(flag) = flag_before_file {
@@ -95,21 +102,23 @@ pub fn load(
             }
             error
         })?;
-        entries = file::entries(&path.display().to_string(), &content)?;
-        origins = file::origins(&path.display().to_string(), &content)?;
+        if file::is_redis_conf(path, &content) {
+            let read = |path: &Path| read_file(path).map(|file| file.text.into_bytes());
+            (entries, warnings) = import::entries(path, &Files { read: &read, matching: &environment.matching })?;
+        } else {
+            entries = file::entries(&path.display().to_string(), &content)?;
+            origins = file::origins(&path.display().to_string(), &content)?;
+        }
     }
+    let variables = environment.entries(read_file, &mut warnings)?;
+    let from_variables = EnvironmentSecrets::new(&variables, &entries);
+    entries.extend(variables);
     entries.extend(flags.into_iter().map(|(setting, text)| file::Entry {
         setting,
         location: format!("--{}", setting.name),
         text,
     }));
-    let mut planned_nodes = Vec::new();
-    let plan = entries.iter().rev().find(|entry| entry.setting.name == "plan").filter(|entry| !entry.text.is_empty());
-    if let Some(plan) = plan {
-        let plan = plan::read(&plan.text, &content(Path::new(&plan.text), "plan", read_file)?)?;
-        planned_nodes = plan.nodes;
-        entries.splice(..0, plan.entries);
-    }
+    let planned_nodes = apply_plan(&mut entries, read_file)?;
     let mut requested = Settings::default();
     let mut locations = Vec::new();
     for entry in entries {
@@ -120,7 +129,6 @@ pub fn load(
             locations.iter().rev().find(|(set, _)| *set == name).map_or(name, |(_, location)| location.as_str());
         SettingsError::new(location, invalid)
     };
-    let mut warnings = Vec::new();
     read_password(&mut requested, read_file, &mut warnings)
         .map_err(|invalid| located(("requirepass-file", invalid)))?;
     let users = users::read(&requested, read_file, located)?;
@@ -128,14 +136,28 @@ pub fn load(
     let mut settings = requested.clone();
     resolve(&mut settings, host).map_err(located)?;
     warnings.extend(settings.fit_clients(host).map_err(located)?);
-    warnings.extend(settings.memory_warning(host));
+    warnings.extend(settings.memory_warning(host).into_iter().chain(settings.threads_warning(host)));
+    let given = locations.iter().map(|(name, _)| *name).collect();
     // This fails only if the working directory was removed; the path then stays relative.
     let file = path.map(|path| std::path::absolute(&path).unwrap_or(path));
-    let loaded = Box::new(Loaded { settings, requested, file, warnings, planned_nodes, origins, users });
+    let loaded =
+        Box::new(Loaded { settings, requested, file, warnings, planned_nodes, origins, users, from_variables, given });
     Ok(match task {
         Task::Run => Startup::Run(loaded),
         Task::Check | Task::CheckOffline => Startup::Check { loaded, is_offline: task == Task::CheckOffline },
     })
+}
+
+/// Puts the entries of the tuning plan, if one is set, before the others. Returns the NUMA nodes that it expects.
+fn apply_plan(
+    entries: &mut Vec<file::Entry>,
+    read_file: ReadFile<'_>,
+) -> Result<Vec<(usize, Vec<usize>)>, SettingsError> {
+    let plan = entries.iter().rfind(|entry| entry.setting.name == "plan").filter(|entry| !entry.text.is_empty());
+    let Some(plan) = plan else { return Ok(Vec::new()) };
+    let plan = plan::read(&plan.text, &content(Path::new(&plan.text), "plan", read_file)?)?;
+    entries.splice(..0, plan.entries);
+    Ok(plan.nodes)
 }
 
 /// Reads the `[[origin]]` tables of a config file.
@@ -143,7 +165,12 @@ pub fn load(
 /// # Errors
 /// The file cannot be read, or a table is invalid.
 pub fn read_origins(path: &Path, read_file: ReadFile<'_>) -> Result<Vec<origin::Template>, SettingsError> {
-    file::origins(&path.display().to_string(), &content(path, "config file", read_file)?)
+    let content = content(path, "config file", read_file)?;
+    if file::is_redis_conf(path, &content) {
+        Ok(Vec::new())
+    } else {
+        file::origins(&path.display().to_string(), &content)
+    }
 }
 
 /// Reads a settings file, up to one byte beyond the size limit, so that the loader can detect and reject an oversized
@@ -250,7 +277,7 @@ mod tests {
     use crate::settings::{BindAddress, Cores, MEMORY_BYTES_MIN};
     use cache::Policy;
 
-    const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000 };
+    const HOST: HostLimits = HostLimits { memory_bytes: 8 << 30, clients_max: 20_000, cpus: 256 };
 
     fn load_with(line: &[&str], content: &str, host: &HostLimits) -> Result<Startup, SettingsError> {
         let read = |path: &Path| match path.to_str() {
@@ -263,7 +290,7 @@ mod tests {
             Some("long") => Ok(FileText { text: "a".repeat(513), mode: 0o600 }),
             _ => Err(io::ErrorKind::NotFound.into()),
         };
-        load(["pinion"].iter().chain(line).map(OsString::from), &read, host)
+        load(["pinion"].iter().chain(line).map(OsString::from), &Environment::default(), &read, host)
     }
 
     fn loaded(line: &[&str], content: &str) -> Loaded {
@@ -304,10 +331,10 @@ mod tests {
 
     #[test]
     fn a_bad_value_names_its_flag_or_its_line() {
-        let units = "use an integer with an optional unit (k, kb, m, mb, g or gb), such as 4gb";
+        let units = "use a number with an optional unit, such as 4gb, 0.5gb or 64Mi";
         let memory = format!("argument must be a memory value; {units}");
-        check_error(&["--maxmemory", "4tb"], "", &format!("--maxmemory: {memory}"));
-        check_error(&["f.toml"], "\n\nmaxmemory = \"4tb\"", &format!("f.toml:3: maxmemory: {memory}"));
+        check_error(&["--maxmemory", "4pb"], "", &format!("--maxmemory: {memory}"));
+        check_error(&["f.toml"], "\n\nmaxmemory = \"4pb\"", &format!("f.toml:3: maxmemory: {memory}"));
         check_error(&["--port", "70000"], "", "--port: argument must be between 0 and 65535 inclusive");
         check_error(&["--cores", "0-1,1"], "", "--cores: core 1 is listed twice; remove the duplicate");
         let background = "only 'no' is supported; start it with systemd, or with & in a shell";
@@ -344,21 +371,21 @@ mod tests {
     #[test]
     fn maxclients_above_the_file_limit_is_a_warning() {
         for (line, requested) in [(&[] as &[&str], 10_000), (&["--maxclients", "5000"], 5000)] {
-            let host = HostLimits { memory_bytes: 8 << 30, clients_max: 1000 };
+            let host = HostLimits { memory_bytes: 8 << 30, clients_max: 1000, cpus: 256 };
             let Ok(Startup::Run(loaded)) = load_with(line, "", &host) else { panic!("{line:?} is refused") };
             assert!((900..1000).contains(&loaded.settings.maxclients), "{}", loaded.settings.maxclients);
             assert_eq!(loaded.requested.maxclients, requested);
             let warning = loaded.warnings.concat();
             assert!(loaded.warnings.len() == 1 && warning.contains(&format!(" instead of {requested}")), "{warning}");
         }
-        let host = HostLimits { memory_bytes: 8 << 30, clients_max: 0 };
+        let host = HostLimits { memory_bytes: 8 << 30, clients_max: 0, cpus: 256 };
         let error = load_with(&["--maxclients", "5"], "", &host).err().unwrap().to_string();
         assert!(error.starts_with("--maxclients: the limit of open files leaves no room for clients; "), "{error}");
     }
 
     #[test]
     fn tiny_host_needs_an_explicit_maxmemory() {
-        let host = HostLimits { memory_bytes: 48 << 20, clients_max: 20_000 };
+        let host = HostLimits { memory_bytes: 48 << 20, clients_max: 20_000, cpus: 256 };
         let error = load_with(&[], "", &host).err().map(|error| error.to_string());
         let expected = "maxmemory: half of the 50331648 bytes that this host allows is too little; \
                         give the process twice 32mb, or set it to 32mb";

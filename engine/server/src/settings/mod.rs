@@ -6,15 +6,16 @@
 //!
 //! Invariants
 //! - Every value is parsed and validated once; the fields are plain typed values.
-//! - Flags override the config file, which overrides the defaults.
+//! - Flags override environment variables, which override the config file.
 //! - A rejected change leaves every setting as it was.
 //!
-//! Absent on purpose: environment variables and global state. Settings are passed to the code that needs them.
+//! Absent on purpose: global state. Settings are passed to the code that needs them.
 
 mod cluster;
 mod command_line;
 mod cores;
 mod descriptors;
+mod environment;
 mod error;
 mod file;
 mod fixed;
@@ -42,10 +43,12 @@ mod users;
 
 pub use self::tls::{Requirement, UserField};
 pub use cluster::{BUS_PORT_OFFSET, Seed};
+pub use command_line::help_or_version;
 pub use cores::{Cores, cpus_of, cpus_text};
 pub use descriptors::{ADMIN_RESERVED, DESCRIPTORS_RESERVED};
+pub use environment::Environment;
 pub use error::SettingsError;
-pub use host::{HostLimits, ReadText, cgroups, human_bytes, memory_allowed, memory_bound, size_in};
+pub use host::{HostLimits, ReadText, cgroups, cpu_quota, human_bytes, memory_allowed, memory_bound, size_in};
 pub use import::{Imported, import};
 pub use included::Files;
 pub use kind::{LogFormat, LogLevel, NumaPolicy};
@@ -137,7 +140,8 @@ with_cache_settings! { define_settings {
         /// Permissions of the Unix sockets, in octal. 0 uses the umask.
         unixsocketperm: u32 = "0" in OctalMode, AtStart;
 
-        /// TCP port for the memcached text protocol, on the bind addresses. 0 disables it.
+        /// TCP port for the memcached text protocol, on the bind addresses. 0 disables it. If it is not set and the
+        /// default port is taken, Pinion starts without it.
         memcached_port: u16 = "11211" in Unsigned::<u16>(0..=65535), AtStart;
 
         /// First of a range of ports, one per core, on the bind addresses. CLUSTER SLOTS reports each core as a node,
@@ -395,9 +399,12 @@ with_cache_settings! { define_settings {
         /// override it.
         plan: Option<PathBuf> = "" in Path::FILE, AtStart;
 
-        /// CPUs to run on, such as "2" or "0-3,8". Each runs one event loop that owns a share of the keys and of
-        /// maxmemory. "auto" uses one CPU, the first that the process may run on.
+        /// CPUs to run on. Each runs one event loop that owns a share of the keys. "all" uses as many as the affinity
+        /// mask and the cgroup's quota allow, and "auto" one. A list, such as "0-3,8", has CPU numbers, not a count.
         cores: Cores = "auto" in CoreList { count_max: cache::CORES_MAX }, AtStart;
+
+        /// Number of event loops, if it should not follow from cores. 0 means that it does.
+        threads: u32 = "0" in Unsigned::<u32>(0..=cache::CORES_MAX as u32), AtStart;
 
         /// I/O backend. "auto" uses io_uring and falls back to epoll where it is blocked, as in most containers.
         /// "uring" fails without io_uring. "glommio" is for comparison, and needs a binary built with that feature.
@@ -418,7 +425,7 @@ with_cache_settings! { define_settings {
 
     "Monitoring" {
         /// Address and port of the HTTP server for /metrics, /healthz and /readyz. Empty disables it. There is no
-        /// authentication.
+        /// authentication. redis_exporter has the same default port; if that is taken, Pinion starts without HTTP.
         metrics_bind: Option<SocketAddr> = "127.0.0.1:9121" in Endpoint, AtStart;
     }
 
@@ -576,6 +583,9 @@ impl Settings {
     /// Afterwards `maxmemory` is a number of bytes, never 0.
     fn resolve(&mut self, limits: &HostLimits) -> Result<(), (&'static str, InvalidValue)> {
         self.drop_stale_file();
+        if let Some(bytes) = memory_share(self.maxmemory, limits.memory_bytes) {
+            self.maxmemory = bytes.max(1);
+        }
         if self.maxmemory == 0 {
             self.maxmemory = limits.memory_bytes / 2;
             if self.maxmemory < MEMORY_BYTES_MIN {
@@ -585,6 +595,7 @@ impl Settings {
                 return Err(("maxmemory", InvalidValue::new(reason, hint)));
             }
         }
+        self.resolve_threads(limits)?;
         self.check_ports()?;
         self.cluster_enabled |= !self.cluster_seeds.is_empty();
         self.check_cluster()?;

@@ -10,9 +10,9 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from the settings tables by `PINION_UPDATE_DOCS=1 cargo test -p pinion --lib`. Do not edit. -->
 
-Every setting is a flag (`--maxmemory 4gb`), a key in the TOML config file (`maxmemory = \"4gb\"`) and a parameter of
-CONFIG GET. Sizes use Redis's units: `k`, `m` and `g` are powers of 1000; `kb`, `mb` and `gb` are powers of 1024.
-[Configuration](../operate/configuration.md) explains precedence, CONFIG REWRITE and incompatible settings.
+Every setting is a flag (`--maxmemory 4gb`), a key in the TOML config file (`maxmemory = \"4gb\"`), an environment
+variable (`PINION_MAXMEMORY=4gb`) and a parameter of CONFIG GET.
+[Configuration](../operate/configuration.md) explains sizes, precedence, CONFIG REWRITE and incompatible settings.
 ";
 
 /// Compares a file of the repository with `generate(its content)`, or rewrites it if `PINION_UPDATE_DOCS=1` is set.

@@ -30,6 +30,9 @@ pub(super) fn rewrite(path: &Path, settings: &Settings) -> Result<(), String> {
     // Replace the target of a symlink, not the link itself.
     let path = fs::canonicalize(path).map_err(failed)?;
     let content = fs::read_to_string(&path).map_err(failed)?;
+    if file::is_redis_conf(&path, &content) {
+        return Err("a redis.conf is not rewritten; convert it with pinion --import-redis-conf".to_owned());
+    }
     let content = rewritten(&content, settings)?;
     if content.len() > FILE_BYTES_MAX {
         return Err(format!("the file would be larger than {FILE_BYTES_MAX} bytes; keep the users in an aclfile"));

@@ -12,11 +12,11 @@ const LINE_BYTES_MAX: usize = 96;
 const HEADER: &str = "\
 # Pinion configuration. Each commented-out setting shows its default.
 #
-#   pinion FILE                  starts with this file; flags of the same names override it
+#   pinion FILE                  starts with this file; flags and variables such as PINION_PORT override it
 #   pinion --check-config FILE   validates the file without starting
 #   pinion --help                lists the same settings as flags
 #
-# Sizes use Redis's units: k, m and g are powers of 1000; kb, mb and gb are powers of 1024.
+# In sizes, k, m and g are powers of 1000; kb, mb, gb, Ki, Mi and Gi are powers of 1024.
 # Settings marked CONFIG SET can be changed at run time; CONFIG REWRITE saves them to this file.
 ";
 

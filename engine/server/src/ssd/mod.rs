@@ -43,7 +43,7 @@ use uring::FileHandle;
 
 use crate::pace::clock::{Clock, HostClock};
 use crate::persistence::pairing::Pairing;
-use crate::settings::{Cores, Settings};
+use crate::settings::Settings;
 use directories::Directories;
 pub use directories::index_path;
 use plan::Plan;
@@ -59,11 +59,7 @@ use start::Start;
 pub fn check(settings: &Settings, warnings: &mut Vec<String>) -> Result<(), String> {
     let Some(directories) = Directories::new(&settings.l2_path) else { return Ok(()) };
     directories.iter().try_for_each(|dir| files::check_directory("--l2-path", dir))?;
-    let core_count = match &settings.cores {
-        Cores::Auto => 1,
-        Cores::List(cpus) => cpus.len(),
-    };
-    let start = Start::new(settings, &directories, core_count, warnings)?;
+    let start = Start::new(settings, &directories, settings.core_count(), warnings)?;
     start.check(&directories)
 }
 

@@ -67,6 +67,7 @@ mod replica_link;
 mod scripts;
 mod sessions;
 mod settings;
+mod settings_sources;
 #[cfg(not(feature = "glommio"))]
 mod shutdown;
 mod snapshots;

@@ -159,7 +159,7 @@ fn redis_style_arguments_are_accepted_or_explained() {
                 or quote it together with the value of --bind if it is part of that";
     check(&["--bind", "127.0.0.1", "cache-host"], host);
     let directory = tempfile::tempdir().unwrap();
-    let conf = directory.path().join("redis.conf");
+    let conf = directory.path().join("redis.toml");
     fs::write(&conf, "# Redis\nbind 127.0.0.1 -::1\n").unwrap();
     let conf = path_text(&conf);
     let expected = format!(

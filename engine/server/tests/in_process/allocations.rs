@@ -34,10 +34,13 @@ impl<R: Ring> Fixture<R> {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("sock");
         let listener = UnixListener::bind(&path).expect("a writable directory");
-        let facts = HostLimits { memory_bytes: 1 << 30, clients_max: 100 };
+        let facts = HostLimits { memory_bytes: 1 << 30, clients_max: 100, cpus: 256 };
         let flags = ["pinion", "--maxclients", "100", "--maxmemory", "256mb"].map(OsString::from);
         let read_file = |_: &std::path::Path| Err(ErrorKind::NotFound.into());
-        let Ok(Startup::Run(loaded)) = settings::load(flags, &read_file, &facts) else { panic!("plain settings") };
+        let Ok(Startup::Run(loaded)) = settings::load(flags, &settings::Environment::default(), &read_file, &facts)
+        else {
+            panic!("plain settings")
+        };
         let live = LiveSettings::new(*loaded, facts);
         let options = CacheOptions {
             routing: Routing::with_seed(1),

@@ -104,7 +104,7 @@ impl Server {
     pub fn start(settings: &Settings, now: Now) -> Result<Server, String> {
         let loaded =
             LoadedSettings { settings: settings.clone(), requested: settings.clone(), ..LoadedSettings::default() };
-        let facts = server::settings::HostLimits { memory_bytes: 1 << 30, clients_max: 1000 };
+        let facts = server::settings::HostLimits { memory_bytes: 1 << 30, clients_max: 1000, cpus: 256 };
         let live = LiveSettings::new(loaded, facts);
         let (primary_role, replica_role, saves) =
             (PrimaryRole::default(), ReplicaRole::default(), SaveState::default());

@@ -221,7 +221,9 @@ pub fn listen(settings: &Settings) -> Result<Option<TcpListener>, String> {
     match opened {
         Ok(listener) => Ok(Some(listener)),
         Err(error) if is_default(address) => {
-            tracing::warn!("no metrics: cannot listen on {address}: {error}; set metrics-bind");
+            tracing::warn!(
+                "no metrics: cannot listen on {address}: {error}; is redis_exporter using it? Set metrics-bind"
+            );
             Ok(None)
         }
         Err(error) => {
