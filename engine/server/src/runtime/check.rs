@@ -1,9 +1,37 @@
-//! `--check-config`: checks the listener settings against this host without listening.
+//! Checks of the listeners, without listening: whether they could be opened, and whether a running server answers.
 
+use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
+use std::time::Duration;
 
 use crate::settings::Settings;
+
+/// The limit for each step of a health check.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Implements `--health-check`, for images that have no HTTP client.
+///
+/// # Errors
+/// The server is not healthy, or cannot be asked.
+pub fn health(settings: &Settings) -> Result<(), String> {
+    let Some(address) = settings.metrics_bind.filter(|_| !settings.tls_metrics) else {
+        return Err("--health-check needs plain HTTP; set metrics-bind, and leave out tls-metrics".to_owned());
+    };
+    let ask = || -> io::Result<String> {
+        // Linux takes an unspecified address to mean this host.
+        let mut stream = client::Stream::connect(address, HEALTH_TIMEOUT)?;
+        stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+        let mut status_line = *b"HTTP/1.1 000";
+        stream.read_exact(&mut status_line)?;
+        Ok(status_line.escape_ascii().to_string())
+    };
+    match ask() {
+        Ok(line) if line.ends_with(" 200") => Ok(()),
+        Ok(line) => Err(format!("{address} answers {line}; see the server's log")),
+        Err(error) => Err(format!("no answer from {address}: {error}; is the server running with this metrics-bind?")),
+    }
+}
 
 /// Checks that the listeners could be opened. Ports are not checked, because a running server may be using them.
 ///

@@ -67,6 +67,7 @@ pub fn main() -> Result<(), Failure> {
     let loaded = match settings::load(args, &environment, &read_file, &facts).map_err(|error| error.to_string())? {
         Startup::Run(loaded) => *loaded,
         Startup::Check { loaded, is_offline } => return Ok(check(&loaded, is_offline)?),
+        Startup::HealthCheck(settings) => return Ok(check::health(&settings)?),
         Startup::Draft { table, dsn } => {
             show(&origin::draft(&table, dsn.as_deref()).map_err(|why| format!("--draft-origin: {why}"))?);
             return Ok(());

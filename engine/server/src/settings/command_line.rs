@@ -62,6 +62,7 @@ Examples:
 /// Flags that print or check something instead of starting the server.
 const CHECK: &str = "check-config";
 const OFFLINE: &str = "offline";
+const HEALTH: &str = "health-check";
 const DRAFT: &str = "draft-origin";
 const SAMPLE: &str = "print-config";
 const SHORT: &str = "short-help";
@@ -77,6 +78,8 @@ pub(super) enum Task {
     Check,
     /// Likewise, without connecting to the databases of origins.
     CheckOffline,
+    /// Ask a running server whether it is healthy.
+    HealthCheck,
 }
 
 /// The parsed command line.
@@ -127,6 +130,7 @@ impl CommandLine {
         let task = match (matches.get_flag(CHECK), matches.get_flag(OFFLINE)) {
             (true, true) => Task::CheckOffline,
             (true, false) => Task::Check,
+            (false, false) if matches.get_flag(HEALTH) => Task::HealthCheck,
             (false, false) => Task::Run,
             (false, true) => {
                 let invalid = InvalidValue::new("it applies only to a check", "add --check-config, or remove it");
@@ -234,6 +238,7 @@ fn command() -> Command {
         .arg(switch(VERSION, "Prints the version and Redis compatibility").short('v'))
         .arg(switch(CHECK, "Validates the flags and the config file, and exits without listening"))
         .arg(switch(OFFLINE, "Makes --check-config skip the databases of origins, which the server can start without"))
+        .arg(switch(HEALTH, "Exits with 0 if /healthz at metrics-bind reports a healthy server, and with 1 otherwise"))
         .arg(Arg::new(DRAFT).long(DRAFT).value_names(["TABLE", "DSN"]).num_args(1..=2).help(
             "Prints an origin that caches the rows of a PostgreSQL table. DSN defaults to the variable DATABASE_URL",
         ))

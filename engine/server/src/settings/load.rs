@@ -41,6 +41,8 @@ pub enum Startup {
         /// Do not connect to the databases of origins.
         is_offline: bool,
     },
+    /// Ask the server with these settings whether it is healthy.
+    HealthCheck(Box<Settings>),
     /// Print an origin for a table.
     Draft {
         /// The table's name.
@@ -144,6 +146,7 @@ pub fn load(
         Box::new(Loaded { settings, requested, file, warnings, planned_nodes, origins, users, from_variables, given });
     Ok(match task {
         Task::Run => Startup::Run(loaded),
+        Task::HealthCheck => Startup::HealthCheck(Box::new(loaded.settings)),
         Task::Check | Task::CheckOffline => Startup::Check { loaded, is_offline: task == Task::CheckOffline },
     })
 }

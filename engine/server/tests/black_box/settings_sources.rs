@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::process::Command;
 
-use testkit::{Server, free_port, info_field, path_text, pinion_program, query, run};
+use testkit::{Server, free_port, info_field, path_text, pinion_program, query, run, wait_until};
 
 fn config(server: &Server, name: &str) -> String {
     query::<Vec<String>>(&mut server.client(), &format!("CONFIG GET {name}")).remove(1)
@@ -107,12 +107,17 @@ fn threads_and_all_cores_serve_and_the_banner_names_idle_cpus() {
 }
 
 #[test]
-fn the_banner_names_the_http_address() {
+fn the_banner_names_the_http_address_which_a_health_check_asks() {
     let (server, address) = Server::retry_if_port_in_use(|| {
         let address = format!("127.0.0.1:{}", free_port());
         Server::try_start(free_port(), &["--metrics-bind", &address]).map(|server| (server, address))
     });
     assert!(server.banner.contains(&format!("  http     http://{address}/metrics\n")), "{}", server.banner);
+    let check = || output(&["--health-check"], &[("PINION_METRICS_BIND", &address)]);
+    wait_until("a healthy server", || check().0 == 0);
+    server.freeze();
+    let (code, _, error) = check();
+    assert!(code == 1 && error.starts_with("pinion: no answer from"), "{error}");
 }
 
 #[test]
