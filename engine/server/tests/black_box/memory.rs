@@ -5,7 +5,8 @@ use std::ops::Range;
 use redis::Connection;
 use testkit::{Server, exchange, info_field, query, run, two_cores, wait_until};
 
-const LIMIT_BYTES: u64 = 64 << 20;
+/// The limit follows the program's own memory down to 3/8, and an unoptimized program takes up to 45 MiB.
+const LIMIT_BYTES: u64 = 96 << 20;
 
 fn number(client: &mut Connection, field: &str) -> u64 {
     info_field(client, field).parse().unwrap()
@@ -17,9 +18,9 @@ fn resident_bytes(server: &Server) -> u64 {
     line.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
 }
 
-/// Starts a server of 64 MiB, and waits until its limit allows for the program itself.
+/// Starts a server of `LIMIT_BYTES`, and waits until its limit allows for the program itself.
 fn start(flags: &[&str]) -> (Server, Connection) {
-    let server = Server::start(&[&["--maxmemory", "64mb"], flags].concat());
+    let server = Server::start(&[&["--maxmemory", "96mb"], flags].concat());
     let mut client = server.client();
     wait_for_limit(&mut client);
     (server, client)
@@ -63,7 +64,7 @@ fn resident_memory_stays_within_two_percent_of_maxmemory() {
             rounds.map(write).max().unwrap()
         };
         // The first evictions page in code and buffers, and the limit follows them two samples later.
-        let first = most_resident(&mut client, 0..150);
+        let first = most_resident(&mut client, 0..250);
         assert!(first <= LIMIT_BYTES / 100 * 105, "{first} bytes while filling with values of {value_bytes}");
         assert!(number(&mut client, "evicted_keys") > 0);
         // Filling can take less time than there is between two samples, so INFO may still show one from before.
@@ -72,7 +73,7 @@ fn resident_memory_stays_within_two_percent_of_maxmemory() {
             sampled.max(current) <= LIMIT_BYTES / 200 * 201 && sampled.abs_diff(current) <= 1 << 18
         });
         wait_for_limit(&mut client);
-        let most = most_resident(&mut client, 150..350);
+        let most = most_resident(&mut client, 250..450);
         assert!(most <= LIMIT_BYTES / 100 * 102, "{most} bytes with values of {value_bytes}");
     }
 }
