@@ -1,0 +1,39 @@
+"""The tarball, laid out to be unpacked into a prefix such as /usr/local."""
+
+from pathlib import Path
+
+from . import manual, notices
+from .common import OUTPUT, PACKAGING, ROOT, Release, archive, empty_directory, install, install_manual
+from .programs import TOOLS
+
+
+def build(release: Release) -> Path:
+    tree = empty_directory(release.work / release.name)
+    install_common(release, tree, "zsh/site-functions")
+    for licence in ["LICENSE-MIT", "LICENSE-APACHE"]:
+        install(ROOT / licence, tree / "share/doc/pinion" / licence)
+    unit = (PACKAGING / "pinion.service").read_text().replace("/usr/", "/usr/local/")
+    install_units(unit, tree / "lib/systemd/system")
+    return archive(release, tree, OUTPUT / f"{release.name}.tar.gz")
+
+
+def install_common(release: Release, prefix: Path, zsh_directory: str) -> None:
+    """Installs what the tarball and the Debian package share."""
+    for program in ["pinion", *TOOLS]:
+        install(release.program(program), prefix / "bin" / program, 0o755)
+    manual.install_all(release, prefix / "share", zsh_directory)
+    install_manual(prefix / "share/doc/pinion")
+    install(notices.third_party(release), prefix / "share/doc/pinion/THIRD-PARTY-NOTICES")
+    sample = (PACKAGING / "pinion.toml").read_text()
+    install(sample.replace('#cores = "auto"', 'cores = "all"'), prefix / "share/pinion/pinion.toml")
+
+
+def install_units(unit: str, directory: Path) -> None:
+    """Installs the unit, and the template whose instances each have their own file and directories."""
+    install(unit, directory / "pinion.service")
+    lines = []
+    for line in unit.replace("/pinion.toml", "/%i.toml").splitlines():
+        key = line.partition("=")[0]
+        is_own = key in {"RuntimeDirectory", "StateDirectory", "WorkingDirectory", "LogsDirectory"}
+        lines.append(line + ("-%i" if is_own else " %i" if key == "Description" else "") + "\n")
+    install("".join(lines), directory / "pinion@.service")
