@@ -3,6 +3,8 @@
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::ops::Deref;
+use std::process;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// The limit for one read or write, so that a hanging server fails its test instead of blocking the run.
@@ -60,8 +62,18 @@ impl Write for RawConnection {
 }
 
 /// A loopback port that is free now. Another process may take it before the caller does.
+///
+/// It is below Linux's ephemeral range, as is the cluster port 10,000 above it. Within that range, a connection of
+/// another test could take it for a minute.
 pub fn free_port() -> u16 {
-    TcpListener::bind(("127.0.0.1", 0)).and_then(|listener| listener.local_addr()).unwrap().port()
+    const FIRST: u32 = 12_000;
+    const COUNT: u32 = 10_000;
+    /// Leaves room for a range of ports that begins with the result. It has no common factor with `COUNT`.
+    const STEP: u32 = 17;
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    let next = |_| FIRST + (process::id() % COUNT * 3001 + CALLS.fetch_add(1, Ordering::Relaxed) * STEP) % COUNT;
+    let mut ports = (0..COUNT).map(next).map(|port| port as u16);
+    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a free port")
 }
 
 /// Sends `request`, and asserts that the next bytes received are `expected`.

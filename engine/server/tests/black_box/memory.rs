@@ -5,8 +5,7 @@ use std::ops::Range;
 use redis::Connection;
 use testkit::{Server, exchange, info_field, query, run, two_cores, wait_until};
 
-/// The limit follows the program's own memory down to 3/8, and an unoptimized program takes up to 45 MiB.
-const LIMIT_BYTES: u64 = 96 << 20;
+const LIMIT_BYTES: u64 = 64 << 20;
 
 fn number(client: &mut Connection, field: &str) -> u64 {
     info_field(client, field).parse().unwrap()
@@ -18,19 +17,19 @@ fn resident_bytes(server: &Server) -> u64 {
     line.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
 }
 
-/// Starts a server of `LIMIT_BYTES`, and waits until its limit allows for the program itself.
-fn start(flags: &[&str]) -> (Server, Connection) {
-    let server = Server::start(&[&["--maxmemory", "96mb"], flags].concat());
+/// Starts a server, and waits until its limit allows for the program itself.
+fn start(limit_bytes: u64, flags: &[&str]) -> (Server, Connection) {
+    let server = Server::start(&[&["--maxmemory", &limit_bytes.to_string()], flags].concat());
     let mut client = server.client();
-    wait_for_limit(&mut client);
+    wait_for_limit(&mut client, limit_bytes);
     (server, client)
 }
 
 /// Waits until the effective limit allows for the resident memory that is not accounted for.
-fn wait_for_limit(client: &mut Connection) {
+fn wait_for_limit(client: &mut Connection, limit_bytes: u64) {
     wait_until("the limit follows resident memory", || {
         let (resident, used) = (number(client, "used_memory_rss"), number(client, "used_memory"));
-        resident > 0 && number(client, "pinion_effective_limit_bytes") + resident <= LIMIT_BYTES + used + (1 << 19)
+        resident > 0 && number(client, "pinion_effective_limit_bytes") + resident <= limit_bytes + used + (1 << 19)
     });
 }
 
@@ -51,8 +50,10 @@ fn push_until_refused(client: &mut Connection, queue: &str) -> u64 {
 
 #[test]
 fn resident_memory_stays_within_two_percent_of_maxmemory() {
+    // The limit follows the program's own memory down to 3/8, and a busy unoptimized program takes up to 45 MiB.
+    const LIMIT_BYTES: u64 = 96 << 20;
     for value_bytes in [1000, 5000] {
-        let (server, mut client) = start(&[]);
+        let (server, mut client) = start(LIMIT_BYTES, &[]);
         let value = "v".repeat(value_bytes);
         let most_resident = |client: &mut Connection, rounds: Range<u32>| {
             let write = |round| {
@@ -72,7 +73,7 @@ fn resident_memory_stays_within_two_percent_of_maxmemory() {
             let (sampled, current) = (number(&mut client, "used_memory_rss"), resident_bytes(&server));
             sampled.max(current) <= LIMIT_BYTES / 200 * 201 && sampled.abs_diff(current) <= 1 << 18
         });
-        wait_for_limit(&mut client);
+        wait_for_limit(&mut client, LIMIT_BYTES);
         let most = most_resident(&mut client, 250..450);
         assert!(most <= LIMIT_BYTES / 100 * 102, "{most} bytes with values of {value_bytes}");
     }
@@ -80,7 +81,7 @@ fn resident_memory_stays_within_two_percent_of_maxmemory() {
 
 #[test]
 fn clients_that_do_not_read_cannot_evict_all_keys() {
-    let (server, mut client) = start(&[]);
+    let (server, mut client) = start(LIMIT_BYTES, &[]);
     for round in 0..100 {
         let pairs: Vec<_> = (0..100).map(|index| (format!("{}", round * 100 + index), "v".repeat(1000))).collect();
         redis::cmd("MSET").arg(&pairs).exec(&mut client).unwrap();
@@ -96,7 +97,7 @@ fn clients_that_do_not_read_cannot_evict_all_keys() {
 
 #[test]
 fn a_queue_that_fills_the_memory_is_refused_and_its_eviction_is_logged_once() {
-    let (mut server, mut client) = start(&["--cores", &two_cores()]);
+    let (mut server, mut client) = start(LIMIT_BYTES, &["--cores", &two_cores()]);
     let pushed = push_until_refused(&mut client, "a");
     assert!(pushed * 2000 > number(&mut client, "pinion_effective_limit_bytes") / 10 * 7, "it uses both cores' memory");
     assert_eq!(query::<u64>(&mut client, "LLEN a"), pushed);
