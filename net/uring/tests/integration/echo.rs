@@ -25,6 +25,8 @@ fn echo_one(fixture: &mut Fixture<dyn Ring>, slot: u32) -> usize {
                 fixture.ring.recycle(chunk);
             }
             Event::Received { result: Ok(None), more: false } => ended = true,
+            // A fast sender can fill all buffers, which ends the receive.
+            Event::Received { result: Err(Errno(libc::ENOBUFS)), more: false } => fixture.recv(token(slot), peer),
             Event::Sent { out, result } => {
                 assert!(result.unwrap() > 0);
                 sending = out.sent < out.bytes.len();
