@@ -165,6 +165,16 @@ fn throttled_clients_get_every_reply_in_order() {
 }
 
 #[test]
+fn accepts_do_not_pause_without_overload() {
+    let server = Server::start(&[]);
+    server.freeze();
+    let mut clients: Vec<RawConnection> = (0..150).map(|_| server.connect()).collect();
+    server.signal("-CONT");
+    clients.iter_mut().for_each(|client| exchange(client, b"PING\r\n", b"+PONG\r\n"));
+    assert_eq!(counter(&mut server.client(), "pinion_accept_pauses"), 0);
+}
+
+#[test]
 fn a_burst_beyond_maxclients_fills_every_slot() {
     let server = Server::start(&["--maxclients", "20"]);
     // The connections wait in the kernel, so the server accepts them all at once.
