@@ -1,0 +1,91 @@
+{{/* Settings that the user's settings may override. */}}
+{{- define "pinion.defaultSettings" -}}
+cores: all
+metrics-bind: 0.0.0.0:9121
+maxmemory: {{ .Values.maxmemoryPercent }}%
+{{- if and .Values.persistence.enabled (eq .Values.persistence.mode "snapshot") }}
+save: 3600 1 300 100 60 10000
+{{- end }}
+{{- if .Values.cluster.enabled }}
+cluster-auto-rebalance: "yes"
+cluster-preferred-endpoint-type: {{ empty .Values.tls.existingSecret | ternary "ip" "hostname" }}
+{{- end }}
+{{- end -}}
+
+{{/* Settings that the manifests depend on, or that have a value of their own. */}}
+{{- define "pinion.fixedSettings" -}}
+{{- $memcachedPort := .Values.memcached.enabled | ternary 11211 0 -}}
+bind: "* -::*"
+dir: /data
+requirepass-file: /etc/pinion/auth/password
+appendonly: {{ and .Values.persistence.enabled (eq .Values.persistence.mode "aof") }}
+{{- if .Values.tls.existingSecret }}
+port: 0
+memcached-port: 0
+tls-port: 6379
+tls-memcached-port: {{ $memcachedPort }}
+tls-cert-file: /etc/pinion/tls/tls.crt
+tls-key-file: /etc/pinion/tls/tls.key
+tls-auth-clients: {{ .Values.tls.authClients | ternary "yes" "no" | quote }}
+{{- if or .Values.cluster.enabled .Values.tls.authClients }}
+tls-ca-cert-file: /etc/pinion/tls/ca.crt
+{{- end }}
+{{- else }}
+port: 6379
+memcached-port: {{ $memcachedPort }}
+{{- end }}
+{{- if .Values.ssd.enabled }}
+l2-path: /data
+l2-size: {{ .Values.ssd.size }}
+{{- end }}
+{{- if .Values.cluster.enabled }}
+cluster-seeds: {{ include "pinion.nodesDomain" . }}:6379
+cluster-port: 16379
+cluster-replicas: {{ int .Values.cluster.replicas }}
+cluster-leave-timeout: {{ sub .Values.terminationGracePeriodSeconds .Values.finalSaveSeconds }}
+cluster-shrink-delay: {{ int .Values.cluster.shrinkDelaySeconds }}
+{{- if .Values.tls.existingSecret }}
+tls-cluster: "yes"
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* pinion.toml. It must not depend on cluster.nodes, or scaling would restart the pods. */}}
+{{- define "pinion.config" -}}
+{{- include "pinion.validate" . -}}
+{{- $defaults := include "pinion.defaultSettings" . | fromYaml -}}
+{{- $fixed := include "pinion.fixedSettings" . | fromYaml -}}
+{{- $settings := dict -}}
+{{- range list $defaults .Values.settings $fixed -}}
+{{- range $name, $value := . }}{{ $_ := set $settings $name $value }}{{ end -}}
+{{- end -}}
+{{- /* These JSON values are valid TOML, whereas toToml writes integers as floats. */ -}}
+{{- range $name, $value := $settings -}}
+{{ $name }} = {{ toJson $value }}
+{{ end -}}
+{{ .Values.origins }}
+{{- end -}}
+
+{{/* Rules that span several values. values.schema.json has the others. */}}
+{{- define "pinion.validate" -}}
+{{- $fixed := include "pinion.fixedSettings" . | fromYaml -}}
+{{- range $name, $_ := .Values.settings -}}
+{{- if has $name (list "requirepass" "masterauth" "primaryauth") -}}
+{{- fail (printf "settings.%s would put a password in a ConfigMap; use auth.existingSecret or extraEnv" $name) -}}
+{{- else if hasKey $fixed $name -}}
+{{- fail (printf "settings.%s is set by the chart; see values.yaml for the value that controls it" $name) -}}
+{{- end -}}
+{{- end -}}
+{{- if and .Values.ssd.enabled (not (and .Values.persistence.enabled (eq .Values.persistence.mode "snapshot"))) -}}
+{{- fail "ssd.enabled needs persistence.enabled, with persistence.mode snapshot" -}}
+{{- end -}}
+{{- if and .Values.tls.authClients (not .Values.tls.existingSecret) -}}
+{{- fail "tls.authClients needs tls.existingSecret" -}}
+{{- end -}}
+{{- if and .Values.cluster.enabled (le (int .Values.cluster.nodes) (int .Values.cluster.replicas)) -}}
+{{- fail "cluster.nodes must be greater than cluster.replicas" -}}
+{{- end -}}
+{{- if and .Values.cluster.enabled (le (int .Values.terminationGracePeriodSeconds) (int .Values.finalSaveSeconds)) -}}
+{{- fail "terminationGracePeriodSeconds must be greater than finalSaveSeconds" -}}
+{{- end -}}
+{{- end -}}
