@@ -573,8 +573,8 @@ Resources:
             # Clients keep using the other shards while one is lost.
             - { Name: PINION_CLUSTER_REQUIRE_FULL_COVERAGE, Value: "no" }
             - { Name: PINION_CLUSTER_AUTO_REBALANCE, Value: "yes" }
-            # Leaves time for the rest of the shutdown before StopTimeout.
-            - { Name: PINION_CLUSTER_LEAVE_TIMEOUT, Value: "100" }
+            # The rest of the shutdown can take 20 s, and all of it must end before StopTimeout.
+            - { Name: PINION_CLUSTER_LEAVE_TIMEOUT, Value: "90" }
           # The most that Fargate allows.
           StopTimeout: 120
           # Asks /healthz, not /readyz: a node must be in DNS before the cluster can form.
