@@ -74,10 +74,6 @@ origins: ""
 terminationGracePeriodSeconds: 300
 # The part of that time which a cluster node reserves for saving.
 finalSaveSeconds: 60
-# How long /healthz may fail, as it does while data is loading, before the container is restarted.
-probes:
-  startupSeconds: 3600
-  livenessSeconds: 600
 
 # A seccomp profile on the hosts that allows io_uring, relative to the kubelet's seccomp directory.
 # Empty uses the runtime's default profile, under which the server runs on epoll.

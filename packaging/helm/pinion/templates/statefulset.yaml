@@ -74,16 +74,17 @@ spec:
             {{- if .Values.cluster.enabled }}
             - { name: cluster, containerPort: 16379 }
             {{- end }}
+          # /livez also succeeds while data is loading, however long that takes.
           startupProbe:
-            httpGet: { path: /healthz, port: metrics }
+            httpGet: { path: /livez, port: metrics }
             periodSeconds: 2
             timeoutSeconds: 2
-            failureThreshold: {{ div .Values.probes.startupSeconds 2 }}
+            failureThreshold: 60
           livenessProbe:
-            httpGet: { path: /healthz, port: metrics }
+            httpGet: { path: /livez, port: metrics }
             periodSeconds: 10
             timeoutSeconds: 5
-            failureThreshold: {{ div .Values.probes.livenessSeconds 10 }}
+            failureThreshold: 6
           readinessProbe:
             httpGet: { path: /readyz, port: metrics }
             periodSeconds: 2
