@@ -1,6 +1,6 @@
 """Tests the Helm chart on a Kubernetes cluster that it starts in its own namespaces. Run it as root.
 
-It needs etcd, kube-apiserver, kubectl, helm, openssl and ip on the PATH. Tests with pods also need
+It needs etcd, kube-apiserver, kubectl, helm 4, openssl and ip on the PATH. Tests with pods also need
 kube-controller-manager, kube-scheduler, kubelet, kube-proxy, coredns, containerd, runc, nft, the CNI plugins, redis-py,
 and cgroup v1.
 """
@@ -26,7 +26,7 @@ import quick  # noqa: E402
 import sandbox  # noqa: E402
 from common import Failure, check, progress, run, write  # noqa: E402
 
-SCENARIOS = ["single", "single-tls", "scaling-0", "scaling-1", "scaling-2", "crash", "tls", "volumes"]
+SCENARIOS = "single single-tls scaling-0 scaling-1 scaling-2 crash tls volumes-0 volumes-1".split()
 QUICK_TOOLS = "unshare ip openssl etcd kube-apiserver kubectl helm".split()
 POD_TOOLS = "kube-controller-manager kube-scheduler kubelet kube-proxy coredns containerd ctr runc nft".split()
 SETUP_SECONDS_MAX = 300
@@ -39,7 +39,7 @@ def main() -> int:
     mode.add_argument("--quick", action="store_true", help="check the chart without running pods")
     mode.add_argument("--binary", type=Path, help="run pods with this pinion program")
     mode.add_argument("--image", type=Path, help="run pods with this archive from `packaging/build image`")
-    parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=SCENARIOS, help="scaling-N has N replicas")
+    parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=SCENARIOS, help="a digit is cluster.replicas")
     parser.add_argument("--set", action="append", default=[], metavar="VALUE=X", help="a chart value for all pods")
     parser.add_argument("--logs", type=Path, help="keep the logs of pods and daemons in this directory")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)

@@ -4,7 +4,7 @@ from clients import ERRORS, Connector
 from common import Failure, check
 
 SLOTS = 16384
-# The largest difference between the slot counts of two primaries, as a fraction of their mean.
+# How far a primary may be from its share of the slots, as a fraction of it: the bound of cluster-auto-rebalance.
 IMBALANCE_MAX = 0.02
 
 
@@ -36,7 +36,8 @@ def _check_view(lines: list[list[str]], nodes: int, replicas: int) -> str:
     check(len(primaries) == nodes // (replicas + 1), f"wrong number of primaries: {details}")
     check(min(replica_counts) >= replicas, f"too few replicas: {details}")
     check(sum(slot_counts) == SLOTS, f"slots are unassigned: {details}")
-    check(max(slot_counts) - min(slot_counts) <= IMBALANCE_MAX * SLOTS / len(primaries), f"unbalanced: {details}")
+    share = SLOTS / len(primaries)
+    check(all(abs(count - share) <= IMBALANCE_MAX * share for count in slot_counts), f"unbalanced: {details}")
     return layout
 
 

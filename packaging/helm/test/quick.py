@@ -1,6 +1,7 @@
 """The tests without pods: Helm's lint, refused values, and installs on the API server."""
 
 import json
+import shlex
 import tomllib
 from pathlib import Path
 
@@ -77,6 +78,22 @@ def only_settings_restart_pods(_: Path) -> None:
     check(release.password() == password, "an upgrade changed the password")
 
 
+def notes_show_the_password(_: Path) -> None:
+    release = Release("quick-notes", "auth.key=redis-password")
+    release.apply()
+    notes = run("helm", "get", "notes", "pinion", f"--namespace={release.namespace}")
+    command = shlex.split(notes.partition("Password:")[2].splitlines()[0])
+    check(run(*command) == release.password(key="redis-password"), f"{command} does not print the password")
+
+
+def upgrade_follows_kubectl_scale(_: Path) -> None:
+    release = Release("quick-scale", CLUSTER)
+    release.apply()
+    release.kubectl("scale", "statefulset/pinion", "--replicas=9")
+    release.apply("cluster.nodes=4", force=True)
+    check(release.get("statefulset/pinion")["spec"]["replicas"] == 4, "the upgrade did not scale")
+
+
 def failure_domain_follows_version(_: Path) -> None:
     for version, field in {"1.34.0": "spec.nodeName", "1.35.0-eks-1": "labels['topology.kubernetes.io/zone']"}.items():
         manifests = run("helm", "template", CHART, f"--set={CLUSTER}", f"--kube-version={version}")
@@ -100,6 +117,8 @@ CHECKS = [
     settings_become_toml,
     variants_install,
     only_settings_restart_pods,
+    notes_show_the_password,
+    upgrade_follows_kubectl_scale,
 ]
 
 

@@ -26,10 +26,10 @@ class Release:
         self.nodes_domain = f"pinion-nodes.{namespace}.svc.cluster.local"
         create_restricted_namespace(namespace)
 
-    def apply(self, *values: str) -> None:
+    def apply(self, *values: str, force: bool = False) -> None:
         """Installs or upgrades the release, with these values in addition to the earlier ones."""
         self.values += values
-        options = [f"--set={value}" for value in self.values]
+        options = [f"--set={value}" for value in self.values] + (["--force-conflicts"] if force else [])
         run("helm", "upgrade", "--install", f"--namespace={self.namespace}", "pinion", CHART, *options)
 
     def uninstall(self) -> None:

@@ -121,12 +121,12 @@ def tls(context: Context) -> None:
     steps.end()
 
 
-def volumes(context: Context) -> None:
+def volumes(context: Context, replicas: int) -> None:
     """A cluster with SSD tiers keeps its data while it has no pods, and reuses the volumes of nodes that left."""
-    release = context.release("volumes", CLUSTER, SSD, "cluster.nodes=6")
+    release = context.release(f"volumes-{replicas}", CLUSTER, SSD, f"cluster.nodes=6,cluster.replicas={replicas}")
     _create_volumes(context, release, 6)
     release.apply()
-    steps = Steps(Connector(release, release.password()), 6, 1)
+    steps = Steps(Connector(release, release.password()), 6, replicas)
     with steps.writer:
         steps.scale(4)
         steps.scale(6)
@@ -149,7 +149,8 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "scaling-2": lambda context: scaling(context, 2),
     "crash": crash,
     "tls": tls,
-    "volumes": volumes,
+    "volumes-0": lambda context: volumes(context, 0),
+    "volumes-1": lambda context: volumes(context, 1),
 }
 
 
