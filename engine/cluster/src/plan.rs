@@ -69,7 +69,7 @@ pub fn balance_by_memory(nodes: &mut [Node], healths: &Healths) {
     nodes.iter_mut().zip(weighed).for_each(|(node, weighed)| node.slots = weighed.slots);
 }
 
-fn slot_count(slots: &[RangeInclusive<u16>]) -> usize {
+pub(crate) fn slot_count(slots: &[RangeInclusive<u16>]) -> usize {
     slots.iter().map(ExactSizeIterator::len).sum()
 }
 

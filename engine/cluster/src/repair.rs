@@ -8,8 +8,9 @@
 //!   each, in whatever order the nodes appeared. There are more primaries only if more already have slots.
 //! - No repair drops the last copy of any data that the cluster can reach, or leaves a primary without replicas.
 //! - Only nodes that have seeds are given roles. Drained primaries and their replicas are left alone.
+//! - A node that is leaving gets no role, and does not count as a replica.
 //!
-//! Absent on purpose: slot migration, which an operator starts.
+//! Absent on purpose: slot migration, which an operator or `scaling` starts.
 
 use core::time::Duration;
 use std::cmp::Reverse;
@@ -49,9 +50,7 @@ pub fn next_repair(view: &View, healths: &Healths) -> Option<Repair> {
     if view.assigned_slots() == 0 || healths.values().any(|health| health.usage.slots_to_move > 0) {
         return None;
     }
-    let statuses = view.nodes().iter().filter_map(|node| Status::of(node, healths));
-    let wanted = statuses.filter_map(|status| status.wanted_replicas).max().map_or(0, usize::from);
-    let mut layout = Layout { nodes: view.nodes().to_vec(), healths, wanted };
+    let mut layout = Layout { nodes: view.nodes().to_vec(), healths, wanted: wanted_replicas(view, healths) };
     let delay = layout.replace_dead_node().or_else(|| layout.assign_roles()).or_else(|| layout.move_spare_replica());
     let Some(delay) = delay else { return layout.forget_dead_node() };
     let changed = layout.nodes.iter().filter(|node| view.node(node.id) != Some(node) && !node.is_down);
@@ -61,6 +60,12 @@ pub fn next_repair(view: &View, healths: &Healths) -> Option<Repair> {
     });
     let summary = summary.collect::<Vec<_>>().join(", ");
     Some(Repair { change: Change::Arrange { nodes: layout.nodes, epoch: view.epoch() }, delay, summary })
+}
+
+/// The wanted number of replicas per primary: the highest `cluster-replicas` of any node.
+pub(crate) fn wanted_replicas(view: &View, healths: &Healths) -> usize {
+    let statuses = view.nodes().iter().filter_map(|node| Status::of(node, healths));
+    statuses.filter_map(|status| status.wanted_replicas).max().map_or(0, usize::from)
 }
 
 /// True if no primary with slots is waiting for the first of its live replicas to sync.
@@ -112,7 +117,7 @@ impl Layout<'_> {
         }
         let mut empty: Vec<&Node> = self.nodes.iter().filter(|node| self.is_empty_primary(node)).collect();
         empty.sort_by_key(|node| (Reverse(self.live_replicas(node.id)), node.id));
-        let counted = self.nodes.iter().filter(|node| self.primary_of(node).weight > 0).count();
+        let counted = self.nodes.iter().filter(|it| self.primary_of(it).weight > 0 && !self.is_leaving(it)).count();
         let owners = self.nodes.iter().filter(|node| !node.slots.is_empty() && node.weight > 0).count();
         let kept_count =
             if self.wanted == 0 { usize::MAX } else { (counted / (self.wanted + 1)).saturating_sub(owners) };
@@ -167,7 +172,8 @@ impl Layout<'_> {
         let targets = self.nodes.iter().filter(|node| node.primary.is_none() && !node.is_down && node.weight > 0);
         let targets: Vec<(usize, &Node)> =
             targets.filter(|node| is_target(node)).map(|node| (self.live_replicas(node.id), node)).collect();
-        let candidates = self.nodes.iter().filter(|node| !targets.is_empty() && is_candidate(node));
+        let candidates =
+            self.nodes.iter().filter(|node| !targets.is_empty() && !self.is_leaving(node) && is_candidate(node));
         let moves = candidates.flat_map(|node| {
             let others = targets.iter().filter(move |(_, to)| to.id != node.id && Some(to.id) != node.primary);
             others
@@ -185,8 +191,17 @@ impl Layout<'_> {
         node.weight > 0 && Status::of(node, self.healths).is_some_and(|status| status.wanted_replicas.is_some())
     }
 
+    fn is_leaving(&self, node: &Node) -> bool {
+        Status::is_leaving(node, self.healths)
+    }
+
+    /// True if a node is up and not leaving.
+    fn stays(&self, node: &Node) -> bool {
+        !node.is_down && !self.is_leaving(node)
+    }
+
     fn is_empty_primary(&self, node: &Node) -> bool {
-        node.primary.is_none() && node.slots.is_empty() && self.is_managed(node)
+        node.primary.is_none() && node.slots.is_empty() && self.is_managed(node) && self.stays(node)
     }
 
     fn is_unused(&self, node: &Node) -> bool {
@@ -206,8 +221,8 @@ impl Layout<'_> {
         let (Some(barrier), Some(primary)) = (barrier, node.primary.map(|primary| self.node(primary))) else {
             return false;
         };
-        let has_copy = |other: &&Node| other.id != node.id && !other.is_down && !self.has_no_copy(other);
-        !primary.is_down && self.replicas(primary.id).filter(has_copy).count() >= kept.max(barrier as usize).max(1)
+        let has_copy = |other: &&Node| other.id != node.id && self.stays(other) && !self.has_no_copy(other);
+        self.stays(primary) && self.replicas(primary.id).filter(has_copy).count() >= kept.max(barrier as usize).max(1)
     }
 
     fn lacks_replicas(&self, primary: &Node, has_slots: bool) -> bool {
@@ -228,7 +243,7 @@ impl Layout<'_> {
     }
 
     fn live_replicas(&self, primary: NodeId) -> usize {
-        self.replicas(primary).filter(|node| !node.is_down).count()
+        self.replicas(primary).filter(|node| self.stays(node)).count()
     }
 
     /// A replica's primary, or the node itself.

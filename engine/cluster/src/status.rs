@@ -21,6 +21,8 @@ pub struct Status {
     pub wanted_replicas: Option<u16>,
     /// For a replica: it may move to another primary if this many replicas stay behind. `None`: it never moves.
     pub migration_barrier: Option<u32>,
+    /// It is shutting down, and leaves the cluster first.
+    pub is_leaving: bool,
     /// Its outgoing migrations: those in progress, then the latest that have ended.
     pub migrations: Vec<MigrationStatus>,
 }
@@ -29,6 +31,11 @@ impl Status {
     /// The status of a node that is up and has reported one recently.
     pub fn of<'h>(node: &Node, healths: &'h Healths) -> Option<&'h Status> {
         healths.get(&node.id).filter(|_| !node.is_down)?.status.as_ref()
+    }
+
+    /// True if a node has announced that it leaves the cluster.
+    pub fn is_leaving(node: &Node, healths: &Healths) -> bool {
+        Status::of(node, healths).is_some_and(|status| status.is_leaving)
     }
 }
 

@@ -6,12 +6,37 @@
 //!   and another node can take its place.
 //! - A cluster of three or more nodes never has a single voter, whose failure would stop it.
 
-use crate::{Node, NodeId, View};
+use crate::scaling::STAYING_MIN;
+use crate::{Healths, Node, NodeId, Status, View};
 
 /// The maximum number of voters. It is small because every change waits for a majority of them.
 const VOTERS_MAX: usize = 5;
 /// Minimum voters, if the cluster has that many nodes.
 const VOTERS_MIN: usize = 3;
+
+/// Whether a node votes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Vote {
+    /// It is a voter, or that is not known yet.
+    #[default]
+    Held,
+    /// It is leaving, but remains a voter because no other node can replace it.
+    Needed,
+    /// It is not a voter.
+    None,
+}
+
+/// The view in which the leaving nodes are down, so that [`choose_voters`] replaces them while they still vote. `None`
+/// if no node is leaving, or too few stay to form a majority.
+pub fn leaving_as_down(view: &View, healths: &Healths) -> Option<View> {
+    if !view.nodes().iter().any(|node| Status::is_leaving(node, healths)) {
+        return None;
+    }
+    let marked = |node: &Node| Node { is_down: node.is_down || Status::is_leaving(node, healths), ..node.clone() };
+    let nodes: Vec<Node> = view.nodes().iter().map(marked).collect();
+    let staying = nodes.iter().filter(|node| !node.is_down).count();
+    View::new(view.epoch(), nodes).ok().filter(|_| staying >= STAYING_MIN)
+}
 
 /// The desired voters, given the current ones.
 pub fn choose_voters(view: &View, voters: &[NodeId]) -> Vec<NodeId> {

@@ -604,6 +604,9 @@ pub struct Status {
     pub migration_barrier: ::core::option::Option<u32>,
     #[prost(message, repeated, tag = "7")]
     pub migrations: ::prost::alloc::vec::Vec<Migration>,
+    /// The node is shutting down, and leaves the cluster first.
+    #[prost(bool, tag = "8")]
+    pub is_leaving: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Migration {

@@ -102,6 +102,7 @@ fn status(status: &Status) -> wire::Status {
         is_failover_disabled: status.is_failover_disabled,
         wanted_replicas: status.wanted_replicas.map(u32::from),
         migration_barrier: status.migration_barrier,
+        is_leaving: status.is_leaving,
         migrations: status.migrations.iter().map(migration).collect(),
     }
 }
@@ -119,6 +120,7 @@ fn read_status(status: wire::Status) -> Status {
         is_failover_disabled: status.is_failover_disabled,
         wanted_replicas: status.wanted_replicas.map(|count| count.try_into().unwrap_or(u16::MAX)),
         migration_barrier: status.migration_barrier,
+        is_leaving: status.is_leaving,
         migrations: status.migrations.into_iter().filter_map(migration).collect(),
     }
 }

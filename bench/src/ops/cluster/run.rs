@@ -129,6 +129,11 @@ impl<'a> Run<'a> {
     /// Stops a node with SIGTERM.
     pub fn terminate(&mut self, index: usize) -> Outcome {
         self.nodes[index].signal(Signal::TERM);
+        self.await_exit(index)
+    }
+
+    /// Waits for the successful exit of a node that was told to stop.
+    pub fn await_exit(&mut self, index: usize) -> Outcome {
         let (number, deadline) = (self.number(index), self.deadline());
         loop {
             match self.nodes[index].take_exit() {

@@ -1,6 +1,7 @@
 //! Actions that change roles, or add and remove nodes.
 
 use rand::RngExt;
+use rustix::process::Signal;
 
 use super::layout::settle;
 use super::network::NODES_MAX;
@@ -99,6 +100,60 @@ pub fn scale_in(run: &mut Run) -> Outcome {
         run.start(index)?;
     }
     Ok(())
+}
+
+/// With automatic scaling, adds nodes, and then stops any nodes at once so that three or four stay. One of them may
+/// return with its files.
+pub fn auto_scale(run: &mut Run) -> Outcome {
+    for _ in 0..run.rng.random_range(2..5).min(NODES_MAX - run.nodes.len()) {
+        let index = run.add_node()?;
+        run.start(index)?;
+    }
+    settle(run)?;
+    set_auto_scaling(run, true)?;
+    if run.rng.random_bool(0.7) {
+        await_balance(run)?;
+    } else {
+        run.linger(4_000);
+    }
+    let count = run.nodes.len() - run.rng.random_range(3..5);
+    let mut leaving = rand::seq::index::sample(&mut run.rng, run.nodes.len(), count).into_vec();
+    leaving.sort_unstable();
+    for &index in &leaving {
+        run.note(format_args!("node {} leaves", run.number(index)));
+        run.nodes[index].signal(Signal::TERM);
+        run.linger(300);
+    }
+    leaving.iter().try_for_each(|&index| run.await_exit(index))?;
+    let returning = leaving.pop_if(|_| run.rng.random_bool(0.5));
+    returning.into_iter().try_for_each(|index| run.start(index))?;
+    leaving.into_iter().rev().for_each(|index| drop(run.nodes.remove(index)));
+    run.await_ready(run.nodes.len() - 1)?;
+    set_auto_scaling(run, true)?;
+    await_balance(run)?;
+    set_auto_scaling(run, false)
+}
+
+fn set_auto_scaling(run: &mut Run, is_on: bool) -> Outcome {
+    let (rebalance, timeout) = if is_on { ("yes", "25") } else { ("no", "0") };
+    let set = ["CONFIG", "SET", "cluster-auto-rebalance", rebalance, "cluster-leave-timeout", timeout];
+    let set = [&set[..], &["cluster-shrink-delay", "1"]].concat();
+    run.until(Check::Unresponsive, |run| {
+        run.nodes.iter().try_for_each(|node| node.text(&set).map(drop)).map_err(|error| error.to_string())
+    })
+}
+
+/// Waits until there are as many shards as the nodes allow, each within 2% of its share, and nothing migrates.
+fn await_balance(run: &mut Run) -> Outcome {
+    run.until(Check::MigrationIncomplete, |run| {
+        let (node, shards) = (&run.nodes[0], (run.nodes.len() / (run.plan.replicas + 1)).max(1));
+        let share = usize::from(cache::SLOT_COUNT) / shards;
+        let counts: Vec<usize> = members_of(node).iter().map(|member| member.each_slot().count()).collect();
+        let balanced = counts.iter().filter(|count| count.abs_diff(share) <= share / 49).count();
+        let is_done = balanced == shards && counts.len() == run.nodes.len();
+        let is_done = is_done && node.cluster_info("cluster_slots_to_move") == "0";
+        is_done.then_some(()).ok_or_else(|| format!("the nodes have {counts:?} slots"))
+    })
 }
 
 /// Waits for the end of a migration. One that a failover has interrupted is resumed by PINION REBALANCE.

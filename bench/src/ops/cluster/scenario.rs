@@ -21,7 +21,7 @@ struct Action {
 const ANY: fn(&Plan) -> bool = |_| true;
 const REPLICATED: fn(&Plan) -> bool = |plan| plan.replicas > 0;
 
-const ACTIONS: [Action; 18] = [
+const ACTIONS: [Action; 19] = [
     Action { name: "kill", applies: ANY, run: restarts::kill },
     Action { name: "kill-all", applies: |plan| plan.has_aof, run: restarts::kill_all },
     Action { name: "rolling-restart", applies: ANY, run: restarts::rolling_restart },
@@ -39,6 +39,7 @@ const ACTIONS: [Action; 18] = [
     Action { name: "forget", applies: REPLICATED, run: scaling::forget_stopped_replica },
     Action { name: "scale-out", applies: ANY, run: scaling::scale_out },
     Action { name: "scale-in", applies: ANY, run: scaling::scale_in },
+    Action { name: "auto-scale", applies: ANY, run: scaling::auto_scale },
     Action { name: "delete-user", applies: ANY, run: users::delete_user },
 ];
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cluster::{Health, Healths, MigrationStatus, Node, NodeId, View};
+use cluster::{Health, Healths, MigrationStatus, Node, NodeId, View, Vote};
 use keyspace::FrozenValue;
 
 use crate::replication::Primary;
@@ -133,11 +133,15 @@ pub struct ClusterStats {
     pub pauses: RecentDurations,
     /// No change of the voters is due or in progress.
     pub are_voters_settled: bool,
+    /// Whether this node votes.
+    pub vote: Vote,
     /// This node is ready for clients: a primary with a lease, or a replica that is in sync.
     pub is_ready: bool,
     /// Since this node started, the cluster has had its wanted layout and voters, with every live node heard from.
     pub has_settled: bool,
     /// This node is shutting down, and is handing over its slots and leadership.
+    pub is_handing_over: bool,
+    /// This node is shutting down, and leaves the cluster first.
     pub is_leaving: bool,
     /// The health of this node, once it was measured.
     pub health: Option<Health>,

@@ -73,6 +73,6 @@ impl Member {
 }
 
 /// The parts of a report whose changes the other nodes should learn of at once.
-fn state_of(health: &Health) -> (bool, bool) {
-    (health.status.as_ref().is_some_and(|status| status.has_copy), health.usage.slots_to_move > 0)
+fn state_of(health: &Health) -> (Option<(bool, bool)>, bool) {
+    (health.status.as_ref().map(|status| (status.has_copy, status.is_leaving)), health.usage.slots_to_move > 0)
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use cluster::{Change, FILES_OF_UNKNOWN_AGE, NodeId, Parameters, Supervisor, View, choose_voters};
+use cluster::{
+    Change, FILES_OF_UNKNOWN_AGE, Healths, NodeId, Parameters, Supervisor, View, choose_voters, leaving_as_down,
+};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::sleep;
@@ -42,7 +44,9 @@ impl Suspension {
 }
 
 /// The voters that the cluster should have instead of its current ones, if they differ and are all members.
-pub(super) fn wanted_voters(membership: &Membership, view: &View) -> Option<BTreeSet<u64>> {
+pub(super) fn wanted_voters(membership: &Membership, view: &View, healths: &Healths) -> Option<BTreeSet<u64>> {
+    let marked = leaving_as_down(view, healths);
+    let view = marked.as_ref().unwrap_or(view);
     let node = |id: u64| membership.get_node(&id).map(|member| member.node);
     let wanted = choose_voters(view, &membership.voter_ids().filter_map(node).collect::<Vec<NodeId>>());
     let ids = membership.nodes().filter(|(_, member)| wanted.contains(&member.node)).map(|(id, _)| *id);
@@ -157,6 +161,8 @@ impl Member {
                 }
                 None => {
                     if let Err(why) = self.appoint_voters(&current, &view).await {
+                        // What follows is a dump of log IDs.
+                        let why = why.split(" at log ").next().unwrap_or_default();
                         tracing::warn!("cannot change the voters: {why}");
                         sleep(self.0.plan.timing.lease).await;
                     }
@@ -188,7 +194,8 @@ impl Member {
         let membership = current.raft.metrics().borrow_watched().membership_config.membership().clone();
         let gone = membership.nodes().filter(|(_, member)| view.node(member.node).is_none()).map(|(id, _)| *id);
         let gone: BTreeSet<u64> = gone.filter(|id| *id != current.id).collect();
-        if let Some(ids) = wanted_voters(&membership, view) {
+        let wanted = wanted_voters(&membership, view, &lock(&self.0.healths));
+        if let Some(ids) = wanted {
             tracing::info!("the cluster now has {} voters", ids.len());
             let change = ChangeMembers::ReplaceAllVoters(ids);
             current.raft.change_membership(change, true).await.map_err(line)?;

@@ -110,6 +110,8 @@ pub struct RaftStatus {
     pub voter_count: usize,
     /// No change of the voters is due or in progress.
     pub are_voters_settled: bool,
+    /// Whether this node votes.
+    pub vote: cluster::Vote,
     /// The last index of this node's log.
     pub log_index: u64,
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use cluster::{Grant, Report, Timing};
+use cluster::{Grant, Report, Status, Timing, Vote};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use tokio::time::{sleep, timeout};
@@ -112,11 +112,20 @@ impl Member {
     fn note_raft(&self, current: &Current) {
         let metrics = current.raft.metrics().borrow_watched().clone();
         let members = metrics.membership_config.membership();
+        let (view, healths) = (self.known_view(), lock(&self.0.healths));
+        let are_voters_settled = wanted_voters(members, &view, &healths).is_none();
+        let is_leaving = view.node(self.0.plan.own).is_some_and(|own| Status::is_leaving(own, &healths));
+        drop(healths);
         self.0.host.note_raft(RaftStatus {
+            vote: match members.voter_ids().any(|id| id == current.id) {
+                true if is_leaving && are_voters_settled => Vote::Needed,
+                true => Vote::Held,
+                false => Vote::None,
+            },
             leader: metrics.current_leader.and_then(|leader| members.get_node(&leader)).map(|leader| leader.node),
             // During a membership change there are two sets of voters, the old and the new. Report the smaller size.
             voter_count: members.get_joint_config().iter().map(|voters| voters.len()).min().unwrap_or(0),
-            are_voters_settled: wanted_voters(members, &self.known_view()).is_none(),
+            are_voters_settled,
             log_index: metrics.last_log_index.unwrap_or(0),
         });
     }

@@ -208,10 +208,10 @@ impl Host for ServerHost {
         random_secret()
     }
 
-    fn note_raft(&self, RaftStatus { leader, voter_count, are_voters_settled, log_index }: RaftStatus) {
+    fn note_raft(&self, RaftStatus { leader, voter_count, are_voters_settled, vote, log_index }: RaftStatus) {
         let mut stats = self.parts.clustering.stats();
         (stats.leader, stats.voter_count, stats.log_index) = (leader, voter_count, log_index);
-        stats.are_voters_settled = are_voters_settled;
+        (stats.are_voters_settled, stats.vote) = (are_voters_settled, vote);
     }
 
     fn note_commit(&self, took: Duration) {
@@ -232,13 +232,13 @@ impl Host for ServerHost {
             is_failover_disabled: settings.is_failover_disabled(),
             wanted_replicas: (!settings.cluster_seeds.is_empty()).then_some(settings.cluster_replicas),
             migration_barrier: settings.cluster_allow_replica_migration.then_some(settings.cluster_migration_barrier),
-            migrations: Vec::new(),
+            ..Status::default()
         };
         drop(settings);
         let stats = clustering.stats();
         let mut health = stats.health.clone()?;
         health.usage.slots_to_move = stats.slots_to_move;
-        health.status = Some(Status { migrations: stats.migrations.clone(), ..status });
+        health.status = Some(Status { is_leaving: stats.is_leaving, migrations: stats.migrations.clone(), ..status });
         Some(health)
     }
 

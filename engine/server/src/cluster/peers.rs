@@ -32,8 +32,9 @@ pub enum MigrationTask {
     Move(Move),
     /// Fail over to the replica at this host and port, or to any replica.
     Failover(Option<(String, u16)>),
-    /// Fail over and resign as the Raft leader, because this node is about to stop.
-    Leave,
+    /// Fail over and resign as the Raft leader, because this node is about to stop. Unless the timeout is zero, leave
+    /// the cluster first.
+    Leave(Duration),
     /// Cancel the migrations that were requested so far.
     Cancel,
 }
@@ -74,9 +75,11 @@ impl Connect for PeerDialer {
                 let _ = tasks.send(MigrationTask::Cancel);
             }
             Proposal::HandOver(successor) => _ = tasks.send(MigrationTask::Failover(successor)),
-            Proposal::Leave => {
-                clustering.stats().is_leaving = true;
-                let _ = tasks.send(MigrationTask::Leave);
+            Proposal::Leave(timeout) => {
+                let mut stats = clustering.stats();
+                (stats.is_handing_over, stats.is_leaving) = (true, !timeout.is_zero());
+                stats.must_cancel_migrations |= stats.is_leaving;
+                let _ = tasks.send(MigrationTask::Leave(timeout));
             }
             Proposal::MoveSlots(None, moves) if moves.iter().all(|it| it.from == state.own) => {
                 moves.into_iter().for_each(|it| _ = tasks.send(MigrationTask::Move(it)));

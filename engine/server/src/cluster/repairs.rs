@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use cache::Clustering;
-use cluster::{Change, Node, NodeId, Repair, Status, are_shards_synced, next_repair};
+use cluster::{Change, Node, NodeId, Repair, Status, View, are_shards_synced, next_repair};
 use consensus::Order;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -20,6 +20,9 @@ use crate::pace::clock::monotonic_ns;
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
+/// A primary that is down, and still has its slots after this long, is reported.
+const UNSERVED_AFTER: Duration = Duration::from_secs(5);
+
 /// The state of the repairs. Times are on the clock of `monotonic_ns`.
 pub struct Repairer {
     clustering: Clustering,
@@ -28,13 +31,15 @@ pub struct Repairer {
     epoch: (u64, Duration),
     /// The nodes that are down, and since when this node has known that.
     down_since: HashMap<NodeId, Duration>,
+    /// The primaries whose slots were last found unserved.
+    unserved: Vec<NodeId>,
     next_check_at: Duration,
 }
 
 impl Repairer {
     pub fn new(clustering: Clustering, orders: UnboundedSender<Order>) -> Repairer {
-        let (down_since, next_check_at) = Default::default();
-        Repairer { clustering, orders, epoch: (u64::MAX, Duration::ZERO), down_since, next_check_at }
+        let (down_since, unserved, next_check_at) = Default::default();
+        Repairer { clustering, orders, epoch: (u64::MAX, Duration::ZERO), down_since, unserved, next_check_at }
     }
 
     /// Proposes the next repair if one is due. Call it often.
@@ -50,6 +55,7 @@ impl Repairer {
         }
         self.next_check_at = now + CHECK_EVERY;
         let (stats, view) = (self.clustering.stats().clone(), &state.view);
+        self.report_unserved(view, now);
         let is_moving = stats.healths.values().any(|health| health.usage.slots_to_move > 0);
         // During a migration the view changes faster than nodes report. Reports expire within seconds anyway.
         let since = if is_moving { Duration::ZERO } else { self.epoch.1 };
@@ -78,5 +84,21 @@ impl Repairer {
             let _ = self.orders.send(Order::Change(repair.change));
             self.next_check_at = now + RETRY_AFTER;
         }
+    }
+
+    /// Logs each primary that has failed without a replica taking over.
+    fn report_unserved(&mut self, view: &View, now: Duration) {
+        let is_lost = |node: &&Node| self.down_since.get(&node.id).is_some_and(|since| now >= *since + UNSERVED_AFTER);
+        let lost: Vec<&Node> = view.nodes().iter().filter(|node| !node.slots.is_empty()).filter(is_lost).collect();
+        for node in lost.iter().filter(|node| !self.unserved.contains(&node.id)) {
+            let (count, id) = (node.slots.iter().map(ExactSizeIterator::len).sum::<usize>(), node.id);
+            tracing::error!(
+                "{count} slots are not served: their primary {}:{} is down, and no replica has taken over; start it, \
+                 or give up its keys with PINION DRAIN {id}",
+                node.host(),
+                node.port
+            );
+        }
+        self.unserved = lost.iter().map(|node| node.id).collect();
     }
 }

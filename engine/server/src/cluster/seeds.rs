@@ -98,7 +98,11 @@ fn next_step(state: &ClusterState, stats: &ClusterStats, dialer: &Dialer) -> Ste
     let settings = &dialer.settings();
     let (view, myself, healths) = (&state.view, state.myself(), &stats.healths);
     if myself.primary.is_some() || view.assigned_slots() > 0 {
-        if myself.primary.is_none() && myself.slots.is_empty() && settings.cluster_replicas == 0 {
+        if myself.primary.is_none()
+            && myself.slots.is_empty()
+            && settings.cluster_replicas == 0
+            && !settings.cluster_auto_rebalance
+        {
             tracing::info!("this node has no slots; run PINION REBALANCE to give it its share");
         }
         return Step::Done;

@@ -86,6 +86,7 @@ struct ShutdownSettings {
     appendonly: bool,
     has_save_points: bool,
     shutdown_timeout: Duration,
+    cluster_leave_timeout: Duration,
 }
 
 impl ShutdownSettings {
@@ -96,6 +97,7 @@ impl ShutdownSettings {
             appendonly: settings.appendonly,
             has_save_points,
             shutdown_timeout: settings.shutdown_timeout,
+            cluster_leave_timeout: settings.cluster_leave_timeout,
         }
     }
 }
@@ -174,6 +176,7 @@ impl State {
         core.cache.saves.shutdown().close();
         core.cache.saves.cancel_last();
         core.cache.replica_role.resume_after_shutdown();
+        core.cache.cluster.clustering().into_iter().for_each(|clustering| clustering.stats().is_leaving = false);
         *self =
             State { cancellations: self.cancellations + 1, has_handed_over: self.has_handed_over, ..State::default() };
         false
@@ -186,13 +189,10 @@ impl State {
         let has_paused = self.paused_count >= core.cache.shards.core_count();
         match &mut self.step {
             Step::Serving if !self.has_handed_over && has_peers(core) => {
-                tracing::info!("failing over to other nodes before shutdown; a second signal exits at once");
-                self.has_handed_over = true;
-                core.peers.propose(Proposal::Leave);
-                self.step = Step::HandingOver { until_us: core.now.mono_us + HAND_OVER_US_MAX };
+                self.begin_hand_over(core, settings);
                 Next::Wait
             }
-            Step::HandingOver { until_us } if core.now.mono_us < *until_us && is_leaving(core) => Next::Wait,
+            Step::HandingOver { until_us } if core.now.mono_us < *until_us && is_handing_over(core) => Next::Wait,
             Step::Serving | Step::HandingOver { .. } => {
                 Next::Step(Step::ClosingLink { until_us: core.now.mono_us + CLOSE_LINK_US_MAX })
             }
@@ -229,6 +229,15 @@ impl State {
             },
             Step::Ending => Next::Wait,
         }
+    }
+
+    fn begin_hand_over(&mut self, core: &mut Core, settings: &ShutdownSettings) {
+        let timeout = if self.request.is_immediate { Duration::ZERO } else { settings.cluster_leave_timeout };
+        let action = if timeout.is_zero() { "failing over to other nodes" } else { "leaving the cluster" };
+        tracing::info!("{action} before shutdown; a second signal exits at once");
+        self.has_handed_over = true;
+        core.peers.propose(Proposal::Leave(timeout));
+        self.step = Step::HandingOver { until_us: core.now.mono_us + timeout.as_micros() as u64 + HAND_OVER_US_MAX };
     }
 
     fn begin_aof(&self, core: &mut Core, settings: &ShutdownSettings) -> Next {
@@ -306,8 +315,11 @@ fn has_peers(core: &Core) -> bool {
 }
 
 /// True while another node is taking over from this one. Once this node's lease has expired, waiting is pointless: it
-/// serves no keys, and the others may be down too.
-fn is_leaving(core: &Core) -> bool {
-    let goes_on = |it: &Clustering| it.stats().is_leaving && it.leased_until_us() > core.now.mono_us;
+/// serves no keys, and the others may be down too. A node that leaves the cluster decides itself when to give up.
+fn is_handing_over(core: &Core) -> bool {
+    let goes_on = |it: &Clustering| {
+        let (is_leased, stats) = (it.leased_until_us() > core.now.mono_us, it.stats());
+        stats.is_handing_over && (stats.is_leaving || is_leased)
+    };
     core.cache.cluster.clustering().is_some_and(goes_on)
 }

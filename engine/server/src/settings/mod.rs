@@ -442,6 +442,18 @@ with_cache_settings! { define_settings {
         /// applies.
         cluster_replicas: u16 = "0" in Unsigned::<u16>(0..=100), AnyTime;
 
+        /// Migrates slots automatically until every primary has its share, such as after nodes have joined. Set it on
+        /// all nodes.
+        cluster_auto_rebalance: bool = "no" in YesNo, AnyTime;
+
+        /// Seconds that cluster-auto-rebalance waits for new nodes before it merges shards, when so many nodes have
+        /// left that some primaries lack replicas.
+        cluster_shrink_delay: Duration = "300" in Seconds::ANY, AnyTime;
+
+        /// Seconds that a shutdown may take to leave the cluster: to fail over or migrate the slots, and to be
+        /// forgotten. With 0, the node only fails over, and stays a member.
+        cluster_leave_timeout: Duration = "0" in Seconds::ANY, AnyTime;
+
         /// Never promotes this replica automatically. CLUSTER FAILOVER still does.
         cluster_replica_no_failover: bool = "no" in YesNo, AnyTime;
 

@@ -137,8 +137,9 @@ fn a_primary_whose_slots_were_given_away_sets_its_files_aside() {
     join(&members);
     wait_for_voters(&members);
     assert_eq!([members[0].ask("SET k2 abandoned"), members[0].ask("CLUSTER SAVECONFIG")], ["ok", "ok"]);
-    let (id, [mut old, other, _third]) = (members[0].id(), members);
+    let (id, [mut old, mut other, _third]) = (members[0].id(), members);
     old.server.kill();
+    assert!(other.server.log_line("16384 slots are not served").ends_with(&format!("PINION DRAIN {id}")));
     other.wait_for_reply("GET k2", |reply| reply.contains("its master is down"));
     other.wait_for_reply(&format!("PINION DRAIN {id}"), |count| count == "int(16384)");
     other.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_state:ok"));

@@ -22,6 +22,8 @@ mod cluster_migration;
 #[cfg(not(feature = "glommio"))]
 mod cluster_recovery;
 #[cfg(not(feature = "glommio"))]
+mod cluster_scaling;
+#[cfg(not(feature = "glommio"))]
 mod cluster_seeds;
 #[cfg(not(feature = "glommio"))]
 mod cluster_tls;

@@ -31,7 +31,7 @@ const PASSES_MAX: u64 = 3;
 /// Fails once a copy has to stop.
 pub fn check_not_stopped(clustering: &Clustering) -> Result<(), Error> {
     let stats = clustering.stats();
-    match (stats.is_leaving, stats.must_cancel_migrations) {
+    match (stats.is_handing_over && !stats.is_leaving, stats.must_cancel_migrations) {
         (true, _) => Err(Error::Unexpected("this node is shutting down".to_owned())),
         (_, true) => Err(Error::Unexpected("the migration was cancelled".to_owned())),
         _ => Ok(()),

@@ -7,6 +7,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
+use cache::ClusterState;
 use client::Error;
 use cluster::{Cause, Change, Loss, Node, SLOT_COUNT, Status};
 use consensus::Order;
@@ -29,30 +30,44 @@ type Address = (String, u16);
 
 impl Migrator {
     /// Prepares this node to stop: fails over to a replica, and resigns as the Raft leader.
-    pub(super) fn leave(&mut self) {
+    pub(super) fn hand_over(&mut self) {
         for attempt in 0..ATTEMPTS_MAX {
-            let state = self.clustering.cluster_state();
-            // Servers outside of the cluster may also replicate from this node.
-            let healths = self.clustering.stats().healths.clone();
-            let may_succeed =
-                |node: &Node| !node.is_down && Status::of(node, &healths).is_none_or(|it| !it.is_failover_disabled);
-            let is_member = |port| state.view.replicas_of(state.own).any(|node| node.port == port && may_succeed(node));
-            let mut candidates = self.primary_role.stats().replicas;
-            let replica_count = candidates.len();
-            candidates.retain(|replica| replica.state == "online" && is_member(replica.port));
-            if candidates.is_empty() || state.myself().slots.is_empty() {
+            if !self.fail_over_to_any(attempt) {
                 break;
             }
-            // If all replicas qualify, the first attempt takes whichever catches up first.
-            let takes_any = attempt == 0 && candidates.len() == replica_count;
-            let successor = candidates.swap_remove(attempt % candidates.len());
-            self.fail_over((!takes_any).then_some((successor.host, successor.port)));
-            thread::sleep(LINGER);
         }
+        self.resign();
+    }
+
+    /// Makes one attempt to fail over to a replica that is not leaving. Returns false if there is none, or no slots.
+    pub(super) fn fail_over_to_any(&mut self, attempt: usize) -> bool {
+        let (state, healths) = (self.clustering.cluster_state(), self.clustering.stats().healths.clone());
+        let may_succeed = |node: &&Node| {
+            !node.is_down && Status::of(node, &healths).is_none_or(|it| !it.is_failover_disabled && !it.is_leaving)
+        };
+        let mut candidates = self.primary_role.stats().replicas;
+        let replica_count = candidates.len();
+        candidates.retain(|replica| {
+            // Servers outside of the cluster may also replicate from this node.
+            let member = find_replica(&state, &replica.host, replica.port);
+            replica.state == "online" && member.filter(may_succeed).is_some()
+        });
+        if candidates.is_empty() || state.myself().slots.is_empty() {
+            return false;
+        }
+        // If all replicas qualify, the first attempt takes whichever catches up first.
+        let takes_any = attempt == 0 && candidates.len() == replica_count;
+        let successor = candidates.swap_remove(attempt % candidates.len());
+        self.fail_over((!takes_any).then_some((successor.host, successor.port)));
+        thread::sleep(LINGER);
+        true
+    }
+
+    /// Passes the Raft leadership on, if this node has it.
+    pub(super) fn resign(&self) {
         let (done, resigned) = channel();
         let _ = self.orders.send(Order::Resign(done));
         let _ = resigned.recv();
-        self.clustering.stats().is_leaving = false;
     }
 
     /// Promotes the replica at `target`, or the first replica that catches up.
@@ -70,12 +85,7 @@ impl Migrator {
     fn try_fail_over(&mut self, target: Option<Address>) -> Result<Node, Error> {
         let (settings, state) = (self.live.settings().clone(), self.clustering.cluster_state());
         let address = self.await_successor(target, CATCH_UP_TIMEOUT)?;
-        let mut matches: Vec<&Node> = state.view.replicas_of(state.own).filter(|it| it.port == address.1).collect();
-        if matches.len() > 1 {
-            // The host only breaks ties: a replica may connect from another address than the one it announces.
-            matches.retain(|node| node.host() == address.0);
-        }
-        let [successor] = matches[..] else {
+        let Some(successor) = find_replica(&state, &address.0, address.1) else {
             return Err(Error::Unexpected("the replica is not a member of the cluster".to_owned()));
         };
         let (mut local, mut remote) = (self.connect_local()?, self.connect_to(successor)?);
@@ -97,4 +107,14 @@ impl Migrator {
         self.propagator.send(ReplicationEvent::AwaitReplica(target, reply));
         successor.recv_timeout(timeout).map_err(|_| Error::Unexpected("no replica caught up in time".to_owned()))
     }
+}
+
+/// The member of the cluster behind a replication connection of this node.
+fn find_replica<'s>(state: &'s ClusterState, host: &str, port: u16) -> Option<&'s Node> {
+    let mut matches: Vec<&Node> = state.view.replicas_of(state.own).filter(|node| node.port == port).collect();
+    if matches.len() > 1 {
+        // The host only breaks ties: a replica may connect from another address than the one it announces.
+        matches.retain(|node| node.host() == host);
+    }
+    matches.first().copied().filter(|_| matches.len() == 1)
 }

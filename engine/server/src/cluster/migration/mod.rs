@@ -9,6 +9,7 @@ mod failover;
 pub mod handover;
 mod large;
 mod queue;
+mod scaling;
 
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
@@ -17,12 +18,13 @@ use std::time::Duration;
 
 use cache::{Clustering, PrimaryRole};
 use client::{Connection, Error, Stream};
-use cluster::{Change, MigrationState, Node};
+use cluster::{Change, MigrationState, Node, Status};
 use consensus::{Applied, Order};
 use tokio::sync::mpsc::UnboundedSender;
 
 use self::handover::{Batch, Environment, Handover};
 use self::queue::{Migration, Queue};
+use self::scaling::Rebalancer;
 use crate::cluster::dial;
 use crate::cluster::peers::{MigrationTask, propose_and_wait};
 use crate::pace::clock::monotonic_ns;
@@ -62,7 +64,7 @@ pub(crate) struct Migrator {
 impl Migrator {
     /// Runs tasks until the server stops.
     pub fn run(mut self, tasks: &Receiver<MigrationTask>) {
-        let (mut queue, mut of_primary) = (Queue::default(), Vec::new());
+        let (mut queue, mut of_primary, mut rebalancer) = (Queue::default(), Vec::new(), Rebalancer::default());
         while !(self.has_ended)() {
             match self.clustering.cluster_state().myself().primary {
                 None => queue.inherit(std::mem::take(&mut of_primary)),
@@ -72,6 +74,9 @@ impl Migrator {
                     status.into_iter().for_each(|status| of_primary.clone_from(&status.migrations));
                 }
             }
+            if queue.first().is_none() {
+                rebalancer.poll(&self, &mut queue);
+            }
             queue.publish(&mut self.clustering.stats());
             let is_due = queue.first().is_some_and(|migration| migration.failures == 0);
             match tasks.recv_timeout(if is_due { Duration::ZERO } else { RETRY_DELAY }) {
@@ -80,14 +85,21 @@ impl Migrator {
                 Ok(MigrationTask::Cancel) => {
                     self.clustering.stats().must_cancel_migrations = false;
                     queue.cancel();
+                    rebalancer.back_off(self.now());
                 }
-                Ok(MigrationTask::Leave) => {
+                Ok(MigrationTask::Leave(timeout)) => {
                     queue.cancel();
-                    self.leave();
+                    if timeout.is_zero() || !self.leave_cluster(&mut queue, timeout) {
+                        self.hand_over();
+                    }
+                    self.clustering.stats().is_handing_over = false;
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     if let Some(state) = queue.first().and_then(|migration| self.advance(migration)) {
                         queue.end_first(state);
+                        if state == MigrationState::Failed {
+                            rebalancer.back_off(self.now());
+                        }
                     }
                 }
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -108,6 +120,10 @@ impl Migrator {
         let Some(target) = target.filter(|target| target.id != state.own) else {
             return Some(migration.fail("the target is no longer a primary of this cluster"));
         };
+        if !migration.slots.is_empty() && Status::is_leaving(target, &self.clustering.stats().healths) {
+            tracing::info!("stopped migrating {} slots to {}, which is leaving", migration.slots.len(), target.id);
+            return Some(MigrationState::Cancelled);
+        }
         let (name, left) = (format!("{}:{}", target.host(), target.port), migration.slots.len());
         if migration.moved_slots > 0 && (left == 0 || monotonic_ns() - migration.logged_ns >= LOG_EVERY_NS) {
             let Migration { moved_slots, moved_keys, .. } = migration;

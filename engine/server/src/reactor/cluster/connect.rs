@@ -3,6 +3,8 @@
 //! The server implements it with threads, and the simulator with a fake network.
 
 use cache::UserChange;
+use std::time::Duration;
+
 use cluster::{Change, Move, NodeId};
 use uring::{Socket, Token};
 
@@ -62,8 +64,8 @@ pub enum Proposal {
     /// Fail over from this primary to the replica at this host and port (with `None`, to any replica), once that
     /// replica has caught up.
     HandOver(Option<(String, u16)>),
-    /// Hand over this node's roles before it shuts down.
-    Leave,
+    /// Hand over this node's roles before it shuts down. Unless the timeout is zero, it leaves the cluster first.
+    Leave(Duration),
     /// Remove this node from its cluster.
     Reset,
     /// Form a new majority from the reachable nodes.
