@@ -577,14 +577,13 @@ Resources:
             - { Name: PINION_CLUSTER_LEAVE_TIMEOUT, Value: "90" }
           # The most that Fargate allows.
           StopTimeout: 120
-          # Asks /healthz, not /readyz: a node must be in DNS before the cluster can form.
+          # Asks /livez, not /readyz: a node must be in DNS before the cluster can form.
           HealthCheck:
             Command: [CMD, pinion, --health-check]
             Timeout: 5
-            # /healthz fails while a replica loads a full sync, which these values allow five minutes for.
-            Interval: 30
-            Retries: 10
-            StartPeriod: 300
+            Interval: 10
+            Retries: 6
+            StartPeriod: 60
           LogConfiguration:
             LogDriver: awslogs
             Options:
@@ -643,7 +642,7 @@ Resources:
         PredefinedMetricSpecification: { PredefinedMetricType: ECSServiceAverageCPUUtilization }
         TargetValue: !Ref ScaleOutCpuPercent
         ScaleOutCooldown: 300
-        # Target tracking can stop many tasks at once, which may include a whole shard or most Raft voters.
+        # Target tracking can stop many tasks at once, whose data might not migrate within StopTimeout.
         DisableScaleIn: true
 
   ScaleIn:
@@ -736,7 +735,7 @@ Resources:
   ErrorAlarm:
     Type: AWS::CloudWatch::Alarm
     Properties:
-      AlarmDescription: A node has logged an error.
+      AlarmDescription: A node has logged an error, such as slots that no node serves.
       Namespace: !Sub Pinion/${AWS::StackName}
       MetricName: Errors
       Statistic: Sum

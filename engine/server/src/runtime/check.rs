@@ -21,7 +21,7 @@ pub fn health(settings: &Settings) -> Result<(), String> {
     let ask = || -> io::Result<String> {
         // Linux takes an unspecified address to mean this host.
         let mut stream = client::Stream::connect(address, HEALTH_TIMEOUT)?;
-        stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+        stream.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
         let mut status_line = *b"HTTP/1.1 000";
         stream.read_exact(&mut status_line)?;
         Ok(status_line.escape_ascii().to_string())

@@ -49,6 +49,22 @@ fn a_scrape_reports_the_commands_served() {
 }
 
 #[test]
+#[cfg(not(feature = "glommio"))]
+fn a_server_that_takes_long_to_stop_is_live_but_not_healthy() {
+    let (server, port) = start();
+    let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);
+    testkit::wait_for_info(&mut server.client(), &["state=online"]);
+    replica.freeze();
+    assert_eq!(
+        ["CONFIG SET shutdown-timeout 600", "SET k v"].map(|it| testkit::run(&mut server.client(), it)),
+        ["ok", "ok"]
+    );
+    server.signal("-TERM");
+    testkit::wait_until("the server is not healthy", || get(port, "/healthz").ends_with("stopping\n"));
+    assert!(get(port, "/livez").starts_with("HTTP/1.1 200"));
+}
+
+#[test]
 fn the_http_endpoint_returns_the_right_status_codes() {
     let (_server, port) = start();
     // A successful scrape shows that the cores are running.

@@ -1,4 +1,4 @@
-//! The HTTP server for /metrics, /healthz and /readyz. It runs on the control thread.
+//! The HTTP server for /metrics, /livez, /healthz and /readyz. It runs on the control thread.
 //!
 //! Invariants
 //! - At most `CONNECTIONS_MAX` connections are open. A new one displaces the oldest, so idle connections cannot
@@ -106,13 +106,17 @@ async fn answer(request: &Request<Incoming>, endpoints: &Endpoints) -> Response<
             Ok(text) => page(StatusCode::OK, EXPOSITION, text.to_string()),
             Err(why) => page(StatusCode::SERVICE_UNAVAILABLE, PLAIN_TEXT, why),
         },
-        path @ ("/healthz" | "/readyz") => {
-            match if path == "/healthz" { endpoints.health() } else { endpoints.readiness() } {
-                Ok(line) => page(StatusCode::OK, PLAIN_TEXT, line),
-                Err(why) => page(StatusCode::SERVICE_UNAVAILABLE, PLAIN_TEXT, why),
-            }
-        }
+        "/livez" => probe(endpoints.liveness()),
+        "/healthz" => probe(endpoints.health()),
+        "/readyz" => probe(endpoints.readiness()),
         _ => page(StatusCode::NOT_FOUND, PLAIN_TEXT, "not found; try /metrics, /healthz or /readyz\n".to_owned()),
+    }
+}
+
+fn probe(outcome: Result<String, String>) -> Response<Full<Bytes>> {
+    match outcome {
+        Ok(line) => page(StatusCode::OK, PLAIN_TEXT, line),
+        Err(why) => page(StatusCode::SERVICE_UNAVAILABLE, PLAIN_TEXT, why),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The `/metrics`, `/healthz` and `/readyz` endpoints, served by the control thread.
+//! The `/metrics`, `/livez`, `/healthz` and `/readyz` endpoints, served by the control thread.
 //!
 //! ```text
 //! scrape --> request reports --> each core sends one within 100 ms --> merge and render --> respond
@@ -140,22 +140,32 @@ impl Endpoints {
         if self.heartbeats.len() == 1 { "the core".to_owned() } else { format!("core {core}") }
     }
 
-    /// `/healthz`: "ok", or why the server should not receive traffic.
-    pub fn health(&self) -> Result<String, Unavailable> {
+    /// `/livez`: "ok", or why the server should be restarted. A load or a shutdown is no reason, however long it takes.
+    pub fn liveness(&self) -> Result<String, Unavailable> {
         self.observe();
         let (core, silence) = self.stalest();
         let starting = self.heartbeats.iter().position(|heartbeat| heartbeat.beats_seen.get() == 0);
         if self.stopping.load(Ordering::Relaxed) {
-            Err("stopping\n".to_owned())
+            Ok("ok\n".to_owned())
         } else if let Some(core) = starting {
             Err(format!("starting: {} has not ticked yet\n", self.name(core)))
         } else if silence > SILENCE_MAX {
             Err(format!("stalled: {} has not ticked for {:.1} s\n", self.name(core), silence.as_secs_f64()))
+        } else {
+            Ok("ok\n".to_owned())
+        }
+    }
+
+    /// `/healthz`: "ok", or why the server should not receive traffic.
+    pub fn health(&self) -> Result<String, Unavailable> {
+        let ok = self.liveness()?;
+        if self.stopping.load(Ordering::Relaxed) {
+            Err("stopping\n".to_owned())
         } else if self.saves.is_loading() {
             let load = self.saves.stats().load;
             Err(format!("loading a snapshot: {} %\n", load.loaded_bytes * 100 / load.bytes.max(1)))
         } else {
-            Ok("ok\n".to_owned())
+            Ok(ok)
         }
     }
 
