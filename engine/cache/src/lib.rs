@@ -65,7 +65,7 @@ pub use keyspace::{
     TierReport, Type, initial_owner, slot,
 };
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
-pub use l1::{ArenaMappings, Budget, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
+pub use l1::{ArenaMappings, Budget, HUGE_LIMIT_BYTES_MIN, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
 pub use origins::{
     Database, Fetched, Flight, FlightId, Flights, Origins, Query, Row, RowValue, SlowQuery, Source, Template,
 };

@@ -40,7 +40,10 @@ mod wheel;
 
 pub use allocation::{GROWING_BYTES_MIN, allocated_size, growth_capacity};
 pub use eviction::Policy;
-pub use memory::{Growth, LIMIT_BYTES_MIN, Memory, MemoryBudget, MemoryOptions, NoRoom, Statistics, Usage, transfer};
+pub use memory::{
+    Growth, HUGE_LIMIT_BYTES_MIN, LIMIT_BYTES_MIN, Memory, MemoryBudget, MemoryOptions, NoRoom, Statistics, Usage,
+    transfer,
+};
 pub use raw::{ArenaMappings, Prefault, prefetch};
 pub use reclaim::{maintain_room, make_room, make_room_to_retry, sweep};
 pub use store::{

@@ -126,6 +126,7 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -
     signals.stop_with(&stop)?;
     prepare_process(&mut loaded)?;
     let cpus = placement::choose(&loaded.settings, &placement::allowed_cpus())?;
+    configure_huge_pages(&loaded.settings, cpus.len())?;
     let tls = loaded.settings.load_tls().map_err(|error| error.to_string())?;
     let listenings = start::listen(&loaded.settings, cpus.len(), loaded.given.contains(&"memcached-port"))?;
     let tls_listeners = start::listen_with_tls(&loaded.settings, cpus.len())?;
@@ -198,8 +199,7 @@ fn prepare_process(loaded: &mut Loaded) -> Result<(), String> {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
-    check_host(loaded)?;
-    configure_huge_pages(&loaded.settings)
+    check_host(loaded)
 }
 
 /// Starts a thread per core. If one cannot be started, the others are stopped.
@@ -332,9 +332,13 @@ fn check(loaded: &Loaded, is_offline: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Disables transparent huge pages for the whole process, if `huge-pages` is off.
-fn configure_huge_pages(settings: &Settings) -> Result<(), String> {
+/// Disables transparent huge pages for the whole process, if `huge-pages` is off or the cores are too small for them.
+fn configure_huge_pages(settings: &Settings, core_count: usize) -> Result<(), String> {
     if settings.huge_pages {
+        if settings.maxmemory / (core_count as u64) < cache::HUGE_LIMIT_BYTES_MIN {
+            // Where the kernel gives them unasked, partly used huge pages would exceed a small limit by over 30 MiB.
+            let _ = rustix::thread::disable_transparent_huge_pages(true);
+        }
         return Ok(());
     }
     rustix::thread::disable_transparent_huge_pages(true)

@@ -64,6 +64,15 @@ fn version_and_sample_are_printed() {
 /// The jemalloc options must be in the binary, since `cargo install` ignores the repository's configuration. Without
 /// them values take up to 18 % more than maxmemory.
 #[test]
+fn huge_pages_are_disabled_unless_each_core_has_a_gibibyte() {
+    for (flags, is_enabled) in [("64mb", false), ("4gb", true), ("4gb --huge-pages no", false)] {
+        let server = Server::start(&["--maxmemory"].into_iter().chain(flags.split(' ')).collect::<Vec<_>>());
+        let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+        assert_eq!(status.contains("THP_enabled:\t1"), is_enabled, "{flags}");
+    }
+}
+
+#[test]
 fn the_jemalloc_options_are_built_into_the_binary() {
     let print = |settings: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_pinion"));

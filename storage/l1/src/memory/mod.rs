@@ -78,7 +78,7 @@ const SLACK_DIVISOR_MAX: u64 = 32;
 /// The smallest segment size derived from a limit.
 const SEGMENT_BYTES_MIN: usize = 64 * 1024;
 /// Limits of at least this size use huge pages. For smaller limits one huge page is too large a share.
-const HUGE_LIMIT_BYTES_MIN: u64 = 1 << 30;
+pub const HUGE_LIMIT_BYTES_MIN: u64 = 1 << 30;
 /// The largest segment size derived from a limit; four such segments share a huge page. Open segments are half empty on
 /// average, so larger ones waste memory: with 2 MiB, eight stores waste 16 bytes per item at two million items.
 const SEGMENT_BYTES_DERIVED_MAX: usize = 512 * 1024;

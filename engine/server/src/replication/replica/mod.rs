@@ -71,7 +71,7 @@ enum LinkError {
 impl From<client::Error> for LinkError {
     fn from(error: client::Error) -> LinkError {
         LinkError::Transient(match error {
-            client::Error::Timeout => "timed out waiting for the primary (repl-timeout)".to_owned(),
+            client::Error::Timeout => "timed out waiting for the primary".to_owned(),
             other => other.to_string(),
         })
     }
