@@ -1,4 +1,4 @@
-# A cluster of three primaries. See docs/start/container.md.
+# A cluster of one primary and two replicas. See docs/start/container.md.
 #
 #   PASSWORD=... docker compose up --detach
 
@@ -11,6 +11,7 @@ x-node: &node
   stop_grace_period: 1m
   environment:
     PINION_CLUSTER_SEEDS: node1,node2,node3
+    PINION_CLUSTER_REPLICAS: "1"
     PINION_REQUIREPASS: ${PASSWORD:?set PASSWORD}
     PINION_MAXMEMORY: 75%
     PINION_APPENDONLY: "yes"
