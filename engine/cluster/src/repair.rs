@@ -47,7 +47,17 @@ impl Repair {
 
 /// The next repair; `None` if the layout is as wanted, has no slots yet, or slots are migrating.
 pub fn next_repair(view: &View, healths: &Healths) -> Option<Repair> {
-    if view.assigned_slots() == 0 || healths.values().any(|health| health.usage.slots_to_move > 0) {
+    let is_migrating = healths.values().any(|health| health.usage.slots_to_move > 0);
+    (!is_migrating).then(|| due_repair(view, healths))?
+}
+
+/// True if a repair will change the role of a live node, now or after the running migrations.
+pub fn is_role_change_due(view: &View, healths: &Healths) -> bool {
+    due_repair(view, healths).is_some_and(|repair| repair.changes_roles())
+}
+
+fn due_repair(view: &View, healths: &Healths) -> Option<Repair> {
+    if view.assigned_slots() == 0 {
         return None;
     }
     let mut layout = Layout { nodes: view.nodes().to_vec(), healths, wanted: wanted_replicas(view, healths) };
@@ -343,6 +353,15 @@ mod tests {
         }
         let nodes = vec![down(owner(1)), replica(2, 1), replica(3, 1), owner(4)];
         assert_eq!(repaired(nodes.clone(), Some(1)).nodes(), nodes, "a primary that is down has no spare replica");
+    }
+
+    #[test]
+    fn a_role_is_due_although_its_repair_waits_for_a_migration() {
+        let view = View::new(1, vec![owner(1), node(2)]).expect("a valid view");
+        let status = Some(Status { wanted_replicas: Some(1), ..Status::default() });
+        let usage = crate::Usage { slots_to_move: 1, ..Default::default() };
+        let healths = [1, 2].map(|it| (id(it), Health { status: status.clone(), usage, ..Health::default() })).into();
+        assert!(next_repair(&view, &healths).is_none() && is_role_change_due(&view, &healths));
     }
 
     #[test]

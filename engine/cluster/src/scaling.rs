@@ -12,7 +12,9 @@
 
 use crate::plan::slot_count;
 use crate::repair::wanted_replicas;
-use crate::{Healths, MigrationState, Move, Node, NodeId, SLOT_COUNT, Status, View, balance_by_memory, next_repair};
+use crate::{
+    Healths, MigrationState, Move, Node, NodeId, SLOT_COUNT, Status, View, balance_by_memory, is_role_change_due,
+};
 
 /// Slots move only once a primary is this many percent off its share, as with `redis-cli --cluster rebalance`.
 const IMBALANCE_PERCENT: usize = 2;
@@ -45,7 +47,8 @@ pub fn next_departure(view: &View, healths: &Healths, own: NodeId, is_late: bool
         let primary = myself.primary.and_then(|id| view.node(id));
         let may_be_needed = primary.is_some_and(|primary| !primary.slots.is_empty() && !stays(primary));
         let mut migrations = view.nodes().iter().filter_map(|it| Status::of(it, healths)).flat_map(|it| &it.migrations);
-        let may_get_slots = migrations.any(|it| it.to == own && it.state == MigrationState::Running);
+        let may_get_slots =
+            primary.is_none() && migrations.any(|it| it.to == own && it.state == MigrationState::Running);
         return if may_be_needed || may_get_slots { Departure::Wait } else { Departure::Leave };
     }
     let may_succeed = |node: &Node| stays(node) && Status::of(node, healths).is_some_and(|it| !it.is_failover_disabled);
@@ -80,7 +83,7 @@ pub fn rebalancing_moves(view: &View, healths: &Healths, own: NodeId, may_merge:
     };
     let is_stable = view.assigned_slots() == usize::from(SLOT_COUNT) && view.nodes().iter().all(is_calm);
     match extra_shard(view, healths) {
-        _ if !is_stable || next_repair(view, healths).is_some_and(|repair| repair.changes_roles()) => Vec::new(),
+        _ if !is_stable || is_role_change_due(view, healths) => Vec::new(),
         Some(extra) if extra != own || !may_merge => Vec::new(),
         extra => surplus_moves(view, healths, own, extra),
     }
@@ -122,7 +125,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{Cause, Change, Health, Loss, appoint, balance};
+    use crate::{Cause, Change, Health, Loss, appoint, balance, next_repair};
 
     fn node(number: u16) -> Node {
         let id = NodeId::parse(&format!("{:040x}", number * 37 % 101)).expect("a valid ID");

@@ -43,12 +43,16 @@ impl Suspension {
     }
 }
 
+/// The nodes that should vote. Some may not be members yet.
+pub(super) fn chosen_voters(membership: &Membership, view: &View, healths: &Healths) -> Vec<NodeId> {
+    let node = |id: u64| membership.get_node(&id).map(|member| member.node);
+    let voters: Vec<NodeId> = membership.voter_ids().filter_map(node).collect();
+    choose_voters(leaving_as_down(view, healths).as_ref().unwrap_or(view), &voters)
+}
+
 /// The voters that the cluster should have instead of its current ones, if they differ and are all members.
 pub(super) fn wanted_voters(membership: &Membership, view: &View, healths: &Healths) -> Option<BTreeSet<u64>> {
-    let marked = leaving_as_down(view, healths);
-    let view = marked.as_ref().unwrap_or(view);
-    let node = |id: u64| membership.get_node(&id).map(|member| member.node);
-    let wanted = choose_voters(view, &membership.voter_ids().filter_map(node).collect::<Vec<NodeId>>());
+    let wanted = chosen_voters(membership, view, healths);
     let ids = membership.nodes().filter(|(_, member)| wanted.contains(&member.node)).map(|(id, _)| *id);
     let ids: BTreeSet<u64> = ids.collect();
     let is_current = membership.get_joint_config().len() == 1 && membership.voter_ids().eq(ids.iter().copied());

@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use tokio::time::{sleep, timeout};
 
-use super::leading::wanted_voters;
+use super::leading::{chosen_voters, wanted_voters};
 use super::proposing::await_other_leader;
 use super::{Current, Member, RETRY_AFTER, RaftStatus, lock};
 use crate::{report_codec, wire};
@@ -115,10 +115,11 @@ impl Member {
         let (view, healths) = (self.known_view(), lock(&self.0.healths));
         let are_voters_settled = wanted_voters(members, &view, &healths).is_none();
         let is_leaving = view.node(self.0.plan.own).is_some_and(|own| Status::is_leaving(own, &healths));
+        let is_needed = is_leaving && chosen_voters(members, &view, &healths).contains(&self.0.plan.own);
         drop(healths);
         self.0.host.note_raft(RaftStatus {
             vote: match members.voter_ids().any(|id| id == current.id) {
-                true if is_leaving && are_voters_settled => Vote::Needed,
+                true if is_needed && are_voters_settled => Vote::Needed,
                 true => Vote::Held,
                 false => Vote::None,
             },

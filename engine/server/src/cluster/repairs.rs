@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use cache::Clustering;
-use cluster::{Change, Node, NodeId, Repair, Status, View, are_shards_synced, next_repair};
+use cluster::{Change, Node, NodeId, Repair, Status, View, are_shards_synced, is_role_change_due, next_repair};
 use consensus::Order;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -70,7 +70,7 @@ impl Repairer {
             || Status::of(state.myself(), &stats.healths).is_some_and(|it| it.wanted_replicas.is_none());
         let is_safe = stats.are_voters_settled && are_shards_synced(view, &stats.healths);
         let was_leased = self.clustering.leased_until_us() > 0;
-        if has_slots && was_leased && is_safe && repair.as_ref().is_none_or(|repair| !repair.changes_roles()) {
+        if has_slots && was_leased && is_safe && !is_role_change_due(view, &stats.healths) {
             self.clustering.stats().has_settled = true;
         }
         let able = view.nodes().iter().filter(|node| Status::of(node, &stats.healths).is_some());

@@ -25,6 +25,8 @@ use crate::settings::LiveSettings;
 
 /// How long a cluster node waits for its failover.
 const HAND_OVER_US_MAX: u64 = 10_000_000;
+/// How long a node that leaves its cluster goes on after its lease has expired, as it may during an election.
+const LEAVING_UNLEASED_US_MAX: u64 = 12_000_000;
 /// How long a replica may take to apply the commands in flight, in microseconds.
 const CLOSE_LINK_US_MAX: u64 = 2_000_000;
 /// How often replicas are asked to acknowledge all writes. Once is not enough: a write that was in transit between two
@@ -177,8 +179,9 @@ impl State {
         core.cache.saves.cancel_last();
         core.cache.replica_role.resume_after_shutdown();
         core.cache.cluster.clustering().into_iter().for_each(|clustering| clustering.stats().is_leaving = false);
-        *self =
-            State { cancellations: self.cancellations + 1, has_handed_over: self.has_handed_over, ..State::default() };
+        // Automatic scaling may give this node slots again.
+        let has_handed_over = self.has_handed_over && settings.cluster_leave_timeout.is_zero();
+        *self = State { cancellations: self.cancellations + 1, has_handed_over, ..State::default() };
         false
     }
 
@@ -192,7 +195,11 @@ impl State {
                 self.begin_hand_over(core, settings);
                 Next::Wait
             }
-            Step::HandingOver { until_us } if core.now.mono_us < *until_us && is_handing_over(core) => Next::Wait,
+            Step::HandingOver { until_us }
+                if core.now.mono_us < *until_us && is_handing_over(core, self.request.is_immediate) =>
+            {
+                Next::Wait
+            }
             Step::Serving | Step::HandingOver { .. } => {
                 Next::Step(Step::ClosingLink { until_us: core.now.mono_us + CLOSE_LINK_US_MAX })
             }
@@ -315,11 +322,12 @@ fn has_peers(core: &Core) -> bool {
 }
 
 /// True while another node is taking over from this one. Once this node's lease has expired, waiting is pointless: it
-/// serves no keys, and the others may be down too. A node that leaves the cluster decides itself when to give up.
-fn is_handing_over(core: &Core) -> bool {
+/// serves no keys, and the others may be down too. SHUTDOWN NOW does not wait for it to leave the cluster.
+fn is_handing_over(core: &Core, is_immediate: bool) -> bool {
     let goes_on = |it: &Clustering| {
-        let (is_leased, stats) = (it.leased_until_us() > core.now.mono_us, it.stats());
-        stats.is_handing_over && (stats.is_leaving || is_leased)
+        let (leased_until_us, stats) = (it.leased_until_us(), it.stats());
+        let until_us = leased_until_us + if stats.is_leaving { LEAVING_UNLEASED_US_MAX } else { 0 };
+        stats.is_handing_over && until_us > core.now.mono_us && !(stats.is_leaving && is_immediate)
     };
     core.cache.cluster.clustering().is_some_and(goes_on)
 }

@@ -94,6 +94,18 @@ fn one_of_three_primaries_is_replaced_without_its_files() {
 }
 
 #[test]
+fn shutdown_now_ends_a_departure_that_cannot_finish() {
+    let (mut members, _) = filled(0, &[]);
+    let mut leaving = members.remove(0);
+    assert_eq!(leaving.ask("CONFIG SET cluster-leave-timeout 3600"), "ok");
+    members.iter().for_each(|member| assert_eq!(member.ask("CLIENT PAUSE 3600000 WRITE"), "ok"));
+    leaving.server.signal("-TERM");
+    leaving.server.log_line("no replica takes over");
+    leaving.ask("SHUTDOWN NOW");
+    assert!(leaving.server.wait().0.success());
+}
+
+#[test]
 fn a_cluster_that_stops_as_a_whole_restarts_from_its_files() {
     let (mut members, _) = filled(0, &["--appendonly", "yes"]);
     members.iter().for_each(|member| member.server.signal("-TERM"));

@@ -1,6 +1,7 @@
 {{/* At most 52 characters, because a StatefulSet appends 11 to its name in a label. */}}
 {{- define "pinion.name" -}}
-{{- contains "pinion" .Release.Name | ternary .Release.Name (printf "%s-pinion" .Release.Name) | trunc 52 | trimSuffix "-" -}}
+{{- if regexMatch "^[0-9]" .Release.Name }}{{ fail "the release's name must begin with a letter, as a service's does" }}{{ end -}}
+{{- contains "pinion" .Release.Name | ternary .Release.Name (printf "%s-pinion" .Release.Name) | replace "." "-" | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 
 {{/* The DNS name of the headless service. A pod's name is one label below it. */}}

@@ -32,7 +32,7 @@ impl Migrator {
     /// Prepares this node to stop: fails over to a replica, and resigns as the Raft leader.
     pub(super) fn hand_over(&mut self) {
         for attempt in 0..ATTEMPTS_MAX {
-            if !self.fail_over_to_any(attempt) {
+            if self.has_ended() || !self.fail_over_to_any(attempt) {
                 break;
             }
         }

@@ -10,7 +10,7 @@
 use std::thread;
 use std::time::Duration;
 
-use cluster::{Change, Departure, NodeId, Vote, extra_shard, next_departure, rebalancing_moves};
+use cluster::{Change, Departure, MigrationState, NodeId, Vote, extra_shard, next_departure, rebalancing_moves};
 
 use super::handover::Environment;
 use super::queue::Queue;
@@ -85,6 +85,7 @@ impl Rebalancer {
 impl Migrator {
     /// Leaves the cluster within `timeout`. Returns false if this node is still needed, and has to stop in place.
     pub(super) fn leave_cluster(&mut self, queue: &mut Queue, timeout: Duration) -> bool {
+        self.clustering.stats().must_cancel_migrations = false;
         queue.publish(&mut self.clustering.stats());
         thread::sleep(ANNOUNCE_FOR);
         let (began, mut lease, mut attempt) = (self.now(), (0, self.now()), 0);
@@ -96,7 +97,10 @@ impl Migrator {
             if lease.0 == 0 || self.now() - lease.1 > LEASE_WAIT_MAX.max(self.live.settings().lease()) {
                 break "it has no contact with a majority";
             }
-            if elapsed >= timeout || self.has_ended() {
+            if self.has_ended() {
+                break "the shutdown does not wait any longer";
+            }
+            if elapsed >= timeout {
                 break "cluster-leave-timeout has passed";
             }
             let (healths, vote) = {
@@ -139,6 +143,11 @@ impl Migrator {
             thread::sleep(RETRY_DELAY);
         }
         ended.into_iter().for_each(|state| queue.end_first(state));
+        if ended == Some(MigrationState::Failed) && queue.first().is_none() {
+            // Repairs wait while any migration runs, and the next attempt may depend on one.
+            queue.publish(&mut self.clustering.stats());
+            thread::sleep(CALM_MIN);
+        }
     }
 
     /// Removes this node from the cluster. That is refused if it has just been given slots.
