@@ -35,6 +35,8 @@ REFUSALS = {
     "settings.max_memory=1gb": "max_memory",
     "settings.port=7000": "set by the chart",
     "settings.requirepass=secret": "password in a ConfigMap",
+    "settings.user=app on >secret": "password in a ConfigMap",
+    "settings.metrics-bind=0.0.0.0:9000": "keep port 9121",
     "ssd.enabled=true": "needs persistence.enabled",
     "ssd.enabled=true,persistence.enabled=true,persistence.mode=aof": "mode snapshot",
     "tls.authClients=true": "needs tls.existingSecret",

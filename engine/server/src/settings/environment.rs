@@ -68,7 +68,15 @@ impl Environment {
                 }
                 (None, Some(setting)) => (setting, text_of_file(variable, Path::new(value), read_file)?),
                 (None, None) => {
-                    warnings.extend(Setting::nearest(&name).map(|nearest| {
+                    let nearest = match name.as_str() {
+                        // The names that other servers' images use.
+                        "PASSWORD" => Some("requirepass"),
+                        "PASSWORD-FILE" => Some("requirepass-file"),
+                        // Kubernetes sets these for every Service whose name begins with pinion.
+                        _ if name.contains("SERVICE-") || name.contains("-TCP") => None,
+                        _ => Setting::nearest(&name),
+                    };
+                    warnings.extend(nearest.map(|nearest| {
                         format!("{} is ignored; did you mean {}?", variable.escape_debug(), variable_of(nearest))
                     }));
                     continue;
@@ -181,6 +189,8 @@ mod tests {
     fn mistakes_name_the_variable() {
         let (_, warnings) = read(&[("PINION_MAX_MEMORY", "1gb")]).unwrap();
         assert_eq!(warnings, ["PINION_MAX_MEMORY is ignored; did you mean PINION_MAXMEMORY?"]);
+        let (_, warnings) = read(&[("PINION_PASSWORD", "a"), ("PINION_CLUSTER_SERVICE_PORT", "6379")]).unwrap();
+        assert_eq!(warnings, ["PINION_PASSWORD is ignored; did you mean PINION_REQUIREPASS?"]);
         let error = |variables| read(variables).unwrap_err();
         let both = error(&[("PINION_MASTERAUTH", "a"), ("PINION_MASTERAUTH_FILE", "secret")]);
         assert_eq!(both, "PINION_MASTERAUTH_FILE: PINION_MASTERAUTH is also set; remove one of the two");

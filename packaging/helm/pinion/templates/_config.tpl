@@ -69,9 +69,13 @@ tls-cluster: "yes"
 {{/* Rules that span several values. values.schema.json has the others. */}}
 {{- define "pinion.validate" -}}
 {{- $fixed := include "pinion.fixedSettings" . | fromYaml -}}
-{{- range $name, $_ := .Values.settings -}}
+{{- range $name, $value := .Values.settings -}}
 {{- if has $name (list "requirepass" "masterauth" "primaryauth") -}}
 {{- fail (printf "settings.%s would put a password in a ConfigMap; use auth.existingSecret or extraEnv" $name) -}}
+{{- else if and (eq $name "user") (regexMatch "\\s>" (toString $value)) -}}
+{{- fail "settings.user would put a password in a ConfigMap; give its SHA-256 hash as #HASH" -}}
+{{- else if and (eq $name "metrics-bind") (not (hasSuffix ":9121" (toString $value))) -}}
+{{- fail "settings.metrics-bind must keep port 9121, which the probes use" -}}
 {{- else if hasKey $fixed $name -}}
 {{- fail (printf "settings.%s is set by the chart; see values.yaml for the value that controls it" $name) -}}
 {{- end -}}
