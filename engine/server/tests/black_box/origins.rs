@@ -218,8 +218,10 @@ fn a_slot_migrates_while_its_query_is_in_flight() {
     let (members, mut lock) = (database.pair(), database.lock());
     let mut stream = members[0].server.connect();
     let slot: u16 = testkit::query(&mut members[0].server.client(), "CLUSTER KEYSLOT product:1");
-    stream.write_all(b"GET product:1\r\nSET product:1 a\r\n").expect("the server reads");
-    wait_for_stats(&members[0].server, "misses=1,");
+    // While the node holds requests for its new slots, the SET would wait for the reply to the GET.
+    members[0].wait_for_reply("EXISTS {product:1}", |answer| answer == "int(0)");
+    stream.write_all(b"GET product:1\r\nSET product:1 a\r\nSET sent 1\r\n").expect("the server reads");
+    members[0].wait_for_reply("EXISTS sent", |answer| answer == "int(1)");
     assert_eq!(members[0].ask(&format!("PINION MOVE-SLOTS {} {slot} {slot}", members[1].id())), "ok");
     members[0].wait_for_reply("EXISTS {product:1}", |answer| answer.contains("127.0.0.1"));
     lock.sql("COMMIT");
