@@ -23,7 +23,7 @@ pub use change::{Change, runs};
 pub use failover::{Cause, Failover, Failovers, Loss};
 pub use health::{Health, Healths, Monitor, OUTLOOK_S, Reading, Signal, Usage, advise, state_of};
 pub use node::{Arrival, Node, NodeId};
-pub use plan::{Move, balance, balance_by_memory};
+pub use plan::{Move, balance, balance_by_memory, slot_count};
 pub use repair::{Repair, are_shards_synced, is_role_change_due, next_repair};
 pub use ring::balance_by_ring;
 pub use roles::appoint;

@@ -69,7 +69,8 @@ pub fn balance_by_memory(nodes: &mut [Node], healths: &Healths) {
     nodes.iter_mut().zip(weighed).for_each(|(node, weighed)| node.slots = weighed.slots);
 }
 
-pub(crate) fn slot_count(slots: &[RangeInclusive<u16>]) -> usize {
+/// The number of slots in these ranges.
+pub fn slot_count(slots: &[RangeInclusive<u16>]) -> usize {
     slots.iter().map(ExactSizeIterator::len).sum()
 }
 

@@ -91,7 +91,7 @@ impl Repairer {
         let is_lost = |node: &&Node| self.down_since.get(&node.id).is_some_and(|since| now >= *since + UNSERVED_AFTER);
         let lost: Vec<&Node> = view.nodes().iter().filter(|node| !node.slots.is_empty()).filter(is_lost).collect();
         for node in lost.iter().filter(|node| !self.unserved.contains(&node.id)) {
-            let (count, id) = (node.slots.iter().map(ExactSizeIterator::len).sum::<usize>(), node.id);
+            let (count, id) = (cluster::slot_count(&node.slots), node.id);
             tracing::error!(
                 "{count} slots are not served: their primary {}:{} is down, and no replica has taken over; start it, \
                  or give up its keys with PINION DRAIN {id}",

@@ -129,7 +129,7 @@ impl Migrator {
             }
         };
         queue.cancel();
-        match self.clustering.cluster_state().myself().slots.iter().map(ExactSizeIterator::len).sum::<usize>() {
+        match cluster::slot_count(&self.clustering.cluster_state().myself().slots) {
             0 => tracing::info!("this node stops without slots, but stays a member of the cluster: {obstacle}"),
             count => tracing::warn!("this node cannot leave the cluster, and still has {count} slots: {obstacle}"),
         }
