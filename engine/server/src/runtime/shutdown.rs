@@ -25,7 +25,7 @@ use crate::settings::LiveSettings;
 
 /// How long a cluster node waits for its failover.
 const HAND_OVER_US_MAX: u64 = 10_000_000;
-/// How long a node that leaves its cluster goes on after its lease has expired, as it may during an election.
+/// How long a node that leaves its cluster continues after its lease has expired, as it may during an election.
 const LEAVING_UNLEASED_US_MAX: u64 = 12_000_000;
 /// How long a replica may take to apply the commands in flight, in microseconds.
 const CLOSE_LINK_US_MAX: u64 = 2_000_000;

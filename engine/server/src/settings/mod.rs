@@ -424,8 +424,8 @@ with_cache_settings! { define_settings {
     }
 
     "Monitoring" {
-        /// Address and port of the HTTP server for /metrics, /healthz and /readyz. Empty disables it. There is no
-        /// authentication. redis_exporter has the same default port; if that is taken, Pinion starts without HTTP.
+        /// Address and port of the HTTP server for /metrics, /livez, /healthz and /readyz. Empty disables it. There is
+        /// no authentication. redis_exporter has the same default port; if that is taken, Pinion starts without HTTP.
         metrics_bind: Option<SocketAddr> = "127.0.0.1:9121" in Endpoint, AtStart;
     }
 
