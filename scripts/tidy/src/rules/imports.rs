@@ -144,6 +144,12 @@ const CRATES: &[Crate] = &[
         ]),
         std_banned: &["os", "process", "thread"],
     },
+    Crate {
+        directory: "engine/status",
+        dependencies: Some(&["serde"]),
+        std_banned: &["fs", "io", "net", "os", "process", "thread", "time"],
+    },
+    Crate { directory: "ctl", dependencies: None, std_banned: &[] },
     Crate { directory: "engine/server", dependencies: None, std_banned: &[] },
     Crate { directory: "engine/sim", dependencies: None, std_banned: &["thread"] },
     Crate { directory: "bench", dependencies: None, std_banned: &[] },

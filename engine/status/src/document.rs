@@ -1,0 +1,406 @@
+//! The JSON documents of `PINION STATUS`, `/api/status` and `/api/history`.
+//!
+//! Fields are added, but never renamed or removed, and a reader fills in those that an older server lacks. Rates are
+//! per second. Times are Unix milliseconds on the server's clock.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Problem;
+
+/// The state of one server, and its view of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// When it was sampled.
+    pub time_ms: u64,
+    /// The most important first. The server is healthy if all of them are notices.
+    pub problems: Vec<Problem>,
+    /// The process.
+    pub server: Server,
+    /// The last second.
+    pub now: Point,
+    /// Memory and keys.
+    pub memory: Memory,
+    /// Connections.
+    pub clients: Clients,
+    /// In order of their numbers.
+    pub cores: Vec<Core>,
+    /// The links to its primary and its replicas.
+    pub replication: Replication,
+    /// Snapshots, the AOF and their disk.
+    pub persistence: Persistence,
+    /// The SSD tier, if there is one.
+    pub ssd: Option<Ssd>,
+    /// The read-through templates.
+    pub origins: Vec<Origin>,
+    /// The TLS certificates in use.
+    pub certificates: Vec<Certificate>,
+    /// Recent failures of requests.
+    pub errors: Errors,
+    /// `None` on a standalone server.
+    pub cluster: Option<Cluster>,
+}
+
+/// The process.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Server {
+    /// Pinion's version.
+    pub version: String,
+    /// The name of the host.
+    pub host: String,
+    /// The port for RESP clients, or 0.
+    pub port: u16,
+    /// Changes with each start.
+    pub run_id: String,
+    /// Time since the start.
+    pub uptime_s: u64,
+    /// `io_uring`, `epoll` or `glommio`.
+    pub runtime: String,
+    /// The CPUs that its affinity mask and cgroup quota allow.
+    pub cpus_available: u64,
+    /// The progress of loading data, while it does.
+    pub loading_percent: Option<u64>,
+    /// Set while a core does not report. The cores' figures are then those from before.
+    pub stalled: Option<Stall>,
+}
+
+/// A core that does not run its event loop.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Stall {
+    /// Its number.
+    pub core: u64,
+    /// Time since it last ran.
+    pub for_s: f64,
+}
+
+/// Averages over an interval.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Point {
+    /// The end of the interval.
+    pub time_ms: u64,
+    /// Requests over both protocols.
+    pub requests: f64,
+    /// Reads that found their key in memory.
+    pub memory_hits: f64,
+    /// Reads that found it on the SSD.
+    pub ssd_hits: f64,
+    /// Reads that waited for an origin.
+    pub origin_reads: f64,
+    /// All other reads. The hit ratio is memory and SSD hits over the sum of these four.
+    pub misses: f64,
+    /// Keys evicted.
+    pub evictions: f64,
+    /// Keys expired.
+    pub expirations: f64,
+    /// Error replies.
+    pub errors: f64,
+    /// Bytes from clients.
+    pub received_bytes: f64,
+    /// Bytes to clients.
+    pub sent_bytes: f64,
+    /// Memory in use at the end.
+    pub used_bytes: u64,
+    /// `maxmemory` at the end.
+    pub limit_bytes: u64,
+    /// Median execution time of a command; `None` without requests. Excludes network and queueing.
+    pub p50_us: Option<f64>,
+    /// Its 99th percentile.
+    pub p99_us: Option<f64>,
+    /// Its 99.9th percentile.
+    pub p999_us: Option<f64>,
+    /// Commands by execution time: entry `i` up to 2^(i + 7) ns, and the 24th above. No trailing zeros.
+    pub latency: Vec<u64>,
+}
+
+/// The last hour.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// The usual distance between points. A longer one is a gap.
+    pub step_ms: u64,
+    /// Oldest first.
+    pub points: Vec<Point>,
+}
+
+/// Memory and keys.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    /// What counts against the limit.
+    pub used_bytes: u64,
+    /// The resident size of the process.
+    pub resident_bytes: u64,
+    /// `maxmemory`.
+    pub limit_bytes: u64,
+    /// The limit minus resident memory that is not accounted for.
+    pub effective_limit_bytes: u64,
+    /// `maxmemory-policy`.
+    pub policy: String,
+    /// Keys in memory.
+    pub keys: u64,
+    /// The request rate of the most requested key.
+    pub hottest_key_requests: u64,
+    /// `hotkeys-alert-threshold`.
+    pub hot_key_threshold: u64,
+}
+
+/// Connections.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Clients {
+    /// Open connections.
+    pub connected: u64,
+    /// Those that wait in a blocking command.
+    pub blocked: u64,
+    /// `maxclients`.
+    pub limit: u64,
+}
+
+/// One event loop, over the last second.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Core {
+    /// The CPU that it is pinned to.
+    pub cpu: Option<u64>,
+    /// That CPU's NUMA node.
+    pub numa_node: Option<u64>,
+    /// The CPU time of its thread, from 0 to 1.
+    pub load: f64,
+    /// Requests that it executed, for clients of any core.
+    pub requests: f64,
+    /// Requests of its clients that it sent to other cores.
+    pub handoffs: f64,
+    /// Requests queue on it.
+    pub is_overloaded: bool,
+    /// Its connections.
+    pub clients: u64,
+    /// Its keys.
+    pub keys: u64,
+    /// Its memory.
+    pub used_bytes: u64,
+    /// The part of its memory that is on other NUMA nodes.
+    pub remote_bytes: u64,
+}
+
+/// The links of a server.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Replication {
+    /// `None` on a primary.
+    pub primary: Option<PrimaryLink>,
+    /// The connected replicas.
+    pub replicas: Vec<ReplicaLink>,
+}
+
+/// A replica's link to its primary.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PrimaryLink {
+    /// The primary's `host:port`.
+    pub address: String,
+    /// `up`, `syncing`, `down`, or `stopped` at a command that failed.
+    pub state: String,
+    /// Time for which it has not been up.
+    pub down_s: u64,
+}
+
+/// A primary's link to a replica.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplicaLink {
+    /// The replica's `host:port`.
+    pub address: String,
+    /// `online`, or the stage of its full sync.
+    pub state: String,
+    /// The part of the stream that it has not acknowledged.
+    pub lag_bytes: u64,
+    /// The age of the oldest such write, or the time by which its acknowledgement is overdue.
+    pub lag_s: f64,
+}
+
+/// Snapshots, the AOF and their disk.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Persistence {
+    /// When the last snapshot was saved.
+    pub last_snapshot_ms: Option<u64>,
+    /// Why the last snapshot failed.
+    pub snapshot_error: Option<String>,
+    /// `appendonly`.
+    pub is_aof_on: bool,
+    /// The size of the AOF.
+    pub aof_bytes: u64,
+    /// Why writes to the AOF, or its rewrites, fail.
+    pub aof_error: Option<String>,
+    /// The file system of `dir`, if the server keeps files there.
+    pub disk: Option<Disk>,
+}
+
+/// A file system.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Disk {
+    /// Space in use.
+    pub used_bytes: u64,
+    /// Space that the server can still use.
+    pub available_bytes: u64,
+}
+
+/// The SSD tier.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ssd {
+    /// Shards whose tier is disabled after I/O errors.
+    pub shards_off: u64,
+    /// Mean latency of recent reads.
+    pub read_us: u64,
+    /// Reads arrive faster than the disk serves them.
+    pub is_overloaded: bool,
+}
+
+/// A read-through template. Counts cover the last 10 s.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    /// Its name.
+    pub name: String,
+    /// Statements sent.
+    pub queries: u64,
+    /// Those that took `slow-ms` or longer.
+    pub slow_queries: u64,
+    /// Requests that timed out.
+    pub timeouts: u64,
+    /// The mean duration of the statements.
+    pub query_ms: Option<f64>,
+    /// The circuit breaker is open.
+    pub is_failing: bool,
+    /// The change feed lags by more than `max-lag-ms`.
+    pub is_behind: bool,
+}
+
+/// A TLS certificate.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Certificate {
+    /// `server`, `client` or `ca`.
+    pub role: String,
+    /// Negative once it has expired.
+    pub expires_in_s: i64,
+}
+
+/// Recent failures of requests.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Errors {
+    /// Writes refused for lack of memory in the last 10 s.
+    pub out_of_memory: u64,
+    /// Writes refused by `min-replicas-to-write` in the last 10 s.
+    pub no_replicas: u64,
+    /// Wrong passwords in the last minute.
+    pub failed_logins: u64,
+    /// Requests that ACL rules denied in the last minute.
+    pub denied: u64,
+}
+
+/// A node's view of its cluster. Without a majority it may be out of date.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Cluster {
+    /// This node's ID.
+    pub myself: String,
+    /// The ID of the Raft leader.
+    pub leader: Option<String>,
+    /// The number of Raft voters.
+    pub voters: u64,
+    /// This node has heard from a leader with a majority within `cluster-node-timeout`.
+    pub has_lease: bool,
+    /// The version of the view.
+    pub epoch: u64,
+    /// Slots without an owner.
+    pub slots_unassigned: u64,
+    /// Slots whose primary is down.
+    pub slots_down: u64,
+    /// `cluster-replicas`.
+    pub wanted_replicas: u64,
+    /// All nodes.
+    pub nodes: Vec<Node>,
+    /// Those in progress, and the latest that have ended.
+    pub migrations: Vec<Migration>,
+    /// The last ten, newest first.
+    pub failovers: Vec<Failover>,
+}
+
+/// A node of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    /// 40 hex digits.
+    pub id: String,
+    /// Its `host:port` for clients.
+    pub address: String,
+    /// Its port for clients with TLS, or 0.
+    pub tls_port: u16,
+    /// Empty if unknown.
+    pub zone: String,
+    /// The ID of the node that it replicates; `None` for a primary.
+    pub primary: Option<String>,
+    /// The number of slots that it owns.
+    pub slots: u64,
+    /// `ok`, `degraded`, `down` or `unknown`.
+    pub state: String,
+    /// Its health, from 100 down to 0.
+    pub score: Option<u8>,
+    /// What lowers the score.
+    pub reason: String,
+    /// A command that would relieve it, or empty.
+    pub advice: String,
+    /// False for a replica before its first full sync.
+    pub has_data: Option<bool>,
+    /// For a replica: the time since it last heard from its primary.
+    pub lag_s: Option<f64>,
+    /// Its memory use.
+    pub used_bytes: Option<u64>,
+    /// Its `maxmemory`.
+    pub limit_bytes: Option<u64>,
+    /// The most important of its own problems.
+    pub problem: Option<Problem>,
+}
+
+/// Slots that move from one primary to another.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Migration {
+    /// A node ID.
+    pub source: String,
+    /// A node ID.
+    pub target: String,
+    /// `running`, `success`, `failed` or `cancelled`.
+    pub state: String,
+    /// The last attempt failed. CLUSTER GETSLOTMIGRATIONS says why.
+    pub has_error: bool,
+    /// Slots that have moved.
+    pub moved_slots: u64,
+    /// Slots that have not.
+    pub remaining_slots: u64,
+    /// Keys that have moved.
+    pub moved_keys: u64,
+}
+
+/// A past failover.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Failover {
+    /// When it was proposed.
+    pub time_ms: u64,
+    /// A node ID, which may have been forgotten since.
+    pub old_primary: String,
+    /// A node ID.
+    pub new_primary: String,
+    /// `planned`, `forced`, `silent` (the primary was unreachable), `restarted` or `unknown`.
+    pub cause: String,
+    /// Writes of this long before it may be lost: 0 if none is, `None` if any may be.
+    pub loss_ms: Option<u64>,
+}

@@ -1,0 +1,68 @@
+//! The JSON document of `/api/keys`, which needs a login.
+//!
+//! Keys and arguments are shown as text: bytes that are not printable UTF-8 become `\xNN`, and long ones are cut.
+
+use serde::{Deserialize, Serialize};
+
+/// A list that the user may see, or why not.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Permitted<T> {
+    /// `{"entries": [...]}`.
+    Entries(Vec<T>),
+    /// `{"denied": "..."}`, with the right that is missing.
+    Denied(String),
+}
+
+/// The lists of one server that name keys.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KeyLists {
+    /// The most requested first.
+    pub hot_keys: Permitted<HotKey>,
+    /// The largest first.
+    pub largest_keys: Permitted<LargeKey>,
+    /// The newest first.
+    pub slow_commands: Permitted<CommandEntry>,
+}
+
+/// An entry of HOTKEYS TOP.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HotKey {
+    /// Its name.
+    pub key: String,
+    /// As in SELECT.
+    pub database: u64,
+    /// Per second.
+    pub requests: u64,
+}
+
+/// An entry of PINION BIGKEYS.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LargeKey {
+    /// Its name.
+    pub key: String,
+    /// As in SELECT.
+    pub database: u64,
+    /// As TYPE names it.
+    pub kind: String,
+    /// As in MEMORY USAGE.
+    pub bytes: u64,
+}
+
+/// An entry of the slow log.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CommandEntry {
+    /// When the command finished.
+    pub time_ms: u64,
+    /// Its execution time.
+    pub duration_us: u64,
+    /// Its name and arguments.
+    pub arguments: Vec<String>,
+    /// The client's address.
+    pub client: String,
+    /// From CLIENT SETNAME.
+    pub client_name: String,
+}

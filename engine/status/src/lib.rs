@@ -1,0 +1,17 @@
+//! pinion-status: what a server tells its operator, as plain data.
+//!
+//! ```text
+//! the server's counters --every second--> Status --rules--> problems --> the dashboard, pinion-ctl, /metrics
+//! ```
+//!
+//! Invariant: only [`KeyLists`] contains key names, values or other text from clients.
+#![forbid(unsafe_code)]
+
+mod document;
+mod keys;
+mod problem;
+pub mod text;
+
+pub use document::*;
+pub use keys::{CommandEntry, HotKey, KeyLists, LargeKey, Permitted};
+pub use problem::{Problem, Severity};
