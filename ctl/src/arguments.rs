@@ -1,0 +1,284 @@
+//! The command line. Connection options have the names that redis-cli gives them.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::error::ErrorKind;
+use clap::{ArgAction, Args, Parser, Subcommand};
+use status::text::printable;
+
+use crate::failure::{Failure, Kind};
+
+/// Two rounds of requests, to one node and then to all, stay within 3 s.
+const READING_TIMEOUT: Duration = Duration::from_millis(1400);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+const EPILOGUE: &str = "\
+Examples:
+  pinion-ctl status
+  pinion-ctl -h cache1 --password-file secret doctor
+  pinion-ctl -u rediss://admin@cache1:6380 --cacert ca.pem top
+  pinion-ctl cluster drain cache3:6379 --forget --dry-run
+
+PINION_URL is the default for --url. Without a password in the arguments, PINION_PASSWORD or REDISCLI_AUTH is used.
+
+Exit codes: 0 healthy or done, 1 warning, 2 critical, unreachable or failed, 3 bad usage, login or request.";
+
+/// Shows the state of a Pinion server or cluster, and changes the layout of a cluster
+#[derive(Parser)]
+#[command(name = "pinion-ctl", version, disable_help_flag = true, after_help = EPILOGUE)]
+pub struct Arguments {
+    #[command(subcommand)]
+    pub command: Command,
+    /// Print JSON, also for errors
+    #[arg(long, global = true, display_order = 100)]
+    json: bool,
+    /// Print help
+    #[arg(long, global = true, action = ArgAction::Help, display_order = 101)]
+    help: Option<bool>,
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// Where and how to connect.
+#[derive(Args, Default)]
+#[command(next_help_heading = "Connection")]
+pub struct Connection {
+    /// redis://[USER[:PASSWORD]@]HOST[:PORT], rediss://... for TLS, or unix:///PATH
+    #[arg(short, long, global = true)]
+    pub url: Option<String>,
+    /// The server, or any node of the cluster [default: 127.0.0.1]
+    #[arg(short, long, global = true)]
+    pub host: Option<String>,
+    /// Its port [default: 6379]
+    #[arg(short, long, global = true, value_parser = crate::address::parse_port)]
+    pub port: Option<u16>,
+    /// Connect to this unix socket
+    #[arg(short, long, global = true, value_name = "PATH")]
+    pub socket: Option<PathBuf>,
+    /// Log in as this ACL user
+    #[arg(long, global = true)]
+    pub user: Option<String>,
+    /// The password. Other users of this host can see it in the process list
+    #[arg(short = 'a', long, alias = "pass", global = true, allow_hyphen_values = true)]
+    pub password: Option<String>,
+    /// Read the password from this file
+    #[arg(long, global = true, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// Use TLS. The other TLS options imply it
+    #[arg(long, global = true)]
+    pub tls: bool,
+    /// The CA certificates to trust
+    #[arg(long, global = true, value_name = "FILE")]
+    pub cacert: Option<PathBuf>,
+    /// A directory of CA certificates to trust
+    #[arg(long, global = true, value_name = "DIRECTORY")]
+    pub cacertdir: Option<PathBuf>,
+    /// The client certificate
+    #[arg(long, global = true, value_name = "FILE")]
+    pub cert: Option<PathBuf>,
+    /// Its private key [default: the file of --cert]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub key: Option<PathBuf>,
+    /// The server name to send in the TLS handshake
+    #[arg(long, global = true, value_name = "NAME")]
+    pub sni: Option<String>,
+    /// How long a server may take to answer [default: 1.4, or 5 in an operation]
+    #[arg(short, long, global = true, value_name = "SECONDS", value_parser = parse_seconds)]
+    pub timeout: Option<Duration>,
+}
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// Show the verdict and the main figures of one server
+    Status,
+    /// List every problem with its remedy; in a cluster, those of all nodes
+    Doctor,
+    /// Watch one server live; q quits
+    Top(TopOptions),
+    /// Show or change the nodes of a cluster
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+}
+
+#[derive(Args)]
+pub struct TopOptions {
+    /// The time between samples
+    #[arg(short, long, value_name = "SECONDS", default_value = "1", value_parser = parse_seconds)]
+    pub interval: Duration,
+    /// Print this many samples, one below the other, and exit
+    #[arg(short = 'n', long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub count: Option<u32>,
+}
+
+#[derive(Subcommand)]
+pub enum ClusterCommand {
+    /// Show the nodes, migrations and recent failovers
+    Status,
+    #[command(flatten)]
+    Operation(Operation),
+}
+
+/// A change of a cluster.
+#[derive(Subcommand)]
+pub enum Operation {
+    /// Give every primary its share of the slots
+    Rebalance(Consent),
+    /// Move all slots of a primary to the other primaries
+    Drain {
+        /// The primary: its HOST:PORT, its ID, or the start of its ID
+        node: String,
+        /// Then remove it and its replicas from the cluster
+        #[arg(long)]
+        forget: bool,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Put a node in the place of another, and remove that one
+    Replace {
+        /// The node to remove, live or dead: its HOST:PORT, its ID, or the start of its ID
+        old: String,
+        /// A node that has joined, and has no slots
+        new: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Promote a replica, by default without losing a write
+    Failover {
+        /// The replica, or a primary to promote its best replica: a HOST:PORT, an ID, or the start of an ID
+        node: String,
+        /// Do not wait for the primary. Writes that the replica lacks are lost
+        #[arg(long, visible_alias = "takeover")]
+        force: bool,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Form a new majority from the remaining nodes, after most are lost for good
+    Recover(Consent),
+}
+
+/// The options that all operations have.
+#[derive(Args)]
+pub struct Consent {
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+    /// With --yes, also accept a plan that gives up all keys of a shard
+    #[arg(long)]
+    pub abandon_data: bool,
+    /// Stop waiting for a migration or a sync after this long without progress
+    #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = parse_seconds)]
+    pub wait: Duration,
+}
+
+impl Arguments {
+    /// Parses the program's arguments. `None` if they ask for the help or the version, which has then been printed.
+    pub fn read(mut words: Vec<OsString>) -> Result<Option<Arguments>, Failure> {
+        name_urls(&mut words);
+        let error = match Arguments::try_parse_from(&words) {
+            Ok(arguments) => return Ok(Some(arguments)),
+            Err(error) => error,
+        };
+        let problem = match error.kind() {
+            ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
+                let _ = error.print();
+                return Ok(None);
+            }
+            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
+                let is_cluster = words.iter().any(|word| word == "cluster");
+                let choices = match is_cluster {
+                    true => "status, rebalance, drain, replace, failover or recover",
+                    false => "status, doctor, top or cluster",
+                };
+                format!("name a command: {choices}")
+            }
+            _ => one_line(&error.render().to_string(), &words),
+        };
+        Err(Kind::Usage.because(format!("{problem}; see pinion-ctl --help")))
+    }
+
+    /// How long a server may take to answer.
+    pub fn timeout(&self) -> Duration {
+        let is_operation = matches!(self.command, Command::Cluster(ClusterCommand::Operation(_)));
+        self.connection.timeout.unwrap_or(if is_operation { OPERATION_TIMEOUT } else { READING_TIMEOUT })
+    }
+}
+
+impl Operation {
+    pub fn consent(&self) -> &Consent {
+        match self {
+            Operation::Rebalance(consent) | Operation::Recover(consent) => consent,
+            Operation::Drain { consent, .. } => consent,
+            Operation::Replace { consent, .. } => consent,
+            Operation::Failover { consent, .. } => consent,
+        }
+    }
+}
+
+/// Lets a URL stand anywhere without `--url`.
+fn name_urls(words: &mut [OsString]) {
+    for index in 1..words.len() {
+        let is_value = ["-u", "--url", "-h", "--host", "-a", "--pass", "--password"].map(OsString::from);
+        let url = words[index].to_str().filter(|word| word.contains("://") && !word.starts_with('-'));
+        if let Some(url) = url.filter(|_| !is_value.contains(&words[index - 1])) {
+            words[index] = format!("--url={url}").into();
+        }
+    }
+}
+
+/// The problem and the suggestions in one of clap's messages, without what may be the password in an argument.
+fn one_line(message: &str, words: &[OsString]) -> String {
+    let paragraphs = message.trim_start_matches("error: ").split("\n\n");
+    let paragraphs = paragraphs.filter(|it| !it.starts_with("Usage:") && !it.starts_with("For more information"));
+    let joined = paragraphs.map(|it| it.split_whitespace().collect::<Vec<_>>().join(" ").replace("tip: ", ""));
+    let line = joined.collect::<Vec<_>>().join("; ");
+    let logins = words.iter().filter_map(|word| Some(word.to_str()?.rsplit_once('@')?.0));
+    let secrets = logins.filter_map(|login| Some(login.split_once(':')?.1)).filter(|secret| !secret.is_empty());
+    printable(secrets.fold(line, |line, secret| line.replace(&format!("{secret}@"), "***@")).as_bytes())
+}
+
+fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text.strip_suffix('s').unwrap_or(text).parse().ok().filter(|it| (0.1..=86_400.0).contains(it));
+    seconds.map(Duration::from_secs_f64).ok_or("give seconds from 0.1 to 86400")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(line: &str) -> Result<Arguments, String> {
+        let words = ["pinion-ctl"].into_iter().chain(line.split_whitespace()).map(OsString::from).collect();
+        Arguments::read(words).map(Option::unwrap).map_err(|failure| failure.message)
+    }
+
+    #[test]
+    fn connection_options_and_urls_may_stand_anywhere() {
+        for line in ["-u redis://a status", "status --url redis://a", "redis://a status", "cluster drain 1f redis://a"]
+        {
+            assert_eq!(read(line).unwrap().connection.url.as_deref(), Some("redis://a"), "{line}");
+        }
+        let connection = read("-h a cluster rebalance -p 7 -a -x://").unwrap().connection;
+        assert_eq!((connection.host.as_deref(), connection.port), (Some("a"), Some(7)));
+        assert_eq!(connection.password.as_deref(), Some("-x://"));
+    }
+
+    #[test]
+    fn a_mistake_gets_one_line_without_the_password() {
+        for (line, expected) in [
+            ("", "name a command: status, doctor"),
+            ("--json cluster", "name a command: status, rebalance"),
+            ("docter", "'doctor'; see pinion-ctl --help"),
+            ("cluster drain", "<NODE>"),
+            ("status -p 70000", "1 to 65535"),
+            ("top -i NaN", "seconds from 0.1"),
+            ("status admin:hunter2@cache1", "'admin:***@cache1'"),
+        ] {
+            let message = read(line).err().unwrap();
+            assert!(message.contains(expected) && !message.contains('\n'), "{line}: {message}");
+        }
+    }
+}

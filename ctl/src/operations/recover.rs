@@ -1,0 +1,109 @@
+//! `cluster recover`: forms a new majority after the old one was lost for good.
+//!
+//! It is refused if any node that answers has a majority. Whether the silent nodes are stopped or merely cut off, only
+//! the operator can know.
+
+use std::time::Duration;
+
+use cluster::{Node, NodeId};
+use status::text::plural;
+
+use super::Outcome;
+use super::layout::{address, label, short, slots};
+use super::plan::Plan;
+use super::session::{CHANGE_TIMEOUT, Poll, Session};
+use crate::failure::{Failure, Kind};
+use crate::survey;
+
+/// How long the new leader may take to mark the lost nodes down and to promote their replicas.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub fn run(session: &mut Session<'_>) -> Result<Outcome, Failure> {
+    if !session.agree(plan)? {
+        return Ok(Outcome::Planned);
+    }
+    session.change(&["PINION", "RECOVER"])?;
+    let mut lost = Vec::new();
+    let has_majority = session.wait(CHANGE_TIMEOUT, |session| {
+        let Census { leased, waiting, silent } = census(session)?;
+        lost = silent;
+        let line = format!("{} of {} have a majority", leased.len(), plural((leased.len() + waiting) as u64, "node"));
+        Ok(if waiting == 0 { Poll::Ready } else { Poll::Pending(line) })
+    })?;
+    if !has_majority {
+        let (entry, seconds) = (&session.entry.address, CHANGE_TIMEOUT.as_secs());
+        let problem = format!("not all remaining nodes have a majority after {seconds} s");
+        return Err(Kind::Failed.because(format!("{problem}; the log of {entry} says why")));
+    }
+    session.wait(PROMOTION_TIMEOUT, |session| {
+        let is_pending = |node: &&Node| !node.is_down || !node.slots.is_empty() && heir(session, node, &lost).is_some();
+        let pending = lost.iter().filter_map(|id| session.layout.view.node(*id)).find(is_pending);
+        Ok(pending.map_or(Poll::Ready, |node| Poll::Pending(format!("Waiting until {} is replaced", address(node)))))
+    })?;
+    let mut notes = vec!["the cluster has a majority again.".to_owned()];
+    for node in session.layout.view.nodes().iter().filter(|node| lost.contains(&node.id) && !node.slots.is_empty()) {
+        let remedy = match session.layout.live_replicas(node.id).next() {
+            Some(replica) => format!("failover {} --force", short(replica)),
+            None => format!("replace {0} NEW, or pinion-ctl cluster drain {0} --forget", short(node)),
+        };
+        let owned = plural(slots(node), "slot");
+        notes.push(format!("Not served: {owned} of {}. Run pinion-ctl cluster {remedy}", address(node)));
+    }
+    Ok(Outcome::Done(notes))
+}
+
+/// The nodes by their answers.
+struct Census {
+    /// The addresses of those with a majority.
+    leased: Vec<String>,
+    /// The number of those without.
+    waiting: usize,
+    silent: Vec<NodeId>,
+}
+
+fn census(session: &Session<'_>) -> Result<Census, Failure> {
+    let mut census = Census { leased: Vec::new(), waiting: 0, silent: Vec::new() };
+    for answer in survey::cluster(session.entry, survey::one(session.entry)?) {
+        match answer.report {
+            Ok(report) if report.status.cluster.as_ref().is_some_and(|it| it.has_lease) => {
+                census.leased.push(answer.address);
+            }
+            Ok(_) => census.waiting += 1,
+            Err(failure) if failure.kind == Kind::Unreachable => census.silent.extend(NodeId::parse(&answer.id)),
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(census)
+}
+
+fn plan(session: &mut Session<'_>) -> Result<Plan, Failure> {
+    let Census { leased, waiting, silent } = census(session)?;
+    if let Some(node) = leased.first() {
+        let problem = format!("{node} has a majority, so there is nothing to recover");
+        return Err(Kind::Refused.because(format!("{problem}; run pinion-ctl doctor")));
+    }
+    let lost: Vec<&Node> = session.layout.view.nodes().iter().filter(|node| silent.contains(&node.id)).collect();
+    let (entry, remaining) = (&session.entry.address, plural(waiting as u64, "remaining node"));
+    let mut plan = Plan::default();
+    plan.steps.push(format!("Start a new Raft log on {entry}, from the newest state of the {remaining}."));
+    plan.warnings.push(match lost.iter().map(|node| label(node)).reduce(|list, next| list + ", " + &next) {
+        Some(list) => format!(
+            "Make sure that these nodes are stopped, or that no client reaches them: {list}. If they are only cut off, \
+             two clusters serve the same slots, and their writes are lost."
+        ),
+        None => "Every node answers, so none is lost. Check the network between their cluster ports first.".to_owned(),
+    });
+    for node in lost.into_iter().filter(|node| !node.slots.is_empty()) {
+        let (name, owned) = (address(node), plural(slots(node), "slot"));
+        match heir(session, node, &silent) {
+            Some(_) => plan.steps.push(format!("Wait until a replica takes over the {owned} of {name}.")),
+            None => plan.warnings.push(format!("{name} has no replica left. Its {owned} stay unserved for now.")),
+        }
+    }
+    Ok(plan)
+}
+
+/// A replica of a primary that is not lost.
+fn heir<'s>(session: &'s Session<'_>, primary: &Node, lost: &[NodeId]) -> Option<&'s Node> {
+    session.layout.view.replicas_of(primary.id).find(|replica| !lost.contains(&replica.id))
+}
