@@ -21,7 +21,7 @@ def build(release: Release) -> Path:
     require(podman[0], "install it, or set PODMAN to its command")
     context = empty_directory(release.work / "image")
     root = context / "root"
-    for program in ["pinion", "pinion-l2"]:
+    for program in ["pinion", "pinion-ctl", "pinion-l2"]:
         install(release.program(program), root / "usr/bin" / program, 0o755)
         for library in re.findall(r"(/\S+) \(0x", output("ldd", release.program(program))):
             install(Path(library), root / library.lstrip("/"), 0o755)

@@ -20,6 +20,7 @@ ACTIONS = {
 }
 # The summary of each tool, and its page of the manual.
 TOOLS = {
+    "pinion-ctl": ("watch a Pinion server and operate its cluster", "pinion-ctl.md"),
     "pinion-l2": ("inspect the files of Pinion's SSD tier", "ssd-tier.md"),
     "pinion-tune": ("check a host and plan its use for Pinion", "tuning.md"),
     "pinion-bench": ("benchmark and test cache servers", "benchmarking.md"),

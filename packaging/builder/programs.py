@@ -5,7 +5,7 @@ from pathlib import Path
 
 from .common import GLIBC, OUTPUT, ROOT, BuildError, Release, archive, empty_directory, output, require, run
 
-TOOLS = ["pinion-l2", "pinion-tune", "pinion-bench"]
+TOOLS = ["pinion-ctl", "pinion-l2", "pinion-tune", "pinion-bench"]
 
 
 def build(release: Release, use_pgo: bool) -> None:
