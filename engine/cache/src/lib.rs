@@ -45,7 +45,7 @@ mod rig;
 
 use commands::SPECS;
 
-pub use acl::{Acl, LineError, NODE_USER, ProposedUsers, UserChange, Users};
+pub use acl::{Acl, LineError, Login, NODE_USER, ProposedUsers, UserChange, Users};
 pub use balance::{Balance, Move, ShardLoad};
 pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, ViewStore};
 pub use commands::load_functions;
@@ -60,9 +60,9 @@ pub use item::{Class, Key, Keyspace};
 pub use keyspace::rdb;
 pub use keyspace::{
     CORES_MAX, Change, Chunk, CoreId, CoreSet, DATABASE_COUNT, Delivery, Duty, Edit, EditOp, Elements, Event,
-    EventNames, EventSource, FinishedRead, FrozenValue, Group, Lifetime, MoveError, QueuedInvalidation, ReadOutcome,
-    Recorder, Routing, SLOT_COUNT, Score, ShardStats, Shards, SlotMap, SpillCursor, Stream, StreamEdit, StreamId,
-    TierReport, Type, initial_owner, slot,
+    EventNames, EventSource, FinishedRead, FrozenValue, Group, LargeKey, Lifetime, MoveError, QueuedInvalidation,
+    ReadOutcome, Recorder, Routing, SLOT_COUNT, Score, ShardStats, Shards, SlotMap, SpillCursor, Stream, StreamEdit,
+    StreamId, TierReport, Type, initial_owner, slot,
 };
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
 pub use l1::{ArenaMappings, Budget, HUGE_LIMIT_BYTES_MIN, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
@@ -83,10 +83,10 @@ pub use spec::keys::only_written_key;
 pub use spec::{Command, StatsNeeded};
 pub use ssd::DiskFetches;
 pub use stats::{
-    BATCH_SIZES, CommandReport, ConnectionCounters, CoreReport, Cost, DURATION_BUCKETS, DatabaseReport, DiskCounters,
-    DurationBuckets, Durations, HotAlert, HotKey, HotReport, Incident, IncidentSummary, Incidents, PINION_VERSION,
-    Placement, REDIS_VERSION, Report, ResourceUsage, SCALAR_METRICS, ScalarMetric, ServerInfo, Stopwatch, TickCounters,
-    TrackingReport,
+    BATCH_SIZES, CommandLogEntry, CommandReport, ConnectionCounters, CoreReport, Cost, DURATION_BUCKETS,
+    DatabaseReport, DiskCounters, DurationBuckets, Durations, HotAlert, HotKey, HotReport, Incident, IncidentSummary,
+    Incidents, KeyReport, PINION_VERSION, Placement, PublishedStatus, REDIS_VERSION, Report, ResourceUsage,
+    SCALAR_METRICS, ScalarMetric, ServerInfo, Stopwatch, TickCounters, TrackingReport,
 };
 pub use text::classes::EventClasses;
 pub use time::Now;

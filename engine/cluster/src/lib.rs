@@ -28,7 +28,7 @@ pub use repair::{Repair, are_shards_synced, is_role_change_due, next_repair};
 pub use ring::balance_by_ring;
 pub use roles::appoint;
 pub use scaling::{Departure, extra_shard, next_departure, rebalancing_moves};
-pub use status::{MigrationState, MigrationStatus, Status};
+pub use status::{MigrationState, MigrationStatus, NodeProblem, Status};
 pub use supervise::{FILES_OF_UNKNOWN_AGE, Grant, Promotion, Report, Supervisor, Timing};
 pub use text::Parsed;
 pub use users::{SharedUser, UserTable};

@@ -25,6 +25,21 @@ pub struct Status {
     pub is_leaving: bool,
     /// Its outgoing migrations: those in progress, then the latest that have ended.
     pub migrations: Vec<MigrationStatus>,
+    /// The most important of its own problems, so that every node's dashboard shows it.
+    pub problem: Option<NodeProblem>,
+}
+
+/// A problem of one node. It is all text, because a newer node may have kinds that this version does not know.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeProblem {
+    /// Its kind.
+    pub id: String,
+    /// It is critical, not a warning.
+    pub is_critical: bool,
+    /// Its cause.
+    pub summary: String,
+    /// What to do.
+    pub remedy: String,
 }
 
 impl Status {

@@ -607,6 +607,20 @@ pub struct Status {
     /// The node is shutting down, and leaves the cluster first.
     #[prost(bool, tag = "8")]
     pub is_leaving: bool,
+    /// The most important of the node's own problems, for the dashboard.
+    #[prost(message, optional, tag = "9")]
+    pub problem: ::core::option::Option<Problem>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Problem {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_critical: bool,
+    #[prost(string, tag = "3")]
+    pub summary: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub remedy: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Migration {

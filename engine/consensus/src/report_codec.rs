@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use cluster::{Grant, Health, MigrationState, MigrationStatus, NodeId, Promotion, Reading, Report, Status, Usage};
+use cluster::{
+    Grant, Health, MigrationState, MigrationStatus, NodeId, NodeProblem, Promotion, Reading, Report, Status, Usage,
+};
 
 use crate::codec::{Malformed, read_id};
 use crate::wire;
@@ -104,6 +106,12 @@ fn status(status: &Status) -> wire::Status {
         migration_barrier: status.migration_barrier,
         is_leaving: status.is_leaving,
         migrations: status.migrations.iter().map(migration).collect(),
+        problem: status.problem.clone().map(|NodeProblem { id, is_critical, summary, remedy }| wire::Problem {
+            id,
+            is_critical,
+            summary,
+            remedy,
+        }),
     }
 }
 
@@ -122,5 +130,11 @@ fn read_status(status: wire::Status) -> Status {
         migration_barrier: status.migration_barrier,
         is_leaving: status.is_leaving,
         migrations: status.migrations.into_iter().filter_map(migration).collect(),
+        problem: status.problem.map(|wire::Problem { id, is_critical, summary, remedy }| NodeProblem {
+            id,
+            is_critical,
+            summary,
+            remedy,
+        }),
     }
 }

@@ -41,8 +41,8 @@ pub use cores::{CORES_MAX, CoreId, CoreSet, Duty};
 pub use random::Random;
 pub use route::{DATABASE_COUNT, Routing, SLOT_COUNT, SlotMap, padded, slot};
 pub use shards::{
-    BorrowedUse, Busy, CopyGrant, DELAYED_FLUSH_DATABASE, Epochs, FinishedRead, ItemCopy, LargeExport, Lendable,
-    MoveError, ReadOutcome, RemovalCounts, ShardStats, Shards, SpillCursor, TierReport, initial_owner,
+    BorrowedUse, Busy, CopyGrant, DELAYED_FLUSH_DATABASE, Epochs, FinishedRead, ItemCopy, LargeExport, LargeKey,
+    Lendable, MoveError, ReadOutcome, RemovalCounts, ShardStats, Shards, SpillCursor, TierReport, initial_owner,
 };
 pub use values::{
     Builder, Built, Consumer, Delivery, EXPIRES_AT_MS_MAX, Edit, EditOp, Element, Elements, Entry,

@@ -7,11 +7,14 @@
 //! Invariant: only [`KeyLists`] contains key names, values or other text from clients.
 #![forbid(unsafe_code)]
 
+mod doctor;
 mod document;
 mod keys;
 mod problem;
+mod rules;
 pub mod text;
 
+pub use doctor::{Doctor, problem_ids};
 pub use document::*;
 pub use keys::{CommandEntry, HotKey, KeyLists, LargeKey, Permitted};
 pub use problem::{Problem, Severity};

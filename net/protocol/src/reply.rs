@@ -274,6 +274,12 @@ impl<'a> Reply<'a> {
         self.splices.extend(piece.splices.into_iter().map(|spliced| Spliced { at: spliced.at + base, ..spliced }));
     }
 
+    /// False if fewer than `bytes` were written since `mark`. It is cheaper than `bytes_since`, but may be true anyway.
+    #[inline]
+    pub fn may_have_grown_by(&self, mark: Mark, bytes: usize) -> bool {
+        self.bytes.len().wrapping_sub(mark.bytes) >= bytes || self.splices.len() != mark.splices
+    }
+
     /// Wire bytes written since `mark`; 0 if the output was truncated to before it.
     pub fn bytes_since(&self, mark: Mark) -> usize {
         let spliced = self.splices.get(mark.splices..).unwrap_or_default();

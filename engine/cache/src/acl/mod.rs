@@ -14,6 +14,7 @@
 mod change;
 mod check;
 mod log;
+mod login;
 mod pattern;
 mod selector;
 mod shared;
@@ -23,6 +24,7 @@ mod users;
 pub use change::UserChange;
 pub(crate) use check::{Reason, Violation};
 pub(crate) use log::LogEntry;
+pub use login::Login;
 pub(crate) use shared::CoreAcl;
 pub use shared::{Acl, ProposedUsers};
 pub use user::NODE_USER;

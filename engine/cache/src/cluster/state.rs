@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cluster::{Health, Healths, MigrationStatus, Node, NodeId, View, Vote};
+use cluster::{Health, Healths, MigrationStatus, Node, NodeId, NodeProblem, View, Vote};
 use keyspace::FrozenValue;
 
 use crate::replication::Primary;
@@ -145,6 +145,8 @@ pub struct ClusterStats {
     pub is_leaving: bool,
     /// The health of this node, once it was measured.
     pub health: Option<Health>,
+    /// The most important of this node's own problems.
+    pub problem: Option<NodeProblem>,
     /// The health of all nodes.
     pub healths: Healths,
     /// Number of slots that this node still has to migrate.

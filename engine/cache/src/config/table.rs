@@ -178,6 +178,18 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// Number of entries that SLOWLOG keeps. An entry takes a few hundred bytes, at most 5 KiB.
         slowlog_max_len: u64 = "128" in Unsigned::<u64>(0..=LONG_MAX), AnyTime;
 
+        /// Adds requests of at least this many bytes to COMMANDLOG's large-request log. -1 logs none.
+        commandlog_request_larger_than: i64 = "1048576" in Integer(-1..=i64::MAX), AnyTime;
+
+        /// Number of entries in the large-request log.
+        commandlog_large_request_max_len: u64 = "128" in Unsigned::<u64>(0..=LONG_MAX), AnyTime;
+
+        /// Adds commands whose reply has at least this many bytes to COMMANDLOG's large-reply log. -1 logs none.
+        commandlog_reply_larger_than: i64 = "1048576" in Integer(-1..=i64::MAX), AnyTime;
+
+        /// Number of entries in the large-reply log.
+        commandlog_large_reply_max_len: u64 = "128" in Unsigned::<u64>(0..=LONG_MAX), AnyTime;
+
         /// Keeps a latency histogram per command, for INFO latencystats and LATENCY HISTOGRAM.
         latency_tracking: bool = "yes" in YesNo, AnyTime;
 

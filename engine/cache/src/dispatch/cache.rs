@@ -40,8 +40,8 @@ use crate::scripting::{ScriptCache, Scripts};
 use crate::session::{ClientIndex, ClientOrigin, Clients, Session};
 use crate::ssd::DiskFetches;
 use crate::stats::{
-    HotKeys, Incident, Incidents, LatencyMonitor, MemcacheState, Rates, ServerInfo, SlowLog, Statistics, Stopwatch,
-    Timing,
+    CommandLog, HotKeys, Incident, Incidents, LatencyMonitor, LogKind, MemcacheState, PublishedStatus, Rates,
+    ServerInfo, Statistics, Stopwatch, Timing,
 };
 use crate::time::Now;
 
@@ -81,7 +81,10 @@ pub struct Cache {
     pub(crate) acl: CoreAcl,
     pub(crate) statistics: Statistics,
     pub(crate) timing: Timing,
-    pub(crate) slowlog: SlowLog,
+    /// Indexed by `LogKind`. They have entries only on `LOG_CORE`.
+    pub(crate) command_logs: [CommandLog; LogKind::ALL.len()],
+    /// What PINION STATUS replies.
+    pub status: PublishedStatus,
     pub(crate) latency: LatencyMonitor,
     pub(crate) rates: Rates,
     pub(crate) hot: HotKeys,
@@ -162,7 +165,8 @@ impl Cache {
             acl,
             statistics: Statistics::default(),
             timing: Timing::new(options.stopwatch, &settings),
-            slowlog: SlowLog::default(),
+            command_logs: Default::default(),
+            status: PublishedStatus::default(),
             latency: LatencyMonitor::default(),
             rates: Rates::default(),
             hot: HotKeys::new(&settings),

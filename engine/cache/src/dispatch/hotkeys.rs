@@ -62,7 +62,8 @@ pub(super) fn sample(cache: &mut Cache, call: &Call<'_>) {
 #[cold]
 fn sample_now(cache: &mut Cache, call: &Call<'_>) {
     let (keys, step) = resp_keys(call.command, call.request);
-    count_keys(cache, call.keyspace, keys.iter().step_by(step));
+    // Looking for hot keys must not make keys hot.
+    count_keys(cache, call.keyspace, keys.iter().step_by(step).filter(|_| call.command != Command::ObjectFreq));
 }
 
 /// Counts the keys of a memcached request if it is sampled.

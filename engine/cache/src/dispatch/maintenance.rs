@@ -6,7 +6,10 @@ use l1::Usage;
 use crate::dispatch::{
     Cache, access, admission, blocking, hotkeys, notifications, origin, pubsub, role, slots, tracking,
 };
-use crate::stats::{Event, Incident};
+use crate::stats::{CommandLog, Event, Incident, LogKind};
+
+/// The interval between calls of `Cache::sample`.
+const SAMPLE_EVERY_US: u64 = 100_000;
 
 impl Cache {
     /// Does a bounded amount of expiry, eviction and lazy freeing. True if there is more to do right now.
@@ -56,7 +59,7 @@ impl Cache {
     /// Sets the memory used outside of the cache, mainly connection buffers, in bytes. It counts towards the limit.
     pub fn charge(&mut self, other_bytes: u64) {
         let own_bytes = self.transaction_bytes
-            + self.slowlog.held_bytes()
+            + self.command_logs.iter().map(CommandLog::held_bytes).sum::<usize>()
             + self.hot.held_bytes()
             + self.copies.held_bytes()
             + self.fetches.held_bytes
@@ -83,6 +86,7 @@ impl Cache {
         }
         hotkeys::tick(self);
         self.copies.sweep();
+        self.shards.refresh_largest_keys((self.now.mono_us / SAMPLE_EVERY_US) as usize);
         self.fetches.sample(&mut self.shards);
         self.saves.sample_changes(&self.shards);
         role::sample(self);
@@ -111,7 +115,9 @@ impl Cache {
         admission::refresh_write_error(self);
         role::refresh_staleness(self);
         slots::refresh_open_slots(self);
-        self.slowlog.trim(self.settings.slowlog_max_len as usize);
+        for kind in LogKind::ALL {
+            self.command_logs[kind as usize].trim(kind.count_max(&self.settings));
+        }
         apply_memory_limit(self);
         let policy = role::eviction_policy(self);
         self.shards.memory_mut().set_policy(policy);

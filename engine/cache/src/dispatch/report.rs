@@ -5,18 +5,22 @@ use protocol::Reply;
 
 use crate::dispatch::{Cache, Outcome, blocking};
 use crate::error::CommandError;
-use crate::session::Session;
 use crate::spec::Command;
-use crate::stats::{CommandReport, CoreReport, DatabaseReport, Durations, HOT_RATES_MAX, ReplicationReport, Report};
+use crate::stats::{
+    CommandReport, CoreReport, DatabaseReport, Durations, HOT_RATES_MAX, KeyReport, LogKind, PersistenceReport,
+    ReplicationReport, Report,
+};
 
 impl Cache {
     /// The current statistics of this core.
     pub fn report(&self) -> Report {
         let (statistics, expiry_lag) = (&self.statistics, self.shards.expiry_lag());
-        let (departures, saves) = (self.shards.removal_counts(), self.saves.stats());
+        let departures = self.shards.removal_counts();
+        // Merged reports take what is process-wide from the first core. The others skip it, because it takes locks.
+        let is_first = self.shards.core().index() == 0;
         let (memcache_hits, memcache_misses) = self.memcache.reads();
         let used_bytes = self.shards.memory().accounted_bytes();
-        let count = |is: fn(&Session) -> bool| self.clients.iter().filter(|(_, session)| is(session)).count() as u64;
+        let [blocked_clients, pubsub_clients, watching_clients] = self.client_counts();
         Report {
             server_info: self.server_info.clone(),
             server_info_at_reset: self.server_info_at_reset.clone(),
@@ -25,7 +29,7 @@ impl Cache {
             used_bytes,
             used_bytes_max: self.used_bytes_max.max(used_bytes),
             clients: self.client_count() as u64,
-            blocked_clients: count(Session::is_waiting),
+            blocked_clients,
             blocked_clients_with_timeout: self.blocked.deadline_count() as u64,
             blocking_keys: self.shards.observers.blocking_keys(|_| true) as u64,
             // Only XREADGROUP is unblocked when its key is deleted.
@@ -37,11 +41,11 @@ impl Cache {
             key_state_bytes: self.shards.observers.observer_bytes() as u64,
             script_bytes: self.scripts.used_bytes().0 as u64,
             function_bytes: self.scripts.used_bytes().1 as u64,
-            pubsub_clients: count(Session::is_subscriber),
+            pubsub_clients,
             tracking_clients: self.tracking.client_count() as u64,
             tracked_keys: self.shards.observers.tracking_counts()[0] as u64,
             tracked_items: self.shards.observers.tracking_counts()[1] as u64,
-            watching_clients: count(|session| !session.watches.is_empty()),
+            watching_clients,
             watched_keys: self.shards.observers.watched_keys() as u64,
             changes: self.shards.changes(),
             commands_processed: statistics.commands_processed(),
@@ -55,21 +59,36 @@ impl Cache {
             expired_keys: departures.expired,
             evicted_keys: departures.evicted,
             expiry_lag,
-            snapshots: saves.saves,
-            snapshot_saved_s: saves.saved_s.unwrap_or(0),
-            snapshot_has_failed: saves.failure.is_some(),
-            slowlog_entries: self.slowlog.len() as u64,
+            persistence: if is_first { self.persistence_report() } else { PersistenceReport::default() },
+            slowlog_entries: self.command_logs[LogKind::Slow as usize].len() as u64,
             hot_alerts: self.hot.alerts_total(),
             hot_rates: self.hot.rates(HOT_RATES_MAX),
             databases: (0..DATABASE_COUNT).filter_map(|index| self.database_report(index)).collect(),
             commands: Command::all().iter().filter_map(|&command| self.command_report(command)).collect(),
             errors: statistics.errors.iter().map(|(code, count)| (code.clone(), *count)).collect(),
-            replication: self.replication_report(),
+            replication: if is_first { self.replication_report() } else { ReplicationReport::default() },
             tiers: self.has_tiers().then(|| self.shards.tier_report()),
             cores: vec![self.core_report()],
             memcache: self.memcache.counters(),
             durations: Vec::new(),
         }
+    }
+
+    /// Up to `count_max` each of this core's hottest keys, largest keys and newest slow commands.
+    pub fn key_report(&self, count_max: usize) -> KeyReport {
+        KeyReport {
+            hot: self.hot_report().keys.into_iter().take(count_max).collect(),
+            largest: self.shards.largest_keys(count_max),
+            slow: self.command_logs[LogKind::Slow as usize].entries().take(count_max).cloned().collect(),
+        }
+    }
+
+    /// The numbers of blocked, subscribed and watching clients.
+    fn client_counts(&self) -> [u64; 3] {
+        self.clients.iter().fold([0; 3], |counts, (_, session)| {
+            let states = [session.is_waiting(), session.is_subscriber(), !session.watches.is_empty()];
+            std::array::from_fn(|at| counts[at] + u64::from(states[at]))
+        })
     }
 
     /// The latency histograms of the commands that `wants` selects.
@@ -106,18 +125,40 @@ impl Cache {
     }
 
     pub(crate) fn replication_report(&self) -> ReplicationReport {
-        let feed = self.primary_role.stats();
+        let (feed, link) = (self.primary_role.stats(), self.replica_role.stats());
         ReplicationReport {
             full_syncs: feed.sync_full,
             partial_syncs: feed.sync_partial_ok,
             partial_syncs_refused: feed.sync_partial_err,
-            input_bytes: self.replica_role.stats().input_bytes,
+            input_bytes: link.input_bytes,
             output_bytes: feed.output_bytes,
             input_bytes_per_second: self.rates.replication_input_bytes.per_second(),
             output_bytes_per_second: self.rates.replication_output_bytes.per_second(),
             backlog_bytes: feed.backlog_bytes,
             replica_buffer_bytes: feed.replica_buffer_bytes,
             aof_buffer_bytes: feed.aof.pending_bytes,
+            is_replica: link.primary.is_some(),
+            offset: if link.primary.is_some() { link.offset } else { feed.offset },
+            replicas: feed.replicas.len() as u64,
+        }
+    }
+
+    fn persistence_report(&self) -> PersistenceReport {
+        let (saves, aof, is_aof_on) = (self.saves.stats(), self.primary_role.stats().aof, self.settings.appendonly);
+        PersistenceReport {
+            is_loading: self.saves.is_loading(),
+            snapshots: saves.saves,
+            snapshot_saved_s: saves.saved_s.unwrap_or(0),
+            snapshot_has_failed: saves.failure.is_some(),
+            is_saving: self.saves.current().is_some(),
+            changes_saved: saves.changes_saved,
+            is_aof_on,
+            aof_bytes: if is_aof_on { aof.bytes } else { 0 },
+            aof_has_failed: aof.failure.is_some(),
+            is_rewriting: is_aof_on && aof.is_rewriting,
+            rewrite_has_failed: is_aof_on && aof.rewrites.consecutive_failures > 0,
+            rewrites: aof.rewrites.count,
+            delayed_syncs: aof.delayed_syncs,
         }
     }
 
@@ -129,6 +170,9 @@ impl Cache {
             clients: self.client_count() as u64,
             commands: self.statistics.commands_processed(),
             busy_us: self.server_info.tick.length_sum_ns / 1000,
+            cpu_us: self.server_info.thread_cpu_us,
+            handoffs: self.server_info.tick.forwarded_requests,
+            is_overloaded: self.server_info.tick.overloaded_cores > 0,
             used_bytes: self.shards.memory().accounted_bytes(),
             placement: self.server_info.placement,
         }

@@ -22,7 +22,7 @@ use protocol::{Arg, Reply, Request, Version};
 
 use crate::dispatch::{
     Cache, Call, Context, Job, Lookup, Outcome, Prepared, SCRIPT_QUEUE, admission, apply, attachment, blocking,
-    execute, fetch, hotkeys, role, script, tracking,
+    commandlog, execute, fetch, hotkeys, role, script, tracking,
 };
 use crate::error::CommandError;
 use crate::modes::{cache_mode, read_mode};
@@ -259,7 +259,9 @@ fn run_part(
     let client = ClientIndex::PROXY;
     let call = Call { client, command, keyspace, place: prepared.place, request, is_part: true };
     hotkeys::sample(cache, &call);
+    let start = reply.mark();
     let outcome = cache.perform(&call, reply);
+    commandlog::check_reply(cache, &call, reply, start);
     if cache.shards.has_ready_keys() {
         blocking::serve_ready(cache);
     }

@@ -5,10 +5,10 @@
 
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, Job, JobState, Outcome, role, slowlog};
+use crate::dispatch::{Cache, Call, Job, JobState, Outcome, commandlog, role};
 use crate::session::ClientIndex;
 use crate::spec::{Command, flag};
-use crate::stats::{Event, PRECISE_EVERY_US, PRECISE_FOR_US, SlowRequest, is_precise};
+use crate::stats::{Event, LogKind, LoggedRequest, PRECISE_EVERY_US, PRECISE_FOR_US, is_precise};
 
 impl Cache {
     /// Starts a batch of requests.
@@ -58,11 +58,15 @@ impl Cache {
 /// Counts, times and runs a command.
 #[inline]
 pub(super) fn run(cache: &mut Cache, call: &Call<'_>, is_timed: bool, reply: &mut Reply<'_>) -> Outcome {
-    if is_timed || cache.timing.is_precise {
-        return run_timed(cache, call, reply);
-    }
-    cache.timing.note(call.command);
-    cache.perform(call, reply)
+    let start = reply.mark();
+    let outcome = if is_timed || cache.timing.is_precise {
+        run_timed(cache, call, reply)
+    } else {
+        cache.timing.note(call.command);
+        cache.perform(call, reply)
+    };
+    commandlog::check_reply(cache, call, reply, start);
+    outcome
 }
 
 #[cold]
@@ -82,7 +86,7 @@ pub(super) fn run_slice(cache: &mut Cache, client: ClientIndex, job: &mut Job, r
         // A request that has not run yet is timed when it does.
         return job.run(cache, client, reply);
     }
-    let began_ns = begin_timed(cache);
+    let (began_ns, start) = (begin_timed(cache), reply.mark());
     let state = job.run(cache, client, reply);
     cache.timing.since_ns = cache.timing.read();
     job.spent_ns += cache.timing.since_ns.saturating_sub(began_ns);
@@ -90,6 +94,10 @@ pub(super) fn run_slice(cache: &mut Cache, client: ClientIndex, job: &mut Job, r
         && let Some((command, asked)) = job.asked.take()
     {
         cache.statistics.ran(command, 1, job.spent_ns, 0, cache.settings.latency_tracking);
+        let bytes = reply.bytes_since(start);
+        if commandlog::is_large_reply(cache, bytes) {
+            commandlog::add(cache, LogKind::LargeReply, command, bytes as u64, asked.clone());
+        }
         if job.spent_ns >= cache.timing.slow_ns {
             record_slow(cache, command, job.spent_ns, asked);
         }
@@ -110,8 +118,9 @@ fn end_span(cache: &mut Cache, now_ns: u64) {
     if total == 0 {
         return;
     }
-    cache.statistics.counters.memcache_requests += others;
-    cache.statistics.counters.memcache_spent_ns += others * (elapsed_ns / total);
+    if others > 0 {
+        cache.statistics.ran_memcache(others, elapsed_ns / total);
+    }
     let mut left_ns = elapsed_ns % total;
     let mut all_fast = true;
     for &command in seen {
@@ -146,25 +155,24 @@ fn end_timed(cache: &mut Cache, began_ns: u64, call: &Call<'_>, outcome: &mut Ou
     let spent_ns = now_ns.saturating_sub(began_ns);
     if let Outcome::Job(job) = outcome {
         job.spent_ns = spent_ns;
-        job.asked = Some((call.command, slowlog::describe(cache, call.command, call.request, call.client)));
+        job.asked = Some((call.command, commandlog::describe(cache, call.command, call.request, call.client)));
         return;
     }
     cache.statistics.ran(call.command, 1, spent_ns, 0, cache.settings.latency_tracking);
     if spent_ns >= cache.timing.slow_ns {
-        let asked = slowlog::describe(cache, call.command, call.request, call.client);
+        let asked = commandlog::describe(cache, call.command, call.request, call.client);
         record_slow(cache, call.command, spent_ns, asked);
     }
 }
 
 /// Reports a command to the slow log and the latency monitor, subject to their thresholds.
 #[cold]
-fn record_slow(cache: &mut Cache, command: Command, spent_ns: u64, asked: SlowRequest) {
+fn record_slow(cache: &mut Cache, command: Command, spent_ns: u64, asked: LoggedRequest) {
     let flags = command.spec().flags;
-    let unix_seconds = cache.clock_ms() / 1000;
     let spent_us = spent_ns / 1000;
     let slower_than_us = u64::try_from(cache.settings.slowlog_log_slower_than).unwrap_or(u64::MAX);
-    if spent_us >= slower_than_us && flags & flag::SKIP_SLOWLOG == 0 {
-        slowlog::add(cache, unix_seconds, spent_us, asked);
+    if spent_us >= slower_than_us {
+        commandlog::add(cache, LogKind::Slow, command, spent_us, asked);
     }
     let event = if flags & flag::FAST != 0 { Event::FastCommand } else { Event::Command };
     cache.note_latency(event, spent_ns);

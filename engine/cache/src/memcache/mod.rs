@@ -223,6 +223,7 @@ fn place_of(cache: &Cache, key: &[u8]) -> Option<KeyPlace> {
 #[cold]
 fn note_failure(cache: &mut Cache, failure: &Failure) {
     if failure.line == Failure::OOM_STORING.line {
+        cache.statistics.counters.refused_writes += 1;
         cache.effects.incidents.note(Incident::MemoryFull, String::new);
     }
 }

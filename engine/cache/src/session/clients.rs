@@ -137,6 +137,8 @@ pub struct Session {
     pub(crate) is_no_evict: bool,
     /// Set while the client waits for a change of the users: whether the change closes its own connection.
     pub(crate) closes_after_acl_reply: Option<bool>,
+    /// It has sent `CLIENT CAPA redirect`.
+    pub(crate) accepts_redirects: bool,
     /// Kept up to date by the server, for CLIENT LIST.
     pub buffers: BufferStats,
     /// The server's number for the connection.
@@ -433,6 +435,11 @@ impl Session {
         name.clone_into(&mut self.name);
     }
 
+    /// The name and version of the client's library.
+    pub(crate) fn library(&self) -> [&str; 2] {
+        [&self.library_name, &self.library_version]
+    }
+
     pub(crate) fn set_library_name(&mut self, name: &str) {
         name.clone_into(&mut self.library_name);
     }
@@ -482,7 +489,7 @@ impl Session {
     }
 
     /// The `flags` field of CLIENT LIST.
-    fn flags(&self) -> String {
+    pub(crate) fn flags(&self) -> String {
         let states = [
             (self.is_monitor, 'O'),
             (self.subscriptions.is_any(), 'P'),
@@ -557,6 +564,7 @@ impl Clients {
             may_relay: false,
             reads_replicas: false,
             is_no_evict: false,
+            accepts_redirects: false,
             closes_after_acl_reply: None,
             buffers: BufferStats::default(),
             connection: 0,

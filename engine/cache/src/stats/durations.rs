@@ -91,8 +91,9 @@ impl Durations {
 }
 
 #[inline]
-const fn bucket_of(ns: u64) -> usize {
-    (u64::BITS - (ns - 1).leading_zeros()) as usize
+pub(super) const fn bucket_of(ns: u64) -> usize {
+    let ns = if ns > NS_MAX { NS_MAX } else { ns };
+    (u64::BITS - ns.saturating_sub(1).leading_zeros()) as usize
 }
 
 #[cfg(test)]

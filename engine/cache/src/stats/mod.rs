@@ -1,5 +1,6 @@
-//! Stats: counters, timings, the slow log and hot keys of one core, and the reports built from them.
+//! Stats: counters, timings, the command logs and hot keys of one core, and the reports built from them.
 
+mod commandlog;
 pub(crate) mod detail;
 mod durations;
 pub(crate) mod hot;
@@ -7,30 +8,32 @@ mod incidents;
 mod latency;
 mod memcache;
 mod merge;
+mod published;
 mod rates;
 mod report;
 mod schema;
-mod slowlog;
 mod statistics;
 mod table;
 mod timing;
 
+pub(crate) use commandlog::{CommandLog, LOG_CORE, LogKind, is_secret};
+pub use commandlog::{CommandLogEntry, LoggedRequest};
 pub use durations::{DURATION_BUCKETS, DurationBuckets, Durations};
 pub(crate) use hot::{COUNT_MAX, HotKeys, Slots, TrackingOptions};
 pub use hot::{Cost, HotAlert, HotKey, HotReport, ResourceUsage, TrackingReport};
 pub use incidents::{Incident, IncidentSummary, Incidents};
 pub(crate) use latency::{Event, LatencyMonitor, Sample, Series};
 pub(crate) use memcache::MemcacheState;
+pub use published::PublishedStatus;
 pub(crate) use rates::Rates;
 pub(crate) use report::HOT_RATES_MAX;
-pub use report::{BATCH_SIZES, CommandReport, CoreReport, DatabaseReport, Placement};
+pub use report::{BATCH_SIZES, CommandReport, CoreReport, DatabaseReport, KeyReport, Placement};
 pub use schema::ScalarMetric;
-pub(crate) use slowlog::{LOG_CORE, SlowLog, SlowRequest, is_secret};
 pub(crate) use statistics::Statistics;
 pub(crate) use table::INFO_FIELDS;
 pub use table::{
-    CommandCounters, ConnectionCounters, DiskCounters, MemcacheCounters, ReplicationReport, Report, SCALAR_METRICS,
-    ServerInfo, TickCounters,
+    CommandCounters, ConnectionCounters, DiskCounters, MemcacheCounters, PersistenceReport, ReplicationReport, Report,
+    SCALAR_METRICS, ServerInfo, TickCounters,
 };
 pub use timing::Stopwatch;
 pub(crate) use timing::{PRECISE_EVERY_US, PRECISE_FOR_US, Timing, is_precise};

@@ -1,8 +1,8 @@
 //! The parts of a `Report` that exist per core, database or command.
 
-use keyspace::CoreId;
+use keyspace::{CoreId, LargeKey};
 
-use super::{DurationBuckets, ReplicationReport, Report};
+use super::{CommandLogEntry, DurationBuckets, HotKey, ReplicationReport, Report};
 use crate::spec::Command;
 
 /// Buckets of the batch size histogram. Bucket `i` counts batches of at least 2^i and fewer than 2^(i+1) requests.
@@ -49,10 +49,27 @@ pub struct CoreReport {
     pub commands: u64,
     /// Total duration of its ticks, in microseconds.
     pub busy_us: u64,
+    /// CPU time of its thread, in microseconds. Unlike `busy_us`, it includes system calls and spinning.
+    pub cpu_us: u64,
+    /// Requests of its clients that it has sent to other cores.
+    pub handoffs: u64,
+    /// Requests queue on it.
+    pub is_overloaded: bool,
     /// Memory in use, in bytes.
     pub used_bytes: u64,
     /// Its CPU and NUMA placement.
     pub placement: Placement,
+}
+
+/// The lists of one core that name keys, for the dashboard.
+#[derive(Clone, Debug)]
+pub struct KeyReport {
+    /// By requests per second, in descending order.
+    pub hot: Vec<HotKey>,
+    /// In descending order.
+    pub largest: Vec<LargeKey>,
+    /// Newest first. Only one core has any.
+    pub slow: Vec<CommandLogEntry>,
 }
 
 /// The number of hot keys in a report. Each becomes a time series in the metrics.

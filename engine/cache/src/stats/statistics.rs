@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::spec::{COMMAND_COUNT, Command};
+use crate::stats::durations::bucket_of;
 use crate::stats::{CommandCounters, Durations};
 
 /// The maximum number of distinct error codes; further ones count only in the total. Clients cannot invent codes, so
@@ -78,6 +79,14 @@ impl Statistics {
         }
     }
 
+    /// Records `calls` memcached requests that took `ns_each` each.
+    #[inline]
+    pub fn ran_memcache(&mut self, calls: u64, ns_each: u64) {
+        self.counters.memcache_requests += calls;
+        self.counters.memcache_spent_ns += calls * ns_each;
+        self.counters.memcache_durations[bucket_of(ns_each)] += calls;
+    }
+
     /// Counts a failed call.
     #[cold]
     pub fn failed(&mut self, command: Command) {
@@ -89,6 +98,7 @@ impl Statistics {
     pub fn error(&mut self, text: &str) {
         self.counters.error_replies += 1;
         let code = text.split(' ').next().unwrap_or("ERR");
+        self.counters.refused_writes += u64::from(code == "OOM");
         if let Some(count) = self.errors.get_mut(code) {
             *count += 1;
         } else if self.errors.len() < ERROR_CODES_MAX {

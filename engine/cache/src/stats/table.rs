@@ -34,6 +34,8 @@ define_stats! {
         memcache: MemcacheCounters = MemcacheCounters::merge_from;
         /// Replication stats, which are process-wide.
         replication: ReplicationReport = ReplicationReport::merge_from;
+        /// The state of snapshots and the AOF, which is process-wide.
+        persistence: PersistenceReport = PersistenceReport::merge_from;
         /// Time since the server started.
         uptime_us: u64 = max, metric("pinion_uptime_seconds");
         /// Memory that counts against maxmemory.
@@ -51,11 +53,11 @@ define_stats! {
         /// Connected clients.
         clients: u64 = sum, info("clients", "connected_clients"), metric("pinion_clients");
         /// Blocked clients.
-        blocked_clients: u64 = sum, info("clients", "blocked_clients");
+        blocked_clients: u64 = sum, info("clients", "blocked_clients"), metric("pinion_blocked_clients");
         /// Clients with CLIENT TRACKING enabled.
-        tracking_clients: u64 = sum, info("clients", "tracking_clients");
+        tracking_clients: u64 = sum, info("clients", "tracking_clients"), metric("pinion_tracking_clients");
         /// Clients with a Pub/Sub subscription.
-        pubsub_clients: u64 = sum, info("clients", "pubsub_clients");
+        pubsub_clients: u64 = sum, info("clients", "pubsub_clients"), metric("pinion_pubsub_clients");
         /// Clients that watch keys.
         watching_clients: u64 = sum, info("clients", "watching_clients");
         /// Distinct watched keys.
@@ -73,7 +75,7 @@ define_stats! {
         /// Changes by clients since startup: one per item written, and one per item that a flush removed.
         changes: u64 = sum;
         /// Commands executed, over both protocols.
-        commands_processed: u64 = sum, info("stats", "total_commands_processed");
+        commands_processed: u64 = sum, info("stats", "total_commands_processed"), metric("pinion_commands_total");
         /// Total execution time of those commands.
         commands_ns: u64 = sum;
         /// Recent rate of commands.
@@ -92,12 +94,6 @@ define_stats! {
         evicted_keys: u64 = sum, info("stats", "evicted_keys"), metric("pinion_evicted_keys_total");
         /// Delay from the expiry time of keys to their removal.
         expiry_lag: LagHistogram = LagHistogram::merge;
-        /// Snapshots saved.
-        snapshots: u64 = first, metric("pinion_snapshots_total");
-        /// Unix time of the last successful snapshot; 0 if there is none.
-        snapshot_saved_s: u64 = first, metric("pinion_snapshot_saved_timestamp_seconds");
-        /// 1 if the last snapshot attempt failed.
-        snapshot_has_failed: bool = first, metric("pinion_snapshot_failed");
         /// Entries in the slow log.
         slowlog_entries: u64 = sum, metric("pinion_slowlog_entries");
         /// Times that a key exceeded hotkeys-alert-threshold.
@@ -130,6 +126,12 @@ define_stats! {
         /// Expensive commands that got -TRYAGAIN because their client had waited longer than overload-timeout.
         overload_rejections: u64 = sum,
             info("tick", "pinion_overload_rejections"), metric("pinion_overload_rejections_total");
+        /// Writes that were refused for lack of memory, over both protocols.
+        refused_writes: u64 = sum, metric("pinion_memory_refused_writes_total");
+        /// Those of `keyspace_hits` that waited for an origin.
+        origin_hits: u64 = sum;
+        /// Those of `keyspace_misses` that waited for an origin.
+        origin_misses: u64 = sum;
         /// Error replies.
         error_replies: u64 = sum, info("stats", "total_error_replies");
         /// Failed logins.
@@ -148,6 +150,8 @@ define_stats! {
         memcache_requests: u64 = sum, metric("pinion_memcached_requests_total");
         /// Execution time of memcached requests.
         memcache_spent_ns: u64 = sum, metric("pinion_memcached_request_seconds_total");
+        /// Histogram of their execution times.
+        memcache_durations: DurationBuckets = sum_each;
     }
 
     /// Counters that the reactor increments. INFO shows their growth since CONFIG RESETSTAT; the metrics never reset.
@@ -176,7 +180,7 @@ define_stats! {
         /// Times that a paused client was resumed because it had stalled, possibly in the middle of a long pipeline.
         stalled_resumes: u64 = sum;
         /// Clients disconnected because they were not reading and the total output buffer limit was reached.
-        evicted_clients: u64 = sum, info("stats", "evicted_clients");
+        evicted_clients: u64 = sum, info("stats", "evicted_clients"), metric("pinion_evicted_clients_total");
         /// Clients disconnected by the idle timeout.
         idle_closes: u64 = sum;
         /// Times that the provided buffers ran out.
@@ -251,7 +255,7 @@ define_stats! {
         /// Reads dropped because they were queued for too long.
         late_reads: u64 = sum, info("l2", "l2_late_reads");
         /// Cores whose reads arrive faster than the disk serves them.
-        overloaded_cores: u64 = sum, info("l2", "l2_cores_behind");
+        overloaded_cores: u64 = sum, info("l2", "l2_cores_behind"), metric("pinion_l2_overloaded_cores");
         /// Reads that timed out.
         hung_reads: u64 = sum, info("l2", "l2_hung_reads");
         /// Requests that waited for a read.
@@ -283,7 +287,44 @@ define_stats! {
         /// Memory of the replication stream kept beyond the backlog for lagging replicas.
         replica_buffer_bytes: u64 = first, metric("pinion_replication_lagging_bytes");
         /// Memory of the replication stream that is not yet written to the AOF.
-        aof_buffer_bytes: u64 = first;
+        aof_buffer_bytes: u64 = first, metric("pinion_aof_buffer_bytes");
+        /// 1 on a replica.
+        is_replica: bool = first, metric("pinion_replication_is_replica");
+        /// The replication offset: of the own stream on a primary, of the primary's stream on a replica.
+        offset: u64 = first, metric("pinion_replication_offset_bytes");
+        /// Connected replicas.
+        replicas: u64 = first, metric("pinion_replication_replicas");
+    }
+
+    /// The state of snapshots and the AOF.
+    #[derive(Clone, Copy, Debug, Default)]
+    struct PersistenceReport in |report| &report.persistence, {
+        /// 1 while a snapshot or the AOF is being loaded.
+        is_loading: bool = first, metric("pinion_loading");
+        /// Snapshots saved.
+        snapshots: u64 = first, metric("pinion_snapshots_total");
+        /// Unix time of the last successful snapshot; 0 if there is none.
+        snapshot_saved_s: u64 = first, metric("pinion_snapshot_saved_timestamp_seconds");
+        /// 1 if the last snapshot attempt failed.
+        snapshot_has_failed: bool = first, metric("pinion_snapshot_failed");
+        /// 1 while a snapshot is being taken, for a file, a replica or an AOF rewrite.
+        is_saving: bool = first, metric("pinion_snapshot_in_progress");
+        /// The part of `Report::changes` that the last snapshot includes.
+        changes_saved: u64 = first;
+        /// 1 if appendonly is on.
+        is_aof_on: bool = first, metric("pinion_aof_enabled");
+        /// Size of the AOF, including its base file.
+        aof_bytes: u64 = first, metric("pinion_aof_size_bytes");
+        /// 1 while writes to the AOF fail.
+        aof_has_failed: bool = first, metric("pinion_aof_write_failed");
+        /// 1 during an AOF rewrite.
+        is_rewriting: bool = first, metric("pinion_aof_rewrite_in_progress");
+        /// 1 if the last AOF rewrite failed.
+        rewrite_has_failed: bool = first, metric("pinion_aof_rewrite_failed");
+        /// AOF rewrites started.
+        rewrites: u64 = first, metric("pinion_aof_rewrites_total");
+        /// Background fsyncs of the AOF that were postponed because the disk had not finished earlier ones.
+        delayed_syncs: u64 = first, metric("pinion_aof_delayed_fsyncs_total");
     }
 
     /// Counters for memcached's `stats`, since startup or `stats reset`.
@@ -342,6 +383,10 @@ define_stats! {
         disk: DiskCounters = DiskCounters::merge_from;
         /// The core's CPU and NUMA placement.
         placement: Placement = first;
+        /// CPU time of the core's thread.
+        thread_cpu_us: u64 = sum;
+        /// CPUs that the affinity mask and the cgroup's quota allow.
+        cpus_available: u64 = first, metric("pinion_cpus_available");
         /// Process ID.
         process_id: u32 = first;
         /// Port of the first TCP listener, or 0.

@@ -238,7 +238,8 @@ impl Host for ServerHost {
         let stats = clustering.stats();
         let mut health = stats.health.clone()?;
         health.usage.slots_to_move = stats.slots_to_move;
-        health.status = Some(Status { is_leaving: stats.is_leaving, migrations: stats.migrations.clone(), ..status });
+        let (migrations, problem) = (stats.migrations.clone(), stats.problem.clone());
+        health.status = Some(Status { is_leaving: stats.is_leaving, migrations, problem, ..status });
         Some(health)
     }
 

@@ -1,5 +1,5 @@
 //! The control thread. It samples the process's stats in /proc for the cores, prefaults memory ahead of their growth,
-//! serves /metrics and /healthz, and logs events.
+//! samples the status, serves HTTP, and logs events.
 //!
 //! A core never opens a file. It reads the atomics in `HostStats` once every 100 ms, so sharing their cache lines costs
 //! nothing on the data path.
@@ -20,12 +20,16 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tokio::time;
 
+use crate::admin::cores::Cores;
 use crate::admin::event_log::EventLog;
-use crate::admin::metrics::{self, Endpoints};
+use crate::admin::http::{self, Endpoints};
+use crate::admin::status::Sampler;
 use crate::cluster::health::waited_us;
 use crate::handshakes::HandshakeCounts;
 use crate::pace::clock::monotonic_ns;
 use crate::runtime::numa::{CoreMemory, PageSurvey};
+use crate::runtime::shared_state::SharedState;
+use crate::settings::LiveSettings;
 
 /// Process stats that the control thread writes and the cores read.
 #[derive(Debug, Default)]
@@ -92,6 +96,8 @@ const PREFAULT_EVERY: Duration = Duration::from_millis(4);
 /// The control thread's state.
 pub struct Control {
     runtime: Runtime,
+    cores: Rc<Cores>,
+    sampler: Sampler,
     endpoints: Rc<Endpoints>,
     listener: Option<TcpListener>,
     tls: Option<SharedConfig>,
@@ -99,39 +105,45 @@ pub struct Control {
 }
 
 impl Control {
-    /// Creates the thread's event loop. `listener` is the socket for HTTP requests, and `tls` makes it HTTPS.
+    /// Creates the thread's event loop. `listener` is the socket for HTTP requests.
     ///
     /// # Errors
     /// The process is out of file descriptors.
     pub fn new(
-        endpoints: Endpoints,
+        cores: Cores,
+        common: &SharedState,
+        live: &LiveSettings,
         listener: Option<TcpListener>,
-        tls: Option<SharedConfig>,
         handed_over: Receiver<Prefault>,
     ) -> Result<Control, String> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
             format!("cannot start the control thread's loop: {error}; raise the limit of open files (ulimit -n)")
         })?;
-        Ok(Control { runtime, endpoints: Rc::new(endpoints), listener, tls, handed_over })
+        let (cores, samples) = (Rc::new(cores), Rc::default());
+        let sampler = Sampler::new(Rc::clone(&cores), Rc::clone(&samples), common.clone(), live.clone());
+        let endpoints = Rc::new(Endpoints::new(Rc::clone(&cores), samples, common, live.clone()));
+        let tls = live.settings().tls_metrics.then(|| live.tls().clone());
+        Ok(Control { runtime, cores, sampler, endpoints, listener, tls, handed_over })
     }
 
     /// Runs until `has_ended` returns true.
     pub fn run(self, stats: &HostStats, mut event_log: EventLog<'_>, has_ended: impl Fn() -> bool) {
         yield_to_core();
-        let Control { runtime, endpoints, listener, tls, handed_over } = self;
+        let Control { runtime, cores, sampler, endpoints, listener, tls, handed_over } = self;
         let tasks = LocalSet::new();
+        tasks.spawn_local(sampler.run());
         if let Some(listener) = listener {
-            tasks.spawn_local(metrics::serve(listener, tls, Rc::clone(&endpoints)));
+            tasks.spawn_local(http::serve(listener, tls, endpoints));
         }
-        tasks.block_on(&runtime, watch(stats, &endpoints, &handed_over, &mut event_log, has_ended));
+        tasks.block_on(&runtime, watch(stats, &cores, &handed_over, &mut event_log, has_ended));
         event_log.finish();
     }
 }
 
 async fn watch(
     stats: &HostStats,
-    endpoints: &Endpoints,
+    cores: &Cores,
     handed_over: &Receiver<Prefault>,
     event_log: &mut EventLog<'_>,
     has_ended: impl Fn() -> bool,
@@ -142,7 +154,7 @@ async fn watch(
     while !has_ended() {
         if until_refresh.is_zero() {
             reader.refresh(stats);
-            endpoints.observe();
+            cores.observe();
             survey.advance(stats.cores.iter().map(|core| &core.memory));
             event_log.advance(monotonic_ns() / 1000);
             until_refresh = REFRESH_EVERY;

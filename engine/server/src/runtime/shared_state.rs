@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use cache::{Clustering, MemoryBudget, Origins, Primary, PrimaryRole, ReplicaRole, Routing, SaveState, ScriptCache};
+use cache::{
+    Clustering, MemoryBudget, Origins, Primary, PrimaryRole, PublishedStatus, ReplicaRole, Routing, SaveState,
+    ScriptCache,
+};
 
 use crate::admin::event_log::IncidentQueue;
 use crate::pace::clock::HostClock;
@@ -62,6 +65,8 @@ pub struct SharedState {
     pub clustering: Option<Clustering>,
     /// The read-through origins.
     pub origins: Option<Arc<Origins>>,
+    /// The last status sample.
+    pub status: PublishedStatus,
     /// Why io_uring is unavailable, if `auto` has fallen back to epoll.
     pub uring_error: Option<Arc<str>>,
 }
@@ -100,6 +105,7 @@ impl SharedState {
             primary_role: PrimaryRole::default(),
             clustering: None,
             origins: None,
+            status: PublishedStatus::default(),
             uring_error: None,
         }
     }

@@ -322,7 +322,8 @@ impl fmt::Display for Banner<'_> {
             writeln!(f, "  admin    {}", listener.address)?;
         }
         if let Some(address) = self.http {
-            writeln!(f, "  http     {}://{address}/metrics", if settings.tls_metrics { "https" } else { "http" })?;
+            let scheme = if settings.tls_metrics { "https" } else { "http" };
+            writeln!(f, "  http     {scheme}://{address}/metrics\n           {scheme}://{address}/ is the dashboard")?;
         }
         if settings.has_tls_ports() {
             let clients = match settings.tls_auth_clients {

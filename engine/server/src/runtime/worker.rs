@@ -17,10 +17,12 @@ use cache::{Cache, CacheOptions, CoreId, Policy, Prefault};
 use core_affinity::CoreId as CpuId;
 use l2::Tier;
 use mesh::Port;
+use rustix::time::{ClockId, clock_gettime};
 use uring::{RingHandle, Wait};
 
+use crate::admin::cores::Reporter;
+use crate::admin::http::KEYS_MAX;
 use crate::admin::logs::Logs;
-use crate::admin::metrics::Reporter;
 use crate::handshakes::HandshakeCounts;
 use crate::heap;
 use crate::notify;
@@ -68,7 +70,7 @@ pub struct CoreStart {
     pub listening: Listening,
     /// Process and per-core stats, shared with the control thread.
     pub stats: Arc<HostStats>,
-    /// Reports this core's state to /metrics and /healthz.
+    /// Reports this core's state to the control thread.
     pub reporter: Reporter,
     /// The SSD tiers of its shards, in shard order. Empty without an SSD.
     pub tiers: Vec<Tier>,
@@ -358,7 +360,13 @@ impl Maintenance {
         publish(core, self.number, self.common.cpus[self.number], &self.stats);
         publish_tls(core, &self.live, &self.stats.handshakes);
         self.common.incidents.add(core.cache.incidents());
-        self.reporter.beat(|| core.cache.report());
+        self.reporter.beat();
+        self.reporter.stats.answer(|| {
+            let cpu = clock_gettime(ClockId::ThreadCPUTime);
+            core.cache.server_info_mut().thread_cpu_us = (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1000) as u64;
+            core.cache.report()
+        });
+        self.reporter.keys.answer(|| core.cache.key_report(KEYS_MAX));
         was_preempted
     }
 }
@@ -418,8 +426,10 @@ fn new_cache(
         replica_role: common.replica_role.clone(),
         primary_role: common.primary_role.clone(),
     };
-    Cache::new(options)
-        .map_err(|error| format!("cannot map memory: {error}; raise its limit (ulimit -v), or name fewer --cores"))
+    let mut cache = Cache::new(options)
+        .map_err(|error| format!("cannot map memory: {error}; raise its limit (ulimit -v), or name fewer --cores"))?;
+    cache.status = common.status.clone();
+    Ok(cache)
 }
 
 /// Binds a core's arena to its NUMA node.
@@ -445,6 +455,7 @@ fn describe(core: &mut Core, settings: &Settings, host: &HostLimits, kernel: &st
     facts.os = format!("Linux {kernel}");
     facts.executable = std::env::current_exe().map(|path| path.display().to_string()).unwrap_or_default();
     facts.host_memory_bytes = host.memory_bytes;
+    facts.cpus_available = host.cpus.into();
     facts.started_us = started_us;
 }
 

@@ -255,6 +255,34 @@ impl Kind for Directory {
     }
 }
 
+/// The IDs of problems, separated by spaces or commas.
+pub struct ProblemIds;
+
+impl Kind for ProblemIds {
+    type Value = Vec<&'static str>;
+
+    fn parse(&self, text: &str) -> Result<Self::Value, InvalidValue> {
+        let find = |word: &str| {
+            let known = || status::problem_ids(true);
+            let hint = || format!("choose from {}", known().collect::<Vec<_>>().join(", "));
+            known().find(|id| id.eq_ignore_ascii_case(word)).ok_or_else(|| InvalidValue::new("unknown problem", hint()))
+        };
+        text.split([' ', ',']).filter(|word| !word.is_empty()).map(find).collect()
+    }
+
+    fn show(&self, ids: &Self::Value) -> String {
+        ids.join(" ")
+    }
+
+    fn placeholder(&self) -> &'static str {
+        "IDS"
+    }
+
+    fn example(&self) -> String {
+        "idle-cores hot-key".into()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

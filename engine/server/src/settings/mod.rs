@@ -45,7 +45,7 @@ pub use self::tls::{Requirement, UserField};
 pub use cluster::{BUS_PORT_OFFSET, Seed};
 pub use command_line::help_or_version;
 pub use cores::{Cores, cpus_of, cpus_text};
-pub use descriptors::{ADMIN_RESERVED, DESCRIPTORS_RESERVED};
+pub use descriptors::{ADMIN_RESERVED, DESCRIPTORS_RESERVED, HTTP_CONNECTIONS_MAX};
 pub use environment::Environment;
 pub use error::SettingsError;
 pub use host::{HostLimits, ReadText, cgroups, cpu_quota, human_bytes, memory_allowed, memory_bound, size_in};
@@ -74,7 +74,7 @@ use cache::{EventClasses, Policy, Primary, with_cache_settings};
 use self::cluster::{Seeds, ZoneName};
 use self::cores::CoreList;
 use self::fixed::{Fixed, Only, OnlyZero};
-use self::kind::{Directories, Directory, Path, Seconds, Text};
+use self::kind::{Directories, Directory, Path, ProblemIds, Seconds, Text};
 use self::network::{AddressList, Endpoint, OctalMode, OutputLimitClasses};
 use self::primary::{PrimaryAddress, UserName};
 use self::queue::QueueTime;
@@ -424,9 +424,14 @@ with_cache_settings! { define_settings {
     }
 
     "Monitoring" {
-        /// Address and port of the HTTP server for /metrics, /livez, /healthz and /readyz. Empty disables it. There is
-        /// no authentication. redis_exporter has the same default port; if that is taken, Pinion starts without HTTP.
+        /// Address and port of the HTTP server for the dashboard, /metrics, /livez, /healthz and /readyz. Empty
+        /// disables it. Only key names need a login. redis_exporter has the same default port; if that is taken, Pinion
+        /// starts without HTTP.
         metrics_bind: Option<SocketAddr> = "127.0.0.1:9121" in Endpoint, AtStart;
+
+        /// Problems that the dashboard, pinion-ctl and the metric pinion_problem do not report, by their IDs in the
+        /// runbooks.
+        ignore_problems: Vec<&'static str> = "" in ProblemIds, AnyTime;
     }
 
     "Cluster" {

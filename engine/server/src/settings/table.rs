@@ -46,6 +46,8 @@ pub struct Setting {
 /// Aliases from Redis and Valkey, as pairs of alias and name. CONFIG, the config file and the flags accept both.
 const ALIASES: &[(&str, &str)] = &[
     ("slaveof", "replicaof"),
+    ("commandlog-execution-slower-than", "slowlog-log-slower-than"),
+    ("commandlog-slow-execution-max-len", "slowlog-max-len"),
     ("primaryuser", "masteruser"),
     ("primaryauth", "masterauth"),
     ("min-slaves-to-write", "min-replicas-to-write"),

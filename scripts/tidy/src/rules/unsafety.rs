@@ -50,6 +50,8 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/cluster", Bound::Forbid),
     ("engine/consensus", Bound::Forbid),
     ("engine/origin", Bound::Forbid),
+    ("engine/status", Bound::Forbid),
+    ("ctl", Bound::Forbid),
     ("engine/server", Bound::Deny),
     ("engine/sim", Bound::Deny),
     ("bench", Bound::Deny),

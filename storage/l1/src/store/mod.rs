@@ -26,6 +26,7 @@ pub(crate) mod heap;
 #[cfg(test)]
 mod inspect;
 mod lag;
+mod largest;
 mod moves;
 mod object;
 mod rescue;
@@ -44,6 +45,7 @@ use crate::wheel::Wheel;
 use clear::Retired;
 use field_timers::FieldTimers;
 use heap::{Heap, HeapValue};
+use largest::Largest;
 use rescue::Rescue;
 
 pub use detail::Footprint;
@@ -216,6 +218,7 @@ pub struct Store {
     /// Collects flushed items while a snapshot is in progress.
     rescue: Option<Box<Rescue>>,
     lag: LagHistogram,
+    largest: Largest,
 }
 
 impl AsMut<Store> for Store {
@@ -242,6 +245,7 @@ impl Store {
             retired: Vec::new(),
             rescue: None,
             lag: LagHistogram::default(),
+            largest: Largest::new(),
         }
     }
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use item::{Class, Draft, Fields, Key};
 
 use super::heap::HeapValue;
+use super::largest::LARGE_BYTES_MIN;
 use super::{STUB_BYTES, Store, is_past};
 use crate::log::Location;
 use crate::memory::{Growth, Memory, NoRoom};
@@ -68,6 +69,7 @@ impl Store {
     ) -> Result<(), NoRoom> {
         let fields = Fields { class: Class::Object, ..*fields };
         let stub = Draft { key: *key, is_stub: true, value: &[0; STUB_BYTES], fields };
+        self.largest.note(key, parcel.with(|object| object.held_bytes()).unwrap_or(0));
         let mut held = parcel.take().map(HeapValue::Object);
         let result = self.put_on_heap(memory, &stub, &mut held);
         if let Some(HeapValue::Object(object)) = held {
@@ -93,6 +95,7 @@ impl Store {
     /// Gives an object back to the item that it was taken from.
     pub fn return_object(&mut self, memory: &mut Memory, key: &Key<'_>, object: Box<dyn Object>) {
         if let Some((_, entry)) = self.find(key) {
+            self.largest.note(key, object.held_bytes());
             self.exchange(memory, entry.location(), HeapValue::Object(object));
         }
     }
@@ -138,6 +141,9 @@ impl Store {
         let after = held.charge();
         self.remove_heap(memory, chain, before);
         self.add_heap(memory, chain, after);
+        if after / LARGE_BYTES_MIN > before / LARGE_BYTES_MIN {
+            self.largest.note(key, after);
+        }
         self.replace_entry(key, position, entry.used());
         Ok(result)
     }

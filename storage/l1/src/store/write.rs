@@ -30,6 +30,7 @@ impl Store {
             return self.put_object(memory, key, parcel, &put.fields);
         }
         let draft = Draft { key: *key, is_stub: false, value: put.value.bytes(), fields: put.fields };
+        self.largest.note(key, draft.value.len());
         // Leave room for fields that may be added later.
         let fits = draft.bytes() + ADDED_BYTES_MAX <= RECORD_BYTES_MAX;
         let may_grow = put.fields.is_edited
@@ -81,6 +82,7 @@ impl Store {
                 return Ok(false);
             }
             self.add_heap(memory, self.log.chain_of(location), grown);
+            self.largest.note(key, end.max(length));
         } else {
             let start = record.value_start();
             if end > record.value().len() {

@@ -2,7 +2,7 @@
 
 use protocol::Reply;
 
-use crate::commands::connection::client_kill::Class;
+use crate::commands::connection::client_filter::{Dialect, Filter};
 pub(crate) use crate::commands::server::command::{container, help};
 use crate::dispatch::{Cache, Call, CommandError, Outcome, blocking};
 use crate::session::{Session, UnblockReason, mode};
@@ -90,19 +90,22 @@ pub(crate) fn setinfo(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
 pub(crate) const CLIENT_LIST: Spec = Spec {
     name: "client|list",
     arity: -2,
-    syntax: "[client-type: TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]",
+    syntax: "[client-type: TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] \
+             [USER username] [addr: ADDR ip:port] [laddr: LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] \
+             [NAME name] [IDLE idle] [FLAGS flags] [LIB-NAME lib-name] [LIB-VER lib-ver] [DB db] [CAPA capa] [IP ip]",
     flags: SUBCOMMAND.flags | flag::ADMIN | flag::BARRIER | flag::QUERIES_CORES | flag::REPORTS_BUFFERS,
     tips: &["nondeterministic_output"],
     since: "2.4.0",
-    summary: "Returns information about client connections.",
+    summary: "Returns information about client connections. The prefix NOT- negates a filter.",
     complexity: "O(N) where N is the number of connections",
     ..SUBCOMMAND
 };
 
 pub(crate) fn list(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-    let selection = Selection::parse(call)?;
+    let dialect = Dialect { skips_caller: false, bad_id: "ERR Invalid client ID" };
+    let filter = Filter::parse(call.args_from(2), dialect, cache.clients.get(call.client).id(), &cache.acl.users)?;
     let lines = move |cache: &mut Cache| -> Vec<(u64, String)> {
-        let selected = cache.clients.iter().filter(|(_, session)| selection.contains(session));
+        let selected = cache.clients.iter().filter(|(_, session)| filter.matches(session, cache.now));
         selected.map(|(_, session)| (session.id(), session.line(cache.now))).collect()
     };
     cache.gather(call.command, reply, lines, |_, lines, reply| {
@@ -220,11 +223,13 @@ pub(crate) const CLIENT_CAPA: Spec = Spec {
     arity: -3,
     syntax: "capability [capability ...]",
     since: "8.0.0",
-    summary: "Declares client capabilities. Pinion accepts and ignores them.",
+    summary: "Declares client capabilities. They have no effect, except on the CAPA filter.",
     ..SUBCOMMAND
 };
 
-pub(crate) fn capa(_: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) {
+pub(crate) fn capa(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
+    let is_declared = call.args_from(2).iter().any(|name| name.bytes().eq_ignore_ascii_case(b"redirect"));
+    cache.clients.get_mut(call.client).accepts_redirects |= is_declared;
     reply.ok();
 }
 
@@ -243,42 +248,6 @@ pub(crate) fn check_name<'a>(name: &'a [u8], what: &str) -> Result<&'a str, Comm
         return Err(error());
     }
     std::str::from_utf8(name).map_err(|_| error())
-}
-
-/// The filter of CLIENT LIST.
-enum Selection {
-    All,
-    Class(Class),
-    /// Sorted for binary search: a request can hold a million IDs, and every client is checked against them.
-    Ids(Vec<u64>),
-}
-
-impl Selection {
-    fn parse(call: &Call<'_>) -> Result<Selection, CommandError> {
-        let args = call.args_from(2);
-        match args {
-            [] => Ok(Selection::All),
-            [option, kind] if option.bytes().eq_ignore_ascii_case(b"type") => {
-                Ok(Selection::Class(Class::parse(kind.bytes())?))
-            }
-            [option, ids @ ..] if option.bytes().eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
-                let id = |text: &[u8]| number::parse(text).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0);
-                let ids: Option<Vec<u64>> = ids.iter().map(|arg| id(arg.bytes())).collect();
-                let mut ids = ids.ok_or(CommandError::text("ERR Invalid client ID"))?;
-                ids.sort_unstable();
-                Ok(Selection::Ids(ids))
-            }
-            _ => Err(CommandError::SYNTAX),
-        }
-    }
-
-    fn contains(&self, session: &Session) -> bool {
-        match self {
-            Selection::All => true,
-            Selection::Class(class) => class.has(session),
-            Selection::Ids(ids) => ids.binary_search(&session.id()).is_ok(),
-        }
-    }
 }
 
 pub(crate) const CLIENT_HELP: Spec = Spec {

@@ -1,49 +1,23 @@
-//! CLIENT KILL and its filters.
+//! CLIENT KILL.
 
-use protocol::{Arg, Reply};
+use protocol::Reply;
 
-use crate::acl::Users;
 use crate::commands::connection::client::SUBCOMMAND;
+use crate::commands::connection::client_filter::{Dialect, Filter};
 use crate::dispatch::{Cache, Call, CommandError, Effect, Outcome};
-use crate::session::{ClientIndex, Session};
+use crate::session::ClientIndex;
 use crate::spec::{Spec, flag};
-use crate::text::number;
-use crate::time::Now;
 
-/// The conditions that a client must meet. A `None` field matches every client.
-#[derive(Default)]
-struct Filter {
-    id: Option<u64>,
-    address: Option<Vec<u8>>,
-    local_address: Option<Vec<u8>>,
-    class: Option<Class>,
-    user: Option<Vec<u8>>,
-    age_min_seconds: Option<u64>,
-    /// The caller's own ID, under `SKIPME yes`.
-    id_skipped: Option<u64>,
-}
-
-impl Filter {
-    fn matches(&self, session: &Session, now: Now) -> bool {
-        let age_seconds = now.mono_us.saturating_sub(session.connected_us()) / 1_000_000;
-        let is =
-            |address: &Option<Vec<u8>>, own: &str| address.as_ref().is_none_or(|address| address == own.as_bytes());
-        self.id.is_none_or(|id| session.id() == id)
-            && self.id_skipped != Some(session.id())
-            && is(&self.address, &session.origin().address)
-            && is(&self.local_address, &session.origin().local_address)
-            && is(&self.user, session.user().name())
-            && self.class.is_none_or(|class| class.has(session))
-            && self.age_min_seconds.is_none_or(|least| age_seconds >= least)
-    }
-}
+const DIALECT: Dialect = Dialect { skips_caller: true, bad_id: "ERR client-id should be greater than 0" };
 
 pub(crate) const CLIENT_KILL: Spec = Spec {
     name: "client|kill",
     arity: -3,
     syntax: "<filter: old-format: ip:port | new-format: <[ID client-id] \
              | [client-type: TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] | [USER username] \
-             | [addr: ADDR ip:port] | [laddr: LADDR ip:port] | [SKIPME <YES | NO>] | [MAXAGE maxage]> ...>",
+             | [addr: ADDR ip:port] | [laddr: LADDR ip:port] | [SKIPME <YES | NO>] | [MAXAGE maxage] \
+             | [NAME name] | [IDLE idle] | [FLAGS flags] | [LIB-NAME lib-name] | [LIB-VER lib-ver] | [DB db] \
+             | [CAPA capa] | [IP ip]> ...>",
     // `BARRIER` makes later requests wait for this one, so that no request of a killed client runs after the kill.
     flags: flag::ADMIN | flag::NOSCRIPT | flag::LOADING | flag::STALE | flag::BARRIER | flag::QUERIES_CORES,
     since: "2.4.0",
@@ -55,8 +29,8 @@ pub(crate) const CLIENT_KILL: Spec = Spec {
 pub(crate) fn kill(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     let own_id = cache.clients.get(call.client).id();
     let (filter, is_legacy_form) = match call.args_from(2) {
-        [address] => (Filter { address: Some(address.bytes().to_vec()), ..Filter::default() }, true),
-        args => (parse(args, own_id, &cache.acl.users)?, false),
+        [address] => (Filter::address(address.bytes()), true),
+        args => (Filter::parse(args, DIALECT, own_id, &cache.acl.users)?, false),
     };
     cache.gather(
         call.command,
@@ -84,72 +58,6 @@ fn close(cache: &mut Cache, own_id: u64, filter: &Filter) -> (usize, bool) {
         cache.effects.push(Effect::Close(*client));
     }
     (found.len(), found.iter().any(|(_, is_own)| *is_own))
-}
-
-fn parse(args: &[Arg<'_>], own_id: u64, users: &Users) -> Result<Filter, CommandError> {
-    let (mut filter, mut skips_me) = (Filter::default(), true);
-    let (pairs, rest) = args.as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err(CommandError::SYNTAX);
-    }
-    for [name, value] in pairs {
-        let value = value.bytes();
-        match name.bytes().to_ascii_lowercase().as_slice() {
-            b"id" => {
-                let id = number::parse(value).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
-                filter.id = Some(id.ok_or(CommandError::text("ERR client-id should be greater than 0"))?);
-            }
-            b"addr" => filter.address = Some(value.to_vec()),
-            b"laddr" => filter.local_address = Some(value.to_vec()),
-            b"type" => filter.class = Some(Class::parse(value)?),
-            b"user" if users.get(value).is_some() => filter.user = Some(value.to_vec()),
-            b"user" => {
-                let user = String::from_utf8_lossy(value);
-                return Err(CommandError::new(format!("ERR No such user '{user}'")));
-            }
-            b"maxage" => {
-                let age =
-                    number::parse(value).ok_or(CommandError::text("ERR maxage is not an integer or out of range"))?;
-                let age = u64::try_from(age).ok().filter(|age| *age > 0);
-                filter.age_min_seconds = Some(age.ok_or(CommandError::text("ERR maxage should be greater than 0"))?);
-            }
-            b"skipme" if value.eq_ignore_ascii_case(b"yes") => skips_me = true,
-            b"skipme" if value.eq_ignore_ascii_case(b"no") => skips_me = false,
-            _ => return Err(CommandError::SYNTAX),
-        }
-    }
-    filter.id_skipped = skips_me.then_some(own_id);
-    Ok(filter)
-}
-
-/// A client type, as given to the TYPE filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
-    /// Any client that is not a subscriber.
-    Normal,
-    /// A Pub/Sub subscriber.
-    Pubsub,
-    /// A primary or replica link. These are not sessions, so nothing matches.
-    Server,
-}
-
-impl Class {
-    pub fn parse(name: &[u8]) -> Result<Class, CommandError> {
-        match name.to_ascii_lowercase().as_slice() {
-            b"normal" => Ok(Class::Normal),
-            b"pubsub" => Ok(Class::Pubsub),
-            b"master" | b"primary" | b"replica" | b"slave" => Ok(Class::Server),
-            _ => {
-                let name = String::from_utf8_lossy(name);
-                Err(CommandError::new(format!("ERR Unknown client type '{name}'")))
-            }
-        }
-    }
-
-    /// Whether `session` is of this type.
-    pub fn has(self, session: &Session) -> bool {
-        self == if session.is_subscriber() { Class::Pubsub } else { Class::Normal }
-    }
 }
 
 #[cfg(test)]

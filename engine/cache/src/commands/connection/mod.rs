@@ -1,6 +1,7 @@
 //! Connection commands: PING, ECHO, SELECT, HELLO, AUTH, RESET and QUIT.
 
 pub(crate) mod client;
+mod client_filter;
 pub(crate) mod client_kill;
 pub(crate) mod pause;
 pub(crate) mod tracking;

@@ -3,7 +3,8 @@
 //! Intentional differences from Redis
 //! - ENCODING reports what Redis would use, such as `raw` after APPEND, and not how Pinion stores the value.
 //!   INCRBYFLOAT stores like SET, so an integral result is `int` where Redis reports `embstr`.
-//! - FREQ is the access counter of the eviction policy, which ranges from 0 to 3 instead of 0 to 255.
+//! - FREQ is on Redis's scale only for keys that hot key sampling has seen repeatedly. For others it is the access
+//!   counter of the eviction policy, from 0 to 3.
 //! - Keys do not record their last access time. IDLETIME is 0 if the key was accessed since it was written, and
 //!   otherwise the time since that write.
 
@@ -62,7 +63,7 @@ pub(crate) fn encoding(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
 pub(crate) const OBJECT_FREQ: Spec = Spec {
     name: "object|freq",
     since: "4.0.0",
-    summary: "Returns the access frequency counter of a key, from 0 to 3.",
+    summary: "Returns the access frequency counter of a key: 0 to 3, or up to 255 for a hot key.",
     ..SUBCOMMAND
 };
 
@@ -71,7 +72,9 @@ pub(crate) fn freq(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         AccessMetric::Frequency | AccessMetric::Both => true,
         AccessMetric::Time => false,
     };
-    let frequency = cache.shards.peek(&call.key_at(2)).map(|item| item.frequency);
+    let key = call.key_at(2);
+    let sampled = cache.hot.detection.frequency(key.place.hash, key.keyspace);
+    let frequency = cache.shards.peek(&key).map(|item| item.frequency.max(sampled));
     match frequency {
         Some(_) if !is_tracked => return Err(NO_FREQUENCY),
         Some(frequency) => reply.integer(i64::from(frequency)),

@@ -159,7 +159,9 @@ fn findings(report: &Report) -> String {
     const BYTES_MIN: u64 = 64 << 20;
     let (usage, allocated) = (&report.usage, report.used_bytes);
     let mut text = String::new();
-    if usage.effective_limit_bytes < usage.limit_bytes / 10 * 9 {
+    // Every process has some megabytes of code and stacks, which matter only once the keys need the room.
+    let excess_bytes = usage.limit_bytes.saturating_sub(usage.effective_limit_bytes);
+    if excess_bytes > BYTES_MIN.max(usage.limit_bytes / 10) && allocated > usage.effective_limit_bytes / 2 {
         text.push_str(
             "Resident memory exceeds the accounted memory, so keys get less than maxmemory allows. See \
              pinion_effective_limit_bytes in INFO memory.\n",

@@ -4,6 +4,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod command;
+pub(crate) mod commandlog;
 pub(crate) mod config;
 pub(crate) mod debug;
 mod digest;
@@ -18,7 +19,7 @@ pub(crate) mod origin;
 pub(crate) mod pinion;
 pub(crate) mod replication;
 pub(crate) mod shutdown;
-pub(crate) mod slowlog;
+pub(crate) mod status;
 
 use protocol::Reply;
 

@@ -30,7 +30,7 @@ use crate::persistence::Reload;
 use crate::replication::AckCounts;
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::Command;
-use crate::stats::SlowRequest;
+use crate::stats::LoggedRequest;
 
 /// Keys per slice, which takes some tens of microseconds.
 pub(crate) const SLICE_KEYS: usize = 1000;
@@ -95,7 +95,7 @@ pub struct Job {
     /// Total time of its slices so far.
     pub(crate) spent_ns: u64,
     /// The command and its slow log description, once it has been dispatched.
-    pub(crate) asked: Option<(Command, SlowRequest)>,
+    pub(crate) asked: Option<(Command, LoggedRequest)>,
 }
 
 #[derive(Debug)]

@@ -74,7 +74,11 @@ impl Cache {
         };
         let key = Key { keyspace: self.shards.keyspace(caller.database()), ..flight.key() };
         self.shards.overlay(&key, item);
+        let (hits, misses) = (self.statistics.counters.keyspace_hits, self.statistics.counters.keyspace_misses);
         self.execute_for(caller, prepared, request, reply);
+        let counters = &mut self.statistics.counters;
+        counters.origin_hits += counters.keyspace_hits - hits;
+        counters.origin_misses += counters.keyspace_misses - misses;
         self.shards.drop_cold_read();
     }
 }

@@ -28,6 +28,7 @@ use std::collections::VecDeque;
 use item::Keyspace;
 use keyspace::Random;
 
+use super::frequency::Frequencies;
 use super::sketch::Sketch;
 use super::steps;
 use super::top::{self, Name, Top};
@@ -67,6 +68,7 @@ pub(crate) struct Detection {
     steps: Random,
     sketch: Sketch,
     top: Top,
+    frequencies: Frequencies,
     window_ends_us: u64,
     /// Newest last.
     crossings: VecDeque<Crossing>,
@@ -85,6 +87,7 @@ impl Detection {
             steps: Random::new(steps::SEED),
             sketch: Sketch::new(WIDTH),
             top: Top::new(top::COUNT_MAX),
+            frequencies: Frequencies::new(),
             window_ends_us: 0,
             crossings: VecDeque::new(),
             crossings_total: 0,
@@ -136,6 +139,12 @@ impl Detection {
         let weight = u64::from(self.sample_ratio) * UNIT;
         let estimate = self.sketch.add(id, weight);
         self.top.note(id, weight, estimate, || Name::new(keyspace, key));
+        self.frequencies.note(id);
+    }
+
+    /// A key's requests of the last minutes on the scale of Redis's LFU counter; 0 unless it has had many.
+    pub fn frequency(&self, hash: u64, keyspace: Keyspace) -> u8 {
+        self.frequencies.counter(id(hash, keyspace), self.sample_ratio)
     }
 
     /// Ends the window if it has elapsed. Call it before counting keys, and ten times per second.
@@ -153,6 +162,7 @@ impl Detection {
         let times = u32::try_from(windows).unwrap_or(u32::MAX);
         self.sketch.decay(times);
         self.top.decay(times);
+        self.frequencies.decay(now.mono_us);
         self.check_alerts(now.unix_ms);
     }
 

@@ -20,6 +20,7 @@
 //! - Memory is bounded: 200 KiB per core, plus 300 KiB while tracking results exist.
 
 mod detection;
+mod frequency;
 mod report;
 mod sketch;
 mod steps;

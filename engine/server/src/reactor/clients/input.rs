@@ -9,6 +9,7 @@
 //!
 //! This module does no I/O. `lifecycle` chooses the next receive from the state that this module leaves.
 
+use protocol::Request;
 use protocol::resp::{FedState, Parsed};
 use protocol::{Protocol, Reply};
 
@@ -201,6 +202,9 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
                 at += consumed;
                 connection.commands_left -= 1;
                 connection.bytes_left = connection.bytes_left.saturating_sub(consumed as u32);
+                if consumed >= core.cache.large_request_bytes() {
+                    P::log_if_large(core, index, Request::new(&batch.args[args_from..]));
+                }
                 batch.push(core, index, args_from, P::prepare);
                 if batch.is_full() || !P::is_authenticated(&limits) {
                     let is_expensive = batch.ends_with_expensive();

@@ -33,6 +33,9 @@ pub trait ClientProtocol {
     /// Looks up a request's command and routes it.
     fn prepare(cache: &Cache, client: ClientIndex, request: Request<'_>) -> Prepared;
 
+    /// Passes a request to COMMANDLOG, which has RESP commands only.
+    fn log_if_large(_core: &mut Core, _index: u32, _request: Request<'_>) {}
+
     /// Appends input to the request being assembled.
     fn feed(assembler: &mut Assembler, input: &[u8], limits: &Self::Limits) -> Result<Fed, Self::Error>;
 
@@ -97,6 +100,13 @@ impl ClientProtocol for Resp {
         cache.prepare(client, request)
     }
 
+    #[cold]
+    fn log_if_large(core: &mut Core, index: u32, request: Request<'_>) {
+        if let Some(client) = core.client(index) {
+            core.cache.log_if_large(client, request);
+        }
+    }
+
     fn feed(assembler: &mut Assembler, input: &[u8], limits: &resp::Limits) -> Result<Fed, ProtocolError> {
         Resp::of(assembler).feed(input, limits)
     }
@@ -109,6 +119,7 @@ impl ClientProtocol for Resp {
         }
         let mut args = std::mem::take(&mut core.assembled_args);
         assembler.with_request(&mut args, |request| {
+            core.cache.log_if_large(client, request);
             let prepared = Resp::prepare(&core.cache, client, request);
             execute_alone(core, index, &prepared, request);
         });

@@ -1,18 +1,19 @@
-//! The slow log: the most recent commands that exceeded `slowlog-log-slower-than`.
+//! The command logs: the most recent commands that were slow, or had a large request or reply.
 //!
 //! Invariants
-//! - It holds the newest `slowlog-max-len` entries. An entry holds at most `ARGS_MAX` arguments of `ARG_BYTES_MAX`
-//!   bytes, plus a note on what was truncated.
-//! - Secrets are never copied into it.
-//! - Nothing is copied for a fast command.
-//! - One core keeps the log for the whole process, so IDs are ordered and the length limit is global. An entry travels
-//!   there through its client's core, which knows the client's address.
+//! - Each log holds its newest entries, up to its `max-len` setting. An entry holds at most `ARGS_MAX` arguments of
+//!   `ARG_BYTES_MAX` bytes, plus a note on what was truncated.
+//! - Secrets are never copied into a log.
+//! - Nothing is copied for a command below the thresholds.
+//! - One core keeps the logs for the whole process, so IDs are ordered and the length limits are global. An entry
+//!   travels there through its client's core, which knows the client's address.
 
 use std::collections::VecDeque;
 
 use keyspace::CoreId;
 use protocol::Request;
 
+use crate::config::CacheSettings;
 use crate::session::Session;
 use crate::spec::Command;
 
@@ -24,9 +25,42 @@ const ARG_BYTES_MAX: usize = 128;
 /// The core that keeps the log.
 pub(crate) const LOG_CORE: CoreId = CoreId(0);
 
-/// A request and its client, as the slow log shows them.
+/// The three logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LogKind {
+    /// By execution time in microseconds. SLOWLOG shows this one.
+    Slow,
+    /// By the bytes of the request.
+    LargeRequest,
+    /// By the bytes of the reply.
+    LargeReply,
+}
+
+impl LogKind {
+    pub const ALL: [LogKind; 3] = [LogKind::Slow, LogKind::LargeRequest, LogKind::LargeReply];
+
+    /// The name in COMMANDLOG.
+    pub fn name(self) -> &'static str {
+        match self {
+            LogKind::Slow => "slow",
+            LogKind::LargeRequest => "large-request",
+            LogKind::LargeReply => "large-reply",
+        }
+    }
+
+    /// The number of entries that the log keeps.
+    pub fn count_max(self, settings: &CacheSettings) -> usize {
+        (match self {
+            LogKind::Slow => settings.slowlog_max_len,
+            LogKind::LargeRequest => settings.commandlog_large_request_max_len,
+            LogKind::LargeReply => settings.commandlog_large_reply_max_len,
+        }) as usize
+    }
+}
+
+/// A request and its client, as the logs show them.
 #[derive(Clone, Debug)]
-pub(crate) struct SlowRequest {
+pub struct LoggedRequest {
     /// The request's arguments, truncated.
     pub args: Vec<Box<[u8]>>,
     /// The client's address.
@@ -37,10 +71,10 @@ pub(crate) struct SlowRequest {
     pub origin_id: Option<u64>,
 }
 
-impl SlowRequest {
+impl LoggedRequest {
     /// Copies the parts of a request that the log shows.
-    pub fn new(command: Command, request: Request<'_>, session: &Session) -> SlowRequest {
-        SlowRequest {
+    pub(crate) fn new(command: Command, request: Request<'_>, session: &Session) -> LoggedRequest {
+        LoggedRequest {
             args: shown(command, request),
             address: session.origin().address.clone(),
             client_name: session.name().to_owned(),
@@ -49,39 +83,39 @@ impl SlowRequest {
     }
 
     /// Heap memory in bytes.
-    pub fn held_bytes(&self) -> usize {
+    fn held_bytes(&self) -> usize {
         let args: usize = self.args.iter().map(|arg| arg.len() + size_of::<Box<[u8]>>()).sum();
         args + self.address.len() + self.client_name.len()
     }
 }
 
-/// An entry of the slow log.
-#[derive(Debug)]
-pub(crate) struct SlowEntry {
+/// An entry of a command log.
+#[derive(Clone, Debug)]
+pub struct CommandLogEntry {
     /// Increases by one per entry, since startup.
     pub id: u64,
     /// When the command finished, in Unix seconds.
     pub unix_seconds: u64,
-    /// The command's duration.
-    pub spent_us: u64,
+    /// The command's duration in microseconds, or the size of its request or reply in bytes.
+    pub amount: u64,
     /// The request and its client.
-    pub request: SlowRequest,
+    pub request: LoggedRequest,
 }
 
-/// The most recent slow commands.
+/// One command log.
 #[derive(Debug, Default)]
-pub(crate) struct SlowLog {
+pub(crate) struct CommandLog {
     /// Newest first.
-    entries: VecDeque<SlowEntry>,
+    entries: VecDeque<CommandLogEntry>,
     next_id: u64,
     held_bytes: usize,
 }
 
-impl SlowLog {
+impl CommandLog {
     /// Adds an entry, and drops the oldest ones beyond `count_max`.
-    pub fn add(&mut self, unix_seconds: u64, spent_us: u64, request: SlowRequest, count_max: usize) {
-        self.held_bytes += size_of::<SlowEntry>() + request.held_bytes();
-        self.entries.push_front(SlowEntry { id: self.next_id, unix_seconds, spent_us, request });
+    pub fn add(&mut self, unix_seconds: u64, amount: u64, request: LoggedRequest, count_max: usize) {
+        self.held_bytes += size_of::<CommandLogEntry>() + request.held_bytes();
+        self.entries.push_front(CommandLogEntry { id: self.next_id, unix_seconds, amount, request });
         self.next_id += 1;
         self.trim(count_max);
     }
@@ -90,7 +124,7 @@ impl SlowLog {
     pub fn trim(&mut self, count_max: usize) {
         while self.entries.len() > count_max {
             let oldest = self.entries.pop_back().expect("the log is not empty");
-            self.held_bytes -= size_of::<SlowEntry>() + oldest.request.held_bytes();
+            self.held_bytes -= size_of::<CommandLogEntry>() + oldest.request.held_bytes();
         }
     }
 
@@ -105,7 +139,7 @@ impl SlowLog {
     }
 
     /// The entries, newest first.
-    pub fn entries(&self) -> impl Iterator<Item = &SlowEntry> {
+    pub fn entries(&self) -> impl Iterator<Item = &CommandLogEntry> {
         self.entries.iter()
     }
 
@@ -216,13 +250,13 @@ mod tests {
 
     #[test]
     fn only_the_newest_entries_stay() {
-        let request = || SlowRequest {
+        let request = || LoggedRequest {
             args: vec![b"get".as_slice().into()],
             address: "a".into(),
             client_name: String::new(),
             origin_id: None,
         };
-        let mut log = SlowLog::default();
+        let mut log = CommandLog::default();
         for second in 0..5 {
             log.add(second, 7, request(), 3);
         }

@@ -1,12 +1,12 @@
-//! SLOWLOG, which reads and resets the slow log.
+//! COMMANDLOG, which reads and resets the command logs, and SLOWLOG, which does so for the slow log alone.
 
 use keyspace::CoreSet;
 use protocol::{Reply, Version};
 
 pub(crate) use crate::commands::server::command::{container, help};
 use crate::dispatch::{Cache, Call, CommandError, Outcome};
-use crate::spec::{Spec, flag};
-use crate::stats::LOG_CORE;
+use crate::spec::{Command, Spec, flag};
+use crate::stats::{CommandLog, LOG_CORE, LogKind};
 use crate::text::number;
 
 /// The default number of entries that SLOWLOG GET returns.
@@ -32,22 +32,17 @@ pub(crate) const SLOWLOG_GET: Spec = Spec {
 pub(crate) fn get(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     let count = match call.args_from(2) {
         [] => COUNT_DEFAULT,
-        [count] => match number::parse(count.bytes()) {
+        [_, _, ..] if call.command == Command::SlowlogGet => return Err(CommandError::arity(call.command)),
+        [count, ..] => match number::parse(count.bytes()) {
             Some(-1) => usize::MAX,
             count => count.and_then(|count| usize::try_from(count).ok()).ok_or(BAD_COUNT)?,
         },
-        _ => return Err(CommandError::arity(call.command)),
     };
-    ask(
-        cache,
-        call,
-        reply,
-        move |cache| newest(cache, count),
-        |(count, entries), reply| {
-            reply.array(count);
-            reply.raw(&entries);
-        },
-    )
+    let write_reply = |(count, entries): (usize, Vec<u8>), reply: &mut Reply<'_>| {
+        reply.array(count);
+        reply.raw(&entries);
+    };
+    ask(cache, call, reply, move |log| newest(log, count), write_reply)
 }
 
 pub(crate) const SLOWLOG_LEN: Spec = Spec {
@@ -59,7 +54,7 @@ pub(crate) const SLOWLOG_LEN: Spec = Spec {
 };
 
 pub(crate) fn len(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-    ask(cache, call, reply, |cache| cache.slowlog.len(), |len, reply| reply.integer(len as i64))
+    ask(cache, call, reply, |log| log.len(), |len, reply| reply.integer(len as i64))
 }
 
 pub(crate) const SLOWLOG_RESET: Spec = Spec {
@@ -72,17 +67,61 @@ pub(crate) const SLOWLOG_RESET: Spec = Spec {
 };
 
 pub(crate) fn reset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-    ask(cache, call, reply, |cache| cache.slowlog.reset(), |(), reply| reply.ok())
+    ask(cache, call, reply, CommandLog::reset, |(), reply| reply.ok())
 }
 
-/// Runs `each` on the core that owns the slow log and replies with its result.
+pub(crate) const COMMANDLOG: Spec =
+    Spec { name: "commandlog", since: "8.1.0", summary: "A container for command log commands.", ..SLOWLOG };
+
+pub(crate) const COMMANDLOG_GET: Spec = Spec {
+    name: "commandlog|get",
+    arity: 4,
+    syntax: "count <type: SLOW | LARGE-REQUEST | LARGE-REPLY>",
+    since: "8.1.0",
+    summary: "Returns the newest entries of a command log.",
+    ..SLOWLOG_GET
+};
+
+pub(crate) const COMMANDLOG_LEN: Spec = Spec {
+    name: "commandlog|len",
+    arity: 3,
+    syntax: "<type: SLOW | LARGE-REQUEST | LARGE-REPLY>",
+    since: "8.1.0",
+    summary: "Returns the number of entries in a command log.",
+    ..SLOWLOG_LEN
+};
+
+pub(crate) const COMMANDLOG_RESET: Spec = Spec {
+    name: "commandlog|reset",
+    arity: 3,
+    syntax: COMMANDLOG_LEN.syntax,
+    since: "8.1.0",
+    summary: "Clears a command log.",
+    ..SLOWLOG_RESET
+};
+
+pub(crate) const COMMANDLOG_HELP: Spec = Spec { name: "commandlog|help", since: "8.1.0", ..SLOWLOG_HELP };
+
+/// The log that a call is about. COMMANDLOG names it last.
+fn kind_of(call: &Call<'_>) -> Result<LogKind, CommandError> {
+    if call.command.name().starts_with("slowlog") {
+        return Ok(LogKind::Slow);
+    }
+    let is_named = |kind: &LogKind| call.arg(call.len() - 1).eq_ignore_ascii_case(kind.name().as_bytes());
+    let kind = LogKind::ALL.into_iter().find(is_named);
+    kind.ok_or(CommandError::text("ERR type should be one of the following: slow, large-request, large-reply"))
+}
+
+/// Runs `each` on the call's log, on the core that keeps it, and replies with the result.
 fn ask<T: Send + 'static>(
     cache: &mut Cache,
     call: &Call<'_>,
     reply: &mut Reply<'_>,
-    each: impl Fn(&mut Cache) -> T + Send + Sync + 'static,
+    each: impl Fn(&mut CommandLog) -> T + Send + Sync + 'static,
     write_reply: impl FnOnce(T, &mut Reply<'_>) + 'static,
 ) -> Result<Outcome, CommandError> {
+    let kind = kind_of(call)?;
+    let each = move |cache: &mut Cache| each(&mut cache.command_logs[kind as usize]);
     cache.gather_from(call.command, CoreSet::only(LOG_CORE), reply, each, |_, mut results, reply| {
         write_reply(results.pop().expect("exactly one core was queried"), reply);
         Ok(Outcome::Done)
@@ -90,14 +129,14 @@ fn ask<T: Send + 'static>(
 }
 
 /// Returns the count and the encoding of the newest entries. The encoding is the same in RESP2 and RESP3.
-fn newest(cache: &Cache, count_max: usize) -> (usize, Vec<u8>) {
-    let (count, mut bytes, mut splices) = (count_max.min(cache.slowlog.len()), Vec::new(), Vec::new());
+fn newest(log: &CommandLog, count_max: usize) -> (usize, Vec<u8>) {
+    let (count, mut bytes, mut splices) = (count_max.min(log.len()), Vec::new(), Vec::new());
     let mut reply = Reply::new(&mut bytes, &mut splices, Version::Resp2);
-    for entry in cache.slowlog.entries().take(count) {
+    for entry in log.entries().take(count) {
         reply.array(6);
         reply.integer(entry.id as i64);
         reply.integer(entry.unix_seconds as i64);
-        reply.integer(entry.spent_us as i64);
+        reply.integer(entry.amount as i64);
         reply.array(entry.request.args.len());
         entry.request.args.iter().for_each(|arg| reply.bulk(arg));
         reply.bulk(entry.request.address.as_bytes());
@@ -118,10 +157,11 @@ pub(crate) const SLOWLOG_HELP: Spec = Spec {
 #[cfg(test)]
 mod tests {
     use crate::rig::{Rig, check};
+    use crate::stats::LogKind;
 
     /// Returns the logged commands, newest first.
     fn logged(rig: &mut Rig) -> Vec<String> {
-        let entries = rig.cache().slowlog.entries();
+        let entries = rig.cache().command_logs[LogKind::Slow as usize].entries();
         entries
             .map(|entry| {
                 entry.request.args.iter().map(|arg| String::from_utf8_lossy(arg)).collect::<Vec<_>>().join(" ")
@@ -233,10 +273,10 @@ mod tests {
             rig.run("PING");
         }
         rig.check(&[("SLOWLOG LEN", ":10"), ("CONFIG SET slowlog-max-len 3", "+OK"), ("SLOWLOG LEN", ":3")]);
-        let held_bytes = rig.cache().slowlog.held_bytes();
+        let held_bytes = rig.cache().command_logs[LogKind::Slow as usize].held_bytes();
         assert!((1..2000).contains(&held_bytes), "{held_bytes}");
         rig.check(&[("CONFIG SET slowlog-max-len 0", "+OK"), ("PING", "+PONG"), ("SLOWLOG LEN", ":0")]);
-        assert_eq!(rig.cache().slowlog.held_bytes(), 0);
+        assert_eq!(rig.cache().command_logs[LogKind::Slow as usize].held_bytes(), 0);
     }
 
     #[test]
@@ -249,6 +289,29 @@ mod tests {
             ("SLOWLOG GET 1 2", "-ERR wrong number of arguments for 'slowlog|get' command"),
             ("SLOWLOG", "-ERR wrong number of arguments for 'slowlog' command"),
             ("SLOWLOG FOO", "-ERR unknown subcommand 'FOO'. Try SLOWLOG HELP."),
+        ]);
+    }
+
+    #[test]
+    fn large_replies_are_logged_on_any_core() {
+        let mut rig = Rig::on_cores_with(3, &[("commandlog-reply-larger-than", "20")]);
+        for key in ["a", "b", "c"] {
+            rig.check(&[(&format!("SET {key} 0123456789012"), "+OK"), (&format!("STRLEN {key}"), ":13")]);
+            rig.run(&format!("GET {key}"));
+        }
+        rig.check(&[
+            ("COMMANDLOG LEN large-reply", ":3"),
+            ("COMMANDLOG LEN LARGE-REQUEST", ":0"),
+            ("SLOWLOG LEN", ":0"),
+        ]);
+        rig.check(&[("CONFIG SET commandlog-reply-larger-than -1", "+OK")]);
+        let log = rig.run("COMMANDLOG GET 1 large-reply");
+        assert!(log.contains(":20 ") && log.contains("'GET' 'c'"), "{log}");
+        rig.check(&[
+            ("COMMANDLOG RESET large-reply", "+OK"),
+            ("COMMANDLOG LEN large-reply", ":0"),
+            ("COMMANDLOG LEN x", "-ERR type should be one of the following: slow, large-request, large-reply"),
+            ("COMMANDLOG GET -2 slow", "-ERR count should be greater than or equal to -1"),
         ]);
     }
 }

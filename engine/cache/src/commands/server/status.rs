@@ -1,0 +1,102 @@
+//! PINION STATUS and PINION BIGKEYS, which give pinion-ctl what the dashboard shows.
+
+use keyspace::{LargeKey, Shards};
+use protocol::Reply;
+
+use crate::commands::server::pinion::SUBCOMMAND;
+use crate::dispatch::{Cache, Call, CommandError, Outcome};
+use crate::spec::{Spec, flag};
+
+/// The number of keys that PINION BIGKEYS lists.
+const BIGKEYS_MAX: usize = 32;
+
+pub(crate) const PINION_STATUS: Spec = Spec {
+    name: "pinion|status",
+    arity: 2,
+    flags: SUBCOMMAND.flags | flag::LOADING | flag::STALE | flag::ALLOW_BUSY,
+    tips: &["nondeterministic_output"],
+    summary: "Returns the server's problems, load and cluster state as JSON, up to a second old.",
+    ..SUBCOMMAND
+};
+
+pub(crate) fn status(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let json = cache.status.get().ok_or(CommandError::text("TRYAGAIN the server has not sampled its status yet"))?;
+    reply.bulk(json.as_bytes());
+    Ok(())
+}
+
+pub(crate) const PINION_BIGKEYS: Spec = Spec {
+    name: "pinion|bigkeys",
+    arity: 2,
+    flags: SUBCOMMAND.flags | flag::STALE | flag::QUERIES_SHARDS,
+    tips: &["nondeterministic_output"],
+    summary: "Returns the largest keys in memory, from 1 KiB on, without a scan.",
+    complexity: "O(N) where N is the number of shards",
+    ..SUBCOMMAND
+};
+
+pub(crate) fn bigkeys(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
+    let each = |shards: &mut Shards| shards.largest_keys(BIGKEYS_MAX);
+    cache.gather_data(call.command, reply, each, |_, lists, reply| {
+        let keys = LargeKey::merge(lists, BIGKEYS_MAX);
+        reply.array(keys.len());
+        for LargeKey { key, database, kind, bytes } in keys {
+            reply.map(4);
+            reply.bulk(b"key");
+            reply.bulk(&key);
+            reply.bulk(b"db");
+            reply.integer(database as i64);
+            reply.bulk(b"type");
+            reply.bulk(kind.name().as_bytes());
+            reply.bulk(b"bytes");
+            reply.integer(bytes as i64);
+        }
+        Ok(Outcome::Done)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::rig::Rig;
+
+    fn listed(rig: &mut Rig) -> Vec<String> {
+        let reply = rig.run("PINION BIGKEYS");
+        reply.split("'key' '").skip(1).map(|entry| entry.split('\'').next().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn the_largest_keys_are_listed_however_they_grew() {
+        let mut rig = Rig::on_cores(3);
+        for number in 0..1000 {
+            rig.run(&format!("SET filler{number} {}", "x".repeat(2000)));
+            rig.run(&format!("RPUSH list {}", "x".repeat(300)));
+            rig.run(&format!("APPEND appended {}", "x".repeat(100)));
+        }
+        rig.run(&format!("SET string {}", "x".repeat(5000)));
+        assert_eq!(listed(&mut rig)[..3], ["list", "appended", "string"]);
+        let bytes = rig.run("MEMORY USAGE list");
+        assert!(rig.run("PINION BIGKEYS").contains(&format!("'list' 'db' :0 'type' 'list' 'bytes' {bytes}")));
+        rig.check(&[("RENAME list renamed", "+OK"), ("DEL appended", ":1")]);
+        assert_eq!(listed(&mut rig)[..2], ["renamed", "string"]);
+        rig.check(&[("SWAPDB 0 5", "+OK")]);
+        assert!(rig.run("PINION BIGKEYS").contains("'renamed' 'db' :5"));
+    }
+
+    #[test]
+    fn keys_that_are_gone_make_room_for_smaller_ones() {
+        let mut rig = Rig::new();
+        for number in 0..1000 {
+            rig.run(&format!("SET old{number} {} PX 1000", "x".repeat(4000)));
+        }
+        rig.advance_ms(1001);
+        rig.check(&[("SET small x", "+OK")]);
+        assert_eq!(listed(&mut rig), [""; 0]);
+        rig.check(&[("FLUSHALL", "+OK")]);
+        for _ in 0..20 {
+            rig.advance_ms(100);
+            rig.sample();
+        }
+        rig.run(&format!("SET new {}", "x".repeat(2000)));
+        assert_eq!(listed(&mut rig), ["new"]);
+    }
+}

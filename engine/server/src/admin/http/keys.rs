@@ -1,0 +1,107 @@
+//! `/api/keys`: the lists that name keys, for users who may run the commands that show the same.
+//!
+//! Invariants
+//! - Every request carries its password and is checked against the users in effect. There are no sessions or cookies.
+//! - A user without a password is admitted only where anyone could use the RESP port instead: from loopback, and not
+//!   through a proxy or from a web page whose host name merely resolves to this host.
+
+use std::net::{IpAddr, SocketAddr};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use cache::{Command, Config, Incident, Incidents, KeyReport, LargeKey, Login};
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, HOST, HeaderMap};
+use status::text::printable;
+use status::{CommandEntry, HotKey, KeyLists, Permitted};
+
+use super::endpoints::{Endpoints, Refusal};
+use crate::pace::clock::{Clock, HostClock};
+
+/// The length of each list.
+pub const KEYS_MAX: usize = 10;
+/// Longer names are cut.
+const NAME_BYTES_MAX: usize = 256;
+/// Headers that show that a proxy has passed the request on.
+const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
+
+/// Checks the credentials of a request.
+pub(super) fn log_in(endpoints: &Endpoints, headers: &HeaderMap, peer: SocketAddr) -> Result<Login, Refusal> {
+    let unauthorized = |why: &str| (StatusCode::UNAUTHORIZED, format!("{why}\n"));
+    let pair = credentials(headers).ok_or_else(|| unauthorized("log in with a user name and a password"))?;
+    let (name, password) = (if pair.0.is_empty() { b"default" } else { &pair.0[..] }, &pair.1);
+    let (acl, settings) = (endpoints.live.acl(), endpoints.live.settings());
+    let (is_open_locally, log_len_max) = (settings.port != 0, settings.acllog_max_len as usize);
+    drop(settings);
+    let Some(login) = acl.log_in(name, password) else {
+        let mut incidents = Incidents::default();
+        incidents.note(Incident::WrongPassword, || peer.to_string());
+        endpoints.incidents.add(&mut incidents);
+        endpoints.samples.borrow_mut().failed_logins += 1;
+        acl.log_failed_login(name, &peer.to_string(), HostClock::new().now().unix_ms, log_len_max);
+        return Err(unauthorized("wrong user name or password, or the user is disabled"));
+    };
+    if login.is_nopass() && !(is_open_locally && is_local(headers, peer)) {
+        let why = "this user has no password; set requirepass, or create a user with ACL SETUSER\n";
+        return Err((StatusCode::FORBIDDEN, why.to_owned()));
+    }
+    Ok(login)
+}
+
+/// Merges the cores' lists, as far as the user may see them.
+pub(super) fn lists(reports: &[KeyReport], login: &Login) -> KeyLists {
+    let mut hot: Vec<_> = reports.iter().flat_map(|report| &report.hot).collect();
+    hot.sort_by_key(|key| std::cmp::Reverse(key.weight));
+    let hot =
+        hot.into_iter().map(|it| HotKey { key: shown(&it.key), database: it.database as u64, requests: it.weight });
+    let largest = LargeKey::merge(reports.iter().map(|report| report.largest.clone()), KEYS_MAX).into_iter();
+    let largest = largest.map(|LargeKey { key, database, kind, bytes }| status::LargeKey {
+        key: shown(&key),
+        database: database as u64,
+        kind: kind.name().to_owned(),
+        bytes,
+    });
+    let slow = reports.iter().flat_map(|report| &report.slow).map(|entry| CommandEntry {
+        time_ms: entry.unix_seconds * 1000,
+        duration_us: entry.amount,
+        arguments: entry.request.args.iter().map(|arg| shown(arg)).collect(),
+        client: entry.request.address.clone(),
+        client_name: shown(entry.request.client_name.as_bytes()),
+    });
+    KeyLists {
+        hot_keys: permitted(login, Command::HotkeysTop, hot),
+        largest_keys: permitted(login, Command::PinionBigkeys, largest),
+        slow_commands: permitted(login, Command::SlowlogGet, slow),
+    }
+}
+
+fn permitted<T>(login: &Login, command: Command, entries: impl Iterator<Item = T>) -> Permitted<T> {
+    match login.may_run(command) {
+        true => Permitted::Entries(entries.take(KEYS_MAX).collect()),
+        false => Permitted::Denied(format!("This user lacks the ACL rule +{}", command.name())),
+    }
+}
+
+fn shown(name: &[u8]) -> String {
+    match name.split_at_checked(NAME_BYTES_MAX) {
+        Some((start, rest @ [_, ..])) => format!("{}... ({} more bytes)", printable(start), rest.len()),
+        _ => printable(name),
+    }
+}
+
+/// The user name and the password of HTTP's Basic scheme (RFC 7617).
+fn credentials(headers: &HeaderMap) -> Option<(Vec<u8>, Vec<u8>)> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let pair = BASE64_STANDARD.decode(token.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let colon = pair.iter().position(|byte| *byte == b':')?;
+    Some((pair[..colon].to_vec(), pair[colon + 1..].to_vec()))
+}
+
+fn is_local(headers: &HeaderMap, peer: SocketAddr) -> bool {
+    let is_loopback = |ip: IpAddr| ip.to_canonical().is_loopback();
+    let authority = headers.get(HOST).and_then(|host| hyper::http::uri::Authority::try_from(host.as_bytes()).ok());
+    let names_loopback =
+        |host: &str| host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(is_loopback);
+    is_loopback(peer.ip())
+        && authority.is_some_and(|authority| names_loopback(authority.host()))
+        && !PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
+}

@@ -1,0 +1,97 @@
+//! The status of the cluster, from this node's view and the health reports of the others.
+
+use cache::{Clustering, Now};
+use cluster::{Healths, MigrationStatus, NodeId, NodeProblem, SLOT_COUNT, advise, state_of};
+use status::{Cluster, Failover, Migration, Node, Problem, Severity};
+
+use super::links::address;
+
+/// The failovers that the status lists.
+const FAILOVERS_MAX: usize = 10;
+
+pub(super) fn describe(clustering: &Clustering, wanted_replicas: u16, now: Now) -> Cluster {
+    let state = clustering.cluster_state();
+    let (leader, voters, healths, own_migrations) = {
+        let stats = clustering.stats();
+        (stats.leader, stats.voter_count, stats.healths.clone(), stats.migrations.clone())
+    };
+    let advice = advise(&state.view, &healths);
+    let nodes: Vec<Node> =
+        state.view.nodes().iter().map(|node| describe_node(node, &healths, advice.as_ref())).collect();
+    let others = healths.iter().filter(|(id, _)| **id != state.own);
+    let lists = others.filter_map(|(id, health)| Some((*id, &health.status.as_ref()?.migrations)));
+    let lists = lists.chain([(state.own, &own_migrations)]);
+    let failovers = state.view.failovers.recent.iter().rev().take(FAILOVERS_MAX).map(|failover| Failover {
+        time_ms: failover.loss.at_ms,
+        old_primary: failover.primary.to_string(),
+        new_primary: failover.successor.to_string(),
+        cause: failover.loss.cause.name().to_owned(),
+        loss_ms: failover.loss.window_ms(),
+    });
+    Cluster {
+        myself: state.own.to_string(),
+        leader: leader.map(|id| id.to_string()),
+        voters: voters as u64,
+        has_lease: clustering.leased_until_us() > now.mono_us,
+        epoch: state.view.epoch(),
+        slots_unassigned: (usize::from(SLOT_COUNT) - state.view.assigned_slots()) as u64,
+        slots_down: nodes.iter().filter(|node| node.state == "down").map(|node| node.slots).sum(),
+        wanted_replicas: wanted_replicas.into(),
+        nodes,
+        migrations: lists
+            .flat_map(|(source, list)| list.iter().map(move |it| describe_migration(source, it)))
+            .collect(),
+        failovers: failovers.collect(),
+    }
+}
+
+/// Puts this node's most important problem into its health report.
+pub(super) fn share_problem(clustering: &Clustering, cluster: &Cluster) {
+    let problem = cluster.node(&cluster.myself).and_then(|node| node.problem.clone());
+    clustering.stats().problem = problem.map(|Problem { id, severity, summary, remedy, .. }| NodeProblem {
+        id,
+        is_critical: severity == Severity::Critical,
+        summary,
+        remedy,
+    });
+}
+
+fn describe_node(node: &cluster::Node, healths: &Healths, advice: Option<&(NodeId, String)>) -> Node {
+    let (health, status) = (healths.get(&node.id).filter(|_| !node.is_down), cluster::Status::of(node, healths));
+    let address = address(node.host(), node.port);
+    let problem =
+        status.and_then(|status| status.problem.clone()).map(|NodeProblem { id, is_critical, summary, remedy }| {
+            let severity = if is_critical { Severity::Critical } else { Severity::Warning };
+            Problem { id, severity, node: Some(address.clone()), summary, remedy }
+        });
+    Node {
+        id: node.id.to_string(),
+        address,
+        tls_port: node.tls_port,
+        zone: node.zone.clone(),
+        primary: node.primary.map(|id| id.to_string()),
+        slots: node.slots.iter().map(|range| range.len() as u64).sum(),
+        state: state_of(node, healths).to_owned(),
+        score: health.map(|health| health.score()),
+        reason: health.map(|health| health.reason.clone()).unwrap_or_default(),
+        advice: advice.filter(|(id, _)| *id == node.id).map(|(_, command)| command.clone()).unwrap_or_default(),
+        has_data: status.map(|status| status.has_copy),
+        lag_s: status.and_then(|status| status.lag).map(|lag| lag.as_millis() as f64 / 1000.0),
+        used_bytes: health.map(|health| health.usage.used_bytes),
+        limit_bytes: health.map(|health| health.usage.limit_bytes),
+        problem,
+    }
+}
+
+/// The error is left out, because it can name a key.
+fn describe_migration(source: NodeId, migration: &MigrationStatus) -> Migration {
+    Migration {
+        source: source.to_string(),
+        target: migration.to.to_string(),
+        state: migration.state.name().to_owned(),
+        has_error: !migration.error.is_empty(),
+        moved_slots: migration.moved_slots,
+        remaining_slots: migration.remaining_slots,
+        moved_keys: migration.moved_keys,
+    }
+}

@@ -1,0 +1,179 @@
+//! Samples the server's status once a second, on the control thread, whether or not anyone looks.
+//!
+//! ```text
+//! cores' reports, shared state --> Status --rules--> Sample --> /api/status, PINION STATUS, /metrics, other nodes
+//!                                     '--every 5 s--> History --> /api/history
+//! ```
+//!
+//! Readers get the last sample, which is already encoded, so their number does not affect the cores.
+
+mod cluster;
+mod disk;
+mod history;
+mod links;
+mod rates;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cache::{PINION_VERSION, Report};
+use status::{Certificate, Clients, Doctor, Memory, Persistence, Server, Ssd, Stall, Status};
+use tokio::time::{self, MissedTickBehavior};
+
+use self::disk::DiskWatch;
+use self::history::History;
+use self::links::Links;
+use self::rates::Rates;
+use crate::admin::cores::Cores;
+use crate::pace::clock::Clock;
+use crate::runtime::shared_state::SharedState;
+use crate::settings::LiveSettings;
+
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+
+/// One sample.
+#[derive(Default)]
+pub struct Sample {
+    /// The document.
+    pub status: Status,
+    /// The same as JSON.
+    pub json: Arc<str>,
+    /// Reads since the start that were answered from memory, the SSD or an origin, or missed.
+    pub reads: [u64; 4],
+}
+
+/// What the sampler shares with the HTTP endpoints.
+#[derive(Default)]
+pub struct Samples {
+    /// `None` until every core has reported once.
+    pub last: Option<Rc<Sample>>,
+    /// The last hour.
+    pub history: History,
+    /// Failed logins to the dashboard, which no core sees.
+    pub failed_logins: u64,
+}
+
+/// Builds the samples.
+pub struct Sampler {
+    cores: Rc<Cores>,
+    samples: Rc<RefCell<Samples>>,
+    common: SharedState,
+    live: LiveSettings,
+    rates: Rates,
+    links: Links,
+    disk: DiskWatch,
+    doctor: Doctor,
+}
+
+impl Sampler {
+    /// Creates a sampler that writes to `samples`.
+    pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, common: SharedState, live: LiveSettings) -> Sampler {
+        let (rates, links, disk, doctor) = Default::default();
+        Sampler { cores, samples, common, live, rates, links, disk, doctor }
+    }
+
+    /// Samples until the thread ends.
+    pub async fn run(mut self) {
+        let mut seconds = time::interval(SAMPLE_EVERY);
+        seconds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            seconds.tick().await;
+            let status = match self.cores.stats.collect().await {
+                Ok(reports) => self.read_cores(reports),
+                // The rest of the status does not need the cores, and says that one is stalled.
+                Err(_) => self.samples.borrow().last.as_ref().map(|sample| sample.status.clone()),
+            };
+            status.into_iter().for_each(|status| self.publish(status));
+        }
+    }
+
+    /// The parts of the status that come from the cores.
+    fn read_cores(&mut self, reports: Vec<Report>) -> Option<Status> {
+        let (now, mut samples) = (self.common.clock.now(), self.samples.borrow_mut());
+        let (mut point, cores) = self.rates.advance(&reports);
+        let report = Report::merge(reports)?;
+        let (info, settings) = (&report.server_info, self.live.settings());
+        // A replica's own limit is the host's memory.
+        let limit_bytes = if settings.maxmemory > 0 { settings.maxmemory } else { report.usage.limit_bytes };
+        let memory = Memory {
+            used_bytes: report.used_bytes,
+            resident_bytes: info.rss_bytes,
+            limit_bytes,
+            effective_limit_bytes: report.usage.effective_limit_bytes.min(limit_bytes),
+            policy: settings.maxmemory_policy.name().to_owned(),
+            keys: report.databases.iter().map(|database| database.keys).sum(),
+            hottest_key_requests: report.hot_rates.first().copied().unwrap_or(0),
+            hot_key_threshold: settings.hotkeys_alert_threshold,
+        };
+        drop(settings);
+        (point.time_ms, point.used_bytes, point.limit_bytes) = (now.unix_ms, report.used_bytes, limit_bytes);
+        samples.history.add(&point, now.mono_us);
+        let certificate = |&(role, expires_in_s): &(&str, i64)| Certificate { role: role.to_owned(), expires_in_s };
+        let (read_us, is_overloaded) = (info.disk.read_us, info.disk.overloaded_cores > 0);
+        Some(Status {
+            server: Server {
+                version: PINION_VERSION.to_owned(),
+                host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+                port: info.tcp_port,
+                run_id: info.run_id.clone(),
+                uptime_s: report.uptime_us / 1_000_000,
+                runtime: info.multiplexing_api.to_owned(),
+                cpus_available: info.cpus_available,
+                ..Server::default()
+            },
+            now: point,
+            memory,
+            clients: Clients { connected: report.clients, blocked: report.blocked_clients, limit: info.clients_max },
+            cores,
+            ssd: report.tiers.map(|tiers| Ssd { shards_off: tiers.stats.off, read_us, is_overloaded }),
+            certificates: info.certificates.iter().map(certificate).collect(),
+            errors: self.rates.errors(&report, samples.failed_logins, now.mono_us),
+            ..Status::default()
+        })
+    }
+
+    /// Completes a status from the shared state, applies the rules, and hands it to its readers.
+    fn publish(&mut self, mut status: Status) {
+        let now = self.common.clock.now();
+        let (ignored, wanted_replicas) = {
+            let settings = self.live.settings();
+            (settings.ignore_problems.clone(), settings.cluster_replicas)
+        };
+        let load = self.common.saves.is_loading().then(|| self.common.saves.stats().load);
+        status.time_ms = now.unix_ms;
+        status.server.loading_percent = load.map(|load| load.loaded_bytes * 100 / load.bytes.max(1));
+        let stall = |(core, silence): (usize, Duration)| Stall { core: core as u64, for_s: silence.as_secs_f64() };
+        status.server.stalled = self.cores.stalled().map(stall);
+        status.replication = self.links.replication(&self.common.primary_role, &self.common.replica_role, now);
+        status.origins = self.common.origins.as_ref().map(|it| self.links.origins(it, now)).unwrap_or_default();
+        status.persistence = self.persistence();
+        status.cluster = self.common.clustering.as_ref().map(|it| cluster::describe(it, wanted_replicas, now));
+        self.doctor.examine(&mut status, now.mono_us / 1000, &ignored);
+        if let Some((clustering, cluster)) = self.common.clustering.as_ref().zip(status.cluster.as_ref()) {
+            cluster::share_problem(clustering, cluster);
+        }
+        let json: Arc<str> = serde_json::to_string(&status).expect("the document is plain data").into();
+        self.common.status.set(Arc::clone(&json));
+        self.samples.borrow_mut().last = Some(Rc::new(Sample { status, json, reads: self.rates.reads }));
+    }
+
+    fn persistence(&mut self) -> Persistence {
+        let (saves, aof) = (self.common.saves.stats(), self.common.primary_role.stats().aof);
+        let settings = self.live.settings();
+        let has_files = settings.appendonly || !settings.save.is_empty() || settings.cluster_enabled;
+        let (is_aof_on, dir) =
+            (settings.appendonly, (has_files || saves.failure.is_some()).then(|| settings.dir.clone()));
+        drop(settings);
+        let has_rewrite_failed = is_aof_on && aof.rewrites.consecutive_failures > 0;
+        Persistence {
+            last_snapshot_ms: saves.saved_s.map(|seconds| seconds * 1000),
+            snapshot_error: saves.failure,
+            is_aof_on,
+            aof_bytes: if is_aof_on { aof.bytes } else { 0 },
+            aof_error: aof.failure.or_else(|| has_rewrite_failed.then(|| "its last rewrite failed".to_owned())),
+            disk: dir.and_then(|dir| self.disk.measure(dir)),
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Turns the cores' counters into rates, and into counts over the last seconds.
+//!
+//! Cores report up to 100 ms apart, so each core's counters are divided by its own interval. A counter that has gone
+//! down was reset by CONFIG RESETSTAT, and has grown by its new value.
+
+use std::collections::VecDeque;
+
+use cache::{DURATION_BUCKETS, DurationBuckets, Report};
+use status::{Core, Errors, Point};
+
+/// The bucket of `DurationBuckets` with which `Point::latency` begins: up to 128 ns.
+const BUCKET_FIRST: usize = 7;
+/// The lengths of the windows of `Errors`.
+pub(super) const SHORT_US: u64 = 10_000_000;
+const LONG_US: u64 = 60_000_000;
+
+fn growth(before: u64, now: u64) -> u64 {
+    now.checked_sub(before).unwrap_or(now)
+}
+
+/// The growth of `N` counters during the last minute.
+pub(super) struct Window<const N: usize> {
+    last: [u64; N],
+    /// The time of each sample, and the growth since the one before.
+    steps: VecDeque<(u64, [u64; N])>,
+}
+
+impl<const N: usize> Default for Window<N> {
+    fn default() -> Self {
+        Window { last: [0; N], steps: VecDeque::new() }
+    }
+}
+
+impl<const N: usize> Window<N> {
+    /// Adds the current values.
+    pub fn add(&mut self, counters: [u64; N], now_us: u64) {
+        let before = std::mem::replace(&mut self.last, counters);
+        self.steps.retain(|(at_us, _)| now_us - at_us < LONG_US);
+        self.steps.push_back((now_us, std::array::from_fn(|at| growth(before[at], counters[at]))));
+    }
+
+    /// The growth during the last `length_us`.
+    pub fn sum(&self, length_us: u64, now_us: u64) -> [u64; N] {
+        let steps = self.steps.iter().filter(|(at_us, _)| now_us - at_us < length_us);
+        std::array::from_fn(|at| steps.clone().map(|(_, step)| step[at]).sum())
+    }
+}
+
+/// The cumulative counters of one core.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    at_us: u64,
+    cpu_us: u64,
+    requests: u64,
+    handoffs: u64,
+    hits: u64,
+    misses: u64,
+    ssd_hits: u64,
+    origin_hits: u64,
+    origin_misses: u64,
+    evictions: u64,
+    expirations: u64,
+    errors: u64,
+    received_bytes: u64,
+    sent_bytes: u64,
+    durations: DurationBuckets,
+}
+
+impl Totals {
+    fn of(report: &Report) -> Totals {
+        let (counters, info) = (&report.counters, &report.server_info);
+        let mut durations = counters.memcache_durations;
+        for more in report.commands.iter().filter_map(|command| command.durations) {
+            durations.iter_mut().zip(more).for_each(|(count, more)| *count += more);
+        }
+        Totals {
+            at_us: report.uptime_us,
+            cpu_us: info.thread_cpu_us,
+            requests: report.commands_processed,
+            handoffs: info.tick.forwarded_requests,
+            hits: counters.keyspace_hits,
+            misses: counters.keyspace_misses,
+            ssd_hits: report.tiers.map_or(0, |tiers| tiers.stats.hits + tiers.stats.buffer_hits),
+            origin_hits: counters.origin_hits,
+            origin_misses: counters.origin_misses,
+            evictions: report.evicted_keys,
+            expirations: report.expired_keys,
+            errors: counters.error_replies,
+            received_bytes: info.connections.received_bytes,
+            sent_bytes: info.connections.sent_bytes,
+            durations,
+        }
+    }
+}
+
+/// The counters of the previous sample.
+#[derive(Default)]
+pub(super) struct Rates {
+    cores: Vec<Totals>,
+    errors: Window<4>,
+    dashboard_logins: Window<1>,
+    /// See `Sample::reads`.
+    pub reads: [u64; 4],
+}
+
+impl Rates {
+    /// The rates since the previous call, of the server and of each core. `reports` has one per core.
+    pub fn advance(&mut self, reports: &[Report]) -> (Point, Vec<Core>) {
+        self.cores.resize(reports.len(), Totals::default());
+        let now: Vec<Totals> = reports.iter().map(Totals::of).collect();
+        let before = std::mem::replace(&mut self.cores, now.clone());
+        let pairs = || before.iter().zip(&now);
+        // The first interval is short and is spent starting, so it is stretched to the usual length.
+        let seconds = |(old, new): (&Totals, &Totals)| {
+            (new.at_us - old.at_us).max(if old.at_us == 0 { 1_000_000 } else { 1 }) as f64 / 1e6
+        };
+        let core_rate =
+            |pair: (&Totals, &Totals), of: fn(&Totals) -> u64| growth(of(pair.0), of(pair.1)) as f64 / seconds(pair);
+        let rate = |of: fn(&Totals) -> u64| pairs().map(|pair| core_rate(pair, of)).sum::<f64>().round();
+        let count = |of: fn(&Totals) -> u64| pairs().map(|(old, new)| growth(of(old), of(new))).sum::<u64>();
+        // These move between cores with their shards, so only their sums grow steadily.
+        let moving =
+            |of: fn(&Totals) -> u64| now.iter().map(of).sum::<u64>().saturating_sub(before.iter().map(of).sum());
+        let mean_s = pairs().map(seconds).sum::<f64>() / reports.len().max(1) as f64;
+
+        // The SSD also counts hits for writes, such as APPEND.
+        let cached = count(|it| it.hits).saturating_sub(count(|it| it.origin_hits));
+        let (ssd, origin) = (moving(|it| it.ssd_hits).min(cached), count(|it| it.origin_hits + it.origin_misses));
+        let reads = [cached - ssd, ssd, origin, count(|it| it.misses).saturating_sub(count(|it| it.origin_misses))];
+        self.reads = std::array::from_fn(|at| self.reads[at] + reads[at]);
+        let [memory_hits, ssd_hits, origin_reads, misses] = reads.map(|count| (count as f64 / mean_s).round());
+        let mut point = Point {
+            requests: rate(|it| it.requests),
+            memory_hits,
+            ssd_hits,
+            origin_reads,
+            misses,
+            evictions: (moving(|it| it.evictions) as f64 / mean_s).round(),
+            expirations: (moving(|it| it.expirations) as f64 / mean_s).round(),
+            errors: rate(|it| it.errors),
+            received_bytes: rate(|it| it.received_bytes),
+            sent_bytes: rate(|it| it.sent_bytes),
+            latency: latency(&before, &now),
+            ..Point::default()
+        };
+        set_percentiles(&mut point);
+        let cores = pairs().zip(reports.iter().flat_map(|report| &report.cores)).map(|(pair, core)| Core {
+            cpu: core.placement.cpu.map(|cpu| cpu as u64),
+            numa_node: core.placement.node.map(|node| node as u64),
+            load: (core_rate(pair, |it| it.cpu_us) / 1000.0).round().min(1000.0) / 1000.0,
+            requests: core_rate(pair, |it| it.requests).round(),
+            handoffs: core_rate(pair, |it| it.handoffs).round(),
+            is_overloaded: core.is_overloaded,
+            clients: core.clients,
+            keys: core.keys,
+            used_bytes: core.used_bytes,
+            remote_bytes: core.placement.remote_bytes,
+        });
+        (point, cores.collect())
+    }
+
+    /// The recent failures, from the merged report and the dashboard's own count of failed logins.
+    pub fn errors(&mut self, report: &Report, dashboard_logins: u64, now_us: u64) -> Errors {
+        let counters = &report.counters;
+        let no_replicas = report.errors.iter().find(|(code, _)| code == "NOREPLICAS").map_or(0, |(_, count)| *count);
+        let denied = counters.acl_denied_command + counters.acl_denied_key + counters.acl_denied_channel;
+        self.errors.add([counters.refused_writes, no_replicas, counters.acl_denied_auth, denied], now_us);
+        self.dashboard_logins.add([dashboard_logins], now_us);
+        let ([out_of_memory, no_replicas, ..], [.., logins, denied]) =
+            (self.errors.sum(SHORT_US, now_us), self.errors.sum(LONG_US, now_us));
+        let failed_logins = logins + self.dashboard_logins.sum(LONG_US, now_us)[0];
+        Errors { out_of_memory, no_replicas, failed_logins, denied }
+    }
+}
+
+/// The commands between two samples by execution time, as in `Point::latency`.
+fn latency(before: &[Totals], now: &[Totals]) -> Vec<u64> {
+    let mut counts = vec![0; DURATION_BUCKETS - BUCKET_FIRST];
+    for (old, new) in before.iter().zip(now) {
+        for (bucket, (old, new)) in old.durations.iter().zip(new.durations).enumerate() {
+            counts[bucket.saturating_sub(BUCKET_FIRST)] += growth(*old, new);
+        }
+    }
+    counts.truncate(counts.iter().rposition(|count| *count > 0).map_or(0, |last| last + 1));
+    counts
+}
+
+/// Computes the percentiles from the histogram. Like Prometheus, it interpolates linearly within a bucket.
+pub(super) fn set_percentiles(point: &mut Point) {
+    let total: u64 = point.latency.iter().sum();
+    [point.p50_us, point.p99_us, point.p999_us] = [0.5, 0.99, 0.999].map(|quantile| {
+        let mut rank = quantile * total as f64;
+        for (bucket, &count) in point.latency.iter().enumerate().filter(|(_, count)| **count > 0) {
+            if rank <= count as f64 {
+                let end_ns = (1u64 << (bucket + BUCKET_FIRST)) as f64;
+                let start_ns = if bucket == 0 { 0.0 } else { end_ns / 2.0 };
+                return Some((start_ns + (end_ns - start_ns) * rank / count as f64).round() / 1000.0);
+            }
+            rank -= count as f64;
+        }
+        None
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_interpolated() {
+        let mut point = Point { latency: vec![0, 900, 0, 99, 0, 1], ..Point::default() };
+        set_percentiles(&mut point);
+        assert_eq!([point.p50_us, point.p99_us, point.p999_us], [0.199, 0.977, 1.024].map(Some));
+        point.latency.clear();
+        set_percentiles(&mut point);
+        assert_eq!(point.p50_us, None);
+    }
+
+    #[test]
+    fn a_window_forgets_old_growth_and_survives_a_reset() {
+        let mut window = Window::default();
+        for (second, value) in [(1, 5), (30, 7), (55, 1), (62, 2)] {
+            window.add([value], second * 1_000_000);
+        }
+        assert_eq!([SHORT_US, LONG_US].map(|length| window.sum(length, 62_000_000)), [[2], [4]]);
+    }
+}

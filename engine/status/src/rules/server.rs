@@ -1,0 +1,182 @@
+//! Rules about what a server depends on: disks, other servers, certificates and credentials.
+
+use super::{and_more, found};
+use crate::Severity::{Critical, Warning};
+use crate::text::{bytes, count, duration, plural};
+use crate::{Origin, Problem, Status};
+
+const DISK_FULL_SHARE: f64 = 0.97;
+/// With less space than this, the next write is about to fail.
+const DISK_AVAILABLE_BYTES_MIN: u64 = 1 << 20;
+const REPLICA_LAG_S_MAX: f64 = 5.0;
+const CERTIFICATE_WARNING_S: i64 = 14 * 86_400;
+const FAILED_LOGINS_MIN: u64 = 5;
+const DENIED_MIN: u64 = 10;
+
+pub(super) fn stalled(status: &Status) -> Option<Problem> {
+    let stall = status.server.stalled.as_ref()?;
+    found(
+        Critical,
+        format!("Core {} has not run for {}", stall.core, duration(stall.for_s as u64)),
+        "Check the host for swapping, a hung disk or a lack of CPU. If it lasts, restart the server.",
+    )
+}
+
+pub(super) fn loading(status: &Status) -> Option<Problem> {
+    let percent = status.server.loading_percent?;
+    found(Warning, format!("The server is loading its data: {percent}%"), "Wait. Clients get `-LOADING` until then.")
+}
+
+pub(super) fn disk_full(status: &Status) -> Option<Problem> {
+    let persistence = &status.persistence;
+    let disk = persistence.disk.as_ref()?;
+    // A failed save removes its temporary file, so the disk need not look full.
+    let errors = [&persistence.aof_error, &persistence.snapshot_error];
+    let has_failed =
+        errors.into_iter().flatten().any(|error| error.contains("No space left") || error.contains("quota"));
+    let share = disk.used_bytes as f64 / (disk.used_bytes + disk.available_bytes).max(1) as f64;
+    let (left, remedy) = (bytes(disk.available_bytes), "Free space on that disk, or enlarge it.");
+    if has_failed || disk.available_bytes < DISK_AVAILABLE_BYTES_MIN {
+        return found(Critical, format!("The disk of the data directory is full: {left} left"), remedy);
+    }
+    (share >= DISK_FULL_SHARE).then_some(())?;
+    found(Warning, format!("The disk of the data directory is {:.0}% full: {left} left", share * 100.0), remedy)
+}
+
+pub(super) fn aof_failing(status: &Status) -> Option<Problem> {
+    let error = status.persistence.aof_error.as_ref()?;
+    let remedy = "Fix the disk or the permissions of `dir`. The server retries by itself.";
+    found(Critical, format!("The AOF cannot be written: {error}"), remedy)
+}
+
+pub(super) fn snapshot_failing(status: &Status) -> Option<Problem> {
+    let error = status.persistence.snapshot_error.as_ref()?;
+    let remedy = "Fix the disk or the permissions of `dir`, then run `BGSAVE`.";
+    found(Critical, format!("The last snapshot failed: {error}"), remedy)
+}
+
+pub(super) fn ssd_failing(status: &Status) -> Option<Problem> {
+    let ssd = status.ssd.as_ref().filter(|ssd| ssd.shards_off > 0)?;
+    found(
+        Critical,
+        format!("The SSD tier of {} is off after I/O errors", plural(ssd.shards_off, "shard")),
+        "Their keys on the SSD are misses. Check the disk in the kernel's log, replace it, and restart the server.",
+    )
+}
+
+pub(super) fn replication_stopped(status: &Status) -> Option<Problem> {
+    let link = status.replication.primary.as_ref().filter(|link| link.state == "stopped")?;
+    found(
+        Critical,
+        format!("This replica has stopped at a command from {} that it cannot apply", link.address),
+        "Its data is getting stale. `INFO replication` shows the error; upgrade the replica or give it more memory.",
+    )
+}
+
+pub(super) fn primary_link_down(status: &Status) -> Option<Problem> {
+    let link = status.replication.primary.as_ref().filter(|link| link.state == "down")?;
+    let remedy = match status.cluster {
+        Some(_) => {
+            "Start the primary or repair the link. If it is lost, promote a replica with `pinion-ctl cluster failover`."
+        }
+        None => "Start the primary, or check the network and `masterauth`. If it is lost, run `REPLICAOF NO ONE` here.",
+    };
+    found(
+        Critical,
+        format!("The link to the primary {} has been down for {}", link.address, duration(link.down_s)),
+        remedy,
+    )
+}
+
+pub(super) fn replica_lagging(status: &Status) -> Option<Problem> {
+    let lagging = || status.replication.replicas.iter().filter(|replica| replica.lag_s >= REPLICA_LAG_S_MAX);
+    let worst = lagging().max_by(|one, other| one.lag_s.total_cmp(&other.lag_s))?;
+    let (time, size) = (duration(worst.lag_s as u64), bytes(worst.lag_bytes));
+    found(
+        Warning,
+        format!("The replica {} lags by {time} and {size}{}", worst.address, and_more(lagging().count())),
+        "A failover would lose those writes. Check the replica's CPU, disk and network, or write less.",
+    )
+}
+
+pub(super) fn not_enough_replicas(status: &Status) -> Option<Problem> {
+    let refused = Some(status.errors.no_replicas).filter(|refused| *refused > 0)?;
+    found(
+        Critical,
+        format!("Too few replicas are in sync: {} refused in the last 10 s", plural(refused, "write")),
+        "Start or reconnect the replicas, or lower `min-replicas-to-write`.",
+    )
+}
+
+/// The first origin that matches, and the end of its summary.
+fn first_origin(status: &Status, matches: fn(&&Origin) -> bool) -> Option<(&Origin, String)> {
+    Some((status.origins.iter().find(matches)?, and_more(status.origins.iter().filter(matches).count())))
+}
+
+pub(super) fn origin_failing(status: &Status) -> Option<Problem> {
+    let (origin, more) = first_origin(status, |origin| origin.is_failing)?;
+    found(
+        Critical,
+        format!("The database of the origin {} does not answer{more}", origin.name),
+        "Keys that are not cached cannot be read. Check PostgreSQL; the server's log has the error.",
+    )
+}
+
+pub(super) fn origin_slow(status: &Status) -> Option<Problem> {
+    let (origin, more) = first_origin(status, |origin| {
+        let slow = origin.slow_queries.max(origin.timeouts);
+        slow >= 2 && slow * 2 >= origin.queries
+    })?;
+    let detail = match origin.query_ms.filter(|_| origin.slow_queries >= origin.timeouts) {
+        Some(ms) => format!("its queries take {} ms", count(ms as u64)),
+        None => format!("{} timed out in the last 10 s", plural(origin.timeouts, "request")),
+    };
+    found(
+        Warning,
+        format!("The origin {} is slow: {detail}{more}", origin.name),
+        "See `PINION SLOW-QUERIES`. Check PostgreSQL for a missing index, locks or overload.",
+    )
+}
+
+pub(super) fn origin_behind(status: &Status) -> Option<Problem> {
+    let (origin, more) = first_origin(status, |origin| origin.is_behind)?;
+    found(
+        Warning,
+        format!("The change feed of the origin {} is behind{more}", origin.name),
+        "Cached rows are read again meanwhile. Check the replication slot in PostgreSQL, and the server's log.",
+    )
+}
+
+pub(super) fn certificate_expiring(status: &Status) -> Option<Problem> {
+    let soonest = status.certificates.iter().min_by_key(|certificate| certificate.expires_in_s)?;
+    let (name, setting) = match soonest.role.as_str() {
+        "ca" => ("CA certificate", "tls-ca-cert-file"),
+        "client" => ("client certificate", "tls-client-cert-file"),
+        _ => ("certificate", "tls-cert-file"),
+    };
+    let time = duration(soonest.expires_in_s.unsigned_abs());
+    let remedy = format!("Replace the file of `{setting}`, and send SIGHUP to the server.");
+    match soonest.expires_in_s {
+        ..0 => found(Critical, format!("The {name} expired {time} ago"), remedy),
+        0..CERTIFICATE_WARNING_S => found(Warning, format!("The {name} expires in {time}"), remedy),
+        _ => None,
+    }
+}
+
+pub(super) fn failed_logins(status: &Status) -> Option<Problem> {
+    let failed = Some(status.errors.failed_logins).filter(|failed| *failed >= FAILED_LOGINS_MIN)?;
+    found(
+        Warning,
+        format!("{} logins with a wrong password in the last minute", count(failed)),
+        "`ACL LOG` shows the user and the client. Update its password, or block its address.",
+    )
+}
+
+pub(super) fn access_denied(status: &Status) -> Option<Problem> {
+    let denied = Some(status.errors.denied).filter(|denied| *denied >= DENIED_MIN)?;
+    found(
+        Warning,
+        format!("ACL rules denied {} requests in the last minute", count(denied)),
+        "`ACL LOG` shows the user and what it tried. Fix the client, or grant the right with `ACL SETUSER`.",
+    )
+}
