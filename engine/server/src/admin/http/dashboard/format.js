@@ -16,7 +16,7 @@ export function plural(value, noun) {
 
 /** `0.4`, `812`, `12.3k`, `1.2M`. @param {number} value */
 export function compact(value) {
-  return scaled(value, 1000, ['', 'k', 'M', 'G', 'T']);
+  return value > 0 && value < 0.01 ? '<0.01' : scaled(value, 1000, ['', 'k', 'M', 'G', 'T']);
 }
 
 /** `1.5 GiB`. @param {number} value */
