@@ -91,7 +91,8 @@ fn node_row(cluster: &Cluster, node: &Node) -> [String; 9] {
     let notes = [
         (cluster.leader.as_ref() == Some(&node.id)).then_some("Raft leader"),
         (!is_primary && node.has_data == Some(false)).then_some("no data yet"),
-        node.problem.as_ref().map(|it| it.id.as_str()).or((node.state == "degraded").then_some(&node.reason)),
+        node.problem.as_ref().map(|problem| problem.id.as_str()).filter(|id| *id != "node-degraded"),
+        (node.state == "degraded").then_some(&node.reason),
     ];
     [
         format!("{}{}", if is_primary { "" } else { "  " }, node.address),

@@ -54,10 +54,13 @@ impl Output {
             let columns = rustix::termios::tcgetwinsize(io::stderr()).map_or(0, |size| usize::from(size.ws_col));
             let line = clip(line, if columns == 0 { 79 } else { columns - 1 });
             to_stderr(&format!("{ERASE_LINE}{}", styled(&line, &io::stderr()).trim_end()));
-        } else if self.progress.as_ref().is_none_or(|(last, at)| last != line && at.elapsed() > LOGGED_PROGRESS_EVERY) {
-            self.say(line);
         } else {
-            return;
+            // A log gets no line for a short wait.
+            let (last, at) = self.progress.get_or_insert_with(|| (String::new(), Instant::now()));
+            if last == line || at.elapsed() < LOGGED_PROGRESS_EVERY {
+                return;
+            }
+            self.say(line);
         }
         self.progress = Some((line.to_owned(), Instant::now()));
     }

@@ -50,7 +50,7 @@ pub fn follow(session: &mut Session<'_>, plan: &Plan) -> Result<(), Failure> {
         if active_at.elapsed() > SILENCE_MAX {
             let (cause, left) = (cause(session, open[0], &reports), count(left));
             return Err(Kind::Failed.because(format!(
-                "{left} of {} did not move: {cause}; fix that, and run the command again to continue",
+                "{left} of {} did not move: {cause}; the same command continues from here",
                 plural(total, "slot")
             )));
         }

@@ -50,11 +50,11 @@ pub fn run(target: &Target, operation: &Operation, output: &mut Output) -> Resul
     let (result, title, notes) = match outcome {
         Outcome::Planned => ("planned", "Dry run:", vec!["nothing was changed.".to_owned()]),
         Outcome::Unchanged(why) => ("unchanged", "Nothing to do:", vec![why]),
-        Outcome::Done(notes) => {
-            session.await_agreement();
-            ("done", "Done:", notes)
-        }
+        Outcome::Done(notes) => ("done", "Done:", notes),
     };
+    if !session.consent.dry_run {
+        session.await_agreement();
+    }
     let mut lines = notes.clone();
     lines[0] = format!("{} {}", Style::Bold.paint(title), notes[0]);
     output.result(&json!({ "plan": output.context["plan"], "result": result, "notes": notes }), &lines);

@@ -15,10 +15,17 @@ use super::session::{CHANGE_TIMEOUT, Poll, Session};
 use crate::failure::{Failure, Kind};
 use crate::survey;
 
+/// How long nodes may still report a majority that has just been lost.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the new leader may take to mark the lost nodes down and to promote their replicas.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn run(session: &mut Session<'_>) -> Result<Outcome, Failure> {
+    session.wait(LEASE_TIMEOUT, |session| {
+        let Census { leased, silent, .. } = census(session)?;
+        let is_clear = leased.is_empty() || silent.is_empty();
+        Ok(if is_clear { Poll::Ready } else { Poll::Pending("Checking whether the majority lasts".to_owned()) })
+    })?;
     if !session.agree(plan)? {
         return Ok(Outcome::Planned);
     }

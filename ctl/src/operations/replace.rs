@@ -14,7 +14,7 @@ use crate::failure::{Failure, Kind};
 
 pub fn run(session: &mut Session<'_>, old: &str, new: &str) -> Result<Outcome, Failure> {
     let (old, new) = (session.layout.find(old)?.id, session.layout.find(new)?.id);
-    session.await_verdict_on(old)?;
+    session.await_verdict_on_shard(old)?;
     session.await_verdict_on(new)?;
     let make = |session: &mut Session<'_>| {
         plan(&session.layout, old, new, session.cluster.wanted_replicas, &|id| session.has_data(id))

@@ -22,7 +22,9 @@ use crate::target::Target;
 /// How long the cluster may take to commit one change.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// How long an election may take, and how long the other nodes may take to apply a change.
+/// How long an election may take.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long the other nodes may take to apply a change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct Session<'s> {
@@ -82,7 +84,8 @@ impl<'s> Session<'s> {
     /// Runs a command that changes the cluster on one node, once that node knows the current layout.
     pub fn change_on(&mut self, id: NodeId, command: &[&str]) -> Result<(), Failure> {
         let mut link = self.connect(id)?;
-        self.await_epoch(&mut link, Instant::now() + SETTLE_TIMEOUT);
+        let epoch = || Some(Layout::parse(&link.text(&["PINION", "NODES"]).ok()?).ok()?.view.epoch());
+        self.await_epoch(Instant::now() + SETTLE_TIMEOUT, epoch);
         link.call(command)?;
         self.has_begun = true;
         Ok(())
@@ -182,7 +185,7 @@ impl<'s> Session<'s> {
 
     /// Waits for the end of an election.
     pub fn await_majority(&mut self) -> Result<(), Failure> {
-        let has_majority = self.wait(SETTLE_TIMEOUT, |session| {
+        let has_majority = self.wait(ELECTION_TIMEOUT, |session| {
             session.refresh_status()?;
             Ok(if session.cluster.has_lease { Poll::Ready } else { Poll::Pending("Waiting for a majority".to_owned()) })
         })?;
@@ -208,6 +211,14 @@ impl<'s> Session<'s> {
         })
     }
 
+    /// Like `await_verdict_on`, and for a dead primary also on its replicas, which may have died with it.
+    pub fn await_verdict_on_shard(&mut self, id: NodeId) -> Result<(), Failure> {
+        self.await_verdict_on(id)?;
+        let is_down = self.layout.node(id)?.is_down;
+        let replicas: Vec<NodeId> = self.layout.live_replicas(id).filter(|_| is_down).map(|node| node.id).collect();
+        replicas.into_iter().try_for_each(|replica| self.await_verdict_on(replica))
+    }
+
     /// Removes nodes without slots from the cluster, in this order.
     pub fn forget(&mut self, nodes: &[Node]) -> Result<(), Failure> {
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
@@ -222,19 +233,19 @@ impl<'s> Session<'s> {
         Ok(())
     }
 
-    /// Gives the live nodes a moment to apply the layout, so that the next command finds it on any of them.
+    /// Gives the live nodes a moment to show the layout in their status, so that the next command finds it there.
     pub fn await_agreement(&self) {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         let live = self.layout.view.nodes().iter().filter(|node| !node.is_down);
         for mut link in live.take_while(|_| Instant::now() < deadline).filter_map(|node| self.connect(node.id).ok()) {
-            self.await_epoch(&mut link, deadline);
+            self.await_epoch(deadline, || Some(link.report().ok()?.status.cluster?.epoch));
         }
     }
 
-    fn await_epoch(&self, link: &mut Link, deadline: Instant) {
-        let mut view = || link.text(&["PINION", "NODES"]).and_then(|text| Layout::parse(&text));
-        while view().is_ok_and(|it| it.view.epoch() < self.layout.view.epoch()) && Instant::now() < deadline {
-            thread::sleep(POLL_EVERY / 4);
+    /// Waits until a node's epoch is that of the layout, or is not known.
+    fn await_epoch(&self, deadline: Instant, mut epoch: impl FnMut() -> Option<u64>) {
+        while epoch().is_some_and(|epoch| epoch < self.layout.view.epoch()) && Instant::now() < deadline {
+            thread::sleep(POLL_EVERY);
         }
     }
 

@@ -31,7 +31,7 @@ pub fn rebalance(session: &mut Session<'_>) -> Result<Outcome, Failure> {
 
 pub fn drain(session: &mut Session<'_>, name: &str, must_forget: bool) -> Result<Outcome, Failure> {
     let id = session.layout.find(name)?.id;
-    session.await_verdict_on(id)?;
+    session.await_verdict_on_shard(id)?;
     migration::await_idle(session)?;
     let make = |session: &mut Session<'_>| {
         check_drain(&session.layout, id)?;

@@ -106,7 +106,7 @@ impl KeyList {
             Some(Err(_)) | None => {}
         }
         match self.is_denied {
-            true => Permitted::Denied(format!("this user may not run {}", self.command.join(" "))),
+            true => Permitted::Denied(format!("the user needs +{} and %R~*", self.command.join("|").to_lowercase())),
             false => Permitted::Entries(entries),
         }
     }
