@@ -365,23 +365,21 @@ groups:
   interval: 15s
   rules:
   - alert: PinionCertificateExpiring
-    expr: pinion_tls_certificate_expires_in_seconds <= 0
+    expr: min without (certificate) (pinion_tls_certificate_expires_in_seconds) <= 0
     labels: { severity: critical, problem: certificate-expiring }
     annotations:
-      summary: The {{ $labels.certificate }} certificate of {{ $labels.instance }} has expired
-      description: New TLS connections fail. Replace the certificate and reload it.
+      summary: A TLS certificate of {{ $labels.instance }} has expired
+      description: New TLS connections fail. INFO tls shows which one. Replace its file, and send SIGHUP to the server.
       runbook_url: >-
        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#certificate-expiring
 
   - alert: PinionCertificateExpiring
-    expr: 0 < pinion_tls_certificate_expires_in_seconds < 14 * 86400
+    expr: 0 < min without (certificate) (pinion_tls_certificate_expires_in_seconds) < 14 * 86400
     for: 1m
     labels: { severity: warning, problem: certificate-expiring }
     annotations:
-      summary: >-
-        The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in
-        {{ $value | humanizeDuration }}
-      description: Replace the certificate and reload it.
+      summary: A TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+      description: INFO tls shows which one. Replace its file, and send SIGHUP to the server.
       runbook_url: >-
        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#certificate-expiring
 

@@ -38,25 +38,28 @@ tests:
                 promote a replica with `pinion-ctl cluster failover`.
               runbook_url: https://example.org/docs/operate/runbooks.md#slots-unserved
 
-  - name: a certificate has one alert at a time, with a link to the installed docs
+  - name: a server has one alert for all its certificates, with a link to the installed docs
     interval: 15s
     input_series:
       - { series: 'pinion_tls_certificate_expires_in_seconds{instance="a", certificate="server"}', values: 518400x8 }
-      - { series: 'pinion_tls_certificate_expires_in_seconds{instance="a", certificate="client"}', values: 1209600x8 }
-      - { series: 'pinion_tls_certificate_expires_in_seconds{instance="a", certificate="ca"}', values: -5x8 }
+      - { series: 'pinion_tls_certificate_expires_in_seconds{instance="a", certificate="client"}', values: 518400x8 }
+      - { series: 'pinion_tls_certificate_expires_in_seconds{instance="b", certificate="server"}', values: 518400x8 }
+      - { series: 'pinion_tls_certificate_expires_in_seconds{instance="b", certificate="ca"}', values: -5x8 }
+      - { series: 'pinion_tls_certificate_expires_in_seconds{instance="c", certificate="server"}', values: 1209600x8 }
     alert_rule_test:
       - alertname: PinionCertificateExpiring
         eval_time: 2m
         exp_alerts:
-          - exp_labels: { instance: a, certificate: server, severity: warning, problem: certificate-expiring }
+          - exp_labels: { instance: a, severity: warning, problem: certificate-expiring }
             exp_annotations:
-              summary: The server certificate of a expires in 6d 0h 0m 0s
-              description: Replace the certificate and reload it.
+              summary: A TLS certificate of a expires in 6d 0h 0m 0s
+              description: INFO tls shows which one. Replace its file, and send SIGHUP to the server.
               runbook_url: file:///usr/share/doc/pinion/docs/operate/runbooks.md#certificate-expiring
-          - exp_labels: { instance: a, certificate: ca, severity: critical, problem: certificate-expiring }
+          - exp_labels: { instance: b, severity: critical, problem: certificate-expiring }
             exp_annotations:
-              summary: The ca certificate of a has expired
-              description: New TLS connections fail. Replace the certificate and reload it.
+              summary: A TLS certificate of b has expired
+              description: >-
+                New TLS connections fail. INFO tls shows which one. Replace its file, and send SIGHUP to the server.
               runbook_url: file:///usr/share/doc/pinion/docs/operate/runbooks.md#certificate-expiring
 
   - name: only a recent failover that may have lost writes fires
