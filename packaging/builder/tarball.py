@@ -24,6 +24,9 @@ def install_common(release: Release, prefix: Path, zsh_directory: str) -> None:
     manual.install_all(release, prefix / "share", zsh_directory)
     install_manual(prefix / "share/doc/pinion")
     install(notices.third_party(release), prefix / "share/doc/pinion/THIRD-PARTY-NOTICES")
+    monitoring = PACKAGING / "monitoring"
+    for path in [monitoring / "alerts.yaml", *monitoring.glob("grafana/*"), *monitoring.glob("cloudwatch/*")]:
+        install(path, prefix / "share/pinion/monitoring" / path.relative_to(monitoring))
     sample = (PACKAGING / "pinion.toml").read_text()
     install(sample.replace('#cores = "auto"', 'cores = "all"'), prefix / "share/pinion/pinion.toml")
 

@@ -34,7 +34,7 @@ pub struct Problem {
     pub id: String,
     /// How urgent it is.
     pub severity: Severity,
-    /// The `host:port` of the cluster node that has it. `None` if it concerns the whole cluster, or a standalone server.
+    /// The `host:port` of the cluster node that has it. `None` for the whole cluster, or a standalone server.
     pub node: Option<String>,
     /// The cause in one line, without a full stop.
     pub summary: String,

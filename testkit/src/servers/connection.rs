@@ -103,7 +103,9 @@ pub fn read_until(stream: &mut impl Read, end: &[u8]) -> Vec<u8> {
     let mut received = Vec::new();
     while !received.ends_with(end) {
         let mut byte = [0];
-        assert!(stream.read_exact(&mut byte).is_ok(), "no {} in {}", end.escape_ascii(), received.escape_ascii());
+        if let Err(error) = stream.read_exact(&mut byte) {
+            panic!("no {} in {}: {error}", end.escape_ascii(), received.escape_ascii());
+        }
         received.push(byte[0]);
     }
     received

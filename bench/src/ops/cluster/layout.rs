@@ -36,6 +36,20 @@ pub fn settle(run: &mut Run) -> Outcome {
             return Err(Check::ConfirmedWriteLost.violated(how));
         }
     }
+    run.until(Check::FalseAlarm, |run| reports_no_outage(run))
+}
+
+/// Fails while a node's status reports a problem that cannot exist in the wanted layout.
+fn reports_no_outage(run: &Run) -> Result<(), String> {
+    const OUTAGES: [&str; 5] = ["no-majority", "slots-unserved", "node-down", "primary-link-down", "loading"];
+    for node in &run.nodes {
+        let number = node.place.node;
+        let json = node.text(&["PINION", "STATUS"]).map_err(|error| format!("node {number}: {error}"))?;
+        let status: status::Status = serde_json::from_str(&json).map_err(|error| format!("node {number}: {error}"))?;
+        if let Some(problem) = status.problems.iter().find(|problem| OUTAGES.contains(&problem.id.as_str())) {
+            return Err(format!("node {number} reports: {}", problem.summary));
+        }
+    }
     Ok(())
 }
 

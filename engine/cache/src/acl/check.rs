@@ -236,7 +236,9 @@ impl Reach {
             C::Sort | C::SortRo | C::Georadius | C::Georadiusbymember => Reach::Options,
             C::Invalidate => Reach::Invalidation,
             C::ClientTracking => Reach::Tracking,
-            C::HotkeysGet | C::HotkeysTop | C::HotkeysAlerts | C::PinionSlowQueries => Reach::AllKeys(READ),
+            C::HotkeysGet | C::HotkeysTop | C::HotkeysAlerts | C::PinionBigkeys | C::PinionSlowQueries => {
+                Reach::AllKeys(READ)
+            }
             // The commands that nodes send to each other.
             C::PinionPeer | C::PinionExport | C::PinionImport | C::PinionMark | C::PinionReleased => {
                 Reach::AllKeys(READ_WRITE)
@@ -424,6 +426,7 @@ mod tests {
             ("CLIENT TRACKING ON BCAST", "*"),
             ("CLIENT TRACKING ON BCAST PREFIX app: PREFIX x", "x"),
             ("HOTKEYS TOP", "*"),
+            ("PINION BIGKEYS", "*"),
             ("PINION PEER", "*"),
         ];
         check("+@all ~app:*", &table);

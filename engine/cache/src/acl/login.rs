@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::acl::{Acl, LogEntry, User};
+use crate::acl::{Acl, LogEntry, Reason, User};
 use crate::spec::Command;
 
 /// A user whose password was checked.
@@ -10,10 +10,15 @@ use crate::spec::Command;
 pub struct Login(Arc<User>);
 
 impl Login {
-    /// True if the user may run a command that has no keys.
-    pub fn may_run(&self, command: Command) -> bool {
+    /// The ACL rule that the user lacks to run a command without arguments; `None` if it may run it.
+    pub fn missing_rule(&self, command: Command) -> Option<String> {
         let words: Vec<_> = command.name().split('|').map(|word| protocol::Arg::new(word.as_bytes())).collect();
-        self.0.check(command, &words).is_ok()
+        let violation = self.0.check(command, &words).err()?;
+        Some(if matches!(violation.reason, Reason::Command) {
+            format!("+{}", command.name())
+        } else {
+            "%R~*".to_owned()
+        })
     }
 
     /// True if the user accepts any password.

@@ -27,6 +27,7 @@ impl Cache {
             usage: self.usage(),
             uptime_us: self.now.mono_us.saturating_sub(self.server_info.started_us),
             used_bytes,
+            limit_bytes: self.settings.memory_limit(self.host_memory_bytes),
             used_bytes_max: self.used_bytes_max.max(used_bytes),
             clients: self.client_count() as u64,
             blocked_clients,

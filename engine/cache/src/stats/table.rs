@@ -40,6 +40,8 @@ define_stats! {
         uptime_us: u64 = max, metric("pinion_uptime_seconds");
         /// Memory that counts against maxmemory.
         used_bytes: u64 = sum, metric("pinion_memory_used_bytes");
+        /// Memory limit set by maxmemory. A replica exceeds it if its primary has more data.
+        limit_bytes: u64 = first, metric("pinion_memory_limit_bytes");
         /// Peak memory use, as the sum of each core's peak.
         used_bytes_max: u64 = sum, metric("pinion_memory_used_max_bytes");
         /// Memory use by purpose.

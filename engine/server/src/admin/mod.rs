@@ -1,4 +1,4 @@
-//! The operator's view of the server: HTTP endpoints, metrics and the log.
+//! The operator's view of the server: its status, the dashboard, metrics, probes and the log.
 
 pub mod cores;
 pub mod event_log;
@@ -7,5 +7,6 @@ pub mod log_writer;
 pub mod logs;
 pub mod metrics;
 pub mod probes;
+pub mod process;
 pub mod signals;
 pub mod status;

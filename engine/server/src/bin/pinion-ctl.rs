@@ -1,4 +1,5 @@
 //! The admin tool. It is a binary of this package so that `cargo install pinion` installs it.
+#![deny(unsafe_code)]
 
 fn main() -> std::process::ExitCode {
     ctl::main()

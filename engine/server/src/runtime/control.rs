@@ -23,6 +23,7 @@ use tokio::time;
 use crate::admin::cores::Cores;
 use crate::admin::event_log::EventLog;
 use crate::admin::http::{self, Endpoints};
+use crate::admin::process::Process;
 use crate::admin::status::Sampler;
 use crate::cluster::health::waited_us;
 use crate::handshakes::HandshakeCounts;
@@ -121,8 +122,32 @@ impl Control {
             format!("cannot start the control thread's loop: {error}; raise the limit of open files (ulimit -n)")
         })?;
         let (cores, samples) = (Rc::new(cores), Rc::default());
-        let sampler = Sampler::new(Rc::clone(&cores), Rc::clone(&samples), common.clone(), live.clone());
-        let endpoints = Rc::new(Endpoints::new(Rc::clone(&cores), samples, common, live.clone()));
+        let SharedState {
+            clock,
+            stop: stopping,
+            saves,
+            primary_role,
+            replica_role,
+            clustering,
+            origins,
+            incidents,
+            status,
+            ..
+        } = common.clone();
+        let process = Process {
+            clock,
+            live: live.clone(),
+            stopping,
+            saves,
+            primary_role,
+            replica_role,
+            clustering,
+            origins,
+            incidents,
+            status,
+        };
+        let sampler = Sampler::new(Rc::clone(&cores), Rc::clone(&samples), process.clone());
+        let endpoints = Rc::new(Endpoints::new(Rc::clone(&cores), samples, process));
         let tls = live.settings().tls_metrics.then(|| live.tls().clone());
         Ok(Control { runtime, cores, sampler, endpoints, listener, tls, handed_over })
     }

@@ -8,9 +8,9 @@
 use super::{HostLimits, InvalidValue, Requirement, Settings};
 
 /// Descriptors that every server needs: the standard streams and the log, files in /proc, the control thread's event
-/// loop and a few of its connections, and connections that are being rejected or are waiting for the peer to close.
-pub const DESCRIPTORS_RESERVED: u32 = 4 + 6 + 6 + 16 + 64;
-/// Connections to the HTTP port. A browser opens up to six. `DESCRIPTORS_RESERVED` includes 16 of them.
+/// loop, and 80 that HTTP connections share with those that are being rejected or wait for the peer to close.
+pub const DESCRIPTORS_RESERVED: u32 = 4 + 6 + 6 + 80;
+/// Connections to the HTTP port. A browser opens up to six.
 pub const HTTP_CONNECTIONS_MAX: u32 = 48;
 /// Connections to the admin port that are admitted even if `maxclients` has been reached.
 pub const ADMIN_RESERVED: usize = 16;
@@ -39,12 +39,7 @@ impl Settings {
         let has_handshakes = self.has_tls_ports() || self.node_tls() != Requirement::No;
         let tls = if has_handshakes { HANDSHAKE_THREAD + self.core_count() as u32 * DOORBELL } else { 0 };
         let admin = if self.admin_port == 0 { 0 } else { self.admin_bind.len() + ADMIN_RESERVED };
-        let http = if self.metrics_bind.is_some() { HTTP_CONNECTIONS_MAX as usize - 16 } else { 0 };
-        (listeners + admin + http) as u32
-            + self.direct_listener_count()
-            + self.core_count() as u32 * PER_CORE
-            + ssd
-            + tls
+        (listeners + admin) as u32 + self.direct_listener_count() + self.core_count() as u32 * PER_CORE + ssd + tls
     }
 
     /// The number of clients that fit in the open file limit.

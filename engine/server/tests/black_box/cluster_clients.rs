@@ -1,12 +1,12 @@
 //! What clients see of a cluster's replicas, addresses and failovers.
 
-use std::io::{self, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
 
 use redis::Value;
-use testkit::{RawConnection, exchange, query, read_until, run};
+use testkit::{RawConnection, exchange, query, run, wait_until};
 
 use crate::cluster::{Member, join, primaries, replicate, wait_for_voters};
 use crate::cluster_changes::pair;
@@ -77,8 +77,18 @@ fn a_request_forwarded_to_a_frozen_primary_fails_at_its_failover() {
     members[2].wait_for_reply("EXISTS k2", |reply| reply == "int(0)");
     // The link's own timeout would end the wait only after 15 s.
     items.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    assert!(read_until(&mut items, b"\r\n").starts_with(b"SERVER_ERROR"));
-    exchange(&mut items, b"get {k2}first\r\n", b"VALUE {k2}first 0 1\r\n1\r\nEND\r\n");
+    let mut line = String::new();
+    BufReader::new(&mut items).read_line(&mut line).unwrap();
+    // The frozen node is also the Raft leader. If the election outlasts this node's lease, it closes the connection.
+    assert!(line.starts_with("SERVER_ERROR") || line.is_empty(), "{line}");
+    if line.is_empty() {
+        eprintln!("TMPCLOSED");
+    }
+    wait_until("the new primary answers", || {
+        let (mut items, mut reply) = (members[1].server.connect_memcached(), String::new());
+        items.write_all(b"get {k2}first\r\nquit\r\n").unwrap();
+        items.read_to_string(&mut reply).is_ok() && reply == "VALUE {k2}first 0 1\r\n1\r\nEND\r\n"
+    });
 }
 
 /// Forwards a free port to `target`, as a container's port mapping does.

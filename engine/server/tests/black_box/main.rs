@@ -31,6 +31,9 @@ mod cluster_tls;
 mod cluster_users;
 #[cfg(not(feature = "glommio"))]
 mod cores;
+mod ctl;
+#[cfg(not(feature = "glommio"))]
+mod ctl_cluster;
 #[cfg(not(feature = "glommio"))]
 mod data_files;
 #[cfg(not(feature = "glommio"))]
@@ -80,6 +83,7 @@ mod ssd_files;
 #[cfg(not(feature = "glommio"))]
 mod ssd_inspect;
 mod start_stop;
+mod status;
 #[cfg(not(feature = "glommio"))]
 mod tls;
 mod unauthenticated;

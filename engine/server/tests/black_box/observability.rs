@@ -6,25 +6,30 @@ use testkit::{RawConnection, Server, TIMEOUT, free_port, read_to_close};
 
 /// Starts a server with its HTTP endpoint on a free port. Returns it and that port.
 fn start() -> (Server, u16) {
+    start_with(&[])
+}
+
+pub fn start_with(flags: &[&str]) -> (Server, u16) {
     Server::retry_if_port_in_use(|| {
         let port = free_port();
-        Ok((Server::try_start(free_port(), &["--metrics-bind", &format!("127.0.0.1:{port}")])?, port))
+        let address = format!("127.0.0.1:{port}");
+        Ok((Server::try_start(free_port(), &[&["--metrics-bind", &address], flags].concat())?, port))
     })
 }
 
 /// Sends raw bytes to the HTTP port, and returns everything received until the server closes.
-fn raw(port: u16, request: &str) -> String {
+pub fn raw(port: u16, request: &str) -> String {
     let mut stream = RawConnection::open(port);
     stream.write_all(request.as_bytes()).expect("the server reads");
     String::from_utf8(read_to_close(&mut stream)).expect("text")
 }
 
-fn get(port: u16, path: &str) -> String {
+pub fn get(port: u16, path: &str) -> String {
     raw(port, &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"))
 }
 
 /// The value of the sample that begins with `name`.
-fn value(page: &str, name: &str) -> f64 {
+pub fn value(page: &str, name: &str) -> f64 {
     let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.unwrap_or_else(|| panic!("no {name} in {page}")).parse().expect("a number")
 }
@@ -71,7 +76,7 @@ fn the_http_endpoint_returns_the_right_status_codes() {
     assert!(get(port, "/metrics").starts_with("HTTP/1.1 200"));
     let health = get(port, "/healthz");
     assert!(health.starts_with("HTTP/1.1 200") && health.ends_with("\r\n\r\nok\n"), "{health}");
-    assert!(get(port, "/").starts_with("HTTP/1.1 404"));
+    assert!(get(port, "/missing").starts_with("HTTP/1.1 404"));
     assert!(
         raw(port, "POST /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
             .contains(" 405 ")

@@ -80,7 +80,7 @@ pub(super) fn slots_unserved(status: &Status) -> Option<Problem> {
     };
     let remedy = match cluster.usable_replicas(primary).next() {
         Some(replica) => {
-            format!("Start it, or promote its replica: `pinion-ctl cluster failover {} --takeover`.", replica.address)
+            format!("Start it, or promote its replica: `pinion-ctl cluster failover {} --force`.", replica.address)
         }
         None => format!(
             "Start it with its files. To give up its keys instead, run `pinion-ctl cluster drain {}`.",

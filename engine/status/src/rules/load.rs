@@ -5,6 +5,8 @@ use crate::Severity::{Critical, Notice, Warning};
 use crate::text::{bytes, count, plural};
 use crate::{Problem, Status};
 
+/// Writes are refused from about 90 % of the effective limit on; the rest is a reserve.
+const FULL_SHARE: f64 = 0.85;
 /// A key is hot from this request rate on, if it also has this share of all requests.
 const HOT_REQUESTS_MIN: u64 = 5000;
 const HOT_SHARE_MIN: f64 = 0.25;
@@ -15,13 +17,15 @@ const UNEVEN_LOADS: [f64; 2] = [0.8, 0.3];
 
 pub(super) fn memory_full(status: &Status) -> Option<Problem> {
     let (memory, refused) = (&status.memory, status.errors.out_of_memory);
-    let (used, limit) = (bytes(memory.used_bytes), bytes(memory.limit_bytes));
+    // Memory that the process needs besides its data counts as used.
+    let free_bytes = memory.effective_limit_bytes.saturating_sub(memory.used_bytes);
+    let (used, limit) = (bytes(memory.limit_bytes.saturating_sub(free_bytes)), bytes(memory.limit_bytes));
     let remedy = match memory.policy.as_str() {
         "noeviction" => {
             "Raise `maxmemory`, delete keys, or let the server evict with an `allkeys-*` `maxmemory-policy`."
         }
         policy if policy.starts_with("volatile") => {
-            "Only keys with a TTL can be evicted. Set TTLs, raise `maxmemory`, or use an `allkeys-*` `maxmemory-policy`."
+            "Only keys with a TTL are evicted. Set TTLs, raise `maxmemory`, or use an `allkeys-*` `maxmemory-policy`."
         }
         _ => "Eviction cannot make room. Raise `maxmemory`, or trim the keys that `PINION BIGKEYS` lists.",
     };
@@ -33,15 +37,10 @@ pub(super) fn memory_full(status: &Status) -> Option<Problem> {
         }
         return found(Critical, format!("Memory is full: {refused}, with {used} of {limit} in use"), remedy);
     }
-    // A replica has no limit. Memory that the process needs besides its data counts as used.
-    let free_bytes = memory.effective_limit_bytes.saturating_sub(memory.used_bytes);
+    // A replica has no limit.
     let is_limited = memory.policy == "noeviction" && status.replication.primary.is_none();
-    (is_limited && free_bytes < memory.limit_bytes / 10).then_some(())?;
-    found(
-        Warning,
-        format!("Memory is almost full: {} of {limit} left, and nothing is evicted", bytes(free_bytes)),
-        remedy,
-    )
+    (is_limited && memory.used_bytes as f64 >= memory.effective_limit_bytes as f64 * FULL_SHARE).then_some(())?;
+    found(Warning, format!("Memory is almost full: {used} of {limit} in use, and nothing is evicted"), remedy)
 }
 
 pub(super) fn hot_key(status: &Status) -> Option<Problem> {

@@ -36,7 +36,10 @@ pub(super) fn disk_full(status: &Status) -> Option<Problem> {
         errors.into_iter().flatten().any(|error| error.contains("No space left") || error.contains("quota"));
     let share = disk.used_bytes as f64 / (disk.used_bytes + disk.available_bytes).max(1) as f64;
     let (left, remedy) = (bytes(disk.available_bytes), "Free space on that disk, or enlarge it.");
-    if has_failed || disk.available_bytes < DISK_AVAILABLE_BYTES_MIN {
+    if has_failed {
+        return found(Critical, "The disk of the data directory is full: a save has run out of space", remedy);
+    }
+    if disk.available_bytes < DISK_AVAILABLE_BYTES_MIN {
         return found(Critical, format!("The disk of the data directory is full: {left} left"), remedy);
     }
     (share >= DISK_FULL_SHARE).then_some(())?;

@@ -9,7 +9,7 @@ const ALLOWED: &[&str] = &[
     "engine/server/src/runtime/glommio/",
     // HTTP, gRPC and PostgreSQL, which run on tokio.
     "engine/origin/src/postgres/connect.rs",
-    "engine/server/src/admin/metrics/http.rs",
+    "engine/server/src/admin/http/mod.rs",
     "engine/consensus/",
     // Tests that control every byte and socket option.
     "testkit/src/servers/connection.rs",

@@ -1,4 +1,4 @@
-//! CLIENT KILL.
+//! CLIENT KILL, which closes the connections that match a filter.
 
 use protocol::Reply;
 

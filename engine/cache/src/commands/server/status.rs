@@ -7,6 +7,8 @@ use crate::commands::server::pinion::SUBCOMMAND;
 use crate::dispatch::{Cache, Call, CommandError, Outcome};
 use crate::spec::{Spec, flag};
 
+/// The thread that samples the status has the lowest priority. An old sample must not pass for the current state.
+const AGE_S_MAX: u64 = 15;
 /// The number of keys that PINION BIGKEYS lists.
 const BIGKEYS_MAX: usize = 32;
 
@@ -20,7 +22,11 @@ pub(crate) const PINION_STATUS: Spec = Spec {
 };
 
 pub(crate) fn status(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let json = cache.status.get().ok_or(CommandError::text("TRYAGAIN the server has not sampled its status yet"))?;
+    let (json, sampled_us) = cache.status.get().ok_or(CommandError::text("TRYAGAIN there is no status sample yet"))?;
+    let age_s = cache.now.mono_us.saturating_sub(sampled_us) / 1_000_000;
+    if age_s > AGE_S_MAX {
+        return Err(CommandError::new(format!("TRYAGAIN the last status sample is {age_s} s old; the host lacks CPU")));
+    }
     reply.bulk(json.as_bytes());
     Ok(())
 }

@@ -18,12 +18,10 @@ use tokio::time::Instant;
 
 use super::{assets, keys};
 use crate::admin::cores::Cores;
-use crate::admin::event_log::IncidentQueue;
-use crate::admin::metrics::{self, Process};
+use crate::admin::metrics;
 use crate::admin::probes::Probes;
+use crate::admin::process::Process;
 use crate::admin::status::Samples;
-use crate::runtime::shared_state::SharedState;
-use crate::settings::LiveSettings;
 
 /// How long the metrics page and the lists of keys are reused.
 const METRICS_FRESH: Duration = Duration::from_millis(100);
@@ -44,21 +42,19 @@ pub(super) type Refusal = (StatusCode, String);
 pub struct Endpoints {
     cores: Rc<Cores>,
     probes: Probes,
-    process: Process,
+    pub(super) process: Process,
     pub(super) samples: Rc<RefCell<Samples>>,
-    pub(super) live: LiveSettings,
-    pub(super) incidents: IncidentQueue,
     metrics: Recent<Bytes>,
     keys: Recent<Rc<[KeyReport]>>,
 }
 
 impl Endpoints {
     /// Creates the endpoints of a server whose cores are about to start.
-    pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, common: &SharedState, live: LiveSettings) -> Endpoints {
-        let SharedState { stop: stopping, saves, clustering, origins, incidents, .. } = common.clone();
-        let probes = Probes { cores: Rc::clone(&cores), stopping, saves, clustering: clustering.clone() };
+    pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, process: Process) -> Endpoints {
+        let Process { stopping, saves, clustering, .. } = process.clone();
+        let probes = Probes { cores: Rc::clone(&cores), stopping, saves, clustering };
         let (metrics, keys) = (Recent(Mutex::default()), Recent(Mutex::default()));
-        Endpoints { cores, probes, process: Process { clustering, origins }, samples, live, incidents, metrics, keys }
+        Endpoints { cores, probes, process, samples, metrics, keys }
     }
 
     /// Answers a request from `peer`.

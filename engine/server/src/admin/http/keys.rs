@@ -29,13 +29,13 @@ pub(super) fn log_in(endpoints: &Endpoints, headers: &HeaderMap, peer: SocketAdd
     let unauthorized = |why: &str| (StatusCode::UNAUTHORIZED, format!("{why}\n"));
     let pair = credentials(headers).ok_or_else(|| unauthorized("log in with a user name and a password"))?;
     let (name, password) = (if pair.0.is_empty() { b"default" } else { &pair.0[..] }, &pair.1);
-    let (acl, settings) = (endpoints.live.acl(), endpoints.live.settings());
+    let (acl, settings) = (endpoints.process.live.acl(), endpoints.process.live.settings());
     let (is_open_locally, log_len_max) = (settings.port != 0, settings.acllog_max_len as usize);
     drop(settings);
     let Some(login) = acl.log_in(name, password) else {
         let mut incidents = Incidents::default();
         incidents.note(Incident::WrongPassword, || peer.to_string());
-        endpoints.incidents.add(&mut incidents);
+        endpoints.process.incidents.add(&mut incidents);
         endpoints.samples.borrow_mut().failed_logins += 1;
         acl.log_failed_login(name, &peer.to_string(), HostClock::new().now().unix_ms, log_len_max);
         return Err(unauthorized("wrong user name or password, or the user is disabled"));
@@ -75,9 +75,9 @@ pub(super) fn lists(reports: &[KeyReport], login: &Login) -> KeyLists {
 }
 
 fn permitted<T>(login: &Login, command: Command, entries: impl Iterator<Item = T>) -> Permitted<T> {
-    match login.may_run(command) {
-        true => Permitted::Entries(entries.take(KEYS_MAX).collect()),
-        false => Permitted::Denied(format!("This user lacks the ACL rule +{}", command.name())),
+    match login.missing_rule(command) {
+        None => Permitted::Entries(entries.take(KEYS_MAX).collect()),
+        Some(rule) => Permitted::Denied(format!("This user lacks the ACL rule {rule}")),
     }
 }
 

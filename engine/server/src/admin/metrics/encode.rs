@@ -5,7 +5,8 @@ use prometheus::TextEncoder;
 use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
 
 use super::origins::by_origin;
-use super::{Family, Labeled, Process, Times, Values, families, only, seconds};
+use super::{Family, Labeled, Times, Values, families, only, seconds};
+use crate::admin::process::Process;
 use crate::admin::status::Sample;
 
 /// Renders all families in the Prometheus text format.

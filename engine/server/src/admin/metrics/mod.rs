@@ -12,9 +12,7 @@ mod encode;
 mod origins;
 mod server;
 
-use std::sync::Arc;
-
-use cache::{Clustering, DurationBuckets, Origins, Report, SCALAR_METRICS, ScalarMetric};
+use cache::{Clustering, DurationBuckets, Report, SCALAR_METRICS, ScalarMetric};
 
 pub use self::encode::render;
 use crate::admin::status::Sample;
@@ -44,14 +42,6 @@ enum Values {
     OfCluster(fn(&Clustering) -> Labeled<f64>),
     /// The listed fields of INFO origin, for each configured origin.
     OfOrigins(&'static [&'static str]),
-}
-
-/// Sources of metrics other than the cores.
-pub struct Process {
-    /// The cluster state, on a cluster node.
-    pub clustering: Option<Clustering>,
-    /// The read-through origins.
-    pub origins: Option<Arc<Origins>>,
 }
 
 type Labeled<T> = Vec<(Vec<String>, T)>;

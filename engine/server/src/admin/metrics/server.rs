@@ -21,7 +21,6 @@ pub(super) const FAMILIES: &[Family] = &[
             ])
         }),
     ),
-    metric("pinion_memory_limit_bytes", "Memory limit set by maxmemory.", |r| only(r.usage.limit_bytes as f64)),
     metric(
         "pinion_memory_effective_limit_bytes",
         "Memory limit minus resident memory that is not accounted for.",

@@ -27,9 +27,8 @@ use self::history::History;
 use self::links::Links;
 use self::rates::Rates;
 use crate::admin::cores::Cores;
+use crate::admin::process::Process;
 use crate::pace::clock::Clock;
-use crate::runtime::shared_state::SharedState;
-use crate::settings::LiveSettings;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
@@ -59,8 +58,7 @@ pub struct Samples {
 pub struct Sampler {
     cores: Rc<Cores>,
     samples: Rc<RefCell<Samples>>,
-    common: SharedState,
-    live: LiveSettings,
+    process: Process,
     rates: Rates,
     links: Links,
     disk: DiskWatch,
@@ -69,9 +67,9 @@ pub struct Sampler {
 
 impl Sampler {
     /// Creates a sampler that writes to `samples`.
-    pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, common: SharedState, live: LiveSettings) -> Sampler {
+    pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, process: Process) -> Sampler {
         let (rates, links, disk, doctor) = Default::default();
-        Sampler { cores, samples, common, live, rates, links, disk, doctor }
+        Sampler { cores, samples, process, rates, links, disk, doctor }
     }
 
     /// Samples until the thread ends.
@@ -91,12 +89,10 @@ impl Sampler {
 
     /// The parts of the status that come from the cores.
     fn read_cores(&mut self, reports: Vec<Report>) -> Option<Status> {
-        let (now, mut samples) = (self.common.clock.now(), self.samples.borrow_mut());
+        let (now, mut samples) = (self.process.clock.now(), self.samples.borrow_mut());
         let (mut point, cores) = self.rates.advance(&reports);
         let report = Report::merge(reports)?;
-        let (info, settings) = (&report.server_info, self.live.settings());
-        // A replica's own limit is the host's memory.
-        let limit_bytes = if settings.maxmemory > 0 { settings.maxmemory } else { report.usage.limit_bytes };
+        let (info, limit_bytes, settings) = (&report.server_info, report.limit_bytes, self.process.live.settings());
         let memory = Memory {
             used_bytes: report.used_bytes,
             resident_bytes: info.rss_bytes,
@@ -136,32 +132,32 @@ impl Sampler {
 
     /// Completes a status from the shared state, applies the rules, and hands it to its readers.
     fn publish(&mut self, mut status: Status) {
-        let now = self.common.clock.now();
+        let now = self.process.clock.now();
         let (ignored, wanted_replicas) = {
-            let settings = self.live.settings();
+            let settings = self.process.live.settings();
             (settings.ignore_problems.clone(), settings.cluster_replicas)
         };
-        let load = self.common.saves.is_loading().then(|| self.common.saves.stats().load);
+        let load = self.process.saves.is_loading().then(|| self.process.saves.stats().load);
         status.time_ms = now.unix_ms;
         status.server.loading_percent = load.map(|load| load.loaded_bytes * 100 / load.bytes.max(1));
         let stall = |(core, silence): (usize, Duration)| Stall { core: core as u64, for_s: silence.as_secs_f64() };
         status.server.stalled = self.cores.stalled().map(stall);
-        status.replication = self.links.replication(&self.common.primary_role, &self.common.replica_role, now);
-        status.origins = self.common.origins.as_ref().map(|it| self.links.origins(it, now)).unwrap_or_default();
+        status.replication = self.links.replication(&self.process.primary_role, &self.process.replica_role, now);
+        status.origins = self.process.origins.as_ref().map(|it| self.links.origins(it, now)).unwrap_or_default();
         status.persistence = self.persistence();
-        status.cluster = self.common.clustering.as_ref().map(|it| cluster::describe(it, wanted_replicas, now));
+        status.cluster = self.process.clustering.as_ref().map(|it| cluster::describe(it, wanted_replicas, now));
         self.doctor.examine(&mut status, now.mono_us / 1000, &ignored);
-        if let Some((clustering, cluster)) = self.common.clustering.as_ref().zip(status.cluster.as_ref()) {
+        if let Some((clustering, cluster)) = self.process.clustering.as_ref().zip(status.cluster.as_ref()) {
             cluster::share_problem(clustering, cluster);
         }
         let json: Arc<str> = serde_json::to_string(&status).expect("the document is plain data").into();
-        self.common.status.set(Arc::clone(&json));
+        self.process.status.set(Arc::clone(&json), now.mono_us);
         self.samples.borrow_mut().last = Some(Rc::new(Sample { status, json, reads: self.rates.reads }));
     }
 
     fn persistence(&mut self) -> Persistence {
-        let (saves, aof) = (self.common.saves.stats(), self.common.primary_role.stats().aof);
-        let settings = self.live.settings();
+        let (saves, aof) = (self.process.saves.stats(), self.process.primary_role.stats().aof);
+        let settings = self.process.live.settings();
         let has_files = settings.appendonly || !settings.save.is_empty() || settings.cluster_enabled;
         let (is_aof_on, dir) =
             (settings.appendonly, (has_files || saves.failure.is_some()).then(|| settings.dir.clone()));

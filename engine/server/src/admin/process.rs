@@ -1,0 +1,35 @@
+//! The state of the process that the status, the metrics and the probes read besides the cores' reports.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use cache::{Clustering, Origins, PrimaryRole, PublishedStatus, ReplicaRole, SaveState};
+
+use crate::admin::event_log::IncidentQueue;
+use crate::pace::clock::HostClock;
+use crate::settings::LiveSettings;
+
+/// Handles to the shared state.
+#[derive(Clone)]
+pub struct Process {
+    /// The clock that leases refer to.
+    pub clock: HostClock,
+    /// The current settings and users.
+    pub live: LiveSettings,
+    /// Set at shutdown.
+    pub stopping: Arc<AtomicBool>,
+    /// Snapshots and loading.
+    pub saves: SaveState,
+    /// The replicas and the AOF.
+    pub primary_role: PrimaryRole,
+    /// The link to the primary.
+    pub replica_role: ReplicaRole,
+    /// The cluster state, on a cluster node.
+    pub clustering: Option<Clustering>,
+    /// The read-through origins.
+    pub origins: Option<Arc<Origins>>,
+    /// Receives failed logins, for the log.
+    pub incidents: IncidentQueue,
+    /// Receives each status sample, for PINION STATUS.
+    pub status: PublishedStatus,
+}
