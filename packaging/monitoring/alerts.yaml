@@ -40,6 +40,16 @@ groups:
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#stalled
 
+  - alert: PinionBusyScript
+    expr: pinion_script_busy_cores > 0
+    for: 15s
+    labels: { severity: critical, problem: busy-script }
+    annotations:
+      summary: A script blocks {{ $labels.instance }}
+      description: Commands get -BUSY until it ends. Stop it with SCRIPT KILL or FUNCTION KILL.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#busy-script
+
   - alert: PinionLoading
     expr: pinion_loading == 1
     for: 5m
@@ -84,7 +94,8 @@ groups:
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#hot-key
 
   - alert: PinionIdleCores
-    expr: pinion_problem{problem="idle-cores"} >= 2
+    # A load near the threshold makes the verdict come and go. Short gaps do not restart the wait.
+    expr: max_over_time(pinion_problem{problem="idle-cores"}[45s]) >= 2
     for: 1m
     labels: { severity: warning, problem: idle-cores }
     annotations:
@@ -384,7 +395,7 @@ groups:
        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#certificate-expiring
 
   - alert: PinionFailedLogins
-    expr: increase(pinion_acl_denied_logins_total[1m]) >= 5
+    expr: increase(pinion_acl_denied_logins_total[1m]) + increase(pinion_dashboard_failed_logins_total[1m]) >= 5
     for: 30s
     labels: { severity: warning, problem: failed-logins }
     annotations:

@@ -86,3 +86,13 @@ tests:
       - { series: 'pinion_cluster_node_state{job="cache", instance="a", node="b", state="down"}', values: 1x10 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 10m, exp_samples: [] }
+
+  - name: idle cores fire despite short gaps, but not for one burst
+    interval: 15s
+    input_series:
+      - { series: 'pinion_problem{instance="gaps", problem="idle-cores"}', values: 2 0 2 0 2 }
+      - { series: 'pinion_problem{instance="burst", problem="idle-cores"}', values: 2 0 0 0 0 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{ labels: '{instance="gaps"}', value: 1 }]

@@ -109,7 +109,8 @@ def hot_key(sandbox: Sandbox) -> Deployment:
 def idle_cores(sandbox: Sandbox) -> Deployment:
     check(len(os.sched_getaffinity(0)) >= 2, "this fault needs two CPUs")
     server = Server(sandbox, "--threads=1").wait_until_ready()
-    load = ["-c", "4", "-P", "64", "-r", "10000", "SET", "key:__rand_int__", "x"]
+    # Scripts cost the client little, so that it leaves the other CPU idle.
+    load = ["-c", "2", "-P", "4", "EVAL", "for i = 1, 20000 do end", "0"]
     return Deployment([server], lambda: benchmark(sandbox, server, *load))
 
 
