@@ -18,6 +18,16 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn run(session: &mut Session<'_>, name: &str, is_forced: bool) -> Result<Outcome, Failure> {
     let named = session.layout.find(name)?.clone();
+    if is_forced && named.primary.is_none() {
+        // Repeating such a command after it has succeeded would promote the old primary again, with its old data.
+        let command = format!(
+            "pinion-ctl cluster failover {} --force",
+            address(session.layout.node(best_replica(session, &named)?)?)
+        );
+        return Err(
+            Kind::Refused.because(format!("{} is a primary, and --force needs a replica: {command}", address(&named)))
+        );
+    }
     let id = if named.primary.is_some() { named.id } else { best_replica(session, &named)? };
     let primary = named.primary.unwrap_or(named.id);
     session.await_verdict_on(id)?;
@@ -100,6 +110,13 @@ fn best_replica(session: &Session<'_>, primary: &Node) -> Result<NodeId, Failure
     })
 }
 
+/// True if a replica itself says that it has the data of `primary`. What other nodes say about it can be seconds old.
+fn confirms_data(session: &Session<'_>, id: NodeId, primary: NodeId) -> Result<bool, Failure> {
+    let cluster = session.connect(id)?.report()?.status.cluster.unwrap_or_default();
+    let own = cluster.node(&id.to_string());
+    Ok(own.is_some_and(|own| own.primary == Some(primary.to_string()) && own.has_data == Some(true)))
+}
+
 fn plan(session: &Session<'_>, id: NodeId, primary: NodeId, is_forced: bool) -> Result<Plan, Failure> {
     let (replica, primary) = (session.layout.node(id)?, session.layout.node(primary)?);
     let (new, old, refuse) = (address(replica), address(primary), |why: String| Err(Kind::Refused.because(why)));
@@ -119,7 +136,7 @@ fn plan(session: &Session<'_>, id: NodeId, primary: NodeId, is_forced: bool) -> 
         let pause = format!("Pause the clients of {old} until {new} has every write.");
         return Ok(Plan { steps: vec![pause, promotion], ..Plan::default() });
     }
-    let abandons_data = !session.has_data(id) && !primary.slots.is_empty();
+    let abandons_data = !confirms_data(session, id, primary.id)? && !primary.slots.is_empty();
     let warning = match (abandons_data, primary.is_down) {
         (true, _) => format!("{new} has not synced yet. ALL KEYS in these {owned} ARE LOST."),
         (false, true) => format!("Writes that {new} has not received from {old} are lost."),

@@ -73,6 +73,13 @@ fn plan(
             plan.warnings.push(format!("{name} stops replicating {left}, which is left with {staying}."));
         }
     }
+    if new.primary.unwrap_or(new.id) == primary.id && !old.is_down && !primary.slots.is_empty() {
+        let staying = (layout.live_replicas(primary.id).count() as u64).saturating_sub(1);
+        if staying < wanted_replicas.max(1) {
+            let staying = plural(staying, "live replica");
+            plan.warnings.push(format!("{name} is already in this shard, which is left with {staying}."));
+        }
+    }
     if primary.is_down {
         plan.abandons_data = true;
         plan.steps.push(format!("Give the {owned} of {} to {}, without their keys.", address(old), label(new)));

@@ -61,6 +61,8 @@ pub struct Server {
     pub cpus_available: u64,
     /// The progress of loading data, while it does.
     pub loading_percent: Option<u64>,
+    /// A script has exceeded `busy-reply-threshold`, so commands get `-BUSY`.
+    pub is_script_busy: bool,
     /// Set while a core does not report. The cores' figures are then those from before.
     pub stalled: Option<Stall>,
 }
@@ -167,7 +169,7 @@ pub struct Core {
     pub cpu: Option<u64>,
     /// That CPU's NUMA node.
     pub numa_node: Option<u64>,
-    /// The CPU time of its thread, from 0 to 1.
+    /// The CPU time of its thread without idle spinning, from 0 to 1.
     pub load: f64,
     /// Requests that it executed, for clients of any core.
     pub requests: f64,
@@ -261,7 +263,7 @@ pub struct Ssd {
     pub is_overloaded: bool,
 }
 
-/// A read-through template. Counts cover the last 10 s.
+/// A read-through template. Counts cover the last 3 s, or the last 10 s if those had few queries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Origin {

@@ -80,10 +80,12 @@ impl Config {
         let client = options.client.as_ref().map(|files| read(files, ["tls-client-cert-file", "tls-client-key-file"]));
         let client = client.transpose()?.or_else(|| server.clone());
         let authorities = files::authorities(options, now)?;
+        // A bundle often keeps CAs that have long expired, which matter only if it has no other.
+        let ca_expiries = authorities.iter().filter_map(|der| Some(Certificate::parse(der)?.expires_at_s()));
         let expiries = Expiries {
             server_s: server.as_ref().map(|identity| identity.expires_at_s),
             client_s: client.as_ref().map(|identity| identity.expires_at_s),
-            ca_s: authorities.iter().filter_map(|der| Some(Certificate::parse(der)?.expires_at_s())).min(),
+            ca_s: ca_expiries.min_by_key(|at_s| (*at_s < now.as_secs(), *at_s)),
         };
         let trust = Trust::new(authorities, &provider, now);
         if options.is_node {

@@ -62,6 +62,7 @@ impl Cache {
             expiry_lag,
             persistence: if is_first { self.persistence_report() } else { PersistenceReport::default() },
             slowlog_entries: self.command_logs[LogKind::Slow as usize].len() as u64,
+            busy_cores: self.is_refusing().into(),
             hot_alerts: self.hot.alerts_total(),
             hot_rates: self.hot.rates(HOT_RATES_MAX),
             databases: (0..DATABASE_COUNT).filter_map(|index| self.database_report(index)).collect(),

@@ -38,6 +38,8 @@ pub struct ReplicaLinkStats {
     pub ip: String,
     /// The link is up and streaming commands.
     pub is_connected: bool,
+    /// The handshake has succeeded, and the link is not up yet. A primary answers PSYNC only when its snapshot starts.
+    pub is_awaiting_sync: bool,
     /// A full sync is in progress.
     pub is_syncing: bool,
     /// The replication offset.

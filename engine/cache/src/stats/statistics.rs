@@ -99,6 +99,7 @@ impl Statistics {
         self.counters.error_replies += 1;
         let code = text.split(' ').next().unwrap_or("ERR");
         self.counters.refused_writes += u64::from(code == "OOM");
+        self.counters.unreplicated_writes += u64::from(code == "NOREPLICAS");
         if let Some(count) = self.errors.get_mut(code) {
             *count += 1;
         } else if self.errors.len() < ERROR_CODES_MAX {

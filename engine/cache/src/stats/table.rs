@@ -96,6 +96,8 @@ define_stats! {
         evicted_keys: u64 = sum, info("stats", "evicted_keys"), metric("pinion_evicted_keys_total");
         /// Delay from the expiry time of keys to their removal.
         expiry_lag: LagHistogram = LagHistogram::merge;
+        /// Cores that reply -BUSY because a script has exceeded busy-reply-threshold.
+        busy_cores: u64 = sum, metric("pinion_script_busy_cores");
         /// Entries in the slow log.
         slowlog_entries: u64 = sum, metric("pinion_slowlog_entries");
         /// Times that a key exceeded hotkeys-alert-threshold.
@@ -130,6 +132,8 @@ define_stats! {
             info("tick", "pinion_overload_rejections"), metric("pinion_overload_rejections_total");
         /// Writes that were refused for lack of memory, over both protocols.
         refused_writes: u64 = sum, metric("pinion_memory_refused_writes_total");
+        /// Writes that were refused because of min-replicas-to-write.
+        unreplicated_writes: u64 = sum;
         /// Those of `keyspace_hits` that waited for an origin.
         origin_hits: u64 = sum;
         /// Those of `keyspace_misses` that waited for an origin.
@@ -222,6 +226,8 @@ define_stats! {
         spins: u64 = sum, info("tick", "pinion_spins"), metric("pinion_spins_total");
         /// Times that an idle core's polling found work.
         spins_with_work: u64 = sum, info("tick", "pinion_spins_with_work"), metric("pinion_spins_with_work_total");
+        /// Time that idle cores spent polling.
+        spun_us: u64 = sum, metric("pinion_spin_seconds_total");
         /// Times that a core went to sleep.
         sleeps: u64 = sum, info("tick", "pinion_sleeps"), metric("pinion_sleeps_total");
         /// Requests, or keys of a request, that were sent to the core that owns them.

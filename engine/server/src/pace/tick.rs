@@ -40,9 +40,10 @@ impl TickStats {
         (self.receives, self.facts.batched_requests)
     }
 
-    /// Counts a spin before a sleep. `found_work` means that the spin found work, so the core did not sleep.
+    /// Counts a spin of `length_us`. `found_work` means that it found work, so the core did not sleep.
     #[inline]
-    pub fn record_spin(&mut self, found_work: bool) {
+    pub fn record_spin(&mut self, found_work: bool, length_us: u64) {
+        self.facts.spun_us += length_us;
         self.facts.spins += 1;
         self.facts.spins_with_work += u64::from(found_work);
     }
@@ -81,8 +82,8 @@ mod tests {
         for us in [1, 2, 3, 1000] {
             stats.record_tick(us, 7);
         }
-        stats.record_spin(true);
-        stats.record_spin(false);
+        stats.record_spin(true, 3);
+        stats.record_spin(false, 20);
         stats.record_sleep();
         let facts = stats.facts(RingUsage { enters: 9, buffers: 64, ..RingUsage::default() }, 1);
         assert_eq!((facts.batches, facts.batched_requests), ([1, 2, 0, 0, 1, 2], 169));

@@ -143,19 +143,20 @@ fn spin<R: Ring>(reactor: &mut Reactor<R, HostClock>, spinner: &mut Spinner) -> 
     if reactor.has_submissions() {
         return false;
     }
-    let until_us = reactor.ended_us() + u64::from(spin_us);
+    let (began_us, mut spun_us) = (reactor.ended_us(), 0);
     loop {
         for _ in 0..16 {
             if reactor.poll() {
                 spinner.found_work(true);
-                reactor.core().ticks.record_spin(true);
+                reactor.core().ticks.record_spin(true, spun_us);
                 return false;
             }
             std::hint::spin_loop();
         }
-        if reactor.clock().now().mono_us >= until_us {
+        spun_us = reactor.clock().now().mono_us.saturating_sub(began_us);
+        if spun_us >= u64::from(spin_us) {
             spinner.found_work(false);
-            reactor.core().ticks.record_spin(false);
+            reactor.core().ticks.record_spin(false, spun_us);
             reactor.core().ticks.record_sleep();
             return true;
         }

@@ -84,6 +84,19 @@ fn a_stalled_core_is_reported_over_http() {
 }
 
 #[test]
+fn a_stuck_script_is_reported_and_its_errors_name_no_key() {
+    let (server, port) = start_with(&["--busy-reply-threshold", "10"]);
+    assert!(run(&mut server.client(), "EVAL error({err=KEYS[1]}) 1 session:abc").contains("session:abc"));
+    let page = get(port, "/metrics");
+    assert!(!page.contains("session:abc") && value(&page, "pinion_error_replies_total{code=\"other\"}") == 1.0);
+    let mut stuck = server.connect();
+    stuck.write_all(b"EVAL \"while true do end\" 0\r\n").unwrap();
+    wait_for_status(&server, "the script is busy", |status| has(status, "busy-script"));
+    assert_eq!(run(&mut server.client(), "SCRIPT KILL"), "ok");
+    wait_for_status(&server, "it has ended", |status| !has(status, "busy-script"));
+}
+
+#[test]
 fn key_names_need_a_login_with_the_matching_rights() {
     let (server, port) = start_with(&["--slowlog-log-slower-than", "0"]);
     let mut client = server.client();
@@ -169,6 +182,20 @@ mod with_other_servers {
         wait_for_status(&primary, "it has caught up", |status| !has(status, "replica-lagging"));
         primary.kill();
         wait_for_status(&replica, "the link is down", |status| has(status, "primary-link-down"));
+    }
+
+    #[test]
+    #[ignore = "needs redis-server"]
+    fn a_replica_that_waits_for_its_snapshot_is_syncing_and_not_down() {
+        let directory = tempfile::tempdir().unwrap();
+        let (primary, _) = testkit::RedisServer::start(
+            directory.path(),
+            &["--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "600"],
+        );
+        let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+        let has_waited = |status: &Status| status.replication.primary.as_ref().is_some_and(|link| link.down_s >= 5);
+        let status = wait_for_status(&replica, "it has waited", has_waited);
+        assert!(!has(&status, "primary-link-down"), "{status:?}");
     }
 
     #[test]

@@ -39,6 +39,7 @@ const fn rule(id: &'static str, scope: Scope, after_s: u64, check: fn(&Status) -
 /// Causes come before their symptoms: among problems of one severity, the first is the verdict.
 pub(crate) const RULES: &[Rule] = &[
     rule("stalled", Scope::Server, 0, server::stalled),
+    rule("busy-script", Scope::Server, 0, server::busy_script),
     rule("no-majority", Scope::Cluster, 3, cluster::no_majority),
     rule("slots-unserved", Scope::Cluster, 0, cluster::slots_unserved),
     rule("node-down", Scope::Cluster, 0, cluster::node_down),
@@ -55,7 +56,7 @@ pub(crate) const RULES: &[Rule] = &[
     rule("replica-lagging", Scope::Server, 0, server::replica_lagging),
     rule("missing-replicas", Scope::Cluster, 5, cluster::missing_replicas),
     rule("migration-failing", Scope::Cluster, 0, cluster::migration_failing),
-    rule("origin-slow", Scope::Server, 0, server::origin_slow),
+    rule("origin-slow", Scope::Server, 2, server::origin_slow),
     rule("origin-behind", Scope::Server, 3, server::origin_behind),
     rule("hot-key", Scope::Server, 3, load::hot_key),
     rule("idle-cores", Scope::Server, 3, load::idle_cores),

@@ -22,6 +22,15 @@ pub(super) fn stalled(status: &Status) -> Option<Problem> {
     )
 }
 
+pub(super) fn busy_script(status: &Status) -> Option<Problem> {
+    status.server.is_script_busy.then_some(())?;
+    found(
+        Critical,
+        "A script has run for longer than busy-reply-threshold, and commands get -BUSY",
+        "Stop it with `SCRIPT KILL` or `FUNCTION KILL`. Once it has written, only `SHUTDOWN NOSAVE` does.",
+    )
+}
+
 pub(super) fn loading(status: &Status) -> Option<Problem> {
     let percent = status.server.loading_percent?;
     found(Warning, format!("The server is loading its data: {percent}%"), "Wait. Clients get `-LOADING` until then.")
@@ -132,7 +141,7 @@ pub(super) fn origin_slow(status: &Status) -> Option<Problem> {
     })?;
     let detail = match origin.query_ms.filter(|_| origin.slow_queries >= origin.timeouts) {
         Some(ms) => format!("its queries take {} ms", count(ms as u64)),
-        None => format!("{} timed out in the last 10 s", plural(origin.timeouts, "request")),
+        None => format!("{} timed out just now", plural(origin.timeouts, "request")),
     };
     found(
         Warning,

@@ -11,7 +11,7 @@ use crate::time::Now;
 /// The letters that the FLAGS filter accepts. Pinion's clients have only some of them.
 const FLAGS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
 
-/// The conditions that a client must meet. A filter that is given twice counts as given last.
+/// The conditions that a client must meet. Of a filter that is given twice the last counts, but IDs add up.
 #[derive(Default)]
 pub(super) struct Filter {
     conditions: Vec<Condition>,
@@ -93,8 +93,17 @@ impl Filter {
                 _ => Test::parse(stem, is_negated, value, users)?,
             };
             let kind = (std::mem::discriminant(&test), is_negated);
-            conditions.retain(|old| (std::mem::discriminant(&old.test), old.is_negated) != kind);
-            conditions.push(Condition { test, is_negated });
+            let same = conditions.iter_mut().find(|old| (std::mem::discriminant(&old.test), old.is_negated) == kind);
+            match (same.map(|old| &mut old.test), test) {
+                (Some(Test::Ids(ids)), Test::Ids(more)) => ids.extend(more),
+                (Some(old), test) => *old = test,
+                (None, test) => conditions.push(Condition { test, is_negated }),
+            }
+        }
+        for condition in &mut conditions {
+            if let Test::Ids(ids) = &mut condition.test {
+                ids.sort_unstable();
+            }
         }
         Ok(Filter { conditions, id_skipped: skips_caller.then_some(own_id) })
     }
@@ -179,9 +188,7 @@ impl Test {
 
 fn parse_ids(args: &[Arg<'_>]) -> Option<Vec<u64>> {
     let id = |arg: &Arg<'_>| number::parse(arg.bytes()).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
-    let mut ids: Vec<u64> = args.iter().map(id).collect::<Option<_>>()?;
-    ids.sort_unstable();
-    Some(ids)
+    args.iter().map(id).collect()
 }
 
 #[cfg(test)]
@@ -205,6 +212,7 @@ mod tests {
             ("NAME one NAME two", "two"),
             ("DB 3 FLAGS T CAPA r IDLE 5 MAXAGE 5 USER default", "one"),
             ("FLAGS N LIB-NAME py LIB-VER 7 NOT-DB 3 NOT-CAPA r", "two"),
+            ("NOT-ID 1 2 3 4 NOT-ID 99", ""),
             ("FLAGS Tb", ""),
             ("IDLE 6", ""),
             ("SKIPME yes", "one"),

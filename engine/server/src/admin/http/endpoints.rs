@@ -72,6 +72,10 @@ impl Endpoints {
         if kind.starts_with("text/html") {
             set(header::CONTENT_SECURITY_POLICY, CONTENT_POLICY);
         }
+        // The page always sends its credentials, and a challenge would make the browser open a dialog over it.
+        if status == StatusCode::UNAUTHORIZED && !request.headers.contains_key(header::AUTHORIZATION) {
+            set(header::WWW_AUTHENTICATE, "Basic realm=\"Pinion\", charset=\"UTF-8\"");
+        }
         if status == StatusCode::METHOD_NOT_ALLOWED {
             set(header::ALLOW, "GET, HEAD");
         }
@@ -115,9 +119,8 @@ impl Endpoints {
     }
 
     async fn render_metrics(&self) -> Result<Bytes, String> {
-        let mut report = Report::merge(self.cores.stats.collect().await?).ok_or("there is no core\n")?;
+        let report = Report::merge(self.cores.stats.collect().await?).ok_or("there is no core\n")?;
         let samples = self.samples.borrow();
-        report.counters.acl_denied_auth += samples.failed_logins;
         Ok(metrics::render(&report, samples.last.as_deref(), &self.process).into())
     }
 }

@@ -3,7 +3,7 @@
 //! Plain counters and gauges come from the cache's stats table; derived and labelled ones are declared in the files
 //! beside this one. Names include their unit, and counters end in `_total`. A test generates docs/reference/metrics.md.
 //!
-//! Invariant: labels are bounded. None has a key, a user or anything else that a client without admin rights chooses.
+//! Invariant: labels are bounded. None has a key, a value or a user name.
 //!
 //! Absent on purpose: rates and percentiles that Prometheus can compute from counters and histograms.
 

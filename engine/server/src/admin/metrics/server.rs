@@ -105,9 +105,11 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     labelled(
         "code",
-        metric("pinion_error_replies_total", "Error replies by error code.", |r| {
-            r.errors.iter().map(|(code, count)| (vec![code.clone()], *count as f64)).collect()
-        }),
+        metric(
+            "pinion_error_replies_total",
+            "Error replies by error code, or `other` if that is not in capitals.",
+            errors,
+        ),
     ),
     labelled(
         "rank",
@@ -234,6 +236,9 @@ pub(super) const FAMILIES: &[Family] = &[
             },
         ),
     ),
+    of_sample("pinion_dashboard_failed_logins_total", "Failed logins to the dashboard.", |s| {
+        only(s.failed_logins as f64)
+    }),
     of_sample(
         "pinion_disk_used_bytes",
         "Space in use on the file system of dir, if the server keeps files there.",
@@ -280,6 +285,15 @@ const fn of_cores(name: &'static str, help: &'static str, value: fn(&Report) -> 
 
 fn by_core(report: &Report, value: fn(&CoreReport) -> f64) -> Labeled<f64> {
     report.cores.iter().map(|core| (vec![core.core.index().to_string()], value(core))).collect()
+}
+
+/// A script can fail with any text, such as a key, and its first word counts as the code.
+fn errors(report: &Report) -> Labeled<f64> {
+    let is_code = |code: &str| code.len() <= 32 && code.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+    let (codes, others): (Vec<_>, Vec<_>) = report.errors.iter().partition(|(code, _)| is_code(code));
+    let other = others.iter().map(|(_, count)| *count).reduce(|sum, count| sum + count);
+    let all = codes.into_iter().cloned().chain(other.map(|count| ("other".to_owned(), count)));
+    all.map(|(code, count)| (vec![code], count as f64)).collect()
 }
 
 fn placements(report: &Report) -> Labeled<f64> {

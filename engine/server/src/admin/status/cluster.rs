@@ -16,8 +16,12 @@ pub(super) fn describe(clustering: &Clustering, wanted_replicas: u16, now: Now) 
         (stats.leader, stats.voter_count, stats.healths.clone(), stats.migrations.clone())
     };
     let advice = advise(&state.view, &healths);
-    let nodes: Vec<Node> =
+    let mut nodes: Vec<Node> =
         state.view.nodes().iter().map(|node| describe_node(node, &healths, advice.as_ref())).collect();
+    // This node knows better than its last report.
+    for own in nodes.iter_mut().filter(|node| node.primary.is_some() && node.id == state.own.to_string()) {
+        own.has_data = Some(clustering.has_copy());
+    }
     let others = healths.iter().filter(|(id, _)| **id != state.own);
     let lists = others.filter_map(|(id, health)| Some((*id, &health.status.as_ref()?.migrations)));
     let lists = lists.chain([(state.own, &own_migrations)]);

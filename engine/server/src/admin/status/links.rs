@@ -12,6 +12,10 @@ const ACK_EVERY_MS: u64 = 1000;
 /// The offsets that are remembered. Beyond that, every other one is dropped, so a long lag is less exact.
 const OFFSETS_MAX: usize = 256;
 
+/// An origin with enough queries is judged by this period, or earlier fast ones would hide a slowdown.
+const RECENT_US: u64 = 2_500_000;
+const RECENT_QUERIES_MIN: u64 = 4;
+
 /// What is needed from earlier samples.
 #[derive(Default)]
 pub(super) struct Links {
@@ -34,7 +38,7 @@ impl Links {
         self.down_since_us = is_down.then(|| self.down_since_us.unwrap_or(now.mono_us));
         let primary = link.primary.map(|primary| PrimaryLink {
             address: address(&primary.host, primary.port),
-            state: match (link.is_connected, &link.apply_error, link.is_syncing) {
+            state: match (link.is_connected, &link.apply_error, link.is_awaiting_sync) {
                 (true, ..) => "up",
                 (false, Some(_), _) => "stopped",
                 (false, None, true) => "syncing",
@@ -79,7 +83,10 @@ impl Links {
             let stat = |wanted| stats.iter().find(|(name, _)| *name == wanted).map_or(0, |(_, value)| *value);
             let window = self.origins.entry(name.clone()).or_default();
             window.add(["queries", "slow_queries", "timeouts", "query_us"].map(stat), now.mono_us);
-            let [queries, slow_queries, timeouts, query_us] = window.sum(SHORT_US, now.mono_us);
+            let recent =
+                Some(window.sum(RECENT_US, now.mono_us)).filter(|[queries, ..]| *queries >= RECENT_QUERIES_MIN);
+            let [queries, slow_queries, timeouts, query_us] =
+                recent.unwrap_or_else(|| window.sum(SHORT_US, now.mono_us));
             let query_ms = query_us.checked_div(queries).map(|us| us as f64 / 1000.0);
             let (is_failing, is_behind) = (stat("failing") > 0, stat("behind") > 0);
             Origin { name, queries, slow_queries, timeouts, query_ms, is_failing, is_behind }

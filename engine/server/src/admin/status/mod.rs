@@ -41,6 +41,8 @@ pub struct Sample {
     pub json: Arc<str>,
     /// Reads since the start that were answered from memory, the SSD or an origin, or missed.
     pub reads: [u64; 4],
+    /// See `Samples::failed_logins`.
+    pub failed_logins: u64,
 }
 
 /// What the sampler shares with the HTTP endpoints.
@@ -117,6 +119,7 @@ impl Sampler {
                 uptime_s: report.uptime_us / 1_000_000,
                 runtime: info.multiplexing_api.to_owned(),
                 cpus_available: info.cpus_available,
+                is_script_busy: report.busy_cores > 0,
                 ..Server::default()
             },
             now: point,
@@ -125,7 +128,7 @@ impl Sampler {
             cores,
             ssd: report.tiers.map(|tiers| Ssd { shards_off: tiers.stats.off, read_us, is_overloaded }),
             certificates: info.certificates.iter().map(certificate).collect(),
-            errors: self.rates.errors(&report, samples.failed_logins, now.mono_us),
+            errors: self.rates.errors(samples.failed_logins, now.mono_us),
             ..Status::default()
         })
     }
@@ -152,7 +155,9 @@ impl Sampler {
         }
         let json: Arc<str> = serde_json::to_string(&status).expect("the document is plain data").into();
         self.process.status.set(Arc::clone(&json), now.mono_us);
-        self.samples.borrow_mut().last = Some(Rc::new(Sample { status, json, reads: self.rates.reads }));
+        let mut samples = self.samples.borrow_mut();
+        samples.last =
+            Some(Rc::new(Sample { status, json, reads: self.rates.reads, failed_logins: samples.failed_logins }));
     }
 
     fn persistence(&mut self) -> Persistence {

@@ -18,6 +18,11 @@ fn growth(before: u64, now: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)
 }
 
+/// Microseconds per second as a fraction with three digits.
+fn share(us: f64) -> f64 {
+    (us / 1000.0).round().clamp(0.0, 1000.0) / 1000.0
+}
+
 /// The growth of `N` counters during the last minute.
 pub(super) struct Window<const N: usize> {
     last: [u64; N],
@@ -51,6 +56,7 @@ impl<const N: usize> Window<N> {
 struct Totals {
     at_us: u64,
     cpu_us: u64,
+    spun_us: u64,
     requests: u64,
     handoffs: u64,
     hits: u64,
@@ -63,6 +69,8 @@ struct Totals {
     errors: u64,
     received_bytes: u64,
     sent_bytes: u64,
+    /// In the order of the fields of `Errors`.
+    failures: [u64; 4],
     durations: DurationBuckets,
 }
 
@@ -73,9 +81,11 @@ impl Totals {
         for more in report.commands.iter().filter_map(|command| command.durations) {
             durations.iter_mut().zip(more).for_each(|(count, more)| *count += more);
         }
+        let denied = counters.acl_denied_command + counters.acl_denied_key + counters.acl_denied_channel;
         Totals {
             at_us: report.uptime_us,
             cpu_us: info.thread_cpu_us,
+            spun_us: info.tick.spun_us,
             requests: report.commands_processed,
             handoffs: info.tick.forwarded_requests,
             hits: counters.keyspace_hits,
@@ -88,6 +98,7 @@ impl Totals {
             errors: counters.error_replies,
             received_bytes: info.connections.received_bytes,
             sent_bytes: info.connections.sent_bytes,
+            failures: [counters.refused_writes, counters.unreplicated_writes, counters.acl_denied_auth, denied],
             durations,
         }
     }
@@ -98,7 +109,8 @@ impl Totals {
 pub(super) struct Rates {
     cores: Vec<Totals>,
     errors: Window<4>,
-    dashboard_logins: Window<1>,
+    /// The sum of `Totals::failures`, without resets. A reset can fall between the reports of two cores.
+    failures: [u64; 4],
     /// See `Sample::reads`.
     pub reads: [u64; 4],
 }
@@ -123,6 +135,9 @@ impl Rates {
             |of: fn(&Totals) -> u64| now.iter().map(of).sum::<u64>().saturating_sub(before.iter().map(of).sum());
         let mean_s = pairs().map(seconds).sum::<f64>() / reports.len().max(1) as f64;
 
+        for (old, new) in pairs() {
+            self.failures = std::array::from_fn(|at| self.failures[at] + growth(old.failures[at], new.failures[at]));
+        }
         // The SSD also counts hits for writes, such as APPEND.
         let cached = count(|it| it.hits).saturating_sub(count(|it| it.origin_hits));
         let (ssd, origin) = (moving(|it| it.ssd_hits).min(cached), count(|it| it.origin_hits + it.origin_misses));
@@ -147,7 +162,7 @@ impl Rates {
         let cores = pairs().zip(reports.iter().flat_map(|report| &report.cores)).map(|(pair, core)| Core {
             cpu: core.placement.cpu.map(|cpu| cpu as u64),
             numa_node: core.placement.node.map(|node| node as u64),
-            load: (core_rate(pair, |it| it.cpu_us) / 1000.0).round().min(1000.0) / 1000.0,
+            load: share(core_rate(pair, |it| it.cpu_us) - core_rate(pair, |it| it.spun_us)),
             requests: core_rate(pair, |it| it.requests).round(),
             handoffs: core_rate(pair, |it| it.handoffs).round(),
             is_overloaded: core.is_overloaded,
@@ -159,16 +174,12 @@ impl Rates {
         (point, cores.collect())
     }
 
-    /// The recent failures, from the merged report and the dashboard's own count of failed logins.
-    pub fn errors(&mut self, report: &Report, dashboard_logins: u64, now_us: u64) -> Errors {
-        let counters = &report.counters;
-        let no_replicas = report.errors.iter().find(|(code, _)| code == "NOREPLICAS").map_or(0, |(_, count)| *count);
-        let denied = counters.acl_denied_command + counters.acl_denied_key + counters.acl_denied_channel;
-        self.errors.add([counters.refused_writes, no_replicas, counters.acl_denied_auth, denied], now_us);
-        self.dashboard_logins.add([dashboard_logins], now_us);
-        let ([out_of_memory, no_replicas, ..], [.., logins, denied]) =
+    /// The recent failures, given the dashboard's own count of failed logins.
+    pub fn errors(&mut self, dashboard_logins: u64, now_us: u64) -> Errors {
+        let [out_of_memory, no_replicas, logins, denied] = self.failures;
+        self.errors.add([out_of_memory, no_replicas, logins + dashboard_logins, denied], now_us);
+        let ([out_of_memory, no_replicas, ..], [.., failed_logins, denied]) =
             (self.errors.sum(SHORT_US, now_us), self.errors.sum(LONG_US, now_us));
-        let failed_logins = logins + self.dashboard_logins.sum(LONG_US, now_us)[0];
         Errors { out_of_memory, no_replicas, failed_logins, denied }
     }
 }

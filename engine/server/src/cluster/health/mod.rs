@@ -147,7 +147,7 @@ impl Sampler {
     /// The signals for the connections to the leader and to the primary.
     fn link_signals(&mut self, now_us: u64) -> Vec<(Signal, f64)> {
         let link = self.sources.replica_role.stats();
-        if link.primary.is_none() || link.is_connected || link.is_syncing || self.linked_us == 0 {
+        if link.primary.is_none() || link.is_connected || link.is_awaiting_sync || self.linked_us == 0 {
             self.linked_us = now_us;
         }
         let left_us = self.sources.clustering.leased_until_us().saturating_sub(now_us);

@@ -234,7 +234,7 @@ impl ReplicaLink {
                 stats.down_since_ms = now_ms;
             }
             (stats.is_connected, stats.is_syncing, stats.has_snapshot) = (false, false, false);
-            stats.applied = self.position.known();
+            (stats.is_awaiting_sync, stats.applied) = (false, self.position.known());
             // Publish the final applied offset, which may exceed the last acknowledged one: a failover picks the
             // replica with the highest offset.
             stats.offset = offset;
@@ -254,6 +254,7 @@ impl ReplicaLink {
 
     fn replicate(&mut self, primary: &Primary, revision: u64) -> Result<Infallible, LinkError> {
         let mut link = self.connect(primary, revision)?;
+        self.replica_role.update_stats(revision, |stats| stats.is_awaiting_sync = true);
         let reply = match self.failover_revision == Some(revision) {
             true => handshake::psync_failover(&mut link, &self.position, &mut self.may_be_promoted)?,
             false => handshake::psync(&mut link, &self.position)?,
@@ -287,7 +288,7 @@ impl ReplicaLink {
         let (position, now_ms) = (self.position.clone(), self.clock.now().unix_ms);
         self.replica_role.update_stats(revision, |stats| {
             (stats.is_connected, stats.is_syncing, stats.heard_ms) = (true, false, now_ms);
-            (stats.link_number, stats.fsynced_offset) = (self.link_count, 0);
+            (stats.link_number, stats.fsynced_offset, stats.is_awaiting_sync) = (self.link_count, 0, false);
             (stats.applied, stats.has_snapshot, stats.apply_error) = (position.known(), false, None);
             (stats.offset, stats.replication_id) = (position.offset, position.id);
             self.clustering.iter().for_each(|clustering| clustering.set_has_copy(true));
