@@ -36,10 +36,16 @@ pub fn figures(status: &Status) -> Vec<(&'static str, String)> {
     let (received, sent) = (bytes(now.received_bytes as u64), bytes(now.sent_bytes as u64));
     let quantiles = [("p50", now.p50_us), ("p99", now.p99_us), ("p99.9", now.p999_us)];
     let latency = list(quantiles.iter().filter_map(|(name, us)| Some(format!("{name} {}", microseconds((*us)?)))));
-    let share = percent(memory.used_bytes as f64 / memory.limit_bytes.max(1) as f64);
+    let overhead_bytes = memory.limit_bytes.saturating_sub(memory.effective_limit_bytes);
+    let share = percent((memory.used_bytes + overhead_bytes) as f64 / memory.limit_bytes.max(1) as f64);
     let used = match memory.limit_bytes {
         0 => bytes(memory.used_bytes),
-        limit => format!("{} of {} ({share})", bytes(memory.used_bytes), bytes(limit)),
+        limit => format!(
+            "{} and {} overhead, of {} ({share})",
+            bytes(memory.used_bytes),
+            bytes(overhead_bytes),
+            bytes(limit)
+        ),
     };
     let loads = || cores.iter().map(|core| core.load);
     let (mean, most) = (loads().sum::<f64>() / cores.len().max(1) as f64, loads().fold(0.0, f64::max));

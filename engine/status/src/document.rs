@@ -137,7 +137,7 @@ pub struct Memory {
     pub resident_bytes: u64,
     /// `maxmemory`.
     pub limit_bytes: u64,
-    /// The limit minus resident memory that is not accounted for.
+    /// What is left of the limit for `used_bytes`, after the overhead of the process: code, stacks and buffers.
     pub effective_limit_bytes: u64,
     /// `maxmemory-policy`.
     pub policy: String,
@@ -203,7 +203,7 @@ pub struct Replication {
 pub struct PrimaryLink {
     /// The primary's `host:port`.
     pub address: String,
-    /// `up`, `syncing`, `down`, or `stopped` at a command that failed.
+    /// `up`, `silent` (connected, but pings are overdue), `syncing`, `down`, or `stopped` at a command that failed.
     pub state: String,
     /// Time for which it has not been up.
     pub down_s: u64,

@@ -51,6 +51,8 @@ pub struct ReplicaStats {
     pub state: &'static str,
     /// The replication offset that it has acknowledged.
     pub offset: u64,
+    /// False until its first acknowledgement.
+    pub has_acknowledged: bool,
     /// The time of its last acknowledgement, in Unix milliseconds.
     pub heard_ms: u64,
 }

@@ -121,9 +121,9 @@ define_stats! {
     /// Counters that the cache increments while it executes commands. CONFIG RESETSTAT clears them.
     #[derive(Clone, Copy, Debug, Default)]
     struct CommandCounters in |report| &report.counters, {
-        /// Successful key lookups by reads, excluding memcached requests.
+        /// Successful key lookups by reads, over both protocols, including those that an origin has answered.
         keyspace_hits: u64 = sum, info("stats", "keyspace_hits"), metric("pinion_keyspace_hits_total");
-        /// Failed key lookups by reads, excluding memcached requests.
+        /// Failed key lookups by reads, over both protocols.
         keyspace_misses: u64 = sum, info("stats", "keyspace_misses"), metric("pinion_keyspace_misses_total");
         /// Reads that were served from a hot key copy, instead of by the core that owns the key.
         copy_hits: u64 = sum, info("tick", "pinion_copy_hits"), metric("pinion_copy_hits_total");

@@ -30,6 +30,7 @@ impl Shards {
     /// Up to `count_max` of the largest keys in this core's memory, in descending order. Counts no access.
     pub fn largest_keys(&self, count_max: usize) -> Vec<LargeKey> {
         let keys = self.shards.iter().flat_map(|shard| shard.store().largest());
+        let keys = keys.map(|(keyspace, name)| self.key_of(keyspace, name));
         let mut sized: Vec<_> = keys.filter_map(|key| Some((self.footprint(&key)?.total_bytes(), key))).collect();
         sized.sort_by(|one, other| other.0.cmp(&one.0).then_with(|| one.1.bytes.cmp(other.1.bytes)));
         let described = sized.into_iter().filter_map(|(bytes, key)| {

@@ -81,9 +81,6 @@ fn a_request_forwarded_to_a_frozen_primary_fails_at_its_failover() {
     BufReader::new(&mut items).read_line(&mut line).unwrap();
     // The frozen node is also the Raft leader. If the election outlasts this node's lease, it closes the connection.
     assert!(line.starts_with("SERVER_ERROR") || line.is_empty(), "{line}");
-    if line.is_empty() {
-        eprintln!("TMPCLOSED");
-    }
     wait_until("the new primary answers", || {
         let (mut items, mut reply) = (members[1].server.connect_memcached(), String::new());
         items.write_all(b"get {k2}first\r\nquit\r\n").unwrap();

@@ -5,7 +5,7 @@ use std::io::Write;
 use redis::Commands;
 use testkit::{Authority, Server, free_port, path_text, query, wait_until};
 
-use crate::cluster::{Member, client, join, replicate, wait_for_voters};
+use crate::cluster::{Member, client, join, replicate};
 use crate::ctl::{Finished, QUIET, command, ctl, on_terminal, watch_until};
 
 const KEYS: usize = 300;
@@ -18,7 +18,8 @@ fn cluster<const COUNT: usize>() -> [Member; COUNT] {
     assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 8191"), "ok");
     assert_eq!(members[1].ask("CLUSTER ADDSLOTSRANGE 8192 16383"), "ok");
     (2..=COUNT).for_each(|count| join(&members[..count]));
-    wait_for_voters(members.first_chunk().unwrap());
+    let voters = format!("cluster_voters:{}", if COUNT < 5 { 3 } else { 5 });
+    members.iter().for_each(|member| member.wait_for_reply("CLUSTER INFO", |info| info.contains(&voters)));
     let mut client = client(&members[0]);
     (0..KEYS).for_each(|number| client.set(format!("key:{number}"), number).unwrap());
     for member in &members {

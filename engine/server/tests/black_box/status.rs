@@ -173,7 +173,9 @@ mod with_other_servers {
     fn both_ends_of_a_broken_replication_link_report_it() {
         let mut primary = Server::start(&[]);
         let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
-        testkit::wait_for_info(&mut primary.client(), &["state=online"]);
+        let mut client = primary.client();
+        testkit::wait_for_info(&mut client, &["state=online"]);
+        assert_eq!(["SET k first", "WAIT 1 0"].map(|it| run(&mut client, it)), ["ok", "int(1)"]);
         replica.freeze();
         assert_eq!(run(&mut primary.client(), "SET k v"), "ok");
         let status = wait_for_status(&primary, "the replica lags", |status| has(status, "replica-lagging"));

@@ -17,9 +17,9 @@ const UNEVEN_LOADS: [f64; 2] = [0.8, 0.3];
 
 pub(super) fn memory_full(status: &Status) -> Option<Problem> {
     let (memory, refused) = (&status.memory, status.errors.out_of_memory);
-    // Memory that the process needs besides its data counts as used.
-    let free_bytes = memory.effective_limit_bytes.saturating_sub(memory.used_bytes);
-    let (used, limit) = (bytes(memory.limit_bytes.saturating_sub(free_bytes)), bytes(memory.limit_bytes));
+    let overhead_bytes = memory.limit_bytes.saturating_sub(memory.effective_limit_bytes);
+    let [used, overhead, limit] = [memory.used_bytes, overhead_bytes, memory.limit_bytes].map(bytes);
+    let usage = format!("{used} used and {overhead} overhead, of {limit}");
     let remedy = match memory.policy.as_str() {
         "noeviction" => {
             "Raise `maxmemory`, delete keys, or let the server evict with an `allkeys-*` `maxmemory-policy`."
@@ -32,15 +32,15 @@ pub(super) fn memory_full(status: &Status) -> Option<Problem> {
     if refused > 0 {
         let refused = format!("{} refused in the last 10 s", plural(refused, "write"));
         if memory.used_bytes < memory.effective_limit_bytes / 2 {
-            let summary = format!("Requests do not fit in memory: {refused}, with {used} of {limit} in use");
+            let summary = format!("Requests do not fit in memory: {refused} ({usage})");
             return found(Critical, summary, "Send smaller values or fewer at once, or raise `maxmemory`.");
         }
-        return found(Critical, format!("Memory is full: {refused}, with {used} of {limit} in use"), remedy);
+        return found(Critical, format!("Memory is full: {refused} ({usage})"), remedy);
     }
     // A replica has no limit.
     let is_limited = memory.policy == "noeviction" && status.replication.primary.is_none();
     (is_limited && memory.used_bytes as f64 >= memory.effective_limit_bytes as f64 * FULL_SHARE).then_some(())?;
-    found(Warning, format!("Memory is almost full: {used} of {limit} in use, and nothing is evicted"), remedy)
+    found(Warning, format!("Memory is almost full, and nothing is evicted ({usage})"), remedy)
 }
 
 pub(super) fn hot_key(status: &Status) -> Option<Problem> {

@@ -86,7 +86,11 @@ pub(super) fn replication_stopped(status: &Status) -> Option<Problem> {
 }
 
 pub(super) fn primary_link_down(status: &Status) -> Option<Problem> {
-    let link = status.replication.primary.as_ref().filter(|link| link.state == "down")?;
+    let link = status.replication.primary.as_ref().filter(|link| ["down", "silent"].contains(&link.state.as_str()))?;
+    if link.state == "silent" {
+        let summary = format!("The primary {} has sent nothing for {}", link.address, duration(link.down_s));
+        return found(Warning, summary, "Check whether it hangs, and the network. This replica's data may be stale.");
+    }
     let remedy = match status.cluster {
         Some(_) => {
             "Start the primary or repair the link. If it is lost, promote a replica with `pinion-ctl cluster failover`."

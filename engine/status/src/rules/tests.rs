@@ -99,6 +99,7 @@ const CASES: &[Case] = &[
     (|it| it.memory.policy = "noeviction".into(), "memory-full", "warning"),
     (|it| (it.memory.policy, it.replication.primary) = ("noeviction".into(), link("up")), "", ""),
     (|it| it.replication.primary = link("down"), "primary-link-down", "p:1 has been down for 4 s"),
+    (|it| it.replication.primary = link("silent"), "primary-link-down", "warning: The primary p:1 has sent nothing"),
     (|it| it.replication.primary = link("stopped"), "replication-stopped", "critical"),
     (|it| it.replication.replicas = vec![ReplicaLink { lag_s: 6.5, ..ReplicaLink::default() }; 2], "replica-lagging",
         "by 6 s and 0 B (and 1 more)"),

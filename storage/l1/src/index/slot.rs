@@ -126,7 +126,6 @@ impl SlotIndex {
     }
 
     /// Every entry of the slot.
-    #[cfg(test)]
     pub(crate) fn entries<'a>(&'a self, lines: &'a Lines) -> impl Iterator<Item = (u8, Entry)> + 'a {
         self.tables().iter().flat_map(|table| table.entries(lines))
     }

@@ -174,6 +174,8 @@ impl Test {
             }
             Test::Class(class) => *class == if session.is_subscriber() { Class::Pubsub } else { Class::Normal },
             Test::User(name) => name == session.user().name().as_bytes(),
+            // An empty value, as from an unset shell variable, must not select all clients that have set none.
+            Test::Name(text) | Test::LibraryName(text) | Test::LibraryVersion(text) if text.is_empty() => false,
             Test::Name(name) => name == session.name().as_bytes(),
             Test::LibraryName(name) => name == session.library()[0].as_bytes(),
             Test::LibraryVersion(version) => version == session.library()[1].as_bytes(),

@@ -89,6 +89,24 @@ mod tests {
     }
 
     #[test]
+    fn the_list_is_refilled_when_its_keys_are_removed() {
+        let mut rig = Rig::new();
+        for number in 0..8000 {
+            rig.run(&format!("SET key{number} {}", "x".repeat(1100)));
+        }
+        // Of keys with the same size, each shard lists those that were written first.
+        for number in 0..1000 {
+            rig.run(&format!("DEL key{number}"));
+        }
+        assert_eq!(listed(&mut rig).len(), 0);
+        for _ in 0..20 {
+            rig.advance_ms(100);
+            rig.sample();
+        }
+        assert_eq!(listed(&mut rig).len(), 32);
+    }
+
+    #[test]
     fn keys_that_are_gone_make_room_for_smaller_ones() {
         let mut rig = Rig::new();
         for number in 0..1000 {

@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use cache::{Now, Origins, PrimaryRole, ReplicaRole, ReplicaStats};
+use cache::{Now, Origins, ReplicaStats};
 use status::{Origin, PrimaryLink, ReplicaLink, Replication};
 
 use super::rates::{SHORT_US, Window};
+use crate::admin::process::Process;
 
 /// A replica acknowledges once a second, so this much silence is no lag.
 const ACK_EVERY_MS: u64 = 1000;
+/// A primary is silent once its ping is this late.
+const PING_LATE_S: u64 = 2;
 /// The offsets that are remembered. Beyond that, every other one is dropped, so a long lag is less exact.
 const OFFSETS_MAX: usize = 256;
 
@@ -29,8 +32,11 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub fn replication(&mut self, primary_role: &PrimaryRole, replica_role: &ReplicaRole, now: Now) -> Replication {
-        let (feed, link) = (primary_role.stats(), replica_role.stats());
+    pub fn replication(&mut self, process: &Process, now: Now) -> Replication {
+        let (feed, link) = (process.primary_role.stats(), process.replica_role.stats());
+        // The primary's period is unknown, and is usually the same.
+        let ping_s = process.live.settings().repl_ping_replica_period.as_secs();
+        let silent_s = Some(now.unix_ms.saturating_sub(link.heard_ms) / 1000).filter(|it| *it > ping_s + PING_LATE_S);
         if self.stream_id != feed.id {
             (self.stream_id, self.offsets) = (feed.id, VecDeque::new());
         }
@@ -39,20 +45,21 @@ impl Links {
         let primary = link.primary.map(|primary| PrimaryLink {
             address: address(&primary.host, primary.port),
             state: match (link.is_connected, &link.apply_error, link.is_awaiting_sync) {
+                (true, ..) if silent_s.is_some() => "silent",
                 (true, ..) => "up",
                 (false, Some(_), _) => "stopped",
                 (false, None, true) => "syncing",
                 (false, None, false) => "down",
             }
             .to_owned(),
-            down_s: self.down_since_us.map_or(0, |since_us| (now.mono_us - since_us) / 1_000_000),
+            down_s: self.down_since_us.map_or(silent_s.unwrap_or(0), |since_us| (now.mono_us - since_us) / 1_000_000),
         });
         Replication { primary, replicas: self.replicas(feed.offset, &feed.replicas, now) }
     }
 
     fn replicas(&mut self, offset: u64, replicas: &[ReplicaStats], now: Now) -> Vec<ReplicaLink> {
         // A replica that has never acknowledged is loading its snapshot, or is a tool that only reads the stream.
-        let is_streaming = |replica: &ReplicaStats| replica.state == "online" && replica.offset > 0;
+        let is_streaming = |replica: &ReplicaStats| replica.state == "online" && replica.has_acknowledged;
         let oldest = replicas.iter().filter(|it| is_streaming(it)).map(|it| it.offset).min().unwrap_or(offset);
         if self.offsets.back().is_none_or(|(last, _)| *last < offset) {
             self.offsets.push_back((offset, now.mono_us));
@@ -106,7 +113,8 @@ mod tests {
 
     /// The lag at each second, given the primary's offset and the one that the replica acknowledges then.
     fn lags(offsets: &[(u64, Option<u64>)]) -> Vec<f64> {
-        let (mut links, mut replica) = (Links::default(), ReplicaStats { state: "online", ..ReplicaStats::default() });
+        let (mut links, mut replica) =
+            (Links::default(), ReplicaStats { state: "online", has_acknowledged: true, ..ReplicaStats::default() });
         let lag = |(second, &(offset, acknowledged)): (u64, &(u64, Option<u64>))| {
             let now = Now { mono_us: second * 1_000_000, unix_ms: second * 1000 };
             if let Some(acknowledged) = acknowledged {

@@ -95,11 +95,12 @@ impl Sampler {
         let (mut point, cores) = self.rates.advance(&reports);
         let report = Report::merge(reports)?;
         let (info, limit_bytes, settings) = (&report.server_info, report.limit_bytes, self.process.live.settings());
+        let overhead_bytes = report.usage.limit_bytes.saturating_sub(report.usage.effective_limit_bytes);
         let memory = Memory {
             used_bytes: report.used_bytes,
             resident_bytes: info.rss_bytes,
             limit_bytes,
-            effective_limit_bytes: report.usage.effective_limit_bytes.min(limit_bytes),
+            effective_limit_bytes: limit_bytes.saturating_sub(overhead_bytes),
             policy: settings.maxmemory_policy.name().to_owned(),
             keys: report.databases.iter().map(|database| database.keys).sum(),
             hottest_key_requests: report.hot_rates.first().copied().unwrap_or(0),
@@ -145,7 +146,7 @@ impl Sampler {
         status.server.loading_percent = load.map(|load| load.loaded_bytes * 100 / load.bytes.max(1));
         let stall = |(core, silence): (usize, Duration)| Stall { core: core as u64, for_s: silence.as_secs_f64() };
         status.server.stalled = self.cores.stalled().map(stall);
-        status.replication = self.links.replication(&self.process.primary_role, &self.process.replica_role, now);
+        status.replication = self.links.replication(&self.process, now);
         status.origins = self.process.origins.as_ref().map(|it| self.links.origins(it, now)).unwrap_or_default();
         status.persistence = self.persistence();
         status.cluster = self.process.clustering.as_ref().map(|it| cluster::describe(it, wanted_replicas, now));

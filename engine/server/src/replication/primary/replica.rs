@@ -119,7 +119,8 @@ impl Replica {
             Stage::Online => "online",
         };
         let (host, port) = self.address();
-        ReplicaStats { host, port, state, offset: self.acked_offset.unwrap_or(0), heard_ms: self.last_ack_ms }
+        let (offset, has_acknowledged) = (self.acked_offset.unwrap_or(0), self.acked_offset.is_some());
+        ReplicaStats { host, port, state, offset, has_acknowledged, heard_ms: self.last_ack_ms }
     }
 
     /// The events to wait for; `None` during a full sync.

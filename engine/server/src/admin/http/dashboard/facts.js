@@ -42,9 +42,10 @@ function fact(label, ...value) {
 /** @param {Status} status */
 function replication({ replication: { primary, replicas } }) {
   const state = capitalized(primary?.state ?? '');
+  const severity = primary?.state === 'syncing' ? 'notice' : primary?.state === 'silent' ? 'warning' : 'critical';
   const link = primary?.state === 'up'
     ? badge('good', state)
-    : badge(primary?.state === 'syncing' ? 'notice' : 'critical', `${state} for ${duration(primary?.down_s ?? 0)}`);
+    : badge(severity, `${state} for ${duration(primary?.down_s ?? 0)}`);
   return [
     primary ? fact('Replica of', primary.address) : fact('Role', 'Primary'),
     primary && fact('Link', link),
@@ -63,7 +64,7 @@ function persistence({ persistence: files, time_ms }) {
   const { disk, last_snapshot_ms: savedMs } = files;
   const failure = (/** @type {string | null} */ error) => error !== null && badge('critical', error);
   return [
-    fact('Last snapshot', failure(files.snapshot_error) || (savedMs ? ago(savedMs, time_ms) : 'None')),
+    fact('Last snapshot', failure(files.snapshot_error) || (savedMs ? ago(savedMs, time_ms) : 'None since startup')),
     fact('AOF', failure(files.aof_error) || (files.is_aof_on ? bytes(files.aof_bytes) : 'Off')),
     disk && fact('Disk', `${bytes(disk.available_bytes)} free of ${bytes(disk.used_bytes + disk.available_bytes)}`),
   ];

@@ -92,8 +92,10 @@ export function setUpOverview() {
 }
 
 /** @param {Status} status */
-export function showFigures({ now, memory, clients, cluster }) {
-  const share = memory.limit_bytes ? memory.used_bytes / memory.limit_bytes : null;
+export function showFigures({ now, memory, clients, cluster, ssd }) {
+  // The overhead of the process counts against maxmemory too.
+  const usedBytes = memory.used_bytes + memory.limit_bytes - memory.effective_limit_bytes;
+  const share = memory.limit_bytes ? usedBytes / memory.limit_bytes : null;
   const limit = share === null ? ['No limit'] : [`${percent(share)} of ${bytes(memory.limit_bytes)}`, meter(share)];
   const tail = now.p50_us === null ? 'No commands' : `p50 ${latency(now.p50_us)} · p99.9 ${latency(now.p999_us)}`;
   render(byId('scope'), cluster ? 'This node only' : '');
@@ -102,8 +104,8 @@ export function showFigures({ now, memory, clients, cluster }) {
     figure('Requests', `${compact(now.requests)} /s`, `${compact(now.errors)} errors/s`),
     figure('Hit ratio', percent(hitRatio(now)), reads(now) ? `of ${compact(reads(now))} reads/s` : 'No reads'),
     figure('p99 execution time', latency(now.p99_us), tail),
-    figure('Memory', bytes(memory.used_bytes), ...limit),
-    figure('Keys', compact(memory.keys), `${compact(now.evictions)} evictions/s`),
+    figure('Memory, with overhead', bytes(usedBytes), ...limit),
+    figure(ssd ? 'Keys in memory' : 'Keys', compact(memory.keys), `${compact(now.evictions)} evictions/s`),
     figure('Clients', count(clients.connected), `${count(clients.blocked)} blocked`),
   );
 }
