@@ -103,7 +103,7 @@ pub struct Point {
     pub received_bytes: f64,
     /// Bytes to clients.
     pub sent_bytes: f64,
-    /// Memory in use at the end.
+    /// Memory in use at the end, with the overhead of the process.
     pub used_bytes: u64,
     /// `maxmemory` at the end.
     pub limit_bytes: u64,
@@ -131,7 +131,7 @@ pub struct History {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
-    /// What counts against the limit.
+    /// As `used_memory` in INFO.
     pub used_bytes: u64,
     /// The resident size of the process.
     pub resident_bytes: u64,

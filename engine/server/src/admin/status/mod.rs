@@ -107,7 +107,8 @@ impl Sampler {
             hot_key_threshold: settings.hotkeys_alert_threshold,
         };
         drop(settings);
-        (point.time_ms, point.used_bytes, point.limit_bytes) = (now.unix_ms, report.used_bytes, limit_bytes);
+        (point.time_ms, point.limit_bytes) = (now.unix_ms, limit_bytes);
+        point.used_bytes = report.used_bytes + overhead_bytes;
         samples.history.add(&point, now.mono_us);
         let certificate = |&(role, expires_in_s): &(&str, i64)| Certificate { role: role.to_owned(), expires_in_s };
         let (read_us, is_overloaded) = (info.disk.read_us, info.disk.overloaded_cores > 0);
