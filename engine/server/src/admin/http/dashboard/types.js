@@ -11,7 +11,8 @@
  * @property {Problem[]} problems
  * @property {Server} server
  * @property {Point} now
- * @property {{used_bytes: number, resident_bytes: number, limit_bytes: number, policy: string, keys: number}} memory
+ * @property {{used_bytes: number, resident_bytes: number, limit_bytes: number, effective_limit_bytes: number,
+ *   policy: string, keys: number}} memory
  * @property {{connected: number, blocked: number, limit: number}} clients
  * @property {Core[]} cores
  * @property {{primary: PrimaryLink | null, replicas: ReplicaLink[]}} replication
