@@ -43,6 +43,8 @@ impl Server {
         let file = File::create(&log)?;
         let mut command = tied_command(&[path.to_string_lossy().into_owned()]);
         command.args(["--port", &resp.port().to_string(), "--memcached-port", &text.port().to_string()]);
+        // On a slow host the server would shed expensive commands, and their replies could not be verified.
+        command.args(["--overload-timeout", "0"]);
         command.args([
             "--maxmemory",
             maxmemory,

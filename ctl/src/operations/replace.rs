@@ -147,7 +147,7 @@ mod tests {
     fn the_steps_depend_on_the_role_and_the_state_of_the_old_node() {
         assert_eq!(outline(&[LIVE, EMPTY]), "Make Fail Remove; ");
         assert_eq!(outline(&["aaa a:1 slave,fail ccc", EMPTY, OTHER]), "Make Remove; ");
-        assert_eq!(outline(&["aaa a:1 slave bbb", "bbb b:1 master - 0-9"]), "Remove; ");
+        assert!(outline(&["aaa a:1 slave bbb", "bbb b:1 master - 0-9"]).starts_with("Remove; b:1 is already in this"));
         assert!(outline(&[DEAD, EMPTY]).starts_with("Give Remove; a:1 is down, and no replica has its data"));
         assert!(outline(&[LIVE, "bbb b:1 slave ccc", OTHER]).ends_with("which is left with 0 live replicas."));
     }
