@@ -40,18 +40,21 @@ fn reads_of_both_protocols_are_counted_once_and_kept_in_the_history() {
     for command in ["SET k v", "GET k", "MGET k k none"] {
         run(&mut client, command);
     }
-    exchange(&mut server.connect_memcached(), b"get k none\r\n", b"VALUE k 0 1\r\nv\r\nEND\r\n");
-    wait_until("the history has a point", || !body::<History>(&get(port, "/api/history")).points.is_empty());
-    let history: History = body(&get(port, "/api/history"));
-    assert!(history.points[0].p50_us.is_some() && history.points[0].requests > 0.0, "{history:?}");
+    exchange(&mut server.connect_memcached(), b"get k\r\nget none\r\n", b"VALUE k 0 1\r\nv\r\nEND\r\nEND\r\n");
+    let mut history = History::default();
+    wait_until("the history has the reads", || {
+        history = body(&get(port, "/api/history"));
+        history.points.iter().any(|point| point.p50_us.is_some() && point.misses > 0.0)
+    });
     let newer: History = body(&get(port, &format!("/api/history?since={}", history.points[0].time_ms)));
     assert!(newer.points.iter().all(|point| point.time_ms > history.points[0].time_ms));
     assert!(get(port, "/api/history?since=x").starts_with("HTTP/1.1 400"));
+    wait_until("all are sampled", || get(port, "/metrics").contains("pinion_reads_total{result=\"miss\"} 2\n"));
     let page = get(port, "/metrics");
     let reads =
         ["memory", "ssd", "origin", "miss"].map(|it| value(&page, &format!("pinion_reads_total{{result=\"{it}\"}}")));
     assert_eq!(reads, [4.0, 0.0, 0.0, 2.0]);
-    assert_eq!(value(&page, "pinion_memcached_request_duration_seconds_count"), 1.0);
+    assert_eq!(value(&page, "pinion_memcached_request_duration_seconds_count"), 2.0);
     let status: Status = body(&get(port, "/api/status"));
     assert!(status.problems.iter().all(|problem| problem.severity == Severity::Notice), "{status:?}");
 }
