@@ -74,7 +74,7 @@ fn a_request_forwarded_to_a_frozen_primary_fails_at_its_failover() {
     exchange(&mut items, b"get {k2}first\r\n", b"VALUE {k2}first 0 1\r\n1\r\nEND\r\n");
     members[0].server.freeze();
     items.write_all(b"get {k2}first\r\n").unwrap();
-    members[2].wait_for_reply("EXISTS k2", |reply| reply == "int(0)");
+    wait_until("the replica has taken over", || members[2].ask("EXISTS k2") == "int(0)");
     // The link's own timeout would end the wait only after 15 s.
     items.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let mut line = String::new();

@@ -11,8 +11,10 @@ use crate::observability::{get, raw, start_with, value};
 /// Waits for a status that satisfies `is_expected`, and returns it.
 #[track_caller]
 fn wait_for_status(server: &Server, what: &str, is_expected: impl Fn(&Status) -> bool) -> Status {
-    let (mut client, mut status) = (server.client(), Status::default());
+    let mut status = Status::default();
     wait_until(what, || {
+        // A node that loses its lease closes the connections that wait for a reply.
+        let mut client = server.client();
         let Ok(json) = redis::cmd("PINION").arg("STATUS").query::<String>(&mut client) else { return false };
         status = serde_json::from_str(&json).unwrap();
         is_expected(&status)
