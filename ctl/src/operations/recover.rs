@@ -43,7 +43,8 @@ pub fn run(session: &mut Session<'_>) -> Result<Outcome, Failure> {
         return Err(Kind::Failed.because(format!("{problem}; the log of {entry} says why")));
     }
     session.wait(PROMOTION_TIMEOUT, |session| {
-        let is_pending = |node: &&Node| !node.is_down || !node.slots.is_empty() && heir(session, node, &lost).is_some();
+        let is_pending =
+            |node: &&Node| !node.is_down || !node.slots.is_empty() && successor(session, node, &lost).is_some();
         let pending = lost.iter().filter_map(|id| session.layout.view.node(*id)).find(is_pending);
         Ok(pending.map_or(Poll::Ready, |node| Poll::Pending(format!("Waiting until {} is replaced", address(node)))))
     })?;
@@ -102,7 +103,7 @@ fn plan(session: &mut Session<'_>) -> Result<Plan, Failure> {
     });
     for node in lost.into_iter().filter(|node| !node.slots.is_empty()) {
         let (name, owned) = (address(node), plural(slots(node), "slot"));
-        match heir(session, node, &silent) {
+        match successor(session, node, &silent) {
             Some(_) => plan.steps.push(format!("Wait until a replica takes over the {owned} of {name}.")),
             None => plan.warnings.push(format!("{name} has no replica left. Its {owned} stay unserved for now.")),
         }
@@ -111,6 +112,6 @@ fn plan(session: &mut Session<'_>) -> Result<Plan, Failure> {
 }
 
 /// A replica of a primary that is not lost.
-fn heir<'s>(session: &'s Session<'_>, primary: &Node, lost: &[NodeId]) -> Option<&'s Node> {
+fn successor<'s>(session: &'s Session<'_>, primary: &Node, lost: &[NodeId]) -> Option<&'s Node> {
     session.layout.view.replicas_of(primary.id).find(|replica| !lost.contains(&replica.id))
 }

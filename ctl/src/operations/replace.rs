@@ -97,7 +97,7 @@ fn plan(
 fn obstacle(layout: &Layout, old: &Node, new: &Node, has_data: &dyn Fn(NodeId) -> bool) -> Option<String> {
     let (old_name, name) = (address(old), address(new));
     let dead_primary = |node: &Node| layout.view.node(node.primary?).filter(|it| it.is_down && !it.slots.is_empty());
-    let heir = layout.live_replicas(old.id).find(|replica| old.is_down && has_data(replica.id));
+    let successor = layout.live_replicas(old.id).find(|replica| old.is_down && has_data(replica.id));
     // After an interruption, the old node may already be a replica of the new one.
     let is_promoted = old.primary == Some(new.id);
     Some(if old.id == new.id {
@@ -110,9 +110,9 @@ fn obstacle(layout: &Layout, old: &Node, new: &Node, has_data: &dyn Fn(NodeId) -
         format!("{name} has replicas; name one of them instead")
     } else if old.primary.is_none() && old.slots.is_empty() {
         format!("{old_name} has no role to take over; remove it with pinion-ctl cluster drain {} --forget", short(old))
-    } else if let Some(heir) = heir {
-        let command = format!("pinion-ctl cluster failover {} --force", short(heir));
-        format!("{old_name} is down, and {} has its data; promote that first: {command}", address(heir))
+    } else if let Some(successor) = successor {
+        let command = format!("pinion-ctl cluster failover {} --force", short(successor));
+        format!("{old_name} is down, and {} has its data; promote that first: {command}", address(successor))
     } else {
         let dead = dead_primary(old).or(dead_primary(new).filter(|dead| dead.id != old.id))?;
         format!("the primary {} is down; start, replace or drain it first", label(dead))
