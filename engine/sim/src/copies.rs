@@ -7,6 +7,7 @@
 //! Keys that have expired since that moment, or that are only on an SSD, may be missing from the snapshot.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use cache::rdb::{self, Encoder, FileEntry, FileParser, Loaded, Piece};
@@ -44,6 +45,8 @@ struct SnapshotBuffer {
 pub struct Copies {
     snapshot_buffer: Arc<Mutex<SnapshotBuffer>>,
     core_count: usize,
+    /// The snapshots that have failed because an SSD hung.
+    timeouts: Arc<AtomicU64>,
     /// The snapshot state shared with the cores.
     pub saves: SaveState,
     /// A replica that loads a snapshot and applies the stream after it.
@@ -66,6 +69,11 @@ impl Copies {
         node.saver.items_per_tick = 2;
         node.saver.ssd_timeout_us = SSD_TIMEOUT_US;
         self.follower.equip(node);
+    }
+
+    /// The number of snapshots that have timed out on an SSD since the last call.
+    pub fn take_timeouts(&self) -> u64 {
+        self.timeouts.swap(0, Ordering::Relaxed)
     }
 
     /// Applies or lifts backpressure.
@@ -144,6 +152,7 @@ impl SnapshotSink for Copies {
         // Reporting the failure would make the server refuse writes, which the clients do not expect.
         self.saves.ended(number, Ok(()), 0);
         self.follower.retry(number);
+        self.timeouts.fetch_add(1, Ordering::Relaxed);
     }
 }
 

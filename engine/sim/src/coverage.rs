@@ -151,6 +151,8 @@ coverage! {
     values_kept,
     /// Values in client-side caches that PINION SYNC has confirmed.
     values_synced,
+    /// Snapshots that failed because an SSD hung.
+    snapshot_timeouts,
     /// Pub/sub messages received.
     messages_heard,
     /// Clients that left while they monitored.

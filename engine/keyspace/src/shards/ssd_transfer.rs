@@ -27,8 +27,10 @@ const BURST_MS: u64 = 10;
 pub enum Progress {
     /// More work is ready.
     Ready,
-    /// It has advanced as far as it can for now, or is held back by a limit.
-    Paused,
+    /// It has advanced as far as it can for now.
+    Advanced,
+    /// A limit holds it back.
+    Throttled,
     /// It could not advance, because it waits for the disk.
     Waiting,
     /// It is complete.
@@ -61,7 +63,7 @@ impl Pace {
         mut take: impl FnMut(usize, l2::Item<'_>) -> bool,
     ) -> Progress {
         if !self.has_credit(bytes_per_second, now_ms) {
-            return Progress::Paused;
+            return Progress::Throttled;
         }
         let mut spent = 0;
         for (shard, (tier, walk)) in walks.enumerate() {
@@ -84,7 +86,7 @@ impl Pace {
         self.credit_bytes -= spent as i64;
         match spent {
             0 => Progress::Waiting,
-            _ if spent < slice_bytes => Progress::Paused,
+            _ if spent < slice_bytes => Progress::Advanced,
             _ => Progress::Ready,
         }
     }

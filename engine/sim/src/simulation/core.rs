@@ -228,6 +228,7 @@ impl Simulation {
     fn check_copies(&mut self, turn: Moment, now_ms: u64) -> Result<(), String> {
         let goes_on = (self.summary.ticks / SAVE_SPELL_STEPS).is_multiple_of(3);
         self.copies.set_behind(!goes_on && !self.is_over);
+        self.summary.seen.snapshot_timeouts += self.copies.take_timeouts();
         let forgets = self.layout.has_ssd();
         let checked =
             self.checker.change_log().with_history(|history| self.copies.look(history, turn, now_ms, forgets))?;

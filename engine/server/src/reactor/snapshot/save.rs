@@ -51,8 +51,7 @@ pub struct Saver {
     pub items_per_tick: usize,
     /// How long a snapshot waits for one SSD operation, in microseconds.
     pub ssd_timeout_us: u64,
-    /// The snapshot that is waiting for the SSD, and since when.
-    waiting: Option<(u64, u64)>,
+    stall: Stall,
     /// `None` if this server cannot save snapshots.
     pub sink: Option<Box<dyn SnapshotSink>>,
     /// A loan has been requested to start a snapshot.
@@ -61,12 +60,34 @@ pub struct Saver {
     is_final: bool,
 }
 
+/// How long a snapshot has waited for the SSD since it last advanced.
+#[derive(Default)]
+struct Stall {
+    number: u64,
+    recorded_us: u64,
+    waited_us: u64,
+}
+
+impl Stall {
+    /// Returns that time in microseconds. Throttling neither adds to it nor resets it.
+    fn record(&mut self, number: u64, progress: Progress, now_us: u64) -> u64 {
+        let waited_us = match progress {
+            _ if number != self.number => 0,
+            Progress::Waiting => self.waited_us + (now_us - self.recorded_us),
+            Progress::Throttled => self.waited_us,
+            Progress::Ready | Progress::Advanced | Progress::Done => 0,
+        };
+        *self = Stall { number, recorded_us: now_us, waited_us };
+        waited_us
+    }
+}
+
 impl Default for Saver {
     fn default() -> Saver {
         Saver {
             items_per_tick: ITEMS_PER_TICK,
             ssd_timeout_us: SSD_TIMEOUT_US,
-            waiting: None,
+            stall: Stall::default(),
             sink: None,
             is_requested: false,
             is_final: false,
@@ -97,11 +118,9 @@ impl Saver {
         let progress = match may_scan && cache.shards.advance_snapshot(self.items_per_tick) {
             true => cache.shards.advance_snapshot_of_ssd(cache.saves.is_last()),
             false if may_scan => Progress::Ready,
-            false => Progress::Paused,
+            false => Progress::Throttled,
         };
-        let since_us = self.waiting.filter(|(waiting, _)| *waiting == number).map_or(now_us, |(_, since_us)| since_us);
-        self.waiting = (progress == Progress::Waiting).then_some((number, since_us));
-        if self.waiting.is_some() && now_us - since_us > self.ssd_timeout_us {
+        if self.stall.record(number, progress, now_us) > self.ssd_timeout_us {
             let seconds = self.ssd_timeout_us / 1_000_000;
             sink.give_up(number, &format!("the SSD tier has not answered for {seconds} s; check its disk"));
             cache.shards.end_snapshot();
