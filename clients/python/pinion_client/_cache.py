@@ -75,7 +75,7 @@ class NearCache:
         if entry is not None:
             # The proof is read before the entry is checked: a later one may have come after its invalidation.
             synced_at, at = entry.proof.synced_at, now()
-            if synced_at > self._written_at and at - synced_at < self._max_staleness and entry.is_valid(at):
+            if synced_at > self._written_at and at - synced_at < entry.bound and entry.is_valid(at):
                 entry.was_read = True
                 return entry.value
         reply = self._read(key, ("VGET", key), entry)
@@ -192,7 +192,7 @@ class NearCache:
         return self._read_tracked(key, command, None)
 
     def _read_tracked(self, key: bytes, command: Command, entry: Entry | None) -> list[Any] | None:
-        oldest_proof = max(now() - self._max_staleness, self._written_at)
+        oldest_proof = max(now() - (entry.bound if entry else self._max_staleness), self._written_at)
         link = self._link(key)
         timeout_count = link.timeout_count
         with link.lock:
@@ -214,7 +214,7 @@ class NearCache:
         name = node.name if node else ""
         if name not in self._links:
             owner = self._client.get_redis_connection(node) if node else self._client
-            self._links.setdefault(name, Link(owner.connection_pool, self._store))
+            self._links.setdefault(name, Link(owner.connection_pool, self._store, self._max_staleness))
         return self._links[name]
 
     def _write(self, *command: bytes | str | int, **options: str) -> Any:

@@ -15,7 +15,7 @@ from ._store import Entry, Proof, Store, now
 
 Command = tuple[bytes | str | int, ...]
 
-SYNC = ("PINION", "SYNC")
+SYNC = ("PINION", "SYNC", "WITHCLASSES")
 # Options of redis-py that would let it replace the socket unnoticed.
 DROPPED_OPTIONS = ("maint", "orig_", "oss_cluster_maint", "retry", "health_check_interval")
 
@@ -27,12 +27,15 @@ class UnsupportedServerError(redis.RedisError):
 class Link:
     """Its lock must be held for all methods."""
 
-    def __init__(self, pool: redis.ConnectionPool, store: Store) -> None:
+    def __init__(self, pool: redis.ConnectionPool, store: Store, max_staleness: float) -> None:
         self.lock = threading.Lock()
         self.proof = Proof()
         self.timeout_count = 0
         self._pool = pool
         self._store = store
+        self._max_staleness = max_staleness
+        # The bounds of the server's consistency classes in milliseconds, by key prefix.
+        self._classes: dict[bytes, int] = {}
         self._connection: Any = None
         # The key whose value is on its way, unless it was invalidated.
         self._filling: bytes | None = None
@@ -47,10 +50,11 @@ class Link:
         reply, ttl_ms = self._call(command, ("PTTL", key), must_sync=must_sync)
         value = reply[0] if reply else None
         is_final = not reply or len(reply) == 2 or (value is not None and not reply[2] and not reply[3])
-        if is_final and self._filling is not None and (ttl_ms == -2) == (value is None):
+        bound = self._bound(key)
+        if is_final and bound > 0 and self._filling is not None and (ttl_ms == -2) == (value is None):
             # The server may report an expiry late.
             expires_at = math.inf if ttl_ms < 0 else sent_at + ttl_ms / 1000
-            self._store.put(key, Entry(value, expires_at, self.proof, generation))
+            self._store.put(key, Entry(value, expires_at, self.proof, generation, bound))
         return list(reply) if reply else None
 
     def follow_sentinel(self) -> None:
@@ -65,6 +69,10 @@ class Link:
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.disconnect()
+
+    def _bound(self, key: bytes) -> float:
+        prefix = max((prefix for prefix in self._classes if key.startswith(prefix)), key=len, default=None)
+        return self._max_staleness if prefix is None else min(self._max_staleness, self._classes[prefix] / 1000)
 
     def _open(self) -> None:
         if self._connection is not None:
@@ -112,6 +120,9 @@ class Link:
     def _read_sync(self, sent_at: float) -> None:
         reply = self._read()
         if not isinstance(reply, redis.ResponseError):
+            if reply != self._classes:
+                self._classes = reply
+                self.proof.generation += 1
             self.proof.synced_at = sent_at
         elif str(reply).startswith("unknown"):
             raise UnsupportedServerError("the server does not know PINION SYNC; this cache needs a current Pinion")

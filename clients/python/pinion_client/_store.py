@@ -42,6 +42,8 @@ class Entry:
     expires_at: float
     proof: Proof
     generation: int
+    # How stale it may be, in seconds.
+    bound: float
     was_read: bool = False
 
     def is_valid(self, at: float) -> bool:

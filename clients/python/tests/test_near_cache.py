@@ -218,3 +218,15 @@ class Tests(unittest.TestCase):
         second.process.send_signal(signal.SIGSTOP)
         wait_until(lambda: third.run("SET k2 promoted"))
         self.assert_bounded(cache, "k2", b"promoted")
+        for prefix_and_class in ["s: STRICT", f"b: BOUNDED {int(BOUND * 1000)}"]:
+            wait_until(lambda text=prefix_and_class: third.run(f"PINION SET-CONSISTENCY {text}"))
+        self.check_classes(third)
+
+    def check_classes(self, primary):
+        """Classes override a looser bound."""
+        cache = self.cache(connect(primary.port), max_staleness=HOUR)
+        for number in range(20):
+            value = str(number).encode()
+            primary.client.mset({"s:{k2}": value, "b:{k2}": value})
+            self.assertEqual(cache.get("s:{k2}"), value)
+            self.assert_bounded(cache, "b:{k2}", value)

@@ -3,11 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use percent_encoding::percent_decode_str;
+use client::{Address, Url};
 
 use crate::{Client, Error, Tls};
 
-const DEFAULT_PORT: u16 = 6379;
 const STALENESS_MIN: Duration = Duration::from_millis(1);
 /// The server's limit.
 const LEASE_MAX: Duration = Duration::from_secs(60);
@@ -19,13 +18,6 @@ pub struct Builder {
     url: String,
     more_seeds: Vec<String>,
     options: Options,
-}
-
-/// A node's host and port.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Address {
-    pub host: String,
-    pub port: u16,
 }
 
 #[derive(Clone)]
@@ -106,78 +98,31 @@ impl Builder {
     /// # Errors
     /// An option is invalid, no seed answers, or the server refuses the login.
     pub async fn connect(self) -> Result<Client, Error> {
-        Client::start(self.finish().map_err(|why| Error::Config(why.to_owned()))?).await
+        Client::start(self.finish().map_err(Error::Config)?).await
     }
 
     /// No error quotes the URL, which may have a password.
-    fn finish(self) -> Result<Options, &'static str> {
-        const FORM: &str = "the URL must be redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or the same with rediss://";
+    fn finish(self) -> Result<Options, String> {
         let Builder { url, more_seeds, mut options } = self;
-        let rest = match url.split_once("://") {
-            Some(("rediss", _)) if options.tls.is_none() => return Err("rediss:// needs Builder::tls with a CA"),
-            Some(("redis" | "rediss", rest)) => rest,
-            _ => return Err(FORM),
-        };
-        let (login, rest) = rest.rsplit_once('@').map_or((None, rest), |(login, rest)| (Some(login), rest));
-        let login = login.map(|login| login.split_once(':').unwrap_or((login, "")));
-        let login = login.map(|(user, password)| [if user.is_empty() { "default" } else { user }, password]);
-        options.login = options.login.or(login.map(|parts| parts.map(|part| percent_decode_str(part).collect())));
-        let (address, database) = rest.split_once('/').unwrap_or((rest, ""));
-        options.database = if database.is_empty() { 0 } else { database.parse().map_err(|_| FORM)? };
-        options.seeds.push(Address::parse(address).ok_or(FORM)?);
+        let url = Url::parse(&url).ok_or_else(|| format!("the URL must be {}", Url::FORM))?;
+        if url.is_tls && options.tls.is_none() {
+            return Err("rediss:// needs Builder::tls with a CA".into());
+        }
+        (options.login, options.database) = (options.login.or(url.login), url.database);
+        options.seeds.push(url.address);
         for seed in more_seeds {
             options.seeds.push(Address::parse(&seed).ok_or("a seed must be HOST[:PORT]")?);
         }
         if options.max_staleness < STALENESS_MIN || options.timeout.is_zero() {
-            return Err("max_staleness must be at least 1 ms, and timeout above 0");
+            return Err("max_staleness must be at least 1 ms, and timeout above 0".into());
         }
         let is_lease = (Duration::from_millis(1)..=LEASE_MAX).contains(&options.lease);
-        is_lease.then_some(options).ok_or("lease must be 1 ms to 60 s")
+        is_lease.then_some(options).ok_or_else(|| "lease must be 1 ms to 60 s".into())
     }
 }
 
 impl fmt::Debug for Builder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Builder").finish_non_exhaustive()
-    }
-}
-
-impl Address {
-    fn parse(text: &str) -> Option<Address> {
-        let (host, port) = match text.strip_prefix('[') {
-            Some(rest) => rest.split_once(']')?,
-            None => text.split_at(text.find(':').unwrap_or(text.len())),
-        };
-        let port = if port.is_empty() { DEFAULT_PORT } else { port.strip_prefix(':')?.parse().ok()? };
-        (!host.is_empty() && !host.contains(['?', '#', ' '])).then(|| Address { host: host.to_owned(), port })
-    }
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Address { host, port } = self;
-        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn urls_are_parsed() {
-        for (url, expected) in [
-            ("redis://h", "h:6379 0 "),
-            ("redis://[::1]:7/3", "[::1]:7 3 "),
-            ("redis://:p%40ss@h:7/", "h:7 0 default p@ss"),
-            ("redis://app:a/b@c:d@h", "h:6379 0 app a/b@c:d"),
-        ] {
-            let options = Builder::new(url).finish().unwrap();
-            let login = options.login.map(|parts| parts.join(&b' ')).unwrap_or_default();
-            assert_eq!(format!("{} {} {}", options.seeds[0], options.database, login.escape_ascii()), expected);
-        }
-        for url in ["h:7", "redis://", "redis://h:x", "redis://h/x", "redis://h?db=1", "redis://::1", "rediss://h"] {
-            assert!(Builder::new(url).finish().is_err(), "{url}");
-        }
     }
 }

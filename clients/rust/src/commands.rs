@@ -145,7 +145,9 @@ pub(crate) fn keep(fill: Fill<'_>, value: Option<Bytes>, answer: Answer) {
         (Some(_), Some(ttl_ms @ 0..)) => answer.sent_ns.saturating_add((ttl_ms as u64).saturating_mul(1_000_000)),
         _ => return,
     };
-    fill.complete(Entry { value, expires_ns, proof: answer.proof, generation: answer.generation });
+    if let Some(bound_ns) = answer.proof.bound_ns(fill.key) {
+        fill.complete(Entry { value, expires_ns, bound_ns, proof: answer.proof, generation: answer.generation });
+    }
 }
 
 pub(crate) fn string(reply: &Value) -> Result<Option<Bytes>, Error> {

@@ -2,14 +2,14 @@
 
 use std::io;
 
-use client::{Decoder, Value};
+use client::{Address, Decoder, Value};
 use protocol::resp::reply::parse_reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::Error;
-use crate::builder::{Address, Options};
+use crate::builder::Options;
 
 const READ_BYTES: usize = 16 * 1024;
 

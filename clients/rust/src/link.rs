@@ -10,18 +10,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use client::Value;
+use client::{Address, Value};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 
 use crate::Error;
-use crate::builder::{Address, Options};
+use crate::builder::Options;
 use crate::connection::{Connection, Reader};
 use crate::proof::{Proof, nanos, now_ns};
 use crate::store::Store;
 
-const SYNC: [&[u8]; 2] = [b"PINION", b"SYNC"];
+const SYNC: [&[u8]; 3] = [b"PINION", b"SYNC", b"WITHCLASSES"];
 /// Requests that wait for the socket.
 const QUEUED_MAX: usize = 1024;
 /// No more requests are added to a write of this size.
@@ -66,14 +66,14 @@ impl Link {
         }
         connection.call(&[b"CLIENT", b"TRACKING", b"ON"]).await?;
         let sent_ns = now_ns();
-        connection.call(&SYNC).await.map_err(|error| match error.has_code("ERR") {
+        let classes = connection.call(&SYNC).await.map_err(|error| match error.has_code("ERR") {
             true => Error::Config(format!("{address} does not know PINION SYNC; this client needs a current Pinion")),
             false => error,
         })?;
-        let (proof, (requests, queue)) = (Arc::<Proof>::default(), mpsc::channel(QUEUED_MAX));
         let (round_trip_ns, awaited, staleness_ns) = (0.into(), Mutex::default(), nanos(options.max_staleness));
+        let (proof, (requests, queue)) = (Arc::new(Proof::new(staleness_ns)), mpsc::channel(QUEUED_MAX));
         let session = Session { store: store.clone(), proof: proof.clone(), staleness_ns, round_trip_ns, awaited };
-        session.confirm(sent_ns);
+        session.confirm(sent_ns, &classes)?;
         let task = tokio::spawn(async move {
             tokio::select! {
                 _ = session.receive(connection.reader) => {}
@@ -106,8 +106,9 @@ impl Drop for Link {
 
 impl Session {
     async fn send(&self, mut writer: impl AsyncWrite + Unpin, mut queue: mpsc::Receiver<Request>) -> Result<(), Error> {
-        let (mut used_ns, mut sync_at_ns, mut is_idle) = (now_ns(), 0_u64, false);
+        let (mut used_ns, mut asked_ns, mut is_idle) = (now_ns(), 0_u64, false);
         loop {
+            let sync_at_ns = asked_ns.saturating_add(self.sync_interval_ns());
             let pause = Duration::from_nanos(sync_at_ns.saturating_sub(now_ns()));
             let mut next = tokio::select! {
                 request = queue.recv() => Some(request.ok_or_else(crate::connection::closed)?),
@@ -120,7 +121,7 @@ impl Session {
             is_idle = now_ns - used_ns > IDLE_NS.max(self.staleness_ns);
             // It goes first, so that a read after a pause leaves a valid proof, and is not answered by a replica.
             if now_ns >= sync_at_ns && !is_idle {
-                sync_at_ns = now_ns.saturating_add(self.sync_interval_ns());
+                asked_ns = now_ns;
                 self.awaited().push_back(Awaited::Sync { sent_ns: now_ns });
                 client::encode(SYNC, &mut out);
             }
@@ -137,10 +138,9 @@ impl Session {
         }
     }
 
-    /// Leaves time for the reply to arrive before the last proof ends, and a third of the bound for delays.
     fn sync_interval_ns(&self) -> u64 {
         let round_trip_ns = self.round_trip_ns.load(Ordering::Relaxed);
-        (self.staleness_ns / 3 * 2).saturating_sub(round_trip_ns).max(self.staleness_ns / 10)
+        client::sync_interval_ns(self.proof.tightest_ns(), round_trip_ns)
     }
 
     async fn receive(&self, mut reader: Reader) -> Result<(), Error> {
@@ -173,7 +173,7 @@ impl Session {
                 }
             }
             Awaited::Sync { sent_ns } => match Error::check(reply) {
-                Ok(_) => self.confirm(sent_ns),
+                Ok(classes) => self.confirm(sent_ns, &classes)?,
                 Err(error) if error.is_temporary_refusal() && !error.has_code("READONLY") => {}
                 // A server that has become a replica would answer reads with values of any age.
                 Err(error) => return Err(error),
@@ -182,9 +182,11 @@ impl Session {
         Ok(())
     }
 
-    fn confirm(&self, sent_ns: u64) {
+    fn confirm(&self, sent_ns: u64, reply: &Value) -> Result<(), Error> {
         self.round_trip_ns.store(now_ns() - sent_ns, Ordering::Relaxed);
-        self.store.extend(&self.proof, sent_ns.saturating_add(self.staleness_ns));
+        self.proof.set_classes(client::parse_classes(reply).ok_or_else(Error::unexpected_reply)?);
+        self.store.extend(&self.proof, sent_ns);
+        Ok(())
     }
 
     fn awaited(&self) -> MutexGuard<'_, VecDeque<Awaited>> {

@@ -1,6 +1,7 @@
 //! How long the values that were read on one connection may be served locally.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -22,23 +23,56 @@ pub fn nanos(duration: Duration) -> u64 {
 }
 
 /// The state that a connection shares with the values that it has read.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Proof {
-    until_ns: AtomicU64,
+    /// When the last answered PINION SYNC was sent.
+    synced_ns: AtomicU64,
+    /// The client's own bound, and the lowest one that a value of this connection has had.
+    staleness_ns: u64,
+    tightest_ns: AtomicU64,
+    /// Key prefixes with their bounds in milliseconds.
+    classes: Mutex<Vec<(Vec<u8>, u64)>>,
     /// Counts the invalidations of all keys.
     generation: AtomicU64,
     was_used: AtomicBool,
 }
 
 impl Proof {
+    pub fn new(staleness_ns: u64) -> Proof {
+        let (synced_ns, classes, generation, was_used) = Default::default();
+        Proof { synced_ns, staleness_ns, tightest_ns: staleness_ns.into(), classes, generation, was_used }
+    }
+
+    /// How stale a key may be; `None` if it is strict. It holds for a value whose generation was read earlier.
+    pub fn bound_ns(&self, key: &[u8]) -> Option<u64> {
+        let classes = self.classes.lock().unwrap_or_else(PoisonError::into_inner);
+        let class = classes.iter().filter(|(prefix, _)| key.starts_with(prefix)).max_by_key(|(prefix, _)| prefix.len());
+        let bound_ns = class.map_or(u64::MAX, |(_, ms)| ms.saturating_mul(1_000_000)).min(self.staleness_ns);
+        (bound_ns > 0).then_some(bound_ns).inspect(|ns| _ = self.tightest_ns.fetch_min(*ns, Ordering::Relaxed))
+    }
+
+    pub fn tightest_ns(&self) -> u64 {
+        self.tightest_ns.load(Ordering::Relaxed)
+    }
+
+    /// Drops all values if the classes have changed.
+    pub fn set_classes(&self, classes: Vec<(Vec<u8>, u64)>) {
+        let mut known = self.classes.lock().unwrap_or_else(PoisonError::into_inner);
+        if *known != classes {
+            *known = classes;
+            self.tightest_ns.store(self.staleness_ns, Ordering::Relaxed);
+            self.invalidate_all();
+        }
+    }
+
     /// True if a value that was requested in `generation` may be served at `now_ns`.
     #[inline]
-    pub fn covers(&self, generation: u64, now_ns: u64) -> bool {
+    pub fn covers(&self, generation: u64, bound_ns: u64, now_ns: u64) -> bool {
         // Checked first, so that concurrent readers share the cache line.
         if !self.was_used.load(Ordering::Relaxed) {
             self.was_used.store(true, Ordering::Relaxed);
         }
-        now_ns < self.until_ns.load(Ordering::Acquire) && generation == self.generation()
+        now_ns < self.synced_ns.load(Ordering::Acquire).saturating_add(bound_ns) && generation == self.generation()
     }
 
     #[inline]
@@ -47,8 +81,8 @@ impl Proof {
     }
 
     /// Only `Store::extend` calls this.
-    pub fn extend(&self, until_ns: u64) {
-        self.until_ns.fetch_max(until_ns, Ordering::AcqRel);
+    pub fn extend(&self, synced_ns: u64) {
+        self.synced_ns.fetch_max(synced_ns, Ordering::AcqRel);
     }
 
     pub fn invalidate_all(&self) {

@@ -6,11 +6,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use client::{Backoff, SLOT_COUNT, Value, key_slot};
+use client::{Address, Backoff, Layout, Value, key_slot};
 use tokio::time::{sleep, timeout};
 
 use crate::Error;
-use crate::builder::{Address, Options};
+use crate::builder::Options;
 use crate::connection::{Connection, closed};
 use crate::link::Link;
 use crate::proof::{Proof, now_ns};
@@ -40,11 +40,9 @@ pub struct Answer {
 type LinkCell = Arc<tokio::sync::Mutex<Option<Arc<Link>>>>;
 
 #[derive(Default)]
-struct Layout {
-    /// The first and last slots of each primary's ranges.
-    ranges: Vec<(u16, u16, Address)>,
-    /// The nodes to ask for a new layout, in the order to try them.
-    nodes: Vec<Address>,
+struct Routes {
+    /// Its nodes are in the order in which to ask them for a new one.
+    layout: Layout,
     links: HashMap<Address, LinkCell>,
     /// Counts the attempts to refresh it.
     version: u64,
@@ -53,7 +51,7 @@ struct Layout {
 pub struct Router {
     pub options: Options,
     pub store: Arc<Store>,
-    layout: Mutex<Layout>,
+    routes: Mutex<Routes>,
     refreshing: tokio::sync::Mutex<()>,
 }
 
@@ -67,9 +65,10 @@ struct Attempts {
 
 impl Router {
     pub async fn start(options: Options) -> Result<Router, Error> {
-        let layout = Mutex::new(Layout { nodes: options.seeds.clone(), ..Layout::default() });
+        let layout = Layout { nodes: options.seeds.clone(), ..Layout::default() };
+        let routes = Mutex::new(Routes { layout, ..Routes::default() });
         let store = Arc::new(Store::new(options.max_bytes));
-        let router = Router { options, store, layout, refreshing: Default::default() };
+        let router = Router { options, store, routes, refreshing: Default::default() };
         router.refresh(0).await?;
         // Reports a wrong server or missing permissions now. A node that is down must not keep an application from
         // using the others.
@@ -101,7 +100,7 @@ impl Router {
     ) -> Result<Answer, Error> {
         let mut delays = RETRY_DELAYS;
         loop {
-            let version = self.layout().version;
+            let version = self.routes().version;
             let (error, may_have_run) = match self.link(slot).await {
                 Ok(link) => match exchange(attempts.link.insert(link), commands).await {
                     Ok(answer) => return Ok(answer),
@@ -122,9 +121,9 @@ impl Router {
 
     async fn link(&self, slot: u16) -> Result<Arc<Link>, Error> {
         let (address, cell) = {
-            let Layout { ranges, links, .. } = &mut *self.layout();
-            let range = ranges.get(ranges.partition_point(|range| range.1 < slot)).filter(|range| range.0 <= slot);
-            let (.., address) = range.ok_or_else(|| Error::Server("CLUSTERDOWN Hash slot not served".to_owned()))?;
+            let Routes { layout, links, .. } = &mut *self.routes();
+            let address =
+                layout.primary(slot).ok_or_else(|| Error::Server("CLUSTERDOWN Hash slot not served".to_owned()))?;
             (address.clone(), links.entry(address.clone()).or_default().clone())
         };
         let open = async {
@@ -140,36 +139,32 @@ impl Router {
     /// Asks the nodes for the layout, unless that was done since `version`.
     async fn refresh(&self, version: u64) -> Result<(), Error> {
         let _turn = self.refreshing.lock().await;
-        let (nodes, mut outcome) = (self.layout().nodes.clone(), Ok(()));
-        if self.layout().version != version {
+        let (nodes, mut outcome) = (self.routes().layout.nodes.clone(), Ok(()));
+        if self.routes().version != version {
             return outcome;
         }
         for address in &nodes {
             // Even if this request is cancelled, the next one begins with another node.
-            self.layout().nodes.rotate_left(1);
+            self.routes().layout.nodes.rotate_left(1);
             let found = timeout(self.options.timeout / CONNECT_DIVISOR, discover(address, &self.options)).await;
-            outcome = found.unwrap_or(Err(Error::Timeout)).map(|found| self.layout().adopt(found, &self.options.seeds));
+            outcome = found.unwrap_or(Err(Error::Timeout)).map(|found| self.routes().adopt(found, &self.options.seeds));
             if outcome.is_ok() {
                 break;
             }
         }
-        self.layout().version += 1;
+        self.routes().version += 1;
         outcome
     }
 
-    fn layout(&self) -> MutexGuard<'_, Layout> {
-        self.layout.lock().unwrap_or_else(PoisonError::into_inner)
+    fn routes(&self) -> MutexGuard<'_, Routes> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Layout {
+impl Routes {
     fn adopt(&mut self, found: Layout, seeds: &[Address]) {
-        self.nodes.retain(|node| found.nodes.contains(node) || seeds.contains(node));
-        for node in found.nodes {
-            self.nodes.extend((!self.nodes.contains(&node)).then_some(node));
-        }
-        self.ranges = found.ranges;
-        self.links.retain(|address, _| self.ranges.iter().any(|range| range.2 == *address));
+        self.layout.adopt(found, seeds);
+        self.links.retain(|address, _| self.layout.has_primary(address));
     }
 }
 
@@ -185,29 +180,17 @@ async fn exchange(link: &Link, commands: &[&[&[u8]]]) -> Result<Answer, (Error, 
 
 /// Asks one node, on a connection of its own. A single server has all slots.
 async fn discover(address: &Address, options: &Options) -> Result<Layout, Error> {
-    let (mut connection, mut layout) = (Connection::open(address, options).await?, Layout::default());
+    let mut connection = Connection::open(address, options).await?;
     if !connection.has("mode", "cluster") {
         if !connection.has("role", "master") {
             return Err(Error::Config(format!("{address} is a replica, whose lag has no bound; use its primary")));
         }
-        layout.ranges.push((0, SLOT_COUNT - 1, address.clone()));
-        return Ok(layout);
+        return Ok(Layout::single(address));
     }
-    let number = |value: &Value| u16::try_from(value.as_integer()?).ok();
-    let node = |entry: &Value| {
-        let [host, port, ..] = entry.items() else { return None };
-        let host = host.as_str().filter(|host| !host.is_empty()).unwrap_or(&address.host);
-        Some(Address { host: host.to_owned(), port: number(port)? })
-    };
-    for entry in connection.call(&[b"CLUSTER", b"SLOTS"]).await?.items() {
-        let [first, last, primary, ..] = entry.items() else { return Err(Error::unexpected_reply()) };
-        let range = || Some((number(first)?, number(last)?, node(primary)?));
-        layout.ranges.push(range().ok_or_else(Error::unexpected_reply)?);
-        layout.nodes.extend(entry.items()[2..].iter().filter_map(node));
-    }
+    let slots = connection.call(&[b"CLUSTER", b"SLOTS"]).await?;
+    let layout = Layout::from_cluster_slots(&slots, address).ok_or_else(Error::unexpected_reply)?;
     if layout.ranges.is_empty() {
         return Err(Error::Server(format!("CLUSTERDOWN {address} knows of no assigned slots")));
     }
-    layout.ranges.sort_unstable_by_key(|range| range.0);
     Ok(layout)
 }

@@ -27,6 +27,8 @@ const SHARD_COUNT: usize = 16;
 pub struct Entry {
     pub value: Option<Bytes>,
     pub expires_ns: u64,
+    /// How stale it may be.
+    pub bound_ns: u64,
     pub proof: Arc<Proof>,
     /// That of the proof, from before the request was sent.
     pub generation: u64,
@@ -60,7 +62,7 @@ pub struct Store {
 /// The right to store the reply to a request.
 pub struct Fill<'f> {
     store: &'f Store,
-    key: &'f [u8],
+    pub key: &'f [u8],
     id: u64,
 }
 
@@ -80,7 +82,7 @@ impl Store {
         loop {
             let extensions = self.extensions.load(Ordering::Acquire);
             let (entry, now_ns) = (self.entries.get(key)?, now_ns());
-            if now_ns >= entry.expires_ns || !entry.proof.covers(entry.generation, now_ns) {
+            if now_ns >= entry.expires_ns || !entry.proof.covers(entry.generation, entry.bound_ns, now_ns) {
                 return None;
             }
             if self.extensions.load(Ordering::Acquire) == extensions {
@@ -90,9 +92,9 @@ impl Store {
     }
 
     /// Extends a proof. Call it after the invalidations that preceded the reply to PINION SYNC.
-    pub fn extend(&self, proof: &Proof, until_ns: u64) {
+    pub fn extend(&self, proof: &Proof, synced_ns: u64) {
         self.extensions.fetch_add(1, Ordering::AcqRel);
-        proof.extend(until_ns);
+        proof.extend(synced_ns);
     }
 
     /// Call it before requesting a key.
@@ -152,11 +154,12 @@ mod tests {
     use super::*;
 
     fn entry(proof: &Arc<Proof>, value: &'static str) -> Entry {
-        Entry { value: Some(value.into()), expires_ns: u64::MAX, proof: proof.clone(), generation: proof.generation() }
+        let generation = proof.generation();
+        Entry { value: Some(value.into()), expires_ns: u64::MAX, bound_ns: 1, proof: proof.clone(), generation }
     }
 
     fn proven_store(bytes_max: u64) -> (Store, Arc<Proof>) {
-        let (store, proof) = (Store::new(bytes_max), Arc::default());
+        let (store, proof) = (Store::new(bytes_max), Arc::new(Proof::new(1)));
         store.extend(&proof, u64::MAX);
         (store, proof)
     }
@@ -179,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_value_needs_a_proof_and_must_not_have_expired() {
-        let (store, proof) = (Store::new(1 << 20), Arc::default());
+        let (store, proof) = (Store::new(1 << 20), Arc::new(Proof::new(1)));
         store.begin_fill(b"k").complete(entry(&proof, "v"));
         store.begin_fill(b"expired").complete(Entry { expires_ns: now_ns(), ..entry(&proof, "v") });
         store.extend(&proof, now_ns());

@@ -47,7 +47,7 @@ use commands::SPECS;
 
 pub use acl::{Acl, LineError, Login, NODE_USER, ProposedUsers, UserChange, Users};
 pub use balance::{Balance, Move, ShardLoad};
-pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, ViewStore};
+pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, ReplicaProof, ViewStore};
 pub use commands::load_functions;
 pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
@@ -67,8 +67,8 @@ pub use keyspace::{
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
 pub use l1::{ArenaMappings, Budget, HUGE_LIMIT_BYTES_MIN, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
 pub use origins::{
-    Database, Fetched, Flight, FlightId, Flights, Origins, Query, Revision, Row, RowValue, SlowQuery, Source, Template,
-    Tenure, Write, Writes,
+    Database, Dump, Fetched, Flight, FlightId, Flights, Home, Origins, Query, Revision, Row, RowValue, SlowQuery,
+    Source, Template, Tenure, Write, Writes,
 };
 pub use persistence::{
     AofFlush, AofMailbox, AofStats, BackupJob, BackupRequest, BackupSnapshot, BackupStats, Backups, LoadStats, Reload,

@@ -97,6 +97,13 @@ pub enum Change {
         /// The primaries that have a [`Node::shard`], with its value.
         shards: Vec<(NodeId, NodeId)>,
     },
+    /// Sets or removes a consistency class.
+    Class {
+        /// The prefix of its keys.
+        prefix: Vec<u8>,
+        /// Its bound; `None` removes it.
+        bound_ms: Option<u64>,
+    },
     /// Starts a new Raft log from the last view of a cluster that has lost its majority.
     Restore {
         /// The view.
@@ -126,6 +133,7 @@ impl fmt::Display for Change {
             Change::MoveSlots { to, slots, .. } => write!(formatter, "{} slots move to {to}", slots.len()),
             Change::Arrange { nodes, .. } => write!(formatter, "{} nodes follow a plan", nodes.len()),
             Change::Record { parameters, .. } => write!(formatter, "leases last up to {} ms", parameters.lease_ms),
+            Change::Class { prefix, .. } => write!(formatter, "the class of \"{}\" changes", prefix.escape_ascii()),
             Change::Users { table } => write!(formatter, "the users change to version {}", table.version),
             Change::Restore { view } => write!(formatter, "{} nodes are restored", view.nodes().len()),
         }
@@ -188,6 +196,7 @@ impl View {
                 return Err(format!("the plan is for epoch {planned}, and the cluster is at {epoch}"));
             }
             Change::Record { parameters, shards } => return self.record(*parameters, shards),
+            Change::Class { prefix, bound_ms } => return self.with_class(prefix, *bound_ms),
             Change::Users { .. } => return Err("users are not a part of the view".to_owned()),
             Change::Restore { view } if nodes.is_empty() => return Ok(View::clone(view)),
             Change::Restore { .. } => return Err("the cluster has been restored already".to_owned()),
@@ -199,6 +208,12 @@ impl View {
     pub fn recording(&self, parameters: Parameters) -> Change {
         let shards = self.nodes().iter().filter_map(|node| Some((node.id, node.shard?)));
         Change::Record { parameters, shards: shards.collect() }
+    }
+
+    fn with_class(&self, prefix: &[u8], bound_ms: Option<u64>) -> Result<View, String> {
+        let mut next = self.followed_by(self.epoch() + 1, self.nodes().to_vec())?;
+        next.classes = self.classes.with(prefix, bound_ms)?;
+        Ok(next)
     }
 
     fn record(&self, parameters: Parameters, shards: &[(NodeId, NodeId)]) -> Result<View, String> {

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod change;
+mod consistency;
 mod failover;
 mod health;
 mod node;
@@ -20,6 +21,7 @@ mod view;
 mod voters;
 
 pub use change::{Change, runs};
+pub use consistency::Classes;
 pub use failover::{Cause, Failover, Failovers, Loss};
 pub use health::{Health, Healths, Monitor, OUTLOOK_S, Reading, Signal, Usage, advise, state_of};
 pub use node::{Arrival, Node, NodeId};

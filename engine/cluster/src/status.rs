@@ -27,6 +27,8 @@ pub struct Status {
     pub migrations: Vec<MigrationStatus>,
     /// The most important of its own problems, so that every node's dashboard shows it.
     pub problem: Option<NodeProblem>,
+    /// Its version has consistency classes.
+    pub supports_classes: bool,
 }
 
 /// A problem of one node. It is all text, because a newer node may have kinds that this version does not know.

@@ -5,6 +5,7 @@
 //!     [<slots>...], all in one line
 //! vars currentEpoch <epoch> lastVoteEpoch <epoch>
 //! vars pinionFormat <version> clusterId <id> leaseMs <ms>     in nodes.conf; a text without it has version 1
+//! vars consistency <prefix in hex>:<ms>,...                   in nodes.conf, if there are classes
 //! ```
 //!
 //! Pinion appends `since` to the first `vars` line: the epoch in which each slot got its owner. Of the `<name>=<value>`
@@ -14,7 +15,7 @@
 use std::fmt::Write;
 use std::ops::RangeInclusive;
 
-use crate::{Node, NodeId, Parameters, View};
+use crate::{Classes, Node, NodeId, Parameters, View};
 
 /// A parsed nodes.conf.
 #[derive(Debug)]
@@ -70,7 +71,7 @@ impl View {
     pub fn parse(text: &str) -> Result<Parsed, String> {
         View::check_format(text)?;
         let (mut nodes, mut epoch, mut myself) = (Vec::new(), 0, None);
-        let (mut since, mut parameters) = (Vec::new(), Parameters::default());
+        let (mut since, mut parameters, mut classes) = (Vec::new(), Parameters::default(), Classes::default());
         for (number, line) in (1..).zip(text.lines()) {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
             match words[..] {
@@ -84,6 +85,7 @@ impl View {
                             ["currentEpoch", current] => epoch = current.parse().map_err(|_| bad())?,
                             ["clusterId", id] => parameters.cluster_id = id.parse().map_err(|_| bad())?,
                             ["leaseMs", ms] => parameters.lease_ms = ms.parse().map_err(|_| bad())?,
+                            ["consistency", word] => classes = Classes::parse(word).ok_or_else(bad)?,
                             ["since", runs] => {
                                 since = runs.split(',').map(parse_since).collect::<Option<_>>().ok_or_else(bad)?
                             }
@@ -107,14 +109,15 @@ impl View {
             return Err("there is no node".to_owned());
         }
         let mut view = View::new(epoch, nodes)?.with_since(since);
-        view.parameters = parameters;
+        (view.parameters, view.classes) = (parameters, classes);
         Ok(Parsed { view, myself })
     }
 
     /// The text of nodes.conf for node `myself`, with the version of the format.
     pub fn versioned_file(&self, myself: NodeId) -> String {
         let (nodes, Parameters { cluster_id, lease_ms }) = (self.file(Some(myself)), self.parameters);
-        format!("{nodes}vars {FORMAT_NAME} {FORMAT_VERSION} clusterId {cluster_id} leaseMs {lease_ms}\n")
+        let text = format!("{nodes}vars {FORMAT_NAME} {FORMAT_VERSION} clusterId {cluster_id} leaseMs {lease_ms}\n");
+        if self.classes.is_empty() { text } else { format!("{text}vars consistency {}\n", self.classes.word()) }
     }
 
     /// Formats the view as a file, marking `myself` if given.

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
-use crate::{Failovers, Node, NodeId};
+use crate::{Classes, Failovers, Node, NodeId};
 
 /// Slots of the key space.
 pub const SLOT_COUNT: u16 = 16384;
@@ -42,6 +42,8 @@ pub struct View {
     pub failovers: Failovers,
     /// The cluster's parameters.
     pub parameters: Parameters,
+    /// The cluster's consistency classes.
+    pub classes: Classes,
 }
 
 impl View {
@@ -80,8 +82,8 @@ impl View {
         }
         let assigned_slots = owners.iter().filter(|&&owner| owner != UNASSIGNED).count();
         let since = vec![0; usize::from(SLOT_COUNT)];
-        let (failovers, parameters) = Default::default();
-        Ok(View { epoch, nodes, owners, since, assigned_slots, failovers, parameters })
+        let (failovers, parameters, classes) = Default::default();
+        Ok(View { epoch, nodes, owners, since, assigned_slots, failovers, parameters, classes })
     }
 
     /// Builds the successor of this view, carrying over the epoch in which each slot got its owner.
@@ -93,6 +95,7 @@ impl View {
         let mut next = View::new(epoch, nodes)?;
         next.failovers.clone_from(&self.failovers);
         next.parameters = self.parameters;
+        next.classes.clone_from(&self.classes);
         for slot in 0..SLOT_COUNT {
             let id = |view: &View| view.owner(slot).map(|node| node.id);
             next.since[usize::from(slot)] = if id(self) == id(&next) { self.owned_since(slot) } else { epoch };

@@ -199,6 +199,17 @@ pub struct State {
     pub parameters: ::core::option::Option<Parameters>,
     #[prost(message, optional, tag = "10")]
     pub users: ::core::option::Option<Users>,
+    #[prost(message, repeated, tag = "11")]
+    pub classes: ::prost::alloc::vec::Vec<ConsistencyClass>,
+}
+/// How stale a copy of the keys with a prefix may be.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConsistencyClass {
+    #[prost(bytes = "vec", tag = "1")]
+    pub prefix: ::prost::alloc::vec::Vec<u8>,
+    /// 0: only the primary serves them. Absent in a change that removes the class.
+    #[prost(uint64, optional, tag = "2")]
+    pub bound_ms: ::core::option::Option<u64>,
 }
 /// The users that all nodes share. A table replaces any with a lower version.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -386,6 +397,9 @@ pub struct Change {
     /// Sent with a plan for an impossible epoch, which versions without this field reject without any effect.
     #[prost(message, optional, tag = "13")]
     pub users: ::core::option::Option<Users>,
+    /// Sent like `record`.
+    #[prost(message, optional, tag = "14")]
+    pub class: ::core::option::Option<ConsistencyClass>,
     #[prost(oneof = "change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: ::core::option::Option<change::Kind>,
 }
@@ -613,6 +627,8 @@ pub struct Status {
     /// The most important of the node's own problems, for the dashboard.
     #[prost(message, optional, tag = "9")]
     pub problem: ::core::option::Option<Problem>,
+    #[prost(bool, tag = "10")]
+    pub supports_classes: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
@@ -684,6 +700,8 @@ pub struct JoinRequest {
     pub place: u64,
     #[prost(bool, tag = "5")]
     pub supports_users: bool,
+    #[prost(bool, tag = "6")]
+    pub supports_classes: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinReply {

@@ -210,17 +210,18 @@ pub fn change(change: &Change) -> wire::Change {
             let shards =
                 shards.iter().map(|(node, id)| wire::change::Shard { node: node.to_string(), id: id.to_string() });
             let record = wire::change::Record { parameters: Some(parameters(*recorded)), shards: shards.collect() };
-            return wire::Change { kind: Some(Kind::Join(nodes(&[], 0))), record: Some(record), users: None };
+            return wire::Change { kind: Some(Kind::Join(nodes(&[], 0))), record: Some(record), ..Default::default() };
+        }
+        Change::Class { prefix, bound_ms } => {
+            let class = Some(wire::ConsistencyClass { prefix: prefix.clone(), bound_ms: *bound_ms });
+            return wire::Change { kind: Some(Kind::Join(nodes(&[], 0))), class, ..Default::default() };
         }
         Change::Users { table } => {
-            return wire::Change {
-                kind: Some(Kind::Arrange(nodes(&[], u64::MAX))),
-                record: None,
-                users: Some(users(table)),
-            };
+            let kind = Some(Kind::Arrange(nodes(&[], u64::MAX)));
+            return wire::Change { kind, users: Some(users(table)), ..Default::default() };
         }
     };
-    wire::Change { kind: Some(kind), record: None, users: None }
+    wire::Change { kind: Some(kind), ..Default::default() }
 }
 
 pub fn users(table: &UserTable) -> wire::Users {
@@ -250,6 +251,9 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
     use wire::change::Kind;
     if change.users.is_some() {
         return Ok(Change::Users { table: read_users(change.users) });
+    }
+    if let Some(wire::ConsistencyClass { prefix, bound_ms }) = change.class {
+        return Ok(Change::Class { prefix, bound_ms });
     }
     if let Some(record) = change.record {
         let shards = record.shards.iter().map(|shard| Ok((read_id(&shard.node)?, read_id(&shard.id)?)));
@@ -325,7 +329,9 @@ pub fn state(applied: Option<&LogId>, members: &StoredMembership, applied_view: 
 
 /// A state that has only a view.
 pub fn view(view: &View) -> State {
+    let class = |(prefix, ms): (&[u8], u64)| wire::ConsistencyClass { prefix: prefix.into(), bound_ms: Some(ms) };
     State {
+        classes: view.classes.iter().map(class).collect(),
         applied: None,
         membership: None,
         users: None,
@@ -346,6 +352,7 @@ pub fn read_state(state: State) -> Result<(Option<LogId>, StoredMembership, View
     let recent = state.failovers.iter().map(read_past_failover).collect::<Result<_, _>>()?;
     view.failovers = Failovers { recent, planned: state.planned_failovers, unplanned: state.unplanned_failovers };
     view.parameters = read_parameters(state.parameters);
+    view.classes = state.classes.into_iter().map(|it| (it.prefix, it.bound_ms.unwrap_or_default())).collect();
     let members = read_membership(state.membership.unwrap_or_default())?;
     Ok((state.applied.map(read_log_id), members, view.with_since(since)))
 }
@@ -361,6 +368,14 @@ mod tests {
         assert_eq!(read_change(change(&record)).expect("it is valid"), record);
         let stripped = read_change(wire::Change { record: None, ..change(&record) }).expect("it is valid");
         assert_eq!(stripped, Change::Join { nodes: Vec::new(), epoch: 0 });
+    }
+
+    #[test]
+    fn classes_survive_the_log_and_its_snapshot() {
+        let class = Change::Class { prefix: b"a:".to_vec(), bound_ms: Some(0) };
+        assert_eq!(read_change(change(&class)).expect("it is valid"), class);
+        let with_class = View::new(0, Vec::new()).and_then(|empty| empty.apply(&class)).expect("it is valid");
+        assert_eq!(read_state(view(&with_class)).expect("it is valid").2.classes.get(b"a:"), Some(0));
     }
 
     #[test]

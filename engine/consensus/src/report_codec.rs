@@ -107,6 +107,7 @@ fn status(status: &Status) -> wire::Status {
         wanted_replicas: status.wanted_replicas.map(u32::from),
         migration_barrier: status.migration_barrier,
         is_leaving: status.is_leaving,
+        supports_classes: status.supports_classes,
         migrations: status.migrations.iter().map(migration).collect(),
         problem: status.problem.clone().map(|NodeProblem { id, is_critical, summary, remedy }| wire::Problem {
             id,
@@ -131,6 +132,7 @@ fn read_status(status: wire::Status) -> Status {
         wanted_replicas: status.wanted_replicas.map(|count| count.try_into().unwrap_or(u16::MAX)),
         migration_barrier: status.migration_barrier,
         is_leaving: status.is_leaving,
+        supports_classes: status.supports_classes,
         migrations: status.migrations.into_iter().filter_map(migration).collect(),
         problem: status.problem.map(|wire::Problem { id, is_critical, summary, remedy }| NodeProblem {
             id,

@@ -163,9 +163,11 @@ impl wire::cluster_server::Cluster for Service {
             return Err(Malformed("a node joins with others only").into());
         }
         self.0.check_instance(member.node, request.place, 0)?;
-        let refusal = match request.supports_users || self.0.user_table().users.is_none() {
-            true => self.0.admit(id, member, request.reached, change).await?.err().unwrap_or_default(),
-            false => "the cluster has users, which that node's version does not support; upgrade it".to_owned(),
+        let lacks_users = !request.supports_users && self.0.user_table().users.is_some();
+        let lacks_classes = !request.supports_classes && !self.0.known_view().classes.is_empty();
+        let refusal = match lacks_users.then_some("users").or(lacks_classes.then_some("consistency classes")) {
+            None => self.0.admit(id, member, request.reached, change).await?.err().unwrap_or_default(),
+            Some(what) => format!("the cluster has {what}, which that node's version does not support; upgrade it"),
         };
         let users = refusal.is_empty().then(|| codec::users(&self.0.user_table()));
         Ok(Response::new(wire::JoinReply { refusal, generation: self.0.generation(), users }))

@@ -11,7 +11,7 @@ use crate::postgres::{CONTROL_TIMEOUT, Failure, Session, within};
 use crate::queries::{Limit, Write, describe};
 use crate::template::{Format, Invalidate, Published, Servers};
 use crate::worker::{Resolved, resolve, runtime};
-use crate::{PostgresTemplate, Template, objects};
+use crate::{PostgresTemplate, Template, home, objects};
 use bucket::Access;
 
 const LIMIT: Limit<'_> = ("statement_timeout", "5s");
@@ -28,6 +28,7 @@ pub fn check(templates: &[Template], access: &Access) -> Result<Vec<String>, Str
                     within(3 * CONTROL_TIMEOUT, check_one(&template, &servers)).await.map_err(|failure| failure.text)
                 }
                 Resolved::Bucket(template, store) => objects::check(&template, &store).await.map(|line| vec![line]),
+                Resolved::Home(template, target) => home::check(&template, &target).await.map(|line| vec![line]),
             }
         });
         lines.extend(found.map_err(|why| template.labelled(&why))?.iter().map(|line| template.labelled(line)));

@@ -1,8 +1,8 @@
-//! Origin: everything that talks to PostgreSQL, and to the buckets that serve as origins.
+//! Origin: everything that talks to PostgreSQL, and to the buckets and other caches that serve as origins.
 //!
 //! A [`Template`] maps keys to rows. The server sends each [`Query`] through the template's [`Client`]; the [`Worker`]
 //! batches them over a pool of connections (`queries`), and reports changes to rows (`changes`) and to the schema
-//! (`catalog`) to the template's [`Sink`]. The [`BucketWorker`] runs the queries of buckets (`objects`).
+//! (`catalog`) to the template's [`Sink`]. One [`TaskWorker`] serves buckets (`objects`), another caches (`home`).
 //!
 //! Invariants
 //! - A client's key or value is always a parameter, never part of the SQL.
@@ -20,6 +20,7 @@ mod changes;
 mod check;
 mod draft;
 mod feed;
+mod home;
 mod objects;
 mod postgres;
 mod queries;
@@ -30,10 +31,11 @@ mod worker;
 
 pub use check::{check, check_offline};
 pub use draft::draft;
+pub use home::HomeEvent;
 pub use queries::{Answer, Change, Query, Revision, Row, Value};
 pub use stats::{SlowQuery, Stats};
-pub use template::{BucketTemplate, Common, Pattern, PostgresTemplate, Template, templates};
-pub use worker::{BucketWorker, Client, Handle, Options, Worker, open};
+pub use template::{BucketTemplate, Common, HomeTemplate, Pattern, PostgresTemplate, Template, templates};
+pub use worker::{Client, Handle, Options, TaskWorker, Worker, open};
 
 /// Receives what the database reports about one template. Called on the worker's thread, so no method may block.
 pub trait Sink: Send + Sync {
@@ -53,6 +55,9 @@ pub trait Sink: Send + Sync {
 
     /// These keys should be read unless they are cached.
     fn warm(&self, keys: Vec<Vec<u8>>);
+
+    /// An edge has learned something from its home. It takes effect before this returns.
+    fn home(&self, event: HomeEvent);
 
     /// `None` unless this server alone accepts writes for `key` now, or without a key for all that it owns. The number
     /// changes whenever the server takes over keys that another one may have written.

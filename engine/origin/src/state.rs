@@ -1,6 +1,7 @@
 //! What the tasks of one template share.
 
 use crate::feed::{Feed, ServerId};
+use crate::home::Home;
 use crate::objects::Bucket;
 use crate::postgres::{Failure, Row};
 use crate::queries::Batch;
@@ -22,6 +23,7 @@ const SLOW_KEY_BYTES_MAX: usize = 256;
 pub(crate) enum Running {
     Postgres(Arc<Origin>),
     Bucket(Arc<Bucket>),
+    Home(Arc<Home>),
 }
 
 impl Running {
@@ -29,6 +31,7 @@ impl Running {
         match self {
             Running::Postgres(origin) => origin.context(),
             Running::Bucket(bucket) => bucket.context(),
+            Running::Home(home) => home.context(),
         }
     }
 }

@@ -3,12 +3,14 @@
 //! Invariant: a template keeps its queue across reloads, so the writes of a key stay in order.
 
 use crate::changes::{self, Followers};
+use crate::home::{self, Home, Target};
 use crate::objects::{self, Bucket, Store};
 use crate::queries::{Inbox, Pool, keep_warm};
 use crate::state::{Origin, Running, Shared};
 use crate::template::Servers;
-use crate::{BucketTemplate, PostgresTemplate, Query, Sink, SlowQuery, Stats, Template};
+use crate::{BucketTemplate, HomeTemplate, PostgresTemplate, Query, Sink, SlowQuery, Stats, Template};
 use bucket::Access;
+use futures_util::future::BoxFuture;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -37,12 +39,12 @@ pub struct Options {
     pub access: Access,
 }
 
-/// Creates the workers, without templates.
-pub fn open(options: Options) -> Result<(Handle, Worker, BucketWorker), String> {
-    let ((sender, receiver), (bucket_sender, pools)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-    let handle = Handle { sender, bucket_sender, options: options.clone(), templates: Vec::new() };
-    let bucket_worker = BucketWorker { runtime: runtime()?, receiver: pools };
-    Ok((handle, Worker { runtime: runtime()?, options, receiver }, bucket_worker))
+/// Creates the workers for databases, for buckets and for homes, without templates.
+pub fn open(options: Options) -> Result<(Handle, Worker, [TaskWorker; 2]), String> {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    let ((buckets, bucket_worker), (homes, home_worker)) = (TaskWorker::new()?, TaskWorker::new()?);
+    let handle = Handle { sender, buckets, homes, options: options.clone(), templates: Vec::new() };
+    Ok((handle, Worker { runtime: runtime()?, options, receiver }, [bucket_worker, home_worker]))
 }
 
 /// Runs the queries and follows the changes of all databases.
@@ -76,18 +78,25 @@ impl Worker {
     }
 }
 
-/// Runs the queries of all buckets. It has its own thread, so that large objects delay no database.
-pub struct BucketWorker {
+/// Runs the pools of all buckets, or of all homes. Each has its own thread, so that large values delay no other kind.
+pub struct TaskWorker {
     runtime: Runtime,
-    receiver: mpsc::UnboundedReceiver<objects::Pool>,
+    receiver: mpsc::UnboundedReceiver<Task>,
 }
 
-impl BucketWorker {
+type Task = BoxFuture<'static, ()>;
+
+impl TaskWorker {
+    fn new() -> Result<(mpsc::UnboundedSender<Task>, TaskWorker), String> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        Ok((sender, TaskWorker { runtime: runtime()?, receiver }))
+    }
+
     /// Works on the calling thread until the [`Handle`] is dropped. Queries that are left get an error.
     pub fn run(mut self) {
         self.runtime.block_on(async {
-            while let Some(pool) = self.receiver.recv().await {
-                tokio::spawn(pool.run());
+            while let Some(task) = self.receiver.recv().await {
+                tokio::spawn(task);
             }
         });
         self.runtime.shutdown_timeout(STOP_TIMEOUT);
@@ -97,7 +106,8 @@ impl BucketWorker {
 /// Sets the workers' templates. Dropping it stops them.
 pub struct Handle {
     sender: mpsc::UnboundedSender<Update>,
-    bucket_sender: mpsc::UnboundedSender<objects::Pool>,
+    buckets: mpsc::UnboundedSender<Task>,
+    homes: mpsc::UnboundedSender<Task>,
     options: Options,
     templates: Vec<(Running, Client)>,
 }
@@ -121,8 +131,7 @@ impl Handle {
                 self.templates.push(same.clone());
                 continue;
             }
-            let is_bucket = matches!(template, Template::Bucket(_));
-            let (client, receiver) = match old.filter(|(old, _)| matches!(old, Running::Bucket(_)) == is_bucket) {
+            let (client, receiver) = match old.filter(|(old, _)| is_same_kind(old, template)) {
                 Some((_, client)) => (client.clone(), None),
                 None => {
                     let shared = Arc::<Shared>::default();
@@ -134,17 +143,30 @@ impl Handle {
             let running = resolved.start(self.options.row_bytes_max, sink, client.shared.clone());
             match (running.clone(), receiver) {
                 (Running::Postgres(origin), Some(receiver)) => pools.push(Pool::new(origin, receiver)),
-                (Running::Bucket(it), Some(receiver)) => _ = self.bucket_sender.send(objects::Pool::new(it, receiver)),
+                (Running::Bucket(it), Some(receiver)) => {
+                    _ = self.buckets.send(Box::pin(objects::Pool::new(it, receiver).run()))
+                }
+                (Running::Home(it), Some(receiver)) => {
+                    _ = self.homes.send(Box::pin(home::Pool::new(it, receiver).run()))
+                }
                 (running, None) => client.inbox.reload(running),
             }
             self.templates.push((running, client));
         }
         let databases = self.templates.iter().filter_map(|(running, _)| match running {
             Running::Postgres(origin) => Some(origin.clone()),
-            Running::Bucket(_) => None,
+            Running::Bucket(_) | Running::Home(_) => None,
         });
         let _ = self.sender.send((databases.collect(), pools));
         Ok(())
+    }
+}
+
+fn is_same_kind(running: &Running, template: &Template) -> bool {
+    match template {
+        Template::Postgres(_) => matches!(running, Running::Postgres(_)),
+        Template::Bucket(_) => matches!(running, Running::Bucket(_)),
+        Template::Home(_) => matches!(running, Running::Home(_)),
     }
 }
 
@@ -182,6 +204,7 @@ impl Client {
 pub(crate) enum Resolved {
     Postgres(Box<PostgresTemplate>, Box<Servers>),
     Bucket(Box<BucketTemplate>, Box<Store>),
+    Home(Box<HomeTemplate>, Box<Target>),
 }
 
 impl Resolved {
@@ -191,7 +214,10 @@ impl Resolved {
                 old.template == **template && old.servers == **servers
             }
             (Resolved::Bucket(template, _), Running::Bucket(old)) => old.template == **template,
-            (Resolved::Postgres(..), Running::Bucket(_)) | (Resolved::Bucket(..), Running::Postgres(_)) => false,
+            (Resolved::Home(template, target), Running::Home(old)) => {
+                old.template == **template && old.target == **target
+            }
+            (Resolved::Postgres(..) | Resolved::Bucket(..) | Resolved::Home(..), _) => false,
         }
     }
 
@@ -199,6 +225,8 @@ impl Resolved {
         match self {
             Resolved::Postgres(template, servers) => template.fingerprint(servers),
             Resolved::Bucket(template, store) => template.fingerprint(store.endpoint()),
+            // Its items are valid only while its links last, so every new version removes them.
+            Resolved::Home(..) => crate::random(),
         }
     }
 
@@ -210,6 +238,10 @@ impl Resolved {
             }
             Resolved::Bucket(template, store) => {
                 Running::Bucket(Arc::new(Bucket::new(*template, *store, row_bytes_max, sink, shared)))
+            }
+            Resolved::Home(template, target) => {
+                let (template, target) = (*template, *target);
+                Running::Home(Arc::new(Home { template, target, value_bytes_max: row_bytes_max, sink, shared }))
             }
         }
     }
@@ -229,6 +261,10 @@ pub(crate) fn resolve(templates: &[Template], access: &Access) -> Result<Vec<Res
             Template::Bucket(template) => {
                 let store = Store::open(&template, access).map_err(labelled)?;
                 Resolved::Bucket(template, Box::new(store))
+            }
+            Template::Home(template) => {
+                let target = Target::of(&template).map_err(labelled)?;
+                Resolved::Home(template, Box::new(target))
             }
         });
     }

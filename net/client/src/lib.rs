@@ -18,20 +18,26 @@ mod connection;
 mod decoder;
 mod encryption;
 mod error;
+mod layout;
 mod reader;
 mod request;
 mod slots;
 mod stream;
+mod sync;
+mod url;
 
 pub use backoff::Backoff;
 pub use connection::Connection;
 pub use decoder::Decoder;
 pub use error::Error;
+pub use layout::Layout;
 pub use protocol::resp::reply::{ReplyError, Scanner, Value};
 pub use reader::Reader;
 pub use request::{RawCommand, encode, request};
 pub use slots::{SLOT_COUNT, SlotMap, key_slot};
 pub use stream::{ShutdownHandle, Stream, try_each};
+pub use sync::{parse_classes, sync_interval_ns};
+pub use url::{Address, Url};
 
 /// Capacity that a buffer keeps after it has held a large request or reply, in bytes.
 pub const RETAINED_BYTES_MAX: usize = 1 << 20;

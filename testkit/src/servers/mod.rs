@@ -3,6 +3,7 @@
 mod commands;
 mod connection;
 mod fault_proxy;
+mod gate;
 mod minio;
 mod pgbouncer;
 mod pinion;
@@ -15,6 +16,7 @@ use std::path::Path;
 pub use commands::{connect, info_field, query, run, wait_for_field, wait_for_info, wait_for_reply, wait_until_loaded};
 pub use connection::{RawConnection, TIMEOUT, exchange, free_port, read_to_close, read_until};
 pub use fault_proxy::{Fault, FaultProxy};
+pub use gate::Gate;
 pub use minio::Minio;
 pub use pgbouncer::PgBouncer;
 pub use pinion::{Server, StartFailure, pinion_program, two_cores};

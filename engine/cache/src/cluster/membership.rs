@@ -7,7 +7,7 @@
 //! Invariants
 //! - The view changes while one core holds all shards, so no key is served under two views.
 //! - Keys are served only while this node has a lease, because another node may own their slots once it has expired.
-//!   Reads of READONLY clients are exempt.
+//!   Reads of READONLY clients are exempt, unless their keys have a consistency class.
 //! - A request that has waited for a loan is checked again before it runs.
 //! - A slot taken over from another node is served only after that node has released it or lost its lease.
 //!
@@ -15,7 +15,7 @@
 
 use std::sync::Arc;
 
-use cluster::{Node, NodeId, SLOT_COUNT};
+use cluster::{Classes, Node, NodeId, SLOT_COUNT};
 use keyspace::{Shards, SlotMap};
 
 use crate::cluster::{ClusterState, Clustering};
@@ -326,6 +326,26 @@ impl LocalNode {
             }
             _ => self.check_slot(settings, slot, false, true, false),
         }
+    }
+
+    /// The cluster's consistency classes.
+    pub(crate) fn classes(&self) -> Option<&Classes> {
+        self.membership.as_ref().map(|membership| &membership.cluster_state.view.classes)
+    }
+
+    /// True if this node is a replica that is within `bound_ms` of its primary for a slot.
+    pub(crate) fn is_within(&self, bound_ms: u64, slot: u16, now_us: u64) -> bool {
+        self.membership.as_deref().is_some_and(|ClusterMember { clustering, cluster_state: state, .. }| {
+            bound_ms != Classes::STRICT
+                && state.myself().primary.is_some()
+                && clustering.proof().covers(&state.view, slot, bound_ms, now_us)
+        })
+    }
+
+    /// True if this node is a replica of `node`, and has its data.
+    pub(crate) fn has_copy_of(&self, node: NodeId) -> bool {
+        let has_it = |it: &ClusterMember| it.cluster_state.myself().primary == Some(node) && it.clustering.has_copy();
+        self.membership.as_deref().is_some_and(has_it)
     }
 
     /// Checks that this node serves `slot` for the given kind of access.

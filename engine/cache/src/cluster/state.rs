@@ -11,6 +11,7 @@ use std::time::Duration;
 use cluster::{Health, Healths, MigrationStatus, Node, NodeId, NodeProblem, View, Vote};
 use keyspace::FrozenValue;
 
+use crate::cluster::ReplicaProof;
 use crate::replication::Primary;
 
 /// Number of recent durations that quantiles are computed from.
@@ -179,6 +180,7 @@ struct Shared {
     departing: Mutex<BTreeSet<u16>>,
     frozen: Mutex<HashMap<Box<[u8]>, FrozenValue>>,
     has_copy: AtomicBool,
+    proof: ReplicaProof,
 }
 
 /// A handle to the cluster state, shared by all cores. A core reads the lease once per tick, and the view only when it
@@ -209,6 +211,7 @@ impl Clustering {
             departing: Mutex::default(),
             frozen: Mutex::default(),
             has_copy: AtomicBool::new(true),
+            proof: ReplicaProof::default(),
         }))
     }
 
@@ -260,6 +263,23 @@ impl Clustering {
         self.0.has_copy.store(has_copy, Ordering::Release);
     }
 
+    /// How current this node is as a replica.
+    pub fn proof(&self) -> &ReplicaProof {
+        &self.0.proof
+    }
+
+    /// The epoch of the view, if this node is a primary and no other has acknowledged a write to its slots since it got
+    /// them.
+    pub fn exclusive_epoch(&self, now_us: u64) -> Option<u64> {
+        // Before the view is read, which is then at least as new as the lease.
+        let is_leased = self.leased_until_us() > now_us;
+        let state = self.cluster_state();
+        let is_serving = is_leased && state.myself().primary.is_none() && state.held.is_empty();
+        let mut epochs = Vec::from_iter(state.slots().map(|slot| state.view.owned_since(slot)));
+        epochs.dedup();
+        (is_serving && epochs.into_iter().all(|epoch| self.is_settled(epoch))).then(|| state.view.epoch())
+    }
+
     /// Extends the lease to `until_us`, and records that no other node serves slots under an epoch older than
     /// `settled`.
     pub fn extend_lease(&self, until_us: u64, settled: u64) {
@@ -298,7 +318,7 @@ impl Clustering {
     }
 
     /// Incremented with every change of the state.
-    pub(crate) fn revision(&self) -> u64 {
+    pub fn revision(&self) -> u64 {
         self.0.revision.load(Ordering::Acquire)
     }
 

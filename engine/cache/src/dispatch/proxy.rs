@@ -3,6 +3,7 @@
 //! ```text
 //! memcached clients                    -> Outcome::OtherNode: the node that owns the key runs the request
 //! RESP clients, with cluster-proxy     -> likewise, or Outcome::FanOut for keys on several nodes
+//! READONLY clients of a replica        -> likewise, if a key's consistency class rules out the replica's copy
 //! another node, for one of its clients -> forwarded once more if the slot has just moved
 //! ```
 //!
@@ -75,7 +76,11 @@ pub(super) fn try_forward(
     let Context { client, request, .. } = cx;
     let session = cache.clients.get(client);
     let is_bound = session.modes() & (mode::TRANSACTION | mode::TRACKING) != 0;
-    let is_wanted = if session.is_peer { session.may_relay } else { cache.settings.cluster_proxy };
+    // Only a consistency class keeps a replica from serving such a read.
+    let is_too_stale = session.reads_replicas
+        && command.spec().flags & flag::WRITE == 0
+        && matches!(slot_error, SlotError::Moved { node, .. } if cache.cluster.has_copy_of(*node));
+    let is_wanted = if session.is_peer { session.may_relay } else { cache.settings.cluster_proxy || is_too_stale };
     // VGET with options may block, which would delay all other requests on the shared connection to that node.
     let may_wait = command == Command::Vget && request.len() > 2;
     if !is_wanted || is_bound || may_wait || command.spec().flags & LOCAL != 0 {

@@ -66,7 +66,7 @@ pub(super) fn check_command(
     command: Command,
     request: Request<'_>,
 ) -> Result<(), SlotError> {
-    let mut slot = None;
+    let mut named = NamedKeys::default();
     // The migration commands work on slots that are not served to clients.
     match command {
         Command::PinionExport => return Ok(()),
@@ -78,51 +78,79 @@ pub(super) fn check_command(
     if command == Command::Exec {
         for request in cache.clients.get(client).queued() {
             request.with(|request| match cache.prepare(client, request).lookup {
-                Lookup::Command(command) => add_slots(command, request, &mut slot),
+                Lookup::Command(command) => named.add(cache, command, request),
                 Lookup::Memcache(_) | Lookup::Invalid(_) => Ok(()),
             })?;
         }
     } else {
-        add_slots(command, request, &mut slot)?;
+        named.add(cache, command, request)?;
     }
     let session = cache.clients.get(client);
     let flags = session.flags_of(command);
-    let Some(slot) = slot else { return cache.cluster.check_keyless(flags & (flag::WRITE | flag::RUNS_SCRIPT) != 0) };
+    let Some(slot) = named.slot else {
+        return cache.cluster.check_keyless(flags & (flag::WRITE | flag::RUNS_SCRIPT) != 0);
+    };
     if session.is_peer && cache.cluster.is_importer(session.id(), slot) {
         return cache.cluster.check_import(&cache.settings, &cache.clients, client, slot);
     }
     let is_message = matches!(command, Command::Ssubscribe | Command::Sunsubscribe | Command::Spublish);
     // Only the primary's messages reach all subscribers of a shard.
     let writes = flags & flag::WRITE != 0 || command == Command::Spublish && cache.is_replica();
-    cache.cluster.check_slot(&cache.settings, slot, is_message, writes, session.reads_replicas)
+    cache.cluster.check_slot(
+        &cache.settings,
+        slot,
+        is_message,
+        writes,
+        session.reads_replicas && named.allow_copy(cache),
+    )
 }
 
 /// Checks the keys of a command called by a script.
 pub(super) fn check_script_call(cache: &Cache, command: Command, request: Request<'_>) -> Result<(), SlotError> {
-    let mut slot = None;
-    add_slots(command, request, &mut slot)?;
-    let Some(slot) = slot else { return Ok(()) };
+    let mut named = NamedKeys::default();
+    named.add(cache, command, request)?;
+    let Some(slot) = named.slot else { return Ok(()) };
     let writes = command.spec().flags & flag::WRITE != 0;
-    cache.cluster.check_slot(&cache.settings, slot, false, writes, true)
+    cache.cluster.check_slot(&cache.settings, slot, false, writes, named.allow_copy(cache))
 }
 
-/// Checks that a command's keys and sharded channels all belong to `slot`, which the first of them sets.
-fn add_slots(command: Command, request: Request<'_>, slot: &mut Option<u16>) -> Result<(), SlotError> {
-    let mut add = |key: &[u8]| {
-        let next = keyspace::slot(key);
-        if *slot.get_or_insert(next) == next { Ok(()) } else { Err(SlotError::CrossSlot) }
-    };
-    match command {
-        Command::Ssubscribe | Command::Sunsubscribe => {
-            request.args()[1..].iter().try_for_each(|channel| add(channel.bytes()))
+/// What decides where a request may run.
+#[derive(Default)]
+struct NamedKeys {
+    /// The slot of all its keys and sharded channels.
+    slot: Option<u16>,
+    /// The tightest consistency class among its keys.
+    bound_ms: Option<u64>,
+}
+
+impl NamedKeys {
+    fn add(&mut self, cache: &Cache, command: Command, request: Request<'_>) -> Result<(), SlotError> {
+        match command {
+            Command::Ssubscribe | Command::Sunsubscribe => {
+                request.args()[1..].iter().try_for_each(|channel| self.add_slot(channel.bytes()))
+            }
+            Command::Spublish => self.add_slot(request.arg(1)),
+            _ if command.spec().keys.is_empty() => Ok(()),
+            _ => {
+                // A command with malformed arguments fails anyway.
+                let positions = keys::positions(command.spec().keys, request.args()).unwrap_or_default();
+                let target = keys::store_target(command, request.args());
+                positions.into_iter().chain(target).map(|at| request.arg(at)).try_for_each(|key| {
+                    let bound_ms = cache.cluster.classes().and_then(|classes| classes.bound_ms(key));
+                    self.bound_ms = self.bound_ms.into_iter().chain(bound_ms).min();
+                    self.add_slot(key)
+                })
+            }
         }
-        Command::Spublish => add(request.arg(1)),
-        _ if command.spec().keys.is_empty() => Ok(()),
-        _ => {
-            // A command with malformed arguments fails anyway.
-            let positions = keys::positions(command.spec().keys, request.args()).unwrap_or_default();
-            let target = keys::store_target(command, request.args());
-            positions.into_iter().chain(target).try_for_each(|at| add(request.arg(at)))
-        }
+    }
+
+    fn add_slot(&mut self, name: &[u8]) -> Result<(), SlotError> {
+        let next = keyspace::slot(name);
+        if *self.slot.get_or_insert(next) == next { Ok(()) } else { Err(SlotError::CrossSlot) }
+    }
+
+    /// True if their classes let this node serve them without being their leased primary.
+    fn allow_copy(&self, cache: &Cache) -> bool {
+        self.bound_ms.zip(self.slot).is_none_or(|(ms, slot)| cache.cluster.is_within(ms, slot, cache.now.mono_us))
     }
 }

@@ -11,6 +11,9 @@
 //! - A request waits for a round that begins after it has arrived. A core has one round at a time, which all its
 //!   waiting clients share.
 
+use std::collections::BTreeMap;
+
+use cluster::Classes;
 use keyspace::CoreSet;
 use protocol::Reply;
 
@@ -39,18 +42,43 @@ impl SyncRounds {
     }
 }
 
-/// Runs the job of client `id`. `round` is the one that it waits for, once it has run.
-pub(super) fn poll(cache: &mut Cache, id: u64, round: &mut Option<u64>, reply: &mut Reply<'_>) -> JobState {
+/// One request.
+#[derive(Debug)]
+pub(super) struct SyncJob {
+    /// The round that it waits for, once it has run.
+    pub round: Option<u64>,
+    pub wants_classes: bool,
+}
+
+/// Runs the job of client `id`.
+pub(super) fn poll(cache: &mut Cache, id: u64, job: &mut SyncJob, reply: &mut Reply<'_>) -> JobState {
     let rounds = &mut cache.sync_rounds;
-    let round = *round.get_or_insert_with(|| {
+    let round = *job.round.get_or_insert_with(|| {
         rounds.next.push(id);
         rounds.begun + 1
     });
     if rounds.ended < round {
         return JobState::Asleep;
     }
-    reply.ok();
+    if job.wants_classes {
+        reply_classes(cache, reply)
+    } else {
+        reply.ok()
+    }
     JobState::Done
+}
+
+/// Replies with a map from prefixes to bounds. An edge's copy may have used up the bound of its home's class already,
+/// so such keys are strict for its own readers.
+fn reply_classes(cache: &Cache, reply: &mut Reply<'_>) {
+    let of_homes = cache.flights.home_classes.iter().flat_map(Classes::iter);
+    let mut all = BTreeMap::from_iter(cache.cluster.classes().into_iter().flat_map(Classes::iter));
+    all.extend(of_homes.map(|(prefix, _)| (prefix, Classes::STRICT)));
+    reply.map(all.len());
+    for (prefix, bound_ms) in all {
+        reply.bulk(prefix);
+        reply.integer(bound_ms as i64);
+    }
 }
 
 /// Answers the other cores, and begins a round if clients wait for one. Call it after sending the invalidations.

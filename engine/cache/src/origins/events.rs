@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use cluster::Classes;
 use hashbrown::HashMap;
 use item::{KEY_BYTES_MAX, Tag};
 use protocol::Arg;
@@ -30,6 +31,8 @@ pub(crate) enum OriginEvent {
     Keys(KeyEvent),
     /// The items of the template with this tag are invalid; sent to all cores.
     Flushed(Tag),
+    /// Some items of an edge have become invalid, and stay until they are read or evicted; sent to all cores.
+    Restamped,
 }
 
 /// Keys that the database has reported.
@@ -92,6 +95,8 @@ pub struct Flights {
     pub(crate) origins: Option<Arc<Origins>>,
     /// The templates as of `revision`. An index into them holds only until the next event is handled.
     pub(crate) sources: Arc<[Arc<Source>]>,
+    /// For each template, the consistency classes of its home.
+    pub(crate) home_classes: Vec<Classes>,
     pub(crate) revision: u64,
     /// There are templates, or there have been.
     pub(crate) has_origins: bool,

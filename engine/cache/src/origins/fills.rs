@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use cluster::Classes;
 use item::{Fill, Key};
 use keyspace::{Change, ItemCopy, Shards, TOMBSTONE_MS};
 use l1::{Put, Stored, Value};
@@ -32,6 +33,35 @@ enum Freshness {
     /// The database is known to have no such row.
     Absent,
     Nothing,
+}
+
+/// What a key's item or query is checked against.
+#[derive(Clone, Copy)]
+struct Trust {
+    stamp: u64,
+    /// Until when everything with that stamp is within the allowed lag, in Unix milliseconds.
+    until_ms: u64,
+    /// How long a query's result is within the allowed lag without that, in milliseconds.
+    lag_ms: u64,
+    /// The key has a consistency class, which `stale-if-error-s` does not override.
+    has_class: bool,
+    is_edge: bool,
+}
+
+impl Trust {
+    /// Until when a value that was read at `read_ms` is within the allowed lag. An edge does not count on the time of
+    /// the read, which is on a clock that can jump.
+    fn until_ms(self, read_ms: u64) -> u64 {
+        if self.is_edge { self.until_ms } else { self.until_ms.max(read_ms.saturating_add(self.lag_ms)) }
+    }
+
+    /// Until when an item may be served in place of a failed query.
+    fn fallback_until_ms(self, source: &Source, key: &Key<'_>, fill: Fill) -> u64 {
+        let fresh_until_ms = source.template.fresh_until_ms(fill.read_ms, key.place.slot);
+        let until_ms =
+            fresh_until_ms.min(self.until_ms(fill.read_ms)).saturating_add(source.template.stale_if_error_ms);
+        if self.has_class { 0 } else { until_ms }
+    }
 }
 
 /// The parts of a core's state that are needed to fill origin keys from the database.
@@ -66,8 +96,10 @@ impl Fills<'_> {
             Freshness::Nothing => Count::Miss,
         };
         // While changes lag, a query that has taken longer than the allowed lag may return too old a row.
-        let source = self.flights.source(template);
-        let is_trusted = |query: &QueryState| self.now.unix_ms < source.trusted_until_ms(query.fill.read_ms);
+        let (source, trust) = (self.flights.source(template), self.trust(template, key));
+        let is_trusted = |query: &QueryState| {
+            self.now.unix_ms < trust.until_ms || self.now.mono_us.saturating_sub(query.sent_us) / 1000 < trust.lag_ms
+        };
         let current = self.flight_of(source, key).filter(|flight| flight.query.as_ref().is_some_and(is_trusted));
         let has_failed = current.as_ref().and_then(|flight| flight.result()).is_some_and(|it| it.item.is_err());
         let stands_in =
@@ -89,12 +121,34 @@ impl Fills<'_> {
             && self.flight_of(self.flights.source(template), key).is_none()
     }
 
+    #[inline]
+    fn trust(&self, template: usize, key: &Key<'_>) -> Trust {
+        let source = self.flights.source(template);
+        let lag_ms = source.template.lag_ms_max.unwrap_or(u64::MAX);
+        let Some(home) = &source.home else {
+            let (stamp, until_ms) = (source.stamp(), source.trusted_until_ms(0));
+            return Trust { stamp, until_ms, lag_ms, has_class: false, is_edge: false };
+        };
+        let (stamp, confirmed_us) = home.proof(self.shards.slot_map().slot_at(key.place.slot));
+        let class_ms = self.flights.home_classes[template].bound_ms(key.bytes);
+        let lag_ms = class_ms.map_or(lag_ms, |ms| ms.min(lag_ms));
+        let age_ms = self.now.mono_us.saturating_sub(confirmed_us).div_ceil(1000);
+        let until_ms = (self.now.unix_ms + lag_ms).saturating_sub(age_ms);
+        Trust { stamp, until_ms, lag_ms, has_class: class_ms.is_some(), is_edge: true }
+    }
+
+    /// True if a key's class forbids a copy.
+    fn is_strict(&self, key: &Key<'_>) -> bool {
+        let class_of = |template: usize| self.flights.home_classes[template].bound_ms(key.bytes);
+        self.flights.find(key.bytes).and_then(class_of) == Some(Classes::STRICT)
+    }
+
     fn freshness_of(&mut self, template: usize, key: &Key<'_>) -> Freshness {
-        let (source, now_ms) = (self.flights.source(template), self.now.unix_ms);
+        let (source, now_ms, trust) = (self.flights.source(template), self.now.unix_ms, self.trust(template, key));
         let Some(item) = self.shards.peek(key) else {
-            let fill = self.shards.absence(key, &source.tags).filter(|fill| self.is_valid(source, *fill));
+            let fill = self.shards.absence(key, &source.tags).filter(|fill| self.is_valid(trust, *fill));
             let until_ms =
-                |Fill { read_ms, .. }| source.trusted_until_ms(read_ms).min(read_ms + source.template.negative_ttl_ms);
+                |Fill { read_ms, .. }| trust.until_ms(read_ms).min(read_ms + source.template.negative_ttl_ms);
             return if fill.is_some_and(|fill| now_ms < until_ms(fill)) {
                 Freshness::Absent
             } else {
@@ -103,12 +157,12 @@ impl Fills<'_> {
         };
         let item::Marks { fill, is_stale, revision, .. } = item.record.marks();
         // An object's TTL holds even if a client has changed that of the item.
-        let fill = fill.filter(|fill| self.is_valid(source, *fill) && now_ms < Revision::end_ms(revision));
+        let fill = fill.filter(|fill| self.is_valid(trust, *fill) && now_ms < Revision::end_ms(revision));
         let Some(fill) = fill else { return Freshness::Nothing };
         let fresh_until_ms = source.template.fresh_until_ms(fill.read_ms, key.place.slot);
         let usable_until_ms = fresh_until_ms.saturating_add(source.template.stale_while_revalidate_ms);
-        if now_ms >= usable_until_ms.min(source.trusted_until_ms(fill.read_ms)) {
-            let until_ms = fallback_until_ms(source, key, fill);
+        if now_ms >= usable_until_ms.min(trust.until_ms(fill.read_ms)) {
+            let until_ms = trust.fallback_until_ms(source, key, fill);
             return if now_ms < until_ms { Freshness::Fallback } else { Freshness::Nothing };
         }
         if now_ms >= fresh_until_ms || is_stale {
@@ -120,16 +174,18 @@ impl Fills<'_> {
 
     /// True if an item that was read from the database with this `fill` record is still valid: it has the template's
     /// current stamp, and a plausible read time. A replica takes any stamp that its primary has trusted, because that
-    /// propagates invalidations.
-    fn is_valid(&self, source: &Source, fill: Fill) -> bool {
-        (fill.stamp == source.stamp() || self.is_replica && fill.stamp != 0)
+    /// propagates invalidations, except on an edge, whose bound the replication lag would break.
+    fn is_valid(&self, trust: Trust, fill: Fill) -> bool {
+        (fill.stamp == trust.stamp || self.is_replica && fill.stamp != 0 && !trust.is_edge)
             && fill.read_ms <= self.now.unix_ms + SKEW_MS_MAX
     }
 
     /// The query that holds a key's lease.
     fn flight_of(&self, source: &Source, key: &Key<'_>) -> Option<Arc<Flight>> {
         let LeaseHolder(flight) = self.shards.lease(key, &source.tags)?.holder.downcast_ref()?;
-        (flight.query.as_ref()?.fill.stamp == source.stamp()).then(|| Arc::clone(flight))
+        let slot = || self.shards.slot_map().slot_at(key.place.slot);
+        let stamp = source.home.as_ref().map_or_else(|| source.stamp(), |home| home.proof(slot()).0);
+        (flight.query.as_ref()?.fill.stamp == stamp).then(|| Arc::clone(flight))
     }
 
     /// Writes values to the database in one transaction, and reads their rows back. Returns the flight that completes
@@ -137,7 +193,7 @@ impl Fills<'_> {
     pub(crate) fn write(&mut self, template: usize, pairs: &[(Key<'_>, &[u8])]) -> Option<Arc<Flight>> {
         let mut last = None;
         for (index, (key, value)) in pairs.iter().enumerate() {
-            let write = Write::Set { value: value.to_vec(), expires_at_ms: None };
+            let write = Write::Set { value: value.to_vec(), expires_at_ms: None, flags: 0 };
             last = Some(self.begin_query(template, key, Some(write)));
             self.flights.queries.last_mut()?.joins_next = index + 1 < pairs.len();
         }
@@ -150,18 +206,19 @@ impl Fills<'_> {
         if write.is_some() {
             self.shards.invalidate(key);
         }
-        let (source, now_ms) = (self.flights.source(template), self.now.unix_ms);
+        let (source, now_ms, trust) = (self.flights.source(template), self.now.unix_ms, self.trust(template, key));
         let may_fall_back = source.template.stale_if_error_ms > 0;
         let item = self.shards.peek(key).filter(|_| may_fall_back || cached.is_some());
         let marks = item.as_ref().map(|item| item.record.marks()).unwrap_or_default();
-        let fallback_until_ms = match marks.fill.filter(|fill| may_fall_back && self.is_valid(source, *fill)) {
-            Some(fill) => fallback_until_ms(source, key, fill).min(Revision::end_ms(marks.revision)),
+        let fallback_until_ms = match marks.fill.filter(|fill| may_fall_back && self.is_valid(trust, *fill)) {
+            Some(fill) => trust.fallback_until_ms(source, key, fill).min(Revision::end_ms(marks.revision)),
             None => 0,
         };
         let old = item.map(|item| ItemCopy::new(key, item.value, item.record.fields()));
-        let fill = Fill { stamp: source.stamp(), read_ms: now_ms, took_us: 0 };
+        let fill = Fill { stamp: trust.stamp, read_ms: now_ms, took_us: 0 };
         let (source, cas) = (Arc::clone(&self.flights.sources[template]), self.shards.next_cas(key.place.slot));
-        let flight = Flight::new(key, Some(QueryState { source, fill, cas, old, fallback_until_ms }));
+        let sent_us = self.now.mono_us;
+        let flight = Flight::new(key, Some(QueryState { source, fill, sent_us, cas, old, fallback_until_ms }));
         self.shards.grant_lease(key, now_ms + TOMBSTONE_MS, Box::new(LeaseHolder(Arc::clone(&flight))));
         self.flights.watch(self.now, &flight);
         self.flights.queries.push(Query { flight: Arc::clone(&flight), write, cached, joins_next: false });
@@ -189,7 +246,7 @@ impl Fills<'_> {
             return;
         };
         self.shards.end_lease_if(&key, |_| true);
-        let Some(fill) = result.fill.filter(|_| may_store && !source.is_retired()) else {
+        let Some(fill) = result.fill.filter(|_| may_store && !source.is_retired() && !self.is_strict(&key)) else {
             return source.count(self.shards.core(), Count::VoidFill);
         };
         source.count(self.shards.core(), Count::Fill);
@@ -221,10 +278,4 @@ impl Fills<'_> {
             self.shards.add_stand_in(&flight.key(), item.clone());
         }
     }
-}
-
-/// Until when an item may be served in place of a failed query.
-fn fallback_until_ms(source: &Source, key: &Key<'_>, fill: Fill) -> u64 {
-    let fresh_until_ms = source.template.fresh_until_ms(fill.read_ms, key.place.slot);
-    fresh_until_ms.min(source.trusted_until_ms(fill.read_ms)).saturating_add(source.template.stale_if_error_ms)
 }

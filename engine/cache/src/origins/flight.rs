@@ -13,7 +13,7 @@ use keyspace::{ItemCopy, Type};
 use l1::Stored;
 
 use crate::error::CommandError;
-use crate::origins::{Mailbox, OriginEvent, Revision, Source};
+use crate::origins::{Dump, Mailbox, OriginEvent, Revision, Source};
 
 /// Identifies a flight while a core watches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,6 +37,8 @@ pub struct Flight {
 pub(crate) struct QueryState {
     pub source: Arc<Source>,
     pub fill: Fill,
+    /// In monotonic microseconds.
+    pub sent_us: u64,
     pub cas: u64,
     /// The old item, if the query may confirm it or it may be served in place of a failure.
     pub old: Option<ItemCopy>,
@@ -158,6 +160,8 @@ pub enum RowValue {
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
     /// The value that was cached with the revision `Query::cached`.
     Unchanged,
+    /// An item of another cache.
+    Dump(Dump),
 }
 
 /// The row or the object of a key.
@@ -197,6 +201,8 @@ pub enum Write {
         value: Vec<u8>,
         /// The end of the command's TTL, in Unix milliseconds.
         expires_at_ms: Option<u64>,
+        /// Its memcached flags, which are 0 except on an edge.
+        flags: u32,
     },
     /// Deletes the value. Only for `Writes::Objects`.
     Delete,
@@ -224,7 +230,7 @@ impl Query {
         let Fetched { row, written, has_deleted, took_us, is_cacheable, current_at_ms } = fetched;
         let sent = self.state().fill;
         let fill = Fill { took_us, read_ms: sent.read_ms.min(current_at_ms.unwrap_or(u64::MAX)), ..sent };
-        let item = row.map(|row| row.and_then(|row| self.item_of(row, fill)));
+        let item = row.and_then(|row| row.map_or(Ok(None), |row| self.item_of(row, fill)));
         let written = written.map(|()| has_deleted);
         self.flight.complete(|| FlightResult { item, written, fill: is_cacheable.then_some(fill) });
     }
@@ -237,8 +243,14 @@ impl Query {
         self.flight.query.as_ref().expect("the flight of a query has its state")
     }
 
-    fn item_of(&self, row: Row, fill: Fill) -> Option<ItemCopy> {
+    fn item_of(&self, row: Row, fill: Fill) -> Result<Option<ItemCopy>, String> {
         let (query, source, key) = (self.state(), self.source(), self.flight.key());
+        let expires_at_ms = row.revision.as_ref().and_then(|revision| revision.expires_at_ms);
+        let deadline_ms = expires_at_ms.unwrap_or_else(|| source.template.deadline_ms(fill.read_ms, key.place.slot));
+        let (revision, mut block) = (&row.revision.as_ref().map(Revision::encode).unwrap_or_default(), Vec::new());
+        let marks = Marks { version: row.version, tags: &source.tags, fill: Some(fill), revision, ..Marks::default() };
+        let block = marks.write(&mut block);
+        let fields = Fields { block, cas: Some(query.cas), ..Fields::until(Some(deadline_ms)) };
         // The shard may keep the allocation but accounts only for its length, so release the spare capacity.
         let exact = |bytes: Vec<u8>| Bytes::from(bytes.into_boxed_slice());
         let (class, bytes) = match row.value {
@@ -247,19 +259,14 @@ impl Query {
                 Stored::Large(bytes) => (Class::String, bytes.clone()),
                 value @ (Stored::Inline(_) | Stored::Object(_)) => (Class::String, exact(value.bytes().into())),
             },
-            RowValue::Hash(fields) if fields.is_empty() => return None,
+            RowValue::Hash(fields) if fields.is_empty() => return Ok(None),
+            RowValue::Dump(dump) => return dump.item(&key, fields, fill.read_ms),
             RowValue::Hash(fields) => {
                 let fields = fields.iter().map(|(name, value)| (&name[..], &value[..], None));
                 (Class::Packed, exact(keyspace::pack(Type::Hash, fields)))
             }
         };
-        let expires_at_ms = row.revision.as_ref().and_then(|revision| revision.expires_at_ms);
-        let deadline_ms = expires_at_ms.unwrap_or_else(|| source.template.deadline_ms(fill.read_ms, key.place.slot));
-        let (revision, mut block) = (&row.revision.as_ref().map(Revision::encode).unwrap_or_default(), Vec::new());
-        let marks = Marks { version: row.version, tags: &source.tags, fill: Some(fill), revision, ..Marks::default() };
-        let block = marks.write(&mut block);
-        let fields = Fields { class, block, cas: Some(query.cas), ..Fields::until(Some(deadline_ms)) };
-        Some(ItemCopy::new(&key, Stored::Large(&bytes), fields))
+        Ok(Some(ItemCopy::new(&key, Stored::Large(&bytes), Fields { class, ..fields })))
     }
 }
 

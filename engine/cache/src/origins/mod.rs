@@ -1,4 +1,4 @@
-//! Origins: keys whose values come from a database or a bucket, and requests that wait for a value to be fetched.
+//! Origins: keys whose values come from a database, a bucket or another cache, and requests that wait for them.
 //!
 //! ```text
 //! request --> fresh: runs normally
@@ -15,20 +15,24 @@
 //!
 //! SQL, HTTP, connections and threads are hidden behind [`Database`].
 
+mod dump;
 mod events;
 mod fills;
 mod flight;
 mod heat;
+mod home;
 mod revision;
 mod shared;
 mod template;
 mod tenure;
 
+pub use self::dump::Dump;
 pub use self::events::Flights;
 pub(crate) use self::events::{DATABASE, KeyAction, KeyEvent, Mailbox, OriginEvent};
 pub(crate) use self::fills::Fills;
 pub use self::flight::{Fetched, Flight, FlightId, Query, Row, RowValue, Write};
 pub(crate) use self::flight::{LeaseHolder, QueryState};
+pub use self::home::Home;
 pub use self::revision::Revision;
 pub(crate) use self::shared::Count;
 pub use self::shared::{Database, Origins, SlowQuery, Source};

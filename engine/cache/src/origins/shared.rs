@@ -5,10 +5,11 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use cluster::Classes;
 use item::{Fill, Tag};
 use keyspace::{CoreId, tag_of};
 
-use crate::origins::{KeyAction, KeyEvent, Mailbox, OriginEvent, Query, Template, Tenure};
+use crate::origins::{Home, KeyAction, KeyEvent, Mailbox, OriginEvent, Query, Template, Tenure};
 
 /// The client of a database or a bucket, which answers a template's queries.
 pub trait Database: Send + Sync {
@@ -69,6 +70,8 @@ pub struct Source {
     pub(crate) database: Box<dyn Database>,
     /// Warming was asked for since this server last became able to store items.
     pub(crate) is_warm: AtomicBool,
+    /// Set for an edge, whose stamps are by slot.
+    pub home: Option<Home>,
     stamp: AtomicU64,
     heard_ms: AtomicU64,
     is_failing: AtomicBool,
@@ -184,8 +187,20 @@ impl Origins {
         let new_counts = || self.mailboxes.iter().map(|_| Counts::default()).collect();
         let counts = old.map_or_else(new_counts, |old| Arc::clone(&old.counts));
         let (stamp, heard_ms, (is_warm, is_failing, is_retired)) = (stamp.into(), heard_ms.into(), Default::default());
-        let tenure = Arc::clone(&self.tenure);
-        Arc::new(Source { template, tags, database, is_warm, stamp, heard_ms, is_failing, is_retired, counts, tenure })
+        let (tenure, home) = (Arc::clone(&self.tenure), template.is_edge.then(Home::new));
+        Arc::new(Source {
+            template,
+            tags,
+            database,
+            is_warm,
+            home,
+            stamp,
+            heard_ms,
+            is_failing,
+            is_retired,
+            counts,
+            tenure,
+        })
     }
 
     /// Replaces the templates. No two may match the same key. The cores follow within their sampling interval.
@@ -223,11 +238,35 @@ impl Origins {
         }
     }
 
+    /// Invalidates everything that an edge has read on one link.
+    pub fn reset_link(&self, home: &Home, link: u16, stamp: u64) {
+        home.set_stamp(link, stamp);
+        self.post_to_all(&OriginEvent::Restamped);
+    }
+
+    /// Sets an edge's link for each slot, which invalidates the slots that had another.
+    pub fn set_routes(&self, home: &Home, links: &[u16]) {
+        if home.set_routes(links) {
+            self.post_to_all(&OriginEvent::Restamped);
+        }
+    }
+
+    /// Sets the consistency classes of an edge's home.
+    pub fn set_classes(&self, home: &Home, classes: Classes) {
+        if home.set_classes(classes) {
+            self.revision.fetch_add(1, Ordering::Release);
+        }
+    }
+
     pub(crate) fn revision(&self) -> u64 {
         self.revision.load(Ordering::Acquire)
     }
 
     fn flush(&self, source: &Source) {
-        self.mailboxes.iter().for_each(|mailbox| mailbox.post(OriginEvent::Flushed(source.tags[0])));
+        self.post_to_all(&OriginEvent::Flushed(source.tags[0]));
+    }
+
+    fn post_to_all(&self, event: &OriginEvent) {
+        self.mailboxes.iter().for_each(|mailbox| mailbox.post(event.clone()));
     }
 }

@@ -29,6 +29,8 @@ pub enum Writes {
     Rows,
     /// SET with its TTL, and DEL.
     Objects,
+    /// None, and deletes and TTLs are refused too.
+    Refused,
 }
 
 /// A key pattern and its caching policy.
@@ -72,6 +74,8 @@ pub struct Template {
     pub refetches: bool,
     /// The database can name keys to load after a start or a failover.
     pub is_warmed: bool,
+    /// The origin is another cache, the *home*.
+    pub is_edge: bool,
 }
 
 impl Template {

@@ -441,6 +441,10 @@ macro_rules! for_each_command {
             PinionUnsentKeys => cluster::migration::{PINION_UNSENT_KEYS, unsent_keys};
             PinionUnsentSsd => cluster::migration::{PINION_UNSENT_SSD, unsent_ssd};
             PinionSync => connection::tracking::{PINION_SYNC, sync};
+            PinionConsistency => cluster::consistency::{PINION_CONSISTENCY, list};
+            PinionSetConsistency => cluster::consistency::{PINION_SET_CONSISTENCY, set};
+            PinionFetch => keyspace::edge::{PINION_FETCH, fetch};
+            PinionStore => keyspace::edge::{PINION_STORE, store};
             PinionDemote => server::ssd::{PINION_DEMOTE, demote};
             PinionSsdStore => server::ssd::{PINION_SSD_STORE, store};
             PinionSsdPromote => server::ssd::{PINION_SSD_PROMOTE, promote};

@@ -48,6 +48,7 @@ fn template() -> Template {
         writes: Writes::Rows,
         refetches: true,
         is_warmed: false,
+        is_edge: false,
     }
 }
 

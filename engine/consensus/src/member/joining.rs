@@ -161,6 +161,7 @@ impl Member {
             reached: String::new(),
             place: self.0.plan.place,
             supports_users: true,
+            supports_classes: true,
         }
     }
 

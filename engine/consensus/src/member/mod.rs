@@ -351,7 +351,7 @@ impl Member {
         self.current().map_or(0, |current| current.generation)
     }
 
-    fn known_view(&self) -> Arc<View> {
+    pub(crate) fn known_view(&self) -> Arc<View> {
         Arc::clone(&lock(&self.0.known_view))
     }
 

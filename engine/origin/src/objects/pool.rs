@@ -80,7 +80,7 @@ impl Pool {
                 self.breaker.reset(self.bucket.context());
                 self.start_background();
             }
-            Input::Reloaded(Running::Postgres(_)) => unreachable!("a template of another kind gets another pool"),
+            Input::Reloaded(_) => unreachable!("a template of another kind gets another pool"),
         }
     }
 

@@ -225,14 +225,10 @@ impl Config {
     /// The TLS options, with the default files that exist now.
     pub(super) fn tls_options(&self) -> Result<tls::DatabaseOptions, &'static str> {
         let own = || home(".postgresql/root.crt").filter(|path| path.is_file());
-        let system = || {
-            let mut files = env::var_os("SSL_CERT_FILE").map(PathBuf::from).into_iter();
-            files.next().or_else(|| SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| path.is_file()))
-        };
         let ca_file = match (&self.tls.ca_file, self.ssl_mode) {
-            (Some(path), _) if path == Path::new("system") => system(),
+            (Some(path), _) if path == Path::new("system") => system_ca_file(),
             (Some(path), _) => Some(path.clone()),
-            (None, SslMode::VerifyFull) => own().or_else(system),
+            (None, SslMode::VerifyFull) => own().or_else(system_ca_file),
             (None, SslMode::VerifyCa | SslMode::Require) => own(),
             (None, SslMode::Disable | SslMode::Allow | SslMode::Prefer) => None,
         };
@@ -307,6 +303,12 @@ fn ssl_mode(word: &str) -> Option<SslMode> {
         "verifyfull" => SslMode::VerifyFull,
         _ => return None,
     })
+}
+
+/// The file with the certificates that this host trusts.
+pub(crate) fn system_ca_file() -> Option<PathBuf> {
+    let named = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    named.or_else(|| SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| path.is_file()))
 }
 
 fn home(path: &str) -> Option<PathBuf> {

@@ -16,7 +16,7 @@ mod reader;
 mod session;
 mod sql_type;
 
-pub(crate) use config::{Config, Target};
+pub(crate) use config::{Config, Target, system_ca_file};
 pub(crate) use connect::Purpose;
 pub(crate) use failure::{Cause, Failure, one_line, within};
 pub(crate) use message::{Column, Message, Row};

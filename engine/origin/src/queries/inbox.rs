@@ -109,6 +109,7 @@ pub(crate) struct PendingWrite {
     /// One per key of the request; none for a delete.
     pub values: Vec<Bytes>,
     pub expires_at_ms: Option<u64>,
+    pub flags: u32,
     /// It is in a transaction that has committed, or may yet.
     pub is_sent: AtomicBool,
     /// The outcome of the write. Once it is set, for example by a timeout, the write is no longer sent.
@@ -117,9 +118,9 @@ pub(crate) struct PendingWrite {
 
 impl PendingWrite {
     fn add(&mut self, change: Change) {
-        if let Change::Set { value, expires_at_ms } = change {
+        if let Change::Set { value, expires_at_ms, flags } = change {
             self.values.push(value.into());
-            self.expires_at_ms = expires_at_ms;
+            (self.expires_at_ms, self.flags) = (expires_at_ms, flags);
         }
     }
 

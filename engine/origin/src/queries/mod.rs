@@ -42,10 +42,12 @@ pub enum Change {
     Set {
         /// The value.
         value: Vec<u8>,
-        /// When it expires, in Unix time. Only a bucket keeps this.
+        /// When it expires, in Unix time. A database does not keep this.
         expires_at_ms: Option<u64>,
+        /// Its memcached flags. Only for a home.
+        flags: u32,
     },
-    /// Deletes the value. Only for a bucket.
+    /// Deletes the value. Not for a database.
     Delete,
 }
 
@@ -93,6 +95,17 @@ pub enum Value {
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
     /// The object still has the revision `Query::cached`.
     Unchanged,
+    /// An item of another cache.
+    Dump {
+        /// Its value, as DUMP returns it.
+        payload: bytes::Bytes,
+        /// Its memcached flags.
+        flags: u32,
+        /// When it expires, in Unix time.
+        expires_at_ms: Option<u64>,
+        /// The most memory that the decoded value may take.
+        bytes_max: usize,
+    },
 }
 
 impl Answer {

@@ -102,7 +102,7 @@ impl Pool {
                 (self.origin, self.connecting) = (origin, JoinSet::new());
                 self.breaker.reset(self.origin.context());
             }
-            Input::Reloaded(Running::Bucket(_)) => unreachable!("a template of another kind gets another pool"),
+            Input::Reloaded(_) => unreachable!("a template of another kind gets another pool"),
         }
     }
 

@@ -4,7 +4,7 @@
 //! - An error never quotes a value, since a DSN may have been put under the wrong key.
 
 use super::table::{HOUR_MS, ParseError, Table, is_name, text};
-use super::{Common, Dsn, Format, Invalidate, Pattern, PostgresTemplate, Template, invalidate, objects};
+use super::{Common, Dsn, Format, Invalidate, Pattern, PostgresTemplate, Template, home, invalidate, objects};
 use crate::postgres::one_line;
 use std::time::Duration;
 use toml::de::DeTable;
@@ -54,6 +54,9 @@ fn parse(content: &str) -> Result<Vec<Template>, ParseError> {
 
 fn template(table: &Table) -> Result<Template, ParseError> {
     Ok(match table.get("url") {
+        Some(url) if url.as_str().is_some_and(|url| url.starts_with("redis")) => {
+            Template::Home(Box::new(home::parse(table)?))
+        }
         Some(_) => Template::Bucket(Box::new(objects::parse(table)?)),
         None => Template::Postgres(Box::new(postgres(table)?)),
     })

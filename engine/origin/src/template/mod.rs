@@ -2,6 +2,7 @@
 
 mod dsn;
 mod file;
+mod home;
 mod invalidate;
 mod objects;
 mod pattern;
@@ -10,6 +11,7 @@ mod table;
 
 pub(crate) use dsn::{Dsn, Servers};
 pub use file::templates;
+pub use home::HomeTemplate;
 pub(crate) use invalidate::{Invalidate, Published, Watched};
 pub use objects::BucketTemplate;
 pub use pattern::Pattern;
@@ -24,6 +26,8 @@ pub enum Template {
     Postgres(Box<PostgresTemplate>),
     /// Its keys are objects or files.
     Bucket(Box<BucketTemplate>),
+    /// Its keys are those of another cache.
+    Home(Box<HomeTemplate>),
 }
 
 /// The settings that every kind of template has. Templates dereference to them.
@@ -69,6 +73,7 @@ impl Deref for Template {
         match self {
             Template::Postgres(template) => template,
             Template::Bucket(template) => template,
+            Template::Home(template) => template,
         }
     }
 }

@@ -68,6 +68,8 @@ impl RecordingSink {
 }
 
 impl Sink for RecordingSink {
+    fn home(&self, _: origin::HomeEvent) {}
+
     fn changed(&self, keys: Vec<Vec<u8>>, applied: Box<dyn FnOnce() + Send>) {
         let mut seen = self.seen.lock().unwrap();
         seen.keys.extend(keys.into_iter().map(|key| String::from_utf8(key).unwrap()));
@@ -190,7 +192,7 @@ fn query(request: &str) -> (Query, Receiver<Answer>) {
     let (joins_next, request) = (request.ends_with('&'), request.trim_end_matches('&'));
     let (key, write) = request.split_once('=').map_or((request, None), |(key, value)| (key, Some(value.into())));
     let (sender, receiver) = channel();
-    let write = write.map(|value| Change::Set { value, expires_at_ms: None });
+    let write = write.map(|value| Change::Set { value, expires_at_ms: None, flags: 0 });
     (
         Query {
             key: key.into(),
@@ -224,6 +226,7 @@ fn show(answer: Answer) -> String {
                 Value::String(value) => text(&value),
                 Value::Unchanged => unreachable!("no revision was sent"),
                 Value::Hash(pairs) => pairs.iter().map(|(name, value)| text(name) + "=" + &text(value) + ";").collect(),
+                Value::Dump { .. } => unreachable!("only a home has dumps"),
             };
             value + &row.version.map_or(String::new(), |version| format!("@{version}"))
         }

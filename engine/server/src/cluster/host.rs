@@ -234,6 +234,7 @@ impl Host for ServerHost {
         let settings = live.settings();
         let status = Status {
             offset,
+            supports_classes: true,
             has_copy: if is_replica { clustering.has_copy() } else { has_slots },
             lag,
             is_failover_disabled: settings.is_failover_disabled(),

@@ -3,4 +3,5 @@
 pub(crate) mod login;
 pub(crate) mod node_id;
 pub mod primary;
+pub mod proof;
 pub mod replica;

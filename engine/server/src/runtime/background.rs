@@ -144,9 +144,9 @@ impl BackgroundThreads {
         let open = |(clustering, files)| open_consensus(common, clustering, files, live, senders[0].clone());
         let (consensus, orders) = common.clustering.clone().zip(node_files).map(open).transpose()?.unzip();
         let log = manifest.map(|manifest| open_log(manifest, &settings)).transpose()?;
-        let (inbox, saves) = (senders[0].clone(), common.saves.clone());
-        let links =
-            primary::PropagatorInputs { inbox, saves, log, report_fatal: print_error, has_ended: has_ended(common) };
+        let (inbox, saves, has_ended) = (senders[0].clone(), common.saves.clone(), has_ended(common));
+        let cluster = common.timed_cluster();
+        let links = primary::PropagatorInputs { inbox, saves, log, cluster, report_fatal: print_error, has_ended };
         let primary::PropagatorParts { propagator, core_senders, control_sender, snapshot_channels } =
             primary::create_propagator(core_count, common.primary_role.clone(), live.clone(), links)?;
         let transfer = Box::new(primary::SnapshotSender::new(snapshot_channels, live.clone(), core_count));
@@ -369,7 +369,7 @@ fn start_replica_link(
     let has_ended = has_ended(common);
     let links = (common.replica_role.clone(), common.primary_role.clone(), common.saves.clone());
     let replica_link =
-        replica::ReplicaLink::new(links, common.clustering.clone(), live.clone(), common.routing, senders, has_ended);
+        replica::ReplicaLink::new(links, common.timed_cluster(), live.clone(), common.routing, senders, has_ended);
     start_thread("pinion-follow", move || replica_link.run()).map(Some)
 }
 

@@ -1,13 +1,15 @@
-//! Connects the cores (`cache::Origins`) to the threads that query databases and buckets (`origin`), and reloads the
-//! templates.
+//! Connects the cores (`cache::Origins`) to the threads that query databases, buckets and homes (`origin`), and
+//! reloads the templates.
 //!
 //! Invariant: the query threads stop after the cores, so every request that waits for a query is answered.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
 
-use cache::{Clustering, Database, Fetched, Origins, Query, Revision, Row, RowValue, SlowQuery, Source, Write, Writes};
-use origin::{Answer, Change, Client, Handle, Options, Sink, Stats, Template, Value};
+use cache::{
+    Clustering, Database, Dump, Fetched, Origins, Query, Revision, Row, RowValue, SlowQuery, Source, Write, Writes,
+};
+use origin::{Answer, Change, Client, Handle, HomeEvent, Options, Sink, Stats, Template, Value};
 
 use super::shared_state::SharedState;
 use crate::pace::clock::{HostClock, monotonic_ns};
@@ -17,8 +19,8 @@ use crate::threads::start_thread;
 /// A row may take this fraction of `maxmemory`. It is copied on its way from the socket to an item.
 const ROW_DIVISOR: u64 = 4;
 
-/// This node's cluster, if it has one, and the clock of its lease.
-type Cluster = Arc<OnceLock<(Clustering, HostClock)>>;
+/// This node's cluster, if it has one, and the clock of the cores.
+type Cluster = Arc<OnceLock<(Option<Clustering>, HostClock)>>;
 
 /// The origin threads, and the state that the cores share with them.
 pub struct OriginThread {
@@ -27,7 +29,7 @@ pub struct OriginThread {
     options: Options,
     cluster: Cluster,
     /// Started with the first template.
-    running: Option<(Handle, [JoinHandle<()>; 2])>,
+    running: Option<(Handle, [JoinHandle<()>; 3])>,
 }
 
 impl OriginThread {
@@ -50,11 +52,10 @@ impl OriginThread {
         }
     }
 
-    /// Makes writes to buckets depend on this node's lease and slots. Call this before the cores start.
+    /// Makes writes to buckets depend on this node's lease and slots, and gives edges the cores' clock. Call this
+    /// before the cores start.
     pub fn follow_cluster(&self, common: &SharedState) {
-        if let Some(clustering) = &common.clustering {
-            self.cluster.get_or_init(|| (clustering.clone(), common.clock.clone()));
-        }
+        self.cluster.get_or_init(|| (common.clustering.clone(), common.clock.clone()));
     }
 
     /// Replaces the templates. The database does not have to be up. Returns what has changed, if anything has.
@@ -66,9 +67,10 @@ impl OriginThread {
             Some(running) => running,
             None if templates.is_empty() => return Ok(None),
             None => {
-                let (handle, databases, buckets) = origin::open(self.options.clone())?;
+                let (handle, databases, [buckets, homes]) = origin::open(self.options.clone())?;
                 let databases = start_thread("pinion-origin", move || databases.run())?;
-                self.running.insert((handle, [databases, start_thread("pinion-objects", move || buckets.run())?]))
+                let buckets = start_thread("pinion-objects", move || buckets.run())?;
+                self.running.insert((handle, [databases, buckets, start_thread("pinion-edge", move || homes.run())?]))
             }
         };
         let (origins, before, mut new) = (&self.origins, self.origins.sources(), Vec::new());
@@ -123,6 +125,7 @@ fn for_cores(template: &Template, fingerprint: u64) -> cache::Template {
         writes: Writes::Nothing,
         refetches: false,
         is_warmed: false,
+        is_edge: false,
     };
     match template {
         Template::Postgres(template) => cache::Template {
@@ -137,6 +140,12 @@ fn for_cores(template: &Template, fingerprint: u64) -> cache::Template {
             private_stamp: (template.is_written && !template.is_immutable).then(origin::random),
             writes: if template.is_written { Writes::Objects } else { Writes::Nothing },
             is_warmed: template.warm_count > 0,
+            ..read_only
+        },
+        Template::Home(template) => cache::Template {
+            lag_ms_max: Some(template.lag_ms_max),
+            writes: if template.is_written { Writes::Objects } else { Writes::Refused },
+            is_edge: true,
             ..read_only
         },
     }
@@ -154,6 +163,7 @@ impl OriginClient {
         match template {
             Template::Postgres(_) => OriginClient { client, own_stats: postgres_stats },
             Template::Bucket(_) => OriginClient { client, own_stats: bucket_stats },
+            Template::Home(_) => OriginClient { client, own_stats: home_stats },
         }
     }
 }
@@ -164,7 +174,7 @@ impl Database for OriginClient {
         let translate = |mut query: Query| origin::Query {
             key: query.key().to_vec(),
             write: query.write.take().map(|write| match write {
-                Write::Set { value, expires_at_ms } => Change::Set { value, expires_at_ms },
+                Write::Set { value, expires_at_ms, flags } => Change::Set { value, expires_at_ms, flags },
                 Write::Delete => Change::Delete,
             }),
             cached: query
@@ -221,6 +231,10 @@ fn postgres_stats(it: &Stats) -> Vec<(&'static str, u64)> {
     vec![("changes", it.changes), ("gaps", it.gaps), ("standby_keys", it.standby_keys)]
 }
 
+fn home_stats(it: &Stats) -> Vec<(&'static str, u64)> {
+    vec![("changes", it.changes), ("gaps", it.gaps)]
+}
+
 fn bucket_stats(it: &Stats) -> Vec<(&'static str, u64)> {
     vec![
         ("gets", it.gets),
@@ -244,6 +258,9 @@ fn row_of(row: origin::Row) -> Row {
         Value::String(bytes) => RowValue::String(bytes),
         Value::Hash(fields) => RowValue::Hash(fields),
         Value::Unchanged => RowValue::Unchanged,
+        Value::Dump { payload, flags, expires_at_ms, bytes_max } => {
+            RowValue::Dump(Dump { payload, flags, expires_at_ms, bytes_max })
+        }
     };
     let revision = row.revision.map(|origin::Revision { etag, expires_at_ms }| Revision { etag, expires_at_ms });
     Row { value, version: row.version, revision }
@@ -278,8 +295,22 @@ impl Sink for Cores {
         self.origins.warm(keys);
     }
 
+    fn home(&self, event: HomeEvent) {
+        let source = self.source.upgrade();
+        let Some(home) = source.as_ref().and_then(|source| source.home.as_ref()) else { return };
+        match event {
+            HomeEvent::Routes(links) => self.origins.set_routes(home, &links),
+            HomeEvent::Reset(link) => self.origins.reset_link(home, link, origin::random()),
+            HomeEvent::Confirmed(link, sent_ns) => {
+                home.confirm(link, self.cluster.get().map_or(0, |(_, clock)| clock.mono_us_at(sent_ns)));
+            }
+            HomeEvent::Classes(classes) => self.origins.set_classes(home, classes.into_iter().collect()),
+        }
+    }
+
     fn term(&self, key: Option<&[u8]>) -> Option<u64> {
-        let cluster = self.cluster.get().map(|(clustering, clock)| (clustering, clock.mono_us_at(monotonic_ns())));
+        let cluster =
+            self.cluster.get().and_then(|(it, clock)| it.as_ref().zip(Some(clock.mono_us_at(monotonic_ns()))));
         self.origins.tenure.term(cluster, key)
     }
 }

@@ -12,6 +12,7 @@ use crate::admin::event_log::IncidentQueue;
 use crate::pace::clock::HostClock;
 use crate::random::random_name;
 use crate::reactor::cores::loads::Loads;
+use crate::replication::proof::TimedCluster;
 use crate::runtime::barrier::StartupBarrier;
 use crate::runtime::numa::NumaNodes;
 use crate::runtime::shutdown::Shutdown;
@@ -72,6 +73,11 @@ pub struct SharedState {
 }
 
 impl SharedState {
+    /// This node's cluster with the cores' clock, if it has one.
+    pub fn timed_cluster(&self) -> Option<TimedCluster> {
+        self.clustering.clone().map(|clustering| TimedCluster { clustering, clock: self.clock.clone() })
+    }
+
     /// Creates the shared state for cores on `cpus`.
     pub fn new(
         cpus: &[Option<usize>],

@@ -32,6 +32,8 @@ mod cluster_tls;
 #[cfg(not(feature = "glommio"))]
 mod cluster_users;
 #[cfg(not(feature = "glommio"))]
+mod consistency;
+#[cfg(not(feature = "glommio"))]
 mod cores;
 mod ctl;
 #[cfg(not(feature = "glommio"))]

@@ -2,16 +2,14 @@
 
 #![allow(clippy::disallowed_methods, reason = "a staleness bound is a time, and holds however slow the test is")]
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener};
+use std::io::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use pinion_client::{Builder, Client, Error, LoadError, Loaded, Tls};
 use testkit::{
-    Authority, RawConnection, RedisServer, Server, TIMEOUT, exchange, info_field, read_until, run, two_cores,
+    Authority, Gate, RawConnection, RedisServer, Server, TIMEOUT, exchange, info_field, read_until, run, two_cores,
     wait_for_field, wait_until,
 };
 use tokio::runtime::Runtime;
@@ -80,43 +78,6 @@ fn tracking_connection(server: &Server) -> RawConnection {
     connection.write_all(b"HELLO 3\r\nCLIENT TRACKING ON\r\n").unwrap();
     read_until(&mut connection, b"*0\r\n+OK\r\n");
     connection
-}
-
-/// A TCP proxy that can hold back all requests, or all replies.
-struct Gate {
-    port: u16,
-    closed: Arc<(Mutex<[bool; 2]>, Condvar)>,
-}
-
-impl Gate {
-    fn before(target: u16) -> Gate {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let gate = Gate { port: listener.local_addr().unwrap().port(), closed: Arc::default() };
-        let closed = gate.closed.clone();
-        let copy = move |direction: usize, mut from: RawConnection, mut to: RawConnection| {
-            let mut buffer = [0; 4096];
-            while let Ok(count @ 1..) = from.read(&mut buffer) {
-                drop(closed.1.wait_while(closed.0.lock().unwrap(), |closed| closed[direction]));
-                let _ = to.write_all(&buffer[..count]);
-            }
-            let _ = to.shutdown(Shutdown::Both);
-        };
-        thread::spawn(move || {
-            loop {
-                let (near, far) = (RawConnection::accept(&listener), RawConnection::open(target));
-                for (direction, from, to) in [(0, near.duplicate(), far.duplicate()), (1, far, near)] {
-                    let copy = copy.clone();
-                    thread::spawn(move || copy(direction, from, to));
-                }
-            }
-        });
-        gate
-    }
-
-    fn hold(&self, requests_and_replies: [bool; 2]) {
-        *self.closed.0.lock().unwrap() = requests_and_replies;
-        self.closed.1.notify_all();
-    }
 }
 
 #[test]
@@ -225,6 +186,25 @@ fn a_client_follows_a_migration_and_the_failover_of_a_stopped_primary() {
     members[0].server.freeze();
     set(&members[2], "promoted");
     app.assert_bounded("k2", Some("promoted"));
+}
+
+#[test]
+fn a_class_overrides_a_looser_bound_of_the_client() {
+    let [member] = primaries([0..=16383]);
+    for class in ["s: STRICT", "s:b: BOUNDED 100"] {
+        assert_eq!(member.ask(&format!("PINION SET-CONSISTENCY {class}")), "ok");
+    }
+    let app = App::start(member.server.port, HOUR);
+    (0..10).for_each(|_| assert_eq!(app.get("s:k").unwrap(), "nil"));
+    assert_eq!(calls(&member.server, "get"), 10);
+    wait_until("a bounded key is cached", || {
+        let before = calls(&member.server, "get");
+        (0..10).all(|_| app.get("s:b:k").is_ok()) && calls(&member.server, "get") == before
+    });
+    let synced = calls(&member.server, "pinion|sync");
+    wait_until("its proof is renewed", || {
+        app.get("s:b:k").is_ok() && calls(&member.server, "pinion|sync") > synced + 3
+    });
 }
 
 #[test]

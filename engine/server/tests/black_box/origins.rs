@@ -2,6 +2,7 @@
 
 mod buckets;
 mod directories;
+mod edges;
 mod nodes;
 mod store;
 

@@ -140,6 +140,7 @@ impl Server {
             inbox: sender,
             saves,
             log,
+            cluster: None,
             report_fatal: |line| eprintln!("{line}"),
             has_ended,
         };

@@ -34,7 +34,7 @@ const CRATES: &[Crate] = &[
     Crate {
         directory: "net/client",
         // `crc`: the hash slot of a key.
-        dependencies: Some(&["protocol", "tls", "crc", "itoa"]),
+        dependencies: Some(&["protocol", "tls", "crc", "itoa", "percent-encoding"]),
         std_banned: &["fs", "process", "thread"],
     },
     Crate {
@@ -138,8 +138,10 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         directory: "engine/origin",
-        // PostgreSQL's protocols, and of Pinion only TLS. `toml`: templates. `serde_json`: query plans.
+        // PostgreSQL's protocols, and of Pinion only TLS and RESP. `toml`: templates. `serde_json`: query plans.
         dependencies: Some(&[
+            "client",
+            "protocol",
             "tokio",
             "bucket",
             "tls",
@@ -172,7 +174,6 @@ const CRATES: &[Crate] = &[
             "client",
             "protocol",
             "bytes",
-            "percent-encoding",
             "quick_cache",
             "rustix",
             "rustls",

@@ -7,8 +7,9 @@ const ALLOWED: &[&str] = &[
     // The connection layer, and the rings below it.
     "net/",
     "engine/server/src/runtime/glommio/",
-    // The async client, HTTP, gRPC and PostgreSQL, which run on tokio.
+    // The async client, HTTP, gRPC, PostgreSQL and edges, which run on tokio.
     "clients/rust/src/connection.rs",
+    "engine/origin/src/home/connection.rs",
     "engine/origin/src/postgres/connect.rs",
     "engine/server/src/admin/http/mod.rs",
     "engine/consensus/",

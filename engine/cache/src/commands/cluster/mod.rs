@@ -10,6 +10,7 @@
 //!
 //! Absent on purpose: -ASK redirects. A slot is never split between two nodes.
 
+pub(crate) mod consistency;
 pub(crate) mod health;
 pub(crate) mod migration;
 pub(crate) mod slot_stats;

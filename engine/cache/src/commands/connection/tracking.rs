@@ -119,7 +119,8 @@ pub(crate) fn tracking(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
 
 pub(crate) const PINION_SYNC: Spec = Spec {
     name: "pinion|sync",
-    arity: 2,
+    arity: -2,
+    syntax: "[WITHCLASSES]",
     flags: flag::NOSCRIPT | flag::NO_MULTI | flag::FAST | flag::BARRIER | flag::SKIP_MONITOR | flag::SKIP_SLOWLOG,
     since: "8.0.0",
     summary: "Replies after the invalidations of all writes that were acknowledged before it arrived.",
@@ -128,6 +129,11 @@ pub(crate) const PINION_SYNC: Spec = Spec {
 };
 
 pub(crate) fn sync(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Result<Outcome, CommandError> {
+    let wants_classes = match call.args_from(2) {
+        [] => false,
+        [option] if option.bytes().eq_ignore_ascii_case(b"withclasses") => true,
+        _ => return Err(CommandError::SYNTAX),
+    };
     let session = cache.clients.get(call.client);
     if session.version() != Version::Resp3 || session.tracking.as_ref().is_none_or(|it| it.redirect.is_some()) {
         return Err(CommandError::text("ERR PINION SYNC needs HELLO 3, and CLIENT TRACKING ON without REDIRECT"));
@@ -137,7 +143,7 @@ pub(crate) fn sync(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Res
     }
     // With a lease now, no other node has acknowledged a write to a slot that this one takes for its own.
     cache.cluster.check_leased().map_err(|error| error.into_error(&cache.cluster, &cache.settings, false))?;
-    Ok(Outcome::Job(Box::new(Job::sync())))
+    Ok(Outcome::Job(Box::new(Job::sync(wants_classes))))
 }
 
 /// Rejects overlapping prefixes: a key may match at most one prefix per client.

@@ -1,6 +1,7 @@
 //! Commands that work on keys of any type. This file has DEL, UNLINK, EXISTS, TOUCH and TYPE.
 
 pub(crate) mod dump;
+pub(crate) mod edge;
 pub(crate) mod expire;
 pub(crate) mod flush;
 pub(crate) mod object;

@@ -23,9 +23,9 @@ use self::waits::{poll_acks, poll_reload, poll_save};
 use crate::acl::UserChange;
 use crate::dispatch::origin::prefetch;
 use crate::dispatch::{
-    BlockedCommand, Cache, ClusterWide, Context, CoreTask, Effect, FanOut, FlushSave, Gather, Lookup, Outcome,
-    PendingExec, Prefetch, Prepared, RemoteReply, TaskResult, access, admission, apply, blocking, execute, fetch,
-    tracking_sync, views,
+    BlockedCommand, Cache, ClassChange, ClusterWide, Context, CoreTask, Effect, FanOut, FlushSave, Gather, Lookup,
+    Outcome, PendingExec, Prefetch, Prepared, RemoteReply, TaskResult, access, admission, apply, blocking, execute,
+    fetch, tracking_sync, views,
 };
 use crate::origins::Flight;
 use crate::persistence::Reload;
@@ -149,8 +149,9 @@ enum Kind {
     Draining(u64),
     /// A request that was held or waited for a loan, and now waits for the result of an origin query.
     Deferred(Prepared, OwnedRequest, Arc<Flight>),
-    /// PINION SYNC, with the round that it waits for.
-    Sync(Option<u64>),
+    /// PINION SYNC.
+    Sync(tracking_sync::SyncJob),
+    ClassChange(ClassChange),
     /// A slow script.
     Script,
     /// A blocking command.
@@ -248,8 +249,13 @@ impl Job {
     }
 
     /// Waits until all cores have sent their invalidations.
-    pub(crate) fn sync() -> Job {
-        Kind::Sync(None).into()
+    pub(crate) fn sync(wants_classes: bool) -> Job {
+        Kind::Sync(tracking_sync::SyncJob { round: None, wants_classes }).into()
+    }
+
+    /// Waits until the cluster has changed a consistency class.
+    pub(crate) fn class_change(change: ClassChange) -> Job {
+        Kind::ClassChange(change).into()
     }
 
     /// Waits for the reply of a slow script.
@@ -320,6 +326,7 @@ impl Job {
             | Kind::Remote(_)
             | Kind::Draining(_)
             | Kind::Sync(_)
+            | Kind::ClassChange(_)
             | Kind::UserChange(..)
             | Kind::ClusterWide(_) => false,
             Kind::Deferred(..) | Kind::Attempt(..) | Kind::SsdKeys(_) => true,
@@ -357,7 +364,12 @@ impl Job {
             || self.prefetch.is_waiting()
             || matches!(
                 self.kind,
-                Kind::Deferred(..) | Kind::ClusterWide(_) | Kind::UserChange(..) | Kind::FlushSave(_) | Kind::Sync(_)
+                Kind::Deferred(..)
+                    | Kind::ClusterWide(_)
+                    | Kind::UserChange(..)
+                    | Kind::FlushSave(_)
+                    | Kind::Sync(_)
+                    | Kind::ClassChange(_)
             )
             || matches!(
                 self.kind,
@@ -396,6 +408,7 @@ impl Job {
             | Kind::ClusterWide(_)
             | Kind::Draining(_)
             | Kind::Sync(_)
+            | Kind::ClassChange(_)
             | Kind::UserChange(..)
             | Kind::Deferred(..) => 0,
             Kind::Wait { .. } | Kind::Awaiting { .. } | Kind::Script => 0,
@@ -421,6 +434,7 @@ impl Job {
             | Kind::ClusterWide(_)
             | Kind::Draining(_)
             | Kind::Sync(_)
+            | Kind::ClassChange(_)
             | Kind::UserChange(..)
             | Kind::Deferred(..)
             | Kind::Awaiting { .. }
@@ -473,7 +487,8 @@ impl Job {
             Kind::ClusterWide(everywhere) => everywhere.poll(cache, client, reply),
             Kind::UserChange(command, change) => access::poll_change(cache, client, *command, change, reply),
             Kind::Draining(began_us) => views::poll_drained(cache, *began_us, reply),
-            Kind::Sync(round) => tracking_sync::poll(cache, cache.clients.get(client).id(), round, reply),
+            Kind::Sync(job) => tracking_sync::poll(cache, cache.clients.get(client).id(), job, reply),
+            Kind::ClassChange(change) => change.poll(cache, reply),
             Kind::Gather(gather) if !gather.is_complete() => JobState::QueriesCores,
             Kind::Gather(gather) => {
                 let outcome = gather.finish(cache, reply);

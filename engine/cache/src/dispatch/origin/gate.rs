@@ -5,7 +5,7 @@
 //! MGET, EXISTS, get     -> Outcome::FanOut: each key separately
 //! EXEC, scripts, others -> a job that waits for the declared keys (`prefetch`); other uncached keys are an error
 //! SET, MSET, DEL        -> Outcome::Deferred, if the template writes them through
-//! deletes, TTL changes  -> run on the cached copy, unless the template writes objects; other writes are rejected
+//! deletes, TTL changes  -> run on the cached copy, except for written objects and on edges; other writes fail
 //! ```
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use protocol::{Reply, Request};
 use crate::dispatch::origin::prefetch;
 use crate::dispatch::{Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prefetch, Prepared, fetch, routing};
 use crate::error::CommandError;
-use crate::origins::{Count, DATABASE, Flight, Write, Writes};
+use crate::origins::{Count, DATABASE, Flight, Template, Write, Writes};
 use crate::session::ClientIndex;
 use crate::spec::memcache::number::Expiry;
 use crate::spec::memcache::{self, Meta, Verb};
@@ -30,6 +30,11 @@ const NOT_PLAIN: &str = "only a plain SET writes this key, or an MSET of this or
                          but a valid time, no MULTI or script";
 const NOT_OBJECT_WRITE: &str = "only a plain SET or DEL writes this key to its bucket: no flags, no option but a \
                                 valid time, no MULTI or script";
+const NOT_HOME_WRITE: &str = "an edge passes only a plain SET or DEL to its home: no option but a valid time, no \
+                              MULTI or script; send other writes there";
+const EDGE_READ_ONLY: CommandError = CommandError::text(
+    "READONLY You can't write against a read only edge. Write to its home, or set the origin's `write`.",
+);
 const RELOADED: &str = "the origin was changed during the write, which may have taken effect";
 const DEMOTED: &str = "this server has become a replica during the write, which may have taken effect";
 const NOT_CACHED: CommandError =
@@ -128,15 +133,16 @@ fn check_one(
     template: usize,
     key: &Key<'_>,
 ) -> Result<Option<Outcome>, CommandError> {
-    let (used, writes) = (use_of(cx.prepared, cx.request, 1), cache.flights.source(template).template.writes);
+    let (used, writes) = (use_on(cache, template, cx, 1), cache.flights.source(template).template.writes);
     let flight = match used {
         KeyUse::Read if cache.may_block() => cache.fills().look_up(template, key),
-        KeyUse::Set(value) if cache.may_block() && writes != Writes::Nothing => {
+        KeyUse::Set(value) if cache.may_block() && matches!(writes, Writes::Rows | Writes::Objects) => {
             let expires_at_ms = match writes {
                 Writes::Objects => expiry_of(cx, cache.now.unix_ms)?,
-                Writes::Nothing | Writes::Rows => None,
+                Writes::Nothing | Writes::Rows | Writes::Refused => None,
             };
-            Some(cache.fills().begin_query(template, key, Some(Write::Set { value: value.to_vec(), expires_at_ms })))
+            let write = Write::Set { value: value.to_vec(), expires_at_ms, flags: flags_of(cx).unwrap_or(0) };
+            Some(cache.fills().begin_query(template, key, Some(write)))
         }
         KeyUse::Delete if cache.may_block() && writes == Writes::Objects => {
             Some(cache.fills().begin_query(template, key, Some(Write::Delete)))
@@ -166,12 +172,17 @@ fn expiry_of(Context { prepared, request, .. }: Context<'_>, now_ms: u64) -> Res
     at_ms.map(Some).ok_or(CommandError::text("ERR invalid expire time in 'set' command"))
 }
 
+/// The flags of a memcached `set`.
+fn flags_of(cx: Context<'_>) -> Option<u32> {
+    memcache::number::unsigned(cx.request.get(2).filter(|_| cx.prepared.is_memcache())?.bytes())?.try_into().ok()
+}
+
 /// Checks a key for a command that cannot wait.
 fn check_now(cache: &mut Cache, template: usize, key: &Key<'_>, used: KeyUse<'_>) -> Result<(), CommandError> {
-    let writes = cache.flights.source(template).template.writes;
+    let Template { writes, is_edge, .. } = cache.flights.source(template).template;
     match used {
         KeyUse::Pass => Ok(()),
-        KeyUse::Delete | KeyUse::Expire if writes != Writes::Objects => Ok(()),
+        KeyUse::Delete | KeyUse::Expire if matches!(writes, Writes::Nothing | Writes::Rows) => Ok(()),
         KeyUse::Read if cache.shards.has_stand_in(key) => {
             cache.shards.untrack_key(key);
             Ok(())
@@ -186,7 +197,9 @@ fn check_now(cache: &mut Cache, template: usize, key: &Key<'_>, used: KeyUse<'_>
             Err(cache.flights.source(template).error(match writes {
                 Writes::Nothing => NOT_WRITTEN,
                 Writes::Rows => NOT_PLAIN,
+                Writes::Objects if is_edge => NOT_HOME_WRITE,
                 Writes::Objects => NOT_OBJECT_WRITE,
+                Writes::Refused => return Err(EDGE_READ_ONLY),
             }))
         }
     }
@@ -272,7 +285,7 @@ pub(crate) fn template_keys<'r>(cache: &Cache, cx: Context<'r>) -> Vec<(usize, K
     let found = positions.unwrap_or_default().into_iter().filter_map(|at| {
         let template = cache.flights.template_of(&cache.clients, client, request.arg(at))?;
         let key = cache.shards.key_of(cache.shards.keyspace(DATABASE), request.arg(at));
-        cache.shards.holds_slot(key.place.slot).then(|| (template, key, use_of(prepared, request, at)))
+        cache.shards.holds_slot(key.place.slot).then(|| (template, key, use_on(cache, template, cx, at)))
     });
     found.collect()
 }
@@ -328,6 +341,21 @@ pub(crate) fn only_key<'r>(prepared: &Prepared, request: Request<'r>) -> Option<
     request.get(at.filter(|_| prepared.has_key)?).map(|key| key.bytes())
 }
 
+/// Like `use_of`, for the keys of one template.
+#[inline]
+fn use_on<'r>(cache: &Cache, template: usize, cx: Context<'r>, at: usize) -> KeyUse<'r> {
+    let is_edge = || cache.flights.source(template).template.is_edge;
+    match (use_of(cx.prepared, cx.request, at), cx.prepared.lookup) {
+        // A new TTL would not reach the home.
+        (_, Lookup::Memcache(Verb::Gat | Verb::Gats | Verb::Meta(Meta::GetAndChange))) if is_edge() => KeyUse::Expire,
+        // Only another cache can store memcached flags.
+        (KeyUse::Set(_), Lookup::Memcache(_)) if flags_of(cx).is_none_or(|flags| flags != 0 && !is_edge()) => {
+            KeyUse::OtherWrite
+        }
+        (used, _) => used,
+    }
+}
+
 /// How a request uses the key in argument `at`.
 #[inline]
 fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> KeyUse<'r> {
@@ -340,9 +368,7 @@ fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> KeyUse<'r
         Lookup::Memcache(Verb::Meta(Meta::Delete) | Verb::Touch) => return KeyUse::Expire,
         Lookup::Memcache(Verb::Delete) => return KeyUse::Delete,
         Lookup::Memcache(verb) => {
-            // The database cannot store memcached flags.
             let is_plain = verb == Verb::Set
-                && request.get(2).is_some_and(|flags| flags.bytes() == b"0")
                 && request.get(3).is_some_and(|time| memcache::number::unsigned(time.bytes()).is_some());
             let value = protocol::memcache::split_value(request).1.filter(|_| is_plain);
             return value.map_or(KeyUse::OtherWrite, |value| KeyUse::Set(value.bytes()));
@@ -354,6 +380,7 @@ fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> KeyUse<'r
     let is_unit =
         |at| ["ex", "px", "exat", "pxat"].iter().any(|unit| request.arg(at).eq_ignore_ascii_case(unit.as_bytes()));
     match command {
+        Command::PinionFetch => KeyUse::Read,
         // OBJECT, MEMORY USAGE and similar commands describe what is cached.
         _ if shape.has_one_key && shape.first_key != 1 && spec.flags & flag::WRITE == 0 => KeyUse::Pass,
         _ if spec.flags & flag::READONLY != 0 => KeyUse::Read,

@@ -11,7 +11,7 @@ use item::Ban;
 use keyspace::{Busy, CoreId, CoreSet};
 
 use crate::dispatch::Cache;
-use crate::origins::{DATABASE, Fills, Flight, Flights, LeaseHolder, OriginEvent, Origins};
+use crate::origins::{DATABASE, Fills, Flight, Flights, Home, LeaseHolder, OriginEvent, Origins, Source};
 
 /// Limit on the keys that `poll_origins` handles per tick, which takes a few hundred microseconds. An event is never
 /// split, so the last one may exceed the limit.
@@ -73,6 +73,7 @@ impl Cache {
                 }
                 OriginEvent::Store(flight) => store_at_owner(self, &flight),
                 OriginEvent::Keys(event) => key_count += keys::handle(self, &event),
+                OriginEvent::Restamped => self.shards.observers.invalidate_clients(),
                 OriginEvent::Flushed(tag) => {
                     let keyspace = self.shards.keyspace(DATABASE);
                     self.shards.ban(keyspace, Ban::Tag(tag));
@@ -104,6 +105,8 @@ fn follow_reload(cache: &mut Cache) {
     let flights = &mut cache.flights;
     if let Some(origins) = flights.origins.as_ref().filter(|origins| origins.revision() != flights.revision) {
         (flights.revision, flights.sources, flights.has_origins) = (origins.revision(), origins.sources(), true);
+        let classes = |source: &Arc<Source>| source.home.as_ref().map(Home::classes).unwrap_or_default();
+        flights.home_classes = flights.sources.iter().map(classes).collect();
         cache.fetches.use_origins();
     }
 }

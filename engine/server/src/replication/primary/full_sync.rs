@@ -70,7 +70,7 @@ impl Propagator {
         let (offset, field_ttls) = (self.stream.backlog.end(), self.next_format(may_be_base));
         let (mut replicas, mut names) = (Vec::new(), Vec::new());
         for replica in self.replicas.iter_mut().filter(|replica| replica.stage == Stage::Waiting) {
-            if is_only_for_aof || format_for(&replica.handshake, self.is_clustered) != field_ttls {
+            if is_only_for_aof || format_for(&replica.handshake, self.prover.is_some()) != field_ttls {
                 self.primary_role.set_wants_full_sync(true);
             } else if let Some(stream) = replica.start_full_sync(number, &self.stream.id, offset) {
                 replicas.push(((replica.number, stream), replica.handshake.supports_eof_marker));
@@ -120,7 +120,7 @@ impl Propagator {
     /// the one that the longest-waiting replica reads.
     fn next_format(&self, may_be_base: bool) -> FieldTtls {
         let first = self.replicas.iter().find(|replica| replica.stage == Stage::Waiting);
-        let format = first.map(|replica| format_for(&replica.handshake, self.is_clustered));
+        let format = first.map(|replica| format_for(&replica.handshake, self.prover.is_some()));
         format.filter(|_| !(may_be_base && self.aof.wants_rewrite())).unwrap_or(FieldTtls::Redis)
     }
 }

@@ -47,6 +47,7 @@ use crate::pace::clock::{Clock, HostClock};
 use crate::persistence::aof::AofLog;
 use crate::reactor::message::CoreMessage;
 use crate::reactor::replication::{ReplicationEvent, ReplicationSink};
+use crate::replication::proof::{Prover, TimedCluster};
 use crate::settings::{AppendSync, LiveSettings, Settings};
 
 /// How long writes may be held to be sent in one batch.
@@ -85,7 +86,8 @@ pub struct Propagator {
     primary_role: PrimaryRole,
     saves: SaveState,
     live: LiveSettings,
-    is_clustered: bool,
+    /// `None` outside a cluster.
+    prover: Option<Prover>,
     clock: HostClock,
     now: Now,
     /// When a replica last needed the stream. This and the following times are in monotonic microseconds.
@@ -106,6 +108,8 @@ pub struct PropagatorInputs {
     pub saves: SaveState,
     /// The AOF, if it is enabled at startup.
     pub log: Option<AofLog>,
+    /// This node's cluster, if it has one.
+    pub cluster: Option<TimedCluster>,
     /// Prints the message of an error that ends the process, bypassing the log queue.
     pub report_fatal: fn(&str),
     /// Returns true once all cores have stopped serving.
@@ -136,8 +140,7 @@ pub fn create_propagator(
 ) -> Result<PropagatorParts, String> {
     let (queue, core_senders) =
         EventQueue::new(core_count).map_err(|error| format!("cannot create an eventfd: {error}"))?;
-    let PropagatorInputs { inbox, saves, log, report_fatal, has_ended } = links;
-    let is_clustered = live.settings().cluster_enabled;
+    let PropagatorInputs { inbox, saves, log, cluster, report_fatal, has_ended } = links;
     queue.barrier.set_waits_for_fsync(log.is_some() && live.settings().appendfsync == AppendSync::Always);
     let control_sender = queue.control_sender();
     let ((snapshot_jobs, jobs), (results, snapshot_results)) = (mpsc::channel(), mpsc::channel());
@@ -158,7 +161,7 @@ pub fn create_propagator(
         primary_role,
         saves,
         live,
-        is_clustered,
+        prover: cluster.map(Prover::new),
         now: clock.now(),
         clock,
         last_needed_us: 0,
@@ -208,10 +211,13 @@ impl Propagator {
         // On a replica, read the applied offset before emptying the queue, so that all changes up to that offset are
         // among the events handled below.
         let link = self.primary_role.upstream().filter(|_| is_maintenance_due).map(ReplicaRole::stats);
+        let is_asked = self.replicas.iter().any(|replica| replica.question.is_some());
+        let vouched_epoch = self.prover.as_ref().filter(|_| is_asked).and_then(Prover::vouch);
         let event_count = self.handle_events();
         let is_drained = event_count < EVENTS_PER_TURN_MAX;
-        if self.is_clustered && is_drained {
+        if self.prover.is_some() && is_drained {
             self.send_timestamp();
+            vouched_epoch.into_iter().for_each(|epoch| self.answer_questions(epoch));
         }
         self.aof.flush(&self.queue);
         while let Ok(result) = self.snapshot_results.try_recv() {
@@ -232,7 +238,7 @@ impl Propagator {
             self.maintain();
         }
         self.failovers.report_successor(&self.replicas);
-        event_count > 0 || has_progressed
+        event_count > 0 || has_progressed || !is_asked && self.replicas.iter().any(|it| it.question.is_some())
     }
 
     /// The open AOF.
@@ -285,6 +291,9 @@ impl Propagator {
             self.end_stream("a change cannot be expressed as commands, so a full sync is needed");
         }
         if !self.stream.id.is_empty() {
+            if let Some(announcement) = self.prover.as_mut().and_then(Prover::announce_view) {
+                self.stream.backlog.push(&announcement);
+            }
             self.stream.push(&chunk);
         }
         self.queue.recycle(core, chunk.bytes);
@@ -427,6 +436,15 @@ impl Propagator {
             self.last_ping_us = self.now.mono_us;
             // Subtract 1, because the clock is rounded to a millisecond and the timestamp must not be too late.
             self.stream.backlog.push(&request(["PING", &(self.now.unix_ms - 1).to_string()]));
+        }
+    }
+
+    /// Answers REPLCONF SYNC. The queue must have been emptied since `epoch` was vouched for.
+    fn answer_questions(&mut self, epoch: u64) {
+        if self.prover.as_ref().is_some_and(|prover| prover.is_current(epoch)) && !self.primary_role.is_failing_over() {
+            for question in self.replicas.iter_mut().filter_map(|replica| replica.question.take()) {
+                self.stream.backlog.push(&question.answer(epoch));
+            }
         }
     }
 

@@ -16,6 +16,7 @@ use protocol::resp::{Limits, Parsed, parse};
 use rustix::event::{PollFd, PollFlags};
 
 use super::backlog::Backlog;
+use crate::replication::proof::Question;
 
 /// Asks replicas to acknowledge their offset at once.
 pub const GET_ACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
@@ -53,6 +54,8 @@ pub struct Replica {
     pub last_input_us: u64,
     /// Items from the SSD have yet to be added to the stream for it.
     pub lacks_ssd_items: bool,
+    /// Its last REPLCONF SYNC, until that is answered.
+    pub question: Option<Question>,
     /// When it last acknowledged, in Unix milliseconds.
     last_ack_ms: u64,
     /// When the replica's lag rose above the soft output buffer limit, in monotonic microseconds.
@@ -84,6 +87,7 @@ impl Replica {
             fsynced_offset: 0,
             last_input_us: now_us,
             lacks_ssd_items: false,
+            question: None,
             last_ack_ms: 0,
             over_soft_limit_since_us: None,
             is_blocked: false,
@@ -249,6 +253,7 @@ impl Replica {
                             (self.last_ack_ms, has_acked) = (now.unix_ms, true);
                             self.awaits_first_ack = self.handshake.is_rdb_only;
                         }
+                        self.question = parse_question(&args).or(self.question);
                     }
                     Parsed::Nothing { consumed } => at += consumed,
                     Parsed::Incomplete => break,
@@ -276,6 +281,12 @@ fn parse_ack(args: &[Arg<'_>]) -> Option<[u64; 2]> {
     let number = |at: usize| std::str::from_utf8(args.get(at)?.bytes()).ok()?.parse().ok();
     let is_ack = is(0, b"replconf") && is(1, b"ack");
     is_ack.then(|| [number(2).unwrap_or(0), if is(3, b"fack") { number(4).unwrap_or(0) } else { 0 }])
+}
+
+/// Parses `REPLCONF SYNC question`.
+fn parse_question(args: &[Arg<'_>]) -> Option<Question> {
+    let [command, option, word] = args else { return None };
+    (command.bytes() == b"REPLCONF" && option.bytes() == b"SYNC").then(|| Question::parse(word.bytes()))?
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use super::split::Splitter;
 use super::{LinkError, ReplicaLink};
 use crate::pace::clock::{Clock, HostClock, monotonic_ns};
 use crate::reactor::message::CoreMessage;
+use crate::replication::proof::{Asker, TimedCluster};
 
 /// The interval between unrequested acknowledgements.
 const ACK_EVERY: Duration = Duration::from_secs(1);
@@ -55,7 +56,12 @@ impl ReplicaLink {
             let _ = inbox.send(CoreMessage::PrimaryLink(cores_end, revision));
             cores.push(Some(Stream::from(ours)));
         }
+        let cluster = self.clustering.clone().map(|clustering| TimedCluster { clustering, clock: self.clock.clone() });
+        let asker = cluster.filter(|_| self.is_primary_pinion).map(Asker::new);
+        let mut outbox =
+            Outbox::new(&self.position).for_cores(self.inboxes.len()).for_link(asker.as_ref().map(|it| it.link));
         let mut applier = Applier {
+            asker,
             primary: link,
             cores,
             is_parallel: false,
@@ -73,7 +79,6 @@ impl ReplicaLink {
         // After a full sync the primary may hold the stream back until the first acknowledgement.
         applier.acknowledge(0);
         let mut input = Reader::new(applier);
-        let mut outbox = Outbox::new(&self.position).for_cores(self.inboxes.len());
         if self.must_drop_ssd_items {
             outbox.drop_ssd_items();
         }
@@ -155,6 +160,8 @@ struct Applier<'a> {
     is_closed: bool,
     replies: Vec<u8>,
     progress: Progress,
+    /// `None` outside a cluster.
+    asker: Option<Asker>,
     /// When the last acknowledgement was sent, in monotonic nanoseconds, and the fsynced offset in it.
     acked_ns: u64,
     acked_fsynced: u64,
@@ -193,6 +200,9 @@ impl Applier<'_> {
             self.drain()?;
             self.replica_role.end_parallel();
             self.wait(Interest::RepliesOnly, HELD_POLL)?;
+        }
+        if let Some((asker, epoch)) = self.asker.as_ref().zip(outbox.take_primary_epoch()) {
+            asker.proof().note_primary_epoch(epoch);
         }
         outbox.mark_in_flight(&mut self.progress);
         self.publish();
@@ -260,9 +270,17 @@ impl Applier<'_> {
     /// Polls once, handles replies, and acknowledges if that is due. True if the primary's socket is readable.
     /// Fails once `is_closed` is set.
     fn wait(&mut self, interest: Interest, timeout: Duration) -> io::Result<bool> {
+        let timeout = self.asker.as_ref().map_or(timeout, |asker| asker.time_left().min(timeout));
         let (has_input, is_ack_requested) = self.poll(interest, timeout)?;
         if self.is_closed {
             return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the connection was closed by this server"));
+        }
+        // Until it has the SSD's items, it would report their keys as missing.
+        if let Some(question) = self.asker.as_mut().and_then(Asker::ask)
+            && !self.replica_role.stats().is_receiving_ssd_items
+        {
+            // The next read reports a broken link.
+            let _ = self.primary.get_mut().write_all(&question);
         }
         let since_ack = Duration::from_nanos(monotonic_ns() - self.acked_ns);
         if is_ack_requested || since_ack >= POLL_EVERY {
@@ -326,6 +344,9 @@ impl Applier<'_> {
     /// Publishes how far the stream is applied.
     fn publish(&self) {
         let progress = &self.progress;
+        if let Some((asker, (sent_us, epoch))) = self.asker.as_ref().zip(progress.confirmed()) {
+            asker.proof().confirm(sent_us, epoch);
+        }
         let applied =
             progress.exact_position().map(|(offset, database)| ((self.replication_id.to_owned(), offset), database));
         self.replica_role.update_stats(self.revision, |stats| {

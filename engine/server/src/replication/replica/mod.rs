@@ -36,6 +36,7 @@ use crate::pace::clock::{Clock, HostClock};
 use crate::persistence::demoted::DemotedFiles;
 use crate::reactor::message::CoreMessage;
 use crate::replication::node_id::check_node_id;
+use crate::replication::proof::TimedCluster;
 use crate::settings::LiveSettings;
 
 /// The delay between reconnects.
@@ -113,6 +114,7 @@ pub struct ReplicaLink {
     last_error: String,
     /// Connections that have reached the streaming phase so far.
     link_count: u64,
+    /// In a cluster, that of the cores.
     clock: HostClock,
     has_ended: Box<dyn Fn() -> bool + Send>,
 }
@@ -121,12 +123,13 @@ impl ReplicaLink {
     /// Creates the thread's state. `inboxes` are the inboxes of the cores.
     pub fn new(
         (replica_role, primary_role, saves): (ReplicaRole, PrimaryRole, SaveState),
-        clustering: Option<Clustering>,
+        cluster: Option<TimedCluster>,
         live: LiveSettings,
         routing: Routing,
         inboxes: Vec<Sender<CoreMessage>>,
         has_ended: Box<dyn Fn() -> bool + Send>,
     ) -> ReplicaLink {
+        let (clustering, clock) = cluster.map(|it| (it.clustering, it.clock)).unzip();
         replica_role.enable();
         primary_role.set_upstream(replica_role.clone());
         let delay = if clustering.is_some() { CLUSTER_RETRY_DELAY } else { RETRY_DELAY };
@@ -150,7 +153,7 @@ impl ReplicaLink {
             backoff: Backoff::new(delay, delay).starting_at_zero(),
             last_error: String::new(),
             link_count: 0,
-            clock: HostClock::new(),
+            clock: clock.unwrap_or_default(),
             has_ended,
         }
     }

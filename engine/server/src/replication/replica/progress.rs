@@ -25,6 +25,7 @@ use super::commands::{is_infallible, number_at, with_absolute_expiry};
 use super::handshake::Position;
 use crate::persistence::ssd_commands::{ALL_ITEMS_SENT, unwrapped};
 use crate::reactor::replication::PARTED;
+use crate::replication::proof::Question;
 
 /// The most commands in one batch. The first core runs the batch while the other cores wait.
 const BATCH_COMMANDS_MAX: usize = 512;
@@ -45,6 +46,8 @@ enum Pending {
     Reply(usize, Option<Checkpoint>),
     /// The primary has requested an acknowledgement here.
     AckRequest,
+    /// The primary has answered a question here, in this epoch. That counts at the next checkpoint.
+    Answer { sent_us: u64, epoch: u64 },
 }
 
 /// Commands that are buffered for the cores.
@@ -60,6 +63,10 @@ pub struct Outbox {
     may_pause: bool,
     has_ssd_items: bool,
     has_last_ssd_item: bool,
+    /// The link of this replica's questions.
+    link: Option<u64>,
+    /// The epoch in the last answer to any replica, until it is taken.
+    primary_epoch: Option<u64>,
     /// The commands for each core.
     lanes: Vec<Lane>,
     /// The size of all lanes, in bytes.
@@ -86,6 +93,8 @@ impl Outbox {
             may_pause: false,
             has_ssd_items: false,
             has_last_ssd_item: false,
+            link: None,
+            primary_epoch: None,
             lanes: vec![Lane::default()],
             len: 0,
             pending: Vec::new(),
@@ -96,6 +105,17 @@ impl Outbox {
     #[must_use]
     pub fn for_cores(self, core_count: usize) -> Outbox {
         Outbox { uses_batches: core_count > 1, lanes: (0..core_count).map(|_| Lane::default()).collect(), ..self }
+    }
+
+    /// Makes the answers to the questions of `link` count.
+    #[must_use]
+    pub fn for_link(self, link: Option<u64>) -> Outbox {
+        Outbox { link, ..self }
+    }
+
+    /// The primary's epoch, if it has sent one since the last call.
+    pub fn take_primary_epoch(&mut self) -> Option<u64> {
+        self.primary_epoch.take()
     }
 
     /// True if the sender may pause after sending: the outbox holds a batch with no acknowledgement request after it.
@@ -181,6 +201,10 @@ impl Outbox {
         } else if command.is("ping") {
             self.checkpoint.time_ms = number_at(command, 1).unwrap_or(self.checkpoint.time_ms);
             self.has_last_ssd_item |= command.arg(1) == ALL_ITEMS_SENT;
+            if let Some((Question { link, sent_us }, epoch)) = Question::parse_answer(command.arg(1)) {
+                self.primary_epoch = Some(epoch);
+                self.pending.extend((self.link == Some(link)).then_some(Pending::Answer { sent_us, epoch }));
+            }
         }
         self.is_in_transaction = command.is("multi") || self.is_in_transaction && !command.is("exec");
         let checkpoint = (!self.is_in_transaction && self.batch_len == 0).then_some(self.checkpoint);
@@ -261,13 +285,22 @@ pub struct Progress {
     applied: Checkpoint,
     lanes: Vec<LaneProgress>,
     error: Option<String>,
+    /// The time and epoch of an answer that waits for a checkpoint, and of the last that has reached one.
+    answer: Option<(u64, u64)>,
+    confirmed: Option<(u64, u64)>,
 }
 
 impl Progress {
     /// Starts tracking at `position`.
     pub fn new(position: &Position) -> Progress {
         let applied = Checkpoint { offset: position.offset, database: position.database, time_ms: 0 };
-        Progress { pending: VecDeque::new(), applied, lanes: vec![LaneProgress::default()], error: None }
+        let (pending, error, answer, confirmed) = Default::default();
+        Progress { pending, applied, lanes: vec![LaneProgress::default()], error, answer, confirmed }
+    }
+
+    /// The time and epoch of the last answer before which everything is applied.
+    pub fn confirmed(&self) -> Option<(u64, u64)> {
+        self.confirmed
     }
 
     /// The applied offset.
@@ -321,10 +354,12 @@ impl Progress {
         while let Some(front) = self.pending.front() {
             match *front {
                 Pending::AckRequest => must_ack = true,
+                Pending::Answer { sent_us, epoch } => self.answer = Some((sent_us, epoch)),
                 Pending::Reply(core, _) if self.lanes[core].early_count == 0 => break,
                 Pending::Reply(core, checkpoint) => {
                     self.lanes[core].early_count -= 1;
                     self.applied = checkpoint.unwrap_or(self.applied);
+                    self.confirmed = self.answer.take_if(|_| checkpoint.is_some()).or(self.confirmed);
                 }
             }
             self.pending.pop_front();
@@ -337,7 +372,7 @@ impl Progress {
     pub fn end(self, position: &mut Position) {
         let has_not_run = |pending: &Pending| match *pending {
             Pending::Reply(core, _) => self.lanes[core].is_detached && self.lanes[core].early_count == 0,
-            Pending::AckRequest => true,
+            Pending::AckRequest | Pending::Answer { .. } => true,
         };
         if self.error.is_some() || !self.pending.iter().all(has_not_run) {
             *position = Position::default();
@@ -375,6 +410,25 @@ mod tests {
             progress.end(&mut position);
             assert_eq!(position.known().map(|_| position.offset), expected, "{replies:?}");
         }
+    }
+
+    #[test]
+    fn an_answer_counts_for_its_own_link_once_its_batch_has_run() {
+        let answer = |link, sent_us| Question { link, sent_us }.answer(sent_us + 1);
+        let position = Position::default();
+        let (mut outbox, mut progress) =
+            (Outbox::new(&position).for_cores(2).for_link(Some(7)), Progress::new(&position));
+        for bytes in [request(["INCR", "k"]), answer(7, 100), answer(8, 200)] {
+            let mut command = RawCommand::default();
+            command.read(&mut Reader::new(&bytes[..])).unwrap();
+            outbox.add(&command, || 0);
+        }
+        assert_eq!(outbox.take_primary_epoch(), Some(201));
+        outbox.mark_in_flight(&mut progress);
+        progress.feed(0, b"+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n");
+        assert_eq!(progress.confirmed(), None);
+        progress.feed(0, b"*3\r\n:1\r\n+a\r\n+b\r\n");
+        assert_eq!(progress.confirmed(), Some((100, 101)));
     }
 
     #[test]

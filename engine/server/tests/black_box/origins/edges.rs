@@ -1,0 +1,252 @@
+//! Edges: servers whose origin is another Pinion, a Pinion cluster, or Redis.
+
+#![allow(clippy::disallowed_methods, reason = "a staleness bound is a time, and holds however slow the test is")]
+
+use std::fs;
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use redis::{Commands, Connection};
+use tempfile::TempDir;
+use testkit::{Authority, Gate, RedisServer, Server, exchange, info_field, path_text, run, two_cores, wait_until};
+
+use super::store::{check, stat, wait_for_stat};
+use super::wait_for_value;
+use crate::cluster::{Member, join, primaries, replicate, wait_for_voters};
+use crate::cluster_changes::move_slot;
+
+const BOUND: Duration = Duration::from_millis(200);
+/// A slow test host neither ends a proof nor fails a read.
+const PATIENT: &str = "max-lag-ms = 60000\ntimeout-ms = 30000";
+
+/// An edge on two cores for the keys `o:*`.
+struct Edge {
+    server: Server,
+    client: Connection,
+    _directory: TempDir,
+}
+
+impl Edge {
+    fn of(port: u16, settings: &str) -> Edge {
+        let mut edge = Edge::start(&format!("redis://127.0.0.1:{port}"), settings);
+        wait_for_stat(&mut edge.client, "connections", |count| count > 0);
+        edge
+    }
+
+    fn start(url: &str, settings: &str) -> Edge {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("pinion.toml");
+        fs::write(&file, format!("[[origin]]\nname = 'o'\nurl = '{url}'\nkey = 'o:{{id:text}}'\n{settings}\n"))
+            .unwrap();
+        let server = Server::start(&[path_text(&file), "--cores", &two_cores(), "--maxmemory", "64mb"]);
+        Edge { client: server.client(), server, _directory: directory }
+    }
+
+    /// Reads a key until that costs no request to the home.
+    #[track_caller]
+    fn wait_for_hit(&mut self, key: &str, value: Option<&str>) {
+        wait_until(key, || {
+            let misses = stat(&mut self.client, "misses");
+            let found = self.client.get::<_, Option<String>>(key);
+            found.is_ok_and(|found| found.as_deref() == value) && stat(&mut self.client, "misses") == misses
+        });
+    }
+
+    /// Call it after a write. Reads until it gets the new value, or a read fails if `new` is `None`.
+    #[track_caller]
+    fn assert_bounded(&mut self, key: &str, new: Option<&str>) {
+        let written = Instant::now();
+        wait_until("the old value is gone", || {
+            let (age, found) = (written.elapsed(), self.client.get::<_, Option<String>>(key).ok());
+            let is_new = found.as_ref().map(Option::as_deref) == new.map(Some);
+            assert!(found.is_none() || is_new || age < BOUND, "{found:?} after {age:?}");
+            is_new
+        });
+    }
+}
+
+/// Every type reads as at the home, on a miss and on a hit, and follows its changes.
+fn check_reads(home: &mut Connection, edge: &mut Edge) {
+    let many = |each: fn(usize) -> String| (0..1000).map(each).collect::<String>();
+    for (write, read) in [
+        ("SET o:k v".to_owned(), "GET o:k"),
+        ("HSET o:k a 1 b 2".into(), "HMGET o:k a b c"),
+        (format!("HSET o:k{}", many(|at| format!(" f{at} {at}"))), "HGET o:k f999"),
+        (format!("RPUSH o:k{}", many(|at| format!(" element{at}"))), "LRANGE o:k -2 -1"),
+        ("SADD o:k 1 2 3".into(), "SCARD o:k"),
+        (format!("ZADD o:k{}", many(|at| format!(" {at} m{at}"))), "ZREVRANGE o:k 0 2 WITHSCORES"),
+        ("XADD o:k 1-1 a b".into(), "XRANGE o:k - +"),
+    ] {
+        run(home, "DEL o:k");
+        edge.wait_for_hit("o:k", None);
+        run(home, &write);
+        let first = run(home, read);
+        wait_until(read, || run(&mut edge.client, read) == first);
+        assert_eq!(
+            [read, "TTL o:k", "TYPE o:k"].map(|it| run(&mut edge.client, it)),
+            [first, "int(-1)".into(), run(home, "TYPE o:k")]
+        );
+    }
+    run(home, "SET o:t v EX 1000");
+    assert!((900..=1000).contains(&edge.client.ttl::<_, i64>("o:t").unwrap()));
+    run(home, "PEXPIRE o:t 100");
+    wait_for_value(&mut edge.client, "o:t", None);
+    let noise = |len: u64| {
+        Vec::from_iter((0..len).map(|at| (at.wrapping_mul(at).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 56) as u8))
+    };
+    [("o:large", 3 << 20), ("o:huge", 17 << 20)].iter().for_each(|(key, len)| home.set(key, noise(*len)).unwrap());
+    assert!(edge.client.get::<_, Vec<u8>>("o:large").unwrap() == noise(3 << 20));
+    check(&mut edge.client, &[("GET o:huge", "the value is larger than"), ("MGET o:none other", "nil")]);
+    assert_eq!(stat(&mut edge.client, "gaps"), 0);
+    run(home, "FLUSHALL");
+    wait_for_value(&mut edge.client, "o:large", None);
+}
+
+fn check_writes(home: &mut Connection, edge: &mut Edge) {
+    for number in 0..100 {
+        let text = format!("\"{number}\"");
+        check(&mut edge.client, &[(&format!("SET o:w {number} EX 500"), "ok"), ("GET o:w", &text)]);
+        check(home, &[("GET o:w", &text)]);
+    }
+    assert!((400..=500).contains(&home.ttl::<_, i64>("o:w").unwrap()));
+    let refused = ["INCR o:w", "EXPIRE o:w 1", "SET o:w v NX", "MSET o:w v"].map(|it| (it, "only a plain SET or DEL"));
+    check(&mut edge.client, &refused);
+    check(&mut edge.client, &[("DEL o:w o:none", "int(1)"), ("GET o:w", "nil")]);
+    check(home, &[("EXISTS o:w", "int(0)"), ("CONFIG SET min-replicas-to-write 1", "ok")]);
+    check(&mut edge.client, &[("SET o:w v", "NOREPLICAS"), ("GET o:w", "nil")]);
+}
+
+#[test]
+fn an_edge_serves_all_types_of_its_home_and_passes_writes_on() {
+    let home = Server::start(&["--cores", &two_cores()]);
+    let mut edge = Edge::of(home.port, &format!("{PATIENT}\nwrite = true"));
+    check_reads(&mut home.client(), &mut edge);
+    let (mut near, mut far) = (edge.server.connect_memcached(), home.connect_memcached());
+    exchange(&mut far, b"set o:a 7 0 1\r\na\r\n", b"STORED\r\n");
+    exchange(&mut near, b"set o:b 8 500 1\r\nb\r\n", b"STORED\r\n");
+    for side in [&mut near, &mut far] {
+        exchange(side, b"get o:a o:b\r\n", b"VALUE o:a 7 1\r\na\r\nVALUE o:b 8 1\r\nb\r\nEND\r\n");
+    }
+    exchange(&mut near, b"gat 5 o:a\r\n", b"SERVER_ERROR");
+    check(&mut home.client(), &[("VSET o:v v VER 42", "")]);
+    check(&mut edge.client, &[("VGET o:v", "42")]);
+    check_writes(&mut home.client(), &mut edge);
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn redis_can_be_the_home() {
+    let directory = tempfile::tempdir().unwrap();
+    let (redis, mut home) = RedisServer::start(directory.path(), &[]);
+    let mut edge = Edge::of(redis.port, &format!("{PATIENT}\nwrite = true"));
+    check_reads(&mut home, &mut edge);
+    exchange(
+        &mut edge.server.connect_memcached(),
+        b"set o:b 8 0 1\r\nb\r\n",
+        b"SERVER_ERROR ORIGIN o: the home is Redis",
+    );
+    check_writes(&mut home, &mut edge);
+}
+
+#[test]
+fn an_edge_without_write_refuses_deletes_too() {
+    let home = Server::start(&[]);
+    let mut edge = Edge::of(home.port, PATIENT);
+    run(&mut home.client(), "SET o:k v");
+    check(&mut edge.client, &["SET o:k w", "DEL o:k", "DEL o:k k", "EXPIRE o:k 1"].map(|it| (it, "read only edge")));
+    check(&mut edge.client, &[("SET k own", "ok"), ("GET o:k", "\"v\"")]);
+}
+
+#[test]
+fn ten_thousand_readers_cause_one_fetch_and_a_refill_is_limited_to_the_pool() {
+    let home = Server::start(&[]);
+    let (gate, mut far) = (Gate::before(home.port), home.client());
+    let mut edge = Edge::of(gate.port, &format!("{PATIENT}\npool = 8"));
+    let reads = |far: &mut Connection| ["hits", "misses"].map(|it| info_field(far, &format!("keyspace_{it}")));
+    run(&mut far, "SET o:a v");
+    let mut herd = Vec::from_iter((0..500).map(|_| edge.server.connect()));
+    gate.hold([false, true]);
+    herd.iter_mut().for_each(|stream| stream.write_all(&b"GET o:a\r\n".repeat(20)).unwrap());
+    wait_for_stat(&mut edge.client, "misses", |count| count == 10_000);
+    herd.iter_mut().enumerate().for_each(|(at, stream)| write!(stream, "GET o:{at}\r\n").unwrap());
+    wait_for_stat(&mut edge.client, "misses", |count| count == 10_500);
+    wait_until("the window is full", || reads(&mut far) == ["1", "7"]);
+    gate.hold([false; 2]);
+    herd.iter_mut().for_each(|stream| exchange(stream, b"", &[&b"$1\r\nv\r\n".repeat(20)[..], b"$-1\r\n"].concat()));
+    assert_eq!(reads(&mut far), ["1", "500"]);
+}
+
+#[test]
+fn an_edge_serves_nothing_older_than_its_bound_in_a_partition_or_after_a_broken_link() {
+    let home = Server::start(&[]);
+    let (gate, mut far) = (Gate::before(home.port), home.client());
+    let mut edge = Edge::of(gate.port, "max-lag-ms = 200\ntimeout-ms = 500");
+    let mut lenient = Edge::of(gate.port, "max-lag-ms = 200\ntimeout-ms = 500\nstale-if-error-s = 3600");
+    run(&mut far, "SET o:k old");
+    [&mut edge, &mut lenient].into_iter().for_each(|edge| edge.wait_for_hit("o:k", Some("old")));
+    gate.hold([false, true]);
+    run(&mut far, "SET o:k new");
+    edge.assert_bounded("o:k", None);
+    wait_for_stat(&mut lenient.client, "failing", |is_failing| is_failing == 1);
+    check(&mut lenient.client, &[("GET o:k", "\"old\"")]);
+    gate.hold([false; 2]);
+    edge.wait_for_hit("o:k", Some("new"));
+    // The home forgets what a closed connection has read.
+    redis::pipe().cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).set("o:k", "last").exec(&mut far).unwrap();
+    edge.assert_bounded("o:k", Some("last"));
+}
+
+#[test]
+fn an_edge_follows_a_cluster_with_its_classes_and_keeps_the_keys_of_healthy_primaries() {
+    let [first, second] = primaries([0..=8191, 8192..=16383]);
+    let members = [first, second, Member::start()];
+    join(&members);
+    replicate(&members);
+    wait_for_voters(&members);
+    for class in ["o:{k2} BOUNDED 200", "o:{k2}strict STRICT"] {
+        assert_eq!(members[0].ask(&format!("PINION SET-CONSISTENCY {class}")), "ok");
+    }
+    members[1].wait_for_reply("PINION CONSISTENCY", |classes| classes.contains("strict"));
+    let mut edge = Edge::of(members[2].server.port, "max-lag-ms = 60000\ntimeout-ms = 3000");
+    let set = |at: usize, pair: &str| members[at].wait_for_reply(&format!("SET {pair}"), |reply| reply == "ok");
+    for number in 0..50 {
+        set(0, &format!("o:{{k2}}strict {number}"));
+        let found = edge.client.get::<_, u32>("o:{k2}strict");
+        assert!(found.is_err() || found == Ok(number), "{found:?}");
+    }
+    check(&mut edge.client, &[("MGET o:{k2}strict o:none", "49"), ("MEMORY USAGE o:{k2}strict", "nil")]);
+    for (from, to, value) in [(0, 1, "moved"), (1, 0, "back")] {
+        move_slot(&members[from], &members[to]);
+        set(to, &format!("o:{{k2}} {value}"));
+        edge.assert_bounded("o:{k2}", Some(value));
+    }
+    set(1, "o:{a} other");
+    // Only a read after the second primary's last reset stays cached.
+    edge.wait_for_hit("o:{a}", Some("other"));
+    edge.wait_for_hit("o:{k2}", Some("back"));
+    members[0].server.freeze();
+    set(2, "o:{k2} promoted");
+    edge.assert_bounded("o:{k2}", Some("promoted"));
+    let misses = stat(&mut edge.client, "misses");
+    check(&mut edge.client, &[("GET o:{a}", "other")]);
+    assert_eq!(stat(&mut edge.client, "misses"), misses);
+}
+
+#[test]
+fn an_edge_logs_in_over_tls_and_never_shows_its_password() {
+    let authority = Authority::default();
+    let files = authority.issue("node");
+    let (home, port) = crate::tls::start(&files, "--tls-port", &[]);
+    run(&mut home.client(), "ACL SETUSER edge on >hunter2 ~o:* +@read +@connection");
+    run(&mut home.client(), "SET o:k v");
+    let [ca, certificate, key] = [&files.ca, &files.certificate, &files.key].map(|path| path.display());
+    let tls = format!("ca-file = '{ca}'\ncert-file = '{certificate}'\nkey-file = '{key}'\n");
+    for (password, name, expected) in
+        [("hunter2", "node", "\"v\""), ("hunter2x", "node", "WRONGPASS"), ("hunter2", "other", "for another host")]
+    {
+        let settings = format!("{tls}server-name = '{name}.example'\ntimeout-ms = 500");
+        let mut edge = Edge::start(&format!("rediss://edge:{password}@127.0.0.1:{port}"), &settings);
+        wait_until(expected, || run(&mut edge.client, "GET o:k").contains(expected));
+        assert!(!edge.server.stop().contains("hunter2"));
+    }
+}
