@@ -2,7 +2,7 @@
 
 use super::ledger::{DISTRIBUTIONS, Kind, Tally};
 
-const COLORS: [&str; Kind::ALL.len()] = ["#8c959f", "#bf8700", "#cf222e", "#0969da", "#1a7f37"];
+const COLORS: [&str; Kind::ALL.len()] = ["#8c959f", "#bf8700", "#cf222e", "#0969da", "#1a7f37", "#8250df", "#1b7c83"];
 const WIDTH: usize = 796;
 const HEIGHT: usize = 320;
 const LEFT: f64 = 66.0;
@@ -41,7 +41,7 @@ pub fn svg(title: &str, tallies: &[Tally], bound_us: u64) -> String {
         lines.extend(tallies.iter().filter(|tally| tally.distribution == panel).map(|tally| curve(tally, left)));
     }
     let kinds = Kind::ALL.into_iter().filter(|kind| tallies.iter().any(|tally| tally.kind == *kind));
-    for (kind, x) in kinds.zip((LEFT as usize..).step_by(130)) {
+    for (kind, x) in kinds.zip((LEFT as usize..).step_by(104)) {
         let (color, name, y) = (COLORS[kind as usize], kind.name(), HEIGHT - 26);
         lines.push(format!("<path d='M{x} {y}h20' stroke='{color}' stroke-width='3'/>"));
         lines.push(format!("<text x='{}' y='{}'>{name}</text>", x + 26, y + 4));

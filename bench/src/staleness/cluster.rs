@@ -1,4 +1,4 @@
-//! The cluster and its faults: a primary with a replica, and a third node that the keys' slot visits.
+//! The cluster and its faults: a primary with a replica, a third node that the keys' slot visits, and an edge.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,12 +10,12 @@ use client::{Connection, key_slot};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use super::edge;
 use super::gate::{Direction, Gate};
 use super::ledger::{Ledger, key_name};
 use crate::compare::process::{ServerProcess, free_address};
 use crate::host;
 use crate::launch::Launch;
-use crate::load::target::Target;
 use crate::origin::timer::Timer;
 use crate::query::{Query, TIMEOUT};
 
@@ -34,11 +34,18 @@ type Fault = fn(&Cluster, usize, Duration, &Ledger, &Timer<'_>) -> io::Result<()
 pub const FAULTS: [(&str, Fault); 6] = [
     ("replies are held", |cluster, _, bound, _, _| cluster.partition(Direction::Replies, bound)),
     ("requests are held", |cluster, _, bound, _, _| cluster.partition(Direction::Requests, bound)),
-    ("the readers are stopped", |_, _, bound, ledger, _| {
+    ("the readers are stopped", |cluster, primary, bound, ledger, _| {
+        let copies = [Some(&cluster.nodes[1 - primary].process), cluster.edge.as_ref().map(|edge| &edge.0)];
+        let signal_all = |it| copies.iter().flatten().try_for_each(|process| signal(process.pid(), it));
+        cluster.stopped.store(1 - primary, Ordering::Relaxed);
         ledger.is_stalled.store(true, Ordering::Relaxed);
+        let outcome = signal_all(Signal::STOP);
         sleep(bound * FAULT_BOUNDS);
         ledger.is_stalled.store(false, Ordering::Relaxed);
-        Ok(())
+        // The replica and the edge find new reads beside the news that they have missed.
+        sleep(bound / 10);
+        cluster.stopped.store(THIRD, Ordering::Relaxed);
+        signal_all(Signal::CONT).and(outcome)
     }),
     ("the primary is stopped", |cluster, primary, _, ledger, timer| {
         signal(cluster.nodes[primary].process.pid(), Signal::STOP)?;
@@ -66,6 +73,9 @@ pub struct Node {
 
 pub struct Cluster {
     pub nodes: Vec<Node>,
+    pub edge: Option<(ServerProcess, SocketAddr)>,
+    /// The node that was the replica before the current fault.
+    pub replica: AtomicUsize,
     /// The node that is stopped; `THIRD` if none is.
     stopped: AtomicUsize,
     gate: Gate,
@@ -73,10 +83,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn start(launch: &Launch, timer: &Timer<'_>) -> io::Result<Cluster> {
-        let _progress = timer.begin("starting three nodes");
+    pub fn start(launch: &Launch, bound: Duration, timer: &Timer<'_>) -> io::Result<Cluster> {
+        let _progress = timer.begin("starting three nodes and an edge");
         let mut cluster = Cluster {
             nodes: Vec::new(),
+            edge: None,
+            replica: 1.into(),
             stopped: THIRD.into(),
             gate: Gate::default(),
             directory: tempfile::tempdir()?,
@@ -92,6 +104,9 @@ impl Cluster {
         }
         (0..=THIRD).try_for_each(|node| until(node, "CLUSTER INFO", "cluster_voters:3"))?;
         until(1, &format!("CLUSTER REPLICATE {}", cluster.ask(0, "CLUSTER MYID")), "OK")?;
+        until(0, &format!("PINION SET-CONSISTENCY {{s}} BOUNDED {}", bound.as_millis()), "OK")?;
+        let place = (cluster.directory.path(), &host::allowed_cpus()?[..]);
+        cluster.edge = Some(edge::start(launch, place, cluster.nodes[THIRD].gated, "key = '{{s}}{id:i64}'")?);
         Ok(cluster)
     }
 
@@ -103,12 +118,13 @@ impl Cluster {
             replica = (0..THIRD).find(|node| self.ask(*node, "INFO replication").contains("master_link_status:up"));
             Ok(replica.is_some_and(|replica| self.has_slot(1 - replica)))
         })?;
+        self.replica.store(replica.unwrap_or_default(), Ordering::Relaxed);
         Ok(1 - replica.unwrap_or_default())
     }
 
-    /// True if a node has a running replica that could replace it.
+    /// True if a node has a running replica that could replace it. Partitions are too short for a failover.
     pub fn may_fail_over(&self, node: usize) -> bool {
-        node != THIRD && self.stopped.load(Ordering::Relaxed) != 1 - node
+        node != THIRD && self.stopped.load(Ordering::Relaxed) != 1 - node && !self.gate.is_holding()
     }
 
     fn add_node(&mut self, launch: &Launch) -> io::Result<()> {
@@ -122,7 +138,7 @@ impl Cluster {
         );
         fs::write(&file, settings)?;
         let process = launch.start_with_file(&file, &host::allowed_cpus()?, MEMORY_MIB)?;
-        let Target::Tcp(direct) = *process.target() else { unreachable!("it was started on a TCP port") };
+        let direct = edge::address_of(&process);
         self.gate.forward(listener, direct)?;
         self.nodes.push(Node { direct, gated, process });
         Ok(())

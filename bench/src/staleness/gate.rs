@@ -1,13 +1,14 @@
-//! A TCP proxy in front of a node, which can hold back the readers' requests or replies.
-//!
-//! Other nodes connect through it too, and are never held. Unlike readers, they do not begin with HELLO.
+//! A TCP proxy in front of a node, which can delay or hold back requests and replies.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, mpsc};
 use std::thread;
+use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
+
+use super::ledger::now_ns;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
@@ -17,9 +18,17 @@ pub enum Direction {
 
 /// Its threads end with their connections, or with the process.
 #[derive(Clone, Default)]
-pub struct Gate(Arc<(Mutex<Option<Direction>>, Condvar)>);
+pub struct Gate {
+    held: Arc<(Mutex<Option<Direction>>, Condvar)>,
+    /// In each direction.
+    delay_ns: u64,
+}
 
 impl Gate {
+    pub fn with_delay(delay_ns: u64) -> Gate {
+        Gate { delay_ns, ..Gate::default() }
+    }
+
     pub fn listen() -> io::Result<TcpListener> {
         TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
     }
@@ -36,33 +45,50 @@ impl Gate {
     }
 
     pub fn hold(&self, direction: Option<Direction>) {
-        *self.0.0.lock().unwrap_or_else(PoisonError::into_inner) = direction;
-        self.0.1.notify_all();
+        *self.held.0.lock().unwrap_or_else(PoisonError::into_inner) = direction;
+        self.held.1.notify_all();
     }
 
-    fn serve(self, mut near: Socket, target: SocketAddr) -> io::Result<()> {
-        let (mut far, mut head) = (Socket::new(Domain::IPV4, Type::STREAM, None)?, [0; b"*2\r\n$5\r\nHELLO".len()]);
+    pub fn is_holding(&self) -> bool {
+        self.held.0.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    fn serve(self, near: Socket, target: SocketAddr) -> io::Result<()> {
+        let far = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         far.connect(&target.into())?;
         far.set_tcp_nodelay(true).and(near.set_tcp_nodelay(true))?;
-        near.read_exact(&mut head)?;
-        far.write_all(&head)?;
-        let gate = if head.ends_with(b"HELLO") { self } else { Gate::default() };
-        let (other, from, to) = (gate.clone(), far.try_clone()?, near.try_clone()?);
+        let (other, from, to) = (self.clone(), far.try_clone()?, near.try_clone()?);
         thread::Builder::new().spawn(move || other.copy(Direction::Replies, from, to))?;
-        gate.copy(Direction::Requests, near, far);
+        self.copy(Direction::Requests, near, far);
         Ok(())
     }
 
-    fn copy(&self, direction: Direction, mut from: Socket, mut to: Socket) {
-        let (mut buffer, (held, changed)) = ([0; 8192], &*self.0);
-        loop {
-            let count = from.read(&mut buffer).unwrap_or(0);
-            let held = held.lock().unwrap_or_else(PoisonError::into_inner);
-            drop(changed.wait_while(held, |held| *held == Some(direction)));
-            if count == 0 || to.write_all(&buffer[..count]).is_err() {
+    fn copy(&self, direction: Direction, mut from: Socket, to: Socket) {
+        let (mut buffer, (line, delayed)) = ([0; 8192], mpsc::channel::<(u64, Vec<u8>)>());
+        let pass = |bytes: &[u8]| {
+            let held = self.held.0.lock().unwrap_or_else(PoisonError::into_inner);
+            drop(self.held.1.wait_while(held, |held| *held == Some(direction)));
+            if bytes.is_empty() || (&to).write_all(bytes).is_err() {
                 let _ = to.shutdown(Shutdown::Both);
-                return;
             }
-        }
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                for (due_ns, bytes) in delayed {
+                    thread::sleep(Duration::from_nanos(due_ns.saturating_sub(now_ns())));
+                    pass(&bytes);
+                }
+            });
+            loop {
+                let count = from.read(&mut buffer).unwrap_or(0);
+                match self.delay_ns {
+                    0 => pass(&buffer[..count]),
+                    _ => _ = line.send((now_ns() + self.delay_ns, buffer[..count].into())),
+                }
+                if count == 0 {
+                    return drop(line);
+                }
+            }
+        });
     }
 }

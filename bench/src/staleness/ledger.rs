@@ -25,13 +25,16 @@ pub enum Kind {
     Tracking,
     Rust,
     Python,
+    Replica,
+    Edge,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 5] = [Kind::Ttl, Kind::PubSub, Kind::Tracking, Kind::Rust, Kind::Python];
+    pub const ALL: [Kind; 7] =
+        [Kind::Ttl, Kind::PubSub, Kind::Tracking, Kind::Rust, Kind::Python, Kind::Replica, Kind::Edge];
 
     pub fn name(self) -> &'static str {
-        ["1 s TTL", "pub/sub", "tracking", "Rust client", "Python client"][self as usize]
+        ["1 s TTL", "pub/sub", "tracking", "Rust client", "Python client", "replica", "edge"][self as usize]
     }
 
     pub fn is_bounded(self) -> bool {

@@ -1,12 +1,13 @@
 //! `pinion-bench staleness`: one writer and several kinds of local caches on a cluster, through a series of faults.
 //!
 //! A read's staleness is the time from the acknowledgement of the first write that replaced its value until the read
-//! began. The command fails if that exceeds the bound for one of Pinion's clients. A slow host cannot cause that.
+//! began. The command fails if that exceeds the bound for one of Pinion's caches. A slow host cannot cause that.
 
 mod baseline;
 mod chart;
 mod cluster;
 mod costs;
+mod edge;
 mod gate;
 mod ledger;
 mod readers;
@@ -30,7 +31,7 @@ pub struct Options {
     /// Faults to inject, one after the other
     #[arg(long, default_value_t = 18, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
-    /// The bound of Pinion's clients, in milliseconds
+    /// The bound of Pinion's clients, the replica and the edge, in milliseconds
     #[arg(long, default_value_t = 100, value_name = "MS", value_parser = clap::value_parser!(u64).range(10..=10_000))]
     max_staleness: u64,
     /// Readers of each kind, which each read about once per millisecond
@@ -45,6 +46,9 @@ pub struct Options {
     /// Instead, measure a local hit of the Rust client, and the server's CPU for 1,000 clients. Needs two CPUs
     #[arg(long, conflicts_with_all = ["runs", "readers", "python", "svg"])]
     costs: bool,
+    /// Instead, measure an edge whose home is 80 ms of round trip away. Needs two CPUs
+    #[arg(long, conflicts_with_all = ["runs", "readers", "python", "svg", "costs", "max_staleness"])]
+    edge: bool,
     #[command(flatten)]
     launch: Launch,
 }
@@ -52,13 +56,16 @@ pub struct Options {
 /// Runs the faults, and prints the staleness of each kind of cache.
 ///
 /// # Errors
-/// The cluster does not start or recover, or one of Pinion's clients has exceeded the bound.
+/// The cluster does not start or recover, or one of Pinion's caches has exceeded the bound.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     let (timer, bound) = (Timer::new(stop), Duration::from_millis(options.max_staleness));
     if options.costs {
         return costs::run(&options.launch, bound, &timer);
     }
-    let (cluster, ledger) = (Cluster::start(&options.launch, &timer)?, Ledger::default());
+    if options.edge {
+        return edge::run(&options.launch, &timer);
+    }
+    let (cluster, ledger) = (Cluster::start(&options.launch, bound, &timer)?, Ledger::default());
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Python || options.python.is_some());
     thread::scope(|scope| {
         let (cluster, ledger) = (&cluster, &ledger);

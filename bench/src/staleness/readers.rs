@@ -3,6 +3,7 @@
 //! Reads overlap, as in a server with many users, so a miss that waits does not keep a reader from its hits.
 
 use std::io::{self, BufRead, BufReader, Write};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::Ordering;
@@ -95,10 +96,36 @@ pub fn read(
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(read_with_client(bound, cluster, keys))
         }
+        (Kind::Replica | Kind::Edge, _) => {
+            read_from_server(kind, cluster, keys);
+            Ok(())
+        }
         _ => {
             read_with_baseline(kind, cluster, keys);
             Ok(())
         }
+    }
+}
+
+/// Reads without a cache of its own. Its reads do not overlap, since a server's replies are in order anyway.
+fn read_from_server(kind: Kind, cluster: &Cluster, keys: Keys<'_>) {
+    let (ledger, mut known) = (keys.ledger, None::<(SocketAddr, Connection)>);
+    for key in keys {
+        let edge = cluster.edge.as_ref().filter(|_| kind == Kind::Edge);
+        let address = edge.map_or(cluster.nodes[cluster.replica.load(Ordering::Relaxed)].direct, |edge| edge.1);
+        let connect = || {
+            let mut connection = Connection::connect(address, READ_TIMEOUT)?;
+            (kind == Kind::Replica).then(|| connection.call(["READONLY"])).transpose().map(|_| connection)
+        };
+        let connection = known.take().filter(|it| it.0 == address).map_or_else(connect, |it| Ok(it.1));
+        let began_ns = now_ns();
+        let value = connection.and_then(|mut connection| {
+            let value = connection.call(["GET", &key_name(key)])?;
+            known = Some((address, connection));
+            Ok(number(value.as_bytes()))
+        });
+        ledger.record_read(kind, key, value.ok(), began_ns);
+        sleep(PAUSE);
     }
 }
 

@@ -3,9 +3,9 @@
 use crate::run_with_pinion;
 
 #[test]
-fn the_client_keeps_its_bound_where_a_ttl_does_not() {
+fn clients_replicas_and_edges_keep_their_bound_where_a_ttl_does_not() {
     let output = run_with_pinion(&["staleness", "--runs", "6", "--readers", "1"]);
     let table = String::from_utf8(output.stdout).unwrap();
     let is_bounded = |cache| table.lines().find(|line| line.contains(cache)).unwrap().ends_with("none");
-    assert!(is_bounded("Rust client") && !is_bounded("1 s TTL"), "{table}");
+    assert!(["Rust client", "replica", "edge"].into_iter().all(is_bounded) && !is_bounded("1 s TTL"), "{table}");
 }
