@@ -118,7 +118,9 @@ impl Watch {
         let Some(state) = state else { return false };
         let changes = shards.unwatch(&self.key());
         let now_keyspace = shards.keyspace(self.database);
-        let exists = shards.peek(&Key { keyspace: now_keyspace, ..self.key() }).is_some();
+        let key = Key { keyspace: now_keyspace, ..self.key() };
+        // WATCH did not see the temporary copy of an origin's value either.
+        let exists = !shards.has_stand_in(&key) && shards.peek(&key).is_some();
         if now_keyspace != self.keyspace {
             // After SWAPDB, a key that is missing in both databases counts as unchanged.
             return changes == state.changes && !state.existed && !exists;

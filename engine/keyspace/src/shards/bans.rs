@@ -58,7 +58,7 @@ impl Shards {
             return self.cold_read(key);
         }
         if let Some(copy) = self.stand_ins.get(&l2::id_of(key.keyspace.0, key.place.hash)) {
-            return copy.as_ref().map(super::ItemCopy::item);
+            return copy.as_ref().map(super::cold_read::StandIn::item);
         }
         self.shard(key.place.slot).peek(key, self.now_ms).filter(|item| !self.is_dead(key, item.record))
     }

@@ -5,12 +5,14 @@
 
 use bytes::Bytes;
 use item::{Class, Draft, Fields, Key, Record};
-use l1::{Item, Stored};
+use l1::{Item, Object, Stored};
 
-use crate::values;
+use crate::values::{self, Type};
 
 /// Values up to this length are stored inline in a copy's record.
 const COPIED_BYTES_MAX: usize = 4096;
+/// A longer serialized collection may have more elements than its header can count.
+const COUNTED_BYTES_MAX: usize = 1 << 24;
 
 /// A standalone copy of an item, used to build the reply to a request later, when the stored item may be gone.
 #[derive(Clone, Debug)]
@@ -45,6 +47,25 @@ impl ItemCopy {
         let record = Record::parse(&self.record).expect("`new` encoded a record");
         Item { value: self.value.as_ref().map_or(Stored::Inline(record.value()), Stored::Large), record, frequency: 0 }
     }
+
+    /// Its value as an object, if commands cannot read the serialized form.
+    fn object(&self, seed: u64) -> Option<Box<dyn Object>> {
+        let item = self.item();
+        let is_needed = item.record.kind().class() == Class::Object
+            && (Type::of(&item) == Some(Type::Stream) || item.value.bytes().len() > COUNTED_BYTES_MAX);
+        is_needed.then(|| values::deserialize(item.value.bytes(), seed)?.take())?
+    }
+}
+
+/// A copy that reads see in place of the stored item.
+#[derive(Debug)]
+pub(super) struct StandIn(ItemCopy, Option<Box<dyn Object>>);
+
+impl StandIn {
+    pub fn item(&self) -> Item<'_> {
+        let item = self.0.item();
+        Item { value: self.1.as_deref().map_or(item.value, Stored::Object), ..item }
+    }
 }
 
 impl super::Shards {
@@ -64,7 +85,8 @@ impl super::Shards {
         if let Some(copy) = copy.as_mut().filter(|copy| !copy.item().is_alive(self.now_ms)) {
             Record::set_expiry(&mut copy.record, self.now_ms + 1);
         }
-        self.stand_ins.insert(l2::id_of(key.keyspace.0, key.place.hash), copy);
+        let object = copy.as_ref().and_then(|copy| copy.object(key.place.hash));
+        self.stand_ins.insert(l2::id_of(key.keyspace.0, key.place.hash), copy.map(|copy| StandIn(copy, object)));
         // `has_bans` sends reads down the slow path, which checks `stand_ins`. Periodic maintenance clears the flag.
         self.has_bans = true;
         self.use_fences();
@@ -93,12 +115,14 @@ pub(super) struct ColdRead {
     pub record: Vec<u8>,
     /// The value, if it is not stored inside `record`.
     pub value: Option<Bytes>,
+    /// Replaces the value of an overlay.
+    object: Option<Box<dyn Object>>,
 }
 
 impl ColdRead {
     /// Stores a copy of an SSD item.
     pub fn take(&mut self, key: u64, item: &l2::Item<'_>) {
-        (self.is_here, self.key) = (true, key);
+        (self.is_here, self.key, self.object) = (true, key, None);
         self.record.clear();
         self.record.extend_from_slice(item.record.bytes());
         self.value = item.value.map(Bytes::copy_from_slice);
@@ -111,6 +135,7 @@ impl ColdRead {
         self.record.clear();
         self.record.extend_from_slice(copy.map_or(&[], |copy| &copy.record));
         self.value = copy.and_then(|copy| copy.value.clone());
+        self.object = copy.and_then(|copy| copy.object(key.place.hash));
         if copy.is_some_and(|copy| !copy.item().is_alive(now_ms)) {
             Record::set_expiry(&mut self.record, now_ms + 1);
         }
@@ -123,7 +148,7 @@ impl ColdRead {
         }
         let record = Record::parse(&self.record).ok().filter(|record| record.key() == key.bytes)?;
         let value = self.value.as_ref().map_or(Stored::Inline(record.value()), Stored::Large);
-        let item = Item { value, record, frequency: 0 };
+        let item = Item { value: self.object.as_deref().map_or(value, Stored::Object), record, frequency: 0 };
         item.is_alive(now_ms).then_some(item)
     }
 }

@@ -177,6 +177,7 @@ impl Shards {
     pub fn invalidate(&mut self, key: &Key<'_>) {
         if self.commit_as_server(Change::Remove { key: *key }) != Ok(true) {
             let (holder, shard) = self.fenced(key);
+            holder.observers.touch_watched(shard, key);
             holder.observers.invalidate(shard, key, EventSource::default().client);
         }
     }

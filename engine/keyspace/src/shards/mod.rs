@@ -81,7 +81,7 @@ pub struct Shards {
     /// `stand_ins` is in use, which needs the same path.
     has_bans: bool,
     /// Copies that the current command sees instead of the stored items of these keys.
-    stand_ins: hashbrown::HashMap<u64, Option<ItemCopy>>,
+    stand_ins: hashbrown::HashMap<u64, Option<cold_read::StandIn>>,
     /// A reusable buffer for encoding an item's marks as a record's extension block.
     block: Vec<u8>,
     /// Items read from the SSD for which memory had no room.
