@@ -205,6 +205,8 @@ class Tests(unittest.TestCase):
         second_id = second.run("CLUSTER MYID").decode()
         third.run(f"CLUSTER REPLICATE {second_id}")
         wait_until(lambda: third.client.info().get("master_link_status") == "up")
+        for prefix_and_class in ["s: STRICT", f"b: BOUNDED {int(BOUND * 1000)}"]:
+            wait_until(lambda text=prefix_and_class: third.run(f"PINION SET-CONSISTENCY {text}"))
         cache = self.cache(redis.RedisCluster(host="127.0.0.1", port=first.port, socket_timeout=2))
         self.check_decorator(cache)
         # The slot of k2 is 449.
@@ -218,8 +220,6 @@ class Tests(unittest.TestCase):
         second.process.send_signal(signal.SIGSTOP)
         wait_until(lambda: third.run("SET k2 promoted"))
         self.assert_bounded(cache, "k2", b"promoted")
-        for prefix_and_class in ["s: STRICT", f"b: BOUNDED {int(BOUND * 1000)}"]:
-            wait_until(lambda text=prefix_and_class: third.run(f"PINION SET-CONSISTENCY {text}"))
         self.check_classes(third)
 
     def check_classes(self, primary):

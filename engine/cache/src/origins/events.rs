@@ -29,10 +29,8 @@ pub(crate) enum OriginEvent {
     /// A flight's result is to be stored; sent to the owner of its key.
     Store(Arc<Flight>),
     Keys(KeyEvent),
-    /// The items of the template with this tag are invalid; sent to all cores.
+    /// The items of the template or the link with this tag are invalid; sent to all cores.
     Flushed(Tag),
-    /// Some items of an edge have become invalid, and stay until they are read or evicted; sent to all cores.
-    Restamped,
 }
 
 /// Keys that the database has reported.

@@ -19,6 +19,8 @@ const RETRY_MS: u64 = 100;
 /// An item whose read time is further in the future than this is treated as invalid, because the clock must have
 /// jumped.
 const SKEW_MS_MAX: u64 = 1000;
+/// Set in an edge's CAS numbers, so that none of them matches at its home.
+const EDGE_CAS: u64 = 1 << 62;
 
 /// The state of a key in the cache.
 #[derive(Clone, Copy)]
@@ -77,7 +79,9 @@ impl Fills<'_> {
     pub(crate) fn look_up(&mut self, template: usize, key: &Key<'_>) -> Option<Arc<Flight>> {
         let (count, flight) = self.decide(template, key);
         self.flights.source(template).count(self.shards.core(), count);
-        self.flights.heat.note_read(key.place.hash, self.now.unix_ms);
+        if self.flights.source(template).template.refetches {
+            self.flights.heat.note_read(key.place.hash, self.now.unix_ms);
+        }
         self.flights.reads.note(key.bytes);
         flight
     }
@@ -217,8 +221,11 @@ impl Fills<'_> {
         let old = item.map(|item| ItemCopy::new(key, item.value, item.record.fields()));
         let fill = Fill { stamp: trust.stamp, read_ms: now_ms, took_us: 0 };
         let (source, cas) = (Arc::clone(&self.flights.sources[template]), self.shards.next_cas(key.place.slot));
-        let sent_us = self.now.mono_us;
-        let flight = Flight::new(key, Some(QueryState { source, fill, sent_us, cas, old, fallback_until_ms }));
+        let (sent_us, slot) = (self.now.mono_us, self.shards.slot_map().slot_at(key.place.slot));
+        let link_tag = source.home.as_ref().map(|home| home.tag(home.link_of(slot)));
+        let cas = if trust.is_edge { cas | EDGE_CAS } else { cas };
+        let flight =
+            Flight::new(key, Some(QueryState { source, fill, sent_us, cas, link_tag, old, fallback_until_ms }));
         self.shards.grant_lease(key, now_ms + TOMBSTONE_MS, Box::new(LeaseHolder(Arc::clone(&flight))));
         self.flights.watch(self.now, &flight);
         self.flights.queries.push(Query { flight: Arc::clone(&flight), write, cached, joins_next: false });

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use item::{Class, Fields, Fill, Key, KeyPlace, Keyspace, Marks};
+use item::{Class, Fields, Fill, Key, KeyPlace, Keyspace, Marks, Tag};
 use keyspace::{ItemCopy, Type};
 use l1::Stored;
 
@@ -40,6 +40,8 @@ pub(crate) struct QueryState {
     /// In monotonic microseconds.
     pub sent_us: u64,
     pub cas: u64,
+    /// On an edge, the tag of the key's link.
+    pub link_tag: Option<Tag>,
     /// The old item, if the query may confirm it or it may be served in place of a failure.
     pub old: Option<ItemCopy>,
     /// Until when `old` may be served if the query fails.
@@ -248,7 +250,8 @@ impl Query {
         let expires_at_ms = row.revision.as_ref().and_then(|revision| revision.expires_at_ms);
         let deadline_ms = expires_at_ms.unwrap_or_else(|| source.template.deadline_ms(fill.read_ms, key.place.slot));
         let (revision, mut block) = (&row.revision.as_ref().map(Revision::encode).unwrap_or_default(), Vec::new());
-        let marks = Marks { version: row.version, tags: &source.tags, fill: Some(fill), revision, ..Marks::default() };
+        let tags = &[&source.tags, query.link_tag.as_slice()].concat();
+        let marks = Marks { version: row.version, tags, fill: Some(fill), revision, ..Marks::default() };
         let block = marks.write(&mut block);
         let fields = Fields { block, cas: Some(query.cas), ..Fields::until(Some(deadline_ms)) };
         // The shard may keep the allocation but accounts only for its length, so release the spare capacity.

@@ -7,13 +7,15 @@
 //! Invariants
 //! - A key's stamp changes when its link may have missed an invalidation, and when its slot gets another link. The keys
 //!   of other primaries stay valid.
+//! - An item also has its link's tag, by which it is then removed, on replicas too.
 //! - A link's time advances only after the invalidations before its answer were applied.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use cluster::Classes;
-use item::Fill;
+use item::{Fill, Tag};
 use keyspace::SLOT_COUNT;
 
 /// A cluster has at most 1,000 nodes.
@@ -25,6 +27,8 @@ pub struct Home {
     routes: Box<[AtomicU32]>,
     links: Box<[Link]>,
     classes: Mutex<Classes>,
+    /// That of the template, from which those of the links are derived.
+    tag: u64,
 }
 
 #[derive(Default)]
@@ -35,9 +39,10 @@ struct Link {
 }
 
 impl Home {
-    pub(super) fn new() -> Home {
+    pub(super) fn new(tag: Tag) -> Home {
         let routes = (0..SLOT_COUNT).map(|_| AtomicU32::new(0)).collect();
-        Home { routes, links: (0..LINK_COUNT).map(|_| Link::default()).collect(), classes: Mutex::default() }
+        let links = (0..LINK_COUNT).map(|_| Link::default()).collect();
+        Home { routes, links, classes: Mutex::default(), tag: u64::from_le_bytes(tag) }
     }
 
     /// Records that a link has applied all invalidations up to this time, in monotonic microseconds.
@@ -45,17 +50,26 @@ impl Home {
         self.links[usize::from(link)].confirmed_us.store(sent_us, Ordering::Release);
     }
 
-    /// Sets the link of each slot. True if any has changed.
-    pub(super) fn set_routes(&self, links: &[u16]) -> bool {
-        let mut has_changed = false;
+    /// Sets the link of each slot. Returns the links that have lost a slot.
+    pub(super) fn set_routes(&self, links: &[u16]) -> BTreeSet<u16> {
+        let mut losers = BTreeSet::new();
         for (route, link) in self.routes.iter().zip(links) {
             let (old, link, count) = (route.load(Ordering::Relaxed), u32::from(*link), LINK_COUNT as u32);
             if old % count != link {
                 route.store((old - old % count).wrapping_add(count) + link, Ordering::Release);
-                has_changed = true;
+                losers.insert((old % count) as u16);
             }
         }
-        has_changed
+        losers
+    }
+
+    /// The tag of the items that a link has read.
+    pub(super) fn tag(&self, link: u16) -> Tag {
+        self.tag.wrapping_add(u64::from(link) + 1).to_le_bytes()
+    }
+
+    pub(super) fn link_of(&self, slot: u16) -> u16 {
+        (self.routes[usize::from(slot)].load(Ordering::Acquire) as usize % LINK_COUNT) as u16
     }
 
     pub(super) fn set_stamp(&self, link: u16, stamp: u64) {

@@ -176,7 +176,7 @@ impl Origins {
         let sources = self.sources();
         let old = sources.iter().find(|old| old.name() == template.name);
         let own = format!("origin:{}", template.name);
-        let tags = std::iter::once(&own).chain(&template.tags).map(|name| tag_of(name.as_bytes())).collect();
+        let tags: Vec<_> = std::iter::once(&own).chain(&template.tags).map(|name| tag_of(name.as_bytes())).collect();
         let (stamp, heard_ms) = match old.filter(|old| old.has_values_of(&template)) {
             Some(old) => (old.stamp.load(Ordering::Acquire), old.heard_ms.load(Ordering::Acquire)),
             // `set_stamp` replaces this.
@@ -187,7 +187,7 @@ impl Origins {
         let new_counts = || self.mailboxes.iter().map(|_| Counts::default()).collect();
         let counts = old.map_or_else(new_counts, |old| Arc::clone(&old.counts));
         let (stamp, heard_ms, (is_warm, is_failing, is_retired)) = (stamp.into(), heard_ms.into(), Default::default());
-        let (tenure, home) = (Arc::clone(&self.tenure), template.is_edge.then(Home::new));
+        let (tenure, home) = (Arc::clone(&self.tenure), template.is_edge.then(|| Home::new(tags[0])));
         Arc::new(Source {
             template,
             tags,
@@ -241,14 +241,12 @@ impl Origins {
     /// Invalidates everything that an edge has read on one link.
     pub fn reset_link(&self, home: &Home, link: u16, stamp: u64) {
         home.set_stamp(link, stamp);
-        self.post_to_all(&OriginEvent::Restamped);
+        self.post_to_all(&OriginEvent::Flushed(home.tag(link)));
     }
 
-    /// Sets an edge's link for each slot, which invalidates the slots that had another.
+    /// Sets an edge's link for each slot, which invalidates everything that was read on a link that loses one.
     pub fn set_routes(&self, home: &Home, links: &[u16]) {
-        if home.set_routes(links) {
-            self.post_to_all(&OriginEvent::Restamped);
-        }
+        home.set_routes(links).into_iter().for_each(|link| self.post_to_all(&OriginEvent::Flushed(home.tag(link))));
     }
 
     /// Sets the consistency classes of an edge's home.

@@ -270,8 +270,9 @@ fn a_write_that_the_database_would_not_see_is_refused() {
 #[test]
 fn a_copy_of_another_row_is_not_served() {
     let mut fixture = Fixture::filled(template());
-    let commands = ["COPY p:1 k DB 1", "SELECT 1", "COPY k p:2 DB 0", "SELECT 0", "GET p:2"];
-    assert_eq!(commands.map(|command| fixture.run(command)), [":1", "+OK", ":1", "+OK", ""]);
+    assert_eq!(["COPY p:1 k DB 1", "SELECT 1"].map(|command| fixture.run(command)), [":1", "+OK"]);
+    assert!(fixture.run("COPY k p:2 DB 0").starts_with("-ORIGIN p: only a plain SET"));
+    assert_eq!(["SELECT 0", "GET p:2"].map(|command| fixture.run(command)), ["+OK", ""]);
     assert!(fixture.run("SORT l GET p:*").starts_with("-ERR BY, GET and STORE"));
 }
 
@@ -399,4 +400,13 @@ fn no_order_of_fills_and_invalidations_leaves_an_old_value() {
         (0..30).for_each(|turn| random_run.poll_origins(turn % random_run.fixture.core_count));
         assert!(random_run.deferred.len() > 20 && random_run.deferred.iter().all(Option::is_none));
     }
+}
+
+#[test]
+fn watch_notices_a_row_that_is_created() {
+    let mut fixture = Fixture::new(Rig::with(&[]).alone(), template());
+    assert_eq!((fixture.run("GET p:1"), fixture.answer(Ok(None))), (String::new(), vec!["$-1".to_owned()]));
+    assert_eq!(fixture.run("WATCH p:1"), "+OK");
+    fixture.change();
+    assert_eq!(["MULTI", "SET k v", "EXEC"].map(|command| fixture.run(command)), ["+OK", "+QUEUED", "*-1"]);
 }

@@ -43,14 +43,16 @@ impl Dialect {
         }
         encode([b"DUMP", key], out);
         encode([b"PTTL", key], out);
-        2
+        encode([b"TYPE", key], out);
+        3
     }
 
     /// Appends the one command of a write.
     pub fn encode_write(self, key: &[u8], write: &PendingWrite, out: &mut Vec<u8>) -> Result<(), String> {
-        let ttl_ms = write.expires_at_ms.map_or(0, |at_ms| at_ms.saturating_sub(crate::unix_ms()).max(1));
+        let left_ms = write.expires_at_ms.map(|at_ms| at_ms.saturating_sub(crate::unix_ms()));
+        let ttl_ms = left_ms.unwrap_or(0);
         let (ttl, flags) = (ttl_ms.to_string(), write.flags.to_string());
-        match (write.values.first(), write.flags, self) {
+        match (write.values.first().filter(|_| left_ms != Some(0)), write.flags, self) {
             (None, ..) => encode([b"DEL", key], out),
             (Some(value), 0, _) if ttl_ms == 0 => encode([b"SET", key, value], out),
             (Some(value), 0, _) => encode([b"SET", key, value, b"PX", ttl.as_bytes()], out),
@@ -68,7 +70,7 @@ pub(super) fn row(replies: &[Value], sent_ms: u64, bytes_max: usize) -> Result<O
     replies.iter().try_for_each(check)?;
     let (payload, ttl_ms, flags, version) = match (replies, replies.first().map_or(&[][..], Value::items)) {
         ([Value::Null, ..], _) => return Ok(None),
-        ([Value::Bulk(payload), Value::Integer(ttl_ms)], _) => (payload, *ttl_ms, 0, None),
+        ([Value::Bulk(payload), Value::Integer(ttl_ms), _], _) => (payload, *ttl_ms, 0, None),
         (_, [Value::Bulk(payload), Value::Integer(ttl_ms), Value::Integer(flags), version]) => {
             (payload, *ttl_ms, *flags as u32, version.as_str().and_then(|text| text.parse().ok()))
         }
@@ -78,6 +80,11 @@ pub(super) fn row(replies: &[Value], sent_ms: u64, bytes_max: usize) -> Result<O
     let expires_at_ms = (ttl_ms != -1).then(|| sent_ms.saturating_add(ttl_ms.max(0) as u64).min(i64::MAX as u64));
     let value = RowValue::Dump { payload: payload.clone(), flags, expires_at_ms, bytes_max };
     Ok(Some(Row { value, version, revision: None }))
+}
+
+/// False for a stream of Redis, which does not report changes to consumer groups.
+pub(super) fn is_cacheable(replies: &[Value]) -> bool {
+    replies.get(2).and_then(Value::as_str) != Some("stream")
 }
 
 /// Fails with the text of an error reply.

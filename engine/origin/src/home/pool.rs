@@ -3,7 +3,7 @@
 //! Invariant: the loop never waits for the home, and a primary that is down delays only its own keys.
 
 use super::Home;
-use super::commands::{check, is_temporary, row};
+use super::commands::{check, is_cacheable, is_temporary, row};
 use super::link::Replies;
 use super::router::Router;
 use crate::queries::{Batch, Input, Member, Queue};
@@ -113,7 +113,7 @@ async fn run(router: &Router, member: &Member) -> Result<Answer, Failure> {
                 Err(why) if is_temporary(&why) => {}
                 row => {
                     router.home.context().count(|stats| stats.errors += u64::from(row.is_err()));
-                    return Ok(Answer { has_deleted, ..Answer::of(row) });
+                    return Ok(Answer { has_deleted, is_cacheable: is_cacheable(&read), ..Answer::of(row) });
                 }
             }
         } else if write.is_some_and(|write| write.is_sent.load(Relaxed)) {

@@ -69,7 +69,7 @@ pub struct Answer {
     pub written: Result<(), String>,
     /// The write has deleted a value that existed.
     pub has_deleted: bool,
-    /// False if changes to the row are reported under another spelling of the key.
+    /// False if not all changes to the row are reported for this key.
     pub is_cacheable: bool,
     /// Set if a standby has answered: the row is only known to have been current at this Unix time.
     pub current_at_ms: Option<u64>,

@@ -10,9 +10,10 @@ use std::time::Duration;
 use toml::de::DeTable;
 
 const COMMON_KEYS: &str = "ttl-s, jitter, beta, stale-while-revalidate-s, stale-if-error-s, negative-ttl-s, tags, \
-                           pool, timeout-ms, max-waiting, slow-ms, warm, warm-rate";
+                           pool, timeout-ms, max-waiting, slow-ms";
 const POSTGRES_KEYS: &str = "dsn, dsn-env, dsn-file, direct-dsn, direct-dsn-env, direct-dsn-file, standby-dsn, \
-                             standby-dsn-env, standby-dsn-file, read, type, version, write, invalidate, refetch";
+                             standby-dsn-env, standby-dsn-file, read, type, version, write, invalidate, refetch, \
+                             warm, warm-rate";
 const TAGS_MAX: usize = 8;
 
 /// The templates in a settings file; its other keys are ignored. Reads neither files nor the environment.

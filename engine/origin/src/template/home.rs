@@ -39,12 +39,11 @@ impl Deref for HomeTemplate {
 pub(super) fn parse(table: &Table) -> Result<HomeTemplate, ParseError> {
     let malformed = || table.error_at("url", format!("`url` is malformed; write {}", Url::FORM));
     let url = Url::parse(&table.required("url")?).ok_or_else(malformed)?;
-    let own_keys = if url.is_tls { format!("{KEYS}, {TLS_KEYS}") } else { KEYS.into() };
-    let defaults = Defaults { ttl_s: 86_400.0, pool: 1024, timeout_ms: 2000, slow_ms: 1000, warm_rate: 1 };
-    let common = common(table, &own_keys, &defaults)?;
-    if let Some(key) = ["warm", "warm-rate"].into_iter().find(|key| table.get(key).is_some()) {
-        return Err(table.error_at(key, format!("an edge is not warmed; remove `{key}`")));
+    if let Some(key) = TLS_KEYS.split(", ").find(|key| !url.is_tls && table.get(key).is_some()) {
+        return Err(table.error_at(key, format!("`{key}` needs TLS; begin `url` with rediss://")));
     }
+    let defaults = Defaults { ttl_s: 86_400.0, pool: 1024, timeout_ms: 2000, slow_ms: 1000, warm_rate: 1 };
+    let common = common(table, &format!("{KEYS}, {TLS_KEYS}"), &defaults)?;
     let no_citext = || table.error_at("key", "keys are case-sensitive; write text in place of citext");
     let path = |key| table.text(key).map(|text| text.map(PathBuf::from));
     let identity = match (path("cert-file")?, path("key-file")?) {
@@ -81,11 +80,11 @@ mod tests {
         assert!(!format!("{:?}", templates("f", base).unwrap()).contains("hunter2"));
         for (content, expected) in [
             (base.replace("@home", "@home:x"), "f:3: `url` is malformed"),
-            (format!("{base}ca-file = 'ca.pem'"), "f:5: `ca-file` is unknown"),
+            (format!("{base}ca-file = 'ca.pem'"), "f:5: `ca-file` needs TLS"),
             (format!("{}cert-file = 'a.pem'", base.replace("redis:", "rediss:")), "f:5: `cert-file` and"),
             (format!("{base}seeds = ['redis://:hunter2@b']"), "f:5: `seeds` is malformed"),
             (format!("{base}max-lag-ms = 0"), "f:5: `max-lag-ms` is invalid"),
-            (format!("{base}warm = 10"), "f:5: an edge is not warmed"),
+            (format!("{base}warm = 10"), "f:5: `warm` is unknown"),
         ] {
             let error = templates("f", &content).unwrap_err();
             assert!(error.starts_with(expected) && error.contains("; ") && !error.contains("hunter2"), "{error}");

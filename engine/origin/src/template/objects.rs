@@ -8,7 +8,8 @@ use bucket::{Access, Url};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-const KEYS: &str = "url, object, write, immutable, only-writer, keep-s, max-object-bytes, max-requests-per-second";
+const KEYS: &str = "url, object, write, immutable, only-writer, keep-s, max-object-bytes, max-requests-per-second, \
+                    warm, warm-rate";
 const ACCESS_KEYS: &str = "endpoint, region, access-key-id, secret-key-file, credentials-file, profile, anonymous, \
                            ca-file";
 const RATE_MAX: u64 = 1_000_000;
@@ -67,7 +68,8 @@ impl BucketTemplate {
 }
 
 pub(super) fn parse(table: &Table) -> Result<BucketTemplate, ParseError> {
-    let url = Url::parse(&table.required("url")?).map_err(|what| table.error_at("url", format!("`url`: {what}")))?;
+    let malformed = |what| table.error_at("url", format!("`url`: {what} (another cache is redis://HOST)"));
+    let url = Url::parse(&table.required("url")?).map_err(malformed)?;
     let (own_keys, default_rate) = match url {
         Url::S3 { .. } => (format!("{KEYS}, {ACCESS_KEYS}"), 1000),
         Url::File(_) => (KEYS.into(), RATE_MAX),

@@ -17,7 +17,7 @@ use protocol::{Reply, Request};
 use crate::dispatch::origin::prefetch;
 use crate::dispatch::{Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prefetch, Prepared, fetch, routing};
 use crate::error::CommandError;
-use crate::origins::{Count, DATABASE, Flight, Template, Write, Writes};
+use crate::origins::{Count, DATABASE, Flight, Source, Write, Writes};
 use crate::session::ClientIndex;
 use crate::spec::memcache::number::Expiry;
 use crate::spec::memcache::{self, Meta, Verb};
@@ -35,6 +35,7 @@ const NOT_HOME_WRITE: &str = "an edge passes only a plain SET or DEL to its home
 const EDGE_READ_ONLY: CommandError = CommandError::text(
     "READONLY You can't write against a read only edge. Write to its home, or set the origin's `write`.",
 );
+const NOT_WAITED_FOR: &str = "an edge cannot WATCH a key or block on it; send the command to its home";
 const RELOADED: &str = "the origin was changed during the write, which may have taken effect";
 const DEMOTED: &str = "this server has become a replica during the write, which may have taken effect";
 const NOT_CACHED: CommandError =
@@ -102,6 +103,7 @@ pub(crate) fn check(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -
         return None;
     }
     let passed = match only_key(prepared, request) {
+        _ if let Some(error) = refusal(cache, cx) => Err(error),
         Some(bytes) => {
             let template = cache.flights.template_of(&cache.clients, client, bytes)?;
             let key = Key { keyspace: cache.shards.keyspace(DATABASE), place: prepared.place, bytes };
@@ -112,6 +114,40 @@ pub(crate) fn check(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -
     passed.unwrap_or_else(|error| {
         reply_error(cache, prepared, request, &error, reply);
         Some(Outcome::Done)
+    })
+}
+
+/// The error for a request that origins rule out, other than by the use of a key in the client's database.
+#[inline]
+fn refusal(cache: &Cache, cx: Context<'_>) -> Option<CommandError> {
+    match cx.prepared.lookup {
+        Lookup::Command(command @ (Command::Move | Command::Copy)) => {
+            let target = cx.request.arg(if command == Command::Move { 1 } else { 2 });
+            let is_to_origins = (command.spec().other_database)(cx.request.args()) == Some(DATABASE);
+            cache.flights.find(target).filter(|_| is_to_origins).map(|it| write_error(cache.flights.source(it)))
+        }
+        Lookup::Command(command @ (Command::Watch | Command::Xread)) => {
+            let is = |arg: &protocol::Arg<'_>, word: &[u8]| arg.bytes().eq_ignore_ascii_case(word);
+            let mut options = cx.request.args().iter().take_while(|arg| !is(arg, b"streams"));
+            let waits = command == Command::Watch || cache.may_block() && options.any(|arg| is(arg, b"block"));
+            let templates = keys::positions(command.spec().keys, cx.request.args()).filter(|_| waits)?.into_iter();
+            let templates =
+                templates.filter_map(|at| cache.flights.template_of(&cache.clients, cx.client, cx.request.arg(at)));
+            let edge = templates.map(|it| cache.flights.source(it)).find(|source| source.template.is_edge)?;
+            Some(edge.error(NOT_WAITED_FOR))
+        }
+        Lookup::Command(_) | Lookup::Memcache(_) | Lookup::Invalid(_) => None,
+    }
+}
+
+/// The error for a write that is not passed to the origin.
+fn write_error(source: &Source) -> CommandError {
+    source.error(match source.template.writes {
+        Writes::Nothing => NOT_WRITTEN,
+        Writes::Rows => NOT_PLAIN,
+        Writes::Objects if source.template.is_edge => NOT_HOME_WRITE,
+        Writes::Objects => NOT_OBJECT_WRITE,
+        Writes::Refused => return EDGE_READ_ONLY,
     })
 }
 
@@ -159,6 +195,8 @@ fn expiry_of(Context { prepared, request, .. }: Context<'_>, now_ms: u64) -> Res
     let (unit, time) = match prepared.lookup {
         Lookup::Command(Command::Setex) => (Some(Unit::Seconds), request.arg(2)),
         Lookup::Command(Command::Psetex) => (Some(Unit::Milliseconds), request.arg(2)),
+        Lookup::Command(Command::PinionStore) if request.arg(4) == b"0" => return Ok(None),
+        Lookup::Command(Command::PinionStore) => (Some(Unit::Milliseconds), request.arg(4)),
         Lookup::Command(_) if request.len() == 5 => (Unit::of_option(request.arg(3)), request.arg(4)),
         Lookup::Command(_) | Lookup::Invalid(_) => return Ok(None),
         Lookup::Memcache(_) => match memcache::number::exptime(request.arg(3)).map(|time| Expiry::of(time, now_ms)) {
@@ -172,14 +210,19 @@ fn expiry_of(Context { prepared, request, .. }: Context<'_>, now_ms: u64) -> Res
     at_ms.map(Some).ok_or(CommandError::text("ERR invalid expire time in 'set' command"))
 }
 
-/// The flags of a memcached `set`.
+/// The memcached flags of a request whose use is `KeyUse::Set`; `None` if they are invalid.
 fn flags_of(cx: Context<'_>) -> Option<u32> {
-    memcache::number::unsigned(cx.request.get(2).filter(|_| cx.prepared.is_memcache())?.bytes())?.try_into().ok()
+    let at = match cx.prepared.lookup {
+        Lookup::Memcache(_) => 2,
+        Lookup::Command(Command::PinionStore) => 3,
+        Lookup::Command(_) | Lookup::Invalid(_) => return Some(0),
+    };
+    memcache::number::unsigned(cx.request.get(at)?.bytes())?.try_into().ok()
 }
 
 /// Checks a key for a command that cannot wait.
 fn check_now(cache: &mut Cache, template: usize, key: &Key<'_>, used: KeyUse<'_>) -> Result<(), CommandError> {
-    let Template { writes, is_edge, .. } = cache.flights.source(template).template;
+    let writes = cache.flights.source(template).template.writes;
     match used {
         KeyUse::Pass => Ok(()),
         KeyUse::Delete | KeyUse::Expire if matches!(writes, Writes::Nothing | Writes::Rows) => Ok(()),
@@ -194,13 +237,7 @@ fn check_now(cache: &mut Cache, template: usize, key: &Key<'_>, used: KeyUse<'_>
             })
         }
         KeyUse::Set(_) | KeyUse::Delete | KeyUse::Expire | KeyUse::OtherWrite => {
-            Err(cache.flights.source(template).error(match writes {
-                Writes::Nothing => NOT_WRITTEN,
-                Writes::Rows => NOT_PLAIN,
-                Writes::Objects if is_edge => NOT_HOME_WRITE,
-                Writes::Objects => NOT_OBJECT_WRITE,
-                Writes::Refused => return Err(EDGE_READ_ONLY),
-            }))
+            Err(write_error(cache.flights.source(template)))
         }
     }
 }
@@ -349,9 +386,7 @@ fn use_on<'r>(cache: &Cache, template: usize, cx: Context<'r>, at: usize) -> Key
         // A new TTL would not reach the home.
         (_, Lookup::Memcache(Verb::Gat | Verb::Gats | Verb::Meta(Meta::GetAndChange))) if is_edge() => KeyUse::Expire,
         // Only another cache can store memcached flags.
-        (KeyUse::Set(_), Lookup::Memcache(_)) if flags_of(cx).is_none_or(|flags| flags != 0 && !is_edge()) => {
-            KeyUse::OtherWrite
-        }
+        (KeyUse::Set(_), _) if flags_of(cx).is_none_or(|flags| flags != 0 && !is_edge()) => KeyUse::OtherWrite,
         (used, _) => used,
     }
 }
@@ -380,7 +415,8 @@ fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> KeyUse<'r
     let is_unit =
         |at| ["ex", "px", "exat", "pxat"].iter().any(|unit| request.arg(at).eq_ignore_ascii_case(unit.as_bytes()));
     match command {
-        Command::PinionFetch => KeyUse::Read,
+        Command::PinionFetch | Command::XinfoStream | Command::XinfoGroups | Command::XinfoConsumers => KeyUse::Read,
+        Command::PinionStore if number::parse(request.arg(4)).is_some_and(|ms| ms >= 0) => KeyUse::Set(request.arg(5)),
         // OBJECT, MEMORY USAGE and similar commands describe what is cached.
         _ if shape.has_one_key && shape.first_key != 1 && spec.flags & flag::WRITE == 0 => KeyUse::Pass,
         _ if spec.flags & flag::READONLY != 0 => KeyUse::Read,

@@ -73,7 +73,6 @@ impl Cache {
                 }
                 OriginEvent::Store(flight) => store_at_owner(self, &flight),
                 OriginEvent::Keys(event) => key_count += keys::handle(self, &event),
-                OriginEvent::Restamped => self.shards.observers.invalidate_clients(),
                 OriginEvent::Flushed(tag) => {
                     let keyspace = self.shards.keyspace(DATABASE);
                     self.shards.ban(keyspace, Ban::Tag(tag));

@@ -81,12 +81,25 @@ fn check_reads(home: &mut Connection, edge: &mut Edge) {
         edge.wait_for_hit("o:k", None);
         run(home, &write);
         let first = run(home, read);
-        wait_until(read, || run(&mut edge.client, read) == first);
+        wait_until(read, || run(&mut edge.client, "EXISTS o:k") == "int(1)");
+        for command in [read.to_owned(), "EVAL_RO return(redis.call('type',KEYS[1])) 1 o:k".into(), "TYPE o:k".into()] {
+            // The reply is made from the fetched value, not from a stored one.
+            run(&mut edge.client, "FLUSHALL");
+            assert_eq!(run(&mut edge.client, &command), run(home, &command));
+        }
         assert_eq!(
             [read, "TTL o:k", "TYPE o:k"].map(|it| run(&mut edge.client, it)),
             [first, "int(-1)".into(), run(home, "TYPE o:k")]
         );
     }
+    run(home, "XGROUP CREATE o:k readers 0");
+    wait_until("the group is seen", || run(&mut edge.client, "XINFO GROUPS o:k").contains("readers"));
+    let waiting = ["WATCH own o:k", "XREAD BLOCK 1 STREAMS o:k $"].map(|it| (it, "send the command to its home"));
+    check(&mut edge.client, &waiting);
+    check(
+        &mut edge.client,
+        &[("XREAD STREAMS o:k 0", "1-1"), ("EVAL_RO return(redis.call('xlen',KEYS[1])) 1 o:k", "1")],
+    );
     run(home, "SET o:t v EX 1000");
     assert!((900..=1000).contains(&edge.client.ttl::<_, i64>("o:t").unwrap()));
     run(home, "PEXPIRE o:t 100");
@@ -112,6 +125,11 @@ fn check_writes(home: &mut Connection, edge: &mut Edge) {
     let refused = ["INCR o:w", "EXPIRE o:w 1", "SET o:w v NX", "MSET o:w v"].map(|it| (it, "only a plain SET or DEL"));
     check(&mut edge.client, &refused);
     check(&mut edge.client, &[("DEL o:w o:none", "int(1)"), ("GET o:w", "nil")]);
+    check(
+        &mut edge.client,
+        &[("SET o:w v", "ok"), ("SET o:w v EXAT 1", "ok"), ("SELECT 1", "ok"), ("SET o:w v", "ok")],
+    );
+    check(&mut edge.client, &[("MOVE o:w 0", "plain SET"), ("COPY o:w o:w DB 0", "plain SET"), ("SELECT 0", "ok")]);
     check(home, &[("EXISTS o:w", "int(0)"), ("CONFIG SET min-replicas-to-write 1", "ok")]);
     check(&mut edge.client, &[("SET o:w v", "NOREPLICAS"), ("GET o:w", "nil")]);
 }
@@ -127,6 +145,11 @@ fn an_edge_serves_all_types_of_its_home_and_passes_writes_on() {
     for side in [&mut near, &mut far] {
         exchange(side, b"get o:a o:b\r\n", b"VALUE o:a 7 1\r\na\r\nVALUE o:b 8 1\r\nb\r\nEND\r\n");
     }
+    let outer = Edge::of(edge.server.port, &format!("{PATIENT}\nwrite = true"));
+    exchange(&mut outer.server.connect_memcached(), b"set o:c 9 0 1\r\nc\r\n", b"STORED\r\n");
+    exchange(&mut far, b"get o:c\r\n", b"VALUE o:c 9 1\r\nc\r\nEND\r\n");
+    // Its CAS numbers are far above those of the home.
+    exchange(&mut edge.server.connect_memcached(), b"gets o:a\r\n", b"VALUE o:a 7 1 46116860");
     exchange(&mut near, b"gat 5 o:a\r\n", b"SERVER_ERROR");
     check(&mut home.client(), &[("VSET o:v v VER 42", "")]);
     check(&mut edge.client, &[("VGET o:v", "42")]);
@@ -155,6 +178,19 @@ fn an_edge_without_write_refuses_deletes_too() {
     run(&mut home.client(), "SET o:k v");
     check(&mut edge.client, &["SET o:k w", "DEL o:k", "DEL o:k k", "EXPIRE o:k 1"].map(|it| (it, "read only edge")));
     check(&mut edge.client, &[("SET k own", "ok"), ("GET o:k", "\"v\"")]);
+}
+
+#[test]
+fn a_flush_at_the_home_removes_the_copies_on_an_edge_and_its_replica() {
+    let home = Server::start(&[]);
+    let mut edge = Edge::of(home.port, PATIENT);
+    let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", edge.server.port)]);
+    run(&mut home.client(), "SET o:k v");
+    edge.wait_for_hit("o:k", Some("v"));
+    wait_for_value(&mut replica.client(), "o:k", Some("v"));
+    run(&mut home.client(), "FLUSHALL");
+    wait_for_value(&mut replica.client(), "o:k", None);
+    check(&mut edge.client, &[("DBSIZE", "int(0)")]);
 }
 
 #[test]
