@@ -24,6 +24,7 @@ pub(crate) mod client;
 pub mod cluster;
 mod dataset;
 mod durability;
+mod edge;
 mod history;
 mod host;
 mod node;

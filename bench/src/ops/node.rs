@@ -35,12 +35,13 @@ pub struct Node<'a> {
     pub directory: PathBuf,
     /// The node that it replicates from when it starts.
     pub primary: Option<usize>,
+    /// The file with its origins.
+    pub settings_file: Option<PathBuf>,
     host: &'a Host<'a>,
     /// The seed's directory.
     root: PathBuf,
     maxmemory_bytes: usize,
     evicts: bool,
-    has_bucket: bool,
     child: Option<Child>,
     client: Option<Client>,
 }
@@ -60,11 +61,11 @@ impl<'a> Node<'a> {
             settings,
             directory,
             primary: None,
+            settings_file: seed.has_bucket.then(|| objects::settings_path(&root)),
             host,
             root,
             maxmemory_bytes,
             evicts,
-            has_bucket: seed.has_bucket,
             child: None,
             client: None,
         })
@@ -241,9 +242,8 @@ impl<'a> Node<'a> {
         }
         let mut words = LAUNCHER.map(str::to_owned).to_vec();
         words.push(self.host.program(self.settings.product).display().to_string());
-        if self.has_bucket && self.settings.is_pinion() {
-            words.push(objects::settings_path(&self.root).display().to_string());
-        }
+        words
+            .extend(self.settings_file.iter().filter(|_| self.settings.is_pinion()).map(|it| it.display().to_string()));
         words.extend(flags.into_iter().flat_map(|(name, value)| [format!("--{name}"), value]));
         if let Some(primary) = self.primary.map(|number| self.host.proxy(number)) {
             words.push("--replicaof".into());

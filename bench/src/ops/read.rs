@@ -35,7 +35,8 @@ pub fn dataset(node: &mut Node, scope: Scope) -> Outcome<Dataset> {
     Ok(dataset)
 }
 
-fn read_keys(node: &mut Node, names: &[String], scope: Scope) -> Outcome<Vec<(String, Value)>> {
+/// Reads those of the keys that exist in the selected database.
+pub fn read_keys(node: &mut Node, names: &[String], scope: Scope) -> Outcome<Vec<(String, Value)>> {
     let commands = names.iter().flat_map(|name| ["TYPE", "PEXPIRETIME", "GET"].map(|command| vec![command, name]));
     let replies = node.pipeline(&commands.collect::<Vec<_>>())?;
     let mut values = Vec::new();

@@ -354,7 +354,8 @@ impl<'a> Run<'a> {
             && behind.number("slave_repl_offset") >= ahead.number("master_repl_offset"))
     }
 
-    fn scope_of(&self, number: usize) -> Scope {
+    /// The optional parts of values that a node can be asked for.
+    pub fn scope_of(&self, number: usize) -> Scope {
         let settings = &self.nodes[number].settings;
         Scope {
             flags: self.scope.flags && settings.is_pinion() && number == self.primary,

@@ -93,6 +93,9 @@ fn operate(run: &mut Run) -> Outcome {
     actions::values::compare(run)?;
     actions::restart::primary(run)?;
     run.verify_objects()?;
+    if run.settings.large_bytes == 0 {
+        super::edge::compare(run)?;
+    }
     run.sync()
 }
 

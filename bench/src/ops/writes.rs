@@ -22,7 +22,8 @@ pub const GROUP: &str = "workers";
 pub const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 /// A large value and its copy, in database 0.
 pub const LARGE_KEYS: [&str; 2] = ["large", "large-copy"];
-const KEYS_PER_TYPE: usize = 4;
+/// The small keys are named `TYPE:NUMBER`, with numbers below this.
+pub const KEYS_PER_TYPE: usize = 4;
 const STREAM_LENGTH_MAX: usize = 6;
 /// A Unix time in 2096.
 const FAR_FUTURE_MS: u64 = 4_000_000_000_000;
