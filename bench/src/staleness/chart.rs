@@ -40,11 +40,12 @@ pub fn svg(title: &str, tallies: &[Tally], bound_us: u64) -> String {
         lines.push(format!("<path d='M{x:.1} {TOP}V{bottom}' stroke='#1f2328' stroke-dasharray='3 3'/>"));
         lines.extend(tallies.iter().filter(|tally| tally.distribution == panel).map(|tally| curve(tally, left)));
     }
-    let kinds = Kind::ALL.into_iter().filter(|kind| tallies.iter().any(|tally| tally.kind == *kind));
-    for (kind, x) in kinds.zip((LEFT as usize..).step_by(104)) {
+    let mut x = LEFT as usize;
+    for kind in Kind::ALL.into_iter().filter(|kind| tallies.iter().any(|tally| tally.kind == *kind)) {
         let (color, name, y) = (COLORS[kind as usize], kind.name(), HEIGHT - 26);
         lines.push(format!("<path d='M{x} {y}h20' stroke='{color}' stroke-width='3'/>"));
         lines.push(format!("<text x='{}' y='{}'>{name}</text>", x + 26, y + 4));
+        x += 42 + 7 * name.len();
     }
     lines.join("\n") + "\n</svg>\n"
 }
