@@ -17,6 +17,8 @@ const SLOTS: u16 = 16;
 const RECORD_BYTES: usize = 256;
 /// The bytes of a record that precede its key.
 const RECORD_HEAD_BYTES: usize = 8;
+/// Raises the limit, of which a share is the room for open segments. Without it, a small cache would refuse items.
+const BALLAST_BYTES: u64 = 8 << 20;
 const SEEDS: [u64; 2] = [0, 1];
 const MS_PER_S: u64 = 1000;
 
@@ -64,14 +66,15 @@ impl Shard {
             Unit::Bytes => 4096,
         };
         let options = MemoryOptions {
-            limit_bytes: 1 << 20,
+            limit_bytes: 2 * BALLAST_BYTES,
             policy,
             segment_bytes: Some(segment_bytes),
             promotion_threshold: 2,
             value_divisor: 1,
             ..MemoryOptions::default()
         };
-        let memory = Memory::new(options).expect("address space is available");
+        let mut memory = Memory::new(options).expect("address space is available");
+        memory.charge(BALLAST_BYTES);
         let store = Store::new(StoreOptions::new(0..SLOTS, slot_of));
         let mut shard = Shard {
             memory,
@@ -281,6 +284,13 @@ mod tests {
     #[test]
     fn zipf_12_hits_as_the_reference() {
         check(1.2, [(3_211, 89.2278, 89.227), (6_423, 91.6959, 91.695), (12_846, 93.7483, 93.746)]);
+    }
+
+    #[test]
+    fn a_small_cache_holds_its_size() {
+        let mut shard = Shard::new(Policy::AllkeysS3fifo, Unit::Objects, 30);
+        (0..1000).for_each(|key| shard.request(&read(key)));
+        assert_eq!((shard.held.len(), shard.refused), (30, 0));
     }
 
     #[test]
