@@ -95,6 +95,8 @@ pub enum Command {
     Status,
     /// List every problem with its remedy; in a cluster, those of all nodes
     Doctor,
+    /// Say what other memory sizes and TTLs would do; in a cluster, for every primary
+    Advise,
     /// Watch one server live; q quits
     Top(TopOptions),
     /// Show or change the nodes of a cluster

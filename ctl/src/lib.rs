@@ -3,6 +3,7 @@
 //! ```text
 //! status, cluster status --PINION STATUS of one server--> its verdict
 //! doctor ------------------PINION STATUS of all nodes---> their problems, merged
+//! advise ------------------PINION ADVISE of primaries--> their sentences and curves
 //! top ---------------------the same, every second------> a screen
 //! cluster OPERATION -------plan, confirm, apply, wait--> the result
 //! backup, list, restore ---a job on each primary-------> its progress and result
@@ -18,6 +19,7 @@
 #![allow(clippy::disallowed_methods, reason = "a client program waits in real time, and asks nodes from threads")]
 
 mod address;
+mod advise;
 mod arguments;
 mod doctor;
 mod failure;
@@ -60,6 +62,7 @@ fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
     match &arguments.command {
         Command::Status => summary::run(&target, output),
         Command::Doctor => doctor::run(&target, output),
+        Command::Advise => advise::run(&target, output),
         Command::Top(options) => top::run(&target, options, output),
         Command::Backup => operations::backups::backup(&target, output),
         Command::List => operations::backups::list(&target, output),

@@ -3,6 +3,7 @@
 //!
 //! A read that misses stores its item at once, as a look-aside cache's client does.
 
+mod curve;
 mod remote;
 mod shard;
 pub mod trace;
@@ -58,6 +59,11 @@ pub struct Options {
     /// Protocol of that server
     #[arg(long, value_enum, default_value_t = Protocol::Resp, requires = "against")]
     protocol: Protocol,
+    /// Instead, compare the advisor's curve around each size with replays, for a sample of at most this many keys
+    #[arg(long, value_name = "KEYS", num_args = 0..=1, default_missing_value = "29000")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1000..=advisor::KEYS_MAX as i64))]
+    #[arg(conflicts_with_all = ["against", "reference", "json"])]
+    advisor: Option<u16>,
     /// Write the results here as JSON, for `report`
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -150,6 +156,9 @@ pub struct ReplayReport {
 /// # Errors
 /// A trace is unreadable or malformed. The error names the line.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
+    if let Some(keys_max) = options.advisor {
+        return curve::run(options, keys_max.into(), stop);
+    }
     let references = options.reference.as_deref().map(read_references).transpose()?.unwrap_or_default();
     let mut rows = Vec::new();
     for path in &options.traces {

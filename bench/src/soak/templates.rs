@@ -414,6 +414,7 @@ pub const CALM: &[Template] = &[
     form("pfselftest", 0, "PFSELFTEST", "ok", ""),
     form("pinion|shards", 1, "PINION SHARDS", "array", ""),
     form("pinion|slow-queries", 1, "PINION SLOW-QUERIES", "array", ""),
+    form("pinion|advise", 1, "PINION ADVISE JSON", "bulk", "TRYAGAIN"),
     form("pinion|status", 1, "PINION STATUS", "bulk", "TRYAGAIN"),
     form("pinion|bigkeys", 1, "PINION BIGKEYS", "array", ""),
     form("pinion|help", 1, "PINION HELP", "array", ""),

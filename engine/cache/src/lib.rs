@@ -57,13 +57,13 @@ pub use dispatch::{
     ScriptState, TaskResult, shard_count,
 };
 pub use item::{Class, Key, Keyspace};
-pub use keyspace::rdb;
 pub use keyspace::{
     CORES_MAX, Change, Chunk, CoreId, CoreSet, DATABASE_COUNT, DEMOTION_MARK, Delivery, Duty, Edit, EditOp, Elements,
     Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, LargeKey, Lifetime, MoveError, Progress,
     QueuedInvalidation, ReadOutcome, Recorder, Routing, SLOT_COUNT, Score, ShardStats, Shards, SlotMap, SpillCursor,
     Stream, StreamEdit, StreamId, TierReport, Type, WRAPPED_PREFIX, initial_owner, slot,
 };
+pub use keyspace::{INDEX_BYTES_PER_ITEM, rdb, sample};
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
 pub use l1::{ArenaMappings, Budget, HUGE_LIMIT_BYTES_MIN, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
 pub use origins::{

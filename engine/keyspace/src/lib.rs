@@ -30,6 +30,7 @@ mod cores;
 mod random;
 pub mod rdb;
 mod route;
+pub mod sample;
 mod shards;
 mod values;
 
@@ -41,9 +42,9 @@ pub use cores::{CORES_MAX, CoreId, CoreSet, Duty};
 pub use random::Random;
 pub use route::{DATABASE_COUNT, Routing, SLOT_COUNT, SlotMap, padded, slot};
 pub use shards::{
-    BorrowedUse, Busy, CopyGrant, DELAYED_FLUSH_DATABASE, Epochs, FinishedRead, ItemCopy, LargeExport, LargeKey,
-    Lendable, MoveError, Progress, ReadOutcome, RemovalCounts, SSD_CURSOR, ShardStats, Shards, SpillCursor, SsdOptions,
-    SsdScan, SsdScanState, TierReport, UnsentSsdItems, initial_owner,
+    BorrowedUse, Busy, CopyGrant, DELAYED_FLUSH_DATABASE, Epochs, FinishedRead, INDEX_BYTES_PER_ITEM, ItemCopy,
+    LargeExport, LargeKey, Lendable, MoveError, Progress, ReadOutcome, RemovalCounts, SSD_CURSOR, ShardStats, Shards,
+    SpillCursor, SsdOptions, SsdScan, SsdScanState, TierReport, UnsentSsdItems, initial_owner,
 };
 pub use values::{
     Builder, Built, Consumer, Delivery, EXPIRES_AT_MS_MAX, Edit, EditOp, Element, Elements, Entry,

@@ -4,9 +4,10 @@
 //! the server's counters --every second--> Status --rules--> problems --> the dashboard, pinion-ctl, /metrics
 //! ```
 //!
-//! Invariant: only [`KeyLists`] contains key names, values or other text from clients.
+//! Invariant: only [`KeyLists`] and [`advice`] contain key names, values or other text from clients.
 #![forbid(unsafe_code)]
 
+pub mod advice;
 pub mod backups;
 mod doctor;
 mod document;

@@ -39,7 +39,9 @@ mod tests;
 mod wheel;
 
 pub use allocation::{GROWING_BYTES_MIN, allocated_size, growth_capacity};
-pub use eviction::Policy;
+pub use eviction::s3fifo::PROMOTION_THRESHOLD;
+pub use eviction::{Balance, Decision, NewItem, Order, Policy};
+pub use log::Queue;
 pub use memory::{
     Growth, HUGE_LIMIT_BYTES_MIN, LIMIT_BYTES_MIN, Memory, MemoryBudget, MemoryOptions, NoRoom, Statistics, Usage,
     transfer,

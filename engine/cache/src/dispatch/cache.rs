@@ -86,6 +86,8 @@ pub struct Cache {
     pub(crate) command_logs: [CommandLog; LogKind::ALL.len()],
     /// What PINION STATUS replies.
     pub status: PublishedStatus,
+    /// The last advice, as text and as JSON.
+    pub advice: [PublishedStatus; 2],
     pub(crate) latency: LatencyMonitor,
     pub(crate) rates: Rates,
     pub(crate) hot: HotKeys,
@@ -169,6 +171,7 @@ impl Cache {
             timing: Timing::new(options.stopwatch, &settings),
             command_logs: Default::default(),
             status: PublishedStatus::default(),
+            advice: Default::default(),
             latency: LatencyMonitor::default(),
             rates: Rates::default(),
             hot: HotKeys::new(&settings),
@@ -350,6 +353,7 @@ impl Cache {
         if !self.read_modes.is_empty() || self.shards.is_expiry_stopped() {
             return read_slow(self, key);
         }
+        self.shards.sample_read(key);
         let item = self.shards.get(key);
         match item {
             Some(_) => self.statistics.counters.keyspace_hits += 1,
@@ -366,6 +370,7 @@ impl Cache {
         if !self.read_modes.is_empty() {
             notifications::notify_miss(self, key);
         }
+        self.shards.sample_read(key);
         let item = self.shards.peek(key);
         match item {
             Some(_) => self.statistics.counters.keyspace_hits += 1,
@@ -408,6 +413,7 @@ fn read_slow<'c>(cache: &'c mut Cache, key: &Key<'_>) -> Option<Item<'c>> {
         cache.shards.expire_key(key);
     }
     notifications::notify_miss(cache, key);
+    cache.shards.sample_read(key);
     let item = cache.shards.get(key);
     match item {
         Some(_) => cache.statistics.counters.keyspace_hits += 1,

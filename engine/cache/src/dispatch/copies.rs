@@ -87,6 +87,8 @@ impl Cache {
         }
         self.statistics.counters.keyspace_hits += 1;
         self.statistics.counters.copy_hits += 1;
+        // A key that is hot enough for a copy is a hit at any size.
+        self.shards.sampler.count_read(&key);
         true
     }
 

@@ -96,6 +96,7 @@ impl Cache {
         self.saves.sample_changes(&self.shards);
         role::sample(self);
         origin::sample(self);
+        self.shards.sampler.hand_over();
         self.shards.observers.maintain_tracking();
     }
 

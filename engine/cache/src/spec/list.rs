@@ -431,6 +431,7 @@ macro_rules! for_each_command {
             PinionReleased => cluster::migration::{PINION_RELEASED, released};
             PinionSetNodes => server::pinion::{PINION_SET_NODES, set_nodes};
             PinionSlowQueries => server::origin::{PINION_SLOW_QUERIES, slow_queries};
+            PinionAdvise => server::status::{PINION_ADVISE, advise};
             PinionStatus => server::status::{PINION_STATUS, status};
             PinionBackup => server::backup::{PINION_BACKUP, backup};
             PinionBackupJob => server::backup::{PINION_BACKUP_JOB, backup_job};

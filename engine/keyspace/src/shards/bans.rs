@@ -87,6 +87,7 @@ impl Shards {
         }
         self.shards[shard].store.remove(&mut self.memory, key);
         self.shards[shard].count_change();
+        self.sample_ban(key);
         self.observers.note(shard, &Event::Expired(*key), &EventSource::default(), self.now_ms);
         self.journal_removal(key);
     }

@@ -26,6 +26,7 @@ mod load;
 mod outbox;
 mod owners;
 mod room;
+mod sampling;
 mod shard;
 mod slots;
 mod snapshot;
@@ -49,6 +50,7 @@ pub use self::copies::{CopyGrant, Epochs};
 pub use self::largest::LargeKey;
 use self::owners::Owner;
 pub use self::owners::{MoveError, ShardStats, initial_owner};
+pub use self::sampling::INDEX_BYTES_PER_ITEM;
 use self::shard::Shard;
 pub use self::slots::LargeExport;
 pub use self::ssd_scan::{SSD_CURSOR, SsdScan, SsdScanState};
@@ -123,6 +125,8 @@ pub struct Shards {
     /// The last CAS number issued.
     last_cas: u64,
     removal_counts: RemovalCounts,
+    /// Samples what this core does, also to borrowed keys.
+    pub sampler: crate::sample::Sampler,
     /// The source of the current changes.
     source: EventSource,
     /// New commands join the current group of changes instead of starting their own, as inside EXEC.
@@ -180,6 +184,7 @@ impl Shards {
             cold_read: ColdRead::default(),
             doorkeeper: Doorkeeper::idle(),
             has_bans: false,
+            sampler: Default::default(),
             stand_ins: hashbrown::HashMap::new(),
             block: Vec::new(),
             failed_promotions: 0,
@@ -472,6 +477,15 @@ impl Shards {
     /// Applies a change, without pinning its key or evicting afterwards.
     #[inline]
     fn apply(&mut self, change: &Change<'_>) -> Result<bool, NoRoom> {
+        let result = self.apply_unsampled(change);
+        if self.sampler.wants(change.key()) && result.is_ok() {
+            self.sample_change(change);
+        }
+        result
+    }
+
+    #[inline]
+    fn apply_unsampled(&mut self, change: &Change<'_>) -> Result<bool, NoRoom> {
         let slot = change.key().place.slot;
         let holder = self.holder_mut(slot);
         let shard = holder.index_of(slot);
@@ -608,6 +622,7 @@ impl Shards {
     fn clear_own(&mut self, database: usize, source: &EventSource, flush: u64) {
         let keyspace = self.databases[database];
         self.has_flushed = true;
+        self.sample_flush(keyspace);
         self.granted.end_all();
         for shard in &mut self.shards {
             shard.clear(&mut self.memory, keyspace);

@@ -1,5 +1,6 @@
 //! The operator's view of the server: its status, the dashboard, metrics, probes and the log.
 
+pub mod advice;
 pub mod cores;
 pub mod event_log;
 pub mod http;

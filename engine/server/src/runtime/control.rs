@@ -1,5 +1,5 @@
 //! The control thread. It samples the process's stats in /proc for the cores, prefaults memory ahead of their growth,
-//! samples the status, serves HTTP, and logs events.
+//! samples the status, runs the advisor, serves HTTP, and logs events.
 //!
 //! A core never opens a file. It reads the atomics in `HostStats` once every 100 ms, so sharing their cache lines costs
 //! nothing on the data path.
@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
+use cache::sample::SampleReceiver;
 use cache::{Prefault, ScriptCache};
 use rustix::param::page_size;
 use tls::SharedConfig;
@@ -20,6 +21,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tokio::time;
 
+use crate::admin::advice::AdvisorTask;
 use crate::admin::cores::Cores;
 use crate::admin::event_log::EventLog;
 use crate::admin::http::{self, Endpoints};
@@ -99,6 +101,7 @@ pub struct Control {
     runtime: Runtime,
     cores: Rc<Cores>,
     sampler: Sampler,
+    advisor: AdvisorTask,
     endpoints: Rc<Endpoints>,
     listener: Option<TcpListener>,
     tls: Option<SharedConfig>,
@@ -115,7 +118,7 @@ impl Control {
         common: &SharedState,
         live: &LiveSettings,
         listener: Option<TcpListener>,
-        handed_over: Receiver<Prefault>,
+        (handed_over, queue): (Receiver<Prefault>, SampleReceiver),
     ) -> Result<Control, String> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
@@ -147,17 +150,21 @@ impl Control {
             status,
         };
         let sampler = Sampler::new(Rc::clone(&cores), Rc::clone(&samples), process.clone());
+        let (published, core_count) = (common.advice.clone(), common.cpus.len());
+        let advisor =
+            AdvisorTask { queue, published, samples: Rc::clone(&samples), process: process.clone(), core_count };
         let endpoints = Rc::new(Endpoints::new(Rc::clone(&cores), samples, process));
         let tls = live.settings().tls_metrics.then(|| live.tls().clone());
-        Ok(Control { runtime, cores, sampler, endpoints, listener, tls, handed_over })
+        Ok(Control { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over })
     }
 
     /// Runs until `has_ended` returns true.
     pub fn run(self, stats: &HostStats, mut event_log: EventLog<'_>, has_ended: impl Fn() -> bool) {
         yield_to_core();
-        let Control { runtime, cores, sampler, endpoints, listener, tls, handed_over } = self;
+        let Control { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over } = self;
         let tasks = LocalSet::new();
         tasks.spawn_local(sampler.run());
+        tasks.spawn_local(advisor.run());
         if let Some(listener) = listener {
             tasks.spawn_local(http::serve(listener, tls, endpoints));
         }

@@ -146,9 +146,11 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -
     let common = SharedState { script_cache: stats.scripts.clone(), uring_error, clustering, origins, ..common };
     origin_thread.follow_cluster(&common);
     let http_address = pages_listener.as_ref().and_then(|listener| listener.local_addr().ok());
-    let (common, live) = (SharedState { http_address, ..common }, LiveSettings::new(loaded, facts));
+    let (sender, samples) = cache::sample::sample_queue();
+    let common = SharedState { http_address, samples: Some(sender), ..common };
+    let live = LiveSettings::new(loaded, facts);
     live.tls().replace(tls);
-    let control = Control::new(cores, &common, &live, pages_listener, prefault)?;
+    let control = Control::new(cores, &common, &live, pages_listener, (prefault, samples))?;
     let (mut background, mut channels) = BackgroundThreads::start(&common, &live, &files, (plan, node_files))?;
     background.start_handshakes(tls_listeners, &mut channels, (&common, &live), &stats.handshakes)?;
     live.guard_with(move |before, after| files.prepare_change(before, after));

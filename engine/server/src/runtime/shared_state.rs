@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
+use cache::sample::SampleSender;
 use cache::{
     Clustering, MemoryBudget, Origins, Primary, PrimaryRole, PublishedStatus, ReplicaRole, Routing, SaveState,
     ScriptCache,
@@ -68,6 +69,10 @@ pub struct SharedState {
     pub origins: Option<Arc<Origins>>,
     /// The last status sample.
     pub status: PublishedStatus,
+    /// The last advice, as text and as JSON.
+    pub advice: [PublishedStatus; 2],
+    /// Takes the cores' samples to the advisor, if there is one.
+    pub samples: Option<SampleSender>,
     /// Why io_uring is unavailable, if `auto` has fallen back to epoll.
     pub uring_error: Option<Arc<str>>,
 }
@@ -112,6 +117,8 @@ impl SharedState {
             clustering: None,
             origins: None,
             status: PublishedStatus::default(),
+            advice: Default::default(),
+            samples: None,
             uring_error: None,
         }
     }

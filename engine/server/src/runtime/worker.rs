@@ -428,7 +428,8 @@ fn new_cache(
     };
     let mut cache = Cache::new(options)
         .map_err(|error| format!("cannot map memory: {error}; raise its limit (ulimit -v), or name fewer --cores"))?;
-    cache.status = common.status.clone();
+    (cache.status, cache.advice) = (common.status.clone(), common.advice.clone());
+    common.samples.iter().for_each(|sender| cache.shards.sampler.connect(sender.clone()));
     Ok(cache)
 }
 

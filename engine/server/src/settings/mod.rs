@@ -76,7 +76,7 @@ use self::buckets::{BackupName, BucketUrl, Credential, ServiceUrl, Word};
 use self::cluster::{Seeds, ZoneName};
 use self::cores::CoreList;
 use self::fixed::{Fixed, Only, OnlyZero};
-use self::kind::{Directories, Directory, Path, ProblemIds, Seconds, Text};
+use self::kind::{Directories, Directory, Path, Prefixes, ProblemIds, Seconds, Text};
 use self::network::{AddressList, Endpoint, OctalMode, OutputLimitClasses};
 use self::primary::{PrimaryAddress, UserName};
 use self::queue::QueueTime;
@@ -506,6 +506,12 @@ with_cache_settings! { define_settings {
         /// Problems that the dashboard, pinion-ctl and the metric pinion_problem do not report, by their IDs in the
         /// runbooks.
         ignore_problems: Vec<&'static str> = "" in ProblemIds, AnyTime;
+
+        /// Samples keys for PINION ADVISE. That takes a 64th of maxmemory, and at most 8 MB.
+        advisor: bool = "yes" in YesNo, AnyTime;
+
+        /// Key prefixes that PINION ADVISE reports as one family each, besides those that it finds itself.
+        advisor_families: Vec<String> = "" in Prefixes, AnyTime;
     }
 
     "Cluster" {

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may unwrap")]
 
 mod acl;
+mod advisor;
 #[cfg(not(feature = "glommio"))]
 mod aof;
 #[cfg(not(feature = "glommio"))]

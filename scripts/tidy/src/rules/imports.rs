@@ -168,6 +168,11 @@ const CRATES: &[Crate] = &[
         std_banned: &["fs", "io", "net", "os", "process", "thread", "time"],
     },
     Crate {
+        directory: "engine/advisor",
+        dependencies: Some(&["keyspace", "l1", "status", "hashbrown"]),
+        std_banned: &["fs", "io", "net", "os", "process", "thread", "time"],
+    },
+    Crate {
         directory: "clients/rust",
         // Applications link it, so it has nothing of the server. `rustix`: a clock that counts suspend.
         dependencies: Some(&[

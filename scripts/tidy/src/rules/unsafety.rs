@@ -52,6 +52,7 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/consensus", Bound::Forbid),
     ("engine/origin", Bound::Forbid),
     ("engine/status", Bound::Forbid),
+    ("engine/advisor", Bound::Forbid),
     ("clients/rust", Bound::Forbid),
     ("ctl", Bound::Forbid),
     ("engine/server", Bound::Deny),

@@ -78,40 +78,57 @@ impl Scope {
 
 /// The order in which candidates are evicted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Order {
+pub enum Order {
+    /// A small and a main queue, and a ghost table.
     S3Fifo,
-    Clock { counted: bool },
+    /// One queue, in which used items get another round.
+    Clock {
+        /// Each access, up to 3, earns a round.
+        counted: bool,
+    },
+    /// One queue, without regard to use.
     Fifo,
+    /// By the timer wheel.
     NearestExpiry,
 }
 
 /// A policy's decision on the oldest item of a queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Decision {
-    /// Evict it; `remember` adds its fingerprint to the ghost table.
-    Evict { remember: bool },
-    /// Copy it to the head of the main queue with this access count.
-    Keep { frequency: u8 },
+pub enum Decision {
+    /// Evict it.
+    Evict {
+        /// Add its fingerprint to the ghost table.
+        remember: bool,
+    },
+    /// Copy it to the head of the main queue.
+    Keep {
+        /// Its new access count.
+        frequency: u8,
+    },
 }
 
 /// The bytes of eviction candidates in the two queues.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Balance {
-    pub(crate) small_bytes: u64,
-    pub(crate) main_bytes: u64,
+pub struct Balance {
+    /// In the small queue.
+    pub small_bytes: u64,
+    /// In the main queue.
+    pub main_bytes: u64,
     /// The capacity of both queues together.
-    pub(crate) share_bytes: u64,
+    pub share_bytes: u64,
 }
 
 /// The inputs for choosing a new item's queue.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct NewItem {
+pub struct NewItem {
     /// The item is in the ghost table.
-    pub(crate) is_remembered: bool,
+    pub is_remembered: bool,
     /// Nothing has been evicted yet.
-    pub(crate) is_filling: bool,
-    pub(crate) bytes: u64,
-    pub(crate) balance: Balance,
+    pub is_filling: bool,
+    /// Its size.
+    pub bytes: u64,
+    /// The queues before it is added.
+    pub balance: Balance,
 }
 
 impl Policy {
@@ -183,7 +200,8 @@ impl Policy {
         }
     }
 
-    pub(crate) const fn order(self) -> Order {
+    /// The order in which it evicts.
+    pub const fn order(self) -> Order {
         match self {
             Policy::AllkeysS3fifo | Policy::VolatileS3fifo => Order::S3Fifo,
             Policy::AllkeysLru | Policy::VolatileLru => Order::Clock { counted: false },
@@ -201,7 +219,7 @@ impl Policy {
 impl Order {
     /// The queue that a new item starts in.
     #[inline]
-    pub(crate) fn placement(self, new_item: &NewItem) -> Queue {
+    pub fn placement(self, new_item: &NewItem) -> Queue {
         match self {
             Order::S3Fifo => s3fifo::placement(new_item),
             Order::Clock { .. } | Order::Fifo | Order::NearestExpiry => Queue::Main,
@@ -209,7 +227,7 @@ impl Order {
     }
 
     /// The queue whose oldest item is considered next.
-    pub(crate) fn victim_queue(self, balance: &Balance) -> Queue {
+    pub fn victim_queue(self, balance: &Balance) -> Queue {
         match self {
             Order::S3Fifo => s3fifo::victim_queue(balance),
             // Items left in the small queue by another policy are older than the rest.
@@ -225,7 +243,7 @@ impl Order {
 
     /// Decides whether to keep or evict the oldest item of `queue`, which has `frequency` accesses. `threshold` is the
     /// access count that promotes an item from the small queue to the main queue.
-    pub(crate) fn decide(self, queue: Queue, frequency: u8, threshold: u8) -> Decision {
+    pub fn decide(self, queue: Queue, frequency: u8, threshold: u8) -> Decision {
         match self {
             Order::S3Fifo => s3fifo::decide(queue, frequency, threshold),
             Order::Clock { counted } => clock::decide(frequency, counted),

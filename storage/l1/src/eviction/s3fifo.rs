@@ -21,7 +21,7 @@ use crate::log::Queue;
 const SMALL_DIVISOR: u64 = 10;
 
 /// The default number of accesses that promotes an item from small to main.
-pub(crate) const PROMOTION_THRESHOLD: u8 = 2;
+pub const PROMOTION_THRESHOLD: u8 = 2;
 
 pub(crate) fn placement(new_item: &NewItem) -> Queue {
     let small_share = new_item.balance.share_bytes / SMALL_DIVISOR;

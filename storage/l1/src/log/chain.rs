@@ -6,7 +6,7 @@ use super::{SegmentNumber, Stream};
 
 /// The two logs of S3-FIFO. Policies without a small queue use only `Main`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Queue {
+pub enum Queue {
     /// The probationary queue for new items.
     Small,
     /// Items that were used again.

@@ -20,7 +20,8 @@
 mod chain;
 mod segment;
 
-pub(crate) use chain::{Chain, ChainId, Lifetime, Queue};
+pub use chain::Queue;
+pub(crate) use chain::{Chain, ChainId, Lifetime};
 pub(crate) use segment::{Location, Segment, SegmentNumber, State, Written};
 
 use item::{Header, Record, Span};

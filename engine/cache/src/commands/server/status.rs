@@ -1,4 +1,4 @@
-//! PINION STATUS and PINION BIGKEYS, which give pinion-ctl what the dashboard shows.
+//! PINION STATUS, PINION BIGKEYS and PINION ADVISE, on which pinion-ctl is built.
 
 use keyspace::{LargeKey, Shards};
 use protocol::Reply;
@@ -28,6 +28,30 @@ pub(crate) fn status(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> 
         return Err(CommandError::new(format!("TRYAGAIN the last status sample is {age_s} s old; the host lacks CPU")));
     }
     reply.bulk(json.as_bytes());
+    Ok(())
+}
+
+pub(crate) const PINION_ADVISE: Spec = Spec {
+    name: "pinion|advise",
+    arity: -2,
+    syntax: "[JSON]",
+    summary: "Says what more or less memory, an SSD tier and other TTLs would do to the hit ratio.",
+    ..PINION_STATUS
+};
+
+pub(crate) fn advise(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let is_json = match call.args_from(2) {
+        [] => false,
+        [word] if word.bytes().eq_ignore_ascii_case(b"json") => true,
+        _ => return Err(CommandError::SYNTAX),
+    };
+    let (advice, _) = cache.advice[usize::from(is_json)].get().ok_or(CommandError::text("TRYAGAIN no advice yet"))?;
+    if is_json {
+        reply.bulk(advice.as_bytes());
+    } else {
+        reply.array(advice.lines().count());
+        advice.lines().for_each(|sentence| reply.bulk(sentence.as_bytes()));
+    }
     Ok(())
 }
 

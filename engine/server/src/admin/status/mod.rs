@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cache::{PINION_VERSION, Report};
+use cache::{INDEX_BYTES_PER_ITEM, PINION_VERSION, Report};
 use status::{Certificate, Clients, Doctor, Memory, Persistence, Server, Ssd, Stall, Status};
 use tokio::time::{self, MissedTickBehavior};
 
@@ -31,6 +31,7 @@ use crate::admin::process::Process;
 use crate::pace::clock::Clock;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+const SETTLED_US: u64 = 1_500_000;
 
 /// One sample.
 #[derive(Default)]
@@ -54,6 +55,10 @@ pub struct Samples {
     pub history: History,
     /// Failed logins to the dashboard, which no core sees.
     pub failed_logins: u64,
+    /// The part of `maxmemory` that items cannot have.
+    pub overhead: advisor::Overhead,
+    /// The server follows a primary.
+    pub is_replica: bool,
 }
 
 /// Builds the samples.
@@ -107,6 +112,12 @@ impl Sampler {
             hot_key_threshold: settings.hotkeys_alert_threshold,
         };
         drop(settings);
+        let item_bytes = report.usage.small_bytes + report.usage.main_bytes + memory.keys * INDEX_BYTES_PER_ITEM;
+        samples.overhead.bytes = overhead_bytes + report.usage.charged_bytes.saturating_sub(item_bytes);
+        // The cores learn the size of the process only after their first tick.
+        if samples.overhead.fixed_bytes == 0 || report.uptime_us < SETTLED_US {
+            samples.overhead.fixed_bytes = overhead_bytes;
+        }
         (point.time_ms, point.limit_bytes) = (now.unix_ms, limit_bytes);
         point.used_bytes = report.used_bytes + overhead_bytes;
         samples.history.add(&point, now.mono_us);
@@ -158,6 +169,7 @@ impl Sampler {
         let json: Arc<str> = serde_json::to_string(&status).expect("the document is plain data").into();
         self.process.status.set(Arc::clone(&json), now.mono_us);
         let mut samples = self.samples.borrow_mut();
+        samples.is_replica = status.replication.primary.is_some();
         samples.last =
             Some(Rc::new(Sample { status, json, reads: self.rates.reads, failed_logins: samples.failed_logins }));
     }

@@ -1,0 +1,99 @@
+//! Puts the advice into words.
+
+use l1::Policy;
+use status::advice::{Advice, CurvePoint, Family, TtlOption};
+use status::text::{bytes, count, duration};
+
+use crate::Setup;
+use crate::curve::PRESENT;
+
+/// A change of a hit ratio by less than this is not worth any memory.
+const POINT: f64 = 0.01;
+const FAMILIES_MAX: usize = 8;
+
+pub fn of(advice: &Advice, setup: &Setup) -> Vec<String> {
+    let (keys, share, period) = (count(advice.sampled_keys), advice.sampled_share * 100.0, duration(advice.observed_s));
+    let mut sample = format!("{keys} keys, {share:.2} % of all, were watched for {period}.");
+    if advice.memory.is_empty() {
+        return vec![format!("The advisor is still warming up, and needs more reads. {sample}")];
+    }
+    if advice.memory[PRESENT].is_rough {
+        sample.push_str(" That is too few for exact figures.");
+    }
+    let mut sentences = sizes(advice, setup);
+    let total_bytes = advice.families.iter().map(|family| family.bytes).sum();
+    sentences.extend(advice.families.iter().take(FAMILIES_MAX).map(|it| family(it, total_bytes)));
+    sentences.push(sample);
+    sentences
+}
+
+fn sizes(advice: &Advice, setup: &Setup) -> Vec<String> {
+    let (curve, present) = (&advice.memory, advice.memory[PRESENT]);
+    let change = |point: &CurvePoint| match point.hit_ratio - present.hit_ratio {
+        gain if gain.abs() < POINT / 20.0 => "not change the hit ratio".to_owned(),
+        gain => format!("{} {} of hit ratio", if gain > 0.0 { "gain" } else { "cost" }, points(gain)),
+    };
+    let (size, real, simulated) = (bytes(advice.maxmemory), percent(advice.hit_ratio), percent(present.hit_ratio));
+    let mut sentences = vec![
+        format!("With {size}, {real} of the reads hit in memory; the simulation of that size has {simulated}."),
+        format!("Half the memory would {}.", change(&curve[PRESENT - 2])),
+        format!("Twice the memory would {}.", change(&curve[PRESENT + 2])),
+    ];
+    let best = curve.iter().map(|point| point.hit_ratio).fold(0.0, f64::max);
+    if let Some(enough) = curve.iter().find(|point| point.hit_ratio > best - POINT) {
+        let (size, ratio) = (bytes(enough.bytes), percent(enough.hit_ratio));
+        sentences
+            .push(format!("{size} would reach {ratio}, within a point of any size up to eight times the present."));
+    }
+    if let Some(unfilled) = curve.iter().find(|point| !point.is_full) {
+        let size = bytes(unfilled.bytes);
+        sentences.push(format!("{size} would not have filled yet, so the hit ratios from there on may still rise."));
+    }
+    let best = advice.ssd.iter().map(|point| point.hit_ratio).fold(0.0, f64::max);
+    if let Some(ssd) = advice.ssd.iter().find(|it| it.hit_ratio > (best - POINT).max(present.hit_ratio + POINT)) {
+        sentences.push(format!("An SSD tier of {} would {}, compared with none.", bytes(ssd.bytes), change(ssd)));
+    }
+    if !setup.policy.name().starts_with("allkeys") {
+        let how = if setup.policy == Policy::NoEviction { " by the default policy" } else { "" };
+        sentences.push(format!("These figures assume that any key may be evicted{how}."));
+    }
+    sentences
+}
+
+fn family(family: &Family, total_bytes: u64) -> String {
+    let Family { name, misses, hit_ratio, .. } = family;
+    let share = family.bytes as f64 * 100.0 / total_bytes.max(1) as f64;
+    let mut text = format!("`{name}` holds {share:.0} % of the data ({})", bytes(family.bytes));
+    if family.reads_per_s == 0.0 {
+        return text + ", and has not been read.";
+    }
+    text += &format!(", and {} of its reads hit.", percent(*hit_ratio));
+    let reasons = [
+        (misses.never_written, "were never written"),
+        (misses.expired, "had expired"),
+        (misses.evicted, "were evicted"),
+        (misses.invalidated, "were deleted or invalidated"),
+    ];
+    if let Some((share, reason)) = reasons.into_iter().max_by(|a, b| a.0.total_cmp(&b.0)).filter(|it| it.0 > 0.0) {
+        text += &format!(" Of the missed keys, {:.0} % {reason}.", share * 100.0);
+    }
+    let gain = |option: &TtlOption| option.hit_ratio - hit_ratio;
+    let frees_much = |it: &&TtlOption| gain(it) > -POINT && it.bytes < family.bytes / 10 * 9;
+    if let Some(shorter) = family.ttl_options.iter().find(frees_much) {
+        let (ttl, freed, cost) = (duration(shorter.ttl_s), bytes(family.bytes - shorter.bytes), gain(shorter).min(0.0));
+        text += &format!(" A TTL of {ttl} would free {freed}, and cost {} of its hit ratio.", points(cost));
+    }
+    if let Some(longer) = family.ttl_options.iter().rfind(|it| gain(it) > POINT) {
+        let (ttl, added) = (duration(longer.ttl_s), bytes(longer.bytes.saturating_sub(family.bytes)));
+        text += &format!(" A TTL of {ttl} would gain {} of its hit ratio, for {added} more.", points(gain(longer)));
+    }
+    text
+}
+
+fn percent(ratio: f64) -> String {
+    format!("{:.1} %", ratio * 100.0)
+}
+
+fn points(change: f64) -> String {
+    format!("{:.1} points", change.abs() * 100.0)
+}
