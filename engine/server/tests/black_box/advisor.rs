@@ -2,7 +2,7 @@
 
 use redis::Connection;
 use status::advice::Advice;
-use testkit::{Server, run, two_cores, wait_until};
+use testkit::{Server, run, wait_until};
 
 fn advice(client: &mut Connection) -> Advice {
     let json = redis::cmd("PINION").arg(&["ADVISE", "JSON"]).query::<String>(client);
@@ -11,7 +11,7 @@ fn advice(client: &mut Connection) -> Advice {
 
 #[test]
 fn the_advice_follows_reads_writes_and_settings() {
-    let server = Server::start(&["--cores", &two_cores(), "--maxmemory", "256mb", "--advisor-families", "tmp*"]);
+    let server = Server::start(&["--maxmemory", "256mb", "--advisor-families", "tmp*"]);
     let (mut client, mut last) = (server.client(), Advice::default());
     wait_until("it warms up", || advice(&mut client).state == "warming");
     wait_until("it is ready", || {
