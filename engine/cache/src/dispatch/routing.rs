@@ -424,14 +424,14 @@ pub(super) fn begin_remote(cache: &mut Cache, client: ClientIndex, command: Comm
     cache.clients.get_mut(client).begin(command, cache.now.mono_us);
 }
 
-/// The cores that own a request's keys; `None` if the arguments are malformed or a key is too long, in which case
-/// the command fails anyway.
+/// The cores that own a request's keys; `None` if the command fails before it accesses any, because its arguments are
+/// malformed, or because it checks the length of all keys first.
 pub(super) fn cores_of(cache: &Cache, command: Command, request: Request<'_>) -> Option<CoreSet> {
     let positions = keys::indexes(command.spec().keys, request.args())?;
     let mut cores = CoreSet::default();
     for at in positions {
         let key = request.arg(at);
-        if key.len() > item::KEY_BYTES_MAX {
+        if key.len() > item::KEY_BYTES_MAX && (command.spec().parts != Parts::Whole || command == Command::Watch) {
             return None;
         }
         cores = cores.with(cache.shards.owner(cache.shards.slot(key)));

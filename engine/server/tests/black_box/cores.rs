@@ -172,3 +172,36 @@ fn a_replica_that_is_promoted_under_load_has_a_prefix_of_the_stream() {
     });
     assert!(a == b || a == b + 1, "{a} {b}");
 }
+
+#[test]
+fn a_key_that_is_too_long_is_refused_after_a_key_of_any_core() {
+    let server = testkit::Server::start(&["--cores", &testkit::two_cores()]);
+    let (mut client, long) = (server.client(), "x".repeat(16_385));
+    let forms = [
+        "SUNION @ #",
+        "SUNIONSTORE to @ #",
+        "SINTERCARD 2 @ #",
+        "ZUNIONSTORE to 2 @ #",
+        "PFCOUNT @ #",
+        "PFMERGE @ #",
+        "BLPOP @ # 0.01",
+        "XREAD STREAMS @ # 0 0",
+        "SMOVE @ # m",
+        "RENAME @ #",
+        "MSET @ v # v",
+        "MGET @ #",
+        "DEL @ #",
+        "EXISTS @ #",
+        "WATCH @ #",
+        "BITOP OR to @ #",
+        "LCS @ #",
+        "MSETNX @ v # v",
+    ];
+    for (form, key) in forms.into_iter().flat_map(|form| ["a", "b", "c", "d", "e", "f"].map(|key| (form, key))) {
+        let command = form.replace('@', key).replace('#', &long);
+        assert!(testkit::run(&mut client, &command).contains("key is longer"), "{form} {key}");
+        let nested = ["MULTI", &command, "EXEC", "PING"].map(|command| testkit::run(&mut client, command));
+        assert!(nested[3].contains("PONG"), "{form} {key}");
+    }
+    assert_eq!(testkit::run(&mut client, "DBSIZE"), "int(0)");
+}
