@@ -49,7 +49,8 @@ fn ask(target: &Target) -> Result<(serde_json::Value, Advice), Failure> {
 fn chart(title: &str, points: &[CurvePoint], present_bytes: u64) -> Vec<String> {
     let bar = |point: &CurvePoint| {
         let length = (point.hit_ratio.clamp(0.0, 1.0) * BAR_COLUMNS).round() as usize;
-        let notes = [(point.bytes == present_bytes, " now"), (!point.is_full, " not full"), (point.is_rough, " rough")];
+        let notes =
+            [(point.bytes == present_bytes, " (now)"), (!point.is_full, " (not full)"), (point.is_rough, " (rough)")];
         let notes = String::from_iter(notes.into_iter().filter(|note| note.0).map(|note| note.1));
         let (size, percent) = (bytes(point.bytes), point.hit_ratio * 100.0);
         format!("{size:>11} {percent:5.1} % {}{}", "#".repeat(length), Style::Dim.paint(notes))

@@ -9,11 +9,13 @@ use crate::curve::PRESENT;
 
 /// A change of a hit ratio by less than this is not worth any memory.
 const POINT: f64 = 0.01;
+/// A server does not start with less.
+const MAXMEMORY_MIN: u64 = 32 << 20;
 const FAMILIES_MAX: usize = 8;
 
 pub fn of(advice: &Advice, setup: &Setup) -> Vec<String> {
     let (keys, share, period) = (count(advice.sampled_keys), advice.sampled_share * 100.0, duration(advice.observed_s));
-    let mut sample = format!("{keys} keys, {share:.2} % of all, were watched for {period}.");
+    let mut sample = format!("{keys} keys, {share:.2} % of those in use, were watched for {period}.");
     if advice.memory.is_empty() {
         return vec![format!("The advisor is still warming up, and needs more reads. {sample}")];
     }
@@ -40,14 +42,23 @@ fn sizes(advice: &Advice, setup: &Setup) -> Vec<String> {
         format!("Twice the memory would {}.", change(&curve[PRESENT + 2])),
     ];
     let best = curve.iter().map(|point| point.hit_ratio).fold(0.0, f64::max);
-    if let Some(enough) = curve.iter().find(|point| point.hit_ratio > best - POINT) {
+    let possible = || curve.iter().filter(|point| point.bytes >= MAXMEMORY_MIN);
+    if let Some(enough) = possible().find(|point| point.hit_ratio > best - POINT) {
         let (size, ratio) = (bytes(enough.bytes), percent(enough.hit_ratio));
         sentences
             .push(format!("{size} would reach {ratio}, within a point of any size up to eight times the present."));
     }
-    if let Some(unfilled) = curve.iter().find(|point| !point.is_full) {
+    if let Some(unfilled) = possible().find(|point| !point.is_full) {
         let size = bytes(unfilled.bytes);
-        sentences.push(format!("{size} would not have filled yet, so the hit ratios from there on may still rise."));
+        sentences
+            .push(format!("All data so far would fit into {size}. If the data grows, larger sizes will gain more."));
+    }
+    if let Some(ssd) = advice.ssd.iter().find(|point| point.bytes == setup.ssd_bytes) {
+        sentences.push(format!(
+            "With the SSD tier of {}, the simulation has {}.",
+            bytes(ssd.bytes),
+            percent(ssd.hit_ratio)
+        ));
     }
     let best = advice.ssd.iter().map(|point| point.hit_ratio).fold(0.0, f64::max);
     if let Some(ssd) = advice.ssd.iter().find(|it| it.hit_ratio > (best - POINT).max(present.hit_ratio + POINT)) {

@@ -38,6 +38,12 @@ fn the_advice_follows_reads_writes_and_settings() {
         assert_eq!(run(&mut client, command), "ok");
         wait_until(state, || advice(&mut client).state == state);
     }
+}
+
+#[test]
+#[cfg(not(feature = "glommio"))]
+fn a_replica_gives_no_advice() {
+    let server = Server::start(&[]);
     let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);
     wait_until("a replica refers to its primary", || advice(&mut replica.client()).state == "replica");
 }
