@@ -5,7 +5,8 @@ use std::ops::Range;
 use redis::Connection;
 use testkit::{Server, exchange, info_field, query, run, two_cores, wait_until};
 
-const LIMIT_BYTES: u64 = 64 << 20;
+/// The limit follows the program's own memory down to 3/8, and a busy unoptimized program takes up to 45 MiB.
+const LIMIT_BYTES: u64 = 96 << 20;
 
 fn number(client: &mut Connection, field: &str) -> u64 {
     info_field(client, field).parse().unwrap()
@@ -50,8 +51,6 @@ fn push_until_refused(client: &mut Connection, queue: &str) -> u64 {
 
 #[test]
 fn resident_memory_stays_within_two_percent_of_maxmemory() {
-    // The limit follows the program's own memory down to 3/8, and a busy unoptimized program takes up to 45 MiB.
-    const LIMIT_BYTES: u64 = 96 << 20;
     for value_bytes in [1000, 5000] {
         let (server, mut client) = start(LIMIT_BYTES, &[]);
         let value = "v".repeat(value_bytes);
