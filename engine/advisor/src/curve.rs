@@ -39,7 +39,7 @@ pub struct Read {
     pub count: u32,
     /// How many real reads the first stands for.
     pub weight: f64,
-    /// The deadline that a client would store the key with; `None` if the server does not have it.
+    /// The expiry that a client would store the key with; `None` if the server does not have it.
     pub refill: Option<Tick>,
     /// The server had it in memory before the sample knew of it.
     pub is_inherited: bool,
@@ -88,8 +88,8 @@ impl Curve {
             for ssd in (MEMORY_COLUMNS..COLUMNS).filter(|_| at == PRESENT && !is_inherited) {
                 self.misses[ssd] += if self.miniatures[ssd].holds(&mut self.rows, id, now) { 0.0 } else { weight };
             }
-            if let Some(deadline) = refill {
-                self.miniatures[at].insert(&mut self.rows, id, deadline);
+            if let Some(expiry) = refill {
+                self.miniatures[at].insert(&mut self.rows, id, expiry);
                 self.miniatures[at].touch(&mut self.rows, id, count - 1);
                 self.make_room(at, now);
             }
@@ -97,26 +97,26 @@ impl Curve {
     }
 
     /// Stores what a client has missed, in the miniatures that have missed it too.
-    pub fn fill(&mut self, id: Id, deadline: Tick, now: Tick) {
+    pub fn fill(&mut self, id: Id, expiry: Tick, now: Tick) {
         for at in 0..MEMORY_COLUMNS {
             if !self.miniatures[at].holds(&mut self.rows, id, now) {
-                self.miniatures[at].insert(&mut self.rows, id, deadline);
+                self.miniatures[at].insert(&mut self.rows, id, expiry);
             }
             self.make_room(at, now);
         }
     }
 
-    /// Changes a key. `is_renewed` means that its deadline has changed too.
-    pub fn write(&mut self, id: Id, deadline: Tick, is_renewed: bool, now: Tick) {
+    /// Changes a key. `is_renewed` means that its expiry has changed too.
+    pub fn write(&mut self, id: Id, expiry: Tick, is_renewed: bool, now: Tick) {
         self.miniatures[MEMORY_COLUMNS..].iter_mut().for_each(|ssd| ssd.remove(&mut self.rows, id));
         for miniature in &mut self.miniatures[..MEMORY_COLUMNS] {
             if miniature.holds(&mut self.rows, id, now) {
-                let deadline = if is_renewed { deadline } else { miniature.deadline(&mut self.rows, id) };
+                let expiry = if is_renewed { expiry } else { miniature.expiry(&mut self.rows, id) };
                 miniature.touch(&mut self.rows, id, 1);
-                miniature.set_deadline(&mut self.rows, id, deadline);
+                miniature.set_expiry(&mut self.rows, id, expiry);
             }
         }
-        self.fill(id, deadline, now);
+        self.fill(id, expiry, now);
     }
 
     pub fn resize(&mut self, id: Id, bytes: u32) {
@@ -157,14 +157,14 @@ impl Curve {
     }
 
     fn make_room(&mut self, at: usize, now: Tick) {
-        while let Some((id, deadline)) = self.miniatures[at].evict(&mut self.rows) {
-            if at != PRESENT || deadline <= now {
+        while let Some((id, expiry)) = self.miniatures[at].evict(&mut self.rows) {
+            if at != PRESENT || expiry <= now {
                 continue;
             }
             self.evicted.push(id);
             for ssd in &mut self.miniatures[MEMORY_COLUMNS..] {
                 if !ssd.holds(&mut self.rows, id, now) {
-                    ssd.insert(&mut self.rows, id, deadline);
+                    ssd.insert(&mut self.rows, id, expiry);
                     while ssd.evict(&mut self.rows).is_some() {}
                 }
             }

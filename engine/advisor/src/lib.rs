@@ -33,7 +33,6 @@ pub const KEYS_MAX: usize = 29_000;
 const KEYS_MIN: usize = 1000;
 /// The sample takes about a 64th of `maxmemory`.
 const MAXMEMORY_PER_KEY: u64 = 64 * 240;
-/// An event costs about half a microsecond, on its core and here together.
 const EVENTS_PER_CORE_S: u64 = 15_000;
 /// The queue holds a tenth of this.
 const EVENTS_PER_S_MAX: u64 = 60_000;

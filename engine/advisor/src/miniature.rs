@@ -11,7 +11,7 @@ pub type Id = u16;
 pub type Tick = u32;
 
 pub const TICKS_PER_S: Tick = 10;
-/// The deadline of a key without a TTL.
+/// The expiry of a key without a TTL.
 pub const NEVER: Tick = Tick::MAX >> 4;
 pub const COLUMNS: usize = 18;
 const NONE: Id = Id::MAX;
@@ -30,7 +30,7 @@ enum Place {
 struct Cell {
     older: Id,
     newer: Id,
-    /// From the top: the deadline, two bits of `Place`, and two of the access count.
+    /// From the top: the expiry, two bits of `Place`, and two of the access count.
     state: u32,
 }
 
@@ -39,7 +39,7 @@ impl Cell {
         [Place::Nowhere, Place::Small, Place::Main, Place::Ghost][self.state as usize >> 2 & 3]
     }
 
-    fn deadline(self) -> Tick {
+    fn expiry(self) -> Tick {
         self.state >> 4
     }
 }
@@ -87,10 +87,10 @@ impl Miniature {
     pub fn holds(&mut self, rows: &mut [Row], id: Id, now: Tick) -> bool {
         let cell = *self.cell(rows, id);
         let is_held = matches!(cell.place(), Place::Small | Place::Main);
-        if is_held && cell.deadline() <= now {
+        if is_held && cell.expiry() <= now {
             self.unlink(rows, id);
         }
-        is_held && cell.deadline() > now
+        is_held && cell.expiry() > now
     }
 
     /// Counts accesses to a key that it holds.
@@ -99,22 +99,22 @@ impl Miniature {
         *state += count.min(FREQUENCY_MAX - (*state & FREQUENCY_MAX));
     }
 
-    pub fn deadline(&self, rows: &mut [Row], id: Id) -> Tick {
-        self.cell(rows, id).deadline()
+    pub fn expiry(&self, rows: &mut [Row], id: Id) -> Tick {
+        self.cell(rows, id).expiry()
     }
 
-    pub fn set_deadline(&self, rows: &mut [Row], id: Id, deadline: Tick) {
+    pub fn set_expiry(&self, rows: &mut [Row], id: Id, expiry: Tick) {
         let state = &mut self.cell(rows, id).state;
-        *state = deadline << 4 | *state & 15;
+        *state = expiry << 4 | *state & 15;
     }
 
     /// Adds a key that it does not hold. Call `evict` afterwards.
-    pub fn insert(&mut self, rows: &mut [Row], id: Id, deadline: Tick) {
+    pub fn insert(&mut self, rows: &mut [Row], id: Id, expiry: Tick) {
         let (is_remembered, bytes) = (self.cell(rows, id).place() == Place::Ghost, rows[usize::from(id)].bytes.into());
         self.unlink(rows, id);
         if bytes <= self.capacity {
             let item = NewItem { is_remembered, is_filling: !self.has_evicted, bytes, balance: self.balance() };
-            self.link(rows, id, place_of(self.order.placement(&item)), deadline, 0);
+            self.link(rows, id, place_of(self.order.placement(&item)), expiry, 0);
         }
     }
 
@@ -134,7 +134,7 @@ impl Miniature {
         }
     }
 
-    /// Evicts one key if it is above its capacity, and returns it with its deadline.
+    /// Evicts one key if it is above its capacity, and returns it with its expiry.
     pub fn evict(&mut self, rows: &mut [Row]) -> Option<(Id, Tick)> {
         let balance = self.balance();
         if balance.small_bytes + balance.main_bytes <= self.capacity {
@@ -149,13 +149,13 @@ impl Miniature {
             let cell = *self.cell(rows, id);
             self.unlink(rows, id);
             match self.order.decide(queue, (cell.state & FREQUENCY_MAX) as u8, PROMOTION_THRESHOLD) {
-                Decision::Keep { frequency } => self.link(rows, id, Place::Main, cell.deadline(), frequency),
+                Decision::Keep { frequency } => self.link(rows, id, Place::Main, cell.expiry(), frequency),
                 Decision::Evict { remember } => {
                     if remember {
                         self.remember(rows, id);
                     }
                     self.has_evicted = true;
-                    return Some((id, cell.deadline()));
+                    return Some((id, cell.expiry()));
                 }
             }
         }
@@ -187,8 +187,8 @@ impl Miniature {
         }
     }
 
-    fn link(&mut self, rows: &mut [Row], id: Id, place: Place, deadline: Tick, frequency: u8) {
-        let (older, state) = (self.lists[place as usize].newest, deadline << 4 | (place as u32) << 2);
+    fn link(&mut self, rows: &mut [Row], id: Id, place: Place, expiry: Tick, frequency: u8) {
+        let (older, state) = (self.lists[place as usize].newest, expiry << 4 | (place as u32) << 2);
         *self.cell(rows, id) = Cell { older, newer: NONE, state: state | u32::from(frequency) };
         match older {
             NONE => self.lists[place as usize].oldest = id,

@@ -40,8 +40,8 @@ struct Entry {
     awaits_fill: bool,
     /// The miniature of the present size has evicted it.
     is_evicted: bool,
-    /// The server's deadline, and the TTL that it was set with; `NEVER` for none.
-    deadline: Tick,
+    /// The server's expiry, and the TTL that it was set with; `NEVER` for none.
+    expiry: Tick,
     ttl: Tick,
     seen: Tick,
     ends: Ends,
@@ -190,18 +190,18 @@ impl Model {
     }
 
     fn read(&mut self, id: Id, sample: &Sample) {
-        let (now, weight, deadline) = (self.now, self.weight(), self.deadline_of(sample));
+        let (now, weight, expiry) = (self.now, self.weight(), self.expiry_of(sample));
         let entry = &mut self.entries[usize::from(id)];
         let is_found = matches!(sample.kind, SampleKind::Hit | SampleKind::SsdHit);
         let is_unknown = is_found && entry.state != State::Written;
         if is_unknown {
-            (entry.state, entry.deadline, entry.ttl) = (State::Written, deadline, ttl_until(deadline, now));
+            (entry.state, entry.expiry, entry.ttl) = (State::Written, expiry, ttl_until(expiry, now));
             entry.ends.fill(now);
         }
         let miss = (!is_found).then_some(match entry.state {
             State::Free | State::NeverWritten => Reason::NeverWritten,
             State::Deleted => Reason::Invalidated,
-            State::Written if entry.deadline <= now => Reason::Expired,
+            State::Written if entry.expiry <= now => Reason::Expired,
             State::Written => Reason::Evicted,
         });
         if miss.is_some_and(|reason| reason != Reason::Expired || entry.is_evicted) {
@@ -231,18 +231,18 @@ impl Model {
     }
 
     fn write(&mut self, id: Id, sample: &Sample) {
-        let (now, deadline) = (self.now, self.deadline_of(sample));
+        let (now, expiry) = (self.now, self.expiry_of(sample));
         let entry = &mut self.entries[usize::from(id)];
-        let is_renewed = entry.state != State::Written || entry.deadline != deadline || deadline == NEVER;
+        let is_renewed = entry.state != State::Written || entry.expiry != expiry || expiry == NEVER;
         let is_fill = std::mem::take(&mut entry.awaits_fill);
         if is_renewed {
-            entry.ttl = ttl_until(deadline, now);
+            entry.ttl = ttl_until(expiry, now);
             entry.ends = if is_fill { entry.ends } else { Ends::default() };
         }
         entry.ends.fill(now);
-        (entry.state, entry.deadline, entry.is_evicted) = (State::Written, deadline, false);
+        (entry.state, entry.expiry, entry.is_evicted) = (State::Written, expiry, false);
         self.curve.resize(id, sample.item.bytes);
-        if is_fill { self.curve.fill(id, deadline, now) } else { self.curve.write(id, deadline, is_renewed, now) }
+        if is_fill { self.curve.fill(id, expiry, now) } else { self.curve.write(id, expiry, is_renewed, now) }
     }
 
     fn delete(&mut self, id: Id) {
@@ -284,8 +284,8 @@ impl Model {
         let (mut spare, now) = (self.ids(), self.now);
         spare.retain(|id| {
             self.curve.expire(*id, now);
-            let Entry { state, is_evicted, deadline, ttl, .. } = self.entries[usize::from(*id)];
-            let may_last = u64::from(now) < u64::from(deadline) + u64::from(ttl) * u64::from(LONGER_MAX - 1);
+            let Entry { state, is_evicted, expiry, ttl, .. } = self.entries[usize::from(*id)];
+            let may_last = u64::from(now) < u64::from(expiry) + u64::from(ttl) * u64::from(LONGER_MAX - 1);
             self.curve.rows[usize::from(*id)].is_unused() && !(state == State::Written && !is_evicted && may_last)
         });
         if spare.len() < self.setup.keys_max / 16 {
@@ -316,7 +316,7 @@ impl Model {
                 self.curve.expire(id, self.now);
             }
             let bytes = if entry.is_evicted { 0 } else { u64::from(self.curve.rows[usize::from(id)].bytes) };
-            if entry.deadline > self.now && !entry.is_evicted {
+            if entry.expiry > self.now && !entry.is_evicted {
                 (census.keys, census.bytes) = (census.keys + 1, census.bytes + bytes);
             }
             let by_ttl = census.bytes_by_ttl.iter_mut().zip(entry.ends.alive(self.now));
@@ -340,7 +340,7 @@ impl Model {
         SAMPLE_ALL as f64 / self.threshold as f64
     }
 
-    fn deadline_of(&self, sample: &Sample) -> Tick {
+    fn expiry_of(&self, sample: &Sample) -> Tick {
         if sample.item.expires_at_ms == 0 { NEVER } else { self.tick(sample.item.expires_at_ms) }
     }
 
@@ -349,8 +349,8 @@ impl Model {
     }
 }
 
-fn ttl_until(deadline: Tick, now: Tick) -> Tick {
-    if deadline == NEVER { NEVER } else { deadline.saturating_sub(now) }
+fn ttl_until(expiry: Tick, now: Tick) -> Tick {
+    if expiry == NEVER { NEVER } else { expiry.saturating_sub(now) }
 }
 
 /// The hash for the index. It takes its tag from the top bits, which are 0 in a small sample.

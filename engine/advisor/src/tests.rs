@@ -15,7 +15,7 @@ struct Rig {
     sampler: Sampler,
     queue: SampleReceiver,
     advisor: Advisor,
-    deadlines: HashMap<String, u64>,
+    expiries: HashMap<String, u64>,
     now_ms: u64,
     random: Random,
 }
@@ -27,13 +27,13 @@ impl Rig {
         let (mut sampler, (sender, queue)) = (Sampler::default(), sample_queue());
         advisor.take(&queue);
         sampler.connect(sender);
-        Rig { sampler, queue, advisor, deadlines: HashMap::new(), now_ms: 1, random: Random::new(1) }
+        Rig { sampler, queue, advisor, expiries: HashMap::new(), now_ms: 1, random: Random::new(1) }
     }
 
     fn note(&mut self, name: &str, kind: SampleKind) {
         let key =
             Key { keyspace: Keyspace(0), place: Routing::with_seed(1).place(name.as_bytes()), bytes: name.as_bytes() };
-        let item = SampledItem { bytes: ITEM_BYTES, expires_at_ms: self.deadlines.get(name).copied().unwrap_or(0) };
+        let item = SampledItem { bytes: ITEM_BYTES, expires_at_ms: self.expiries.get(name).copied().unwrap_or(0) };
         let is_read = matches!(kind, SampleKind::Hit | SampleKind::Miss);
         if if is_read { self.sampler.count_read(&key) } else { self.sampler.wants(&key) } {
             self.sampler.note(&key, kind, item, self.now_ms);
@@ -42,10 +42,10 @@ impl Rig {
 
     /// True for a hit.
     fn get(&mut self, name: &str, ttl_s: u64) -> bool {
-        let is_hit = self.deadlines.get(name).is_some_and(|at_ms| *at_ms > self.now_ms);
+        let is_hit = self.expiries.get(name).is_some_and(|at_ms| *at_ms > self.now_ms);
         self.note(name, if is_hit { SampleKind::Hit } else { SampleKind::Miss });
         if !is_hit {
-            self.deadlines.insert(name.to_owned(), self.now_ms + ttl_s * 1000);
+            self.expiries.insert(name.to_owned(), self.now_ms + ttl_s * 1000);
             self.note(name, SampleKind::Write);
         }
         is_hit
@@ -97,7 +97,7 @@ fn following_a_ttl_option_does_what_it_has_said() {
             let is_hit = rig.get(&name, ttl_s);
             counts[usize::from(is_hit)] += f64::from(u8::from(rig.now_ms > 200_000));
         });
-        let live = rig.deadlines.values().filter(|at_ms| **at_ms > rig.now_ms).count();
+        let live = rig.expiries.values().filter(|at_ms| **at_ms > rig.now_ms).count();
         (advice, live as f64 * f64::from(ITEM_BYTES), counts[1] / (counts[0] + counts[1]))
     };
     let (advice, bytes, hit_ratio) = play(60);
@@ -121,7 +121,7 @@ fn each_miss_has_its_reason() {
         for (name, kind) in [("deleted", Some(SampleKind::Delete)), ("evicted", None)] {
             let name = format!("{name}:{often}");
             rig.get(&name, 1000);
-            rig.deadlines.remove(&name);
+            rig.expiries.remove(&name);
             kind.into_iter().for_each(|kind| rig.note(&name, kind));
         }
     });

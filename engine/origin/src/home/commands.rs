@@ -9,34 +9,34 @@ const TEMPORARY: [&str; 7] = ["MOVED", "CLUSTERDOWN", "TRYAGAIN", "LOADING", "RE
 
 /// The kind of server at the home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(super) enum Product {
     Pinion,
     /// Redis or Valkey.
     Redis,
 }
 
-impl Dialect {
+impl Product {
     /// A command whose reply follows the invalidations of all earlier writes, and shows whether the server is a
     /// primary. Redis has one thread, so any command would do for the first.
     pub fn sync(self) -> &'static [&'static [u8]] {
         match self {
-            Dialect::Pinion => &[b"PINION", b"SYNC", b"WITHCLASSES"],
-            Dialect::Redis => &[b"HELLO", b"3"],
+            Product::Pinion => &[b"PINION", b"SYNC", b"WITHCLASSES"],
+            Product::Redis => &[b"HELLO", b"3"],
         }
     }
 
     /// The consistency classes in a reply to `sync`.
     pub fn classes(self, reply: &Value) -> Result<Vec<(Vec<u8>, u64)>, String> {
         match self {
-            Dialect::Pinion => client::parse_classes(reply).ok_or_else(unexpected),
-            Dialect::Redis if field(reply, "role") == Some("master") => Ok(Vec::new()),
-            Dialect::Redis => Err("it has become a replica".to_owned()),
+            Product::Pinion => client::parse_classes(reply).ok_or_else(unexpected),
+            Product::Redis if field(reply, "role") == Some("master") => Ok(Vec::new()),
+            Product::Redis => Err("it has become a replica".to_owned()),
         }
     }
 
     /// Appends the commands that read a key, and returns their number.
     pub fn encode_read(self, key: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> usize {
-        if self == Dialect::Pinion {
+        if self == Product::Pinion {
             let bytes_max = bytes_max.min(i64::MAX as usize).to_string();
             encode([b"PINION", &b"FETCH"[..], key, bytes_max.as_bytes()], out);
             return 1;
@@ -56,10 +56,10 @@ impl Dialect {
             (None, ..) => encode([b"DEL", key], out),
             (Some(value), 0, _) if ttl_ms == 0 => encode([b"SET", key, value], out),
             (Some(value), 0, _) => encode([b"SET", key, value, b"PX", ttl.as_bytes()], out),
-            (Some(value), _, Dialect::Pinion) => {
+            (Some(value), _, Product::Pinion) => {
                 encode([b"PINION", &b"STORE"[..], key, flags.as_bytes(), ttl.as_bytes(), value], out);
             }
-            (Some(_), _, Dialect::Redis) => return Err("the home is Redis, which cannot store memcached flags".into()),
+            (Some(_), _, Product::Redis) => return Err("the home is Redis, which cannot store memcached flags".into()),
         }
         Ok(())
     }

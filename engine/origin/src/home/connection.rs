@@ -2,7 +2,7 @@
 //!
 //! Certificate files are read for every connection, so replaced ones take effect without a reload.
 
-use super::commands::{Dialect, check, field, unexpected};
+use super::commands::{Product, check, field, unexpected};
 use crate::HomeTemplate;
 use crate::postgres::system_ca_file;
 use bytes::{Buf, BytesMut};
@@ -92,24 +92,24 @@ impl Target {
         .await
     }
 
-    /// Opens a connection that gets invalidations. Also returns the reply to its first `Dialect::sync`.
+    /// Opens a connection that gets invalidations. Also returns the reply to its first `Product::sync`.
     pub(super) async fn open_tracked(
         &self,
         address: &Address,
         bytes_max: usize,
-    ) -> Result<(Connection, Dialect, Value), String> {
+    ) -> Result<(Connection, Product, Value), String> {
         self.within(address, async {
             let (mut connection, hello) = self.open(address, bytes_max).await?;
             if self.database != 0 {
                 connection.call(&[b"SELECT", self.database.to_string().as_bytes()]).await?;
             }
             connection.call(&[b"CLIENT", b"TRACKING", b"ON"]).await?;
-            match connection.call(Dialect::Pinion.sync()).await {
-                Ok(classes) => Ok((connection, Dialect::Pinion, classes)),
+            match connection.call(Product::Pinion.sync()).await {
+                Ok(classes) => Ok((connection, Product::Pinion, classes)),
                 Err(why) if why.starts_with("ERR unknown command") && field(&hello, "mode") == Some("cluster") => {
                     Err("Redis Cluster cannot bound an edge's staleness; use a Pinion cluster, or one Redis".into())
                 }
-                Err(why) if why.starts_with("ERR unknown command") => Ok((connection, Dialect::Redis, hello)),
+                Err(why) if why.starts_with("ERR unknown command") => Ok((connection, Product::Redis, hello)),
                 Err(why) if why.starts_with("ERR") => Err("this version of Pinion has no edges; upgrade it".into()),
                 Err(why) => Err(why),
             }
@@ -173,9 +173,9 @@ impl Connection {
     }
 
     /// Reads a key, and returns the error if the user may not.
-    pub async fn try_read(&mut self, dialect: Dialect, key: &[u8]) -> Result<Option<String>, String> {
+    pub async fn try_read(&mut self, product: Product, key: &[u8]) -> Result<Option<String>, String> {
         let mut request = Vec::new();
-        dialect.encode_read(key, 0, &mut request);
+        product.encode_read(key, 0, &mut request);
         let reply = tokio::time::timeout(OPEN_TIMEOUT_MIN, self.exchange(&request)).await;
         Ok(check(&reply.map_err(|_| "a read got no answer")??).err().filter(|why| why.starts_with("NOPERM")))
     }

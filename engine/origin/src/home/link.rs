@@ -4,7 +4,7 @@
 //! - At most `pool` keys are in flight, so an emptied edge cannot flood its home.
 //! - A silent connection is kept for `SILENCE_MAX`, because a new one has to read everything again.
 
-use super::commands::{Dialect, check, is_temporary, unexpected};
+use super::commands::{Product, check, is_temporary, unexpected};
 use super::connection::{Connection, Reader, Socket, send};
 use super::router::Health;
 use super::{Home, HomeEvent, boot_ns};
@@ -87,7 +87,7 @@ struct Peer {
 /// The state of one connection.
 struct Session<'p> {
     peer: &'p Peer,
-    dialect: Dialect,
+    product: Product,
     awaited: Mutex<VecDeque<Awaited>>,
     /// The lowest bound among the template and the classes of its keys.
     bound_ms: AtomicU64,
@@ -142,10 +142,10 @@ impl Peer {
         has_read: &mut bool,
     ) -> Result<Infallible, String> {
         let (home, address) = (&self.home, &self.address);
-        let (Connection { reader, writer }, dialect, reply) =
+        let (Connection { reader, writer }, product, reply) =
             home.target.open_tracked(address, home.value_bytes_max).await?;
         let (awaited, bound_ms, round_trip_ns) = Default::default();
-        let session = Session { peer: self, dialect, awaited, bound_ms, round_trip_ns };
+        let session = Session { peer: self, product, awaited, bound_ms, round_trip_ns };
         session.note_classes(&reply).map_err(|why| format!("{address}: {why}"))?;
         self.reset(std::mem::replace(has_read, true));
         let (steps, arrived) = mpsc::unbounded_channel();
@@ -187,7 +187,7 @@ impl Session<'_> {
             // A reply is always due within half of `timeout-ms`, so silence means a fault.
             let interval_ns =
                 client::sync_interval_ns(self.bound_ms.load(Relaxed) * 1_000_000, self.round_trip_ns.load(Relaxed));
-            let due_ns = asked_ns + interval_ns.min((self.patience() / 2).as_nanos() as u64);
+            let due_ns = asked_ns + interval_ns.min((self.reply_timeout() / 2).as_nanos() as u64);
             let mut next = tokio::select! {
                 Some(call) = queue.recv() => Some(call),
                 () = sleep(Duration::from_nanos(due_ns.saturating_sub(boot_ns()))) => None,
@@ -196,7 +196,7 @@ impl Session<'_> {
             if sent.boot_ns >= due_ns {
                 asked_ns = sent.boot_ns;
                 self.awaited().push_back(Awaited::Sync(sent));
-                client::encode(self.dialect.sync(), &mut out);
+                client::encode(self.product.sync(), &mut out);
             }
             while let Some(call) = next {
                 // Its caller may have given up, and have sent a later write.
@@ -212,13 +212,13 @@ impl Session<'_> {
     fn encode(&self, call: Call, sent: Sent, out: &mut Vec<u8>) {
         let mut lacks_write = false;
         if let Some(write) = call.write.as_ref().filter(|write| write.result.get().is_none()) {
-            match self.dialect.encode_write(&call.key, write, out) {
+            match self.product.encode_write(&call.key, write, out) {
                 Ok(()) => lacks_write = true,
                 Err(why) => _ = write.result.set(Err(why)),
             }
             write.is_sent.store(lacks_write, Relaxed);
         }
-        let read_count = self.dialect.encode_read(&call.key, self.peer.home.value_bytes_max, out);
+        let read_count = self.product.encode_read(&call.key, self.peer.home.value_bytes_max, out);
         let replies = Replies { write: None, read: Vec::new(), sent_ms: sent.unix_ms };
         self.awaited().push_back(Awaited::Call { call, lacks_write, read_count, replies });
     }
@@ -242,9 +242,9 @@ impl Session<'_> {
     }
 
     async fn fill(&self, reader: &mut Reader) -> Result<(), String> {
-        let (began, patience) = (Instant::now(), self.patience());
+        let (began, limit) = (Instant::now(), self.reply_timeout());
         loop {
-            if let Ok(filled) = timeout(patience, reader.fill()).await {
+            if let Ok(filled) = timeout(limit, reader.fill()).await {
                 return filled;
             }
             let why = format!("no answer for {} ms", began.elapsed().as_millis());
@@ -296,7 +296,7 @@ impl Session<'_> {
     }
 
     fn note_classes(&self, reply: &Value) -> Result<(), String> {
-        let (classes, template) = (self.dialect.classes(reply)?, &self.peer.home.template);
+        let (classes, template) = (self.product.classes(reply)?, &self.peer.home.template);
         let is_ours =
             |prefix: &[u8]| prefix.starts_with(&template.key.prefix) || template.key.prefix.starts_with(prefix);
         let bounds = classes.iter().filter(|(prefix, ms)| *ms > 0 && is_ours(prefix)).map(|(_, ms)| *ms);
@@ -305,7 +305,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn patience(&self) -> Duration {
+    fn reply_timeout(&self) -> Duration {
         self.peer.home.template.timeout.clamp(Duration::from_millis(100), SILENCE_MAX)
     }
 

@@ -24,7 +24,7 @@ pub(crate) use pool::Pool;
 
 use crate::state::{Context, Shared};
 use crate::{HomeTemplate, Sink};
-use commands::Dialect;
+use commands::Product;
 use connection::Connection;
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Home {
 
 /// Opens a link to each primary, reads a key, and describes the template in one line.
 pub(crate) async fn check(template: &HomeTemplate, target: &Target) -> Result<String, String> {
-    let (mut found, mut dialect) = (Err(String::new()), Dialect::Pinion);
+    let (mut found, mut product) = (Err(String::new()), Product::Pinion);
     for seed in &template.seeds {
         if found.is_err() {
             found = target.discover(seed).await;
@@ -73,15 +73,15 @@ pub(crate) async fn check(template: &HomeTemplate, target: &Target) -> Result<St
     primaries.dedup();
     for address in &primaries {
         let mut connection: Connection;
-        (connection, dialect, _) = target.open_tracked(address, 1 << 20).await?;
+        (connection, product, _) = target.open_tracked(address, 1 << 20).await?;
         let probe = template.key.key(b"pinion-check");
-        let denial = connection.try_read(dialect, &probe).await?;
+        let denial = connection.try_read(product, &probe).await?;
         denial.map_or(Ok(()), |why| Err(format!("{address} refuses reads: {why}; grant +@read on these keys")))?;
     }
-    let kind = match (dialect, primaries.len()) {
-        (Dialect::Redis, _) => "Redis".to_owned(),
-        (Dialect::Pinion, 1) => "Pinion".to_owned(),
-        (Dialect::Pinion, count) => format!("{count} Pinion primaries"),
+    let kind = match (product, primaries.len()) {
+        (Product::Redis, _) => "Redis".to_owned(),
+        (Product::Pinion, 1) => "Pinion".to_owned(),
+        (Product::Pinion, count) => format!("{count} Pinion primaries"),
     };
     let writes = if template.is_written { ", passes writes on" } else { "" };
     Ok(format!("ok, reads {} ({kind}){writes}", template.url))

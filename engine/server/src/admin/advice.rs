@@ -15,7 +15,7 @@ use crate::admin::status::Samples;
 use crate::pace::clock::Clock;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// Advice visits the whole sample, which takes about a millisecond.
+/// Advice visits the whole sample.
 const POLLS_PER_ADVICE: u64 = 10;
 
 /// The advisor with its inputs and outputs.

@@ -103,7 +103,7 @@ pub(crate) fn check(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -
         return None;
     }
     let passed = match only_key(prepared, request) {
-        _ if let Some(error) = refusal(cache, cx) => Err(error),
+        _ if let Some(error) = ruled_out(cache, cx) => Err(error),
         Some(bytes) => {
             let template = cache.flights.template_of(&cache.clients, client, bytes)?;
             let key = Key { keyspace: cache.shards.keyspace(DATABASE), place: prepared.place, bytes };
@@ -119,7 +119,7 @@ pub(crate) fn check(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -
 
 /// The error for a request that origins rule out, other than by the use of a key in the client's database.
 #[inline]
-fn refusal(cache: &Cache, cx: Context<'_>) -> Option<CommandError> {
+fn ruled_out(cache: &Cache, cx: Context<'_>) -> Option<CommandError> {
     match cx.prepared.lookup {
         Lookup::Command(command @ (Command::Move | Command::Copy)) => {
             let target = cx.request.arg(if command == Command::Move { 1 } else { 2 });
