@@ -5,7 +5,6 @@ use serde_json::json;
 use status::advice::{Advice, CurvePoint};
 use status::text::bytes;
 
-use crate::address::DEFAULT_PORT;
 use crate::failure::{Exit, Failure, Kind};
 use crate::link::{Link, escape};
 use crate::output::Output;
@@ -17,11 +16,11 @@ const BAR_COLUMNS: f64 = 50.0;
 
 pub fn run(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
     let cluster = survey::one(target)?.status.cluster.unwrap_or_default();
-    let primaries = cluster.nodes.iter().filter(|node| node.slots > 0).map(|node| {
-        let (host, port) = node.address.rsplit_once(':').unwrap_or((&node.address, ""));
-        let other = || target.node(host, port.parse().unwrap_or(DEFAULT_PORT), node.tls_port);
-        if node.id == cluster.myself { target.clone() } else { other() }
-    });
+    let primaries = cluster
+        .nodes
+        .iter()
+        .filter(|node| node.slots > 0)
+        .map(|node| if node.id == cluster.myself { target.clone() } else { survey::target_of(target, node) });
     let targets = Some(Vec::from_iter(primaries)).filter(|all| !all.is_empty()).unwrap_or_else(|| vec![target.clone()]);
     let (mut servers, mut lines) = (Vec::new(), Vec::new());
     for target in &targets {

@@ -33,13 +33,16 @@ pub fn cluster(target: &Target, first: Report) -> Vec<Answer> {
     // A node that has met no other does not know its address.
     let address = own.into_iter().map(|node| node.address).find(|address| !address.starts_with(':'));
     let address = address.unwrap_or_else(|| target.address.to_string());
-    let targets = others.iter().map(|node| {
-        let (host, port) = node.address.rsplit_once(':').unwrap_or((&node.address, ""));
-        target.node(host, port.parse().unwrap_or(DEFAULT_PORT), node.tls_port)
-    });
+    let targets = others.iter().map(|node| target_of(target, node));
     let reports = all(&targets.collect::<Vec<_>>());
     let answers = others.into_iter().zip(reports).map(|(it, report)| Answer { id: it.id, address: it.address, report });
     [Answer { id: cluster.myself, address, report: Ok(first) }].into_iter().chain(answers).collect()
+}
+
+/// How to reach a node, with the login of `target`.
+pub fn target_of(target: &Target, node: &Node) -> Target {
+    let (host, port) = node.address.rsplit_once(':').unwrap_or((&node.address, ""));
+    target.node(host, port.parse().unwrap_or(DEFAULT_PORT), node.tls_port)
 }
 
 fn all(targets: &[Target]) -> Vec<Result<Report, Failure>> {
