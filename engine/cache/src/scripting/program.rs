@@ -9,6 +9,7 @@ use crate::error::CommandError;
 use crate::scripting::Digest;
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::Command;
+use crate::time::Now;
 
 /// A compiled script or function.
 #[derive(Clone, Debug)]
@@ -83,6 +84,8 @@ pub(crate) struct Running {
     pub has_written: bool,
     /// The stopwatch time of its start, in nanoseconds.
     pub began_ns: u64,
+    /// The time of its start, which its commands see until it ends.
+    pub began: Now,
     /// Its next step.
     pub step: Step,
     /// When it began to wait for the SSD, in monotonic microseconds.

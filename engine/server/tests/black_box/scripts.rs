@@ -161,3 +161,19 @@ fn a_script_stays_atomic_while_it_waits_for_other_cores() {
         }
     });
 }
+
+#[test]
+fn no_key_expires_while_a_script_has_yielded() {
+    let server = Server::start(&["--busy-reply-threshold", "1"]);
+    let script = "redis.call('set', 'brief', 'here', 'px', 1)
+                  local before = redis.call('time')
+                  redis.call('mget', 'a', 'b', 'c', 'd')
+                  local start = os.clock()
+                  repeat redis.call('info', 'server') for _ = 1, 100000 do end until os.clock() > start + 0.02
+                  local after = redis.call('time')
+                  return {redis.call('pttl', 'brief'), after[1] - before[1], after[2] - before[2]}";
+    let mut client = server.client();
+    assert_eq!(eval(&mut client, script), Ok(Value::Array([1, 0, 0].map(Value::Int).to_vec())));
+    repeat_until(&mut client, "PING", RedisResult::is_ok);
+    assert_eq!(redis::cmd("EXISTS").arg("brief").query(&mut client), Ok(0));
+}

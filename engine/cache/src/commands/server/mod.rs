@@ -44,7 +44,7 @@ pub(crate) const TIME: Spec = Spec {
 
 pub(crate) fn time(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) {
     const MICROSECONDS: u64 = 1_000_000;
-    let unix_us = cache.now.unix_us();
+    let unix_us = cache.scripts.frozen_time.unwrap_or(cache.now).unix_us();
     reply.array(2);
     for number in [unix_us / MICROSECONDS, unix_us % MICROSECONDS] {
         reply.bulk(itoa::Buffer::new().format(number).as_bytes());

@@ -10,6 +10,7 @@
 //! Invariants
 //! - Until the script ends, no other command reads or changes its shards, because they carry the busy mark. A script is
 //!   therefore atomic however long it takes.
+//! - Its commands see the time of its start, and shards with the mark expire nothing, so no key expires under it.
 //! - A script continues after its client disconnects, so its writes are never left half done.
 
 use keyspace::{Busy, CoreId, CoreSet};
@@ -93,7 +94,7 @@ impl Cache {
         let until_ns = self.timing.read() + SLICE_NS;
         let has_fetched = std::mem::replace(&mut self.fetches.is_done, true);
         self.shards.resume_group(slow.group);
-        let stop = calls::advance(self, &mut slow.running, YieldPolicy::At { until_ns, has_data });
+        let stop = advance_at_start_time(self, &mut slow.running, YieldPolicy::At { until_ns, has_data });
         self.shards.hold_group(false);
         self.fetches.is_done = has_fetched;
         let has_passed_threshold = slow.busy == Busy::Held && is_past_threshold(self, &slow.running);
@@ -177,6 +178,18 @@ pub(crate) fn suspend(cache: &mut Cache, running: Running, stop: Stop) {
     mark_busy(cache, &mut slow);
     schedule(cache, &mut slow, stop);
     cache.scripts.slow = Some(Box::new(slow));
+}
+
+/// Continues a script with the wall clock set back to its start. The monotonic clock runs on, for its timeouts.
+fn advance_at_start_time(cache: &mut Cache, running: &mut Running, policy: YieldPolicy) -> Stop {
+    let now_ms = std::mem::replace(&mut cache.now.unix_ms, running.began.unix_ms);
+    cache.shards.set_time(running.began.unix_ms);
+    cache.scripts.frozen_time = Some(running.began);
+    let stop = calls::advance(cache, running, policy);
+    cache.scripts.frozen_time = None;
+    cache.now.unix_ms = now_ms;
+    cache.shards.set_time(now_ms);
+    stop
 }
 
 /// Sets when a script that has stopped is resumed, and keeps the core from sleeping through its next step.
