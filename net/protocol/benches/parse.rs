@@ -8,7 +8,7 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use bytes::Bytes;
-use pinion_protocol::resp::{Assembler, FedState, Limits, Parsed, parse, reply::skip_reply};
+use pinion_protocol::resp::{Assembler, FedState, Limits, Parsed, parse, reply::Scanner};
 use pinion_protocol::{ArgBuffer, Reply, Request, Version};
 
 /// Requests per receive.
@@ -109,7 +109,7 @@ fn replies(value: &[u8]) {
 
 fn skip_all(input: &[u8]) -> usize {
     let mut at = 0;
-    while let Ok(Some(len)) = skip_reply(&input[at..]) {
+    while let Ok(Some(len)) = Scanner::default().scan(&input[at..]) {
         at += len;
     }
     at

@@ -3,10 +3,10 @@
 #![cfg_attr(not(test), no_main)]
 
 use libfuzzer_sys::fuzz_target;
-use pinion_protocol::resp::reply::{parse_reply, skip_reply};
+use pinion_protocol::resp::reply::{Scanner, parse_reply};
 
 fuzz_target!(|input: &[u8]| {
-    let skipped = skip_reply(input);
+    let skipped = Scanner::default().scan(input);
     match parse_reply(input) {
         Ok(Some((_, len))) => assert_eq!(skipped, Ok(Some(len))),
         Ok(None) => assert!(!matches!(skipped, Ok(Some(_))), "a cut reply has no end"),

@@ -1,4 +1,4 @@
-//! Reply parsing for clients: `parse_reply` builds a value; `Scanner` and `skip_reply` only find where a reply ends.
+//! Reply parsing for clients: `parse_reply` builds a value; `Scanner` only finds where a reply ends.
 //!
 //! Invariants
 //! - Nesting depth and line length are bounded. Memory grows with the bytes received, not with announced lengths.
@@ -125,25 +125,6 @@ pub fn parse_reply(input: &[u8]) -> Result<Option<(Value, usize)>, ReplyError> {
         Err(Stop::Incomplete) => Ok(None),
         Err(Stop::Invalid(error)) => Err(error),
     }
-}
-
-/// Returns the length of the reply at the start of `input`, or `None` if it is incomplete. Does not allocate, and
-/// validates only what is needed to find the end.
-///
-/// # Errors
-/// `input` does not start with a reply.
-#[inline]
-pub fn skip_reply(input: &[u8]) -> Result<Option<usize>, ReplyError> {
-    // Fast path: under load nearly every reply is one short bulk string.
-    if let Some((len, header_bytes)) = header::short(input, b'$') {
-        let whole = header_bytes + len + 2;
-        return match input.get(whole - 2..whole) {
-            Some(b"\r\n") => Ok(Some(whole)),
-            Some(_) => Err(ReplyError::Line),
-            None => Ok(None),
-        };
-    }
-    Scanner::default().scan(input)
 }
 
 /// Finds the end of a reply that arrives in pieces. Elements that are complete are not scanned again.
@@ -372,12 +353,11 @@ mod tests {
     fn check(input: &[u8], expected: Value) {
         let shown = input.escape_ascii();
         assert_eq!(parse_reply(&[input, b"+OK\r\n"].concat()), Ok(Some((expected, input.len()))), "{shown}");
-        assert_eq!(skip_reply(&[input, b"+OK\r\n"].concat()), Ok(Some(input.len())), "{shown}");
+        assert_eq!(Scanner::default().scan(&[input, b"+OK\r\n"].concat()), Ok(Some(input.len())), "{shown}");
         let mut scanner = Scanner::default();
         for cut in 0..input.len() {
             assert_eq!(scanner.scan(&input[..cut]), Ok(None), "{shown} cut at {cut}");
             assert_eq!(parse_reply(&input[..cut]), Ok(None), "{shown} cut at {cut}");
-            assert_eq!(skip_reply(&input[..cut]), Ok(None), "{shown} cut at {cut}");
         }
         assert_eq!([scanner.scan(input), scanner.scan(input)], [Ok(Some(input.len())); 2], "{shown}");
     }
@@ -441,7 +421,7 @@ mod tests {
     #[test]
     fn the_element_count_cannot_overflow() {
         let input = b"%9223372036854775807\r\n".repeat(3);
-        assert_eq!(skip_reply(&input), Err(ReplyError::Length));
+        assert_eq!(Scanner::default().scan(&input), Err(ReplyError::Length));
         assert_eq!(parse_reply(&input), Ok(None));
     }
 }

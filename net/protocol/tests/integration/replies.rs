@@ -1,7 +1,7 @@
 //! Checks that encoded replies parse back, and that no input makes a reply parser panic.
 
 use bytes::Bytes;
-use pinion_protocol::resp::reply::{Value, parse_reply, skip_reply};
+use pinion_protocol::resp::reply::{Scanner, Value, parse_reply};
 use pinion_protocol::{Reply, Spliced, Version};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -80,16 +80,16 @@ proptest! {
     #[test]
     fn what_is_written_reads_back(value in value(), cut in any::<prop::sample::Index>()) {
         let wire = encode(&value, Version::Resp3);
-        prop_assert_eq!(skip_reply(&wire), Ok(Some(wire.len())));
+        prop_assert_eq!(Scanner::default().scan(&wire), Ok(Some(wire.len())));
         prop_assert_eq!(parse_reply(&wire), Ok(Some((value, wire.len()))));
         let cut = &wire[..cut.index(wire.len())];
-        prop_assert_eq!((parse_reply(cut), skip_reply(cut)), (Ok(None), Ok(None)));
+        prop_assert_eq!((parse_reply(cut), Scanner::default().scan(cut)), (Ok(None), Ok(None)));
     }
 
     #[test]
     fn resp2_encodes_a_value_as_one_reply(value in value()) {
         let wire = encode(&value, Version::Resp2);
-        prop_assert_eq!(skip_reply(&wire), Ok(Some(wire.len())));
+        prop_assert_eq!(Scanner::default().scan(&wire), Ok(Some(wire.len())));
         prop_assert!(matches!(parse_reply(&wire), Ok(Some((_, len))) if len == wire.len()));
     }
 
@@ -101,8 +101,8 @@ proptest! {
         ],
     ) {
         match parse_reply(&input) {
-            Ok(found) => prop_assert_eq!(skip_reply(&input), Ok(found.map(|(_, len)| len))),
-            Err(_) => { let _ = skip_reply(&input); }
+            Ok(found) => prop_assert_eq!(Scanner::default().scan(&input), Ok(found.map(|(_, len)| len))),
+            Err(_) => { let _ = Scanner::default().scan(&input); }
         }
     }
 }
