@@ -102,6 +102,7 @@ fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])]) -> 
     let mut section = Section { heading: "Load".into(), ..Section::default() };
     section.charts.push(percentiles(curves.iter().copied(), false));
     if loads.is_empty() {
+        section.grid = Some(curve_grid(curves));
         return Some(section);
     }
     section.grid = Some(load_grid(loads));
@@ -120,6 +121,18 @@ fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])]) -> 
         section.charts.push(titled(format!("Latency over time, {name}"), Chart::Heat { span_ms, bands_us, columns }));
     }
     Some(section)
+}
+
+/// A row of percentiles for each histogram.
+fn curve_grid(curves: &[(&str, &[(f64, f64)])]) -> Grid {
+    let mut grid =
+        Grid::new([("", ""), ("p50", "p50 µs"), ("p99", "p99 µs"), ("p99.9", "p99.9 µs"), ("max", "max µs")]);
+    for (name, points) in curves {
+        let at = |wanted: f64| points.iter().find(|(quantile, _)| *quantile >= wanted).map(|(_, us)| *us);
+        let cells = [0.5, 0.99, 0.999, 1.0].map(|quantile| Cell::known(at(quantile), Unit::Us));
+        grid.rows.push(std::iter::once(Cell::from(*name)).chain(cells).collect());
+    }
+    grid
 }
 
 /// Notes on a run, other than its caveats.

@@ -337,6 +337,13 @@ fn a_report_in_json_can_be_read_again() {
 }
 
 #[test]
+fn a_histogram_alone_has_a_table_of_percentiles() {
+    let curve = Results::Curve(vec![(0.5, 10.0), (0.995, 20.0), (0.9995, 30.0), (1.0, 40.0)]);
+    let csv = super::sections::page(None, &[source("a", curve)]).csv();
+    assert_eq!(csv, "section,,p50 µs,p99 µs,p99.9 µs,max µs\nLoad,a,10,20,30,40\n");
+}
+
+#[test]
 fn of_two_runs_the_differences_are_marked() {
     let sources =
         [source("before", Results::Load(Box::new(load(50)))), source("after", Results::Load(Box::new(load(100))))];
