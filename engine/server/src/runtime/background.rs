@@ -279,7 +279,11 @@ fn start_backups(
     let SharedState { saves, replica_role, primary_role, clustering, origins, routing, clock, stop, .. } =
         common.clone();
     let (live, files, inboxes, has_ended) = (live.clone(), files.clone(), inboxes.to_vec(), Arc::default());
-    let hands_over = live.settings().backup_on_shutdown;
+    let is_replica = live.settings().replicaof.is_some();
+    let hands_over = live.settings().backup_on_shutdown && !is_replica;
+    if live.settings().backup_on_shutdown && is_replica {
+        tracing::warn!("backup-on-shutdown has no effect, because this server starts as a replica");
+    }
     let context = backup::Context {
         live,
         saves,

@@ -168,7 +168,6 @@ impl Settings {
             (self.backup_url.is_none(), "also requires backup-url"),
             (self.save.is_empty(), "also requires save, because it uploads the snapshot of the shutdown"),
             (self.cluster_enabled, "is not available in a cluster"),
-            (self.replicaof.is_some(), "is not available on a replica"),
             (self.appendonly, "cannot be combined with appendonly"),
             (!self.l2_path.is_empty(), "cannot be combined with an SSD tier"),
         ];

@@ -197,17 +197,22 @@ impl Settings {
         }
     }
 
-    /// Rejects an admin port or a range of direct ports that overlaps another listener, and a range beyond 65535.
+    /// Rejects listeners that share a port, and a range of direct ports beyond 65535.
     pub(super) fn check_ports(&self) -> Result<(), (&'static str, InvalidValue)> {
-        let others = [
+        // The default memcached port gives way to `port`.
+        let gives_way = self.memcached_port == self.port && self.port == Settings::default().memcached_port;
+        let ports = [
             ("port", self.port),
-            ("memcached-port", self.memcached_port),
+            ("memcached-port", if gives_way { 0 } else { self.memcached_port }),
             ("tls-port", self.tls_port),
             ("tls-memcached-port", self.tls_memcached_port),
-            ("cluster-port", self.cluster_port),
+            ("cluster-port", if self.cluster_enabled { self.cluster_port } else { 0 }),
+            ("admin-port", self.admin_port),
         ];
-        if let Some((name, _)) = others.into_iter().find(|(_, port)| *port != 0 && *port == self.admin_port) {
-            return Err(("admin-port", InvalidValue::new(format!("{name} is the same port"), "choose another port")));
+        for (at, (setting, port)) in ports.into_iter().enumerate() {
+            if let Some((name, _)) = ports[..at].iter().find(|(_, other)| port != 0 && port == *other) {
+                return Err((setting, InvalidValue::new(format!("{name} is the same port"), "choose another port")));
+            }
         }
         self.check_port_range("direct-ports", self.direct_ports)?;
         self.check_port_range("tls-direct-ports", self.tls_direct_ports)
@@ -254,6 +259,17 @@ fn port_of_core(first: u16, core: usize) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn listeners_cannot_share_a_port() {
+        let refused = |settings: Settings| settings.check_ports().err().map(|(setting, _)| setting);
+        let default = Settings::default;
+        assert_eq!(refused(Settings { memcached_port: 6379, ..default() }), Some("memcached-port"));
+        assert_eq!(refused(Settings { tls_port: 6379, ..default() }), Some("tls-port"));
+        assert_eq!(refused(Settings { cluster_enabled: true, cluster_port: 6379, ..default() }), Some("cluster-port"));
+        assert_eq!(refused(Settings { cluster_port: 6379, ..default() }), None);
+        assert_eq!(refused(Settings { port: 11211, ..default() }), None);
+    }
 
     #[test]
     fn an_ipv6_seed_needs_no_port() {

@@ -307,7 +307,7 @@ impl Importer {
             None | Some("noeviction") => ", and rejects writes above it",
             Some(_) => "",
         };
-        let reason = format!("the file sets no limit; Pinion uses half of the host's memory{refuses}");
+        let reason = format!("the file sets no limit; by default Pinion uses half of the host's memory{refuses}");
         self.remark(InvalidValue::new(reason, "set maxmemory and maxmemory-policy"));
     }
 
@@ -486,8 +486,8 @@ mod tests {
         let check = |content: &str, refuses: &str| {
             let Imported { toml, remarks, .. } = imported(content);
             let expected = format!(
-                "redis.conf: maxmemory: the file sets no limit; Pinion uses half of the host's memory{refuses}; \
-                 set maxmemory and maxmemory-policy"
+                "redis.conf: maxmemory: the file sets no limit; by default Pinion uses half of the host's \
+                 memory{refuses}; set maxmemory and maxmemory-policy"
             );
             assert_eq!(remarks, [expected]);
             assert!(toml.contains("\nmaxmemory = 0\n"), "{toml}");

@@ -252,6 +252,9 @@ pub(super) fn content(path: &Path, kind: &str, read_file: ReadFile<'_>) -> Resul
     let refuse = |invalid| SettingsError::new(path.display().to_string(), invalid);
     let FileText { text, .. } = read_file(path).map_err(|error| {
         let hint = match error.kind() {
+            io::ErrorKind::InvalidData if path.extension().is_some_and(|extension| extension == "rdb") => {
+                "to load a snapshot, pass its directory as --dir and its name as --dbfilename, with --save"
+            }
             io::ErrorKind::InvalidData => "save it as UTF-8; convert a redis.conf with --import-redis-conf",
             _ => "specify a readable file",
         };

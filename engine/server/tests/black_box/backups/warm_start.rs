@@ -75,6 +75,18 @@ fn a_server_that_has_had_a_replica_leaves_no_proof() {
 }
 
 #[test]
+fn a_server_that_starts_as_a_replica_loads_no_backup_and_voids_the_proof() {
+    let share = Share::new();
+    run_once(&share, "old");
+    let primary = format!("127.0.0.1 {}", free_port());
+    let (replica, mut client) = share.server("a", &[&HANDS_OVER[..], &["--replicaof", &primary]].concat());
+    assert_eq!(value(&mut client), None);
+    wait_until("its start is recorded", || entries(&share.path("a/starts")).iter().any(|it| it.parse() == Ok(2)));
+    assert!(replica.stop().contains("backup-on-shutdown has no effect"));
+    assert_eq!(run_once(&share, "x"), None);
+}
+
+#[test]
 fn a_current_backup_wins_over_an_older_local_snapshot_and_survives_a_failed_start() {
     let (share, directory) = (Share::new(), tempfile::tempdir().unwrap());
     let flags = [&HANDS_OVER[..], &["--dir", path_text(directory.path())]].concat();
