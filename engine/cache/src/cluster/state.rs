@@ -11,7 +11,7 @@ use std::time::Duration;
 use cluster::{Health, Healths, MigrationStatus, Node, NodeId, NodeProblem, View, Vote};
 use keyspace::FrozenValue;
 
-use crate::cluster::ReplicaProof;
+use crate::cluster::{IncomingSlots, ReplicaProof};
 use crate::replication::Primary;
 
 /// Number of recent durations that quantiles are computed from.
@@ -22,8 +22,9 @@ const RELEASED_MAX: usize = 1024;
 
 /// Persists the cluster view.
 pub trait ViewStore: Send + Sync {
-    /// Saves the view for the next start, and logs any failure. `has_gained`: this node has gained slots.
-    fn save(&self, cluster_state: Arc<ClusterState>, has_gained: bool);
+    /// Saves the view for the next start, and logs any failure. `is_urgent`: this node has gained slots or begun to
+    /// import some, so a start with the previous view would delete their keys.
+    fn save(&self, cluster_state: Arc<ClusterState>, is_urgent: bool);
 
     /// Waits until the last save has completed. False if that has failed.
     fn finish(&self) -> bool;
@@ -39,17 +40,6 @@ pub struct ClusterState {
     /// Slots whose requests are held until another node takes them over, in ascending order.
     pub(crate) held: Vec<u16>,
     pub(crate) expected: Vec<IncomingSlots>,
-}
-
-/// Slots that are being imported: their keys arrive before their ownership.
-#[derive(Clone, Debug)]
-pub(crate) struct IncomingSlots {
-    /// The id of the migration.
-    pub session: u64,
-    /// The id of the client that sends the keys.
-    pub client: u64,
-    /// In ascending order.
-    pub slots: Vec<u16>,
 }
 
 impl ClusterState {

@@ -100,13 +100,17 @@ pub(crate) fn hold_slots(cache: &mut Cache, slots: Vec<u16>) -> Result<(), Comma
 pub(crate) fn expect_slots(cache: &mut Cache, client: ClientIndex, session: u64, slots: Vec<u16>) {
     cache.shards.remove_slots(&slots);
     let (client, mut cancelled) = (cache.clients.get(client).id(), Vec::new());
+    let has_begun = !slots.is_empty();
     change_state(cache, |cluster_state| {
         cancelled.extend(cluster_state.expected.iter().flat_map(|it| it.slots.iter().copied()));
         let is_disjoint = |other: &IncomingSlots| other.slots.iter().all(|slot| slots.binary_search(slot).is_err());
         cluster_state.expected.retain(|other| other.session != session && is_disjoint(other));
-        cluster_state.expected.extend((!slots.is_empty()).then_some(IncomingSlots { session, client, slots }));
+        cluster_state.expected.extend(has_begun.then_some(IncomingSlots { session, client, slots }));
         cancelled.retain(|slot| cluster_state.is_foreign(*slot) && cluster_state.expected(*slot).is_none());
     });
+    if let Some(clustering) = cache.cluster.clustering() {
+        clustering.view_store().save(clustering.cluster_state(), has_begun);
+    }
     // The keys in memory are swept in the background.
     cache.shards.drop_slots_on_ssd(&cancelled);
 }

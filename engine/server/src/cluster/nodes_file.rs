@@ -103,7 +103,9 @@ impl NodesFile {
                 self.port
             )
         })?;
-        Ok(Some(ClusterState::new(view, own)))
+        let mut state = ClusterState::new(view, own);
+        state.restore_imports(&text).map_err(|error| format!("{name}: {error}; {hint}"))?;
+        Ok(Some(state))
     }
 
     /// Creates the state of a node that knows no other. Without an ID it is a new node.
@@ -125,7 +127,7 @@ impl NodesFile {
     fn write(&self, state: &ClusterState) -> io::Result<()> {
         let temporary = self.path.with_extension("temp");
         let mut file = File::create(&temporary)?;
-        file.write_all(state.view.versioned_file(state.own).as_bytes())?;
+        file.write_all((state.view.versioned_file(state.own) + &state.import_lines()).as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, &self.path)?;
         File::open(self.path.parent().unwrap_or(Path::new(".")))?.sync_all()
@@ -138,20 +140,20 @@ struct Writer {
     // Arc and mutexes: shared with the background thread. Whichever thread holds `file` writes the pending view.
     file: Arc<Mutex<NodesFile>>,
     pending: Arc<Mutex<Option<Arc<ClusterState>>>>,
-    /// The AOF is enabled, so a view in which this node gains slots is written synchronously. After a crash, a slot
-    /// that is missing from the file would start empty.
+    /// The AOF is enabled, so a view in which this node gains or imports slots is written synchronously. After a
+    /// crash, a slot that is missing from the file would start empty.
     has_aof: bool,
 }
 
 impl ViewStore for Writer {
-    fn save(&self, state: Arc<ClusterState>, has_gained: bool) {
+    fn save(&self, state: Arc<ClusterState>, is_urgent: bool) {
         let is_scheduled = self.pending.lock().expect("the lock is not poisoned").replace(state).is_some();
         let writer = self.clone();
         let later = move || {
             thread::sleep(WRITE_DELAY);
             writer.finish();
         };
-        if has_gained && self.has_aof || !is_scheduled && start_thread("pinion-nodes", later).is_err() {
+        if is_urgent && self.has_aof || !is_scheduled && start_thread("pinion-nodes", later).is_err() {
             self.finish();
         }
     }

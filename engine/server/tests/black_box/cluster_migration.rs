@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use redis::{Commands, Connection, Value};
 use testkit::{Server, exchange, query, run, two_cores, wait_until};
 
-use crate::cluster::{Member, client, three_primaries, wait_for_voters};
+use crate::cluster::{Member, client, join, three_primaries, wait_for_voters};
 use crate::cluster_changes::{SLOT, StopOnDrop, move_slot, pair};
 
 /// Builds a large value of each type. The stream has pending entries that were trimmed and deleted.
@@ -125,6 +125,28 @@ fn a_large_hash_moves_while_its_fields_expire() {
     let [source, _target] = members;
     let log = source.server.stop();
     assert!(!log.contains("cannot migrate"), "{log}");
+}
+
+#[test]
+fn a_target_that_restarts_before_the_commit_keeps_the_keys() {
+    let mut members = [(); 5].map(|()| Member::start_with(&["--appendonly", "yes", "--cluster-node-timeout", "6000"]));
+    assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    join(&members);
+    members[0].wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_voters:5"));
+    let [source, target, others @ ..] = &mut members;
+    let start = format!("PINION MOVE-SLOTS {} {SLOT} {SLOT}", target.id());
+    assert_eq!(source.ask("SET k2 v"), "ok");
+    // Without a majority, the source copies the keys, and then waits for its commit.
+    others.iter().for_each(|member| member.server.freeze());
+    assert_eq!(source.ask(&start), "ok");
+    target.wait_for_reply("DBSIZE", |count| count == "int(1)");
+    source.wait_for_reply("INFO commandstats", |stats| stats.contains("hold-slots"));
+    assert_eq!(target.ask("SAVE"), "ok");
+    target.server.kill();
+    target.start_again().unwrap();
+    others.iter().for_each(|member| member.server.signal("-CONT"));
+    target.wait_for_reply("EXISTS k2", |answer| answer.starts_with("int"));
+    assert_eq!(target.ask("EXISTS k2"), "int(1)");
 }
 
 #[test]

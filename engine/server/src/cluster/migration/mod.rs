@@ -4,6 +4,7 @@
 //!
 //! Absent on purpose: a slot with two primaries. Clients see -MOVED, never -ASK.
 
+mod abandoned;
 mod auto_handover;
 mod copier;
 mod failover;
@@ -23,6 +24,7 @@ use cluster::{Change, MigrationState, Node, Status};
 use consensus::{Applied, Order};
 use tokio::sync::mpsc::UnboundedSender;
 
+use self::abandoned::AbandonedImports;
 use self::auto_handover::HealthWatch;
 use self::handover::{Batch, Environment, Handover};
 use self::queue::{Migration, Queue};
@@ -67,9 +69,10 @@ impl Migrator {
     /// Runs tasks until the server stops.
     pub fn run(mut self, tasks: &Receiver<MigrationTask>) {
         let (mut queue, mut of_primary, mut rebalancer) = (Queue::default(), Vec::new(), Rebalancer::default());
-        let mut health_watch = HealthWatch::default();
+        let (mut health_watch, mut abandoned) = (HealthWatch::default(), AbandonedImports::default());
         while !(self.has_ended)() {
             health_watch.poll(&self);
+            abandoned.poll(&self);
             match self.clustering.cluster_state().myself().primary {
                 None => queue.inherit(std::mem::take(&mut of_primary)),
                 Some(primary) => {
