@@ -131,6 +131,13 @@ mod tests {
     }
 
     #[test]
+    fn a_node_of_an_older_version_is_not_to_be_replaced() {
+        let older = Answer { report: Err(Kind::Unsupported.because("older")), ..answer("b", true, 1, &[]) };
+        let [problem] = &merge(&[answer("a", true, 1, &[]), older])[..] else { panic!("one problem") };
+        assert!(problem.severity == Severity::Warning && problem.remedy.starts_with("Finish the upgrade"));
+    }
+
+    #[test]
     fn a_silent_node_that_is_marked_down_does_not_change_the_verdict() {
         let mut knowing = answer("a", true, 1, &["node-down - b"]);
         let cluster = knowing.report.as_mut().unwrap().status.cluster.as_mut().unwrap();

@@ -68,7 +68,9 @@ pub fn runbook(problem: &Problem) -> String {
 
 /// The problem of a server that gave no status. `node` is its address in a cluster.
 pub fn unreachable(failure: &Failure, node: Option<String>) -> Problem {
+    let is_older = failure.kind == Kind::Unsupported && node.is_some();
     let remedy = match node {
+        Some(_) if is_older => "Finish the upgrade. Until then, this node's own problems are not shown.",
         Some(_) => {
             "Start the node, or check the network to it. If it is gone for good, run `pinion-ctl cluster replace`."
         }
@@ -77,7 +79,8 @@ pub fn unreachable(failure: &Failure, node: Option<String>) -> Problem {
         }
     };
     let (id, summary) = ("unreachable".to_owned(), failure.message.clone());
-    Problem { id, severity: Severity::Critical, node, summary, remedy: remedy.to_owned() }
+    let severity = if is_older { Severity::Warning } else { Severity::Critical };
+    Problem { id, severity, node, summary, remedy: remedy.to_owned() }
 }
 
 /// Asks one server for its status. If it does not answer, prints that as the verdict, and returns `None`.
