@@ -159,4 +159,6 @@ pub(super) fn apply_memory_limit(cache: &mut Cache) {
     // A replica must hold everything that its primary sends.
     let bytes = if cache.is_replica() { set_bytes.max(cache.host_memory_bytes) } else { set_bytes };
     cache.shards.set_limit(bytes);
+    let soft_bytes = cache.is_replica().then_some(set_bytes);
+    cache.shards.memory_mut().set_soft_limit(soft_bytes);
 }

@@ -129,3 +129,29 @@ fn a_lower_limit_evicts_no_more_collections_than_it_must() {
     wait_until("the gaps are closed", || resident_bytes(&server) <= 128 << 20);
     wait_until("the limit recovers", || number(&mut client, "pinion_effective_limit_bytes") > 70 << 20);
 }
+
+#[test]
+fn a_replica_compacts_at_its_limit_and_keeps_what_exceeds_it() {
+    let (primary, mut client) = start(3 * LIMIT_BYTES, &[]);
+    let source = format!("127.0.0.1 {}", primary.port);
+    let replica = Server::start(&["--maxmemory", &LIMIT_BYTES.to_string(), "--replicaof", &source]);
+    let mut reader = replica.client();
+    testkit::wait_for_field(&mut reader, "master_link_status", "up");
+    let mut write = |rounds: Range<u32>, kept_every: u32| {
+        for round in rounds {
+            // A longer value cannot overwrite the old one in place.
+            let (mut pipeline, value) = (redis::pipe(), "v".repeat(400 + 8 * round.min(150) as usize));
+            for index in 0..1000 {
+                let version = if index % kept_every == 0 { round } else { 0 };
+                pipeline.set(format!("{version}:{index}"), &value);
+            }
+            pipeline.cmd("WAIT").arg(1).arg(0).exec(&mut client).unwrap();
+        }
+        query::<u64>(&mut client, "DBSIZE")
+    };
+    // The keys that are never written again keep nearly every segment in use.
+    write(0..150, 10);
+    wait_until("the replica is within its limit", || resident_bytes(&replica) < LIMIT_BYTES / 100 * 105);
+    assert_eq!(write(150..205, 1), query::<u64>(&mut reader, "DBSIZE"));
+    assert!(resident_bytes(&replica) > LIMIT_BYTES);
+}

@@ -27,7 +27,9 @@ mod excess;
 mod orphans;
 mod pins;
 mod pool;
+mod queues;
 mod quota;
+mod soft_limit;
 mod transfer;
 
 pub(crate) use account::Account;
@@ -46,9 +48,9 @@ use item::INLINE_VALUE_BYTES_MAX;
 
 use crate::eviction::ghost::Ghost;
 use crate::eviction::s3fifo::Tuning;
-use crate::eviction::{Balance, NewItem, Order, Policy, Scope};
+use crate::eviction::{Policy, Scope};
 use crate::index::SEGMENT_BYTES_MAX;
-use crate::log::{ChainId, Lifetime, Queue};
+use crate::log::ChainId;
 use crate::raw::{Arena, ArenaMappings, Prefault, SegmentMemory};
 use crate::reclaim::Cursors;
 use crate::store::heap::{Heap, HeapValue};
@@ -59,6 +61,7 @@ use orphans::Orphans;
 use pins::Pins;
 use pool::Pool;
 use quota::Quota;
+use soft_limit::SoftLimit;
 
 /// The minimum limit per core. The open segments and indexes of eight stores take a quarter of it.
 pub const LIMIT_BYTES_MIN: u64 = 8 * 1024 * 1024;
@@ -98,8 +101,6 @@ const VALUE_DIVISOR: u64 = 8;
 const INDEX_BYTES_PER_ITEM: u64 = 24;
 /// The maximum padding of a record.
 const RECORD_PAD_BYTES: usize = 7;
-/// The ghost table is sized for items of this size, or for the actual item count if that is higher.
-const GHOST_ITEM_BYTES: u64 = 128;
 
 /// Removed values that are still referenced (orphans) may push memory use over the quota by the quota divided by this.
 const ORPHAN_DIVISOR: u64 = 8;
@@ -159,6 +160,7 @@ pub struct Memory {
     /// The limit of the whole process.
     limit_bytes: u64,
     quota: Quota,
+    soft_limit: Option<SoftLimit>,
     value_bytes_max: u64,
     /// The limit currently enforced on the stores: the effective limit minus the bytes charged from outside them. When
     /// that target drops, this follows in steps, to bound the eviction work per call.
@@ -210,6 +212,7 @@ impl Memory {
             value_bytes_max: options.limit_bytes / options.value_divisor,
             ceiling_bytes: quota.bytes,
             quota,
+            soft_limit: None,
             granted_bytes: u64::MAX,
             orphans: Orphans::default(),
             partial_bytes: 0,
@@ -278,9 +281,9 @@ impl Memory {
         self.limit_bytes / self.quota.core_count() as u64
     }
 
-    /// What the program's own memory leaves of the limit, divided by the number of cores.
+    /// What the program's own memory leaves of the limit or the soft limit, divided by the number of cores.
     pub fn even_usable_bytes(&self) -> u64 {
-        self.usable_bytes() / self.quota.core_count() as u64
+        self.usable_part(self.target_bytes()) / self.quota.core_count() as u64
     }
 
     /// Sets the eviction policy. Items stay in their queues.
@@ -364,16 +367,17 @@ impl Memory {
     /// Reports the process's resident memory minus the bytes that all cores account for, which may be negative. The
     /// limit is reduced by a moving average of these readings. Call it every 100 ms.
     pub fn feedback(&mut self, excess_bytes: i64) {
-        let [accounted, estimate, limit] =
-            [self.process_bytes(), self.excess.bytes(), self.limit_bytes].map(|it| it.try_into().unwrap_or(i64::MAX));
+        let [accounted, estimate, limit] = [self.process_bytes(), self.excess.bytes(), self.target_bytes()]
+            .map(|it| it.try_into().unwrap_or(i64::MAX));
         let reading = Reading { excess: excess_bytes, resident: excess_bytes.saturating_add(accounted) };
-        let has_heap = self.account.heap_bytes > self.quota.bytes / HEAP_DIVISOR;
+        let has_heap = self.account.heap_bytes > self.target_quota_bytes() / HEAP_DIVISOR;
         self.excess.add_reading(self.defrag.filter(reading, estimate, limit, has_heap), reading.resident > limit);
         if self.granted_bytes < u64::MAX {
             self.pool.retry_mapping();
             self.limit_to_mapped();
         }
         self.refresh_quota();
+        self.refresh_soft_quota();
         self.trim(FEEDBACK_TRIMS);
     }
 
@@ -391,7 +395,8 @@ impl Memory {
     /// Whether maintenance has removed collections to free, or pages to return to the OS.
     pub fn has_memory_to_return(&self) -> bool {
         self.orphans.has_objects()
-            || self.pool.retained() > 0 && self.pool.used() + self.pool.retained() > self.allowed_segments()
+            || self.pool.retained() > 0
+                && self.pool.used() + self.pool.retained() > self.target_segments(self.allowed_segments())
     }
 
     /// All bytes that this core accounts for, including free resident segments. Comparable to resident memory.
@@ -464,7 +469,11 @@ impl Memory {
     /// The limit minus the excess of resident memory, but at least 3/8 of the limit, so that a wrong reading cannot
     /// empty the cache. At the smallest `maxmemory`, the program itself takes over half.
     fn usable_bytes(&self) -> u64 {
-        self.limit_bytes - self.excess.bytes().min(self.limit_bytes / 8 * 5)
+        self.usable_part(self.limit_bytes)
+    }
+
+    fn usable_part(&self, limit_bytes: u64) -> u64 {
+        limit_bytes - self.excess.bytes().min(limit_bytes / 8 * 5)
     }
 
     /// The target for `ceiling_bytes`: the quota minus the bytes charged from outside the stores.
@@ -557,9 +566,9 @@ impl Memory {
 
     #[inline]
     fn is_within_ceiling(&self) -> bool {
-        let allowed = self.allowed_segments();
+        let target = self.target_segments(self.allowed_segments());
         self.account.charged() <= self.threshold()
-            && self.pool.used() + self.watermark(allowed).max(self.pool.retained()) <= allowed
+            && self.pool.used() + self.watermark(target).max(self.pool.retained()) <= target
     }
 
     /// Whether something has to be evicted now.
@@ -570,8 +579,8 @@ impl Memory {
 
     /// Whether compaction has to free segments.
     pub(crate) fn is_short_of_segments(&self) -> bool {
-        let allowed = self.allowed_segments();
-        self.pool.used() + self.watermark(allowed) > allowed
+        let target = self.target_segments(self.allowed_segments());
+        self.pool.used() + self.watermark(target) > target
     }
 
     /// Whether inserts could not take `count` more segments.
@@ -624,8 +633,7 @@ impl Memory {
 
     /// Releases the pages of up to `count_max` free segments above the allowed number to the OS.
     pub(crate) fn trim(&mut self, count_max: usize) {
-        let allowed = self.allowed_segments();
-        self.pool.trim(allowed, count_max);
+        self.pool.trim(self.target_segments(self.allowed_segments()), count_max);
     }
 
     pub(crate) fn next_serial(&mut self) -> u64 {
@@ -678,67 +686,6 @@ impl Memory {
     pub(crate) fn remove_heap(&mut self, chain: ChainId, bytes: usize) {
         self.account.heap_bytes -= bytes as u64;
         self.account.chain_bytes[chain.index()] -= bytes as u64;
-    }
-
-    pub(crate) fn promotion_threshold(&self) -> u8 {
-        self.tuning.promotion_threshold
-    }
-
-    pub(crate) fn order(&self) -> Order {
-        self.policy.order()
-    }
-
-    /// The bytes in each eviction queue that `scope` allows to be evicted, and the capacity of both queues together.
-    pub(crate) fn balance(&self, scope: Scope) -> Balance {
-        let chain = |queue, lifetime| self.account.chain_bytes[ChainId { queue, lifetime }.index()];
-        let of = |queue| match scope {
-            Scope::Nothing => 0,
-            Scope::Volatile => chain(queue, Lifetime::Volatile),
-            Scope::All => chain(queue, Lifetime::Volatile) + chain(queue, Lifetime::Persistent),
-        };
-        let rest = self.account.charged() - self.account.chain_bytes.iter().sum::<u64>();
-        Balance {
-            small_bytes: of(Queue::Small),
-            main_bytes: of(Queue::Main),
-            share_bytes: self.threshold().saturating_sub(rest),
-            small_percent: self.tuning.small_percent,
-        }
-    }
-
-    /// The queue in which a new item of `bytes` starts.
-    #[inline]
-    pub(crate) fn placement(&mut self, ghost_hash: u64, bytes: u64) -> Queue {
-        let is_remembered = self.ghost.as_mut().is_some_and(|ghost| ghost.take(ghost_hash, bytes));
-        let new_item = NewItem { is_remembered, is_filling: self.is_filling, bytes, balance: self.balance(Scope::All) };
-        self.policy.order().placement(&new_item)
-    }
-
-    /// Counts an eviction, and adds `ghost_hash` to the ghost table if it is given.
-    pub(crate) fn note_eviction(&mut self, ghost_hash: Option<u64>, bytes: u64, item_count: u64) {
-        self.is_filling = false;
-        self.account.statistics.evicted_items += 1;
-        let Some(hash) = ghost_hash else { return };
-        // As in the S3-FIFO paper, the ghost table remembers items worth nine tenths of the cache's capacity.
-        let size = self.balance(Scope::All).share_bytes / 10 * 9;
-        // Do not size the table by the current item count alone: later items may be far smaller and more numerous.
-        let entries = item_count.max(size / GHOST_ITEM_BYTES) as usize;
-        let ghost = self.ghost.get_or_insert_with(|| Ghost::new(entries, size));
-        ghost.set_size(size);
-        ghost.insert(hash, bytes);
-        self.account.ghost_bytes = ghost.bytes() as u64;
-    }
-
-    /// Drops the ghost table once the memory is empty.
-    pub(crate) fn note_cleared(&mut self) {
-        if self.account.chain_bytes.iter().all(|bytes| *bytes == 0) {
-            self.is_filling = true;
-            self.drop_ghost();
-        }
-    }
-
-    fn drop_ghost(&mut self) {
-        self.ghost = None;
-        self.account.ghost_bytes = 0;
     }
 }
 
