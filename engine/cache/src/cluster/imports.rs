@@ -3,7 +3,7 @@
 //! The source commits a migration and deletes its keys whether or not the target is still running. A target that
 //! restarts must therefore remember its imports, or it would delete the only copy of those keys as another node's.
 
-use crate::cluster::ClusterState;
+use crate::cluster::{ClusterState, Clustering};
 
 const LINE_START: &str = "vars importing ";
 /// No connection has this ID, so an import from before a restart accepts no more keys.
@@ -44,10 +44,23 @@ impl ClusterState {
         }
         Ok(())
     }
+}
 
-    /// The IDs of the migrations that were being imported before the restart, and have not ended.
-    pub fn restored_imports(&self) -> impl Iterator<Item = u64> {
-        self.expected.iter().filter(|import| import.client == NO_CLIENT).map(|import| import.session)
+impl Clustering {
+    /// Records that a client has disconnected, in case it was sending keys.
+    pub(crate) fn end_imports_of(&self, client: u64) {
+        let state = self.cluster_state();
+        let sessions = state.expected.iter().filter(|import| import.client == client).map(|import| import.session);
+        self.disconnected_imports().extend(sessions);
+    }
+
+    /// The ID of a migration that has not ended, but whose source is no longer connected.
+    pub fn interrupted_import(&self) -> Option<u64> {
+        let mut disconnected = self.disconnected_imports();
+        let state = self.cluster_state();
+        disconnected.retain(|session| state.expected.iter().any(|import| import.session == *session));
+        let is_interrupted = |it: &&IncomingSlots| it.client == NO_CLIENT || disconnected.contains(&it.session);
+        state.expected.iter().find(is_interrupted).map(|import| import.session)
     }
 }
 
@@ -77,11 +90,36 @@ mod tests {
         state.restore_imports(text).map(|()| state)
     }
 
+    struct NotSaved;
+
+    impl crate::ViewStore for NotSaved {
+        fn save(&self, _: std::sync::Arc<ClusterState>, _: bool) {}
+
+        fn finish(&self) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn an_import_is_interrupted_by_a_restart_or_a_disconnection() {
+        let mut state = restored("vars importing 77:0-9").unwrap();
+        let clustering = Clustering::new(Box::new(NotSaved), state.clone());
+        assert_eq!(clustering.interrupted_import(), Some(77));
+        state.expected[0].client = 4;
+        clustering.replace(state);
+        clustering.end_imports_of(3);
+        assert_eq!(clustering.interrupted_import(), None);
+        clustering.end_imports_of(4);
+        assert_eq!(clustering.interrupted_import(), Some(77));
+        clustering.replace(restored("").unwrap());
+        assert!(clustering.interrupted_import().is_none() && clustering.disconnected_imports().is_empty());
+    }
+
     #[test]
     fn imports_are_read_as_they_are_written() {
         let lines = "vars importing 77:0-255,300-300\nvars importing 5:16383-16383\n";
         let state = restored(&format!("vars currentEpoch 3\n{lines}")).unwrap();
-        assert_eq!((state.import_lines(), state.restored_imports().collect()), (lines.to_owned(), vec![77, 5]));
+        assert_eq!(state.import_lines(), lines);
         for word in ["7", "7:", "x:1-2", "7:2-1", "7:0-16384", "7:5-6,6-7"] {
             let error = restored(&format!("{LINE_START}{word}")).unwrap_err();
             assert_eq!(error, format!("line 1: '{word}' is not an import"));

@@ -170,6 +170,7 @@ struct Shared {
     stats: Mutex<ClusterStats>,
     migrating: Mutex<BTreeSet<u16>>,
     departing: Mutex<BTreeSet<u16>>,
+    disconnected_imports: Mutex<BTreeSet<u64>>,
     frozen: Mutex<HashMap<Box<[u8]>, FrozenValue>>,
     has_copy: AtomicBool,
     proof: ReplicaProof,
@@ -201,6 +202,7 @@ impl Clustering {
             stats: Mutex::default(),
             migrating: Mutex::default(),
             departing: Mutex::default(),
+            disconnected_imports: Mutex::default(),
             frozen: Mutex::default(),
             has_copy: AtomicBool::new(true),
             proof: ReplicaProof::default(),
@@ -237,6 +239,11 @@ impl Clustering {
     /// Locks the set of this node's slots that CLUSTER SETSLOT has assigned to other nodes.
     pub(crate) fn departing(&self) -> MutexGuard<'_, BTreeSet<u16>> {
         lock(&self.0.departing)
+    }
+
+    /// The IDs of the migrations to this node whose connections have closed.
+    pub(super) fn disconnected_imports(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        lock(&self.0.disconnected_imports)
     }
 
     /// Locks the large values, by key, that the cores have exported and the migration thread has yet to take.

@@ -296,6 +296,9 @@ impl Cache {
         self.disable_tracking(client);
         self.replication.disconnect(client);
         self.effects.forget(client);
+        if let Some(clustering) = self.cluster.clustering().filter(|_| self.clients.get(client).is_peer) {
+            clustering.end_imports_of(self.clients.get(client).id());
+        }
 
         self.clients.disconnect(client);
     }
