@@ -72,14 +72,15 @@ pub(crate) fn needs_memory(command: Command) -> bool {
 pub(crate) fn admit_script(cache: &mut Cache, call: &Call<'_>, key_count: usize) -> bool {
     /// The scripts of a queue's producers and workers name the same keys, but only producers pass this much data.
     const PRODUCER_BYTES_MIN: usize = 1024;
-    if cache.verdict == Verdict::Granted || cache.shards.has_ample_room(0) {
+    // It asks for one byte, because no bytes would fit on an empty core under any limit.
+    if cache.verdict == Verdict::Granted || cache.shards.has_ample_room(1) {
         return true;
     }
     let (keys, values) = call.args_from(3).split_at(key_count);
     let may_grow = values.iter().map(|arg| arg.bytes().len()).sum::<usize>() >= PRODUCER_BYTES_MIN;
     let keys: Vec<_> =
         keys.iter().filter_map(|arg| Some((key_of(cache, call.keyspace, arg.bytes())?, may_grow))).collect();
-    cache.shards.admit(0, &keys).is_ok()
+    cache.shards.admit(1, &keys).is_ok()
 }
 
 /// Checks that there is memory for a transaction. If none of its commands is known to need any, its scripts decide.
