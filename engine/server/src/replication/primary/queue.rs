@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use super::barrier::WriteBarrier;
@@ -10,6 +11,9 @@ use crate::reactor::replication::{ReplicationEvent, ReplicationSink};
 
 /// Larger chunk buffers are freed instead of being reused.
 const SPARE_BYTES_MAX: usize = 256 * 1024;
+/// The most that a core's unused buffers may hold together. A burst leaves hundreds behind, and each would grow to the
+/// size of the largest chunks.
+const POOL_BYTES_MAX: usize = 1 << 20;
 
 /// The receiving end.
 pub struct EventQueue {
@@ -20,8 +24,8 @@ pub struct EventQueue {
     pub barrier: Arc<WriteBarrier>,
     sender: Sender<(usize, ReplicationEvent)>,
     receiver: Receiver<(usize, ReplicationEvent)>,
-    /// For each core, the channel that returns its chunk buffers.
-    spares: Vec<Sender<Vec<u8>>>,
+    /// For each core, the channel that returns its chunk buffers, and their total capacity.
+    spares: Vec<(Sender<Vec<u8>>, Arc<AtomicUsize>)>,
     /// For each core, the number of chunks received.
     chunk_counts: Vec<u64>,
 }
@@ -36,6 +40,7 @@ struct EventSender {
     barrier: Arc<WriteBarrier>,
     sender: Sender<(usize, ReplicationEvent)>,
     spares: Receiver<Vec<u8>>,
+    spare_bytes: Arc<AtomicUsize>,
 }
 
 impl EventQueue {
@@ -43,7 +48,8 @@ impl EventQueue {
     pub fn new(core_count: usize) -> io::Result<(EventQueue, Vec<Box<dyn ReplicationSink>>)> {
         let (waker, barrier) = (Arc::new(Waker::new()?), Arc::new(WriteBarrier::new(core_count)));
         let (sender, receiver) = mpsc::channel();
-        let (spares, returned): (_, Vec<_>) = (0..core_count).map(|_| mpsc::channel()).unzip();
+        let (spares, returned): (Vec<_>, Vec<_>) = (0..core_count).map(|_| mpsc::channel()).unzip();
+        let spares = spares.into_iter().map(|sender| (sender, Arc::default())).collect();
         let queue = EventQueue { waker, barrier, sender, receiver, spares, chunk_counts: vec![0; core_count] };
         let senders = returned.into_iter().enumerate().map(|(core, spares)| queue.sender_for(core, spares)).collect();
         Ok((queue, senders))
@@ -56,7 +62,8 @@ impl EventQueue {
 
     fn sender_for(&self, core: usize, spares: Receiver<Vec<u8>>) -> Box<dyn ReplicationSink> {
         let (waker, barrier, sender) = (Arc::clone(&self.waker), Arc::clone(&self.barrier), self.sender.clone());
-        Box::new(EventSender { core, chunk_count: 0, must_wait: false, waker, barrier, sender, spares })
+        let spare_bytes = Arc::clone(&self.spares[core].1);
+        Box::new(EventSender { core, chunk_count: 0, must_wait: false, waker, barrier, sender, spares, spare_bytes })
     }
 
     /// Takes the next event, with the core that sent it.
@@ -71,9 +78,11 @@ impl EventQueue {
 
     /// Returns a chunk's buffer to its core.
     pub fn recycle(&self, core: usize, mut bytes: Vec<u8>) {
-        if bytes.capacity() <= SPARE_BYTES_MAX {
+        let ((spares, spare_bytes), capacity) = (&self.spares[core], bytes.capacity());
+        if capacity <= SPARE_BYTES_MAX && spare_bytes.load(Ordering::Relaxed) + capacity <= POOL_BYTES_MAX {
             bytes.clear();
-            let _ = self.spares[core].send(bytes);
+            spare_bytes.fetch_add(capacity, Ordering::Relaxed);
+            let _ = spares.send(bytes);
         }
     }
 
@@ -100,6 +109,22 @@ impl ReplicationSink for EventSender {
     }
 
     fn spare(&mut self) -> Vec<u8> {
-        self.spares.try_recv().unwrap_or_default()
+        let bytes = self.spares.try_recv().unwrap_or_default();
+        self.spare_bytes.fetch_sub(bytes.capacity(), Ordering::Relaxed);
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_leaves_a_bounded_pool_of_buffers() {
+        let (queue, mut senders) = EventQueue::new(1).unwrap();
+        for _ in 0..2 {
+            (0..100).for_each(|_| queue.recycle(0, Vec::with_capacity(SPARE_BYTES_MAX)));
+            assert_eq!((0..100).map(|_| senders[0].spare().capacity()).sum::<usize>(), POOL_BYTES_MAX);
+        }
     }
 }
