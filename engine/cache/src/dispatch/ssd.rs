@@ -22,7 +22,7 @@ pub(super) fn maintain(cache: &mut Cache) -> bool {
     let more = cache.shards.resend_ssd_items(round, !cache.primary_role.is_stream_behind()) | more;
     let count = cache.shards.take_resent_shards();
     if count > 0 && cache.shards.observers.is_journaled() {
-        cache.replication.journal_events.push(JournalEvent::SsdSent { round, count, of: cache.shards.count() });
+        cache.replication.journal_events.push(JournalEvent::SsdSent { round, count, of: cache.shards.total_count() });
     }
     more
 }
@@ -53,7 +53,7 @@ pub(super) fn apply_settings(cache: &mut Cache) {
     let options = SsdOptions {
         value_bytes_max: size(cache.settings.l2_max_value_size),
         streamed_bytes_max: size(share_bytes),
-        waiting_bytes_max: size(share_bytes) / cache.shards.count(),
+        waiting_bytes_max: size(share_bytes) / cache.shards.total_count(),
         transfer_bytes_per_second: cache.settings.l2_transfer_rate.div_ceil(cache.shards.core_count() as u64),
     };
     cache.shards.set_ssd_options(options);

@@ -138,6 +138,11 @@ impl Shards {
         slot_ranges
     }
 
+    /// The number of shards on all cores.
+    pub fn total_count(&self) -> usize {
+        self.owners.len()
+    }
+
     /// The number of shards on this core.
     pub fn count(&self) -> usize {
         self.shards.len()

@@ -120,6 +120,20 @@ fn a_replica_gets_the_items_on_the_ssd_and_keeps_them_when_promoted() {
 
 /// Such a primary does not propagate the deletion of a key that it lacks.
 #[test]
+fn a_sync_ends_only_once_all_cores_have_sent_their_items() {
+    let directories = [directory(), directory()];
+    let (primary, mut client) = start(directories[0].path(), &["--cores", &testkit::two_cores()]);
+    fill(&mut client);
+    let (_replica, mut replica) =
+        start(directories[1].path(), &["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+    await_sync(&mut client, &mut replica);
+    wait_for_field(&mut client, "l2_sync_left_bytes", "0");
+    assert_eq!(query::<usize>(&mut client, "WAIT 1 0"), 1);
+    assert_nearly_all(&mut replica, |_| Some(0));
+    assert_eq!(primary.stop().matches("the items on the SSD have been sent").count(), 1);
+}
+
+#[test]
 fn a_replica_drops_its_ssd_items_for_a_primary_without_a_tier() {
     let directories = [directory(), directory()];
     let (mut primary, mut client) = start(directories[0].path(), &[]);
