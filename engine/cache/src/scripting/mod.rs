@@ -61,7 +61,7 @@ pub struct Scripts {
     pub(crate) splices: Vec<protocol::Spliced>,
     /// A command called by a script is running.
     pub(crate) is_calling: bool,
-    /// While a resumed script runs, the time of its start.
+    /// While a resumed script runs, the time of its first command.
     pub(crate) frozen_time: Option<crate::time::Now>,
     /// Scripts may call `NOSCRIPT` commands; set by DEBUG.
     pub(crate) may_run_all: bool,

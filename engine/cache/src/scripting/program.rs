@@ -84,8 +84,8 @@ pub(crate) struct Running {
     pub has_written: bool,
     /// The stopwatch time of its start, in nanoseconds.
     pub began_ns: u64,
-    /// The time of its start, which its commands see until it ends.
-    pub began: Now,
+    /// The time of its first command, which all later ones see too.
+    pub time: Option<Now>,
     /// Its next step.
     pub step: Step,
     /// When it began to wait for the SSD, in monotonic microseconds.

@@ -152,6 +152,9 @@ fn run_call(cache: &mut Cache, running: &mut Running, version: Version) -> Optio
     }
     (running.has_written, running.database) = (state.has_written, state.database);
     cache.scripts.splices = splices;
+    if stop != Some(Stop::NeedsAllCores) {
+        running.time.get_or_insert(cache.now);
+    }
     stop
 }
 

@@ -80,7 +80,7 @@ pub(crate) fn run(
         is_non_blocking: cache.shards.is_group_held(),
         has_written: false,
         began_ns: cache.timing.read(),
-        began: cache.now,
+        time: None,
         step,
         fetching_since_us: None,
         request: OwnedRequest::default(),

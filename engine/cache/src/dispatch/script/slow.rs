@@ -10,7 +10,7 @@
 //! Invariants
 //! - Until the script ends, no other command reads or changes its shards, because they carry the busy mark. A script is
 //!   therefore atomic however long it takes.
-//! - Its commands see the time of its start, and shards with the mark expire nothing, so no key expires under it.
+//! - Its commands see the time of the first, and shards with the mark expire nothing, so no key expires under it.
 //! - A script continues after its client disconnects, so its writes are never left half done.
 
 use keyspace::{Busy, CoreId, CoreSet};
@@ -94,7 +94,7 @@ impl Cache {
         let until_ns = self.timing.read() + SLICE_NS;
         let has_fetched = std::mem::replace(&mut self.fetches.is_done, true);
         self.shards.resume_group(slow.group);
-        let stop = advance_at_start_time(self, &mut slow.running, YieldPolicy::At { until_ns, has_data });
+        let stop = advance_at_own_time(self, &mut slow.running, YieldPolicy::At { until_ns, has_data });
         self.shards.hold_group(false);
         self.fetches.is_done = has_fetched;
         let has_passed_threshold = slow.busy == Busy::Held && is_past_threshold(self, &slow.running);
@@ -180,11 +180,12 @@ pub(crate) fn suspend(cache: &mut Cache, running: Running, stop: Stop) {
     cache.scripts.slow = Some(Box::new(slow));
 }
 
-/// Continues a script with the wall clock set back to its start. The monotonic clock runs on, for its timeouts.
-fn advance_at_start_time(cache: &mut Cache, running: &mut Running, policy: YieldPolicy) -> Stop {
-    let now_ms = std::mem::replace(&mut cache.now.unix_ms, running.began.unix_ms);
-    cache.shards.set_time(running.began.unix_ms);
-    cache.scripts.frozen_time = Some(running.began);
+/// Continues a script with the wall clock set back to its first command. The monotonic clock runs on, for timeouts.
+fn advance_at_own_time(cache: &mut Cache, running: &mut Running, policy: YieldPolicy) -> Stop {
+    let Some(time) = running.time else { return calls::advance(cache, running, policy) };
+    let now_ms = std::mem::replace(&mut cache.now.unix_ms, time.unix_ms);
+    cache.shards.set_time(time.unix_ms);
+    cache.scripts.frozen_time = Some(time);
     let stop = calls::advance(cache, running, policy);
     cache.scripts.frozen_time = None;
     cache.now.unix_ms = now_ms;
