@@ -22,6 +22,8 @@ IMAGE_USER = 65532
 BOUND_MS, ORIGIN_BOUND_MS = 200, 1000
 REPLY_SECONDS_MAX = 3
 RECOVERY_SECONDS_MAX = 240
+# A rebalancing reads whole SSD tiers, one after the other.
+OPERATION_SECONDS_MAX = 900
 SCHEMA = """
 CREATE TABLE stock AS SELECT id::bigint, 0::bigint AS version FROM generate_series(0, 999) id;
 ALTER TABLE stock ADD PRIMARY KEY (id);
@@ -89,9 +91,9 @@ class Server:
             raise Failure(f"{self.name}: {command[:2]}: {error}") from error
 
     def ctl(self, *arguments: str) -> str:
-        url = f"rediss://:{self.deployment.password}@{HOST}:{self.port}"
-        program = self.deployment.sandbox.programs / "pinion-ctl"
-        return run(program, "--url", url, "--timeout=10", "--cacert", self.deployment.certificate, *arguments)
+        program, url = self.deployment.sandbox.programs / "pinion-ctl", f"rediss://{HOST}:{self.port}"
+        files = [f"--cacert={self.deployment.certificate}", f"--password-file={self.deployment.password_file}"]
+        return run(program, "--url", url, "--timeout=10", *files, *arguments, timeout_s=OPERATION_SECONDS_MAX)
 
     def check_ready(self) -> None:
         get(f"http://{HOST}:{self.http_port}/readyz")
@@ -103,6 +105,8 @@ class Deployment:
         self.certificate, key_file, backups = (sandbox.directory / it for it in ["server.crt", "data.key", "backups"])
         write_certificate(sandbox, days=30)
         key_file.write_text(secrets.token_hex(32))
+        self.password_file = sandbox.directory / "password"
+        self.password_file.write_text(self.password)
         backups.mkdir()
         for path in [key_file, backups, sandbox.directory / "server.key"]:
             self.hand_over(path)

@@ -77,12 +77,15 @@ def check(condition: object, message: str) -> None:
         raise Failure(message)
 
 
-def run(*command: str | Path, stdin: str = "", user: str | None = None, check_status: bool = True) -> str:
+def run(
+    *command: str | Path, stdin: str = "", user: str | None = None, check_status: bool = True,
+    timeout_s: float = COMMAND_SECONDS_MAX,
+) -> str:
     """Returns the command's standard output. A Failure has all of its output."""
     line = " ".join(map(str, command))
     try:
         result = subprocess.run(
-            command, input=stdin, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, user=user, cwd="/"
+            command, input=stdin, capture_output=True, text=True, timeout=timeout_s, user=user, cwd="/"
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Failure(f"{line}: {error}") from error
