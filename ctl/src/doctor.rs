@@ -93,7 +93,7 @@ mod tests {
     use status::{Cluster, Node};
 
     use super::*;
-    use crate::link::Report;
+    use crate::link::{IS_OLDER, Report};
 
     /// The answer of a node whose problems are written as `id node summary`, with `-` for the whole cluster.
     fn answer(address: &str, has_lease: bool, epoch: u64, problems: &[&str]) -> Answer {
@@ -132,9 +132,11 @@ mod tests {
 
     #[test]
     fn a_node_of_an_older_version_is_not_to_be_replaced() {
-        let older = Answer { report: Err(Kind::Unsupported.because("older")), ..answer("b", true, 1, &[]) };
+        let older = Answer { report: Err(Kind::Unsupported.because(IS_OLDER)), ..answer("b", true, 1, &[]) };
         let [problem] = &merge(&[answer("a", true, 1, &[]), older])[..] else { panic!("one problem") };
         assert!(problem.severity == Severity::Warning && problem.remedy.starts_with("Finish the upgrade"));
+        let other = Answer { report: Err(Kind::Unsupported.because("not Pinion")), ..answer("b", true, 1, &[]) };
+        assert_eq!(merge(&[answer("a", true, 1, &[]), other])[0].severity, Severity::Critical);
     }
 
     #[test]

@@ -12,6 +12,9 @@ use crate::address::Address;
 use crate::failure::{Failure, Kind};
 use crate::target::{Target, with_option_names};
 
+/// How the failure for a Pinion that is too old ends.
+pub const IS_OLDER: &str = "runs an older Pinion without PINION STATUS; upgrade it, or use redis-cli";
+
 const REPLY_BYTES_MAX: usize = 32 << 20;
 /// The wait before a server that has just started is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -90,7 +93,7 @@ impl Link {
     fn unsupported(&self, reply: &str) -> Failure {
         let address = &self.target.address;
         Kind::Unsupported.because(match reply.starts_with("ERR unknown subcommand") {
-            true => format!("{address} runs an older Pinion without PINION STATUS; upgrade it, or use redis-cli"),
+            true => format!("{address} {IS_OLDER}"),
             false => format!("{address} is not a Pinion server; use redis-cli for Redis and Valkey"),
         })
     }

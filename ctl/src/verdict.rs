@@ -5,7 +5,7 @@ use status::text::plural;
 use status::{Problem, Severity};
 
 use crate::failure::{Exit, Failure, Kind};
-use crate::link::Report;
+use crate::link::{IS_OLDER, Report};
 use crate::output::Output;
 use crate::style::Style;
 use crate::survey;
@@ -68,7 +68,7 @@ pub fn runbook(problem: &Problem) -> String {
 
 /// The problem of a server that gave no status. `node` is its address in a cluster.
 pub fn unreachable(failure: &Failure, node: Option<String>) -> Problem {
-    let is_older = failure.kind == Kind::Unsupported && node.is_some();
+    let is_older = failure.message.ends_with(IS_OLDER) && node.is_some();
     let remedy = match node {
         Some(_) if is_older => "Finish the upgrade. Until then, this node's own problems are not shown.",
         Some(_) => {
