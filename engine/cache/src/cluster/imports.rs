@@ -83,6 +83,7 @@ mod tests {
     use cluster::{Node, NodeId, View};
 
     use super::*;
+    use crate::cluster::NoPersistence;
 
     fn restored(text: &str) -> Result<ClusterState, String> {
         let own = NodeId::parse(&"1".repeat(40)).unwrap();
@@ -90,20 +91,10 @@ mod tests {
         state.restore_imports(text).map(|()| state)
     }
 
-    struct NotSaved;
-
-    impl crate::ViewStore for NotSaved {
-        fn save(&self, _: std::sync::Arc<ClusterState>, _: bool) {}
-
-        fn finish(&self) -> bool {
-            true
-        }
-    }
-
     #[test]
     fn an_import_is_interrupted_by_a_restart_or_a_disconnection() {
         let mut state = restored("vars importing 77:0-9").unwrap();
-        let clustering = Clustering::new(Box::new(NotSaved), state.clone());
+        let clustering = Clustering::new(Box::new(NoPersistence), state.clone());
         assert_eq!(clustering.interrupted_import(), Some(77));
         state.expected[0].client = 4;
         clustering.replace(state);

@@ -10,3 +10,16 @@ pub use self::membership::LocalNode;
 pub(crate) use self::membership::{ClusterMember, SlotError};
 pub use self::proof::ReplicaProof;
 pub use self::state::{ClusterState, ClusterStats, Clustering, ViewStore};
+
+/// Test double that persists no cluster state.
+#[cfg(test)]
+pub(crate) struct NoPersistence;
+
+#[cfg(test)]
+impl ViewStore for NoPersistence {
+    fn save(&self, _: std::sync::Arc<ClusterState>, _: bool) {}
+
+    fn finish(&self) -> bool {
+        true
+    }
+}

@@ -72,7 +72,7 @@ pub(crate) fn needs_memory(command: Command) -> bool {
 pub(crate) fn admit_script(cache: &mut Cache, call: &Call<'_>, key_count: usize) -> bool {
     /// The scripts of a queue's producers and workers name the same keys, but only producers pass this much data.
     const PRODUCER_BYTES_MIN: usize = 1024;
-    // It asks for one byte, because no bytes would fit on an empty core under any limit.
+    // It asks for one byte, because a request for zero would succeed on an empty core under any limit.
     if cache.verdict == Verdict::Granted || cache.shards.has_ample_room(1) {
         return true;
     }

@@ -613,7 +613,7 @@ pub(crate) mod tests {
     use cluster::{Change, View};
 
     use super::*;
-    use crate::cluster::{ClusterState, Clustering, ViewStore};
+    use crate::cluster::{ClusterState, Clustering, NoPersistence};
     use crate::rig::{Rig, START_MS, check};
 
     const RUN_ID: &str = "0123456789abcdef0123456789abcdef01234567";
@@ -781,17 +781,6 @@ pub(crate) mod tests {
 
     pub(in crate::commands) const FIRST: &str = "1111111111111111111111111111111111111111";
     const SECOND: &str = "2222222222222222222222222222222222222222";
-
-    /// Test double that persists no cluster state.
-    struct NoPersistence;
-
-    impl ViewStore for NoPersistence {
-        fn save(&self, _: std::sync::Arc<ClusterState>, _: bool) {}
-
-        fn finish(&self) -> bool {
-            true
-        }
-    }
 
     /// CLUSTER NODES output for two primaries and a replica of the second. The first owns slots 0 to 9999.
     pub(in crate::commands) fn two_primaries() -> String {
