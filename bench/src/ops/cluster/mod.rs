@@ -71,6 +71,7 @@ impl Options {
     fn command_for(&self, seed: u64) -> String {
         let mut words = vec![format!("pinion-bench cluster-ops --seed {seed} --server {}", self.server.display())];
         words.extend((!self.actions.is_empty()).then(|| format!("--actions {}", self.actions.join(","))));
+        words.extend(self.ssd.then(|| "--ssd".to_owned()));
         words.extend((self.network == Some(NetworkKind::Proxy)).then(|| "--network proxy".to_owned()));
         words.extend((!self.flags.is_empty()).then(|| format!("-- {}", self.flags.join(" "))));
         words.join(" ")
