@@ -39,16 +39,7 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         directory: "net/bucket",
-        dependencies: Some(&[
-            "object_store",
-            "reqwest",
-            "rustls",
-            "tokio",
-            "futures-util",
-            "bytes",
-            "percent-encoding",
-            "tracing",
-        ]),
+        dependencies: Some(&["object_store", "reqwest", "rustls", "tokio", "futures-util"]),
         std_banned: &["process", "thread"],
     },
     Crate {
