@@ -1,17 +1,6 @@
 //! Formats numbers for display.
 
-/// 1234567 as "1,234,567".
-pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::with_capacity(digits.len() + digits.len() / 3);
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
-}
+pub use status::text::count as grouped;
 
 /// Formats microseconds with three digits in a suitable unit: "85.3 µs", "2.3 ms".
 pub fn duration(us: f64) -> String {
@@ -88,14 +77,6 @@ pub fn with_quartiles(ratios: &[f64]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn thousands_are_grouped() {
-        for (number, text) in [(0, "0"), (999, "999"), (1000, "1,000"), (1_234_567, "1,234,567"), (100_000, "100,000")]
-        {
-            assert_eq!(grouped(number), text);
-        }
-    }
 
     #[test]
     fn micros_keep_their_precision() {

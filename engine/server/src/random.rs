@@ -1,5 +1,7 @@
 //! Random numbers and IDs for files, replication streams and cluster nodes.
 
+pub use origin::random;
+
 /// A unique ID of 40 hexadecimal digits, the format of Redis's replication and node IDs.
 pub fn random_name() -> String {
     format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32)
@@ -9,10 +11,4 @@ pub fn random_name() -> String {
 pub fn random_secret() -> String {
     let random = ring::rand::generate::<[u8; 32]>(&ring::rand::SystemRandom::new());
     random.expect("Linux always has random bytes").expose().iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Random bits from the standard library's per-process hash keys, which come from the kernel.
-pub fn random() -> u64 {
-    use std::hash::{BuildHasher, Hasher, RandomState};
-    RandomState::new().build_hasher().finish()
 }

@@ -22,7 +22,7 @@ pub mod reply;
 pub use crate::assembly::{Fed, FedState, Parsed};
 pub use assembler::Assembler;
 pub use error::ProtocolError;
-pub use inline::words;
+pub use inline::{first_word, words};
 pub use parse::parse;
 
 /// The maximum length of a header line (such as `*3` or `$5`) in bytes, without its line end.

@@ -229,21 +229,8 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
 fn more(count: u64) -> String {
     match count {
         0 => String::new(),
-        _ => format!(", and {} more in the last 10 s", grouped(count)),
+        _ => format!(", and {} more in the last 10 s", status::text::count(count)),
     }
-}
-
-/// Formats 1234567 as 1,234,567.
-fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() * 4 / 3);
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
 }
 
 #[cfg(test)]
@@ -281,7 +268,6 @@ mod tests {
 
     #[test]
     fn summary_suffix_groups_digits() {
-        assert_eq!((more(0), more(1)), (String::new(), ", and 1 more in the last 10 s".to_owned()));
-        assert_eq!([999, 1000, 1_234_567].map(grouped), ["999", "1,000", "1,234,567"]);
+        assert_eq!((more(0), more(1000)), (String::new(), ", and 1,000 more in the last 10 s".to_owned()));
     }
 }

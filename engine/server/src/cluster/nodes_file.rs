@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::{IpAddr, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use consensus::Store;
 
 use crate::cluster::files_age::FilesAge;
 use crate::cluster::raft_log;
+use crate::persistence::keep::sync_parent;
 use crate::random::random_name;
 use crate::settings::Settings;
 use crate::threads::start_thread;
@@ -130,7 +131,7 @@ impl NodesFile {
         file.write_all((state.view.versioned_file(state.own) + &state.import_lines()).as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, &self.path)?;
-        File::open(self.path.parent().unwrap_or(Path::new(".")))?.sync_all()
+        sync_parent(&self.path)
     }
 }
 
@@ -184,6 +185,8 @@ fn is_local_ip(ip: IpAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     fn settings(directory: &Path, port: u16) -> Settings {

@@ -81,21 +81,19 @@ pub struct FinishedSnapshot {
     pub keys: u64,
 }
 
-/// Checks that `dir` is a directory.
+/// Checks a directory given by `setting`.
 ///
 /// # Errors
 /// It is missing, inaccessible or not a directory.
-pub fn check_directory(settings: &Settings) -> Result<(), String> {
-    let shown = settings.dir.display();
-    match fs::metadata(&settings.dir) {
+pub fn check_directory(setting: &str, dir: &Path) -> Result<(), String> {
+    let shown = dir.display();
+    match fs::metadata(dir) {
         Ok(found) if found.is_dir() => Ok(()),
-        Ok(_) => Err(format!("--dir: {shown} is not a directory; specify a directory")),
+        Ok(_) => Err(format!("{setting}: {shown} is not a directory; specify a directory")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Err(format!("--dir: the directory {shown} does not exist; correct the path, or create it"))
+            Err(format!("{setting}: the directory {shown} does not exist; create it"))
         }
-        Err(error) => {
-            Err(format!("--dir: cannot access {shown}: {error}; choose a directory that this user can access"))
-        }
+        Err(error) => Err(format!("{setting}: cannot access {shown}: {error}; choose a directory of this user")),
     }
 }
 
@@ -105,7 +103,7 @@ impl DataFiles {
     /// # Errors
     /// `dir` is missing, or another server holds a lock.
     pub fn open(settings: &Settings) -> Result<DataFiles, String> {
-        check_directory(settings)?;
+        check_directory("--dir", &settings.dir)?;
         let snapshot = settings.dir.join(&settings.dbfilename);
         let superseded = aof::directory(settings).join(format!("{}.snapshot", settings.appendfilename));
         let mut state = State { owns_aof: settings.appendonly, ..State::default() };

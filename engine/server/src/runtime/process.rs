@@ -308,7 +308,7 @@ fn check(loaded: &Loaded, is_offline: bool) -> Result<(), String> {
     check_host(loaded)?;
     check::listeners(&loaded.settings)?;
     logs::check(&loaded.settings)?;
-    data_files::check_directory(&loaded.settings)?;
+    data_files::check_directory("--dir", &loaded.settings.dir)?;
     loaded.settings.load_tls().map_err(|error| error.to_string())?;
     placement::choose(&loaded.settings, &placement::allowed_cpus())?;
     let mut warnings = loaded.warnings.clone();

@@ -8,8 +8,6 @@
 
 use std::path::{Path, PathBuf};
 
-use cache::config::{GIB, KIB, MIB};
-
 /// Reads a whole file as text; `None` if it is missing or not UTF-8.
 pub type ReadText<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
@@ -81,16 +79,6 @@ pub fn size_in(meminfo: &str, name: &str) -> Option<u64> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
-}
-
-/// Formats a size for messages, rounded, as in `1.5 GiB`.
-pub fn human_bytes(bytes: u64) -> String {
-    for (unit, name) in [(GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")] {
-        if bytes >= unit {
-            return format!("{:.1} {name}", bytes as f64 / unit as f64);
-        }
-    }
-    format!("{bytes} B")
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub use cores::{Cores, cpus_of, cpus_text};
 pub use descriptors::{ADMIN_RESERVED, DESCRIPTORS_RESERVED, HTTP_CONNECTIONS_MAX};
 pub use environment::Environment;
 pub use error::SettingsError;
-pub use host::{HostLimits, ReadText, cgroups, cpu_quota, human_bytes, memory_allowed, memory_bound, size_in};
+pub use host::{HostLimits, ReadText, cgroups, cpu_quota, memory_allowed, memory_bound, size_in};
 pub use import::{Imported, import};
 pub use included::Files;
 pub use kind::{LogFormat, LogLevel, NumaPolicy};
@@ -61,6 +61,7 @@ pub(crate) use reference::check_generated;
 pub use rewrite::rewritten;
 pub use runtime::Runtime;
 pub use saves::{AppendSync, ModuleValues};
+pub use status::text::bytes as human_bytes;
 pub use table::{Change, Setting};
 pub use users::UserLines;
 

@@ -116,68 +116,11 @@ const UNBALANCED: &str = "Unbalanced quotes in configuration line";
 
 /// Splits off the first word. A quote may open inside a word, but must be followed by whitespace or the end of the line
 /// when it closes.
-fn word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
-    let mut word = Vec::new();
-    while let [byte, after @ ..] = rest {
-        match byte {
-            b'"' | b'\'' => {
-                rest = quoted(*byte, after, &mut word)?;
-                return match rest.first() {
-                    Some(byte) if !is_space(byte) => Err(UNBALANCED),
-                    Some(_) | None => Ok((word, rest)),
-                };
-            }
-            byte if is_space(byte) => break,
-            byte => word.push(*byte),
-        }
-        rest = after;
-    }
-    Ok((word, rest))
-}
-
-/// Appends the text up to the closing quote to `word`, and returns the rest.
-fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], &'static str> {
-    loop {
-        rest = match (quote, rest) {
-            (_, []) => return Err(UNBALANCED),
-            (b'"', [b'\\', b'x', high, low, after @ ..]) if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
-                word.push(hex(*high) * 16 + hex(*low));
-                after
-            }
-            (b'"', [b'\\', escaped, after @ ..]) => {
-                word.push(unescaped(*escaped));
-                after
-            }
-            (b'\'', [b'\\', b'\'', after @ ..]) => {
-                word.push(b'\'');
-                after
-            }
-            (_, [byte, after @ ..]) if *byte == quote => return Ok(after),
-            (_, [byte, after @ ..]) => {
-                word.push(*byte);
-                after
-            }
-        };
-    }
-}
-
-fn hex(digit: u8) -> u8 {
-    match digit {
-        b'0'..=b'9' => digit - b'0',
-        b'a'..=b'f' => digit - b'a' + 10,
-        _ => digit - b'A' + 10,
-    }
-}
-
-/// The byte that a backslash followed by `byte` stands for.
-fn unescaped(byte: u8) -> u8 {
-    match byte {
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        b'b' => 8,
-        b'a' => 7,
-        other => other,
+fn word(line: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
+    let plain_bytes = line.iter().take_while(|byte| !is_space(byte) && !matches!(byte, b'"' | b'\'')).count();
+    match line.split_at(plain_bytes) {
+        (_, [b'"' | b'\'', ..]) => protocol::resp::first_word(line).ok_or(UNBALANCED),
+        (word, rest) => Ok((word.to_vec(), rest)),
     }
 }
 

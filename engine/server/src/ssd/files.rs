@@ -17,24 +17,10 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
+use crate::persistence::data_files::check_directory;
+
 /// The permissions of all files created here, which contain user data.
 const MODE: u32 = 0o600;
-
-/// Checks a directory given by `setting`.
-///
-/// # Errors
-/// It is missing, inaccessible or not a directory.
-pub fn check_directory(setting: &str, dir: &Path) -> Result<(), String> {
-    let shown = dir.display();
-    match fs::metadata(dir) {
-        Ok(found) if found.is_dir() => Ok(()),
-        Ok(_) => Err(format!("{setting}: {shown} is not a directory; specify a directory")),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Err(format!("{setting}: the directory {shown} does not exist; create it"))
-        }
-        Err(error) => Err(format!("{setting}: cannot access {shown}: {error}; choose a directory of this user")),
-    }
-}
 
 /// Locks a directory until the returned file is closed. `is_in_place` on that file shows whether the file system
 /// supports `FS_NOCOW_FL`.

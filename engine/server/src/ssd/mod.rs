@@ -42,6 +42,7 @@ use l2::{Superblock, Tier};
 use uring::FileHandle;
 
 use crate::pace::clock::{Clock, HostClock};
+use crate::persistence::data_files::check_directory;
 use crate::persistence::pairing::Pairing;
 use crate::settings::Settings;
 use directories::Directories;
@@ -58,7 +59,7 @@ use start::Start;
 /// The error that the start would fail with.
 pub fn check(settings: &Settings, warnings: &mut Vec<String>) -> Result<(), String> {
     let Some(directories) = Directories::new(&settings.l2_path) else { return Ok(()) };
-    directories.iter().try_for_each(|dir| files::check_directory("--l2-path", dir))?;
+    directories.iter().try_for_each(|dir| check_directory("--l2-path", dir))?;
     let start = Start::new(settings, &directories, settings.core_count(), warnings)?;
     start.check(&directories)
 }

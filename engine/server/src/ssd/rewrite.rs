@@ -23,6 +23,8 @@ use super::directories::{self, UNFINISHED};
 use super::files;
 use super::recovery::{StartState, boot_id, start_state_of, superblock_of};
 use crate::pace::clock::{Clock, HostClock};
+use crate::persistence::data_files::check_directory;
+use crate::persistence::keep::sync_parent;
 
 /// Rewrites all data files of a directory in turn and returns their number. `on_progress` gets each file's copied and
 /// total bytes.
@@ -30,7 +32,7 @@ use crate::pace::clock::{Clock, HostClock};
 /// # Errors
 /// The directory cannot be locked, or a file cannot be copied. Files that were not rewritten are unchanged.
 pub fn rewrite(dir: &Path, mut on_progress: impl FnMut(&Path, u64, u64)) -> Result<usize, String> {
-    files::check_directory("DIRECTORY", dir)?;
+    check_directory("DIRECTORY", dir)?;
     let mut paths: Vec<_> = directories::shard_files(dir)?.into_iter().map(|(_, path)| path).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "l2"));
     if paths.is_empty() {
@@ -87,7 +89,7 @@ fn replace_with_copy(
     files::write_block(&file, superblock.file_offset(), &superblock.encode())?;
     file.sync_all()?;
     fs::rename(new, path)?;
-    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+    sync_parent(path)
 }
 
 /// Copies a file's data and skips its holes, which are already zero in the new file.

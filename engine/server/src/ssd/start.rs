@@ -13,6 +13,7 @@ use super::plan::{Plan, admission, choose, disks};
 use super::recovery::{StartState, boot_id, discarded_superblocks, find, start_state_of, superblock_of, unreadable};
 use super::{Storage, files, keys};
 use crate::pace::clock::{Clock, HostClock};
+use crate::persistence::data_files::check_directory;
 use crate::persistence::key_file;
 use crate::random::random;
 use crate::settings::Settings;
@@ -124,7 +125,7 @@ impl Start<'_> {
             }
         }
         let dir = &self.settings.l2_index_path;
-        files::check_directory("--l2-index-path", dir)?;
+        check_directory("--l2-index-path", dir)?;
         let there = directories.index_paths(self.shard_count, dir)?;
         let free_bytes = files::free_bytes(dir).map_err(|error| format!("cannot access {}: {error}", dir.display()))?;
         let room = there.iter().fold(free_bytes, |room, path| room.saturating_add(files::taken_bytes(path)));

@@ -62,6 +62,16 @@ pub fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(ends.into_iter().map(|end| unquoted[std::mem::replace(&mut from, end)..end].to_vec()).collect())
 }
 
+/// The word at the start of `line`, unquoted, and the rest of the line; `None` if its quotes are unbalanced.
+pub fn first_word(line: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let mut word = line.to_vec();
+    let mut splitter = Splitter { line: &mut word, read: 0, written: 0 };
+    splitter.word().ok()?;
+    let Splitter { read, written, .. } = splitter;
+    word.truncate(written);
+    Some((word, &line[read..]))
+}
+
 /// True for the white space that may precede a word.
 fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)

@@ -360,7 +360,8 @@ impl Store {
     }
 
     /// The number of timers in the wheel, including stale ones.
-    pub fn timer_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn timer_count(&self) -> usize {
         self.wheel.len()
     }
 
