@@ -181,13 +181,13 @@ fn redis_style_arguments_are_accepted_or_explained() {
 #[test]
 fn maxmemory_above_the_host_memory_logs_a_warning() {
     let mut server = Server::start(&["--maxmemory", "100000gb"]);
-    let line = server.log_line("maxmemory is 100000.0 GiB");
+    let line = server.log_line("maxmemory is 97.7 TiB");
     assert!(line.contains("this host or its cgroup allows"), "{line}");
     exchange(&mut server.connect(), b"CONFIG SET maxmemory 90000gb\r\n", b"+OK\r\n");
-    server.log_line("maxmemory is 90000.0 GiB");
+    server.log_line("maxmemory is 87.9 TiB");
     let check = run_pinion(&["--check-config", "--maxmemory", "100000gb"]);
     assert_eq!(check.status.code(), Some(0));
-    assert!(text(&check.stderr).starts_with("pinion: maxmemory is 100000.0 GiB"), "{}", text(&check.stderr));
+    assert!(text(&check.stderr).starts_with("pinion: maxmemory is 97.7 TiB"), "{}", text(&check.stderr));
 }
 
 #[test]
