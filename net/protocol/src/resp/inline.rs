@@ -64,12 +64,11 @@ pub fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
 
 /// The word at the start of `line`, unquoted, and the rest of the line; `None` if its quotes are unbalanced.
 pub fn first_word(line: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let mut word = line.to_vec();
-    let mut splitter = Splitter { line: &mut word, read: 0, written: 0 };
+    let mut copy = line.to_vec();
+    let mut splitter = Splitter { line: &mut copy, read: 0, written: 0 };
     splitter.word().ok()?;
     let Splitter { read, written, .. } = splitter;
-    word.truncate(written);
-    Some((word, &line[read..]))
+    Some((copy[..written].to_vec(), &line[read..]))
 }
 
 /// True for the white space that may precede a word.
