@@ -363,8 +363,11 @@ fn a_tier_that_fills_during_a_full_sync_is_logged_and_has_no_wrong_value() {
 #[test]
 fn prefetch_from_the_ssd_never_brings_back_an_old_value() {
     let directory = directory();
-    let (_server, mut client) =
-        start(directory.path(), &["--prefetch-memory", "4mb", "--cores", &testkit::two_cores()]);
+    // At the usual limit, the prefetch table and full write buffers would leave no room for items.
+    let flags = ["--prefetch-memory", "4mb", "--maxmemory", "64mb", "--cores", &testkit::two_cores()];
+    let (_server, mut client) = start(directory.path(), &flags);
+    let client_bytes: usize = info_field(&mut client, "mem_clients_normal").parse().expect("a size");
+    assert!(client_bytes < 1 << 20, "the table counts as client buffers: {client_bytes} bytes");
     fill(&mut client);
     let (mut versions, mut keys) = (vec![0; KEYS], (0..KEYS).cycle());
     wait_until("prefetched keys are read", || {

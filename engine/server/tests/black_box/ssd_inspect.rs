@@ -14,7 +14,7 @@ const DAMAGED_AT: u64 = (1 << 20) + 40;
 fn start(directory: &str) -> Server {
     let server = Server::start(&[
         "--maxmemory",
-        "32mb",
+        "40mb",
         "--l2-path",
         directory,
         "--l2-size",
