@@ -65,15 +65,21 @@ impl Cache {
     pub fn charge(&mut self, other_bytes: u64) {
         let own_bytes = self.transaction_bytes
             + self.command_logs.iter().map(CommandLog::held_bytes).sum::<usize>()
-            + self.hot.held_bytes()
-            + self.copies.held_bytes()
             + self.fetches.held_bytes
             + self.blocked.held_bytes
             + self.pubsub.held_bytes()
-            + self.shards.observers.observer_bytes()
-            + self.predictor.as_ref().map_or(0, |it| it.successors.held_bytes() / self.shards.core_count())
+            + self.key_state_bytes()
             + self.primary_role.held_bytes() / self.shards.core_count();
         self.shards.memory_mut().charge(other_bytes + own_bytes as u64);
+    }
+
+    /// The memory of state about keys outside the stores: observers, hot keys, their copies and the prefetch table.
+    #[inline]
+    pub(super) fn key_state_bytes(&self) -> usize {
+        self.shards.observers.observer_bytes()
+            + self.hot.held_bytes()
+            + self.copies.held_bytes()
+            + self.predictor.as_ref().map_or(0, |it| it.successors.held_bytes() / self.shards.core_count())
     }
 
     /// Samples rates and shared state. Call every 100 ms, after updating the process information.

@@ -39,7 +39,7 @@ impl Cache {
                 .observers
                 .blocking_keys(|waiter| blocking::is_blocked_in(waiter, Command::Xreadgroup))
                 as u64,
-            key_state_bytes: self.shards.observers.observer_bytes() as u64,
+            key_state_bytes: self.key_state_bytes() as u64,
             script_bytes: self.scripts.used_bytes().0 as u64,
             function_bytes: self.scripts.used_bytes().1 as u64,
             pubsub_clients,

@@ -48,7 +48,7 @@ define_stats! {
         usage: Usage = merge::usage;
         /// Lua memory of scripts, in bytes.
         script_bytes: u64 = sum;
-        /// Memory of tombstones, leases, bans, tracked keys and copies for snapshots, in bytes. It outlasts clients.
+        /// Memory of tombstones, leases, the prefetch table and other state about keys, in bytes. It outlasts clients.
         key_state_bytes: u64 = sum;
         /// Lua memory of functions, in bytes.
         function_bytes: u64 = sum;
