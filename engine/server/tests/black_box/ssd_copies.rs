@@ -118,7 +118,6 @@ fn a_replica_gets_the_items_on_the_ssd_and_keeps_them_when_promoted() {
     assert_nearly_all(&mut replica, changed);
 }
 
-/// Such a primary does not propagate the deletion of a key that it lacks.
 #[test]
 fn a_sync_ends_only_once_all_cores_have_sent_their_items() {
     let directories = [directory(), directory()];
@@ -133,6 +132,7 @@ fn a_sync_ends_only_once_all_cores_have_sent_their_items() {
     assert_eq!(primary.stop().matches("the items on the SSD have been sent").count(), 1);
 }
 
+/// Such a primary does not propagate the deletion of a key that it lacks.
 #[test]
 fn a_replica_drops_its_ssd_items_for_a_primary_without_a_tier() {
     let directories = [directory(), directory()];
