@@ -158,6 +158,17 @@ fn two_servers_that_replicate_each_other_keep_their_data() {
     }
 }
 
+/// After another error, Redis falls back to SYNC and sends no acknowledgements, so WAIT and FAILOVER hang.
+#[test]
+fn a_sync_of_the_own_primary_is_refused_with_an_error_that_redis_retries() {
+    let primary = Server::start(&[]);
+    let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+    wait_for_info(&mut replica.client(), &["master_link_status:up"]);
+    let request = format!("REPLCONF listening-port {}\r\nPSYNC ? -1\r\n", primary.port);
+    let replies = b"+OK\r\n-NOMASTERLINK this server is a replica of the requesting server\r\n";
+    exchange(&mut replica.connect(), request.as_bytes(), replies);
+}
+
 /// A primary that does not reply must not keep the settings locked.
 #[test]
 fn an_unresponsive_primary_blocks_no_commands() {

@@ -133,13 +133,15 @@ pub(crate) fn sync(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Res
 
 /// Refuses to serve a sync from data that may be stale, or to this server's own primary: two servers that replicate
 /// each other would both end up empty.
+///
+/// Redis retries after NOMASTERLINK. After ERR it would fall back to SYNC, and then never acknowledge an offset.
 fn check_can_sync(cache: &mut Cache, client: ClientIndex) -> Result<(), CommandError> {
     let stats = cache.replica_role.stats();
     let address = &cache.session(client).origin().address;
     let is_its_host = address.rsplit_once(':').is_some_and(|(host, _)| host.trim_matches(['[', ']']) == stats.ip);
     let port = cache.replication.pending_replica(client).port;
     if is_its_host && stats.primary.as_ref().is_some_and(|primary| primary.port == port) {
-        return Err(CommandError::text("ERR this server is a replica of the requesting server"));
+        return Err(CommandError::text("NOMASTERLINK this server is a replica of the requesting server"));
     }
     if port > 0 && cache.cluster.membership.as_ref().is_some_and(|it| !it.is_leased || stats.primary.is_some()) {
         // This node may have restarted empty. A full sync would then wipe the replica that is about to take over.
