@@ -3,14 +3,14 @@
 //! Invariants
 //! - The result behaves as Redis would with the original, as far as Pinion supports it. Where the original omits a
 //!   setting and the two defaults differ in access or eviction, Redis's default is written explicitly.
-//! - The result never listens on more addresses than Redis would, requires a password if Redis would, and uses no more
-//!   memory than the original allows. A value that cannot be converted safely becomes a placeholder, which fails at
-//!   startup until the operator fills it in.
+//! - The result never listens on more addresses than Redis would, requires a password if Redis would, uses no more
+//!   memory than the original allows, and persists and replicates as it does. A value that cannot be converted safely
+//!   becomes a placeholder, which fails at startup until the operator fills it in.
 //! - Every dropped line is reported with its number and the reason, unless it restates Pinion's behaviour.
 //!
 //! The notes never quote a directive's value, since it may be a password.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cache::config::{Kind, format_bytes};
 
@@ -33,8 +33,8 @@ pub struct Imported {
     pub problem: Option<SettingsError>,
 }
 
-/// Settings that limit access or memory. If one cannot be converted it becomes a placeholder, since falling back to a
-/// default could allow more than the original does.
+/// Settings that limit access, memory or data loss. If one cannot be converted it becomes a placeholder, since falling
+/// back to a default could allow more than the original does.
 const SAFETY_LIMITS: &[&str] = &[
     "port",
     "bind",
@@ -48,6 +48,31 @@ const SAFETY_LIMITS: &[&str] = &[
     "tls-protocols",
     "tls-ciphers",
     "tls-ciphersuites",
+    "dir",
+    "dbfilename",
+    "save",
+    "save-key-file",
+    "appendonly",
+    "appendfsync",
+    "appenddirname",
+    "appendfilename",
+    "replicaof",
+    "masterauth",
+    "min-replicas-to-write",
+    "cluster-enabled",
+];
+
+/// Paths that Redis resolves against `dir`, and Pinion against its working directory.
+const PATHS: &[&str] = &[
+    "aclfile",
+    "logfile",
+    "unixsocket",
+    "tls-cert-file",
+    "tls-key-file",
+    "tls-client-cert-file",
+    "tls-client-key-file",
+    "tls-ca-cert-file",
+    "tls-ca-cert-dir",
 ];
 
 /// Redis's defaults for the settings where Pinion's would differ in access, eviction or persistence.
@@ -136,6 +161,7 @@ impl Importer {
         }
         importer.resolve_users();
         importer.resolve_listeners();
+        importer.resolve_paths();
         importer.note_memory_limit(&path.display().to_string());
         Ok(importer)
     }
@@ -173,9 +199,12 @@ impl Importer {
         match (setting.name, args.as_slice()) {
             ("client-output-buffer-limit", _) => self.take_output_limits(setting, args),
             ("logfile", [path]) if path == "stdout" => self.put(setting, ""),
-            ("logfile" | "aclfile", [path]) => self.take_path(setting, path),
             (USER, [_, ..]) => self.take_user(args),
-            ("replicaof", [no, one]) if no.eq_ignore_ascii_case("no") && one.eq_ignore_ascii_case("one") => Ok(()),
+            ("replicaof", [no, one]) if no.eq_ignore_ascii_case("no") && one.eq_ignore_ascii_case("one") => {
+                self.unset(setting.name);
+                Ok(())
+            }
+            ("save", []) => self.put(setting, ""),
             ("save", words) if !words.iter().all(String::is_empty) => self.add_save_points(setting, &words.join(" ")),
             ("tls-protocols", [_, ..]) => self.put(setting, &args.join(" ")),
             ("bind", []) => self.take_addresses(setting, ""),
@@ -206,6 +235,9 @@ impl Importer {
 
     /// Each `save` line adds save points; an empty one clears the earlier ones.
     fn add_save_points(&mut self, setting: &'static Setting, text: &str) -> Result<(), InvalidValue> {
+        if self.is_placeholder(setting.name) {
+            return Ok(());
+        }
         let before = self.text(setting.name).unwrap_or_default().to_owned();
         self.put(setting, text)?;
         self.put(setting, &format!("{before} {text}"))
@@ -214,29 +246,19 @@ impl Importer {
     fn take_addresses(&mut self, setting: &'static Setting, text: &str) -> Result<(), InvalidValue> {
         self.has_no_tcp = text.is_empty();
         if self.has_no_tcp {
-            self.values.retain(|(name, _)| *name != setting.name);
+            self.unset(setting.name);
             return Ok(());
         }
         self.put(setting, text)
     }
 
-    /// Converts the path of a file.
-    fn take_path(&mut self, setting: &'static Setting, path: &str) -> Result<(), InvalidValue> {
-        self.put(setting, path)?;
-        if !path.is_empty() && !path.starts_with('/') {
-            let reason = "Redis resolves this path against dir, Pinion against the working directory";
-            self.remark(InvalidValue::new(reason, "use an absolute path"));
-        }
-        Ok(())
-    }
-
-    /// Converts the limits of the classes `normal` and `pubsub`, and drops the others.
+    /// Each line changes only the classes that it names.
     fn take_output_limits(&mut self, setting: &'static Setting, args: &[String]) -> Result<(), InvalidValue> {
         let (classes, rest) = args.as_chunks::<4>();
         if classes.is_empty() || !rest.is_empty() {
             return Err(InvalidValue::new("wrong number of arguments", ""));
         }
-        let (mut outcome, mut counted) = (Ok(()), Vec::new());
+        let mut outcome = Ok(());
         for class in classes {
             let result = match class.each_ref().map(String::as_str) {
                 // Without a limit, a client that does not read could use up all memory.
@@ -244,15 +266,14 @@ impl Importer {
                     "Redis's unlimited default is not imported",
                     format!("using {}", setting.default),
                 )),
-                [name, ..] if ["normal", "pubsub"].iter().any(|known| name.eq_ignore_ascii_case(known)) => {
-                    counted.push(class.join(" "));
-                    Ok(())
+                _ => {
+                    let before = self.text(setting.name).unwrap_or(setting.default);
+                    self.put(setting, &format!("{before} {}", class.join(" ")))
                 }
-                [other, ..] => Err(InvalidValue::new(format!("limits for class {other} are not imported"), "dropped")),
             };
             outcome = outcome.and(result);
         }
-        if counted.is_empty() { outcome } else { self.put(setting, &counted.join(" ")).and(outcome) }
+        outcome
     }
 
     fn take_user(&mut self, args: &[String]) -> Result<(), InvalidValue> {
@@ -293,7 +314,16 @@ impl Importer {
     fn resolve_listeners(&mut self) {
         if self.has_no_tcp {
             self.set("port", Value::Text("0".to_owned()));
-            self.values.retain(|(name, _)| *name != "tls-port");
+            self.unset("tls-port");
+        }
+    }
+
+    fn resolve_paths(&mut self) {
+        let Some(dir) = self.text("dir").map(PathBuf::from).filter(|dir| dir != Path::new(".")) else { return };
+        for name in PATHS {
+            if let Some(path) = self.text(name).filter(|path| !path.is_empty()) {
+                self.set(name, Value::Text(dir.join(path).display().to_string()));
+            }
         }
     }
 
@@ -323,8 +353,12 @@ impl Importer {
     }
 
     fn set(&mut self, name: &'static str, value: Value) {
-        self.values.retain(|(other, _)| *other != name);
+        self.unset(name);
         self.values.push((name, value));
+    }
+
+    fn unset(&mut self, name: &str) {
+        self.values.retain(|(other, _)| *other != name);
     }
 
     fn value(&self, name: &str) -> Option<&Value> {
@@ -456,6 +490,7 @@ mod tests {
             &["save = \"\"", "appendonly = false"],
         );
         check("slave-serve-stale-data no", &["replica-serve-stale-data = false"]);
+        check("save", &["save = \"\""]);
         check("save 60 5\nsave 3600 1", &["save = \"60 5 3600 1\""]);
         check("save 60 5\nsave \"\"\nsave 3600 1", &["save = \"3600 1\""]);
         check_remarks("save \"\"\nappendonly no\ndatabases 16\nio-threads 1\ndaemonize no", &[]);
@@ -477,7 +512,7 @@ mod tests {
         check_remarks("maxclients 0", &[range]);
         let little = "redis.conf:1: maxmemory: too little memory to start; set 32mb or more";
         check_remarks("maxmemory 1mb", &[little]);
-        check("replicaof no one", &[]);
+        check("replicaof 10.0.0.1 6379\nreplicaof no one", &[]);
         check_remarks("replicaof no one", &[]);
     }
 
@@ -530,6 +565,19 @@ mod tests {
     }
 
     #[test]
+    fn a_typo_does_not_turn_off_persistence_or_replication() {
+        check_missing("appendonly yse", "appendonly", "redis.conf:1: appendonly: ");
+        check_missing("apendonly yes", "appendonly", "did you mean appendonly?");
+        check_missing("appendfsync alway", "appendfsync", "redis.conf:1: appendfsync: ");
+        check_missing("dir /my data", "dir", "wrong number of arguments");
+        check_missing("save 60\nsave 900 1", "save", "Invalid save parameters");
+        check_missing("slaveof 10.0.0.1", "replicaof", "redis.conf:1: slaveof: ");
+        for name in [SAFETY_LIMITS, PATHS].concat() {
+            assert_eq!(Setting::find(name).map(|setting| setting.name), Some(name));
+        }
+    }
+
+    #[test]
     fn trailing_comments_are_dropped() {
         check("bind 127.0.0.1 ::1   # loopback only", &["bind = \"127.0.0.1 ::1\""]);
         check("requirepass hush # don't tell", &["requirepass = \"hush\""]);
@@ -568,6 +616,7 @@ mod tests {
     fn invalid_users_become_a_placeholder() {
         check_missing("user a on\nuser b +@json\nuser c", "user", "redis.conf:2: user: rule 1 '+@json' of user b");
         check_missing("user a on \">x +@all\"\nuser c", "user", "a rule contains a space");
+        check_missing("user default on nopass +@all #abc123 -flushall", "user", "rule 4");
         check_missing("usr default off", "user", "did you mean user?");
     }
 
@@ -592,11 +641,12 @@ mod tests {
     }
 
     #[test]
-    fn only_normal_and_pubsub_output_limits_are_imported() {
-        let both = "client-output-buffer-limit normal 64mb 1mb 10 replica 256mb 64mb 60";
-        check(both, &["client-output-buffer-limit = \"normal 67108864 1048576 10\""]);
-        let replica = "redis.conf:1: client-output-buffer-limit: limits for class replica are not imported; dropped";
-        check_remarks(both, &[replica]);
+    fn output_limits_keep_the_classes_of_earlier_lines() {
+        let both = "client-output-buffer-limit normal 64mb 1mb 10\nclient-output-buffer-limit replica 2kb 1kb 60";
+        check(both, &["client-output-buffer-limit = \"normal 67108864 1048576 10 slave 2048 1024 60\""]);
+        check_remarks(both, &[]);
+        let stock = "client-output-buffer-limit normal 0 0 0\nclient-output-buffer-limit pubsub 2kb 1kb 60";
+        check(stock, &["client-output-buffer-limit = \"normal 1073741824 1048576 0 pubsub 2048 1024 60\""]);
         let pubsub = "client-output-buffer-limit pubsub 1mb 1kb 10 normal 64mb 1mb 10";
         check(pubsub, &["client-output-buffer-limit = \"normal 67108864 1048576 10 pubsub 1048576 1024 10\""]);
         let unbounded = "redis.conf:1: client-output-buffer-limit: Redis's unlimited default is not imported; \
@@ -610,12 +660,17 @@ mod tests {
     fn logfile_is_imported() {
         check("logfile /var/log/redis.log", &["logfile = \"/var/log/redis.log\""]);
         check("logfile redis.log", &["logfile = \"redis.log\""]);
-        let below = "redis.conf:1: logfile: Redis resolves this path against dir, \
-                     Pinion against the working directory; use an absolute path";
-        check_remarks("logfile redis.log", &[below]);
         for stream in ["logfile stdout", "logfile \"\"", "logfile /a\nlogfile stdout"] {
             check(stream, &["logfile = \"\""]);
             check_remarks(stream, &[]);
+        }
+    }
+
+    #[test]
+    fn relative_paths_are_resolved_against_dir() {
+        let toml = imported("unixsocket r.sock\ndir /data\naclfile u.acl\nlogfile \"\"\ntls-key-file /k").toml;
+        for line in ["unixsocket = \"/data/r.sock\"", "aclfile = \"/data/u.acl\"", "logfile = \"\"", "file = \"/k\""] {
+            assert!(toml.contains(line), "no {line} in {toml}");
         }
     }
 

@@ -32,7 +32,7 @@ pub(super) struct Line {
 
 /// The directives of the file at `path`, with includes expanded in place.
 pub(super) fn lines(path: &Path, files: &Files<'_>) -> Result<Vec<Line>, SettingsError> {
-    let mut reader = Reader { files, count: 0, lines: Vec::new() };
+    let mut reader = Reader { files, count: 0, dir: PathBuf::new(), lines: Vec::new() };
     let refuse = |reason| InvalidValue::new(format!("the redis.conf {reason}"), "specify a readable file");
     let content = reader.read(path).map_err(|reason| SettingsError::new(path.display().to_string(), refuse(reason)))?;
     reader.take(path, &content)?;
@@ -42,6 +42,8 @@ pub(super) fn lines(path: &Path, files: &Files<'_>) -> Result<Vec<Line>, Setting
 struct Reader<'a> {
     files: &'a Files<'a>,
     count: usize,
+    /// The last `dir` so far, which Redis makes its working directory.
+    dir: PathBuf,
     lines: Vec<Line>,
 }
 
@@ -58,41 +60,44 @@ impl Reader<'_> {
                     let invalid = InvalidValue::new("wrong number of arguments", "use one include line per file");
                     return Err(SettingsError::new(format!("{location}: include"), invalid));
                 }
+                ("dir", [dir]) => {
+                    self.dir = dir.into();
+                    self.lines.push(Line { location, directive });
+                }
                 _ => self.lines.push(Line { location, directive }),
             }
         }
         Ok(())
     }
 
-    /// Reads the files that match `pattern`. Redis resolves the pattern against its working directory, which is usually
-    /// the directory of the including file. So this tries our working directory first, and then that directory.
+    /// Reads the files that match `pattern`. Redis resolves the pattern against its working directory, which is `dir`,
+    /// or before that usually the directory of the including file. So this tries `dir`, our working directory, and then
+    /// the including file's.
     fn include(&mut self, from: &Path, pattern: &str, location: &str) -> Result<(), SettingsError> {
         let refuse = |path: &Path, reason| {
             let hint = "provide the file, or remove the line if it is not needed";
             let invalid = InvalidValue::new(format!("{} {reason}", path.display()), hint);
             SettingsError::new(format!("{location}: include"), invalid)
         };
-        let beside = from.with_file_name(pattern);
+        let mut candidates = vec![self.dir.join(pattern), pattern.into(), from.with_file_name(pattern)];
+        candidates.dedup();
         if pattern.contains(['*', '?', '[']) {
-            let mut found = (self.files.matching)(pattern);
-            if found.is_empty() {
-                found = (self.files.matching)(&beside.to_string_lossy());
-            }
+            let mut matches = candidates.iter().map(|pattern| (self.files.matching)(&pattern.to_string_lossy()));
+            let found = matches.find(|found| !found.is_empty()).unwrap_or_default();
             // As in Redis, a pattern may match nothing.
             return found.iter().try_for_each(|path| {
                 let content = self.read(path).map_err(|reason| refuse(path, reason))?;
                 self.take(path, &content)
             });
         }
-        let named = PathBuf::from(pattern);
-        let (path, content) = match self.read(&named) {
-            Ok(content) => (named, content),
-            Err(reason) => match self.read(&beside) {
-                Ok(content) => (beside, content),
-                Err(_) => return Err(refuse(&named, reason)),
-            },
-        };
-        self.take(&path, &content)
+        let mut first_error = None;
+        for path in &candidates {
+            match self.read(path) {
+                Ok(content) => return self.take(path, &content),
+                Err(reason) => first_error = first_error.or(Some(refuse(path, reason))),
+            }
+        }
+        Err(first_error.expect("there is a candidate"))
     }
 
     /// Reads a file. The error is worded to follow the file's name, as in "cannot be read: ...".
@@ -152,6 +157,14 @@ mod tests {
         let parts = [("/etc/redis.conf", "include d/*.conf"), ("/etc/d/1.conf", "port 1"), ("/etc/d/2.conf", "hz 1")];
         check(&parts, Ok(&[("/etc/d/1.conf:1", "port"), ("/etc/d/2.conf:1", "hz")]));
         check(&parts[..1], Ok(&[]));
+    }
+
+    #[test]
+    fn includes_are_relative_to_an_earlier_dir() {
+        for own in ["dir /data\ninclude d/*.conf", "dir /data\ninclude d/1.conf"] {
+            let parts = [("/etc/redis.conf", own), ("/etc/d/1.conf", "hz 1"), ("/data/d/1.conf", "port 1")];
+            check(&parts, Ok(&[("/etc/redis.conf:1", "dir"), ("/data/d/1.conf:1", "port")]));
+        }
     }
 
     /// The missing file may contain the password.

@@ -14,9 +14,6 @@ use super::InvalidValue;
 /// The UTF-8 byte order mark, which some editors add.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Length of a password hash, which follows a `#` in `user` lines.
-const HASH_DIGITS: usize = 64;
-
 /// One non-empty, non-comment line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Directive {
@@ -93,10 +90,10 @@ fn trimmed_start(text: &[u8]) -> &[u8] {
 
 /// Splits a line as Redis does, but stops at a comment after the first argument. Also returns whether there was one.
 fn words(line: &[u8]) -> Result<(Vec<Vec<u8>>, bool), &'static str> {
-    let mut words = Vec::new();
+    let mut words: Vec<Vec<u8>> = Vec::new();
     let mut rest = trimmed_start(line);
     while !rest.is_empty() {
-        if words.len() >= 2 && rest.starts_with(b"#") && !is_hash(rest) {
+        if words.len() >= 2 && rest.starts_with(b"#") && !is_hash(&words[0], rest) {
             return Ok((words, true));
         }
         let (word, after) = word(rest)?;
@@ -106,10 +103,10 @@ fn words(line: &[u8]) -> Result<(Vec<Vec<u8>>, bool), &'static str> {
     Ok((words, false))
 }
 
-/// Whether `text` starts with a password hash.
-fn is_hash(text: &[u8]) -> bool {
-    let digits = text[1..].iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
-    digits == HASH_DIGITS && text.get(1 + digits).is_none_or(is_space)
+/// Whether the `#` that starts `text` begins a password hash. A mistyped hash counts too: as a comment, it would hide
+/// the rules after it.
+fn is_hash(directive: &[u8], text: &[u8]) -> bool {
+    directive.eq_ignore_ascii_case(b"user") && text.get(1).is_some_and(|byte| !is_space(byte))
 }
 
 const UNBALANCED: &str = "Unbalanced quotes in configuration line";
@@ -164,8 +161,8 @@ mod tests {
         check("requirepass #1", &["#1"], false);
         check("requirepass # 1", &["#", "1"], false);
         check("rename-command a \"#1\"", &["a", "#1"], false);
-        check(&format!("user default {hash} on #0a"), &["default", &hash, "on"], true);
-        check(&format!("user default {hash}0"), &["default"], true);
+        check(&format!("user default {hash} on # 0a"), &["default", &hash, "on"], true);
+        check("USER default #0a -flushall", &["default", "#0a", "-flushall"], false);
     }
 
     #[test]
