@@ -102,8 +102,11 @@ fn a_thundering_herd_costs_one_query_and_blocks_no_other_key() {
     let database = Database::open();
     let (server, mut lock) = (database.server(), database.lock());
     let mut herd: Vec<_> = (0..200).map(|_| server.connect()).collect();
-    herd.iter_mut()
-        .for_each(|stream| stream.write_all(b"GET row:7\r\nHGET row:7 body\r\nINCR n\r\n").expect("the server reads"));
+    // One client at a time: if the row's core fell behind, INCR would wait for the replies before it.
+    for (stream, count) in herd.iter_mut().zip(1..) {
+        stream.write_all(b"GET row:7\r\nHGET row:7 body\r\nINCR n\r\n").expect("the server reads");
+        wait_for_stats(&server, &format!("misses={},", 2 * count));
+    }
     let mut client = server.client();
     wait_for_value(&mut client, "n", Some("200"));
     (0..8).for_each(|shard| drop(run(&mut client, &format!("PINION MOVE-SHARD {shard} {}", 1 - shard / 4))));

@@ -62,7 +62,8 @@ fn ten_thousand_readers_cost_one_request_and_block_no_other_key() {
     let mut herd: Vec<_> = (0..500).map(|_| server.connect()).collect();
     herd.iter_mut().for_each(|stream| stream.write_all(&b"GET o:a\r\n".repeat(20)).expect("the server reads"));
     let mut client = server.client();
-    wait_for_stat(&mut client, "misses", |count| count == 10_000);
+    // If the key's core falls behind, a pipeline continues only after its first replies.
+    wait_for_stat(&mut client, "misses", |count| count >= 500);
     check(&mut client, &[("SET k v", "ok"), ("GET o:b", "\"v\"")]);
     wait_until("the request has arrived", || store.proxy().held_count() == 1);
     store.proxy().heal();

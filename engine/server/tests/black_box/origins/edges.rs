@@ -211,13 +211,20 @@ fn ten_thousand_readers_cause_one_fetch_and_a_refill_is_limited_to_the_pool() {
     let mut herd = Vec::from_iter((0..500).map(|_| edge.server.connect()));
     gate.hold([false, true]);
     herd.iter_mut().for_each(|stream| stream.write_all(&b"GET o:a\r\n".repeat(20)).unwrap());
-    wait_for_stat(&mut edge.client, "misses", |count| count == before + 10_000);
-    herd.iter_mut().enumerate().for_each(|(at, stream)| write!(stream, "GET o:{at}\r\n").unwrap());
-    wait_for_stat(&mut edge.client, "misses", |count| count == before + 10_500);
-    wait_until("the window is full", || reads(&mut far).iter().map(|it| it.parse::<u32>().unwrap()).sum::<u32>() >= 8);
-    assert_eq!(reads(&mut far), ["1", "7"]);
+    // If the key's core falls behind, a pipeline continues only after its first replies.
+    wait_for_stat(&mut edge.client, "misses", |count| count >= before + 500);
     gate.hold([false; 2]);
-    herd.iter_mut().for_each(|stream| exchange(stream, b"", &[&b"$1\r\nv\r\n".repeat(20)[..], b"$-1\r\n"].concat()));
+    herd.iter_mut().for_each(|stream| exchange(stream, b"", &b"$1\r\nv\r\n".repeat(20)));
+    assert_eq!(reads(&mut far), ["1", "0"]);
+
+    let before = stat(&mut edge.client, "misses");
+    gate.hold([false, true]);
+    herd.iter_mut().enumerate().for_each(|(at, stream)| write!(stream, "GET o:{at}\r\n").unwrap());
+    wait_for_stat(&mut edge.client, "misses", |count| count == before + 500);
+    wait_until("the window is full", || reads(&mut far)[1].parse::<u32>().unwrap() >= 8);
+    assert_eq!(reads(&mut far), ["1", "8"]);
+    gate.hold([false; 2]);
+    herd.iter_mut().for_each(|stream| exchange(stream, b"", b"$-1\r\n"));
     assert_eq!(reads(&mut far), ["1", "500"]);
 }
 
