@@ -65,13 +65,19 @@ fn counter(client: &mut redis::Connection, name: &str) -> u64 {
 #[test]
 fn a_light_client_does_not_wait_for_the_backlog_of_heavy_ones() {
     let (server, admin_port) = start(&["--overload-timeout", "0"]);
-    let (mut admin, mut light) = (connect(admin_port).unwrap(), server.client());
+    // A connection goes to the core with the fewest, so only the first is sure to be on the core of the key.
+    let mut light = server.client();
+    run(&mut light, "SET {b}runs 0");
+    let (mut admin, mut forwarded) = (connect(admin_port).unwrap(), server.client());
+    let scripts_between_reads = |client: &mut redis::Connection| {
+        let [before, after] = [(); 2].map(|()| query::<usize>(client, "GET {b}runs"));
+        after - before
+    };
     let (served, errors) = with_flood(&server, || {
         wait_until("overload", || counter(&mut admin, "pinion_overloaded_cores") > 0);
-        wait_until("two reads with few scripts between them", || {
-            let [before, after] = [(); 2].map(|()| query::<u64>(&mut light, "GET {b}runs"));
-            (1..SENDERS as u64).contains(&(after - before))
-        });
+        wait_until("a read overtakes heavy clients", || (1..SENDERS).contains(&scripts_between_reads(&mut light)));
+        // From another core, a read waits for about one script of each heavy client, but not for their pipelines.
+        wait_until("a read overtakes pipelines", || (1..2 * SENDERS).contains(&scripts_between_reads(&mut forwarded)));
     });
     assert_eq!((served, errors), (query(&mut light, "GET {b}runs"), vec![]));
     wait_for_field(&mut admin, "pinion_overloaded_cores", "0");
