@@ -395,6 +395,8 @@ fn cpus_that_a_container_is_shown_are_not_those_that_it_has() {
 /// Regression test: device and file system names go into comments, where TOML forbids control characters.
 #[test]
 fn a_plan_from_strange_files_is_one_that_the_server_reads() {
+    // Most changes yield the same plan, and loading one is slow in a debug build.
+    let mut plans = BTreeSet::new();
     for name in ["small_vm", "container", "graviton"] {
         let (_, tree) = hosts::all().into_iter().find(|(host, _)| *host == name).unwrap();
         let Tree::Files(files) = tree else { panic!("composed") };
@@ -412,7 +414,9 @@ fn a_plan_from_strange_files_is_one_that_the_server_reads() {
                     let options = Options { l2_path: vec!["/l2".into()], l2_size: Some(GIB), ..Options::default() };
                     let Ok(proposal) = propose(&facts, &options) else { continue };
                     assert_eq!(Plan::read(&proposal.toml()).as_ref(), Ok(&proposal.plan), "{path} = {text:?}");
-                    loaded(&proposal.toml());
+                    if plans.insert(proposal.toml()) {
+                        loaded(&proposal.toml());
+                    }
                 }
             }
         }
