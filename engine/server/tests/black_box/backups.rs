@@ -65,8 +65,16 @@ fn back_up(server: &Server) -> String {
 /// Writes enough for a backup of three parts.
 fn fill(client: &mut Connection) {
     for number in 0..200 {
-        let _: () = client.set(format!("key:{number}"), format!("{number:04}").repeat(25_000)).unwrap();
+        let _: () = client.set(format!("filler-key:{number}"), format!("{number:04}").repeat(25_000)).unwrap();
     }
+}
+
+/// Whether a file has a key or a value of `fill`. Both patterns are long, because one in 512 parts of ciphertext
+/// contains any given four bytes.
+fn has_plaintext(file: &Path) -> bool {
+    let is_key = |bytes: &[u8]| bytes.starts_with(b"filler-key:");
+    let is_value = |bytes: &[u8]| bytes.iter().all(u8::is_ascii_digit);
+    fs::read(file).unwrap().windows(16).any(|bytes| is_key(bytes) || is_value(bytes))
 }
 
 fn digest(client: &mut Connection) -> String {
@@ -95,7 +103,9 @@ fn an_encrypted_backup_restores_every_kind_of_data_on_another_server() {
     assert_eq!(entries(directory.path()), [""; 0], "a server without save points keeps no file");
     let parts = share.path(&format!("old/data/{id}"));
     assert_eq!(entries(&parts), ["000000", "000001", "000002"]);
-    assert!(!fs::read(parts.join("000000")).unwrap().windows(4).any(|bytes| bytes == b"key:"));
+    for part in entries(&parts) {
+        assert!(!has_plaintext(&parts.join(&part)), "{part}");
+    }
     ctl(&old, "list").prints(0, "encrypted");
 
     let (without_key, _) = share.server("new", &["--save-key-file", &key_file(share.directory.path(), "b")]);
@@ -146,6 +156,7 @@ fn a_damaged_backup_is_never_restored_in_part() {
     fill(&mut client);
     let second = back_up(&server);
     let (part, before) = (share.path(&format!("a/data/{second}/000002")), digest(&mut client));
+    assert!(has_plaintext(&part), "a backup without a key file is not encrypted");
     let mut bytes = fs::read(&part).unwrap();
     bytes[1000] ^= 1;
     fs::write(&part, &bytes).unwrap();
