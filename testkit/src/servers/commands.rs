@@ -65,7 +65,7 @@ pub fn wait_until_loaded(client: &mut Connection) {
 
 /// Polls `read`, and reports its last result on a timeout.
 #[track_caller]
-fn wait_for_text(name: &str, mut read: impl FnMut() -> String, is_expected: impl Fn(&str) -> bool) {
+pub fn wait_for_text(name: &str, mut read: impl FnMut() -> String, is_expected: impl Fn(&str) -> bool) {
     let last = RefCell::new(String::new());
     wait_until(fmt::from_fn(|f| write!(f, "{name} changes from {:?}", last.borrow())), || {
         last.replace(read());

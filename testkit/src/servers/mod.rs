@@ -13,7 +13,9 @@ mod signals;
 
 use std::path::Path;
 
-pub use commands::{connect, info_field, query, run, wait_for_field, wait_for_info, wait_for_reply, wait_until_loaded};
+pub use commands::{
+    connect, info_field, query, run, wait_for_field, wait_for_info, wait_for_reply, wait_for_text, wait_until_loaded,
+};
 pub use connection::{RawConnection, TIMEOUT, exchange, free_port, read_to_close, read_until};
 pub use fault_proxy::{Fault, FaultProxy};
 pub use gate::Gate;

@@ -2,11 +2,12 @@
 
 use std::ops::RangeInclusive;
 
-use redis::Commands;
 use redis::cluster::ClusterClient;
+use redis::{Commands, ConnectionLike};
 use tempfile::TempDir;
 use testkit::{
-    Server, StartFailure, exchange, free_port, path_text, run, wait_for_reply, wait_until, wait_until_loaded,
+    Server, StartFailure, connect, exchange, free_port, path_text, run, wait_for_reply, wait_for_text, wait_until,
+    wait_until_loaded,
 };
 
 /// A cluster node and its data directory.
@@ -51,7 +52,18 @@ impl Member {
     /// Repeats a command until its reply is the expected one.
     #[track_caller]
     pub fn wait_for_reply(&self, command: &str, is_expected: impl Fn(&str) -> bool) {
-        wait_for_reply(&mut self.server.client(), command, is_expected);
+        // A node that loses its lease closes the connections that await a reply, even in the client's handshake.
+        let open = || connect(self.server.port).unwrap_or_else(|_| self.server.client());
+        let mut client = open();
+        let read = || {
+            let reply = run(&mut client, command);
+            if client.is_open() {
+                return reply;
+            }
+            client = open();
+            run(&mut client, command)
+        };
+        wait_for_text(command, read, is_expected);
     }
 
     /// Restarts the node with its existing files, on the same client port and a new cluster port.

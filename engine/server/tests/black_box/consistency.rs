@@ -65,7 +65,7 @@ fn a_primary_without_a_lease_serves_only_keys_without_a_class_and_classes_surviv
     members[0].wait_for_reply("PINION CONSISTENCY", |classes| classes.contains("bounded 300ms"));
     ["s:k", "b:k", "k"].iter().for_each(|key| assert_eq!(members[0].ask(&format!("SET {key} v")), "ok"));
     members[1..].iter_mut().for_each(|member| member.server.kill());
-    members[0].wait_for_reply("PING", |_| members[0].ask("GET k").contains("Down"));
+    members[0].wait_for_reply("GET k", |reply| reply.contains("Down"));
     let mut primary = reader(&members[0]);
     assert_eq!(["s:k", "b:k", "k"].map(|key| is_served(&mut primary, key)), [false, false, true]);
     members[1].start_again().unwrap();

@@ -103,7 +103,7 @@ fn sync_covers_a_missing_key_whose_slot_has_moved_and_needs_a_lease() {
     exchange(&mut reader, b"PINION SYNC\r\n", b">2\r\n$10\r\ninvalidate\r\n_\r\n");
     // The first node is the only voter.
     members[0].server.kill();
-    members[1].wait_for_reply("PING", |_| members[1].ask("GET k2").contains("Down"));
+    members[1].wait_for_reply("GET k2", |reply| reply.contains("Down"));
     exchange(&mut tracking_connection(&members[1].server), b"PINION SYNC\r\n", b"-CLUSTERDOWN");
 }
 
