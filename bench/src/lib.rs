@@ -14,16 +14,11 @@
 
 #![deny(unsafe_code)]
 
-mod about;
-mod clock;
 mod cluster;
 mod compare;
 mod costs;
-mod cpu;
 mod diff;
-mod files;
 mod floor;
-mod host;
 mod input;
 mod kill;
 mod large_values;
@@ -33,18 +28,13 @@ mod number_format;
 mod ops;
 mod origin;
 mod overload;
-mod print;
-mod progress;
-mod query;
 mod replay;
 mod report;
 mod scale;
 mod sheet;
 mod soak;
 mod staleness;
-mod stats;
 mod sweep;
-mod table;
 mod tiers;
 
 use std::ffi::OsString;
@@ -52,6 +42,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use clap::{Parser, Subcommand};
+use harness::{about, clock, cpu, files, host, print, progress, query, stats, table};
 
 pub use print::exit;
 

@@ -3,9 +3,11 @@
 use std::env;
 use std::fmt::Display;
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::process::{Command, Stdio};
+
+pub use harness::program::{is_program, on_path};
 
 use crate::load::protocol::Protocol;
 
@@ -267,16 +269,6 @@ pub fn locate(mut command: Vec<String>) -> Option<Vec<String>> {
     };
     command[0] = path.to_string_lossy().into_owned();
     Some(command)
-}
-
-/// The first program of that name on PATH.
-pub fn on_path(name: &str) -> Option<PathBuf> {
-    env::split_paths(&env::var_os("PATH")?).map(|directory| directory.join(name)).find(|path| is_program(path))
-}
-
-/// True for an executable file.
-pub fn is_program(path: &Path) -> bool {
-    path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 pub mod client;
 pub mod counters;
 pub mod drive;
-pub mod keys;
 pub mod protocol;
 pub mod report;
 pub mod schedule;
@@ -29,15 +28,16 @@ pub mod reply;
 pub mod resp;
 mod template;
 mod versions;
-mod weights;
 
 #[cfg(test)]
 mod stall;
 
 use std::io;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
+pub use harness::clock::seconds;
+pub use harness::keys;
+use harness::weights;
 pub use options::{Options, RequestOptions};
 
 use drive::{Load, Outcome, Until, drive};
@@ -129,12 +129,4 @@ pub fn fill(load: &Load<'_>, stop: &AtomicBool) -> io::Result<Outcome> {
 /// Fills a server that was just started.
 pub fn fill_with(target: &Target, protocol: Protocol, workload: &Workload, stop: &AtomicBool) -> io::Result<Outcome> {
     fill(&Load::new(target, protocol, workload), stop)
-}
-
-/// Converts a number of seconds, which must be positive.
-pub fn seconds(number: f64) -> io::Result<Duration> {
-    let duration = Duration::try_from_secs_f64(number).ok().filter(|duration| !duration.is_zero());
-    duration.ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidInput, format!("{number} is not a positive number of seconds"))
-    })
 }

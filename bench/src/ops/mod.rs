@@ -19,7 +19,6 @@
 //! Absent on purpose: power loss, which needs a machine to switch off.
 
 mod actions;
-mod check;
 pub(crate) mod client;
 pub mod cluster;
 mod dataset;
@@ -43,6 +42,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{env, fs, io, thread};
 
 use clap::{Args, value_parser};
+use harness::check;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tempfile::TempDir;

@@ -13,15 +13,12 @@
 mod changes;
 mod client_pool;
 mod herd;
-pub(crate) mod instance;
 mod invalidation;
 pub mod outcome;
 mod paths;
 mod postgres;
 mod reads;
 mod servers;
-mod session;
-pub(crate) mod timer;
 
 use std::io;
 use std::path::PathBuf;
@@ -29,6 +26,8 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 
 use clap::{Args, ValueEnum, value_parser};
+use harness::postgres::{instance, session};
+pub(crate) use harness::timer;
 
 use self::outcome::OriginReport;
 use self::postgres::Postgres;

@@ -9,7 +9,7 @@ use super::NODES_MAX;
 use super::instance::Instance;
 use super::session::Session;
 use super::timer::Timer;
-use crate::soak::wire::shown;
+use crate::query::shown;
 
 /// The query that is counted.
 pub const READ: &str = "SELECT id, body, version FROM product WHERE id = ANY($1)";

@@ -4,6 +4,8 @@
 //!
 //! Absent on purpose: the code of `net/protocol`. A checker that shares the parser shares its bugs.
 
+pub use harness::query::shown;
+
 /// The nesting limit, well above that of any real reply.
 const DEPTH_MAX: usize = 16;
 /// Longest header line.
@@ -179,13 +181,6 @@ impl<'a> Reader<'a> {
         self.at += end + 2;
         Ok(&rest[..end])
     }
-}
-
-/// Escapes and truncates bytes for an error message.
-pub fn shown(bytes: &[u8]) -> String {
-    const SHOWN_MAX: usize = 240;
-    let text = bytes[..bytes.len().min(SHOWN_MAX)].escape_ascii().to_string();
-    if bytes.len() > SHOWN_MAX { format!("{text}... ({} bytes)", bytes.len()) } else { text }
 }
 
 #[cfg(test)]

@@ -58,6 +58,7 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/server", Bound::Deny),
     ("engine/sim", Bound::Deny),
     ("bench", Bound::Deny),
+    ("system-tests/harness", Bound::Forbid),
     ("tuning", Bound::Forbid),
     ("scripts/tidy", Bound::Forbid),
     ("scripts/protogen", Bound::Forbid),

@@ -20,7 +20,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand_distr::Distribution as _;
 use serde::Deserialize;
 
-use super::weights::Weights;
+use crate::weights::Weights;
 
 /// memtier's default standard deviation for its Gaussian pattern, as a share of all keys.
 const SPREAD_DEFAULT: f64 = 1.0 / 6.0;
@@ -31,9 +31,15 @@ pub enum Popularity {
     /// All keys are equally likely.
     Uniform,
     /// The n-th key has a probability proportional to 1 / n^alpha.
-    Zipf { alpha: f64 },
+    Zipf {
+        /// The skew.
+        alpha: f64,
+    },
     /// Normally distributed around the middle key; the standard deviation is a share of all keys.
-    Gaussian { spread: f64 },
+    Gaussian {
+        /// The standard deviation.
+        spread: f64,
+    },
     /// A share of the keys gets a share of the requests.
     Hotspot {
         /// Share of the keys.

@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use client::{Connection, Error, Stream, Value};
 
-use crate::soak::wire::shown;
-
 /// Timeout of a connection that needs no tighter bound.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -55,4 +53,11 @@ pub fn info_field(text: &str, field: &str) -> Option<u64> {
 /// Whether a server accepts connections at `address`.
 pub fn is_listening(address: SocketAddr) -> bool {
     Stream::connect(address, TIMEOUT).is_ok()
+}
+
+/// Escapes and truncates bytes for an error message.
+pub fn shown(bytes: &[u8]) -> String {
+    const SHOWN_MAX: usize = 240;
+    let text = bytes[..bytes.len().min(SHOWN_MAX)].escape_ascii().to_string();
+    if bytes.len() > SHOWN_MAX { format!("{text}... ({} bytes)", bytes.len()) } else { text }
 }

@@ -5,6 +5,7 @@
 use std::fs::{self, File, Permissions};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -14,9 +15,8 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 
 use super::session::Session;
-use super::timer::Timer;
-use crate::compare::peer::on_path;
-use crate::compare::process::{free_address, tied_command};
+use crate::program::{on_path, tied};
+use crate::timer::Timer;
 
 const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nfsync = off\nautovacuum = off\n\
                         wal_level = logical\n";
@@ -56,7 +56,8 @@ impl Instance {
         let directory = tempfile::Builder::new().prefix("pinion-origin-").permissions(private).tempdir()?;
         let owner = if geteuid().is_root() { Some((account("-u")?, account("-g")?)) } else { None };
         chown(directory.path(), owner.unzip().0, owner.unzip().1)?;
-        Ok(Instance { port: free_address()?.port(), password, programs, owner, child: None, directory })
+        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        Ok(Instance { port, password, programs, owner, child: None, directory })
     }
 
     /// Replaces its files by those of a standby of `primary`. It must be stopped.
@@ -117,7 +118,7 @@ impl Instance {
 
     /// A command that runs in its directory, as its user.
     pub fn command(&self, program: &Path) -> Command {
-        let mut command = tied_command(&[program.to_string_lossy().into_owned()]);
+        let mut command = tied(program);
         command.env_clear().current_dir(self.directory()).process_group(0).stdin(Stdio::null());
         if let Some((user, group)) = self.owner {
             command.uid(user).gid(group);

@@ -1,4 +1,4 @@
-//! The checks of the operations test, and a violation of one.
+//! The checks of the system tests, and a violation of one.
 //!
 //! Invariant: a check's name never changes, so that reports of different builds can be compared.
 
@@ -9,6 +9,7 @@ pub type Outcome<T = ()> = Result<T, Violation>;
 
 /// A property that a server must have; docs/internals/system-tests.md describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs, reason = "the documentation of the system tests describes each")]
 pub enum Check {
     /// The test itself could not do something, such as create a directory.
     Setup,
@@ -109,7 +110,9 @@ impl Check {
 /// A check that failed, and what was observed.
 #[derive(Debug)]
 pub struct Violation {
+    /// The check that failed.
     pub check: Check,
+    /// What was observed.
     pub detail: String,
     /// The action that led to it, in a test whose checks follow each action.
     pub action: Option<&'static str>,

@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 
 use client::Stream;
 
-use super::timer::TIMEOUT;
+use crate::timer::TIMEOUT;
 
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 

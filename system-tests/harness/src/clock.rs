@@ -1,7 +1,8 @@
-//! The only module of this crate that reads the clock. All others take nanoseconds as an argument.
+//! The monotonic clock. Other modules take nanoseconds as an argument.
 
 #![allow(clippy::disallowed_methods, reason = "a load generator measures real time; it reads the clock here only")]
 
+use std::io;
 use std::time::{Duration, Instant};
 
 /// Nanoseconds since the clock started.
@@ -40,4 +41,12 @@ impl Time for Clock {
 /// `duration` in nanoseconds; 584 years fit.
 pub fn nanos(duration: Duration) -> Nanos {
     duration.as_nanos() as Nanos
+}
+
+/// Converts a number of seconds, which must be positive.
+pub fn seconds(number: f64) -> io::Result<Duration> {
+    let duration = Duration::try_from_secs_f64(number).ok().filter(|duration| !duration.is_zero());
+    duration.ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidInput, format!("{number} is not a positive number of seconds"))
+    })
 }
