@@ -33,7 +33,7 @@ impl About {
 }
 
 /// Quotes the arguments for a shell, and omits the values of password flags.
-fn command(words: impl Iterator<Item = String>) -> String {
+pub(crate) fn command(words: impl Iterator<Item = String>) -> String {
     let (mut line, mut is_secret) = (Vec::new(), false);
     for word in words {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,%@+".contains(c);

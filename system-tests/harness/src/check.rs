@@ -1,6 +1,6 @@
 //! The checks of the system tests, and a violation of one.
 //!
-//! Invariant: a check's name never changes, so that reports of different builds can be compared.
+//! Invariant: a check is never renamed, so that reports of different builds can be compared.
 
 use std::{fmt, io};
 
@@ -55,50 +55,10 @@ pub enum Check {
 }
 
 impl Check {
-    /// The stable name that reports use.
-    pub fn name(self) -> &'static str {
-        match self {
-            Check::StaleRead => "stale-read",
-            Check::ValueOfOtherKey => "value-of-other-key",
-            Check::Setup => "setup",
-            Check::StartFailed => "start-failed",
-            Check::Crashed => "crashed",
-            Check::Unresponsive => "unresponsive",
-            Check::ExitStatus => "exit-status",
-            Check::CommandRefused => "command-refused",
-            Check::SaveFailed => "save-failed",
-            Check::WrongData => "wrong-data",
-            Check::ImportLostData => "import-lost-data",
-            Check::RestartLostData => "restart-lost-data",
-            Check::RestoreDiffers => "restore-differs",
-            Check::DeletedKeyReturned => "deleted-key-returned",
-            Check::SnapshotNotAtomic => "snapshot-not-atomic",
-            Check::FileDestroyed => "file-destroyed",
-            Check::DirectoryNotLocked => "directory-not-locked",
-            Check::PlaintextOnDisk => "plaintext-on-disk",
-            Check::SyncIncomplete => "sync-incomplete",
-            Check::ReplicaDiffers => "replica-differs",
-            Check::ReplicaLostData => "replica-lost-data",
-            Check::ReplicaLeftBehind => "replica-left-behind",
-            Check::ReplicaSkippedCommand => "replica-skipped-command",
-            Check::ResyncNotPartial => "resync-not-partial",
-            Check::SilenceUnnoticed => "silence-unnoticed",
-            Check::FailoverLostData => "failover-lost-data",
-            Check::WaitCount => "wait-count",
-            Check::InfoCounter => "info-counter",
-            Check::MemoryPeak => "memory-peak",
-            Check::TwoPrimaries => "two-primaries",
-            Check::ConfirmedWriteLost => "confirmed-write-lost",
-            Check::LayoutNotReached => "layout-not-reached",
-            Check::FalseAlarm => "false-alarm",
-            Check::NeverReady => "never-ready",
-            Check::NotServed => "not-served",
-            Check::RemedyMissing => "remedy-missing",
-            Check::MigrationIncomplete => "migration-incomplete",
-            Check::FunctionMissing => "function-missing",
-            Check::UserMissing => "user-missing",
-            Check::DeletedUserServed => "deleted-user-served",
-        }
+    /// The name that reports use: `stale-read` for `StaleRead`.
+    pub fn name(self) -> String {
+        let letter = |it: char| if it.is_uppercase() { format!("-{}", it.to_ascii_lowercase()) } else { it.into() };
+        format!("{self:?}").chars().map(letter).collect::<String>().split_off(1)
     }
 
     /// A violation of this check.
@@ -122,7 +82,7 @@ impl Violation {
     /// The name under which reports count it.
     pub fn kind(&self) -> String {
         let name = self.check.name();
-        self.action.map_or_else(|| name.to_owned(), |action| format!("{name} after {action}"))
+        self.action.map(|action| format!("{name} after {action}")).unwrap_or(name)
     }
 }
 

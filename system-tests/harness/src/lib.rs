@@ -1,5 +1,10 @@
 //! What the system tests, the benchmarks and `testkit` share.
 //!
+//! - [`process`] is the launcher, with [`program`] to find binaries and [`ports`] to listen on.
+//! - [`proxy`] injects faults into TCP connections.
+//! - [`seeds`] runs a scenario for many seeds, and reports the [`check`]s that they violate.
+//! - [`history`] judges reads by the writes to their key.
+//!
 //! Absent on purpose: any part of the server. The harness sees a server only as a process and its sockets, so a change
 //! to the server does not rebuild it.
 
@@ -10,13 +15,19 @@ pub mod check;
 pub mod clock;
 pub mod cpu;
 pub mod files;
+pub mod history;
 pub mod host;
 pub mod keys;
+pub mod launch;
+pub mod ports;
 pub mod postgres;
 pub mod print;
+pub mod process;
 pub mod program;
 pub mod progress;
+pub mod proxy;
 pub mod query;
+pub mod seeds;
 pub mod stats;
 pub mod table;
 pub mod timer;

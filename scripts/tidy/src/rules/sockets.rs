@@ -14,6 +14,7 @@ const ALLOWED: &[&str] = &[
     "engine/server/src/admin/http/mod.rs",
     "engine/consensus/",
     // Tests that control every byte and socket option.
+    "system-tests/harness/src/proxy/link.rs",
     "testkit/src/servers/connection.rs",
     "testkit/src/servers/fault_proxy.rs",
     "testkit/src/servers/minio.rs",
