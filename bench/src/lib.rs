@@ -1,39 +1,31 @@
-//! `pinion-bench`: load generator, benchmarks and black-box stress tests.
+//! `pinion-bench`: load generator and benchmarks.
 //!
 //! - `load` sends requests and verifies the replies; `sweep` repeats that at increasing rates.
 //! - `compare` runs one load against several servers, including the minimal `floor` server.
 //! - `scale` measures Pinion on more and more cores, and `overload` beyond its capacity.
 //! - `replay` measures hit ratios on recorded traces, and `tiers` each tier's share, latency and cost.
-//! - `staleness` measures how old the values of local caches get under faults.
 //! - `report` renders results as a page.
-//! - `soak`, `kill`, `ops`, `cluster-ops` and `origin-ops` test correctness over long runs, crashes and operator
-//!   actions.
 //! - `costs` compares the CPU time of each command with a stock server's.
-//! - `diff` compares Pinion's replies with Valkey's.
-//! - `large-values`, `cluster` and `origin` measure huge collections, failovers and read-through.
+//! - `large-values` and `origin` measure huge collections and read-through.
+//!
+//! The scenarios of `pinion-system-tests` are hidden subcommands.
 
 #![deny(unsafe_code)]
 
-mod cluster;
 mod compare;
 mod costs;
-mod diff;
 mod floor;
 mod input;
-mod kill;
 mod large_values;
 mod launch;
 mod load;
 mod number_format;
-mod ops;
 mod origin;
 mod overload;
 mod replay;
 mod report;
 mod scale;
 mod sheet;
-mod soak;
-mod staleness;
 mod sweep;
 mod tiers;
 
@@ -43,12 +35,17 @@ use std::sync::atomic::AtomicBool;
 
 use clap::{Parser, Subcommand};
 use harness::{about, clock, cpu, files, host, print, progress, query, stats, table};
+use system_tests::{cluster, diff, kill, ops, soak, staleness};
 
 pub use print::exit;
 
-/// Load generator, benchmarks and stress tests for Pinion
+/// The end of the long help. These subcommands test Pinion itself, so the list of subcommands omits them.
+const SYSTEM_TESTS: &str =
+    "System tests, each with its own --help: cluster, cluster-ops, diff, kill, ops, origin-ops, soak, staleness";
+
+/// Load generator and benchmarks for Pinion
 #[derive(Parser)]
-#[command(version, about)]
+#[command(version, about, after_long_help = SYSTEM_TESTS)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -67,26 +64,34 @@ enum Command {
     /// Offer twice the peak throughput, and measure what is served, other clients' latency, memory and recovery
     Overload(Box<overload::Options>),
     /// Send every command over short-lived connections and verify every reply
+    #[command(hide = true)]
     Soak(Box<soak::Options>),
     /// Repeatedly kill a server with an SSD tier, and check that no stale value returns
+    #[command(hide = true)]
     Kill(kill::Options),
     /// Restart, save, replicate and fail over under seeded settings, and check that no promised data is lost
+    #[command(hide = true)]
     Ops(Box<ops::Options>),
     /// Restart, cut off, replace and scale the nodes of a cluster, and check that it repairs itself and loses nothing
+    #[command(hide = true)]
     ClusterOps(Box<ops::cluster::Options>),
     /// Change, migrate, restart and switch over PostgreSQL under a server, and check that no read is stale or wrong
+    #[command(hide = true)]
     OriginOps(Box<ops::origins::Options>),
     /// Send seeded random commands to Pinion and to Valkey, and compare the replies
+    #[command(hide = true)]
     Diff(diff::Options),
     /// Measure stalls, memory, CPU and file size for huge collections, compared with Redis
     LargeValues(large_values::Options),
     /// Measure the CPU time of commands on small and large values, compared with Valkey or Redis
     Costs(costs::Options),
     /// Start a local cluster, inject faults, and measure downtime and lost writes
+    #[command(hide = true)]
     Cluster(Box<cluster::Options>),
     /// Start PostgreSQL and servers that read through to it, and count the queries that reach it
     Origin(Box<origin::Options>),
     /// Inject faults into a local cluster, and measure how old the values of several kinds of local caches get
+    #[command(hide = true)]
     Staleness(Box<staleness::Options>),
     /// Replay recorded requests: hit ratios by eviction policy and size
     Replay(Box<replay::Options>),
@@ -113,7 +118,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::Diff(options) => diff::run(options, &*stop_on_signal()?),
         Command::LargeValues(options) => large_values::run(options),
         Command::Costs(options) => costs::run(options, &*stop_on_signal()?),
-        Command::Cluster(options) => cluster::run(options, &*stop_on_signal()?),
+        Command::Cluster(options) => cluster::run(options, &*stop_on_signal()?, |it| report::of_cluster(it).html()),
         Command::Origin(options) => origin::run(options, &*stop_on_signal()?),
         Command::Staleness(options) => staleness::run(options, &*stop_on_signal()?),
         Command::Replay(options) => replay::run(options, &*stop_on_signal()?),

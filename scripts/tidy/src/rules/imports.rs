@@ -204,6 +204,7 @@ const CRATES: &[Crate] = &[
         ]),
         std_banned: &[],
     },
+    Crate { directory: "system-tests/scenarios", dependencies: None, std_banned: &[] },
     Crate { directory: "tuning", dependencies: None, std_banned: &[] },
     Crate { directory: "scripts/tidy", dependencies: None, std_banned: &[] },
     Crate { directory: "scripts/protogen", dependencies: None, std_banned: &[] },

@@ -59,6 +59,7 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/sim", Bound::Deny),
     ("bench", Bound::Deny),
     ("system-tests/harness", Bound::Forbid),
+    ("system-tests/scenarios", Bound::Forbid),
     ("tuning", Bound::Forbid),
     ("scripts/tidy", Bound::Forbid),
     ("scripts/protogen", Bound::Forbid),
