@@ -112,10 +112,16 @@ impl<V> Timeline<V> {
 
 /// True if there is one moment from `floor` on that lies in a span of every key, as for the keys of a snapshot.
 pub fn share_a_moment(spans_by_key: &[Vec<Range<Time>>], floor: Time) -> bool {
-    // If there is such a moment, the first one is the floor or the start of a span.
-    let starts = spans_by_key.iter().flatten().map(|span| span.start).filter(|start| *start > floor);
-    let is_shared = |moment| spans_by_key.iter().all(|spans| spans.iter().any(|span| span.contains(&moment)));
-    starts.chain([floor]).any(is_shared)
+    let mut moment = floor;
+    loop {
+        // Each key rules out the time until its next span begins.
+        let next = |spans: &Vec<Range<Time>>| spans.iter().find(|span| span.end > moment).map(|span| span.start);
+        match spans_by_key.iter().try_fold(moment, |latest, spans| Some(latest.max(next(spans)?))) {
+            None => return false,
+            Some(latest) if latest == moment => return true,
+            Some(latest) => moment = latest,
+        }
+    }
 }
 
 #[cfg(test)]
