@@ -1,7 +1,7 @@
 //! Raw connections, for tests that control and check every byte.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::ops::Deref;
 use std::process;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -73,7 +73,9 @@ pub fn free_port() -> u16 {
     static CALLS: AtomicU32 = AtomicU32::new(0);
     let next = |_| FIRST + (process::id() % COUNT * 3001 + CALLS.fetch_add(1, Ordering::Relaxed) * STEP) % COUNT;
     let mut ports = (0..COUNT).map(next).map(|port| port as u16);
-    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a free port")
+    // A system test claims the ports of its stopped nodes by their UDP twins.
+    let is_free = |address| TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok();
+    ports.find(|port| is_free(("127.0.0.1", *port))).expect("a free port")
 }
 
 /// Sends `request`, and asserts that the next bytes received are `expected`.

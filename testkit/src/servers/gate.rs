@@ -1,48 +1,53 @@
-//! A TCP proxy for one-way partitions.
+//! The fault proxy in front of one port.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener};
-use std::sync::{Arc, Condvar, Mutex};
-use std::thread;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Deref;
 
-use crate::RawConnection;
+use harness::proxy::{Fault, Links, Proxy};
 
-/// A TCP proxy that can hold back all requests, or all replies.
+/// A TCP proxy with a single route, stopped on drop. Dereferences to the proxy for its other faults.
 pub struct Gate {
     /// Where it listens.
     pub port: u16,
-    closed: Arc<(Mutex<[bool; 2]>, Condvar)>,
+    proxy: Proxy,
 }
 
 impl Gate {
     /// Starts a proxy to this port.
     pub fn before(target: u16) -> Gate {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("the proxy works");
-        let gate = Gate { port: listener.local_addr().expect("the proxy works").port(), closed: Arc::default() };
-        let closed = gate.closed.clone();
-        let copy = move |direction: usize, mut from: RawConnection, mut to: RawConnection| {
-            let mut buffer = [0; 4096];
-            while let Ok(count @ 1..) = from.read(&mut buffer) {
-                drop(closed.1.wait_while(closed.0.lock().expect("the proxy works"), |closed| closed[direction]));
-                let _ = to.write_all(&buffer[..count]);
-            }
-            let _ = to.shutdown(Shutdown::Both);
-        };
-        thread::spawn(move || {
-            loop {
-                let (near, far) = (RawConnection::accept(&listener), RawConnection::open(target));
-                for (direction, from, to) in [(0, near.duplicate(), far.duplicate()), (1, far, near)] {
-                    let copy = copy.clone();
-                    thread::spawn(move || copy(direction, from, to));
-                }
-            }
-        });
-        gate
+        let proxy = Proxy::start().unwrap();
+        Gate { port: proxy.forward(loopback(target)).unwrap().port(), proxy }
     }
 
     /// Sets which directions are held back.
     pub fn hold(&self, requests_and_replies: [bool; 2]) {
-        *self.closed.0.lock().expect("the proxy works") = requests_and_replies;
-        self.closed.1.notify_all();
+        match requests_and_replies {
+            [false, false] => self.repair(),
+            [true, false] => self.inject(Links::All, Fault::HoldRequests),
+            [false, true] => self.inject(Links::All, Fault::HoldReplies),
+            [true, true] => self.inject(Links::All, Fault::Cut),
+        }
     }
+
+    /// Holds back both directions of the connections whose first request contains `text`.
+    pub fn hold_greeting(&self, text: &'static str) {
+        self.inject(Links::Greeting(text), Fault::Cut);
+    }
+
+    /// Sends later connections to another port.
+    pub fn lead_to(&self, target: u16) {
+        self.retarget(loopback(self.port), loopback(target));
+    }
+}
+
+impl Deref for Gate {
+    type Target = Proxy;
+
+    fn deref(&self) -> &Proxy {
+        &self.proxy
+    }
+}
+
+fn loopback(port: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, port).into()
 }

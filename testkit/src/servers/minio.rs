@@ -1,19 +1,19 @@
 //! A MinIO server for one test, and signed S3 requests to it that do not depend on the code under test.
 
-use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use harness::process::{Log, Process};
 use ring::{digest, hmac};
 
-use super::{TIMEOUT, free_port, program_from};
-use crate::wait_until;
+use super::{TIMEOUT, program_from};
+use crate::{WAIT_TIMEOUT, wait_until};
 
 /// A running MinIO on loopback with the empty bucket `Minio::BUCKET`, killed on drop.
 pub struct Minio {
-    process: Child,
+    _process: Process,
     _directory: tempfile::TempDir,
     /// Its port on 127.0.0.1.
     pub port: u16,
@@ -29,32 +29,22 @@ impl Minio {
 
     /// Starts the program that `PINION_TEST_MINIO` names.
     pub fn start() -> Minio {
-        let mut started = None;
-        wait_until("MinIO has a port", || {
-            started = Minio::spawn(free_port());
-            started.is_some()
-        });
-        let minio = started.unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let command = |ports: &[u16]| {
+            let mut command = Command::new(program_from("PINION_TEST_MINIO"));
+            command
+                .args(["server", "--address", &format!("127.0.0.1:{}", ports[0])])
+                .arg(directory.path().join("objects"));
+            command.env_clear().env("HOME", directory.path()).env("MINIO_CI_CD", "on");
+            command.envs([("MINIO_ROOT_USER", Minio::KEY_ID), ("MINIO_ROOT_PASSWORD", Minio::SECRET)]);
+            command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CALLHOME_ENABLE", "off")]);
+            Ok(command)
+        };
+        let mut process = Process::serve(1, Log::Temporary, command).expect("MinIO listens");
+        process.await_ready(WAIT_TIMEOUT, |process| process.log().contains("API: http")).expect("MinIO starts");
+        let minio = Minio { port: process.address().port(), _process: process, _directory: directory };
         minio.create_bucket(Minio::BUCKET);
         minio
-    }
-
-    fn spawn(port: u16) -> Option<Minio> {
-        let directory = tempfile::tempdir().unwrap();
-        let log = directory.path().join("log");
-        let output = fs::File::create(&log).unwrap();
-        let mut command = Command::new(program_from("PINION_TEST_MINIO"));
-        command.args(["server", "--address", &format!("127.0.0.1:{port}")]).arg(directory.path().join("objects"));
-        command.env_clear().env("HOME", directory.path()).env("MINIO_CI_CD", "on");
-        command.envs([("MINIO_ROOT_USER", Minio::KEY_ID), ("MINIO_ROOT_PASSWORD", Minio::SECRET)]);
-        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CALLHOME_ENABLE", "off")]);
-        let process = command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap();
-        let mut minio = Minio { process, _directory: directory, port };
-        let text = || fs::read_to_string(&log).unwrap();
-        let is_up = || text().contains("API: http");
-        wait_until("MinIO is ready", || is_up() || minio.process.try_wait().unwrap().is_some());
-        assert!(is_up() || text().contains("in use"), "MinIO failed to start: {}", text());
-        is_up().then_some(minio)
     }
 
     /// The value of `bucket-endpoint`.
@@ -123,13 +113,6 @@ impl Minio {
         stream.read_to_end(&mut response).unwrap();
         let body_start = response.windows(4).position(|it| it == b"\r\n\r\n").unwrap() + 4;
         (String::from_utf8_lossy(&response[9..12]).parse().unwrap(), response.split_off(body_start))
-    }
-}
-
-impl Drop for Minio {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -2,22 +2,35 @@
 //!
 //! With `PINION_TEST_TWO_CORES` set, servers run on two cores unless the test chooses their cores or runtime.
 
+use std::env;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
-use std::{env, fs};
+use std::process::{ChildStdout, Command, ExitStatus, Stdio};
 
+use harness::process::{self, Log, Process, Signal};
 use redis::Connection;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{RawConnection, TIMEOUT, connect, free_port, path_text, wait_until_loaded};
 
-const PORT_TRIES_MAX: usize = 20;
+const SIGNALS: [(&str, Signal); 11] = [
+    ("-CONT", Signal::CONT),
+    ("-HUP", Signal::HUP),
+    ("-INT", Signal::INT),
+    ("-KILL", Signal::KILL),
+    ("-PIPE", Signal::PIPE),
+    ("-QUIT", Signal::QUIT),
+    ("-STOP", Signal::STOP),
+    ("-TERM", Signal::TERM),
+    ("-USR1", Signal::USR1),
+    ("-USR2", Signal::USR2),
+    ("-XFSZ", Signal::XFSZ),
+];
 
 /// A running server, killed on drop.
 pub struct Server {
-    child: Child,
+    process: Process,
     directory: tempfile::TempDir,
     stdout: BufReader<ChildStdout>,
     /// Its TCP port on 127.0.0.1.
@@ -60,14 +73,9 @@ impl Server {
     }
 
     /// Repeats `start` while it fails because another process took a port after `free_port` returned it.
-    pub fn retry_if_port_in_use<T>(mut start: impl FnMut() -> Result<T, StartFailure>) -> T {
-        for _ in 0..PORT_TRIES_MAX {
-            match start() {
-                Ok(started) => return started,
-                Err(failure) => assert!(failure.stderr.contains("in use"), "failed to start: {}", failure.stderr),
-            }
-        }
-        panic!("no free port after {PORT_TRIES_MAX} attempts");
+    pub fn retry_if_port_in_use<T>(start: impl FnMut() -> Result<T, StartFailure>) -> T {
+        let started = process::retry_if_port_in_use(start, |failure| failure.stderr.clone());
+        started.unwrap_or_else(|failure| panic!("failed to start: {}", failure.stderr))
     }
 
     fn spawn(limits: &str, port: u16, flags: &[&str], variables: &[(&str, &str)]) -> Result<Server, StartFailure> {
@@ -87,9 +95,9 @@ impl Server {
         }
         command.args(defaults.iter().filter(|[flag, _]| !flags.contains(flag)).flatten()).args(flags);
         command.envs(variables.iter().copied()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        let stdout = BufReader::new(child.stdout.take().unwrap());
-        let mut server = Server { child, directory, stdout, port, banner: String::new() };
+        let mut process = Process::spawn(&mut command, Log::AsGiven).unwrap();
+        let stdout = BufReader::new(process.pipes().1.take().unwrap());
+        let mut server = Server { process, directory, stdout, port, banner: String::new() };
         // The banner's last line says "ready". End of file before it means that the server has exited.
         while !server.banner.contains("ready") {
             if server.stdout.read_line(&mut server.banner).unwrap() == 0 {
@@ -112,7 +120,7 @@ impl Server {
 
     /// The process id.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.pid()
     }
 
     /// Opens a raw connection to the RESP port.
@@ -135,23 +143,19 @@ impl Server {
 
     /// Sends a signal, named as for kill(1): `-TERM`.
     pub fn signal(&self, name: &str) {
-        assert!(Command::new("kill").args([name, &self.pid().to_string()]).status().unwrap().success());
+        let (_, signal) = SIGNALS.iter().find(|(known, _)| *known == name).expect("the signal is in SIGNALS");
+        self.process.signal(*signal).unwrap();
     }
 
     /// Sends SIGSTOP, and waits until all threads have stopped.
     pub fn freeze(&self) {
-        self.signal("-STOP");
-        let is_stopped = |task: fs::DirEntry| {
-            fs::read_to_string(task.path().join("status")).map_or(true, |status| status.contains("T (stopped)"))
-        };
-        let tasks = format!("/proc/{}/task", self.pid());
-        crate::wait_until("the server has stopped", || fs::read_dir(&tasks).unwrap().flatten().all(is_stopped));
+        self.process.freeze().unwrap();
     }
 
     /// Reads the log up to the next line that contains `part`, and returns that line.
     #[track_caller]
     pub fn log_line(&mut self, part: &str) -> String {
-        let stderr = self.child.stderr.as_mut().unwrap();
+        let stderr = self.process.pipes().2.as_mut().unwrap();
         let timeout = Timespec { tv_sec: TIMEOUT.as_secs() as i64, tv_nsec: 0 };
         let (mut log, mut line_start) = (Vec::new(), 0);
         loop {
@@ -175,8 +179,8 @@ impl Server {
     pub fn wait(mut self) -> (ExitStatus, String, String) {
         let (mut output, mut log) = (String::new(), String::new());
         self.stdout.read_to_string(&mut output).unwrap();
-        self.child.stderr.take().unwrap().read_to_string(&mut log).unwrap();
-        (self.child.wait().unwrap(), output, log)
+        self.process.pipes().2.take().unwrap().read_to_string(&mut log).unwrap();
+        (self.process.wait().unwrap(), output, log)
     }
 
     /// Sends SIGTERM, asserts a successful exit, and returns the unread part of the log.
@@ -190,15 +194,7 @@ impl Server {
 
     /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self) {
-        // Both calls fail only if the process has already exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
+        self.process.stop(Signal::KILL).unwrap();
     }
 }
 

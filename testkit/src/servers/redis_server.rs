@@ -1,16 +1,16 @@
 //! A Redis or Valkey server process, as a peer for replication and file format tests.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
+use harness::process::{Log, Process};
 use redis::Connection;
 
-use super::{connect, free_port, wait_until_loaded};
-use crate::wait_until;
+use super::{connect, wait_until_loaded};
 
 /// A running Redis or Valkey server, killed on drop.
 pub struct RedisServer {
-    child: Child,
+    _process: Process,
     /// Its TCP port on 127.0.0.1.
     pub port: u16,
 }
@@ -23,26 +23,17 @@ impl RedisServer {
 
     /// Like `start`, for another Redis or Valkey binary.
     pub fn start_program(program: &str, directory: &Path, flags: &[&str]) -> (RedisServer, Connection) {
-        let (port, mut command) = (free_port(), Command::new(program));
-        command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", "", "--dir"]).arg(directory);
-        let child = command.args(flags).stdout(Stdio::null()).spawn();
-        let child = child.unwrap_or_else(|error| panic!("cannot run {program}: {error}"));
-        let (mut server, mut client) = (RedisServer { child, port }, None);
-        wait_until(format_args!("{program} accepts connections"), || {
-            assert!(server.child.try_wait().unwrap().is_none(), "{program} has exited");
-            client = connect(port).ok();
-            client.is_some()
-        });
-        let mut client = client.unwrap();
+        let command = |ports: &[u16]| {
+            let mut command = Command::new(program);
+            command.args(["--bind", "127.0.0.1", "--port", &ports[0].to_string(), "--save", "", "--dir"]);
+            command.arg(directory).args(flags);
+            Ok(command)
+        };
+        let process = Process::serve(1, Log::Temporary, command).unwrap_or_else(|error| panic!("{program}: {error}"));
+        let port = process.address().port();
+        let mut client = connect(port).expect("the server accepts connections");
         wait_until_loaded(&mut client);
-        (server, client)
-    }
-}
-
-impl Drop for RedisServer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        (RedisServer { _process: process, port }, client)
     }
 }
 

@@ -1,10 +1,8 @@
 //! Invalidation through a replication slot and through LISTEN/NOTIFY. The tests check the invalidated keys as soon as
 //! the worker reports that it has caught up, so they also fail if it reports that too early.
 
-use crate::harness::{Harness, INVALIDATE, now_ms, product_database, template};
-use crate::proxy::Proxy;
-use std::sync::atomic::Ordering::SeqCst;
-use testkit::{Postgres, wait_until};
+use crate::harness::{Harness, INVALIDATE, dsn_through, now_ms, product_database, template};
+use testkit::{Gate, Postgres, wait_until};
 
 pub const UPDATE: &str = "UPDATE product SET body = 'new' WHERE id = 1";
 const IS_SLOT_FREE: &str = "SELECT NOT active FROM pg_replication_slots";
@@ -155,13 +153,13 @@ fn a_gap_gives_a_new_stamp() {
 #[ignore = "needs PostgreSQL"]
 fn the_worker_is_not_caught_up_while_changes_may_be_missing() {
     let postgres = product_database();
-    let proxy = Proxy::start(&postgres);
-    let harness = Harness::start(&proxy.dsn, &[INVALIDATE]);
+    let proxy = Gate::before(postgres.port);
+    let harness = Harness::start(&dsn_through(&proxy), &[INVALIDATE]);
     let (_, stamp) = harness.catch_up();
-    proxy.holds_replication.store(true, SeqCst);
+    proxy.hold_greeting("replication");
     postgres.sql(UPDATE);
     check_not_caught_up(&postgres, &harness);
-    proxy.holds_replication.store(false, SeqCst);
+    proxy.repair();
     assert_eq!(harness.catch_up(), (vec!["p:1".into()], stamp));
 
     postgres.sql("ALTER PUBLICATION \"Pub\" DROP TABLE product");

@@ -235,3 +235,8 @@ fn show(answer: Answer) -> String {
         answer.current_at_ms.map_or(if answer.is_cacheable { "" } else { " uncached" }, |_| " from the standby");
     answer.written.err().map_or(String::new(), |error| format!("!{error} / ")) + &row + source
 }
+
+/// The connection string that leads through a proxy. It rules out TLS, so that the proxy sees the startup message.
+pub fn dsn_through(proxy: &testkit::Gate) -> String {
+    format!("postgres://postgres@127.0.0.1:{}?sslmode=disable", proxy.port)
+}

@@ -7,6 +7,5 @@ mod check;
 mod harmless;
 mod harness;
 mod managed;
-mod proxy;
 mod queries;
 mod schema;

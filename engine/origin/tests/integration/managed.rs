@@ -1,11 +1,9 @@
 //! TLS, logins, several hosts, standbys and switchovers.
 
 use crate::changes::{UPDATE, check};
-use crate::harness::{Harness, INVALIDATE, WRITE, product_database, template};
-use crate::proxy::Proxy;
+use crate::harness::{Harness, INVALIDATE, WRITE, dsn_through, product_database, template};
 use std::process::Command;
-use std::sync::atomic::Ordering::SeqCst;
-use testkit::{Authority, Postgres, TlsFiles, free_port, path_text, wait_until};
+use testkit::{Authority, Gate, Postgres, TlsFiles, free_port, path_text, wait_until};
 
 /// The check opens a connection for queries and one for replication.
 #[track_caller]
@@ -130,20 +128,20 @@ fn the_host_that_fits_is_chosen_also_after_a_failover() {
 #[ignore = "needs PostgreSQL"]
 fn queries_and_changes_end_up_on_the_same_server_when_its_address_moves() {
     let old = product_database();
-    let (new, proxy) = (old.standby(), Proxy::start(&old));
-    let harness = Harness::start(&proxy.dsn, &[INVALIDATE]);
+    let (new, proxy) = (old.standby(), Gate::before(old.port));
+    let harness = Harness::start(&dsn_through(&proxy), &[INVALIDATE]);
     harness.check(&["1"], &["one"]);
     harness.catch_up();
     new.sql("SELECT pg_promote()");
     new.sql(UPDATE);
-    proxy.target_port.store(new.port, SeqCst);
+    proxy.lead_to(new.port);
     // The pool keeps its connection to a server that still takes itself for the primary.
     old.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name = 'pinion'");
     new.wait_for("SELECT count(*) = 1 FROM pg_replication_slots WHERE active");
     let (_, stamp) = harness.catch_up();
     harness.check(&["1"], &["new"]);
     // Now it is the stream that stays behind.
-    proxy.target_port.store(old.port, SeqCst);
+    proxy.lead_to(old.port);
     new.sql(
         "SELECT pg_terminate_backend(pid, 50000) FROM pg_stat_activity WHERE query ~ 'ANY' AND pid <> pg_backend_pid()",
     );

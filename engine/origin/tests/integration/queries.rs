@@ -1,9 +1,7 @@
 //! Reads and writes, including schema changes, outages and dead connections.
 
-use crate::harness::{Harness, INVALIDATE, ROW_BYTES_MAX, WRITE, check_answers, product_database};
-use crate::proxy::Proxy;
-use std::sync::atomic::Ordering::SeqCst;
-use testkit::wait_until;
+use crate::harness::{Harness, INVALIDATE, ROW_BYTES_MAX, WRITE, check_answers, dsn_through, product_database};
+use testkit::{Gate, wait_until};
 
 const READ_ALL: &str = "read = 'SELECT * FROM product WHERE id = ANY($1) -- all'";
 const IS_BLOCKED: &str = "SELECT count(*) = 1 FROM pg_locks WHERE NOT granted";
@@ -111,20 +109,20 @@ fn a_restart_costs_no_error_and_an_outage_opens_the_breaker() {
 #[ignore = "needs PostgreSQL"]
 fn dead_and_hanging_connections_leave_no_query_unanswered() {
     let postgres = product_database();
-    let proxy = Proxy::start(&postgres);
-    let harness = Harness::start(&proxy.dsn, &[WRITE, "max-waiting = 2"]);
+    let proxy = Gate::before(postgres.port);
+    let harness = Harness::start(&dsn_through(&proxy), &[WRITE, "max-waiting = 2"]);
     for (request, expected) in [("1", "one"), ("1", "one"), ("1=a", "a")] {
-        proxy.forget_connections();
+        proxy.expire_connections();
         harness.check(&[request], &[expected]);
     }
-    proxy.holds_all.store(true, SeqCst);
-    Harness::start(&proxy.dsn, &[WRITE, "timeout-ms = 50"]).check(&["1", "1=b", "1"], &["!timeout"; 3]);
+    proxy.hold([true; 2]);
+    Harness::start(&dsn_through(&proxy), &[WRITE, "timeout-ms = 50"]).check(&["1", "1=b", "1"], &["!timeout"; 3]);
     let answers = harness.send(&["1", "2", "3"]);
     let client = harness.client().clone();
     drop(harness);
     check_answers(answers, &["!stopping", "!stopping", "!max-waiting"]);
     assert_eq!(client.stats().refused, 1);
-    proxy.holds_all.store(false, SeqCst);
+    proxy.repair();
 }
 
 #[test]

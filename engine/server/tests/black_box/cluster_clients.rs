@@ -1,12 +1,10 @@
 //! What clients see of a cluster's replicas, addresses and failovers.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
-use std::thread;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::time::Duration;
 
 use redis::Value;
-use testkit::{RawConnection, exchange, query, run, wait_until};
+use testkit::{Gate, exchange, query, run, wait_until};
 
 use crate::cluster::{Member, join, primaries, replicate, wait_for_voters};
 use crate::cluster_changes::pair;
@@ -88,26 +86,12 @@ fn a_request_forwarded_to_a_frozen_primary_fails_at_its_failover() {
     });
 }
 
-/// Forwards a free port to `target`, as a container's port mapping does.
-#[allow(clippy::disallowed_methods, reason = "the threads end with the test process")]
-fn map_port(target: u16) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port().to_string();
-    thread::spawn(move || {
-        loop {
-            let (outer, inner) = (RawConnection::accept(&listener), RawConnection::open(target));
-            for (mut from, mut to) in [(outer.duplicate(), inner.duplicate()), (inner, outer)] {
-                thread::spawn(move || io::copy(&mut from, &mut to));
-            }
-        }
-    });
-    port
-}
-
 #[test]
 fn announced_addresses_reach_all_nodes_and_survive_a_failover() {
     let members = pair(Member::start);
-    let [port, bus_port] = [members[1].server.port, members[1].cluster_port].map(map_port);
+    // The gates stand for a container's port mapping.
+    let gates = [members[1].server.port, members[1].cluster_port].map(Gate::before);
+    let [port, bus_port] = gates.each_ref().map(|gate| gate.port.to_string());
     let settings = format!("cluster-announce-port {port} cluster-announce-bus-port {bus_port}");
     assert_eq!(members[1].ask(&format!("CONFIG SET {settings} cluster-announce-hostname cache2.example")), "ok");
     members[0].wait_for_reply("CLUSTER NODES", |nodes| nodes.contains(&format!(":{port}@{bus_port},cache2.example")));

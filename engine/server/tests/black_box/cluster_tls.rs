@@ -1,50 +1,20 @@
 //! TLS between the nodes of a cluster, and the ports that its TLS clients are sent to.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener};
-use std::sync::{Arc, Mutex};
-use std::thread;
-
 use client::Connection;
-use testkit::{Authority, RawConnection, Server, TlsFiles, free_port, path_text, query, run, wait_until};
+use testkit::{Authority, Gate, Server, TlsFiles, free_port, path_text, query, run, wait_until};
 
 use crate::cluster::{Member, join, replicate, wait_for_voters};
 use crate::tls::open;
 
-/// A TCP proxy that records what passes through it.
-struct Tap {
-    port: u16,
-    seen: Arc<Mutex<Vec<u8>>>,
+/// A proxy that records what passes through it.
+fn tap_before(target: u16) -> Gate {
+    let tap = Gate::before(target);
+    tap.record();
+    tap
 }
 
-impl Tap {
-    #[allow(clippy::disallowed_methods, reason = "the threads end with their connections, or with the test process")]
-    fn before(target: u16) -> Tap {
-        let (listener, seen) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Mutex::new(Vec::new())));
-        let tap = Tap { port: listener.local_addr().unwrap().port(), seen: Arc::clone(&seen) };
-        let copy = move |mut from: RawConnection, mut to: RawConnection| {
-            let mut buffer = [0; 16_384];
-            while let Ok(count @ 1..) = from.read(&mut buffer) {
-                seen.lock().unwrap().extend_from_slice(&buffer[..count]);
-                let _ = to.write_all(&buffer[..count]);
-            }
-            let _ = to.shutdown(Shutdown::Both);
-        };
-        thread::spawn(move || {
-            loop {
-                let (near, far) = (RawConnection::accept(&listener), RawConnection::open(target));
-                for (from, to) in [(near.duplicate(), far.duplicate()), (far, near)] {
-                    let copy = copy.clone();
-                    thread::spawn(move || copy(from, to));
-                }
-            }
-        });
-        tap
-    }
-
-    fn has_seen(&self, text: &str) -> bool {
-        String::from_utf8_lossy(&self.seen.lock().unwrap()).contains(text)
-    }
+fn has_seen(tap: &Gate, text: &str) -> bool {
+    String::from_utf8_lossy(&tap.recorded()).contains(text)
 }
 
 fn start(files: &TlsFiles, requirement: &str, more: &[&str]) -> Member {
@@ -57,7 +27,7 @@ fn leaks(requirements: [&str; 3]) -> bool {
     let authority = Authority::default();
     let files = authority.issue("node");
     let members = requirements.map(|requirement| start(&files, requirement, &[]));
-    let taps = members.each_ref().map(|member| Tap::before(member.server.port));
+    let taps = members.each_ref().map(|member| tap_before(member.server.port));
     for (member, tap) in members.iter().zip(&taps) {
         assert_eq!(member.ask(&format!("CONFIG SET cluster-announce-port {}", tap.port)), "ok");
     }
@@ -78,7 +48,7 @@ fn leaks(requirements: [&str; 3]) -> bool {
     members[1].wait_for_reply("CLUSTER COUNTKEYSINSLOT 449", |count| count == "int(2)");
     members[0].wait_for_reply("GET {k2}classified", |reply| reply.contains(&value));
     assert!(taps.iter().map(|tap| tap.seen.lock().unwrap().len()).sum::<usize>() > 2 * value.len());
-    taps.iter().any(|tap| ["classified", "confidential", "PINION", "PSYNC"].iter().any(|text| tap.has_seen(text)))
+    taps.iter().any(|tap| ["classified", "confidential", "PINION", "PSYNC"].iter().any(|text| has_seen(tap, text)))
 }
 
 #[test]
@@ -96,10 +66,10 @@ fn a_cluster_works_at_every_step_of_switching_tls_on() {
 fn a_node_that_requires_tls_sends_nothing_in_plain_text() {
     let authority = Authority::default();
     let (mut node, plain) = (start(&authority.issue("node"), "yes", &[]), Member::start());
-    let tap = Tap::before(plain.server.port);
+    let tap = tap_before(plain.server.port);
     assert_eq!(node.ask(&format!("CLUSTER MEET 127.0.0.1 {}", tap.port)), "ok");
     node.server.log_line("if this repeats, set tls-cluster on all nodes");
-    assert!(!tap.has_seen("PINION"));
+    assert!(!has_seen(&tap, "PINION"));
 }
 
 #[test]
