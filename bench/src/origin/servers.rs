@@ -1,21 +1,19 @@
 //! Starts one server or a cluster with a read-through template for products, and reads server and database counters.
 
 use std::net::SocketAddr;
-use std::{fs, io, process};
+use std::{fs, io};
 
 use client::Connection;
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 
 use super::outcome::Counts;
 use super::postgres::{READ, check, key};
 use super::session::Session;
-use super::timer::{TIMEOUT, Timer};
+use super::timer::TIMEOUT;
 use super::{Context, SPARE_FILES};
-use crate::cluster::node::Launch;
-use crate::cluster::nodes::Nodes;
-use crate::cluster::shards::{shard_of, slots_of};
 use crate::query::Query;
+use harness::cluster::Launch;
+use harness::cluster::shards::shard_of;
+use harness::cluster::{Nodes, setup};
 
 /// A generous node timeout: with the default, many nodes on a few busy cores can fail to renew their leases in time.
 const NODE_TIMEOUT_MS: &str = "5000";
@@ -38,11 +36,13 @@ impl Servers {
     pub fn start(context: &Context<'_>, count: usize, settings: &str) -> io::Result<Servers> {
         let Context { postgres, timer, .. } = context;
         postgres.drop_slots(timer)?;
-        let mut rng = StdRng::seed_from_u64(timer.now() ^ u64::from(process::id()));
-        let mut nodes = Nodes::start(count, count, launch(context, count, settings)?, &mut rng)?;
-        nodes.all.iter_mut().try_for_each(|node| timer.until("a server listens", || node.is_ready()))?;
+        let mut nodes = Nodes::start(count, count, launch(context, count, settings)?)?;
+        setup::await_listening(&mut (&mut nodes, timer), 0..count)?;
         if count > 1 {
-            form_cluster(&mut nodes, timer)?;
+            setup::form(&mut (&mut nodes, timer), count)?;
+            timer.until("the cluster is up", || {
+                Ok(nodes.field("cluster_state") == vec!["ok"; count] && nodes.problem().is_none())
+            })?;
         }
         let connections =
             nodes.all.iter().map(|node| Connection::connect(node.address, TIMEOUT)).collect::<Result<_, _>>()?;
@@ -112,20 +112,5 @@ fn launch(context: &Context<'_>, count: usize, settings: &str) -> io::Result<Lau
         is_cluster: count > 1,
         is_proxied: false,
         flags: vec!["--cluster-node-timeout".into(), NODE_TIMEOUT_MS.into(), file.to_string_lossy().into_owned()],
-    })
-}
-
-fn form_cluster(nodes: &mut Nodes, timer: &Timer<'_>) -> io::Result<()> {
-    let (count, port) = (nodes.count, nodes.all[0].address.port().to_string());
-    for at in 0..count {
-        let (first, last) = slots_of(at, count);
-        nodes.call(at, &["CLUSTER", "ADDSLOTSRANGE", &first.to_string(), &last.to_string()])?;
-        timer.until("a primary has its slots", || Ok(nodes.own_line(at).is_some_and(|own| !own.slots.is_empty())))?;
-    }
-    for at in 1..count {
-        timer.until("a node joins", || Ok(nodes.call(at, &["CLUSTER", "MEET", "127.0.0.1", &port]).is_ok()))?;
-    }
-    timer.until("the cluster is up", || {
-        Ok(nodes.field("cluster_state") == vec!["ok"; count] && nodes.problem().is_none())
     })
 }

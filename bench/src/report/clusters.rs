@@ -6,9 +6,9 @@ use super::page::{Note, Section};
 use super::sections::titled;
 use super::unit::Unit;
 use crate::cluster::outcome::{ClusterReport, Fault, ports_of, spread};
-use crate::cluster::shards::slots_of;
 use crate::cluster::write_stats::WriteTimeline;
 use crate::stats::{grouped, rounded};
+use harness::cluster::shards::slots_of;
 
 /// With more shards than this, the chart shows only their sum.
 const SHARDS_MAX: usize = 8;

@@ -21,7 +21,6 @@ fn run(arguments: &[&str]) -> (String, serde_json::Value) {
 
 #[test]
 fn a_failover_loses_no_write_that_wait_acknowledged() {
-    // Ports are derived from the seed, so parallel tests need different seeds.
     let (text, report) = run(&["--kills", "1", "--seed", "101"]);
     assert!(text.contains("redis-cli -c -p ") && text.contains(" killed, "), "{text}");
     let fault = &report["faults"][0];

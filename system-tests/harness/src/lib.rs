@@ -1,6 +1,7 @@
 //! What the system tests, the benchmarks and `testkit` share.
 //!
 //! - [`process`] is the launcher, with [`program`] to find binaries and [`ports`] to listen on.
+//! - A [`node`] is a server that restarts on the same files and address. [`cluster`] forms a cluster of them.
 //! - [`proxy`] injects faults into TCP connections.
 //! - [`seeds`] runs a scenario for many seeds, and reports the [`check`]s that they violate.
 //! - [`history`] judges reads by the writes to their key.
@@ -13,12 +14,14 @@
 pub mod about;
 pub mod check;
 pub mod clock;
+pub mod cluster;
 pub mod cpu;
 pub mod files;
 pub mod history;
 pub mod host;
 pub mod keys;
 pub mod launch;
+pub mod node;
 pub mod ports;
 pub mod postgres;
 pub mod print;

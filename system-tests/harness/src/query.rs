@@ -1,5 +1,6 @@
 //! Typed queries on a [`Connection`], for setting up and inspecting a server.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -42,6 +43,27 @@ impl Query for Connection {
             Err(Error::Server(text)) => Err(failed(text)),
             Err(error) => Err(error.into()),
         }
+    }
+}
+
+/// The fields of an INFO reply.
+pub struct Fields(HashMap<String, String>);
+
+impl Fields {
+    /// Parses the reply's text.
+    pub fn parse(text: &str) -> Fields {
+        let pairs = text.lines().filter_map(|line| line.split_once(':'));
+        Fields(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    /// A field's value; empty if the field is missing.
+    pub fn text(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    /// A field's value; 0 if the field is missing.
+    pub fn number(&self, name: &str) -> u64 {
+        self.text(name).parse().unwrap_or(0)
     }
 }
 

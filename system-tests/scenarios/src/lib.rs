@@ -16,4 +16,4 @@ pub mod ops;
 pub mod soak;
 pub mod staleness;
 
-use harness::{about, clock, cpu, files, host, print, progress, query, stats, table};
+use harness::{clock, cpu, files, host, print, progress, query, stats, table};

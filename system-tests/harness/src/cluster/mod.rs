@@ -1,18 +1,27 @@
-//! All nodes of a local cluster, and queries about their view of it.
+//! A local cluster: its nodes, and queries about their view of it.
+
+mod launch;
+pub mod map;
+pub mod setup;
+pub mod shards;
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use client::Connection;
-use rand::rngs::StdRng;
 use tempfile::TempDir;
 
-use super::map::{self, Member};
-use super::node::{Launch, Node};
-use super::ports;
+pub use self::launch::{Launch, zone_of};
+use self::map::Member;
+use crate::host;
+use crate::node::{Node, State};
+use crate::ports::Ports;
+use crate::proxy::Proxy;
 use crate::query::Query;
 
+/// An upper bound on the open files for one node's ports, proxy routes and clients.
+const FILES_PER_NODE: u64 = 32;
 /// A running node replies within this time, even while all nodes start on a few cores.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -25,28 +34,53 @@ pub struct Nodes {
     connections: Vec<Option<Connection>>,
     /// How they are started.
     pub launch: Launch,
+    /// The proxy between them, if they have one.
+    pub proxy: Option<Proxy>,
+    /// For each node: the port for clients, and that for other nodes.
+    ports: Ports,
     /// Declared after the nodes, so that it is removed after they are killed.
     _directory: TempDir,
 }
 
 impl Nodes {
     /// Starts `count` independent nodes, and prepares for up to `count_max`.
-    pub fn start(count: usize, count_max: usize, launch: Launch, rng: &mut StdRng) -> io::Result<Nodes> {
-        let directory = tempfile::Builder::new().prefix("pinion-cluster-").tempdir()?;
-        let ports = ports::free(count_max * 2, rng)?;
-        let node =
-            |(number, ports): (usize, &[u16])| Node::new(number, [ports[0], ports[1]], directory.path(), &launch);
-        let all = ports.chunks_exact(2).enumerate().map(node).collect::<io::Result<Vec<Node>>>()?;
-        let mut nodes =
-            Nodes { all, count, connections: (0..count_max).map(|_| None).collect(), launch, _directory: directory };
+    pub fn start(count: usize, count_max: usize, launch: Launch) -> io::Result<Nodes> {
+        let mut nodes = Nodes::prepare(count, count_max, launch)?;
         (0..count).try_for_each(|at| nodes.start_one(at))?;
         Ok(nodes)
     }
 
-    /// Starts a stopped node.
+    /// Like [`Nodes::start`], but leaves all nodes stopped.
+    pub fn prepare(count: usize, count_max: usize, launch: Launch) -> io::Result<Nodes> {
+        // If this fails, the current limit may still do.
+        let _ = host::allow_files(count_max as u64 * FILES_PER_NODE);
+        let (directory, ports) = (TempDir::with_prefix("pinion-cluster-")?, Ports::claim(count_max * 2)?);
+        let node = |number| {
+            let mut node = Node::new(number, ports.address(number * 2), directory.path(), TIMEOUT)?;
+            node.log = launch.logs.as_ref().map_or(node.log, |logs| logs.join(format!("{}.log", node.address.port())));
+            Ok(node)
+        };
+        let all = (0..count_max).map(node).collect::<io::Result<Vec<Node>>>()?;
+        let proxy = launch.is_proxied.then(|| Proxy::between_nodes(ports.chunks(2))).transpose()?;
+        let connections = (0..count_max).map(|_| None).collect();
+        Ok(Nodes { all, count, connections, launch, proxy, ports, _directory: directory })
+    }
+
+    /// Starts a stopped node. The kernel kills it when the calling thread exits.
     pub fn start_one(&mut self, at: usize) -> io::Result<()> {
+        self.start_one_with(at, &[])
+    }
+
+    /// Like [`Nodes::start_one`], with more flags.
+    pub fn start_one_with(&mut self, at: usize, flags: &[&str]) -> io::Result<()> {
         self.connections[at] = None;
-        self.all[at].start(&self.launch)
+        let mut command = self.launch.command(&self.all[at], self.cluster_port(at));
+        self.all[at].spawn(command.args(flags))
+    }
+
+    /// The port on which a node listens for other nodes.
+    pub fn cluster_port(&self, at: usize) -> u16 {
+        self.ports[at * 2 + 1]
     }
 
     /// The index of the node at `address`.
@@ -57,9 +91,7 @@ impl Nodes {
 
     /// Sends a command to a node and returns its string reply.
     pub fn call(&mut self, at: usize, args: &[&str]) -> io::Result<String> {
-        let connection =
-            self.connections[at].take().map_or_else(|| Connection::connect(self.all[at].address, TIMEOUT), Ok);
-        let mut connection = connection?;
+        let mut connection = self.connections[at].take().map_or_else(|| self.all[at].connect(), Ok)?;
         let text = connection.text(args);
         // The connection survives an error reply. After a timeout, a late reply would be mistaken for the next one.
         if text.as_ref().map_or_else(|error| error.kind() == io::ErrorKind::Other, |_| true) {
@@ -77,10 +109,7 @@ impl Nodes {
 
     /// Each node's view of the topology; `None` for a node that does not reply.
     pub fn maps(&mut self) -> Vec<Option<Vec<Member>>> {
-        let count = self.count;
-        let map = |at: usize| self.all[at].is_responsive().then(|| self.call(at, &["CLUSTER", "NODES"]).ok())?;
-        let texts: Vec<Option<String>> = (0..count).map(map).collect();
-        texts.iter().map(|text| map::parse(text.as_ref()?)).collect()
+        (0..self.count).map(|at| map::parse(&self.call_running(at, &["CLUSTER", "NODES"])?)).collect()
     }
 
     /// True if every node knows all others.
@@ -90,18 +119,15 @@ impl Nodes {
 
     /// A field of CLUSTER INFO, from each node that has it.
     pub fn field(&mut self, name: &str) -> Vec<String> {
-        let count = self.count;
-        let value = |at: usize| {
-            let text = self.all[at].is_responsive().then(|| self.call(at, &["CLUSTER", "INFO"]).ok())??;
-            text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_owned()))
-        };
-        (0..count).filter_map(value).collect()
+        let value =
+            |text: String| text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.into()));
+        (0..self.count).filter_map(|at| value(self.call_running(at, &["CLUSTER", "INFO"])?)).collect()
     }
 
     /// A node's own line in CLUSTER NODES.
     pub fn own_line(&mut self, at: usize) -> Option<Member> {
-        let map = map::parse(&self.call(at, &["CLUSTER", "NODES"]).ok()?)?;
-        map.into_iter().find(|member| member.address == self.all[at].address)
+        let text = self.call(at, &["CLUSTER", "NODES"]).ok()?;
+        map::parse(text.lines().find(|line| line.contains("myself"))?)?.pop()
     }
 
     /// Why the cluster is not healthy yet. It is healthy when all nodes know each other and all replicas are in sync.
@@ -136,9 +162,18 @@ impl Nodes {
         (!has_all).then(|| format!("{}: not in sync with its primary", self.all[at].address))
     }
 
-    /// Describes a node that exited unexpectedly, if any.
+    /// Describes a node that has exited, unless it was killed, or did so cleanly on SIGTERM.
     pub fn end(&mut self) -> Option<String> {
-        self.all.iter_mut().find_map(Node::end)
+        self.all.iter_mut().find_map(|node| {
+            let is_stopping = node.state() == State::Stopping;
+            let status = node.take_exit().filter(|status| !(is_stopping && status.success()))?;
+            Some(format!("{} ended with {status}: {}", node.address, node.log_tail()))
+        })
+    }
+
+    /// The reply of a node that is neither stopped, paused nor stopping.
+    fn call_running(&mut self, at: usize, args: &[&str]) -> Option<String> {
+        (self.all[at].state() == State::Running).then(|| self.call(at, args).ok())?
     }
 }
 

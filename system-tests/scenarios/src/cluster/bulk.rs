@@ -7,12 +7,12 @@ use std::net::SocketAddr;
 use client::{Connection, Value};
 
 use super::history::Observed;
-use super::nodes::TIMEOUT;
 use super::run::Run;
-use super::shards::shard_of;
 use super::writer::number;
-use crate::clock::Nanos;
-use crate::soak::wire::shown;
+use harness::clock::Nanos;
+use harness::cluster::TIMEOUT;
+use harness::cluster::shards::shard_of;
+use harness::query::shown;
 
 /// An upper bound on the memory that a preloaded key uses.
 pub const ITEM_BYTES_MAX: u64 = 3 * VALUE_BYTES as u64;

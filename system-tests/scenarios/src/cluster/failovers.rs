@@ -10,15 +10,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use client::{Connection, Value};
+use client::Value;
 use serde::{Deserialize, Serialize};
 
 use super::history::{Findings, Loss};
-use super::nodes::TIMEOUT;
 use super::outcome::Fault;
 use super::run::Run;
-use crate::clock::{Clock, Nanos, nanos};
-use crate::soak::wire::shown;
+use harness::clock::{Clock, Nanos, nanos};
+use harness::node::State;
+use harness::query::shown;
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -98,12 +98,12 @@ fn check_loss(
 /// Merges CLUSTER FAILOVERS from all nodes, since any one node may lag. `None` if the server lacks the command.
 fn fetch_reports(run: &Run<'_>) -> io::Result<Option<Vec<Failover>>> {
     let mut all = Vec::new();
-    for node in run.nodes.all.iter().filter(|node| node.is_responsive()) {
-        let reply = Connection::connect(node.address, TIMEOUT).and_then(|mut connection| {
+    for node in run.nodes.all.iter().filter(|node| node.state() == State::Running) {
+        let reply = node.connect().and_then(|mut connection| {
             connection.send(["CLUSTER", "FAILOVERS"]);
-            connection.receive()
+            Ok(connection.receive()?)
         });
-        let reply = reply.map_err(io::Error::from).and_then(|reply| parse(&reply, &run.addresses));
+        let reply = reply.and_then(|reply| parse(&reply, &run.addresses));
         let reply = reply.map_err(|error| io::Error::other(format!("CLUSTER FAILOVERS of {}: {error}", node.address)));
         let Some(mut failovers) = reply? else { return Ok(None) };
         failovers.retain(|failover| !all.contains(failover));

@@ -4,22 +4,32 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rustix::process::Signal;
+use harness::process::Signal;
 
 use super::history::{Event, KeyId};
-use super::map::Member;
-use super::node::zone_of;
 use super::outcome::Fault;
-use super::proxy::LinkFault;
 use super::run::Run;
-use super::shards::shard_of;
 use super::stale_client::StaleClient;
-use crate::clock::{Nanos, nanos};
+use harness::clock::{Nanos, nanos};
+use harness::cluster::map::Member;
+use harness::cluster::shards::shard_of;
+use harness::cluster::zone_of;
+use harness::proxy::{self, Links, Proxy};
 
 /// The number of clients that query a replaced primary while it is isolated. As many more query it once it is back.
 const STALE_CLIENTS: usize = 30;
 /// A failover in progress may still complete this long after the connections are restored.
 const LATE_FAILOVER: Duration = Duration::from_secs(1);
+
+/// How a primary is kept from the other nodes.
+#[derive(Clone, Copy)]
+pub enum Isolation {
+    Pause,
+    Cut,
+    CutOutgoing,
+    CutIncoming,
+    Delay(Nanos),
+}
 
 /// Kills a primary.
 pub fn kill_primary(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
@@ -50,21 +60,26 @@ pub fn kill_zone(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
 /// Cuts a primary's outgoing connections, or on alternate calls its incoming ones.
 pub fn cut_one_way(run: &mut Run<'_>, hold: Nanos, fault: &mut Fault) -> io::Result<()> {
     let count = run.faults.iter().filter(|earlier| earlier.kind.starts_with(&fault.kind)).count();
-    let (damage, way) = [(LinkFault::CutOutgoing, " (outgoing)"), (LinkFault::CutIncoming, " (incoming)")][count % 2];
+    let (how, way) = [(Isolation::CutOutgoing, " (outgoing)"), (Isolation::CutIncoming, " (incoming)")][count % 2];
     fault.kind.push_str(way);
-    isolate(run, Some(damage), hold, fault)
+    isolate(run, how, hold, fault)
 }
 
-/// Applies `damage` to a primary's connections for a while, or pauses it if `damage` is `None`. A pause or a full cut
-/// lasts until the primary is replaced; after the other faults it may still be the primary.
-pub fn isolate(run: &mut Run<'_>, damage: Option<LinkFault>, hold: Nanos, fault: &mut Fault) -> io::Result<()> {
+/// Isolates a primary for a while. A pause or a full cut lasts until the primary is replaced; after the other faults it
+/// may still be the primary.
+pub fn isolate(run: &mut Run<'_>, how: Isolation, hold: Nanos, fault: &mut Fault) -> io::Result<()> {
     let primary = run.member(is_primary)?;
     let (at, end) = (run.nodes.at(primary.address)?, run.traffic.clock.now() + hold);
-    match damage {
-        Some(damage) => run.switch.set(run.nodes.all[at].pid().map(|pid| (at, pid, damage))),
-        None => run.nodes.all[at].pause()?,
+    let pid = run.nodes.all[at].pid().unwrap_or_default();
+    let inject = |links, fault| run.nodes.proxy.iter().for_each(|proxy| proxy.inject(links, fault));
+    match how {
+        Isolation::Pause => run.nodes.all[at].signal(Signal::STOP)?,
+        Isolation::Cut => inject(Links::Of(at, pid), proxy::Fault::Cut),
+        Isolation::CutOutgoing => inject(Links::From(pid), proxy::Fault::Cut),
+        Isolation::CutIncoming => inject(Links::To(at), proxy::Fault::Cut),
+        Isolation::Delay(delay) => inject(Links::Of(at, pid), proxy::Fault::Delay(delay)),
     }
-    if matches!(damage, None | Some(LinkFault::Cut)) {
+    if matches!(how, Isolation::Pause | Isolation::Cut) {
         run.await_successor(&primary)?;
     }
     while run.successor(&primary).is_none() && run.traffic.clock.now() < end {
@@ -74,7 +89,7 @@ pub fn isolate(run: &mut Run<'_>, damage: Option<LinkFault>, hold: Nanos, fault:
         run.await_writes()?;
         wake(run, &primary, end)?;
     } else {
-        run.switch.set(None);
+        run.nodes.proxy.iter().for_each(Proxy::repair);
         run.wait_until_time(end + nanos(LATE_FAILOVER))?;
     }
     run.take_gaps(&run.shards_of(primary.each_slot()), fault)?;
@@ -91,7 +106,7 @@ fn kill(run: &mut Run<'_>, victims: &[Member], fault: &mut Fault) -> io::Result<
     let numbers = victims.iter().map(|victim| run.nodes.at(victim.address)).collect::<io::Result<Vec<usize>>>()?;
     // Signal all victims before waiting for any.
     numbers.iter().try_for_each(|at| run.nodes.all[*at].signal(Signal::KILL))?;
-    numbers.iter().try_for_each(|at| run.nodes.all[*at].kill())?;
+    numbers.iter().for_each(|at| run.nodes.all[*at].kill());
     for victim in victims {
         if is_primary(victim) {
             fault.masters.push(victim.address.port());
@@ -118,9 +133,9 @@ fn wake(run: &mut Run<'_>, primary: &Member, end: Nanos) -> io::Result<()> {
     };
     let asleep = known.iter().map(ask).collect::<io::Result<Vec<StaleClient<'_>>>>()?;
     run.wait_until_time(end)?;
-    run.switch.set(None);
+    run.nodes.proxy.iter().for_each(Proxy::repair);
     let at = run.nodes.at(primary.address)?;
-    run.nodes.all[at].resume()?;
+    run.nodes.all[at].signal(Signal::CONT)?;
     asleep.into_iter().for_each(StaleClient::receive_replies);
     for key in &known {
         // A refused connection is unexpected, but not a violation.

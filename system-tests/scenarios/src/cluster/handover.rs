@@ -3,9 +3,11 @@
 use std::io;
 
 use super::bulk;
-use super::map::Member;
 use super::outcome::Fault;
 use super::run::Run;
+use harness::cluster::map::Member;
+use harness::node::State;
+use harness::process::Signal;
 
 /// Sends CLUSTER FAILOVER to a replica.
 pub fn hand_over(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
@@ -40,9 +42,9 @@ pub fn upgrade(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
 
 /// Sends SIGTERM to a node, and waits until it has exited.
 pub fn stop(run: &mut Run<'_>, at: usize) -> io::Result<()> {
-    run.nodes.all[at].terminate()?;
+    run.nodes.all[at].signal(Signal::TERM)?;
     let trouble = format!("{} did not exit on SIGTERM", run.nodes.all[at].address);
-    run.until(&trouble, |run| Ok(!run.nodes.all[at].is_started()))
+    run.until(&trouble, |run| Ok(run.nodes.all[at].state() == State::Stopped))
 }
 
 /// Calls `begin` to start a handover from `primary`, and measures how long writes to its slots pause.

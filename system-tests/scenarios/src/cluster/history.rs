@@ -19,8 +19,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 
-use super::shards::SLOT_COUNT;
-use crate::clock::Nanos;
+use harness::clock::Nanos;
+use harness::cluster::shards::SLOT_COUNT;
 
 /// The number of violations whose descriptions are kept; further ones are only counted.
 const DESCRIPTIONS_MAX: usize = 20;

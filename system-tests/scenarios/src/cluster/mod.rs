@@ -19,17 +19,9 @@ mod failures;
 mod fault;
 mod handover;
 mod history;
-pub mod map;
-pub mod node;
-pub mod nodes;
 pub mod outcome;
-pub mod ports;
-pub mod proxy;
 mod resize;
 mod run;
-mod setup;
-pub mod shards;
-mod sockets;
 mod stale_client;
 mod traffic;
 pub mod write_stats;
@@ -49,18 +41,17 @@ use rand::rngs::StdRng;
 use self::console::Console;
 use self::fault::{Kind, Series};
 use self::history::History;
-use self::node::Launch;
-use self::nodes::Nodes;
 use self::outcome::{ClusterReport, Fault};
-use self::proxy::{Proxy, Switch};
 use self::run::Run;
 use self::traffic::Traffic;
 use self::writer::Writer;
-use crate::about::About;
-use crate::clock::{Clock, nanos};
-use crate::files;
-use crate::print;
-use crate::stats::grouped;
+use harness::about::About;
+use harness::clock::{Clock, nanos};
+use harness::cluster::{Launch, Nodes, setup};
+use harness::files;
+use harness::print;
+use harness::seeds::with_repeat_command;
+use harness::stats::grouped;
 
 const PRIMARIES_MAX: isize = 100;
 /// Each node's proxy has an address in one /24.
@@ -142,16 +133,14 @@ pub fn run(options: &Options, stop: &AtomicBool, page: fn(&ClusterReport) -> Str
     let shard_count = usize::from(options.local);
     let node_count_max = options.check()?;
     let launch = options.launch()?;
-    let mut rng = StdRng::seed_from_u64(options.seed);
+    let rng = StdRng::seed_from_u64(options.seed);
     let clock = Clock::start();
     let console = Console::open(options.kills.is_none())?;
-    let nodes = Nodes::start(shard_count * options.group_size(), node_count_max, launch, &mut rng)?;
+    let nodes = Nodes::start(shard_count * options.group_size(), node_count_max, launch)?;
     let addresses = nodes.all.iter().map(|node| node.address).collect();
     let traffic = Traffic::new(clock, addresses, shard_count);
-    let switch = Switch::default();
     let mut run = Run {
         nodes,
-        switch: &switch,
         traffic: &traffic,
         history: History::new(),
         maps: Vec::new(),
@@ -173,7 +162,9 @@ pub fn run(options: &Options, stop: &AtomicBool, page: fn(&ClusterReport) -> Str
         if !run.faults.is_empty() {
             let _ = options.report(&run, page);
         }
-        return outcome;
+        // Until the first write, nothing depends on the seed.
+        let has_begun = traffic.shared().pulse.writes > 0;
+        return outcome.map_err(|error| if has_begun { with_repeat_command(error, options.seed) } else { error });
     }
     options.report(&run, page)
 }
@@ -284,7 +275,8 @@ impl Options {
 
     /// Forms the cluster and prints how to connect to it.
     fn form_cluster(&self, run: &mut Run<'_>) -> io::Result<()> {
-        setup::form_cluster(run)?;
+        setup::form(run, run.traffic.shard_count)?;
+        run.await_healthy()?;
         let (seconds, port) = (run.traffic.clock.now() as f64 / 1e9, run.nodes.all[0].address.port());
         let (masters, replicas) = (self.local, self.local * self.replicas);
         print::opening(
@@ -306,15 +298,8 @@ impl Options {
         let traffic = run.traffic;
         let lane_count = traffic.shard_count * usize::from(self.clients);
         let every = Duration::from_secs(lane_count as u64).checked_div(self.rate).unwrap_or_default();
-        let switch = run.switch;
         thread::scope(|scope| {
             let _clients = Clients(traffic);
-            if run.nodes.launch.is_proxied {
-                let ports: Vec<[u16; 2]> =
-                    run.nodes.all.iter().map(|node| [node.address.port(), node.cluster_port]).collect();
-                let wires = Proxy::open(&ports)?;
-                scope.spawn(move || wires.run(switch, traffic.clock, || traffic.is_over()));
-            }
             self.form_cluster(run)?;
             bulk::preload(run, self.preload.into())?;
             for number in 0..lane_count {
@@ -374,7 +359,8 @@ impl Options {
         }
         if findings.violations() > 0 {
             findings.descriptions.iter().for_each(print::stderr);
-            return Err(io::Error::other(format!("found {} consistency violations", findings.violations())));
+            let error = io::Error::other(format!("found {} consistency violations", findings.violations()));
+            return Err(with_repeat_command(error, self.seed));
         }
         descriptions
     }

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::failovers::Failover;
 use super::write_stats::WriteTimeline;
-use crate::about::About;
-use crate::clock::Nanos;
-use crate::stats::{duration, grouped, joined};
-use crate::table::Table;
+use harness::about::About;
+use harness::clock::Nanos;
+use harness::stats::{duration, grouped, joined};
+use harness::table::Table;
 
 const US_PER_S: f64 = 1e6;
 const US_PER_MS: f64 = 1e3;

@@ -9,11 +9,12 @@
 use std::io;
 use std::net::SocketAddr;
 
-use super::map::{self, Member};
+use super::handover;
 use super::outcome::{Fault, Rebalance, seconds};
 use super::run::Run;
-use super::shards::SLOT_COUNT;
-use super::{handover, setup};
+use harness::cluster::map::{self, Member};
+use harness::cluster::setup;
+use harness::cluster::shards::SLOT_COUNT;
 
 /// Adds a group of nodes, and gives its primary its share.
 pub fn grow(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
@@ -45,7 +46,7 @@ pub fn shrink(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {
         })?;
         run.await_voters()?;
         handover::stop(run, at)?;
-        run.nodes.all[at].wipe()?;
+        run.nodes.all[at].remove_files()?;
     }
     run.take_gaps(&[], fault).map(drop)
 }

@@ -19,17 +19,19 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
 use super::console::Console;
+use super::failures::Isolation;
 use super::fault::Kind;
 use super::history::{History, Term};
-use super::map::Member;
-use super::nodes::Nodes;
 use super::outcome::{Fault, seconds};
-use super::proxy::{LinkFault, Switch};
-use super::shards::shard_of;
 use super::traffic::Traffic;
 use super::{Options, bulk, failovers, failures, handover, resize};
-use crate::clock::{Nanos, nanos};
-use crate::stats::{duration, grouped};
+use harness::clock::{Nanos, nanos};
+use harness::cluster::Nodes;
+use harness::cluster::map::Member;
+use harness::cluster::setup::Operator;
+use harness::cluster::shards::shard_of;
+use harness::node::State;
+use harness::stats::{duration, grouped};
 
 /// How often the nodes' topology is polled.
 const POLL_EVERY: Duration = Duration::from_millis(20);
@@ -45,8 +47,6 @@ const NS_PER_US: f64 = 1e3;
 pub struct Run<'a> {
     /// The servers.
     pub nodes: Nodes,
-    /// Controls the faults of the proxy.
-    pub switch: &'a Switch,
     /// State shared with the clients.
     pub traffic: &'a Traffic,
     /// The consistency checker.
@@ -74,6 +74,16 @@ pub struct Run<'a> {
 /// The error that unwinds the current step when the user ends the run.
 pub fn interrupted() -> io::Error {
     io::ErrorKind::Interrupted.into()
+}
+
+impl Operator for Run<'_> {
+    fn nodes(&mut self) -> &mut Nodes {
+        &mut self.nodes
+    }
+
+    fn wait(&mut self, trouble: &str, mut is_done: impl FnMut(&mut Nodes) -> bool) -> io::Result<()> {
+        self.until(trouble, |run| Ok(is_done(&mut run.nodes)))
+    }
 }
 
 impl Run<'_> {
@@ -144,7 +154,8 @@ impl Run<'_> {
         let events = std::mem::take(&mut shared.events);
         drop(shared);
         events.into_iter().for_each(|event| self.history.record(event));
-        let has_all = self.nodes.all.iter().zip(&self.maps).all(|(node, map)| !node.is_responsive() || map.is_some());
+        let has_all =
+            self.nodes.all.iter().zip(&self.maps).all(|(node, map)| node.state() != State::Running || map.is_some());
         if has_all {
             self.history.check_replies(began);
         }
@@ -185,9 +196,9 @@ impl Run<'_> {
             Kind::Kill => failures::kill_primary(self, &mut fault),
             Kind::Leader => failures::kill_with_leader(self, leader, &mut fault),
             Kind::Zone => failures::kill_zone(self, &mut fault),
-            Kind::Pause => failures::isolate(self, None, hold, &mut fault),
-            Kind::Cut => failures::isolate(self, Some(LinkFault::Cut), hold, &mut fault),
-            Kind::Delay => failures::isolate(self, Some(LinkFault::Delay(delay)), hold, &mut fault),
+            Kind::Pause => failures::isolate(self, Isolation::Pause, hold, &mut fault),
+            Kind::Cut => failures::isolate(self, Isolation::Cut, hold, &mut fault),
+            Kind::Delay => failures::isolate(self, Isolation::Delay(delay), hold, &mut fault),
             Kind::OneWay => failures::cut_one_way(self, hold, &mut fault),
             Kind::Handover => handover::hand_over(self, &mut fault),
             Kind::Upgrade => handover::upgrade(self, &mut fault),
@@ -211,7 +222,7 @@ impl Run<'_> {
     /// Restarts the killed nodes, and waits until the cluster is healthy.
     pub fn recover(&mut self) -> io::Result<()> {
         for at in 0..self.nodes.count {
-            if !self.nodes.all[at].is_started() {
+            if self.nodes.all[at].state() == State::Stopped {
                 self.nodes.start_one(at)?;
             }
         }
@@ -253,9 +264,8 @@ impl Run<'_> {
     /// The nodes as of the last poll, in random order.
     pub fn members(&mut self) -> Vec<Member> {
         let mut members = self.maps.iter().flatten().next().cloned().unwrap_or_default();
-        // Sort by address so that the shuffle is reproducible: ports come from the seed, while node IDs differ from run
-        // to run.
-        members.sort_by_key(|member| member.address);
+        // Sort by number so that the shuffle is reproducible: ports and node IDs differ from run to run.
+        members.sort_by_key(|member| self.nodes.at(member.address).ok());
         members.shuffle(&mut self.rng);
         members
     }

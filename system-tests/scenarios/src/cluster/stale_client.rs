@@ -11,7 +11,7 @@ use client::{Connection, Value};
 use super::history::{KeyId, Observed};
 use super::traffic::Traffic;
 use super::writer::number;
-use crate::clock::Nanos;
+use harness::clock::Nanos;
 
 /// The reply timeout, counted from when the node resumes.
 const TIMEOUT: Duration = Duration::from_millis(500);

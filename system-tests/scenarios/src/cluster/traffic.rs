@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use super::history::{Event, KeyId, Observed, Reply};
 use super::write_stats::WriteStats;
-use crate::clock::{Clock, Nanos};
+use harness::clock::{Clock, Nanos};
 
 /// The maximum number of redirect latencies kept between two faults.
 const REDIRECTS_MAX: usize = 1_000_000;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::clock::Nanos;
+use harness::clock::Nanos;
 
 const SPAN_NS_MIN: Nanos = 100_000_000;
 /// Columns are widened to stay within this count.

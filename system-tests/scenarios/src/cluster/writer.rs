@@ -16,11 +16,11 @@ use std::time::Duration;
 use client::{Connection, Value};
 
 use super::history::{Event, KeyId, Observed, Write};
-use super::map::{self, direct};
-use super::shards::{SLOT_COUNT, shard_of};
 use super::traffic::Traffic;
-use crate::clock::{Nanos, nanos};
-use crate::query::Query;
+use harness::clock::{Nanos, nanos};
+use harness::cluster::map::{self, direct};
+use harness::cluster::shards::{SLOT_COUNT, shard_of};
+use harness::query::Query;
 
 /// Keys per client. The longer until a key is rewritten, the more lost writes are detected.
 const KEYS: usize = 500;

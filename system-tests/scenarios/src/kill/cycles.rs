@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::io;
 use std::path::Path;
 
+use harness::host;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -26,7 +27,7 @@ struct Cycle {
 }
 
 /// The cycles so far.
-pub struct History {
+pub struct Cycles {
     /// Separate from the request generator, so a seed gives the same history for any number of requests.
     rng: StdRng,
     directories: Directories,
@@ -34,12 +35,12 @@ pub struct History {
     cycles: Vec<Cycle>,
 }
 
-impl History {
+impl Cycles {
     /// Creates an empty history, with all directories under `root`.
-    pub fn new(root: &Path, seed: u64) -> io::Result<History> {
-        let cores = core_affinity::get_core_ids().unwrap_or_default().iter().map(|core| core.id).collect();
+    pub fn new(root: &Path, seed: u64) -> io::Result<Cycles> {
+        let cores = host::allowed_cpus()?;
         let directories = Directories::new(root)?;
-        Ok(History { rng: StdRng::seed_from_u64(seed), directories, cores, cycles: Vec::new() })
+        Ok(Cycles { rng: StdRng::seed_from_u64(seed), directories, cores, cycles: Vec::new() })
     }
 
     /// Picks the next start, prepares its directories and returns its flags. `first_write` is the number of the next
@@ -51,8 +52,7 @@ impl History {
         };
         let mut flags = self.directories.prepare(&start)?;
         if let Some(cores) = self.cores.get(..start.cores) {
-            let cores: Vec<String> = cores.iter().map(usize::to_string).collect();
-            flags.extend(["--cores".to_owned(), cores.join(",")]);
+            flags.extend(["--cores".to_owned(), host::cpu_list(cores)]);
         }
         self.cycles.push(Cycle { start, first_write, end: None, copied: None });
         Ok(flags)

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::process::Command;
+use std::os::unix::process::ExitStatusExt as _;
 use std::thread;
 use std::time::Duration;
 
@@ -11,12 +11,11 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::TIMEOUT;
-use crate::clock::{Clock, nanos};
-use crate::soak::server::Server;
+use harness::process::{Process, Signal};
+use harness::timer::Timer;
 
 /// A clean stop flushes memory to the SSD, which takes about this long here.
 const STOP_US_MAX: u64 = 200_000;
-const END_POLL: Duration = Duration::from_millis(2);
 
 /// A way to stop a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,46 +46,37 @@ impl StopMethod {
     }
 
     /// Sends the signals or the command.
-    pub fn begin(self, server: &Server) -> io::Result<()> {
+    pub fn begin(self, server: &Process) -> io::Result<()> {
         match self {
-            StopMethod::Kill => server.kill(),
-            StopMethod::Stop => terminate(server),
+            StopMethod::Kill => server.signal(Signal::KILL),
+            StopMethod::Stop => server.signal(Signal::TERM),
             StopMethod::Shutdown => shut_down(server),
             StopMethod::StopThenKill { after_us } => {
-                terminate(server)?;
+                server.signal(Signal::TERM)?;
                 thread::sleep(Duration::from_micros(after_us));
-                server.kill()
+                server.signal(Signal::KILL)
             }
             StopMethod::StopTwice { after_us } => {
-                terminate(server)?;
+                server.signal(Signal::TERM)?;
                 thread::sleep(Duration::from_micros(after_us));
-                terminate(server)
+                server.signal(Signal::TERM)
             }
         }
     }
 
     /// Waits until the process exits. Fails if the exit status is unexpected.
-    pub fn wait(self, server: &mut Server) -> io::Result<()> {
-        let clock = Clock::start();
-        let how = loop {
-            if let Some(how) = server.end() {
-                break how;
-            }
-            if clock.now() > nanos(TIMEOUT) {
-                return Err(io::Error::other(format!("the server still runs {TIMEOUT:?} after {self}")));
-            }
-            thread::sleep(END_POLL);
-        };
-        let is_killed = how.starts_with("signal: 9 ");
+    pub fn wait(self, server: &mut Process) -> io::Result<()> {
+        Timer::uninterrupted().until(&format!("{self} has ended the server"), || Ok(server.exit_status().is_some()))?;
+        let status = server.wait()?;
+        let is_killed = status.signal() == Some(Signal::KILL.as_raw());
         let is_fine = match self {
             StopMethod::Kill => is_killed,
-            StopMethod::StopThenKill { .. } => is_killed || how.starts_with("exit status: 0"),
+            StopMethod::StopThenKill { .. } => is_killed || status.success(),
             // A second signal forces an exit with status 1, if it arrives in time.
-            StopMethod::StopTwice { .. } => {
-                ["exit status: 0", "exit status: 1"].iter().any(|wanted| how.starts_with(wanted))
-            }
-            StopMethod::Stop | StopMethod::Shutdown => how.starts_with("exit status: 0"),
+            StopMethod::StopTwice { .. } => matches!(status.code(), Some(0 | 1)),
+            StopMethod::Stop | StopMethod::Shutdown => status.success(),
         };
+        let how = format!("{status}: {}", server.log_tail());
         if is_fine { Ok(()) } else { Err(io::Error::other(format!("after {self} the server ended with {how}"))) }
     }
 }
@@ -103,14 +93,9 @@ impl fmt::Display for StopMethod {
     }
 }
 
-fn terminate(server: &Server) -> io::Result<()> {
-    // The child has not been reaped, so its PID cannot have been reused. It may have exited already.
-    Command::new("kill").args(["-TERM", &server.pid.to_string()]).status().map(drop)
-}
-
 /// Sends SHUTDOWN, which succeeds by closing the connection.
-fn shut_down(server: &Server) -> io::Result<()> {
-    let mut stream = Stream::connect(server.resp, TIMEOUT)?;
+fn shut_down(server: &Process) -> io::Result<()> {
+    let mut stream = Stream::connect(server.address(), TIMEOUT)?;
     stream.write_all(b"SHUTDOWN\r\n")?;
     let mut reply = String::new();
     stream.read_to_string(&mut reply)?;

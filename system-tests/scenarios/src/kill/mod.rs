@@ -11,16 +11,16 @@
 //!
 //! Absent on purpose: machine crashes, after which the tier starts empty.
 
+mod cycles;
 mod directories;
 mod end;
-mod history;
 mod model;
 mod start;
 mod writer;
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -30,15 +30,18 @@ use client::Connection;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use self::cycles::Cycles;
 use self::end::StopMethod;
-use self::history::History;
 use self::model::Model;
 use self::writer::{PIPELINE, WRITERS, Writer};
-use crate::print;
-use crate::progress::Progress;
-use crate::query::Query;
-use crate::soak::server::Server;
-use crate::stats::grouped;
+use harness::launch::SHARED_HOST_FLAGS;
+use harness::print;
+use harness::process::{Log, Process, Signal};
+use harness::program;
+use harness::progress::Progress;
+use harness::query::Query;
+use harness::seeds::with_repeat_command;
+use harness::stats::grouped;
 
 /// Of the items in the SSD tier's index after a restart, at least this percentage must be readable.
 const FOUND_PERCENT_MIN: f64 = 98.0;
@@ -93,15 +96,16 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
         rng: StdRng::seed_from_u64(options.seed),
         model: Model::new(options.keys.next_multiple_of(WRITERS)),
         tally: Counters::default(),
-        history: options.changing_starts.then(|| History::new(&options.directory, options.seed)).transpose()?,
+        history: options.changing_starts.then(|| Cycles::new(&options.directory, options.seed)).transpose()?,
     };
     let progress = Progress::new("kills");
     let mut cycle = 0;
     loop {
         let is_last = cycle == options.cycles || stop.load(Ordering::Relaxed);
         run.cycle(cycle == 0, is_last).map_err(|error| {
-            let history = run.history.as_ref().map(History::describe).unwrap_or_default();
-            io::Error::other(format!("cycle {cycle} of seed {}: {error}{history}", options.seed))
+            let history = run.history.as_ref().map(Cycles::describe).unwrap_or_default();
+            let error = io::Error::other(format!("cycle {cycle} of seed {}: {error}{history}", options.seed));
+            with_repeat_command(error, options.seed)
         })?;
         if is_last {
             break;
@@ -110,7 +114,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
         progress.set(f64::from(cycle) / f64::from(options.cycles));
     }
     progress.finish();
-    run.tally.describe(cycle, options.changing_starts)
+    run.tally.describe(cycle, options.changing_starts).map_err(|error| with_repeat_command(error, options.seed))
 }
 
 impl Counters {
@@ -139,7 +143,7 @@ struct Run<'a> {
     model: Model,
     tally: Counters,
     /// `None` if every stop is a SIGKILL and all starts are identical.
-    history: Option<History>,
+    history: Option<Cycles>,
 }
 
 impl Run<'_> {
@@ -153,24 +157,38 @@ impl Run<'_> {
         };
         flags.extend(["--l2-reset", if is_first { "yes" } else { "no" }].map(str::to_owned));
         flags.extend(self.options.flags.iter().cloned());
-        let mut server = Server::start(&self.options.server, MEMORY, &flags)?;
+        let directory = tempfile::tempdir()?;
+        let mut server = self.start(directory.path(), &flags)?;
         self.verify_keys(&server).map_err(|error| explain(error, &mut server))?;
         if is_last {
             // Stop cleanly, since a killed server leaves its index in shared memory.
-            return server.stop();
+            return server.stop(Signal::TERM).map(drop);
         }
-        let end = self.history.as_mut().map_or(StopMethod::Kill, History::end);
+        let end = self.history.as_mut().map_or(StopMethod::Kill, Cycles::end);
         self.work(&server, end).map_err(|error| explain(error, &mut server))?;
         end.wait(&mut server)?;
-        self.history.as_mut().map_or(Ok(()), History::copy)
+        self.history.as_mut().map_or(Ok(()), Cycles::copy)
+    }
+
+    /// Starts a server that has no snapshot in `directory`, so that all its data comes from the SSD tier.
+    fn start(&self, directory: &Path, flags: &[String]) -> io::Result<Process> {
+        let command = |ports: &[u16]| {
+            let mut command = program::tied(&self.options.server);
+            command.args(["--port", &ports[0].to_string(), "--maxmemory", MEMORY]).args(SHARED_HOST_FLAGS);
+            // On a slow host the server would shed requests.
+            command.args(["--overload-timeout", "0", "--enable-debug-command", "local"]);
+            command.arg("--dir").arg(directory).args(flags);
+            Ok(command)
+        };
+        Process::serve(1, Log::Temporary, command).map_err(|error| io::Error::other(format!("the server {error}")))
     }
 
     /// Reads every key of a server that has just started.
-    fn verify_keys(&mut self, server: &Server) -> io::Result<()> {
-        let mut control = Connection::connect(server.resp, TIMEOUT)?;
+    fn verify_keys(&mut self, server: &Process) -> io::Result<()> {
+        let mut control = Connection::connect(server.address(), TIMEOUT)?;
         let indexed = control.query(&["DEBUG", "L2-ITEMS"], |reply| u64::try_from(reply.as_integer()?).ok())?;
         let mut found_count = 0;
-        let mut writer = Writer::connect(server.resp, 0)?;
+        let mut writer = Writer::connect(server.address(), 0)?;
         for first in (0..self.model.len()).step_by(PIPELINE) {
             let keys = first..(first + PIPELINE).min(self.model.len());
             keys.clone().for_each(|key| writer.queue_get(key));
@@ -182,7 +200,7 @@ impl Run<'_> {
                 self.model.settle(key, found.as_deref());
             }
         }
-        if self.history.as_ref().is_none_or(History::is_unchanged) {
+        if self.history.as_ref().is_none_or(Cycles::is_unchanged) {
             self.tally.indexed += indexed;
             self.tally.found += found_count;
         }
@@ -190,13 +208,14 @@ impl Run<'_> {
     }
 
     /// Sends requests, and stops the server while some are in flight.
-    fn work(&mut self, server: &Server, end: StopMethod) -> io::Result<()> {
+    fn work(&mut self, server: &Process, end: StopMethod) -> io::Result<()> {
         let Run { options, model, tally, .. } = self;
         // The number of requests served during a stop varies, so use a separate generator to keep later cycles
         // reproducible.
         let rng = &mut StdRng::seed_from_u64(self.rng.random());
-        let mut writers =
-            (0..WRITERS).map(|number| Writer::connect(server.resp, number)).collect::<io::Result<Vec<Writer>>>()?;
+        let mut writers = (0..WRITERS)
+            .map(|number| Writer::connect(server.address(), number))
+            .collect::<io::Result<Vec<Writer>>>()?;
         let wanted = tally.acknowledged + rng.random_range(options.operations / 2..=options.operations * 3 / 2);
         while tally.acknowledged < wanted {
             writers.iter_mut().try_for_each(|writer| writer.send_random(model, rng))?;
@@ -233,7 +252,7 @@ fn drain_until_closed(
 }
 
 /// Adds the server's exit status to a connection error, if it has exited.
-fn explain(error: io::Error, server: &mut Server) -> io::Error {
+fn explain(error: io::Error, server: &mut Process) -> io::Error {
     if error.kind() == io::ErrorKind::Other {
         return error;
     }

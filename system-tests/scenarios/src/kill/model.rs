@@ -1,98 +1,86 @@
-//! A model of the values that each key may hold after a crash.
-//!
-//! ```text
-//! sent ----> may have been applied --acknowledged--> applied: no older value may return
-//! ```
+//! The values that each key may hold after a crash.
 //!
 //! Invariant: a value identifies its key and its write, so values cannot be confused.
+
+use harness::history::{Time, Timeline, Verdict};
 
 /// The longest value, in bytes. Some values span several disk blocks.
 const VALUE_BYTES_MAX: u64 = 60_000;
 
-/// The number of a write, or 0 for a delete.
-type Write = u64;
-
-/// One key.
-#[derive(Clone, Debug, Default)]
-struct Entry {
-    /// The last write that was acknowledged.
-    acknowledged: Write,
-    /// Later writes that are not acknowledged, in order.
-    pending: Vec<Write>,
-}
+/// The number of a write or delete, from 1. It is also the time at which that was sent.
+pub type Write = Time;
 
 /// All keys.
-#[derive(Debug)]
 pub struct Model {
-    entries: Vec<Entry>,
+    timelines: Vec<Timeline<Write>>,
     last: Write,
 }
 
 impl Model {
     /// Creates a model of `keys` unwritten keys.
     pub fn new(keys: usize) -> Model {
-        Model { entries: vec![Entry::default(); keys], last: 0 }
+        Model { timelines: vec![Timeline::default(); keys], last: 0 }
     }
 
     /// The number of keys.
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.timelines.len()
     }
 
     /// The number of the next write.
-    pub fn next_write(&self) -> u64 {
+    pub fn next_write(&self) -> Write {
         self.last + 1
     }
 
-    /// Records that a write is sent, and returns its value.
-    pub fn write(&mut self, key: usize) -> Vec<u8> {
+    /// Records that a write is sent. Returns its number and value.
+    pub fn write(&mut self, key: usize) -> (Write, Vec<u8>) {
         self.last += 1;
-        self.entries[key].pending.push(self.last);
-        value(key, self.last)
+        self.timelines[key].send(Some(self.last), self.last);
+        (self.last, value(key, self.last))
     }
 
-    /// Records that a delete is sent.
-    pub fn remove(&mut self, key: usize) {
-        self.entries[key].pending.push(0);
+    /// Records that a delete is sent, and returns its number.
+    pub fn remove(&mut self, key: usize) -> Write {
+        self.last += 1;
+        self.timelines[key].send(None, self.last);
+        self.last
     }
 
-    /// Records that the oldest pending change of a key is acknowledged.
-    pub fn acknowledge(&mut self, key: usize) {
-        let entry = &mut self.entries[key];
-        entry.acknowledged = entry.pending.remove(0);
+    /// Records that a write or delete is acknowledged.
+    pub fn acknowledge(&mut self, key: usize, write: Write) {
+        self.timelines[key].acknowledge(write, self.last);
     }
 
     /// Checks the result of a read. A miss (`None`) is always valid.
     ///
     /// # Errors
     /// A description of the wrong value.
-    pub fn check_read(&mut self, key: usize, found: Option<&[u8]>) -> Result<(), String> {
+    pub fn check_read(&self, key: usize, found: Option<&[u8]>) -> Result<(), String> {
         let Some(found) = found else { return Ok(()) };
-        let entry = &mut self.entries[key];
-        let written = found.first_chunk().map_or(0, |number| u64::from_le_bytes(*number));
+        let written = number_in(found);
         if written == 0 || found != value(key, written) {
             return Err(format!("key {key} has a value that was never written: {} bytes", found.len()));
         }
-        if written == entry.acknowledged || entry.pending.contains(&written) {
-            return Ok(());
+        match self.timelines[key].judge(self.last, self.last, |write| write == Some(&written)) {
+            Verdict::Current => Ok(()),
+            Verdict::Resurrected(_) => Err(format!("key {key} has the value of write {written}, which was deleted")),
+            Verdict::Stale(_) | Verdict::Lost(_) | Verdict::Unwritten => {
+                Err(format!("key {key} has the value of write {written}, and another was acknowledged later"))
+            }
         }
-        Err(format!("key {key} has the value of write {written}, and {} was acknowledged later", entry.acknowledged))
     }
 
-    /// Resolves a key's pending writes from a read, once nothing is in flight.
+    /// Resolves a key's writes in doubt from a read, once nothing is in flight. After a miss they stay in doubt.
     pub fn settle(&mut self, key: usize, found: Option<&[u8]>) {
-        let entry = &mut self.entries[key];
-        let seen = found.and_then(|found| found.first_chunk()).map(|number| u64::from_le_bytes(*number));
-        match seen {
-            Some(written) => {
-                entry.acknowledged = written;
-                entry.pending.clear();
-            }
-            // After a miss, any of the pending writes may have been the last.
-            None if entry.pending.is_empty() => {}
-            None => entry.pending.push(entry.acknowledged),
+        if let Some(found) = found {
+            self.timelines[key].write(Some(number_in(found)), self.last, self.last);
         }
+        self.timelines[key].forget_replaced();
     }
+}
+
+fn number_in(value: &[u8]) -> Write {
+    value.first_chunk().map_or(0, |number| u64::from_le_bytes(*number))
 }
 
 /// The write's number in eight bytes, followed by bytes derived from it and the key.
@@ -114,9 +102,9 @@ mod tests {
     #[test]
     fn only_the_last_acknowledged_or_a_pending_write_is_valid() {
         let mut model = Model::new(2);
-        let [first, second, third] = [0, 0, 0].map(|key| model.write(key));
-        model.acknowledge(0);
-        model.acknowledge(0);
+        let [first, second, third] = [0, 0, 0].map(|key| model.write(key).1);
+        model.acknowledge(0, 1);
+        model.acknowledge(0, 2);
         assert!(model.check_read(0, Some(&first)).is_err(), "it is old");
         for fine in [None, Some(&second[..]), Some(&third[..])] {
             assert_eq!(model.check_read(0, fine), Ok(()));
@@ -124,8 +112,8 @@ mod tests {
         assert!(model.check_read(1, Some(&second)).is_err(), "it is another key's");
         model.settle(0, Some(&third));
         assert!(model.check_read(0, Some(&second)).is_err());
-        model.remove(0);
-        model.acknowledge(0);
+        let delete = model.remove(0);
+        model.acknowledge(0, delete);
         assert!(model.check_read(0, Some(&third)).is_err(), "it was removed");
     }
 }

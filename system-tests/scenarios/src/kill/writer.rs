@@ -9,7 +9,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::TIMEOUT;
-use super::model::Model;
+use super::model::{Model, Write};
 
 /// Connections that change keys at the same time.
 pub const WRITERS: usize = 4;
@@ -19,7 +19,7 @@ pub const PIPELINE: usize = 100;
 /// A request in flight, with its key.
 #[derive(Clone, Copy, Debug)]
 enum Pending {
-    Change(usize),
+    Change(usize, Write),
     Read(usize),
 }
 
@@ -48,12 +48,12 @@ impl Writer {
             let name = name(key);
             match rng.random_range(0..10) {
                 0..5 => {
-                    let value = model.write(key);
-                    self.queue(&[b"SET", name.as_bytes(), &value], Pending::Change(key));
+                    let (write, value) = model.write(key);
+                    self.queue(&[b"SET", name.as_bytes(), &value], Pending::Change(key, write));
                 }
                 5 => {
-                    model.remove(key);
-                    self.queue(&[b"DEL", name.as_bytes()], Pending::Change(key));
+                    let write = model.remove(key);
+                    self.queue(&[b"DEL", name.as_bytes()], Pending::Change(key, write));
                 }
                 _ => self.queue_get(key),
             }
@@ -75,7 +75,7 @@ impl Writer {
             let found = self.receive_value()?;
             *acknowledged += 1;
             match pending {
-                Pending::Change(key) => model.acknowledge(key),
+                Pending::Change(key, write) => model.acknowledge(key, write),
                 Pending::Read(key) => model.check_read(key, found.as_deref()).map_err(io::Error::other)?,
             }
         }

@@ -1,11 +1,11 @@
 //! Blocking clients for both protocols, with replies that own their text.
 
-use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use client::{Connection, Value};
+pub use harness::query::Fields;
 
 /// A RESP2 reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,27 +64,6 @@ impl Reply {
                 Reply::List(pairs.iter().flat_map(|(key, value)| [key, value]).map(Reply::of).collect())
             }
         }
-    }
-}
-
-/// The fields of an INFO reply.
-pub struct Fields(HashMap<String, String>);
-
-impl Fields {
-    /// Parses the reply's text.
-    pub fn parse(text: &str) -> Fields {
-        let pairs = text.lines().filter_map(|line| line.split_once(':'));
-        Fields(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
-    }
-
-    /// A field's value; empty if the field is missing.
-    pub fn text(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", String::as_str)
-    }
-
-    /// A field's value; 0 if the field is missing.
-    pub fn number(&self, name: &str) -> u64 {
-        self.text(name).parse().unwrap_or(0)
     }
 }
 

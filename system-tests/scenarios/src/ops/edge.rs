@@ -1,9 +1,8 @@
 //! Puts an edge before a seed's primary, and compares the two after each batch of writes.
 
-use std::fs;
 use std::time::Duration;
+use std::{fs, thread};
 
-use super::check::{Check, Outcome};
 use super::dataset::{Dataset, Key, Part, Scope};
 use super::host::SPARE;
 use super::node::Node;
@@ -11,6 +10,7 @@ use super::read;
 use super::run::Run;
 use super::settings::{NodeSettings, Product, Save};
 use super::writes::{KEYS_PER_TYPE, TYPES};
+use harness::check::{Check, Outcome};
 
 const BOUND: Duration = Duration::from_millis(200);
 const BATCH_COUNT: usize = 3;
@@ -30,7 +30,7 @@ pub fn compare(run: &mut Run) -> Outcome {
     let scope = run.scope_of(run.primary);
     for _ in 0..BATCH_COUNT {
         run.write(BATCH_WRITES)?;
-        run.host.wait_at_most(BOUND, || Ok(false))?;
+        thread::sleep(BOUND);
         let (near, far) = (read_all(&mut edge, &names, scope)?, read_all(run.primary(), &names, scope)?);
         let digest = |dataset: &Dataset, key| dataset.get(key).map(|value| value.digest()).unwrap_or_default();
         if let Some(key) = near.keys().chain(far.keys()).find(|key| digest(&near, *key) != digest(&far, *key)) {

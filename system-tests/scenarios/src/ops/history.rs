@@ -8,13 +8,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::check::{Check, Outcome};
+use harness::check::{Check, Outcome};
+use harness::history::{Time, Timeline, Verdict, share_a_moment};
+
 use super::dataset::{Dataset, Digest, Key, Part, Scope, Value};
 
 const KEYS_SHOWN: usize = 3;
 
 /// A position in the history.
-pub type Version = usize;
+pub type Version = Time;
 
 /// One effect of a write.
 #[derive(Clone, Debug)]
@@ -53,8 +55,8 @@ impl Promise {
 pub struct History {
     dataset: Dataset,
     version: Version,
-    /// For each key that ever existed: the versions that changed it, ascending from version 0.
-    changes: BTreeMap<Key, Vec<(Version, Digest)>>,
+    /// For each key that ever existed.
+    timelines: BTreeMap<Key, Timeline<Digest>>,
 }
 
 impl History {
@@ -86,34 +88,24 @@ impl History {
 
     /// Checks `found` against a promise. Missing or old data violates `check`.
     pub fn verify(&self, found: &Dataset, promise: Promise, scope: Scope, check: Check) -> Outcome {
-        let keys: BTreeSet<&Key> = self.changes.keys().chain(found.keys()).collect();
-        let mut wrong = Vec::new();
-        // A difference array: the sum of `steps[..=v]` is the number of keys whose found value matches version `v`.
-        let mut steps = vec![0_isize; self.version + 2];
-        for &key in &keys {
-            let spans = self.spans(key, digest_of(found, key), promise.floor, scope);
-            if spans.is_empty() && (found.contains_key(key) || !promise.may_miss) {
-                wrong.push(key);
-            }
-            for (start, end) in spans {
-                steps[start] += 1;
-                steps[end] -= 1;
-            }
-        }
+        let keys: BTreeSet<&Key> = self.timelines.keys().chain(found.keys()).collect();
+        let judge = |key: &Key| match self.timelines.get(key) {
+            Some(timeline) => timeline.judge(promise.floor, self.version, matcher(found.get(key), scope)),
+            None => Verdict::Unwritten,
+        };
+        let checked = keys.iter().filter(|key| found.contains_key(key) || !promise.may_miss);
+        let wrong = Vec::from_iter(checked.map(|key| (*key, judge(key))).filter(|(_, it)| *it != Verdict::Current));
         if !wrong.is_empty() {
-            let is_back = |key: &&Key| !self.dataset.contains_key(key) && self.changes.contains_key(key);
+            let is_back = |(_, verdict): &(&Key, Verdict)| matches!(verdict, Verdict::Resurrected(_));
             let has_returned = check == Check::RestartLostData && wrong.iter().any(is_back);
-            let shown: Vec<_> = wrong.iter().take(KEYS_SHOWN).map(|key| self.describe(key, found, scope)).collect();
+            let describe = |(key, verdict): &(&Key, Verdict)| self.describe(key, *verdict, found, scope);
+            let shown: Vec<_> = wrong.iter().take(KEYS_SHOWN).map(describe).collect();
             let (count, floor, version) = (wrong.len(), promise.floor, self.version);
             let detail = format!("{count} keys match no version from {floor} to {version}: {}", shown.join("; "));
             return Err(if has_returned { Check::DeletedKeyReturned } else { check }.violated(detail));
         }
-        let mut matching = 0;
-        let is_one_version = steps.iter().any(|step| {
-            matching += step;
-            matching.unsigned_abs() == keys.len()
-        });
-        if promise.is_atomic && !is_one_version {
+        let spans = self.timelines.iter().map(|(key, it)| it.spans(matcher(found.get(key), scope)).collect());
+        if promise.is_atomic && !share_a_moment(&Vec::from_iter(spans), promise.floor) {
             return Err(Check::SnapshotNotAtomic.violated("the keys are from different versions"));
         }
         Ok(())
@@ -156,34 +148,28 @@ impl History {
     fn record(&mut self, touched: BTreeSet<Key>) {
         self.version += 1;
         for key in touched {
-            let digest = digest_of(&self.dataset, &key);
-            self.changes.entry(key).or_insert_with(|| vec![(0, Digest::default())]).push((self.version, digest));
+            let digest = self.dataset.get(&key).map(Value::digest);
+            self.timelines.entry(key).or_default().write(digest, self.version, self.version);
         }
     }
 
-    /// The half-open ranges of versions from `floor` on in which the key had this digest.
-    fn spans(&self, key: &Key, digest: Digest, floor: Version, scope: Scope) -> Vec<(Version, Version)> {
-        let changes = self.changes.get(key).map_or(&[][..], Vec::as_slice);
-        let ends = changes.iter().skip(1).map(|(version, _)| *version).chain([self.version + 1]);
-        let spans = changes.iter().zip(ends).filter(|((_, then), end)| *end > floor && then.matches(digest, scope));
-        spans.map(|((start, _), end)| (floor.max(*start), end)).collect()
-    }
-
-    fn describe(&self, key: &Key, found: &Dataset, scope: Scope) -> String {
+    fn describe(&self, key: &Key, verdict: Verdict, found: &Dataset, scope: Scope) -> String {
         let Some(value) = found.get(key) else { return format!("{key} is missing") };
         let difference = match self.dataset.get(key) {
             Some(expected) => value.difference(expected, scope),
             None => "should not exist".into(),
         };
-        match self.spans(key, value.digest(), 0, scope).last() {
-            Some((_, end)) => format!("{key} {difference} (as before version {end})"),
-            None => format!("{key} {difference}"),
+        match verdict {
+            Verdict::Stale(end) | Verdict::Resurrected(end) => format!("{key} {difference} (as before version {end})"),
+            Verdict::Current | Verdict::Lost(_) | Verdict::Unwritten => format!("{key} {difference}"),
         }
     }
 }
 
-fn digest_of(dataset: &Dataset, key: &Key) -> Digest {
-    dataset.get(key).map(Value::digest).unwrap_or_default()
+/// Tells whether a digest in the history is that of the value that was found. A missing key has the empty digest.
+fn matcher(found: Option<&Value>, scope: Scope) -> impl Fn(Option<&Digest>) -> bool {
+    let found = found.map(Value::digest).unwrap_or_default();
+    move |then| then.copied().unwrap_or_default().matches(found, scope)
 }
 
 #[cfg(test)]

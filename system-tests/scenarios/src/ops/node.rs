@@ -1,38 +1,34 @@
-//! One server of a seed: its directory, its process and a connection to it.
+//! One server of a seed: its settings, and a connection to it.
 //!
-//! Invariants
-//! - A process is signalled only before it has been waited for, so its ID is still its own.
-//! - A connection is used only once INFO has shown that it leads to that process.
+//! Invariant: a connection is used only once INFO has shown that it leads to the node's process.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::ops::{Deref, DerefMut};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
+use harness::check::{Check, Outcome, Violation};
+use harness::program::tied;
+use harness::query::is_listening;
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-use super::check::{Check, Outcome, Violation};
 use super::client::{Client, Fields, Reply};
 use super::host::Host;
 use super::objects;
 use super::settings::{NodeSettings, Settings, yes_no};
-use crate::query::is_listening;
-use harness::program::tied;
 
 /// With SIGXFSZ ignored, a write beyond the file size limit fails as on a full disk instead of ending the process.
-const LAUNCHER: [&str; 4] = ["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"];
+const LAUNCHER: &str = "trap '' XFSZ; exec \"$@\"";
 /// A process that has closed its connections is given this long to exit before it is reported as unresponsive.
 const EXIT_DELAY: Duration = Duration::from_secs(2);
-const LOG_LINES_SHOWN: usize = 2;
 
 /// A server. Dropping it kills the process.
 pub struct Node<'a> {
-    pub number: usize,
+    server: harness::node::Node,
     pub settings: NodeSettings,
-    /// The value of `dir`.
-    pub directory: PathBuf,
     /// The node that it replicates from when it starts.
     pub primary: Option<usize>,
     /// The file with its origins.
@@ -42,33 +38,19 @@ pub struct Node<'a> {
     root: PathBuf,
     maxmemory_bytes: usize,
     evicts: bool,
-    child: Option<Child>,
     client: Option<Client>,
 }
 
 impl<'a> Node<'a> {
     /// Creates the directories and the key file of a node below `root`.
     pub fn new(host: &'a Host, root: &Path, number: usize, seed: &Settings, settings: NodeSettings) -> Outcome<Self> {
-        let directory = root.join(format!("node-{number}"));
-        for path in [&directory, &root.join(format!("ssd/{number}"))] {
-            fs::create_dir_all(path)?;
-        }
+        let server = harness::node::Node::new(number, host.addresses(number)[0], root, host.timeout())?;
+        fs::create_dir_all(root.join(format!("ssd/{number}")))?;
         let mut keys = File::options().create(true).write(true).truncate(true).mode(0o600).open(root.join("keys"))?;
         writeln!(keys, "{}", "0123456789abcdef".repeat(4))?;
         let (root, maxmemory_bytes, evicts) = (root.to_owned(), seed.maxmemory_bytes, seed.evicts());
-        Ok(Node {
-            number,
-            settings,
-            directory,
-            primary: None,
-            settings_file: seed.has_bucket.then(|| objects::settings_path(&root)),
-            host,
-            root,
-            maxmemory_bytes,
-            evicts,
-            child: None,
-            client: None,
-        })
+        let settings_file = seed.has_bucket.then(|| objects::settings_path(&root));
+        Ok(Node { server, settings, primary: None, settings_file, host, root, maxmemory_bytes, evicts, client: None })
     }
 
     /// Starts the server and waits until it has loaded its files.
@@ -87,15 +69,11 @@ impl<'a> Node<'a> {
         if !host.wait_until(|| Ok(!is_listening(resp) && !is_listening(memcached)))? {
             return Err(Check::Setup.violated(format!("another process listens on {resp} or {memcached}")));
         }
-        let words = self.command_line();
-        let mut log = File::options().create(true).append(true).open(self.log_path())?;
-        writeln!(log, "--- {:?}", &words[LAUNCHER.len()..])?;
-        let child =
-            tied(&words[0]).args(&words[1..]).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-        let pid = u64::from(self.child.insert(child).id());
+        self.server.spawn(&mut self.command())?;
+        let pid = u64::from(self.pid().unwrap_or_default());
         let mut status = None;
         let is_decided = host.wait_until(|| {
-            status = self.exit_status()?;
+            status = self.exit_status();
             self.client = self.client.take().or_else(|| self.connect().ok());
             let Some(Ok(replies)) = self.client.as_mut().map(|client| client.pipeline(&[vec!["INFO"]])) else {
                 self.client = None;
@@ -110,34 +88,26 @@ impl<'a> Node<'a> {
         if is_decided { Ok(status) } else { Err(self.violation(Check::StartFailed, "neither serves nor exits")) }
     }
 
-    /// Sends a signal, if the process has not been seen to exit.
-    pub fn signal(&self, signal: Signal) -> Outcome {
-        self.pid().map_or(Ok(()), |pid| Ok(kill_process(pid, signal).map_err(io::Error::from)?))
-    }
-
     /// Makes every write to a file fail, as on a full disk, or lifts that.
     pub fn set_disk_full(&self, is_full: bool) -> Outcome {
         let inherited = getrlimit(Resource::Fsize);
         let limit = if is_full { Rlimit { current: Some(0), ..inherited } } else { inherited };
-        let Some(pid) = self.pid() else { return Ok(()) };
+        let Some(pid) = self.pid().and_then(|pid| Pid::from_raw(pid as i32)) else { return Ok(()) };
         Ok(prlimit(Some(pid), Resource::Fsize, limit).map(drop).map_err(io::Error::from)?)
     }
 
     /// The exit status, if the process has ended. Only the first call after the exit returns it.
-    pub fn exit_status(&mut self) -> Outcome<Option<ExitStatus>> {
-        let status = self.child.as_mut().map(Child::try_wait).transpose()?.flatten();
-        if status.is_some() {
-            (self.child, self.client) = (None, None);
-        }
-        Ok(status)
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.server.take_exit().inspect(|_| self.client = None)
     }
 
     /// Waits up to `limit` for the process to end.
     pub fn exit_within(&mut self, limit: Duration) -> Outcome<Option<ExitStatus>> {
         let mut status = None;
-        self.host.wait_at_most(limit, || {
-            status = self.exit_status()?;
-            Ok(status.is_some())
+        let timer = self.host.timer;
+        timer.within(limit, || {
+            status = self.exit_status();
+            Outcome::Ok(status.is_some())
         })?;
         Ok(status)
     }
@@ -149,7 +119,7 @@ impl<'a> Node<'a> {
 
     /// The peak resident memory of the process, without its mapped program files.
     pub fn peak_bytes(&self) -> Option<usize> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.as_ref()?.id())).ok()?;
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid()?)).ok()?;
         let fields = Fields::parse(&status);
         let kib = |name| fields.text(name).trim().strip_suffix(" kB")?.parse::<usize>().ok();
         Some(kib("VmHWM")?.saturating_sub(kib("RssFile")?) * 1024)
@@ -212,52 +182,31 @@ impl<'a> Node<'a> {
 
     /// A violation by this node, with the end of its log.
     pub fn violation(&self, check: Check, what: &str) -> Violation {
-        let log = fs::read(self.log_path()).unwrap_or_default();
-        let log = String::from_utf8_lossy(&log);
-        let mut lines: Vec<&str> = log.lines().rev().take(LOG_LINES_SHOWN).filter(|l| !l.starts_with("---")).collect();
-        lines.reverse();
-        check.violated(format!("node {} {what}; its log ends: {}", self.number, lines.join(" / ")))
+        check.violated(format!("node {} {what}; its log ends: {}", self.number, self.log_tail()))
     }
 
-    fn pid(&self) -> Option<Pid> {
-        self.child.as_ref().map(Pid::from_child)
-    }
-
-    fn log_path(&self) -> PathBuf {
-        self.root.join(format!("node-{}.log", self.number))
-    }
-
-    fn command_line(&self) -> Vec<String> {
-        let mut flags = vec![
-            ("bind", "127.0.0.1".to_owned()),
-            ("port", self.host.ports[self.number][0].to_string()),
-            ("dir", self.directory.display().to_string()),
-            ("save", self.settings.save.text().into()),
-            ("repl-backlog-size", "4mb".into()),
-        ];
+    fn command(&self) -> Command {
+        let mut flags = vec![("save", self.settings.save.text().into()), ("repl-backlog-size", "4mb".into())];
         if self.settings.is_pinion() {
             flags.extend(self.pinion_flags());
         } else {
             flags.push(("repl-diskless-sync", yes_no(self.settings.is_diskless).into()));
             flags.push(("repl-diskless-sync-delay", "0".into()));
         }
-        let mut words = LAUNCHER.map(str::to_owned).to_vec();
-        words.push(self.host.program(self.settings.product).display().to_string());
-        words
-            .extend(self.settings_file.iter().filter(|_| self.settings.is_pinion()).map(|it| it.display().to_string()));
-        words.extend(flags.into_iter().flat_map(|(name, value)| [format!("--{name}"), value]));
+        let mut command = tied("sh");
+        command.args(["-c", LAUNCHER, "sh"]).arg(self.host.program(self.settings.product));
+        command.args(self.settings_file.iter().filter(|_| self.settings.is_pinion())).args(self.flags());
+        command.args(flags.into_iter().flat_map(|(name, value)| [format!("--{name}"), value]));
         if let Some(primary) = self.primary.map(|number| self.host.proxy(number)) {
-            words.push("--replicaof".into());
-            words.extend(if self.settings.is_pinion() { vec![primary.join(" ")] } else { primary.to_vec() });
+            command.arg("--replicaof");
+            command.args(if self.settings.is_pinion() { vec![primary.join(" ")] } else { primary.to_vec() });
         }
-        if self.settings.is_pinion() {
-            words.extend(self.host.options.flags.iter().cloned());
-        }
-        words
+        command.args(self.host.options.flags.iter().filter(|_| self.settings.is_pinion()));
+        command
     }
 
     fn pinion_flags(&self) -> Vec<(&'static str, String)> {
-        let (settings, [port, memcached_port]) = (&self.settings, self.host.ports[self.number]);
+        let (settings, [port, memcached_port]) = (&self.settings, self.host.addresses(self.number).map(|it| it.port()));
         let path = |name: &str| self.root.join(name).display().to_string();
         // Servers pin their threads, so each starts at another CPU.
         let cpus = self.host.cpus.iter().cycle().skip(usize::from(port) % self.host.cpus.len());
@@ -267,7 +216,7 @@ impl<'a> Node<'a> {
             ("memcached-port", memcached_port.to_string()),
             ("metrics-bind", String::new()),
             ("spin-us", "0".into()),
-            ("cores", cpus.iter().map(usize::to_string).collect::<Vec<_>>().join(",")),
+            ("cores", harness::host::cpu_list(&cpus)),
             ("maxmemory", self.maxmemory_bytes.to_string()),
             ("maxmemory-policy", if self.evicts { "allkeys-s3fifo" } else { "noeviction" }.into()),
             ("appendonly", yes_no(settings.has_aof).into()),
@@ -292,12 +241,16 @@ impl<'a> Node<'a> {
     }
 }
 
-impl Drop for Node<'_> {
-    fn drop(&mut self) {
-        if let Some(child) = &mut self.child {
-            // It may have exited already. SIGKILL also ends a stopped process.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+impl Deref for Node<'_> {
+    type Target = harness::node::Node;
+
+    fn deref(&self) -> &Self::Target {
+        &self.server
+    }
+}
+
+impl DerefMut for Node<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.server
     }
 }

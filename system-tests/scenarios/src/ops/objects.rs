@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::check::{Check, Outcome};
 use super::client::Reply;
 use super::node::Node;
 use super::settings::pick;
+use harness::check::{Check, Outcome};
 
 /// The start of the origin's keys. The model of the other keys ignores them.
 pub const PREFIX: &str = "object:";

@@ -6,14 +6,13 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::actions::backups::Backup;
-use super::check::{Check, Outcome, Violation};
 use super::client::Reply;
 use super::dataset::{DATABASES, Dataset, Scope};
 use super::durability::Durability;
@@ -24,8 +23,9 @@ use super::objects::Objects;
 use super::read;
 use super::settings::{MIB, Product, Settings, pick};
 use super::writes::{LARGE_KEYS, Request, Write, Writer};
-use crate::clock::Clock;
-use crate::print;
+use harness::check::{Check, Outcome, Violation};
+use harness::clock::Clock;
+use harness::seeds::Trial;
 
 /// Peak resident memory may exceed `maxmemory` by this much.
 const MEMORY_TOLERANCE_PERCENT: usize = 25;
@@ -76,22 +76,20 @@ pub struct Run<'a> {
     /// The last backup that is known to be complete.
     pub backup: Option<Backup>,
     pub has_taken_backup: bool,
-    /// The actions so far.
-    pub log: Vec<String>,
-    /// Violations after which the model is still valid, so the seed continues.
-    pub violations: Vec<Violation>,
-    clock: Clock,
+    trial: &'a Trial<'a>,
 }
 
 impl<'a> Run<'a> {
     /// Draws the settings of a seed; starts nothing.
-    pub fn new(host: &'a Host, root: &Path, seed: u64) -> Run<'a> {
-        let mut rng = StdRng::seed_from_u64(seed);
+    pub fn new(host: &'a Host, trial: &'a Trial) -> Run<'a> {
+        let mut rng = StdRng::seed_from_u64(trial.seed);
         let settings = Settings::draw(&mut rng, &host.options.stock_products(), host.options.ssd);
+        let settings = settings.with_bucket(host.options.bucket.is_some() || trial.seed.is_multiple_of(BUCKET_EVERY));
+        trial.describe(&settings);
         Run {
             host,
-            settings: settings.with_bucket(host.options.bucket.is_some() || seed.is_multiple_of(BUCKET_EVERY)),
-            root: root.to_owned(),
+            settings,
+            root: trial.directory().to_owned(),
             writer: Writer::new(StdRng::seed_from_u64(rng.random())),
             rng,
             nodes: Vec::new(),
@@ -105,27 +103,18 @@ impl<'a> Run<'a> {
             objects: None,
             backup: None,
             has_taken_backup: false,
-            log: Vec::new(),
-            violations: Vec::new(),
-            clock: Clock::start(),
+            trial,
         }
     }
 
     /// Adds a line to the action log.
-    pub fn note(&mut self, what: impl Display) {
-        let line = format!("  {:6.2} s, version {:4}: {what}", self.clock.now() as f64 / 1e9, self.history.version());
-        if self.host.options.seeds.seed.is_some() {
-            print::stderr(&line);
-        }
-        self.log.push(line);
+    pub fn note(&self, what: impl Display) {
+        self.trial.note(format_args!("version {:4}: {what}", self.history.version()));
     }
 
-    /// Records a violation and continues.
-    pub fn report(&mut self, violation: Violation) {
-        if self.violations.iter().all(|earlier| earlier.check != violation.check) {
-            self.note(format_args!("violated {}", violation.check.name()));
-            self.violations.push(violation);
-        }
+    /// Records a violation after which the model is still valid, and continues.
+    pub fn report(&self, violation: Violation) {
+        self.trial.report(violation);
     }
 
     /// The current primary.
@@ -224,7 +213,7 @@ impl<'a> Run<'a> {
         let (has_ssd, version) = (self.primary().settings.has_ssd, self.history.version());
         for database in DATABASES.into_iter().filter(|_| has_ssd) {
             let keys = self.history.dataset().keys().filter(|key| key.database == database).map(|key| &key.name[..]);
-            let keys = keys.filter(|key| !LARGE_KEYS.contains(key)).skip(version % 2).step_by(2);
+            let keys = keys.filter(|key| !LARGE_KEYS.contains(key)).skip(version as usize % 2).step_by(2);
             let number = database.to_string();
             let commands = [vec!["SELECT", &number]].into_iter().chain(keys.map(|key| vec!["PINION", "DEMOTE", key]));
             let node = &mut self.nodes[self.primary];
@@ -293,12 +282,12 @@ impl<'a> Run<'a> {
     /// Checks that a counter of a Pinion node's INFO has reached `least`.
     pub fn check_counter(&mut self, number: usize, name: &str, least: u64) -> Outcome {
         let (node, mut text) = (&mut self.nodes[number], String::new());
-        if !node.settings.is_pinion() || self.violations.iter().any(|earlier| earlier.check == Check::InfoCounter) {
+        if !node.settings.is_pinion() || self.trial.has_violated(Check::InfoCounter) {
             return Ok(());
         }
-        let is_counted = self.host.wait_at_most(COMPARISON_MAX, || {
+        let is_counted = self.host.timer.within(COMPARISON_MAX, || {
             text = node.info("all")?.text(name).to_owned();
-            Ok(text.parse().is_ok_and(|count: u64| count >= least))
+            Outcome::Ok(text.parse().is_ok_and(|count: u64| count >= least))
         })?;
         if !is_counted {
             self.report(Check::InfoCounter.violated(format!("node {number} has {name}:{text}, not {least} or more")));

@@ -9,8 +9,6 @@ use std::path::PathBuf;
 
 use rand::RngExt;
 
-use super::actions;
-use super::check::{Check, Outcome};
 use super::client::Fields;
 use super::dataset::{Key, Part, Value};
 use super::durability::Durability;
@@ -20,6 +18,8 @@ use super::node::Node;
 use super::objects::{self, Objects};
 use super::run::Run;
 use super::settings::{Import, NodeSettings, Save, pick};
+use super::{action, actions};
+use harness::check::{Check, Outcome};
 
 const DUMP_WRITES: usize = 150;
 const OVERFLOW_VALUE_BYTES: usize = 1000;
@@ -80,10 +80,12 @@ fn operate(run: &mut Run) -> Outcome {
     if run.settings.large_bytes > 0 {
         actions::values::write_large(run)?;
     }
-    for _ in 0..run.settings.action_count {
+    let (table, names) = (actions::table(), &run.host.options.actions);
+    for step in 0..if names.is_empty() { run.settings.action_count } else { names.len() } {
         let count = pick(&mut run.rng, &[0, 5, 20, 40]);
         run.write(count)?;
-        let action = actions::draw(run);
+        let name = names.get(step..=step).unwrap_or_default();
+        let Some(action) = action::choose(&table, run, name, 1, |run| &mut run.rng).pop() else { continue };
         (action.perform)(run)?;
         if run.rng.random_ratio(action.restart_percent, 100) {
             actions::restart::primary(run)?;

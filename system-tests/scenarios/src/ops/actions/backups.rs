@@ -2,12 +2,12 @@
 
 use rand::RngExt;
 
-use crate::ops::check::{Check, Outcome};
 use crate::ops::durability::Durability;
 use crate::ops::history::{History, Promise};
 use crate::ops::objects::BACKUP_NAME;
 use crate::ops::read;
 use crate::ops::run::Run;
+use harness::check::{Check, Outcome};
 
 /// A completed backup.
 pub struct Backup {

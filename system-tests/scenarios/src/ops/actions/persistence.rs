@@ -3,9 +3,9 @@
 use rand::RngExt;
 
 use super::restart;
-use crate::ops::check::{Check, Outcome};
 use crate::ops::run::{Answer, Run};
 use crate::ops::settings::{Fsync, Save, pick, yes_no};
+use harness::check::{Check, Outcome};
 
 const FULL_DISK_WRITES: usize = 30;
 

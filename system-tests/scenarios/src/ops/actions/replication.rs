@@ -1,16 +1,16 @@
 //! Actions on the links between a primary and its replicas.
 
+use harness::process::Signal;
 use rand::RngExt;
-use rustix::process::Signal;
 
 use super::restart::{self, Stop};
 use super::roles;
-use crate::cluster::proxy::LinkFault;
-use crate::ops::check::{Check, Outcome};
 use crate::ops::client::Fields;
 use crate::ops::history::Promise;
 use crate::ops::run::Run;
 use crate::ops::settings::{Product, pick};
+use harness::check::{Check, Outcome};
+use harness::proxy::Fault;
 
 /// Longer than the handshake replies, so a stall after this many bytes falls within the snapshot.
 const HANDSHAKE_BYTES: usize = 200;
@@ -51,7 +51,7 @@ pub fn interrupt_full_sync(run: &mut Run) -> Outcome {
     let (version, full_syncs) = (run.acknowledged, run.primary().info("stats")?.number("sync_full"));
     // A promotion changes the replication ID, so the next sync is a full one.
     run.nodes[number].call(&["REPLICAOF", "NO", "ONE"])?;
-    run.host.damage(run.primary, LinkFault::StallAfter(bytes));
+    run.host.damage(run.primary, Fault::StallAfter(bytes));
     roles::follow(run, number)?;
     let has_begun = run.write_until(|run| {
         let fields = run.nodes[number].info("replication")?;
@@ -88,7 +88,7 @@ pub fn freeze(run: &mut Run) -> Outcome {
         run.note(format_args!("freeze node {number} during some writes"));
         run.nodes[number].signal(Signal::STOP)?;
         run.write(40)?;
-        return run.nodes[number].signal(Signal::CONT);
+        return Ok(run.nodes[number].signal(Signal::CONT)?);
     }
     run.sync()?;
     run.note(format_args!("freeze the primary until node {number}, with repl-timeout 1, gives up"));
@@ -98,7 +98,7 @@ pub fn freeze(run: &mut Run) -> Outcome {
         run.report(Check::SilenceUnnoticed.violated(format!("node {number} still reports its link as up")));
     }
     run.nodes[number].call(&["CONFIG", "SET", "repl-timeout", "60"])?;
-    run.primary().signal(Signal::CONT)
+    Ok(run.primary().signal(Signal::CONT)?)
 }
 
 /// Makes a Redis or Valkey primary write a key whose name is too long for Pinion. The Pinion replicas must apply
@@ -128,7 +128,7 @@ pub fn wait(run: &mut Run) -> Outcome {
     run.sync()?;
     let replicas = run.replicas();
     run.note(format_args!("WAIT {} over a slow link", replicas.len()));
-    run.host.damage(run.primary, LinkFault::Delay(30_000_000));
+    run.host.damage(run.primary, Fault::Delay(30_000_000));
     run.write(20)?;
     await_count(run, &["WAIT", &replicas.len().to_string()], replicas.len())?;
     reset_links(run)?;
@@ -176,7 +176,7 @@ pub fn await_count(run: &mut Run, words: &[&str], count: usize) -> Outcome {
 
 /// Closes the replicas' links, and keeps them closed until the next repair.
 pub fn reset_links(run: &mut Run) -> Outcome {
-    run.host.damage(run.primary, LinkFault::Reset);
+    run.host.damage(run.primary, Fault::Reset);
     for number in run.replicas() {
         if !run.host.wait_until(|| Ok(!run.is_linked(number)?))? {
             return Err(run.nodes[number].violation(Check::SilenceUnnoticed, "reports a closed link as up"));

@@ -6,18 +6,18 @@ use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use harness::process::Signal;
 use rand::RngExt;
-use rustix::process::Signal;
 
 use super::{persistence, replication};
-use crate::cluster::proxy::LinkFault;
-use crate::ops::check::{Check, Outcome};
 use crate::ops::history::{Promise, Version};
 use crate::ops::host::SPARE;
 use crate::ops::node::Node;
 use crate::ops::read;
 use crate::ops::run::{Answer, Run};
 use crate::ops::settings::{NodeSettings, pick};
+use harness::check::{Check, Outcome};
+use harness::proxy::Fault;
 
 /// Writes that are sent after the signal, unless the connection ends first.
 const LATE_WRITES_MAX: usize = 50;
@@ -68,7 +68,7 @@ pub fn with_lagging_replicas(run: &mut Run) -> Outcome {
     // A build without this setting refuses it, and fails the check below.
     let timeout = run.host.timeout().as_secs().to_string();
     run.primary().ask(&["CONFIG", "SET", "shutdown-timeout", &timeout])?;
-    run.host.damage(run.primary, LinkFault::Cut);
+    run.host.damage(run.primary, Fault::Cut);
     run.write(60)?;
     run.check_memory(run.primary);
     run.primary().signal(Signal::TERM)?;
@@ -208,7 +208,7 @@ pub fn start(run: &mut Run, number: usize) -> Outcome {
 
 /// Starts a replica that cannot reach its primary, and checks that its own files hold every write up to `floor`.
 pub fn start_replica_alone(run: &mut Run, number: usize, floor: Version) -> Outcome {
-    run.host.damage(run.primary, LinkFault::Reset);
+    run.host.damage(run.primary, Fault::Reset);
     start(run, number)?;
     run.verify(number, Promise::since(floor), Check::RestartLostData)?;
     run.host.repair();

@@ -2,12 +2,12 @@
 
 use rand::RngExt;
 
-use crate::ops::check::{Check, Outcome};
 use crate::ops::dataset::Key;
 use crate::ops::history::{Edit, Promise};
 use crate::ops::run::Run;
 use crate::ops::settings::{Save, pick};
 use crate::ops::writes::{LARGE_KEYS, TYPES, Write};
+use harness::check::{Check, Outcome};
 
 const BATCH_BYTES: usize = 100_000;
 const BATCH_ELEMENTS_MAX: usize = 2000;

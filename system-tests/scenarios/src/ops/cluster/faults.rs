@@ -1,16 +1,15 @@
 //! Actions that slow down or cut off nodes which keep running.
 
-use std::process::{Child, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
+use harness::process::{Log, Process, Signal};
 
 use super::layout::settle;
 use super::network::Fault;
 use super::restarts::restart_with_timeout;
 use super::run::{Run, TIMEOUT_MS};
-use crate::ops::check::Outcome;
+use harness::check::Outcome;
 use harness::program::on_path;
 use harness::program::tied;
 
@@ -76,29 +75,22 @@ pub fn packet_loss(run: &mut Run) -> Outcome {
 pub fn pause(run: &mut Run) -> Outcome {
     let index = run.choose_target();
     run.note(format_args!("node {} is paused", run.number(index)));
-    run.nodes[index].signal(Signal::STOP);
+    run.nodes[index].signal(Signal::STOP)?;
     run.linger(4_000);
-    run.nodes[index].signal(Signal::CONT);
-    Ok(())
+    Ok(run.nodes[index].signal(Signal::CONT)?)
 }
 
 /// Makes every disk sync take half a second, and kills the Raft leader. All slots must be served again meanwhile.
 pub fn slow_syncs(run: &mut Run) -> Outcome {
-    /// A process that delays a node's system calls until it is dropped.
-    struct Tracer(Child);
-    impl Drop for Tracer {
-        fn drop(&mut self) {
-            let _ = self.0.kill().and_then(|()| self.0.wait());
-        }
-    }
     let (Some(strace), leader) = (on_path("strace"), run.leader()) else { return Ok(()) };
     run.note(format_args!("syncs take 500 ms, and the leader, node {}, is killed", run.number(leader)));
+    // Each delays a node's system calls until it is dropped.
     let mut tracers = Vec::new();
     for (_, node) in run.nodes.iter().enumerate().filter(|(index, _)| *index != leader) {
         let mut command = tied(&strace);
         command.args(["-f", "-qq", "-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:delay_exit=500000"]);
-        command.args(["-p", &node.pid().unwrap_or_default().to_string()]).stderr(Stdio::null());
-        tracers.push(Tracer(command.spawn()?));
+        command.args(["-p", &node.pid().unwrap_or_default().to_string()]);
+        tracers.push(Process::spawn(&mut command, Log::Temporary)?);
     }
     sleep(Duration::from_secs(1));
     run.nodes[leader].kill();

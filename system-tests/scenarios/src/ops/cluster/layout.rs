@@ -7,9 +7,9 @@ use client::{Connection, Value};
 
 use super::run::Run;
 use super::writers::KEYS;
-use crate::cluster::map::{self, Member};
-use crate::ops::check::{Check, Outcome};
-use crate::query::Query;
+use harness::check::{Check, Outcome};
+use harness::cluster::map::{self, Member};
+use harness::query::Query;
 
 /// A sorted set that is large enough to migrate in pieces, and its size.
 const LARGE_KEY: &str = "ranking";

@@ -24,19 +24,17 @@ mod scenario;
 mod users;
 mod writers;
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::{io, thread};
 
 use clap::{Args, value_parser};
+use harness::seeds::Runner;
+use harness::{print, program};
 
 use self::network::{Network, NetworkKind};
 use self::run::Run;
-use super::seeds::Seeds;
-use super::summary::{Failure, Summary};
-use super::{require_program, seed_directory};
-use crate::print;
-use harness::program::on_path;
+use super::action;
 
 /// Flags of `pinion-bench cluster-ops`.
 #[derive(Args)]
@@ -45,9 +43,9 @@ pub struct Options {
     #[arg(long, value_name = "PATH")]
     server: PathBuf,
     #[command(flatten)]
-    seeds: Seeds,
+    runner: Runner,
     /// Perform only these actions, in this order, instead of those that the seed chooses
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = scenario::action_names())]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = action::names(&scenario::table()))]
     actions: Vec<String>,
     /// Give the nodes of every seed SSD tiers, not only those of every third
     #[arg(long)]
@@ -55,9 +53,6 @@ pub struct Options {
     /// How network faults are injected [default: namespace for root with unshare, nft and ip, otherwise proxy]
     #[arg(long, value_enum)]
     network: Option<NetworkKind>,
-    /// Directory for the nodes' files and logs, which are kept if a seed fails [default: the temporary directory]
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
     /// Seconds that the cluster has to recover from an action
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = value_parser!(u64).range(2..=86_400))]
     timeout: u64,
@@ -66,67 +61,27 @@ pub struct Options {
     flags: Vec<String>,
 }
 
-impl Options {
-    /// The command that runs one seed again.
-    fn command_for(&self, seed: u64) -> String {
-        let mut words = vec![format!("pinion-bench cluster-ops --seed {seed} --server {}", self.server.display())];
-        words.extend((!self.actions.is_empty()).then(|| format!("--actions {}", self.actions.join(","))));
-        words.extend(self.ssd.then(|| "--ssd".to_owned()));
-        words.extend((self.network == Some(NetworkKind::Proxy)).then(|| "--network proxy".to_owned()));
-        words.extend((!self.flags.is_empty()).then(|| format!("-- {}", self.flags.join(" "))));
-        words.join(" ")
-    }
-}
-
 /// Runs the seeds; an error if any of them violates a check.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
-    require_program("--server", &options.server)?;
+    program::require("--server", &options.server)?;
     let kind = options.network.unwrap_or_else(NetworkKind::best);
     kind.enter()?;
     if kind == NetworkKind::Proxy {
         print::stderr("network faults go through a proxy, which delays and holds data but drops no packets");
     }
-    if on_path("strace").is_none() {
+    if program::on_path("strace").is_none() {
         print::stderr("strace is not installed: seeds run without slow disks");
     }
-    let count = options.seeds.count();
-    let (next, summary) = (AtomicU64::new(0), Summary::new(count));
-    let work = |job| {
-        Network::with(kind, job, |network| {
-            loop {
-                let index = next.fetch_add(1, Ordering::Relaxed);
-                if index >= count || stop.load(Ordering::Relaxed) {
-                    return Ok(());
-                }
-                let seed = options.seeds.at(index);
-                run_seed(options, network, seed, &summary, stop)?;
-            }
-        })
-    };
-    thread::scope(|scope| {
-        let jobs: Vec<_> =
-            (0..options.seeds.jobs.min(count)).map(|job| scope.spawn(move || work(job as u32))).collect();
-        jobs.into_iter().try_for_each(|job| job.join().expect("a job does not panic"))
+    let longest_ms = AtomicU64::new(0);
+    let summary = options.runner.run(stop, |trial| {
+        let network = Network::new(kind, trial.job as u32)?;
+        let mut run = Run::new(options, &network, trial);
+        let outcome = scenario::play(&mut run);
+        trial.count_writes(run.writers.count());
+        longest_ms.fetch_max(run.longest_recovery.as_millis() as u64, Ordering::Relaxed);
+        drop(run);
+        outcome.and(network.repair().map_err(Into::into))
     })?;
-    summary.finish()
-}
-
-fn run_seed(options: &Options, network: &Network, seed: u64, summary: &Summary, stop: &AtomicBool) -> io::Result<()> {
-    let directory = seed_directory(options.dir.as_deref(), seed)?;
-    let mut run = Run::new(options, network, directory.path(), seed, stop);
-    let outcome = scenario::play(&mut run);
-    let (settings, log, writes) = (run.plan.to_string(), std::mem::take(&mut run.log), run.writers.count());
-    summary.add_recovery(run.longest_recovery);
-    drop(run);
-    network.repair()?;
-    if stop.load(Ordering::Relaxed) {
-        return Ok(());
-    }
-    let failure = outcome.err().map(|violation| Failure {
-        settings,
-        violations: vec![violation],
-        kept: directory.keep(),
-        command: options.command_for(seed),
-    });
-    summary.add(seed, &log, writes, failure)
+    let seconds = longest_ms.into_inner() as f64 / 1e3;
+    summary.finish(Some(format!("longest time from an action to the wanted layout: {seconds:.1} s")))
 }

@@ -1,4 +1,4 @@
-//! The addresses of one job's nodes, and the faults between them. Clients are never affected.
+//! The addresses of one seed's nodes, and the faults between them. Clients are never affected.
 //!
 //! As root, the test runs in a network namespace of its own, in which a packet filter drops packets. It tells a node's
 //! packets by the group that the node runs in. Otherwise the nodes reach each other through the proxy.
@@ -8,16 +8,11 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::{env, fs, io, thread};
+use std::{env, fs, io};
 
 use clap::ValueEnum;
-use rand::SeedableRng;
-use rand::rngs::StdRng;
-
-use crate::clock::Clock;
-use crate::cluster::ports;
-use crate::cluster::proxy::{LinkFault, Proxy, Switch, address_of};
+use harness::ports::Ports;
+use harness::proxy::{self, Links, Proxy, address_of};
 
 /// The most nodes of one cluster.
 pub const NODES_MAX: usize = 9;
@@ -87,58 +82,43 @@ pub enum Fault {
     CannotReach(Place),
 }
 
-/// The network of one job.
-pub struct Network<'s> {
+/// The network of one seed.
+pub struct Network {
     job: u32,
-    /// By node: the client, cluster and HTTP ports.
-    ports: Vec<[u16; 3]>,
+    /// Three for each node.
+    ports: Ports,
     /// `None` in a namespace.
-    switch: Option<&'s Switch>,
+    proxy: Option<Proxy>,
 }
 
-impl Network<'_> {
-    /// Runs `work` with the network of a job.
-    pub fn with(kind: NetworkKind, job: u32, work: impl FnOnce(&Network) -> io::Result<()>) -> io::Result<()> {
-        /// Ends the proxy thread, also after a panic.
-        struct Done<'a>(&'a AtomicBool);
-        impl Drop for Done<'_> {
-            fn drop(&mut self) {
-                self.0.store(true, Ordering::Relaxed);
-            }
-        }
-        // Processes that run at the same time must not draw the same ports.
-        let ports = ports::free(NODES_MAX * 3, &mut StdRng::seed_from_u64(std::process::id().into()))?;
-        let ports: Vec<[u16; 3]> = ports.chunks(3).map(|it| [it[0], it[1], it[2]]).collect();
-        if kind == NetworkKind::Namespace {
-            return work(&Network { job, ports, switch: None });
-        }
-        let proxied: Vec<[u16; 2]> = ports.iter().chain(&ports).map(|it| [it[0], it[1]]).collect();
-        let (proxy, switch, is_done) = (Proxy::open(&proxied)?, Switch::default(), AtomicBool::new(false));
-        thread::scope(|scope| {
-            scope.spawn(|| proxy.run(&switch, Clock::start(), || is_done.load(Ordering::Relaxed)));
-            let _done = Done(&is_done);
-            work(&Network { job, ports, switch: Some(&switch) })
-        })
+impl Network {
+    /// `job` keeps its packet filter apart from those of other seeds that are running.
+    pub fn new(kind: NetworkKind, job: u32) -> io::Result<Network> {
+        let ports = Ports::claim(NODES_MAX * 3)?;
+        // Each node has two places.
+        let proxied = ports.chunks(3).chain(ports.chunks(3)).map(|ports| &ports[..2]);
+        let proxy = (kind == NetworkKind::Proxy).then(|| Proxy::between_nodes(proxied)).transpose()?;
+        Ok(Network { job, ports, proxy })
     }
 
     /// A node's client, cluster and HTTP ports.
     pub fn ports(&self, node: usize) -> [u16; 3] {
-        self.ports[node]
+        [0, 1, 2].map(|offset| self.ports[node * 3 + offset])
     }
 
     /// The address on which a node listens for clients.
     pub fn address(&self, place: Place) -> SocketAddr {
-        (if self.switch.is_some() { Ipv4Addr::LOCALHOST } else { place.ip() }, self.ports[place.node][0]).into()
+        (if self.proxy.is_some() { Ipv4Addr::LOCALHOST } else { place.ip() }, self.ports(place.node)[0]).into()
     }
 
     /// The group that a node must run in.
     pub fn group(&self, node: usize) -> Option<u32> {
-        self.switch.is_none().then_some(FIRST_GROUP + self.job * NODES_MAX as u32 + node as u32)
+        self.proxy.is_none().then_some(FIRST_GROUP + self.job * NODES_MAX as u32 + node as u32)
     }
 
     /// Replaces the current fault.
     pub fn inject(&self, place: Place, pid: u32, fault: Fault) -> io::Result<()> {
-        let Some(switch) = self.switch else {
+        let Some(proxy) = &self.proxy else {
             let (group, [port, cluster_port, _]) = (self.group(place.node).unwrap_or(0), self.ports(place.node));
             let incoming = format!("meta mark != 0 tcp dport {{ {port}, {cluster_port} }}");
             let both = [format!("meta mark {group} ip daddr 127.0.1.0/24"), incoming];
@@ -148,19 +128,18 @@ impl Network<'_> {
                 Fault::CannotReach(other) => vec![format!("meta mark {group} ip daddr {}", other.ip())],
             });
         };
-        let fault = match fault {
-            Fault::Isolated => Some(LinkFault::Cut),
-            Fault::Lossy => Some(LinkFault::Delay(LOSSY_DELAY)),
-            Fault::CannotReach(_) => None,
-        };
-        switch.set(fault.map(|fault| (place.index(), pid, fault)));
+        match fault {
+            Fault::Isolated => proxy.inject(Links::Of(place.index(), pid), proxy::Fault::Cut),
+            Fault::Lossy => proxy.inject(Links::Of(place.index(), pid), proxy::Fault::Delay(LOSSY_DELAY)),
+            Fault::CannotReach(_) => proxy.repair(),
+        }
         Ok(())
     }
 
     /// Ends the current fault.
     pub fn repair(&self) -> io::Result<()> {
-        let Some(switch) = self.switch else { return self.drop_packets(&[]) };
-        switch.set(None);
+        let Some(proxy) = &self.proxy else { return self.drop_packets(&[]) };
+        proxy.repair();
         Ok(())
     }
 

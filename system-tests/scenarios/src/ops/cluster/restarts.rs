@@ -7,8 +7,8 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::run::Run;
-use crate::ops::check::{Check, Outcome};
-use crate::query::is_listening;
+use harness::check::{Check, Outcome};
+use harness::query::is_listening;
 
 /// Kills a node, and starts it again before or after its failover.
 pub fn kill(run: &mut Run) -> Outcome {

@@ -1,27 +1,25 @@
 //! The state of one seed, and the steps that all actions use.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 use std::{fs, io};
 
+use harness::process::Signal;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use rustix::process::Signal;
 
 use super::Options;
 use super::network::Network;
 use super::node::Node;
 use super::writers::Writers;
-use crate::cluster::map::Member;
-use crate::ops::check::{Check, Outcome};
-use crate::print;
+use harness::check::{Check, Outcome};
+use harness::cluster::map::Member;
+use harness::seeds::Trial;
 
 /// The `cluster-node-timeout` of a new node.
 pub const TIMEOUT_MS: u64 = 1_000;
-const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// The cluster that a seed starts with.
 #[derive(Clone, Copy)]
@@ -60,7 +58,7 @@ fn tls_flags(root: &Path) -> io::Result<Vec<String>> {
 /// One seed.
 pub struct Run<'a> {
     pub options: &'a Options,
-    pub network: &'a Network<'a>,
+    pub network: &'a Network,
     pub plan: Plan,
     pub rng: StdRng,
     /// The nodes that belong to the cluster. They are dropped first, so that no writer waits for one.
@@ -68,18 +66,14 @@ pub struct Run<'a> {
     pub writers: Writers,
     /// By node: its line in CLUSTER NODES when the cluster last had its wanted layout.
     pub layout: Vec<Member>,
-    /// The steps so far.
-    pub log: Vec<String>,
     /// The longest time from the end of an action to the wanted layout.
     pub longest_recovery: Duration,
-    root: &'a Path,
-    began: Instant,
-    stop: &'a AtomicBool,
+    trial: &'a Trial<'a>,
 }
 
 impl<'a> Run<'a> {
-    pub fn new(options: &'a Options, network: &'a Network, root: &'a Path, seed: u64, stop: &'a AtomicBool) -> Run<'a> {
-        let mut rng = StdRng::seed_from_u64(seed);
+    pub fn new(options: &'a Options, network: &'a Network, trial: &'a Trial) -> Run<'a> {
+        let (seed, mut rng) = (trial.seed, StdRng::seed_from_u64(trial.seed));
         let (node_count, replicas) =
             *[(3, 0), (3, 2), (4, 1), (4, 1), (5, 1), (6, 1)].choose(&mut rng).expect("a list");
         let plan = Plan {
@@ -89,24 +83,22 @@ impl<'a> Run<'a> {
             has_tls: seed.is_multiple_of(2),
             has_ssd: seed.is_multiple_of(3) || options.ssd,
         };
-        let (nodes, layout, log, longest_recovery) = Default::default();
-        let (writers, began) = (Writers::new(replicas > 0, plan.has_ssd), Instant::now());
-        Run { options, network, plan, rng, nodes, writers, layout, log, longest_recovery, root, began, stop }
+        trial.describe(plan);
+        let (nodes, layout, longest_recovery) = Default::default();
+        let writers = Writers::new(replicas > 0, plan.has_ssd);
+        Run { options, network, plan, rng, nodes, writers, layout, longest_recovery, trial }
     }
 
     /// Records a step.
-    pub fn note(&mut self, step: impl fmt::Display) {
-        self.log.push(format!("  {:5.1} s  {step}", self.began.elapsed().as_secs_f64()));
-        if self.options.seeds.seed.is_some() {
-            self.log.last().into_iter().for_each(print::stderr);
-        }
+    pub fn note(&self, step: impl fmt::Display) {
+        self.trial.note(step);
     }
 
     /// Adds a stopped node without files, and returns its index.
     pub fn add_node(&mut self) -> Outcome<usize> {
         let is_free = |number: &usize| self.nodes.iter().all(|node| node.place.node != *number);
         let number = (0..).find(is_free).expect("the numbers do not end");
-        self.nodes.push(Node::new(number, TIMEOUT_MS, self.root, self.network)?);
+        self.nodes.push(Node::new(number, TIMEOUT_MS, self.trial.directory(), self.network)?);
         Ok(self.nodes.len() - 1)
     }
 
@@ -122,7 +114,7 @@ impl<'a> Run<'a> {
         let (replicas, aof) = (self.plan.replicas.to_string(), if self.plan.has_aof { "yes" } else { "no" });
         let flags = ["--cluster-seeds", &seeds, "--cluster-replicas", &replicas, "--appendonly", aof];
         let flags = flags.into_iter().chain(["--appendfsync", "always"]).map(String::from);
-        let tls_flags = if self.plan.has_tls { tls_flags(self.root)? } else { Vec::new() };
+        let tls_flags = if self.plan.has_tls { tls_flags(self.trial.directory())? } else { Vec::new() };
         let node = &mut self.nodes[index];
         let directory = node.directory.display().to_string();
         let ssd_flags =
@@ -136,48 +128,41 @@ impl<'a> Run<'a> {
 
     /// Stops a node with SIGTERM.
     pub fn terminate(&mut self, index: usize) -> Outcome {
-        self.nodes[index].signal(Signal::TERM);
+        self.nodes[index].signal(Signal::TERM)?;
         self.await_exit(index)
     }
 
     /// Waits for the successful exit of a node that was told to stop.
     pub fn await_exit(&mut self, index: usize) -> Outcome {
-        let (number, deadline) = (self.number(index), self.deadline());
-        loop {
-            match self.nodes[index].take_exit() {
-                Some(status) if status.success() => return Ok(()),
-                Some(status) => return Err(Check::ExitStatus.violated(format!("node {number}: {status}"))),
-                None if Instant::now() > deadline => {
-                    return Err(Check::Unresponsive.violated(format!("node {number} does not stop")));
-                }
-                None => thread::sleep(POLL_EVERY / 5),
-            }
+        let (number, timeout, mut exit) = (self.number(index), self.timeout(), None);
+        self.trial.timer.within(timeout, || {
+            exit = self.nodes[index].take_exit();
+            Outcome::Ok(exit.is_some())
+        })?;
+        match exit {
+            Some(status) if status.success() => Ok(()),
+            Some(status) => Err(Check::ExitStatus.violated(format!("node {number}: {status}"))),
+            None => Err(Check::Unresponsive.violated(format!("node {number} does not stop"))),
         }
     }
 
-    fn deadline(&self) -> Instant {
-        Instant::now() + Duration::from_secs(self.options.timeout)
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.options.timeout)
     }
 
     /// Repeats an attempt until it succeeds. After `--timeout`, its last error violates `check`.
     pub fn until<T>(&mut self, check: Check, mut attempt: impl FnMut(&mut Run) -> Result<T, String>) -> Outcome<T> {
-        let deadline = self.deadline();
-        loop {
-            let result = attempt(self);
-            for node in &mut self.nodes {
-                if let Some(status) = node.take_exit() {
-                    let (number, line) = (node.place.node, node.last_line());
-                    return Err(Check::Crashed.violated(format!("node {number} ended with {status}: {line}")));
+        let mut result = Err(String::new());
+        self.trial.timer.polling_slowly().within(self.timeout(), || {
+            result = attempt(self);
+            match self.nodes.iter_mut().find_map(|node| Some((node.take_exit()?, node.number, node.last_line()))) {
+                Some((status, number, line)) => {
+                    Err(Check::Crashed.violated(format!("node {number} ended with {status}: {line}")))
                 }
+                None => Ok(result.is_ok()),
             }
-            match result {
-                Ok(value) => return Ok(value),
-                Err(why) if Instant::now() > deadline || self.stop.load(Ordering::Relaxed) => {
-                    return Err(check.violated(why));
-                }
-                Err(_) => thread::sleep(POLL_EVERY),
-            }
-        }
+        })?;
+        result.map_err(|why| check.violated(why))
     }
 
     /// Sends an operator's command to a node, until it is accepted.

@@ -1,14 +1,13 @@
 //! Actions that change roles, or add and remove nodes.
 
+use harness::process::Signal;
 use rand::RngExt;
-use rustix::process::Signal;
 
 use super::layout::settle;
 use super::network::NODES_MAX;
-use super::node::Node;
 use super::run::Run;
-use crate::cluster::map::{self, Member};
-use crate::ops::check::{Check, Outcome};
+use harness::check::{Check, Outcome};
+use harness::cluster::map::Member;
 
 /// Promotes a replica.
 pub fn failover(run: &mut Run) -> Outcome {
@@ -16,7 +15,7 @@ pub fn failover(run: &mut Run) -> Outcome {
     run.command(index, &["CLUSTER", "FAILOVER"])?;
     let id = run.layout[index].id.clone();
     run.until(Check::LayoutNotReached, |run| {
-        let is_promoted = members_of(&run.nodes[index]).iter().any(|it| it.id == id && it.primary.is_none());
+        let is_promoted = run.nodes[index].members().iter().any(|it| it.id == id && it.primary.is_none());
         is_promoted.then_some(()).ok_or_else(|| "the replica was not promoted".to_owned())
     })
 }
@@ -39,7 +38,7 @@ pub fn forget_stopped_replica(run: &mut Run) -> Outcome {
     let (other, id) = ((index + 1) % run.nodes.len(), run.layout[index].id.clone());
     run.command(other, &["CLUSTER", "FORGET", &id])?;
     run.until(Check::LayoutNotReached, |run| {
-        let is_listed = members_of(&run.nodes[other]).iter().any(|member| member.id == id);
+        let is_listed = run.nodes[other].members().iter().any(|member| member.id == id);
         if is_listed { Err("the node was not forgotten".to_owned()) } else { Ok(()) }
     })?;
     run.linger(1_500);
@@ -121,7 +120,7 @@ pub fn auto_scale(run: &mut Run) -> Outcome {
     leaving.sort_unstable();
     for &index in &leaving {
         run.note(format_args!("node {} leaves", run.number(index)));
-        run.nodes[index].signal(Signal::TERM);
+        run.nodes[index].signal(Signal::TERM)?;
         run.linger(300);
     }
     leaving.iter().try_for_each(|&index| run.await_exit(index))?;
@@ -148,7 +147,7 @@ fn await_balance(run: &mut Run) -> Outcome {
     run.until(Check::MigrationIncomplete, |run| {
         let (node, shards) = (&run.nodes[0], (run.nodes.len() / (run.plan.replicas + 1)).max(1));
         let share = usize::from(client::SLOT_COUNT) / shards;
-        let counts: Vec<usize> = members_of(node).iter().map(|member| member.each_slot().count()).collect();
+        let counts: Vec<usize> = node.members().iter().map(|member| member.each_slot().count()).collect();
         let balanced = counts.iter().filter(|count| count.abs_diff(share) <= share / 49).count();
         let is_done = balanced == shards && counts.len() == run.nodes.len();
         let is_done = is_done && node.cluster_info("cluster_slots_to_move") == "0";
@@ -165,11 +164,6 @@ fn await_migration(run: &mut Run, is_done: impl Fn(&[Member]) -> bool) -> Outcom
         if polls > 0 && polls % 50 == 0 {
             let _ = node.connect().map(|mut node| node.call(["PINION", "REBALANCE"]));
         }
-        (polls > 0 && is_done(&members_of(node))).then_some(()).ok_or(why)
+        (polls > 0 && is_done(&node.members())).then_some(()).ok_or(why)
     })
-}
-
-/// A node's CLUSTER NODES; empty if it does not answer.
-fn members_of(node: &Node) -> Vec<Member> {
-    node.text(&["CLUSTER", "NODES"]).ok().and_then(|text| map::parse(&text)).unwrap_or_default()
 }

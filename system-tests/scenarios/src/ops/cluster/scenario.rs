@@ -1,66 +1,48 @@
 //! The course of one seed: the cluster forms, and each action is followed by the checks.
 
-use clap::builder::PossibleValuesParser;
+use harness::check::Outcome;
 use rand::RngExt;
-use rand::seq::IndexedRandom;
 
-use super::run::{Plan, Run};
+use super::run::Run;
 use super::{faults, layout, restarts, scaling, users};
-use crate::ops::check::{Outcome, Violation};
+use crate::ops::action::{self, Action, action, during};
 
 const ACTIONS_PER_SEED: usize = 3;
 
-/// A fault, or something that an operator does.
-struct Action {
-    name: &'static str,
-    /// False if the action would lose data in such a cluster by design.
-    applies: fn(&Plan) -> bool,
-    run: fn(&mut Run) -> Outcome,
-}
-
-const ANY: fn(&Plan) -> bool = |_| true;
-const REPLICATED: fn(&Plan) -> bool = |plan| plan.replicas > 0;
-
-const ACTIONS: [Action; 19] = [
-    Action { name: "kill", applies: ANY, run: restarts::kill },
-    Action { name: "kill-all", applies: |plan| plan.has_aof, run: restarts::kill_all },
-    Action { name: "rolling-restart", applies: ANY, run: restarts::rolling_restart },
-    Action { name: "rolling-replace", applies: REPLICATED, run: restarts::rolling_replace },
-    Action { name: "damage-file", applies: ANY, run: restarts::damage_file },
-    Action { name: "lose-majority", applies: REPLICATED, run: restarts::lose_majority },
-    Action { name: "cut", applies: ANY, run: faults::cut },
-    Action { name: "cut-after-timeout-change", applies: REPLICATED, run: faults::cut_after_timeout_change },
-    Action { name: "broken-link", applies: ANY, run: faults::broken_link },
-    Action { name: "packet-loss", applies: ANY, run: faults::packet_loss },
-    Action { name: "pause", applies: ANY, run: faults::pause },
-    Action { name: "slow-syncs", applies: REPLICATED, run: faults::slow_syncs },
-    Action { name: "failover", applies: REPLICATED, run: scaling::failover },
-    Action { name: "move-replica", applies: REPLICATED, run: scaling::move_replica },
-    Action { name: "forget", applies: REPLICATED, run: scaling::forget_stopped_replica },
-    Action { name: "scale-out", applies: ANY, run: scaling::scale_out },
-    Action { name: "scale-in", applies: ANY, run: scaling::scale_in },
-    Action { name: "auto-scale", applies: ANY, run: scaling::auto_scale },
-    Action { name: "delete-user", applies: ANY, run: users::delete_user },
-];
-
-/// The values of `--actions`.
-pub fn action_names() -> PossibleValuesParser {
-    PossibleValuesParser::new(ACTIONS.iter().map(|action| action.name))
+/// All actions.
+pub fn table<'a>() -> Vec<Action<Run<'a>>> {
+    let is_replicated: fn(&Run) -> bool = |run| run.plan.replicas > 0;
+    vec![
+        action("kill", restarts::kill),
+        action("kill-all", restarts::kill_all).only_if(|run| run.plan.has_aof),
+        action("rolling-restart", restarts::rolling_restart),
+        action("rolling-replace", restarts::rolling_replace).only_if(is_replicated),
+        action("damage-file", restarts::damage_file),
+        action("lose-majority", restarts::lose_majority).only_if(is_replicated),
+        action("cut", faults::cut),
+        action("cut-after-timeout-change", faults::cut_after_timeout_change).only_if(is_replicated),
+        action("broken-link", faults::broken_link),
+        action("packet-loss", faults::packet_loss),
+        action("pause", faults::pause),
+        action("slow-syncs", faults::slow_syncs).only_if(is_replicated),
+        action("failover", scaling::failover).only_if(is_replicated),
+        action("move-replica", scaling::move_replica).only_if(is_replicated),
+        action("forget", scaling::forget_stopped_replica).only_if(is_replicated),
+        action("scale-out", scaling::scale_out),
+        action("scale-in", scaling::scale_in),
+        action("auto-scale", scaling::auto_scale),
+        action("delete-user", users::delete_user),
+    ]
 }
 
 /// Plays the seed until its end or its first violation.
 pub fn play(run: &mut Run) -> Outcome {
-    let during = |name: &'static str| move |violation| Violation { action: Some(name), ..violation };
     form(run).map_err(during("start"))?;
-    let applicable: Vec<&Action> = ACTIONS.iter().filter(|action| (action.applies)(&run.plan)).collect();
-    let chosen: Vec<&Action> = match &run.options.actions[..] {
-        [] => (0..ACTIONS_PER_SEED).filter_map(|_| applicable.choose(&mut run.rng).copied()).collect(),
-        names => names.iter().filter_map(|name| applicable.iter().find(|it| it.name == name).copied()).collect(),
-    };
-    for action in chosen {
+    let (table, options) = (table(), run.options);
+    for action in action::choose(&table, run, &options.actions, ACTIONS_PER_SEED, |run| &mut run.rng) {
         run.note(action.name);
-        let outcome = (action.run)(run).and_then(|()| layout::settle(run)).and_then(|()| layout::check_preloaded(run));
-        outcome.map_err(during(action.name))?;
+        let outcome = (action.perform)(run).and_then(|()| layout::settle(run));
+        outcome.and_then(|()| layout::check_preloaded(run)).map_err(during(action.name))?;
     }
     Ok(())
 }

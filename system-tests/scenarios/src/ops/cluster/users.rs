@@ -5,7 +5,7 @@ use client::Connection;
 use super::faults::{inject, repair};
 use super::network::Fault;
 use super::run::Run;
-use crate::ops::check::{Check, Outcome};
+use harness::check::{Check, Outcome};
 
 /// Creates a user with a connection to every node, cuts one node off, and deletes the user through another. From the
 /// reply on, no node may serve it.

@@ -1,52 +1,34 @@
 //! What applications and operators do to the database and to the server.
 
-use clap::builder::PossibleValuesParser;
 use client::Value;
 use rand::RngExt;
-use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::run::Run;
 use super::schema;
-use crate::ops::check::{Check, Outcome};
+use crate::ops::action::{Action, action};
+use harness::check::{Check, Outcome};
 
-type Action = fn(&mut Run<'_>) -> Outcome;
-
-/// Each action with its weight.
-const ACTIONS: [(&str, u32, Action); 11] = [
-    ("dml", 3, dml),
-    ("ddl", 8, ddl),
-    ("write-through", 2, write_through),
-    ("reload", 1, reload),
-    ("restart-server", 3, restart_server),
-    ("restart-database", 2, restart_database),
-    ("switchover", 1, switchover),
-    ("failover", 1, failover),
-    ("stall-stream", 1, stall_stream),
-    ("drop-slot", 1, drop_slot),
-    ("pause-standby", 1, pause_standby),
-];
-
-pub fn all() -> impl Iterator<Item = &'static str> {
-    ACTIONS.into_iter().map(|(name, ..)| name)
-}
-
-pub fn names() -> PossibleValuesParser {
-    all().into()
-}
-
-pub fn draw(rng: &mut StdRng) -> &'static str {
-    ACTIONS.choose_weighted(rng, |(_, weight, _)| *weight).expect("the weights are positive").0
-}
-
-pub fn perform(run: &mut Run<'_>, name: &str) -> Outcome {
-    ACTIONS.iter().filter(|(known, ..)| *known == name).try_for_each(|(.., action)| action(run))
+/// All actions.
+pub fn table<'a>() -> Vec<Action<Run<'a>>> {
+    vec![
+        action("dml", dml).weight(3),
+        action("ddl", ddl).weight(8),
+        action("write-through", write_through).weight(2),
+        action("reload", reload),
+        action("restart-server", restart_server).weight(3),
+        action("restart-database", restart_database).weight(2),
+        action("switchover", switchover),
+        action("failover", failover),
+        action("stall-stream", stall_stream),
+        action("drop-slot", drop_slot),
+        action("pause-standby", pause_standby),
+    ]
 }
 
 fn dml(run: &mut Run<'_>) -> Outcome {
     for _ in 0..run.rng.random_range(1..20) {
-        let sql = schema::dml(&mut run.rng, run.record.commit_count);
+        let sql = schema::dml(&mut run.rng, run.commit_count);
         run.commit(&sql)?;
     }
     Ok(())
@@ -54,12 +36,12 @@ fn dml(run: &mut Run<'_>) -> Outcome {
 
 /// The last step is not followed by other changes, which could hide that it was missed.
 fn ddl(run: &mut Run<'_>) -> Outcome {
-    for (index, sql) in schema::ddl(&mut run.rng, run.record.commit_count).iter().enumerate() {
+    for (index, sql) in schema::ddl(&mut run.rng, run.commit_count).iter().enumerate() {
         if index > 0 {
             run.observe()?;
             dml(run)?;
         }
-        run.note(&format!("  {}", sql.lines().next().unwrap_or_default()));
+        run.trial.note(format_args!("  {}", sql.lines().next().unwrap_or_default()));
         run.commit(sql)?;
     }
     Ok(())
@@ -67,10 +49,10 @@ fn ddl(run: &mut Run<'_>) -> Outcome {
 
 /// Writes with MSET or SET, and reads the write back at once.
 fn write_through(run: &mut Run<'_>) -> Outcome {
-    let mut connection = run.connect()?;
+    let mut connection = run.server.connect()?;
     for _ in 0..5 {
         let [key, other] = [0; 2].map(|_| format!("item:{}", run.rng.random_range(1..=4)));
-        let (value, mut read) = (format!("v{}", run.record.commit_count), Value::Null);
+        let (value, mut read) = (format!("v{}", run.commit_count), Value::Null);
         let words = if key == other { vec!["SET", &key, &value] } else { vec!["MSET", &key, &value, &other, &value] };
         run.change(|_| {
             connection.send(words);
@@ -87,14 +69,14 @@ fn write_through(run: &mut Run<'_>) -> Outcome {
 
 fn reload(run: &mut Run<'_>) -> Outcome {
     run.write_settings()?;
-    run.signal_server(Signal::HUP)?;
+    run.server.signal(Signal::HUP)?;
     dml(run)
 }
 
 fn restart_server(run: &mut Run<'_>) -> Outcome {
     dml(run)?;
     let signal = if run.rng.random_bool(0.5) { Signal::TERM } else { Signal::KILL };
-    run.signal_server(signal)?;
+    run.stop_server(signal)?;
     if run.rng.random_bool(0.3) { ddl(run) } else { dml(run) }?;
     run.start_server()
 }

@@ -11,25 +11,22 @@
 //! - A seed fixes the settings and the actions. The reads between them depend on timing.
 //! - No check asserts a duration, other than `max-lag-ms` and that both sides recover.
 
-#![allow(clippy::disallowed_methods, reason = "the test compares the times of real events, on two threads")]
-
 mod actions;
 mod history;
 mod run;
 mod schema;
 
+use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::{io, thread};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use clap::Args;
+use harness::seeds::Runner;
+use harness::stats::grouped;
+use harness::{print, program};
 
 use self::run::Plan;
-use super::seeds::Seeds;
-use super::summary::{Failure, Summary};
-use super::{require_program, seed_directory};
-use crate::print;
-use harness::program::on_path;
+use super::action;
 
 /// Flags of `pinion-bench origin-ops`.
 #[derive(Args)]
@@ -38,58 +35,35 @@ pub struct Options {
     #[arg(long, value_name = "PATH")]
     server: PathBuf,
     #[command(flatten)]
-    seeds: Seeds,
+    runner: Runner,
     /// Perform only these actions, in this order, instead of those that the seed chooses
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = actions::names())]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = action::names(&actions::table()))]
     actions: Vec<String>,
     /// Directory of PostgreSQL's programs [default: that of initdb on PATH, or Debian's newest]
     #[arg(long, value_name = "DIR")]
     postgres: Option<PathBuf>,
-    /// Directory for the server's files and log, which are kept if a seed fails [default: the temporary directory]
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
 }
 
-impl Options {
-    /// The command that runs one seed again.
-    fn command_for(&self, seed: u64) -> String {
-        let mut words = vec![format!("pinion-bench origin-ops --seed {seed} --server {}", self.server.display())];
-        words.extend((!self.actions.is_empty()).then(|| format!("--actions {}", self.actions.join(","))));
-        words.extend(self.postgres.iter().map(|path| format!("--postgres {}", path.display())));
-        words.join(" ")
-    }
+/// What the readers of all seeds have seen.
+#[derive(Default)]
+struct Totals {
+    read_count: AtomicU64,
+    /// The longest time for which a value that was read had been out of date.
+    stalest_ns: AtomicU64,
 }
 
 /// Runs the seeds; an error if any of them violates a check.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
-    require_program("--server", &options.server)?;
-    let pooler = on_path("pgbouncer").or_else(|| Some(PathBuf::from("/usr/sbin/pgbouncer")).filter(|it| it.is_file()));
+    program::require("--server", &options.server)?;
+    let pooler =
+        program::on_path("pgbouncer").or_else(|| Some(PathBuf::from("/usr/sbin/pgbouncer")).filter(|it| it.is_file()));
     if pooler.is_none() {
         print::stderr("pgbouncer is not installed: seeds run without a pooler");
     }
-    let count = options.seeds.count();
-    let (next, summary) = (AtomicU64::new(0), Summary::new(count));
-    let work = || loop {
-        let index = next.fetch_add(1, Ordering::Relaxed);
-        if index >= count || stop.load(Ordering::Relaxed) {
-            return Ok::<(), io::Error>(());
-        }
-        let seed = options.seeds.at(index);
-        let (plan, directory) = (Plan::of(seed, pooler.as_deref()), seed_directory(options.dir.as_deref(), seed)?);
-        let mut record = run::Record::default();
-        let outcome = run::play(options, &plan, directory.path(), stop, &mut record);
-        let failure = outcome.err().filter(|_| !stop.load(Ordering::Relaxed)).map(|violation| Failure {
-            settings: plan.to_string(),
-            violations: vec![violation],
-            kept: directory.keep(),
-            command: options.command_for(seed),
-        });
-        summary.add_reads(record.read_count, record.stalest);
-        summary.add(seed, &record.steps, record.commit_count, failure)?;
-    };
-    thread::scope(|scope| {
-        let jobs: Vec<_> = (0..options.seeds.jobs.min(count)).map(|_| scope.spawn(work)).collect();
-        jobs.into_iter().try_for_each(|job| job.join().expect("a job does not panic"))
-    })?;
-    summary.finish()
+    let totals = Totals::default();
+    let summary = options
+        .runner
+        .run(stop, |trial| run::play(options, &Plan::of(trial.seed, pooler.as_deref()), trial, &totals))?;
+    let (reads, stalest_ms) = (grouped(totals.read_count.into_inner()), totals.stalest_ns.into_inner() / 1_000_000);
+    summary.finish(Some(format!("{reads} reads, out of date by {stalest_ms} ms at most")))
 }

@@ -1,36 +1,35 @@
 //! One seed: its settings, its processes, and the checks after each action.
 
-use std::fs::{self, File};
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
-use std::{fmt, io, thread};
+use std::time::Duration;
+use std::{fmt, fs, io, thread};
 
 use client::Connection;
+use harness::check::{Check, Outcome};
+use harness::launch::SHARED_HOST_FLAGS;
+use harness::node::Node;
+use harness::ports::Ports;
+use harness::postgres::instance::Instance;
+use harness::process::{Log, Process, Signal};
+use harness::query::Query;
+use harness::seeds::Trial;
+use harness::timer::{TIMEOUT, Timer};
+use harness::{host, program};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rustix::process::{Pid, Signal, kill_process};
 
-use super::history::{self, History, Read};
+use super::history::{History, Reader};
 use super::schema::{self, LAG_MS};
-use super::{Options, actions};
-use crate::cluster::ports;
-use crate::ops::check::{Check, Outcome, Violation};
-use crate::print;
-use crate::query::Query;
-use harness::postgres::instance::Instance;
-use harness::program::tied;
-use harness::timer::{TIMEOUT, Timer};
+use super::{Options, Totals, actions};
+use crate::ops::action::{self, during};
 
 const ACTION_COUNT: usize = 10;
 const DATABASE_SETTINGS: &str = "shared_buffers = 16MB\nwal_keep_size = 64MB\n";
 
 /// The settings that a seed chooses.
 pub struct Plan {
-    seed: u64,
     has_two_cores: bool,
     has_ssd: bool,
     reads_standby: bool,
@@ -42,7 +41,7 @@ impl Plan {
     pub fn of(seed: u64, pooler: Option<&Path>) -> Plan {
         let mut rng = StdRng::seed_from_u64(!seed);
         let [has_two_cores, has_ssd, reads_standby, is_pooled] = [0; 4].map(|_| rng.random_bool(0.5));
-        Plan { seed, has_two_cores, has_ssd, reads_standby, pooler: pooler.filter(|_| is_pooled).map(Path::to_owned) }
+        Plan { has_two_cores, has_ssd, reads_standby, pooler: pooler.filter(|_| is_pooled).map(Path::to_owned) }
     }
 }
 
@@ -55,75 +54,53 @@ impl fmt::Display for Plan {
     }
 }
 
-/// What a seed has done.
-#[derive(Default)]
-pub struct Record {
-    pub steps: Vec<String>,
-    pub commit_count: u64,
-    pub read_count: u64,
-    /// The longest time for which a value that was read had been out of date.
-    pub stalest: Duration,
-}
-
-/// A process that is killed on drop.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 pub struct Run<'a> {
     pub rng: StdRng,
+    pub trial: &'a Trial<'a>,
     pub timer: Timer<'a>,
+    pub server: Node,
     pub primary: Instance,
     pub standby: Instance,
     pub history: History,
-    pub record: &'a mut Record,
+    pub commit_count: u64,
     options: &'a Options,
     plan: &'a Plan,
-    directory: &'a Path,
-    address: SocketAddr,
     pooler_port: u16,
-    server: Option<Process>,
     pooler: Option<Process>,
-    reads: &'a Mutex<Vec<Read>>,
+    reader: &'a Reader<'a>,
+    totals: &'a Totals,
 }
 
 /// Runs a seed until it ends or violates a check.
-pub fn play(options: &Options, plan: &Plan, directory: &Path, stop: &AtomicBool, record: &mut Record) -> Outcome {
-    let (reads, is_done) = (Mutex::default(), AtomicBool::new(false));
+pub fn play(options: &Options, plan: &Plan, trial: &Trial<'_>, totals: &Totals) -> Outcome {
+    trial.describe(plan);
+    let (ports, timer, is_done) = (Ports::claim(4)?, trial.timer, AtomicBool::new(false));
     let mut primary = Instance::create(options.postgres.as_deref(), DATABASE_SETTINGS)?;
     let mut standby = primary.sibling()?;
-    // These ports stay unused during restarts, so they are not from the range that the kernel hands out.
-    let ports = ports::free(4, &mut StdRng::seed_from_u64(plan.seed ^ u64::from(std::process::id()) << 32))?;
     (primary.port, standby.port) = (ports[0], ports[1]);
-    let (address, pooler_port) = (SocketAddr::from(([127, 0, 0, 1], ports[2])), ports[3]);
-    let (rng, timer, history) = (StdRng::seed_from_u64(plan.seed), Timer::new(stop), History::default());
-    let (server, pooler, reads) = (None, None, &reads);
+    let (address, reader) = (ports.address(2), &Reader { timer, reads: Mutex::default() });
     let mut run = Run {
-        rng,
+        rng: StdRng::seed_from_u64(trial.seed),
+        trial,
         timer,
+        server: Node::new(0, address, trial.directory(), TIMEOUT)?,
         primary,
         standby,
-        history,
-        record,
+        history: History::default(),
+        commit_count: 0,
         options,
         plan,
-        directory,
-        address,
-        pooler_port,
-        server,
-        pooler,
-        reads,
+        pooler_port: ports[3],
+        pooler: None,
+        reader,
+        totals,
     };
     thread::scope(|scope| {
-        scope.spawn(|| history::read_until(address, reads, &is_done));
+        scope.spawn(|| reader.read_until(address, &is_done));
         let outcome = run.perform_all();
         is_done.store(true, Ordering::Relaxed);
-        run.server = None;
+        run.server.kill();
+        trial.count_writes(run.commit_count);
         outcome
     })
 }
@@ -135,27 +112,15 @@ impl Run<'_> {
         self.rebuild_standby()?;
         self.start_pooler()?;
         self.write_settings()?;
-        ["ssd", "index"].iter().try_for_each(|name| fs::create_dir(self.directory.join(name)))?;
+        ["ssd", "index"].iter().try_for_each(|name| fs::create_dir(self.server.directory.join(name)))?;
         self.start_server()?;
         self.settle()?;
-        let names = match &self.options.actions[..] {
-            [] => Vec::from_iter((0..ACTION_COUNT).map(|_| actions::draw(&mut self.rng))),
-            given => given.iter().filter_map(|name| actions::all().find(|known| known == name)).collect(),
-        };
-        for name in names {
-            self.note(name);
-            let outcome = actions::perform(self, name).and_then(|()| self.settle());
-            outcome.map_err(|violation| Violation { action: Some(name), ..violation })?;
+        let (table, options) = (actions::table(), self.options);
+        for action in action::choose(&table, self, &options.actions, ACTION_COUNT, |run| &mut run.rng) {
+            self.trial.note(action.name);
+            (action.perform)(self).and_then(|()| self.settle()).map_err(during(action.name))?;
         }
         Ok(())
-    }
-
-    pub fn note(&mut self, step: &str) {
-        let line = format!("{:>7.2} s  {step}", self.timer.now() as f64 / 1e9);
-        if self.options.seeds.seed.is_some() {
-            print::stderr(&line);
-        }
-        self.record.steps.push(line);
     }
 
     /// Runs a transaction on the primary. One that loses a deadlock against the server's queries is run again.
@@ -173,29 +138,28 @@ impl Run<'_> {
 
     /// Does something that may change what the keys should hold, and records what they hold afterwards.
     pub fn change(&mut self, work: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
-        let from = Instant::now();
+        let from = self.timer.now();
         work(self)?;
-        let (acknowledged, fields) = (Instant::now(), self.primary.session()?.run(&schema::truth())?);
+        let (acknowledged, fields) = (self.timer.now(), self.primary.session()?.run(&schema::truth())?);
         self.history.push(
             fields.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect(),
             from,
             acknowledged,
         );
-        self.record.commit_count += 1;
+        self.commit_count += 1;
         Ok(())
     }
 
     /// Leaves time for any value that is out of date to show, and checks the reads so far.
     pub fn observe(&mut self) -> Outcome {
         thread::sleep(Duration::from_millis(LAG_MS + 20));
-        if let Ok(mut connection) = self.connect() {
-            let _ = history::read(&mut connection, &schema::keys(), self.reads);
+        if let Ok(mut connection) = self.server.connect() {
+            let _ = self.reader.read(&mut connection, &schema::keys());
         }
-        let reads = std::mem::take(&mut *self.reads.lock().expect("no thread panics while it holds the lock"));
-        for read in &reads {
-            self.record.stalest = self.record.stalest.max(self.history.check(read)?);
+        for read in self.reader.take_reads() {
+            self.totals.stalest_ns.fetch_max(self.history.check(&read)?, Ordering::Relaxed);
+            self.totals.read_count.fetch_add(1, Ordering::Relaxed);
         }
-        self.record.read_count += reads.len() as u64;
         Ok(())
     }
 
@@ -203,18 +167,14 @@ impl Run<'_> {
     fn settle(&mut self) -> Outcome {
         let is_well = |connection: &mut Connection| {
             let is_behind = connection.text(&["INFO", "origin"])?.contains("behind=1");
-            Ok::<_, io::Error>(!is_behind && history::read(connection, &schema::keys(), self.reads)? == 0)
+            Ok::<_, io::Error>(!is_behind && self.reader.read(connection, &schema::keys())? == 0)
         };
-        let settled = self.timer.until("the server is current", || is_well(&mut self.connect()?));
-        if self.server.as_mut().is_none_or(|server| !matches!(server.0.try_wait(), Ok(None))) {
-            return Err(Check::Crashed.violated("the server has ended"));
+        let settled = self.timer.until("the server is current", || is_well(&mut self.server.connect()?));
+        if let Some(status) = self.server.take_exit() {
+            return Err(Check::Crashed.violated(format!("the server has ended ({status}): {}", self.server.log_tail())));
         }
         settled.map_err(|error| Check::NeverReady.violated(error.to_string()))?;
         self.observe()
-    }
-
-    pub fn connect(&self) -> io::Result<Connection> {
-        Ok(Connection::connect(self.address, TIMEOUT)?)
     }
 
     /// Writes the config file. Each time the TTL differs, so that a reload replaces the templates.
@@ -227,33 +187,30 @@ impl Run<'_> {
             None => format!("dsn = '{direct}'"),
         };
         let standby = self.plan.reads_standby.then(|| format!("standby-dsn = '{direct}?target_session_attrs=standby'"));
-        let templates = schema::templates(&servers, &standby.unwrap_or_default(), 1000 + self.record.commit_count);
-        fs::write(self.directory.join("pinion.toml"), templates)
+        let templates = schema::templates(&servers, &standby.unwrap_or_default(), 1000 + self.commit_count);
+        fs::write(self.server.directory.join("pinion.toml"), templates)
     }
 
     pub fn start_server(&mut self) -> Outcome {
-        let cpus = core_affinity::get_core_ids().unwrap_or_default();
-        let cores =
-            Vec::from_iter(cpus.iter().take(1 + usize::from(self.plan.has_two_cores)).map(|it| it.id.to_string()));
-        let mut command = tied(std::path::absolute(&self.options.server)?);
-        command.args(["pinion.toml", "--port", &self.address.port().to_string(), "--cores", &cores.join(",")]);
-        command.args(["--memcached-port", "0", "--metrics-bind", "", "--maxmemory", "64mb", "--spin-us", "0"]);
+        let mut cpus = host::allowed_cpus()?;
+        cpus.truncate(1 + usize::from(self.plan.has_two_cores));
+        let mut command = program::tied(std::path::absolute(&self.options.server)?);
+        command.arg("pinion.toml").args(self.server.flags()).args(SHARED_HOST_FLAGS);
+        command.args(["--cores", &host::cpu_list(&cpus), "--maxmemory", "64mb"]);
         match self.plan.has_ssd {
             true => command.args(["--l2-path", "ssd", "--l2-index-path", "index", "--l2-size", "64mb"]),
             false => command.args(["--save", "1 1"]),
         };
-        let log = File::options().create(true).append(true).open(self.directory.join("pinion.log"))?;
-        command.current_dir(self.directory).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.server = Some(Process(command.spawn()?));
-        let is_up = || Ok(self.connect().is_ok_and(|mut connection| connection.text(&["PING"]).is_ok()));
-        self.timer.until("the server answers", is_up).map_err(|error| Check::StartFailed.violated(error.to_string()))
+        self.server.spawn(command.current_dir(&self.server.directory))?;
+        let is_up = self.timer.until("the server answers", || Ok(self.server.text(&["PING"]).is_ok()));
+        is_up.map_err(|error| Check::StartFailed.violated(format!("{error}: {}", self.server.log_tail())))
     }
 
-    /// Sends the server a signal. Waits for it to end, unless that is SIGHUP.
-    pub fn signal_server(&mut self, signal: Signal) -> io::Result<()> {
-        let Some(Process(child)) = &mut self.server else { return Ok(()) };
-        kill_process(Pid::from_child(child), signal)?;
-        if signal == Signal::HUP { Ok(()) } else { child.wait().map(drop) }
+    /// Sends the server a signal, and waits for it to end.
+    pub fn stop_server(&mut self, signal: Signal) -> Outcome {
+        self.server.signal(signal)?;
+        let has_ended = self.timer.until("the server has ended", || Ok(self.server.take_exit().is_some()));
+        has_ended.map_err(|error| Check::Unresponsive.violated(error))
     }
 
     /// Starts PgBouncer in front of the current primary, if the seed has one.
@@ -268,8 +225,8 @@ impl Run<'_> {
         );
         self.primary.write("users", &format!("\"postgres\" \"{}\"\n", self.primary.password))?;
         self.primary.write("pooler.ini", &settings)?;
-        let log = File::create(self.directory.join("pgbouncer.log"))?;
-        self.pooler = Some(Process(self.primary.command(program).arg("pooler.ini").stderr(log).spawn()?));
+        let log = self.trial.directory().join("pgbouncer.log");
+        self.pooler = Some(Process::spawn(self.primary.command(program).arg("pooler.ini"), Log::File(&log))?);
         Ok(())
     }
 
