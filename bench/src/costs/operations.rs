@@ -61,7 +61,7 @@ pub struct Operation {
     pub before_sample: &'static str,
     /// Commands that run for each repetition before the sample starts, unmeasured.
     pub before_each: &'static str,
-    /// The value of `{script}`.
+    /// The value of `$script`.
     pub script: &'static str,
 }
 
@@ -81,16 +81,16 @@ const fn op_after(name: &'static str, before_sample: &'static str, commands: &'s
 }
 
 const fn script(name: &'static str, script: &'static str) -> Operation {
-    Operation { script, ..op(name, "EVAL {script} 1 key:{i}") }
+    Operation { script, ..op(name, "EVAL $script 1 key:$i") }
 }
 
 const LIST: Group = Group {
     name: "list",
-    fills: &[fill("list", "RPUSH list", "element:{i}", Repeat::Batched)],
+    fills: &[fill("list", "RPUSH list", "element:$i", Repeat::Batched)],
     operations: &[
-        op("LINDEX mid", "LINDEX list {middle}"),
+        op("LINDEX mid", "LINDEX list $middle"),
         op("LINDEX -1", "LINDEX list -1"),
-        op("LRANGE 100 mid", "LRANGE list {middle} {middle+99}"),
+        op("LRANGE 100 mid", "LRANGE list $middle $middle_plus_99"),
         op("LREM 1 at head", "LPUSH list head; LREM list 1 head"),
         op("LREM -1 at tail", "RPUSH list tail; LREM list -1 tail"),
         op("LREM 0 absent", "LREM list 0 absent"),
@@ -102,9 +102,9 @@ const LIST: Group = Group {
         op("MEMORY USAGE list", "MEMORY USAGE list"),
         op("RENAME list", "RENAME list renamed; RENAME renamed list"),
         op("COPY+DEL list", "COPY list copy; DEL copy"),
-        op("LSET", "LSET list {middle} element:{i}"),
-        op("RPUSH+LPOP", "RPUSH list element:{i}; LPOP list"),
-        op("LPUSH+LTRIM", "LPUSH list element:{i}; LTRIM list 0 {last}"),
+        op("LSET", "LSET list $middle element:$i"),
+        op("RPUSH+LPOP", "RPUSH list element:$i; LPOP list"),
+        op("LPUSH+LTRIM", "LPUSH list element:$i; LTRIM list 0 $last"),
         op("LMOVE same", "LMOVE list list LEFT RIGHT"),
         op("EXPIRE list", "EXPIRE list 100000"),
     ],
@@ -113,12 +113,12 @@ const LIST: Group = Group {
 const SET: Group = Group {
     name: "set",
     fills: &[
-        fill("set", "SADD set", "member:{i}", Repeat::Batched),
-        fill("other", "SADD other", "member:{shifted}", Repeat::Batched),
-        fill("small", "SADD small", "member:{shifted}", Repeat::Few),
+        fill("set", "SADD set", "member:$i", Repeat::Batched),
+        fill("other", "SADD other", "member:$shifted", Repeat::Batched),
+        fill("small", "SADD small", "member:$shifted", Repeat::Few),
     ],
     operations: &[
-        op("SISMEMBER", "SISMEMBER set member:{i}"),
+        op("SISMEMBER", "SISMEMBER set member:$i"),
         op("SRANDMEMBER", "SRANDMEMBER set"),
         op("SRANDMEMBER 10", "SRANDMEMBER set 10"),
         op("SSCAN 100", "SSCAN set 0 COUNT 100"),
@@ -127,41 +127,41 @@ const SET: Group = Group {
         op("SDIFF small,big", "SDIFF small set"),
         op("SINTERSTORE", "SINTERSTORE intersection set other"),
         op("SUNIONSTORE", "SUNIONSTORE union set other"),
-        op("SMOVE", "SMOVE set small member:{i}; SMOVE small set member:{i}"),
-        op("SPOP+SADD", "SPOP set; SADD set new:{serial}"),
+        op("SMOVE", "SMOVE set small member:$i; SMOVE small set member:$i"),
+        op("SPOP+SADD", "SPOP set; SADD set new:$serial"),
     ],
 };
 
 const HASH: Group = Group {
     name: "hash",
-    fills: &[fill("hash", "HSET hash", "field:{i} {i}", Repeat::Batched)],
+    fills: &[fill("hash", "HSET hash", "field:$i $i", Repeat::Batched)],
     operations: &[
-        op("HGET", "HGET hash field:{i}"),
+        op("HGET", "HGET hash field:$i"),
         op("HRANDFIELD 10", "HRANDFIELD hash 10"),
         op("HSCAN 100", "HSCAN hash 0 COUNT 100"),
         op("HLEN", "HLEN hash"),
         op("DUMP hash", "DUMP hash"),
-        op("HSET", "HSET hash field:{i} {serial}"),
-        op("HINCRBY", "HINCRBY hash field:{i} 1"),
+        op("HSET", "HSET hash field:$i $serial"),
+        op("HINCRBY", "HINCRBY hash field:$i 1"),
         op("EXPIRE hash", "EXPIRE hash 100000"),
-        op("HEXPIRE", "HEXPIRE hash 100000 FIELDS 1 field:{i}"),
+        op("HEXPIRE", "HEXPIRE hash 100000 FIELDS 1 field:$i"),
     ],
 };
 
 const ZSET: Group = Group {
     name: "zset",
     fills: &[
-        fill("zset", "ZADD zset", "{i} member:{i}", Repeat::Batched),
-        fill("other", "ZADD other", "{i} member:{shifted}", Repeat::Batched),
-        fill("small", "ZADD small", "{i} member:{shifted}", Repeat::Few),
-        fill("lex", "ZADD lex", "0 member:{i}", Repeat::Batched),
+        fill("zset", "ZADD zset", "$i member:$i", Repeat::Batched),
+        fill("other", "ZADD other", "$i member:$shifted", Repeat::Batched),
+        fill("small", "ZADD small", "$i member:$shifted", Repeat::Few),
+        fill("lex", "ZADD lex", "0 member:$i", Repeat::Batched),
     ],
     operations: &[
-        op("ZRANK", "ZRANK zset member:{i}"),
+        op("ZRANK", "ZRANK zset member:$i"),
         op("ZREVRANGE 0 9", "ZREVRANGE zset 0 9"),
-        op("ZCOUNT", "ZCOUNT zset {middle} {most}"),
-        op("ZRANGEBYSCORE LIMIT 0 1", "ZRANGEBYSCORE zset {middle} +inf LIMIT 0 1"),
-        op("ZRANGEBYLEX LIMIT 10", "ZRANGEBYLEX lex [member:{middle} + LIMIT 0 10"),
+        op("ZCOUNT", "ZCOUNT zset $middle $most"),
+        op("ZRANGEBYSCORE LIMIT 0 1", "ZRANGEBYSCORE zset $middle +inf LIMIT 0 1"),
+        op("ZRANGEBYLEX LIMIT 10", "ZRANGEBYLEX lex $from_middle + LIMIT 0 10"),
         op("ZRANDMEMBER 10", "ZRANDMEMBER zset 10"),
         op("ZINTERSTORE small,big", "ZINTERSTORE intersection 2 small zset"),
         // All members are in both sets, so the cost does not depend on the order in which a server visits them.
@@ -171,12 +171,12 @@ const ZSET: Group = Group {
         op("ZUNIONSTORE", "ZUNIONSTORE union 2 zset other"),
         op("ZRANGESTORE+ZREMRANGEBYSCORE all", "ZRANGESTORE copy zset 0 -1; ZREMRANGEBYSCORE copy -inf +inf"),
         Operation {
-            before_each: "COPY zset copy:{serial}",
-            ..op("ZREMRANGEBYSCORE 90%+DEL", "ZREMRANGEBYSCORE copy:{serial} -inf {most}; DEL copy:{serial}")
+            before_each: "COPY zset copy:$serial",
+            ..op("ZREMRANGEBYSCORE 90%+DEL", "ZREMRANGEBYSCORE copy:$serial -inf $most; DEL copy:$serial")
         },
-        op("ZINCRBY", "ZINCRBY zset 100 member:{i}"),
-        op("ZPOPMIN+ZADD", "ZPOPMIN zset; ZADD zset {size}{serial} new:{serial}"),
-        op("ZREMRANGEBYRANK 1+ZADD", "ZREMRANGEBYRANK zset 0 0; ZADD zset {size}{serial} new:{serial}"),
+        op("ZINCRBY", "ZINCRBY zset 100 member:$i"),
+        op("ZPOPMIN+ZADD", "ZPOPMIN zset; ZADD zset $size$serial new:$serial"),
+        op("ZREMRANGEBYRANK 1+ZADD", "ZREMRANGEBYRANK zset 0 0; ZADD zset $size$serial new:$serial"),
     ],
 };
 
@@ -184,45 +184,45 @@ const ZSET: Group = Group {
 const STREAM: Group = Group {
     name: "stream",
     fills: &[
-        fill("stream", "XADD stream", "{i}-1 field value:{i}", Repeat::Each),
+        fill("stream", "XADD stream", "$i-1 field value:$i", Repeat::Each),
         fill("stream", "XGROUP CREATE stream group 0", "", Repeat::Once),
         fill("stream", "XREADGROUP GROUP group reader COUNT 100 STREAMS stream >", "", Repeat::Batched),
     ],
     operations: &[
-        op("XRANGE COUNT 10", "XRANGE stream {middle} + COUNT 10"),
+        op("XRANGE COUNT 10", "XRANGE stream $middle + COUNT 10"),
         op("XREVRANGE COUNT 1", "XREVRANGE stream + - COUNT 1"),
         op("XPENDING", "XPENDING stream group"),
         op("XPENDING 10", "XPENDING stream group - + 10"),
         op("XPENDING IDLE none", "XPENDING stream group IDLE 100000000 - + 10"),
-        op("XAUTOCLAIM 10", "XAUTOCLAIM stream group reader 0 {middle} COUNT 10"),
+        op("XAUTOCLAIM 10", "XAUTOCLAIM stream group reader 0 $middle COUNT 10"),
         op("XAUTOCLAIM none idle", "XAUTOCLAIM stream group reader 100000000 0 COUNT 10"),
         op("XINFO STREAM", "XINFO STREAM stream"),
         op("XINFO GROUPS", "XINFO GROUPS stream"),
         op("XINFO STREAM FULL", "XINFO STREAM stream FULL"),
         op("MEMORY USAGE stream", "MEMORY USAGE stream"),
         Operation {
-            before_each: "XCLAIM stream group reader 0 {i}-1 FORCE JUSTID",
-            ..op("XACK", "XACK stream group {i}-1")
+            before_each: "XCLAIM stream group reader 0 $i-1 FORCE JUSTID",
+            ..op("XACK", "XACK stream group $i-1")
         },
         Operation {
-            before_each: "XADD stream {size}-{serial} field value:{i}",
-            ..op("XDEL", "XDEL stream {size}-{serial}")
+            before_each: "XADD stream $size-$serial field value:$i",
+            ..op("XDEL", "XDEL stream $size-$serial")
         },
         op(
             "XADD MAXLEN~ +XREADGROUP",
-            "XADD stream MAXLEN ~ {size} * field value:{i}; XREADGROUP GROUP group reader COUNT 1 STREAMS stream >",
+            "XADD stream MAXLEN ~ $size * field value:$i; XREADGROUP GROUP group reader COUNT 1 STREAMS stream >",
         ),
-        op("XADD MAXLEN=", "XADD stream MAXLEN = {size} * field value:{i}"),
+        op("XADD MAXLEN=", "XADD stream MAXLEN = $size * field value:$i"),
     ],
 };
 
-const RESET_LOG: &str = "DEL log; SETRANGE log {last} x";
+const RESET_LOG: &str = "DEL log; SETRANGE log $last x";
 
 const STRING: Group = Group {
     name: "string",
     fills: &[
-        fill("string", "SETRANGE string {last} x", "", Repeat::Once),
-        fill("other", "SETRANGE other {last} y", "", Repeat::Once),
+        fill("string", "SETRANGE string $last x", "", Repeat::Once),
+        fill("other", "SETRANGE other $last y", "", Repeat::Once),
     ],
     operations: &[
         op_after("APPEND", RESET_LOG, "APPEND log x"),
@@ -230,23 +230,23 @@ const STRING: Group = Group {
         op("BITPOS last", "BITPOS string 1"),
         op("BITCOUNT", "BITCOUNT string"),
         op("BITOP", "BITOP AND result string other"),
-        op("SETRANGE", "SETRANGE string {i} x"),
-        op("SETBIT", "SETBIT string {i} 1"),
-        op("BITFIELD", "BITFIELD string INCRBY u8 #{i} 1"),
+        op("SETRANGE", "SETRANGE string $i x"),
+        op("SETBIT", "SETBIT string $i 1"),
+        op("BITFIELD", "BITFIELD string INCRBY u8 #$i 1"),
         op("EXPIRE string", "EXPIRE string 100000"),
-        op("SETBIT+EXPIRE", "SETBIT string {i} 1; EXPIRE string 100000"),
+        op("SETBIT+EXPIRE", "SETBIT string $i 1; EXPIRE string 100000"),
     ],
 };
 
 const HYPERLOGLOG: Group = Group {
     name: "hyperloglog",
     fills: &[
-        fill("visitors", "PFADD visitors", "member:{i}", Repeat::Batched),
-        fill("other", "PFADD other", "member:{shifted}", Repeat::Batched),
+        fill("visitors", "PFADD visitors", "member:$i", Repeat::Batched),
+        fill("other", "PFADD other", "member:$shifted", Repeat::Batched),
     ],
     operations: &[
-        op_after("PFADD", "COPY visitors copy REPLACE", "PFADD copy new:{serial}"),
-        op_after("PFADD+PFCOUNT", "COPY visitors copy REPLACE", "PFADD copy new:{serial}; PFCOUNT copy"),
+        op_after("PFADD", "COPY visitors copy REPLACE", "PFADD copy new:$serial"),
+        op_after("PFADD+PFCOUNT", "COPY visitors copy REPLACE", "PFADD copy new:$serial; PFCOUNT copy"),
         op("PFCOUNT 2 keys", "PFCOUNT visitors other"),
         op("PFMERGE", "PFMERGE union visitors other"),
     ],
@@ -254,7 +254,7 @@ const HYPERLOGLOG: Group = Group {
 
 const GEO: Group = Group {
     name: "geo",
-    fills: &[fill("places", "GEOADD places", "{position} place:{i}", Repeat::Batched)],
+    fills: &[fill("places", "GEOADD places", "$longitude $latitude place:$i", Repeat::Batched)],
     operations: &[
         op("GEOSEARCH 1 km", "GEOSEARCH places FROMLONLAT 13.5 48.5 BYRADIUS 1 km"),
         op("GEOSEARCH 20 km COUNT 10", "GEOSEARCH places FROMLONLAT 13.5 48.5 BYRADIUS 20 km ASC COUNT 10"),
@@ -265,15 +265,15 @@ const GEO: Group = Group {
 
 const KEYSPACE: Group = Group {
     name: "keyspace",
-    fills: &[Fill { key: None, command: "MSET", element: "key:{i} {i}", repeat: Repeat::Batched }],
+    fills: &[Fill { key: None, command: "MSET", element: "key:$i $i", repeat: Repeat::Batched }],
     operations: &[
         op("SCAN 100", "SCAN 0 COUNT 100"),
         op("KEYS none", "KEYS absent:*"),
         op("RANDOMKEY", "RANDOMKEY"),
         op("DBSIZE", "DBSIZE"),
         op("INFO", "INFO"),
-        op("MGET 10", "MGET key:{i} key:{middle} key:{last} key:{most} key:0 key:1 key:2 key:3 key:4 key:5"),
-        op("MULTI 2 keys", "MULTI; INCR key:{i}; INCR key:0; EXEC"),
+        op("MGET 10", "MGET key:$i key:$middle key:$last key:$most key:0 key:1 key:2 key:3 key:4 key:5"),
+        op("MULTI 2 keys", "MULTI; INCR key:$i; INCR key:0; EXEC"),
         script("EVAL 1 key", "return redis.call('GET', KEYS[1])"),
     ],
 };

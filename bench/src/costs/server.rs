@@ -5,9 +5,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use client::{Connection, Value};
+use harness::template::Template;
 
 use super::operations::{Fill, Operation, Repeat};
-use super::template::Values;
+use super::template::{self, Values};
 use crate::clock::{Clock, nanos};
 use crate::compare::peer::Peer;
 use crate::compare::process::ServerProcess;
@@ -80,24 +81,26 @@ impl Server {
             Repeat::Few => (BATCH_ELEMENTS, BATCH_ELEMENTS, size / BATCH_ELEMENTS),
         };
         let values = |number| Values { size, element: number * stride, serial: 0, script: "" };
+        let [command, element] = [fill.command, fill.element].map(Template::parse);
         let commands = (0..count).step_by(per_command as usize).map(|first| {
-            let mut words = Vec::new();
-            values(first).append_words(fill.command, &mut words);
-            (first..count.min(first + per_command))
-                .for_each(|number| values(number).append_words(fill.element, &mut words));
+            let mut words = command.expand(&mut values(first));
+            words.extend((first..count.min(first + per_command)).flat_map(|at| element.expand(&mut values(at))));
             words
         });
         self.pipeline(fill.command, commands)
     }
 
-    fn repeat(&mut self, template: &str, operation: &Operation, serials: Range<u64>) -> io::Result<()> {
-        let size = self.size;
-        let commands = serials.flat_map(|serial| Values::scattered(size, serial, operation.script).commands(template));
+    fn repeat(&mut self, text: &'static str, operation: &Operation, serials: Range<u64>) -> io::Result<()> {
+        let (size, templates) = (self.size, template::commands(text));
+        let commands = serials.flat_map(|serial| {
+            let mut values = Values::scattered(size, serial, operation.script);
+            templates.iter().map(move |template| template.expand(&mut values))
+        });
         self.pipeline(operation.name, commands)
     }
 
     /// Sends `commands` and reads their replies. An error reply fails the run, and is reported under `label`.
-    fn pipeline(&mut self, label: &str, mut commands: impl Iterator<Item = Vec<String>>) -> io::Result<()> {
+    fn pipeline(&mut self, label: &str, mut commands: impl Iterator<Item = Vec<Vec<u8>>>) -> io::Result<()> {
         let failed = |why: &str| io::Error::other(format!("{}: {label}: {why}", self.process.name()));
         loop {
             let mut sent = 0;

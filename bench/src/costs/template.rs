@@ -1,4 +1,6 @@
-//! Command templates: words separated by spaces, commands by `; `, and placeholders in braces.
+//! The words of the templates in `operations.rs`, whose commands are separated by `; `.
+
+use harness::template::{Template, Vocabulary};
 
 /// A prime above any size, so that stepping by it visits every element once before it repeats.
 const STRIDE: u128 = 2_654_435_761;
@@ -6,13 +8,13 @@ const STRIDE: u128 = 2_654_435_761;
 /// The values of the placeholders.
 #[derive(Clone, Copy)]
 pub struct Values {
-    /// `{size}`, from which `{last}`, `{middle}`, `{middle+99}` and `{most}` (90%) derive.
+    /// `$size`, from which `$last`, `$middle`, `$middle_plus_99` and `$most` (90%) derive.
     pub size: u64,
-    /// `{i}`: the number of an element. `{shifted}` is half a size more, and `{position}` its two coordinates.
+    /// `$i`: the number of an element. `$shifted` is half a size more, and `$longitude $latitude` its position.
     pub element: u64,
-    /// `{serial}`: different in each repetition.
+    /// `$serial`: different in each repetition.
     pub serial: u64,
-    /// `{script}`, as one word.
+    /// `$script`, as one word.
     pub script: &'static str,
 }
 
@@ -22,48 +24,41 @@ impl Values {
         Values { size, element: (u128::from(serial) * STRIDE % u128::from(size)) as u64, serial, script }
     }
 
-    /// Expands the commands of `template`.
-    pub fn commands(self, template: &str) -> impl Iterator<Item = Vec<String>> {
-        template.split_terminator("; ").map(move |command| {
-            let mut words = Vec::new();
-            self.append_words(command, &mut words);
-            words
-        })
+    /// Spreads the elements evenly over one degree, with an irrational step.
+    fn coordinate(self, origin: f64, step: f64) -> String {
+        format!("{:.6}", origin + (self.element as f64 * step).fract())
     }
+}
 
-    /// Expands the words of `template`.
-    pub fn append_words(self, template: &str, words: &mut Vec<String>) {
-        for word in template.split_terminator(' ') {
-            match word {
-                "{script}" => words.push(self.script.to_owned()),
-                "{position}" => words.extend(self.position()),
-                _ => words.push(self.expand(word)),
-            }
+impl Vocabulary for Values {
+    fn word(&mut self, name: &str) -> Vec<u8> {
+        match name {
+            "size" => self.size.to_string(),
+            "last" => (self.size - 1).to_string(),
+            "middle" => (self.size / 2).to_string(),
+            "middle_plus_99" => (self.size / 2 + 99).to_string(),
+            "from_middle" => format!("[member:{}", self.size / 2),
+            "most" => (self.size / 10 * 9).to_string(),
+            "i" => self.element.to_string(),
+            "shifted" => (self.element + self.size / 2).to_string(),
+            "longitude" => self.coordinate(13.0, 0.754_877_666_246_693),
+            "latitude" => self.coordinate(48.0, 0.569_840_290_998_053),
+            "serial" => self.serial.to_string(),
+            "script" => self.script.to_owned(),
+            _ => unreachable!("a template names ${name}"),
         }
+        .into_bytes()
     }
 
-    fn expand(self, word: &str) -> String {
-        let Some((before, rest)) = word.split_once('{') else { return word.to_owned() };
-        let (name, after) = rest.split_once('}').expect("a placeholder ends with a brace");
-        let number = match name {
-            "size" => self.size,
-            "last" => self.size - 1,
-            "middle" => self.size / 2,
-            "middle+99" => self.size / 2 + 99,
-            "most" => self.size / 10 * 9,
-            "i" => self.element,
-            "shifted" => self.element + self.size / 2,
-            "serial" => self.serial,
-            _ => unreachable!("unknown placeholder {name}"),
-        };
-        format!("{before}{number}{}", self.expand(after))
+    /// Nothing is random, so that both servers get the same commands.
+    fn below(&mut self, _: u64) -> u64 {
+        0
     }
+}
 
-    /// Spreads the elements evenly over one square degree, with two irrational steps.
-    fn position(self) -> [String; 2] {
-        [(13.0, 0.754_877_666_246_693), (48.0, 0.569_840_290_998_053)]
-            .map(|(origin, step): (f64, f64)| format!("{:.6}", origin + (self.element as f64 * step).fract()))
-    }
+/// Parses each command of `text`.
+pub fn commands(text: &'static str) -> Vec<Template> {
+    text.split_terminator("; ").map(Template::parse).collect()
 }
 
 #[cfg(test)]
@@ -72,11 +67,11 @@ mod tests {
 
     #[test]
     fn placeholders_are_expanded_in_every_command() {
-        let values = Values { size: 100, element: 0, serial: 7, script: "return 1" };
-        let commands: Vec<_> =
-            values.commands("EVAL {script} {size}-{serial}; GEOADD {position} m:{shifted}").collect();
-        assert_eq!(commands, [&["EVAL", "return 1", "100-7"][..], &["GEOADD", "13.000000", "48.000000", "m:50"]]);
-        assert_eq!(values.commands("").count(), 0);
+        let mut values = Values { size: 100, element: 0, serial: 7, script: "return 1" };
+        let templates = commands("EVAL $script $size-$serial; GEOADD $longitude $latitude m:$shifted");
+        let lines: Vec<_> = templates.iter().map(|template| template.expand(&mut values).join(&b',')).collect();
+        assert_eq!(lines, [&b"EVAL,return 1,100-7"[..], b"GEOADD,13.000000,48.000000,m:50"]);
+        assert!(commands("").is_empty());
     }
 
     #[test]

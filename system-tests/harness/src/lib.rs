@@ -33,5 +33,6 @@ pub mod query;
 pub mod seeds;
 pub mod stats;
 pub mod table;
+pub mod template;
 pub mod timer;
 pub mod weights;

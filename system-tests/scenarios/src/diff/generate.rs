@@ -1,19 +1,11 @@
 //! Turns a seed into settings and steps, by expanding templates.
-//!
-//! | Notation | Expands to |
-//! |---|---|
-//! | `$name` | A word from `words.rs` |
-//! | `(a\|b)`, `[a\|b]` | One alternative; in brackets, possibly nothing |
-//! | `{a\|b}` | One to four alternatives |
-//! | `{* a}` | Up to several hundred repetitions |
-//! | `#`, `#?` | Draws a count. `#` also writes it, and occasionally a wrong one |
-//! | `{= a}` | As many repetitions as the last count |
+
+use harness::template::{Template, Vocabulary};
 
 use super::play::is_guided;
 use super::step::{Command, Step};
 use super::templates::{FAMILIES, SETTINGS};
 use super::words::{Words, is_key};
-use crate::soak::draw::{alternatives, group};
 
 const SCRIPTS: [&str; 3] = [
     "return redis.call(unpack(ARGV))",
@@ -23,29 +15,12 @@ const SCRIPTS: [&str; 3] = [
 /// Words that are not numbers, so that they cannot become a short TTL, a timeout or a huge offset.
 const JUNK: [&str; 6] = ["junk", "", "nan", "1x", "NX", "COUNT"];
 
-/// A part of a template.
-enum Node {
-    Literal(&'static str),
-    Word(&'static str),
-    Count { is_written: bool },
-    Group(Repeat, Vec<Vec<Node>>),
-}
-
-#[derive(Clone, Copy)]
-enum Repeat {
-    Once,
-    Optional,
-    Few,
-    Many,
-    Counted,
-}
-
 /// The parsed templates of one family.
 struct ParsedFamily {
     name: &'static str,
-    setup: Vec<Vec<Node>>,
+    setup: Vec<Template>,
     /// Each template with the sum of the weights up to and including its own.
-    templates: Vec<(u64, Vec<Node>)>,
+    templates: Vec<(u64, Template)>,
 }
 
 /// All templates, parsed.
@@ -55,7 +30,6 @@ pub struct Grammar(Vec<ParsedFamily>);
 pub struct Generator<'a> {
     grammar: &'a Grammar,
     words: Words,
-    count: u64,
 }
 
 impl Grammar {
@@ -63,9 +37,9 @@ impl Grammar {
         let families = FAMILIES.iter().map(|family| {
             let sums = family.templates.iter().scan(0, |sum, (weight, text)| {
                 *sum += weight;
-                Some((*sum, parse(text)))
+                Some((*sum, Template::parse(text)))
             });
-            let setup = family.setup.iter().map(|text| parse(text)).collect();
+            let setup = family.setup.iter().map(|text| Template::parse(text)).collect();
             ParsedFamily { name: family.name, setup, templates: sums.collect() }
         });
         Grammar(families.collect())
@@ -74,12 +48,12 @@ impl Grammar {
 
 impl<'a> Generator<'a> {
     pub fn new(grammar: &'a Grammar, seed: u64) -> Generator<'a> {
-        Generator { grammar, words: Words::new(seed), count: 0 }
+        Generator { grammar, words: Words::new(seed) }
     }
 
     /// The commands that choose the protocol and the limits of the encodings.
     pub fn settings(&mut self) -> Vec<Command> {
-        SETTINGS.iter().map(|text| self.command(&parse(text))).collect()
+        SETTINGS.iter().map(|text| self.command(&Template::parse(text))).collect()
     }
 
     /// Steps that create keys of each type, followed by at least `count` random commands. Without a `family`, the seed
@@ -89,7 +63,7 @@ impl<'a> Generator<'a> {
         let only = families.iter().find(|candidate| Some(candidate.name) == family);
         let focus = [(); 2].map(|()| only.unwrap_or(self.words.choose(families)));
         let setup = families.iter().flat_map(|family| &family.setup);
-        let mut steps: Vec<Step> = setup.map(|nodes| Step::Direct(self.command(nodes))).collect();
+        let mut steps: Vec<Step> = setup.map(|template| Step::Direct(self.command(template))).collect();
         let draw = |generator: &mut Generator<'_>| {
             let is_any = only.is_none() && generator.words.one_in(5);
             let family = if is_any { generator.words.choose(families) } else { *generator.words.choose(&focus) };
@@ -117,8 +91,8 @@ impl<'a> Generator<'a> {
 
     fn command_of(&mut self, family: &ParsedFamily) -> Command {
         let point = self.words.below(family.templates.last().map_or(1, |(sum, _)| *sum));
-        let (_, nodes) = &family.templates[family.templates.partition_point(|(sum, _)| *sum <= point)];
-        let mut command = self.command(nodes);
+        let (_, template) = &family.templates[family.templates.partition_point(|(sum, _)| *sum <= point)];
+        let mut command = self.command(template);
         if self.words.one_in(12) && !command.has("EVAL") {
             self.damage(&mut command.args);
         }
@@ -138,71 +112,9 @@ impl<'a> Generator<'a> {
         }
     }
 
-    fn command(&mut self, nodes: &[Node]) -> Command {
-        let mut args = Vec::new();
-        self.expand(nodes, &mut args);
-        Command { args }
+    fn command(&mut self, template: &Template) -> Command {
+        Command { args: template.expand(&mut self.words) }
     }
-
-    fn expand(&mut self, nodes: &[Node], args: &mut Vec<Vec<u8>>) {
-        for node in nodes {
-            match node {
-                Node::Literal(text) => args.push(text.as_bytes().to_vec()),
-                Node::Word(name) => args.push(self.words.word(name)),
-                Node::Count { is_written } => {
-                    self.count = 1 + self.words.below(3);
-                    args.extend(is_written.then(|| self.words.count_near(self.count)));
-                }
-                Node::Group(repeat, choices) => {
-                    for _ in 0..self.repetitions(*repeat) {
-                        let choice = self.words.choose(choices);
-                        self.expand(choice, args);
-                    }
-                }
-            }
-        }
-    }
-
-    fn repetitions(&mut self, repeat: Repeat) -> u64 {
-        let bound = match repeat {
-            Repeat::Once => return 1,
-            Repeat::Optional => return self.words.below(2),
-            Repeat::Counted => return self.count,
-            Repeat::Few => *self.words.choose(&[1, 2, 4]),
-            Repeat::Many => *self.words.choose(&[8, 8, 30, 30, 200, 700]),
-        };
-        1 + self.words.below(bound)
-    }
-}
-
-fn parse(template: &'static str) -> Vec<Node> {
-    let (mut nodes, mut rest) = (Vec::new(), template.trim_start());
-    while !rest.is_empty() {
-        let (node, behind) = match group(rest) {
-            Some((inner, behind)) => {
-                let (repeat, inner) = match (rest.as_bytes()[0], inner.split_at_checked(2)) {
-                    (b'(', _) => (Repeat::Once, inner),
-                    (b'[', _) => (Repeat::Optional, inner),
-                    (_, Some(("* ", inner))) => (Repeat::Many, inner),
-                    (_, Some(("= ", inner))) => (Repeat::Counted, inner),
-                    _ => (Repeat::Few, inner),
-                };
-                (Node::Group(repeat, alternatives(inner).into_iter().map(parse).collect()), behind)
-            }
-            None => {
-                let (word, behind) = rest.split_once(' ').unwrap_or((rest, ""));
-                let node = match word.strip_prefix('$') {
-                    Some(name) if !name.is_empty() => Node::Word(name),
-                    _ if word == "#" || word == "#?" => Node::Count { is_written: word == "#" },
-                    _ => Node::Literal(word),
-                };
-                (node, behind)
-            }
-        };
-        nodes.push(node);
-        rest = behind.trim_start();
-    }
-    nodes
 }
 
 #[cfg(test)]
@@ -227,8 +139,10 @@ mod tests {
         let grammar = Grammar::parse();
         let mut generator = Generator::new(&grammar, 1);
         let templates = grammar.0.iter().flat_map(|family| &family.templates);
-        let names: HashSet<String> =
-            templates.flat_map(|(_, nodes)| [nodes; 80]).map(|nodes| generator.command(nodes).name()).collect();
+        let names: HashSet<String> = templates
+            .flat_map(|(_, template)| [template; 80])
+            .map(|template| generator.command(template).name())
+            .collect();
         let reference = include_str!("../../../../docs/reference/commands.md");
         let (data, _) = reference.split_once("## Transactions").unwrap();
         let rows = data.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());

@@ -23,7 +23,7 @@ mod servers;
 mod shrink;
 mod step;
 mod summary;
-mod templates;
+pub(crate) mod templates;
 mod words;
 
 use std::io;

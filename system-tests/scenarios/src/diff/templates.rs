@@ -1,4 +1,5 @@
-//! The commands of the differential test, in the notation of `generate.rs`, each with its weight in its family.
+//! The commands of the differential test, in the notation of [`harness::template`], each with its weight in its
+//! family. The soak test draws from them too, with its own words: see `COMMON` in `soak/templates.rs`.
 //!
 //! Absent on purpose: commands and options that Valkey does not have.
 

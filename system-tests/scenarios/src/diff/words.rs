@@ -4,6 +4,7 @@
 //! - A TTL is invalid, over, or at least a day long. Relative TTLs differ from each other by at least 1,000 seconds.
 //! - No word makes a server wait for long, or allocate or send more than a few megabytes.
 
+use harness::template::{Run, Vocabulary};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -95,30 +96,21 @@ pub fn is_key(arg: &[u8]) -> bool {
     pools.chain(&OTHER_KEYS).any(|key| key.as_bytes() == arg)
 }
 
-impl Words {
-    pub fn new(seed: u64) -> Words {
-        let mut words = Words { rng: StdRng::seed_from_u64(seed), ttl_count: 0, stream_ms: 1, element_count: 0 };
-        words.element_count = *words.choose(&[4, 12, 40, 1000]);
-        words
-    }
-
-    /// A number below `bound`.
-    pub fn below(&mut self, bound: u64) -> u64 {
+impl Vocabulary for Words {
+    fn below(&mut self, bound: u64) -> u64 {
         self.rng.random_range(0..bound)
     }
 
-    /// True with a probability of one in `times`.
-    pub fn one_in(&mut self, times: u64) -> bool {
-        self.below(times) == 0
+    fn repetitions_max(&mut self, run: Run) -> u64 {
+        match run {
+            Run::Few => *self.choose(&[1, 2, 4]),
+            Run::Many => *self.choose(&[8, 8, 30, 30, 200, 700]),
+            Run::Counted => 3,
+        }
     }
 
-    /// One of `choices`.
-    pub fn choose<'c, T>(&mut self, choices: &'c [T]) -> &'c T {
-        &choices[self.below(choices.len() as u64) as usize]
-    }
-
-    /// Usually `count`, for an argument such as `numkeys`.
-    pub fn count_near(&mut self, count: u64) -> Vec<u8> {
+    /// Occasionally a wrong count.
+    fn count_argument(&mut self, count: u64) -> Vec<u8> {
         match self.below(50) {
             0 => self.one_of("0|-1|a|9223372036854775807|100"),
             1 => (count - 1).to_string(),
@@ -127,8 +119,7 @@ impl Words {
         .into_bytes()
     }
 
-    /// Draws the word that a template calls `$name`.
-    pub fn word(&mut self, name: &str) -> Vec<u8> {
+    fn word(&mut self, name: &str) -> Vec<u8> {
         if name == "payload" {
             return PAYLOAD.to_vec();
         }
@@ -138,6 +129,14 @@ impl Words {
             Some(self.one_of(list))
         });
         text.unwrap_or_else(|| unreachable!("a template names ${name}")).into_bytes()
+    }
+}
+
+impl Words {
+    pub fn new(seed: u64) -> Words {
+        let mut words = Words { rng: StdRng::seed_from_u64(seed), ttl_count: 0, stream_ms: 1, element_count: 0 };
+        words.element_count = *words.choose(&[4, 12, 40, 1000]);
+        words
     }
 
     fn key(&mut self, name: &str) -> Option<String> {

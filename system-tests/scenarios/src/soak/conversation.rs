@@ -10,13 +10,15 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use harness::template::{Template, Vocabulary};
+
 use super::draw::{DATABASES, Draw, OWN_DATABASES};
 use super::judge::{code, judge, refused};
 use super::ledger::{Ledger, Step};
 use super::model::{Model, Times};
 use super::protocol_client::ProtocolClient;
 use super::roster::Roster;
-use super::templates::Template;
+use super::forms::Form;
 use super::wire::{Parsed, Value, Version, parse, shown};
 use crate::clock::Nanos;
 
@@ -60,8 +62,8 @@ impl Request {
 
 #[derive(Clone, Copy)]
 enum Expectation {
-    /// Checked against the template.
-    Form(&'static Template),
+    /// Checked against the form.
+    Form(&'static Form),
     /// Checked against the model.
     Own,
     /// An error that is detected before the command is queued.
@@ -169,7 +171,7 @@ impl ProtocolClient for Conversation {
             6..14 => Step::Hello,
             14..26 => Step::Silence,
             26..86 => Step::Select,
-            86..186 => Step::Transaction(self.draw.choose(TRANSACTION_ENDS)),
+            86..186 => Step::Transaction(*self.draw.choose(TRANSACTION_ENDS)),
             186..286 => Step::Faulty,
             286..600 => Step::Calm,
             600..1900 => Step::Shared,
@@ -184,7 +186,7 @@ impl ProtocolClient for Conversation {
 
     fn send_garbage(&mut self, out: &mut Vec<u8>, now: Nanos) {
         let garbage =
-            self.draw.choose(&["*1\r\n+4\r\n", "*-x\r\n", "*99999999999\r\n", "*1\r\n$-5\r\n", "*1\r\n$abc\r\n"]);
+            *self.draw.choose(&["*1\r\n+4\r\n", "*-x\r\n", "*99999999999\r\n", "*1\r\n$-5\r\n", "*1\r\n$abc\r\n"]);
         out.extend_from_slice(garbage.as_bytes());
         self.push(now, garbage.to_owned(), vec![garbage.as_bytes().to_vec()], Expectation::Garbage);
     }
@@ -216,7 +218,7 @@ impl ProtocolClient for Conversation {
         // send.
         for request in &self.pending {
             if let Expectation::Form(form) = request.expectation
-                && !ledger.commands.contains_key(form.name)
+                && !ledger.commands.contains_key(&form.name)
             {
                 ledger.unsent.push(Step::Form(form));
             }
@@ -284,25 +286,22 @@ impl Conversation {
         }
     }
 
-    fn form(&mut self, out: &mut Vec<u8>, now: Nanos, form: &'static Template) {
-        self.send_named(out, now, form.name, form.text, Expectation::Form(form));
+    fn form(&mut self, out: &mut Vec<u8>, now: Nanos, form: &'static Form) {
+        self.send_named(out, now, &form.name, &form.template, Expectation::Form(form));
     }
 
     fn shared(&mut self, out: &mut Vec<u8>, now: Nanos) {
-        let roster = Rc::clone(&self.roster);
-        let form = self.draw.choose(&roster.shared);
+        let form = *self.draw.choose(&self.roster.shared);
         self.form(out, now, form);
     }
 
     fn calm(&mut self, out: &mut Vec<u8>, now: Nanos) {
-        let roster = Rc::clone(&self.roster);
-        let form = self.draw.choose(&roster.calm);
+        let form = *self.draw.choose(&self.roster.calm);
         self.form(out, now, form);
     }
 
     fn rare(&mut self, out: &mut Vec<u8>, now: Nanos) {
-        let roster = Rc::clone(&self.roster);
-        let form = self.draw.choose(&roster.rare);
+        let form = *self.draw.choose(&self.roster.rare);
         // Flushing as often as the other commands would leave nothing to evict.
         let is_flush = form.name == "flushall" || form.name == "flushdb";
         if !is_flush || self.draw.one_in(8) {
@@ -314,9 +313,8 @@ impl Conversation {
         if self.draw.db >= OWN_DATABASES {
             return self.shared(out, now);
         }
-        let roster = Rc::clone(&self.roster);
-        let (name, text) = self.draw.choose(&roster.own);
-        self.send_named(out, now, name, text, Expectation::Own);
+        let form = *self.draw.choose(&self.roster.own);
+        self.send_named(out, now, &form.name, &form.template, Expectation::Own);
     }
 
     fn select(&mut self, out: &mut Vec<u8>, now: Nanos) {
@@ -326,7 +324,7 @@ impl Conversation {
     }
 
     fn hello(&mut self, out: &mut Vec<u8>, now: Nanos) {
-        let (text, version) = self.draw.choose(&[
+        let (text, version) = *self.draw.choose(&[
             ("HELLO 3", Version::Three),
             ("HELLO 2", Version::Two),
             ("HELLO 3 SETNAME soak", Version::Three),
@@ -345,7 +343,7 @@ impl Conversation {
         }
         let id = self.draw.id();
         self.ledger.borrow_mut().killed.insert(id);
-        let victim = self.draw.choose(&["", " SKIPME YES", " SKIPME NO", " TYPE normal"]);
+        let victim = *self.draw.choose(&["", " SKIPME YES", " SKIPME NO", " TYPE normal"]);
         self.send_text(out, now, &format!("CLIENT KILL ID {id}{victim}"), Expectation::Any);
     }
 
@@ -375,7 +373,7 @@ impl Conversation {
 
     fn transact(&mut self, out: &mut Vec<u8>, now: Nanos, end: &'static str) {
         if end == "UNWATCH" || self.draw.one_in(2) {
-            self.send_named(out, now, "watch", "WATCH {$v}", Expectation::Watch);
+            self.send_named(out, now, "watch", &Template::parse("WATCH {$checked}"), Expectation::Watch);
         }
         if end == "UNWATCH" {
             self.send_text(out, now, "UNWATCH", Expectation::Watch);
@@ -407,25 +405,19 @@ impl Conversation {
                 let words = |name: &str| 1 + name.matches('|').count() as i64;
                 let is_wrong = |name: &str, arity: i64| words(name) < arity.abs() || arity > 0 && words(name) > arity;
                 let names = roster.arities.iter().filter(|(name, arity)| is_wrong(name, **arity));
-                let name = self.draw.choose(&names.map(|(name, _)| name).collect::<Vec<_>>());
+                let name = *self.draw.choose(&names.map(|(name, _)| name).collect::<Vec<_>>());
                 // Send only the name, which is too few arguments for this command or subcommand.
                 self.send_text(out, now, &name.to_uppercase().replace('|', " "), Expectation::Fault);
             }
             _ => {
-                let form = self.draw.choose(&roster.shared);
-                let mut words = Vec::new();
-                // Use the unchecked `m:` keys, so that a corrupted request cannot change the `v:` keys, whose values
-                // are verified.
-                self.draw.expand(
-                    &form.text.replace("$v", "$m").replace("$malue", "$blob").replace("v:1", "m:1"),
-                    &mut words,
-                );
+                let form = *self.draw.choose(&roster.shared);
+                let mut words = self.draw.expand_unchecked(&form.template);
                 // Do not corrupt a blocking command, because it could then block forever.
-                if words.len() > 1 && form.name != "msetex" && !form.codes.contains("UNBLOCKED") {
+                if words.len() > 1 && !form.codes.contains("UNBLOCKED") {
                     let at = 1 + self.draw.below(words.len() as u64 - 1) as usize;
                     words[at] = self.draw.choose(ODD).to_vec();
                 }
-                self.send(out, now, form.name.to_owned(), words, Expectation::Any);
+                self.send(out, now, form.name.clone(), words, Expectation::Any);
             }
         }
     }
@@ -440,9 +432,8 @@ impl Conversation {
         self.send(out, now, name, args, expectation);
     }
 
-    fn send_named(&mut self, out: &mut Vec<u8>, now: Nanos, name: &str, text: &str, expectation: Expectation) {
-        let mut words = Vec::new();
-        self.draw.expand(text, &mut words);
+    fn send_named(&mut self, out: &mut Vec<u8>, now: Nanos, name: &str, text: &Template, expectation: Expectation) {
+        let words = text.expand(&mut self.draw);
         self.send(out, now, name.to_owned(), words, expectation);
     }
 
@@ -684,9 +675,8 @@ mod tests {
 
     #[test]
     fn replies_that_are_missing_too_many_or_out_of_order_are_found() {
-        let echoes = [("ECHO", "a"), ("ECHO", "b")].map(|(name, text)| (format!("{name} {text}"), ECHO));
-        let texts: Vec<(&str, Expectation, bool)> =
-            echoes.iter().map(|(text, expectation)| (text.as_str(), *expectation, false)).collect();
+        let echo = Expectation::Form(Form::parse(&(1, "ECHO", "bulk", ""))[0]);
+        let texts = [("ECHO a", echo, false), ("ECHO b", echo, false)];
         assert_eq!(
             check_replies(&texts, "$1\r\na\r\n$1\r\nb\r\n").map(|protocol_client| protocol_client.pending_count()),
             Ok(0)
@@ -695,9 +685,6 @@ mod tests {
         assert!(check_replies(&texts, "$1\r\nb\r\n$1\r\na\r\n").is_err());
         assert!(check_replies(&texts, "$1\r\na\r\n$1\r\nb\r\n+OK\r\n").is_err());
     }
-
-    const ECHO: Expectation =
-        Expectation::Form(&Template { name: "echo", weight: 1, text: "", replies: "bulk", codes: "" });
 
     #[test]
     fn types_of_resp3_come_only_after_hello() {

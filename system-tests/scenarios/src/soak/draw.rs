@@ -1,15 +1,15 @@
-//! Seeded generation of keys, values and numbers, and expansion of request templates.
+//! Seeded generation of keys, values and numbers: the words of the soak's templates.
 //!
-//! A template is a list of words. `$word` is a generated value, `(a|b)` one of the alternatives, `[a|b]` one of them or
-//! nothing, and `{a}` one or more repetitions.
+//! The names that `diff` uses too have only valid values here, so an error reply to one of its templates is a failure.
 //!
 //! Keys
-//! - `v:N`, shared: every value names its key, so any connection can verify it.
-//! - `m:N`, shared: any command may change them, and only reply types are checked. `n:N` mostly hold numbers.
+//! - `v:N` (`$checked`), shared: every value names its key, so any connection can verify it.
+//! - `m:N` (`$str`), shared: any command may change them, and only reply types are checked. `n:N` mostly hold numbers.
 //! - `h:N`, `s:N`, `z:N` and `l:N`, shared: hashes, sets, sorted sets and lists; `g:N` geospatial indexes, `p:N`
 //!   HyperLogLogs and `t:N` streams.
-//! - `x:S:N`, private to connection S: the model tracks them exactly.
+//! - `x:S:N` (`$own`), private to connection S: the model tracks them exactly.
 
+use harness::template::{Run, Template, Vocabulary};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -24,7 +24,19 @@ pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// The length of the pattern that fills values. It is prime, so that shifted data is detected.
 const PATTERN_PERIOD: usize = 251;
 const OWN_KEYS: u64 = 12;
-const REPEAT_MAX: u64 = 12;
+/// Words that name a shared key, each with the prefix of its keys.
+const SHARED_KEYS: [(&str, &str); 10] = [
+    ("str", "m"),
+    ("num", "n"),
+    ("hash", "h"),
+    ("set", "s"),
+    ("zset", "z"),
+    ("lex", "z"),
+    ("list", "l"),
+    ("geo", "g"),
+    ("hll", "p"),
+    ("stream", "t"),
+];
 
 /// The request generator of one connection.
 pub struct Draw {
@@ -39,28 +51,24 @@ pub struct Draw {
     /// Ids of connections that a request may name.
     pub ids: Vec<u64>,
     last_key: Vec<u8>,
+    /// No word names a key whose values are checked.
+    is_unchecked: bool,
 }
 
 impl Draw {
     /// Creates the generator for connection number `serial`.
     pub fn new(seed: u64, serial: u64) -> Draw {
         let rng = StdRng::seed_from_u64(seed ^ serial.wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        Draw { rng, serial, version: 0, db: 0, maxmemory: 0, ids: Vec::new(), last_key: Vec::new() }
-    }
-
-    /// A number below `bound`.
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.rng.random_range(0..bound)
-    }
-
-    /// True with a probability of one in `times`.
-    pub fn one_in(&mut self, times: u64) -> bool {
-        self.below(times) == 0
-    }
-
-    /// One of `choices`.
-    pub fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len() as u64) as usize]
+        Draw {
+            rng,
+            serial,
+            version: 0,
+            db: 0,
+            maxmemory: 0,
+            ids: Vec::new(),
+            last_key: Vec::new(),
+            is_unchecked: false,
+        }
     }
 
     /// A value size: usually small, occasionally up to 1 MiB.
@@ -77,13 +85,13 @@ impl Draw {
 
     /// A time to live in milliseconds: from 1, mostly short.
     pub fn ttl_ms(&mut self) -> u64 {
-        let high = self.choose(&[10, 200, 3_000, 60_000, 10_000_000]);
+        let high = *self.choose(&[10, 200, 3_000, 60_000, 10_000_000]);
         1 + self.below(high)
     }
 
     /// A shared key whose values are checked.
     pub fn value_key(&mut self) -> Vec<u8> {
-        let bound = self.choose(&[100, 20_000]);
+        let bound = *self.choose(&[100, 20_000]);
         format!("v:{}", self.below(bound)).into_bytes()
     }
 
@@ -114,85 +122,13 @@ impl Draw {
         blob
     }
 
-    /// Expands `template` into arguments.
-    pub fn expand(&mut self, template: &str, words: &mut Vec<Vec<u8>>) {
-        let mut rest = template.trim_start();
-        while let Some(first) = rest.chars().next() {
-            if let Some((inner, behind)) = group(rest) {
-                let rounds = match first {
-                    '[' => self.below(2),
-                    '{' => 1 + self.below(REPEAT_MAX),
-                    _ => 1,
-                };
-                let choices = alternatives(inner);
-                for _ in 0..rounds {
-                    let choice = self.choose(&choices);
-                    self.expand(choice, words);
-                }
-                rest = behind.trim_start();
-            } else {
-                let (word, behind) = rest.split_once(' ').unwrap_or((rest, ""));
-                self.word(word, words);
-                rest = behind.trim_start();
-            }
-        }
-    }
-
-    fn word(&mut self, word: &str, words: &mut Vec<Vec<u8>>) {
-        let Some(name) = word.strip_prefix('$') else { return words.push(word.as_bytes().to_vec()) };
-        let drawn = match name {
-            "v" | "x" | "m" | "n" | "h" | "s" | "z" | "l" | "g" | "p" | "t" => {
-                self.last_key = self.key(name);
-                self.last_key.clone()
-            }
-            "value" => {
-                let key = std::mem::take(&mut self.last_key);
-                self.value_of(&key)
-            }
-            "blob" => self.blob(),
-            "pairs" => return self.counted_pairs(words),
-            "word" => format!("w{}", self.below(1000)).into_bytes(),
-            "float" => self.choose(&["0.5", "-1.25", "3", "1e3", "10.0001"]).as_bytes().to_vec(),
-            "glob" => self.choose(&["*", "v:1*", "m:?", "n:[0-4]*", "x:*:1", "none*"]).as_bytes().to_vec(),
-            "type" => self.choose(&["u8", "i8", "u1", "i64", "u63", "i5"]).as_bytes().to_vec(),
-            _ => self.number(name).to_string().into_bytes(),
-        };
-        words.push(drawn);
-    }
-
-    fn key(&mut self, class: &str) -> Vec<u8> {
-        let bound = self.choose(&[40, 4_000]);
-        match class {
-            "v" => self.value_key(),
-            "x" => self.own_key(),
-            class => format!("{class}:{}", self.below(bound)).into_bytes(),
-        }
-    }
-
-    fn number(&mut self, name: &str) -> i64 {
-        let unix = 4_000_000_000_i64;
-        let number = match name {
-            "int" => return self.below(2_001) as i64 - 1_000,
-            "index" => return self.below(601) as i64 - 300,
-            "at" => return unix + self.below(1_000_000) as i64,
-            "atms" => return (unix + self.below(1_000_000) as i64) * 1000,
-            "offset" => self.below(6_000),
-            "bit" => self.below(40_000),
-            "bool" => self.below(2),
-            "secs" => 1 + self.ttl_ms() / 1000,
-            "ms" => self.ttl_ms(),
-            "moment" => 1 + self.below(20),
-            "db" => self.below(DATABASES),
-            "swapped" => OWN_DATABASES + self.below(DATABASES - OWN_DATABASES),
-            "count" => 1 + self.below(300),
-            "cursor" => 0,
-            // Usually restore the full limit, so that the memory trend is that of a full cache.
-            "limit" if self.one_in(6) => self.maxmemory / 100 * self.choose(&[70, 85]),
-            "limit" => self.maxmemory,
-            "id" => self.id(),
-            other => unreachable!("a template names ${other}"),
-        };
-        number as i64
+    /// Expands a template with `m:` keys instead of `v:` keys, so that the request can be corrupted without changing
+    /// a value that is verified.
+    pub fn expand_unchecked(&mut self, template: &Template) -> Vec<Vec<u8>> {
+        self.is_unchecked = true;
+        let args = template.expand(self);
+        self.is_unchecked = false;
+        args
     }
 
     /// A client ID, which may or may not exist.
@@ -201,49 +137,94 @@ impl Draw {
         self.ids.get(at).copied().unwrap_or(1)
     }
 
-    /// Appends a count, followed by that many keys with valid values.
-    fn counted_pairs(&mut self, words: &mut Vec<Vec<u8>>) {
-        let count = 1 + self.below(5);
-        words.push(count.to_string().into_bytes());
-        (0..count).for_each(|_| self.expand("$v $value", words));
+    fn text(&mut self, name: &str) -> String {
+        if let Some((_, prefix)) = SHARED_KEYS.iter().find(|(known, _)| *known == name) {
+            let bound = *self.choose(&[40, 4_000]);
+            return format!("{prefix}:{}", self.below(bound));
+        }
+        let choices: &[&str] = match name {
+            "word" | "m" | "v" | "plain" | "unique" => return format!("w{}", self.below(1000)),
+            "bound" if self.one_in(2) => &["-inf", "+inf", "inf", "(3"],
+            "float" | "score" | "bound" | "longitude" | "latitude" => &["0.5", "-1.25", "3", "1e3", "10.0001"],
+            "near_longitude" | "near_latitude" => &["0.5", "-1.25", "1", "3"],
+            "lex_bound" => &["-", "+", "-", "+", "[w3", "(w7"],
+            "glob" => &["*", "v:1*", "m:?", "n:[0-4]*", "x:*:1", "none*"],
+            "field_type" => &["u8", "i8", "u1", "i64", "u63", "i5"],
+            "unit" => &["km", "km", "m", "mi"],
+            "timeout" => &["0.01"],
+            "group" => &["g"],
+            "consumer" | "tag" => &["a", "b", "c"],
+            "start" => &["-"],
+            "end" => &["+"],
+            "element_itself" => &["#"],
+            _ => return self.number(name).to_string(),
+        };
+        (*self.choose(choices)).to_owned()
+    }
+
+    fn number(&mut self, name: &str) -> i64 {
+        let unix = 4_000_000_000_i64;
+        let number = match name {
+            "int" | "draws" | "field_value" => return self.below(2_001) as i64 - 1_000,
+            "index" => return self.below(601) as i64 - 300,
+            "at" => return unix + self.below(1_000_000) as i64,
+            "at_ms" => return (unix + self.below(1_000_000) as i64) * 1000,
+            "offset" => self.below(6_000),
+            "bit" => self.below(40_000),
+            "bool" | "idle" => self.below(2),
+            "secs" => 1 + self.ttl_ms() / 1000,
+            "ms" => self.ttl_ms(),
+            "moment" | "block" => 1 + self.below(20),
+            "db" => self.below(DATABASES),
+            "swapped" => OWN_DATABASES + self.below(DATABASES - OWN_DATABASES),
+            "count" => 1 + self.below(7),
+            "number" | "small" | "distance" | "counter" | "id" | "next_id" | "valid_id" => 1 + self.below(300),
+            // Usually restore the full limit, so that the memory trend is that of a full cache.
+            "limit" if self.one_in(6) => self.maxmemory / 100 * self.choose(&[70, 85]),
+            "limit" => self.maxmemory,
+            "client" => self.id(),
+            other => unreachable!("a template names ${other}"),
+        };
+        number as i64
     }
 }
 
-/// Splits `text` into the contents of its leading group and the remainder.
-pub fn group(text: &str) -> Option<(&str, &str)> {
-    if !text.starts_with(['(', '[', '{']) {
-        return None;
-    }
-    let mut depth = 0;
-    for (at, letter) in text.char_indices() {
-        match letter {
-            '(' | '[' | '{' => depth += 1,
-            ')' | ']' | '}' => depth -= 1,
-            _ => {}
-        }
-        if depth == 0 {
-            return Some((&text[1..at], &text[at + 1..]));
-        }
-    }
-    unreachable!("a template closes its groups: {text}")
-}
-
-/// Splits at the top-level bars.
-pub fn alternatives(text: &str) -> Vec<&str> {
-    let (mut depth, mut from, mut found) = (0, 0, Vec::new());
-    for (at, letter) in text.char_indices() {
-        match letter {
-            '(' | '[' | '{' => depth += 1,
-            ')' | ']' | '}' => depth -= 1,
-            '|' if depth == 0 => {
-                found.push(&text[from..at]);
-                from = at + 1;
+impl Vocabulary for Draw {
+    fn word(&mut self, name: &str) -> Vec<u8> {
+        match name {
+            "checked" if self.is_unchecked => self.word("str"),
+            "checked" => {
+                self.last_key = self.value_key();
+                self.last_key.clone()
             }
-            _ => {}
+            "own" => self.own_key(),
+            "key" if self.one_in(4) => self.word("checked"),
+            "key" => {
+                let (name, _) = self.choose(&SHARED_KEYS);
+                self.word(name)
+            }
+            // The value for the last `$checked`.
+            "value" if !self.is_unchecked => {
+                let key = std::mem::take(&mut self.last_key);
+                self.value_of(&key)
+            }
+            "value" | "blob" => self.blob(),
+            "v" if self.one_in(40) => self.blob(),
+            _ => self.text(name).into_bytes(),
         }
     }
-    found.push(&text[from..]);
-    found
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.rng.random_range(0..bound)
+    }
+
+    fn repetitions_max(&mut self, run: Run) -> u64 {
+        match run {
+            Run::Few => 12,
+            Run::Many => 100,
+            Run::Counted => 5,
+        }
+    }
 }
 
 fn fill(value: &mut Vec<u8>, shift: usize, size: usize) {
@@ -269,8 +250,7 @@ mod tests {
     fn templates_expand_to_arguments() {
         let mut draw = Draw::new(1, 7);
         for _ in 0..200 {
-            let mut words = Vec::new();
-            draw.expand("SET $v $value [NX|XX] [EX $secs|PX $ms] (A|B [C])", &mut words);
+            let words = Template::parse("SET $checked $value [NX|XX] [EX $secs|PX $ms] (A|B [C])").expand(&mut draw);
             assert!((4..=8).contains(&words.len()), "{words:?}");
             assert_eq!(words[0], b"SET");
             assert!(is_value_of(&words[1], &words[2]), "the value follows its key");
@@ -294,11 +274,7 @@ mod tests {
 
     #[test]
     fn the_same_seed_draws_the_same() {
-        let words = |seed| {
-            let (mut draw, mut words) = (Draw::new(seed, 3), Vec::new());
-            draw.expand("{$m $blob $int $glob}", &mut words);
-            words
-        };
+        let words = |seed| Template::parse("{$str $blob $int $glob}").expand(&mut Draw::new(seed, 3));
         assert_eq!(words(5), words(5));
         assert_ne!(words(5), words(6));
     }

@@ -141,7 +141,7 @@ impl<'a> EventLoop<'a> {
     fn is_done(&self, now: Nanos) -> bool {
         let end = nanos(self.plan.duration);
         let ledger = self.ledger.borrow();
-        let is_covered = || self.roster.wanted().all(|name| ledger.commands.contains_key(name));
+        let is_covered = || self.roster.wanted.iter().all(|name| ledger.commands.contains_key(name));
         now >= end && (now >= end + nanos(COVER_MAX) || is_covered())
     }
 

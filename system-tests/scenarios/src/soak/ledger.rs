@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde::Serialize;
 
-use super::templates::Template;
+use super::forms::Form;
 use crate::clock::Nanos;
 
 /// The number of failures kept with their request and reply, taken from the start and the end of the run. The rest are
@@ -18,7 +18,7 @@ const PAUSE_NS_MAX: Nanos = 5_000_000_000;
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     /// A specific template.
-    Form(&'static Template),
+    Form(&'static Form),
     /// `Rare`, `Shared`, `Calm` and `Own` each draw a template, by weight, from the table of that name in
     /// `templates.rs`.
     Rare,

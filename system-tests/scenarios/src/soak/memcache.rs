@@ -11,6 +11,8 @@ use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
+use harness::template::Vocabulary;
+
 use super::draw::{Draw, is_value_of};
 use super::ledger::Ledger;
 use super::protocol_client::ProtocolClient;
@@ -177,7 +179,7 @@ impl MemcacheClient {
         if value.len() > VALUE_BYTES_MAX && is_own {
             value.truncate(VALUE_BYTES_MAX);
         }
-        let (flags, exptime) = (self.draw.below(1000) as u32, self.draw.choose(&[0, 0, 1, 2, 60, 100_000]));
+        let (flags, exptime) = (self.draw.below(1000) as u32, *self.draw.choose(&[0, 0, 1, 2, 60, 100_000]));
         let silence = if !is_own && self.draw.one_in(4) { " noreply" } else { "" };
         let line = format!("{verb} {key} {flags} {exptime} {}{silence}", value.len());
         self.send(out, Request { verb, line, keys: vec![key], value, flags, expectation: Expectation::Change });
@@ -197,7 +199,7 @@ impl MemcacheClient {
             };
             return self.send(out, request);
         };
-        let (flags, value) = (self.draw.below(9) as u32, self.draw.choose(&["", "1", "new value"]));
+        let (flags, value) = (self.draw.below(9) as u32, *self.draw.choose(&["", "1", "new value"]));
         let line = format!("cas {key} {flags} 0 {} {cas}", value.len());
         let value = value.as_bytes().to_vec();
         self.send(
@@ -229,18 +231,18 @@ impl MemcacheClient {
                 self.send_text(out, verb, "cache_memlimit 1".into(), Expectation::Lines(&["MEMLIMIT_TOO_SMALL *"]))
             }
             "flush_all" => {
-                let delay = self.draw.choose(&["", " 0", " 1", " 5"]);
+                let delay = *self.draw.choose(&["", " 0", " 1", " 5"]);
                 self.send_text(out, verb, format!("flush_all{delay}"), ok);
             }
             _ => {
-                let report = self.draw.choose(STATS);
+                let report = *self.draw.choose(STATS);
                 self.send_text(out, "stats", format!("stats{report}"), Expectation::Stats);
             }
         }
     }
 
     fn faulty(&mut self, out: &mut Vec<u8>) {
-        let (line, answers): (&str, &'static [&'static str]) = self.draw.choose(&[
+        let (line, answers): (&str, &'static [&'static str]) = *self.draw.choose(&[
             ("nosuch command", &["ERROR"] as &[&str]),
             ("get", &["CLIENT_ERROR *"]),
             ("set a", &["CLIENT_ERROR *"]),

@@ -4,8 +4,8 @@
 //! memory growth and descriptor leaks.
 //!
 //! ```text
-//!  templates -> roster (what this server has) -> draw -> conversation -> session -> event_loop
-//!                                       judge, model <-- replies <--+
+//!  templates -> forms -> roster (what this server has) -> draw -> conversation -> session -> event_loop
+//!                                                judge, model <-- replies <--+
 //! ```
 //!
 //! Invariants
@@ -15,8 +15,9 @@
 //! Absent on purpose: SHUTDOWN, and performance numbers, which `load` and `compare` provide.
 
 mod conversation;
-pub mod draw;
+mod draw;
 mod event_loop;
+mod forms;
 mod judge;
 mod ledger;
 mod memcache;
@@ -138,7 +139,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
 fn soak(options: &Options, server: &mut Server, duration: Duration, stop: &AtomicBool) -> io::Result<Summary> {
     let mut control = Connection::connect(server.resp, TIMEOUT)?;
     let roster = Roster::ask(&mut control)?;
-    let wanted: Vec<String> = roster.wanted().cloned().collect();
+    let wanted = roster.wanted.clone();
     let maxmemory = roster.maxmemory;
     let settings = CHANGED.iter().map(|name| control.setting(name)).collect::<io::Result<Vec<String>>>()?;
     if let Some(metrics) = server.metrics {

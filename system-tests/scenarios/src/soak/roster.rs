@@ -2,18 +2,16 @@
 //!
 //! A command without a template gets one derived from COMMAND INFO if that is safe, and is skipped otherwise.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 
 use client::{Connection, Value};
 
 use super::conversation::TRANSACTION_ENDS;
+use super::forms::{CommandInfo, Form};
 use super::ledger::Step;
-use super::templates::{CALM, CommandInfo, OWN, RARE, SHARED, Template, covers, derive};
+use super::templates::{CALM, OF_CONVERSATIONS, OWN, RARE, SHARED};
 use crate::query::Query;
-
-/// A template for a connection's private keys: the command name and the request text.
-pub type OwnForm = (&'static str, &'static str);
 
 /// The templates to send to this server, each repeated according to its weight.
 #[derive(Debug, Default)]
@@ -25,15 +23,17 @@ pub struct Roster {
     /// The arity of each command from COMMAND INFO. Subcommands are named `container|sub`.
     pub arities: BTreeMap<String, i64>,
     /// Commands on shared keys.
-    pub shared: Vec<&'static Template>,
+    pub shared: Vec<&'static Form>,
     /// Server and connection commands that are safe at any time.
-    pub calm: Vec<&'static Template>,
+    pub calm: Vec<&'static Form>,
     /// Commands that are sent rarely.
-    pub rare: Vec<&'static Template>,
+    pub rare: Vec<&'static Form>,
     /// Commands on a connection's private keys.
-    pub own: Vec<OwnForm>,
+    pub own: Vec<&'static Form>,
     /// Every template and step once. Each run starts with these.
     pub each: Vec<Step>,
+    /// The commands that must get a reply during a run.
+    pub wanted: Vec<String>,
 }
 
 impl Roster {
@@ -56,33 +56,31 @@ impl Roster {
     }
 
     fn of(commands: &BTreeMap<String, CommandInfo>) -> Roster {
-        let arities = commands.iter().map(|(name, info)| (name.clone(), info.arity)).collect();
-        let mut roster = Roster { arities, ..Roster::default() };
-        let uncovered = commands.iter().filter(|(name, _)| !covers(name));
-        let derived: Vec<&'static Template> = uncovered.filter_map(|(name, info)| derive(name, info)).collect();
-        let has = |name: &str| roster.arities.contains_key(name);
-        let weighed = |table: &'static [Template]| -> Vec<&'static Template> {
-            let forms = table.iter().filter(|form| has(form.name));
-            forms.flat_map(|form| std::iter::repeat_n(form, form.weight as usize)).collect()
-        };
-        let (mut shared, calm, mut rare) = (weighed(SHARED), weighed(CALM), weighed(RARE));
-        shared.extend(&derived);
-        let all = [SHARED, CALM, RARE].into_iter().flatten();
-        let each: Vec<&'static Template> = all.filter(|form| has(form.name)).chain(derived).collect();
+        let [mut shared, mut calm, mut rare] =
+            [SHARED, CALM, RARE].map(|table| table.iter().flat_map(Form::parse).collect::<Vec<_>>());
+        let mut own: Vec<_> = OWN.iter().flat_map(|&(weight, text)| Form::parse(&(weight, text, "", ""))).collect();
+        shared.extend(Form::common());
+        for forms in [&mut shared, &mut calm, &mut rare, &mut own] {
+            forms.retain(|form| commands.contains_key(&form.name));
+        }
+        let all = [&shared, &calm, &rare, &own].into_iter().flatten().map(|form| form.name.as_str());
+        let covered: HashSet<&str> = all.chain(OF_CONVERSATIONS.iter().copied()).collect();
+        let mut wanted = Vec::new();
+        for (name, info) in commands {
+            let derived = if covered.contains(name.as_str()) { None } else { Form::derive(name, info) };
+            wanted.extend((covered.contains(name.as_str()) || derived.is_some()).then(|| name.clone()));
+            shared.extend(derived);
+        }
+        let each = [&shared[..], &calm, &rare].concat();
+        let [shared, calm, mut rare, own] = [shared, calm, rare, own].map(|forms| {
+            forms.into_iter().flat_map(|form| std::iter::repeat_n(form, form.weight as usize)).collect::<Vec<_>>()
+        });
         rare.extend(each.iter().filter(|form| form.weight == 0));
-        let own = OWN.iter().filter(|(name, _, _)| has(name));
-        let own = own.flat_map(|(name, weight, text)| std::iter::repeat_n((*name, *text), *weight as usize)).collect();
-        (roster.shared, roster.calm, roster.rare, roster.own) = (shared, calm, rare, own);
         let steps = [Step::Reset, Step::Hello, Step::Silence, Step::Select, Step::Kill];
         let transactions = TRANSACTION_ENDS.iter().map(|end| Step::Transaction(end));
-        roster.each = each.into_iter().map(Step::Form).chain(steps).chain(transactions).collect();
-        roster
-    }
-
-    /// The commands that must get a reply during a run.
-    pub fn wanted(&self) -> impl Iterator<Item = &String> {
-        let is_derived = |name: &str| self.shared.iter().any(|form| form.name == name);
-        self.arities.keys().filter(move |name| covers(name) || is_derived(name))
+        let each = each.into_iter().map(Step::Form).chain(steps).chain(transactions).collect();
+        let arities = commands.iter().map(|(name, info)| (name.clone(), info.arity)).collect();
+        Roster { arities, shared, calm, rare, own, each, wanted, ..Roster::default() }
     }
 
     /// Whether the server supports this command.
@@ -141,9 +139,10 @@ mod tests {
             command("newblocking", 3, "blocking", [1, 1, 1]),
             command("newkeyless", 1, "fast", [0; 3]),
         ]));
-        let texts: Vec<_> = roster.shared.iter().map(|form| form.text).collect();
-        assert_eq!(texts, ["NEWPAIRS $m 1 $m 1", "NEW SUB $m 1"]);
-        assert_eq!(roster.wanted().collect::<Vec<_>>(), ["keys", "newpairs", "new|sub"]);
+        let text = |form: &Form| (0..).map_while(|at| form.template.word_at(at)).collect::<Vec<_>>().join(" ");
+        let texts: Vec<_> = roster.shared.iter().map(|form| text(form)).collect();
+        assert_eq!(texts, ["NEWPAIRS $str 1 $str 1", "NEW SUB $str 1"]);
+        assert_eq!(roster.wanted, ["keys", "newpairs", "new|sub"]);
         assert_eq!(roster.rare[0].name, "keys");
     }
 }
