@@ -4,9 +4,12 @@
 use std::fmt;
 
 use super::step::quoted;
+use crate::soak::wire::{self, Parsed, Tree, Version};
 
 /// Longer aggregates are abbreviated in reports.
 const ITEMS_SHOWN: usize = 40;
+/// The marker of a reply that violates the protocol.
+const MALFORMED: u8 = b'?';
 
 /// A RESP2 or RESP3 reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,9 +25,14 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Parses one reply, which the connection has found to be complete.
-    pub fn parse(mut encoded: &[u8]) -> Reply {
-        Reply::take(&mut encoded)
+    /// Parses one reply. A malformed one differs from every valid one.
+    pub fn parse(encoded: &[u8]) -> Reply {
+        let why = match wire::parse(encoded, Version::Either) {
+            Parsed::Whole(reply, _) => return reply,
+            Parsed::Partial => "incomplete",
+            Parsed::Broken(why) => why,
+        };
+        Reply { marker: MALFORMED, text: format!("{why}: {}", quoted(encoded)).into_bytes(), ..Reply::default() }
     }
 
     pub fn is_error(&self) -> bool {
@@ -47,7 +55,7 @@ impl Reply {
 
     /// The text as a number, whatever the type.
     pub fn number<T: std::str::FromStr>(&self) -> Option<T> {
-        str::from_utf8(&self.text).ok()?.parse().ok()
+        wire::number(&self.text)
     }
 
     /// The texts of all scalars that are not null, depth first.
@@ -69,6 +77,7 @@ impl Reply {
                 unquoted.replace(|letter: char| letter.is_ascii_digit(), "")
             }
             _ if self.is_null => "null".into(),
+            MALFORMED => "a malformed reply".into(),
             b':' => "integer".into(),
             b',' => "double".into(),
             b'*' | b'~' | b'%' => "aggregate".into(),
@@ -85,21 +94,11 @@ impl Reply {
             self.items = pairs.concat();
         }
     }
+}
 
-    fn take(input: &mut &[u8]) -> Reply {
-        let end = input.windows(2).position(|pair| pair == b"\r\n").expect("the reply is complete");
-        let mut reply = Reply { marker: input[0], text: input[1..end].to_vec(), ..Reply::default() };
-        *input = &input[end + 2..];
-        match (reply.marker, reply.number::<usize>()) {
-            (b'_', _) | (b'$' | b'*', None) => reply.is_null = true,
-            (b'$' | b'=', Some(len)) => (reply.text, *input) = (input[..len].to_vec(), &input[len + 2..]),
-            (b'*' | b'~' | b'%', Some(count)) => {
-                let count = if reply.marker == b'%' { 2 * count } else { count };
-                (reply.text, reply.items) = (Vec::new(), (0..count).map(|_| Reply::take(input)).collect());
-            }
-            _ => {}
-        }
-        reply
+impl Tree<'_> for Reply {
+    fn element(marker: u8, text: &[u8], items: Option<Vec<Reply>>) -> Reply {
+        Reply { marker, text: text.to_vec(), is_null: items.is_none(), items: items.unwrap_or_default() }
     }
 }
 
@@ -126,5 +125,6 @@ mod tests {
     fn parsing_keeps_types_and_texts() {
         let reply = Reply::parse(b"*6\r\n$-1\r\n*-1\r\n,-0\r\n$4\r\na\r\nb\r\n%1\r\n+k\r\n_\r\n~0\r\n");
         assert_eq!(reply.to_string(), r#"*[$-1 *-1 ,-0 "a\r\nb" %[+k _] ~[]]"#);
+        assert_eq!(Reply::parse(b":01\r\n").outline(), "a malformed reply");
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::soak::wire;
+
 /// Longer arguments are abbreviated in reports.
 const ARGUMENT_BYTES_SHOWN: usize = 400;
 
@@ -43,7 +45,7 @@ impl Command {
 
     /// The argument at `index` as an integer.
     pub fn number(&self, index: usize) -> Option<i64> {
-        str::from_utf8(self.arg(index)).ok()?.parse().ok()
+        wire::number(self.arg(index))
     }
 
     /// Whether the command is one of `names`, which are separated by spaces.

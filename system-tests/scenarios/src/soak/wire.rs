@@ -1,8 +1,12 @@
 //! A strict RESP2 and RESP3 reply parser, which rejects anything that the protocol does not allow.
 //!
+//! The soak parses replies into a [`Value`], and the differential test into a tree of its own.
+//!
 //! Invariant: a RESP2 connection accepts no RESP3 type, and a RESP3 connection no RESP2 null.
 //!
 //! Absent on purpose: the code of `net/protocol`. A checker that shares the parser shares its bugs.
+
+use std::str::FromStr;
 
 pub use harness::query::shown;
 
@@ -45,30 +49,49 @@ pub enum Value<'a> {
     Boolean(bool),
 }
 
+/// A representation of replies.
+pub trait Tree<'a>: Sized {
+    /// Builds a valid element from its type byte, its line or content, and its children. A null has `None` for these.
+    fn element(marker: u8, text: &'a [u8], items: Option<Vec<Self>>) -> Self;
+}
+
+impl<'a> Tree<'a> for Value<'a> {
+    fn element(marker: u8, text: &'a [u8], items: Option<Vec<Value<'a>>>) -> Value<'a> {
+        let Some(items) = items else { return Value::Null };
+        match marker {
+            b'+' => Value::Simple(text),
+            b'-' => Value::Error(text),
+            b':' => Value::Integer(number(text).expect("the parser has checked it")),
+            b',' => Value::Double(number(text).expect("the parser has checked it")),
+            b'#' => Value::Boolean(text == b"t"),
+            b'$' | b'(' => Value::Bulk(text),
+            b'=' => Value::Bulk(&text[4..]),
+            b'%' => Value::Map(items),
+            _ => Value::Array(items),
+        }
+    }
+}
+
 /// The result of parsing the start of the input.
 #[derive(Debug, PartialEq)]
-pub enum Parsed<'a> {
+pub enum Parsed<T> {
     /// A complete reply and its length in bytes.
-    Whole(Value<'a>, usize),
+    Whole(T, usize),
     /// More input is needed.
     Partial,
     /// A protocol violation.
     Broken(&'static str),
 }
 
-enum Stop {
-    Partial,
-    Broken(&'static str),
+/// Reads one reply from the front of `input`.
+pub fn parse<'a, T: Tree<'a>>(input: &'a [u8], version: Version) -> Parsed<T> {
+    let mut reader = Reader { input, at: 0, version };
+    reader.element(DEPTH_MAX).map_or_else(|stop| stop, |element| Parsed::Whole(element, reader.at))
 }
 
-/// Reads one reply from the front of `input`.
-pub fn parse(input: &[u8], version: Version) -> Parsed<'_> {
-    let mut reader = Reader { input, at: 0, version };
-    match reader.value(DEPTH_MAX) {
-        Ok(value) => Parsed::Whole(value, reader.at),
-        Err(Stop::Partial) => Parsed::Partial,
-        Err(Stop::Broken(why)) => Parsed::Broken(why),
-    }
+/// Parses a line or a string as a number.
+pub fn number<N: FromStr>(text: &[u8]) -> Option<N> {
+    str::from_utf8(text).ok()?.parse().ok()
 }
 
 struct Reader<'a> {
@@ -78,109 +101,73 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn value(&mut self, depth: usize) -> Result<Value<'a>, Stop> {
-        if depth == 0 {
-            return Err(Stop::Broken("nested too deeply"));
-        }
-        let kind = *self.input.get(self.at).ok_or(Stop::Partial)?;
+    fn element<T: Tree<'a>>(&mut self, depth: usize) -> Result<T, Parsed<T>> {
+        require(depth > 0, "nested too deeply")?;
+        let marker = *self.input.get(self.at).ok_or(Parsed::Partial)?;
         self.at += 1;
-        if !b"+-:$*".contains(&kind) && self.version == Version::Two {
-            return Err(Stop::Broken("a type that RESP2 lacks"));
+        require(b"+-:$*".contains(&marker) || self.version != Version::Two, "a type that RESP2 lacks")?;
+        require(b"+-:$*=~>%_,(#".contains(&marker), "an unknown type")?;
+        let line = self.line()?;
+        require(line.len() <= LINE_BYTES_MAX || b"+-".contains(&marker), "a header line too long")?;
+        match (marker, line) {
+            (b'_', b"") => return Ok(T::element(marker, line, None)),
+            (b'_', _) => return Err(Parsed::Broken("a null with a payload")),
+            (b'$' | b'*', b"-1") => {
+                require(self.version != Version::Three, "RESP2's null on a RESP3 connection")?;
+                return Ok(T::element(marker, line, None));
+            }
+            (b'$' | b'=', _) => {
+                let text = self.content(length(line)?)?;
+                require(marker == b'$' || text.get(3) == Some(&b':'), "a verbatim string without format")?;
+                return Ok(T::element(marker, text, Some(Vec::new())));
+            }
+            (b'*' | b'~' | b'>' | b'%', _) => {
+                let count = length(line)? * if marker == b'%' { 2 } else { 1 };
+                let items = (0..count).map(|_| self.element(depth - 1)).collect::<Result<_, _>>()?;
+                return Ok(T::element(marker, b"", Some(items)));
+            }
+            (b':', _) => _ = integer(line)?,
+            (b',', _) => require(number::<f64>(line).is_some(), "an invalid double")?,
+            (b'(', _) => require(line.iter().all(|byte| b"-0123456789".contains(byte)), "an invalid big number")?,
+            (b'#', _) => require(line == b"t" || line == b"f", "an invalid boolean")?,
+            _ => {}
         }
-        match kind {
-            b'+' => Ok(Value::Simple(self.text()?)),
-            b'-' => Ok(Value::Error(self.text()?)),
-            b':' => Ok(Value::Integer(self.number()?)),
-            b'$' => self.bulk(),
-            b'=' => match self.bulk()? {
-                Value::Bulk([_, _, _, b':', text @ ..]) => Ok(Value::Bulk(text)),
-                _ => Err(Stop::Broken("a verbatim string without format")),
-            },
-            b'*' => match self.count()? {
-                None => Ok(Value::Null),
-                Some(count) => Ok(Value::Array(self.values(count, depth)?)),
-            },
-            b'~' | b'>' => match self.count()? {
-                None => Err(Stop::Broken("a set or push of negative length")),
-                Some(count) => Ok(Value::Array(self.values(count, depth)?)),
-            },
-            b'%' => match self.count()? {
-                None => Err(Stop::Broken("a map of negative length")),
-                Some(count) => Ok(Value::Map(self.values(count * 2, depth)?)),
-            },
-            b'_' => match self.line()? {
-                b"" => Ok(Value::Null),
-                _ => Err(Stop::Broken("a null with a payload")),
-            },
-            b',' => self.double(),
-            b'(' => match self.line()? {
-                digits if digits.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-') => Ok(Value::Bulk(digits)),
-                _ => Err(Stop::Broken("an invalid big number")),
-            },
-            b'#' => match self.line()? {
-                b"t" => Ok(Value::Boolean(true)),
-                b"f" => Ok(Value::Boolean(false)),
-                _ => Err(Stop::Broken("an invalid boolean")),
-            },
-            _ => Err(Stop::Broken("an unknown type")),
-        }
+        Ok(T::element(marker, line, Some(Vec::new())))
     }
 
-    fn values(&mut self, count: usize, depth: usize) -> Result<Vec<Value<'a>>, Stop> {
-        (0..count).map(|_| self.value(depth - 1)).collect()
-    }
-
-    fn bulk(&mut self) -> Result<Value<'a>, Stop> {
-        let Some(bytes) = self.count()? else { return Ok(Value::Null) };
+    /// The content of a string of this length, which CR LF must follow.
+    fn content<T>(&mut self, bytes: usize) -> Result<&'a [u8], Parsed<T>> {
         let rest = &self.input[self.at..];
-        if rest.len() < bytes + 2 {
-            return Err(Stop::Partial);
-        }
-        if &rest[bytes..bytes + 2] != b"\r\n" {
-            return Err(Stop::Broken("an unterminated bulk string"));
-        }
+        require(rest.get(bytes..bytes + 2).ok_or(Parsed::Partial)? == b"\r\n", "an unterminated bulk string")?;
         self.at += bytes + 2;
-        Ok(Value::Bulk(&rest[..bytes]))
-    }
-
-    fn double(&mut self) -> Result<Value<'a>, Stop> {
-        let text = std::str::from_utf8(self.line()?).map_err(|_| Stop::Broken("an invalid double"))?;
-        text.parse().map(Value::Double).map_err(|_| Stop::Broken("an invalid double"))
-    }
-
-    /// A length, `None` for the -1 of RESP2's nulls.
-    fn count(&mut self) -> Result<Option<usize>, Stop> {
-        match self.number()? {
-            -1 if self.version == Version::Three => Err(Stop::Broken("RESP2's null on a RESP3 connection")),
-            -1 => Ok(None),
-            count => usize::try_from(count).map(Some).map_err(|_| Stop::Broken("a negative length")),
-        }
-    }
-
-    fn number(&mut self) -> Result<i64, Stop> {
-        let text = std::str::from_utf8(self.line()?).map_err(|_| Stop::Broken("an invalid number"))?;
-        let number: i64 = text.parse().map_err(|_| Stop::Broken("an invalid number"))?;
-        Some(number).filter(|number| number.to_string() == text).ok_or(Stop::Broken("a non-canonical number"))
-    }
-
-    /// A header: short, up to CR LF.
-    fn line(&mut self) -> Result<&'a [u8], Stop> {
-        let line = self.text()?;
-        if line.len() > LINE_BYTES_MAX { Err(Stop::Broken("a header line too long")) } else { Ok(line) }
+        Ok(&rest[..bytes])
     }
 
     /// Bytes up to CR LF, which must be the first CR or LF.
-    fn text(&mut self) -> Result<&'a [u8], Stop> {
+    fn line<T>(&mut self) -> Result<&'a [u8], Parsed<T>> {
         let rest = &self.input[self.at..];
-        let Some(end) = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n')) else { return Err(Stop::Partial) };
+        let end = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n')).ok_or(Parsed::Partial)?;
         match (rest[end], rest.get(end + 1)) {
             (b'\r', Some(b'\n')) => {}
-            (b'\r', None) => return Err(Stop::Partial),
-            _ => return Err(Stop::Broken("a bare CR or LF in a line")),
+            (b'\r', None) => return Err(Parsed::Partial),
+            _ => return Err(Parsed::Broken("a bare CR or LF in a line")),
         }
         self.at += end + 2;
         Ok(&rest[..end])
     }
+}
+
+fn require<T>(holds: bool, violation: &'static str) -> Result<(), Parsed<T>> {
+    if holds { Ok(()) } else { Err(Parsed::Broken(violation)) }
+}
+
+fn integer<T>(line: &[u8]) -> Result<i64, Parsed<T>> {
+    let integer: i64 = number(line).ok_or(Parsed::Broken("an invalid number"))?;
+    require(integer.to_string().as_bytes() == line, "a non-canonical number").map(|()| integer)
+}
+
+fn length<T>(line: &[u8]) -> Result<usize, Parsed<T>> {
+    usize::try_from(integer(line)?).map_err(|_| Parsed::Broken("a negative length"))
 }
 
 #[cfg(test)]
@@ -189,7 +176,7 @@ mod tests {
 
     #[track_caller]
     fn check(text: &str, version: Version, expected: &str) {
-        let outcome = match parse(text.as_bytes(), version) {
+        let outcome = match parse::<Value<'_>>(text.as_bytes(), version) {
             Parsed::Whole(value, consumed) => {
                 assert_eq!(consumed, text.len(), "{text:?}");
                 format!("{value:?}")
@@ -224,7 +211,7 @@ mod tests {
     fn every_proper_prefix_is_partial() {
         let text = b"*3\r\n$3\r\nabc\r\n:-12\r\n*1\r\n+OK\r\n";
         for end in 0..text.len() {
-            assert_eq!(parse(&text[..end], Version::Two), Parsed::Partial, "{end}");
+            assert_eq!(parse::<Value<'_>>(&text[..end], Version::Two), Parsed::Partial, "{end}");
         }
     }
 }

@@ -4,12 +4,11 @@
 //! emptied when its connection fails.
 
 use std::collections::{HashMap, VecDeque};
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use client::{Decoder, Stream, Value};
-use protocol::resp::reply::parse_reply;
+use client::{Connection, Error, Value};
 
 use super::ledger::{Kind, Ledger, key_name, now_ns};
 use crate::clock::nanos;
@@ -23,8 +22,8 @@ const TTL_NS: u64 = 1_000_000_000;
 /// A cache with its connection to one node.
 pub struct Baseline {
     kind: Kind,
-    stream: Stream,
-    decoder: Decoder,
+    /// It does not block.
+    connection: Connection,
     /// Each value with the time at which it was requested.
     values: HashMap<Vec<u8>, (u64, u64)>,
     /// The keys of the misses that wait for their replies, with their times.
@@ -33,16 +32,15 @@ pub struct Baseline {
 
 impl Baseline {
     pub fn connect(kind: Kind, address: SocketAddr) -> io::Result<Baseline> {
-        let stream = Stream::connect(address, READ_TIMEOUT)?;
-        let mut cache =
-            Baseline { kind, stream, decoder: Decoder::default(), values: HashMap::new(), misses: VecDeque::new() };
-        cache.call(&["HELLO", "3"])?;
+        let mut connection = Connection::connect(address, READ_TIMEOUT)?;
+        connection.call(["HELLO", "3"])?;
         if kind == Kind::Tracking {
-            cache.call(&["CLIENT", "TRACKING", "ON"])?;
+            connection.call(["CLIENT", "TRACKING", "ON"])?;
         } else if kind == Kind::PubSub {
-            cache.stream.write_all(&client::request(["SUBSCRIBE", CHANNEL]))?;
+            connection.send(["SUBSCRIBE", CHANNEL]);
         }
-        cache.stream.set_nonblocking(true).map(|()| cache)
+        connection.stream().set_nonblocking(true)?;
+        Ok(Baseline { kind, connection, values: HashMap::new(), misses: VecDeque::new() })
     }
 
     /// Begins a read, and records the reads that have ended.
@@ -57,7 +55,8 @@ impl Baseline {
             ledger.record_read(self.kind, key, Some(*value), began_ns);
             return Ok(());
         }
-        self.stream.write_all(&client::request(["GET", &name]))?;
+        self.connection.send(["GET", &name]);
+        self.connection.flush()?;
         self.misses.push_back((key, began_ns));
         Ok(())
     }
@@ -67,41 +66,23 @@ impl Baseline {
         self.misses.iter().for_each(|(key, began_ns)| ledger.record_read(self.kind, *key, None, *began_ns));
     }
 
+    /// Handles the replies and messages that have arrived.
     fn receive(&mut self, ledger: &Ledger) -> io::Result<()> {
         loop {
-            let value = match self.next_reply() {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                reply => number(reply?.as_bytes()),
-            };
-            let (key, began_ns) = self.misses.pop_front().ok_or_else(|| io::Error::other("a reply to no request"))?;
-            self.values.insert(key_name(key).into(), (value, began_ns));
-            ledger.record_read(self.kind, key, Some(value), began_ns);
-        }
-    }
-
-    fn call(&mut self, args: &[&str]) -> io::Result<Value> {
-        self.stream.write_all(&client::request(args))?;
-        self.next_reply()
-    }
-
-    fn next_reply(&mut self) -> io::Result<Value> {
-        let mut buffer = [0; 4096];
-        loop {
-            let bytes = self.decoder.next_reply(|_| {}).map_err(client::Error::from)?;
-            match bytes.and_then(|bytes| parse_reply(bytes).ok()?) {
-                Some((Value::Push(message), _)) => match message.last() {
-                    Some(Value::Null) => self.values.clear(),
-                    last => {
-                        let keys = last.into_iter().flat_map(|last| last.items().iter().chain([last]));
-                        keys.filter_map(Value::as_bytes).for_each(|key| _ = self.values.remove(key));
-                    }
-                },
-                Some((Value::Error(text), _)) => return Err(io::Error::other(text.escape_ascii().to_string())),
-                Some((reply, _)) => return Ok(reply),
-                None => match self.stream.read(&mut buffer)? {
-                    0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                    count => self.decoder.feed(&buffer[..count]),
-                },
+            match self.connection.receive_ok() {
+                Err(Error::Timeout) => return Ok(()),
+                Err(error) => return Err(error.into()),
+                Ok(Value::Push(message)) if message.last() == Some(&Value::Null) => self.values.clear(),
+                Ok(Value::Push(message)) => {
+                    let keys = message.last().into_iter().flat_map(|last| last.items().iter().chain([last]));
+                    keys.filter_map(Value::as_bytes).for_each(|key| _ = self.values.remove(key));
+                }
+                Ok(reply) => {
+                    let value = number(reply.as_bytes());
+                    let (key, began_ns) = self.misses.pop_front().ok_or(io::Error::other("a reply to no request"))?;
+                    self.values.insert(key_name(key).into(), (value, began_ns));
+                    ledger.record_read(self.kind, key, Some(value), began_ns);
+                }
             }
         }
     }
