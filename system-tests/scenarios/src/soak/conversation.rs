@@ -13,12 +13,12 @@ use std::rc::Rc;
 use harness::template::{Template, Vocabulary};
 
 use super::draw::{DATABASES, Draw, OWN_DATABASES};
+use super::forms::Form;
 use super::judge::{code, judge, refused};
 use super::ledger::{Ledger, Step};
 use super::model::{Model, Times};
 use super::protocol_client::ProtocolClient;
 use super::roster::Roster;
-use super::forms::Form;
 use super::wire::{Parsed, Value, Version, parse, shown};
 use crate::clock::Nanos;
 
@@ -171,7 +171,7 @@ impl ProtocolClient for Conversation {
             6..14 => Step::Hello,
             14..26 => Step::Silence,
             26..86 => Step::Select,
-            86..186 => Step::Transaction(*self.draw.choose(TRANSACTION_ENDS)),
+            86..186 => Step::Transaction(self.draw.choose::<&str>(TRANSACTION_ENDS)),
             186..286 => Step::Faulty,
             286..600 => Step::Calm,
             600..1900 => Step::Shared,
@@ -252,9 +252,8 @@ impl ProtocolClient for Conversation {
                     let code = if let Value::Error(text) = &value { Some(code(text)) } else { None };
                     self.ledger.borrow_mut().count(&request.name, code);
                 }
-                match self.reply(&request, &value, now) {
-                    Ok(()) => {}
-                    Err(why) => return Err(self.exchange(Some(&request), &why, &input[..consumed])),
+                if let Err(why) = self.reply(&request, &value, now) {
+                    return Err(self.exchange(Some(&request), &why, &input[..consumed]));
                 }
                 if request.is_queued {
                     self.queue(request);

@@ -47,18 +47,21 @@ pub struct Calls {
     pub errors: BTreeMap<String, u64>,
 }
 
-/// State shared by all connections.
-#[derive(Debug, Default)]
+/// State shared by all connections. Its counts and failures are a part of what `--json` writes.
+#[derive(Debug, Default, Serialize)]
 pub struct Ledger {
     /// By command.
     pub commands: BTreeMap<String, Calls>,
     /// By verb of memcached's protocol.
     pub verbs: BTreeMap<String, Calls>,
     /// Steps that every run sends once before it draws at random.
+    #[serde(skip)]
     pub unsent: Vec<Step>,
     /// Ids of connections that are open.
+    #[serde(skip)]
     pub ids: Vec<u64>,
     /// IDs of connections that CLIENT KILL was sent for.
+    #[serde(skip)]
     pub killed: HashSet<u64>,
     /// Failures, each with its exchange.
     pub faults: Vec<String>,
@@ -67,10 +70,12 @@ pub struct Ledger {
     /// Values that were compared with what was written.
     pub values_verified: u64,
     /// When CLIENT PAUSE was last sent or answered.
+    #[serde(skip)]
     pub paused_at: Option<Nanos>,
     /// Lines received by MONITOR clients.
     pub monitor_lines: u64,
     /// Connections by how they ended.
+    #[serde(rename = "connections")]
     pub endings: BTreeMap<&'static str, u64>,
 }
 

@@ -68,6 +68,13 @@ struct Request {
     expectation: Expectation,
 }
 
+impl Request {
+    /// A request without a value.
+    fn new(verb: &'static str, line: String, keys: Vec<String>, expectation: Expectation) -> Request {
+        Request { verb, line, keys, value: Vec::new(), flags: 0, expectation }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expectation {
     /// One of these lines; a trailing `*` matches any suffix.
@@ -104,8 +111,8 @@ pub struct MemcacheClient {
 
 /// A reply read from the front of the input.
 struct Reply<'a> {
-    /// The lines other than values, without terminators.
-    lines: Vec<&'a [u8]>,
+    /// The line that ends it, without its terminator.
+    line: &'a str,
     values: Vec<Found<'a>>,
     bytes: usize,
 }
@@ -145,7 +152,7 @@ impl MemcacheClient {
     }
 
     fn send_text(&mut self, out: &mut Vec<u8>, verb: &'static str, line: String, expectation: Expectation) {
-        self.send(out, Request { verb, line, keys: vec![], value: vec![], flags: 0, expectation });
+        self.send(out, Request::new(verb, line, Vec::new(), expectation));
     }
 
     fn send(&mut self, out: &mut Vec<u8>, request: Request) {
@@ -169,7 +176,7 @@ impl MemcacheClient {
         let exptime = if verb.starts_with("gat") { format!(" {}", self.draw.below(100) + 1) } else { String::new() };
         let line = format!("{verb}{exptime} {}", keys.join(" "));
         let expectation = Expectation::Values { with_cas: verb.ends_with('s') };
-        self.send(out, Request { verb, line, keys, value: vec![], flags: 0, expectation });
+        self.send(out, Request::new(verb, line, keys, expectation));
     }
 
     fn store(&mut self, out: &mut Vec<u8>, verb: &'static str) {
@@ -189,15 +196,7 @@ impl MemcacheClient {
         let Some((key, cas)) = self.cas.take() else {
             let key = self.own_key();
             let expectation = Expectation::Values { with_cas: true };
-            let request = Request {
-                verb: "gets",
-                line: format!("gets {key}"),
-                keys: vec![key],
-                value: vec![],
-                flags: 0,
-                expectation,
-            };
-            return self.send(out, request);
+            return self.send(out, Request::new("gets", format!("gets {key}"), vec![key], expectation));
         };
         let (flags, value) = (self.draw.below(9) as u32, *self.draw.choose(&["", "1", "new value"]));
         let line = format!("cas {key} {flags} 0 {} {cas}", value.len());
@@ -314,12 +313,6 @@ impl ProtocolClient for MemcacheClient {
         self.ledger.borrow().was_paused(sent_at)
     }
 
-    fn start_monitor(&mut self, _: &mut Vec<u8>, _: Nanos) {}
-
-    fn refresh_ids(&mut self) {}
-
-    fn leave(&mut self) {}
-
     fn take(&mut self, input: &[u8], _: Nanos) -> Result<Option<usize>, String> {
         let Some(request) = self.pending.front() else {
             return if input.is_empty() {
@@ -335,10 +328,9 @@ impl ProtocolClient for MemcacheClient {
         let Some(reply) = read(input, is_list).map_err(|why| text(why.to_owned()))? else { return Ok(None) };
         let request = self.pending.pop_front().expect("it was at the front");
         let found: Vec<&str> = reply.values.iter().map(|value| value.key).collect();
-        let last = reply.lines.last().map_or("", |line| std::str::from_utf8(line).unwrap_or("?"));
-        self.trail.keep(format!("{} -> {} {last}", request.line, found.join(" ")));
+        self.trail.keep(format!("{} -> {} {}", request.line, found.join(" "), reply.line));
         let judged = self.judge(&request, &reply);
-        let code = last.split(' ').next().filter(|code| code.ends_with("ERROR"));
+        let code = reply.line.split(' ').next().filter(|code| code.ends_with("ERROR"));
         self.ledger.borrow_mut().count_verb(request.verb, code);
         let text = |why: String| {
             let (asked, answered) = (shown(request.line.as_bytes()), shown(&input[..reply.bytes]));
@@ -361,7 +353,7 @@ impl ProtocolClient for MemcacheClient {
 /// Checking replies.
 impl MemcacheClient {
     fn judge(&mut self, request: &Request, reply: &Reply<'_>) -> Result<(), String> {
-        let line = reply.lines.last().map_or("", |line| std::str::from_utf8(line).unwrap_or("?"));
+        let line = reply.line;
         match request.expectation {
             Expectation::Lines(allowed) => expect(line, allowed),
             Expectation::Stats => expect(line, &["END", "RESET"]),
@@ -516,19 +508,17 @@ fn expect(line: &str, allowed: &[&str]) -> Result<(), String> {
 
 /// Reads a reply: one line, or values and STAT lines up to one that is neither.
 fn read(input: &[u8], is_list: bool) -> Result<Option<Reply<'_>>, &'static str> {
-    let mut reply = Reply { lines: Vec::new(), values: Vec::new(), bytes: 0 };
+    let mut reply = Reply { line: "", values: Vec::new(), bytes: 0 };
     loop {
         let rest = &input[reply.bytes..];
         let Some(end) = rest.windows(2).position(|pair| pair == b"\r\n") else {
             return if rest.len() > LINE_BYTES_MAX { Err("an unterminated line") } else { Ok(None) };
         };
         let line = &rest[..end];
-        if !is_list || !(line.starts_with(b"VALUE ") || line.starts_with(b"STAT ")) {
-            reply.lines.push(line);
-            reply.bytes += end + 2;
-            return Ok(Some(reply));
-        }
         reply.bytes += end + 2;
+        if !is_list || !(line.starts_with(b"VALUE ") || line.starts_with(b"STAT ")) {
+            return Ok(Some(Reply { line: str::from_utf8(line).unwrap_or("?"), ..reply }));
+        }
         if line.starts_with(b"VALUE ") {
             let Some((mut found, length)) = header(line) else { return Err("a malformed VALUE line") };
             let rest = &input[reply.bytes..];
@@ -565,15 +555,8 @@ mod tests {
             last.clone().expect("only the last exchange is wrong");
             let verb = line.split(' ').next().expect("a verb");
             let keys = line.split(' ').skip(1).filter(|word| word.contains(':')).map(str::to_owned).collect();
-            let request = Request {
-                verb,
-                line: (*line).to_owned(),
-                keys,
-                value: value.as_bytes().to_vec(),
-                flags: 0,
-                expectation: *expectation,
-            };
-            text.pending.push_back(request);
+            let request = Request::new(verb, (*line).to_owned(), keys, *expectation);
+            text.pending.push_back(Request { value: value.as_bytes().to_vec(), ..request });
             last = text.take(reply.as_bytes(), 0).map(|taken| assert_eq!(taken, Some(reply.len()), "{reply:?}"));
         }
         last

@@ -130,7 +130,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
         writeln!(file)?;
         file.flush()?;
     }
-    match summary.fault_count {
+    match summary.ledger.fault_count {
         0 => told,
         count => Err(io::Error::other(format!("the soak found {} errors", grouped(count)))),
     }
@@ -179,7 +179,7 @@ fn soak(options: &Options, server: &mut Server, duration: Duration, stop: &Atomi
     if let Err(text) = trend.check(maxmemory) {
         ledger.fault(text);
     }
-    Ok(Summary::new(options.seed, elapsed, maxmemory, ledger, trend))
+    Ok(Summary { seed, seconds: elapsed, maxmemory_bytes: maxmemory, requests: ledger.total(), trend, ledger })
 }
 
 /// The server's descriptors once they are stable, so that startup has finished.

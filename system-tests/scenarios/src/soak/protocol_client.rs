@@ -21,11 +21,11 @@ pub trait ProtocolClient {
     /// Appends bytes that violate the protocol.
     fn send_garbage(&mut self, out: &mut Vec<u8>, now: Nanos);
     /// Appends MONITOR, if the protocol has it.
-    fn start_monitor(&mut self, out: &mut Vec<u8>, now: Nanos);
+    fn start_monitor(&mut self, _out: &mut Vec<u8>, _now: Nanos) {}
     /// Refreshes the client IDs that requests may refer to.
-    fn refresh_ids(&mut self);
+    fn refresh_ids(&mut self) {}
     /// Called when the connection is dropped.
-    fn leave(&mut self);
+    fn leave(&mut self) {}
     /// Called when the server closes the connection, which some requests ask for.
     fn closed(&mut self) {}
     /// True if a request sent at `sent_at` may be paused or blocked.

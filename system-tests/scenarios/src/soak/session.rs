@@ -430,9 +430,6 @@ mod tests {
         fn ask(&mut self, _: &mut Vec<u8>, _: Nanos) {}
         fn quit(&mut self, _: &mut Vec<u8>, _: Nanos) {}
         fn send_garbage(&mut self, _: &mut Vec<u8>, _: Nanos) {}
-        fn start_monitor(&mut self, _: &mut Vec<u8>, _: Nanos) {}
-        fn refresh_ids(&mut self) {}
-        fn leave(&mut self) {}
         fn may_wait(&self, _: Nanos) -> bool {
             false
         }
