@@ -32,6 +32,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, value_parser};
+use harness::seeds::{Seeds, repeat_command, with_repeat_command};
 
 use self::generate::{Generator, Grammar};
 use self::play::Play;
@@ -41,6 +42,7 @@ use self::templates::FAMILIES;
 
 /// Flags of `pinion-bench diff`.
 #[derive(Args)]
+#[command(mut_arg("seeds", |arg| arg.default_value("100")), mut_arg("seed", |arg| arg.help("Run only this seed")))]
 pub struct Options {
     /// Pinion binary to start on free loopback ports
     #[arg(long, value_name = "PATH")]
@@ -48,15 +50,8 @@ pub struct Options {
     /// The server to compare with: valkey-server 9.1 or later
     #[arg(long, value_name = "PATH")]
     peer: PathBuf,
-    /// Number of seeds to run
-    #[arg(long, default_value_t = 100, value_parser = value_parser!(u64).range(1..=u64::from(u32::MAX)))]
-    seeds: u64,
-    /// The first of these seeds
-    #[arg(long, default_value_t = 1)]
-    first_seed: u64,
-    /// Run only this seed
-    #[arg(long, conflicts_with_all = ["seeds", "first_seed"])]
-    seed: Option<u64>,
+    #[command(flatten)]
+    seeds: Seeds,
     /// Random commands per seed
     #[arg(long, default_value_t = 1000, value_parser = value_parser!(u32).range(1..=20_000))]
     commands: u32,
@@ -68,30 +63,17 @@ pub struct Options {
     family: Option<String>,
 }
 
-impl Options {
-    /// The command that runs one seed again.
-    fn command_for(&self, seed: u64) -> String {
-        let (server, peer, commands) = (self.server.display(), self.peer.display(), self.commands);
-        let mut words = vec![format!("pinion-bench diff --server {server} --peer {peer} --commands {commands}")];
-        words.extend(self.cores.map(|cores| format!("--cores {cores}")));
-        words.extend(self.family.as_ref().map(|family| format!("--family {family}")));
-        words.push(format!("--seed {seed}"));
-        words.join(" ")
-    }
-}
-
 /// Runs the seeds; an error if a reply or a dataset differs in a way that is not accepted.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
-    let (first, count) = options.seed.map_or((options.first_seed, options.seeds), |seed| (seed, 1));
     let mut servers = Servers::start(options)?;
-    let (grammar, mut summary) = (Grammar::parse(), Summary::new(count));
-    for seed in (0..count).map(|index| first.wrapping_add(index)) {
+    let (grammar, mut summary) = (Grammar::parse(), Summary::new(options.seeds.count()));
+    for seed in (0..options.seeds.count()).map(|index| options.seeds.at(index)) {
         let outcome = run_seed(options, seed, &grammar, &mut servers, &mut summary);
         // SIGINT reaches the servers too, so the result of an interrupted seed is meaningless.
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        outcome.map_err(|error| io::Error::new(error.kind(), format!("{error}\n  {}", options.command_for(seed))))?;
+        outcome.map_err(|error| with_repeat_command(error, seed))?;
     }
     summary.finish()
 }
@@ -116,7 +98,7 @@ fn run_seed(
     for difference in &findings.differences {
         if summary.count_is_first(difference) {
             let example = shrink::shrink(servers.pair(cores), &settings, &steps, difference)?;
-            summary.show(&example, &settings, &options.command_for(seed))?;
+            summary.show(&example, &settings, &repeat_command(seed))?;
         }
     }
     summary.add(&findings);

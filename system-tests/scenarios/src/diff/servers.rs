@@ -4,19 +4,21 @@ use std::io;
 use std::path::Path;
 
 use client::Connection;
+use harness::launch::SHARED_HOST_FLAGS;
 use harness::process::{Log, Process};
 use harness::program::{self, tied};
 use tempfile::TempDir;
 
 use super::Options;
 use super::step::Command;
+use crate::host;
 use crate::query::TIMEOUT;
 
 /// Commands per write. Their bytes fit in the socket's buffers, so a server that waits for its replies to be read
 /// cannot block the write.
 const PIPELINE_COMMANDS: usize = 128;
 
-const PINION_FLAGS: &str = "--memcached-port 0 --spin-us 0 --maxmemory 256mb --maxmemory-policy noeviction";
+const PINION_FLAGS: &str = "--maxmemory 256mb --maxmemory-policy noeviction";
 /// A blocked client's timeout is noticed `hz` times per second. SORT ALPHA must not depend on the environment.
 const PEER_FLAGS: &str = "--hz 500 --locale-collate C";
 
@@ -42,14 +44,14 @@ impl Servers {
     /// Starts the servers that `options` need.
     pub fn start(options: &Options) -> io::Result<Servers> {
         let directory = tempfile::Builder::new().prefix("pinion-diff-").tempdir()?;
-        let cpus: Vec<String> = core_affinity::get_core_ids().iter().flatten().map(|cpu| cpu.id.to_string()).collect();
+        let cpus = host::allowed_cpus()?;
         let core_counts = options.cores.map_or(1..=2, |cores| cores..=cores);
         let mut pinions = Vec::new();
         for count in core_counts.map(usize::from) {
             let too_few = || io::Error::other(format!("this process cannot use {count} CPUs: give --cores 1"));
-            let cores = cpus.get(..count).ok_or_else(too_few)?.join(",");
+            let cores = host::cpu_list(cpus.get(..count).ok_or_else(too_few)?);
             let own = directory.path().join(count.to_string());
-            let flags = PINION_FLAGS.split(' ').chain(["--metrics-bind", "", "--cores", &cores]);
+            let flags = PINION_FLAGS.split(' ').chain(SHARED_HOST_FLAGS).chain(["--cores", &cores]);
             pinions.push(Server::start("--server", &options.server, &own, flags)?);
         }
         let peer = Server::start("--peer", &options.peer, &directory.path().join("peer"), PEER_FLAGS.split(' '))?;
