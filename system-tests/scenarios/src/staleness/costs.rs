@@ -4,14 +4,14 @@ use std::hint::black_box;
 use std::io;
 use std::time::Duration;
 
+use harness::launch::Launch;
+use harness::process::Process;
+use harness::timer::Timer;
 use pinion_client::Client;
 use tokio::time::sleep;
 
 use crate::stats::median;
 use crate::{cpu, host, print};
-use harness::launch::Launch;
-use harness::process::Process;
-use harness::timer::Timer;
 
 const KEY_COUNT: usize = 1000;
 const HIT_ROUNDS: usize = 2001;

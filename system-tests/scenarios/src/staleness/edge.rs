@@ -7,14 +7,14 @@ use std::time::Duration;
 use std::{fs, io};
 
 use client::Connection;
+use harness::launch::Launch;
+use harness::process::Process;
+use harness::proxy::{Fault, Links, Proxy};
+use harness::timer::Timer;
 
-use super::gate::Gate;
 use crate::query::{Query, TIMEOUT, info_field};
 use crate::stats::median;
 use crate::{cpu, host, print};
-use harness::launch::Launch;
-use harness::process::Process;
-use harness::timer::Timer;
 
 const ONE_WAY_NS: u64 = 40_000_000;
 const MEMORY_MIB: u64 = 256;
@@ -31,30 +31,24 @@ pub fn start(
     (directory, cpus): (&Path, &[usize]),
     home: SocketAddr,
     settings: &str,
-) -> io::Result<(Process, SocketAddr)> {
+) -> io::Result<Process> {
     let (file, path) = (directory.join("edge.toml"), serde_json::Value::from(directory.display().to_string()));
     fs::write(
         &file,
         format!("dir = {path}\nsave = ''\n[[origin]]\nname = 'home'\nurl = 'redis://{home}'\n{settings}"),
     )?;
-    let process = launch.start_with_file(&file, cpus, MEMORY_MIB)?;
-    let address = address_of(&process);
-    Ok((process, address))
-}
-
-pub fn address_of(process: &Process) -> SocketAddr {
-    process.address()
+    launch.start_with_file(&file, cpus, MEMORY_MIB)
 }
 
 pub fn run(launch: &Launch, timer: &Timer<'_>) -> io::Result<()> {
     let [edge_cpu, own_cpu, ..] = host::allowed_cpus()?[..] else { return Err(io::Error::other("it needs 2 CPUs")) };
-    let (home, listener, directory) = (launch.start(&[own_cpu], MEMORY_MIB)?, Gate::listen()?, tempfile::tempdir()?);
-    let (edge, address) =
-        start(launch, (directory.path(), &[edge_cpu]), listener.local_addr()?, "key = 'e:{id:text}'")?;
+    let (home, directory) = (launch.start(&[own_cpu], MEMORY_MIB)?, tempfile::tempdir()?);
+    let proxy = host::on_cpus(&[own_cpu], Proxy::start)??;
+    proxy.inject(Links::All, Fault::Delay(ONE_WAY_NS));
+    let edge = start(launch, (directory.path(), &[edge_cpu]), proxy.forward(home.address())?, "key = 'e:{id:text}'")?;
     host::pin_to(own_cpu)?;
-    Gate::with_delay(ONE_WAY_NS).forward(listener, address_of(&home))?;
     let connect = |address| Connection::connect(address, TIMEOUT);
-    let (mut at_home, mut at_edge) = (connect(address_of(&home))?, connect(address)?);
+    let (mut at_home, mut at_edge) = (connect(home.address())?, connect(edge.address())?);
     for number in 0..KEY_COUNT {
         at_home.call(["SET", &format!("e:{number}"), VALUE])?;
         at_edge.call(["SET", &format!("l:{number}"), VALUE])?;
@@ -95,7 +89,7 @@ fn measure_times(home: &mut Connection, edge: &mut Connection, timer: &Timer<'_>
 
 /// Compares the edge's CPU time for its home's keys with that for keys of its own, in alternating rounds.
 fn measure_hits(edge: &Process, depth: usize, timer: &Timer<'_>) -> io::Result<()> {
-    let connections = (0..CONNECTION_COUNT).map(|_| Connection::connect(address_of(edge), TIMEOUT));
+    let connections = (0..CONNECTION_COUNT).map(|_| Connection::connect(edge.address(), TIMEOUT));
     let (mut connections, mut ratios) = (connections.collect::<Result<Vec<_>, _>>()?, Vec::new());
     let (progress, mut numbers) = (timer.begin("measuring hits"), (0..).map(|at: usize| at * 7919 % KEY_COUNT));
     for round in 0..CPU_ROUNDS {

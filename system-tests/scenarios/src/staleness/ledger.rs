@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use harness::history::{Time, Timeline};
+use harness::keys::Popularity;
 use hdrhistogram::Histogram;
 use rustix::time::{ClockId, clock_gettime};
-
-use harness::keys::Popularity;
 
 pub const KEY_COUNT: u64 = 200;
 /// How the readers and the writer choose keys.
@@ -80,15 +80,16 @@ pub struct Ledger {
 
 #[derive(Default)]
 struct State {
-    /// By key: each acknowledged value with its time, in increasing order.
-    writes: BTreeMap<u64, Vec<(u64, u64)>>,
+    /// By key: the acknowledged values, which increase.
+    writes: BTreeMap<u64, Timeline<u64>>,
     tallies: BTreeMap<(usize, Kind), Tally>,
 }
 
 impl Ledger {
     pub fn record_write(&self, key: u64, value: u64) {
         // The time is taken under the lock, so no later read is judged without this write.
-        self.state().writes.entry(key).or_default().push((value, now_ns()));
+        let (mut state, now_ns) = (self.state(), now_ns());
+        state.writes.entry(key).or_default().write(Some(value), now_ns, now_ns);
         self.write_count.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -100,9 +101,10 @@ impl Ledger {
             Tally { distribution, kind, failed_count: 0, max_us: 0, staleness_us }
         });
         let Some(value) = value else { return tally.failed_count += 1 };
-        let writes = writes.get(&key).map_or(&[][..], Vec::as_slice);
-        let replaced = writes.get(writes.partition_point(|write| write.0 <= value));
-        let staleness_us = replaced.map_or(0, |write| began_ns.saturating_sub(write.1).div_ceil(1000));
+        // A value that was never acknowledged is replaced together with the one before it.
+        let is_at_most = |written: Option<&u64>| written <= Some(&value);
+        let verdict = writes.entry(key).or_default().judge(began_ns, Time::MAX, is_at_most);
+        let staleness_us = verdict.age(began_ns).expect("the missing key matches every value").div_ceil(1000);
         tally.staleness_us.record(staleness_us).expect("the histogram grows");
         tally.max_us = tally.max_us.max(staleness_us);
     }

@@ -8,7 +8,6 @@ mod chart;
 mod cluster;
 mod costs;
 mod edge;
-mod gate;
 mod ledger;
 mod readers;
 
@@ -17,13 +16,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
+use harness::launch::Launch;
+use harness::seeds::with_repeat_command;
+use harness::timer::Timer;
+
 use self::cluster::{Cluster, FAULTS};
 use self::ledger::{DISTRIBUTIONS, Kind, Ledger, Tally};
 use crate::stats::{duration, grouped};
 use crate::table::Table;
 use crate::{files, print};
-use harness::launch::Launch;
-use harness::timer::Timer;
 
 /// Flags of `pinion-bench staleness`.
 #[derive(clap::Args)]
@@ -37,6 +38,9 @@ pub struct Options {
     /// Readers of each kind, which each read about once per millisecond
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=100))]
     readers: u32,
+    /// Chooses the first fault, and the keys of the writer and the readers
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
     /// Also run readers with the package pinion_client of this Python interpreter
     #[arg(long, value_name = "PATH")]
     python: Option<PathBuf>,
@@ -44,10 +48,10 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
     /// Instead, measure a local hit of the Rust client, and the server's CPU for 1,000 clients. Needs two CPUs
-    #[arg(long, conflicts_with_all = ["runs", "readers", "python", "svg"])]
+    #[arg(long, conflicts_with_all = ["runs", "readers", "seed", "python", "svg"])]
     costs: bool,
     /// Instead, measure an edge whose home is 80 ms of round trip away. Needs two CPUs
-    #[arg(long, conflicts_with_all = ["runs", "readers", "python", "svg", "costs", "max_staleness"])]
+    #[arg(long, conflicts_with_all = ["runs", "readers", "seed", "python", "svg", "costs", "max_staleness"])]
     edge: bool,
     #[command(flatten)]
     launch: Launch,
@@ -65,29 +69,36 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     if options.edge {
         return edge::run(&options.launch, &timer);
     }
-    let (cluster, ledger) = (Cluster::start(&options.launch, bound, &timer)?, Ledger::default());
+    let outcome = measure(options, bound, &timer).and_then(|tallies| report(options, &tallies));
+    outcome.map_err(|error| with_repeat_command(error, options.seed))
+}
+
+fn measure(options: &Options, bound: Duration, timer: &Timer<'_>) -> io::Result<Vec<Tally>> {
+    let (cluster, ledger) = (Cluster::start(&options.launch, bound, timer)?, Ledger::default());
+    let seed_of = |thread: u64| thread ^ options.seed.rotate_left(32);
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Python || options.python.is_some());
     thread::scope(|scope| {
         let (cluster, ledger) = (&cluster, &ledger);
-        let mut threads = vec![scope.spawn(|| readers::write(cluster, ledger))];
-        for (kind, seed) in kinds.flat_map(|kind| (0..options.readers).map(move |_| kind)).zip(0..) {
+        let mut threads = vec![scope.spawn(|| readers::write(seed_of(u64::MAX), cluster, ledger))];
+        for (kind, seed) in kinds.flat_map(|kind| (0..options.readers).map(move |_| kind)).zip((0..).map(seed_of)) {
             threads.push(scope.spawn(move || {
                 let outcome = readers::read(kind, seed, (bound, options.python.as_deref()), cluster, ledger);
                 outcome.inspect_err(|_| ledger.is_over.store(true, Ordering::Relaxed))
             }));
         }
-        let outcome = inject(options.runs as usize, bound, cluster, ledger, &timer);
+        let outcome = inject(options, bound, cluster, ledger, timer);
         ledger.is_over.store(true, Ordering::Relaxed);
         threads.into_iter().try_for_each(|thread| thread.join().expect("it does not panic")).and(outcome)
     })?;
-    report(options, &ledger.into_tallies())
+    Ok(ledger.into_tallies())
 }
 
-fn inject(runs: usize, bound: Duration, cluster: &Cluster, ledger: &Ledger, timer: &Timer<'_>) -> io::Result<()> {
+fn inject(options: &Options, bound: Duration, cluster: &Cluster, ledger: &Ledger, timer: &Timer<'_>) -> io::Result<()> {
+    let (runs, first) = (options.runs as usize, options.seed as usize % FAULTS.len());
     let progress = timer.begin("injecting faults");
     for run in (0..runs).take_while(|_| !ledger.is_over.load(Ordering::Relaxed)) {
         ledger.distribution.store(run / FAULTS.len() % DISTRIBUTIONS.len(), Ordering::Relaxed);
-        let (name, fault) = FAULTS[run % FAULTS.len()];
+        let (name, fault) = FAULTS[(first + run) % FAULTS.len()];
         let outcome = cluster.settle(ledger, timer).and_then(|primary| fault(cluster, primary, bound, ledger, timer));
         outcome.map_err(|error| io::Error::other(format!("run {run}, {name}: {error}")))?;
         progress.set((run + 1) as f64 / runs as f64);

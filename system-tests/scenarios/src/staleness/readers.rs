@@ -11,6 +11,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use client::{Connection, Value};
+use harness::keys::KeyDraw;
+use harness::process::{Log, Process, Signal};
+use harness::program::tied;
 use pinion_client::Client;
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -19,8 +22,6 @@ use tokio::task::JoinSet;
 use super::baseline::{Baseline, CHANNEL, READ_TIMEOUT, number};
 use super::cluster::{Cluster, THIRD};
 use super::ledger::{DISTRIBUTIONS, KEY_COUNT, Kind, Ledger, key_name, now_ns};
-use harness::keys::KeyDraw;
-use harness::program::tied;
 
 const PAUSE: Duration = Duration::from_millis(1);
 /// The writer tries the next node after this time.
@@ -55,9 +56,9 @@ impl Iterator for Keys<'_> {
 }
 
 /// Writes increasing numbers. A write counts as acknowledged only if no failover can lose it.
-pub fn write(cluster: &Cluster, ledger: &Ledger) -> io::Result<()> {
+pub fn write(seed: u64, cluster: &Cluster, ledger: &Ledger) -> io::Result<()> {
     let (mut node, mut connection) = (0, None);
-    for (key, value) in Keys::new(ledger, u64::MAX, false).zip(1_u64..) {
+    for (key, value) in Keys::new(ledger, seed, false).zip(1_u64..) {
         let (name, text) = (key_name(key), value.to_string());
         let mut attempt = || {
             let connect = || Connection::connect(cluster.nodes[node].direct, WRITE_TIMEOUT);
@@ -111,8 +112,8 @@ pub fn read(
 fn read_from_server(kind: Kind, cluster: &Cluster, keys: Keys<'_>) {
     let (ledger, mut known) = (keys.ledger, None::<(SocketAddr, Connection)>);
     for key in keys {
-        let edge = cluster.edge.as_ref().filter(|_| kind == Kind::Edge);
-        let address = edge.map_or(cluster.nodes[cluster.replica.load(Ordering::Relaxed)].direct, |edge| edge.1);
+        let replica = &cluster.nodes[cluster.replica.load(Ordering::Relaxed)];
+        let address = if kind == Kind::Edge { cluster.edge.address() } else { replica.direct };
         let connect = || {
             let mut connection = Connection::connect(address, READ_TIMEOUT)?;
             (kind == Kind::Replica).then(|| connection.call(["READONLY"])).transpose().map(|_| connection)
@@ -132,7 +133,7 @@ fn read_from_server(kind: Kind, cluster: &Cluster, keys: Keys<'_>) {
 fn read_with_baseline(kind: Kind, cluster: &Cluster, keys: Keys<'_>) {
     let (ledger, mut node, mut cache) = (keys.ledger, 0, None);
     for key in keys {
-        cache = cache.or_else(|| Baseline::connect(kind, cluster.nodes[node].gated).ok());
+        cache = cache.or_else(|| Baseline::connect(kind, cluster.nodes[node].proxied).ok());
         if cache.as_mut().is_none_or(|cache| cache.read(key, ledger).is_err()) {
             ledger.record_read(kind, key, None, 0);
             cache.take().into_iter().for_each(|cache| cache.close(ledger));
@@ -143,7 +144,7 @@ fn read_with_baseline(kind: Kind, cluster: &Cluster, keys: Keys<'_>) {
 }
 
 async fn read_with_client(bound: Duration, cluster: &Cluster, keys: Keys<'_>) -> io::Result<()> {
-    let (ledger, url) = (keys.ledger, format!("redis://{}", cluster.nodes[THIRD].gated));
+    let (ledger, url) = (keys.ledger, format!("redis://{}", cluster.nodes[THIRD].proxied));
     let (builder, mut reads) = (Client::builder(&url).max_staleness(bound).timeout(READ_TIMEOUT), JoinSet::new());
     let mut client = None::<Client>;
     for key in keys {
@@ -163,16 +164,17 @@ async fn read_with_client(bound: Duration, cluster: &Cluster, keys: Keys<'_>) ->
 
 /// The process reads the keys that it is sent. Its cache has no thread, so it is stalled with this one.
 fn read_with_python(python: &Path, bound: Duration, cluster: &Cluster, mut keys: Keys<'_>) -> io::Result<()> {
-    let (port, bound_s) = (cluster.nodes[THIRD].gated.port().to_string(), bound.as_secs_f64().to_string());
-    let args = [python.display().to_string(), "-c".into(), include_str!("reader.py").into(), port, bound_s];
-    let mut child = tied(&args[0]).args(&args[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("both are pipes");
+    let (port, bound_s) = (cluster.nodes[THIRD].proxied.port().to_string(), bound.as_secs_f64().to_string());
+    let mut command = tied(python);
+    command.args(["-c", include_str!("reader.py"), &port, &bound_s]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut process = Process::spawn(&mut command, Log::AsGiven)?;
+    let (input, output, _) = process.pipes();
+    let (mut input, output) = input.take().zip(output.take()).expect("both are pipes");
     let ledger = keys.ledger;
     std::thread::scope(|scope| {
         scope.spawn(|| BufReader::new(output).lines().map_while(Result::ok).for_each(|line| record(&line, ledger)));
         let sent = keys.try_for_each(|key| input.write_all(format!("{key}\n").as_bytes()).map(|()| sleep(PAUSE)));
-        let _ = child.kill();
-        child.wait()?;
+        process.stop(Signal::KILL)?;
         sent.map_err(|_| io::Error::other("it has exited; install clients/python with pip"))
     })
 }
