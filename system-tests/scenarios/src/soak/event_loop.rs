@@ -11,6 +11,7 @@ use mio::{Events, Poll, Token};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use super::Options;
 use super::conversation::Conversation;
 use super::ledger::Ledger;
 use super::memcache::MemcacheClient;
@@ -18,6 +19,7 @@ use super::protocol_client::ProtocolClient;
 use super::resources::{Sample, sample};
 use super::roster::Roster;
 use super::scrape::{PATHS, scrape};
+use super::server::Server;
 use super::session::{Session, Turn};
 use crate::clock::{Clock, Nanos, nanos};
 
@@ -35,27 +37,10 @@ const COVER_MAX: Duration = Duration::from_secs(60);
 /// Connections opened per iteration, so that open sessions are not starved.
 const OPENED_PER_TURN: usize = 4;
 
-/// The parameters of a run.
-pub struct Plan<'a> {
-    /// The RESP address.
-    pub resp: &'a SocketAddr,
-    /// The memcached address, if any.
-    pub text: Option<SocketAddr>,
-    /// The metrics address, if any.
-    pub metrics: Option<SocketAddr>,
-    /// The server's PID.
-    pub pid: u32,
-    /// Concurrent connections.
-    pub connections: usize,
-    /// The random seed.
-    pub seed: u64,
-    /// The duration of the run.
-    pub duration: Duration,
-}
-
 /// The sessions of a run.
 pub struct EventLoop<'a> {
-    plan: &'a Plan<'a>,
+    server: &'a Server,
+    seed: u64,
     roster: Rc<Roster>,
     ledger: Rc<RefCell<Ledger>>,
     poll: Poll,
@@ -67,15 +52,16 @@ pub struct EventLoop<'a> {
 
 impl<'a> EventLoop<'a> {
     /// Creates the loop, without connecting yet.
-    pub fn new(plan: &'a Plan<'a>, roster: Roster) -> io::Result<EventLoop<'a>> {
+    pub fn new(options: &Options, server: &'a Server, roster: Roster) -> io::Result<EventLoop<'a>> {
         let ledger = Ledger { unsent: roster.each.clone(), ..Ledger::default() };
         Ok(EventLoop {
-            plan,
+            server,
+            seed: options.seed,
             roster: Rc::new(roster),
             ledger: Rc::new(RefCell::new(ledger)),
             poll: Poll::new()?,
-            slots: (0..plan.connections).map(|_| None).collect(),
-            rng: StdRng::seed_from_u64(plan.seed),
+            slots: (0..options.connections).map(|_| None).collect(),
+            rng: StdRng::seed_from_u64(options.seed),
             serial: 0,
             samples: Vec::new(),
         })
@@ -85,6 +71,7 @@ impl<'a> EventLoop<'a> {
     pub fn run(
         mut self,
         clock: &Clock,
+        duration: Duration,
         stop: &AtomicBool,
         mut look: impl FnMut(Nanos, &Ledger, &Sample),
     ) -> io::Result<(Ledger, Vec<Sample>)> {
@@ -95,12 +82,12 @@ impl<'a> EventLoop<'a> {
             if now >= next_sample {
                 next_sample = now + nanos(SAMPLE_EVERY);
                 let sample =
-                    sample(self.plan.pid, now).map_err(|e| io::Error::other(format!("the server is gone: {e}")))?;
+                    sample(self.server.pid, now).map_err(|e| io::Error::other(format!("the server is gone: {e}")))?;
                 self.samples.push(sample);
                 self.scrape();
                 look(now, &self.ledger.borrow(), &sample);
             }
-            if wound_up_at.is_none() && (self.is_done(now) || stop.load(Ordering::Relaxed)) {
+            if wound_up_at.is_none() && (self.is_done(now, nanos(duration)) || stop.load(Ordering::Relaxed)) {
                 wound_up_at = Some(now);
                 self.slots.iter_mut().flatten().for_each(Session::finish);
             }
@@ -123,7 +110,7 @@ impl<'a> EventLoop<'a> {
 
     /// Scrapes the metrics periodically. This blocks all sessions, which also exercises slow clients.
     fn scrape(&self) {
-        let Some(address) = self.plan.metrics else { return };
+        let Some(address) = self.server.metrics else { return };
         let (turn, rest) = (self.samples.len() / SAMPLES_PER_SCRAPE, self.samples.len() % SAMPLES_PER_SCRAPE);
         let (path, statuses) = PATHS[turn % PATHS.len()];
         if rest != 0 {
@@ -138,8 +125,7 @@ impl<'a> EventLoop<'a> {
     }
 
     /// True once the time is up, and every command has been answered or the grace period has passed.
-    fn is_done(&self, now: Nanos) -> bool {
-        let end = nanos(self.plan.duration);
+    fn is_done(&self, now: Nanos, end: Nanos) -> bool {
         let ledger = self.ledger.borrow();
         let is_covered = || self.roster.wanted.iter().all(|name| ledger.commands.contains_key(name));
         now >= end && (now >= end + nanos(COVER_MAX) || is_covered())
@@ -160,15 +146,15 @@ impl<'a> EventLoop<'a> {
     }
 
     /// Chooses the target and protocol of the next session.
-    fn protocol_client(&mut self) -> (&'a SocketAddr, Box<dyn ProtocolClient>) {
+    fn protocol_client(&mut self) -> (SocketAddr, Box<dyn ProtocolClient>) {
         let ledger = Rc::clone(&self.ledger);
-        match &self.plan.text {
+        match self.server.text {
             Some(target) if self.serial.is_multiple_of(TEXT_EVERY) => {
-                (target, Box::new(MemcacheClient::new(self.plan.seed, self.serial, self.roster.has_tier, ledger)))
+                (target, Box::new(MemcacheClient::new(self.seed, self.serial, self.roster.has_tier, ledger)))
             }
             _ => {
-                let protocol_client = Conversation::new(self.plan.seed, self.serial, Rc::clone(&self.roster), ledger);
-                (self.plan.resp, Box::new(protocol_client))
+                let protocol_client = Conversation::new(self.seed, self.serial, Rc::clone(&self.roster), ledger);
+                (self.server.resp, Box::new(protocol_client))
             }
         }
     }

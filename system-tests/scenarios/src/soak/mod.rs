@@ -27,15 +27,13 @@ mod recent;
 mod resources;
 mod roster;
 mod scrape;
-pub mod server;
+mod server;
 mod session;
 mod summary;
 mod templates;
 pub mod wire;
 
-use std::fs::File;
-use std::io::{self, BufWriter, IsTerminal, Write};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::thread;
@@ -43,18 +41,18 @@ use std::time::Duration;
 
 use clap::Args;
 use client::Connection;
+use harness::seeds::with_repeat_command;
 
-use self::event_loop::{EventLoop, Plan};
+use self::event_loop::EventLoop;
 use self::ledger::Ledger;
 use self::resources::{Sample, Trend, descriptors};
 use self::roster::Roster;
 use self::server::Server;
 use self::summary::Summary;
-use crate::clock::seconds;
-use crate::clock::{Clock, Nanos, nanos};
-use crate::print;
+use crate::clock::{Clock, Nanos, nanos, seconds};
 use crate::query::{Query, TIMEOUT};
 use crate::stats::grouped;
+use crate::{files, print};
 
 /// How long the server may take to notice that all clients are gone.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
@@ -117,18 +115,18 @@ pub struct Options {
 /// Runs the soak. Fails if any check failed.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     let duration = seconds(options.minutes * SECONDS_PER_MINUTE)?;
-    let mut server = options.server()?;
-    let summary = soak(options, &mut server, duration, stop).map_err(|e| match server.end() {
-        _ if print::is_stdout_closed(&e) => e,
-        Some(end) => io::Error::other(format!("{e}; it ended with {end}; seed {}", options.seed)),
-        None => io::Error::other(format!("{e}; seed {}", options.seed)),
-    })?;
-    let told = print::line(&summary);
+    let mut server = Server::of(options)?;
+    let outcome = soak(options, &server, duration, stop).map_err(|e| match server.end() {
+        Some(end) if !print::is_stdout_closed(&e) => io::Error::other(format!("{e}; it ended with {end}")),
+        _ => e,
+    });
+    outcome.and_then(|summary| report(options, &summary)).map_err(|e| with_repeat_command(e, options.seed))
+}
+
+fn report(options: &Options, summary: &Summary) -> io::Result<()> {
+    let told = print::line(summary);
     if let Some(path) = &options.json {
-        let mut file = BufWriter::new(File::create(path)?);
-        serde_json::to_writer_pretty(&mut file, &summary)?;
-        writeln!(file)?;
-        file.flush()?;
+        files::write_json(path, summary)?;
     }
     match summary.ledger.fault_count {
         0 => told,
@@ -136,7 +134,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     }
 }
 
-fn soak(options: &Options, server: &mut Server, duration: Duration, stop: &AtomicBool) -> io::Result<Summary> {
+fn soak(options: &Options, server: &Server, duration: Duration, stop: &AtomicBool) -> io::Result<Summary> {
     let mut control = Connection::connect(server.resp, TIMEOUT)?;
     let roster = Roster::ask(&mut control)?;
     let wanted = roster.wanted.clone();
@@ -151,19 +149,10 @@ fn soak(options: &Options, server: &mut Server, duration: Duration, stop: &Atomi
     let (commands, connections, seed) = (roster.arities.len(), options.connections, options.seed);
     let opening = format!("{commands} commands, maxmemory {maxmemory}, {connections} connections, seed {seed}");
     print::opening(opening, options.json.is_some())?;
-    let plan = Plan {
-        resp: &server.resp,
-        text: server.text,
-        metrics: server.metrics,
-        pid: server.pid,
-        connections: options.connections.into(),
-        seed: options.seed,
-        duration,
-    };
     let clock = Clock::start();
     let mut progress = Progress { next_line: 0, is_terminal: io::stderr().is_terminal() };
     let look = |now: Nanos, ledger: &Ledger, sample: &Sample| progress.look(now, ledger, sample);
-    let (mut ledger, samples) = EventLoop::new(&plan, roster)?.run(&clock, stop, look)?;
+    let (mut ledger, samples) = EventLoop::new(options, server, roster)?.run(&clock, duration, stop, look)?;
     let elapsed = clock.now() as f64 / nanos(Duration::from_secs(1)) as f64;
     for name in wanted.iter().filter(|name| !ledger.commands.contains_key(*name)).collect::<Vec<_>>() {
         ledger.fault(format!("{name} was never answered in this run"));
@@ -274,21 +263,5 @@ impl Progress {
         } else {
             print::stderr(line);
         }
-    }
-}
-
-impl Options {
-    fn server(&self) -> io::Result<Server> {
-        let Some(path) = &self.server else {
-            let text = (self.memcached_port > 0).then(|| self.address(self.memcached_port)).transpose()?;
-            let pid = self.pid.ok_or_else(|| io::Error::other("give the server's PID with --pid"))?;
-            return Ok(Server::attach(self.address(self.port)?, text, pid));
-        };
-        Server::start(path, &self.maxmemory, &self.flags)
-    }
-
-    fn address(&self, port: u16) -> io::Result<SocketAddr> {
-        let address = (self.host.as_str(), port).to_socket_addrs()?.next();
-        address.ok_or_else(|| io::Error::other(format!("{} has no address", self.host)))
     }
 }

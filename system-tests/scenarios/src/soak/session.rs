@@ -7,7 +7,7 @@
 //! ```
 
 use std::io::{self, Read, Write};
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use rand::rngs::StdRng;
 
 use super::protocol_client::ProtocolClient;
 use crate::clock::{Nanos, nanos};
+use crate::query;
 
 const MS: Nanos = 1_000_000;
 /// A request without a reply for this long counts as lost.
@@ -103,12 +104,12 @@ pub struct Session {
 impl Session {
     /// Connects.
     pub fn open(
-        target: &std::net::SocketAddr,
+        target: SocketAddr,
         protocol_client: Box<dyn ProtocolClient>,
         mut rng: StdRng,
         now: Nanos,
     ) -> io::Result<Session> {
-        let stream = client::Stream::connect(target, crate::query::TIMEOUT)?;
+        let stream = Stream::connect(target, query::TIMEOUT)?;
         stream.set_nonblocking(true)?;
         let behaviour = match rng.random_range(0..100) {
             0..60 => Behaviour::Steady,
@@ -443,7 +444,7 @@ mod tests {
     fn a_monitor_that_has_half_closed_when_the_run_ends_awaits_the_servers_end() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let target = listener.local_addr().unwrap();
-        let mut session = Session::open(&target, Box::new(Silent), StdRng::seed_from_u64(1), 0).unwrap();
+        let mut session = Session::open(target, Box::new(Silent), StdRng::seed_from_u64(1), 0).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
         (session.behaviour, session.ending, session.rounds_left) = (Behaviour::Monitors, Ending::HalfClose, 0);
         let mut buffer = [0; 16];
