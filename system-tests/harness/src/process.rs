@@ -17,8 +17,10 @@ use tempfile::{NamedTempFile, TempPath};
 
 use crate::ports::Ports;
 use crate::query::is_listening;
-use crate::timer::{TIMEOUT, Timer};
+use crate::timer::Timer;
 
+/// Generous, because tests share the CPUs.
+const START_MAX: Duration = Duration::from_secs(60);
 const LOG_LINES_SHOWN: usize = 6;
 const PORT_TRIES_MAX: usize = 20;
 
@@ -73,7 +75,7 @@ impl Process {
             let ports = Ports::claim(port_count)?;
             let mut process = Process::spawn(&mut command(&ports)?, log)?;
             process.ports = ports;
-            process.await_ready(TIMEOUT, |process| is_listening(process.address()))?;
+            process.await_ready(START_MAX, |process| is_listening(process.address()))?;
             Ok(process)
         };
         retry_if_port_in_use(start, |error: &io::Error| error.to_string())

@@ -5,14 +5,14 @@ use std::io;
 use std::net::SocketAddr;
 
 use client::{Connection, Value};
-
-use super::history::Observed;
-use super::run::Run;
-use super::writer::number;
 use harness::clock::Nanos;
 use harness::cluster::TIMEOUT;
 use harness::cluster::shards::shard_of;
 use harness::query::shown;
+
+use super::history::Observed;
+use super::run::Run;
+use super::writer::number;
 
 /// An upper bound on the memory that a preloaded key uses.
 pub const ITEM_BYTES_MAX: u64 = 3 * VALUE_BYTES as u64;

@@ -11,14 +11,14 @@ use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use client::Value;
+use harness::clock::{Clock, Nanos, nanos};
+use harness::node::State;
+use harness::query::shown;
 use serde::{Deserialize, Serialize};
 
 use super::history::{Findings, Loss};
 use super::outcome::Fault;
 use super::run::Run;
-use harness::clock::{Clock, Nanos, nanos};
-use harness::node::State;
-use harness::query::shown;
 
 const NS_PER_MS: u64 = 1_000_000;
 

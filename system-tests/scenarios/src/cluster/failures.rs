@@ -4,17 +4,17 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use harness::clock::{Nanos, nanos};
+use harness::cluster::map::Member;
+use harness::cluster::shards::shard_of;
+use harness::cluster::zone_of;
 use harness::process::Signal;
+use harness::proxy::{self, Links, Proxy};
 
 use super::history::{Event, KeyId};
 use super::outcome::Fault;
 use super::run::Run;
 use super::stale_client::StaleClient;
-use harness::clock::{Nanos, nanos};
-use harness::cluster::map::Member;
-use harness::cluster::shards::shard_of;
-use harness::cluster::zone_of;
-use harness::proxy::{self, Links, Proxy};
 
 /// The number of clients that query a replaced primary while it is isolated. As many more query it once it is back.
 const STALE_CLIENTS: usize = 30;

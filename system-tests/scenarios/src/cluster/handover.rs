@@ -2,12 +2,13 @@
 
 use std::io;
 
-use super::bulk;
-use super::outcome::Fault;
-use super::run::Run;
 use harness::cluster::map::Member;
 use harness::node::State;
 use harness::process::Signal;
+
+use super::bulk;
+use super::outcome::Fault;
+use super::run::Run;
 
 /// Sends CLUSTER FAILOVER to a replica.
 pub fn hand_over(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {

@@ -35,6 +35,13 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use harness::about::About;
+use harness::clock::{Clock, nanos};
+use harness::cluster::{Launch, Nodes, setup};
+use harness::files;
+use harness::print;
+use harness::seeds::with_repeat_command;
+use harness::stats::grouped;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -45,13 +52,6 @@ use self::outcome::{ClusterReport, Fault};
 use self::run::Run;
 use self::traffic::Traffic;
 use self::writer::Writer;
-use harness::about::About;
-use harness::clock::{Clock, nanos};
-use harness::cluster::{Launch, Nodes, setup};
-use harness::files;
-use harness::print;
-use harness::seeds::with_repeat_command;
-use harness::stats::grouped;
 
 const PRIMARIES_MAX: isize = 100;
 /// Each node's proxy has an address in one /24.

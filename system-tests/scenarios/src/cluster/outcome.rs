@@ -3,14 +3,14 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
-
-use super::failovers::Failover;
-use super::write_stats::WriteTimeline;
 use harness::about::About;
 use harness::clock::Nanos;
 use harness::stats::{duration, grouped, joined};
 use harness::table::Table;
+use serde::{Deserialize, Serialize};
+
+use super::failovers::Failover;
+use super::write_stats::WriteTimeline;
 
 const US_PER_S: f64 = 1e6;
 const US_PER_MS: f64 = 1e3;

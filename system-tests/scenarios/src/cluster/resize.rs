@@ -9,12 +9,13 @@
 use std::io;
 use std::net::SocketAddr;
 
-use super::handover;
-use super::outcome::{Fault, Rebalance, seconds};
-use super::run::Run;
 use harness::cluster::map::{self, Member};
 use harness::cluster::setup;
 use harness::cluster::shards::SLOT_COUNT;
+
+use super::handover;
+use super::outcome::{Fault, Rebalance, seconds};
+use super::run::Run;
 
 /// Adds a group of nodes, and gives its primary its share.
 pub fn grow(run: &mut Run<'_>, fault: &mut Fault) -> io::Result<()> {

@@ -15,6 +15,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use harness::clock::{Nanos, nanos};
+use harness::cluster::Nodes;
+use harness::cluster::map::Member;
+use harness::cluster::setup::Operator;
+use harness::cluster::shards::shard_of;
+use harness::node::State;
+use harness::stats::{duration, grouped};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
@@ -25,13 +32,6 @@ use super::history::{History, Term};
 use super::outcome::{Fault, seconds};
 use super::traffic::Traffic;
 use super::{Options, bulk, failovers, failures, handover, resize};
-use harness::clock::{Nanos, nanos};
-use harness::cluster::Nodes;
-use harness::cluster::map::Member;
-use harness::cluster::setup::Operator;
-use harness::cluster::shards::shard_of;
-use harness::node::State;
-use harness::stats::{duration, grouped};
 
 /// How often the nodes' topology is polled.
 const POLL_EVERY: Duration = Duration::from_millis(20);

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use client::{Connection, Value};
+use harness::clock::Nanos;
 
 use super::history::{KeyId, Observed};
 use super::traffic::Traffic;
 use super::writer::number;
-use harness::clock::Nanos;
 
 /// The reply timeout, counted from when the node resumes.
 const TIMEOUT: Duration = Duration::from_millis(500);

@@ -7,9 +7,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
+use harness::clock::{Clock, Nanos};
+
 use super::history::{Event, KeyId, Observed, Reply};
 use super::write_stats::WriteStats;
-use harness::clock::{Clock, Nanos};
 
 /// The maximum number of redirect latencies kept between two faults.
 const REDIRECTS_MAX: usize = 1_000_000;

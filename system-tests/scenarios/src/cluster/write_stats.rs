@@ -1,8 +1,7 @@
 //! Tracks acknowledged writes per shard: the rate over time, and the longest gap between writes.
 
-use serde::{Deserialize, Serialize};
-
 use harness::clock::Nanos;
+use serde::{Deserialize, Serialize};
 
 const SPAN_NS_MIN: Nanos = 100_000_000;
 /// Columns are widened to stay within this count.

@@ -14,13 +14,13 @@ use std::thread;
 use std::time::Duration;
 
 use client::{Connection, Value};
-
-use super::history::{Event, KeyId, Observed, Write};
-use super::traffic::Traffic;
 use harness::clock::{Nanos, nanos};
 use harness::cluster::map::{self, direct};
 use harness::cluster::shards::{SLOT_COUNT, shard_of};
 use harness::query::Query;
+
+use super::history::{Event, KeyId, Observed, Write};
+use super::traffic::Traffic;
 
 /// Keys per client. The longer until a key is rewritten, the more lost writes are detected.
 const KEYS: usize = 500;

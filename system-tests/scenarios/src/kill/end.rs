@@ -7,12 +7,12 @@ use std::thread;
 use std::time::Duration;
 
 use client::Stream;
+use harness::process::{Process, Signal};
+use harness::timer::Timer;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::TIMEOUT;
-use harness::process::{Process, Signal};
-use harness::timer::Timer;
 
 /// A clean stop flushes memory to the SSD, which takes about this long here.
 const STOP_US_MAX: u64 = 200_000;

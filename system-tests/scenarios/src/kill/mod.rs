@@ -27,13 +27,6 @@ use std::time::Duration;
 
 use clap::Args;
 use client::Connection;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
-
-use self::cycles::Cycles;
-use self::end::StopMethod;
-use self::model::Model;
-use self::writer::{PIPELINE, WRITERS, Writer};
 use harness::launch::SHARED_HOST_FLAGS;
 use harness::print;
 use harness::process::{Log, Process, Signal};
@@ -42,6 +35,13 @@ use harness::progress::Progress;
 use harness::query::Query;
 use harness::seeds::with_repeat_command;
 use harness::stats::grouped;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use self::cycles::Cycles;
+use self::end::StopMethod;
+use self::model::Model;
+use self::writer::{PIPELINE, WRITERS, Writer};
 
 /// Of the items in the SSD tier's index after a restart, at least this percentage must be readable.
 const FOUND_PERCENT_MIN: f64 = 98.0;

@@ -3,6 +3,8 @@
 use std::time::Duration;
 use std::{fs, thread};
 
+use harness::check::{Check, Outcome};
+
 use super::dataset::{Dataset, Key, Part, Scope};
 use super::host::SPARE;
 use super::node::Node;
@@ -10,7 +12,6 @@ use super::read;
 use super::run::Run;
 use super::settings::{NodeSettings, Product, Save};
 use super::writes::{KEYS_PER_TYPE, TYPES};
-use harness::check::{Check, Outcome};
 
 const BOUND: Duration = Duration::from_millis(200);
 const BATCH_COUNT: usize = 3;

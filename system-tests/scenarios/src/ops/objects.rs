@@ -6,13 +6,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use harness::check::{Check, Outcome};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::client::Reply;
 use super::node::Node;
 use super::settings::pick;
-use harness::check::{Check, Outcome};
 
 /// The start of the origin's keys. The model of the other keys ignores them.
 pub const PREFIX: &str = "object:";

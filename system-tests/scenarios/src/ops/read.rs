@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 
+use harness::check::Outcome;
+
 use super::client::Reply;
 use super::dataset::{DATABASES, Dataset, Key, Part, Scope, Value, element};
 use super::node::Node;
 use super::objects::PREFIX;
 use super::writes::{GROUP, MEMCACHED_PREFIX};
-use harness::check::Outcome;
 
 const PAGE: usize = 256;
 

@@ -9,6 +9,9 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use harness::check::{Check, Outcome, Violation};
+use harness::clock::Clock;
+use harness::seeds::Trial;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -23,9 +26,6 @@ use super::objects::Objects;
 use super::read;
 use super::settings::{MIB, Product, Settings, pick};
 use super::writes::{LARGE_KEYS, Request, Write, Writer};
-use harness::check::{Check, Outcome, Violation};
-use harness::clock::Clock;
-use harness::seeds::Trial;
 
 /// Peak resident memory may exceed `maxmemory` by this much.
 const MEMORY_TOLERANCE_PERCENT: usize = 25;

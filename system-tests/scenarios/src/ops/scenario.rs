@@ -7,6 +7,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use harness::check::{Check, Outcome};
 use rand::RngExt;
 
 use super::client::Fields;
@@ -19,7 +20,6 @@ use super::objects::{self, Objects};
 use super::run::Run;
 use super::settings::{Import, NodeSettings, Save, pick};
 use super::{action, actions};
-use harness::check::{Check, Outcome};
 
 const DUMP_WRITES: usize = 150;
 const OVERFLOW_VALUE_BYTES: usize = 1000;

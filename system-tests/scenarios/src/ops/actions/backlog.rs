@@ -1,11 +1,12 @@
 //! A backlog that fills the primary's memory, and the scripts, transactions and consumers that work it off.
 
+use harness::check::{Check, Outcome};
+
 use crate::ops::actions::values;
 use crate::ops::dataset::{Key, Part, element};
 use crate::ops::history::{Edit, Promise};
 use crate::ops::run::{Answer, Run};
 use crate::ops::writes::{GROUP, LARGE_KEYS, Write};
-use harness::check::{Check, Outcome};
 
 const WAITING: &str = "backlog-waiting";
 const RESERVED: &str = "backlog-reserved";

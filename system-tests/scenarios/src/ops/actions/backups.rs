@@ -1,5 +1,6 @@
 //! Actions that take and restore backups.
 
+use harness::check::{Check, Outcome};
 use rand::RngExt;
 
 use crate::ops::durability::Durability;
@@ -7,7 +8,6 @@ use crate::ops::history::{History, Promise};
 use crate::ops::objects::BACKUP_NAME;
 use crate::ops::read;
 use crate::ops::run::Run;
-use harness::check::{Check, Outcome};
 
 /// A completed backup.
 pub struct Backup {

@@ -4,9 +4,10 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use harness::check::{Check, Outcome};
+
 use crate::ops::client::{Client, Reply};
 use crate::ops::run::Run;
-use harness::check::{Check, Outcome};
 
 const SENDERS: usize = 8;
 /// The scripts and reads of one pipeline.

@@ -1,11 +1,11 @@
 //! Actions on snapshots and the AOF while the server keeps running.
 
+use harness::check::{Check, Outcome};
 use rand::RngExt;
 
 use super::restart;
 use crate::ops::run::{Answer, Run};
 use crate::ops::settings::{Fsync, Save, pick, yes_no};
-use harness::check::{Check, Outcome};
 
 const FULL_DISK_WRITES: usize = 30;
 

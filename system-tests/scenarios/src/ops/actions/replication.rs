@@ -1,6 +1,8 @@
 //! Actions on the links between a primary and its replicas.
 
+use harness::check::{Check, Outcome};
 use harness::process::Signal;
+use harness::proxy::Fault;
 use rand::RngExt;
 
 use super::restart::{self, Stop};
@@ -9,8 +11,6 @@ use crate::ops::client::Fields;
 use crate::ops::history::Promise;
 use crate::ops::run::Run;
 use crate::ops::settings::{Product, pick};
-use harness::check::{Check, Outcome};
-use harness::proxy::Fault;
 
 /// Longer than the handshake replies, so a stall after this many bytes falls within the snapshot.
 const HANDSHAKE_BYTES: usize = 200;

@@ -6,7 +6,9 @@ use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use harness::check::{Check, Outcome};
 use harness::process::Signal;
+use harness::proxy::Fault;
 use rand::RngExt;
 
 use super::{persistence, replication};
@@ -16,8 +18,6 @@ use crate::ops::node::Node;
 use crate::ops::read;
 use crate::ops::run::{Answer, Run};
 use crate::ops::settings::{NodeSettings, pick};
-use harness::check::{Check, Outcome};
-use harness::proxy::Fault;
 
 /// Writes that are sent after the signal, unless the connection ends first.
 const LATE_WRITES_MAX: usize = 50;

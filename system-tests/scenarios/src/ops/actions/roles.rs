@@ -1,12 +1,13 @@
 //! Actions that make a replica the primary.
 
+use harness::check::{Check, Outcome};
+
 use super::replication;
 use super::restart::{self, Stop};
 use crate::ops::durability::Durability;
 use crate::ops::history::{Promise, Version};
 use crate::ops::run::Run;
 use crate::ops::settings::Product;
-use harness::check::{Check, Outcome};
 
 /// FAILOVER to a replica, which must lose no write.
 pub fn failover(run: &mut Run) -> Outcome {

@@ -1,5 +1,6 @@
 //! Actions on the data: many keys, large values, FLUSHALL, and a comparison of every server with the model.
 
+use harness::check::{Check, Outcome};
 use rand::RngExt;
 
 use crate::ops::dataset::Key;
@@ -7,7 +8,6 @@ use crate::ops::history::{Edit, Promise};
 use crate::ops::run::Run;
 use crate::ops::settings::{Save, pick};
 use crate::ops::writes::{LARGE_KEYS, TYPES, Write};
-use harness::check::{Check, Outcome};
 
 const BATCH_BYTES: usize = 100_000;
 const BATCH_ELEMENTS_MAX: usize = 2000;

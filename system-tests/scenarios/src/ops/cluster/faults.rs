@@ -3,15 +3,15 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use harness::check::Outcome;
 use harness::process::{Log, Process, Signal};
+use harness::program::on_path;
+use harness::program::tied;
 
 use super::layout::settle;
 use super::network::Fault;
 use super::restarts::restart_with_timeout;
 use super::run::{Run, TIMEOUT_MS};
-use harness::check::Outcome;
-use harness::program::on_path;
-use harness::program::tied;
 
 /// The `cluster-node-timeout` of the nodes that have not had the change yet.
 const LONG_TIMEOUT_MS: u64 = 4_000;

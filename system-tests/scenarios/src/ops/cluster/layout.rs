@@ -4,12 +4,12 @@ use std::io;
 use std::time::Instant;
 
 use client::{Connection, Value};
-
-use super::run::Run;
-use super::writers::KEYS;
 use harness::check::{Check, Outcome};
 use harness::cluster::map::{self, Member};
 use harness::query::Query;
+
+use super::run::Run;
+use super::writers::KEYS;
 
 /// A sorted set that is large enough to migrate in pieces, and its size.
 const LARGE_KEY: &str = "ranking";

@@ -3,12 +3,12 @@
 use std::fs;
 use std::time::Instant;
 
+use harness::check::{Check, Outcome};
+use harness::query::is_listening;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::run::Run;
-use harness::check::{Check, Outcome};
-use harness::query::is_listening;
 
 /// Kills a node, and starts it again before or after its failover.
 pub fn kill(run: &mut Run) -> Outcome {

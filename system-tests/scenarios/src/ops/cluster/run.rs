@@ -5,7 +5,10 @@ use std::time::{Duration, Instant};
 use std::{fmt, thread};
 use std::{fs, io};
 
+use harness::check::{Check, Outcome};
+use harness::cluster::map::Member;
 use harness::process::Signal;
+use harness::seeds::Trial;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -14,9 +17,6 @@ use super::Options;
 use super::network::Network;
 use super::node::Node;
 use super::writers::Writers;
-use harness::check::{Check, Outcome};
-use harness::cluster::map::Member;
-use harness::seeds::Trial;
 
 /// The `cluster-node-timeout` of a new node.
 pub const TIMEOUT_MS: u64 = 1_000;

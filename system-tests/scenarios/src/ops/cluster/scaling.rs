@@ -1,13 +1,13 @@
 //! Actions that change roles, or add and remove nodes.
 
+use harness::check::{Check, Outcome};
+use harness::cluster::map::Member;
 use harness::process::Signal;
 use rand::RngExt;
 
 use super::layout::settle;
 use super::network::NODES_MAX;
 use super::run::Run;
-use harness::check::{Check, Outcome};
-use harness::cluster::map::Member;
 
 /// Promotes a replica.
 pub fn failover(run: &mut Run) -> Outcome {

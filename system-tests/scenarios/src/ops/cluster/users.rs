@@ -1,11 +1,11 @@
 //! An action that deletes a user while a node is cut off.
 
 use client::Connection;
+use harness::check::{Check, Outcome};
 
 use super::faults::{inject, repair};
 use super::network::Fault;
 use super::run::Run;
-use harness::check::{Check, Outcome};
 
 /// Creates a user with a connection to every node, cuts one node off, and deletes the user through another. From the
 /// reply on, no node may serve it.

@@ -1,13 +1,13 @@
 //! What applications and operators do to the database and to the server.
 
 use client::Value;
+use harness::check::{Check, Outcome};
 use rand::RngExt;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::run::Run;
 use super::schema;
 use crate::ops::action::{Action, action};
-use harness::check::{Check, Outcome};
 
 /// All actions.
 pub fn table<'a>() -> Vec<Action<Run<'a>>> {
