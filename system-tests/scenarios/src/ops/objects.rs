@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use harness::check::{Check, Outcome};
+use harness::history::{Time, Timeline, Verdict};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -49,16 +50,16 @@ pub fn configure(root: &Path, url: Option<&str>) -> Outcome {
 
 /// What the bucket holds.
 pub struct Objects {
-    /// By key: the last acknowledged value, and those of later writes that failed. A missing object is null.
-    values: Vec<Vec<Reply>>,
-    write_count: usize,
+    /// By key. A write that has failed stays in doubt.
+    timelines: Vec<Timeline<Reply>>,
+    write_count: Time,
     rng: StdRng,
 }
 
 impl Objects {
     /// An empty bucket.
     pub fn new(seed: u64) -> Objects {
-        Objects { values: vec![vec![Reply::Null]; KEY_COUNT], write_count: 0, rng: StdRng::seed_from_u64(seed) }
+        Objects { timelines: vec![Timeline::default(); KEY_COUNT], write_count: 0, rng: StdRng::seed_from_u64(seed) }
     }
 
     /// Sets or deletes a few objects through the primary, caches them, and evicts some copies to its SSD tier.
@@ -69,12 +70,12 @@ impl Objects {
             let (index, width) = (self.rng.random_range(0..KEY_COUNT), pick(&mut self.rng, &[8, 8, 3000]));
             let (key, text) = (format!("{PREFIX}{index}"), format!("{:<width$}", self.write_count));
             let (reply, value) = match self.rng.random_ratio(1, 4) {
-                true => (primary.ask(&["DEL", &key])?, Reply::Null),
-                false => (primary.ask(&["SET", &key, &text])?, Reply::Text(text)),
+                true => (primary.ask(&["DEL", &key])?, None),
+                false => (primary.ask(&["SET", &key, &text])?, Some(Reply::Text(text))),
             };
             match reply.error() {
-                None => self.values[index] = vec![value],
-                Some(error) if is_expected(error) => self.values[index].push(value),
+                None => self.timelines[index].write(value, self.write_count, self.write_count),
+                Some(error) if is_expected(error) => self.timelines[index].send(value, self.write_count),
                 Some(error) => return Err(primary.refusal(&format!("a write of {key}"), error)),
             }
             self.verify_key(primary, index)?;
@@ -92,15 +93,16 @@ impl Objects {
     }
 
     fn verify_key(&self, node: &mut Node, index: usize) -> Outcome {
-        let (key, allowed) = (format!("{PREFIX}{index}"), &self.values[index]);
+        let (key, timeline, now) = (format!("{PREFIX}{index}"), &self.timelines[index], self.write_count);
         let reply = node.ask(&["GET", &key])?;
+        let verdict = timeline.judge(now, now, |value| *value.unwrap_or(&Reply::Null) == reply);
         match reply.error() {
             Some(error) if is_expected(error) => Ok(()),
             Some(error) => Err(node.refusal(&format!("GET {key}"), error)),
-            None if allowed.contains(&reply) => Ok(()),
+            None if verdict == Verdict::Current => Ok(()),
             None => {
-                let [found, newest] = [&reply, &allowed[0]].map(|reply| reply.text().trim_end());
-                let detail = format!("node {} has write {found:?} of {key}, and the bucket {newest:?}", node.number);
+                let [found, newest] = [Some(&reply), timeline.newest()].map(|it| it.map_or("", Reply::text).trim_end());
+                let detail = format!("node {} has write {found:?} of {key}, and the last is {newest:?}", node.number);
                 Err(Check::StaleRead.violated(detail))
             }
         }
