@@ -62,7 +62,7 @@ impl Servers {
 
     /// Index of the node that owns a product.
     pub fn owner(&self, id: u64) -> usize {
-        shard_of(cache::slot(key(id).as_bytes()), self.connections.len())
+        shard_of(client::key_slot(key(id).as_bytes()), self.connections.len())
     }
 
     /// Reads a product from its owner, and checks it.

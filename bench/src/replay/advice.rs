@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use advisor::{Advisor, FILL, Setup, memory_sizes};
-use cache::Routing;
-use cache::sample::{SampleKind, SampleReceiver, SampledItem, Sampler, sample_queue};
-use cache::successors::{Predictor, Successors};
 use item::{Key, Keyspace};
+use keyspace::Routing;
+use keyspace::sample::{SampleKind, SampleReceiver, SampledItem, Sampler, sample_queue};
+use keyspace::successors::{Predictor, Successors};
 use status::advice::{CurvePoint, PRESENT};
 
 use super::shard::Shard;

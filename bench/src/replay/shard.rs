@@ -51,7 +51,7 @@ const NUMBER_BYTES: usize = size_of::<u64>();
 
 /// Hashes only the leading number; the rest of the key is long padding.
 fn hash_of(key: &[u8], seed: u64) -> u64 {
-    cache::Routing::with_seed(seed).place(&key[..NUMBER_BYTES]).hash
+    keyspace::Routing::with_seed(seed).place(&key[..NUMBER_BYTES]).hash
 }
 
 fn slot_of(key: &[u8]) -> u16 {

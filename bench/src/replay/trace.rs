@@ -237,7 +237,7 @@ fn key_of(text: &[u8]) -> Result<u64, String> {
         return Err(format!("a spreadsheet has shortened the key to `{text}`: use the original table"));
     }
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-    Ok(number.unwrap_or_else(|| cache::Routing::with_seed(0).place(text).hash))
+    Ok(number.unwrap_or_else(|| keyspace::Routing::with_seed(0).place(text).hash))
 }
 
 /// Parses an integer, or a fraction for times. Returns `default` if the field is absent.
