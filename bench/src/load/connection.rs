@@ -12,7 +12,7 @@ use std::io::IoSlice;
 use uring::Outgoing;
 
 use super::protocol::Protocol;
-use super::reply::{ItemSpan, Reply, Scan};
+use super::reply::{ItemSpan, Reply, Stop};
 use super::socket::OpenSocket;
 use super::workload::RequestKind;
 use crate::clock::Nanos;
@@ -148,13 +148,13 @@ impl Connection {
                     Some(RequestKind::Get { .. } | RequestKind::Set { .. }) | None => protocol.scan(rest),
                 };
                 match scan {
-                    Scan::Reply(answer, consumed) => {
+                    Ok((answer, consumed)) => {
                         each(pending.pop_front().ok_or(ProtocolError)?, keys.range(..key_count), answer);
                         keys.drain(..key_count);
                         at += consumed;
                     }
-                    Scan::Incomplete => return Ok(at),
-                    Scan::Broken => return Err(ProtocolError),
+                    Err(Stop::Incomplete) => return Ok(at),
+                    Err(Stop::Broken) => return Err(ProtocolError),
                 }
             }
         };

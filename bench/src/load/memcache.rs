@@ -1,6 +1,8 @@
-//! Encodes and scans get, set and delete in the memcached text protocol.
+//! Encodes set and scans replies in the memcached text protocol, and has what it shares with the meta commands.
 
-use super::reply::{ItemSpan, Items, Reply, Scan, find_crlf, parse_length};
+use std::ops::Range;
+
+use super::reply::{ItemSpan, Items, Reply, Scan, Stop, line_at, value_at};
 
 /// Thirty days. memcached reads a larger TTL as a Unix timestamp.
 pub const TTL_S_MAX: u64 = 60 * 60 * 24 * 30;
@@ -8,34 +10,15 @@ pub const TTL_S_MAX: u64 = 60 * 60 * 24 * 30;
 const END: &[u8] = b"END\r\n";
 const VALUE: &[u8] = b"VALUE ";
 
-/// Appends `get key`.
-pub fn write_get(key: &[u8], out: &mut Vec<u8>) {
-    out.extend_from_slice(b"get ");
+/// The offsets of an item's key, if the reply has it, and of its value.
+pub type ItemOffsets = (Option<Range<usize>>, Range<usize>);
+
+/// Appends a key between two texts.
+#[inline]
+pub fn write_between(before: &[u8], key: &[u8], after: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(before);
     out.extend_from_slice(key);
-    out.extend_from_slice(b"\r\n");
-}
-
-/// Appends `delete key`.
-pub fn write_delete(key: &[u8], out: &mut Vec<u8>) {
-    out.extend_from_slice(b"delete ");
-    out.extend_from_slice(key);
-    out.extend_from_slice(b"\r\n");
-}
-
-/// Starts a multi-key `get`. Add keys with [`write_key`], and finish with [`end_get_many`].
-pub fn begin_get_many(out: &mut Vec<u8>) {
-    out.extend_from_slice(b"get");
-}
-
-/// Appends one key of a multi-key `get`.
-pub fn write_key(key: &[u8], out: &mut Vec<u8>) {
-    out.push(b' ');
-    out.extend_from_slice(key);
-}
-
-/// Ends a multi-key `get`.
-pub fn end_get_many(out: &mut Vec<u8>) {
-    out.extend_from_slice(b"\r\n");
+    out.extend_from_slice(after);
 }
 
 /// Appends `set key 0 expiry bytes` and the value; `write_value` appends exactly `value_bytes`.
@@ -47,82 +30,75 @@ pub fn write_set(
     write_value: impl FnOnce(&mut Vec<u8>),
 ) {
     let mut digits = itoa::Buffer::new();
-    out.extend_from_slice(b"set ");
-    out.extend_from_slice(key);
-    out.extend_from_slice(b" 0 ");
+    write_between(b"set ", key, b" 0 ", out);
     out.extend_from_slice(digits.format(expire_s.unwrap_or(0).min(TTL_S_MAX)).as_bytes());
-    out.push(b' ');
-    out.extend_from_slice(digits.format(value_bytes).as_bytes());
-    out.extend_from_slice(b"\r\n");
+    write_between(b" ", digits.format(value_bytes).as_bytes(), b"\r\n", out);
     write_value(out);
     out.extend_from_slice(b"\r\n");
 }
 
 /// Reads the first reply.
 pub fn scan(input: &[u8]) -> Scan<'_> {
-    let Some(end) = find_crlf(input, 0) else {
-        return if could_begin_a_reply(input) { Scan::Incomplete } else { Scan::Broken };
-    };
-    let line = &input[..end];
+    let (line, next) = reply_line(input, 0)?;
     if let Some(rest) = line.strip_prefix(VALUE) {
-        return scan_value(input, rest, end + 2);
+        let (_, value) = item(input, rest, next)?;
+        let end = value.end + 2 + END.len();
+        let is_last = input.get(value.end + 2..end).ok_or(Stop::Incomplete)? == END;
+        return if is_last { Ok((Reply::Value(&input[value]), end)) } else { Err(Stop::Broken) };
     }
     match line {
-        b"STORED" | b"DELETED" => Scan::Reply(Reply::Stored, end + 2),
-        b"END" | b"NOT_FOUND" => Scan::Reply(Reply::Miss, end + 2),
-        b"NOT_STORED" | b"ERROR" => Scan::Reply(Reply::Refused(line), end + 2),
-        _ if line.starts_with(b"SERVER_ERROR") || line.starts_with(b"CLIENT_ERROR") => {
-            Scan::Reply(Reply::Refused(line), end + 2)
-        }
-        _ => Scan::Broken,
+        b"STORED" | b"DELETED" => Ok((Reply::Stored, next)),
+        b"END" | b"NOT_FOUND" => Ok((Reply::Miss, next)),
+        b"NOT_STORED" | b"ERROR" => Ok((Reply::Refused(line), next)),
+        _ if line.starts_with(b"SERVER_ERROR") || line.starts_with(b"CLIENT_ERROR") => Ok((Reply::Refused(line), next)),
+        _ => Err(Stop::Broken),
     }
-}
-
-/// Every reply starts with a capital letter. This cheap test is enough to detect a desynchronised stream.
-pub fn could_begin_a_reply(input: &[u8]) -> bool {
-    input.first().is_none_or(u8::is_ascii_uppercase)
-}
-
-/// `rest` is `key flags bytes [cas]`; the value starts at `start` and "END" follows it.
-fn scan_value<'a>(input: &'a [u8], rest: &[u8], start: usize) -> Scan<'a> {
-    let Some(bytes) = rest.split(|&byte| byte == b' ').nth(2).and_then(parse_length) else { return Scan::Broken };
-    let end = start + bytes;
-    let Some(trailer) = input.get(end..end + 2 + END.len()) else { return Scan::Incomplete };
-    if !trailer.starts_with(b"\r\n") || !trailer.ends_with(END) {
-        return Scan::Broken;
-    }
-    Scan::Reply(Reply::Value(&input[start..end]), end + trailer.len())
 }
 
 /// Scans the reply to a multi-key `get`: items up to END, or any reply that [`scan`] accepts.
 pub fn scan_items<'a>(input: &'a [u8], spans: &'a mut Vec<ItemSpan>) -> Scan<'a> {
+    scan_list(input, spans, [VALUE, b"END"], item, scan)
+}
+
+/// Scans items, whose lines start with `prefix`, up to the line `last`. `item` gets the rest of an item's line and the
+/// offset after it. Any other line, such as an error in the middle, is left to `scan` and ends the reply.
+#[inline]
+pub fn scan_list<'a>(
+    input: &'a [u8],
+    spans: &'a mut Vec<ItemSpan>,
+    [prefix, last]: [&[u8]; 2],
+    item: impl Fn(&[u8], &[u8], usize) -> Result<ItemOffsets, Stop>,
+    scan: impl Fn(&'a [u8]) -> Scan<'a>,
+) -> Scan<'a> {
     let mut at = 0;
     spans.clear();
-    while let Some(end) = find_crlf(input, at) {
-        let line = &input[at..end];
-        let Some(rest) = line.strip_prefix(VALUE) else {
-            return match line {
-                b"END" => Scan::Reply(Reply::Items(Items::new(input, spans)), end + 2),
-                // An error in the middle ends the reply.
-                _ => scan(&input[at..]).offset_by(at),
-            };
+    loop {
+        let (line, next) = reply_line(input, at)?;
+        let (key, value) = match line.strip_prefix(prefix) {
+            Some(rest) => item(input, rest, next)?,
+            None if line == last => return Ok((Reply::Items(Items::new(input, spans)), next)),
+            None => return scan(&input[at..]).map(|(reply, consumed)| (reply, at + consumed)),
         };
-        let mut words = rest.split(|byte| *byte == b' ');
-        let (Some(key), Some(bytes)) = (words.next(), words.nth(1).and_then(parse_length)) else {
-            return Scan::Broken;
-        };
-        let (key_start, value_start) = (at + VALUE.len(), end + 2);
-        let value_end = value_start + bytes;
-        match input.get(value_end..value_end + 2) {
-            None => return Scan::Incomplete,
-            Some(b"\r\n") => {}
-            Some(_) => return Scan::Broken,
-        }
-        let key = Some(key_start..key_start + key.len());
-        spans.push(ItemSpan { key, value: Some(value_start..value_end) });
-        at = value_end + 2;
+        at = value.end + 2;
+        spans.push(ItemSpan { key, value: Some(value) });
     }
-    if could_begin_a_reply(&input[at..]) { Scan::Incomplete } else { Scan::Broken }
+}
+
+/// Like [`line_at`]. Every reply starts with a capital letter, which is enough to detect a desynchronised stream
+/// without waiting for the end of a line.
+#[inline]
+pub fn reply_line(input: &[u8], from: usize) -> Result<(&[u8], usize), Stop> {
+    let could_be_reply = || input.get(from).is_none_or(u8::is_ascii_uppercase);
+    line_at(input, from).map_err(|stop| if could_be_reply() { stop } else { Stop::Broken })
+}
+
+/// `rest` is `key flags bytes [cas]`, and the value starts at `start`.
+#[inline]
+fn item(input: &[u8], rest: &[u8], start: usize) -> Result<ItemOffsets, Stop> {
+    let mut words = rest.split(|byte| *byte == b' ');
+    let (key, digits) = words.next().zip(words.nth(1)).ok_or(Stop::Broken)?;
+    let key_start = start - 2 - rest.len();
+    Ok((Some(key_start..key_start + key.len()), value_at(input, start, digits)?))
 }
 
 #[cfg(test)]
@@ -178,26 +154,14 @@ mod tests {
         for input in
             ["+OK\r\n", "VALUE k 0\r\n", "VALUE k 0 1\r\nabc", "VALUE k 0 1\r\na\r\nx", "VALUE k 0 0\r\n\r\nHM\r\n"]
         {
-            assert_eq!(scan_items(input.as_bytes(), &mut Vec::new()), Scan::Broken, "{input:?}");
+            assert_eq!(scan_items(input.as_bytes(), &mut Vec::new()), Err(Stop::Broken), "{input:?}");
         }
     }
 
     #[test]
     fn invalid_replies_are_rejected() {
         for input in ["+OK\r\n", "x", "VALUE k 0 x\r\n", "VALUE k\r\n", "HELLO\r\n", "VALUE k 0 1\r\nab\r\nEND\r\n"] {
-            assert_eq!(scan(input.as_bytes()), Scan::Broken, "{input:?}");
+            assert_eq!(scan(input.as_bytes()), Err(Stop::Broken), "{input:?}");
         }
-    }
-
-    #[test]
-    fn requests_are_written_as_lines() {
-        let mut out = Vec::new();
-        write_get(b"k1", &mut out);
-        begin_get_many(&mut out);
-        write_key(b"k1", &mut out);
-        write_key(b"k2", &mut out);
-        end_get_many(&mut out);
-        write_set(b"k", 2, Some(7), &mut out, |out| out.extend_from_slice(b"ab"));
-        assert_eq!(String::from_utf8(out).unwrap(), "get k1\r\nget k1 k2\r\nset k 0 7 2\r\nab\r\n");
     }
 }

@@ -1,5 +1,6 @@
 //! The protocols that the load generator speaks.
 
+use super::memcache::write_between;
 use super::reply::{ItemSpan, Scan};
 use super::{memcache, meta, resp};
 
@@ -25,8 +26,8 @@ impl Protocol {
     pub fn write_get(self, key: &[u8], out: &mut Vec<u8>) {
         match self {
             Protocol::Resp | Protocol::Resp3 => resp::write_get(key, out),
-            Protocol::MemcacheText => memcache::write_get(key, out),
-            Protocol::MemcacheMeta => meta::write_get(key, out),
+            Protocol::MemcacheText => write_between(b"get ", key, b"\r\n", out),
+            Protocol::MemcacheMeta => write_between(b"mg ", key, b" v\r\n", out),
         }
     }
 
@@ -34,8 +35,8 @@ impl Protocol {
     pub fn write_delete(self, key: &[u8], out: &mut Vec<u8>) {
         match self {
             Protocol::Resp | Protocol::Resp3 => client::encode([b"DEL".as_slice(), key], out),
-            Protocol::MemcacheText => memcache::write_delete(key, out),
-            Protocol::MemcacheMeta => meta::write_delete(key, out),
+            Protocol::MemcacheText => write_between(b"delete ", key, b"\r\n", out),
+            Protocol::MemcacheMeta => write_between(b"md ", key, b"\r\n", out),
         }
     }
 
@@ -43,8 +44,9 @@ impl Protocol {
     pub fn begin_get_many(self, count: usize, out: &mut Vec<u8>) {
         match self {
             Protocol::Resp | Protocol::Resp3 => resp::begin_get_many(count, out),
-            Protocol::MemcacheText => memcache::begin_get_many(out),
-            Protocol::MemcacheMeta => meta::begin_get_many(out),
+            Protocol::MemcacheText => out.extend_from_slice(b"get"),
+            // It is one quiet `mg` per key, followed by `mn`, whose `MN` ends the reply.
+            Protocol::MemcacheMeta => {}
         }
     }
 
@@ -52,8 +54,8 @@ impl Protocol {
     pub fn write_key(self, key: &[u8], out: &mut Vec<u8>) {
         match self {
             Protocol::Resp | Protocol::Resp3 => resp::write_key(key, out),
-            Protocol::MemcacheText => memcache::write_key(key, out),
-            Protocol::MemcacheMeta => meta::write_key(key, out),
+            Protocol::MemcacheText => write_between(b" ", key, b"", out),
+            Protocol::MemcacheMeta => write_between(b"mg ", key, b" v k q\r\n", out),
         }
     }
 
@@ -62,8 +64,8 @@ impl Protocol {
         match self {
             // The array header already gives the number of keys.
             Protocol::Resp | Protocol::Resp3 => {}
-            Protocol::MemcacheText => memcache::end_get_many(out),
-            Protocol::MemcacheMeta => meta::end_get_many(out),
+            Protocol::MemcacheText => out.extend_from_slice(b"\r\n"),
+            Protocol::MemcacheMeta => out.extend_from_slice(b"mn\r\n"),
         }
     }
 
@@ -127,5 +129,37 @@ impl std::fmt::Display for Protocol {
             Protocol::MemcacheText => "memcache text",
             Protocol::MemcacheMeta => "memcache meta",
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_are_written_as_arrays_or_lines() {
+        let resp = concat!(
+            "*2\r\n$3\r\nGET\r\n$2\r\nk1\r\n",
+            "*3\r\n$4\r\nMGET\r\n$2\r\nk1\r\n$5\r\nkey:2\r\n",
+            "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\nab\r\n",
+            "*5\r\n$3\r\nSET\r\n$1\r\nk\r\n$0\r\n\r\n$2\r\nEX\r\n$2\r\n10\r\n",
+            "*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n",
+        );
+        let text = "get k1\r\nget k1 key:2\r\nset k 0 0 2\r\nab\r\nset k 0 10 0\r\n\r\ndelete k\r\n";
+        let meta = "mg k1 v\r\nmg k1 v k q\r\nmg key:2 v k q\r\nmn\r\nms k 2\r\nab\r\nms k 0 T10\r\n\r\nmd k\r\n";
+        for (protocol, expected) in
+            [(Protocol::Resp, resp), (Protocol::MemcacheText, text), (Protocol::MemcacheMeta, meta)]
+        {
+            let mut out = Vec::new();
+            protocol.write_get(b"k1", &mut out);
+            protocol.begin_get_many(2, &mut out);
+            protocol.write_key(b"k1", &mut out);
+            protocol.write_key(b"key:2", &mut out);
+            protocol.end_get_many(&mut out);
+            protocol.write_set(b"k", 2, None, &mut out, |out| out.extend_from_slice(b"ab"));
+            protocol.write_set(b"k", 0, Some(10), &mut out, |_| {});
+            protocol.write_delete(b"k", &mut out);
+            assert_eq!(String::from_utf8(out).unwrap(), expected);
+        }
     }
 }

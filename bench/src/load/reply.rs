@@ -71,30 +71,35 @@ pub struct ItemSpan {
     pub value: Option<Range<usize>>,
 }
 
-/// The result of scanning for the first reply.
+/// The first reply of some input, and its length in bytes.
+pub type Scan<'a> = Result<(Reply<'a>, usize), Stop>;
+
+/// Why scanning found no reply.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Scan<'a> {
-    /// A complete reply and its length in bytes.
-    Reply(Reply<'a>, usize),
+pub enum Stop {
     /// More input is needed.
     Incomplete,
     /// Not a valid reply to a GET or SET.
     Broken,
 }
 
-impl Scan<'_> {
-    /// Adds `bytes` of previously consumed input to the reply's length.
-    pub fn offset_by(self, bytes: usize) -> Self {
-        match self {
-            Scan::Reply(answer, consumed) => Scan::Reply(answer, bytes + consumed),
-            Scan::Incomplete | Scan::Broken => self,
-        }
-    }
+/// The line that starts at `from`, without its CRLF, and the offset after it.
+#[inline]
+pub fn line_at(input: &[u8], from: usize) -> Result<(&[u8], usize), Stop> {
+    let rest = &input[from..];
+    let bytes = rest.windows(2).position(|pair| pair == b"\r\n").ok_or(Stop::Incomplete)?;
+    Ok((&rest[..bytes], from + bytes + 2))
 }
 
-/// Offset of the first CRLF at or after `from`.
-pub fn find_crlf(input: &[u8], from: usize) -> Option<usize> {
-    input.get(from..)?.windows(2).position(|pair| pair == b"\r\n").map(|at| from + at)
+/// The offsets of the value at `start`, whose length is given in `digits`. A CRLF must follow it.
+#[inline]
+pub fn value_at(input: &[u8], start: usize, digits: &[u8]) -> Result<Range<usize>, Stop> {
+    let end = start + parse_length(digits).ok_or(Stop::Broken)?;
+    match input.get(end..end + 2) {
+        None => Err(Stop::Incomplete),
+        Some(b"\r\n") => Ok(start..end),
+        Some(_) => Err(Stop::Broken),
+    }
 }
 
 /// Parses a decimal length. Rejects other characters, and values above 2^32.
@@ -120,14 +125,14 @@ pub fn check_at_every_cut(scan: ScanReply, stream: &[u8], expected: &[Reply<'_>]
         for end in [cut, stream.len()] {
             loop {
                 match scan(&stream[at..end], &mut Vec::new()) {
-                    Scan::Reply(answer, consumed) => {
+                    Ok((answer, consumed)) => {
                         assert!(consumed > 0 && at + consumed <= end);
                         assert_eq!(answer, expected[replies], "cut {cut}");
                         at += consumed;
                         replies += 1;
                     }
-                    Scan::Incomplete => break,
-                    Scan::Broken => panic!("cut {cut}: broken at {at}"),
+                    Err(Stop::Incomplete) => break,
+                    Err(Stop::Broken) => panic!("cut {cut}: broken at {at}"),
                 }
             }
         }

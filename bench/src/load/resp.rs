@@ -1,6 +1,6 @@
 //! Allocation-free encoding and scanning of GET, MGET and SET, specialised for the load generator's hot loop.
 
-use super::reply::{ItemSpan, Items, Reply, Scan, find_crlf, parse_length};
+use super::reply::{ItemSpan, Items, Reply, Scan, Stop, line_at, parse_length, value_at};
 
 /// Appends `GET key`.
 pub fn write_get(key: &[u8], out: &mut Vec<u8>) {
@@ -53,28 +53,16 @@ pub fn write_header(kind: u8, length: usize, out: &mut Vec<u8>) {
 
 /// Scans the reply to a GET or SET. Other types, such as arrays, count as a broken stream.
 pub fn scan(input: &[u8]) -> Scan<'_> {
-    let Some(&kind) = input.first() else { return Scan::Incomplete };
+    let kind = *input.first().ok_or(Stop::Incomplete)?;
     if !b"+-$_".contains(&kind) {
-        return Scan::Broken;
+        return Err(Stop::Broken);
     }
-    let Some(end) = find_crlf(input, 1) else { return Scan::Incomplete };
-    let line = &input[1..end];
+    let (line, next) = line_at(input, 1)?;
     match kind {
-        b'+' => Scan::Reply(Reply::Stored, end + 2),
-        b'-' => Scan::Reply(Reply::Refused(line), end + 2),
-        b'_' => Scan::Reply(Reply::Miss, end + 2),
-        _ if line == b"-1" => Scan::Reply(Reply::Miss, end + 2),
-        _ => scan_bulk(input, line, end + 2),
-    }
-}
-
-fn scan_bulk<'a>(input: &'a [u8], digits: &[u8], start: usize) -> Scan<'a> {
-    let Some(bytes) = parse_length(digits) else { return Scan::Broken };
-    let end = start + bytes;
-    match input.get(end..end + 2) {
-        None => Scan::Incomplete,
-        Some(b"\r\n") => Scan::Reply(Reply::Value(&input[start..end]), end + 2),
-        Some(_) => Scan::Broken,
+        b'+' => Ok((Reply::Stored, next)),
+        b'-' => Ok((Reply::Refused(line), next)),
+        _ if kind == b'_' || line == b"-1" => Ok((Reply::Miss, next)),
+        _ => value_at(input, next, line).map(|value| (Reply::Value(&input[value.clone()]), value.end + 2)),
     }
 }
 
@@ -83,40 +71,28 @@ pub fn scan_any(input: &[u8]) -> Scan<'_> {
     if input.first().is_some_and(|kind| b"-$_".contains(kind)) {
         return scan(input);
     }
-    match client::Scanner::default().scan(input) {
-        Ok(Some(end)) => Scan::Reply(Reply::Stored, end),
-        Ok(None) => Scan::Incomplete,
-        Err(_) => Scan::Broken,
-    }
+    let end = client::Scanner::default().scan(input).map_err(|_| Stop::Broken)?;
+    Ok((Reply::Stored, end.ok_or(Stop::Incomplete)?))
 }
 
 /// Scans the reply to an MGET: an array of values and nulls, or any reply that [`scan`] accepts.
 pub fn scan_items<'a>(input: &'a [u8], spans: &'a mut Vec<ItemSpan>) -> Scan<'a> {
-    if input.first().is_some_and(|kind| *kind != b'*') {
+    if input.first() != Some(&b'*') {
         return scan(input);
     }
-    let Some(end) = find_crlf(input, 1) else { return Scan::Incomplete };
-    let Some(count) = parse_length(&input[1..end]) else { return Scan::Broken };
-    let mut at = end + 2;
+    let (count, mut at) = line_at(input, 1)?;
     spans.clear();
-    for _ in 0..count {
-        match scan(&input[at..]) {
-            Scan::Reply(Reply::Value(value), consumed) => {
-                let end = at + consumed - 2;
-                spans.push(ItemSpan { key: None, value: Some(end - value.len()..end) });
-                at += consumed;
-            }
-            Scan::Reply(Reply::Miss, consumed) => {
-                spans.push(ItemSpan { key: None, value: None });
-                at += consumed;
-            }
-            Scan::Incomplete => return Scan::Incomplete,
-            Scan::Broken | Scan::Reply(Reply::Stored | Reply::Refused(_) | Reply::Items(_), _) => {
-                return Scan::Broken;
-            }
-        }
+    for _ in 0..parse_length(count).ok_or(Stop::Broken)? {
+        let (item, consumed) = scan(&input[at..])?;
+        at += consumed;
+        let value = match item {
+            Reply::Value(value) => Some(at - 2 - value.len()..at - 2),
+            Reply::Miss => None,
+            Reply::Stored | Reply::Refused(_) | Reply::Items(_) => return Err(Stop::Broken),
+        };
+        spans.push(ItemSpan { key: None, value });
     }
-    Scan::Reply(Reply::Items(Items::new(input, spans)), at)
+    Ok((Reply::Items(Items::new(input, spans)), at))
 }
 
 #[cfg(test)]
@@ -177,39 +153,21 @@ mod tests {
                 Reply::Miss,
             ],
         );
-        assert_eq!(scan_any(b"hello\r\n"), Scan::Broken);
+        assert_eq!(scan_any(b"hello\r\n"), Err(Stop::Broken));
     }
 
     #[test]
     fn invalid_items_are_rejected() {
         for input in ["*x\r\n", "*-1\r\n", "*1\r\n+OK\r\n", "*1\r\n*1\r\n", "*1\r\n-ERR\r\n", "*1\r\n:1\r\n", ":1\r\n"]
         {
-            assert_eq!(scan_items(input.as_bytes(), &mut Vec::new()), Scan::Broken, "{input:?}");
+            assert_eq!(scan_items(input.as_bytes(), &mut Vec::new()), Err(Stop::Broken), "{input:?}");
         }
     }
 
     #[test]
     fn invalid_replies_are_rejected() {
         for input in ["*1\r\n", ":1\r\n", "x", "\r\n", "$x\r\n", "$99999999999\r\n", "$1\r\nabc", "$-2\r\n"] {
-            assert_eq!(scan(input.as_bytes()), Scan::Broken, "{input:?}");
+            assert_eq!(scan(input.as_bytes()), Err(Stop::Broken), "{input:?}");
         }
-    }
-
-    #[test]
-    fn requests_are_written_as_arrays() {
-        let mut out = Vec::new();
-        write_get(b"k1", &mut out);
-        begin_get_many(2, &mut out);
-        write_key(b"k1", &mut out);
-        write_key(b"key:2", &mut out);
-        write_set(b"k", 2, None, &mut out, |out| out.extend_from_slice(b"ab"));
-        write_set(b"k", 0, Some(10), &mut out, |_| {});
-        let expected = concat!(
-            "*2\r\n$3\r\nGET\r\n$2\r\nk1\r\n",
-            "*3\r\n$4\r\nMGET\r\n$2\r\nk1\r\n$5\r\nkey:2\r\n",
-            "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\nab\r\n",
-            "*5\r\n$3\r\nSET\r\n$1\r\nk\r\n$0\r\n\r\n$2\r\nEX\r\n$2\r\n10\r\n",
-        );
-        assert_eq!(String::from_utf8(out).unwrap(), expected);
     }
 }

@@ -416,7 +416,7 @@ impl Generator {
 
 #[cfg(test)]
 mod tests {
-    use super::super::reply::{Reply, Scan};
+    use super::super::reply::Reply;
     use super::*;
 
     fn workload(ratio: &str) -> Workload {
@@ -463,7 +463,7 @@ mod tests {
             }
         }
         let mut spans = Vec::new();
-        let Scan::Reply(Reply::Items(items), consumed) = protocol.scan_items(&bytes, &mut spans) else {
+        let Ok((Reply::Items(items), consumed)) = protocol.scan_items(&bytes, &mut spans) else {
             panic!("{reply:?}: no items")
         };
         assert_eq!(consumed, bytes.len(), "{reply:?}");

@@ -13,7 +13,7 @@ use status::advice::{CurvePoint, PRESENT};
 
 use super::shard::Shard;
 use super::trace::{Access, Request, Trace};
-use super::{Footprint, Job, Options, References, Unit, jobs, name_of};
+use super::{Footprint, Hits, Job, Options, References, Unit, jobs, name_of};
 use crate::print;
 use crate::progress::Progress;
 use crate::stats::grouped;
@@ -127,14 +127,14 @@ fn compare_curve(path: &Path, job: &Job, keys_max: usize) -> io::Result<(f64, Ve
         shards.iter_mut().for_each(|shard| shard.request(&request));
         if number % REQUESTS_PER_BATCH == 0 {
             if !watcher.advisor.is_warm() {
-                shards.iter_mut().for_each(|shard| (shard.reads, shard.hits) = (0, 0));
+                shards.iter_mut().for_each(|shard| shard.counts = Hits::default());
             }
             watcher.flush();
         }
     }
     watcher.flush();
     let advice = watcher.advisor.advise(0);
-    let error = |(point, shard): (&CurvePoint, &Shard)| (point.hit_ratio - shard.hit_ratio()).abs() * 100.0;
+    let error = |(point, shard): (&CurvePoint, &Shard)| (point.hit_ratio - shard.counts.ratio()).abs() * 100.0;
     Ok((advice.sampled_share, advice.memory.iter().zip(&shards).map(error).collect()))
 }
 
@@ -152,7 +152,7 @@ fn tuning_gain(path: &Path, job: &Job, keys_max: usize) -> io::Result<f64> {
             tuned.set_tuning(watcher.sampler.tuning());
         }
     }
-    Ok((tuned.hit_ratio() - plain.hit_ratio()) * 100.0)
+    Ok((tuned.counts.ratio() - plain.counts.ratio()) * 100.0)
 }
 
 fn compare_prefetch(path: &Path, job: &Job, table_bytes: u64) -> io::Result<[String; 4]> {
@@ -185,8 +185,8 @@ fn compare_prefetch(path: &Path, job: &Job, table_bytes: u64) -> io::Result<[Str
             }
         }
     }
-    let [before, after] = [&plain, &ahead].map(|shard| format!("{:.2}", shard.hit_ratio() * 100.0));
-    let gained =
-        format!("{}{}", if ahead.hits < plain.hits { "-" } else { "" }, grouped(ahead.hits.abs_diff(plain.hits)));
+    let [before, after] = [&plain, &ahead].map(|shard| format!("{:.2}", shard.counts.ratio() * 100.0));
+    let [plain, ahead] = [plain, ahead].map(|shard| shard.counts.hits);
+    let gained = format!("{}{}", if ahead < plain { "-" } else { "" }, grouped(ahead.abs_diff(plain)));
     Ok([before, after, gained, grouped(fetched - used)])
 }

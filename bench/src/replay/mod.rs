@@ -19,7 +19,7 @@ use l1::Policy;
 use serde::{Deserialize, Serialize};
 
 use self::shard::Shard;
-use self::trace::{Access, Trace};
+use self::trace::{Access, Request, Trace};
 use crate::about::About;
 use crate::files;
 use crate::input;
@@ -254,7 +254,11 @@ fn replay(path: &Path, options: &Options, references: &References, stop: &Atomic
                 progress.set(at as f64 / footprint.requests as f64);
             }
         }
-        Ok(mine.iter().zip(&shards).map(|(job, shard)| row(&name_of(path), job, shard)).collect::<Vec<Row>>())
+        let row = |(job, shard): (&Job, &Shard)| Row {
+            reference: job.reference,
+            ..shard.counts.row(&name_of(path), job.policy.name(), job.unit, job.size)
+        };
+        Ok(mine.iter().zip(&shards).map(row).collect::<Vec<Row>>())
     };
     let parts: Vec<io::Result<Vec<Row>>> = thread::scope(|scope| {
         let run = &run;
@@ -298,18 +302,41 @@ fn jobs(trace: &str, options: &Options, references: &References, footprint: &Foo
     jobs
 }
 
-fn row(trace: &str, job: &Job, shard: &Shard) -> Row {
-    let percent = |part: u64, whole: u64| part as f64 * 100.0 / whole.max(1) as f64;
-    Row {
-        trace: trace.to_owned(),
-        policy: job.policy.name().to_owned(),
-        unit: job.unit,
-        size: job.size,
-        reads: shard.reads,
-        hit_ratio: percent(shard.hits, shard.reads),
-        byte_hit_ratio: percent(shard.hit_bytes, shard.read_bytes),
-        refused: shard.refused,
-        reference: job.reference,
+/// What a cache did with the requests of a trace.
+#[derive(Default)]
+struct Hits {
+    reads: u64,
+    /// Bytes requested.
+    read_bytes: u64,
+    /// Reads that found their item.
+    hits: u64,
+    /// Bytes found.
+    hit_bytes: u64,
+    /// Items that did not fit.
+    refused: u64,
+}
+
+impl Hits {
+    /// Counts a read. Of several identical reads, only the first can miss.
+    fn count(&mut self, read: &Request, is_hit: bool) {
+        let (count, size) = (u64::from(read.count), u64::from(read.size));
+        let hits = if is_hit { count } else { count - 1 };
+        self.reads += count;
+        self.read_bytes += count * size;
+        self.hits += hits;
+        self.hit_bytes += hits * size;
+    }
+
+    /// The share of the reads that were hits.
+    fn ratio(&self) -> f64 {
+        self.hits as f64 / self.reads.max(1) as f64
+    }
+
+    fn row(&self, trace: &str, policy: &str, unit: Unit, size: u64) -> Row {
+        let percent = |part: u64, whole: u64| part as f64 * 100.0 / whole.max(1) as f64;
+        let (hit_ratio, byte_hit_ratio) = (percent(self.hits, self.reads), percent(self.hit_bytes, self.read_bytes));
+        let (trace, policy, reads, refused) = (trace.to_owned(), policy.to_owned(), self.reads, self.refused);
+        Row { trace, policy, unit, size, reads, hit_ratio, byte_hit_ratio, refused, reference: None }
     }
 }
 

@@ -3,16 +3,16 @@
 //! One connection, so that requests run in the order of the trace. Within a batch a key that is asked for twice may
 //! miss twice.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use client::Stream;
+use client::{Reader, Stream};
 
 use super::trace::{Access, Request, Trace};
-use super::{Footprint, Row, Unit};
+use super::{Footprint, Hits, Row, Unit};
 use crate::load::protocol::Protocol;
-use crate::load::reply::{Reply, Scan};
+use crate::load::reply::{Reply, Stop};
 use crate::load::values::{Sizes, VALUE_BYTES_MAX, Values};
 use crate::print;
 use crate::progress::Progress;
@@ -22,19 +22,13 @@ use crate::stats::grouped;
 const BATCH: usize = 64;
 /// Larger writes wait for outstanding replies first, or both sides could block on each other's full buffers.
 const UNREAD_BYTES_MAX: usize = 32 * 1024;
-const READ_BYTES: usize = 256 * 1024;
 
 struct Remote {
-    stream: Stream,
+    reader: Reader<Stream>,
     protocol: Protocol,
-    input: Vec<u8>,
     out: Vec<u8>,
     values: Values,
-    reads: u64,
-    read_bytes: u64,
-    hits: u64,
-    hit_bytes: u64,
-    refused: u64,
+    counts: Hits,
 }
 
 /// Replays a whole trace.
@@ -47,9 +41,7 @@ pub fn replay(path: &Path, name: &str, server: &str, protocol: Protocol, stop: &
     stream.set_timeout(None)?;
     let footprint = Footprint::of(path)?;
     let values = Values::new(&Sizes::between(0, (footprint.value_bytes_max as usize).min(VALUE_BYTES_MAX)));
-    let (input, out) = (Vec::new(), Vec::new());
-    let (reads, read_bytes, hits, hit_bytes, refused) = (0, 0, 0, 0, 0);
-    let mut remote = Remote { stream, protocol, input, out, values, reads, read_bytes, hits, hit_bytes, refused };
+    let mut remote = Remote { reader: Reader::new(stream), protocol, out: Vec::new(), values, counts: Hits::default() };
     let progress = Progress::new(name);
     let mut batch = Vec::with_capacity(BATCH);
     for (at, request) in (0_u64..).zip(Trace::open(path)?) {
@@ -63,21 +55,11 @@ pub fn replay(path: &Path, name: &str, server: &str, protocol: Protocol, stop: &
         }
     }
     remote.serve(&mut batch)?;
-    if remote.refused > 0 {
-        print::stderr(format_args!("{server} has refused {} values; they count as missing", grouped(remote.refused)));
+    let row = remote.counts.row(name, server, Unit::Bytes, 0);
+    if row.refused > 0 {
+        print::stderr(format_args!("{server} has refused {} values; they count as missing", grouped(row.refused)));
     }
-    let percent = |part: u64, whole: u64| part as f64 * 100.0 / whole.max(1) as f64;
-    Ok(Row {
-        trace: name.to_owned(),
-        policy: server.to_owned(),
-        unit: Unit::Bytes,
-        size: 0,
-        reads: remote.reads,
-        hit_ratio: percent(remote.hits, remote.reads),
-        byte_hit_ratio: percent(remote.hit_bytes, remote.read_bytes),
-        refused: remote.refused,
-        reference: None,
-    })
+    Ok(row)
 }
 
 impl Remote {
@@ -100,12 +82,7 @@ impl Remote {
             if request.access != Access::Read {
                 continue;
             }
-            let (count, size) = (u64::from(request.count), u64::from(request.size));
-            let hits = if is_hit { count } else { count - 1 };
-            self.reads += count;
-            self.read_bytes += count * size;
-            self.hits += hits;
-            self.hit_bytes += hits * size;
+            self.counts.count(&request, is_hit);
             if !is_hit {
                 self.write_set(&request);
                 missed += 1;
@@ -124,29 +101,20 @@ impl Remote {
 
     /// Sends the queued requests, reads `count` replies, and returns whether each was a hit.
     fn exchange(&mut self, count: usize) -> io::Result<Vec<bool>> {
-        self.stream.write_all(&self.out)?;
+        self.reader.get_mut().write_all(&self.out)?;
         self.out.clear();
-        let (mut is_hit, mut at) = (Vec::with_capacity(count), 0);
-        let mut piece = vec![0; READ_BYTES];
+        let mut is_hit = Vec::with_capacity(count);
         while is_hit.len() < count {
-            match self.protocol.scan_any(&self.input[at..]) {
-                Scan::Reply(answer, consumed) => {
-                    self.refused += u64::from(matches!(answer, Reply::Refused(_)));
+            match self.protocol.scan_any(self.reader.buffered()) {
+                Ok((answer, consumed)) => {
+                    self.counts.refused += u64::from(matches!(answer, Reply::Refused(_)));
                     is_hit.push(matches!(answer, Reply::Value(_)));
-                    at += consumed;
+                    self.reader.consume(consumed);
                 }
-                Scan::Broken => return Err(io::Error::other("the server sent a reply outside the protocol")),
-                Scan::Incomplete => {
-                    self.input.drain(..at);
-                    at = 0;
-                    match self.stream.read(&mut piece)? {
-                        0 => return Err(io::Error::other("connection closed by the server")),
-                        bytes => self.input.extend_from_slice(&piece[..bytes]),
-                    }
-                }
+                Err(Stop::Broken) => return Err(io::Error::other("the server sent a reply outside the protocol")),
+                Err(Stop::Incomplete) => self.reader.fill()?,
             }
         }
-        self.input.drain(..at);
         Ok(is_hit)
     }
 }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use item::{Fields, Key, KeyPlace, Keyspace};
 use l1::{Budget, Memory, MemoryOptions, Policy, Put, RemovedItem, Store, StoreOptions, Tuning, Value};
 
-use super::Unit;
 use super::trace::{Access, Request};
+use super::{Hits, Unit};
 
 const SLOTS: u16 = 16;
 /// When sizes count objects, every item is a record of this many bytes.
@@ -34,16 +34,8 @@ pub struct Shard {
     now_ms: u64,
     /// An item with a TTL has been stored.
     is_volatile: bool,
-    /// Items that did not fit.
-    pub refused: u64,
-    /// Reads so far.
-    pub reads: u64,
-    /// Bytes requested.
-    pub read_bytes: u64,
-    /// Reads that found their item.
-    pub hits: u64,
-    /// Bytes found.
-    pub hit_bytes: u64,
+    /// The requests so far.
+    pub counts: Hits,
 }
 
 /// The length of the number that identifies a key.
@@ -84,11 +76,7 @@ impl Shard {
             held_bytes: 0,
             now_ms: 1,
             is_volatile: false,
-            refused: 0,
-            reads: 0,
-            read_bytes: 0,
-            hits: 0,
-            hit_bytes: 0,
+            counts: Hits::default(),
         };
         shard.set_limit();
         shard
@@ -108,14 +96,8 @@ impl Shard {
         let key = Key { keyspace: Keyspace(0), place, bytes };
         match request.access {
             Access::Read => {
-                let count = u64::from(request.count);
                 let is_hit = self.store.get(&key, self.now_ms).is_some();
-                // Of several identical reads, only the first can miss.
-                let hits = if is_hit { count } else { count - 1 };
-                self.reads += count;
-                self.read_bytes += count * u64::from(request.size);
-                self.hits += hits;
-                self.hit_bytes += hits * u64::from(request.size);
+                self.counts.count(request, is_hit);
                 if !is_hit {
                     self.put(&key, request);
                 }
@@ -138,11 +120,6 @@ impl Shard {
         self.memory.set_tuning(tuning);
     }
 
-    /// The share of the reads that were hits.
-    pub fn hit_ratio(&self) -> f64 {
-        self.hits as f64 / self.reads.max(1) as f64
-    }
-
     fn put(&mut self, key: &Key<'_>, request: &Request) {
         let (value, cost) = match self.unit {
             Unit::Objects => (Value::Inline(&[]), RECORD_BYTES as u64),
@@ -154,7 +131,7 @@ impl Shard {
         let put = Put { value, fields: Fields::until(expires_at_ms) };
         // An item larger than the whole cache is not stored, and the key's old value is removed.
         if self.store.put(&mut self.memory, key, &put).is_err() {
-            self.refused += 1;
+            self.counts.refused += 1;
             self.store.remove(&mut self.memory, key);
             return self.forget(request.key);
         }
@@ -271,7 +248,7 @@ mod tests {
         let mut shards = sizes.map(|(objects, ..)| Shard::new(Policy::AllkeysS3fifo, Unit::Objects, objects));
         sequence(alpha).for_each(|key| shards.iter_mut().for_each(|shard| shard.request(&read(key))));
         for (shard, (objects, reference, golden)) in shards.iter().zip(sizes) {
-            let ratio = shard.hits as f64 * 100.0 / shard.reads as f64;
+            let ratio = shard.counts.hits as f64 * 100.0 / shard.counts.reads as f64;
             println!("zipf {alpha}, {objects} objects: {ratio:.3} %, reference {reference:.3} %");
             assert!((ratio - reference).abs() < 0.5, "{ratio} is far from the reference {reference}");
             assert!((ratio - golden).abs() < 0.01, "{ratio} is not the golden figure {golden}");
@@ -304,7 +281,7 @@ mod tests {
     fn a_small_cache_holds_its_size() {
         let mut shard = Shard::new(Policy::AllkeysS3fifo, Unit::Objects, 30);
         (0..1000).for_each(|key| shard.request(&read(key)));
-        assert_eq!((shard.held.len(), shard.refused), (30, 0));
+        assert_eq!((shard.held.len(), shard.counts.refused), (30, 0));
     }
 
     #[test]
@@ -313,13 +290,13 @@ mod tests {
         let at = |time_s, access, ttl_s| Request { time_s, access, ttl_s, size: 100, ..read(1) };
         shard.request(&at(0, Access::Write, 10));
         shard.request(&at(9, Access::Read, 0));
-        assert_eq!((shard.hits, shard.held.len()), (1, 1));
+        assert_eq!((shard.counts.hits, shard.held.len()), (1, 1));
         shard.request(&at(11, Access::Read, 0));
-        assert_eq!((shard.hits, shard.reads), (1, 2));
+        assert_eq!((shard.counts.hits, shard.counts.reads), (1, 2));
         shard.request(&at(12, Access::Delete, 0));
         assert_eq!((shard.held.len(), shard.held_bytes), (0, 0));
         shard.request(&Request { count: 5, ..at(12, Access::Read, 0) });
-        assert_eq!((shard.hits, shard.reads, shard.hit_bytes), (5, 7, 500));
+        assert_eq!((shard.counts.hits, shard.counts.reads, shard.counts.hit_bytes), (5, 7, 500));
         let huge = Request { key: 2, size: 2 << 20, ..read(2) };
         shard.request(&huge);
         assert_eq!(shard.held.len(), 1, "it is larger than the cache, and the other one stays");
