@@ -24,6 +24,7 @@ mod origin;
 mod overload;
 mod replay;
 mod report;
+mod rounds;
 mod scale;
 mod sheet;
 mod sweep;

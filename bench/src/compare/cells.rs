@@ -1,66 +1,42 @@
-//! Collects the rounds of one server under one setup.
+//! One server under one load pattern: a cell of the tables of `compare` and `scale`.
 
-use crate::compare::report::{CellReport, Round};
+use super::process::ServerProcess;
+use super::report::{CellReport, Round};
 use crate::load::counters::Counters;
-use crate::load::drive::Outcome;
+use crate::load::drive::{Load, Outcome};
 use crate::load::report::{Latency, LoadReport};
-use crate::load::schedule::Arrivals;
-use crate::stats::median;
+use crate::load::workload::Workload;
+use crate::rounds::Series;
 
-/// How requests are sent.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Loop {
-    /// Requests in flight per connection, or per burst.
-    pub pipeline: u32,
-    /// The rate and arrival process of an open loop; `None` for a closed loop.
-    pub open: Option<(f64, Arrivals)>,
-    /// The rate only limits a closed loop.
-    pub is_rate_limited: bool,
-}
-
-impl Loop {
-    /// A closed loop.
-    pub fn closed(pipeline: u32) -> Loop {
-        Loop { pipeline, open: None, is_rate_limited: false }
-    }
-}
-
-/// The measurements of one server under one load pattern: a cell of the comparison table.
-pub struct Cell {
-    /// The load pattern.
-    pub setup: Loop,
-    /// The server's name.
-    pub server: String,
-    /// The workload's name, if there are several.
-    pub workload: String,
-    /// See `CellReport`.
-    pub syscalls_per_request: Option<f64>,
-    /// See `CellReport`.
-    pub rss_bytes_per_item: Option<f64>,
-    rounds: Vec<Round>,
+/// A cell that is being measured.
+pub struct Cell<'a> {
+    /// The server.
+    pub server: &'a ServerProcess,
+    /// The load pattern, and the results that do not come from the rounds.
+    pub report: CellReport,
     tally: Counters,
 }
 
-impl Cell {
-    /// Creates a cell without rounds.
-    pub fn new(setup: Loop, server: &str) -> Cell {
-        Cell {
-            setup,
-            server: server.to_owned(),
-            workload: String::new(),
-            syscalls_per_request: None,
-            rss_bytes_per_item: None,
-            rounds: Vec::new(),
-            tally: Counters::new(),
-        }
+impl<'a> Cell<'a> {
+    /// Creates a cell for the load pattern in `setup`.
+    pub fn new(server: &'a ServerProcess, setup: CellReport) -> Cell<'a> {
+        Cell { server, report: CellReport { server: server.name().to_owned(), ..setup }, tally: Counters::new() }
     }
 
-    /// Adds a round. `core_busy_ns` is the busy time of the server's core, from any process, and the time observed.
-    pub fn add(&mut self, outcome: &Outcome, core_busy_ns: Option<(u64, u64)>) {
+    /// A closed loop against the server, which also measures its CPU time.
+    pub fn load<'b>(&self, workload: &'b Workload) -> Load<'b>
+    where
+        'a: 'b,
+    {
+        let load = Load::new(self.server.target(), self.server.kind().protocol(), workload);
+        Load { pipeline: self.report.pipeline, pid: Some(self.server.pid()), ..load }
+    }
+
+    /// Adds a round's counts to the cell's, and returns its figures.
+    pub fn count(&mut self, outcome: &Outcome) -> Round {
+        self.tally.merge(&outcome.tally);
         let report = LoadReport::of(outcome);
-        let server_ns = outcome.server_cpu_ns.unwrap_or(0);
-        let foreign = core_busy_ns.map(|(busy, wall_ns)| busy.saturating_sub(server_ns) as f64 / wall_ns.max(1) as f64);
-        self.rounds.push(Round {
+        Round {
             cpu_us_per_request: report.server_cpu_us_per_request.unwrap_or(f64::NAN),
             system_share: outcome.server_usage.system_share(),
             switches_per_request: outcome.server_usage.switches as f64 / report.requests.max(1) as f64,
@@ -70,43 +46,22 @@ impl Cell {
             p999_us: report.latency.p999_us,
             lag_p99_us: report.lag_p99_us,
             lag_p999_us: report.lag_p999_us,
-            foreign_share: foreign,
-        });
-        self.tally.merge(&outcome.tally);
-    }
-
-    /// The median rate of the rounds.
-    pub fn median_rate(&self) -> Option<f64> {
-        median(&self.rounds.iter().map(|round| round.rate).collect::<Vec<_>>())
-    }
-
-    /// False if nothing was measured.
-    pub fn has_rounds(&self) -> bool {
-        !self.rounds.is_empty()
-    }
-
-    /// Converts to the serialisable form.
-    pub fn into_report(self) -> CellReport {
-        CellReport {
-            server: self.server,
-            workload: self.workload,
-            syscalls_per_request: self.syscalls_per_request,
-            rss_bytes_per_item: self.rss_bytes_per_item,
-            pipeline: self.setup.pipeline,
-            open_rate: self.setup.open.map(|(rate, _)| rate),
-            is_rate_limited: self.setup.is_rate_limited,
-            hits: Some(self.tally.hits),
-            misses: self.tally.misses,
-            faults: self.tally.faults(),
-            broken: Some(self.tally.broken),
-            errors: self.tally.errors.clone(),
-            latency: Latency::of(&self.tally.all_ns()),
-            rounds: self.rounds,
+            foreign_share: None,
         }
     }
 
-    #[cfg(test)]
-    pub fn push_rate(&mut self, rate: f64) {
-        self.rounds.push(Round { rate, ..Round::default() });
+    /// The results of a cell with these rounds.
+    pub fn finish((cell, rounds): (Cell<'_>, Series<Round>)) -> CellReport {
+        let tally = cell.tally;
+        CellReport {
+            hits: Some(tally.hits),
+            misses: tally.misses,
+            faults: tally.faults(),
+            broken: Some(tally.broken),
+            latency: Latency::of(&tally.all_ns()),
+            errors: tally.errors,
+            rounds,
+            ..cell.report
+        }
     }
 }

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
-use super::check_stop;
 use crate::print;
+use crate::rounds::check_stop;
 
 const POLL: Duration = Duration::from_millis(200);
 

@@ -11,7 +11,6 @@ pub mod memory;
 pub mod peer;
 pub mod process;
 pub mod report;
-mod spread;
 mod syscalls;
 mod workloads;
 
@@ -21,26 +20,27 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cells::{Cell, Loop};
+use cells::Cell;
 use generator::{Demands, External, GeneratorKind};
 use lock::MachineLock;
 use memory::MemoryOptions;
 use peer::{Kind, Peer};
 use process::ServerProcess;
-use report::CompareReport;
+use report::{CellReport, CompareReport, Round};
 use syscalls::SyscallCounter;
 
 use crate::about::About;
-use crate::files;
+use crate::clock::Clock;
 use crate::host::{self, Machine};
 use crate::load::drive::{Load, Pacing, Until, drive};
 use crate::load::protocol::Protocol;
 use crate::load::schedule::Arrivals;
 use crate::load::workload::Workload;
 use crate::load::{self, RequestOptions};
-use crate::print;
 use crate::progress::Progress;
+use crate::rounds::{Rounds, check_stop};
 use crate::stats::grouped;
+use crate::{cpu, files, print};
 
 /// Warm-up before each measurement. System calls are counted during the first warm-up, because counting slows the
 /// server.
@@ -154,122 +154,151 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     let has_kinds = options.types || options.scenarios || !options.workload.is_empty();
     let keys_per_get = if has_kinds { 1 } else { options.requests.keys_per_get };
     let setting = options.setting(external.as_ref());
-    let mut report = CompareReport::new(Machine::read(options.server_core), setting.clone(), keys_per_get);
-    report.absent = absent;
-    report.about = Some(About::new(setting));
+    let (machine, about) = (Machine::read(options.server_core), Some(About::new(setting.clone())));
+    let mut report = CompareReport { machine, setting, keys_per_get, absent, about, ..CompareReport::default() };
     if options.server_core == options.load_core {
         report.notes.push("server and load share a core: rates and latencies are not meaningful".into());
     }
     print::opening(report.headline().trim_end(), options.json.is_some())?;
-    let mut failure = None;
+    let mut outcome = Ok(());
     if options.memory.is_wanted() {
         report.memory = memory::measure(&options.memory, &peers, options, stop)?;
     } else {
-        for (name, requests) in &options.workloads() {
-            if let Err(error) = compare_speed(options, external.as_ref(), (name, requests), &peers, &mut report, stop) {
-                report.notes.push(format!("ended early: {error}"));
-                failure = Some(error);
-                break;
-            }
-        }
+        outcome = options.workloads().iter().try_for_each(|(name, requests)| {
+            let key_digits = external.as_ref().map_or(0, External::key_digits);
+            let workload = Workload { key_digits, ..requests.workload() };
+            Comparison { options, external: external.as_ref(), name, workload, stop }.run(&peers, &mut report)
+        });
     }
     if stop.load(Ordering::Relaxed) {
+        outcome = Ok(());
         report.notes.push("interrupted: only completed rounds are shown".into());
     }
+    report.notes.extend(outcome.as_ref().err().map(|error| format!("ended early: {error}")));
     let told = print::line(format_args!("\n{}", report.describe()));
     if let Some(path) = &options.json {
         files::write_json(path, &report)?;
     }
-    if let Some(error) = failure {
-        return Err(error);
-    }
-    let broken: u64 = report.cells.iter().filter_map(|cell| cell.broken).sum();
-    match report.faults() {
-        0 if broken > 0 => Err(io::Error::other(format!("{} connections broke", grouped(broken)))),
-        0 => told,
-        faults => Err(io::Error::other(format!("{} requests were answered wrongly or not at all", grouped(faults)))),
-    }
+    let faults = report.cells.iter().map(CellReport::fault_count).sum();
+    outcome.and(load::verdict(faults, report.cells.iter().filter_map(|cell| cell.broken).sum())).and(told)
 }
 
-fn compare_speed(
-    options: &Options,
-    external: Option<&External>,
-    (name, requests): (&str, &RequestOptions),
-    peers: &[Peer],
-    report: &mut CompareReport,
-    stop: &AtomicBool,
-) -> io::Result<()> {
-    let workload = Workload { key_digits: external.map_or(0, External::key_digits), ..requests.workload() };
-    let mut running = Vec::new();
-    for peer in peers {
-        if stop.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        if !workload.commands.is_empty() && !matches!(peer.kind.protocol(), Protocol::Resp | Protocol::Resp3) {
-            report.absent.push(format!("{}: --command requires RESP", peer.name));
-            continue;
-        }
-        if let Some(external) = external.filter(|external| !external.speaks(peer.kind.protocol())) {
-            report.absent.push(format!("{}: {} requires RESP", peer.name, external.name()));
-            continue;
-        }
-        match start_filled(options, peer, &workload, stop) {
-            Ok(server) => {
-                let line = peer.describe();
-                if !report.servers.contains(&line) {
-                    report.servers.push(line);
+/// The comparison of speed under one workload.
+struct Comparison<'a> {
+    options: &'a Options,
+    external: Option<&'a External>,
+    name: &'a str,
+    workload: Workload,
+    stop: &'a AtomicBool,
+}
+
+impl Comparison<'_> {
+    /// Measures the closed loops and then the open ones. Completed rounds are added to `report` even after a failure.
+    fn run(&self, peers: &[Peer], report: &mut CompareReport) -> io::Result<()> {
+        let mut servers = Vec::new();
+        for peer in peers {
+            let started = self.start_filled(peer);
+            check_stop(self.stop)?;
+            match started {
+                Ok(server) => {
+                    report.servers.extend(Some(peer.describe()).filter(|line| !report.servers.contains(line)));
+                    servers.push(server);
                 }
-                running.push(server);
+                Err(error) => report.absent.push(format!("{}: {error}", peer.name)),
             }
-            Err(_) if stop.load(Ordering::Relaxed) => return Ok(()),
-            Err(e) => report.absent.push(format!("{}: {e}", peer.name)),
+        }
+        let (pipelines, first) = (&self.options.pipeline, report.cells.len());
+        self.run_rounds(&servers, pipelines.iter().map(|&pipeline| (pipeline, None)), &mut report.cells)?;
+        let mut open = Vec::new();
+        for &pipeline in pipelines {
+            let rates = self.options.rate.iter().filter_map(|rate| rate.per_second(pipeline, &report.cells[first..]));
+            open.extend(rates.map(|rate| (pipeline, Some(rate))));
+        }
+        self.run_rounds(&servers, open.into_iter(), &mut report.cells)
+    }
+
+    fn start_filled(&self, peer: &Peer) -> io::Result<ServerProcess> {
+        let protocol = peer.kind.protocol();
+        if !self.workload.commands.is_empty() && protocol != Protocol::Resp {
+            return Err(io::Error::other("--command requires RESP"));
+        }
+        if let Some(external) = self.external.filter(|external| !external.speaks(protocol)) {
+            return Err(io::Error::other(format!("{} requires RESP", external.name())));
+        }
+        let server = self.options.start(peer)?;
+        load::fill_with(server.target(), protocol, &self.workload, self.stop)?;
+        Ok(server)
+    }
+
+    /// Measures each server under each of `loops`: a pipeline depth, and the rate if the loop is open.
+    fn run_rounds(
+        &self,
+        servers: &[ServerProcess],
+        loops: impl Iterator<Item = (u32, Option<f64>)>,
+        results: &mut Vec<CellReport>,
+    ) -> io::Result<()> {
+        let mut cells = Vec::new();
+        for ((pipeline, open_rate), server) in loops.flat_map(|it| servers.iter().map(move |server| (it, server))) {
+            let setup = CellReport {
+                workload: self.name.to_owned(),
+                pipeline,
+                open_rate,
+                is_rate_limited: open_rate.is_some() && self.external.is_some(),
+                rss_bytes_per_item: server.rss_bytes().ok().map(|bytes| bytes as f64 / self.workload.key_count as f64),
+                ..CellReport::default()
+            };
+            cells.push(Cell::new(server, setup));
+        }
+        let progress = Progress::new("compare");
+        let rounds = Rounds { count: self.options.rounds, on_progress: &|part| progress.set(part), stop: self.stop };
+        let (series, outcome) = rounds.run_groups(&mut cells, servers.len(), |cell, round| {
+            let name = cell.server.name();
+            progress.label(format!("{name} P={} round {}", cell.report.pipeline, round + 1));
+            self.measure(cell, round).map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))
+        });
+        results.extend(cells.into_iter().zip(series).filter(|(_, series)| !series.0.is_empty()).map(Cell::finish));
+        outcome
+    }
+
+    fn measure(&self, cell: &mut Cell<'_>, round: u64) -> io::Result<Round> {
+        let Comparison { options, external, stop, .. } = *self;
+        let (duration, workload) = (load::seconds(options.seconds)?, self.workload.of_round(round));
+        let arrivals = options.arrivals.unwrap_or(Arrivals::Poisson);
+        let pacing = cell.report.open_rate.map_or(Pacing::Closed, |rate| Pacing::Open { rate, arrivals });
+        let base = Load { connections: options.connections as usize, pacing, ..cell.load(&workload) };
+        let load = |duration| Load { until: Until::Elapsed(duration), ..base.clone() };
+        // The warm-up always uses our own generator, so its system calls say nothing about another's.
+        let counts_calls = round == 0 && external.is_none();
+        let calls = counts_calls.then(|| SyscallCounter::count(cell.server.pid(), WARM_UP)).flatten();
+        // The warm-up must last longer than the counting of system calls, which starts slightly later.
+        let warm_up = drive(&load(if calls.is_some() { 3 * WARM_UP } else { WARM_UP }), &|_| {}, stop)?;
+        let rate = warm_up.tally.answered() as f64 / (warm_up.elapsed_ns as f64 / 1e9);
+        if let Some(calls_per_second) = calls.and_then(SyscallCounter::per_second) {
+            cell.report.syscalls_per_request = Some(calls_per_second / rate);
+        }
+        let (busy_before, clock) = (cpu::core_busy_ns(options.server_core), Clock::start());
+        let outcome = match external {
+            None => drive(&load(duration), &|_| {}, stop)?,
+            Some(external) => external.drive(&load(duration), duration, rate, stop)?,
+        };
+        let foreign_share = busy_before.zip(cpu::core_busy_ns(options.server_core)).map(|(before, after)| {
+            after.saturating_sub(before + outcome.server_cpu_ns.unwrap_or(0)) as f64 / clock.now().max(1) as f64
+        });
+        check_stop(stop)?;
+        Ok(Round { foreign_share, ..cell.count(&outcome) })
+    }
+}
+
+impl Rate {
+    /// The rate for one pipeline depth; `None` if there is no closed-loop rate to take a share of.
+    fn per_second(self, pipeline: u32, closed: &[CellReport]) -> Option<f64> {
+        let cells = closed.iter().filter(|cell| cell.pipeline == pipeline);
+        let slowest = cells.map(|cell| cell.rounds.median(|round| round.rate)).min_by(f64::total_cmp);
+        match self {
+            Rate::PerSecond(rate) => Some(rate),
+            Rate::Share(share) => Some(share * slowest?),
         }
     }
-    let closed: Vec<Loop> = options.pipeline.iter().map(|&pipeline| Loop::closed(pipeline)).collect();
-    let (closed_cells, failure) = options.run_rounds(external, &running, &closed, &workload, stop)?;
-    let (mut open, arrivals) = (Vec::new(), options.arrivals.unwrap_or(Arrivals::Poisson));
-    for &pipeline in options.pipeline.iter().filter(|_| failure.is_none()) {
-        let loops = options.rate.iter().filter_map(|&rate| open_loop(rate, pipeline, arrivals, &closed_cells));
-        open.extend(loops.map(|setup| Loop { is_rate_limited: external.is_some(), ..setup }));
-    }
-    let (open_cells, open_failure) = options.run_rounds(external, &running, &open, &workload, stop)?;
-    for mut cell in closed_cells.into_iter().chain(open_cells).filter(Cell::has_rounds) {
-        cell.workload = name.to_owned();
-        report.cells.push(cell.into_report());
-    }
-    failure.or(open_failure).map_or(Ok(()), Err)
-}
-
-fn start_filled(options: &Options, peer: &Peer, workload: &Workload, stop: &AtomicBool) -> io::Result<ServerProcess> {
-    let server = options.start(peer)?;
-    load::fill_with(server.target(), peer.kind.protocol(), workload, stop)?;
-    check_stop(stop)?;
-    Ok(server)
-}
-
-/// The open loop for one pipeline depth; `None` if there is no closed-loop rate to take a share of.
-fn open_loop(rate: Rate, pipeline: u32, arrivals: Arrivals, closed: &[Cell]) -> Option<Loop> {
-    let rate = match rate {
-        Rate::PerSecond(rate) => rate,
-        Rate::Share(share) => {
-            let rates = closed.iter().filter(|cell| cell.setup.pipeline == pipeline).filter_map(Cell::median_rate);
-            share * rates.min_by(f64::total_cmp)?
-        }
-    };
-    Some(Loop { open: Some((rate, arrivals)), ..Loop::closed(pipeline) })
-}
-
-/// The order of `count` servers in a round. It rotates, so that no server always has the same turn.
-pub fn turns(round: usize, count: usize) -> impl Iterator<Item = usize> {
-    (0..count).map(move |turn| (turn + round) % count)
-}
-
-/// Fails once `stop` is set.
-pub fn check_stop(stop: &AtomicBool) -> io::Result<()> {
-    if stop.load(Ordering::Relaxed) {
-        return Err(io::Error::new(io::ErrorKind::Interrupted, "interrupted; the servers were stopped"));
-    }
-    Ok(())
 }
 
 impl Options {
@@ -308,86 +337,6 @@ impl Options {
         started
     }
 
-    fn run_rounds(
-        &self,
-        external: Option<&External>,
-        servers: &[ServerProcess],
-        loops: &[Loop],
-        workload: &Workload,
-        stop: &AtomicBool,
-    ) -> io::Result<(Vec<Cell>, Option<io::Error>)> {
-        let of_server = |setup: Loop, server: &ServerProcess| {
-            let mut cell = Cell::new(setup, server.name());
-            cell.rss_bytes_per_item = server.rss_bytes().map(|bytes| bytes as f64 / workload.key_count as f64);
-            cell
-        };
-        let mut cells: Vec<Cell> =
-            loops.iter().flat_map(|setup| servers.iter().map(|server| of_server(*setup, server))).collect();
-        let progress = Progress::new("compare");
-        let steps = (cells.len() * self.rounds as usize) as f64;
-        let mut step = 0.0;
-        for round in 0..self.rounds as usize {
-            for setup in 0..loops.len() {
-                for at in turns(round, servers.len()) {
-                    let workload = Workload { seed: workload.seed + round as u64, ..workload.clone() };
-                    let cell = &mut cells[setup * servers.len() + at];
-                    progress.label(format!("{} P={} round {}", cell.server, cell.setup.pipeline, round + 1));
-                    if let Err(error) = self.measure(external, &servers[at], cell, &workload, stop) {
-                        // A signal to the process group also kills the servers, so report the interruption instead.
-                        let is_news = !stop.load(Ordering::Relaxed);
-                        let name = servers[at].name();
-                        let error = io::Error::new(error.kind(), format!("{name}: {error}"));
-                        return Ok((cells, is_news.then_some(error)));
-                    }
-                    step += 1.0;
-                    progress.set(step / steps);
-                }
-            }
-        }
-        Ok((cells, None))
-    }
-
-    fn measure(
-        &self,
-        external: Option<&External>,
-        server: &ServerProcess,
-        cell: &mut Cell,
-        workload: &Workload,
-        stop: &AtomicBool,
-    ) -> io::Result<()> {
-        let duration = load::seconds(self.seconds)?;
-        // The warm-up always uses our own generator, so its system calls say nothing about another's.
-        let counts_calls = !cell.has_rounds() && external.is_none();
-        let load = |duration| Load {
-            connections: self.connections as usize,
-            pipeline: cell.setup.pipeline,
-            pacing: match cell.setup.open {
-                None => Pacing::Closed,
-                Some((rate, arrivals)) => Pacing::Open { rate, arrivals },
-            },
-            until: Until::Elapsed(duration),
-            pid: Some(server.pid()),
-            ..Load::new(server.target(), server.kind().protocol(), workload)
-        };
-        let calls = counts_calls.then(|| SyscallCounter::count(server.pid(), WARM_UP)).flatten();
-        // The warm-up must last longer than the counting of system calls, which starts slightly later.
-        let warm_up = drive(&load(if calls.is_some() { 3 * WARM_UP } else { WARM_UP }), &|_| {}, stop)?;
-        let rate = warm_up.tally.answered() as f64 / (warm_up.elapsed_ns as f64 / 1e9);
-        if let Some(calls_per_second) = calls.and_then(SyscallCounter::per_second) {
-            cell.syscalls_per_request = Some(calls_per_second / rate);
-        }
-        let (busy_before, clock) = (crate::cpu::core_busy_ns(self.server_core), crate::clock::Clock::start());
-        let outcome = match external {
-            None => drive(&load(duration), &|_| {}, stop)?,
-            Some(external) => external.drive(&load(duration), duration, rate, stop)?,
-        };
-        let busy_after = crate::cpu::core_busy_ns(self.server_core);
-        check_stop(stop)?;
-        let busy_ns = busy_before.zip(busy_after).map(|(before, after)| after.saturating_sub(before));
-        cell.add(&outcome, busy_ns.zip(Some(clock.now())));
-        Ok(())
-    }
-
     fn setting(&self, external: Option<&External>) -> String {
         let one = |requests: &RequestOptions| {
             format!(
@@ -410,6 +359,7 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rounds::Series;
 
     #[test]
     fn rates_are_numbers_or_shares() {
@@ -422,15 +372,12 @@ mod tests {
 
     #[test]
     fn a_share_is_of_the_slowest_server_at_the_same_pipeline() {
-        let cells = [("a", 1, 100.0), ("b", 1, 200.0), ("a", 16, 1000.0)].map(|(server, pipeline, rate)| {
-            let mut cell = Cell::new(Loop::closed(pipeline), server);
-            cell.push_rate(rate);
-            cell
+        let cells = [(1, 100.0), (1, 200.0), (16, 1000.0)].map(|(pipeline, rate)| CellReport {
+            pipeline,
+            rounds: Series(vec![Round { rate, ..Round::default() }]),
+            ..CellReport::default()
         });
-        let rate =
-            |pipeline| open_loop(Rate::Share(0.5), pipeline, Arrivals::Even, &cells).and_then(|setup| setup.open);
-        assert_eq!(rate(1), Some((50.0, Arrivals::Even)));
-        assert_eq!(rate(16), Some((500.0, Arrivals::Even)));
-        assert_eq!(rate(2), None);
+        let rates = [1, 16, 2].map(|pipeline| Rate::Share(0.5).per_second(pipeline, &cells));
+        assert_eq!(rates, [Some(50.0), Some(500.0), None]);
     }
 }

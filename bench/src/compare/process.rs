@@ -62,8 +62,8 @@ impl ServerProcess {
     }
 
     /// Its resident memory.
-    pub fn rss_bytes(&self) -> Option<u64> {
-        rss_bytes(self.pid()).ok()
+    pub fn rss_bytes(&self) -> io::Result<u64> {
+        rss_bytes(self.pid())
     }
 
     fn await_ready(&mut self, address: SocketAddr) -> io::Result<()> {

@@ -11,7 +11,8 @@ use crate::host::Machine;
 use crate::load::caveat::{self, Caveat};
 use crate::load::per_get;
 use crate::load::report::{Latency, broken_of, one_key};
-use crate::stats::{cpu_micros, duration, grouped, median, micros};
+use crate::rounds::Series;
+use crate::stats::{cpu_micros, duration, grouped, median, micros, with_quartiles};
 use crate::table::Table;
 
 /// Warn if other processes used more than this share of the server's core.
@@ -52,7 +53,7 @@ pub struct Round {
 }
 
 /// The results of one server under one load pattern and workload.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CellReport {
     /// The server's name.
     pub server: String,
@@ -87,12 +88,19 @@ pub struct CellReport {
     /// Latency over all rounds.
     pub latency: Latency,
     /// The rounds.
-    pub rounds: Vec<Round>,
+    pub rounds: Series<Round>,
 }
 
 /// Reads JSON's null as NaN.
 fn known_or_nan<'de, D: Deserializer<'de>>(input: D) -> Result<f64, D::Error> {
     Ok(Option::deserialize(input)?.unwrap_or(f64::NAN))
+}
+
+impl Round {
+    /// The main figure: the server's CPU time per request.
+    pub fn cpu_us(&self) -> f64 {
+        self.cpu_us_per_request
+    }
 }
 
 impl CellReport {
@@ -117,11 +125,11 @@ impl CellReport {
         if self.misses > 0 {
             lines.push(format!("{} keys were not found, though every one was written", grouped(self.misses)));
         }
-        let foreign = self.median_of(|round| round.foreign_share.unwrap_or(0.0));
+        let foreign = self.rounds.median(|round| round.foreign_share.unwrap_or(0.0));
         if foreign > FOREIGN_SHARE_MAX {
             lines.push(format!("others used {:.0} % of the server's core", foreign * 100.0));
         }
-        let lag_us = self.median_of(|round| round.lag_p999_us.unwrap_or(0.0));
+        let lag_us = self.rounds.median(|round| round.lag_p999_us.unwrap_or(0.0));
         if lag_us > LAG_US_MAX {
             lines.push(format!("the load generator fell {} behind its schedule", duration(lag_us)));
         }
@@ -139,7 +147,7 @@ impl CellReport {
     /// Reasons why these results may mislead.
     pub fn caveats(&self) -> Vec<Caveat> {
         let is_late = |lag: fn(&Round) -> Option<f64>, latency: fn(&Round) -> f64| {
-            caveat::is_late(Some(self.median_of(|round| lag(round).unwrap_or(0.0))), self.median_of(latency))
+            caveat::is_late(Some(self.rounds.median(|round| lag(round).unwrap_or(0.0))), self.rounds.median(latency))
         };
         let mut caveats = Vec::new();
         if is_late(|round| round.lag_p99_us, |round| round.p99_us) {
@@ -153,31 +161,15 @@ impl CellReport {
         caveats
     }
 
-    fn series(&self, figure: impl Fn(&Round) -> f64) -> Vec<f64> {
-        self.rounds.iter().map(figure).collect()
-    }
-
-    /// The median of a metric over the rounds.
-    pub fn median_of(&self, figure: impl Fn(&Round) -> f64) -> f64 {
-        median(&self.series(figure)).unwrap_or(f64::NAN)
-    }
-
-    /// The lowest and the highest value of a metric over the rounds.
-    pub fn range_of(&self, figure: impl Fn(&Round) -> f64) -> (f64, f64) {
-        self.rounds.iter().map(figure).fold((f64::INFINITY, 0.0), |(low, high), it| (low.min(it), high.max(it)))
-    }
-
-    /// A metric divided by that of `other`, round by round. Within a round both servers ran back to back, so drift in
-    /// the machine's speed cancels out.
-    pub fn ratios(&self, other: &CellReport, figure: impl Fn(&Round) -> f64) -> Vec<f64> {
-        self.rounds.iter().zip(&other.rounds).map(|(own, other)| figure(own) / figure(other)).collect()
+    /// The median of the server's CPU time per request.
+    pub fn cpu_us(&self) -> f64 {
+        self.rounds.median(Round::cpu_us)
     }
 
     /// The largest difference in CPU time between rounds, relative to the median: a measure of noise.
     pub fn spread(&self) -> f64 {
-        let cpu = self.cpu_us();
-        let (low, high) = self.range_of(|round| round.cpu_us_per_request);
-        if cpu.is_empty() { 0.0 } else { (high - low) / median(&cpu).unwrap_or(high) }
+        let (low, high) = self.rounds.range(Round::cpu_us);
+        if self.rounds.0.is_empty() { 0.0 } else { (high - low) / self.cpu_us() }
     }
 
     /// True if both cells have the same setup.
@@ -202,14 +194,10 @@ impl CellReport {
         };
         if self.workload.is_empty() { loops } else { format!("{}: {loops}", self.workload) }
     }
-
-    fn cpu_us(&self) -> Vec<f64> {
-        self.series(|round| round.cpu_us_per_request)
-    }
 }
 
 /// A whole comparison.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CompareReport {
     /// Where it ran.
     pub machine: Machine,
@@ -235,26 +223,6 @@ pub struct CompareReport {
 }
 
 impl CompareReport {
-    /// Creates an empty report.
-    pub fn new(machine: Machine, setting: String, keys_per_get: u32) -> CompareReport {
-        CompareReport {
-            machine,
-            setting,
-            keys_per_get,
-            servers: Vec::new(),
-            absent: Vec::new(),
-            notes: Vec::new(),
-            about: None,
-            cells: Vec::new(),
-            memory: Vec::new(),
-        }
-    }
-
-    /// Requests with a wrong answer or none.
-    pub fn faults(&self) -> u64 {
-        self.cells.iter().map(CellReport::fault_count).sum()
-    }
-
     /// Reasons why some results may mislead.
     pub fn caveats(&self) -> Vec<(Caveat, String)> {
         caveat::merge_caveats(self.cells.iter().map(|cell| {
@@ -283,7 +251,7 @@ impl CompareReport {
         }
         for cells in self.cells.chunk_by(CellReport::is_beside) {
             let _ = write!(out, "\n{}{}\n{}", cells[0].setup(), per_get(self.keys_per_get), speed_table(cells));
-            let _ = write!(out, "\n{}", super::spread::table(cells));
+            let _ = write!(out, "\n{}", spread_table(cells));
         }
         if !self.memory.is_empty() {
             let _ = write!(out, "{}", super::memory::describe(&self.memory));
@@ -334,29 +302,28 @@ fn speed_table(cells: &[CellReport]) -> Table {
     let reference = |name: &str| cells.iter().find(|cell| cell.server == name);
     let (floor, pinion) = (reference("floor"), reference("pinion"));
     for cell in cells {
-        let cpu = cell.cpu_us();
-        let (low, high) = cell.range_of(|round| round.cpu_us_per_request);
+        let (low, high) = cell.rounds.range(Round::cpu_us);
         let ratio = |other: Option<&CellReport>| {
-            let ratio = other.and_then(|other| median(&cell.ratios(other, |round| round.cpu_us_per_request)));
+            let ratio = other.and_then(|other| median(&cell.rounds.ratios(&other.rounds, Round::cpu_us)));
             ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"))
         };
-        let system = cell.median_of(|round| round.system_share.unwrap_or(0.0)) * 100.0;
+        let system = cell.rounds.median(|round| round.system_share.unwrap_or(0.0)) * 100.0;
         let known = |figure: Option<f64>, digits: usize| {
             figure.map_or_else(|| "-".to_owned(), |figure| format!("{figure:.digits$}"))
         };
-        let us = |figure: fn(&Round) -> f64| micros((cell.median_of(figure) * 1000.0) as u64);
+        let us = |figure: fn(&Round) -> f64| micros((cell.rounds.median(figure) * 1000.0) as u64);
         table.row([
             cell.server.clone(),
-            cpu_micros(median(&cpu).unwrap_or(f64::NAN)),
+            cpu_micros(cell.cpu_us()),
             format!("{}..{}", cpu_micros(low), cpu_micros(high)),
             ratio(floor),
             ratio(pinion),
-            grouped(cell.median_of(|round| round.rate).round() as u64),
+            grouped(cell.rounds.median(|round| round.rate).round() as u64),
             us(|round| round.p50_us),
             us(|round| round.p99_us),
             us(|round| round.p999_us),
-            known(cell.rounds.iter().find_map(|round| round.system_share).map(|_| system), 0) + " %",
-            known(Some(cell.median_of(|round| round.switches_per_request)), 3),
+            known(cell.rounds.0.iter().find_map(|round| round.system_share).map(|_| system), 0) + " %",
+            known(Some(cell.rounds.median(|round| round.switches_per_request)), 3),
             known(cell.syscalls_per_request, 3),
             known(cell.rss_bytes_per_item, 0),
         ]);
@@ -364,37 +331,42 @@ fn speed_table(cells: &[CellReport]) -> Table {
     table
 }
 
+/// How latency varies between rounds, and the median and quartiles of the per-round ratios to the first server.
+fn spread_table(cells: &[CellReport]) -> Table {
+    let first = &cells[0];
+    let ratio = format!("x {}", first.server);
+    let cpu_ratio = format!("CPU {ratio}");
+    let mut table = Table::new(["server", &cpu_ratio, "p50 µs", "min..max", &ratio, "p99.9 µs", "min..max", &ratio]);
+    let latencies: [fn(&Round) -> f64; 2] = [|round| round.p50_us, |round| round.p999_us];
+    let shown = |us: f64| micros((us * 1000.0) as u64);
+    for cell in cells {
+        let mut row = vec![cell.server.clone(), with_quartiles(&cell.rounds.ratios(&first.rounds, Round::cpu_us))];
+        for latency in latencies {
+            let (low, high) = cell.rounds.range(latency);
+            row.push(shown(cell.rounds.median(latency)));
+            row.push(format!("{}..{}", shown(low), shown(high)));
+            row.push(with_quartiles(&cell.rounds.ratios(&first.rounds, latency)));
+        }
+        table.row(row);
+    }
+    table
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::counters::latency_histogram;
 
     fn cell(server: &str, cpu: &[f64]) -> CellReport {
         let round =
             |&cpu_us_per_request: &f64| Round { cpu_us_per_request, rate: 1e6, p50_us: 50.0, ..Round::default() };
-        CellReport {
-            server: server.into(),
-            workload: String::new(),
-            pipeline: 16,
-            open_rate: None,
-            is_rate_limited: false,
-            hits: None,
-            misses: 0,
-            faults: 0,
-            broken: None,
-            errors: BTreeMap::new(),
-            syscalls_per_request: None,
-            rss_bytes_per_item: None,
-            latency: Latency::of(&latency_histogram()),
-            rounds: cpu.iter().map(round).collect(),
-        }
+        let rounds = Series(cpu.iter().map(round).collect());
+        CellReport { server: server.into(), pipeline: 16, rounds, ..CellReport::default() }
     }
 
     fn report() -> CompareReport {
-        let mut report = CompareReport::new(Machine::default(), "setting".into(), 1);
-        report.cells =
-            vec![cell("pinion", &[0.5, 0.6, 0.4]), cell("floor", &[0.4, 0.4, 0.4]), cell("redis", &[1.0, 2.4, 0.8])];
-        report
+        let cells = [("pinion", [0.5, 0.6, 0.4]), ("floor", [0.4, 0.4, 0.4]), ("redis", [1.0, 2.4, 0.8])];
+        let cells = cells.iter().map(|(server, cpu)| cell(server, cpu)).collect();
+        CompareReport { keys_per_get: 1, cells, ..CompareReport::default() }
     }
 
     #[test]
@@ -412,7 +384,7 @@ mod tests {
     #[test]
     fn latency_has_a_range_and_ratios_to_the_first_server() {
         let mut report = report();
-        for (round, us) in report.cells[2].rounds.iter_mut().zip([100.0, 50.0, 200.0]) {
+        for (round, us) in report.cells[2].rounds.0.iter_mut().zip([100.0, 50.0, 200.0]) {
             round.p50_us = us;
         }
         let text = report.describe();
@@ -424,10 +396,10 @@ mod tests {
     #[test]
     fn noisy_results_get_warnings() {
         let mut report = report();
-        report.cells[0].rounds[0].foreign_share = Some(0.5);
-        report.cells[0].rounds[1].foreign_share = Some(0.4);
+        report.cells[0].rounds.0[0].foreign_share = Some(0.5);
+        report.cells[0].rounds.0[1].foreign_share = Some(0.4);
         report.cells[1].misses = 3;
-        report.cells[2].rounds.iter_mut().for_each(|round| (round.p99_us, round.lag_p99_us) = (100.0, Some(80.0)));
+        report.cells[2].rounds.0.iter_mut().for_each(|round| (round.p99_us, round.lag_p99_us) = (100.0, Some(80.0)));
         report.absent.push("valkey: no valkey-server".into());
         let text = report.describe();
         for part in [

@@ -16,6 +16,7 @@ use server::Server;
 
 use crate::compare::peer::{Kind, Peer};
 use crate::progress::Progress;
+use crate::rounds::Rounds;
 use crate::table::Table;
 use crate::{host, print, stats};
 
@@ -71,29 +72,49 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     host::pin_to(options.core)?;
     let peers = [peer("pinion", Kind::Pinion, &options.server)?, peer("stock", Kind::Valkey, &options.stock)?];
     print::line(format_args!("{}\n{}\n", peers[0].describe(), peers[1].describe()))?;
-    let (mut rows, progress) = (Vec::new(), Progress::new("costs"));
-    'sizes: for (size_index, &size) in options.sizes.iter().enumerate() {
+    let mut rows = Vec::new();
+    let outcome = measure_all(options, &peers, count, &mut rows, stop);
+    let is_stopped = stop.load(Ordering::Relaxed);
+    if outcome.is_ok() || is_stopped {
+        print::line(report(&rows))?;
+    }
+    if is_stopped { Err(io::Error::other("interrupted: the table is incomplete")) } else { outcome }
+}
+
+/// Adds a row for each of the `count` selected operations at each size.
+fn measure_all(
+    options: &Options,
+    peers: &[Peer; 2],
+    count: usize,
+    rows: &mut Vec<Row>,
+    stop: &AtomicBool,
+) -> io::Result<()> {
+    let (progress, sample_ns) = (Progress::new("costs"), options.sample_ms * 1_000_000);
+    let rounds = Rounds { count: options.rounds, on_progress: &|_| {}, stop };
+    for (size_index, &size) in options.sizes.iter().enumerate() {
         for group in GROUPS.iter().filter(|group| group.is_sized() || size_index == 0) {
             let operations = selected(group, &options.filter);
             if operations.is_empty() {
                 continue;
             }
             let start = |peer| Server::start(peer, options.core, size, group.fills_for(&operations));
-            let mut servers = [start(&peers[0])?, start(&peers[1])?];
+            let (mut pinion, mut stock) = (start(&peers[0])?, start(&peers[1])?);
             for operation in operations {
-                if stop.load(Ordering::Relaxed) {
-                    break 'sizes;
-                }
                 progress.label(operation.name.to_owned());
                 progress.set(rows.len() as f64 / (count * options.sizes.len()) as f64);
-                let [pinion_ns, stock_ns] = measure(options, &mut servers, operation)?;
+                let mut servers = [
+                    (pinion.warm_up(operation, sample_ns)?, &mut pinion),
+                    (stock.warm_up(operation, sample_ns)?, &mut stock),
+                ];
+                let series = rounds.run(&mut servers, |(repetitions, server), _| {
+                    Ok(server.sample(operation, *repetitions)? as f64 / *repetitions as f64)
+                })?;
+                let [pinion_ns, stock_ns] = [0, 1].map(|at| series[at].median(|ns| *ns));
                 rows.push(Row { name: operation.name, size: group.is_sized().then_some(size), pinion_ns, stock_ns });
             }
         }
     }
-    progress.finish();
-    print::line(report(&rows))?;
-    if stop.load(Ordering::Relaxed) { Err(io::Error::other("interrupted: the table is incomplete")) } else { Ok(()) }
+    Ok(())
 }
 
 fn peer(name: &str, kind: Kind, program: &std::path::Path) -> io::Result<Peer> {
@@ -109,20 +130,6 @@ fn selected(group: &'static Group, filter: &[String]) -> Vec<&'static Operation>
     };
     let is_selected = |operation: &&Operation| filter.is_empty() || filter.iter().any(|word| matches(operation, word));
     group.operations.iter().filter(is_selected).collect()
-}
-
-/// Returns each server's median CPU time for one repetition of `operation`.
-fn measure(options: &Options, servers: &mut [Server; 2], operation: &Operation) -> io::Result<[f64; 2]> {
-    let sample_ns = options.sample_ms * 1_000_000;
-    let repetitions = [servers[0].warm_up(operation, sample_ns)?, servers[1].warm_up(operation, sample_ns)?];
-    let mut samples = [Vec::new(), Vec::new()];
-    for round in 0..options.rounds as usize {
-        for index in [round % 2, 1 - round % 2] {
-            let spent_ns = servers[index].sample(operation, repetitions[index])?;
-            samples[index].push(spent_ns as f64 / repetitions[index] as f64);
-        }
-    }
-    Ok(samples.map(|samples| stats::median(&samples).expect("there is at least one round")))
 }
 
 fn report(rows: &[Row]) -> String {

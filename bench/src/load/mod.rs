@@ -94,12 +94,15 @@ pub fn judge(outcome: &Outcome) -> io::Result<()> {
         true => "; the server requires a password: --authenticate [USER:]PASSWORD",
         false => "",
     };
-    match tally.faults() {
-        0 if tally.broken > 0 => Err(io::Error::other(format!("{} connections broke", grouped(tally.broken)))),
+    verdict(tally.faults(), tally.broken).map_err(|error| io::Error::other(format!("{error}{hint}")))
+}
+
+/// Fails if there are faulty requests or broken connections.
+pub fn verdict(faults: u64, broken: u64) -> io::Result<()> {
+    match faults {
+        0 if broken > 0 => Err(io::Error::other(format!("{} connections broke", grouped(broken)))),
         0 => Ok(()),
-        faults => {
-            Err(io::Error::other(format!("{} requests were answered wrongly or not at all{hint}", grouped(faults))))
-        }
+        _ => Err(io::Error::other(format!("{} requests were answered wrongly or not at all", grouped(faults)))),
     }
 }
 

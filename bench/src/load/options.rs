@@ -281,10 +281,7 @@ impl Options {
 
     /// Describes the run, for the line printed before it starts.
     pub fn headline(&self, target: &Target, workload: &Workload, connections: impl Display, pacing: &str) -> String {
-        let what = match workload.commands.len() {
-            0 => format!("SET:GET {}", workload.ratio),
-            count => format!("{count} commands"),
-        };
+        let what = workload.mix();
         format!(
             "{target} ({}), {connections} connections, pipeline {}{}, {pacing}\n{} keys {}, {what}, values {}",
             self.server.protocol,

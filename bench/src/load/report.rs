@@ -20,7 +20,7 @@ const SHOWN: [(&str, f64); 5] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p9
 pub const HDR_TICKS_PER_HALF: u32 = 5;
 
 /// Latencies of one kind of request, microseconds.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Latency {
     /// The number of samples.
     pub count: u64,

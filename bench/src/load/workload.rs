@@ -121,6 +121,21 @@ impl Default for Workload {
     }
 }
 
+impl Workload {
+    /// The same workload with the random seed of a round.
+    pub fn of_round(&self, round: u64) -> Workload {
+        Workload { seed: self.seed + round, ..self.clone() }
+    }
+
+    /// The mix of commands, for headlines.
+    pub fn mix(&self) -> String {
+        match self.commands.len() {
+            0 => format!("SET:GET {}", self.ratio),
+            count => format!("{count} commands"),
+        }
+    }
+}
+
 /// Order of the keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Order {

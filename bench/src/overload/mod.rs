@@ -25,7 +25,6 @@ use pool::Pool;
 use report::Phases;
 
 use crate::clock::Clock;
-use crate::compare::check_stop;
 use crate::compare::lock::MachineLock;
 use crate::compare::process::ServerProcess;
 use crate::host::{self, Machine};
@@ -35,6 +34,7 @@ use crate::load::target::Target;
 use crate::load::{self, RequestOptions};
 use crate::progress::Progress;
 use crate::query::Query as _;
+use crate::rounds::check_stop;
 use crate::stats::grouped;
 use crate::{cpu, print};
 
@@ -132,10 +132,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
 fn prepare(options: &Options, setup: &Setup, stop: &AtomicBool) -> io::Result<Vec<Vec<String>>> {
     setup.ping(&setup.target).and(setup.ping(&setup.admin))?;
     let workload = options.requests.workload();
-    let requests = match workload.commands.len() {
-        0 => format!("SET:GET {}", workload.ratio),
-        count => format!("{count} commands"),
-    };
+    let requests = workload.mix();
     print::line(format_args!(
         "{} connections, pipeline {}, {} keys {}, {requests}, values {}; {} x the peak for {} s",
         options.connections,

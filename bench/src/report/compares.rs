@@ -59,14 +59,14 @@ fn of_cells(cells: &[CellReport]) -> Section {
     ]);
     for cell in cells {
         let us = [
-            cell.median_of(|round| round.p50_us),
-            cell.median_of(|round| round.p99_us),
-            cell.median_of(|round| round.p999_us),
+            cell.rounds.median(|round| round.p50_us),
+            cell.rounds.median(|round| round.p99_us),
+            cell.rounds.median(|round| round.p999_us),
         ];
-        let lag_us = cell.median_of(|round| round.lag_p999_us.unwrap_or(f64::NAN));
+        let lag_us = cell.rounds.median(|round| round.lag_p999_us.unwrap_or(f64::NAN));
         let mut row = vec![cell.server.as_str().into()];
-        row.push(Cell::figure(cell.median_of(|round| round.cpu_us_per_request), Unit::Us));
-        row.push(Cell::figure(cell.median_of(|round| round.rate).round(), Unit::Count));
+        row.push(Cell::figure(cell.cpu_us(), Unit::Us));
+        row.push(Cell::figure(cell.rounds.median(|round| round.rate).round(), Unit::Count));
         row.extend(us.map(|us| Cell::figure(us, Unit::Us)));
         row.extend([Cell::figure(lag_us, Unit::Us), format!("{:.0} %", cell.spread() * 100.0).into()]);
         grid.rows.push(row);
@@ -76,8 +76,8 @@ fn of_cells(cells: &[CellReport]) -> Section {
         values: cells
             .iter()
             .map(|cell| {
-                let system = cell.median_of(|round| round.system_share.unwrap_or(0.0));
-                cell.median_of(|round| round.cpu_us_per_request) * share(system)
+                let system = cell.rounds.median(|round| round.system_share.unwrap_or(0.0));
+                cell.cpu_us() * share(system)
             })
             .collect(),
     };
@@ -111,7 +111,7 @@ pub fn of_two((before, old): (&str, &CompareReport), (after, new): (&str, &Compa
             else {
                 continue;
             };
-            let [was, is] = [other, cell].map(|cell| cell.median_of(|round| round.cpu_us_per_request));
+            let [was, is] = [other, cell].map(CellReport::cpu_us);
             let stats = [was, is].map(|us| Cell::figure(us, Unit::Us));
             let [was_cell, is_cell] = stats;
             grid.rows.push(vec![cell.server.as_str().into(), was_cell, is_cell, difference(was, is, false)]);

@@ -90,10 +90,9 @@ fn ours_and_best<T>(all: &[T], name: fn(&T) -> &str, cost: fn(&T) -> f64) -> Vec
 
 fn of_compare(report: &CompareReport) -> Findings {
     if let Some(cells) = report.cells.chunk_by(CellReport::is_beside).next() {
-        let cost = |cell: &CellReport| cell.median_of(|round| round.cpu_us_per_request);
-        let told = ours_and_best(cells, |cell| &cell.server, cost);
+        let told = ours_and_best(cells, |cell| &cell.server, CellReport::cpu_us);
         let figure = |cell: &&CellReport| {
-            (Unit::Us.write(cost(cell)), format!("of CPU per request: {}, {}", cell.server, cell.setup()))
+            (Unit::Us.write(cell.cpu_us()), format!("of CPU per request: {}, {}", cell.server, cell.setup()))
         };
         let mut caveats: Vec<Caveat> = told.iter().flat_map(|cell| cell.caveats()).collect();
         caveats.sort();

@@ -14,7 +14,6 @@ use crate::cluster::outcome::{ClusterReport, Fault};
 use crate::cluster::write_stats::WriteTimeline;
 use crate::compare::memory::MemoryReport;
 use crate::compare::report::{CellReport, CompareReport, Round};
-use crate::host::Machine;
 use crate::load::counters::latency_histogram;
 use crate::load::report::{Latency, LoadReport};
 use crate::load::timeline::Timeline;
@@ -39,7 +38,7 @@ fn load(us: u64) -> LoadReport {
 }
 
 fn compare(us: f64) -> CompareReport {
-    let mut report = CompareReport::new(Machine::default(), "setting".into(), 1);
+    let mut report = CompareReport { setting: "setting".into(), keys_per_get: 1, ..CompareReport::default() };
     for server in ["pinion", "redis"] {
         let round = Round { cpu_us_per_request: us, system_share: Some(0.9), rate: 1e5, ..Round::default() };
         let cell = serde_json::json!({

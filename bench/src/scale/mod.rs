@@ -15,17 +15,18 @@ use layout::Layout;
 use report::Group;
 use workloads::Kind;
 
-use crate::compare::cells::{Cell, Loop};
+use crate::compare::cells::Cell;
 use crate::compare::lock::MachineLock;
 use crate::compare::peer::{self, Peer};
 use crate::compare::process::ServerProcess;
-use crate::compare::{check_stop, turns};
+use crate::compare::report::{CellReport, Round};
 use crate::host::{Machine, cpu_list};
 use crate::launch::{self, Launch};
-use crate::load::drive::{Load, Outcome, Until, drive};
+use crate::load::drive::{Load, Until, drive};
 use crate::load::protocol::Protocol;
 use crate::load::workload::Workload;
 use crate::progress::Progress;
+use crate::rounds::{Rounds, check_stop};
 use crate::stats::grouped;
 use crate::{load, print};
 
@@ -164,41 +165,37 @@ impl Run<'_> {
         let commands_per_request = workload.commands.len().max(1) as u32;
         let servers = self.start_servers()?;
         servers.iter().try_for_each(|server| kind.prepare(server.target(), &workload, self.stop))?;
-        let mut cells: Vec<Cell> =
-            servers.iter().map(|server| Cell::new(Loop::closed(pipeline), server.name())).collect();
-        let (progress, rounds) = (Progress::new(kind.title()), self.options.rounds as usize);
-        for round in 0..rounds {
-            let workload = Workload { seed: workload.seed + round as u64, ..workload.clone() };
-            for (turn, at) in turns(round, servers.len()).enumerate() {
-                progress.set((round * servers.len() + turn) as f64 / (rounds * servers.len()) as f64);
-                cells[at].add(&self.measure(&servers[at], &workload, pipeline * commands_per_request)?, None);
-            }
-        }
-        let mut cells = cells.into_iter().map(Cell::into_report);
+        let setup = CellReport { pipeline, ..CellReport::default() };
+        let mut cells: Vec<Cell<'_>> = servers.iter().map(|server| Cell::new(server, setup.clone())).collect();
+        let progress = Progress::new(kind.title());
+        let rounds = Rounds { count: self.options.rounds, on_progress: &|part| progress.set(part), stop: self.stop };
+        let series = rounds
+            .run(&mut cells, |cell, round| self.measure(cell, &workload.of_round(round), commands_per_request))?;
+        let mut cells = cells.into_iter().zip(series).map(Cell::finish);
         let pinion = self.layout.counts.iter().copied().zip(cells.by_ref()).collect();
         Ok(Group { title: kind.title(), commands_per_request, pinion, reference: cells.next() })
     }
 
-    fn measure(&self, server: &ServerProcess, workload: &Workload, pipeline: u32) -> io::Result<Outcome> {
+    fn measure(&self, cell: &mut Cell<'_>, workload: &Workload, commands_per_request: u32) -> io::Result<Round> {
         let run_for = |seconds: f64| {
             let load = Load {
                 connections: self.connections,
-                pipeline,
+                pipeline: cell.report.pipeline * commands_per_request,
                 until: Until::Elapsed(load::seconds(seconds)?),
-                pid: Some(server.pid()),
                 threads: self.layout.load_cpus.len(),
                 cores: &self.layout.load_cpus,
-                ..Load::new(server.target(), Protocol::Resp, workload)
+                ..cell.load(workload)
             };
             let outcome = drive(&load, &|_| {}, self.stop)?;
             check_stop(self.stop)?;
             load::judge(&outcome).map_err(|error| {
                 let example = outcome.tally.errors.keys().next().map_or_else(String::new, |text| format!(": {text}"));
-                io::Error::other(format!("{}: {error}{example}", server.name()))
+                io::Error::other(format!("{}: {error}{example}", cell.server.name()))
             })?;
-            Ok(outcome)
+            io::Result::Ok(outcome)
         };
         run_for(self.options.warm_up)?;
-        run_for(self.options.seconds)
+        let outcome = run_for(self.options.seconds)?;
+        Ok(cell.count(&outcome))
     }
 }

@@ -35,19 +35,19 @@ pub fn markdown(groups: &[Group]) -> String {
 
 fn row(group: &Group, cell: &CellReport, label: String, cores: usize) -> Vec<String> {
     let (one_core, commands) = (&group.pinion[0].1, f64::from(group.commands_per_request));
-    let (rate, cpu) = (|round: &Round| round.rate, |round: &Round| round.cpu_us_per_request);
+    let (rate, cpu) = (|round: &Round| round.rate, Round::cpu_us);
     let mut row = vec![
         group.title.to_owned(),
         cell.pipeline.to_string(),
         label,
-        grouped((cell.median_of(rate) / commands).round() as u64),
-        with_quartiles(&cell.ratios(one_core, rate)),
-        cpu_micros(cell.median_of(cpu) * commands),
-        with_quartiles(&cell.ratios(one_core, cpu)),
+        grouped((cell.rounds.median(rate) / commands).round() as u64),
+        with_quartiles(&cell.rounds.ratios(&one_core.rounds, rate)),
+        cpu_micros(cell.rounds.median(cpu) * commands),
+        with_quartiles(&cell.rounds.ratios(&one_core.rounds, cpu)),
     ];
-    row.extend(group.reference.as_ref().map(|reference| with_quartiles(&cell.ratios(reference, cpu))));
-    let busy_share = cell.median_of(|round| rate(round) * cpu(round) / 1e6 / cores as f64);
-    row.push(micros((cell.median_of(|round| round.p999_us) * 1000.0) as u64));
+    row.extend(group.reference.as_ref().map(|reference| with_quartiles(&cell.rounds.ratios(&reference.rounds, cpu))));
+    let busy_share = cell.rounds.median(|round| rate(round) * cpu(round) / 1e6 / cores as f64);
+    row.push(micros((cell.rounds.median(|round| round.p999_us) * 1000.0) as u64));
     row.push(format!("{:.0}%", busy_share * 100.0));
     row
 }
@@ -55,12 +55,13 @@ fn row(group: &Group, cell: &CellReport, label: String, cores: usize) -> Vec<Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compare::cells::{Cell, Loop};
+    use crate::rounds::Series;
 
     fn cell(server: &str, rounds: &[(f64, f64)]) -> CellReport {
         let round =
             |&(rate, cpu_us_per_request)| Round { rate, cpu_us_per_request, p999_us: 250.0, ..Round::default() };
-        CellReport { rounds: rounds.iter().map(round).collect(), ..Cell::new(Loop::closed(16), server).into_report() }
+        let rounds = Series(rounds.iter().map(round).collect());
+        CellReport { server: server.into(), pipeline: 16, rounds, ..CellReport::default() }
     }
 
     #[test]
