@@ -11,9 +11,9 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use crate::clock::{self, Clock};
-use crate::compare::process::{free_address, tied_command};
 use crate::ops::client::{Client, Fields, Reply};
 use crate::progress::Progress;
+use crate::servers::{free_address, tied_command};
 use crate::table::Table;
 use crate::{cpu, print, stats};
 

@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::compare::peer::{self, Kind, PORT, Peer};
-use crate::compare::process::ServerProcess;
 use crate::host;
+use crate::servers::ServerProcess;
+use crate::servers::peer::{self, Kind, PORT, Peer};
 
 /// Flags that select the Pinion binary and its settings.
 #[derive(clap::Args)]

@@ -26,6 +26,7 @@ mod replay;
 mod report;
 mod rounds;
 mod scale;
+mod servers;
 mod sheet;
 mod sweep;
 mod tiers;

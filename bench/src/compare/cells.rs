@@ -1,12 +1,12 @@
 //! One server under one load pattern: a cell of the tables of `compare` and `scale`.
 
-use super::process::ServerProcess;
 use super::report::{CellReport, Round};
 use crate::load::counters::Counters;
 use crate::load::drive::{Load, Outcome};
 use crate::load::report::{Latency, LoadReport};
 use crate::load::workload::Workload;
 use crate::rounds::Series;
+use crate::servers::ServerProcess;
 
 /// A cell that is being measured.
 pub struct Cell<'a> {

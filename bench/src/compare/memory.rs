@@ -12,12 +12,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Options;
-use super::peer::Peer;
 use crate::load::fill_with;
 use crate::load::keys::Popularity;
 use crate::load::values::{Sizes, parse_bytes};
 use crate::load::workload::Workload;
 use crate::rounds::check_stop;
+use crate::servers::peer::Peer;
 use crate::stats::grouped;
 use crate::table::Table;
 

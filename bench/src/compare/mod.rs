@@ -6,10 +6,7 @@
 
 pub mod cells;
 mod generator;
-pub mod lock;
 pub mod memory;
-pub mod peer;
-pub mod process;
 pub mod report;
 mod syscalls;
 mod workloads;
@@ -20,12 +17,12 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::servers::ServerProcess;
+use crate::servers::lock::MachineLock;
+use crate::servers::peer::{Kind, Peer};
 use cells::Cell;
 use generator::{Demands, External, GeneratorKind};
-use lock::MachineLock;
 use memory::MemoryOptions;
-use peer::{Kind, Peer};
-use process::ServerProcess;
 use report::{CellReport, CompareReport, Round};
 use syscalls::SyscallCounter;
 

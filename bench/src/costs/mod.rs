@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use operations::{GROUPS, Group, Operation};
 use server::Server;
 
-use crate::compare::peer::{Kind, Peer};
 use crate::progress::Progress;
 use crate::rounds::Rounds;
+use crate::servers::peer::{Kind, Peer};
 use crate::table::Table;
 use crate::{host, print, stats};
 

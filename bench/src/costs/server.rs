@@ -10,9 +10,9 @@ use harness::template::Template;
 use super::operations::{Fill, Operation, Repeat};
 use super::template::{self, Values};
 use crate::clock::{Clock, nanos};
-use crate::compare::peer::Peer;
-use crate::compare::process::ServerProcess;
 use crate::cpu;
+use crate::servers::ServerProcess;
+use crate::servers::peer::Peer;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const IDLE_POLL: Duration = Duration::from_micros(500);

@@ -33,7 +33,7 @@ use self::outcome::OriginReport;
 use self::postgres::Postgres;
 use self::timer::Timer;
 use crate::about::About;
-use crate::compare::peer;
+use crate::servers::peer;
 use crate::stats::grouped;
 use crate::{files, print, report};
 

@@ -25,8 +25,6 @@ use pool::Pool;
 use report::Phases;
 
 use crate::clock::Clock;
-use crate::compare::lock::MachineLock;
-use crate::compare::process::ServerProcess;
 use crate::host::{self, Machine};
 use crate::launch::Launch;
 use crate::load::protocol::Protocol;
@@ -35,6 +33,8 @@ use crate::load::{self, RequestOptions};
 use crate::progress::Progress;
 use crate::query::Query as _;
 use crate::rounds::check_stop;
+use crate::servers::ServerProcess;
+use crate::servers::lock::MachineLock;
 use crate::stats::grouped;
 use crate::{cpu, print};
 

@@ -16,9 +16,6 @@ use report::Group;
 use workloads::Kind;
 
 use crate::compare::cells::Cell;
-use crate::compare::lock::MachineLock;
-use crate::compare::peer::{self, Peer};
-use crate::compare::process::ServerProcess;
 use crate::compare::report::{CellReport, Round};
 use crate::host::{Machine, cpu_list};
 use crate::launch::{self, Launch};
@@ -27,6 +24,9 @@ use crate::load::protocol::Protocol;
 use crate::load::workload::Workload;
 use crate::progress::Progress;
 use crate::rounds::{Rounds, check_stop};
+use crate::servers::ServerProcess;
+use crate::servers::lock::MachineLock;
+use crate::servers::peer::{self, Peer};
 use crate::stats::grouped;
 use crate::{load, print};
 

@@ -13,12 +13,12 @@ use std::{fs, io};
 
 use client::Connection;
 
-use crate::compare::process::ServerProcess;
 use crate::launch::Launch;
 use crate::load::values::{Sizes, Values};
 use crate::origin::timer::Timer;
 use crate::query::{Query, TIMEOUT, info_field};
 use crate::replay::trace::Trace;
+use crate::servers::ServerProcess;
 use crate::stats::{duration, grouped, rounded};
 use crate::table::Table;
 use crate::{files, host, print};

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use process::Process;
 
-use super::peer::{locate, on_path};
 use crate::clock::Nanos;
 use crate::cpu;
 use crate::load::counters::Counters;
@@ -24,6 +23,7 @@ use crate::load::drive::{Load, Outcome};
 use crate::load::protocol::Protocol;
 use crate::load::target::Target;
 use crate::load::workload::Workload;
+use crate::servers::peer::{locate, on_path};
 
 /// A generator that runs this many times longer than planned, plus [`OVERRUN_MAX`], is taken to hang.
 const SLOWDOWN_MAX: u32 = 20;

@@ -9,9 +9,9 @@ use std::thread;
 use std::time::Duration;
 
 use crate::clock::{Clock, nanos};
-use crate::compare::process::tied_command;
 use crate::cpu;
 use crate::rounds::check_stop;
+use crate::servers::tied_command;
 
 const POLL: Duration = Duration::from_millis(20);
 

@@ -1,5 +1,8 @@
 //! A server process for a comparison, started on a free loopback port and killed on drop.
 
+pub mod lock;
+pub mod peer;
+
 use std::env;
 use std::fs::{self, File};
 use std::io;
@@ -9,9 +12,9 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use super::memory::rss_bytes;
-use super::peer::{Kind, Peer, on_path};
+use self::peer::{Kind, Peer, on_path};
 use crate::clock::{Clock, nanos};
+use crate::compare::memory::rss_bytes;
 use crate::load::target::Target;
 use crate::query::is_listening;
 
