@@ -17,7 +17,6 @@ mod costs;
 mod floor;
 mod input;
 mod large_values;
-mod launch;
 mod load;
 mod number_format;
 mod origin;
@@ -118,7 +117,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::ClusterOps(options) => ops::cluster::run(options, &*stop_on_signal()?),
         Command::OriginOps(options) => ops::origins::run(options, &*stop_on_signal()?),
         Command::Diff(options) => diff::run(options, &*stop_on_signal()?),
-        Command::LargeValues(options) => large_values::run(options),
+        Command::LargeValues(options) => large_values::run(options, &*stop_on_signal()?),
         Command::Costs(options) => costs::run(options, &*stop_on_signal()?),
         Command::Cluster(options) => cluster::run(options, &*stop_on_signal()?, |it| report::of_cluster(it).html()),
         Command::Origin(options) => origin::run(options, &*stop_on_signal()?),

@@ -20,7 +20,7 @@ pub struct Cell<'a> {
 impl<'a> Cell<'a> {
     /// Creates a cell for the load pattern in `setup`.
     pub fn new(server: &'a ServerProcess, setup: CellReport) -> Cell<'a> {
-        Cell { server, report: CellReport { server: server.name().to_owned(), ..setup }, tally: Counters::new() }
+        Cell { server, report: CellReport { server: server.name.clone(), ..setup }, tally: Counters::new() }
     }
 
     /// A closed loop against the server, which also measures its CPU time.
@@ -28,8 +28,8 @@ impl<'a> Cell<'a> {
     where
         'a: 'b,
     {
-        let load = Load::new(self.server.target(), self.server.kind().protocol(), workload);
-        Load { pipeline: self.report.pipeline, pid: Some(self.server.pid()), ..load }
+        let load = Load::new(&self.server.target, self.server.protocol, workload);
+        Load { pipeline: self.report.pipeline, pid: Some(self.server.process.pid()), ..load }
     }
 
     /// Adds a round's counts to the cell's, and returns its figures.

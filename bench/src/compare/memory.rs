@@ -2,8 +2,6 @@
 //!
 //! The whole process counts, including its memory before the first item, because some servers preallocate.
 
-use std::fmt::Write as _;
-use std::fs;
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::thread;
@@ -18,6 +16,7 @@ use crate::load::values::{Sizes, parse_bytes};
 use crate::load::workload::Workload;
 use crate::rounds::check_stop;
 use crate::servers::peer::Peer;
+use crate::servers::{ServerProcess, rss_bytes};
 use crate::stats::grouped;
 use crate::table::Table;
 
@@ -89,11 +88,11 @@ pub fn measure(
                 ttls: None,
                 ..options.requests.workload()
             };
-            let server = options.start(peer).map_err(|e| io::Error::other(format!("{}: {e}", peer.name)))?;
-            let rss_before = settled_rss(server.pid())?;
-            fill_with(server.target(), peer.kind.protocol(), &workload, stop)?;
+            let server = ServerProcess::start(peer, options.server_core, options.limit_mib)?;
+            let rss_before = settled_rss(server.process.pid())?;
+            fill_with(&server.target, server.protocol, &workload, stop)?;
             check_stop(stop)?;
-            let rss_after = settled_rss(server.pid())?;
+            let rss_after = settled_rss(server.process.pid())?;
             reports.push(MemoryReport {
                 server: peer.name.clone(),
                 items: memory.items,
@@ -119,14 +118,7 @@ pub fn describe(reports: &[MemoryReport]) -> String {
         let empty = format!("{:.1}", rows[0].rss_before as f64 / 1e6);
         table.row([rows[0].server.clone()].into_iter().chain(cells).chain([empty]));
     }
-    let mut out = String::new();
-    let _ = write!(
-        out,
-        "\nbytes per item over key ({:.1} B) and value, {} items\n{table}",
-        first.key_bytes,
-        grouped(first.items)
-    );
-    out
+    format!("\nbytes per item over key ({:.1} B) and value, {} items\n{table}", first.key_bytes, grouped(first.items))
 }
 
 /// Resident memory once it is stable.
@@ -141,18 +133,6 @@ fn settled_rss(pid: u32) -> io::Result<u64> {
         last = now;
     }
     Ok(last)
-}
-
-/// Resident memory of a process.
-pub fn rss_bytes(pid: u32) -> io::Result<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
-    parse_rss(&text).ok_or_else(|| io::Error::other(format!("/proc/{pid}/smaps_rollup has no Rss line")))
-}
-
-fn parse_rss(smaps: &str) -> Option<u64> {
-    let line = smaps.lines().find_map(|line| line.strip_prefix("Rss:"))?;
-    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kib * 1024)
 }
 
 /// Mean length of "PREFIX0" to "PREFIX(count - 1)".
@@ -191,12 +171,5 @@ mod tests {
         assert!((report.overhead() - 1026.0).abs() < 1e-9);
         let table = describe(&[report]);
         assert!(table.contains("1026.0") && table.contains("1.0"), "{table}");
-    }
-
-    #[test]
-    fn resident_memory_is_read_in_bytes() {
-        assert_eq!(parse_rss("00400000-7ff [rollup]\nRss:                1234 kB\nPss: 1 kB\n"), Some(1234 * 1024));
-        assert_eq!(parse_rss("Pss: 1 kB\n"), None);
-        assert!(rss_bytes(std::process::id()).unwrap() > 0);
     }
 }

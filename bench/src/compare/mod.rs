@@ -17,9 +17,9 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::servers::ServerProcess;
 use crate::servers::lock::MachineLock;
-use crate::servers::peer::{Kind, Peer};
+use crate::servers::peer::{self, Kind, Peer};
+use crate::servers::{ServerProcess, rss_bytes};
 use cells::Cell;
 use generator::{Demands, External, GeneratorKind};
 use memory::MemoryOptions;
@@ -201,7 +201,7 @@ impl Comparison<'_> {
                     report.servers.extend(Some(peer.describe()).filter(|line| !report.servers.contains(line)));
                     servers.push(server);
                 }
-                Err(error) => report.absent.push(format!("{}: {error}", peer.name)),
+                Err(error) => report.absent.push(error.to_string()),
             }
         }
         let (pipelines, first) = (&self.options.pipeline, report.cells.len());
@@ -216,14 +216,16 @@ impl Comparison<'_> {
 
     fn start_filled(&self, peer: &Peer) -> io::Result<ServerProcess> {
         let protocol = peer.kind.protocol();
+        let failed = |why: String| io::Error::other(format!("{}: {why}", peer.name));
         if !self.workload.commands.is_empty() && protocol != Protocol::Resp {
-            return Err(io::Error::other("--command requires RESP"));
+            return Err(failed("--command requires RESP".into()));
         }
         if let Some(external) = self.external.filter(|external| !external.speaks(protocol)) {
-            return Err(io::Error::other(format!("{} requires RESP", external.name())));
+            return Err(failed(format!("{} requires RESP", external.name())));
         }
-        let server = self.options.start(peer)?;
-        load::fill_with(server.target(), protocol, &self.workload, self.stop)?;
+        let server = ServerProcess::start(peer, self.options.server_core, self.options.limit_mib)?;
+        load::fill_with(&server.target, protocol, &self.workload, self.stop)
+            .map_err(|error| failed(error.to_string()))?;
         Ok(server)
     }
 
@@ -236,12 +238,13 @@ impl Comparison<'_> {
     ) -> io::Result<()> {
         let mut cells = Vec::new();
         for ((pipeline, open_rate), server) in loops.flat_map(|it| servers.iter().map(move |server| (it, server))) {
+            let rss_bytes = rss_bytes(server.process.pid()).ok();
             let setup = CellReport {
                 workload: self.name.to_owned(),
                 pipeline,
                 open_rate,
                 is_rate_limited: open_rate.is_some() && self.external.is_some(),
-                rss_bytes_per_item: server.rss_bytes().ok().map(|bytes| bytes as f64 / self.workload.key_count as f64),
+                rss_bytes_per_item: rss_bytes.map(|bytes| bytes as f64 / self.workload.key_count as f64),
                 ..CellReport::default()
             };
             cells.push(Cell::new(server, setup));
@@ -249,7 +252,7 @@ impl Comparison<'_> {
         let progress = Progress::new("compare");
         let rounds = Rounds { count: self.options.rounds, on_progress: &|part| progress.set(part), stop: self.stop };
         let (series, outcome) = rounds.run_groups(&mut cells, servers.len(), |cell, round| {
-            let name = cell.server.name();
+            let name = &cell.server.name;
             progress.label(format!("{name} P={} round {}", cell.report.pipeline, round + 1));
             self.measure(cell, round).map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))
         });
@@ -266,7 +269,7 @@ impl Comparison<'_> {
         let load = |duration| Load { until: Until::Elapsed(duration), ..base.clone() };
         // The warm-up always uses our own generator, so its system calls say nothing about another's.
         let counts_calls = round == 0 && external.is_none();
-        let calls = counts_calls.then(|| SyscallCounter::count(cell.server.pid(), WARM_UP)).flatten();
+        let calls = counts_calls.then(|| SyscallCounter::count(cell.server.process.pid(), WARM_UP)).flatten();
         // The warm-up must last longer than the counting of system calls, which starts slightly later.
         let warm_up = drive(&load(if calls.is_some() { 3 * WARM_UP } else { WARM_UP }), &|_| {}, stop)?;
         let rate = warm_up.tally.answered() as f64 / (warm_up.elapsed_ns as f64 / 1e9);
@@ -324,14 +327,6 @@ impl Options {
             external.check(&requests.workload(), &demands)?;
         }
         Ok(Some(external))
-    }
-
-    /// Starts a server on its core, then pins this thread back to the load's core.
-    fn start(&self, peer: &Peer) -> io::Result<ServerProcess> {
-        host::pin_to(self.server_core)?;
-        let started = ServerProcess::start(peer, self.server_core, self.limit_mib);
-        host::pin_to(self.load_core)?;
-        started
     }
 
     fn setting(&self, external: Option<&External>) -> String {

@@ -3,7 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::servers::peer::on_path;
+use harness::program::on_path;
 
 /// A running `perf stat`.
 pub struct SyscallCounter {

@@ -70,7 +70,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
         return Err(io::Error::other(format!("--filter {} matches no operation", options.filter.join(","))));
     }
     host::pin_to(options.core)?;
-    let peers = [peer("pinion", Kind::Pinion, &options.server)?, peer("stock", Kind::Valkey, &options.stock)?];
+    let peers = [Peer::at("pinion", Kind::Pinion, &options.server)?, Peer::at("stock", Kind::Valkey, &options.stock)?];
     print::line(format_args!("{}\n{}\n", peers[0].describe(), peers[1].describe()))?;
     let mut rows = Vec::new();
     let outcome = measure_all(options, &peers, count, &mut rows, stop);
@@ -115,12 +115,6 @@ fn measure_all(
         }
     }
     Ok(())
-}
-
-fn peer(name: &str, kind: Kind, program: &std::path::Path) -> io::Result<Peer> {
-    // Servers start in another directory, so a relative path must be resolved here. A bare name is looked up on PATH.
-    let program = if program.components().count() > 1 { std::path::absolute(program)? } else { program.to_owned() };
-    Ok(Peer { name: name.to_owned(), kind, command: vec![program.display().to_string()] })
 }
 
 fn selected(group: &'static Group, filter: &[String]) -> Vec<&'static Operation> {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use client::{Connection, Value};
+use harness::process::Process;
 use harness::template::Template;
 
 use super::operations::{Fill, Operation, Repeat};
@@ -26,7 +27,8 @@ const LIMIT_MIB_MIN: u64 = 256;
 
 /// A running server with the data of one group.
 pub struct Server {
-    process: ServerProcess,
+    name: String,
+    process: Process,
     connection: Connection,
     size: u64,
     next_serial: u64,
@@ -36,12 +38,11 @@ impl Server {
     /// Starts `peer`, and stores values of `size` elements.
     pub fn start<'a>(peer: &Peer, core: usize, size: u64, fills: impl Iterator<Item = &'a Fill>) -> io::Result<Server> {
         let limit_mib = ((size * LIMIT_BYTES_PER_ELEMENT) >> 20).max(LIMIT_MIB_MIN);
-        let process = ServerProcess::start(peer, core, limit_mib)
-            .map_err(|error| io::Error::other(format!("{}: {error}", peer.command[0])))?;
-        let mut connection = Connection::connect(process.target().to_string(), TIMEOUT)?;
+        let ServerProcess { name, process, .. } = ServerProcess::start(peer, core, limit_mib)?;
+        let mut connection = Connection::connect(process.address(), TIMEOUT)?;
         // An operation on an evicted key would look cheap, so a lack of memory must be an error.
         connection.call(["CONFIG", "SET", "maxmemory-policy", "noeviction"])?;
-        let mut server = Server { process, connection, size, next_serial: 1 };
+        let mut server = Server { name, process, connection, size, next_serial: 1 };
         for fill in fills {
             server.fill(fill)?;
         }
@@ -101,7 +102,7 @@ impl Server {
 
     /// Sends `commands` and reads their replies. An error reply fails the run, and is reported under `label`.
     fn pipeline(&mut self, label: &str, mut commands: impl Iterator<Item = Vec<Vec<u8>>>) -> io::Result<()> {
-        let failed = |why: &str| io::Error::other(format!("{}: {label}: {why}", self.process.name()));
+        let failed = |why: &str| io::Error::other(format!("{}: {label}: {why}", self.name));
         loop {
             let mut sent = 0;
             for command in commands.by_ref().take(PIPELINE_DEPTH) {
@@ -125,7 +126,7 @@ impl Server {
         let began = Clock::start();
         while cpu::is_runnable(self.process.pid()) {
             if began.now() > nanos(TIMEOUT) {
-                return Err(io::Error::other(format!("{} does not become idle", self.process.name())));
+                return Err(io::Error::other(format!("{} does not become idle", self.name)));
             }
             std::thread::sleep(IDLE_POLL);
         }

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 use std::time::Duration;
-use std::{fs, io, thread};
+use std::{io, thread};
 
 use client::Value;
 
@@ -12,6 +12,7 @@ use super::outcome::{Changing, Idle, Writes};
 use super::postgres::{body, key};
 use super::servers::Servers;
 use crate::clock::Nanos;
+use crate::cpu;
 
 const PIPELINE: u64 = 1000;
 const WRITE: &str = "write = 'UPDATE product SET body = $2 WHERE id = $1'";
@@ -109,9 +110,5 @@ fn duration_ns(context: &Context<'_>) -> Nanos {
 
 /// The CPU time that these processes have used.
 fn cpu_ns(pids: &[String]) -> io::Result<u64> {
-    let of = |pid: &String| {
-        let text = fs::read_to_string(format!("/proc/{pid}/schedstat"))?;
-        text.split(' ').next().unwrap_or_default().parse::<u64>().map_err(io::Error::other)
-    };
-    pids.iter().map(of).sum()
+    pids.iter().map(|pid| cpu::process_ns(pid.parse().map_err(io::Error::other)?)).sum()
 }

@@ -33,7 +33,6 @@ use self::outcome::OriginReport;
 use self::postgres::Postgres;
 use self::timer::Timer;
 use crate::about::About;
-use crate::servers::peer;
 use crate::stats::grouped;
 use crate::{files, print, report};
 
@@ -118,8 +117,7 @@ struct Context<'a> {
 /// # Errors
 /// PostgreSQL or the server is missing or fails, or a value is wrong or stale.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
-    let found = || peer::find(peer::Kind::Pinion)?.into_iter().next().map(PathBuf::from);
-    let server = options.server.clone().or_else(found).filter(|server| server.is_file());
+    let server = options.server.clone().or_else(harness::program::pinion).filter(|server| server.is_file());
     let server = server.ok_or_else(|| io::Error::other("pinion was not found: build it, or give --server PATH"))?;
     let core_count = thread::available_parallelism().map_or(1, usize::from);
     if usize::from(options.cores) > core_count {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use client::Connection;
 
-use crate::compare::memory::rss_bytes;
 use crate::load::target::Target;
 use crate::query::{Query as _, info_field};
+use crate::servers::rss_bytes;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 

@@ -21,22 +21,22 @@ use std::time::Duration;
 
 use client::Connection;
 use flood::Flood;
+use harness::launch::Launch;
+use harness::process::Process;
 use pool::Pool;
 use report::Phases;
 
 use crate::clock::Clock;
 use crate::host::{self, Machine};
-use crate::launch::Launch;
 use crate::load::protocol::Protocol;
 use crate::load::target::Target;
 use crate::load::{self, RequestOptions};
 use crate::progress::Progress;
 use crate::query::Query as _;
 use crate::rounds::check_stop;
-use crate::servers::ServerProcess;
 use crate::servers::lock::MachineLock;
 use crate::stats::grouped;
-use crate::{cpu, print};
+use crate::{cpu, print, servers};
 
 /// The GET probe reads this many keys in turn, so that it reaches all cores.
 const PROBE_KEYS: usize = 256;
@@ -94,7 +94,7 @@ pub struct Options {
 /// The server under test, and where the load runs.
 struct Setup {
     /// The server and its number of cores, if we started it.
-    own: Option<(ServerProcess, usize)>,
+    own: Option<(Process, usize)>,
     target: Target,
     admin: Target,
     load_cpus: Vec<usize>,
@@ -203,8 +203,9 @@ impl Setup {
                 let cpus = given_or(&options.server_cores, allowed[0]);
                 let process = options.launch.start(&cpus, options.limit_mib)?;
                 let shared = if cpus.iter().any(|cpu| load_cpus.contains(cpu)) { ", shared with the load" } else { "" };
-                let server = format!("{} on CPUs {}{shared}", options.launch.describe()?, host::cpu_list(&cpus));
-                let target = process.target().clone();
+                let server =
+                    format!("{} on CPUs {}{shared}", servers::describe(&options.launch)?, host::cpu_list(&cpus));
+                let target = Target::Tcp(process.address());
                 (Some((process, cpus.len())), target, server)
             }
         };

@@ -11,6 +11,7 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 
 use clap::ValueEnum as _;
+use harness::launch::Launch;
 use layout::Layout;
 use report::Group;
 use workloads::Kind;
@@ -18,15 +19,14 @@ use workloads::Kind;
 use crate::compare::cells::Cell;
 use crate::compare::report::{CellReport, Round};
 use crate::host::{Machine, cpu_list};
-use crate::launch::{self, Launch};
 use crate::load::drive::{Load, Until, drive};
 use crate::load::protocol::Protocol;
 use crate::load::workload::Workload;
 use crate::progress::Progress;
 use crate::rounds::{Rounds, check_stop};
-use crate::servers::ServerProcess;
 use crate::servers::lock::MachineLock;
 use crate::servers::peer::{self, Peer};
+use crate::servers::{self, ServerProcess};
 use crate::stats::grouped;
 use crate::{load, print};
 
@@ -130,7 +130,7 @@ impl Options {
 impl Run<'_> {
     fn headline(&self) -> io::Result<String> {
         let (options, layout) = (self.options, &self.layout);
-        let mut lines = vec![Machine::read(layout.server_cpus[0]).to_string(), options.launch.describe()?];
+        let mut lines = vec![Machine::read(layout.server_cpus[0]).to_string(), servers::describe(&options.launch)?];
         lines.extend(self.reference.as_ref().map(Peer::describe));
         lines.push(format!("server CPUs {}; load CPUs {}", cpu_list(&layout.server_cpus), cpu_list(&layout.load_cpus)));
         lines.push(format!(
@@ -157,14 +157,15 @@ impl Run<'_> {
     fn start_servers(&self) -> io::Result<Vec<ServerProcess>> {
         let (cpus, limit_mib) = (&self.layout.server_cpus, self.options.limit_mib);
         let pinions = self.layout.counts.iter().map(|&count| self.options.launch.start(&cpus[..count], limit_mib));
-        pinions.chain(self.reference.iter().map(|peer| launch::start_on(peer, &cpus[..1], limit_mib))).collect()
+        let reference = self.reference.iter().map(|peer| ServerProcess::start(peer, cpus[0], limit_mib));
+        pinions.map(|started| started.map(ServerProcess::pinion)).chain(reference).collect()
     }
 
     fn measure_group(&self, kind: Kind, pipeline: u32) -> io::Result<Group> {
         let workload = kind.workload(self.options.keys);
         let commands_per_request = workload.commands.len().max(1) as u32;
         let servers = self.start_servers()?;
-        servers.iter().try_for_each(|server| kind.prepare(server.target(), &workload, self.stop))?;
+        servers.iter().try_for_each(|server| kind.prepare(&server.target, &workload, self.stop))?;
         let setup = CellReport { pipeline, ..CellReport::default() };
         let mut cells: Vec<Cell<'_>> = servers.iter().map(|server| Cell::new(server, setup.clone())).collect();
         let progress = Progress::new(kind.title());
@@ -190,7 +191,7 @@ impl Run<'_> {
             check_stop(self.stop)?;
             load::judge(&outcome).map_err(|error| {
                 let example = outcome.tally.errors.keys().next().map_or_else(String::new, |text| format!(": {text}"));
-                io::Error::other(format!("{}: {error}{example}", cell.server.name()))
+                io::Error::other(format!("{}: {error}{example}", cell.server.name))
             })?;
             io::Result::Ok(outcome)
         };

@@ -1,13 +1,11 @@
 //! The servers that can be compared: how to find their binaries and start them without persistence.
 
 use std::env;
-use std::fmt::Display;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-pub use harness::program::{is_program, on_path};
+use harness::program::{self, is_program, on_path};
 
 use crate::load::protocol::Protocol;
 
@@ -97,13 +95,16 @@ impl Kind {
 
     /// Arguments for one core, no persistence, loopback only, and no port other than `port`, since several run at once.
     pub fn arguments(self, port: u16, core: usize, limit_mib: u64) -> Vec<String> {
+        let pinion = |resp: u16, memcached: u16| {
+            let ports = format!("--port {resp} --memcached-port {memcached}");
+            let options = format!("{ports} --cores {core} --spin-us 0 --maxmemory {limit_mib}mb --metrics-bind");
+            // An empty argument disables the metrics, which would bind their default port.
+            options.split(' ').map(String::from).chain([String::new()]).collect::<Vec<String>>()
+        };
         let text = match self {
-            Kind::Pinion => return pinion(&format!("--port {port} --memcached-port 0"), core, limit_mib),
-            Kind::PinionMemcached => return pinion(&format!("--port 0 --memcached-port {port}"), core, limit_mib),
-            Kind::PinionGlommio => {
-                let same = Kind::Pinion.arguments(port, core, limit_mib);
-                return ["--runtime", "glommio"].into_iter().map(String::from).chain(same).collect();
-            }
+            Kind::Pinion => return pinion(port, 0),
+            Kind::PinionMemcached => return pinion(0, port),
+            Kind::PinionGlommio => return [vec!["--runtime".into(), "glommio".into()], pinion(port, 0)].concat(),
             Kind::Floor => format!("floor --port {port} --core {core}"),
             // Redis and Valkey get no memory limit, because they are fastest without one.
             Kind::Redis | Kind::Valkey => {
@@ -112,7 +113,8 @@ impl Kind {
                 return options.split(' ').map(String::from).chain([String::new()]).collect();
             }
             Kind::Memcached => {
-                let user = if is_root() { " -u root" } else { "" };
+                // memcached needs an extra flag to run as root.
+                let user = if rustix::process::geteuid().is_root() { " -u root" } else { "" };
                 format!("-l 127.0.0.1 -p {port} -U 0 -t 1 -c 20000 -m {limit_mib}{user}")
             }
             Kind::Pogocache => format!("-h 127.0.0.1 -p {port} --threads 1 --maxconns 20000 --maxmemory {limit_mib}mb"),
@@ -124,18 +126,6 @@ impl Kind {
         };
         text.split(' ').map(String::from).collect()
     }
-}
-
-/// Arguments for Pinion on `ports` only. Metrics are off, because they would bind their default port.
-pub fn pinion(ports: &str, cores: impl Display, limit_mib: u64) -> Vec<String> {
-    let options = format!("{ports} --cores {cores} --spin-us 0 --maxmemory {limit_mib}mb --metrics-bind");
-    // An empty argument disables the listener.
-    options.split(' ').map(String::from).chain([String::new()]).collect()
-}
-
-/// memcached needs an extra flag to run as root.
-fn is_root() -> bool {
-    std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
 
 /// A server that is installed.
@@ -150,6 +140,12 @@ pub struct Peer {
 }
 
 impl Peer {
+    /// The server whose program the user has given.
+    pub fn at(name: &str, kind: Kind, program: &Path) -> io::Result<Peer> {
+        let missing = || io::Error::other(format!("{}: no such program", program.display()));
+        Ok(Peer { name: name.to_owned(), kind, command: vec![locate(program).ok_or_else(missing)?] })
+    }
+
     /// The program and all its arguments.
     pub fn args(&self, port: u16, core: usize, limit_mib: u64) -> Vec<String> {
         let given = self.command.iter().map(|word| word.replace(PORT, &port.to_string()));
@@ -209,7 +205,8 @@ pub fn find_all(names: &[String], programs: &[String]) -> io::Result<(Vec<Peer>,
     for (name, command) in wanted {
         let other = command.as_deref().is_some_and(is_verbatim).then_some(Kind::Other);
         let kind = Kind::of(&name).or(other).ok_or_else(|| unknown(&name))?;
-        match command.map_or_else(|| find(kind), locate) {
+        let located = |words: Vec<String>| Some([&[locate(Path::new(&words[0]))?], &words[1..]].concat());
+        match command.map_or_else(|| Some(vec![find(kind)?]), located) {
             Some(command) => match missing_feature(kind, &command) {
                 None => peers.push(Peer { name, kind, command }),
                 Some(missing_feature) => absent.push(format!("{name}: {missing_feature}")),
@@ -245,30 +242,23 @@ fn unknown(name: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, line)
 }
 
-/// Finds the command for a kind of server, next to this program or on PATH.
-pub fn find(kind: Kind) -> Option<Vec<String>> {
-    let own = env::current_exe().ok()?;
-    if kind == Kind::Floor {
-        return Some(vec![own.to_string_lossy().into_owned()]);
-    }
-    let beside = own.parent()?.join(kind.program());
-    if kind.program() == Kind::Pinion.program() && is_program(&beside) {
-        return Some(vec![beside.to_string_lossy().into_owned()]);
-    }
-    on_path(kind.program()).map(|path| vec![path.to_string_lossy().into_owned()])
+/// Finds the program for a kind of server, next to this program or on PATH.
+fn find(kind: Kind) -> Option<String> {
+    let path = match kind.program() {
+        _ if kind == Kind::Floor => env::current_exe().ok(),
+        "pinion" => program::pinion(),
+        name => on_path(name),
+    };
+    Some(path?.to_string_lossy().into_owned())
 }
 
-/// Resolves the path of the program in `command`.
-pub fn locate(mut command: Vec<String>) -> Option<Vec<String>> {
-    let program = Path::new(&command[0]);
-    let path = if program.components().count() > 1 {
-        // Servers are started in another directory.
-        std::path::absolute(program).ok().filter(|path| is_program(path))?
-    } else {
-        on_path(&command[0])?
+/// The absolute path of a program, because servers are started in another directory. A bare name is looked up on PATH.
+pub fn locate(program: &Path) -> Option<String> {
+    let path = match program.components().count() {
+        1 => on_path(program.to_str()?),
+        _ => std::path::absolute(program).ok().filter(|path| is_program(path)),
     };
-    command[0] = path.to_string_lossy().into_owned();
-    Some(command)
+    Some(path?.to_string_lossy().into_owned())
 }
 
 #[cfg(test)]

@@ -12,13 +12,13 @@ use std::sync::atomic::AtomicBool;
 use std::{fs, io};
 
 use client::Connection;
+use harness::launch::Launch;
+use harness::process::Process;
 
-use crate::launch::Launch;
 use crate::load::values::{Sizes, Values};
 use crate::origin::timer::Timer;
 use crate::query::{Query, TIMEOUT, info_field};
 use crate::replay::trace::Trace;
-use crate::servers::ServerProcess;
 use crate::stats::{duration, grouped, rounded};
 use crate::table::Table;
 use crate::{files, host, print};
@@ -142,7 +142,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
 }
 
 impl Bench<'_> {
-    fn start(&self, memory_mib: u64, ssd_mib: u64) -> io::Result<(ServerProcess, Connection)> {
+    fn start(&self, memory_mib: u64, ssd_mib: u64) -> io::Result<(Process, Connection)> {
         let quoted = |text: String| serde_json::Value::from(text).to_string();
         let (file, tier) = (self.directory.join("pinion.toml"), self.directory.join("tier"));
         let _ = fs::remove_dir_all(&tier);
@@ -161,7 +161,7 @@ impl Bench<'_> {
         );
         fs::write(&file, text)?;
         let server = self.options.launch.start_with_file(&file, &host::allowed_cpus()?, memory_mib)?;
-        let connection = Connection::new(server.target().connect()?);
+        let connection = Connection::connect(server.address(), TIMEOUT)?;
         Ok((server, connection))
     }
 

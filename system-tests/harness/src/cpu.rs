@@ -85,7 +85,8 @@ pub fn own_thread_ns() -> u64 {
     thread_ns(Path::new("/proc/thread-self")).unwrap_or(0)
 }
 
-fn thread_ns(task: &Path) -> io::Result<u64> {
+/// CPU time of the thread with this directory in /proc.
+pub fn thread_ns(task: &Path) -> io::Result<u64> {
     let schedstat = fs::read_to_string(task.join("schedstat")).ok();
     if let Some(spent) = schedstat.as_deref().and_then(parse_schedstat) {
         return Ok(spent);

@@ -4,30 +4,31 @@
 //! generator, and divided by the completed requests. The generator's own rates are not used.
 
 mod memtier;
-mod process;
 mod redis_benchmark;
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
+use std::{fs, io, thread};
 
-use process::Process;
+use harness::process::{Log, Process};
+use harness::program::tied;
 
-use crate::clock::Nanos;
+use crate::clock::{Clock, Nanos, nanos};
 use crate::cpu;
 use crate::load::counters::Counters;
 use crate::load::drive::{Load, Outcome};
 use crate::load::protocol::Protocol;
 use crate::load::target::Target;
 use crate::load::workload::Workload;
-use crate::servers::peer::{locate, on_path};
+use crate::rounds::check_stop;
+use crate::servers::peer::locate;
 
 /// A generator that runs this many times longer than planned, plus [`OVERRUN_MAX`], is taken to hang.
 const SLOWDOWN_MAX: u32 = 20;
 const OVERRUN_MAX: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(20);
 
 /// The program that sends the requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -80,16 +81,11 @@ impl External {
             (GeneratorKind::Memtier, _) => Tool::Memtier,
             (GeneratorKind::RedisBenchmark, _) => Tool::RedisBenchmark,
         };
-        let text = |path: PathBuf| path.to_string_lossy().into_owned();
-        let program = match program {
-            Some(path) => locate(vec![text(path.to_owned())])
-                .and_then(|mut command| command.pop())
-                .ok_or_else(|| format!("--generator-program {}: no such program", path.display())),
-            None => on_path(tool.name())
-                .map(text)
-                .ok_or_else(|| format!("no {} on PATH; give its path with --generator-program", tool.name())),
+        let missing = || match program {
+            Some(path) => io::Error::other(format!("--generator-program {}: no such program", path.display())),
+            None => io::Error::other(format!("no {} on PATH; give its path with --generator-program", tool.name())),
         };
-        Ok(Some(External { tool, program: program.map_err(io::Error::other)? }))
+        Ok(Some(External { tool, program: locate(program.unwrap_or(Path::new(tool.name()))).ok_or_else(missing)? }))
     }
 
     /// The program's usual name.
@@ -147,23 +143,37 @@ impl External {
             unreachable!("`compare` starts its servers itself, on TCP ports");
         };
         let directory = tempfile::tempdir()?;
-        let (log, json) = (directory.path().join("output"), directory.path().join("results.json"));
-        let mut command = vec![self.program.clone()];
-        command.extend(match self.tool {
+        let (json, mut command) = (directory.path().join("results.json"), tied(&self.program));
+        command.args(match self.tool {
             Tool::Memtier => memtier::arguments(load, address, duration, &json),
             Tool::RedisBenchmark => redis_benchmark::arguments(load, address, rate_estimate * duration.as_secs_f64()),
         });
         let (cpu_before, usage_before) = (cpu::process_ns(pid)?, cpu::Usage::of(pid));
-        let mut process = Process::start(&command, &log, duration * SLOWDOWN_MAX + OVERRUN_MAX)?;
-        match self.tool {
-            // It lingers for up to a second, in which the idle server's timers would count as the cost of requests.
-            Tool::Memtier => process.await_workers(stop)?,
-            Tool::RedisBenchmark => process.await_exit(stop).map(drop)?,
+        let mut process = Process::spawn(&mut command, Log::Temporary)?;
+        let (clock, limit) = (Clock::start(), duration * SLOWDOWN_MAX + OVERRUN_MAX);
+        let pause = || {
+            if clock.now() > nanos(limit) {
+                return Err(io::Error::other(format!("the load generator did not finish within {limit:?}")));
+            }
+            thread::sleep(POLL);
+            check_stop(stop)
+        };
+        // memtier_benchmark lingers for up to a second after its threads have ended, in which the idle server's timers
+        // would count as the cost of requests.
+        let mut had_workers = false;
+        while process.exit_status().is_none() {
+            let has_workers = matches!(self.tool, Tool::Memtier) && cpu::thread_count(process.pid()) > 1;
+            if std::mem::replace(&mut had_workers, has_workers) && !has_workers {
+                break;
+            }
+            pause()?;
         }
         let server_cpu_ns = cpu::process_ns(pid).ok().map(|after| after.saturating_sub(cpu_before));
         let server_usage = cpu::Usage::of(pid).since(&usage_before);
-        let status = process.await_exit(stop)?;
-        let output = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
+        while process.exit_status().is_none() {
+            pause()?;
+        }
+        let (status, output) = (process.wait()?, process.log());
         if !status.success() {
             return Err(failed(format!("{status}: {}", complaint(&output))));
         }
