@@ -1,16 +1,20 @@
 //! Draws the runs as an SVG image: three panels with one bar per run, divided by tier.
 
+use harness::svg::{Svg, Text};
+
 use super::{Run, TIERS};
 use crate::stats::duration;
 
 const COLORS: [&str; 3] = ["#0969da", "#54aeff", "#bf8700"];
-const WIDTH: usize = 796;
 const LABEL_WIDTH: usize = 140;
 const PANEL_WIDTH: usize = 216;
 /// The longest bar leaves room for its number.
 const BAR_WIDTH_MAX: f64 = 145.0;
-const TOP: usize = 66;
-const ROW_HEIGHT: usize = 28;
+const BAR_HEIGHT: f64 = 18.0;
+const TOP: f64 = 66.0;
+const ROW_HEIGHT: f64 = 28.0;
+/// From the top of a bar to the baseline of the text beside it.
+const BASELINE: f64 = 14.0;
 
 struct Panel {
     title: &'static str,
@@ -30,42 +34,26 @@ const PANELS: [Panel; 3] = [
 ];
 
 pub(super) fn svg(title: &str, runs: &[Run]) -> String {
-    let legend_y = TOP + runs.len() * ROW_HEIGHT + 6;
-    let height = legend_y + 28;
-    let mut lines = vec![
-        format!(
-            "<svg xmlns='http://www.w3.org/2000/svg' width='{WIDTH}' height='{height}' viewBox='0 0 {WIDTH} {height}' \
-             font-family='Helvetica, Arial, sans-serif' font-size='13' fill='#1f2328'>"
-        ),
-        format!("<title>{title}</title><rect width='{WIDTH}' height='{height}' rx='8' fill='#f6f8fa'/>"),
-        format!("<text x='16' y='26' fill='#59636e'>{title}</text>"),
-    ];
-    let rows = || runs.iter().zip((TOP..).step_by(ROW_HEIGHT));
-    lines.extend(rows().map(|(run, y)| text(16.0, y, &run.label)));
+    let rows = || runs.iter().enumerate().map(|(at, run)| (run, TOP + at as f64 * ROW_HEIGHT));
+    let legend_y = TOP + runs.len() as f64 * ROW_HEIGHT + 6.0;
+    let mut svg = Svg::new(title, legend_y + ROW_HEIGHT, 13);
+    rows().for_each(|(run, y)| svg.text((16.0, y + BASELINE), Text::Plain, &run.label));
     for (panel, left) in PANELS.iter().zip((LABEL_WIDTH..).step_by(PANEL_WIDTH)) {
-        lines.push(format!("<text x='{left}' y='{}' font-weight='bold'>{}</text>", TOP - 12, panel.title));
+        svg.text((left as f64, TOP - 12.0), Text::Heading, panel.title);
         let parts = |run| [0, 1, 2].map(|tier| (panel.part)(run, tier));
         let longest = runs.iter().map(|run| parts(run).iter().sum()).fold(f64::MIN_POSITIVE, f64::max);
         for (run, y) in rows() {
             let mut x = left as f64;
-            for (part, color) in parts(run).into_iter().zip(COLORS) {
-                lines.push(bar(x, y, part / longest * BAR_WIDTH_MAX, color));
-                x += part / longest * BAR_WIDTH_MAX;
+            for (width, color) in parts(run).map(|part| part / longest * BAR_WIDTH_MAX).into_iter().zip(COLORS) {
+                svg.bar((x, y), (width, BAR_HEIGHT), color);
+                x += width;
             }
-            lines.push(text(x + 6.0, y, &(panel.label)(parts(run))));
+            svg.text((x + 6.0, y + BASELINE), Text::Plain, &(panel.label)(parts(run)));
         }
     }
     for ((name, color), x) in TIERS.iter().zip(COLORS).zip((LABEL_WIDTH..).step_by(100)) {
-        lines.extend([bar(x as f64, legend_y, 18.0, color), text(x as f64 + 24.0, legend_y, name)]);
+        svg.bar((x as f64, legend_y), (BAR_HEIGHT, BAR_HEIGHT), color);
+        svg.text((x as f64 + 24.0, legend_y + BASELINE), Text::Plain, name);
     }
-    lines.join("\n") + "\n</svg>\n"
-}
-
-fn bar(x: f64, y: usize, width: f64, color: &str) -> String {
-    format!("<rect x='{x:.1}' y='{y}' width='{width:.1}' height='18' fill='{color}'/>")
-}
-
-/// Text beside a bar whose top is at `y`.
-fn text(x: f64, y: usize, text: &str) -> String {
-    format!("<text x='{x:.1}' y='{}'>{text}</text>", y + 14)
+    svg.finish()
 }

@@ -32,6 +32,7 @@ pub mod proxy;
 pub mod query;
 pub mod seeds;
 pub mod stats;
+pub mod svg;
 pub mod table;
 pub mod template;
 pub mod timer;
