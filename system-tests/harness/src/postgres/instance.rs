@@ -2,22 +2,24 @@
 //!
 //! Its superuser can run programs, so it has a random password, which is kept in a private directory.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use rustix::process::geteuid;
 use tempfile::TempDir;
 
 use super::session::Session;
+use crate::ports::Ports;
+use crate::process::{Log, Process, Signal};
 use crate::program::{on_path, tied};
 use crate::timer::Timer;
 
+/// The lines of postgresql.conf that every instance has.
 const SETTINGS: &str = "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nfsync = off\nautovacuum = off\n\
                         wal_level = logical\n";
 
@@ -30,34 +32,41 @@ pub struct Instance {
     programs: PathBuf,
     /// The user and group to run as, because PostgreSQL refuses root.
     owner: Option<(u32, u32)>,
-    child: Option<Child>,
+    /// The latest process. It is declared before its directory, so that it is stopped first.
+    process: Option<Process>,
     directory: TempDir,
+    _claim: Ports,
 }
 
 impl Instance {
     /// Creates an empty database with these lines of postgresql.conf. `programs` is the directory of initdb.
     pub fn create(programs: Option<&Path>, settings: &str) -> io::Result<Instance> {
-        let missing = "PostgreSQL is missing: install it (apt install postgresql), or put its initdb on PATH";
-        let programs = programs.map(Path::to_owned).or_else(installed).ok_or_else(|| io::Error::other(missing))?;
-        let instance = Instance::empty(programs, RandomState::new().hash_one(0).to_string())?;
+        let instance = Instance::empty(programs)?;
         instance.write("password", &instance.password)?;
         instance.run("initdb", "-U postgres -A password --pwfile password -E UTF8 --no-locale --no-sync")?;
-        fs::write(instance.directory().join("db/postgresql.conf"), [SETTINGS, settings].concat())?;
-        Ok(instance)
+        instance.configure(settings).map(|()| instance)
     }
 
-    /// An instance with the same password and no files yet, for `copy_from`.
-    pub fn sibling(&self) -> io::Result<Instance> {
-        Instance::empty(self.programs.clone(), self.password.clone())
-    }
-
-    fn empty(programs: PathBuf, password: String) -> io::Result<Instance> {
+    /// An instance without files. `programs` is the directory of initdb, by default that of the installed version.
+    pub fn empty(programs: Option<&Path>) -> io::Result<Instance> {
+        let missing = "PostgreSQL is missing: install it (apt install postgresql), or put its initdb on PATH";
+        let programs = programs.map(Path::to_owned).or_else(installed).ok_or_else(|| io::Error::other(missing))?;
         let private = Permissions::from_mode(0o700);
         let directory = tempfile::Builder::new().prefix("pinion-origin-").permissions(private).tempdir()?;
         let owner = if geteuid().is_root() { Some((account("-u")?, account("-g")?)) } else { None };
         chown(directory.path(), owner.unzip().0, owner.unzip().1)?;
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        Ok(Instance { port, password, programs, owner, child: None, directory })
+        let (claim, password) = (Ports::claim(1)?, RandomState::new().hash_one(0).to_string());
+        Ok(Instance { port: claim[0], password, programs, owner, process: None, directory, _claim: claim })
+    }
+
+    /// An instance with the same password and no files yet, for `copy_from`.
+    pub fn sibling(&self) -> io::Result<Instance> {
+        Ok(Instance { password: self.password.clone(), ..Instance::empty(Some(&self.programs))? })
+    }
+
+    /// Replaces postgresql.conf with the common settings and these lines.
+    pub fn configure(&self, settings: &str) -> io::Result<()> {
+        self.write("db/postgresql.conf", &[SETTINGS, settings].concat())
     }
 
     /// Replaces its files by those of a standby of `primary`. It must be stopped.
@@ -71,25 +80,25 @@ impl Instance {
 
     /// Starts it, and waits until it takes connections.
     pub fn start(&mut self, timer: &Timer<'_>) -> io::Result<()> {
-        let log = self.directory().join("log");
-        let mut command = self.command(&self.programs.join("postgres"));
-        command.args(["-D", "db", "-p", &self.port.to_string()]).stdout(Stdio::null()).stderr(File::create(&log)?);
-        self.child = Some(command.spawn()?);
-        timer.until("PostgreSQL is ready", || match self.child.as_mut().map(Child::try_wait).transpose()?.flatten() {
-            Some(_) => Err(failure(&fs::read(&log)?)),
-            None => Ok(self.session().is_ok()),
+        let (mut command, log) = (self.command("postgres"), self.directory().join("log"));
+        command.args(["-D", "db", "-p", &self.port.to_string()]);
+        let process = self.process.insert(Process::spawn(&mut command, Log::File(&log))?);
+        process.drop_signal = Signal::QUIT;
+        timer.until("PostgreSQL is ready", || match process.end() {
+            Some(end) => Err(failure(&end)),
+            None => Ok(process.log().contains("is ready to accept")),
         })
     }
 
     /// Stops it: cleanly with `Signal::INT`, or as in a crash with `Signal::QUIT`. SIGKILL would leave its child
     /// processes and shared memory behind.
     pub fn stop(&mut self, signal: Signal) {
-        if let Some(mut child) = self.child.take()
-            && let Ok(None) = child.try_wait()
-        {
-            let _ = kill_process(Pid::from_child(&child), signal);
-            let _ = child.wait();
-        }
+        let _ = self.process.as_mut().map(|process| process.stop(signal));
+    }
+
+    /// Its log since the last start.
+    pub fn log(&self) -> String {
+        self.process.as_ref().map(Process::log).unwrap_or_default()
     }
 
     /// Its private directory.
@@ -116,9 +125,9 @@ impl Instance {
         chown(path, self.owner.unzip().0, self.owner.unzip().1)
     }
 
-    /// A command that runs in its directory, as its user.
-    pub fn command(&self, program: &Path) -> Command {
-        let mut command = tied(program);
+    /// One of PostgreSQL's programs, or any by its absolute path, that runs in its directory and as its user.
+    pub fn command(&self, program: impl AsRef<Path>) -> Command {
+        let mut command = tied(self.programs.join(program));
         command.env_clear().current_dir(self.directory()).process_group(0).stdin(Stdio::null());
         if let Some((user, group)) = self.owner {
             command.uid(user).gid(group);
@@ -126,15 +135,10 @@ impl Instance {
         command
     }
 
-    fn run(&self, program: &str, flags: &str) -> io::Result<()> {
-        let output = self.command(&self.programs.join(program)).args(["-D", "db"]).args(flags.split(' ')).output()?;
-        if output.status.success() { Ok(()) } else { Err(failure(&output.stderr)) }
-    }
-}
-
-impl Drop for Instance {
-    fn drop(&mut self) {
-        self.stop(Signal::QUIT);
+    /// Runs one of its programs on the data directory, `db`.
+    pub fn run(&self, program: &str, flags: &str) -> io::Result<()> {
+        let output = self.command(program).args(["-D", "db"]).args(flags.split(' ')).output()?;
+        if output.status.success() { Ok(()) } else { Err(failure(&String::from_utf8_lossy(&output.stderr))) }
     }
 }
 
@@ -153,6 +157,6 @@ fn account(flag: &str) -> io::Result<u32> {
     id.ok_or_else(|| io::Error::other("PostgreSQL refuses root, and there is no user postgres: run as another user"))
 }
 
-fn failure(log: &[u8]) -> io::Error {
-    io::Error::other(format!("PostgreSQL did not start: {}", String::from_utf8_lossy(log).trim().replace('\n', " / ")))
+fn failure(log: &str) -> io::Error {
+    io::Error::other(format!("PostgreSQL did not start: {}", log.trim().replace('\n', " / ")))
 }
