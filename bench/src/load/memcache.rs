@@ -39,13 +39,14 @@ pub fn write_set(
 
 /// Reads the first reply.
 pub fn scan(input: &[u8]) -> Scan<'_> {
-    let (line, next) = reply_line(input, 0)?;
-    if let Some(rest) = line.strip_prefix(VALUE) {
+    if input.starts_with(VALUE) {
+        let (rest, next) = line_at(input, VALUE.len())?;
         let (_, value) = item(input, rest, next)?;
         let end = value.end + 2 + END.len();
         let is_last = input.get(value.end + 2..end).ok_or(Stop::Incomplete)? == END;
         return if is_last { Ok((Reply::Value(&input[value]), end)) } else { Err(Stop::Broken) };
     }
+    let (line, next) = reply_line(input, 0)?;
     match line {
         b"STORED" | b"DELETED" => Ok((Reply::Stored, next)),
         b"END" | b"NOT_FOUND" => Ok((Reply::Miss, next)),
@@ -72,15 +73,15 @@ pub fn scan_list<'a>(
 ) -> Scan<'a> {
     let mut at = 0;
     spans.clear();
-    loop {
-        let (line, next) = reply_line(input, at)?;
-        let (key, value) = match line.strip_prefix(prefix) {
-            Some(rest) => item(input, rest, next)?,
-            None if line == last => return Ok((Reply::Items(Items::new(input, spans)), next)),
-            None => return scan(&input[at..]).map(|(reply, consumed)| (reply, at + consumed)),
-        };
+    while input[at..].starts_with(prefix) {
+        let (rest, next) = line_at(input, at + prefix.len())?;
+        let (key, value) = item(input, rest, next)?;
         at = value.end + 2;
         spans.push(ItemSpan { key, value: Some(value) });
+    }
+    match reply_line(input, at)? {
+        (line, next) if line == last => Ok((Reply::Items(Items::new(input, spans)), next)),
+        _ => scan(&input[at..]).map(|(reply, consumed)| (reply, at + consumed)),
     }
 }
 
@@ -93,7 +94,7 @@ pub fn reply_line(input: &[u8], from: usize) -> Result<(&[u8], usize), Stop> {
 }
 
 /// `rest` is `key flags bytes [cas]`, and the value starts at `start`.
-#[inline]
+#[inline(always)]
 fn item(input: &[u8], rest: &[u8], start: usize) -> Result<ItemOffsets, Stop> {
     let mut words = rest.split(|byte| *byte == b' ');
     let (key, digits) = words.next().zip(words.nth(1)).ok_or(Stop::Broken)?;

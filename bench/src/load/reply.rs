@@ -86,13 +86,15 @@ pub enum Stop {
 /// The line that starts at `from`, without its CRLF, and the offset after it.
 #[inline]
 pub fn line_at(input: &[u8], from: usize) -> Result<(&[u8], usize), Stop> {
-    let rest = &input[from..];
-    let bytes = rest.windows(2).position(|pair| pair == b"\r\n").ok_or(Stop::Incomplete)?;
-    Ok((&rest[..bytes], from + bytes + 2))
+    let mut end = from;
+    while input.get(end..end + 2).ok_or(Stop::Incomplete)? != b"\r\n" {
+        end += 1;
+    }
+    Ok((&input[from..end], end + 2))
 }
 
 /// The offsets of the value at `start`, whose length is given in `digits`. A CRLF must follow it.
-#[inline]
+#[inline(always)]
 pub fn value_at(input: &[u8], start: usize, digits: &[u8]) -> Result<Range<usize>, Stop> {
     let end = start + parse_length(digits).ok_or(Stop::Broken)?;
     match input.get(end..end + 2) {

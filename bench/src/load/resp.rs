@@ -16,6 +16,7 @@ pub fn begin_get_many(count: usize, out: &mut Vec<u8>) {
 }
 
 /// Appends one key of an `MGET`.
+#[inline]
 pub fn write_key(key: &[u8], out: &mut Vec<u8>) {
     write_header(b'$', key.len(), out);
     out.extend_from_slice(key);
@@ -45,6 +46,7 @@ pub fn write_set(
 }
 
 /// Appends the line that starts an array (`*`) or a bulk string (`$`).
+#[inline]
 pub fn write_header(kind: u8, length: usize, out: &mut Vec<u8>) {
     out.push(kind);
     out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
