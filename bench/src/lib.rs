@@ -7,6 +7,7 @@
 //! - `report` renders results as a page.
 //! - `costs` compares the CPU time of each command with a stock server's.
 //! - `large-values` and `origin` measure huge collections and read-through.
+//! - `servers` starts the servers for them, and `rounds` lets those take turns.
 //!
 //! The scenarios of `pinion-system-tests` are hidden subcommands.
 
@@ -40,13 +41,18 @@ use system_tests::{cluster, diff, kill, ops, soak, staleness};
 
 pub use print::exit;
 
+const EXAMPLES: &str = "\
+Examples:
+  pinion-bench load --populate --verify          Load 127.0.0.1:6379, and check every value
+  pinion-bench sweep --populate --json run.json  Measure latency up to saturation
+  pinion-bench report run.json                   Write report.html";
 /// The end of the long help. These subcommands test Pinion itself, so the list of subcommands omits them.
 const SYSTEM_TESTS: &str =
     "System tests, each with its own --help: cluster, cluster-ops, diff, kill, ops, origin-ops, soak, staleness";
 
-/// Load generator and benchmarks for Pinion
+/// Load generator and benchmarks for Pinion, Redis, Valkey and memcached
 #[derive(Parser)]
-#[command(version, about, after_long_help = SYSTEM_TESTS)]
+#[command(version, after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{SYSTEM_TESTS}"))]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -54,54 +60,54 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a minimal io_uring server, the baseline for comparisons
-    Floor(floor::Options),
     /// Send requests to a server and verify the replies
     Load(Box<load::Options>),
+    /// Measure latency at growing rates, up to saturation, or with growing numbers of clients
+    Sweep(Box<sweep::Options>),
     /// Compare servers: CPU per request, rate, latency, memory per item
     Compare(Box<compare::Options>),
+    /// Render the results of other subcommands as tables and charts
+    Report(report::Options),
     /// Measure throughput and CPU per request on 1, 2, 4 and more cores
     Scale(Box<scale::Options>),
     /// Offer twice the peak throughput, and measure what is served, other clients' latency, memory and recovery
     Overload(Box<overload::Options>),
-    /// Send every command over short-lived connections and verify every reply
+    /// Measure the CPU time of commands on small and large values, compared with Valkey or Redis
+    Costs(costs::Options),
+    /// Measure stalls, memory, CPU and file size for huge collections, compared with Redis
+    LargeValues(large_values::Options),
+    /// Start PostgreSQL and servers that read through to it, and count the queries that reach it
+    Origin(Box<origin::Options>),
+    /// Replay recorded requests: hit ratios by eviction policy and size
+    Replay(Box<replay::Options>),
+    /// Replay recorded requests through memory, an SSD tier and a bucket: share of reads, latency and cost of each
+    Tiers(Box<tiers::Options>),
+    /// Run a minimal io_uring server, the baseline for comparisons
+    Floor(floor::Options),
+    /// Start a local cluster, inject faults, and measure downtime and lost writes
     #[command(hide = true)]
-    Soak(Box<soak::Options>),
+    Cluster(Box<cluster::Options>),
+    /// Restart, cut off, replace and scale the nodes of a cluster, and check that it repairs itself and loses nothing
+    #[command(hide = true)]
+    ClusterOps(Box<ops::cluster::Options>),
+    /// Send seeded random commands to Pinion and to Valkey, and compare the replies
+    #[command(hide = true)]
+    Diff(diff::Options),
     /// Repeatedly kill a server with an SSD tier, and check that no stale value returns
     #[command(hide = true)]
     Kill(kill::Options),
     /// Restart, save, replicate and fail over under seeded settings, and check that no promised data is lost
     #[command(hide = true)]
     Ops(Box<ops::Options>),
-    /// Restart, cut off, replace and scale the nodes of a cluster, and check that it repairs itself and loses nothing
-    #[command(hide = true)]
-    ClusterOps(Box<ops::cluster::Options>),
     /// Change, migrate, restart and switch over PostgreSQL under a server, and check that no read is stale or wrong
     #[command(hide = true)]
     OriginOps(Box<ops::origins::Options>),
-    /// Send seeded random commands to Pinion and to Valkey, and compare the replies
+    /// Send every command over short-lived connections and verify every reply
     #[command(hide = true)]
-    Diff(diff::Options),
-    /// Measure stalls, memory, CPU and file size for huge collections, compared with Redis
-    LargeValues(large_values::Options),
-    /// Measure the CPU time of commands on small and large values, compared with Valkey or Redis
-    Costs(costs::Options),
-    /// Start a local cluster, inject faults, and measure downtime and lost writes
-    #[command(hide = true)]
-    Cluster(Box<cluster::Options>),
-    /// Start PostgreSQL and servers that read through to it, and count the queries that reach it
-    Origin(Box<origin::Options>),
+    Soak(Box<soak::Options>),
     /// Inject faults into a local cluster, and measure how old the values of several kinds of local caches get
     #[command(hide = true)]
     Staleness(Box<staleness::Options>),
-    /// Replay recorded requests: hit ratios by eviction policy and size
-    Replay(Box<replay::Options>),
-    /// Replay recorded requests through memory, an SSD tier and a bucket: share of reads, latency and cost of each
-    Tiers(Box<tiers::Options>),
-    /// Measure latency at growing rates, up to saturation, or with growing numbers of clients
-    Sweep(Box<sweep::Options>),
-    /// Render the results of other subcommands as tables and charts
-    Report(report::Options),
 }
 
 /// Runs a command line, whose first argument is the program name. Prints the usage and exits if it is invalid.
