@@ -20,7 +20,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use tokio::task::JoinSet;
 
 use super::baseline::{Baseline, CHANNEL, READ_TIMEOUT, number};
-use super::cluster::{Cluster, THIRD};
+use super::cluster::{Cluster, NODE_COUNT, THIRD};
 use super::ledger::{DISTRIBUTIONS, KEY_COUNT, Kind, Ledger, key_name, now_ns};
 
 const PAUSE: Duration = Duration::from_millis(1);
@@ -61,7 +61,7 @@ pub fn write(seed: u64, cluster: &Cluster, ledger: &Ledger) -> io::Result<()> {
     for (key, value) in Keys::new(ledger, seed, false).zip(1_u64..) {
         let (name, text) = (key_name(key), value.to_string());
         let mut attempt = || {
-            let connect = || Connection::connect(cluster.nodes[node].direct, WRITE_TIMEOUT);
+            let connect = || Connection::connect(cluster.direct(node), WRITE_TIMEOUT);
             let mut open = connection.take().map_or_else(connect, Ok)?;
             // The version keeps a write that has timed out from replacing a later one.
             open.call(["VSET", &name, &text, "VER", &text])?;
@@ -73,7 +73,7 @@ pub fn write(seed: u64, cluster: &Cluster, ledger: &Ledger) -> io::Result<()> {
         match attempt() {
             Ok(true) => ledger.record_write(key, value),
             Ok(false) => {}
-            Err(_) => node = (node + 1) % cluster.nodes.len(),
+            Err(_) => node = (node + 1) % NODE_COUNT,
         }
         sleep(PAUSE);
     }
@@ -112,8 +112,8 @@ pub fn read(
 fn read_from_server(kind: Kind, cluster: &Cluster, keys: Keys<'_>) {
     let (ledger, mut known) = (keys.ledger, None::<(SocketAddr, Connection)>);
     for key in keys {
-        let replica = &cluster.nodes[cluster.replica.load(Ordering::Relaxed)];
-        let address = if kind == Kind::Edge { cluster.edge.address() } else { replica.direct };
+        let replica = cluster.direct(cluster.replica.load(Ordering::Relaxed));
+        let address = if kind == Kind::Edge { cluster.edge.address() } else { replica };
         let connect = || {
             let mut connection = Connection::connect(address, READ_TIMEOUT)?;
             (kind == Kind::Replica).then(|| connection.call(["READONLY"])).transpose().map(|_| connection)
@@ -133,18 +133,18 @@ fn read_from_server(kind: Kind, cluster: &Cluster, keys: Keys<'_>) {
 fn read_with_baseline(kind: Kind, cluster: &Cluster, keys: Keys<'_>) {
     let (ledger, mut node, mut cache) = (keys.ledger, 0, None);
     for key in keys {
-        cache = cache.or_else(|| Baseline::connect(kind, cluster.nodes[node].proxied).ok());
+        cache = cache.or_else(|| Baseline::connect(kind, cluster.proxied[node]).ok());
         if cache.as_mut().is_none_or(|cache| cache.read(key, ledger).is_err()) {
             ledger.record_read(kind, key, None, 0);
             cache.take().into_iter().for_each(|cache| cache.close(ledger));
-            node = (node + 1) % cluster.nodes.len();
+            node = (node + 1) % NODE_COUNT;
         }
         sleep(PAUSE);
     }
 }
 
 async fn read_with_client(bound: Duration, cluster: &Cluster, keys: Keys<'_>) -> io::Result<()> {
-    let (ledger, url) = (keys.ledger, format!("redis://{}", cluster.nodes[THIRD].proxied));
+    let (ledger, url) = (keys.ledger, format!("redis://{}", cluster.proxied[THIRD]));
     let (builder, mut reads) = (Client::builder(&url).max_staleness(bound).timeout(READ_TIMEOUT), JoinSet::new());
     let mut client = None::<Client>;
     for key in keys {
@@ -164,7 +164,7 @@ async fn read_with_client(bound: Duration, cluster: &Cluster, keys: Keys<'_>) ->
 
 /// The process reads the keys that it is sent. Its cache has no thread, so it is stalled with this one.
 fn read_with_python(python: &Path, bound: Duration, cluster: &Cluster, mut keys: Keys<'_>) -> io::Result<()> {
-    let (port, bound_s) = (cluster.nodes[THIRD].proxied.port().to_string(), bound.as_secs_f64().to_string());
+    let (port, bound_s) = (cluster.proxied[THIRD].port().to_string(), bound.as_secs_f64().to_string());
     let mut command = tied(python);
     command.args(["-c", include_str!("reader.py"), &port, &bound_s]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut process = Process::spawn(&mut command, Log::AsGiven)?;
