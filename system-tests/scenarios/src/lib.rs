@@ -15,5 +15,6 @@ pub mod kill;
 pub mod ops;
 pub mod soak;
 pub mod staleness;
+mod wire;
 
 use harness::{clock, cpu, files, host, print, progress, query, stats, table};

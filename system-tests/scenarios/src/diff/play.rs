@@ -10,13 +10,14 @@ use std::collections::HashSet;
 use std::io;
 use std::ops::Range;
 
+use harness::clock::Clock;
+
 use super::accepted::{self, Accepted};
 use super::compare::{Freedom, order_maps, population_of, reconcile};
 use super::reply::Reply;
 use super::servers::Pair;
 use super::step::{Command, Step};
 use super::words::is_key;
-use crate::clock::Clock;
 
 /// The milliseconds of stream IDs that come from the clock. No template generates one in this range.
 const CLOCK_MS: Range<u64> = 1_500_000_000_000..4_000_000_000_000;

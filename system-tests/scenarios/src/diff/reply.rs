@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::step::quoted;
-use crate::soak::wire::{self, Parsed, Tree, Version};
+use crate::wire::{self, Parsed, Tree, Version};
 
 /// Longer aggregates are abbreviated in reports.
 const ITEMS_SHOWN: usize = 40;

@@ -4,15 +4,15 @@ use std::io;
 use std::path::Path;
 
 use client::Connection;
+use harness::host;
 use harness::launch::SHARED_HOST_FLAGS;
 use harness::process::{Log, Process};
 use harness::program::{self, tied};
+use harness::query::TIMEOUT;
 use tempfile::TempDir;
 
 use super::Options;
 use super::step::Command;
-use crate::host;
-use crate::query::TIMEOUT;
 
 /// Commands per write. Their bytes fit in the socket's buffers, so a server that waits for its replies to be read
 /// cannot block the write.

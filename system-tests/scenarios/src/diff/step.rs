@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::soak::wire;
+use crate::wire;
 
 /// Longer arguments are abbreviated in reports.
 const ARGUMENT_BYTES_SHOWN: usize = 400;

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use harness::print;
+use harness::progress::Progress;
+
 use super::play::{Difference, Findings};
 use super::reply::Reply;
 use super::shrink::Example;
 use super::step::Command;
-use crate::print;
-use crate::progress::Progress;
 
 /// The totals so far.
 pub struct Summary {

@@ -10,6 +10,8 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use harness::clock::Nanos;
+use harness::query::shown;
 use harness::template::{Template, Vocabulary};
 
 use super::draw::{DATABASES, Draw, OWN_DATABASES};
@@ -19,8 +21,7 @@ use super::ledger::{Ledger, Step};
 use super::model::{Model, Times};
 use super::protocol_client::ProtocolClient;
 use super::roster::Roster;
-use super::wire::{Parsed, Value, Version, parse, shown};
-use crate::clock::Nanos;
+use crate::wire::{Parsed, Value, Version, parse};
 
 const ANSWERED_KEPT: usize = 4;
 const QUEUED_MAX: u64 = 20;

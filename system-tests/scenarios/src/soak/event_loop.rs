@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use harness::clock::{Clock, Nanos, nanos};
 use mio::{Events, Poll, Token};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -21,7 +22,6 @@ use super::roster::Roster;
 use super::scrape::{PATHS, scrape};
 use super::server::Server;
 use super::session::{Session, Turn};
-use crate::clock::{Clock, Nanos, nanos};
 
 const READ_BYTES: usize = 64 * 1024;
 const POLL_MAX: Duration = Duration::from_millis(5);

@@ -1,7 +1,9 @@
 //! Checks a reply against its request template. Checks that depend on connection state are in `conversation.rs`.
 
+use harness::query::shown;
+
 use super::draw::is_value_of;
-use super::wire::{Value, shown};
+use crate::wire::Value;
 
 /// Checks `value` against a template's reply types and error codes. Returns the number of values verified.
 pub fn judge(args: &[Vec<u8>], replies: &str, codes: &str, value: &Value<'_>) -> Result<u64, String> {

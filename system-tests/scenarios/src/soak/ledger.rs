@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use harness::clock::Nanos;
 use serde::Serialize;
 
 use super::forms::Form;
-use crate::clock::Nanos;
 
 /// The number of failures kept with their request and reply, taken from the start and the end of the run. The rest are
 /// only counted.

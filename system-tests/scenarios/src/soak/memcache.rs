@@ -11,14 +11,14 @@ use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
+use harness::clock::Nanos;
+use harness::query::shown;
 use harness::template::Vocabulary;
 
 use super::draw::{Draw, is_value_of};
 use super::ledger::Ledger;
 use super::protocol_client::ProtocolClient;
 use super::recent::RecentExchanges;
-use super::wire::shown;
-use crate::clock::Nanos;
 
 /// All commands of the protocol.
 pub const VERBS: &[&str] = &[

@@ -31,7 +31,6 @@ mod server;
 mod session;
 mod summary;
 mod templates;
-pub mod wire;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
@@ -41,7 +40,11 @@ use std::time::Duration;
 
 use clap::Args;
 use client::Connection;
+use harness::clock::{Clock, Nanos, nanos, seconds};
+use harness::query::{Query, TIMEOUT};
 use harness::seeds::with_repeat_command;
+use harness::stats::grouped;
+use harness::{files, print};
 
 use self::event_loop::EventLoop;
 use self::ledger::Ledger;
@@ -49,10 +52,6 @@ use self::resources::{Sample, Trend, descriptors};
 use self::roster::Roster;
 use self::server::Server;
 use self::summary::Summary;
-use crate::clock::{Clock, Nanos, nanos, seconds};
-use crate::query::{Query, TIMEOUT};
-use crate::stats::grouped;
-use crate::{files, print};
 
 /// How long the server may take to notice that all clients are gone.
 const SETTLE_MAX: Duration = Duration::from_secs(20);

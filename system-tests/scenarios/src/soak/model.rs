@@ -14,9 +14,11 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
+use harness::clock::Nanos;
+use harness::query::shown;
+
 use super::recent::{RecentExchanges, brief};
-use super::wire::{Value, shown};
-use crate::clock::Nanos;
+use crate::wire::Value;
 
 const ITEMS_MAX: usize = 8;
 /// Tolerance for the clocks of two local processes, and for the server's tick.

@@ -1,6 +1,6 @@
 //! The protocol logic of a soak connection, without I/O.
 
-use crate::clock::Nanos;
+use harness::clock::Nanos;
 
 /// The client side of a protocol, driven by a session.
 pub trait ProtocolClient {

@@ -6,9 +6,8 @@
 use std::fs;
 use std::io;
 
+use harness::clock::Nanos;
 use serde::Serialize;
-
-use crate::clock::Nanos;
 
 /// The largest allowed growth, as a share of maxmemory.
 const GROWTH_MAX: f64 = 0.02;

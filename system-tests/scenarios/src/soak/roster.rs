@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, HashSet};
 use std::io;
 
 use client::{Connection, Value};
+use harness::query::Query;
 
 use super::conversation::TRANSACTION_ENDS;
 use super::forms::{CommandInfo, Form};
 use super::ledger::Step;
 use super::templates::{CALM, OF_CONVERSATIONS, OWN, RARE, SHARED};
-use crate::query::Query;
 
 /// The templates to send to this server, each repeated according to its weight.
 #[derive(Debug, Default)]

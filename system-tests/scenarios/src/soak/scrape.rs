@@ -4,8 +4,7 @@ use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 
 use client::Stream;
-
-use crate::query::TIMEOUT;
+use harness::query::TIMEOUT;
 
 /// The paths to request in turn, with their allowed statuses. A starved server may report itself unhealthy.
 pub const PATHS: &[(&str, &[u16])] = &[("/metrics", &[200]), ("/healthz", &[200, 503]), ("/nothing", &[404])];

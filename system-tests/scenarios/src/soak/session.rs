@@ -12,13 +12,13 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::time::Duration;
 
 use client::Stream;
+use harness::clock::{Nanos, nanos};
+use harness::query;
 use mio::unix::SourceFd;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::protocol_client::ProtocolClient;
-use crate::clock::{Nanos, nanos};
-use crate::query;
 
 const MS: Nanos = 1_000_000;
 /// A request without a reply for this long counts as lost.

@@ -2,13 +2,13 @@
 
 use std::fmt;
 
+use harness::stats::grouped;
+use harness::table::Table;
 use serde::Serialize;
 
 use super::ledger::Ledger;
 use super::resources::Trend;
 use super::templates::NEVER;
-use crate::stats::grouped;
-use crate::table::Table;
 
 const MIB: f64 = 1_048_576.0;
 

@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use client::{Connection, Error, Value};
+use harness::clock::nanos;
 
 use super::ledger::{Kind, Ledger, key_name, now_ns};
-use crate::clock::nanos;
 
 /// The channel on which the writer publishes the keys that it has written.
 pub const CHANNEL: &str = "changed";

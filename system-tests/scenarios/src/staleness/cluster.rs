@@ -8,15 +8,15 @@ use std::{fs, io};
 
 use client::{Connection, key_slot};
 use harness::cluster::{self, Nodes, setup};
+use harness::host;
 use harness::launch::Launch;
 use harness::process::{Process, Signal};
 use harness::proxy::{Fault, Links, Proxy};
+use harness::query::{Query, TIMEOUT};
 use harness::timer::Timer;
 
 use super::edge;
 use super::ledger::{Ledger, key_name};
-use crate::host;
-use crate::query::{Query, TIMEOUT};
 
 /// The node without a replica.
 pub const THIRD: usize = 2;

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use harness::launch::Launch;
 use harness::process::Process;
+use harness::stats::median;
 use harness::timer::Timer;
+use harness::{cpu, host, print};
 use pinion_client::Client;
 use tokio::time::sleep;
-
-use crate::stats::median;
-use crate::{cpu, host, print};
 
 const KEY_COUNT: usize = 1000;
 const HIT_ROUNDS: usize = 2001;

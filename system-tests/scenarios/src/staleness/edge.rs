@@ -10,11 +10,10 @@ use client::Connection;
 use harness::launch::Launch;
 use harness::process::Process;
 use harness::proxy::{Fault, Links, Proxy};
+use harness::query::{Query, TIMEOUT, info_field};
+use harness::stats::median;
 use harness::timer::Timer;
-
-use crate::query::{Query, TIMEOUT, info_field};
-use crate::stats::median;
-use crate::{cpu, host, print};
+use harness::{cpu, host, print};
 
 const ONE_WAY_NS: u64 = 40_000_000;
 const MEMORY_MIB: u64 = 256;

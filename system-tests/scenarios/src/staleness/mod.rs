@@ -18,13 +18,13 @@ use std::{io, thread};
 
 use harness::launch::Launch;
 use harness::seeds::with_repeat_command;
+use harness::stats::{duration, grouped};
+use harness::table::Table;
 use harness::timer::Timer;
+use harness::{files, print};
 
 use self::cluster::{Cluster, FAULTS};
 use self::ledger::{DISTRIBUTIONS, Kind, Ledger, Tally};
-use crate::stats::{duration, grouped};
-use crate::table::Table;
-use crate::{files, print};
 
 /// Flags of `pinion-bench staleness`.
 #[derive(clap::Args)]

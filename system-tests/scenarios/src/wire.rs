@@ -8,8 +8,6 @@
 
 use std::str::FromStr;
 
-pub use harness::query::shown;
-
 /// The nesting limit, well above that of any real reply.
 const DEPTH_MAX: usize = 16;
 /// Longest header line.
