@@ -16,5 +16,3 @@ pub mod ops;
 pub mod soak;
 pub mod staleness;
 mod wire;
-
-use harness::{clock, cpu, files, host, print, progress, query, stats, table};
