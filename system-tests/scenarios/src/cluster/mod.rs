@@ -162,8 +162,8 @@ pub fn run(options: &Options, stop: &AtomicBool, page: fn(&ClusterReport) -> Str
         if !run.faults.is_empty() {
             let _ = options.report(&run, page);
         }
-        // Until the first write, nothing depends on the seed.
-        let has_begun = traffic.shared().pulse.writes > 0;
+        // If no node has ever answered, the flags are at fault, not the seed.
+        let has_begun = !run.addresses.is_empty();
         return outcome.map_err(|error| if has_begun { with_repeat_command(error, options.seed) } else { error });
     }
     options.report(&run, page)
