@@ -74,11 +74,10 @@ pub struct Run<'a> {
 /// Runs a seed until it ends or violates a check.
 pub fn play(options: &Options, plan: &Plan, trial: &Trial<'_>, totals: &Totals) -> Outcome {
     trial.describe(plan);
-    let (ports, timer, is_done) = (Ports::claim(4)?, trial.timer, AtomicBool::new(false));
-    let mut primary = Instance::create(options.postgres.as_deref(), DATABASE_SETTINGS)?;
-    let mut standby = primary.sibling()?;
-    (primary.port, standby.port) = (ports[0], ports[1]);
-    let (address, reader) = (ports.address(2), &Reader { timer, reads: Mutex::default() });
+    let (ports, timer, is_done) = (Ports::claim(2)?, trial.timer, AtomicBool::new(false));
+    let primary = Instance::create(options.postgres.as_deref(), DATABASE_SETTINGS)?;
+    let standby = primary.sibling()?;
+    let (address, reader) = (ports.address(0), &Reader { timer, reads: Mutex::default() });
     let mut run = Run {
         rng: StdRng::seed_from_u64(trial.seed),
         trial,
@@ -90,7 +89,7 @@ pub fn play(options: &Options, plan: &Plan, trial: &Trial<'_>, totals: &Totals) 
         commit_count: 0,
         options,
         plan,
-        pooler_port: ports[3],
+        pooler_port: ports[1],
         pooler: None,
         reader,
         totals,
