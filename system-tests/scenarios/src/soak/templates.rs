@@ -23,6 +23,7 @@ const FUNCTION_LOAD: &str = "FUNCTION LOAD REPLACE #!lua\tname=soak\nredis.regis
                              callback=function(keys)return(redis.call('GET',keys[1]))end,flags={'no-writes'}}";
 
 /// Commands on shared keys whose templates are those of the differential test, with their replies and error codes.
+/// All templates of such a command must have enough arguments, or a transaction would refuse to queue it.
 pub const COMMON: &[(&str, &str, &str)] = &[
     // Keys and strings.
     ("del unlink exists touch ttl pttl expiretime pexpiretime persist dbsize getbit", "int", ""),
@@ -62,7 +63,7 @@ pub const COMMON: &[(&str, &str, &str)] = &[
     ("zmpop", "array nil", ""),
     ("bzpopmin bzpopmax bzmpop", "array nil", "UNBLOCKED"),
     ("geodist", "bulk nil", ""),
-    ("geosearch georadius_ro georadiusbymember_ro", "array", "ERR"),
+    ("georadius_ro georadiusbymember_ro", "array", "ERR"),
     // Streams.
     ("xlen xdel xack", "int", ""),
     ("xsetid", "ok", "ERR"),
@@ -133,6 +134,7 @@ pub const SHARED: &[Row] = &[
     (1, "SORT ($list|$set|$zset) ALPHA STORE $list", "int", "ERR"),
     (1, "SORT_RO ($list|$set|$zset) [LIMIT 0 5] [ALPHA]", "array", "ERR"),
     (1, "PFDEBUG (ENCODING|TODENSE) $hll", "simple int", "ERR"),
+    (2, "GEOSEARCH $geo FROMLONLAT 1 1 BYRADIUS $distance km [ASC] [COUNT 5] [WITHCOORD]", "array", "ERR"),
     (1, "GEOSEARCHSTORE $geo $geo FROMLONLAT 1 1 BYBOX 900 900 km", "int", ""),
     (1, "GEORADIUS $geo 1 1 $distance km [WITHDIST] [COUNT 5 ANY]", "array", "ERR"),
     (1, "GEORADIUSBYMEMBER $geo $word 900 km [STORE $geo]", "array int", "ERR"),
