@@ -57,11 +57,11 @@ pub struct Options {
 /// Serves until the process is killed.
 pub fn run(options: &Options) -> io::Result<()> {
     if let Some(core) = options.core {
-        crate::host::pin_to(core)?;
+        harness::host::pin_to(core)?;
     }
     let listener = listen(options.port)?;
     let address = listener.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
-    crate::print::line(format_args!("floor: ready on {address}"))?;
+    harness::print::line(format_args!("floor: ready on {address}"))?;
     Floor::new(listener)?.serve()
 }
 
@@ -175,7 +175,7 @@ impl Floor {
                 return;
             }
             if let Err(e) = self.enter(0) {
-                crate::print::stderr(format_args!("floor: cannot submit: {e}"));
+                harness::print::stderr(format_args!("floor: cannot submit: {e}"));
                 std::process::exit(1);
             }
         }

@@ -9,17 +9,17 @@ use std::time::Duration;
 use std::{fs, io};
 
 use client::Connection;
+use harness::clock::{self, Clock};
 use harness::launch::SHARED_HOST_FLAGS;
 use harness::process::{Log, Process};
 use harness::program::tied;
+use harness::progress::Progress;
+use harness::query::{Query as _, info_field};
+use harness::table::Table;
+use harness::{cpu, print};
 
-use crate::clock::{self, Clock};
-use crate::progress::Progress;
-use crate::query::{Query as _, info_field};
 use crate::rounds::{Rounds, check_stop};
 use crate::servers::memory_bytes;
-use crate::table::Table;
-use crate::{cpu, print};
 
 /// Each type, and the arguments of a Lua call that adds element `i` to the key `k`.
 const TYPES: [(&str, &str); 5] = [

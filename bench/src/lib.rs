@@ -36,10 +36,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use clap::{Parser, Subcommand};
-use harness::{about, clock, cpu, files, host, print, progress, query, stats, table};
 use system_tests::{cluster, diff, kill, ops, soak, staleness};
 
-pub use print::exit;
+pub use harness::print::exit;
 
 const EXAMPLES: &str = "\
 Examples:

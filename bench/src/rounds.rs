@@ -6,9 +6,8 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use harness::stats::median;
 use serde::{Deserialize, Serialize};
-
-use crate::stats::median;
 
 /// The runner of rounds.
 pub struct Rounds<'a> {

@@ -7,18 +7,18 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
+use harness::keys::Popularity;
+use harness::stats::grouped;
+use harness::table::Table;
 use serde::{Deserialize, Serialize};
 
 use super::Options;
 use crate::load::fill_with;
-use crate::load::keys::Popularity;
 use crate::load::values::{Sizes, parse_bytes};
 use crate::load::workload::Workload;
 use crate::rounds::check_stop;
 use crate::servers::peer::Peer;
 use crate::servers::{ServerProcess, rss_bytes};
-use crate::stats::grouped;
-use crate::table::Table;
 
 /// Background work (rehashing, releasing memory) counts as finished once memory is stable for this long.
 const SETTLE_POLL: Duration = Duration::from_millis(250);

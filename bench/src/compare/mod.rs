@@ -17,27 +17,27 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::servers::lock::MachineLock;
-use crate::servers::peer::{self, Kind, Peer};
-use crate::servers::{ServerProcess, rss_bytes};
 use cells::Cell;
 use generator::{Demands, External, GeneratorKind};
+use harness::about::About;
+use harness::clock::{self, Clock};
+use harness::host::{self, Machine};
+use harness::progress::Progress;
+use harness::stats::grouped;
+use harness::{cpu, files, print};
 use memory::MemoryOptions;
 use report::{CellReport, CompareReport, Round};
 use syscalls::SyscallCounter;
 
-use crate::about::About;
-use crate::clock::Clock;
-use crate::host::{self, Machine};
 use crate::load::drive::{Load, Pacing, Until, drive};
 use crate::load::protocol::Protocol;
 use crate::load::schedule::Arrivals;
 use crate::load::workload::Workload;
 use crate::load::{self, RequestOptions};
-use crate::progress::Progress;
 use crate::rounds::{Rounds, check_stop};
-use crate::stats::grouped;
-use crate::{cpu, files, print};
+use crate::servers::lock::MachineLock;
+use crate::servers::peer::{self, Kind, Peer};
+use crate::servers::{ServerProcess, rss_bytes};
 
 /// Warm-up before each measurement. System calls are counted during the first warm-up, because counting slows the
 /// server.
@@ -134,7 +134,7 @@ impl FromStr for Rate {
 
 /// Runs the comparison. Fails if any server returned a wrong reply.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
-    load::seconds(options.seconds)?;
+    clock::seconds(options.seconds)?;
     let external = options.external_generator()?;
     let _turn = MachineLock::take(stop)?;
     host::pin_to(options.load_core)?;
@@ -262,7 +262,7 @@ impl Comparison<'_> {
 
     fn measure(&self, cell: &mut Cell<'_>, round: u64) -> io::Result<Round> {
         let Comparison { options, external, stop, .. } = *self;
-        let (duration, workload) = (load::seconds(options.seconds)?, self.workload.of_round(round));
+        let (duration, workload) = (clock::seconds(options.seconds)?, self.workload.of_round(round));
         let arrivals = options.arrivals.unwrap_or(Arrivals::Poisson);
         let pacing = cell.report.open_rate.map_or(Pacing::Closed, |rate| Pacing::Open { rate, arrivals });
         let base = Load { connections: options.connections as usize, pacing, ..cell.load(&workload) };

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use harness::about::About;
+use harness::host::Machine;
+use harness::stats::{cpu_micros, duration, grouped, median, micros, with_quartiles};
+use harness::table::Table;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::memory::MemoryReport;
-use crate::about::About;
-use crate::host::Machine;
 use crate::load::caveat::{self, Caveat};
 use crate::load::per_get;
 use crate::load::report::{Latency, broken_of, one_key};
 use crate::rounds::Series;
-use crate::stats::{cpu_micros, duration, grouped, median, micros, with_quartiles};
-use crate::table::Table;
 
 /// Warn if other processes used more than this share of the server's core.
 const FOREIGN_SHARE_MAX: f64 = 0.05;

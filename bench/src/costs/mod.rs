@@ -11,14 +11,14 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use harness::progress::Progress;
+use harness::table::Table;
+use harness::{host, print, stats};
 use operations::{GROUPS, Group, Operation};
 use server::Server;
 
-use crate::progress::Progress;
 use crate::rounds::Rounds;
 use crate::servers::peer::{Kind, Peer};
-use crate::table::Table;
-use crate::{host, print, stats};
 
 /// Flags of `pinion-bench costs`.
 #[derive(clap::Args)]

@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::time::Duration;
 
 use client::{Connection, Value};
+use harness::clock::{Clock, nanos};
+use harness::cpu;
 use harness::process::Process;
 use harness::template::Template;
 
 use super::operations::{Fill, Operation, Repeat};
 use super::template::{self, Values};
-use crate::clock::{Clock, nanos};
-use crate::cpu;
 use crate::servers::ServerProcess;
 use crate::servers::peer::Peer;
 

@@ -1,7 +1,8 @@
 //! Detects runs whose results do not reflect the server's speed.
 
+use harness::stats::joined;
+
 use super::report::LoadReport;
-use crate::stats::joined;
 
 /// Send lag (how late requests leave, compared with the schedule) dominates the result once it is this share of the
 /// latency.

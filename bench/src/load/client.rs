@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::SlotMap;
+use harness::clock::{Nanos, Time, nanos};
 use uring::{Completion, Errno, Event, Op, Ring, Token, Wait};
 
 use super::connection::Connection;
@@ -27,7 +28,6 @@ use super::reply::Reply;
 use super::schedule::Schedule;
 use super::socket::{Handshake, OpenSocket};
 use super::workload::{Generator, RequestKind};
-use crate::clock::{Nanos, Time, nanos};
 
 /// The clock, stop flag and progress are checked at least this often.
 const SLEEP_MAX: Duration = Duration::from_millis(50);

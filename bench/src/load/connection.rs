@@ -9,13 +9,13 @@
 use std::collections::{VecDeque, vec_deque};
 use std::io::IoSlice;
 
+use harness::clock::Nanos;
 use uring::Outgoing;
 
 use super::protocol::Protocol;
 use super::reply::{ItemSpan, Reply, Stop};
 use super::socket::OpenSocket;
 use super::workload::RequestKind;
-use crate::clock::Nanos;
 
 /// A request in flight.
 #[derive(Clone, Copy)]

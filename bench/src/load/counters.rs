@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use harness::clock::Nanos;
 use hdrhistogram::Histogram;
 
 use super::reply::Reply;
 use super::timeline::Timeline;
 use super::workload::{Found, RequestKind};
-use crate::clock::Nanos;
 
 /// Latencies are capped at this value: a minute without a reply is an outage, not a tail.
 const LATENCY_NS_MAX: u64 = 60_000_000_000;

@@ -9,6 +9,8 @@ use std::thread;
 use std::time::Duration;
 
 use client::SlotMap;
+use harness::clock::{Clock, Nanos, nanos};
+use harness::{cpu, host};
 use uring::{EpollRing, KernelRing, Setup};
 
 use super::client::{Client, ThreadConfig};
@@ -19,9 +21,6 @@ use super::socket::{Handshake, OpenSocket};
 use super::target::Target;
 use super::versions::Versions;
 use super::workload::{Generator, Order, Workload};
-use crate::clock::{Clock, Nanos, nanos};
-use crate::cpu;
-use crate::host;
 
 /// The ring's sizes: large enough to receive pipelined replies on many connections at once.
 const RING: Setup = Setup { sq_entries: 4096, cq_entries: 32768, buffer_count: 1024, buffer_bytes: 16 * 1024 };

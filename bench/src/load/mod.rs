@@ -35,22 +35,17 @@ mod stall;
 use std::io;
 use std::sync::atomic::AtomicBool;
 
-pub use harness::clock::seconds;
-pub use harness::keys;
-use harness::weights;
-pub use options::{Options, RequestOptions};
-
 use drive::{Load, Outcome, Until, drive};
+use harness::about::About;
+use harness::progress::Progress;
+use harness::stats::grouped;
+use harness::{files, print};
 use protocol::Protocol;
 use report::{Latency, LoadReport};
 use target::Target;
 use workload::{Order, Workload};
 
-use crate::about::About;
-use crate::files;
-use crate::print;
-use crate::progress::Progress;
-use crate::stats::grouped;
+pub use options::{Options, RequestOptions};
 
 /// Connections used to fill a server. With deep pipelines, these are enough to saturate it.
 pub const FILL_CONNECTIONS: usize = 4;

@@ -6,8 +6,12 @@ use std::net::ToSocketAddrs as _;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
+use harness::clock::seconds;
+use harness::keys::Popularity;
+use harness::stats::grouped;
+
 use super::drive::{Load, Pacing, Until};
-use super::keys::Popularity;
+use super::per_get;
 use super::protocol::Protocol;
 use super::schedule::Arrivals;
 use super::target::Target;
@@ -15,8 +19,6 @@ use super::template::Template;
 use super::uri::Uri;
 use super::values::Sizes;
 use super::workload::{Ratio, TtlRange, Workload};
-use super::{per_get, seconds};
-use crate::stats::grouped;
 
 const DEFAULT_SECONDS: f64 = 10.0;
 /// Maximum keys per read: a request of about 150 KB, which all compared servers accept.

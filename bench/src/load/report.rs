@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use harness::about::About;
+use harness::stats::{cpu_micros, grouped, micros};
+use harness::table::Table;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
@@ -10,9 +13,6 @@ use super::client::{CLOSED, PROTOCOL_ERROR};
 use super::drive::Outcome;
 use super::per_get;
 use super::timeline::TimelineReport;
-use crate::about::About;
-use crate::stats::{cpu_micros, grouped, micros};
-use crate::table::Table;
 
 /// Quantiles that tables show.
 const SHOWN: [(&str, f64); 5] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
@@ -344,7 +344,7 @@ mod tests {
             tally,
             elapsed_ns: 2_000_000_000,
             server_cpu_ns: Some(5_000_000),
-            server_usage: crate::cpu::Usage::default(),
+            server_usage: harness::cpu::Usage::default(),
             client_cpu_ns: 3_000_000,
             threads: 1,
             asked_rate: None,

@@ -5,10 +5,9 @@
 //!
 //! Absent on purpose: a clock. `now` is an argument.
 
+use harness::clock::Nanos;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-
-use crate::clock::Nanos;
 
 /// The distribution of the gaps between requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]

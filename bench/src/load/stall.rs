@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::AtomicBool;
 
+use harness::clock::{Nanos, Time, nanos};
 use uring::{Chunk, Completion, Event, Op, Peer, Ring, RingHandle, Socket, Token, Wait};
 
 use super::client::{Client, ThreadConfig};
@@ -16,7 +17,6 @@ use super::protocol::Protocol;
 use super::schedule::{Arrivals, Schedule};
 use super::socket::{Handshake, OpenSocket};
 use super::workload::{Generator, Order, Workload};
-use crate::clock::{Nanos, Time, nanos};
 
 const MS: Nanos = 1_000_000;
 const SERVICE_NS: Nanos = 50_000;

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use client::{Connection, SlotMap, Stream};
-
-use crate::query::{Query, TIMEOUT};
+use harness::query::{Query, TIMEOUT};
 
 /// An address that clients connect to.
 #[derive(Clone, Debug)]

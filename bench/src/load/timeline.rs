@@ -7,9 +7,8 @@
 //! Invariant: there are at most `COLUMNS_MAX` columns. Each covers 100 ms at first. Whenever the run outgrows them,
 //! adjacent columns are merged in pairs, which doubles the time that each covers.
 
+use harness::clock::Nanos;
 use serde::{Deserialize, Serialize};
-
-use crate::clock::Nanos;
 
 const COLUMNS_MAX: usize = 256;
 const SPAN_NS_MIN: Nanos = 100_000_000;

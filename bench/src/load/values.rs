@@ -9,11 +9,10 @@ use std::fs;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use harness::weights::Weights;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
 use serde::Deserialize;
-
-use super::weights::Weights;
 
 /// The number of possible offsets into the random pool; small enough for the pool to stay in the CPU's L2 cache.
 const OFFSET_COUNT: usize = 64 * 1024;

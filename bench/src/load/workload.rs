@@ -5,16 +5,16 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use harness::keys::{KeyDraw, Popularity};
+use harness::weights::Weights;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::keys::{KeyDraw, Popularity};
 use super::protocol::Protocol;
 use super::reply::Items;
 use super::template::Template;
 use super::values::{Sizes, Values};
 use super::versions::Versions;
-use super::weights::Weights;
 
 /// The ratio of SETs to GETs in memtier_benchmark's notation, with an optional third part for DELs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,13 +6,13 @@ use std::time::Duration;
 use std::{io, thread};
 
 use client::Value;
+use harness::clock::Nanos;
+use harness::cpu;
 
 use super::Context;
 use super::outcome::{Changing, Idle, Writes};
 use super::postgres::{body, key};
 use super::servers::Servers;
-use crate::clock::Nanos;
-use crate::cpu;
 
 const PIPELINE: u64 = 1000;
 const WRITE: &str = "write = 'UPDATE product SET body = $2 WHERE id = $1'";

@@ -9,11 +9,10 @@ use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd};
 
 use client::{Stream, Value, encode};
+use harness::timer::{TIMEOUT, Timer};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use protocol::resp::reply::parse_reply;
-
-use super::timer::{TIMEOUT, Timer};
 
 /// The maximum number of requests in flight per connection.
 pub const DEPTH_MAX: usize = 100;

@@ -6,6 +6,8 @@
 use std::io;
 
 use client::Value;
+use harness::postgres::session::Session;
+use harness::timer::Timer;
 use hdrhistogram::Histogram;
 
 use super::Context;
@@ -13,8 +15,6 @@ use super::client_pool::ClientPool;
 use super::outcome::{Herd, Side};
 use super::postgres::{READ, check, key};
 use super::servers::Servers;
-use super::session::Session;
-use super::timer::Timer;
 use crate::load::counters::latency_histogram;
 use crate::load::report::Latency;
 

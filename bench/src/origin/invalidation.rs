@@ -6,6 +6,10 @@ use std::collections::HashMap;
 use std::io;
 
 use client::{Connection, Value};
+use harness::clock::Nanos;
+use harness::keys::{KeyDraw, Popularity};
+use harness::query::Query;
+use harness::timer::{TIMEOUT, Timer};
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 
@@ -13,12 +17,8 @@ use super::Context;
 use super::outcome::Invalidation;
 use super::postgres::{body, check, expect, key};
 use super::servers::Servers;
-use super::timer::{TIMEOUT, Timer};
-use crate::clock::Nanos;
 use crate::load::counters::latency_histogram;
-use crate::load::keys::{KeyDraw, Popularity};
 use crate::load::report::Latency;
-use crate::query::Query;
 
 const SETTINGS: &str = "invalidate = { publication = 'cache_pub', table = 'product', key = 'id' }";
 

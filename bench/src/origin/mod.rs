@@ -26,15 +26,14 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 
 use clap::{Args, ValueEnum, value_parser};
-use harness::postgres::{instance, session};
-pub(crate) use harness::timer;
+use harness::about::About;
+use harness::stats::grouped;
+use harness::timer::Timer;
+use harness::{files, print};
 
 use self::outcome::OriginReport;
 use self::postgres::Postgres;
-use self::timer::Timer;
-use crate::about::About;
-use crate::stats::grouped;
-use crate::{files, print, report};
+use crate::report;
 
 /// Connections and files besides those of `--clients`; enough for every other part.
 const SPARE_FILES: u64 = 1200;
@@ -123,7 +122,7 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     if usize::from(options.cores) > core_count {
         return Err(io::Error::other(format!("this machine has too few cores: give --cores {core_count}")));
     }
-    crate::host::allow_files(options.clients + SPARE_FILES)
+    harness::host::allow_files(options.clients + SPARE_FILES)
         .map_err(|error| io::Error::other(format!("{error}, or give fewer --clients")))?;
     let timer = Timer::new(stop);
     let context = Context { options, server, core_count, postgres: Postgres::start(options.rows, &timer)?, timer };

@@ -1,8 +1,8 @@
 //! The results of a run, as `--json` writes them. A part that did not run is null or empty.
 
+use harness::about::About;
 use serde::{Deserialize, Serialize};
 
-use crate::about::About;
 use crate::load::report::Latency;
 
 /// The results of all parts.

@@ -3,13 +3,14 @@
 
 use std::io;
 
+use harness::clock::Nanos;
+use harness::query::Query;
+
 use super::Context;
 use super::outcome::Paths;
 use super::servers::Servers;
-use crate::clock::Nanos;
 use crate::load::counters::latency_histogram;
 use crate::load::report::Latency;
-use crate::query::Query;
 
 const NODES: usize = 3;
 const SAMPLES_MAX: usize = 5000;

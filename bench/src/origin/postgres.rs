@@ -4,12 +4,12 @@ use std::io;
 use std::path::Path;
 
 use client::Value;
+use harness::postgres::instance::Instance;
+use harness::postgres::session::Session;
+use harness::query::shown;
+use harness::timer::Timer;
 
 use super::NODES_MAX;
-use super::instance::Instance;
-use super::session::Session;
-use super::timer::Timer;
-use crate::query::shown;
 
 /// The query that is counted.
 pub const READ: &str = "SELECT id, body, version FROM product WHERE id = ANY($1)";

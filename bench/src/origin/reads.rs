@@ -3,6 +3,8 @@
 use std::time::Duration;
 use std::{io, thread};
 
+use harness::keys::{KeyDraw, Popularity};
+use harness::stats::grouped;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
@@ -11,8 +13,6 @@ use super::client_pool::{Client, ClientPool, DEPTH_MAX};
 use super::outcome::Reads;
 use super::postgres::{check, key};
 use super::servers::Servers;
-use crate::load::keys::{KeyDraw, Popularity};
-use crate::stats::grouped;
 
 const EXPIRY_KEYS: u64 = 1000;
 const EXPIRY_CONNECTIONS: usize = 1000;

@@ -4,16 +4,16 @@ use std::net::SocketAddr;
 use std::{fs, io};
 
 use client::Connection;
-
-use super::outcome::Counts;
-use super::postgres::{READ, check, key};
-use super::session::Session;
-use super::timer::TIMEOUT;
-use super::{Context, SPARE_FILES};
-use crate::query::Query;
 use harness::cluster::Launch;
 use harness::cluster::shards::shard_of;
 use harness::cluster::{Nodes, setup};
+use harness::postgres::session::Session;
+use harness::query::Query;
+use harness::timer::TIMEOUT;
+
+use super::outcome::Counts;
+use super::postgres::{READ, check, key};
+use super::{Context, SPARE_FILES};
 
 /// A generous node timeout: with the default, many nodes on a few busy cores can fail to renew their leases in time.
 const NODE_TIMEOUT_MS: &str = "5000";

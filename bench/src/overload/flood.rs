@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use harness::clock::{Clock, Nanos, nanos};
+use harness::progress::Progress;
+use harness::{cpu, host};
 use mio::{Events, Poll, Token};
 
 use super::pool::Pool;
 use super::sender::Sender;
 use super::totals::Totals;
-use crate::clock::{Clock, Nanos, nanos};
 use crate::load::schedule::{Arrivals, Schedule};
 use crate::load::target::Target;
-use crate::progress::Progress;
-use crate::{cpu, host};
 
 /// The longest sleep, and the interval at which all senders are visited.
 const TICK: Duration = Duration::from_millis(1);

@@ -6,9 +6,9 @@ use std::thread;
 use std::time::Duration;
 
 use client::Connection;
+use harness::query::{Query as _, info_field};
 
 use crate::load::target::Target;
-use crate::query::{Query as _, info_field};
 use crate::servers::rss_bytes;
 
 const INTERVAL: Duration = Duration::from_millis(100);

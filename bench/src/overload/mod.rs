@@ -21,22 +21,23 @@ use std::time::Duration;
 
 use client::Connection;
 use flood::Flood;
+use harness::clock::{self, Clock};
+use harness::host::{self, Machine};
 use harness::launch::Launch;
 use harness::process::Process;
+use harness::progress::Progress;
+use harness::query::Query as _;
+use harness::stats::grouped;
+use harness::{cpu, print};
 use pool::Pool;
 use report::Phases;
 
-use crate::clock::Clock;
-use crate::host::{self, Machine};
 use crate::load::protocol::Protocol;
 use crate::load::target::Target;
 use crate::load::{self, RequestOptions};
-use crate::progress::Progress;
-use crate::query::Query as _;
 use crate::rounds::check_stop;
+use crate::servers;
 use crate::servers::lock::MachineLock;
-use crate::stats::grouped;
-use crate::{cpu, print, servers};
 
 /// The GET probe reads this many keys in turn, so that it reaches all cores.
 const PROBE_KEYS: usize = 256;
@@ -103,7 +104,7 @@ struct Setup {
 /// Runs all phases and prints the report. Error replies and slowness are results; it fails if the server is gone.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     for seconds in [options.seconds, options.peak_seconds, options.recovery_seconds] {
-        load::seconds(seconds)?;
+        clock::seconds(seconds)?;
     }
     if !(options.factor.is_finite() && options.factor > 0.0) {
         return Err(io::Error::other("--factor must be a number above 0"));
@@ -153,7 +154,7 @@ fn prepare(options: &Options, setup: &Setup, stop: &AtomicBool) -> io::Result<Ve
 }
 
 fn run_phases(options: &Options, setup: &Setup, pool: &Pool, clock: &Clock, stop: &AtomicBool) -> io::Result<Phases> {
-    let (peak_duration, idle_began_ns) = (load::seconds(options.peak_seconds)?, clock.now());
+    let (peak_duration, idle_began_ns) = (clock::seconds(options.peak_seconds)?, clock.now());
     thread::sleep(peak_duration / 2);
     let idle = idle_began_ns..clock.now();
     let closed = Flood {
@@ -179,14 +180,14 @@ fn run_phases(options: &Options, setup: &Setup, pool: &Pool, clock: &Clock, stop
     }
     let open = Flood {
         rate: Some(peak.per_second(peak.totals.served) * options.factor),
-        duration: load::seconds(options.seconds)?,
+        duration: clock::seconds(options.seconds)?,
         timeout: options.timeout_ms.map(Duration::from_millis),
         closes_at_end: options.close_at_end,
         ..closed
     };
     let overload = open.run(clock, &Progress::new("overload"), stop)?;
     check_stop(stop)?;
-    thread::sleep(load::seconds(options.recovery_seconds)?);
+    thread::sleep(clock::seconds(options.recovery_seconds)?);
     Ok(Phases { idle, peak, peak_server_share, overload })
 }
 

@@ -6,10 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use client::{Connection, Error};
+use harness::clock::{Clock, Nanos, nanos};
 use hdrhistogram::Histogram;
 
 use super::totals::ErrorCounts;
-use crate::clock::{Clock, Nanos, nanos};
 use crate::load::counters::latency_histogram;
 use crate::load::target::Target;
 

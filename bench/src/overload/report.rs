@@ -3,13 +3,14 @@
 use std::fmt::Write as _;
 use std::ops::Range;
 
+use harness::clock::Nanos;
+use harness::stats::{duration, grouped};
+use harness::table::Table;
+
 use super::flood::Flooded;
 use super::memory::Peaks;
 use super::probe::Probed;
 use super::totals::ErrorCounts;
-use crate::clock::Nanos;
-use crate::stats::{duration, grouped};
-use crate::table::Table;
 
 /// A thread or a server that was busy for this share of the time counts as saturated.
 const SATURATED_SHARE: f64 = 0.85;

@@ -8,13 +8,13 @@ use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
 
 use client::Decoder;
+use harness::clock::Nanos;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use socket2::Socket;
 
 use super::pool::Pool;
 use super::totals::Totals;
-use crate::clock::Nanos;
 use crate::load::socket::begin_nonblocking;
 use crate::load::target::Target;
 

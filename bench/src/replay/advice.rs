@@ -5,6 +5,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use advisor::{Advisor, FILL, Setup, memory_sizes};
+use harness::print;
+use harness::progress::Progress;
+use harness::stats::grouped;
+use harness::table::Table;
 use item::{Key, Keyspace};
 use keyspace::Routing;
 use keyspace::sample::{SampleKind, SampleReceiver, SampledItem, Sampler, sample_queue};
@@ -14,10 +18,6 @@ use status::advice::{CurvePoint, PRESENT};
 use super::shard::Shard;
 use super::trace::{Access, Request, Trace};
 use super::{Footprint, Hits, Job, Options, References, Unit, jobs, name_of};
-use crate::print;
-use crate::progress::Progress;
-use crate::stats::grouped;
-use crate::table::Table;
 
 /// The size of an item, if sizes count objects.
 const OBJECT_BYTES: u32 = 1000;

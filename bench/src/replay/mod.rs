@@ -15,20 +15,19 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use harness::about::About;
+use harness::progress::Progress;
+use harness::stats::grouped;
+use harness::table::Table;
+use harness::{files, print};
 use l1::Policy;
 use serde::{Deserialize, Serialize};
 
 use self::shard::Shard;
 use self::trace::{Access, Request, Trace};
-use crate::about::About;
-use crate::files;
 use crate::input;
 use crate::load::protocol::Protocol;
-use crate::print;
-use crate::progress::Progress;
 use crate::sheet::{First, Sheet};
-use crate::stats::grouped;
-use crate::table::Table;
 
 const SIZES_DEFAULT: &str = "1%,5%,10%,20%";
 /// Requests between checks of the stop flag and progress updates.

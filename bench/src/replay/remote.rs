@@ -8,16 +8,16 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::{Reader, Stream};
+use harness::print;
+use harness::progress::Progress;
+use harness::query::TIMEOUT;
+use harness::stats::grouped;
 
 use super::trace::{Access, Request, Trace};
 use super::{Footprint, Hits, Row, Unit};
 use crate::load::protocol::Protocol;
 use crate::load::reply::{Reply, Stop};
 use crate::load::values::{Sizes, VALUE_BYTES_MAX, Values};
-use crate::print;
-use crate::progress::Progress;
-use crate::query::TIMEOUT;
-use crate::stats::grouped;
 
 const BATCH: usize = 64;
 /// Larger writes wait for outstanding replies first, or both sides could block on each other's full buffers.

@@ -1,14 +1,15 @@
 //! Report sections for `cluster`: writes over time, the distribution of gaps, and a table of faults.
 
+use harness::cluster::shards::slots_of;
+use harness::stats::{grouped, rounded};
+use system_tests::cluster::outcome::{ClusterReport, Fault, ports_of, spread};
+use system_tests::cluster::write_stats::WriteTimeline;
+
 use super::chart::{Axis, Chart, Line, Mark, Series, Titled};
 use super::grid::{self, Cell, Grid};
 use super::page::{Note, Section};
 use super::sections::titled;
 use super::unit::Unit;
-use crate::cluster::outcome::{ClusterReport, Fault, ports_of, spread};
-use crate::cluster::write_stats::WriteTimeline;
-use crate::stats::{grouped, rounded};
-use harness::cluster::shards::slots_of;
 
 /// With more shards than this, the chart shows only their sum.
 const SHARDS_MAX: usize = 8;

@@ -1,13 +1,14 @@
 //! Report sections for `compare`: one per load pattern, one for memory, and sections that show two result files side by
 //! side.
 
+use harness::stats::grouped;
+
 use super::chart::{Chart, Series};
 use super::grid::{Cell, Grid};
 use super::page::{Note, Section};
 use super::sections::{difference, percentiles, titled};
 use super::unit::Unit;
 use crate::compare::report::{CellReport, CompareReport};
-use crate::stats::grouped;
 
 /// All sections of one comparison, with `name` before each heading.
 pub fn of_compare(name: &str, report: &CompareReport) -> Vec<Section> {

@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 
+use harness::table::Table;
+
 use super::page::escape;
 use super::unit::Unit;
-use crate::table::Table;
 
 /// A table. The first column holds labels, the others values.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -1,5 +1,7 @@
 //! Picks the one or two headline numbers of each result file.
 
+use harness::stats::grouped;
+
 use super::clusters;
 use super::origins;
 use super::page::Headline;
@@ -10,7 +12,6 @@ use crate::compare::report::{CellReport, CompareReport};
 use crate::load::caveat::Caveat;
 use crate::load::report::LoadReport;
 use crate::replay::ReplayReport;
-use crate::stats::grouped;
 use crate::sweep::{Step, SweepReport};
 
 /// The headline latency is taken at up to this share of the saturation rate, a realistic operating point.

@@ -1,13 +1,13 @@
 //! Imports memtier_benchmark's JSON as the results of a load: its totals, and its histogram or, in old versions, the
 //! printed percentiles.
 
+use harness::about::About;
+use harness::stats::grouped;
 use hdrhistogram::Histogram;
 use serde_json::Value;
 
 use super::hdr;
-use crate::about::About;
 use crate::load::report::{Latency, LoadReport};
-use crate::stats::grouped;
 
 const US_PER_MS: f64 = 1000.0;
 

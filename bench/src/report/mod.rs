@@ -25,14 +25,14 @@ mod tests;
 use std::io;
 use std::path::PathBuf;
 
+use harness::{files, print};
+use system_tests::cluster::outcome::ClusterReport;
+
 use self::hdr::TimeUnit;
 use self::page::Page;
 use self::source::{Results, Source};
-use crate::cluster::outcome::ClusterReport;
-use crate::files;
 use crate::load::report::hgrm;
 use crate::origin::outcome::OriginReport;
-use crate::print;
 
 /// Flags of `pinion-bench report`.
 #[derive(clap::Args)]

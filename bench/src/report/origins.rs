@@ -1,5 +1,7 @@
 //! Report sections for `origin`, one per part.
 
+use harness::stats::grouped;
+
 use super::chart::{Axis, Chart, Line, Series};
 use super::grid::{Cell, Grid};
 use super::page::{Note, Section};
@@ -7,7 +9,6 @@ use super::sections::titled;
 use super::unit::Unit;
 use crate::load::report::Latency;
 use crate::origin::outcome::{Changing, Herd, Idle, Invalidation, OriginReport, Paths, Reads, Side, Writes};
-use crate::stats::grouped;
 
 /// The sections of the parts that ran, with `name` before each heading.
 pub fn of_origin(name: &str, report: &OriginReport) -> Vec<Section> {

@@ -4,10 +4,11 @@
 
 use std::fmt::Write as _;
 
+use harness::about::About;
+use harness::host::Machine;
+
 use super::chart::{Chart, Titled};
 use super::grid::Grid;
-use crate::about::About;
-use crate::host::Machine;
 use crate::load::caveat::Caveat;
 
 const CHART_LIBRARY: &str = include_str!("assets/echarts.js");

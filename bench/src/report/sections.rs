@@ -1,5 +1,7 @@
 //! Builds the report sections for loads, sweeps and replays, and compares results of the same kind.
 
+use harness::stats::grouped;
+
 use super::chart::{Axis, Chart, Line, Titled};
 use super::clusters;
 use super::compares;
@@ -14,7 +16,6 @@ use crate::load::caveat::{self, Caveat};
 use crate::load::report::{LoadReport, unreached};
 use crate::load::timeline::TimelineReport;
 use crate::replay::{self, ReplayReport};
-use crate::stats::grouped;
 use crate::sweep::{Step, SweepReport};
 
 /// Differences up to this share count as noise.
@@ -69,7 +70,7 @@ pub fn page(title: Option<&str>, sources: &[Source]) -> Page {
     }
     page.sections.iter_mut().for_each(|section| section.charts.retain(|titled| titled.chart.has_stats()));
     let names: Vec<&str> = sources.iter().map(|source| source.name.as_str()).collect();
-    page.title = title.map_or_else(|| crate::stats::joined(&names), str::to_owned);
+    page.title = title.map_or_else(|| harness::stats::joined(&names), str::to_owned);
     page
 }
 

@@ -3,19 +3,19 @@
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use harness::about::About;
+use harness::print;
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::error::Category;
+use system_tests::cluster::outcome::ClusterReport;
 
 use super::hdr::{self, Latencies, TimeUnit};
 use super::memtier;
-use crate::about::About;
-use crate::cluster::outcome::ClusterReport;
 use crate::compare::report::CompareReport;
 use crate::input;
 use crate::load::report::{Latency, LoadReport};
 use crate::origin::outcome::OriginReport;
-use crate::print;
 use crate::replay::ReplayReport;
 use crate::sweep::SweepReport;
 

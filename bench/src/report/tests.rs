@@ -4,14 +4,15 @@
 
 use std::process::Command;
 
+use harness::about::About;
+use system_tests::cluster::outcome::{ClusterReport, Fault};
+use system_tests::cluster::write_stats::WriteTimeline;
+
 use super::chart::{Axis, Chart, Line};
 use super::page::{Page, escape};
 use super::sections::page;
 use super::source::{Results, Source};
 use super::unit::Unit as PageUnit;
-use crate::about::About;
-use crate::cluster::outcome::{ClusterReport, Fault};
-use crate::cluster::write_stats::WriteTimeline;
 use crate::compare::memory::MemoryReport;
 use crate::compare::report::{CellReport, CompareReport, Round};
 use crate::load::counters::latency_histogram;

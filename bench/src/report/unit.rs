@@ -2,9 +2,8 @@
 //!
 //! `report.js` formats chart labels by the same rules, and a test compares the two.
 
+use harness::stats::{duration, rounded};
 use serde::Serialize;
-
-use crate::stats::{duration, rounded};
 
 /// The unit of a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -6,7 +6,7 @@
 use std::fs;
 use std::io;
 
-use crate::host;
+use harness::host;
 
 /// A CPU that this process may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,24 +11,25 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 
 use clap::ValueEnum as _;
+use harness::host::{Machine, cpu_list};
 use harness::launch::Launch;
+use harness::progress::Progress;
+use harness::stats::grouped;
+use harness::{clock, print};
 use layout::Layout;
 use report::Group;
 use workloads::Kind;
 
 use crate::compare::cells::Cell;
 use crate::compare::report::{CellReport, Round};
-use crate::host::{Machine, cpu_list};
+use crate::load;
 use crate::load::drive::{Load, Until, drive};
 use crate::load::protocol::Protocol;
 use crate::load::workload::Workload;
-use crate::progress::Progress;
 use crate::rounds::{Rounds, check_stop};
 use crate::servers::lock::MachineLock;
 use crate::servers::peer::{self, Peer};
 use crate::servers::{self, ServerProcess};
-use crate::stats::grouped;
-use crate::{load, print};
 
 const CONNECTIONS_MIN: usize = 50;
 const CONNECTIONS_PER_CORE: usize = 16;
@@ -81,7 +82,7 @@ struct Run<'a> {
 
 /// Measures the workloads, and prints the table of those that were completed. Fails at the first wrong reply.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
-    load::seconds(options.seconds).and(load::seconds(options.warm_up))?;
+    clock::seconds(options.seconds).and(clock::seconds(options.warm_up))?;
     let wanted: Vec<usize> = options.cores.iter().copied().map(usize::from).collect();
     let layout = Layout::new(layout::allowed_cpus()?, &wanted)?;
     let enough = (CONNECTIONS_PER_CORE * layout.counts[layout.counts.len() - 1]).max(CONNECTIONS_MIN);
@@ -182,7 +183,7 @@ impl Run<'_> {
             let load = Load {
                 connections: self.connections,
                 pipeline: cell.report.pipeline * commands_per_request,
-                until: Until::Elapsed(load::seconds(seconds)?),
+                until: Until::Elapsed(clock::seconds(seconds)?),
                 threads: self.layout.load_cpus.len(),
                 cores: &self.layout.load_cpus,
                 ..cell.load(workload)

@@ -1,8 +1,9 @@
 //! The scaling table, in Markdown.
 
+use harness::stats::{cpu_micros, grouped, micros, with_quartiles};
+use harness::table::Table;
+
 use crate::compare::report::{CellReport, Round};
-use crate::stats::{cpu_micros, grouped, micros, with_quartiles};
-use crate::table::Table;
 
 /// The results of all servers for one workload and pipeline depth.
 pub struct Group {

@@ -4,13 +4,13 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 
 use client::Connection;
+use harness::keys::Popularity;
+use harness::query::Query as _;
 
 use crate::load;
-use crate::load::keys::Popularity;
 use crate::load::protocol::Protocol;
 use crate::load::target::Target;
 use crate::load::workload::Workload;
-use crate::query::Query as _;
 
 const ZIPF_ALPHA: f64 = 1.2;
 const SCRIPT: &str = "return redis.call('INCR', KEYS[1])";

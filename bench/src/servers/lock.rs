@@ -7,7 +7,8 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
-use crate::print;
+use harness::print;
+
 use crate::rounds::check_stop;
 
 const POLL: Duration = Duration::from_millis(200);

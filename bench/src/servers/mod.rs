@@ -5,12 +5,12 @@ pub mod peer;
 
 use std::{env, fs, io};
 
+use harness::host;
 use harness::launch::Launch;
 use harness::process::{Log, Process};
 use harness::program::tied;
 
 use self::peer::{Kind, Peer};
-use crate::host;
 use crate::load::protocol::Protocol;
 use crate::load::target::Target;
 

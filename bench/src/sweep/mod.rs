@@ -7,20 +7,19 @@ use std::fmt::Write as _;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use harness::about::About;
+use harness::progress::Progress;
+use harness::stats::{grouped, joined, micros};
+use harness::table::Table;
+use harness::{files, print};
 use serde::{Deserialize, Serialize};
 
-use crate::about::About;
-use crate::files;
 use crate::load::caveat::{self, Caveat};
 use crate::load::drive::{Load, Outcome, Pacing, drive};
 use crate::load::report::{LoadReport, unreached};
 use crate::load::target::Target;
 use crate::load::workload::Workload;
 use crate::load::{self, fill};
-use crate::print;
-use crate::progress::Progress;
-use crate::stats::{grouped, joined, micros};
-use crate::table::Table;
 
 /// Flags of `pinion-bench sweep`.
 #[derive(clap::Args)]

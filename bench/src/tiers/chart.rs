@@ -1,9 +1,9 @@
 //! Draws the runs as an SVG image: three panels with one bar per run, divided by tier.
 
+use harness::stats::duration;
 use harness::svg::{Svg, Text};
 
 use super::{Run, TIERS};
-use crate::stats::duration;
 
 const COLORS: [&str; 3] = ["#0969da", "#54aeff", "#bf8700"];
 const LABEL_WIDTH: usize = 140;

@@ -14,14 +14,14 @@ use std::{fs, io};
 use client::Connection;
 use harness::launch::Launch;
 use harness::process::Process;
+use harness::query::{Query, TIMEOUT, info_field};
+use harness::stats::{duration, grouped, rounded};
+use harness::table::Table;
+use harness::timer::Timer;
+use harness::{files, host, print};
 
 use crate::load::values::{Sizes, Values};
-use crate::origin::timer::Timer;
-use crate::query::{Query, TIMEOUT, info_field};
 use crate::replay::trace::Trace;
-use crate::stats::{duration, grouped, rounded};
-use crate::table::Table;
-use crate::{files, host, print};
 
 const TIERS: [&str; 3] = ["memory", "SSD", "bucket"];
 /// Dollars per GiB and month for each tier, and per million GETs: the list prices in docs/operate/object-storage.md.

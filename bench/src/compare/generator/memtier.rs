@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use harness::clock::nanos;
+use harness::keys::Popularity;
 use serde_json::Value;
 
 use super::{Completed, Demands, address_flags, first_that_applies};
-use crate::clock::nanos;
 use crate::load::counters::Counters;
 use crate::load::drive::{Load, Pacing};
-use crate::load::keys::Popularity;
 use crate::load::protocol::Protocol;
 use crate::load::workload::Workload;
 use crate::report::memtier::{histogram_us, repaired, stats};

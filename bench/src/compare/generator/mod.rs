@@ -12,11 +12,11 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use harness::clock::{Clock, Nanos, nanos};
+use harness::cpu;
 use harness::process::{Log, Process};
 use harness::program::tied;
 
-use crate::clock::{Clock, Nanos, nanos};
-use crate::cpu;
 use crate::load::counters::Counters;
 use crate::load::drive::{Load, Outcome};
 use crate::load::protocol::Protocol;

@@ -5,10 +5,11 @@
 
 use std::net::SocketAddr;
 
+use harness::keys::Popularity;
+
 use super::{Completed, Demands, address_flags, first_that_applies};
 use crate::load::counters::Counters;
 use crate::load::drive::Load;
-use crate::load::keys::Popularity;
 use crate::load::workload::Workload;
 
 /// It pads the numbers in keys with zeros to this width.
