@@ -215,6 +215,10 @@ const CRATES: &[Crate] = &[
 const NEVER_IMPORTED: &[&str] =
     &["pinion-sim", "sim", "pinion-bench", "bench", "pinion-tune", "tuning", "pinion-tidy", "tidy", "testkit"];
 
+/// The crates of `pinion-bench`, and what they may not depend on: an edit to a command must not rebuild them.
+const BENCH_CRATES: &[&str] = &["bench", "system-tests/scenarios"];
+const NOT_FOR_BENCH: &[&str] = &["cache", "pinion"];
+
 /// Finds dependencies that `CRATES` does not allow, and crates that it does not list.
 pub fn dependencies(tree: &Tree) -> Vec<Finding> {
     tree.manifests.iter().filter(|manifest| !is_fuzz(&manifest.path)).flat_map(check_manifest).collect()
@@ -251,6 +255,7 @@ fn check_manifest(manifest: &TextFile) -> Vec<Finding> {
     for (name, offset) in named_dependencies(&document) {
         let allowed = match entry.dependencies {
             Some(allowed) => allowed.contains(&name.as_str()),
+            None if BENCH_CRATES.contains(&directory) && NOT_FOR_BENCH.contains(&name.as_str()) => false,
             None => !NEVER_IMPORTED.contains(&name.as_str()),
         };
         if !allowed {
@@ -338,6 +343,8 @@ mod tests {
         let found = "engine/server/Cargo.toml:2: engine/server may not import `pinion-sim`";
         check("engine/server/Cargo.toml", "[dependencies]\npinion-sim.workspace = true\n", &[found]);
         check("engine/server/Cargo.toml", "[dependencies]\nuring.workspace = true\nclap = \"4\"\n", &[]);
+        let found = "bench/Cargo.toml:2: bench may not import `cache`";
+        check("bench/Cargo.toml", "[dependencies]\ncache.workspace = true\nkeyspace.workspace = true\n", &[found]);
     }
 
     #[test]
