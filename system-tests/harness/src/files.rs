@@ -44,7 +44,7 @@ pub fn write(path: &Path, content: impl FnOnce(&mut dyn Write) -> io::Result<()>
 /// Writes a value as JSON.
 ///
 /// # Errors
-/// As for [`write`].
+/// As for [`write()`].
 pub fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
     write(path, |out| {
         serde_json::to_writer_pretty(&mut *out, value)?;

@@ -48,7 +48,7 @@ pub fn line(text: impl fmt::Display) -> io::Result<()> {
 /// Prints the preamble of a run. A closed stdout aborts the run, unless the run also `writes` a file.
 ///
 /// # Errors
-/// As for [`line`].
+/// As for [`line()`].
 pub fn opening(text: impl fmt::Display, writes: bool) -> io::Result<()> {
     match line(text) {
         Err(error) if writes && is_stdout_closed(&error) => Ok(()),
