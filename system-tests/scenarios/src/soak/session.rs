@@ -96,7 +96,8 @@ pub struct Session {
     sends_at: Nanos,
     reads_at: Nanos,
     writes_at: Nanos,
-    received_at: Nanos,
+    /// When bytes were last sent or received.
+    active_at: Nanos,
     /// When the last batch was generated.
     sent_at: Nanos,
 }
@@ -144,7 +145,7 @@ impl Session {
             sends_at: 0,
             reads_at: 0,
             writes_at: 0,
-            received_at: now,
+            active_at: now,
             sent_at: now,
         };
         session.protocol_client.handshake(&mut session.out, now);
@@ -203,7 +204,7 @@ impl Session {
             return self.broken(&e.to_string());
         }
         let waits = self.protocol_client.pending_count() > 0 || self.is_ending;
-        if waits && now.saturating_sub(self.received_at.max(self.reads_at)) > nanos(TIMEOUT) {
+        if waits && now.saturating_sub(self.active_at.max(self.reads_at)) > nanos(TIMEOUT) {
             let (behaviour, ending, unsent) = (self.behaviour, self.ending, self.out.len());
             let waiting = self.protocol_client.waiting();
             return Turn::Wrong(format!(
@@ -224,7 +225,7 @@ impl Session {
 
     /// Starts the next batch, or the disconnect.
     fn next_round(&mut self, now: Nanos) {
-        self.received_at = now;
+        self.active_at = now;
         if self.rounds_left == 0 {
             return self.end(now);
         }
@@ -302,7 +303,11 @@ impl Session {
             }
             _ => usize::MAX,
         };
+        let unsent = self.out.len();
         self.push(most)?;
+        if self.out.len() < unsent {
+            self.active_at = now;
+        }
         if self.out.is_empty() && self.is_ending && self.ending == Ending::HalfClose {
             self.half_close();
         }
@@ -336,7 +341,7 @@ impl Session {
                     return if matches!(checked, Turn::On) { self.closed() } else { checked };
                 }
                 Ok(count) => {
-                    self.received_at = now;
+                    self.active_at = now;
                     self.input.extend_from_slice(&buffer[..count]);
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
@@ -437,6 +442,18 @@ mod tests {
         fn take(&mut self, _: &[u8], _: Nanos) -> Result<Option<usize>, String> {
             Ok(None)
         }
+    }
+
+    /// Regression test: the time that a starved soak takes to send a request must not count against the server.
+    #[test]
+    fn the_timeout_counts_from_the_last_bytes_sent() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let target = listener.local_addr().unwrap();
+        let mut session = Session::open(target, Box::new(Silent), StdRng::seed_from_u64(1), 0).unwrap();
+        (session.ending, session.is_ending, session.out) = (Ending::Quit, true, vec![0]);
+        session.ready(false, true);
+        assert!(matches!(session.turn(2 * nanos(TIMEOUT), &mut []), Turn::On));
+        assert!(matches!(session.turn(4 * nanos(TIMEOUT), &mut []), Turn::Wrong(_)));
     }
 
     /// Regression test: the end of the run must not turn the server's expected close into a failure.
