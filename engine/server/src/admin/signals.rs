@@ -2,7 +2,7 @@
 //!
 //! | signal | effect |
 //! |---|---|
-//! | TERM, INT, QUIT | the first sends pending replies and shuts down; a second exits immediately |
+//! | TERM, INT, QUIT | sends pending replies and shuts down; during a shutdown, INT exits immediately |
 //! | HUP | reopens the log and rereads the password file and the TLS files; a closing terminal also sends it |
 //! | USR1, USR2 | ignored, with a log line |
 //! | XFSZ | ignored, so a log that reaches `ulimit -f` fails as on a full disk |
@@ -52,9 +52,10 @@ impl Signals {
     /// # Errors
     /// A handler cannot be installed.
     pub fn stop_with(&self, stop: &Arc<AtomicBool>) -> Result<(), String> {
+        // Only a second Ctrl-C gives up the last snapshot. SIGTERM often arrives twice: from a wrapper script, and
+        // through the process group.
+        flag::register_conditional_shutdown(SIGINT, 1, Arc::clone(stop)).map_err(failure)?;
         let register = |signal| -> io::Result<()> {
-            // A second signal exits immediately, even while connections are draining.
-            flag::register_conditional_shutdown(signal, 1, Arc::clone(stop))?;
             // Record the signal before setting `stop`, so that a thread that sees the flag also finds its cause.
             flag::register_usize(signal, Arc::clone(&self.ended_by), signal as usize)?;
             flag::register(signal, Arc::clone(stop)).map(drop)

@@ -241,7 +241,7 @@ impl State {
     fn begin_hand_over(&mut self, core: &mut Core, settings: &ShutdownSettings) {
         let timeout = if self.request.is_immediate { Duration::ZERO } else { settings.cluster_leave_timeout };
         let action = if timeout.is_zero() { "failing over to other nodes" } else { "leaving the cluster" };
-        tracing::info!("{action} before shutdown; a second signal exits at once");
+        tracing::info!("{action} before shutdown; SIGINT exits at once");
         self.has_handed_over = true;
         core.peers.propose(Proposal::Leave(timeout));
         self.step = Step::HandingOver { until_us: core.now.mono_us + timeout.as_micros() as u64 + HAND_OVER_US_MAX };
@@ -255,7 +255,7 @@ impl State {
         }
         let log = core.cache.primary_role.stats().aof;
         if !log.is_on || log.needs_rewrite {
-            tracing::info!("completing the append-only file before shutdown; a second signal exits at once");
+            tracing::info!("completing the append-only file before shutdown; SIGINT exits at once");
         }
         Next::Step(Step::CompletingAof(saves.flush_aof()))
     }
@@ -281,7 +281,7 @@ impl State {
         if !has_data || !self.request.saves.unwrap_or(settings.has_save_points) {
             return Next::Step(Step::Ending);
         }
-        tracing::info!("saving the last snapshot before shutdown; a second signal exits at once");
+        tracing::info!("saving the last snapshot before shutdown; SIGINT exits at once");
         core.saver.request_final(&core.cache, &mut core.loans);
         Next::Step(Step::Saving)
     }

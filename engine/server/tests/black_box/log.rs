@@ -96,7 +96,7 @@ fn unused_signals_do_not_stop_the_server() {
 }
 
 #[test]
-fn a_second_sigterm_exits_immediately() {
+fn sigint_during_a_shutdown_exits_immediately() {
     let mut server = Server::start(&[]);
     let mut stream = server.connect();
     let value = "v".repeat(16_000);
@@ -106,7 +106,7 @@ fn a_second_sigterm_exits_immediately() {
     stream.read_exact(&mut [0; 8]).unwrap();
     server.signal("-TERM");
     server.log_line("SIGTERM: shutting down");
-    server.signal("-TERM");
+    server.signal("-INT");
     assert_eq!(server.wait().0.code(), Some(1));
 }
 

@@ -66,6 +66,23 @@ fn a_shutdown_waits_for_the_first_aof_base() {
 }
 
 #[test]
+fn only_sigint_interrupts_a_shutdown() {
+    for (second, status, key_count) in [("-TERM", 0, "int(17)"), ("-QUIT", 0, "int(17)"), ("-INT", 1, "int(0)")] {
+        let (dir, flags) = (tempfile::tempdir().unwrap(), ["--save", "3600 1000", "--shutdown-timeout", "600"]);
+        let (mut primary, _, replica) = with_lagging_replica(dir.path(), &flags);
+        primary.signal("-TERM");
+        primary.log_line("writes are paused");
+        primary.signal(second);
+        if status == 0 {
+            primary.log_line("shutting down");
+            replica.signal("-CONT");
+        }
+        assert_eq!(primary.wait().0.code(), Some(status), "{second}");
+        assert_eq!(run(&mut Server::start_in(dir.path(), &flags).1, "DBSIZE"), key_count, "{second}");
+    }
+}
+
+#[test]
 fn a_shutdown_waits_until_a_replica_has_caught_up() {
     let dir = tempfile::tempdir().unwrap();
     let (mut primary, mut client, replica) = with_lagging_replica(dir.path(), &["--shutdown-timeout", "600"]);
