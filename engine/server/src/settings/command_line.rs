@@ -1,8 +1,8 @@
 //! Command-line parsing and `--help`. The values of settings remain text here.
 //!
 //! Invariants
-//! - Every setting is a flag with one value, and the last occurrence wins. A value that has several words in Redis
-//!   needs no quotes, as in `--bind 127.0.0.1 ::1`.
+//! - Every setting is a flag with one value. The last occurrence wins, except where Redis adds them up.
+//! - A value that has several words in Redis needs no quotes, as in `--bind 127.0.0.1 ::1`.
 //! - An error is one line.
 
 use super::environment::variable_of;
@@ -69,6 +69,9 @@ const SHORT: &str = "short-help";
 const VERSION: &str = "version";
 const IMPORT: &str = "import-redis-conf";
 
+/// Settings whose value is a list of words, to which each occurrence of the flag adds. An empty value clears the list.
+const CUMULATIVE: [&str; 2] = ["client-output-buffer-limit", "save"];
+
 /// What to do with the loaded settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
@@ -124,7 +127,7 @@ impl CommandLine {
         }
         let given = |setting: &'static Setting| {
             let values: Vec<&str> = matches.get_many::<String>(setting.name)?.map(String::as_str).collect();
-            Some((setting, values.join("\n")))
+            Some((setting, combined(setting, &values)))
         };
         let values = Settings::by_group().filter_map(given).collect();
         let task = match (matches.get_flag(CHECK), matches.get_flag(OFFLINE)) {
@@ -169,6 +172,17 @@ pub fn help_or_version(args: &[OsString]) -> Result<Option<String>, SettingsErro
             _ => None,
         }
     }))
+}
+
+/// The value that all occurrences of a flag give together.
+fn combined(setting: &Setting, values: &[&str]) -> String {
+    if !CUMULATIVE.contains(&setting.name) {
+        return values.join("\n");
+    }
+    let kept = values.rsplit(|value| value.trim().is_empty()).next().unwrap_or_default();
+    // An invalid value is reported by itself. Joined to another, it could pass.
+    let invalid = kept.iter().find(|value| (setting.put)(&mut Settings::default(), value).is_err());
+    invalid.map_or_else(|| kept.join(" "), |value| (*value).to_owned())
 }
 
 /// Joins multi-word values into single arguments. Also returns the flag whose value precedes the config file.
@@ -259,7 +273,8 @@ fn command() -> Command {
             .help_heading(setting.group)
             .short((setting.name == "port").then_some('p'))
             .allow_hyphen_values(true);
-        command = command.arg(if (setting.form)() == Form::Lines { flag.action(ArgAction::Append) } else { flag });
+        let repeats = (setting.form)() == Form::Lines || CUMULATIVE.contains(&setting.name);
+        command = command.arg(if repeats { flag.action(ArgAction::Append) } else { flag });
     }
     command
 }
@@ -386,6 +401,17 @@ mod tests {
         // After a single-word setting, the next argument is the config file.
         check(&["--port", "1", "2"], Some("2"), &[("port", "1")]);
         check(&["--requirepass", "a", "b"], Some("b"), &[("requirepass", "a")]);
+    }
+
+    #[test]
+    fn repeated_save_points_and_output_limits_add_up() {
+        check(&["--save", "900", "1", "--save", "60 10000"], None, &[("save", "900 1 60 10000")]);
+        check(&["--save", "900 1", "--save", ""], None, &[("save", "")]);
+        check(&["--save", "900 1", "--save", "", "--save", "60 5"], None, &[("save", "60 5")]);
+        check(&["--save", "900", "--save", "60"], None, &[("save", "900")]);
+        let flag = "--client-output-buffer-limit";
+        let limits = [(&flag[2..], "pubsub 1mb 0 0 replica 2mb 0 0")];
+        check(&[flag, "pubsub 1mb 0 0", flag, "replica 2mb 0 0"], None, &limits);
     }
 
     #[test]
