@@ -14,7 +14,7 @@ from common import run
 def server(program: Path, tag: str, archive: Path) -> Path:
     config = {
         "Entrypoint": ["pinion"],
-        "Env": ["PATH=/usr/bin", "PINION_BIND=* -::*", "PINION_CORES=all"],
+        "Env": ["PATH=/usr/bin", "PINION_DEFAULT_BIND=* -::*", "PINION_DEFAULT_CORES=all"],
         "User": "65532:65532",
         "WorkingDir": "/data",
     }

@@ -1,5 +1,7 @@
 //! Settings from environment variables: `PINION_MAXMEMORY`, or `PINION_MASTERAUTH_FILE` for the content of a file.
 //!
+//! `PINION_DEFAULT_BIND` and the like replace only the default, so a config file overrides them. The image uses these.
+//!
 //! Invariants
 //! - Other programs set variables with our prefix too, so an unknown name is at most a warning.
 //! - An empty variable is ignored: templates produce them by accident, and one must not remove a password.
@@ -13,6 +15,7 @@ use super::table::Setting;
 use super::{InvalidValue, Settings, SettingsError};
 
 const PREFIX: &str = "PINION_";
+const DEFAULT_PREFIX: &str = "PINION_DEFAULT_";
 /// Names the config file.
 const CONFIG: &str = "PINION_CONFIG";
 /// Stands for the empty value.
@@ -52,10 +55,29 @@ impl Environment {
         read_file: ReadFile<'_>,
         warnings: &mut Vec<String>,
     ) -> Result<Vec<Entry>, SettingsError> {
+        self.entries_with(PREFIX, read_file, warnings)
+    }
+
+    /// Like `entries`, for the variables that replace defaults.
+    pub(super) fn defaults(
+        &self,
+        read_file: ReadFile<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Entry>, SettingsError> {
+        self.entries_with(DEFAULT_PREFIX, read_file, warnings)
+    }
+
+    fn entries_with(
+        &self,
+        prefix: &str,
+        read_file: ReadFile<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Entry>, SettingsError> {
         let mut entries: Vec<Entry> = Vec::new();
         for (variable, value) in &self.variables {
             let Some(variable) = variable.to_str().filter(|name| *name != CONFIG) else { continue };
-            let Some(name) = variable.strip_prefix(PREFIX).map(|name| name.replace('_', "-")) else { continue };
+            let name = variable.strip_prefix(prefix).filter(|name| !name.starts_with("DEFAULT_"));
+            let Some(name) = name.map(|name| name.replace('_', "-")) else { continue };
             // For a Service named pinion, Kubernetes sets PINION_PORT=tcp://10.0.0.1:6379 in every pod.
             if value.is_empty() || value.as_encoded_bytes().starts_with(b"tcp://") {
                 continue;
@@ -98,8 +120,8 @@ pub struct EnvironmentSecrets(Vec<(&'static Setting, String, String)>);
 
 impl EnvironmentSecrets {
     /// Finds the passwords among the `entries` of variables, which override `earlier`.
-    pub(super) fn new(entries: &[Entry], earlier: &[Entry]) -> EnvironmentSecrets {
-        let secrets = entries.iter().filter(|entry| entry.setting.is_secret()).map(|entry| {
+    pub(super) fn new<'e>(entries: impl Iterator<Item = &'e Entry>, earlier: &[Entry]) -> EnvironmentSecrets {
+        let secrets = entries.filter(|entry| entry.setting.is_secret()).map(|entry| {
             let replaced = earlier.iter().rfind(|other| other.setting.name == entry.setting.name);
             (entry.setting, entry.text.clone(), replaced.map(|other| other.text.clone()).unwrap_or_default())
         });

@@ -1,4 +1,5 @@
-//! Loads the settings. In descending precedence: flags, environment variables, the config file, the tuning plan.
+//! Loads the settings. In descending precedence: flags, environment variables, the config file, the tuning plan, and
+//! the environment's defaults.
 
 use super::command_line::{CommandLine, Task};
 use super::environment::{Environment, EnvironmentSecrets};
@@ -113,7 +114,8 @@ pub fn load(
         }
     }
     let variables = environment.entries(read_file, &mut warnings)?;
-    let from_variables = EnvironmentSecrets::new(&variables, &entries);
+    let defaults = environment.defaults(read_file, &mut warnings)?;
+    let from_variables = EnvironmentSecrets::new(defaults.iter().chain(&variables), &entries);
     entries.extend(variables);
     entries.extend(flags.into_iter().map(|(setting, text)| file::Entry {
         setting,
@@ -123,7 +125,7 @@ pub fn load(
     let planned_nodes = apply_plan(&mut entries, read_file)?;
     let mut requested = Settings::default();
     let mut locations = Vec::new();
-    for entry in entries {
+    for entry in defaults.into_iter().chain(entries) {
         put(&mut requested, entry, &mut locations)?;
     }
     let located = |(name, invalid): (&'static str, InvalidValue)| {
@@ -313,6 +315,28 @@ mod tests {
     fn check_error(line: &[&str], content: &str, expected: &str) {
         let error = load_with(line, content, &HOST).err().unwrap_or_else(|| panic!("{line:?} {content}"));
         assert_eq!(error.to_string(), expected, "{line:?} {content}");
+    }
+
+    /// A variable of the image must never widen what a mounted file allows.
+    #[test]
+    fn the_variables_of_the_image_yield_to_a_file() {
+        let file = include_str!("../../../../packaging/image/Containerfile").replace("* -::*", "*");
+        let words = file.lines().filter_map(|line| line.strip_prefix("ENV ")).flat_map(|line| line.split(' '));
+        let variables = words.filter_map(|word| word.split_once('='));
+        let variables = variables.map(|(name, value)| (name.into(), value.trim_matches('"').into())).collect();
+        let environment = Environment { variables, ..Environment::default() };
+        for (name, text, bind, cores) in [
+            ("f.toml", "", "0.0.0.0", Cores::All),
+            ("f.toml", "bind = \"127.0.0.1\"\ncores = \"auto\"", "127.0.0.1", Cores::Auto),
+            ("redis.conf", "bind 127.0.0.1", "127.0.0.1", Cores::All),
+        ] {
+            let read = |_: &Path| Ok(FileText { text: text.to_owned(), mode: 0o644 });
+            let loaded = load(["pinion", name].map(OsString::from), &environment, &read, &HOST);
+            let Ok(Startup::Run(loaded)) = loaded else { panic!("{text}: {loaded:?}") };
+            let addresses: Vec<_> = loaded.settings.bind.iter().map(|it| it.ip.to_string()).collect();
+            assert_eq!((addresses, loaded.settings.cores), (vec![bind.to_owned()], cores), "{text}");
+            assert!(!loaded.warnings.iter().any(|it| it.contains("PINION_")), "{:?}", loaded.warnings);
+        }
     }
 
     #[test]

@@ -44,7 +44,8 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [/etc/pinion/config/pinion.toml]
           env:
-            # Clears the image's variables, which would override the file.
+            # Clears the image's variables. In the image of 0.2.0, they would override the file.
+            - { name: PINION_DEFAULT_CORES, value: "" }
             - { name: PINION_BIND, value: "" }
             - { name: PINION_CORES, value: "" }
             {{- if not (or (hasKey .Values.settings "threads") (hasKey .Values.settings "cores")) }}
