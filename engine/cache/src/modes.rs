@@ -1,5 +1,22 @@
 //! Mode bits. They share one word, so that the hot path tests all of them at once.
 
+use crate::session::mode;
+
+// `Cache::execute` ORs a client's modes with the cache's, and has shortcuts that skip admission checks when only
+// certain bits are set. A shared bit would take a shortcut by mistake.
+const _: () = assert!(mode::ALL & cache_mode::ALL == 0, "a client's mode and a cache mode share a bit");
+
+/// Defines one `u32` constant per mode, and their union `ALL`. Two modes with the same bit do not compile.
+macro_rules! mode_bits {
+    ($($(#[$doc:meta])+ $name:ident = $bit:literal;)+) => {
+        $($(#[$doc])+ pub const $name: u32 = 1 << $bit;)+
+        /// Every mode of this set.
+        pub const ALL: u32 = $($name)|+;
+        const _: () = assert!(ALL.count_ones() as usize == [$($name),+].len(), "two modes share a bit");
+    };
+}
+pub(crate) use mode_bits;
+
 /// A set of bits from `cache_mode` or `read_mode`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Modes(u32);
@@ -38,29 +55,30 @@ pub(crate) mod read_mode {
 
 /// Flags that send the commands of all clients to the slow path.
 pub(crate) mod cache_mode {
-    /// A pause is active.
-    pub const PAUSED: u32 = 1;
-    /// A client runs MONITOR.
-    pub const MONITORED: u32 = 1 << 1;
-    /// HOTKEYS START is active: commands are timed and counted.
-    pub const HOTKEYS: u32 = 1 << 2;
-    /// A slow script holds the shards.
-    pub const BUSY: u32 = 1 << 3;
-    /// The dataset is being loaded.
-    pub const LOADING: u32 = 1 << 4;
-    /// This server is a replica.
-    pub const REPLICA: u32 = 1 << 5;
-    /// Writes are refused: there are too few replicas, or persistence is failing.
-    pub const WRITES_REFUSED: u32 = 1 << 6;
-    /// This server was just promoted, and its former primary's connection is still open.
-    pub const DETACHING: u32 = 1 << 7;
-    /// The link to the primary is down, and `replica-serve-stale-data` is off.
-    pub const STALE: u32 = 1 << 8;
-    /// This server is a cluster node. No session mode uses this bit, so `Cache::execute` can combine both sets of bits
-    /// and still tell when this is the only one set.
-    pub const CLUSTERED: u32 = 1 << 31;
-    /// Requests for some slots are held until their owner is decided.
-    pub const HOLDS_SLOTS: u32 = 1 << 9;
-    /// The client being served has waited too long on an overloaded core, so expensive commands are rejected.
-    pub const SHEDDING: u32 = 1 << 10;
+    super::mode_bits! {
+        /// A pause is active.
+        PAUSED = 16;
+        /// A client runs MONITOR.
+        MONITORED = 17;
+        /// HOTKEYS START is active: commands are timed and counted.
+        HOTKEYS = 18;
+        /// A slow script holds the shards.
+        BUSY = 19;
+        /// The dataset is being loaded.
+        LOADING = 20;
+        /// This server is a replica.
+        REPLICA = 21;
+        /// Writes are refused: there are too few replicas, or persistence is failing.
+        WRITES_REFUSED = 22;
+        /// This server was just promoted, and its former primary's connection is still open.
+        DETACHING = 23;
+        /// The link to the primary is down, and `replica-serve-stale-data` is off.
+        STALE = 24;
+        /// This server is a cluster node.
+        CLUSTERED = 25;
+        /// Requests for some slots are held until their owner is decided.
+        HOLDS_SLOTS = 26;
+        /// The client being served has waited too long on an overloaded core, so expensive commands are rejected.
+        SHEDDING = 27;
+    }
 }

@@ -79,25 +79,26 @@ pub struct BufferStats {
 
 /// Flags that send a client's commands to the slow path. They share one word, so ordinary clients pay a single test.
 pub(crate) mod mode {
-    /// The client has not authenticated.
-    pub const UNAUTHENTICATED: u32 = 1;
-    /// Between MULTI and EXEC.
-    pub const TRANSACTION: u32 = 1 << 1;
-    /// CLIENT REPLY OFF.
-    pub const SILENT: u32 = 1 << 2;
-    /// CLIENT REPLY SKIP: the next command.
-    pub const SKIP_NEXT: u32 = 1 << 3;
-    /// CLIENT REPLY SKIP: this command.
-    pub const SKIPPED: u32 = 1 << 4;
-    /// CLIENT NO-TOUCH.
-    pub const NO_TOUCH: u32 = 1 << 5;
-    /// The client has subscriptions.
-    pub const SUBSCRIBED: u32 = 1 << 6;
-    /// CLIENT TRACKING.
-    pub const TRACKING: u32 = 1 << 7;
-    /// The client's user may not send every request. No cache mode uses this bit, so `Cache::execute` can tell when it
-    /// is the only one set.
-    pub const RESTRICTED: u32 = 1 << 11;
+    crate::modes::mode_bits! {
+        /// The client has not authenticated.
+        UNAUTHENTICATED = 0;
+        /// Between MULTI and EXEC.
+        TRANSACTION = 1;
+        /// CLIENT REPLY OFF.
+        SILENT = 2;
+        /// CLIENT REPLY SKIP: the next command.
+        SKIP_NEXT = 3;
+        /// CLIENT REPLY SKIP: this command.
+        SKIPPED = 4;
+        /// CLIENT NO-TOUCH.
+        NO_TOUCH = 5;
+        /// The client has subscriptions.
+        SUBSCRIBED = 6;
+        /// CLIENT TRACKING.
+        TRACKING = 7;
+        /// The client's user may not send every request.
+        RESTRICTED = 8;
+    }
 }
 
 /// One client's state between commands.
