@@ -167,6 +167,12 @@ impl User {
         self.is_on && self.passwords.iter().fold(self.is_nopass, |found, known| found | known.matches(given))
     }
 
+    /// True if every way to log in as `older`, an earlier version of this user, still works.
+    pub fn keeps_logins_of(&self, older: &User) -> bool {
+        let keeps_passwords = !older.is_nopass && older.passwords.iter().all(|hash| self.passwords.contains(hash));
+        (self.is_on || !older.is_on) && (self.is_nopass || keeps_passwords)
+    }
+
     /// Its flags, as ACL GETUSER shows them.
     pub fn flags(&self) -> Vec<&'static str> {
         let sanitizing = if self.skips_sanitizing { "skip-sanitize-payload" } else { "sanitize-payload" };

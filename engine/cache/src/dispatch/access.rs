@@ -4,6 +4,8 @@
 //! - Every session has a user. If that user is restricted, so is the session's mode.
 //! - A core applies a change before it serves another tick. It closes the connections of deleted users, and those that
 //!   receive what their user may no longer see.
+//! - A node without a lease may have accepted a login that its cluster had already revoked. So a change that reaches
+//!   such a node also closes the connections whose login it might refuse. A node gets a lease only after that.
 
 use std::sync::Arc;
 
@@ -148,12 +150,16 @@ pub(crate) fn refresh(cache: &mut Cache) {
         return;
     }
     cache.acl.refresh();
+    let may_be_late = cache.acl.are_shared && lacks_lease(cache);
     let current = |user: &User| cache.acl.users.get(user.name().as_bytes()).filter(|it| it.is_same(user)).cloned();
     let sessions = cache.clients.iter().filter(|(_, session)| !session.user().is_node());
     let changed = sessions.map(|(client, session)| (client, current(session.user()), session.user()));
     let changed = changed.filter(|(_, new, old)| !new.as_ref().is_some_and(|new| Arc::ptr_eq(new, old)));
     for (client, user) in changed.map(|(client, new, _)| (client, new)).collect::<Vec<_>>() {
         let session = cache.clients.get(client);
+        let is_revoked =
+            |user: &User| may_be_late && session.is_authenticated() && !user.keeps_logins_of(session.user());
+        let user = user.filter(|user| !is_revoked(user));
         let may_stay = user.as_ref().is_some_and(|user| may_keep_receiving(cache, session, user));
         let user = user.unwrap_or_else(|| Arc::new(session.user().deleted()));
         cache.clients.get_mut(client).set_user(user);
@@ -167,6 +173,18 @@ pub(crate) fn refresh(cache: &mut Cache) {
         // Only the first core polls often. The others may be asleep, and the cluster waits for all.
         cache.run_on_other_cores(refresh);
     }
+}
+
+/// True if a client's login may rest on other users than the cluster's: this node has missed a change, or may yet join
+/// another cluster. Other nodes are exempt once they have a secret to log in with.
+pub(crate) fn is_login_unconfirmed(cache: &Cache, client: ClientIndex) -> bool {
+    let may_yet_join = cache.cluster.clustering().is_some_and(|it| it.cluster_state().view.assigned_slots() == 0);
+    !cache.clients.get(client).user().is_node() && (may_yet_join || cache.acl.table_version > 0 && lacks_lease(cache))
+}
+
+/// True if this node's cluster may confirm a change of the users without it.
+fn lacks_lease(cache: &Cache) -> bool {
+    cache.cluster.clustering().is_some_and(|it| it.leased_until_us() <= cache.now.mono_us)
 }
 
 /// Starts a change of the users by `client`, whose own connection then stays open until `end_change`.

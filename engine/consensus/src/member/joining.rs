@@ -168,6 +168,10 @@ impl Member {
     async fn begin_as_follower(&self, request: &wire::JoinRequest, reply: &wire::JoinReply) -> Result<(), String> {
         let member = request.member.as_ref().map_or(0, |member| member.id);
         let (generation, users) = (reply.generation, reply.users.clone());
+        if users.as_ref().is_some_and(|table| table.has_users) {
+            // The lease that this node gave itself while alone does not prove that its users were this cluster's.
+            self.0.host.revoke();
+        }
         let log = wire::Log { member, awaits_leader: true, generation, restore: None, users };
         self.store().begin(Some(log)).await.map_err(|error| self.disk_failure(&error))?;
         self.begin().await

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write;
 
-use redis::Connection;
+use redis::{Connection, ConnectionLike};
 use testkit::{exchange, path_text, query, read_to_close, run, wait_for_reply, wait_until};
 
 use crate::acl::log_in;
@@ -143,6 +143,33 @@ fn a_cluster_works_with_the_default_user_off() {
     let mut stranger = Member::start();
     assert_eq!(stranger.ask(&format!("CLUSTER MEET 127.0.0.1 {}", members[1].server.port)), "ok");
     assert!(stranger.server.log_line("CLUSTER MEET with").contains("NOAUTH"));
+}
+
+#[test]
+fn a_login_on_a_node_that_lacks_the_current_users_does_not_outlive_them() {
+    let flags = ["--cluster-proxy", "yes", "--user", "app on >old ~* +@all", "--user", "same on >pass +ping"];
+    let mut members = with_replica(&flags);
+    let mut admin = lock_down(&members[0]);
+    let is_closed = |client: &mut Connection| redis::cmd("PING").exec(client).is_err() && !client.is_open();
+
+    // A node that is down during the change, and cannot learn of it after its restart.
+    members[2].server.kill();
+    assert_eq!(run(&mut admin, "ACL SETUSER app resetpass >new"), "ok");
+    members[..2].iter().for_each(|member| member.server.freeze());
+    members[2].start_again().unwrap();
+    let mut late = log_in(&members[2].server, "app old");
+    assert!(run(&mut late, "PSYNC ? -1").contains("not serving"));
+    members[..2].iter().for_each(|member| member.server.signal("-CONT"));
+    wait_until("the old password's connection is closed", || is_closed(&mut late));
+
+    // A node that has yet to join.
+    let new = Member::start_with(&[&flags[..], &JOINS_AS_ADMIN].concat());
+    let mut early = [new.server.client(), log_in(&new.server, "app old")];
+    let mut unchanged = log_in(&new.server, "same pass");
+    assert!(new.ask("PSYNC ? -1").contains("not serving"));
+    new.ask(&format!("CLUSTER MEET 127.0.0.1 {}", members[1].server.port));
+    wait_until("the early connections are closed", || early.iter_mut().all(is_closed));
+    assert!(run(&mut unchanged, "PING").contains("PONG"));
 }
 
 #[test]

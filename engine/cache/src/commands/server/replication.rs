@@ -4,7 +4,7 @@ use protocol::Reply;
 
 use crate::commands::server::SERVER;
 use crate::config::HOST_NAME_BYTES_MAX;
-use crate::dispatch::{Cache, Call, CommandError, Effect, Outcome};
+use crate::dispatch::{Cache, Call, CommandError, Effect, Outcome, access};
 use crate::replication::{Failover, Primary, ReplicaStats};
 use crate::replication::{HAS_SSD_TIER, PINION_PRIMARY};
 use crate::session::ClientIndex;
@@ -136,6 +136,10 @@ pub(crate) fn sync(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Res
 ///
 /// Redis retries after NOMASTERLINK. After ERR it would fall back to SYNC, and then never acknowledge an offset.
 fn check_can_sync(cache: &mut Cache, client: ClientIndex) -> Result<(), CommandError> {
+    // A replica's link outlives changes of its user, so its login must have been checked against the cluster's users.
+    if access::is_login_unconfirmed(cache, client) {
+        return Err(CommandError::text("NOMASTERLINK Can't SYNC while this node is not serving in a cluster"));
+    }
     let stats = cache.replica_role.stats();
     let address = &cache.session(client).origin().address;
     let is_its_host = address.rsplit_once(':').is_some_and(|(host, _)| host.trim_matches(['[', ']']) == stats.ip);
