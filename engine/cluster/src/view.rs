@@ -119,6 +119,11 @@ impl View {
         self.since[usize::from(slot)]
     }
 
+    /// True if some slot got its owner through Raft. A file that Redis or an operator wrote does not say when.
+    pub fn is_from_raft(&self) -> bool {
+        self.since_runs().iter().any(|(_, epoch)| *epoch > 0)
+    }
+
     /// The migration session that brought a slot to its owner; `None` if it was assigned without data.
     pub fn session_of(&self, slot: u16) -> Option<u64> {
         let arrivals = &self.owner(slot)?.arrivals;

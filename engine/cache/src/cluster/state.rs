@@ -152,6 +152,24 @@ pub struct ClusterStats {
     pub cancel_count: u64,
     /// The host and port of a node that has this one among its seeds, and whose cluster has slots.
     pub inviter: Option<(String, u16)>,
+    /// While this node is alone, the number of its keys in slots that it does not own. `None` until it has loaded its
+    /// files and applied a view.
+    pub unowned_keys: Option<u64>,
+}
+
+impl ClusterStats {
+    /// Whether this node can form a cluster with others and keep its keys; `None` until that is known. The error names
+    /// the remedies.
+    pub fn may_join(&self) -> Option<Result<(), String>> {
+        self.unowned_keys.map(|count| match count {
+            0 => Ok(()),
+            _ => Err(format!(
+                "a node has {count} keys in slots that it does not own, and would lose them in a cluster with other \
+                 nodes; to keep them, give it those slots (CLUSTER ADDSLOTSRANGE 0 16383 for all), let empty nodes \
+                 join it, and run PINION REBALANCE; to discard them, run FLUSHALL on it"
+            )),
+        })
+    }
 }
 
 struct Shared {

@@ -4,12 +4,14 @@
 //! - Keys that another node may have changed are removed, also from the SSD, before this node serves their slot.
 //! - A replica removes no keys on its own; its primary propagates removals. A primary that has failed over therefore
 //!   keeps its data as a replica.
+//! - A node that is alone and has keys outside its own slots neither joins nor admits another node, since those keys
+//!   would be removed as soon as their slots got an owner. `ClusterStats::unowned_keys` tells the consensus thread.
 //! - Keys of lost slots are never served, and are removed a few per tick. Tracking clients drop their caches at once.
 
 use std::sync::Arc;
 
 use cluster::{SLOT_COUNT, View};
-use keyspace::Busy;
+use keyspace::{Busy, Shards};
 use protocol::Reply;
 
 use crate::cluster::{ClusterState, IncomingSlots};
@@ -42,7 +44,8 @@ impl Cache {
         let has_missed =
             |slot| before.view.nodes().len() > 1 && before.view.owned_since(slot) != next.view.owned_since(slot);
         let gained: Vec<u16> = next.slots().filter(|slot| !before.owns(*slot) || has_missed(*slot)).collect();
-        if self.saves.is_loading() && current_primary.is_none() && (primary.is_some() || !gained.is_empty()) {
+        let needs_keys = primary.is_some() || !gained.is_empty() || may_have_unowned_keys(&next);
+        if self.saves.is_loading() && current_primary.is_none() && needs_keys {
             return Err("the snapshot is still being loaded".to_owned());
         }
         if primary != current_primary {
@@ -75,6 +78,7 @@ impl Cache {
         // CAS values must exceed those that a slot's previous owner has issued.
         self.shards.raise_cas(next.view.epoch() << CAS_BITS);
         clustering.replace(next);
+        count_unowned_keys(self);
         if !gained.is_empty() {
             self.flights.note_gained_slots();
         }
@@ -82,6 +86,25 @@ impl Cache {
         slots::refresh_view(self);
         Ok(())
     }
+}
+
+/// Updates `ClusterStats::unowned_keys`. Requires all shards.
+pub(crate) fn count_unowned_keys(cache: &mut Cache) {
+    let Some(clustering) = cache.cluster.clustering().cloned() else { return };
+    let state = clustering.cluster_state();
+    let count = |shards: &mut Shards| {
+        let here = state.slots().map(|slot| shards.slot_map().position(slot));
+        let here = here.filter(|position| shards.owner(*position) == shards.core());
+        shards.key_count() - here.map(|position| shards.slot_len(shards.keyspace(0), position) as u64).sum::<u64>()
+    };
+    let cores = may_have_unowned_keys(&state).then(|| cache.shards.all_cores());
+    let count = cores.map_or(0, |cores| cache.shards.map_cores(cores, count).into_iter().sum());
+    clustering.stats().unowned_keys = Some(count);
+}
+
+/// True if this node is alone and lacks some slots, whose keys it can still have loaded from files.
+fn may_have_unowned_keys(state: &ClusterState) -> bool {
+    state.view.nodes().len() == 1 && state.view.assigned_slots() < usize::from(SLOT_COUNT)
 }
 
 /// Makes requests for `slots` wait, and releases those for any other slot. Requires all shards, and no request in
@@ -156,7 +179,7 @@ fn joins_other_shard(before: &ClusterState, next: &ClusterState) -> bool {
 fn remove_stale(cache: &mut Cache, before: &ClusterState, next: &ClusterState, gained: &[u16]) {
     let has_arrived = |slot| before.expected(slot).is_some_and(|it| next.view.session_of(slot) == Some(it.session));
     let bare = gained.iter().copied().filter(|slot| !has_arrived(*slot));
-    // A new cluster keeps the keys that its nodes have loaded from snapshots.
+    // A node that was alone keeps the keys that it has loaded from its files.
     let is_new = before.view.nodes().len() == 1 || before.view.assigned_slots() == 0;
     let (new, stale): (Vec<u16>, Vec<u16>) = bare.partition(|_| is_new);
     let lost = before.slots().filter(|slot| !next.owns(*slot));

@@ -55,6 +55,11 @@ impl Member {
         let current = self.require_current()?;
         let membership = current.raft.metrics().borrow_watched().membership_config.membership().clone();
         let view = Arc::clone(&current.views.borrow());
+        if view.nodes().len() == 1
+            && let Err(refusal) = self.0.host.may_join().ok_or_else(|| failed(&"that node is loading its data"))?
+        {
+            return Ok(Err(refusal));
+        }
         if let Some(own) = view.node(self.0.plan.own).filter(|own| own.ip.is_empty() && !reached.is_empty()) {
             // This node listens on all interfaces and does not know its own address, so adopt the one at which the
             // joining node reached it.
@@ -99,6 +104,7 @@ impl Member {
             // This node was admitted to a cluster, but has not received the log entry that adds it to the view yet.
             return Err("this node is waiting for the cluster that admitted it; CLUSTER RESET cancels that".to_owned());
         }
+        self.check_keys().await?;
         let mut nodes: Vec<Node> = view.nodes().to_vec();
         nodes.iter_mut().filter(|node| node.ip.is_empty()).for_each(|node| node.ip.clone_from(&own));
         let request = wire::JoinRequest { reached: host.clone(), ..self.join_request(&nodes[0], view.epoch()) };
@@ -107,6 +113,15 @@ impl Member {
         self.stop_raft().await;
         self.store().set_joining(Some(joining.clone())).await.map_err(line)?;
         self.finish_joining(&joining).await?
+    }
+
+    /// Fails if this node would lose keys by joining. After a start, the cache needs a moment to count them.
+    async fn check_keys(&self) -> Result<(), String> {
+        let began = Instant::now();
+        while self.0.host.may_join().is_none() && began.elapsed() < CHANGE_TIMEOUT {
+            sleep(RETRY_AFTER).await;
+        }
+        self.0.host.may_join().ok_or("this node is still loading its data")?
     }
 
     /// True if this node has joined other nodes, and knows of no slots among them.

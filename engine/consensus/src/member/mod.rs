@@ -85,6 +85,10 @@ pub trait Host: Send + Sync + 'static {
     /// True if a node without the cluster's secret may join with this user and password. Either may be empty.
     fn admits(&self, user: &[u8], password: &[u8]) -> bool;
 
+    /// Whether this node, while it is alone, can join or admit another and keep its keys. `None` until it has loaded
+    /// them.
+    fn may_join(&self) -> Option<Result<(), String>>;
+
     /// A random secret for a cluster.
     fn new_secret(&self) -> String;
 
@@ -355,11 +359,10 @@ impl Member {
         Arc::clone(&lock(&self.0.known_view))
     }
 
-    /// True if the saved view comes from a Raft cluster with other nodes. A file that Redis or an operator wrote does
-    /// not say when the slots got their owners.
+    /// True if the saved view comes from a Raft cluster with other nodes.
     fn was_in_cluster(&self) -> bool {
         let view = &self.0.plan.view;
-        view.nodes().len() > 1 && view.since_runs().iter().any(|(_, epoch)| *epoch > 0)
+        view.nodes().len() > 1 && view.is_from_raft()
     }
 
     /// This node as a primary without slots.

@@ -41,6 +41,10 @@ impl Host for FakeHost {
         START.elapsed()
     }
 
+    fn may_join(&self) -> Option<Result<(), String>> {
+        Some(Ok(()))
+    }
+
     fn is_protected_mode(&self) -> bool {
         true
     }

@@ -211,6 +211,10 @@ impl Host for ServerHost {
         self.parts.live.acl().admits_node(user, password, masterauth.expose())
     }
 
+    fn may_join(&self) -> Option<Result<(), String>> {
+        self.parts.clustering.stats().may_join()
+    }
+
     fn new_secret(&self) -> String {
         random_secret()
     }

@@ -55,6 +55,9 @@ pub fn open(settings: &Settings) -> Result<Option<(Clustering, NodeFiles)>, Stri
     let (store, logged_id) = raft_log::open(settings)?;
     // Raft delivers the view again, so only the node's ID has to be restored.
     let mut state = saved.unwrap_or_else(|| file.alone(logged_id));
+    if state.view.nodes().len() > 1 && logged_id.is_none() && !state.view.is_from_raft() {
+        state = without_other_nodes(&state)?;
+    }
     state.view = Arc::new(with_current_address(&state, settings)?);
     let hint = "set dir to a directory that this process can write to";
     file.write(&state).map_err(|error| format!("cannot write {}: {error}; {hint}", file.path.display()))?;
@@ -62,6 +65,20 @@ pub fn open(settings: &Settings) -> Result<Option<(Clustering, NodeFiles)>, Stri
     let (age, clustering) = (FilesAge::measure(settings), Clustering::new(Box::new(writer), state));
     clustering.set_has_copy(age.until_ms() > 0);
     Ok(Some((clustering, NodeFiles { store, age })))
+}
+
+/// Reduces a view that Redis or an operator wrote to this node and its slots. The other nodes share no Raft log with it,
+/// so it starts a cluster alone. Were they left in, it would take its keys for outdated and delete them.
+fn without_other_nodes(state: &ClusterState) -> Result<ClusterState, String> {
+    let others = state.view.nodes().iter().filter(|node| node.id != state.own);
+    let others: Vec<String> = others.map(|node| format!("{}:{}", node.host(), node.port)).collect();
+    tracing::warn!(
+        "the cluster configuration is not from a Pinion cluster, so this node starts alone, with its slots and keys; \
+         once the other nodes run Pinion, join them with CLUSTER MEET: {}",
+        others.join(", ").escape_debug()
+    );
+    let own = Node { primary: None, is_down: false, ..state.myself().clone() };
+    Ok(ClusterState::new(View::new(state.view.epoch(), vec![own])?, state.own))
 }
 
 /// Returns the view with this node's entry updated to its current address and zone.

@@ -60,6 +60,8 @@ enum Step {
     Assign(Change),
     /// Wait for other nodes, for this reason.
     Wait(String),
+    /// Stay alone until an operator acts, for this reason.
+    Refuse(String),
 }
 
 impl SeedJoiner {
@@ -78,6 +80,13 @@ impl SeedJoiner {
                 Step::Wait(reason) => {
                     if reason != logged {
                         tracing::info!("{reason}");
+                        logged = reason;
+                    }
+                    POLL_EVERY
+                }
+                Step::Refuse(reason) => {
+                    if reason != logged {
+                        tracing::error!("this node does not join its seeds: {reason}");
                         logged = reason;
                     }
                     POLL_EVERY
@@ -106,6 +115,11 @@ fn next_step(state: &ClusterState, stats: &ClusterStats, dialer: &Dialer) -> Ste
             tracing::info!("this node has no slots; run PINION REBALANCE to give it its share");
         }
         return Step::Done;
+    }
+    match if view.nodes().len() == 1 { stats.may_join() } else { Some(Ok(())) } {
+        None => return Step::Wait("loading the data before joining the seeds".to_owned()),
+        Some(Err(reason)) => return Step::Refuse(reason),
+        Some(Ok(())) => {}
     }
     let (addresses, unreachable) = resolve_seeds(settings);
     let inviter = stats.inviter.iter().filter_map(|(ip, port)| Some(SocketAddr::new(ip.parse().ok()?, *port)));

@@ -1,8 +1,8 @@
 //! Clusters that form from seeds, and find their nodes again through them.
 
-use testkit::{free_port, wait_until};
+use testkit::{Server, free_port, query, run, wait_until};
 
-use crate::cluster::{Member, wait_for_voters};
+use crate::cluster::{Member, join, wait_for_voters};
 
 /// Starts a node on `port` with the files in `directory`, or without files.
 fn start(port: u16, seeds: &[u16], directory: Option<tempfile::TempDir>) -> Member {
@@ -49,4 +49,62 @@ fn nodes_that_all_restart_on_new_ports_find_each_other() {
         directories.into_iter().zip(ports).map(|(it, port)| start(port, &ports, Some(it))).collect();
     wait_for_nodes(&members, 3);
     members[0].wait_for_reply("CLUSTER NODES", |nodes| ports.iter().all(|port| nodes.contains(&format!(":{port}@"))));
+}
+
+const SAVES: [&str; 2] = ["--save", "3600 1"];
+
+/// The directory of a standalone server that has saved `keys`.
+fn saved(keys: &[&str]) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    let (server, mut client) = Server::start_in(directory.path(), &SAVES);
+    keys.iter().for_each(|key| assert_eq!(run(&mut client, &format!("SET {key} value")), "ok"));
+    server.stop();
+    directory
+}
+
+fn key_counts(members: &[Member]) -> Vec<u64> {
+    members.iter().map(|member| query(&mut member.server.client(), "DBSIZE")).collect()
+}
+
+#[test]
+fn nodes_on_the_files_of_a_redis_cluster_keep_their_keys() {
+    let ids = ["1", "2", "3"].map(|digit| digit.repeat(40));
+    let members = [(0, "b"), (1, "a"), (2, "b")].map(|(at, key)| {
+        let roles = ["master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383"].map(str::to_owned);
+        let roles = roles.into_iter().chain([format!("slave {} 0 0 1 connected", ids[0])]).enumerate();
+        let lines =
+            roles.map(|(it, role)| format!("{} :0@0 {}{role}\n", ids[it], if it == at { "myself," } else { "" }));
+        let directory = saved(&[key]);
+        let text = lines.collect::<String>() + "vars currentEpoch 2 lastVoteEpoch 0\n";
+        std::fs::write(directory.path().join("nodes.conf"), text).unwrap();
+        Member::start_in(directory, &SAVES)
+    });
+    join(&members[..2]);
+    members[0].wait_for_reply("GET b", |reply| reply.contains("value"));
+    members[1].wait_for_reply("GET a", |reply| reply.contains("value"));
+    // The former replica owns no slot, and its copy may be the only one.
+    let meet = format!("CLUSTER MEET 127.0.0.1 {}", members[0].server.port);
+    members[2].wait_for_reply(&meet, |reply| reply.contains("has 1 keys in slots that it does not own"));
+    assert_eq!(key_counts(&members), [1, 1, 1]);
+    assert_eq!([members[2].ask("FLUSHALL"), members[2].ask(&meet)], ["ok", "ok"]);
+    wait_for_nodes(&members, 3);
+}
+
+#[test]
+fn a_seed_with_keys_stays_alone_until_it_owns_their_slots() {
+    let ports = [(); 3].map(|()| free_port());
+    let seeds = ports.map(|port| format!("127.0.0.1:{port}")).join(",");
+    let flags = [&SAVES[..], &["--cluster-seeds", &seeds]].concat();
+    let mut members = [(0, &["a", "b", "c"][..]), (1, &[]), (2, &[])]
+        .map(|(at, keys)| Member::start_on(|| ports[at], saved(keys), &flags));
+    assert!(members[0].server.log_line("does not join its seeds").contains("CLUSTER ADDSLOTSRANGE 0 16383"));
+    // It admits no other node either.
+    let mut other = Member::start();
+    assert_eq!(other.ask(&format!("CLUSTER MEET 127.0.0.1 {}", ports[0])), "ok");
+    other.server.log_line("has 3 keys in slots that it does not own");
+
+    assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    wait_for_nodes(&members, 3);
+    members[0].wait_for_reply("PINION REBALANCE", |reply| reply.starts_with("int"));
+    wait_until("each node has one key", || key_counts(&members) == [1, 1, 1]);
 }

@@ -262,6 +262,8 @@ pub(crate) fn meet(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         let port = String::from_utf8_lossy(call.arg(3));
         CommandError::new(format!("ERR Invalid node address specified: {host}:{port}"))
     })?;
+    let may_join = cache.cluster.clustering().and_then(|clustering| clustering.stats().may_join());
+    may_join.transpose().map_err(|why| CommandError::new(format!("ERR {why}")))?;
     cache.effects.push(Effect::Meet { host, port });
     reply.ok();
     Ok(())

@@ -6,7 +6,7 @@
 use keyspace::DATABASE_COUNT;
 use protocol::{Protocol, Reply};
 
-use crate::dispatch::{Cache, Call, CommandError, Job, Outcome};
+use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, views};
 use crate::spec::{Spec, category, flag};
 use crate::text::number;
 
@@ -49,6 +49,7 @@ pub(crate) const FLUSHDB: Spec = Spec {
 pub(crate) fn flushdb(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     check_mode(call)?;
     cache.shards.clear(cache.clients.get(call.client).database());
+    views::count_unowned_keys(cache);
     reply.ok();
     Ok(())
 }
@@ -58,6 +59,7 @@ pub(crate) const FLUSHALL: Spec = Spec { name: "flushall", summary: "Deletes all
 pub(crate) fn flushall(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     check_mode(call)?;
     cache.shards.clear_all();
+    views::count_unowned_keys(cache);
     if let Some(wait) = cache.save_after_flush(Protocol::Resp) {
         return Ok(Outcome::Job(Box::new(Job::flush_save(wait))));
     }
