@@ -77,6 +77,8 @@ pub const ALL: &[Patch] = &[
     patch("ltablib.c", "static int sort_comp (lua_State *L, int a, int b) {", "$0\n  pinion_count_step(L);"),
     // No change: `make_room` relies on `lua_checkstack` catching errors, which `lua-src` adds to stock Lua.
     patch("lapi.c", "luaD_rawrunprotected(L, &growstack, &size)", "$0"),
+    // Forced collections, for tests.
+    patch("lgc.h", "#define luaC_checkGC(L) {", "$0 pinion_force_collection(L);"),
     // The memory limit.
     patch("lmem.c", "  block = (*g->frealloc)", "  if (nsize > osize) pinion_admit(L, nsize - osize);\n$0"),
     patch("lgc.c", "  g->gcdept += g->totalbytes - g->GCthreshold;", "  if (pinion_collect_if_due(L)) return;\n$0"),

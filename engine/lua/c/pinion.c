@@ -21,6 +21,19 @@
   do { if ((table)->is_frozen) luaG_runerror(L, "Attempt to modify a readonly table"); } while (0)
 #define pinion_count_step(L) do { if (--G(L)->countdown <= 0) pinion_pause(L); } while (0)
 
+/* For runs under AddressSanitizer: a full collection wherever Lua may collect, so that a missing reference shows at
+** once. After a script's first thousand chances they become rare, since its heap may be large. */
+#ifdef PINION_FORCE_COLLECTION
+static _Thread_local unsigned long pinion_chances;
+#define pinion_force_collection(L) \
+  if ((++pinion_chances < 1000 || (pinion_chances & (pinion_chances - 1)) == 0) && G(L)->GCthreshold != MAX_LUMEM) \
+    luaC_fullgc(L)
+#define pinion_restart_forcing() (pinion_chances = 0)
+#else
+#define pinion_force_collection(L)
+#define pinion_restart_forcing()
+#endif
+
 struct lua_State;
 static void pinion_admit(struct lua_State *L, size_t bytes);
 static void pinion_admit_table(struct lua_State *L, int new_elements, int nodes);
@@ -230,6 +243,7 @@ void pinion_reset(lua_State *L) {
   global_State *g = G(L);
   L->top = L->base;
   setobj(L, gt(L), luaH_getnum(hvalue(registry(L)), GLOBALS_INDEX));
+  pinion_restart_forcing();
   g->countdown = PINION_STEPS_PER_PAUSE;
   g->gcpause = LUAI_GCPAUSE;
   g->gcstepmul = LUAI_GCMUL;
@@ -257,6 +271,8 @@ const TValue *pinion_element(Table *table, int index) {
 const TValue *pinion_field(Table *table, const char *name, size_t length) {
   if (table->node == dummynode) return luaO_nilobject;
   for (Node *node = hashpow2(table, pinion_hash(name, length)); node != NULL; node = gnext(node)) {
+    /* In a weak table, the key of an entry without a value may have been freed. */
+    if (ttisnil(gval(node))) continue;
     const TValue *key = key2tval(node);
     if (ttisstring(key) && tsvalue(key)->len == length && memcmp(svalue(key), name, length) == 0) return gval(node);
   }

@@ -478,3 +478,13 @@ fn any_allocation_may_fail() {
     }
     assert!(outcomes.iter().all(|count| *count > 50), "{outcomes:?}");
 }
+
+/// The collector frees the keys of such entries. Only AddressSanitizer shows a read of them.
+#[test]
+fn a_returned_weak_table_may_have_entries_that_were_removed() {
+    let script = "local t = setmetatable({}, {__mode = 'kv'}) \
+                  for i = 1, 256 do t['k' .. i] = true end \
+                  for i = 1, 256 do t['k' .. i] = nil end \
+                  collectgarbage() return t";
+    check(&[(script, "[]")]);
+}
