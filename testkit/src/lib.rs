@@ -12,6 +12,7 @@ mod allocator;
 #[cfg(feature = "certificates")]
 mod certificates;
 mod fuzz;
+mod seeds;
 #[cfg(feature = "servers")]
 mod servers;
 mod wait;
@@ -20,6 +21,7 @@ pub use allocator::{CountingAllocator, allocation_count};
 #[cfg(feature = "certificates")]
 pub use certificates::{Authority, TlsFiles};
 pub use fuzz::corpus;
+pub use seeds::seeds;
 #[cfg(feature = "servers")]
 pub use servers::*;
 pub use wait::{WAIT_TIMEOUT, wait_until};

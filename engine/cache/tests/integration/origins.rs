@@ -380,7 +380,7 @@ fn check_version(reply: &str, floor: u64) {
 
 #[test]
 fn no_order_of_fills_and_invalidations_leaves_an_old_value() {
-    for seed in 0..std::env::var("PINION_SEEDS").map_or(90, |seeds| seeds.parse().expect("a number")) {
+    for seed in testkit::seeds(90) {
         println!("seed {seed}");
         let rig = if seed % 3 == 0 { Rig::on_disk() } else { Rig::on_cores(3) };
         let (stale_while_revalidate_ms, stale_if_error_ms, lag_ms_max) = (500, 90_000, Some(u64::MAX));

@@ -4,7 +4,7 @@ mod world;
 
 use world::{Bug, Coverage, Scenario};
 
-/// The number of seeds to run. `cargo bench -p pinion-cluster --bench failover` runs more.
+/// The default number of seeds; PINION_SEEDS overrides it.
 const SEEDS: u64 = 200;
 /// Each planted bug must be found within this many seeds.
 const BUG_SEEDS: u64 = 1000;
@@ -12,7 +12,7 @@ const BUG_SEEDS: u64 = 1000;
 #[test]
 fn no_seed_violates_a_safety_property() {
     let mut total = Coverage::default();
-    for seed in 0..SEEDS {
+    for seed in testkit::seeds(SEEDS) {
         match world::run(seed, None, false) {
             Ok(seen) => total += seen,
             Err(violation) => panic!("seed {seed}: {}", violation.0),

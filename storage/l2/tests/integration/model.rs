@@ -235,8 +235,7 @@ impl World {
 fn no_read_returns_a_stale_value() {
     let mut all = Stats::default();
     let mut values_seen = 0;
-    let seeds = std::env::var("PINION_SEEDS").map_or(SEEDS, |seeds| seeds.parse().expect("a number"));
-    for seed in 0..seeds {
+    for seed in testkit::seeds(SEEDS) {
         let mut world = World::new(seed);
         let run = std::panic::AssertUnwindSafe(|| {
             (0..STEPS).for_each(|_| world.step());
@@ -260,7 +259,7 @@ fn no_read_returns_a_stale_value() {
             *sum += figure;
         }
     }
-    println!("{seeds} seeds: {values_seen} values, {all:?}");
+    println!("{values_seen} values, {all:?}");
     let happened = [all.hits, all.reinserted, all.cancelled, all.displaced, all.damaged, all.mistaken, all.errors];
     assert!(happened.iter().all(|count| *count > 0), "the seeds leave something out: {all:?}");
 }
