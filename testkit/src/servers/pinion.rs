@@ -1,6 +1,7 @@
 //! A Pinion server process for one test.
 //!
-//! With `PINION_TEST_TWO_CORES` set, servers run on two cores unless the test chooses their cores or runtime.
+//! A server has four event loops, because two hide races, unless the test chooses its cores or its runtime.
+//! `PINION_TEST_THREADS` sets another number.
 
 use std::env;
 use std::io::{BufRead, BufReader, Read};
@@ -87,11 +88,13 @@ impl Server {
         // The default memcached and metrics ports are fixed, so parallel tests would collide on them.
         let mut defaults = vec![["--memcached-port", "0"], ["--metrics-bind", ""], ["--maxmemory", "256mb"]];
         defaults.push(["--dir", path_text(directory.path())]);
-        let cores = two_cores();
+        // A core that polls for work would take the CPU from the other servers of the test run.
+        defaults.push(["--spin-us", "0"]);
+        let threads = env::var("PINION_TEST_THREADS").unwrap_or_else(|_| "4".to_owned());
         if cfg!(feature = "glommio") {
             defaults.push(["--runtime", "glommio"]);
-        } else if env::var_os("PINION_TEST_TWO_CORES").is_some() && !flags.contains(&"--runtime") {
-            defaults.push(["--cores", &cores]);
+        } else if !["--cores", "--plan", "--runtime"].iter().any(|flag| flags.contains(flag)) {
+            defaults.push(["--threads", &threads]);
         }
         command.args(defaults.iter().filter(|[flag, _]| !flags.contains(flag)).flatten()).args(flags);
         command.envs(variables.iter().copied()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -101,7 +104,9 @@ impl Server {
         // The banner's last line says "ready". End of file before it means that the server has exited.
         while !server.banner.contains("ready") {
             if server.stdout.read_line(&mut server.banner).unwrap() == 0 {
-                let (status, _, stderr) = server.wait();
+                let (status, _, log) = server.wait();
+                // This warning is about the default of four event loops, which the test did not ask for.
+                let stderr = log.split_inclusive('\n').filter(|line| !line.contains(" threads share the ")).collect();
                 return Err(StartFailure { stderr, status });
             }
         }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 
 use redis::Connection;
-use testkit::{Server, exchange, path_text, query, read_to_close, run, two_cores};
+use testkit::{Server, exchange, path_text, query, read_to_close, run};
 
 /// A connection that has logged in with `credentials`: a user and a password.
 pub fn log_in(server: &Server, credentials: &str) -> Connection {
@@ -13,15 +13,9 @@ pub fn log_in(server: &Server, credentials: &str) -> Connection {
     client
 }
 
-/// Two cores, where the runtime supports that.
-fn cores() -> String {
-    let two = two_cores();
-    if cfg!(feature = "glommio") { two.split(',').take(1).collect() } else { two }
-}
-
 #[test]
 fn a_user_is_confined_to_its_keys_on_every_core() {
-    let server = Server::start(&["--cores", &cores(), "--user", "app on >pass ~app:* +@all -@dangerous"]);
+    let server = Server::start(&["--user", "app on >pass ~app:* +@all -@dangerous"]);
     let mut clients = [(); 4].map(|()| log_in(&server, "app pass"));
     for (number, client) in clients.iter_mut().enumerate() {
         assert_eq!(run(client, &format!("MSET app:{number} 1 app:x 2 app:y 3")), "ok");
@@ -39,7 +33,7 @@ fn a_user_is_confined_to_its_keys_on_every_core() {
 
 #[test]
 fn deleting_a_user_closes_its_connections_and_answers_the_caller_first() {
-    let server = Server::start(&["--cores", &cores(), "--user", "app on nopass ~* &* +@all"]);
+    let server = Server::start(&["--user", "app on nopass ~* &* +@all"]);
     let [mut caller, mut idle, mut blocked, mut subscriber] = [(); 4].map(|()| {
         let mut stream = server.connect();
         exchange(&mut stream, b"AUTH app any\r\n", b"+OK\r\n");

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use redis::{Commands, Connection};
 use tempfile::TempDir;
 use testkit::{
-    Server, exchange, free_port, info_field, path_text, query, run, two_cores, wait_for_field, wait_for_reply,
-    wait_until, wait_until_loaded,
+    Server, exchange, free_port, info_field, path_text, query, run, wait_for_field, wait_for_reply, wait_until,
+    wait_until_loaded,
 };
 
 use crate::ctl::{QUIET, ctl};
@@ -110,7 +110,7 @@ fn an_encrypted_backup_restores_every_kind_of_data_on_another_server() {
 
     let (without_key, _) = share.server("new", &["--save-key-file", &key_file(share.directory.path(), "b")]);
     ctl(&without_key, "restore --yes").fails(2, "no key in --save-key-file opens it");
-    let (new, mut restored) = share.server("new", &["--save-key-file", &keys, "--cores", &two_cores()]);
+    let (new, mut restored) = share.server("new", &["--save-key-file", &keys, "--threads", "4"]);
     assert_eq!(run(&mut restored, "DBSIZE"), "int(0)", "no backup is loaded unasked");
     ctl(&new, "restore").fails(3, "give --yes");
     ctl(&new, "restore --dry-run").prints(0, "The data is up to");

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use redis::{Commands, Value};
-use testkit::{exchange, run, two_cores};
+use testkit::{exchange, run};
 
 use crate::cluster::{Member, client, join, primaries, replicate, three_primaries, wait_for_voters};
 
@@ -20,8 +20,8 @@ pub fn pair(start: impl Fn() -> Member) -> [Member; 2] {
     members
 }
 
-fn on_two_cores() -> Member {
-    Member::start_with(&["--cores", &two_cores()])
+fn on_four_cores() -> Member {
+    Member::start_with(&["--threads", "4"])
 }
 
 pub fn move_slot(from: &Member, to: &Member) {
@@ -94,7 +94,7 @@ fn count_during(members: &[Member; 2], turns: usize, change: impl Fn(&Member, &M
 
 #[test]
 fn no_write_is_lost_while_a_slot_moves() {
-    let members = pair(on_two_cores);
+    let members = pair(on_four_cores);
     // Enough keys for several migration rounds, and for several ticks of deletion afterwards.
     let items: Vec<(String, u32)> = (0..2000).map(|number| (format!("{{k2}}{number}"), number)).collect();
     let _: () = members[0].server.client().mset(&items).expect("MSET");
@@ -106,7 +106,7 @@ fn no_write_is_lost_while_a_slot_moves() {
 
 #[test]
 fn a_manual_failover_loses_no_write_and_needs_no_full_sync() {
-    let mut members = pair(on_two_cores);
+    let mut members = pair(on_four_cores);
     // One item arrives in the full sync, the other in the replication stream.
     exchange(&mut members[0].server.connect_memcached(), b"set a 7 0 1\r\na\r\n", b"STORED\r\n");
     replicate(&members);

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use redis::{Commands, Connection, Value};
-use testkit::{Server, exchange, query, run, two_cores, wait_until};
+use testkit::{Server, exchange, query, run, wait_until};
 
 use crate::cluster::{Member, client, join, three_primaries, wait_for_voters};
 use crate::cluster_changes::{SLOT, StopOnDrop, move_slot, pair};
@@ -72,8 +72,7 @@ fn contents(client: &mut Connection) -> Vec<String> {
 
 #[test]
 fn large_values_of_every_type_move_while_they_are_edited() {
-    let cores = two_cores();
-    let (members, has_ended) = (pair(|| Member::start_with(&["--cores", &cores])), AtomicBool::new(false));
+    let (members, has_ended) = (pair(|| Member::start_with(&["--threads", "4"])), AtomicBool::new(false));
     let mut clients = members.each_ref().map(|member| member.server.client());
     eval(&mut clients[0], FILL).unwrap();
     let edits = std::thread::scope(|scope| {

@@ -3,13 +3,13 @@
 use std::io::Write;
 
 use redis::Commands;
-use testkit::{Server, exchange, run, two_cores, wait_for_reply, wait_until_loaded};
+use testkit::{Server, exchange, run, wait_for_reply, wait_until_loaded};
 
 use crate::cluster::{Member, client, join, primaries, replicate};
 
 #[test]
 fn a_lease_lets_one_client_fill_while_the_others_wait() {
-    let server = Server::start(&["--cores", &two_cores()]);
+    let server = Server::start(&["--threads", "4"]);
     let mut filler = server.client();
     let (_, _, token, _): ((), (), u64, u8) =
         redis::cmd("VGET").arg(&["k", "LEASE", "60000"]).query(&mut filler).expect("a token");
@@ -63,8 +63,8 @@ fn a_promoted_replica_keeps_tags_and_tombstones() {
 #[test]
 fn the_append_only_file_has_tags_and_tombstones() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (path, cores) = (directory.path().display().to_string(), two_cores());
-    let flags = ["--dir", &path, "--cores", &cores, "--appendonly", "yes", "--appendfsync", "always"];
+    let path = directory.path().display().to_string();
+    let flags = ["--dir", &path, "--threads", "4", "--appendonly", "yes", "--appendfsync", "always"];
     let mut server = Server::start(&flags);
     wait_until_loaded(&mut server.client());
     CHANGES.iter().for_each(|command| drop(run(&mut server.client(), command)));
@@ -77,8 +77,8 @@ fn the_append_only_file_has_tags_and_tombstones() {
 #[test]
 fn invalidated_ssd_items_stay_invalid_after_a_kill() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
-    let (path, cores) = (directory.path().display().to_string(), two_cores());
-    let flags = ["--cores", &cores, "--l2-path", &path, "--l2-size", "128mb", "--l2-index-path", &path];
+    let path = directory.path().display().to_string();
+    let flags = ["--threads", "4", "--l2-path", &path, "--l2-size", "128mb", "--l2-index-path", &path];
     let server = Server::start(&flags);
     let changes = b"SET a v TAG t\r\nSET p:1 v\r\nVSET b v VER 7 TAG u\r\n\
                     SADD a1 m\r\nSADD a2 m\r\nSET c v TAG w\r\nINVALIDATE TAG w\r\n";

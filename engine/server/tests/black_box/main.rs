@@ -1,7 +1,7 @@
 //! Black-box tests: a real server process, real sockets and real clients.
 //!
-//! CI also runs them on two cores (`PINION_TEST_TWO_CORES=1`), on epoll and on glommio. Modules that test features
-//! which the glommio runtime lacks are compiled conditionally.
+//! Servers have four event loops. Some tests also run with one (`PINION_TEST_THREADS=1`), on epoll and on glommio.
+//! Modules that test features which the glommio runtime lacks are compiled conditionally.
 
 #![allow(clippy::unwrap_used, reason = "test helpers may unwrap")]
 

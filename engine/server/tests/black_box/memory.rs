@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use redis::Connection;
-use testkit::{Server, exchange, info_field, query, run, two_cores, wait_until};
+use testkit::{Server, exchange, info_field, query, run, wait_until};
 
 /// The limit follows the program's own memory down to 3/8, and a busy unoptimized program takes up to 45 MiB.
 const LIMIT_BYTES: u64 = 96 << 20;
@@ -96,7 +96,7 @@ fn clients_that_do_not_read_cannot_evict_all_keys() {
 
 #[test]
 fn a_queue_that_fills_the_memory_is_refused_and_its_eviction_is_logged_once() {
-    let (mut server, mut client) = start(LIMIT_BYTES, &["--cores", &two_cores()]);
+    let (mut server, mut client) = start(LIMIT_BYTES, &["--threads", "4"]);
     let pushed = push_until_refused(&mut client, "a");
     assert!(pushed * 2000 > number(&mut client, "pinion_effective_limit_bytes") / 10 * 7, "it uses both cores' memory");
     assert_eq!(query::<u64>(&mut client, "LLEN a"), pushed);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use pinion_client::{Builder, Client, Error, LoadError, Loaded, Tls};
 use testkit::{
-    Authority, Gate, RawConnection, RedisServer, Server, TIMEOUT, exchange, info_field, read_until, run, two_cores,
+    Authority, Gate, RawConnection, RedisServer, Server, TIMEOUT, exchange, info_field, read_until, run,
     wait_for_field, wait_until,
 };
 use tokio::runtime::Runtime;
@@ -82,7 +82,7 @@ fn tracking_connection(server: &Server) -> RawConnection {
 
 #[test]
 fn sync_is_answered_after_the_invalidations_from_all_cores() {
-    let server = Server::start(&["--cores", &two_cores()]);
+    let server = Server::start(&["--threads", "4"]);
     let mut readers = [(); 2].map(|()| tracking_connection(&server));
     let mut writer = server.connect();
     for number in 1000..1300 {

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use redis::{Commands, Connection};
 use tempfile::NamedTempFile;
-use testkit::{Postgres, Server, Session, exchange, path_text, read_until, run, two_cores, wait_for_reply, wait_until};
+use testkit::{Postgres, Server, Session, exchange, path_text, read_until, run, wait_for_reply, wait_until};
 
 use crate::cluster::{Member, join, replicate};
 
@@ -63,7 +63,7 @@ impl Database {
     }
 
     fn server(&self) -> Server {
-        let server = Server::start(&["--cores", &two_cores(), self.path()]);
+        let server = Server::start(&["--threads", "4", self.path()]);
         wait_for_stats(&server, "behind=0,");
         server
     }
@@ -278,7 +278,7 @@ fn mset_and_pipelined_sets_are_written_in_batches() {
 fn sighup_adds_changes_and_removes_origins() {
     let database = Database::open();
     database.configure("");
-    let mut server = Server::start(&["--cores", &two_cores(), database.path()]);
+    let mut server = Server::start(&["--threads", "4", database.path()]);
     let mut client = server.client();
     let mut reload = |settings: &str, logged: &str| {
         database.configure(settings);

@@ -8,7 +8,7 @@ use std::net::TcpListener;
 
 use redis::Connection;
 use testkit::{
-    RawConnection, Server, exchange, free_port, info_field, path_text, run, two_cores, wait_for_field, wait_for_reply,
+    RawConnection, Server, exchange, free_port, info_field, path_text, run, wait_for_field, wait_for_reply,
     wait_until_loaded,
 };
 
@@ -159,7 +159,7 @@ fn a_replica_stops_at_a_command_that_fails_and_names_it() {
         ("MULTI;SET a 1;NEWCOMMAND k;SET b 1;EXEC", "(in NEWCOMMAND \"k\")", 0),
         ("MULTI;SET a 1;INCR old;SET b 1;EXEC", "(in INCR \"old\")", 1),
     ] {
-        let (primary, mut replica) = MockPrimary::with_replica(&["--cores", &two_cores()]);
+        let (primary, mut replica) = MockPrimary::with_replica(&["--threads", "4"]);
         let mut link = primary.sync();
         link.send(&stream_of(&format!("{};{failing};{}", writes("before"), writes("after"))));
         let line = replica.log_line("failed here");
@@ -178,7 +178,7 @@ fn a_command_of_the_append_only_file_that_fails_is_named() {
     for key in ["a", "b"] {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("appendonly.aof"), stream_of(&format!("SET {key} v;LPUSH {key} x"))).unwrap();
-        let flags = ["--dir", path_text(directory.path()), "--appendonly", "yes", "--cores", &two_cores()];
+        let flags = ["--dir", path_text(directory.path()), "--appendonly", "yes", "--threads", "4"];
         let (status, stderr) = match Server::try_start(free_port(), &flags) {
             Ok(server) => {
                 let (status, _, stderr) = server.wait();

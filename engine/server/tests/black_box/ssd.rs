@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 
 use redis::Commands;
-use testkit::{Server, free_port, path_text, read_until, two_cores, wait_until};
+use testkit::{Server, free_port, path_text, read_until, wait_until};
 
 const KEYS: u32 = 12_000;
 /// A memory limit that fits fewer than half of the keys.
@@ -89,7 +89,7 @@ fn items_evicted_to_the_ssd_survive_restarts() {
     stop(server, "-KILL");
 
     // The shard files can be reused with a different number of cores.
-    let server = start(directory.path(), &["--cores", &two_cores()]);
+    let server = start(directory.path(), &["--threads", "4"]);
     let after_kill = present_count(&server);
     assert!(after_kill > KEYS / 10 * 4, "{after_kill} keys after a kill");
     let mut client = server.client();

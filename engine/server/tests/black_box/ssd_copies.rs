@@ -121,7 +121,7 @@ fn a_replica_gets_the_items_on_the_ssd_and_keeps_them_when_promoted() {
 #[test]
 fn a_sync_ends_only_once_all_cores_have_sent_their_items() {
     let directories = [directory(), directory()];
-    let (primary, mut client) = start(directories[0].path(), &["--cores", &testkit::two_cores()]);
+    let (primary, mut client) = start(directories[0].path(), &["--threads", "4"]);
     fill(&mut client);
     let (_replica, mut replica) =
         start(directories[1].path(), &["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
@@ -364,7 +364,7 @@ fn a_tier_that_fills_during_a_full_sync_is_logged_and_has_no_wrong_value() {
 fn prefetch_from_the_ssd_never_brings_back_an_old_value() {
     let directory = directory();
     // At the usual limit, the prefetch table and full write buffers would leave no room for items.
-    let flags = ["--prefetch-memory", "4mb", "--maxmemory", "64mb", "--cores", &testkit::two_cores()];
+    let flags = ["--prefetch-memory", "4mb", "--maxmemory", "64mb", "--threads", "4"];
     let (_server, mut client) = start(directory.path(), &flags);
     let client_bytes: usize = info_field(&mut client, "mem_clients_normal").parse().expect("a size");
     assert!(client_bytes < 1 << 20, "the table counts as client buffers: {client_bytes} bytes");

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use redis::{Commands, Connection};
 use tempfile::TempDir;
-use testkit::{Authority, Gate, RedisServer, Server, exchange, info_field, path_text, run, two_cores, wait_until};
+use testkit::{Authority, Gate, RedisServer, Server, exchange, info_field, path_text, run, wait_until};
 
 use super::store::{check, stat, wait_for_stat};
 use super::wait_for_value;
@@ -42,8 +42,7 @@ impl Edge {
         let file = directory.path().join("pinion.toml");
         fs::write(&file, format!("[[origin]]\nname = 'o'\nurl = '{url}'\nkey = 'o:{{id:text}}'\n{settings}\n"))
             .unwrap();
-        let server =
-            Server::start(&[&[path_text(&file), "--cores", &two_cores(), "--maxmemory", "64mb"], flags].concat());
+        let server = Server::start(&[&[path_text(&file), "--threads", "4", "--maxmemory", "64mb"], flags].concat());
         Edge { client: server.client(), server, _directory: directory }
     }
 
@@ -141,7 +140,7 @@ fn check_writes(home: &mut Connection, edge: &mut Edge) {
 
 #[test]
 fn an_edge_serves_all_types_of_its_home_and_passes_writes_on() {
-    let home = Server::start(&["--cores", &two_cores()]);
+    let home = Server::start(&["--threads", "4"]);
     let mut edge = Edge::of(home.port, &format!("{PATIENT}\nwrite = true"));
     check_reads(&mut home.client(), &mut edge);
     let (mut near, mut far) = (edge.server.connect_memcached(), home.connect_memcached());

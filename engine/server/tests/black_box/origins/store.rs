@@ -7,7 +7,7 @@ use std::process::Command;
 
 use redis::{Commands, Connection};
 use tempfile::TempDir;
-use testkit::{FaultProxy, Minio, Server, exchange, info_field, path_text, read_until, run, two_cores, wait_until};
+use testkit::{FaultProxy, Minio, Server, exchange, info_field, path_text, read_until, run, wait_until};
 
 use super::wait_for_value;
 use crate::cluster::Member;
@@ -78,7 +78,7 @@ impl Store {
     }
 
     pub fn server_with(&self, flags: &[&str]) -> Server {
-        Server::start(&[&[path_text(&self.file()), "--cores", &two_cores()], flags].concat())
+        Server::start(&[&[path_text(&self.file()), "--threads", "4"], flags].concat())
     }
 
     pub fn member(&self, flags: &[&str]) -> Member {
