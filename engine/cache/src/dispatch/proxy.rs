@@ -170,7 +170,7 @@ pub(crate) fn share_script(cache: &mut Cache, call: &Call<'_>) {
 
 /// Sends a command to all other nodes, unless it came from one.
 pub(crate) fn broadcast(cache: &mut Cache, call: &Call<'_>) {
-    let is_own = !cache.clients.get(call.client).is_peer && !cache.replication.is_primary(call.client);
+    let is_own = !cache.clients.get(call.client).is_peer && !cache.is_replicated(call);
     if is_own
         && cache.cluster.membership.as_ref().is_some_and(|membership| membership.cluster_state.view.nodes().len() > 1)
     {

@@ -7,6 +7,13 @@ use crate::replication::{ApplyState, JournalEvent, Primary};
 use crate::session::ClientIndex;
 
 impl Cache {
+    /// True if the command comes from the primary or the AOF, also if another core has forwarded it here. Commands must
+    /// ask this, and not whether their client is the primary's connection.
+    pub(crate) fn is_replicated(&self, call: &Call<'_>) -> bool {
+        // The clock is 0 only inside `without_expiry`.
+        self.replication.is_primary(call.client) || call.client == ClientIndex::PROXY && self.now.unix_ms == 0
+    }
+
     /// Completes the handshake and hands the client's connection to the replication source.
     pub(crate) fn become_replica(&mut self, client: ClientIndex) -> Result<(), CommandError> {
         if !self.primary_role.is_enabled() {

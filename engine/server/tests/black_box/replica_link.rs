@@ -172,6 +172,19 @@ fn a_replica_stops_at_a_command_that_fails_and_names_it() {
     }
 }
 
+/// Redis propagates these forms, although Pinion refuses them from clients.
+#[test]
+fn forms_that_only_a_primary_may_send_are_applied_on_every_core() {
+    let writes = |key| {
+        format!("XADD s{key} MAXLEN = 5 LIMIT 3 1-1 a b;HSET h{key} f v;HPEXPIREAT h{key} {} FIELDS 1 f", 1_u64 << 62)
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let commands = stream_of(&(0..20).map(writes).collect::<Vec<_>>().join(";"));
+    std::fs::write(directory.path().join("appendonly.aof"), commands).unwrap();
+    let (_server, mut client) = Server::start_in(directory.path(), &["--appendonly", "yes", "--threads", "4"]);
+    assert_eq!(run(&mut client, "DBSIZE"), "int(40)");
+}
+
 #[test]
 fn a_command_of_the_append_only_file_that_fails_is_named() {
     // The two keys belong to different cores.

@@ -67,8 +67,7 @@ fn expiry_ms(cache: &Cache, call: &Call<'_>, text: &[u8], unit: Unit) -> Result<
         return Err(CommandError::text("ERR invalid expire time, must be >= 0"));
     }
     let at_ms = unit.expiry_ms(number, cache.now.unix_ms);
-    let at_ms =
-        if cache.replication.is_primary(call.client) { at_ms.map(|at_ms| at_ms.min(EXPIRY_MS_MAX)) } else { at_ms };
+    let at_ms = if cache.is_replicated(call) { at_ms.map(|at_ms| at_ms.min(EXPIRY_MS_MAX)) } else { at_ms };
     let at_ms = at_ms.filter(|at_ms| *at_ms <= EXPIRY_MS_MAX).ok_or_else(|| invalid_expire_time(call))?;
     u64::try_from(at_ms).map_err(|_| invalid_expire_time(call))
 }

@@ -114,7 +114,7 @@ pub(crate) fn restore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
     let expires_at_ms = (ttl > 0).then(|| at_ms.unsigned_abs());
     let value =
         rdb::strip_footer(call.arg(3)).ok_or(CommandError::text("ERR DUMP payload version or checksum are wrong"))?;
-    let is_from_client = !cache.replication.is_primary(call.client);
+    let is_from_client = !cache.is_replicated(call);
     let bytes_max = if is_from_client { load::decoded_bytes_max(cache, &key) } else { usize::MAX };
     let built = load::decode(cache, value, now_ms, bytes_max)?;
     load::store_decoded(cache, key, built, Fields { flags: options.flags, ..Fields::until(expires_at_ms) })?;

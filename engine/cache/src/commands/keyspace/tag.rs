@@ -72,7 +72,7 @@ pub(crate) fn invalidate(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
         cache.shards.ban(call.keyspace, if is_tag { Ban::Tag(tag_of(name)) } else { Ban::Prefix(name) });
     }
     cache.shards.propagate_pinion_command(call.keyspace, &words);
-    match cache.cluster.membership.as_ref().filter(|_| !cache.replication.is_primary(call.client)) {
+    match cache.cluster.membership.as_ref().filter(|_| !cache.is_replicated(call)) {
         None => reply.ok(),
         Some(it) if cache.clients.get(call.client).is_peer => reply.integer(it.cluster_state.view.epoch() as i64),
         Some(_) => return Ok(Outcome::Job(Box::new(Job::everywhere(ClusterWide::begin(cache, call))))),

@@ -79,7 +79,7 @@ fn check_size(cache: &Cache, call: &Call<'_>, libraries: &[Library]) -> Result<(
     let growth = |library: &Library| library.total_bytes().saturating_sub(script_cache.library_bytes(&library.name));
     let bytes = libraries.iter().map(growth).sum();
     let fits = bytes == 0 || script_cache.has_room(bytes, cache.script_limit_bytes());
-    if fits || cache.replication.is_primary(call.client) { Ok(()) } else { Err(CACHE_FULL) }
+    if fits || cache.is_replicated(call) { Ok(()) } else { Err(CACHE_FULL) }
 }
 
 /// Parses the library name from the shebang line.

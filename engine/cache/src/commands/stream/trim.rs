@@ -214,7 +214,7 @@ impl<'a> Options<'a> {
         }
         // Accept LIMIT without `~` from the primary: Redis propagates an approximate trim as an exact one, but leaves
         // the client's LIMIT in the command.
-        if limit.is_some() && !is_approximate && !cache.replication.is_primary(call.client) {
+        if limit.is_some() && !is_approximate && !cache.is_replicated(call) {
             return Err(CommandError::text("ERR syntax error, LIMIT cannot be used without the special ~ option"));
         }
         let default = default_limit(cache.settings.stream_packing().count);
