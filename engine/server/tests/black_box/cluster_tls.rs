@@ -47,7 +47,7 @@ fn leaks(requirements: [&str; 3]) -> bool {
     members[2].wait_for_reply(&format!("PINION MOVE-SLOTS {} 449 449", members[1].id()), |reply| reply == "ok");
     members[1].wait_for_reply("CLUSTER COUNTKEYSINSLOT 449", |count| count == "int(2)");
     members[0].wait_for_reply("GET {k2}classified", |reply| reply.contains(&value));
-    assert!(taps.iter().map(|tap| tap.seen.lock().unwrap().len()).sum::<usize>() > 2 * value.len());
+    assert!(taps.iter().map(|tap| tap.recorded().len()).sum::<usize>() > 2 * value.len());
     taps.iter().any(|tap| ["classified", "confidential", "PINION", "PSYNC"].iter().any(|text| has_seen(tap, text)))
 }
 
