@@ -111,6 +111,10 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
             if cache.is_clustered() {
                 slots::check_script_call(cache, command, cx.request).map_err(Denial::Slot)?;
             }
+            if cache.modes.any(cache_mode::STALE) {
+                // The client's core has admitted the script, and this core may not have seen the link return.
+                role::refresh_staleness(cache);
+            }
             check_fresh(cache, flags)?;
             check_writable(cache, flags)
         }
