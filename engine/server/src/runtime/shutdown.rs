@@ -73,6 +73,8 @@ struct ReplicaWait {
     began_us: u64,
     acknowledged: Option<AckCounts>,
     rounds_left: u32,
+    /// All cores have paused their writes, and the log says so.
+    has_paused: bool,
 }
 
 /// What one core has to undo if the shutdown is cancelled.
@@ -266,9 +268,8 @@ impl State {
         if count == 0 || is_skipped || core.cache.saves.is_loading() {
             return self.begin_save(core, settings);
         }
-        let seconds = settings.shutdown_timeout.as_secs();
-        tracing::info!("writes are paused; waiting up to {seconds} s for {count} replica(s) before shutdown");
-        let wait = ReplicaWait { began_us: core.now.mono_us, acknowledged: None, rounds_left: ACK_ROUNDS };
+        let wait =
+            ReplicaWait { began_us: core.now.mono_us, acknowledged: None, rounds_left: ACK_ROUNDS, has_paused: false };
         Next::Step(Step::AwaitingReplicas(wait))
     }
 
@@ -291,6 +292,10 @@ impl ReplicaWait {
     /// True once every replica has acknowledged all writes, or `shutdown-timeout` has passed.
     fn is_over(&mut self, core: &mut Core, settings: &ShutdownSettings, has_paused: bool) -> bool {
         let stats = core.cache.primary_role.stats();
+        if has_paused && !std::mem::replace(&mut self.has_paused, true) {
+            let (seconds, count) = (settings.shutdown_timeout.as_secs(), stats.replicas.len());
+            tracing::info!("writes are paused; waiting up to {seconds} s for {count} replica(s) before shutdown");
+        }
         if self.acknowledged.take_if(|acknowledged| acknowledged.replicas() >= stats.replicas.len()).is_some() {
             self.rounds_left -= 1;
         }
