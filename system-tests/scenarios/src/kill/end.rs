@@ -28,7 +28,7 @@ pub enum StopMethod {
     Shutdown,
     /// SIGTERM, then SIGKILL after a delay.
     StopThenKill { after_us: u64 },
-    /// SIGTERM, then a second SIGTERM after a delay.
+    /// SIGTERM, then SIGINT after a delay.
     StopTwice { after_us: u64 },
 }
 
@@ -59,7 +59,7 @@ impl StopMethod {
             StopMethod::StopTwice { after_us } => {
                 server.signal(Signal::TERM)?;
                 thread::sleep(Duration::from_micros(after_us));
-                server.signal(Signal::TERM)
+                server.signal(Signal::INT)
             }
         }
     }
@@ -72,7 +72,7 @@ impl StopMethod {
         let is_fine = match self {
             StopMethod::Kill => is_killed,
             StopMethod::StopThenKill { .. } => is_killed || status.success(),
-            // A second signal forces an exit with status 1, if it arrives in time.
+            // SIGINT forces an exit with status 1, if it arrives in time.
             StopMethod::StopTwice { .. } => matches!(status.code(), Some(0 | 1)),
             StopMethod::Stop | StopMethod::Shutdown => status.success(),
         };
@@ -88,7 +88,7 @@ impl fmt::Display for StopMethod {
             StopMethod::Stop => f.write_str("SIGTERM"),
             StopMethod::Shutdown => f.write_str("SHUTDOWN"),
             StopMethod::StopThenKill { after_us } => write!(f, "SIGTERM and {} ms later SIGKILL", after_us / 1000),
-            StopMethod::StopTwice { after_us } => write!(f, "SIGTERM and {} ms later another", after_us / 1000),
+            StopMethod::StopTwice { after_us } => write!(f, "SIGTERM and {} ms later SIGINT", after_us / 1000),
         }
     }
 }
