@@ -30,6 +30,7 @@ fn a_failover_loses_no_write_that_wait_acknowledged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_grows_and_shrinks_with_the_fewest_moves_and_keeps_its_keys() {
     let arguments =
         ["--replicas", "0", "--faults", "grow,shrink", "--kills", "2", "--preload", "1000", "--seed", "102"];

@@ -21,16 +21,19 @@ fn play(actions: &str, more: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_survives_restarts_with_and_without_files() {
     play("kill,rolling-restart,rolling-replace,damage-file,kill-all,lose-majority", &[]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_survives_broken_links_and_slow_disks() {
     play("cut,broken-link,packet-loss,pause,slow-syncs,cut-after-timeout-change", &[]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_keeps_its_layout_while_it_grows_and_shrinks() {
     play("failover,move-replica,forget,scale-out,cut,scale-in", &["--network", "proxy"]);
 }

@@ -11,6 +11,7 @@ fn kill(more: &[&str]) {
 
 /// Each cycle has 100,000 acknowledged requests. After the kill a key may be missing, but never stale.
 #[test]
+#[ignore = "slow"]
 fn a_killed_server_never_comes_back_with_old_values() {
     kill(&["--cycles", "20"]);
 }

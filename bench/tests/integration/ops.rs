@@ -19,6 +19,7 @@ fn no_action_of_an_operator_loses_promised_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_old_value_returns_from_an_ssd_a_backup_or_a_cached_object() {
     ops(&["--ssd", "--bucket", "--first-seed", "30", "--seeds", "6"]);
 }

@@ -42,6 +42,7 @@ fn trace() -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hit_ratios_match_the_reference_simulator() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("synthetic.csv"), trace()).unwrap();

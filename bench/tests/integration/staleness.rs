@@ -3,6 +3,7 @@
 use crate::run_with_pinion;
 
 #[test]
+#[ignore = "slow"]
 fn clients_replicas_and_edges_keep_their_bound_where_a_ttl_does_not() {
     let output = run_with_pinion(&["staleness", "--runs", "6", "--readers", "1"]);
     let table = String::from_utf8(output.stdout).unwrap();

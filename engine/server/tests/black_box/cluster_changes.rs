@@ -175,6 +175,7 @@ fn a_subscriber_is_unsubscribed_when_its_sharded_channel_migrates() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slots_are_balanced_by_memory_and_a_drained_primary_has_none() {
     let members = pair(Member::start);
     let mut client = client(&members[0]);

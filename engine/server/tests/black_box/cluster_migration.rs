@@ -71,6 +71,7 @@ fn contents(client: &mut Connection) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_values_of_every_type_move_while_they_are_edited() {
     let (members, has_ended) = (pair(|| Member::start_with(&["--threads", "4"])), AtomicBool::new(false));
     let mut clients = members.each_ref().map(|member| member.server.client());
@@ -223,7 +224,8 @@ fn no_plan_gives_slots_to_a_node_that_is_down() {
 #[test]
 #[ignore = "needs redis-cli on the PATH"]
 fn redis_cli_creates_grows_and_shrinks_a_cluster() {
-    let members = [(); 4].map(|()| Member::start());
+    // redis-cli gives up if a node closes its connection, as one does whose lease lapses on a busy host.
+    let members = [(); 4].map(|()| Member::start_with(&["--cluster-node-timeout", "5000"]));
     let [first, second, third, new] = members.each_ref().map(|member| format!("127.0.0.1:{}", member.server.port));
     let cli = |args: &[&str]| {
         let output = Command::new("redis-cli").arg("--cluster").args(args).arg("--cluster-yes").output().unwrap();

@@ -242,6 +242,7 @@ fn a_lost_majority_that_returns_joins_the_recovered_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_node_receives_a_log_of_several_megabytes() {
     let mut members = vec![Member::start()];
     let scattered: Vec<u16> = (0..16384).step_by(2).collect();

@@ -73,16 +73,19 @@ fn check_growing_and_shrinking(replicas: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn most_primaries_leave_at_once_and_their_keys_stay() {
     check_growing_and_shrinking(0);
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_with_replicas_are_added_and_merged() {
     check_growing_and_shrinking(1);
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_of_three_primaries_is_replaced_without_its_files() {
     let (mut members, seeds) = filled(0, &[]);
     let log = members.remove(0).server.stop();

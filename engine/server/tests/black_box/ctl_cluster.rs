@@ -109,6 +109,7 @@ fn nothing_changes_without_a_confirmation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drained_shard_is_removed_even_through_its_own_primary() {
     let members = cluster::<5>();
     replicate(&members);

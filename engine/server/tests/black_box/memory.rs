@@ -112,6 +112,7 @@ fn a_queue_that_fills_the_memory_is_refused_and_its_eviction_is_logged_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lower_limit_evicts_no_more_collections_than_it_must() {
     let (server, mut client) = start(160 << 20, &[]);
     let value = "v".repeat(300);

@@ -17,7 +17,9 @@ const SENDERS: usize = 40;
 fn start(flags: &[&str]) -> (Server, u16) {
     Server::retry_if_port_in_use(|| {
         let port = free_port();
-        let started = Server::try_start(free_port(), &[&["--admin-port", &port.to_string()], flags].concat());
+        // INFO asks the flooded core too. With four event loops on a busy host, that can outlast a test's timeout.
+        let own = ["--admin-port", &port.to_string(), "--threads", if cfg!(feature = "glommio") { "1" } else { "2" }];
+        let started = Server::try_start(free_port(), &[&own[..], flags].concat());
         started.map(|server| (server, port))
     })
 }

@@ -69,7 +69,8 @@ fn a_replica_accepts_writes_only_after_replicaof_no_one() {
     wait_for_info(&mut client, &["master_link_status:up"]);
     assert_eq!(run(&mut client, "DBSIZE"), "int(0)", "the keys from the replica's snapshot are gone");
     for command in ["SET k 1", "EVAL return{redis.call('incr',KEYS[1])} 1 k", "FLUSHALL"] {
-        assert!(run(&mut client, command).contains("read only replica"), "{command}");
+        let reply = run(&mut client, command);
+        assert!(reply.contains("read only replica"), "{command}: {reply}");
     }
     run(&mut redis, "SET k 1");
     assert_eq!(run(&mut redis, "WAIT 1 60000"), "int(1)");

@@ -136,7 +136,8 @@ fn shards_in(directory: &tempfile::TempDir) -> Vec<u32> {
 fn shards_are_spread_over_several_ssds_that_form_one_set() {
     let (first, second) = (directory(), directory());
     let [one, other] = [&first, &second].map(|directory| path_text(directory.path()));
-    let index = ["--l2-index-path", one];
+    // Two event loops have eight shards.
+    let index = ["--l2-index-path", one, "--threads", "2"];
     let start = |directories: &str| {
         Server::start(&[&SMALL_MEMORY[..], &["--l2-path", directories, "--l2-size", "128mb"], &index].concat())
     };
@@ -300,7 +301,7 @@ fn an_unusable_directory_is_reported_in_one_line_and_left_unmodified() {
         (&foreign_path, &[], "l2-size is not set; set it"),
     ];
     for (path, flags, expected) in table {
-        let flags = [&["--l2-path", path][..], flags].concat();
+        let flags = [&["--l2-path", path, "--threads", "2"][..], flags].concat();
         let Err(refused) = Server::try_start(free_port(), &flags) else { panic!("{flags:?} started") };
         assert_eq!(refused.status.code(), Some(1), "{flags:?}: {}", refused.stderr);
         assert_eq!(refused.stderr.lines().count(), 1, "{flags:?}: {}", refused.stderr);
@@ -329,7 +330,7 @@ fn a_failing_disk_is_disabled_and_logged() {
     fill(&server);
     stop(server, "-TERM");
     let server = start(directory.path(), &[]);
-    let files: Vec<String> = (0..8).map(|shard| format!("shard-{shard:03}.l2")).collect();
+    let files: Vec<String> = shards_in(&directory).iter().map(|shard| format!("shard-{shard:03}.l2")).collect();
     for file in &files {
         let file = fs::OpenOptions::new().write(true).open(directory.path().join(file)).expect("the file exists");
         file.set_len(1 << 20).expect("the file is writable");

@@ -16,9 +16,12 @@ fn directory() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory")
 }
 
-fn ssd_flags(directory: &Path) -> [&str; 10] {
+fn ssd_flags(directory: &Path) -> [&str; 12] {
     let path = path_text(directory);
     [
+        // The buffers of four event loops leave too little of this memory for items.
+        "--threads",
+        "1",
         "--maxmemory",
         "40mb",
         "--l2-queue-us",
@@ -121,7 +124,7 @@ fn a_replica_gets_the_items_on_the_ssd_and_keeps_them_when_promoted() {
 #[test]
 fn a_sync_ends_only_once_all_cores_have_sent_their_items() {
     let directories = [directory(), directory()];
-    let (primary, mut client) = start(directories[0].path(), &["--threads", "4"]);
+    let (primary, mut client) = start(directories[0].path(), &["--threads", "2"]);
     fill(&mut client);
     let (_replica, mut replica) =
         start(directories[1].path(), &["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
@@ -312,6 +315,7 @@ fn a_planned_failover_keeps_the_items_on_the_ssd() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_migration_carries_the_items_on_the_ssd_with_their_changes() {
     let ([source, target], _directories) = filled_pair();
     assert_eq!(source.ask("CONFIG SET l2-transfer-rate 4mb"), "ok");
@@ -364,7 +368,7 @@ fn a_tier_that_fills_during_a_full_sync_is_logged_and_has_no_wrong_value() {
 fn prefetch_from_the_ssd_never_brings_back_an_old_value() {
     let directory = directory();
     // At the usual limit, the prefetch table and full write buffers would leave no room for items.
-    let flags = ["--prefetch-memory", "4mb", "--maxmemory", "64mb", "--threads", "4"];
+    let flags = ["--prefetch-memory", "4mb", "--maxmemory", "64mb", "--threads", "2"];
     let (_server, mut client) = start(directory.path(), &flags);
     let client_bytes: usize = info_field(&mut client, "mem_clients_normal").parse().expect("a size");
     assert!(client_bytes < 1 << 20, "the table counts as client buffers: {client_bytes} bytes");

@@ -31,7 +31,7 @@ fn start(directory: &Path, expected_state: &str) -> Server {
 fn start_with(directory: &Path, expected_state: &str, more: &[&str]) -> (Server, bool) {
     let path = path_text(directory);
     let usual = ["--l2-path", path, "--l2-index-path", path, "--l2-size", "64mb", "--l2-item-size", "1mb"];
-    let mut server = Server::start(&[&usual[..], more].concat());
+    let mut server = Server::start(&[&usual[..], &["--threads", "2"], more].concat());
     let mut is_advised = false;
     loop {
         let line = server.log_line("");

@@ -50,7 +50,8 @@ impl<R: Ring> Fixture<R> {
             memory_budget: cache::MemoryBudget::default(),
             host_memory_bytes: facts.memory_bytes,
             config: Box::new(live.clone()),
-            stopwatch: server::pace::clock::monotonic_ns,
+            // A command that is preempted would count as slow, and its entry in the slow log allocates.
+            stopwatch: || 1,
             script_cache: ScriptCache::default(),
             saves: SaveState::default(),
             replica_role: ReplicaRole::default(),
