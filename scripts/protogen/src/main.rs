@@ -1,7 +1,7 @@
 //! Generates the Rust code and the descriptor set of `engine/consensus/proto/cluster.proto`, without `protoc`.
 //!
 //! Both files are committed, so that ordinary builds need no generator. `scripts/fix` updates them. With `--check`, as
-//! in `scripts/check`, the program writes nothing and fails if they are out of date.
+//! in `scripts/long-run`, the program writes nothing and fails if they are out of date.
 
 #![forbid(unsafe_code)]
 
