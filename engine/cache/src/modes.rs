@@ -1,11 +1,5 @@
 //! Mode bits. They share one word, so that the hot path tests all of them at once.
 
-use crate::session::mode;
-
-// `Cache::execute` ORs a client's modes with the cache's, and has shortcuts that skip admission checks when only
-// certain bits are set. A shared bit would take a shortcut by mistake.
-const _: () = assert!(mode::ALL & cache_mode::ALL == 0, "a client's mode and a cache mode share a bit");
-
 /// Defines one `u32` constant per mode, and their union `ALL`. Two modes with the same bit do not compile.
 macro_rules! mode_bits {
     ($($(#[$doc:meta])+ $name:ident = $bit:literal;)+) => {

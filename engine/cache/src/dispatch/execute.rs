@@ -19,6 +19,10 @@ use crate::modes::{cache_mode, read_mode};
 use crate::session::{BlockedOn, Caching, ClientIndex, OwnedRequest, mode};
 use crate::spec::{Command, flag, memcache};
 
+// `Cache::execute` ORs a client's modes with the cache's, and has shortcuts that skip admission checks when only
+// certain bits are set. A shared bit would take a shortcut by mistake.
+const _: () = assert!(mode::ALL & cache_mode::ALL == 0, "a client's mode and a cache mode share a bit");
+
 impl Cache {
     /// Runs a prepared request and appends its reply.
     #[inline]

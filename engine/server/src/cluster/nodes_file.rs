@@ -67,8 +67,8 @@ pub fn open(settings: &Settings) -> Result<Option<(Clustering, NodeFiles)>, Stri
     Ok(Some((clustering, NodeFiles { store, age })))
 }
 
-/// Reduces a view that Redis or an operator wrote to this node and its slots. The other nodes share no Raft log with it,
-/// so it starts a cluster alone. Were they left in, it would take its keys for outdated and delete them.
+/// Reduces a view that Redis or an operator wrote to this node and its slots. The other nodes share no Raft log with
+/// it, so it starts a cluster alone. Were they left in, it would take its keys for outdated and delete them.
 fn without_other_nodes(state: &ClusterState) -> Result<ClusterState, String> {
     let others = state.view.nodes().iter().filter(|node| node.id != state.own);
     let others: Vec<String> = others.map(|node| format!("{}:{}", node.host(), node.port)).collect();
