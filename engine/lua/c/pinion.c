@@ -22,16 +22,14 @@
 #define pinion_count_step(L) do { if (--G(L)->countdown <= 0) pinion_pause(L); } while (0)
 
 /* For runs under AddressSanitizer: a full collection wherever Lua may collect, so that a missing reference shows at
-** once. After a script's first thousand chances they become rare, since its heap may be large. */
+** once. Each test has its own thread, and after its first 5,000 chances they become rare, so that long tests end. */
 #ifdef PINION_FORCE_COLLECTION
 static _Thread_local unsigned long pinion_chances;
 #define pinion_force_collection(L) \
-  if ((++pinion_chances < 1000 || (pinion_chances & (pinion_chances - 1)) == 0) && G(L)->GCthreshold != MAX_LUMEM) \
+  if ((++pinion_chances < 5000 || (pinion_chances & (pinion_chances - 1)) == 0) && G(L)->GCthreshold != MAX_LUMEM) \
     luaC_fullgc(L)
-#define pinion_restart_forcing() (pinion_chances = 0)
 #else
 #define pinion_force_collection(L)
-#define pinion_restart_forcing()
 #endif
 
 struct lua_State;
@@ -243,7 +241,6 @@ void pinion_reset(lua_State *L) {
   global_State *g = G(L);
   L->top = L->base;
   setobj(L, gt(L), luaH_getnum(hvalue(registry(L)), GLOBALS_INDEX));
-  pinion_restart_forcing();
   g->countdown = PINION_STEPS_PER_PAUSE;
   g->gcpause = LUAI_GCPAUSE;
   g->gcstepmul = LUAI_GCMUL;
