@@ -126,13 +126,34 @@ fn the_aof_can_be_enabled_at_run_time() {
     assert_eq!(read_back(&mut client), expected);
 }
 
-#[test]
-fn a_full_disk_stops_writes_but_not_reads() {
+/// A data directory whose AOF cannot be written.
+fn directory_on_full_disk() -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let files = directory.path().join("appendonlydir");
     fs::create_dir(&files).unwrap();
     fs::write(files.join("appendonly.aof.manifest"), "file appendonly.aof.1.incr.aof seq 1 type i\n").unwrap();
     std::os::unix::fs::symlink("/dev/full", files.join("appendonly.aof.1.incr.aof")).unwrap();
+    directory
+}
+
+#[test]
+fn a_new_fsync_policy_applies_to_the_next_write() {
+    for (at_start, change, is_acknowledged) in [
+        ("everysec", "appendfsync always", false),
+        ("always", "appendfsync everysec", true),
+        ("always", "appendonly no", true),
+    ] {
+        let directory = directory_on_full_disk();
+        let server = start(directory.path(), &["--appendfsync", at_start]);
+        let mut client = server.client();
+        assert_eq!(run(&mut client, &format!("CONFIG SET {change}")), "ok");
+        assert_eq!(redis::cmd("SET").arg("k").arg(1).exec(&mut client).is_ok(), is_acknowledged, "{change}");
+    }
+}
+
+#[test]
+fn a_full_disk_stops_writes_but_not_reads() {
+    let directory = directory_on_full_disk();
     let mut server = start(directory.path(), &[]);
     let mut stream = server.connect();
     exchange(&mut stream, b"SET k 1\r\n", b"+OK\r\n");

@@ -10,7 +10,7 @@ use client::Backoff;
 use super::queue::EventQueue;
 use super::waiters::AckWaiters;
 use crate::persistence::aof::{self, AofLog, Encryption};
-use crate::settings::{AppendSync, LiveSettings, Settings};
+use crate::settings::{LiveSettings, Settings};
 
 /// The delays after failed attempts to open or rewrite the AOF.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -129,14 +129,13 @@ impl AofWriter {
         let is_requested = self.primary_role.take_rewrite() || is_requested;
         let Some(log) = &mut self.log else {
             flush.into_iter().for_each(|flush| flush.end(Err("it cannot be started".to_owned())));
-            queue.barrier.set_waits_for_fsync(false);
+            queue.barrier.set_has_aof(false);
             return;
         };
         log.apply_key_file(settings.save_key_file.as_deref());
         flush.into_iter().for_each(|flush| log.begin_flush(flush));
         log.answer_flush();
-        // Without a base file the AOF cannot be loaded, so an fsync would protect nothing.
-        queue.barrier.set_waits_for_fsync(settings.appendfsync == AppendSync::Always && !log.lacks_base());
+        queue.barrier.set_has_aof(!log.lacks_base());
         log.sync_by_time(settings.appendfsync, now_us);
         if is_requested || may_retry && !log.is_rewriting() && (log.needs_rewrite() || log.is_rewrite_due(settings)) {
             self.wants_rewrite = true;

@@ -2,10 +2,14 @@
 //!
 //! With `appendfsync always` the core waits for the fsync. With any setting it waits while too many bytes are queued
 //! for the propagation thread, which provides backpressure.
+//!
+//! Invariant: a write that follows the reply to CONFIG SET is treated by the new `appendonly` and `appendfsync`.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
+
+use crate::settings::{AppendSync, LiveSettings};
 
 /// The queue limit is `maxmemory` divided by this, clamped to `QUEUED_BYTES`. Chunks count as used memory once they are
 /// dequeued, and eviction could not keep up with a larger burst.
@@ -16,7 +20,11 @@ const RECHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The state shared by the cores and the propagation thread.
 pub struct WriteBarrier {
-    waits_for_fsync: AtomicBool,
+    live: LiveSettings,
+    /// An AOF is open, and has its base file. Without one it cannot be loaded, so an fsync would protect nothing.
+    has_aof: AtomicBool,
+    /// A revision of the settings, shifted left by one. The lowest bit is set if they ask for an fsync of every write.
+    policy: AtomicU64,
     queued_bytes: AtomicUsize,
     queued_bytes_max: AtomicUsize,
     /// For each core, the number of its chunks that are on disk; `None` once the barrier is closed.
@@ -26,9 +34,11 @@ pub struct WriteBarrier {
 
 impl WriteBarrier {
     /// Creates a barrier that has the largest queue limit and does not make cores wait for fsync.
-    pub fn new(core_count: usize) -> WriteBarrier {
+    pub fn new(core_count: usize, live: LiveSettings) -> WriteBarrier {
         WriteBarrier {
-            waits_for_fsync: AtomicBool::new(false),
+            live,
+            has_aof: AtomicBool::new(false),
+            policy: AtomicU64::new(u64::MAX),
             queued_bytes: AtomicUsize::new(0),
             queued_bytes_max: AtomicUsize::new(*QUEUED_BYTES.end() as usize),
             synced_chunks: Mutex::new(Some(vec![0; core_count])),
@@ -46,16 +56,30 @@ impl WriteBarrier {
         self.queued_bytes_max.load(Ordering::Acquire)
     }
 
-    /// Sets whether cores wait for the fsync of their writes.
-    pub fn set_waits_for_fsync(&self, waits: bool) {
-        if self.waits_for_fsync.swap(waits, Ordering::AcqRel) && !waits {
+    /// Sets whether there is an AOF that a restart could load.
+    pub fn set_has_aof(&self, has_aof: bool) {
+        if self.has_aof.swap(has_aof, Ordering::AcqRel) && !has_aof {
             self.changed.notify_all();
         }
     }
 
     /// True if cores wait for the fsync of their writes.
     pub fn waits_for_fsync(&self) -> bool {
-        self.waits_for_fsync.load(Ordering::Acquire)
+        if !self.has_aof.load(Ordering::Acquire) {
+            return false;
+        }
+        let (revision, policy) = (self.live.revision(), self.policy.load(Ordering::Relaxed));
+        if policy >> 1 == revision { policy & 1 == 1 } else { self.read_policy(revision) }
+    }
+
+    /// Reads the settings, which are at least as new as `revision`. True if they ask for an fsync of every write.
+    #[cold]
+    fn read_policy(&self, revision: u64) -> bool {
+        let settings = self.live.settings();
+        let is_always = settings.appendonly && settings.appendfsync == AppendSync::Always;
+        self.policy.store(revision << 1 | u64::from(is_always), Ordering::Relaxed);
+        self.changed.notify_all();
+        is_always
     }
 
     /// Accounts for a chunk that a core is about to queue. True if the core must call `wait` before it replies.

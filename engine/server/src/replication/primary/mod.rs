@@ -48,7 +48,7 @@ use crate::persistence::aof::AofLog;
 use crate::reactor::message::CoreMessage;
 use crate::reactor::replication::{ReplicationEvent, ReplicationSink};
 use crate::replication::proof::{Prover, TimedCluster};
-use crate::settings::{AppendSync, LiveSettings, Settings};
+use crate::settings::{LiveSettings, Settings};
 
 /// How long writes may be held to be sent in one batch.
 const BATCH_DELAY: Duration = Duration::from_micros(500);
@@ -139,9 +139,9 @@ pub fn create_propagator(
     links: PropagatorInputs,
 ) -> Result<PropagatorParts, String> {
     let (queue, core_senders) =
-        EventQueue::new(core_count).map_err(|error| format!("cannot create an eventfd: {error}"))?;
+        EventQueue::new(core_count, live.clone()).map_err(|error| format!("cannot create an eventfd: {error}"))?;
     let PropagatorInputs { inbox, saves, log, cluster, report_fatal, has_ended } = links;
-    queue.barrier.set_waits_for_fsync(log.is_some() && live.settings().appendfsync == AppendSync::Always);
+    queue.barrier.set_has_aof(log.is_some());
     let control_sender = queue.control_sender();
     let ((snapshot_jobs, jobs), (results, snapshot_results)) = (mpsc::channel(), mpsc::channel());
     let snapshot_channels = SnapshotChannels { jobs, results, primary_role: primary_role.clone() };

@@ -8,6 +8,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use super::barrier::WriteBarrier;
 use super::waker::Waker;
 use crate::reactor::replication::{ReplicationEvent, ReplicationSink};
+use crate::settings::LiveSettings;
 
 /// Larger chunk buffers are freed instead of being reused.
 const SPARE_BYTES_MAX: usize = 256 * 1024;
@@ -45,8 +46,8 @@ struct EventSender {
 
 impl EventQueue {
     /// Creates the queue and one sender for each core.
-    pub fn new(core_count: usize) -> io::Result<(EventQueue, Vec<Box<dyn ReplicationSink>>)> {
-        let (waker, barrier) = (Arc::new(Waker::new()?), Arc::new(WriteBarrier::new(core_count)));
+    pub fn new(core_count: usize, live: LiveSettings) -> io::Result<(EventQueue, Vec<Box<dyn ReplicationSink>>)> {
+        let (waker, barrier) = (Arc::new(Waker::new()?), Arc::new(WriteBarrier::new(core_count, live)));
         let (sender, receiver) = mpsc::channel();
         let (spares, returned): (Vec<_>, Vec<_>) = (0..core_count).map(|_| mpsc::channel()).unzip();
         let spares = spares.into_iter().map(|sender| (sender, Arc::default())).collect();
@@ -118,10 +119,12 @@ impl ReplicationSink for EventSender {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::{HostLimits, Loaded};
 
     #[test]
     fn a_burst_leaves_a_bounded_pool_of_buffers() {
-        let (queue, mut senders) = EventQueue::new(1).unwrap();
+        let host = HostLimits { memory_bytes: 1 << 30, clients_max: 100, cpus: 1 };
+        let (queue, mut senders) = EventQueue::new(1, LiveSettings::new(Loaded::default(), host)).unwrap();
         for _ in 0..2 {
             (0..100).for_each(|_| queue.recycle(0, Vec::with_capacity(SPARE_BYTES_MAX)));
             assert_eq!((0..100).map(|_| senders[0].spare().capacity()).sum::<usize>(), POOL_BYTES_MAX);
