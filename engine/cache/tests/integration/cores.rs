@@ -1,5 +1,7 @@
 //! Three cores give the same replies as one, for any sequence of commands.
 
+use cache::{CoreId, Now, Shards};
+
 use crate::rig::{Node, Rig};
 
 const CLIENTS: u64 = 4;
@@ -159,4 +161,21 @@ fn run(seed: u64) {
 #[test]
 fn three_cores_answer_as_one() {
     (0..SEEDS).for_each(run);
+}
+
+/// Otherwise one command could see some keys after a delayed flush, and others before it.
+#[test]
+fn borrowed_data_is_as_of_the_borrowers_time() {
+    let mut rig = Rig::on_cores(2);
+    (0..20).for_each(|key| rig.check(&[(&format!("SET {key} 1"), "+OK")]));
+    let node = rig.node();
+    let later = Now { unix_ms: node.now.unix_ms + 1, ..node.now };
+    node.each(|cache| cache.shards.set_flush_at_ms(Some(later.unix_ms)));
+    let key_count = |data: &Shards| data.stats().iter().map(|stats| stats.keys).sum::<u64>();
+    let lent = node.cache(CoreId(1)).shards.lend();
+    assert!(key_count(&lent) > 0);
+    let borrower = node.cache(CoreId(0));
+    borrower.begin_tick(later);
+    borrower.shards.add_borrowed(lent);
+    assert_eq!(borrower.shards.return_borrowed().map(|(_, data)| key_count(&data)).collect::<Vec<_>>(), [0]);
 }

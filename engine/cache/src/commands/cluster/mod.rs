@@ -917,6 +917,22 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn keys_are_served_until_the_lease_ends_and_no_longer() {
+        let mut rig = node(&two_primaries());
+        let clustering = rig.cache().cluster.clustering().expect("cluster mode is on").clone();
+        let until_us = rig.node().now.mono_us + 2000;
+        clustering.revoke();
+        clustering.extend_lease(until_us, 0);
+        rig.advance_ms(1);
+        rig.check(&[("SET bar 1", "+OK")]);
+        let has_lost = [until_us - 1, until_us].map(|now_us| rig.cache().cluster.has_lost_lease(now_us));
+        assert_eq!(has_lost, [false, true], "a tick that outlasts the lease must not reply");
+        rig.advance_ms(1);
+        let down = "-CLUSTERDOWN The cluster is down: this node cannot reach a majority";
+        rig.check(&[("GET bar", down), ("SET bar 2", down)]);
+    }
+
+    #[test]
     fn a_regained_slot_has_no_stale_keys() {
         let mut rig = node(&two_primaries());
         rig.check(&[("SET bar 1", "+OK"), ("SET {user1000} 3", "+OK")]);
