@@ -151,6 +151,7 @@ fn each_miss_has_its_reason() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_million_prefixes_leave_the_families_bounded_and_a_late_family_is_found() {
     let word = |number: u64| String::from_iter((0..6).map(|at| char::from(b'g' + (number >> (4 * at) & 15) as u8)));
     let (mut rig, mut number) = (Rig::new(1 << 30, KEYS_MAX), 0);

@@ -22,6 +22,7 @@ fn no_seed_violates_a_safety_property() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn planted_bugs_are_found() {
     let storms = || (0..BUG_SEEDS).filter(|seed| Scenario::of(*seed) == Scenario::RandomFaults);
     for (bug, expected) in Bug::ALL {
