@@ -41,10 +41,15 @@ jobs:
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           echo "RUSTUP_TOOLCHAIN=$version" >>"$GITHUB_ENV"
       - name: Run
+        # Less than the job's limit, so that the logs are still kept.
+        timeout-minutes: 170
         # As root, it can install packages, and test clusters in network namespaces.
         run: |
           read -ra areas <<<"$AREAS"
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" scripts/long-run --minutes 90 "${areas[@]}"
+      - name: Make root's files readable
+        if: failure()
+        run: sudo chmod -R a+rX target /tmp/pinion-endurance-* || true
       - name: Keep the logs and inputs of failures
         if: failure()
         uses: actions/upload-artifact@v7
@@ -52,4 +57,6 @@ jobs:
           name: failures-${{ strategy.job-index }}
           path: |
             target/long-run
+            target/tmp/pinion-*
+            /tmp/pinion-endurance-*
             */*/fuzz/artifacts
