@@ -99,7 +99,8 @@ impl Environment {
                         _ => Setting::nearest(&name),
                     };
                     warnings.extend(nearest.map(|nearest| {
-                        format!("{} is ignored; did you mean {}?", variable.escape_debug(), variable_of(nearest))
+                        let nearest = variable_of(nearest).replacen(PREFIX, prefix, 1);
+                        format!("{} is ignored; did you mean {nearest}?", variable.escape_debug())
                     }));
                     continue;
                 }
@@ -213,6 +214,10 @@ mod tests {
         assert_eq!(warnings, ["PINION_MAX_MEMORY is ignored; did you mean PINION_MAXMEMORY?"]);
         let (_, warnings) = read(&[("PINION_PASSWORD", "a"), ("PINION_CLUSTER_SERVICE_PORT", "6379")]).unwrap();
         assert_eq!(warnings, ["PINION_PASSWORD is ignored; did you mean PINION_REQUIREPASS?"]);
+        let (variables, mut warnings) = (vec![("PINION_DEFAULT_BINDD".into(), "::".into())], Vec::new());
+        let environment = Environment { variables, ..Environment::default() };
+        environment.defaults(&|_| Err(io::ErrorKind::NotFound.into()), &mut warnings).unwrap();
+        assert_eq!(warnings, ["PINION_DEFAULT_BINDD is ignored; did you mean PINION_DEFAULT_BIND?"]);
         let error = |variables| read(variables).unwrap_err();
         let both = error(&[("PINION_MASTERAUTH", "a"), ("PINION_MASTERAUTH_FILE", "secret")]);
         assert_eq!(both, "PINION_MASTERAUTH_FILE: PINION_MASTERAUTH is also set; remove one of the two");
