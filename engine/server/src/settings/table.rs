@@ -111,21 +111,21 @@ impl Setting {
 /// The edit distance, counting insertions, deletions, substitutions and swaps of adjacent letters.
 fn distance(from: &str, to: &str) -> usize {
     let (from, to) = (from.as_bytes(), to.as_bytes());
-    let mut rows = vec![(0..=to.len()).collect::<Vec<_>>()];
+    let at = |i: usize, j: usize| i * (to.len() + 1) + j;
+    let mut edits = Vec::with_capacity(at(from.len() + 1, 0));
+    edits.extend(0..=to.len());
     for i in 1..=from.len() {
-        let mut row = vec![i];
+        edits.push(i);
         for j in 1..=to.len() {
-            let above = &rows[i - 1];
-            let replaced = above[j - 1] + usize::from(from[i - 1] != to[j - 1]);
-            let mut best = replaced.min(above[j] + 1).min(row[j - 1] + 1);
+            let replaced = edits[at(i - 1, j - 1)] + usize::from(from[i - 1] != to[j - 1]);
+            let mut best = replaced.min(edits[at(i - 1, j)] + 1).min(edits[at(i, j - 1)] + 1);
             if i > 1 && j > 1 && from[i - 1] == to[j - 2] && from[i - 2] == to[j - 1] {
-                best = best.min(rows[i - 2][j - 2] + 1);
+                best = best.min(edits[at(i - 2, j - 2)] + 1);
             }
-            row.push(best);
+            edits.push(best);
         }
-        rows.push(row);
     }
-    rows[from.len()][to.len()]
+    edits[at(from.len(), to.len())]
 }
 
 /// Defines `Settings` from the cache's table, followed by the server's. The `@all` arm shows the syntax of both tables.
