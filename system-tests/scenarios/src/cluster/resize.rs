@@ -58,6 +58,11 @@ fn rebalance(run: &mut Run<'_>, drained: Option<&Member>, fault: &mut Fault) -> 
     run.until("the cluster accepts no plan", |run| {
         let text = make_plan(run, drained)?;
         plan = map::parse(&text).ok_or_else(|| io::Error::other(format!("invalid plan: {text}")))?;
+        // A primary gains no slots while it is flagged as failing, which a busy host can cause for a moment.
+        let stays = |member: &&Member| member.primary.is_none() && drained.is_none_or(|it| it.id != member.id);
+        if plan.iter().filter(stays).any(|primary| primary.slots.is_empty()) {
+            return Ok(false);
+        }
         began = run.traffic.clock.now();
         run.traffic.shared().redirects.clear();
         match run.nodes.call(0, &["PINION", "SET-NODES", &text]) {
