@@ -91,6 +91,16 @@ impl Nodes {
 
     /// Sends a command to a node and returns its string reply.
     pub fn call(&mut self, at: usize, args: &[&str]) -> io::Result<String> {
+        match self.call_once(at, args) {
+            // A primary whose lease lapses closes its connections. An operator would send the command again.
+            Err(error) if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+                self.call_once(at, args)
+            }
+            answer => answer,
+        }
+    }
+
+    fn call_once(&mut self, at: usize, args: &[&str]) -> io::Result<String> {
         let mut connection = self.connections[at].take().map_or_else(|| self.all[at].connect(), Ok)?;
         let text = connection.text(args);
         // The connection survives an error reply. After a timeout, a late reply would be mistaken for the next one.
