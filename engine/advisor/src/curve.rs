@@ -59,7 +59,12 @@ pub struct Curve {
 
 impl Curve {
     pub fn new(setup: &Setup) -> Curve {
-        let order = if setup.policy == Policy::NoEviction { Order::S3Fifo } else { setup.policy.order() };
+        let order = match setup.policy {
+            Policy::NoEviction => Order::S3Fifo,
+            // A miniature cannot tell a read from a change.
+            policy if !policy.counts_reads() => Order::Fifo,
+            policy => policy.order(),
+        };
         let ssd_bytes = if setup.ssd_bytes > 0 { setup.ssd_bytes } else { setup.maxmemory * SSD_FACTOR };
         let memory = memory_sizes(setup.maxmemory);
         let size = |at: usize| match at {

@@ -39,6 +39,14 @@ impl CommandError {
     pub const UNBLOCKED: CommandError = CommandError::text("UNBLOCKED client unblocked via CLIENT UNBLOCK");
     pub const NO_ROOM: CommandError = CommandError::text(OUT_OF_MEMORY);
 
+    /// The error for a value that is longer than `bytes_max`, which is an eighth of `maxmemory`.
+    #[cold]
+    pub fn too_long(bytes_max: usize) -> CommandError {
+        CommandError::new(format!(
+            "OOM command not allowed when a value exceeds {bytes_max} bytes, an eighth of 'maxmemory'."
+        ))
+    }
+
     /// An error with a static text.
     pub const fn text(text: &'static str) -> CommandError {
         CommandError(Cow::Borrowed(text))

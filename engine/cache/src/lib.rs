@@ -17,6 +17,7 @@
 //! - GET (hit and miss), an overwriting SET and INCR allocate nothing (`tests/integration/allocations.rs`).
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod acl;
 mod balance;
 mod cluster;
@@ -40,11 +41,14 @@ mod text;
 mod time;
 
 #[cfg(test)]
+mod access_tests;
+#[cfg(test)]
 #[path = "../tests/rig/mod.rs"]
 mod rig;
 
 use commands::SPECS;
 
+pub use accounts::{Account, AccountBytes, Accounts};
 pub use acl::{Acl, LineError, Login, NODE_USER, ProposedUsers, UserChange, Users};
 pub use balance::{Balance, Move, ShardLoad};
 pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, ReplicaProof, ViewStore};
@@ -52,9 +56,9 @@ pub use commands::load_functions;
 pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
 pub use dispatch::{
-    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, Job, JobState, LoadOutcome,
-    LoadedItem, Outcome, PartialValue, Prepared, PreviousPause, RemoteReply, ReplyMerge, Reroute, SCRIPT_QUEUE,
-    ScriptState, TaskResult, shard_count,
+    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, HeldCommands, Job, JobState,
+    LoadOutcome, LoadedItem, Outcome, PartialValue, Prepared, PreviousPause, RemoteReply, ReplyMerge, Reroute,
+    SCRIPT_QUEUE, ScriptState, TaskResult, shard_count,
 };
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{

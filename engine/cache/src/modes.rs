@@ -74,5 +74,7 @@ pub(crate) mod cache_mode {
         HOLDS_SLOTS = 26;
         /// The client being served has waited too long on an overloaded core, so expensive commands are rejected.
         SHEDDING = 27;
+        /// Some commands are held, because an account that they fill is full.
+        WAITS_FOR_MEMORY = 28;
     }
 }

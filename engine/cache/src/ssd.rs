@@ -32,6 +32,8 @@ pub struct DiskFetches {
     pub(crate) dropped_count: u64,
     /// The charged memory of the tiers and their indexes at the last sample, in bytes.
     pub(crate) held_bytes: usize,
+    /// The most that `held_bytes` can be.
+    pub(crate) held_bytes_max: usize,
     /// How long a job waits for its keys before it runs without them, in microseconds.
     pub(crate) timeout_us: u64,
 }
@@ -69,6 +71,7 @@ impl DiskFetches {
             // would be refused. What is not charged here still lowers the limit, as part of the resident memory.
             let buffer_bytes_max = (shards.memory().even_usable_bytes() / BUFFER_DIVISOR) as usize;
             self.held_bytes = tiers.held_bytes.min(buffer_bytes_max) + tiers.index_bytes;
+            self.held_bytes_max = buffer_bytes_max + tiers.index_bytes;
             let items = (0..DATABASE_COUNT).map(|database| shards.len(shards.keyspace(database))).sum();
             shards.set_window(items);
             self.dropped_count = tiers.stats.evicted + tiers.stats.displaced;

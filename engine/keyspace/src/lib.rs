@@ -37,7 +37,8 @@ mod values;
 
 pub use changes::{
     Change, Chunk, DEMOTION_MARK, Event, EventNames, EventSource, FrozenValue, Group, Interest, Lease, Notification,
-    Observers, QueuedInvalidation, ReadyKey, Recorder, TOMBSTONE_MS, WRAPPED_PREFIX, Waiter, store_command, tag_of,
+    ObserverBytes, Observers, QueuedInvalidation, ReadyKey, Recorder, TOMBSTONE_MS, WRAPPED_PREFIX, Waiter,
+    store_command, tag_of,
 };
 pub use cores::{CORES_MAX, CoreId, CoreSet, Duty};
 pub use random::Random;

@@ -86,6 +86,8 @@ pub(crate) struct Shared {
     pub feed: Feed,
     /// Keys that have no answer yet.
     pub waiting_count: AtomicUsize,
+    /// The memory of the objects in flight.
+    pub held_bytes: AtomicUsize,
     /// Separate from the other stats, so that a sender takes no lock.
     pub refused_count: AtomicU64,
     /// The circuit breaker is open.

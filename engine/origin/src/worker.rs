@@ -188,6 +188,11 @@ impl Client {
         self.shared.warm.notify_one();
     }
 
+    /// The memory of the objects in flight, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.shared.held_bytes.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// The totals of the template.
     pub fn stats(&self) -> Stats {
         let stats = self.shared.recorder.stats();

@@ -169,8 +169,6 @@ impl SimSettings {
             unsent_soft_bytes: self.unsent_soft.map(|(bytes, _)| bytes),
             unsent_soft_time: self.unsent_soft.map_or(Duration::ZERO, |(_, time)| time),
             protected_mode: true,
-            // A quarter of `maxmemory`, as in the real server's settings.
-            incoming_bytes_max: usize::try_from(self.memory_bytes / 4).expect("sizes fit"),
             requests: Limits { large_bytes_max: self.large_bytes_max, ..Limits::default() },
             memcache_requests: memcache::Limits {
                 item_bytes_max: ITEM_BYTES_MAX,

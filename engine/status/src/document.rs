@@ -147,6 +147,22 @@ pub struct Memory {
     pub hottest_key_requests: u64,
     /// `hotkeys-alert-threshold`.
     pub hot_key_threshold: u64,
+    /// The memory of the keys with their index, and free segments.
+    pub data_bytes: u64,
+    /// The memory that is not data.
+    pub accounts: Vec<MemoryAccount>,
+}
+
+/// A kind of memory that is not data.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemoryAccount {
+    /// As in INFO.
+    pub name: String,
+    /// What it holds.
+    pub bytes: u64,
+    /// What it may hold.
+    pub limit_bytes: u64,
 }
 
 /// Connections.

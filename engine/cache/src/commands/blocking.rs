@@ -38,12 +38,13 @@ fn block_on_keys(
     (keys, kind): (&[Arg<'_>], Type),
     until_us: Option<u64>,
     reply: &mut Reply<'_>,
-) -> Outcome {
+) -> Result<Outcome, CommandError> {
     if !cache.may_block() {
         reply.null_array();
-        return Outcome::Done;
+        return Ok(Outcome::Done);
     }
-    blocking::block(cache, call, BlockCondition::any(keys.iter().map(|key| key.bytes()), kind, until_us))
+    cache.check_blocking_room(call)?;
+    Ok(blocking::block(cache, call, BlockCondition::any(keys.iter().map(|key| key.bytes()), kind, until_us)))
 }
 
 /// Splits the arguments into the keys and the trailing timeout.
@@ -97,7 +98,7 @@ fn pop_element(cache: &mut Cache, call: &Call<'_>, side: Side, reply: &mut Reply
             return Ok(Outcome::Done);
         }
     }
-    Ok(block_on_keys(cache, call, (keys, Type::List), until_us, reply))
+    block_on_keys(cache, call, (keys, Type::List), until_us, reply)
 }
 
 pub(crate) const BLMPOP: Spec = Spec {
@@ -114,7 +115,7 @@ pub(crate) fn blmpop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let until_us = until_us(cache, call.arg(1))?;
     match list::pop_first(cache, call, 2, reply)? {
         (_, true) => Ok(Outcome::Done),
-        (keys, false) => Ok(block_on_keys(cache, call, (keys, Type::List), until_us, reply)),
+        (keys, false) => block_on_keys(cache, call, (keys, Type::List), until_us, reply),
     }
 }
 
@@ -161,7 +162,7 @@ fn move_element(
         reply.null();
         return Ok(Outcome::Done);
     }
-    Ok(block_on_keys(cache, call, (&call.args_from(1)[..1], Type::List), until_us, reply))
+    block_on_keys(cache, call, (&call.args_from(1)[..1], Type::List), until_us, reply)
 }
 
 pub(crate) const BZPOPMIN: Spec = Spec {
@@ -208,7 +209,7 @@ fn pop_member(
             return Ok(Outcome::Done);
         }
     }
-    Ok(block_on_keys(cache, call, (keys, Type::SortedSet), until_us, reply))
+    block_on_keys(cache, call, (keys, Type::SortedSet), until_us, reply)
 }
 
 pub(crate) const BZMPOP: Spec = Spec {
@@ -225,7 +226,7 @@ pub(crate) fn bzmpop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let until_us = until_us(cache, call.arg(1))?;
     match zset::pop_first(cache, call, 2, reply)? {
         (_, true) => Ok(Outcome::Done),
-        (keys, false) => Ok(block_on_keys(cache, call, (keys, Type::SortedSet), until_us, reply)),
+        (keys, false) => block_on_keys(cache, call, (keys, Type::SortedSet), until_us, reply),
     }
 }
 

@@ -61,7 +61,7 @@ pub(crate) const SSUBSCRIBE: Spec = Spec {
 };
 
 pub(crate) fn subscribe(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-    cache.check_room()?;
+    cache.check_subscription_room()?;
     Ok(pubsub::subscribe(cache, call.client, call.command, kind_of(call.command), call.args_from(1)))
 }
 

@@ -417,7 +417,7 @@ mod tests {
     fn an_oversized_request_aborts_the_transaction() {
         let mut rig = Rig::new();
         rig.check(&[("MULTI", "+OK"), ("SET a 1", "+QUEUED")]);
-        assert_eq!(rig.refuse_oversized(), OUT_OF_MEMORY);
+        assert!(rig.refuse_oversized().starts_with("-OOM command not allowed when a value exceeds 8 bytes"));
         rig.check(&[("SET b 1", "+QUEUED"), ("EXEC", ABORTED), ("EXISTS a b", ":0")]);
         rig.check(&[("CLIENT REPLY SKIP", "")]);
         assert_eq!(rig.refuse_oversized(), "");

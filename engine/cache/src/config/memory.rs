@@ -72,20 +72,25 @@ impl Kind for Memory {
     }
 }
 
-/// The kind of `maxmemory`: a size, 0, or a share of the host's memory such as `75%`.
+/// The kind of a memory limit: a size, 0, or a share of the host's memory such as `75%`.
 ///
 /// A share is stored as `MEMORY_BYTES_MAX` plus its percentage, until `memory_share` resolves it.
-pub struct MemoryLimit;
+pub struct MemoryLimit {
+    /// The smallest size other than 0.
+    pub bytes_min: u64,
+}
 
 impl MemoryLimit {
-    const SIZE: Memory = Memory { range: 1..=MEMORY_BYTES_MAX, zero: true };
+    fn size(&self) -> Memory {
+        Memory { range: self.bytes_min..=MEMORY_BYTES_MAX, zero: true }
+    }
 }
 
 impl Kind for MemoryLimit {
     type Value = u64;
 
     fn parse(&self, text: &str) -> Result<u64, InvalidValue> {
-        let Some(percent) = text.strip_suffix('%') else { return MemoryLimit::SIZE.parse(text) };
+        let Some(percent) = text.strip_suffix('%') else { return self.size().parse(text) };
         match parse_unsigned(percent, 1, 100) {
             Ok(percent) => Ok(MEMORY_BYTES_MAX + percent),
             Err(_) => Err(InvalidValue::new("a percentage must be a whole number from 1 to 100", "for example, 75%")),
@@ -97,7 +102,7 @@ impl Kind for MemoryLimit {
     }
 
     fn placeholder(&self) -> &'static str {
-        MemoryLimit::SIZE.placeholder()
+        self.size().placeholder()
     }
 
     fn form(&self) -> Form {
@@ -105,11 +110,11 @@ impl Kind for MemoryLimit {
     }
 
     fn range(&self) -> String {
-        MemoryLimit::SIZE.range()
+        self.size().range()
     }
 
     fn example(&self) -> String {
-        MemoryLimit::SIZE.example()
+        self.size().example()
     }
 }
 
@@ -177,10 +182,13 @@ mod tests {
     fn kubernetes_units_fractions_and_shares_parse() {
         let sizes = ["64Mi", "64MiB", "0.5gb", "1.5k", "0.999999Ti", "2t"].map(|text| parse_bytes(text).unwrap());
         assert_eq!(sizes, [64 * MIB, 64 * MIB, 512 * MIB, 1500, 1_099_510_528_264, 2_000_000_000_000]);
-        let share = MemoryLimit.parse("75%").unwrap();
-        assert_eq!((MemoryLimit.show(&share).as_str(), memory_share(share, 2000)), ("75%", Some(1500)));
+        let share = MemoryLimit { bytes_min: 1 }.parse("75%").unwrap();
+        assert_eq!(
+            (MemoryLimit { bytes_min: 1 }.show(&share).as_str(), memory_share(share, 2000)),
+            ("75%", Some(1500))
+        );
         assert_eq!(memory_share(MEMORY_BYTES_MAX, 2000), None);
-        assert!(["0%", "101%", "7.5%", "%"].iter().all(|text| MemoryLimit.parse(text).is_err()));
+        assert!(["0%", "101%", "7.5%", "%"].iter().all(|text| MemoryLimit { bytes_min: 1 }.parse(text).is_err()));
     }
 
     #[test]

@@ -108,6 +108,29 @@ impl CacheSettings {
         if self.maxmemory == 0 { host_memory_bytes } else { self.maxmemory }
     }
 
+    /// The effective `script-memory-limit`, in bytes.
+    pub fn script_limit(&self, host_memory_bytes: u64) -> u64 {
+        /// The default is this fraction of `maxmemory`, but enough for scripts that read tens of megabytes.
+        const DIVISOR: u64 = 8;
+        const WANTED_BYTES_MIN: u64 = 128 << 20;
+        /// It is lowered to this fraction of the host's remaining memory, in which `script_bytes_max` then fits.
+        const REST_DIVISOR: u64 = 4;
+        const BYTES_MIN: u64 = 4 << 20;
+        let limit = self.memory_limit(host_memory_bytes);
+        let wanted = (limit / DIVISOR).max(WANTED_BYTES_MIN);
+        match (self.script_memory_limit, host_memory_bytes.saturating_sub(limit)) {
+            (0, 0) => wanted,
+            (0, rest) => wanted.min(rest / REST_DIVISOR).max(BYTES_MIN),
+            (bytes, _) => bytes,
+        }
+    }
+
+    /// The most memory that scripts take: a script that has written, and loaded and cached code.
+    pub fn script_bytes_max(&self, host_memory_bytes: u64) -> u64 {
+        let limit = self.script_limit(host_memory_bytes);
+        2 * limit + limit / 2 + limit / 8
+    }
+
     #[inline]
     pub(crate) fn hash_packing(&self) -> PackingLimits {
         packing(self.hash_max_listpack_entries, self.hash_max_listpack_value, 0)

@@ -21,7 +21,7 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
     "Memory" {
         /// Memory limit of the whole process; at least 32mb at startup. A percentage, such as 75%, is a share of the
         /// memory that the host or its cgroup allows; 0 uses half of it.
-        maxmemory: u64 = "0" in MemoryLimit, AnyTime;
+        maxmemory: u64 = "0" in MemoryLimit { bytes_min: 1 }, AnyTime;
 
         /// How keys are chosen for eviction when maxmemory is reached.
         maxmemory_policy: Policy = "allkeys-s3fifo" in Choice::<Policy>::new(), AnyTime;
@@ -93,8 +93,9 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         script_declared_keys: bool = "no" in YesNo, AnyTime;
 
         /// Memory that one script may use, in addition to maxmemory; twice as much once it has written. Half of it
-        /// also limits loaded scripts and functions. 0 uses an eighth of maxmemory, but at least 128mb.
-        script_memory_limit: u64 = "0" in Memory { range: MIB..=MEMORY_BYTES_MAX, zero: true }, AnyTime;
+        /// also limits loaded scripts and functions. It can be a percentage, like maxmemory. 0 uses an eighth of
+        /// maxmemory or 128mb, whichever is more, but at most a quarter of what the host allows beyond maxmemory.
+        script_memory_limit: u64 = "0" in MemoryLimit { bytes_min: MIB }, AnyTime;
     }
 
     "Snapshots" {

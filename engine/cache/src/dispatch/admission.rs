@@ -62,7 +62,7 @@ pub(super) enum Denial {
     Busy,
     /// The command is expensive, and its client has waited too long on an overloaded core.
     Overloaded,
-    /// The request must wait for a pause to end, or for a script.
+    /// The request must wait for a pause to end, for a script, or for memory.
     Held,
 }
 
@@ -160,7 +160,7 @@ pub(super) fn deny(cache: &mut Cache, cx: Context<'_>, denial: Denial, reply: &m
 
 /// True if a held request must keep waiting.
 pub(super) fn is_still_held(cache: &Cache, cx: Context<'_>) -> bool {
-    Flags::of(cache, cx).is_some_and(|flags| is_paused(cache, flags))
+    Flags::of(cache, cx).is_some_and(|flags| is_paused(cache, flags) || cache.waits_for_memory(flags.any))
         || cache.shards.busy() == Busy::Held
         || is_slot_held(cache, cx)
 }
@@ -376,7 +376,7 @@ fn check_not_held(cache: &Cache, flags: Flags) -> Result<(), Denial> {
     if cache.modes.any(cache_mode::BUSY) && flags.own & flag::ALLOW_BUSY == 0 {
         return Err(if cache.shards.busy() == Busy::Held { Denial::Held } else { Denial::Busy });
     }
-    if is_paused(cache, flags) { Err(Denial::Held) } else { Ok(()) }
+    if is_paused(cache, flags) || cache.waits_for_memory(flags.any) { Err(Denial::Held) } else { Ok(()) }
 }
 
 /// A transaction is rejected as a whole, at EXEC.

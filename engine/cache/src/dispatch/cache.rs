@@ -19,6 +19,8 @@ use keyspace::{Busy, Change, CoreId, EventNames, Lendable, Routing, Shards};
 use l1::{Item, MemoryBudget, MemoryOptions};
 use protocol::Reply;
 
+use super::HeldCommands;
+use crate::accounts::Accounts;
 use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
 use crate::config::{CacheSettings, Config};
@@ -135,6 +137,9 @@ pub struct Cache {
     pub(crate) effects: Effects,
     /// Memory held by all transactions and watches, in bytes.
     pub(crate) transaction_bytes: usize,
+    /// The memory that is not data.
+    pub accounts: Accounts,
+    pub(super) held_commands: HeldCommands,
     /// Whether the running script or transaction may use memory.
     pub(crate) verdict: Verdict,
     /// The id of the real client while `ClientIndex::PROXY` runs a command on its behalf, for example for a script or
@@ -206,6 +211,8 @@ impl Cache {
             cluster: LocalNode::default(),
             effects: Effects::default(),
             transaction_bytes: 0,
+            accounts: Accounts::default(),
+            held_commands: HeldCommands::None,
             verdict: Verdict::None,
             proxied_id: 0,
             script_caller: None,
@@ -345,7 +352,15 @@ impl Cache {
     /// Applies a change to an item.
     #[inline]
     pub(crate) fn commit(&mut self, change: Change<'_>) -> Result<bool, CommandError> {
-        Ok(self.shards.commit(change)?)
+        let value_bytes = if let Change::Put { put, .. } = &change { put.value.len() } else { 0 };
+        self.shards.commit(change).map_err(|_| self.refusal_of(value_bytes))
+    }
+
+    /// The error for a value that was refused for lack of memory.
+    #[cold]
+    fn refusal_of(&self, value_bytes: usize) -> CommandError {
+        let bytes_max = self.value_bytes_max();
+        if value_bytes > bytes_max { CommandError::too_long(bytes_max) } else { CommandError::NO_ROOM }
     }
 
     /// True if shards are to be moved between cores by load; see `Balance`.
@@ -366,6 +381,15 @@ impl Cache {
             None => self.statistics.counters.keyspace_misses += 1,
         }
         item
+    }
+
+    /// Counts an access to a key that a write command has looked at. A change counts by itself.
+    /// Returns whether the key exists.
+    pub(crate) fn touch(&mut self, key: &Key<'_>) -> bool {
+        match self.read_modes.any(read_mode::NO_TOUCH) {
+            true => self.shards.peek(key).is_some(),
+            false => self.shards.get(key).is_some(),
+        }
     }
 
     /// Looks a key up and counts a hit or miss, but no access.

@@ -102,7 +102,7 @@ impl Cache {
             EditOp::Remove(_) | EditOp::Expire { .. } | EditOp::Purge | EditOp::Cut(_) => None,
         };
         if longest.is_some_and(|bytes| bytes > self.value_bytes_max()) && !self.shards.memory().is_in_operation() {
-            return Err(CommandError::NO_ROOM);
+            return Err(CommandError::too_long(self.value_bytes_max()));
         }
         let edit = Edit::new(kind, op, self.now.unix_ms, packing_limits(self, kind));
         self.commit(Change::Edit { key: *key, edit: &edit })?;

@@ -50,12 +50,22 @@ impl Cache {
         }
     }
 
-    /// Rejects a request that the parser dropped because its value does not fit in memory.
+    /// Rejects a request that the parser dropped because it exceeds one of these limits on a value and on a whole
+    /// request.
     #[cold]
-    pub fn refuse_oversized(&mut self, client: ClientIndex, reply: &mut Reply<'_>) {
+    pub fn refuse_oversized(
+        &mut self,
+        client: ClientIndex,
+        [value_bytes_max, request_bytes_max]: [usize; 2],
+        reply: &mut Reply<'_>,
+    ) {
+        let error = CommandError::new(format!(
+            "OOM command not allowed when a value exceeds {value_bytes_max} bytes or a request exceeds \
+             {request_bytes_max} bytes; raise 'maxmemory' or 'client-query-buffer-limit'."
+        ));
         let start = reply.mark();
         self.clients.get_mut(client).abort_transaction();
-        self.reply_error(&CommandError::NO_ROOM, reply);
+        self.reply_error(&error, reply);
         let session = self.clients.get_mut(client);
         if session.modes() & (mode::SILENT | mode::SKIP_NEXT) != 0 {
             session.set_mode(mode::SKIP_NEXT, false);

@@ -64,6 +64,12 @@ impl Cache {
         partial.decoder = (!partial.is_too_large).then_some(decoder);
     }
 
+    /// The longest string that is loaded. It is far above the limit for clients, because `maxmemory` may have been
+    /// higher when the string was written.
+    pub fn loaded_bytes_max(&self) -> usize {
+        usize::try_from(self.shards.memory().limit() / 4 * 3).unwrap_or(usize::MAX)
+    }
+
     /// Stores a loaded key, replacing any existing value. The key's shard must be here.
     pub fn load(&mut self, partial: &mut PartialValue, database: usize, item: LoadedItem<'_>) -> LoadOutcome {
         let LoadedItem { key, expires_at_ms, notes, value } = item;
@@ -82,7 +88,7 @@ impl Cache {
         }
         let built = match feed(self, decoder, value, now_ms).finish() {
             None => return LoadOutcome::Unreadable,
-            Some(Built::String(bytes)) if bytes.len() > self.value_bytes_max() => {
+            Some(Built::String(bytes)) if bytes.len() > self.loaded_bytes_max() => {
                 return LoadOutcome::ValueTooLong(bytes.len());
             }
             Some(built) => built,

@@ -7,7 +7,7 @@ use crate::dispatch::{
     Cache, access, admission, blocking, hotkeys, notifications, origin, pubsub, role, slots, ssd, tracking,
     tracking_sync,
 };
-use crate::stats::{CommandLog, Event, Incident, LogKind};
+use crate::stats::{Event, Incident, LogKind};
 
 /// The interval between calls of `Cache::sample`.
 const SAMPLE_EVERY_US: u64 = 100_000;
@@ -15,6 +15,7 @@ const SAMPLE_EVERY_US: u64 = 100_000;
 impl Cache {
     /// Does a bounded amount of expiry, eviction and lazy freeing. True if there is more to do right now.
     pub fn maintain(&mut self) -> bool {
+        super::accounts::shrink_full(self);
         if self.pause.is_some() || self.shards.busy() != Busy::No || self.cluster.is_handing_over() {
             return false;
         }
@@ -59,27 +60,6 @@ impl Cache {
             return None;
         }
         self.shards.next_maintenance_ms()
-    }
-
-    /// Sets the memory used outside of the cache, mainly connection buffers, in bytes. It counts towards the limit.
-    pub fn charge(&mut self, other_bytes: u64) {
-        let own_bytes = self.transaction_bytes
-            + self.command_logs.iter().map(CommandLog::held_bytes).sum::<usize>()
-            + self.fetches.held_bytes
-            + self.blocked.held_bytes
-            + self.pubsub.held_bytes()
-            + self.key_state_bytes()
-            + self.primary_role.held_bytes() / self.shards.core_count();
-        self.shards.memory_mut().charge(other_bytes + own_bytes as u64);
-    }
-
-    /// The memory of state about keys outside the stores: observers, hot keys, their copies and the prefetch table.
-    #[inline]
-    pub(super) fn key_state_bytes(&self) -> usize {
-        self.shards.observers.observer_bytes()
-            + self.hot.held_bytes()
-            + self.copies.held_bytes()
-            + self.predictor.as_ref().map_or(0, |it| it.successors.held_bytes() / self.shards.core_count())
     }
 
     /// Samples rates and shared state. Call every 100 ms, after updating the process information.

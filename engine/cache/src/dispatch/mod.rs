@@ -8,6 +8,7 @@
 //! several of them, or several cores, are functions here. The commands are built on top of this module.
 
 pub(crate) mod access;
+mod accounts;
 mod admission;
 mod apply;
 mod attachment;
@@ -55,6 +56,7 @@ mod tracking_sync;
 pub(crate) mod transaction;
 pub(crate) mod views;
 
+pub use self::accounts::HeldCommands;
 pub use self::attachment::Attachment;
 pub(crate) use self::blocking::{BlockCondition, BlockedClients, BlockedCommand};
 pub use self::cache::{Cache, CacheOptions, shard_count};

@@ -219,7 +219,8 @@ pub(super) fn route_message(
     if count > 0 {
         let slot = cache.shards.place(&channel.bytes).slot;
         let origin = cache.shards.core();
-        let message = Arc::new(Published { kind, channel, slot, payload: payload(), origin, cores });
+        let message =
+            Arc::new(Published { kind, channel, slot, payload: payload(), origin, cores, receiver_count: count });
         let home = home_of(cache, &message);
         if home == origin {
             sequence(cache, message);

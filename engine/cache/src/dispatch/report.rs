@@ -39,7 +39,8 @@ impl Cache {
                 .observers
                 .blocking_keys(|waiter| blocking::is_blocked_in(waiter, Command::Xreadgroup))
                 as u64,
-            key_state_bytes: self.key_state_bytes() as u64,
+            accounts: self.accounts.own,
+            account_bounds: self.accounts.bounds,
             script_bytes: self.scripts.used_bytes().0 as u64,
             function_bytes: self.scripts.used_bytes().1 as u64,
             pubsub_clients,

@@ -45,7 +45,7 @@ impl Cache {
         let (mut bytes, value_bytes_max) = (0, self.value_bytes_max());
         for (key, value) in pairs {
             if value.bytes().len() > value_bytes_max {
-                return Err(CommandError::NO_ROOM);
+                return Err(CommandError::too_long(value_bytes_max));
             }
             bytes += self.shards.cost_of(key.len(), value.bytes().len());
         }

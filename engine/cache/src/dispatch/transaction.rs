@@ -76,13 +76,14 @@ fn begin_watch(cache: &mut Cache, key: &Key<'_>) -> WatchedState {
 
 fn add(cache: &mut Cache, client: ClientIndex, watch: Watch) {
     cache.transaction_bytes += watch.held_bytes();
+    cache.clients.get_mut(client).watch_bytes += watch.held_bytes();
     cache.clients.get_mut(client).watches.insert_unique(watch.place.hash, watch, |watch| watch.place.hash);
 }
 
 /// Removes the watches from a client's session, without ending them.
 pub(super) fn take_watches(cache: &mut Cache, client: ClientIndex) -> HashTable<Watch> {
     let watches = std::mem::take(&mut cache.clients.get_mut(client).watches);
-    cache.transaction_bytes -= watches.iter().map(Watch::held_bytes).sum::<usize>();
+    cache.transaction_bytes -= std::mem::take(&mut cache.clients.get_mut(client).watch_bytes);
     watches
 }
 
@@ -94,8 +95,9 @@ pub(super) fn adopt(
     watches: HashTable<Watch>,
 ) {
     cache.transaction_bytes += transaction.as_ref().map_or(0, Transaction::held_bytes);
-    cache.transaction_bytes += watches.iter().map(Watch::held_bytes).sum::<usize>();
     let session = cache.clients.get_mut(client);
+    session.watch_bytes = watches.iter().map(Watch::held_bytes).sum();
+    cache.transaction_bytes += session.watch_bytes;
     session.watches = watches;
     transaction.into_iter().for_each(|transaction| session.set_transaction(transaction));
 }

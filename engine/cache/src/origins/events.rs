@@ -132,6 +132,16 @@ impl Flights {
         self.has_origins | !self.watched.is_empty() | !self.pending.is_empty()
     }
 
+    /// The memory of the objects that are on their way from or to any origin, in bytes.
+    pub(crate) fn fetching_bytes(&self) -> usize {
+        self.sources.iter().map(|source| source.database.held_bytes()).sum()
+    }
+
+    /// True if some keys come from an origin.
+    pub fn has_sources(&self) -> bool {
+        !self.sources.is_empty()
+    }
+
     /// Subscribes this core to the completion of a flight.
     pub(crate) fn watch(&mut self, now: Now, flight: &Arc<Flight>) -> FlightId {
         let Flights { watched, client_flights, watched_us, mailbox, .. } = self;

@@ -25,6 +25,11 @@ pub trait Database: Send + Sync {
 
     /// The last slow queries, newest first.
     fn slow_queries(&self) -> Vec<SlowQuery>;
+
+    /// The memory of the objects in flight, in bytes. Cheap, and takes no lock.
+    fn held_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// An entry of the slow query log.

@@ -104,6 +104,8 @@ struct Shared {
     is_last: AtomicBool,
     /// The snapshot in progress is for replicas, not for the snapshot file.
     is_for_replicas: AtomicBool,
+    /// The bytes that all snapshots have written.
+    written_bytes: AtomicU64,
     stats: Mutex<SaveStats>,
     /// The change counter of each core.
     changes: [AtomicU64; CORES_MAX],
@@ -126,6 +128,7 @@ impl Default for SaveState {
             is_loading: AtomicBool::new(false),
             is_last: AtomicBool::new(false),
             is_for_replicas: AtomicBool::new(false),
+            written_bytes: AtomicU64::new(0),
             stats: Mutex::default(),
             changes: std::array::from_fn(|_| AtomicU64::new(0)),
             reloads: Mutex::default(),
@@ -218,6 +221,16 @@ impl SaveState {
         }
         // Stored last, so that a thread that sees no snapshot in progress also sees the outcome.
         self.0.current.store(0, Ordering::Release);
+    }
+
+    /// Counts bytes of a snapshot that its file or its replicas have taken.
+    pub fn count_written(&self, bytes: usize) {
+        self.0.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// The sum of all `count_written`.
+    pub fn written_bytes(&self) -> u64 {
+        self.0.written_bytes.load(Ordering::Relaxed)
     }
 
     /// True if the last save failed.

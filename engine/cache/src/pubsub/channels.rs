@@ -75,9 +75,18 @@ pub struct Published {
     pub(crate) slot: u16,
     pub(crate) payload: Bytes,
     /// The publisher's core.
-    pub(crate) origin: CoreId,
+    pub origin: CoreId,
     /// The cores of the subscribers that the publisher counted.
     pub(crate) cores: CoreSet,
+    /// The number of those subscribers.
+    pub receiver_count: usize,
+}
+
+impl Published {
+    /// The size of its channel and payload.
+    pub fn content_bytes(&self) -> usize {
+        self.channel.bytes.len() + self.payload.len()
+    }
 }
 
 impl PubSub {

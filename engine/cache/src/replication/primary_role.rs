@@ -226,6 +226,10 @@ struct Shared {
     /// An AOF rewrite was requested.
     wants_rewrite: AtomicBool,
     held_bytes: AtomicUsize,
+    /// The bound of the replication account; 0 until a core has set it.
+    stream_bytes_max: AtomicU64,
+    /// Writes wait for a replica.
+    is_stream_full: AtomicBool,
     sync_full: AtomicU64,
     sync_partial_ok: AtomicU64,
     sync_partial_err: AtomicU64,
@@ -300,11 +304,36 @@ impl PrimaryRole {
     }
 
     /// Publishes the current status. `good_replicas` counts the replicas that have acknowledged recently.
-    pub fn set_stats(&self, stats: PrimaryStats, good_replicas: usize, held_bytes: usize) {
+    pub fn set_stats(&self, stats: PrimaryStats, good_replicas: usize) {
         self.0.has_aof_failed.store(stats.aof.failure.is_some(), Ordering::Release);
         *self.lock() = stats;
         self.0.good_replicas.store(good_replicas, Ordering::Release);
-        self.0.held_bytes.store(held_bytes, Ordering::Relaxed);
+    }
+
+    /// Publishes the memory of the stream, and whether writes have to wait for a replica.
+    pub fn set_stream_usage(&self, held_bytes: usize, is_full: bool) {
+        // Most calls change nothing, and a store would take the cache line away from the cores.
+        if (self.held_bytes(), self.is_stream_full()) != (held_bytes, is_full) {
+            self.0.held_bytes.store(held_bytes, Ordering::Relaxed);
+            self.0.is_stream_full.store(is_full, Ordering::Relaxed);
+        }
+    }
+
+    /// See `set_stream_usage`.
+    pub fn is_stream_full(&self) -> bool {
+        self.0.is_stream_full.load(Ordering::Relaxed)
+    }
+
+    /// Sets how much memory the stream may take.
+    pub(crate) fn set_stream_bytes_max(&self, bytes: u64) {
+        if self.0.stream_bytes_max.load(Ordering::Relaxed) != bytes {
+            self.0.stream_bytes_max.store(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// How much memory the stream may take, in bytes.
+    pub fn stream_bytes_max(&self) -> u64 {
+        Some(self.0.stream_bytes_max.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX)
     }
 
     /// Declares that the runtime supports replicas.

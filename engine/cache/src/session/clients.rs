@@ -122,6 +122,8 @@ pub struct Session {
     was_unblocked: Option<UnblockReason>,
     /// The watched keys.
     pub(crate) watches: HashTable<Watch>,
+    /// The memory of `watches`.
+    pub(crate) watch_bytes: usize,
     /// The client runs MONITOR.
     pub(crate) is_monitor: bool,
     /// Its pub/sub subscriptions.
@@ -227,6 +229,11 @@ impl Session {
     #[inline]
     pub(crate) fn is_no_touch(&self) -> bool {
         self.modes & mode::NO_TOUCH != 0
+    }
+
+    /// The memory of its open transaction and of its watches, in bytes.
+    pub(crate) fn transaction_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |transaction| transaction.held_bytes()) + self.watch_bytes
     }
 
     /// The slots of the keys that it watches.
@@ -558,6 +565,7 @@ impl Clients {
             waiting: None,
             was_unblocked: None,
             watches: HashTable::new(),
+            watch_bytes: 0,
             is_monitor: false,
             subscriptions: Subscriptions::default(),
             tracking: None,

@@ -277,6 +277,28 @@ pub(crate) fn usages(spec: &Spec) -> Vec<String> {
     }
 }
 
+/// The required arguments of a command, with `key` for each key and the lowest useful number for each value.
+#[cfg(test)]
+pub(crate) fn example(spec: &Spec, key: &mut dyn FnMut() -> &'static str) -> Vec<&'static str> {
+    fn add(argument: &Argument, key: &mut dyn FnMut() -> &'static str, words: &mut Vec<&'static str>) {
+        if argument.flags & flag::OPTIONAL != 0 {
+            return;
+        }
+        words.extend(Some(argument.token).filter(|token| !token.is_empty()));
+        match argument.kind {
+            Kind::Key => words.push(key()),
+            Kind::UnixTime => words.push("4000000000000"),
+            Kind::Text | Kind::Integer | Kind::Double | Kind::Pattern => words.push("1"),
+            Kind::PureToken => {}
+            Kind::OneOf => add(&argument.arguments[0], key, words),
+            Kind::Block => argument.arguments.iter().for_each(|part| add(part, key, words)),
+        }
+    }
+    let mut words = Vec::from_iter(spec.name.split('|'));
+    parse(spec.syntax).iter().for_each(|argument| add(argument, key, &mut words));
+    words
+}
+
 fn joined(arguments: &[Argument], between: &str, write: fn(&Argument) -> String) -> String {
     arguments.iter().map(write).collect::<Vec<String>>().join(between)
 }

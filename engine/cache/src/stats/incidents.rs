@@ -13,7 +13,7 @@ pub enum Incident {
     WrongPassword,
     /// A write was rejected with `-OOM` because memory is full. There is no example.
     MemoryFull,
-    /// A request was rejected with `-OOM` because it is too large, or too many others are in flight.
+    /// A request was rejected with `-OOM` because it is too large.
     RequestTooLong,
     /// A connection was rejected because of `maxclients`.
     TooManyClients,
@@ -25,6 +25,10 @@ pub enum Incident {
     AcceptFailed,
     /// A client was disconnected because it was not reading and the total output buffer limit was reached.
     OutputBuffersFull,
+    /// A client was disconnected because its incomplete request held memory that others were waiting for.
+    StalledRequest,
+    /// Writes have waited for memory. The example is the name of the full account.
+    WritesWait,
     /// A client was disconnected because it uses memcached's binary protocol.
     BinaryMemcache,
     /// A client was disconnected because it started a TLS handshake on a plain port.
@@ -49,7 +53,7 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 18] = [
+    pub const ALL: [Incident; 20] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -58,6 +62,8 @@ impl Incident {
         Incident::OutputLimit,
         Incident::AcceptFailed,
         Incident::OutputBuffersFull,
+        Incident::StalledRequest,
+        Incident::WritesWait,
         Incident::BinaryMemcache,
         Incident::Tls,
         Incident::TlsFailed,

@@ -2,7 +2,8 @@
 
 use keyspace::{CoreId, LargeKey};
 
-use super::{CommandLogEntry, DurationBuckets, HotKey, ReplicationReport, Report};
+use super::{CommandLogEntry, DurationBuckets, HotKey, Report};
+use crate::accounts::Account;
 use crate::spec::Command;
 
 /// Buckets of the batch size histogram. Bucket `i` counts batches of at least 2^i and fewer than 2^(i+1) requests.
@@ -24,13 +25,10 @@ pub struct Placement {
 }
 
 impl Report {
-    /// Memory of client buffers and requests in flight, in bytes. It is computed as `usage.other_bytes` minus the
-    /// memory of the SSD tier, of state about keys, and of replication.
+    /// Memory of client buffers and requests in flight, in bytes.
     pub fn client_bytes(&self) -> u64 {
-        let tiers = self.tiers.unwrap_or_default();
-        let of_others = (tiers.held_bytes + tiers.index_bytes) as u64 + self.key_state_bytes;
-        let ReplicationReport { backlog_bytes, replica_buffer_bytes, aof_buffer_bytes, .. } = self.replication;
-        self.usage.other_bytes.saturating_sub(of_others + backlog_bytes + replica_buffer_bytes + aof_buffer_bytes)
+        use Account::{Messages, Pending, RemovedValues, Replies, Requests, Subscriptions};
+        [Requests, Replies, Messages, RemovedValues, Pending, Subscriptions].map(|it| self.accounts[it]).iter().sum()
     }
 }
 

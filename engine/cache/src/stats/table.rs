@@ -17,6 +17,7 @@ use l1::{LagHistogram, Usage};
 use super::merge::{self, first, max, sum, sum_each};
 use super::schema::define_stats;
 use super::{BATCH_SIZES, CommandReport, CoreReport, DatabaseReport, DurationBuckets, Durations, Placement};
+use crate::accounts::AccountBytes;
 use crate::spec::Command;
 
 define_stats! {
@@ -48,8 +49,10 @@ define_stats! {
         usage: Usage = merge::usage;
         /// Lua memory of scripts, in bytes.
         script_bytes: u64 = sum;
-        /// Memory of tombstones, leases, the prefetch table and other state about keys, in bytes. It outlasts clients.
-        key_state_bytes: u64 = sum;
+        /// The memory that is not data.
+        accounts: AccountBytes = AccountBytes::add;
+        /// The bounds of the accounts, which are process-wide.
+        account_bounds: AccountBytes = first;
         /// Lua memory of functions, in bytes.
         function_bytes: u64 = sum;
         /// Connected clients.
@@ -189,8 +192,12 @@ define_stats! {
         output_pauses: u64 = sum;
         /// Times that a paused client was resumed because it had stalled, possibly in the middle of a long pipeline.
         stalled_resumes: u64 = sum;
-        /// Clients disconnected because they were not reading and the total output buffer limit was reached.
+        /// Clients disconnected because they had stalled while they held memory that others needed.
         evicted_clients: u64 = sum, info("stats", "evicted_clients"), metric("pinion_evicted_clients_total");
+        /// Times that a client's large request waited for memory.
+        request_waits: u64 = sum, info("stats", "pinion_request_waits"), metric("pinion_request_waits_total");
+        /// Time for which writes or publishers waited for memory, on the core with the most.
+        write_wait_us: u64 = max, info("stats", "pinion_write_wait_us"), metric("pinion_write_wait_seconds_total");
         /// Clients disconnected by the idle timeout.
         idle_closes: u64 = sum;
         /// Times that the provided buffers ran out.

@@ -56,9 +56,12 @@ fn a_full_cache_evicts_and_accepts_writes() {
 fn a_value_that_can_never_fit_is_refused() {
     let mut rig = small("allkeys-s3fifo");
     let huge = "x".repeat(rig.cache().value_bytes_max() + 1);
-    rig.check(&[("SET k old", "+OK"), (&format!("SET k {huge}"), OUT_OF_MEMORY), ("GET k", "'old'")]);
-    rig.check(&[(&format!("APPEND k {huge}"), OUT_OF_MEMORY), ("GET k", "'old'")]);
-    rig.check(&[(&format!("MSET k new other {huge}"), OUT_OF_MEMORY), ("GET k", "'old'")]);
+    let error =
+        &format!("-OOM command not allowed when a value exceeds {} bytes, an eighth of 'maxmemory'.", huge.len() - 1);
+    rig.check(&[("SET k old", "+OK"), (&format!("SET k {huge}"), error), ("GET k", "'old'")]);
+    rig.check(&[(&format!("APPEND k {huge}"), error), ("GET k", "'old'")]);
+    rig.check(&[(&format!("MSET k new other {huge}"), error), ("GET k", "'old'")]);
+    rig.check(&[(&format!("RPUSH list {huge}"), error), (&format!("HSET hash field {huge}"), error)]);
 }
 
 #[test]

@@ -188,3 +188,42 @@ fn items_expire_after_the_clock_was_set_back() {
     rig.maintain();
     assert_eq!(db_size(&mut rig), 1);
 }
+
+/// Fills the memory with keys that nobody reads. Then writes more, and reads each once after `distance` further ones.
+/// Returns the share of those reads that hit, and how many of the first keys are left.
+fn read_each_once(distance: usize) -> (f64, usize) {
+    let (mut rig, value) = (small("allkeys-s3fifo").alone().in_memory(), "v".repeat(1000));
+    (0..30_000).for_each(|i| _ = rig.run(&format!("SET old:{i} {value}")));
+    let hits = (0..distance + 40_000).filter(|i| {
+        rig.run(&format!("SET new:{} {value}", i + distance));
+        rig.run(&format!("STRLEN new:{i}")) != ":0"
+    });
+    let share = hits.count() as f64 / 40_000.0;
+    (share, (0..30_000).filter(|i| rig.run(&format!("EXISTS old:{i}")) == ":1").count())
+}
+
+#[test]
+fn keys_that_were_never_read_give_way_to_new_ones_that_miss() {
+    let (share, _) = read_each_once(8000);
+    assert!(share > 0.7, "{share}");
+    let (share, old_count) = read_each_once(1000);
+    assert!(share > 0.95 && old_count > 20_000, "without misses the main queue stays: {share} {old_count}");
+}
+
+#[test]
+fn a_replica_expires_only_the_keys_of_its_own_clients() {
+    let mut rig = Rig::with(&[("replica-read-only", "no")]).in_memory();
+    rig.check(&[("SET primary v PX 100", "+OK"), ("SET edited v PX 100", "+OK")]);
+    rig.on_each(|node| node.each(cache::Cache::start_as_replica));
+    for command in
+        ["APPEND edited w", "SET a v PX 100", "SET b v PX 100", "RENAME b c", "SET d v PX 100", "PEXPIRE d 900"]
+    {
+        rig.run(command);
+    }
+    for (ms, count) in [(200, 3), (1000, 2)] {
+        rig.advance_ms(ms);
+        rig.maintain();
+        assert_eq!(db_size(&mut rig), count);
+    }
+    assert_eq!(rig.cache().shards.local_expiry_bytes(), 0);
+}

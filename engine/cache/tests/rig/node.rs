@@ -330,7 +330,7 @@ impl Node {
         let (mut written, index) = (Written::default(), self.index());
         let version = self.home().session(index).version();
         let mut reply = Reply::new(&mut written.bytes, &mut written.splices, version);
-        self.home().refuse_oversized(index, &mut reply);
+        self.home().refuse_oversized(index, [8, 16], &mut reply);
         written
     }
 

@@ -104,6 +104,19 @@ pub struct Observers {
     is_recorded: bool,
 }
 
+/// The memory of a core's observers, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ObserverBytes {
+    /// The client tracking table.
+    pub tracking: usize,
+    /// Items that a snapshot has recorded, and that have not been taken.
+    pub snapshot: usize,
+    /// Changes that a migration has yet to send.
+    pub migration: usize,
+    /// Other state about keys.
+    pub keys: usize,
+}
+
 impl Observers {
     /// Creates the state for `shard_count` shards, with no observers.
     pub(crate) fn new(shard_count: usize) -> Observers {
@@ -347,20 +360,19 @@ impl Observers {
         [self.tracked_keys, self.readers.iter().map(|readers| readers.client_count).sum()]
     }
 
-    /// Bytes used by client tracking, SSD expiry times, fences, a snapshot and a slot migration.
-    #[inline]
-    pub fn observer_bytes(&self) -> usize {
+    /// The memory of the observers.
+    pub fn held_bytes(&self) -> ObserverBytes {
         if !self.is_active() {
-            return 0;
+            return ObserverBytes::default();
         }
-        let unsent_bytes = self.unsent.as_ref().map_or(0, |unsent| unsent.held_bytes);
-        let copy_bytes = self.snapshot().map_or(0, Snapshot::held_bytes) + unsent_bytes;
         let ssd_expiry_bytes = self.ssd_expiries.iter().map(|ssd_expiries| ssd_expiries.held_bytes).sum::<usize>();
         let fence_bytes = if self.is_fenced { self.fences.iter().map(Fences::held_bytes).sum() } else { 0 };
-        self.readers.iter().map(|readers| readers.held_bytes).sum::<usize>()
-            + ssd_expiry_bytes
-            + copy_bytes
-            + fence_bytes
+        ObserverBytes {
+            tracking: self.readers.iter().map(|readers| readers.held_bytes).sum(),
+            snapshot: self.snapshot().map_or(0, Snapshot::held_bytes),
+            migration: self.unsent.as_ref().map_or(0, |unsent| unsent.held_bytes),
+            keys: ssd_expiry_bytes + fence_bytes + self.snapshot().map_or(0, Snapshot::key_set_bytes),
+        }
     }
 
     /// The earliest recorded expiry time of an item that is only on the SSD.
@@ -601,6 +613,11 @@ impl Observers {
         self.invalidate_all(0);
     }
 
+    /// True if a change can cause a keyspace notification or an invalidation.
+    pub fn notifies_clients(&self) -> bool {
+        self.outbox.interest.is_any()
+    }
+
     /// Sets the limit on this core's tracked keys; `None` for no limit.
     pub fn set_tracked_keys_max(&mut self, tracked_keys_max: Option<usize>) {
         self.outbox.tracked_keys_max = tracked_keys_max;
@@ -615,6 +632,11 @@ impl Observers {
         } else if !self.outbox.is_untrimmed {
             self.trim_tracking();
         }
+    }
+
+    /// Invalidates a bounded number of tracked keys, to free about `bytes`.
+    pub fn shrink_tracking(&mut self, bytes: usize) {
+        self.evict_tracked_keys(bytes.div_ceil(TRACKED_KEY_BYTES).min(TRIMMED_AT_ONCE));
     }
 
     fn trim_tracking(&mut self) {
@@ -712,3 +734,5 @@ const TRACKED_EXCESS_MAX: usize = 10_000;
 const TRACKED_EVICTED_AT_ONCE: usize = 200;
 /// Maximum tracked keys evicted per call: a few hundred microseconds.
 const TRIMMED_AT_ONCE: usize = 2000;
+/// The typical memory of a tracked key.
+const TRACKED_KEY_BYTES: usize = 160;

@@ -54,6 +54,8 @@ pub(crate) struct Snapshot {
     /// Keys ahead of the scan that have changed since the start. Split by slot into many small tables, because a large
     /// table takes milliseconds to grow.
     settled: Box<[HashTable<u64>]>,
+    /// The memory of `written` and `settled`.
+    key_set_bytes: usize,
     /// Per keyspace: the scan position at its first flush. Items stored after that flush are not in the snapshot.
     flushed: [Option<ScanPosition>; DATABASE_COUNT],
     /// Complete pieces; `open` is being filled.
@@ -62,13 +64,15 @@ pub(crate) struct Snapshot {
     /// Buffers for later pieces.
     spare: Vec<Vec<u8>>,
     piece_bytes: usize,
-    /// The most bytes that one value dropped by the store adds to the count of pending bytes, so that one huge value
-    /// does not fail the snapshot.
+    /// The most bytes that one value dropped by the store adds to the count of pending bytes, so that writes do not
+    /// wait for one huge value.
     value_bytes_max: usize,
 }
 
 /// Slots that share one table of settled keys.
 const SLOTS_PER_TABLE: usize = 16;
+/// The most buffers that are kept for reuse.
+const SPARES_MAX: usize = 4;
 /// A piece is closed at about this size.
 const PIECE_BYTES: usize = 64 * 1024;
 /// The capacity of a piece's buffer. Most items that cross `PIECE_BYTES` still fit.
@@ -93,6 +97,7 @@ impl Snapshot {
             moment_ms,
             databases,
             settled: key_tables(),
+            key_set_bytes: 0,
             flushed: [None; DATABASE_COUNT],
             pieces: Vec::new(),
             open: Piece::new(Vec::new(), moment_ms),
@@ -121,7 +126,7 @@ impl Snapshot {
     /// Records an item that is on its way to the SSD at the start. Its key is then skipped everywhere else.
     pub fn add_unwritten(&mut self, key: &Key<'_>, record: item::Record<'_>, value: Option<&[u8]>) {
         self.add_from_ssd(key, record, value);
-        insert(&mut self.written, key);
+        insert(&mut self.written, key, &mut self.key_set_bytes);
     }
 
     /// Adds RDB bytes that precede all items.
@@ -135,7 +140,7 @@ impl Snapshot {
         let is_part = self.flushed[usize::from(key.keyspace.0)].is_none();
         if is_part
             && at(shard, key) >= self.at
-            && insert(&mut self.settled, key)
+            && insert(&mut self.settled, key, &mut self.key_set_bytes)
             && let Some(item) = item
         {
             self.write(shard, key, item.record, item.value, is_dropped);
@@ -171,13 +176,15 @@ impl Snapshot {
     pub fn forget_settled(&mut self, slots: Range<u16>) {
         if self.flushed.iter().all(Option::is_none) {
             let whole = usize::from(slots.start).div_ceil(SLOTS_PER_TABLE)..usize::from(slots.end) / SLOTS_PER_TABLE;
-            self.settled.get_mut(whole).into_iter().flatten().for_each(|table| *table = HashTable::new());
+            for table in self.settled.get_mut(whole).into_iter().flatten() {
+                self.key_set_bytes -= std::mem::take(table).allocation_size();
+            }
         }
     }
 
     fn write(&mut self, shard: usize, key: &Key<'_>, record: item::Record<'_>, value: Stored<'_>, is_dropped: bool) {
         if !self.walks.is_empty() {
-            insert(&mut self.written, key);
+            insert(&mut self.written, key, &mut self.key_set_bytes);
         }
         let is_banned = self.bans.get(shard).is_some_and(|bans| bans.is_dead(key, record));
         if is_banned || record.expires_at_ms().is_some_and(|at_ms| at_ms <= self.moment_ms) {
@@ -200,7 +207,9 @@ impl Snapshot {
 
     /// Takes back the buffer of an encoded batch (`Piece`) for reuse.
     pub fn reuse(&mut self, buffer: Vec<u8>) {
-        self.spare.push(buffer);
+        if self.spare.len() < SPARES_MAX {
+            self.spare.push(buffer);
+        }
     }
 
     /// Bytes recorded and not yet taken.
@@ -208,10 +217,15 @@ impl Snapshot {
         self.piece_bytes + self.open.weight()
     }
 
-    /// Approximate memory use in bytes.
+    /// The memory of the pieces that have not been taken, in bytes.
     pub fn held_bytes(&self) -> usize {
-        let marks = self.settled.iter().chain(&self.written).map(HashTable::capacity).sum::<usize>();
-        (self.pieces.len() + 1) * PIECE_ROOM_BYTES + marks * (size_of::<u64>() + 1)
+        let pieces = self.pieces.iter().chain([&self.open]).map(Piece::held_bytes);
+        pieces.chain(self.spare.iter().map(Vec::capacity)).sum()
+    }
+
+    /// The memory of the sets of keys, in bytes.
+    pub fn key_set_bytes(&self) -> usize {
+        self.key_set_bytes
     }
 
     /// Takes the pieces recorded since the last call.
@@ -231,12 +245,14 @@ fn contains(tables: &[HashTable<u64>], key: &Key<'_>) -> bool {
     tables[usize::from(key.place.slot) / SLOTS_PER_TABLE].find(mark, |other| *other == mark).is_some()
 }
 
-/// Returns false if the key was already there.
-fn insert(tables: &mut [HashTable<u64>], key: &Key<'_>) -> bool {
-    let mark = mark(key);
-    let entry = tables[usize::from(key.place.slot) / SLOTS_PER_TABLE].entry(mark, |it| *it == mark, |it| *it);
+/// Returns false if the key was already there. Adds the tables' growth to `held_bytes`.
+fn insert(tables: &mut [HashTable<u64>], key: &Key<'_>, held_bytes: &mut usize) -> bool {
+    let (mark, table) = (mark(key), &mut tables[usize::from(key.place.slot) / SLOTS_PER_TABLE]);
+    let bytes_before = table.allocation_size();
+    let entry = table.entry(mark, |it| *it == mark, |it| *it);
     let is_new = matches!(entry, hashbrown::hash_table::Entry::Vacant(_));
     entry.or_insert(mark);
+    *held_bytes += table.allocation_size() - bytes_before;
     is_new
 }
 

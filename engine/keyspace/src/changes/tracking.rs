@@ -24,7 +24,9 @@ impl TrackedKey {
     }
 
     fn held_bytes(&self) -> usize {
-        size_of::<TrackedKey>() + self.bytes.len() + self.clients.capacity() * size_of::<u64>()
+        // The hash table is about half full.
+        let clients_bytes = l1::allocated_size(self.clients.capacity() * size_of::<u64>());
+        2 * size_of::<TrackedKey>() + l1::allocated_size(self.bytes.len()) + clients_bytes
     }
 }
 

@@ -40,6 +40,8 @@ pub struct Piece {
     bytes: Vec<u8>,
     shared: Vec<Shared>,
     shared_weight: usize,
+    /// The size of the collections that only this piece keeps alive.
+    dropped_bytes: usize,
     /// The time of the snapshot, in Unix milliseconds.
     pub(super) now_ms: u64,
 }
@@ -63,7 +65,12 @@ impl Piece {
         Piece { bytes: buffer, now_ms, ..Piece::default() }
     }
 
-    /// Approximate bytes that the piece keeps alive.
+    /// The memory that would be freed with the piece, in bytes. The store accounts for the strings that it shares.
+    pub fn held_bytes(&self) -> usize {
+        self.bytes.capacity() + self.dropped_bytes
+    }
+
+    /// Approximate bytes that encoding the piece produces.
     pub fn weight(&self) -> usize {
         self.bytes.len() + self.shared_weight
     }
@@ -103,6 +110,7 @@ impl Piece {
             Stored::Object(object) => {
                 let bytes = object.held_bytes();
                 self.shared_weight += (bytes / SHARED_DIVISOR).min(SHARED_WEIGHT_MAX).max(bytes.min(dropped_bytes_max));
+                self.dropped_bytes += bytes.min(dropped_bytes_max);
                 self.shared.push(Shared::Object(values::freeze(object)));
             }
         }

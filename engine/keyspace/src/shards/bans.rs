@@ -72,7 +72,7 @@ impl Shards {
         let (now_ms, holder) = (self.now_ms, self.holder_mut(key.place.slot));
         let shard = holder.index_of(key.place.slot);
         let bans = &holder.observers.fences[shard].bans;
-        holder.shards[shard].get(key, now_ms).filter(|item| !bans.is_dead(key, item.record))
+        holder.shards[shard].get(&mut holder.memory, key, now_ms).filter(|item| !bans.is_dead(key, item.record))
     }
 
     /// Removes the item of a local key if it is banned.

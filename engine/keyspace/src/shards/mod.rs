@@ -23,6 +23,7 @@ mod fences;
 mod journal;
 mod largest;
 mod load;
+mod local_expiries;
 mod outbox;
 mod owners;
 mod room;
@@ -102,6 +103,8 @@ pub struct Shards {
     memory: Memory,
     /// Since when an SSD tier has been behind with its writes, in Unix milliseconds.
     ssd_behind_since_ms: Option<u64>,
+    /// Background eviction waits, because a snapshot or unsent replies would keep the evicted values.
+    pub is_eviction_held: bool,
     routing: Routing,
     random: Random,
     /// The keyspace of each database.
@@ -195,6 +198,7 @@ impl Shards {
             borrowed: Vec::new(),
             borrowed_uses: Vec::new(),
             ssd_behind_since_ms: None,
+            is_eviction_held: false,
             memory: Memory::new(memory)?,
             routing,
             random: Random::new(routing.seed),
@@ -286,7 +290,7 @@ impl Shards {
         self.for_each_held(|shards| shards.busy = busy);
     }
 
-    /// Sets whether the data on all held cores follows a primary. A replica expires nothing by itself.
+    /// Sets whether the data on all held cores follows a primary. A replica expires only what its own clients write.
     pub fn set_replica(&mut self, is_replica: bool) {
         self.end_leases();
         self.for_each_held(|shards| {
@@ -295,6 +299,8 @@ impl Shards {
             if is_replica {
                 // A replica runs no delayed flush of its own.
                 shards.set_own_flush_at_ms(None);
+            } else {
+                shards.shards.iter_mut().for_each(|shard| shard.local_expiries = Default::default());
             }
         });
     }
@@ -409,8 +415,16 @@ impl Shards {
         if self.has_cold_read() | self.has_bans {
             return self.get_slow(key);
         }
+        self.get_stored(key)
+    }
+
+    /// Like `get`, for an item in memory.
+    #[inline]
+    fn get_stored(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
         let now_ms = self.now_ms;
-        self.shard_mut(key.place.slot).get(key, now_ms)
+        let holder = self.holder_mut(key.place.slot);
+        let index = holder.index_of(key.place.slot);
+        holder.shards[index].get(&mut holder.memory, key, now_ms)
     }
 
     /// Returns the item of `key` without counting an access.
@@ -483,7 +497,9 @@ impl Shards {
     /// Applies a change, without pinning its key or evicting afterwards.
     #[inline]
     fn apply(&mut self, change: &Change<'_>) -> Result<bool, NoRoom> {
-        let result = self.apply_unsampled(change);
+        // The commands of a primary run at time 0.
+        let is_local_on_replica = self.is_replica && self.now_ms != 0;
+        let result = if is_local_on_replica { self.apply_on_replica(change) } else { self.apply_unsampled(change) };
         if self.sampler.wants(change.key()) && result.is_ok() {
             self.sample_change(change);
         }
@@ -671,6 +687,7 @@ impl Shards {
             self.notify_expired_on_ssd(now_ms);
         }
         more |= self.observers.is_fenced && self.maintain_fences();
+        more |= self.is_replica && self.expire_local_keys(now_ms);
         self.purge(now_ms) | more
     }
 
@@ -725,7 +742,7 @@ impl Shards {
         self.expiry_stopped_at_ms.is_some()
     }
 
-    /// Removes an item if it has expired, for use while active expiry is off.
+    /// Removes an item if it has expired, where active expiry does not.
     #[cold]
     pub fn expire_key(&mut self, key: &Key<'_>) {
         if self.peek(key).is_none() {
@@ -747,11 +764,14 @@ impl Shards {
 
     /// When maintenance is next due, in Unix milliseconds.
     pub fn next_maintenance_ms(&self) -> Option<u64> {
-        if self.memory.is_quota_stale() && self.ssd_behind_since_ms.is_none() && self.busy == Busy::No {
+        let may_evict = self.ssd_behind_since_ms.is_none() && !self.is_eviction_held && self.busy == Busy::No;
+        if self.memory.is_quota_stale() && may_evict {
             return Some(0);
         }
         let next_ms = self.shards.iter().filter_map(|shard| shard.store().next_maintenance_ms()).min();
         let next_ms = next_ms.into_iter().chain(self.observers.next_ssd_expiry_ms()).min();
+        let next_ms =
+            if self.is_replica { next_ms.into_iter().chain(self.next_local_expiry_ms()).min() } else { next_ms };
         let next_ms =
             next_ms.filter(|&next_ms| self.expiry_stopped_at_ms.is_none_or(|stopped_ms| next_ms <= stopped_ms));
         let next_ms = next_ms.into_iter().chain(self.next_ssd_work_ms()).min();

@@ -22,7 +22,7 @@ const SSD_WAIT_MS_MAX: u64 = 10_000;
 impl Shards {
     /// Does a bounded amount of background reclaim. Returns true if more is due.
     pub fn make_room_ahead(&mut self) -> bool {
-        if self.waits_for_ssd() {
+        if self.waits_for_ssd() || self.is_eviction_held {
             return false;
         }
         let has_moves = self.memory.is_defragmenting() && l1::defragment(&mut self.memory, &mut self.shards);

@@ -9,6 +9,7 @@ use item::{Class, Key, Keyspace};
 use l1::{Item, Memory, NoRoom, Put, Store, StoreOptions};
 
 use super::collections::Scratch;
+use super::local_expiries::LocalExpiries;
 use crate::changes::Change;
 use crate::route::Routing;
 
@@ -23,6 +24,7 @@ pub(crate) struct Shard {
     /// The hash seed for tables.
     pub(super) seed: u64,
     pub(super) scratch: Scratch,
+    pub(super) local_expiries: LocalExpiries,
 }
 
 impl Shard {
@@ -30,7 +32,15 @@ impl Shard {
     pub fn new(slots: Range<u16>, routing: Routing) -> Shard {
         let store = Store::new(StoreOptions::new(slots.clone(), routing.map.position_of()));
         let (accesses, scratch) = (Cell::new(0), Scratch::default());
-        Shard { store, slots, changes: 0, accesses, seed: routing.seed, scratch }
+        Shard {
+            store,
+            slots,
+            changes: 0,
+            accesses,
+            seed: routing.seed,
+            scratch,
+            local_expiries: LocalExpiries::default(),
+        }
     }
 
     /// Applies `change`. Returns false if there was no item to change, or an in-place write was not possible. On
@@ -68,11 +78,18 @@ impl Shard {
         }
     }
 
-    /// Returns the item of `key` and counts an access for eviction.
+    /// Returns the item of `key`, and tells the eviction policy of the access or the miss.
     #[inline]
-    pub fn get(&mut self, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
+    pub fn get(&mut self, memory: &mut Memory, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
+        if !memory.policy().counts_reads() {
+            return self.peek(key, now_ms);
+        }
         self.count_access();
-        self.store.get(key, now_ms)
+        let item = self.store.get(key, now_ms);
+        if item.is_none() {
+            memory.note_miss(key);
+        }
+        item
     }
 
     /// Returns the item of `key` without affecting eviction. The lookup still counts in `accesses`.

@@ -13,7 +13,9 @@ use crate::changes::Snapshot;
 use crate::route::DATABASE_COUNT;
 
 /// The scan pauses while this many recorded bytes have not yet been taken for encoding.
-const PENDING_BYTES_MAX: usize = 1 << 20;
+const PENDING_BYTES_MAX: usize = 256 * 1024;
+/// A collection that only the snapshot keeps alive counts as at most the memory limit divided by this.
+const DROPPED_DIVISOR: u64 = 64;
 /// Items visited per step while they are short.
 const STEP_MAX: usize = 64;
 /// The average size up to which items count as short.
@@ -35,7 +37,7 @@ impl Shards {
         self.for_each_held(|shards| {
             shards.end_snapshot();
             shards.shards.iter_mut().for_each(|shard| shard.store.begin_rescue());
-            let value_bytes_max = shards.memory.value_bytes_max() as usize;
+            let value_bytes_max = (shards.memory.limit() / DROPPED_DIVISOR) as usize;
             let mut snapshot = Snapshot::new(number, now_ms, &shards.databases, value_bytes_max);
             if shards.has_bans {
                 snapshot.bans = shards.observers.fences.iter().map(|fences| fences.bans.clone()).collect();

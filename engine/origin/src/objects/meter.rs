@@ -9,30 +9,36 @@ use super::envelope::TRAILER_BYTES;
 use super::store::{Cause, Error};
 use crate::state::Shared;
 use crate::{BucketTemplate, Stats};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
 const BURST: Duration = Duration::from_secs(1);
+/// The objects in flight may take the size limit of one divided by this.
+const FLIGHT_DIVISOR: usize = 4;
 
 pub(super) struct Meter {
     interval: Duration,
     /// When all requests so far would have been sent at the exact rate (the generic cell rate algorithm).
     paid_until: Mutex<Instant>,
     value_bytes_max: usize,
+    /// The permits of `bytes`. A larger object takes them all.
+    flight_bytes_max: usize,
     bytes: Arc<Semaphore>,
     shared: Arc<Shared>,
 }
 
 impl Meter {
     pub fn new(template: &BucketTemplate, bytes_max: usize, shared: Arc<Shared>) -> Meter {
-        let bytes_max = bytes_max.min(Semaphore::MAX_PERMITS - TRAILER_BYTES);
+        let flight_bytes_max = (bytes_max / FLIGHT_DIVISOR).clamp(1, u32::MAX as usize);
         Meter {
             interval: Duration::from_nanos(1_000_000_000_u64.div_ceil(template.requests_per_s_max)),
             paid_until: Mutex::new(Instant::now()),
             value_bytes_max: template.object_bytes_max.min(bytes_max),
-            bytes: Arc::new(Semaphore::new(bytes_max + TRAILER_BYTES)),
+            flight_bytes_max,
+            bytes: Arc::new(Semaphore::new(flight_bytes_max)),
             shared,
         }
     }
@@ -103,10 +109,25 @@ impl<'a> Turn<'a> {
     }
 
     /// Waits until an object of this size, which may include a trailer, fits among those in flight.
-    pub async fn reserve(&self, object_bytes: u64) -> Result<OwnedSemaphorePermit, Error> {
+    pub async fn reserve(&self, object_bytes: u64) -> Result<Reservation, Error> {
         self.check_size(object_bytes.saturating_sub(TRAILER_BYTES as u64))?;
-        let permit = self.meter.bytes.clone().acquire_many_owned(object_bytes as u32).await;
-        Ok(permit.expect("the semaphore is never closed"))
+        let (bytes, shared) = (object_bytes as usize, self.meter.shared.clone());
+        let permit = self.meter.bytes.clone().acquire_many_owned(bytes.min(self.meter.flight_bytes_max) as u32).await;
+        shared.held_bytes.fetch_add(bytes, Relaxed);
+        Ok(Reservation { _permit: permit.expect("the semaphore is never closed"), bytes, shared })
+    }
+}
+
+/// The memory of an object in flight.
+pub(super) struct Reservation {
+    _permit: OwnedSemaphorePermit,
+    bytes: usize,
+    shared: Arc<Shared>,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.shared.held_bytes.fetch_sub(self.bytes, Relaxed);
     }
 }
 

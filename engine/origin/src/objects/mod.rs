@@ -49,7 +49,7 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    /// The objects in flight may take `bytes_max` together, and the filter a quarter of that.
+    /// An object may take `bytes_max`. All in flight together, and the filter, may each take a quarter of that.
     pub fn new(
         template: BucketTemplate,
         store: Store,

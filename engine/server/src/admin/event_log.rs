@@ -181,7 +181,7 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
              INFO, and raise l2-size to keep them"
         ),
         Incident::RequestTooLong => {
-            tracing::warn!("-OOM for a request from {example}: too large, or too many requests in flight{more}");
+            tracing::warn!("-OOM for a request from {example}: it is too large for maxmemory{more}");
         }
         Incident::TooManyClients => {
             tracing::warn!("maxclients ({}) is reached: refused {example}{more}", settings.maxclients);
@@ -195,6 +195,12 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         Incident::AcceptFailed => tracing::warn!("cannot accept a connection: {example}{more}"),
         Incident::OutputBuffersFull => {
             tracing::warn!("closed {example}: not reading, and the total output buffer limit is reached{more}");
+        }
+        Incident::StalledRequest => {
+            tracing::warn!("closed {example}: its unfinished request held memory that other clients needed{more}");
+        }
+        Incident::WritesWait => {
+            tracing::warn!("writes are waiting, because the {example} account is full; see INFO memory{more}");
         }
         Incident::BinaryMemcache => {
             tracing::warn!(

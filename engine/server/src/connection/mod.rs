@@ -23,11 +23,13 @@ pub mod in_flight;
 pub mod reorder;
 pub mod replies;
 pub mod transport;
+pub mod window;
 
 use cache::{ClientIndex, PendingReplica};
 use protocol::Protocol;
 use uring::{Ring, Socket, Token};
 
+use self::window::SizeEstimate;
 use crate::connection::assembler::Assembler;
 use crate::connection::backlog::Backlog;
 use crate::connection::in_flight::InFlight;
@@ -43,6 +45,8 @@ pub const BYTES_PER_TICK_MAX: u32 = 64 * 1024;
 const OUTPUT_EXTENSION_FACTOR: usize = 8;
 /// Each time `extend_limits` raises a stalled client's limit on unserved input, it is multiplied by this.
 const BACKLOG_EXTENSION_FACTOR: usize = 64;
+/// The limit on a client's unsent replies, and on its unserved input, while output memory is full.
+pub const SCARCE_BYTES: usize = 2048;
 /// Idle time after which a connection's empty buffers are freed.
 const SHRINK_AFTER_US: u64 = 1_000_000;
 
@@ -82,6 +86,8 @@ pub enum CloseReason {
     OutputLimit,
     /// The client was not reading when the limit on all clients' output buffers was reached.
     TotalOutputLimit,
+    /// The client had stopped in the middle of a request whose memory other clients were waiting for.
+    StalledRequest,
     /// The idle timeout expired.
     Idle,
     /// The client violated the protocol.
@@ -105,6 +111,7 @@ impl CloseReason {
             Some(CloseReason::IoError) => "the connection broke",
             Some(CloseReason::OutputLimit) => "over client-output-buffer-limit",
             Some(CloseReason::TotalOutputLimit) => "not reading, and the total output buffer limit is reached",
+            Some(CloseReason::StalledRequest) => "its unfinished request held memory that other clients needed",
             Some(CloseReason::Idle) => "idle for longer than timeout",
             Some(CloseReason::Protocol) => "protocol error",
             Some(CloseReason::Unauthenticated) => "over the limits of unauthenticated clients",
@@ -113,6 +120,19 @@ impl CloseReason {
             Some(CloseReason::LeaseLost) => "this node lost contact with the majority of its cluster",
         }
     }
+}
+
+/// How far a connection's unfinished request or transaction has got in asking for memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grant {
+    /// It is too small to need a grant.
+    Unneeded,
+    /// Nothing is received until it has one.
+    Waiting,
+    /// It may take this many bytes.
+    UpTo(usize),
+    /// It may exceed the bound of the account, as one request of the whole server does at a time.
+    Unbounded,
 }
 
 /// Why a connection leaves its core.
@@ -213,6 +233,24 @@ pub struct Connection {
     pub unread_bytes: usize,
     /// Bytes of an announced large value that have not arrived, as last counted in the core's total.
     pub promised_bytes: usize,
+    /// The part of `charged_bytes` that is in the account of messages.
+    pub message_bytes: usize,
+    /// The size of the large values that its unsent replies refer to, as last counted in the core's total.
+    pub referenced_bytes: usize,
+    /// Its unsent output includes pub/sub messages or invalidations.
+    pub has_messages: bool,
+    /// When the send in flight began or last advanced.
+    pub sending_since_us: u64,
+    /// The memory that its unfinished request may take.
+    pub grant: Grant,
+    /// When that request first asked for memory.
+    pub asked_us: u64,
+    /// When it last got some.
+    pub granted_us: u64,
+    /// The recent size of its large requests and of its replies that arrive later.
+    pub size_estimate: SizeEstimate,
+    /// It counts among the connections that have requests in flight.
+    pub is_awaiting: bool,
 }
 
 impl Connection {
@@ -267,6 +305,15 @@ impl Connection {
             charged_bytes: 0,
             unread_bytes: 0,
             promised_bytes: 0,
+            message_bytes: 0,
+            referenced_bytes: 0,
+            has_messages: false,
+            sending_since_us: now_us,
+            grant: Grant::Unneeded,
+            asked_us: 0,
+            granted_us: 0,
+            size_estimate: SizeEstimate::default(),
+            is_awaiting: false,
         }
     }
 
@@ -341,17 +388,22 @@ impl Connection {
         self.replies.encoded_bytes() + self.replies.job_reply_bytes() + self.transport.unsent_bytes()
     }
 
-    /// The unsent bytes above which the client is paused: `limit`, raised by `extend_limits` unless output memory is
-    /// scarce.
+    /// The unsent bytes above which the client is paused: `limit`, raised by `extend_limits`, or far less if output
+    /// memory is full.
     #[inline]
     pub fn pause_bytes(&self, limit: usize, is_output_full: bool) -> usize {
         extended(limit, OUTPUT_EXTENSION_FACTOR, self.output_extensions, is_output_full)
     }
 
-    /// The backlog size at which receiving stops: `limit`, raised by `extend_limits` unless output memory is scarce.
+    /// The backlog size at which receiving stops, in the same way.
     #[inline]
     pub fn backlog_bytes_max(&self, limit: usize, is_output_full: bool) -> usize {
         extended(limit, BACKLOG_EXTENSION_FACTOR, self.backlog_extensions, is_output_full)
+    }
+
+    /// True if a send has not advanced for `patience_us`.
+    pub fn is_stalled(&self, now_us: u64, patience_us: u64) -> bool {
+        self.transport.is_sending() && now_us.saturating_sub(self.sending_since_us) >= patience_us
     }
 
     /// Unblocks a client that wants to send more before it reads. If its requests have been smaller than its replies,
@@ -390,5 +442,9 @@ impl Connection {
 
 #[inline]
 fn extended(limit: usize, factor: usize, extensions: u32, is_output_full: bool) -> usize {
-    if extensions > 0 && !is_output_full { limit.saturating_mul(factor.saturating_pow(extensions)) } else { limit }
+    match extensions {
+        _ if is_output_full => limit.min(SCARCE_BYTES),
+        0 => limit,
+        _ => limit.saturating_mul(factor.saturating_pow(extensions)),
+    }
 }

@@ -32,7 +32,7 @@ const KEPT_BYTES_MAX: usize = 256 * 1024;
 const SPLICES_PER_SEND: usize = 32;
 
 /// A message of at least this size is sent from one buffer that all its recipients share.
-const SHARED_BYTES_MIN: usize = 16 * 1024;
+pub const SHARED_BYTES_MIN: usize = 4096;
 
 const ARRAY_TOO_LARGE: &[u8] = b"-OOM the values of these keys do not fit into memory together; ask for fewer\r\n";
 

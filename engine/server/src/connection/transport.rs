@@ -149,7 +149,7 @@ impl Transport {
         self.sending.unwrap_or(0)
     }
 
-    /// Bytes allocated for the send in flight. Large values belong to the store and are not counted.
+    /// Bytes allocated for the send in flight. Large values count only if nothing else refers to them.
     pub fn held_bytes(&self) -> usize {
         self.sending_held_bytes + self.encryption.as_ref().map_or(0, |encryption| encryption.held_bytes())
     }
@@ -168,6 +168,9 @@ impl Transport {
         }
         self.sending = Some(out.len());
         self.sending_held_bytes = out.bytes.capacity();
+        if !out.splices.is_empty() {
+            self.sending_held_bytes += unshared_bytes(&out);
+        }
         ring.push(self.token, Op::Send { socket: self.socket, out });
     }
 
@@ -293,4 +296,10 @@ impl Transport {
             None => Some(stream),
         }
     }
+}
+
+/// The size of the large values that only `out` refers to, such as those from the SSD or from a job.
+#[cold]
+fn unshared_bytes(out: &Outgoing) -> usize {
+    out.splices.iter().filter(|splice| splice.value.is_unique()).map(|splice| splice.value.len()).sum()
 }

@@ -51,17 +51,21 @@ struct FileOutlet {
     core: usize,
     queue: Sender<Message>,
     written: Receiver<Vec<u8>>,
-    backlog: Arc<AtomicUsize>,
+    backlog: Arc<Backlog>,
 }
 
 impl SnapshotSink for FileOutlet {
     fn put(&mut self, number: u64, pieces: Vec<Piece>, is_last: bool) {
-        self.backlog.fetch_add(length(&pieces), Ordering::Relaxed);
+        self.backlog.count(&pieces, AtomicUsize::fetch_add);
         let _ = self.queue.send(Message::Part { core: self.core, number, pieces, is_last });
     }
 
     fn backlog_bytes(&self) -> usize {
-        self.backlog.load(Ordering::Relaxed)
+        self.backlog.bytes.load(Ordering::Relaxed)
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.backlog.held_bytes.load(Ordering::Relaxed)
     }
 
     fn take_written(&mut self) -> Option<Vec<u8>> {
@@ -73,8 +77,19 @@ impl SnapshotSink for FileOutlet {
     }
 }
 
-fn length(pieces: &[Piece]) -> usize {
-    pieces.iter().map(Piece::weight).sum()
+/// The pieces that have not been written.
+#[derive(Default)]
+struct Backlog {
+    bytes: AtomicUsize,
+    held_bytes: AtomicUsize,
+}
+
+impl Backlog {
+    /// Adds or subtracts pieces with `change`.
+    fn count(&self, pieces: &[Piece], change: fn(&AtomicUsize, usize, Ordering) -> usize) {
+        change(&self.bytes, pieces.iter().map(Piece::weight).sum(), Ordering::Relaxed);
+        change(&self.held_bytes, pieces.iter().map(Piece::held_bytes).sum(), Ordering::Relaxed);
+    }
 }
 
 /// A snapshot file being written.
@@ -147,10 +162,13 @@ impl Writing {
         Ok(writing)
     }
 
-    fn encode(&mut self, piece: &Piece) -> Result<(), String> {
+    fn encode(&mut self, piece: &Piece, saves: &SaveState) -> Result<(), String> {
         let mut encoder = self.encoder.take().expect("it is put back below");
         // Yield after each chunk, so that a core waking on this CPU does not wait for a whole large value.
-        let result = encoder.encode(piece, &mut |chunk| self.write(chunk).inspect(|()| std::thread::yield_now()));
+        let result = encoder.encode(piece, &mut |chunk| {
+            saves.count_written(chunk.len());
+            self.write(chunk).inspect(|()| std::thread::yield_now())
+        });
         self.encoder = Some(encoder);
         result
     }
@@ -257,7 +275,7 @@ pub struct Writer {
     queue: Receiver<Message>,
     /// By core: the channel that returns its buffers.
     written: Vec<Sender<Vec<u8>>>,
-    backlog: Arc<AtomicUsize>,
+    backlog: Arc<Backlog>,
     saves: SaveState,
     live: LiveSettings,
     files: DataFiles,
@@ -277,7 +295,7 @@ pub fn outlets(
     transfer: Box<dyn Transfer>,
 ) -> (Writer, Vec<Box<dyn SnapshotSink>>) {
     let (sender, queue) = mpsc::channel();
-    let backlog = Arc::new(AtomicUsize::new(0));
+    let backlog = Arc::new(Backlog::default());
     let outlet = |core| -> (Sender<Vec<u8>>, Box<dyn SnapshotSink>) {
         let (back, written) = mpsc::channel();
         (back, Box::new(FileOutlet { core, queue: sender.clone(), written, backlog: Arc::clone(&backlog) }))
@@ -301,7 +319,7 @@ impl Writer {
                     {
                         self.end(number, Err(why));
                     }
-                    self.backlog.fetch_sub(length(&pieces), Ordering::Relaxed);
+                    self.backlog.count(&pieces, AtomicUsize::fetch_sub);
                     self.give_back(core, pieces);
                     // Yield, or a core that wakes on this CPU would wait for the rest of this thread's time slice.
                     std::thread::yield_now();
@@ -342,7 +360,7 @@ impl Writer {
             self.writing = Some(Writing::begin(number, &self.live.settings(), now_s, stats.position, is_temporary)?);
         }
         let Some(writing) = &mut self.writing else { return Ok(()) };
-        pieces.iter().try_for_each(|piece| writing.encode(piece))?;
+        pieces.iter().try_for_each(|piece| writing.encode(piece, &self.saves))?;
         writing.complete += usize::from(is_last);
         if writing.complete < self.core_count {
             return Ok(());

@@ -19,12 +19,14 @@ use uring::{RingUsage, Token};
 use crate::connection::connections::Connections;
 use crate::connection::replies::ReplyTarget;
 use crate::connection::transport::Transport;
-use crate::connection::{Connection, Lane, State};
+use crate::connection::{Connection, Grant, Lane, State};
 use crate::pace::overload::Overload;
 use crate::pace::slice::TimeSlice;
 use crate::pace::tick::TickStats;
+use crate::reactor::clients::buffers::BufferUsage;
 use crate::reactor::clients::cork::Corks;
-use crate::reactor::clients::limits::{BufferUsage, ConnectionLimits};
+use crate::reactor::clients::grants::Grants;
+use crate::reactor::clients::limits::ConnectionLimits;
 use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, RunList, Waiting};
 use crate::reactor::clients::tls::UpgradeSink;
 use crate::reactor::cluster::peers::Peers;
@@ -35,12 +37,10 @@ use crate::reactor::doorbell::Doorbell;
 use crate::reactor::fetch::disk::Disk;
 use crate::reactor::fetch::waiters::{DiskWaiters, FlightWaiters, Waiter};
 use crate::reactor::message::CoreMessage;
+use crate::reactor::pressure::Pressure;
 use crate::reactor::replication::Replication;
 use crate::reactor::snapshot::load::SnapshotInput;
 use crate::reactor::snapshot::save::Saver;
-
-/// A request up to this size is always accepted, even when other clients have used up the memory for input.
-const REQUEST_BYTES_MIN: usize = 64 * 1024;
 
 /// The options of a SHUTDOWN command.
 #[derive(Clone, Debug, Default)]
@@ -97,6 +97,10 @@ pub struct Core {
     pub limits: ConnectionLimits,
     /// Memory held by the connections' buffers.
     pub buffers: BufferUsage,
+    /// Connections whose large requests wait for memory.
+    pub grants: Grants,
+    /// What waits for a full account.
+    pub pressure: Pressure,
     /// Network counters.
     pub counters: ConnectionCounters,
     /// Stats of the event loop.
@@ -165,6 +169,8 @@ impl Core {
             connections: Connections::default(),
             limits,
             buffers: BufferUsage::default(),
+            grants: Grants::default(),
+            pressure: Pressure::default(),
             counters: ConnectionCounters::default(),
             ticks: TickStats::default(),
             now: Now { unix_ms: 0, mono_us: 0 },
@@ -276,7 +282,10 @@ impl Core {
             self.prune_parked();
         }
         self.buffers.discharge(&mut connection);
-        self.buffers.promised_bytes -= connection.promised_bytes;
+        self.buffers.set_awaiting(&mut connection, false);
+        if connection.grant == Grant::Unbounded {
+            self.mesh.loads.end_unbounded();
+        }
         connection.transport
     }
 
@@ -302,9 +311,11 @@ impl Core {
     /// Puts a connection on the run list if it has unserved input and can be served. A connection that cannot be served
     /// yet is scheduled by another call, once it is unblocked.
     pub fn schedule_backlog(&mut self, index: u32) {
-        let pending_max = self.limits.pending_max;
         let Some(connection) = self.connections.at(index) else { return };
-        if connection.on_run_list || connection.backlog.is_empty() || !connection.is_runnable(pending_max) {
+        if connection.on_run_list || connection.backlog.is_empty() {
+            return;
+        }
+        if !connection.is_runnable(self.limits.pending_max.min(self.buffers.window_of(connection))) {
             return;
         }
         connection.on_run_list = true;
@@ -359,6 +370,7 @@ impl Core {
         let connection = self.connections.at(index)?;
         let client = connection.client?;
         connection.in_flight.add(to, connection.replies.pending_count() == 0);
+        self.buffers.set_awaiting(connection, true);
         let slot = connection.replies.reserve(is_silent);
         Some(ReplyTarget { token: connection.token(), slot, caller: self.cache.caller(client) })
     }
@@ -378,7 +390,9 @@ impl Core {
     pub fn deliver(&mut self, target: &ReplyTarget, bytes: &[u8], splices: impl Iterator<Item = Spliced>) {
         let index = target.token.slot;
         let Some(connection) = self.connections.get(target.token) else { return };
-        let was_front = connection.replies.deliver(target.slot, bytes, splices);
+        let mut length = bytes.len();
+        let was_front = connection.replies.deliver(target.slot, bytes, splices.inspect(|it| length += it.value.len()));
+        connection.size_estimate.record(length);
         if !connection.dirty {
             connection.dirty = true;
             self.dirty.push(index);
@@ -432,31 +446,18 @@ impl Core {
     #[inline]
     pub fn resp_limits(&mut self, index: u32) -> Limits {
         let authenticated = self.is_authenticated(index);
-        let base = self.limits.requests;
-        let left = self.buffers.incoming_left(&self.limits);
-        let mut limits = Limits { authenticated, large_bytes_max: base.large_bytes_max.min(left), ..base };
-        if left < base.request_bytes_max {
-            limits.request_bytes_max = self.request_bytes_max(index, base.request_bytes_max);
-        }
         if self.cache.replication.has_primary()
             && self.client(index).is_some_and(|client| self.cache.replication.is_primary(client))
         {
             return Limits::NONE;
         }
-        limits
+        Limits { authenticated, ..self.limits.requests }
     }
 
     /// The parser limits for the next request of a memcached connection.
     #[inline]
     pub fn memcache_limits(&mut self, index: u32) -> memcache::Limits {
-        let authenticated = self.is_authenticated(index);
-        let base = self.limits.memcache_requests;
-        let left = self.buffers.incoming_left(&self.limits);
-        let mut limits = memcache::Limits { authenticated, large_bytes_max: base.large_bytes_max.min(left), ..base };
-        if left < base.request_bytes_max {
-            limits.request_bytes_max = self.request_bytes_max(index, base.request_bytes_max);
-        }
-        limits
+        memcache::Limits { authenticated: self.is_authenticated(index), ..self.limits.memcache_requests }
     }
 
     /// True if the client has authenticated, or does not need to.
@@ -466,37 +467,20 @@ impl Core {
             || self.client(index).is_some_and(|client| self.cache.session(client).is_authenticated())
     }
 
-    /// The request size limit when input memory is scarce: what is left, plus what this connection already holds, since
-    /// that is part of the same request.
-    #[cold]
-    fn request_bytes_max(&mut self, index: u32, configured: usize) -> usize {
-        let left = self.buffers.incoming_left(&self.limits);
-        let own = self.connections.at(index).map_or(0, |connection| connection.charged_bytes - connection.unread_bytes);
-        configured.min((own + left).max(REQUEST_BYTES_MIN))
-    }
-
-    /// Publishes this core's buffer usage and reads that of the other cores. Call every millisecond.
-    pub fn share_buffer_usage(&mut self) {
-        if !self.mesh.is_single_core() {
-            self.buffers.other_cores = self.mesh.loads.exchange_usage(self.id(), self.buffers.own());
-        }
-    }
-
     /// True if the output buffers of all clients together have reached their limit.
     #[inline]
     pub fn is_output_full(&self) -> bool {
-        self.buffers.is_output_full(&self.limits)
+        self.buffers.is_output_full()
     }
 
     /// Pauses a connection whose unsent replies exceed the limit.
     #[inline]
     pub fn pause_if_unread(&mut self, index: u32) {
         let Some(connection) = self.connections.at(index) else { return };
-        if connection.output_extensions > 0 {
-            self.buffers.recharge(connection);
-        }
-        let (limit, is_output_full) = (self.limits.unsent_pause_bytes, self.buffers.is_output_full(&self.limits));
-        if !connection.paused && connection.unsent_bytes() > connection.pause_bytes(limit, is_output_full) {
+        let unsent = connection.unsent_bytes();
+        self.buffers.recharge_if_grown(connection, unsent);
+        let (limit, is_output_full) = (self.limits.unsent_pause_bytes, self.buffers.is_output_full());
+        if !connection.paused && unsent > connection.pause_bytes(limit, is_output_full) {
             connection.paused = true;
             connection.progress_us = self.now.mono_us;
             self.counters.output_pauses += 1;
@@ -525,6 +509,7 @@ impl Core {
             self.connections.slots().for_each(|index| self.refresh_client_stats(index));
         }
         if shows.counters {
+            self.count_accounts();
             self.publish_counters();
         }
     }

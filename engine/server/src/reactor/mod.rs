@@ -30,6 +30,7 @@ pub mod execute;
 pub mod fetch;
 mod inbox;
 pub mod message;
+pub mod pressure;
 pub mod replication;
 pub mod snapshot;
 
@@ -44,7 +45,7 @@ use crate::pace::clock::Clock;
 use crate::reactor::clients::listeners::Listeners;
 pub use crate::reactor::clients::listeners::{Listener, Scope};
 use crate::reactor::clients::tls::Decrypted;
-use crate::reactor::clients::{accept, input, lifecycle, timeouts};
+use crate::reactor::clients::{accept, grants, input, lifecycle, stalls, timeouts};
 use crate::reactor::cluster::forward;
 use crate::reactor::core::Core;
 use crate::reactor::cores::{borrow, exchange};
@@ -64,6 +65,8 @@ const SLEEP_MAX: Duration = Duration::from_millis(100);
 const VIEW_POLL: Duration = Duration::from_millis(5);
 /// The longest sleep while another thread reads or writes a snapshot, connects to a node, or holds the script lock.
 const THREAD_POLL: Duration = Duration::from_micros(200);
+/// The longest sleep while an account is filling up, or something waits for one.
+const PRESSURE_POLL: Duration = Duration::from_millis(1);
 /// How long a shutdown waits for outstanding replies to be sent.
 const DRAIN_US_MAX: u64 = 5_000_000;
 
@@ -225,6 +228,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.reap();
         let buffers_used = self.arrivals.len();
         self.serve_arrivals();
+        if self.core.buffers.is_crowded() {
+            input::throttle_all(&mut self.core);
+        }
         if !self.core.run_list.is_empty() {
             input::serve_run_list(&mut self.core, &mut self.storage);
         }
@@ -323,8 +329,11 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// Saves or loads the next slice of a snapshot.
     #[cold]
     fn advance_snapshots(&mut self) {
-        self.snapshot_more =
-            self.core.saver.advance(&mut self.core.cache, self.core.now.mono_us) | self.core.advance_load();
+        self.snapshot_more = self.core.saver.advance(
+            &mut self.core.cache,
+            self.core.now.mono_us,
+            self.core.pressure.waits_for_snapshot(),
+        ) | self.core.advance_load();
         if self.core.snapshot_input.is_some() {
             // Poll the inbox on every tick of a load, because the loading thread blocks on each message that it sends.
             inbox::read(&mut self.core, &mut self.ring);
@@ -352,8 +361,11 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         let now_ms = self.core.now.unix_ms;
         if self.maintain_more || self.maintained_ms != now_ms || self.core.cache.pubsub.must_sweep() {
             self.maintained_ms = now_ms;
-            self.core.share_buffer_usage();
+            self.core.review_accounts();
             self.maintain_more = self.core.cache.maintain();
+            if !self.core.grants.is_idle() {
+                grants::resume(&mut self.core);
+            }
         }
     }
 
@@ -436,12 +448,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
         debug_assert!(self.core.dirty.is_empty(), "settling marks no connection dirty");
         self.core.dirty = dirty;
-        let held_bytes = self.core.buffers.evicting_bytes(&self.core.limits)
-            + self.core.mesh.held_bytes()
-            + self.core.disk_waiters.held_bytes()
-            + self.core.flight_waiters.held_bytes()
-            + self.core.peers.held_bytes();
-        self.core.cache.charge(held_bytes as u64);
+        self.core.review_if_changed();
     }
 
     /// Runs the periodic work of all subsystems, every 100 ms.
@@ -468,9 +475,8 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             timeouts::enforce(core, ring, self.sweep_from as u32);
             self.sweep_from += 1;
         }
-        if core.is_output_full() {
-            timeouts::close_largest_stalled(core, ring);
-        }
+        stalls::close_stalled(core, ring);
+        core.report_held_commands();
         core.mesh.shrink_pool();
         ssd::maintain(core);
         core.publish(ring.usage());
@@ -518,7 +524,8 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         let polls = has_snapshot || core.peers.is_connecting() || core.cache.scripts.awaits_lock();
         let until_poll = if polls { THREAD_POLL } else { SLEEP_MAX };
         let until_poll = if core.receives_views() { until_poll.min(VIEW_POLL) } else { until_poll };
-        let mut sleep = until_expiry.min(until_poll);
+        let is_pressed = core.pressure.needs_polling || !core.grants.is_idle();
+        let mut sleep = until_expiry.min(if is_pressed { until_poll.min(PRESSURE_POLL) } else { until_poll });
         if core.flight_waiters.needs_polling(&core.cache)
             && let Some(us) = core.flight_waiters.sleep_us_max(&core.cache)
         {

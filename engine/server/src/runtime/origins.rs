@@ -191,6 +191,10 @@ impl Database for OriginClient {
         self.client.send(queries.into_iter().map(translate).collect());
     }
 
+    fn held_bytes(&self) -> usize {
+        self.client.held_bytes()
+    }
+
     fn warm(&self) {
         self.client.warm();
     }

@@ -167,8 +167,6 @@ const PENDING_MAX: usize = 1024;
 const PENDING_WITH_SSD_MAX: usize = 128;
 /// The length of a time slice. A tick has at most five, and mostly two.
 const SLICE_NS: u64 = 1_000_000;
-/// All clients' incomplete requests together may take 1 / `INCOMING_SHARE` of the memory limit.
-const INCOMING_SHARE: u64 = 4;
 /// The buffers of all unauthenticated clients together may take 1 / `UNAUTHENTICATED_SHARE` of the memory limit.
 const UNAUTHENTICATED_SHARE: u64 = 32;
 /// One request may take 1 / `REQUEST_SHARE` of the memory limit.
@@ -203,7 +201,6 @@ pub fn connection_limits(settings: &Settings) -> ConnectionLimits {
             soft_time: Duration::from_secs(seconds),
         },
         protected_mode: settings.protected_mode,
-        incoming_bytes_max: bytes(settings.maxmemory / INCOMING_SHARE),
         unauthenticated_bytes_max: bytes(settings.maxmemory / UNAUTHENTICATED_SHARE),
         requests: Limits {
             bulk_bytes_max: bytes(settings.proto_max_bulk_len),

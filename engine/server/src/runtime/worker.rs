@@ -342,7 +342,7 @@ impl Maintenance {
         }
         if core.now.mono_us - self.accounted_us >= ACCOUNT_EVERY_US {
             self.accounted_us = core.now.mono_us;
-            let bytes = core.cache.shards.memory().accounted_bytes() + core.buffers.overflow_bytes(&core.limits) as u64;
+            let bytes = core.resident_bytes();
             self.stats.cores[self.number].accounted_bytes.store(bytes, Ordering::Relaxed);
         }
         if core.now.mono_us - self.housekept_us < HOUSEKEEPING_US {

@@ -239,7 +239,7 @@ impl Config for LiveSettings {
         if let Some(Guard(guard)) = self.shared.guard.get() {
             guard(&self.state().settings, &settings).map_err(|(name, reason)| set_failed(name, &reason))?;
         }
-        if sets("maxmemory")
+        if (sets("maxmemory") || sets("script-memory-limit"))
             && let Some(warning) = settings.memory_warning(&self.shared.host)
         {
             tracing::warn!("{warning}");
@@ -374,6 +374,22 @@ mod tests {
         let mut settings = requested.clone();
         settings.resolve(&HOST).unwrap();
         LiveSettings::new(Loaded { settings, requested, ..Loaded::default() }, HOST)
+    }
+
+    #[test]
+    fn the_default_script_memory_fits_the_host_and_an_explicit_one_is_checked() {
+        let warning = |host_mib: u64, maxmemory: &str, scripts: &str| {
+            let host = HostLimits { memory_bytes: host_mib << 20, ..HOST };
+            let mut live = LiveSettings::new(Loaded::default(), host);
+            live.set(&[("maxmemory", maxmemory), ("script-memory-limit", scripts)]).unwrap();
+            let warning = live.settings().memory_warning(&host);
+            warning.map(|text| text.split(", but").next().unwrap().to_owned())
+        };
+        for host_mib in [64, 256, 1024, 65_536] {
+            assert_eq!([warning(host_mib, "0", "0"), warning(host_mib, "75%", "6%")], [None, None], "{host_mib}");
+        }
+        let expected = "the server may need 1.1 GiB (maxmemory 768.0 MiB, scripts 336.0 MiB, socket buffers 24.0 MiB)";
+        assert_eq!(warning(1024, "75%", "128mb").as_deref(), Some(expected));
     }
 
     #[test]

@@ -676,13 +676,25 @@ impl Settings {
         Err(("maxmemory", InvalidValue::new(reason, format!("set it to {least} or more"))))
     }
 
-    /// A warning if `maxmemory` exceeds the host's memory.
+    /// A warning if `maxmemory`, with the memory that lies outside it, exceeds the host's memory.
     fn memory_warning(&self, limits: &HostLimits) -> Option<String> {
-        (self.maxmemory > limits.memory_bytes).then(|| {
-            let (limit, host) = (human_bytes(self.maxmemory), human_bytes(limits.memory_bytes));
-            format!(
+        /// An allowance for the kernel's socket buffers and page tables, which a cgroup counts too.
+        const KERNEL_DIVISOR: u64 = 32;
+        let (limit, host) = (human_bytes(self.maxmemory), human_bytes(limits.memory_bytes));
+        if self.maxmemory > limits.memory_bytes {
+            return Some(format!(
                 "maxmemory is {limit}, but this host or its cgroup allows only {host}: \
                  the kernel may kill the server before the limit is reached; lower it, or set 0 to use half"
+            ));
+        }
+        let (script_bytes, kernel_bytes) =
+            (self.for_cache().script_bytes_max(limits.memory_bytes), self.maxmemory / KERNEL_DIVISOR);
+        let total_bytes = self.maxmemory + script_bytes + kernel_bytes;
+        (total_bytes > limits.memory_bytes).then(|| {
+            let [total, scripts, kernel] = [total_bytes, script_bytes, kernel_bytes].map(human_bytes);
+            format!(
+                "the server may need {total} (maxmemory {limit}, scripts {scripts}, socket buffers {kernel}), but this \
+                 host or its cgroup allows only {host}: the kernel may kill it; lower maxmemory or script-memory-limit"
             )
         })
     }
@@ -694,6 +706,9 @@ impl Settings {
         self.drop_stale_file();
         if let Some(bytes) = memory_share(self.maxmemory, limits.memory_bytes) {
             self.maxmemory = bytes.max(1);
+        }
+        if let Some(bytes) = memory_share(self.script_memory_limit, limits.memory_bytes) {
+            self.script_memory_limit = bytes.max(1 << 20);
         }
         if self.maxmemory == 0 {
             self.maxmemory = limits.memory_bytes / 2;

@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 
 use rustix::process::{Resource, Rlimit};
-use testkit::{RawConnection, Server, exchange, read_to_close, read_until, wait_until};
+use testkit::{RawConnection, Server, exchange, read_to_close, wait_until};
 
 #[test]
 fn a_client_over_maxclients_gets_an_error() {
@@ -102,7 +102,9 @@ fn a_value_over_an_eighth_of_memory_is_refused_and_the_old_one_stays() {
     let mut request = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 9 << 20).into_bytes();
     request.resize(request.len() + (9 << 20), b'x');
     request.extend_from_slice(b"\r\nGET k\r\n");
-    exchange(&mut stream, &request, b"-OOM command not allowed when used memory > 'maxmemory'.\r\n$3\r\nold\r\n");
+    let replies = b"-OOM command not allowed when a value exceeds 8388608 bytes or a request exceeds 16777216 bytes; raise 'maxmemory' or \
+        'client-query-buffer-limit'.\r\n$3\r\nold\r\n";
+    exchange(&mut stream, &request, replies);
 }
 
 #[test]
@@ -305,7 +307,7 @@ fn unfinished_requests_of_all_clients_share_one_bound() {
     exchange(&mut stream, b"PING\r\nSET k v\r\n", b"+PONG\r\n+OK\r\n");
 }
 
-/// An overwritten value must stay charged for as long as unsent replies refer to it.
+/// An overwritten value must stay charged for as long as unsent replies refer to it. Their readers pay for that.
 #[test]
 fn values_held_only_by_slow_readers_count_towards_maxmemory() {
     let server = Server::start(&["--maxmemory", "100mb"]);
@@ -314,7 +316,7 @@ fn values_held_only_by_slow_readers_count_towards_maxmemory() {
     request.extend_from_slice(b"\r\n");
     let mut refused = 0;
     let mut readers = Vec::new();
-    for _ in 0..30 {
+    for _ in 0..12 {
         let mut reader = server.connect();
         reader.write_all(&request).unwrap();
         let mut answer = [0; 1];
@@ -324,14 +326,8 @@ fn values_held_only_by_slow_readers_count_towards_maxmemory() {
         readers.push(reader);
     }
     let resident = resident_bytes(&server);
-    assert!(refused > 10 && resident < 140 << 20, "{refused} refused, {resident} bytes resident");
-    drop(readers);
-    let mut stream = server.connect();
-    // The server notices the disconnects within a few ticks.
-    wait_until("the readers' memory is released", || {
-        stream.write_all(&request).unwrap();
-        read_until(&mut stream, b"\r\n") == b"+OK\r\n"
-    });
+    assert!(refused == 0 && resident < 105 << 20, "{refused} refused, {resident} bytes resident");
+    assert_ne!(testkit::info_field(&mut server.client(), "evicted_clients"), "0");
 }
 
 /// The output buffer limit must apply while a long command builds its reply, not only once the reply is complete.

@@ -264,7 +264,8 @@ fn the_log_names_rejected_clients_and_the_client_that_sent_shutdown() {
     let mut request = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 100 << 20).into_bytes();
     request.resize(request.len() + (100 << 20), b'x');
     request.extend_from_slice(b"\r\n");
-    exchange(&mut stream, &request, b"-OOM command not allowed when used memory > 'maxmemory'.\r\n");
+    exchange(&mut stream, &request, b"-OOM command not allowed when a value exceeds 33554432 bytes");
+    testkit::read_until(&mut stream, b"\r\n");
     server.log_line(&format!("-OOM for a request from {address}"));
     let mut second = server.connect();
     exchange(&mut second, b"AUTH secret\r\n", b"+OK\r\n");

@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may unwrap")]
 
+#[cfg(not(feature = "glommio"))]
+mod accounts;
 mod acl;
 mod advisor;
 #[cfg(not(feature = "glommio"))]

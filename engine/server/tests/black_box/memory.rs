@@ -156,3 +156,36 @@ fn a_replica_compacts_at_its_limit_and_keeps_what_exceeds_it() {
     assert_eq!(write(150..205, 1), query::<u64>(&mut reader, "DBSIZE"));
     assert!(resident_bytes(&replica) > LIMIT_BYTES);
 }
+
+#[test]
+fn a_long_string_is_loaded_after_the_limit_was_lowered() {
+    let directory = tempfile::tempdir().unwrap();
+    let (server, mut client) = Server::start_in(directory.path(), &["--save", "3600 1"]);
+    assert_eq!(run(&mut client, "SETBIT bitmap 160000000 1"), "int(0)");
+    server.stop();
+    let (_server, mut client) = Server::start_in(directory.path(), &["--save", "3600 1", "--maxmemory", "128mb"]);
+    assert_eq!(run(&mut client, "BITPOS bitmap 1"), "int(160000000)");
+}
+
+#[test]
+fn the_gaps_between_the_entries_of_streams_are_closed() {
+    let (_server, mut client) = start(128 << 20, &["--maxmemory-policy", "noeviction"]);
+    let fill = |client: &mut Connection, entry_bytes: usize| {
+        let mut pipeline = redis::pipe();
+        (0..40).for_each(|index| {
+            _ = pipeline.cmd("XADD").arg(&[&format!("{entry_bytes}:{index}"), "*", "f", &"v".repeat(entry_bytes)])
+        });
+        while pipeline.exec(client).is_ok() {}
+        number(client, "used_memory_dataset")
+    };
+    let first_bytes = fill(&mut client, 2500);
+    (0..40).filter(|index| index % 8 != 0).for_each(|index| _ = run(&mut client, &format!("DEL 2500:{index}")));
+    // Until the limit has followed the resident memory, the freed memory seems usable even if it is not.
+    wait_until("new streams fill the memory", || {
+        let bytes = fill(&mut client, 9000);
+        bytes > first_bytes / 5 * 4
+            && (1..=130 << 20).contains(&number(&mut client, "used_memory_rss"))
+            && number(&mut client, "pinion_effective_limit_bytes") + number(&mut client, "used_memory_rss")
+                <= (130 << 20) + number(&mut client, "used_memory")
+    });
+}

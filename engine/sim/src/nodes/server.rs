@@ -171,7 +171,7 @@ impl Server {
             core.replication.begin_full_sync(&mut core.cache);
             self.propagator.turn(now);
         }
-        self.core.saver.advance(&mut self.core.cache, self.core.now.mono_us);
+        self.core.saver.advance(&mut self.core.cache, self.core.now.mono_us, false);
         self.propagator.turn(now);
         while let Ok(CoreMessage::SetPrimary(primary)) = self.post.try_recv() {
             self.core.cache.apply_failover_role(primary);

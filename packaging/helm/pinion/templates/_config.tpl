@@ -3,6 +3,7 @@
 cores: all
 metrics-bind: 0.0.0.0:9121
 maxmemory: {{ .Values.maxmemoryPercent }}%
+script-memory-limit: {{ div (sub 100 (int .Values.maxmemoryPercent)) 4 }}%
 {{- if and .Values.persistence.enabled (eq .Values.persistence.mode "snapshot") }}
 save: 3600 1 300 100 60 10000
 {{- end }}

@@ -116,6 +116,12 @@ impl Ghost {
         true
     }
 
+    /// Whether `hash` is remembered.
+    pub(crate) fn contains(&mut self, hash: u64) -> bool {
+        let number = self.part_of(hash);
+        self.parts[number].find(fingerprint_of(hash), self.window).is_some()
+    }
+
     /// Advances the epoch clock by the bytes of one eviction.
     fn pass(&mut self, bytes: u64) {
         if self.present_bytes >= self.size_bytes / SIZE_EPOCHS {
@@ -165,13 +171,17 @@ impl Part {
 
     /// Removes an entry and returns its stamp.
     fn take(&mut self, fingerprint: u32, window: Window) -> Option<u32> {
+        self.find(fingerprint, window).map(|entry| std::mem::take(entry) & STAMP_MASK)
+    }
+
+    #[inline]
+    fn find(&mut self, fingerprint: u32, window: Window) -> Option<&mut u32> {
         if self.lines.is_empty() {
             return None;
         }
         let line = self.line_of(fingerprint);
         let is_match = |entry: u32| entry >> STAMP_BITS == fingerprint && age(entry, window).is_some();
-        let entry = self.lines[line].0.iter_mut().find(|entry| is_match(**entry))?;
-        Some(std::mem::take(entry) & STAMP_MASK)
+        self.lines[line].0.iter_mut().find(|entry| is_match(**entry))
     }
 
     /// Counts the unexpired entries, and grows by a sixth if there are still too many.

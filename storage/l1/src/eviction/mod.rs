@@ -10,8 +10,8 @@
 //! | volatile-s3fifo            | with TTL    | S3-FIFO                                                          |
 //! | allkeys-lru, volatile-lru  | as named    | CLOCK: evicts the oldest item that was not accessed ([`clock`])  |
 //! | allkeys-lfu, volatile-lfu  | as named    | CLOCK with a count: each access, up to 3, earns another round    |
-//! | allkeys-lrm, volatile-lrm  | as named    | FIFO ([`fifo`]): evicts the least recently written item          |
-//! | allkeys-random, volatile-random | as named | FIFO too, which ignores accesses                               |
+//! | allkeys-lrm, volatile-lrm  | as named    | CLOCK in which only changes count as accesses                    |
+//! | allkeys-random, volatile-random | as named | FIFO ([`fifo`]), which ignores accesses                        |
 //! | volatile-ttl               | with TTL    | the nearest expiry time, as sorted by the timer wheel            |
 //!
 //! Invariants
@@ -22,6 +22,7 @@
 pub(crate) mod clock;
 pub(crate) mod fifo;
 pub(crate) mod ghost;
+pub(crate) mod misses;
 pub(crate) mod s3fifo;
 
 use crate::log::{Lifetime, Queue};
@@ -179,7 +180,7 @@ impl Policy {
             Policy::NoEviction | Policy::AllkeysS3fifo | Policy::VolatileS3fifo => None,
             Policy::AllkeysLru | Policy::VolatileLru => Some("CLOCK: oldest first, used items get another round"),
             Policy::AllkeysLfu | Policy::VolatileLfu => Some("CLOCK with a use count of 0 to 3"),
-            Policy::AllkeysLrm | Policy::VolatileLrm => Some("FIFO by the time of writing"),
+            Policy::AllkeysLrm | Policy::VolatileLrm => Some("CLOCK: oldest first, changed items get another round"),
             Policy::AllkeysRandom | Policy::VolatileRandom => Some("FIFO, use is ignored"),
             Policy::VolatileTtl => Some("nearest expiry time, to the precision of the timer wheel"),
         }
@@ -202,17 +203,21 @@ impl Policy {
         }
     }
 
+    /// Whether a lookup counts as an access. A change always does.
+    #[inline]
+    pub const fn counts_reads(self) -> bool {
+        !matches!(self, Policy::AllkeysLrm | Policy::VolatileLrm)
+    }
+
     /// The order in which it evicts.
     pub const fn order(self) -> Order {
         match self {
             Policy::AllkeysS3fifo | Policy::VolatileS3fifo => Order::S3Fifo,
-            Policy::AllkeysLru | Policy::VolatileLru => Order::Clock { counted: false },
+            Policy::AllkeysLru | Policy::VolatileLru | Policy::AllkeysLrm | Policy::VolatileLrm => {
+                Order::Clock { counted: false }
+            }
             Policy::AllkeysLfu | Policy::VolatileLfu => Order::Clock { counted: true },
-            Policy::NoEviction
-            | Policy::AllkeysLrm
-            | Policy::VolatileLrm
-            | Policy::AllkeysRandom
-            | Policy::VolatileRandom => Order::Fifo,
+            Policy::NoEviction | Policy::AllkeysRandom | Policy::VolatileRandom => Order::Fifo,
             Policy::VolatileTtl => Order::NearestExpiry,
         }
     }

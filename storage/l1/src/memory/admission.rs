@@ -116,6 +116,11 @@ impl Memory {
         std::mem::replace(&mut self.is_forced, is_forced)
     }
 
+    /// Whether a value of this length is refused. One that is loaded or moved may be from before the limit was lowered.
+    pub(crate) fn is_too_long(&self, value_bytes: usize) -> bool {
+        value_bytes as u64 > self.value_bytes_max && !self.is_forced
+    }
+
     /// Checks a write to an item that now has `item_bytes` in `chain`.
     #[inline]
     pub(crate) fn admit_change(&mut self, growth: Growth, chain: ChainId, item_bytes: usize) -> Result<(), NoRoom> {
@@ -128,7 +133,7 @@ impl Memory {
     /// are still held by unsent replies.
     #[inline]
     pub(crate) fn freed_by_replacing(&self, charge: usize) -> usize {
-        if self.orphans.bytes() > self.tolerated_orphan_bytes() { 0 } else { charge }
+        if self.orphans.bytes() > self.value_bytes_max { 0 } else { charge }
     }
 
     /// Checks the write of a new item.

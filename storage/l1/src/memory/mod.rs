@@ -47,6 +47,7 @@ use std::io;
 use item::INLINE_VALUE_BYTES_MAX;
 
 use crate::eviction::ghost::Ghost;
+use crate::eviction::misses::Misses;
 use crate::eviction::s3fifo::Tuning;
 use crate::eviction::{Policy, Scope};
 use crate::index::SEGMENT_BYTES_MAX;
@@ -103,7 +104,9 @@ const INDEX_BYTES_PER_ITEM: u64 = 24;
 const RECORD_PAD_BYTES: usize = 7;
 
 /// Removed values that are still referenced (orphans) may push memory use over the quota by the quota divided by this.
-const ORPHAN_DIVISOR: u64 = 8;
+const ORPHAN_DIVISOR: u64 = 64;
+/// The same for those that were evicted.
+const EVICTED_ORPHAN_DIVISOR: u64 = 8;
 
 /// The most free segments whose pages are returned to the OS per RSS reading. That takes about a millisecond.
 const FEEDBACK_TRIMS: usize = 16;
@@ -189,6 +192,7 @@ pub struct Memory {
     /// `now_ms` in seconds.
     now_s: u32,
     ghost: Option<Ghost>,
+    pub(crate) misses: Misses,
     /// Whether nothing was evicted since the memory was last empty.
     is_filling: bool,
     pub(crate) cursors: Cursors,
@@ -230,6 +234,7 @@ impl Memory {
             now_ms: 0,
             now_s: 0,
             ghost: None,
+            misses: Misses::new(),
             is_filling: true,
             cursors: Cursors::default(),
         })
@@ -336,6 +341,20 @@ impl Memory {
     /// Takes a heap value that a store removed. It stays charged while replies still reference it.
     pub(crate) fn orphan(&mut self, value: HeapValue) {
         self.account.other_bytes += self.orphans.add(value);
+    }
+
+    /// Runs `evict`, and records the orphans that it adds.
+    #[inline]
+    pub(crate) fn evicting<T>(&mut self, evict: impl FnOnce(&mut Memory) -> T) -> T {
+        let before = self.orphans.bytes();
+        let result = evict(self);
+        self.orphans.evicted_bytes += self.orphans.bytes() - before;
+        result
+    }
+
+    /// The bytes of removed values that replies or a snapshot still refer to, and of the largest among them.
+    pub fn removed_bytes(&self) -> [u64; 2] {
+        self.orphans.referenced_bytes()
     }
 
     /// Maintenance for a core without stores. `Store::maintain` includes it.
@@ -482,10 +501,12 @@ impl Memory {
         self.quota.bytes.min(self.granted_bytes).saturating_sub(outside_bytes)
     }
 
-    /// The bytes of orphans (removed values that are still referenced) that may exceed the quota. A snapshot holds
-    /// evicted values until they are written, so counting them would make each eviction cause the next.
+    /// The bytes of orphans (removed values that are still referenced) that may exceed the quota. Most are
+    /// freed within milliseconds. A snapshot holds evicted values longer, and counting them would make each eviction
+    /// cause the next.
     fn tolerated_orphan_bytes(&self) -> u64 {
-        self.orphans.bytes().min(self.quota.bytes / ORPHAN_DIVISOR)
+        let evicted_bytes = self.orphans.evicted_bytes.min(self.quota.bytes / EVICTED_ORPHAN_DIVISOR);
+        self.orphans.bytes().min(self.quota.bytes / ORPHAN_DIVISOR).max(evicted_bytes)
     }
 
     /// If the OS has refused to map more memory, caps the enforced limit at what is already mapped.

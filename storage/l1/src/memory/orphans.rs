@@ -25,6 +25,11 @@ pub(super) struct Orphans {
     /// Objects being freed incrementally, starting with the last one.
     objects: Vec<Box<dyn Object>>,
     bytes: u64,
+    /// The part of `bytes` that belongs to `values`, and the largest charge among them since there were none.
+    value_bytes: u64,
+    largest_bytes: u64,
+    /// The part of `bytes` that eviction has added. What is freed is taken from the rest first.
+    pub(super) evicted_bytes: u64,
     /// The index at which the next sweep resumes.
     next: usize,
 }
@@ -33,6 +38,11 @@ impl Orphans {
     /// Bytes charged.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The bytes of the values that are still referenced, and an upper bound on those of the largest.
+    pub(super) fn referenced_bytes(&self) -> [u64; 2] {
+        [self.value_bytes, self.largest_bytes.min(self.value_bytes)]
     }
 
     /// Whether objects are waiting to be freed.
@@ -48,6 +58,8 @@ impl Orphans {
             HeapValue::Bytes(bytes) if bytes.is_empty() || bytes.is_unique() => return 0,
             HeapValue::Bytes(bytes) => {
                 let charge = Heap::charge_of(bytes.len()) as u64;
+                self.largest_bytes = if self.values.is_empty() { charge } else { self.largest_bytes.max(charge) };
+                self.value_bytes += charge;
                 self.values.push(bytes);
                 charge
             }
@@ -84,13 +96,15 @@ impl Orphans {
             }
             match self.values.get(self.next) {
                 Some(value) if value.is_unique() => {
-                    self.bytes -= Heap::charge_of(value.len()) as u64;
+                    let charge = Heap::charge_of(value.len()) as u64;
+                    (self.bytes, self.value_bytes) = (self.bytes - charge, self.value_bytes - charge);
                     self.values.swap_remove(self.next);
                 }
                 Some(_) => self.next += 1,
                 None => break,
             }
         }
+        self.evicted_bytes = self.evicted_bytes.min(self.bytes);
         before - self.bytes
     }
 }

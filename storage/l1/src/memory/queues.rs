@@ -1,12 +1,17 @@
 //! The state of the eviction queues that all stores of a core share: their sizes, and the ghost table.
 
+use item::Key;
+
 use super::Memory;
-use crate::eviction::ghost::Ghost;
+use crate::eviction::ghost::{Ghost, ghost_hash};
+use crate::eviction::misses::Misses;
 use crate::eviction::{Balance, NewItem, Order, Scope};
 use crate::log::{ChainId, Lifetime, Queue};
 
 /// The ghost table is sized for items of this size, or for the actual item count if that is higher.
 const GHOST_ITEM_BYTES: u64 = 128;
+/// Misses shrink the main queue to no less than the capacity divided by this.
+const MAIN_DIVISOR_MIN: u64 = 4;
 
 impl Memory {
     pub(crate) fn promotion_threshold(&self) -> u8 {
@@ -38,14 +43,39 @@ impl Memory {
     #[inline]
     pub(crate) fn placement(&mut self, ghost_hash: u64, bytes: u64) -> Queue {
         let is_remembered = self.ghost.as_mut().is_some_and(|ghost| ghost.take(ghost_hash, bytes));
+        if is_remembered {
+            self.misses.note_fill();
+        }
         let new_item = NewItem { is_remembered, is_filling: self.is_filling, bytes, balance: self.balance(Scope::All) };
         self.policy.order().placement(&new_item)
+    }
+
+    /// Records that a lookup did not find `key`.
+    #[inline]
+    pub fn note_miss(&mut self, key: &Key<'_>) {
+        let Some(ghost) = &mut self.ghost else { return };
+        let hash = ghost_hash(key.keyspace.0, key.place.slot, key.place.hash_high());
+        if ghost.contains(hash) {
+            self.misses.note_miss(hash);
+        }
+    }
+
+    /// The queue whose oldest item eviction considers next.
+    pub(crate) fn victim_queue(&self) -> Queue {
+        let balance = self.balance(self.policy.scope());
+        match self.misses.is_main_due() && balance.main_bytes > balance.share_bytes / MAIN_DIVISOR_MIN {
+            true => Queue::Main,
+            false => self.order().victim_queue(&balance),
+        }
     }
 
     /// Counts an eviction, and adds `ghost_hash` to the ghost table if it is given.
     pub(crate) fn note_eviction(&mut self, ghost_hash: Option<u64>, bytes: u64, item_count: u64) {
         self.is_filling = false;
         self.account.statistics.evicted_items += 1;
+        if self.ghost.is_some() {
+            self.misses.note_eviction(bytes, self.ceiling_bytes);
+        }
         let Some(hash) = ghost_hash else { return };
         // As in the S3-FIFO paper, the ghost table remembers items worth nine tenths of the cache's capacity.
         let size = self.balance(Scope::All).share_bytes / 10 * 9;
@@ -66,7 +96,9 @@ impl Memory {
     }
 
     pub(super) fn drop_ghost(&mut self) {
-        self.ghost = None;
+        if self.ghost.take().is_some() {
+            self.misses = Misses::new();
+        }
         self.account.ghost_bytes = 0;
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn step<S: AsMut<Store>>(
     }
     // As in the S3-FIFO paper, stay with one queue until it evicts something. Otherwise eviction could switch to the
     // main queue right after promoting a record into it.
-    let preferred = memory.cursors.evicting.unwrap_or_else(|| order.victim_queue(&memory.balance(scope)));
+    let preferred = memory.cursors.evicting.unwrap_or_else(|| memory.victim_queue());
     let other = if preferred == Queue::Small { Queue::Main } else { Queue::Small };
     let Some((queue, mut walk)) = [preferred, other]
         .into_iter()
@@ -69,7 +69,12 @@ pub(super) fn step<S: AsMut<Store>>(
             Find::Live(located, next) => {
                 let index = walk.store;
                 let has_left = apply_policy(memory, store, &located, &mut |removed| on_removed(index, removed));
-                memory.cursors.evicting = if has_left { None } else { Some(queue) };
+                // Misses only have the main queue examined. If its item is in use, the small queue evicts after all.
+                let is_examined = queue == Queue::Main && memory.misses.is_main_due();
+                if is_examined {
+                    memory.misses.note_examined();
+                }
+                memory.cursors.evicting = if has_left || is_examined { None } else { Some(queue) };
                 memory.cursors.spared *= usize::from(!has_left);
                 walk.unit = next;
                 break;
@@ -106,7 +111,7 @@ fn apply_policy(
         Decision::Evict { remember } => remember,
     };
     let hash = ghost_hash(located.keyspace, located.slot, located.hash_high);
-    store.remove_located(memory, located, Cause::Evicted, on_removed);
+    memory.evicting(|memory| store.remove_located(memory, located, Cause::Evicted, on_removed));
     memory.note_eviction(remember.then_some(hash), located.weight, store.total_len());
     true
 }

@@ -102,7 +102,7 @@ impl Store {
             return Nearest::Pinned(timer);
         }
         if self.wheel.list_of(matched.expiry_ms) == list_id || list_id == ListId::Beyond {
-            self.remove_matched(memory, timer, &matched, Cause::Evicted, on_removed);
+            memory.evicting(|memory| self.remove_matched(memory, timer, &matched, Cause::Evicted, on_removed));
             memory.note_eviction(None, 0, 0);
         }
         self.restore_timer(memory, timer);

@@ -44,7 +44,7 @@ impl Store {
                 Value::Large(bytes) => bytes.clone(),
                 Value::Object(_) => unreachable!("objects were handled above"),
             };
-            if value.len() as u64 > memory.value_bytes_max() {
+            if memory.is_too_long(value.len()) {
                 return Err(NoRoom);
             }
             let stub = Draft { key: *key, is_stub: true, value: &[0; STUB_BYTES], fields: put.fields };
@@ -112,7 +112,7 @@ impl Store {
         true
     }
 
-    /// Sets or clears an item's expiry time. Returns false if there is no such item.
+    /// Sets or clears an item's expiry time, and counts an access. Returns false if there is no such item.
     ///
     /// # Errors
     /// The arena has no segment left; the memory limit never causes this.
@@ -131,6 +131,7 @@ impl Store {
             (Some(_), Some(expiry)) => {
                 let tail = self.log.tail_mut(location).expect("index entries point to records");
                 Record::set_expiry(tail, expiry);
+                self.replace_entry(key, position, entry.used());
             }
             (None, Some(_)) | (Some(_), None) => {
                 self.change_lifetime(memory, key, position, entry, expires_at_ms)?;
@@ -265,7 +266,7 @@ impl Store {
         self.remove_heap(memory, old_chain, heap_charge);
         self.add_heap(memory, chain, heap_charge);
         self.log.kill(memory, entry.location());
-        self.replace_entry(key, position, entry.moved(location, entry.frequency()));
+        self.replace_entry(key, position, entry.moved(location, entry.used().frequency()));
         Ok(())
     }
 

@@ -33,7 +33,7 @@ pub(crate) fn setbit(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let bit = number::parse(call.arg(3)).filter(|bit| (0..=1).contains(bit)).ok_or(INVALID_BIT)?;
     let key = call.key();
     let (at, mask) = ((offset / 8) as usize, 0x80 >> (offset % 8));
-    let old = cache.shards.peek(&key).string_bytes()?.get(at).copied();
+    let old = cache.shards.get(&key).string_bytes()?.get(at).copied();
     let byte = old.unwrap_or(0);
     let new = if bit == 1 { byte | mask } else { byte & !mask };
     if old != Some(new) {

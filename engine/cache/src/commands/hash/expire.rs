@@ -161,6 +161,7 @@ fn set_expiry(cache: &mut Cache, call: &Call<'_>, unit: Unit, reply: &mut Reply<
 /// Sets or clears the expiry time of fields, which must all exist.
 fn expire(cache: &mut Cache, call: &Call<'_>, names: &[&[u8]], at_ms: Option<u64>) -> Result<(), CommandError> {
     if names.is_empty() {
+        cache.touch(&call.key());
         return Ok(());
     }
     let is_past = at_ms.is_some_and(|at_ms| at_ms <= cache.now.unix_ms);
@@ -377,6 +378,7 @@ pub(crate) fn hsetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let exists = |pair: &[Arg<'_>]| hash.is_some_and(|hash| hash.get(pair[0].bytes(), now_ms).is_some());
     let key_fails = key_condition.is_some_and(|wanted| hash.is_some_and(|hash| hash.len(now_ms) > 0) != wanted);
     if key_fails || condition.is_some_and(|wanted| pairs.chunks(2).any(|pair| exists(pair) != wanted)) {
+        cache.touch(&call.key());
         reply.integer(0);
         return Ok(());
     }

@@ -91,6 +91,7 @@ pub(crate) const HSETNX: Spec = Spec {
 };
 
 pub(crate) fn hsetnx(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    cache.touch(&call.key());
     let now_ms = cache.now.unix_ms;
     let fields = cache.elements_to_change(&call.key(), Type::Hash)?;
     let is_missing = fields.is_none_or(|fields| fields.get(call.arg(2), now_ms).is_none());

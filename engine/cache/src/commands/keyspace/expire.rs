@@ -80,6 +80,9 @@ pub(crate) const PERSIST: Spec = Spec {
 pub(crate) fn persist(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
     let volatile = cache.shards.peek(&key).is_some_and(|item| item.record.expires_at_ms().is_some());
+    if !volatile {
+        cache.touch(&key);
+    }
     // Making room for the update may evict this key, in which case nothing is persisted.
     let persisted = volatile && cache.commit(Change::Expire { key, at_ms: None })?;
     reply.integer(i64::from(persisted));
@@ -217,6 +220,7 @@ fn set_expiry(cache: &mut Cache, call: &Call<'_>, unit: Unit, reply: &mut Reply<
     let key = call.key();
     let old = cache.shards.peek(&key).map(|item| item.record.expires_at_ms());
     let Some(old_expiry) = old.filter(|old| conditions.allow(*old, at_ms)) else {
+        cache.touch(&key);
         reply.integer(0);
         return Ok(());
     };

@@ -36,7 +36,7 @@ pub(crate) const RENAME: Spec = Spec {
 
 pub(crate) fn rename(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (from, to) = (call.key(), second_key(cache, call)?);
-    let existed = if from.bytes == to.bytes { exists(cache, &from) } else { transfer(cache, &from, &to)? };
+    let existed = if from.bytes == to.bytes { cache.touch(&from) } else { transfer(cache, &from, &to)? };
     if !existed {
         return Err(NO_SUCH_KEY);
     }
@@ -55,11 +55,11 @@ pub(crate) const RENAMENX: Spec = Spec {
 
 pub(crate) fn renamenx(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (from, to) = (call.key(), second_key(cache, call)?);
-    if !exists(cache, &from) {
+    if !cache.touch(&from) {
         return Err(NO_SUCH_KEY);
     }
     // Renaming a key to itself fails, because the destination exists.
-    let is_renamed = !exists(cache, &to) && transfer(cache, &from, &to)?;
+    let is_renamed = !cache.touch(&to) && transfer(cache, &from, &to)?;
     reply.integer(i64::from(is_renamed));
     Ok(())
 }
@@ -103,7 +103,8 @@ pub(crate) fn copy(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     if (from.keyspace, from.bytes) == (to.keyspace, to.bytes) {
         return Err(SAME_OBJECT);
     }
-    let is_copied = (replaces || !exists(cache, &to)) && duplicate(cache, &from, &to)?;
+    cache.touch(&from);
+    let is_copied = (replaces || !cache.touch(&to)) && duplicate(cache, &from, &to)?;
     reply.integer(i64::from(is_copied));
     Ok(())
 }
@@ -131,7 +132,7 @@ pub(crate) fn move_key(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     if from.keyspace == to.keyspace {
         return Err(SAME_OBJECT);
     }
-    let is_moved = !exists(cache, &to) && transfer(cache, &from, &to)?;
+    let is_moved = !cache.touch(&to) && transfer(cache, &from, &to)?;
     reply.integer(i64::from(is_moved));
     Ok(())
 }
@@ -150,10 +151,6 @@ fn second_key<'a>(cache: &Cache, call: &Call<'a>) -> Result<Key<'a>, CommandErro
         return Err(KEY_TOO_LONG);
     }
     Ok(Key { keyspace: call.keyspace, place: cache.shards.place(bytes), bytes })
-}
-
-fn exists(cache: &Cache, key: &Key<'_>) -> bool {
-    cache.shards.peek(key).is_some()
 }
 
 /// Moves an item. Returns false if the source does not exist.

@@ -32,7 +32,7 @@ pub(crate) const TAG: Spec = Spec {
 
 pub(crate) fn tag(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
-    let Some(marks) = cache.shards.peek(&key).map(|item| item.record.marks()) else {
+    let Some(marks) = cache.shards.get(&key).map(|item| item.record.marks()) else {
         reply.integer(0);
         return Ok(());
     };

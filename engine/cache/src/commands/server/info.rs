@@ -12,6 +12,7 @@ use std::fmt::{self, Write};
 use l2::Rejection as Refused;
 use protocol::Reply;
 
+use crate::accounts::Account;
 use crate::commands::cluster;
 use crate::dispatch::{Cache, Call, CommandError, Outcome, hotkeys};
 use crate::session::SubscriptionKind;
@@ -291,7 +292,10 @@ fn memory(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {
         "pinion_segments_used": usage.segments_used,
         "pinion_segments_allowed": usage.segments_allowed,
     );
-    Ok(())
+    Account::ALL.into_iter().try_for_each(|account| {
+        let (bytes, limit) = (report.accounts[account], report.account_bounds[account]);
+        write!(text, "pinion_account_{}:bytes={bytes},limit={limit}\r\n", account.name())
+    })
 }
 
 fn stats(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {

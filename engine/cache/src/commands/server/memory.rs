@@ -5,6 +5,7 @@ use std::fmt::Write;
 use l1::Usage;
 use protocol::Reply;
 
+use crate::accounts::Account;
 pub(crate) use crate::commands::server::command::{container, help};
 use crate::dispatch::{Cache, Call, CommandError, Outcome};
 use crate::spec::{ACCESS_METADATA, Keys, Spec, flag};
@@ -88,7 +89,7 @@ fn write_stats(report: &Report, reply: &mut Reply<'_>) {
         ("dataset.percentage", 100.0 * ratio(dataset, allocated)),
         ("fragmentation", ratio(report.server_info.rss_bytes, allocated)),
     ];
-    reply.map(databases.len() + numbers.len() + ratios.len());
+    reply.map(databases.len() + numbers.len() + 2 * Account::ALL.len() + ratios.len());
     for DatabaseReport { index, index_bytes, .. } in databases {
         reply.bulk(format!("db.{index}").as_bytes());
         reply.map(1);
@@ -98,6 +99,12 @@ fn write_stats(report: &Report, reply: &mut Reply<'_>) {
     for (name, number) in numbers {
         reply.bulk(name.as_bytes());
         reply.integer(number as i64);
+    }
+    for account in Account::ALL {
+        for (field, table) in [("bytes", &report.accounts), ("limit", &report.account_bounds)] {
+            reply.bulk(format!("account.{}.{field}", account.name().replace('_', "-")).as_bytes());
+            reply.integer(table[account] as i64);
+        }
     }
     for (name, ratio) in ratios {
         reply.bulk(name.as_bytes());

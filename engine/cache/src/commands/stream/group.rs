@@ -197,6 +197,7 @@ pub(crate) const XGROUP_DELCONSUMER: Spec = Spec {
 
 pub(crate) fn delconsumer(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, group, consumer) = (call.key_at(2), call.arg(3), call.arg(4));
+    cache.touch(&key);
     let pending = group_of(cache, &key, group)?.consumer(consumer).map(|consumer| consumer.pending_len());
     if pending.is_some() {
         cache.edit_stream(&key, &[StreamEdit::RemoveConsumer { group, consumer }])?;

@@ -108,6 +108,7 @@ pub(crate) const XTRIM: Spec = Spec {
 };
 
 pub(crate) fn xtrim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    cache.touch(&call.key());
     let options = Options::parse(cache, call, false)?;
     let trimmed = options.trim.map_or(Ok(0), |trim| trim.run(cache, &call.key()))?;
     reply.integer(trimmed as i64);

@@ -179,6 +179,7 @@ impl<'a> Query<'a> {
         let names = self.keys.iter().map(|key| key.bytes().into()).collect();
         let recheck_in_ms = self.min_idle_ms.map(|_| next_claim_in_ms as _);
         let awaited = BlockCondition { names, kind: Type::Stream, is_ready, until_us, recheck_in_ms };
+        cache.check_blocking_room(call)?;
         Ok(blocking::block_with(cache, call, OwnedRequest::new(Request::new(&args)), awaited))
     }
 }

@@ -125,6 +125,7 @@ fn remove_if(
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
     let key = call.key();
+    cache.touch(&key);
     let text = cache.shards.peek(&key).string()?;
     // A missing key satisfies some conditions, but does not count as deleted.
     let removed = text.is_some_and(|text| condition.holds(Some(text.bytes))) && cache.commit(Change::Remove { key })?;

@@ -37,7 +37,7 @@ pub(crate) fn write_at(cache: &mut Cache, key: &Key<'_>, at: usize, bytes: &[u8]
 /// Stores a copy of the string, resized to `length`, with the edit applied.
 fn rewrite_with(cache: &mut Cache, key: &Key<'_>, length: usize, at: usize, bytes: &[u8]) -> Result<(), CommandError> {
     if length > cache.value_bytes_max() {
-        return Err(CommandError::NO_ROOM);
+        return Err(CommandError::too_long(cache.value_bytes_max()));
     }
     let old = cache.shards.peek(key).string()?;
     let (expires_at_ms, flags) = old.map_or((None, 0), |text| (text.record.expires_at_ms(), text.record.flags()));
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn growth_beyond_maxmemory_is_rejected_and_changes_nothing() {
-        let error = "-OOM command not allowed when used memory > 'maxmemory'.";
+        let error = "-OOM command not allowed when a value exceeds 1048576 bytes, an eighth of 'maxmemory'.";
         let mut rig = Rig::with(&[("maxmemory", "8388608"), ("maxmemory-policy", "noeviction")]);
         rig.check(&[
             ("SET k abc", "+OK"),

@@ -176,7 +176,10 @@ mod tests {
         let huge = "x".repeat(rig.cache().value_bytes_max() + 1);
         rig.check(&[
             ("SET k old", "+OK"),
-            (&format!("GETSET k {huge}"), "-OOM command not allowed when used memory > 'maxmemory'."),
+            (
+                &format!("GETSET k {huge}"),
+                "-OOM command not allowed when a value exceeds 1048576 bytes, an eighth of 'maxmemory'.",
+            ),
             ("GET k", "'old'"),
         ]);
     }

@@ -94,6 +94,7 @@ fn set_all(
         let key = Key { keyspace: call.keyspace, place: cache.shards.place(key), bytes: key };
         // NX and XX test only for existence, so any value will do.
         if !condition.holds(cache.shards.peek(&key).map(|_| &[][..])) {
+            cache.touch(&key);
             return Ok(false);
         }
     }

@@ -135,6 +135,9 @@ fn set_with_options(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
             None => reply.null(),
         }
     }
+    if !wanted && !options.returns_old {
+        cache.touch(&key);
+    }
     if wanted {
         let expires_at_ms = match options.expiry {
             Expiry::Never => None,

@@ -212,7 +212,9 @@ pub(crate) fn put_with_options(
             puts.push((*name, Score::new(new)));
         }
     }
-    if !puts.is_empty() {
+    if puts.is_empty() {
+        cache.touch(&call.key());
+    } else {
         put(cache, call, &puts)?;
     }
     Ok((outcome, last))
@@ -231,7 +233,10 @@ fn put_one(
     let new = options.score(old, score)?;
     match new {
         Some(score) if old != new => Ok((put(cache, call, &[(name, Score::new(score))])?, new)),
-        Some(_) | None => Ok((Outcome::default(), new)),
+        Some(_) | None => {
+            cache.touch(&call.key());
+            Ok((Outcome::default(), new))
+        }
     }
 }
 

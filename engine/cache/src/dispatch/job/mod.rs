@@ -86,8 +86,8 @@ pub struct Job {
     ignores_reply_mode: bool,
     /// The reply confirms a subscription.
     subscribes: bool,
-    /// The job was waiting for a slow script to release the shards when it last ran.
-    waits_for_script: bool,
+    /// When it last ran, the job was waiting for memory, or for a slow script to release the shards.
+    waits_briefly: bool,
     /// Set if the job's request, after being held, has to be sent elsewhere; see `take_reroute`.
     reroute: Option<Reroute>,
     /// The job starts only once no request is in flight, even on a single core.
@@ -358,9 +358,9 @@ impl Job {
     }
 
     /// True if the job waits for something that ends soon: the SSD, an origin, other cores or primaries, a script,
-    /// or the snapshot after a flush. A client that has half-closed its connection still gets the reply.
+    /// memory, or the snapshot after a flush. A client that has half-closed its connection still gets the reply.
     pub fn is_fetching(&self) -> bool {
-        self.waits_for_script
+        self.waits_briefly
             || self.prefetch.is_waiting()
             || matches!(
                 self.kind,
@@ -460,7 +460,7 @@ impl Job {
 
     fn advance(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         self.widen_after_shard_moves(cache);
-        self.waits_for_script = cache.is_held_by_script();
+        self.waits_briefly = cache.is_held_by_script() || self.is_postponed() && cache.is_held_by_memory();
         match &mut self.kind {
             Kind::Keys(scan) => scan.run(cache, reply).unwrap_or_else(|rest| {
                 self.kind = Kind::SsdKeys(*rest);
@@ -474,7 +474,7 @@ impl Job {
             Kind::Loan { .. } if cache.shards.busy() == Busy::Held => {
                 // The script's end wakes only the jobs of the cores whose shards it has.
                 cache.wake_at(cache.now.mono_us + FILE_POLL_US);
-                self.waits_for_script = true;
+                self.waits_briefly = true;
                 JobState::Parked
             }
             Kind::Attempt(..) => self.continue_attempt(cache, client, reply),

@@ -15,18 +15,10 @@ use crate::scripting::{Program, Reach, Running, key_count};
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::Command;
 
-/// By default, a script may use this fraction of `maxmemory`, but at least `LIMIT_BYTES_MIN`. The minimum lets scripts
-/// that read tens of megabytes run on a small server.
-const LIMIT_DIVISOR: u64 = 8;
-const LIMIT_BYTES_MIN: u64 = 128 << 20;
-
 impl Cache {
     /// The effective `script-memory-limit`.
     pub(crate) fn script_limit_bytes(&self) -> usize {
-        let bytes = match self.settings.script_memory_limit {
-            0 => (self.settings.memory_limit(self.host_memory_bytes) / LIMIT_DIVISOR).max(LIMIT_BYTES_MIN),
-            bytes => bytes,
-        };
+        let bytes = self.settings.script_limit(self.host_memory_bytes);
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 

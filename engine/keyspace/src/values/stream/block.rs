@@ -210,6 +210,11 @@ impl Block {
         allocated_size(self.bytes.capacity())
     }
 
+    /// Whether moving it can close a gap in the allocator's pages.
+    pub fn shares_pages(&self) -> bool {
+        l1::shares_pages(self.bytes.capacity())
+    }
+
     /// Frees spare capacity once the block is full.
     pub fn shrink(&mut self) {
         // Not `shrink_to_fit`: the allocator would keep an allocation that stays at least half full.

@@ -17,6 +17,8 @@ pub struct Blocks {
     last: Option<(StreamId, Block)>,
     // Arc: shared with snapshots. The reference count is touched only when a block fills up, changes or is removed.
     before: IdMap<Arc<Block>>,
+    /// Where `reallocate` continues.
+    moved_to: StreamId,
 }
 
 impl Blocks {
@@ -84,6 +86,23 @@ impl Blocks {
             let last = self.before.descending(StreamId::MAX).next().map(|(base, _)| base);
             self.last = last.and_then(|base| Some((base, Arc::unwrap_or_clone(self.before.remove(base)?))));
         }
+    }
+
+    /// Moves the next block to a new allocation. See `Object::reallocate`.
+    pub fn reallocate(&mut self, part: usize) -> Option<usize> {
+        let from = if part == 0 { StreamId::MIN } else { self.moved_to };
+        let (base, block) = self.ascending(from).next()?;
+        let bytes = if block.shares_pages() { block.held_bytes() } else { 0 };
+        self.moved_to = base.next()?;
+        match &mut self.last {
+            _ if bytes == 0 => {}
+            Some((last, block)) if *last == base => *block = block.clone(),
+            // A copy of a block that a snapshot shares would only add memory.
+            _ => self.before.get_mut(base).filter(|it| Arc::strong_count(it) == 1).into_iter().for_each(|block| {
+                *block = Arc::new(Block::clone(block));
+            }),
+        }
+        Some(bytes)
     }
 
     /// Removes the first block; returns its number of entries and the bytes that it was charged.

@@ -400,6 +400,10 @@ impl Object for Stream {
         allocated_size(size_of::<Stream>()) + maps + self.block_bytes + self.group_bytes
     }
 
+    fn reallocate(&mut self, part: usize) -> Option<usize> {
+        self.blocks.reallocate(part)
+    }
+
     fn free_some(&mut self, steps: usize) -> bool {
         for _ in 0..steps {
             if let Some((_, bytes)) = self.blocks.pop_first() {

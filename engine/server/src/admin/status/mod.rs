@@ -115,6 +115,12 @@ impl Sampler {
             keys: report.databases.iter().map(|database| database.keys).sum(),
             hottest_key_requests: report.hot_rates.first().copied().unwrap_or(0),
             hot_key_threshold: settings.hotkeys_alert_threshold,
+            data_bytes: report.used_bytes.saturating_sub(report.usage.other_bytes),
+            accounts: Vec::from(cache::Account::ALL.map(|account| status::MemoryAccount {
+                name: account.name().to_owned(),
+                bytes: report.accounts[account],
+                limit_bytes: report.account_bounds[account],
+            })),
         };
         drop(settings);
         let item_bytes = report.usage.small_bytes + report.usage.main_bytes + memory.keys * INDEX_BYTES_PER_ITEM;

@@ -13,11 +13,12 @@ use protocol::Request;
 use protocol::resp::{FedState, Parsed};
 use protocol::{Protocol, Reply};
 
+use crate::connection::COMMANDS_PER_TICK_MAX;
 use crate::connection::assembler::Assembler;
 use crate::connection::{CloseReason, Connection, State};
 use crate::reactor::clients::protocols::{ClientProtocol, Memcache, Resp};
 use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, Waiting};
-use crate::reactor::clients::{tls, unauthenticated};
+use crate::reactor::clients::{grants, tls, unauthenticated};
 use crate::reactor::core::Core;
 use crate::reactor::execute::batch::{Batch, BatchStorage};
 
@@ -62,9 +63,6 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
 
 /// Gives the waiting connections a turn each, for one time slice per class.
 pub fn serve_run_list(core: &mut Core, storage: &mut BatchStorage) {
-    if core.run_list.len() >= THROTTLE_ALL_WAITING && core.buffers.is_crowded(&core.limits) {
-        throttle_all(core);
-    }
     // A connection that is queued again during this loop waits for the next tick.
     for (class, count) in Class::ALL.map(|class| (class, core.run_list.len_of(class))) {
         core.slice.restart();
@@ -78,11 +76,14 @@ pub fn serve_run_list(core: &mut Core, storage: &mut BatchStorage) {
     }
 }
 
-/// Throttles clients before they prove heavy. Otherwise each would first deliver all that its socket holds.
+/// Throttles clients before they prove heavy, if memory for buffers is scarce and many wait. Otherwise each would first
+/// deliver all that its socket holds.
 #[cold]
-fn throttle_all(core: &mut Core) {
+pub fn throttle_all(core: &mut Core) {
     let now_us = core.now.mono_us;
-    if !core.overload.may_throttle_all(now_us) {
+    let is_needed =
+        core.run_list.len() >= THROTTLE_ALL_WAITING || core.is_output_full() || core.pressure.has_waiting_requests;
+    if !is_needed || !core.overload.may_throttle_all(now_us) {
         return;
     }
     for index in core.connections.slots() {
@@ -155,7 +156,7 @@ fn defer(core: &mut Core, index: u32, rest: &[u8]) {
     }
     connection.backlog.push(rest);
     core.buffers.recharge(connection);
-    let allowed_bytes = match core.buffers.is_crowded(&core.limits) {
+    let allowed_bytes = match core.buffers.is_crowded() {
         true => LIGHT_BYTES_MAX,
         false if core.run_list.len() > usize::from(connection.on_run_list) => THROTTLE_AFTER_BYTES,
         false => usize::MAX,
@@ -180,7 +181,11 @@ fn serve<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, input: &'t [u8]
 fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index: u32, input: &'t [u8]) -> usize {
     let mut at = 0;
     let mut limits = P::limits(core, index);
-    let pending_max = core.limits.pending_max;
+    let Some(connection) = core.connections.at(index) else { return at };
+    let window = core.buffers.window_of(connection);
+    // Any request in the batch may turn out to need a place in the window.
+    let mut places = window.saturating_sub(connection.replies.pending_count());
+    let mut pending_max = core.limits.pending_max.min(window);
     while at < input.len() {
         if core.slice.is_spent() && must_yield(core, index) {
             return at;
@@ -206,11 +211,15 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
                     P::log_if_large(core, index, Request::new(&batch.args[args_from..]));
                 }
                 batch.push(core, index, args_from, P::prepare);
-                if batch.is_full() || !P::is_authenticated(&limits) {
+                places = places.saturating_sub(1);
+                if batch.is_full() || places == 0 || !P::is_authenticated(&limits) {
                     let is_expensive = batch.ends_with_expensive();
                     batch.run(core);
                     if is_expensive && let Some(connection) = core.connections.at(index) {
                         connection.is_costly = core.slice.is_spent();
+                    }
+                    if places == 0 {
+                        (pending_max, places) = renew_window(core, index);
                     }
                     core.pause_if_unread(index);
                     if !P::is_authenticated(&limits) {
@@ -228,6 +237,22 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
         }
     }
     at
+}
+
+/// Call after the requests of a connection's window have run. Returns how many it may have in flight now, and
+/// how many more.
+#[cold]
+fn renew_window(core: &mut Core, index: u32) -> (usize, usize) {
+    let Some(connection) = core.connections.at(index) else { return (0, 0) };
+    let pending_count = connection.replies.pending_count();
+    if pending_count == 0 {
+        // No reply will arrive later to set the estimate.
+        let mean_bytes =
+            connection.replies.encoded_bytes() / (COMMANDS_PER_TICK_MAX - connection.commands_left).max(1) as usize;
+        connection.size_estimate.record(mean_bytes);
+    }
+    let window = core.buffers.window_of(connection);
+    (core.limits.pending_max.min(window), window.saturating_sub(pending_count))
 }
 
 /// True if a connection has to wait once the time slice is spent. Deferring part of a large value would only add a
@@ -259,12 +284,13 @@ fn assemble<P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'_>, index: u3
     match fed.state {
         FedState::NeedMore => {
             core.buffers.recharge(connection);
-            if let Some(missing) = connection.assembler.filling() {
-                if missing >= HEADS_AFTER_BYTES {
-                    connection.heads_left = HEAD_COUNT;
-                }
-                // Have `settle` reconsider the receive: the rest of a large value may be received straight into its
-                // buffer.
+            let missing = connection.assembler.filling();
+            if missing.is_some_and(|missing| missing >= HEADS_AFTER_BYTES) {
+                connection.heads_left = HEAD_COUNT;
+            }
+            // Have `settle` reconsider the receive: the request may need a grant, and the rest of a large value may be
+            // received straight into its buffer.
+            if missing.is_some() || connection.charged_bytes - connection.unread_bytes > grants::EXEMPT_BYTES {
                 core.mark_dirty(index);
             }
         }
@@ -287,15 +313,25 @@ fn execute_assembled<P: ClientProtocol>(core: &mut Core, index: u32) {
     // The request borrows from the assembler while it executes, so move the assembler out of the connection.
     let idle = Assembler::new(connection.assembler.protocol());
     let mut assembler = std::mem::replace(&mut connection.assembler, idle);
+    let request_bytes = assembler.held_bytes();
     // The store is about to count the value's memory, so stop counting it as a connection buffer.
     core.buffers.discharge(connection);
-    core.cache.charge(core.buffers.evicting_bytes(&core.limits) as u64);
+    if request_bytes > grants::SMALL_BYTES {
+        connection.size_estimate.record(request_bytes);
+        core.count_accounts();
+    }
     P::execute_assembled(core, index, client, &assembler);
     P::clear(&mut assembler);
     if let Some(connection) = core.connections.at(index)
         && connection.assembler.protocol() == assembler.protocol()
+        // An idle assembler has only buffers for reuse.
+        && !(core.buffers.is_crowded() && assembler.is_idle())
     {
         connection.assembler = assembler;
+    }
+    if core.client(index).is_some_and(|client| core.cache.transaction_bytes_of(client) == 0) {
+        // The next request has to ask anew, or one client could keep a grant forever.
+        grants::release(core, index);
     }
     core.recharge(index);
     core.pause_if_unread(index);

@@ -4,13 +4,14 @@
 //! operations that this state calls for, or closes the socket once nothing is in flight.
 
 use bytes::BytesMut;
-use cache::Incident;
+use cache::{Account, Incident};
 use uring::{Chunk, Errno, Outgoing, Ring, Token};
 
+use crate::connection::Grant;
 use crate::connection::transport::{NoData, Receiving, Sent};
 use crate::connection::{CloseReason, Connection, Handover, Lane, State};
-use crate::reactor::clients::input;
 use crate::reactor::clients::tls::{self, Decrypted};
+use crate::reactor::clients::{grants, input};
 use crate::reactor::cluster::forward;
 use crate::reactor::core::Core;
 use crate::reactor::execute::batch::BatchStorage;
@@ -26,6 +27,8 @@ const DIRECT_RECEIVE_MIN: usize = 32 * 1024;
 const HEAD_BYTES: usize = 4096;
 /// The same for a throttled client, unless memory for buffers is scarce.
 const THROTTLED_BYTES: usize = 16 * 1024;
+/// A connection that is charged more than this for its output is recounted as soon as that is sent.
+const RECOUNTED_BYTES: usize = 64 * 1024;
 /// How long a half-closed connection waits for the client to close its side.
 const LINGER_US: u64 = 500_000;
 /// The most connections that may linger (wait for the client to close its side) at once. They do not count towards
@@ -87,7 +90,7 @@ pub fn on_filled<R: Ring>(
         // A client that has not filled the buffer has no more input waiting. But lost packets also cause short reads,
         // and the burst that follows them must not arrive all at once while memory is scarce.
         connection.is_throttled &=
-            into.len() == into.capacity() || core.overload.is_overloaded() && core.buffers.is_crowded(&core.limits);
+            into.len() == into.capacity() || core.overload.is_overloaded() && core.buffers.is_crowded();
         if connection.transport.is_encrypted() {
             tls::decrypt(core, token.slot, &into, decrypted);
         } else {
@@ -129,16 +132,20 @@ pub fn on_sent<R: Ring>(core: &mut Core, ring: &mut R, token: Token, out: Outgoi
     if let Ok(count) = result {
         core.counters.sent_bytes += count as u64;
         connection.sent_bytes += count as u64;
-        connection.progress_us = core.now.mono_us;
+        (connection.progress_us, connection.sending_since_us) = (core.now.mono_us, core.now.mono_us);
     }
     match connection.transport.on_sent(ring, out, result) {
         Sent::Partial => {}
         Sent::Failed => connection.abort(ring, CloseReason::IoError),
         Sent::Done(out) => {
             connection.replies.recycle(out);
-            if connection.is_throttled && core.buffers.is_crowded(&core.limits) {
-                // Its next turn is far off, and thousands of others may be waiting too.
-                connection.replies.shrink();
+            let (is_crowded, had_messages) = (core.buffers.is_crowded(), connection.has_messages);
+            if is_crowded | had_messages | (connection.unread_bytes + connection.referenced_bytes > RECOUNTED_BYTES) {
+                if is_crowded || had_messages && core.cache.accounts.is_full(Account::Messages) {
+                    // Thousands of other clients may keep such buffers too.
+                    connection.replies.shrink();
+                }
+                connection.has_messages &= connection.replies.is_ready();
                 core.buffers.recharge(connection);
             }
             if !connection.replies.is_ready() {
@@ -160,13 +167,16 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     let (now_us, is_output_full, backlog_bytes) = (core.now.mono_us, core.is_output_full(), core.limits.backlog_bytes);
     let Some(connection) = core.connections.at(index) else { return };
     connection.dirty = false;
+    if connection.is_awaiting && connection.replies.pending_count() == 0 {
+        core.buffers.set_awaiting(connection, false);
+    }
     // A half-closed client can still read replies, so let its commands finish, unless they may block forever.
     if connection.close_asap || connection.peer_ended && connection.is_blocked_indefinitely() {
         connection.begin_close(ring);
     }
     if matches!(connection.state, State::Open | State::Draining) {
         if !core.corks.holds_back(connection, now_us) {
-            start_send(ring, connection);
+            start_send(ring, connection, now_us);
         }
         if connection.state == State::Open && connection.peer_ended && is_served(connection) {
             connection.state = State::Draining;
@@ -182,10 +192,32 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     if connection.handover.is_some() && may_detach(connection) {
         return hand_over(core, ring, index);
     }
-    let is_full = connection.backlog.len() >= connection.backlog_bytes_max(backlog_bytes, is_output_full)
+    let may_need_grant =
+        connection.grant != Grant::Unneeded || !connection.assembler.is_idle() || core.cache.transaction_bytes() > 0;
+    let lacks_grant = may_need_grant && grants::must_wait(core, index);
+    if core.buffers.is_crowded() {
+        economize(core, index);
+    }
+    let Some(connection) = core.connections.at(index) else { return };
+    let is_full = lacks_grant
+        || connection.backlog.len() >= connection.backlog_bytes_max(backlog_bytes, is_output_full)
         || connection.is_throttled && connection.on_run_list;
-    let is_large = connection.is_throttled && connection.heads_left == 0 && !core.buffers.is_crowded(&core.limits);
+    let is_large = connection.is_throttled && connection.heads_left == 0 && !core.buffers.is_crowded();
     start_receive(ring, connection, is_full, if is_large { THROTTLED_BYTES } else { HEAD_BYTES });
+}
+
+/// While memory for buffers is scarce: frees the spare buffers of a paused client, and throttles a new one, or any
+/// client if an account is full.
+#[cold]
+fn economize(core: &mut Core, index: u32) {
+    let (is_full, has_priority) =
+        (core.is_output_full() || core.pressure.has_waiting_requests, core.has_priority(index));
+    let Some(connection) = core.connections.at(index) else { return };
+    connection.is_throttled |= !has_priority && (is_full || connection.received_bytes == 0);
+    if connection.paused {
+        connection.replies.shrink();
+        core.buffers.recharge(connection);
+    }
 }
 
 /// Closes every connection with outstanding replies after this node has lost its cluster lease. Another node may have
@@ -258,8 +290,9 @@ fn may_detach(connection: &Connection) -> bool {
 }
 
 #[inline]
-fn start_send<R: Ring>(ring: &mut R, connection: &mut Connection) {
+fn start_send<R: Ring>(ring: &mut R, connection: &mut Connection, now_us: u64) {
     if !connection.transport.is_sending() && connection.replies.is_ready() {
+        connection.sending_since_us = now_us;
         connection.transport.send(ring, connection.replies.take());
     }
 }
@@ -327,6 +360,7 @@ fn enforce_output_limits<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         return;
     }
     let (limits, unsent) = (&core.limits, connection.unsent_bytes());
+    core.buffers.recharge_if_grown(connection, unsent);
     let hard = if connection.is_subscriber { limits.subscribers.hard_bytes } else { limits.unsent_hard_bytes };
     if hard.is_some_and(|hard| unsent > hard)
         && !connection.client.is_some_and(|client| core.cache.replication.is_primary(client))
@@ -336,7 +370,7 @@ fn enforce_output_limits<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     let pause = connection.pause_bytes(limits.unsent_pause_bytes, is_output_full);
     if connection.paused && unsent <= pause / 4 {
         connection.paused = false;
-        core.schedule_backlog(index);
+        core.schedule_next(index);
     } else if !connection.paused && unsent > pause {
         connection.paused = true;
         connection.progress_us = core.now.mono_us;

@@ -1,13 +1,16 @@
 //! Client connections, from accept to close: admission, parsing, limits, and the I/O that is due on each.
 
 pub(super) mod accept;
+pub mod buffers;
 pub mod cork;
+pub mod grants;
 pub(super) mod input;
 pub(super) mod lifecycle;
 pub mod limits;
 pub mod listeners;
 mod protocols;
 pub mod run_list;
+pub mod stalls;
 pub mod timeouts;
 pub mod tls;
 mod unauthenticated;

@@ -115,7 +115,8 @@ impl ClientProtocol for Resp {
         let Assembler::Resp(assembler) = assembler else { return };
         if assembler.was_oversized() {
             core.cache.note_incident(Incident::RequestTooLong, client);
-            return write_reply(core, index, client, |cache, reply| cache.refuse_oversized(client, reply));
+            let limits = [core.limits.requests.large_bytes_max, core.limits.requests.request_bytes_max];
+            return write_reply(core, index, client, |cache, reply| cache.refuse_oversized(client, limits, reply));
         }
         let mut args = std::mem::take(&mut core.assembled_args);
         assembler.with_request(&mut args, |request| {

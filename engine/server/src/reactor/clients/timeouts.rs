@@ -2,19 +2,17 @@
 //!
 //! `Reactor::sweep` checks each connection about once per second.
 
-use cache::{Incident, Session};
+use cache::Session;
 use uring::Ring;
 
 use crate::connection::transport::Receiving;
-use crate::connection::{CloseReason, Connection, State};
+use crate::connection::{CloseReason, Connection, Grant, State};
 use crate::reactor::clients::{lifecycle, unauthenticated};
 use crate::reactor::core::Core;
 
 /// A client that is paused for unread replies and has read nothing for this long gets higher buffer limits, unless
 /// output memory is scarce.
 pub const STALL_US: u64 = 500_000;
-/// A paused client that has read nothing for this long may be closed when output memory is scarce.
-const EVICT_AFTER_US: u64 = 5_000_000;
 /// If a client's last input has had no reply for this long, its receive is restarted once. See `rearm_receive`.
 const REARM_AFTER_US: u64 = 100_000;
 
@@ -34,6 +32,7 @@ pub(in crate::reactor) fn enforce<R: Ring>(core: &mut Core, ring: &mut R, index:
     let is_exempt = connection.is_subscriber
         || connection.is_parked
         || connection.on_run_list
+        || connection.grant == Grant::Waiting
         || session_is(Session::is_monitor)
         || session_is(Session::is_peer)
         || client.is_some_and(|client| core.cache.replication.is_primary(client));
@@ -44,7 +43,8 @@ pub(in crate::reactor) fn enforce<R: Ring>(core: &mut Core, ring: &mut R, index:
         return core.mark_dirty(index);
     }
     rearm_receive(connection, ring, now_us);
-    let must_probe = connection.is_parked && connection.transport.receiving() == Receiving::Off && !is_output_full;
+    let is_receiving = connection.transport.receiving() != Receiving::Off;
+    let must_probe = connection.is_blocked_indefinitely() && !is_receiving && !is_output_full;
     if must_probe {
         connection.is_probing = true;
         core.counters.probes += 1;
@@ -93,24 +93,4 @@ fn enforce_soft_limit<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         lifecycle::close_for_output_limit(core, ring, index);
         core.mark_dirty(index);
     }
-}
-
-/// Closes the stalled client with the largest buffers. Until output memory is freed, other clients that write a whole
-/// pipeline before they read cannot make progress.
-#[cold]
-pub(in crate::reactor) fn close_largest_stalled<R: Ring>(core: &mut Core, ring: &mut R) {
-    let now_us = core.now.mono_us;
-    let stalled = core.connections.slots().filter_map(|index| {
-        let connection = core.connections.at(index)?;
-        let is_stalled = connection.paused && now_us - connection.progress_us >= EVICT_AFTER_US;
-        (is_stalled && connection.state != State::Closing).then_some((connection.unread_bytes, index))
-    });
-    let Some((_, index)) = stalled.max() else { return };
-    let Some(connection) = core.connections.at(index) else { return };
-    connection.abort(ring, CloseReason::TotalOutputLimit);
-    core.counters.evicted_clients += 1;
-    if let Some(client) = connection.client {
-        core.cache.note_incident(Incident::OutputBuffersFull, client);
-    }
-    core.mark_dirty(index);
 }

@@ -226,7 +226,10 @@ impl Peers {
 
     /// Bytes allocated for the links' buffers.
     pub fn held_bytes(&self) -> usize {
-        self.links.iter().map(|link| link.unsent.capacity() + link.received.capacity()).sum()
+        let sending =
+            |link: &PeerLink| if let State::Open(transport) = &link.state { transport.held_bytes() } else { 0 };
+        let pending = |link: &PeerLink| link.pending.len() * size_of::<PendingRequest>();
+        self.links.iter().map(|link| link.unsent.capacity() + link.received.len() + sending(link) + pending(link)).sum()
     }
 
     /// Proposes a change to the cluster.

@@ -1,28 +1,66 @@
-//! Connection counts and buffer usage of all cores, for assigning new connections and for server-wide limits.
+//! Connection counts and memory use of all cores, for assigning new connections and for server-wide limits.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use cache::CoreId;
-
-use crate::reactor::clients::limits::BufferBytes;
+use cache::{Account, AccountBytes, CoreId};
 
 /// The client load of each core. All clones share the same counters.
-// Arc and atomics: accessed on connect, on disconnect and once per millisecond, never by a request.
+// Arc and atomics: accessed on connect, on disconnect and once per millisecond, and by large requests.
 #[derive(Clone, Debug)]
 pub struct Loads {
     open: Arc<[AtomicUsize]>,
     /// Open connections that only wait for the client to close its side.
     lingering: Arc<AtomicUsize>,
     usage: Arc<[UsageCell]>,
+    /// The size of the one request that may exceed the bound of its account; 0 if there is none.
+    unbounded_bytes: Arc<AtomicUsize>,
 }
 
-/// A core's last published `BufferBytes` and overload state, on a cache line of its own.
+/// What a core tells the others about its memory. Each figure is summed over the cores.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryLoad {
+    /// Its accounts.
+    pub accounts: AccountBytes,
+    /// Its data and its accounts together.
+    pub charged_bytes: u64,
+    /// The large values that its unsent replies refer to.
+    pub referenced_bytes: u64,
+    /// The largest of its removed values.
+    pub largest_removed_bytes: u64,
+    /// 1 if requests wait for a grant.
+    pub waiting_requests: u64,
+    /// 1 if it is taking a snapshot.
+    pub snapshots: u64,
+}
+
+impl MemoryLoad {
+    const LEN: usize = Account::ALL.len() + 5;
+
+    fn figures(&mut self) -> impl Iterator<Item = &mut u64> {
+        let MemoryLoad {
+            accounts,
+            charged_bytes,
+            referenced_bytes,
+            largest_removed_bytes,
+            waiting_requests,
+            snapshots,
+        } = self;
+        accounts.0.iter_mut().chain([
+            charged_bytes,
+            referenced_bytes,
+            largest_removed_bytes,
+            waiting_requests,
+            snapshots,
+        ])
+    }
+}
+
+/// A core's last published `MemoryLoad` and overload state, on cache lines of their own.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct UsageCell {
-    incoming: AtomicUsize,
-    unread: AtomicUsize,
+    figures: [AtomicU64; MemoryLoad::LEN],
     is_overloaded: AtomicBool,
 }
 
@@ -31,22 +69,40 @@ impl Loads {
     pub fn new(core_count: usize) -> Loads {
         let open = (0..core_count).map(|_| AtomicUsize::new(0)).collect();
         let usage = (0..core_count).map(|_| UsageCell::default()).collect();
-        Loads { open, lingering: Arc::default(), usage }
+        Loads { open, lingering: Arc::default(), usage, unbounded_bytes: Arc::default() }
     }
 
-    /// Publishes the buffer usage of `core`, and returns the total of all other cores.
-    pub fn exchange_usage(&self, core: CoreId, own: BufferBytes) -> BufferBytes {
-        let mut others = BufferBytes::default();
+    /// Publishes the load of `core`, and returns the total of all other cores.
+    pub fn exchange(&self, core: CoreId, mut own: MemoryLoad) -> MemoryLoad {
+        let mut others = MemoryLoad::default();
         for (number, cell) in self.usage.iter().enumerate() {
             if number == core.index() {
-                cell.incoming.store(own.incoming, Ordering::Relaxed);
-                cell.unread.store(own.unread, Ordering::Relaxed);
+                cell.figures.iter().zip(own.figures()).for_each(|(cell, own)| cell.store(*own, Ordering::Relaxed));
             } else {
-                others.incoming += cell.incoming.load(Ordering::Relaxed);
-                others.unread += cell.unread.load(Ordering::Relaxed);
+                cell.figures.iter().zip(others.figures()).for_each(|(cell, sum)| *sum += cell.load(Ordering::Relaxed));
             }
         }
         others
+    }
+
+    /// Lets a request of `bytes` exceed the bound of its account. Returns false if another one does.
+    pub fn begin_unbounded(&self, bytes: usize) -> bool {
+        self.unbounded_bytes.compare_exchange(0, bytes.max(1), Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    }
+
+    /// Updates the size of that request, which is not 0. Only its core calls this.
+    pub fn set_unbounded(&self, bytes: usize) {
+        self.unbounded_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Ends that request.
+    pub fn end_unbounded(&self) {
+        self.unbounded_bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// The size of that request; 0 if there is none.
+    pub fn unbounded_bytes(&self) -> usize {
+        self.unbounded_bytes.load(Ordering::Relaxed)
     }
 
     /// Publishes whether `core` is overloaded.

@@ -162,7 +162,7 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
     if connection.state != State::Open {
         return;
     }
-    if prepared.is_barrier() | connection.in_flight.has_script | connection.replies.is_blocked()
+    if prepared.is_barrier() | connection.in_flight.has_script | connection.replies.is_blocked() | connection.paused
         && !prepare_in_order(core, index, prepared, request)
     {
         return;
@@ -170,6 +170,9 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
     let Some(connection) = core.connections.at(index) else { return };
     let outcome = execute_on(&mut core.cache, connection, core.limits.reply_bytes_max(), prepared, request);
     match outcome {
+        Outcome::Done if connection.replies.tail().bytes.len() > core.buffers.room.checked_bytes => {
+            pause_if_unread(core, index)
+        }
         Outcome::Done => {}
         Outcome::Close => connection.state = State::Draining,
         Outcome::Job(job) => {
@@ -191,10 +194,17 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
     core.mark_dirty(index);
 }
 
-/// Readies a request that may depend on earlier ones. Returns false if it was postponed until they are answered.
+#[cold]
+fn pause_if_unread(core: &mut Core, index: u32) {
+    core.pause_if_unread(index);
+}
+
+/// Readies a request that may depend on earlier ones. Returns false if it was postponed until they are answered, or
+/// until the client has read their replies.
 #[inline(never)]
 fn prepare_in_order(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>) -> bool {
-    if !order::must_wait(core, index, prepared, request) {
+    let is_paused = core.connections.at(index).is_some_and(|connection| connection.paused);
+    if !is_paused && !order::must_wait(core, index, prepared, request) {
         core.refresh_stats_for(index, prepared);
         return true;
     }
@@ -259,6 +269,9 @@ pub fn forward_to_node(
     is_silent: bool,
 ) {
     let Some(target) = core.reserve_reply(index, None, is_silent) else { return };
+    if let Some(connection) = core.connections.at(index) {
+        connection.size_estimate.record(request.args().iter().map(|arg| arg.bytes().len()).sum());
+    }
     let request = ForwardedRequest::new(request, prepared.is_memcache(), is_silent);
     forward::send(core, to, Recipient::Client(target), &request);
 }

@@ -4,11 +4,14 @@
 //!
 //! This module does no I/O. A connection is only marked for closing here, and `lifecycle::settle` closes it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use cache::{ClientIndex, Effect};
+use cache::{ClientIndex, CoreId, Effect, Published};
 use protocol::{Arg, Protocol, Request};
 
 use crate::connection::assembler::Assembler;
+use crate::connection::replies::SHARED_BYTES_MIN;
 use crate::connection::{CloseReason, Handover, State};
 use crate::reactor::cluster::codec::ForwardedRequest;
 use crate::reactor::cluster::connect::Proposal;
@@ -42,9 +45,12 @@ fn apply_all(core: &mut Core) {
             Effect::Send(client, bytes) => send_to_monitor(core, client, &bytes),
             Effect::Push { to, bytes, is_invalidation } => {
                 to.iter().for_each(|client| push(core, *client, &bytes, is_invalidation));
+                if bytes.len() >= SHARED_BYTES_MIN {
+                    core.buffers.shared_messages.add_encoded(bytes);
+                }
             }
             Effect::Invalidate { core: to, stale } => core.mesh.control(to, MeshMessage::Invalidations(stale)),
-            Effect::Publish { core: to, message } => core.mesh.control(to, MeshMessage::Published(message)),
+            Effect::Publish { core: to, message } => publish(core, to, message),
             Effect::Relay(to, lines) => core.mesh.control(to, MeshMessage::MonitorLines(lines)),
             Effect::RunTask { cores, task: question } => core.mesh.broadcast(cores, question, &mut core.cache),
             Effect::AttachReplica { client, pending_replica } => {
@@ -115,6 +121,13 @@ fn close_primary_link(core: &mut Core, client: ClientIndex) {
     }
 }
 
+fn publish(core: &mut Core, to: CoreId, message: Arc<Published>) {
+    if message.origin == core.id() {
+        core.buffers.shared_messages.add_published(&message);
+    }
+    core.mesh.control(to, MeshMessage::Published(message));
+}
+
 fn send_to_monitor(core: &mut Core, client: ClientIndex, bytes: &[u8]) {
     let index = core.cache.session(client).connection;
     let Some(connection) = core.connections.at(index) else { return };
@@ -122,7 +135,8 @@ fn send_to_monitor(core: &mut Core, client: ClientIndex, bytes: &[u8]) {
         // Add no more output to a connection that is closing, or it would never finish sending.
         return;
     }
-    if connection.unsent_bytes() + bytes.len() > core.limits.unsent_pause_bytes {
+    let is_scarce = core.buffers.is_output_full() && connection.paused;
+    if is_scarce || connection.unsent_bytes() + bytes.len() > core.limits.unsent_pause_bytes {
         core.counters.dropped_push_bytes += bytes.len() as u64;
         return;
     }
@@ -141,7 +155,7 @@ fn push(core: &mut Core, client: ClientIndex, message: &Bytes, is_invalidation: 
     if connection.state != State::Open {
         return;
     }
-    connection.is_subscriber = is_subscriber;
+    (connection.is_subscriber, connection.has_messages) = (is_subscriber, true);
     if is_invalidation {
         connection.replies.push_after_reads(message, |job| job.may_have_read());
     } else {

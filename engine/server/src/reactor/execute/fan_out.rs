@@ -49,7 +49,7 @@ impl Destination {
 /// Executes a request key by key.
 pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>, plan: &FanOut) {
     // Values from an origin need not fit into the cache, so the reply could otherwise have any size.
-    let room_bytes = core.limits.incoming_bytes_max.saturating_mul(2);
+    let room_bytes = usize::try_from(core.cache.memory_limit() / 2).unwrap_or(usize::MAX);
     let Some(connection) = core.connections.at(index) else { return };
     connection.in_flight.add(None, connection.replies.pending_count() == 0);
     let keys = &request.args()[plan.first..];

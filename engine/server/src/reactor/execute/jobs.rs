@@ -68,6 +68,11 @@ pub fn run_front(core: &mut Core, index: u32) {
     if connection.state == State::Closing || connection.close_asap || connection.awaits_loan {
         return;
     }
+    if connection.paused && connection.replies.job().is_some_and(|job| job.is_postponed()) {
+        // The end of the pause schedules it again.
+        connection.is_parked = false;
+        return;
+    }
     if core.mesh.is_quiescing && connection.replies.job().is_some_and(|job| job.is_postponed()) {
         // Retry later: the postponed request may be forwarded to other cores, but nothing may be in flight while shards
         // move.

@@ -141,7 +141,7 @@ impl SnapshotInput {
                 &self.report.stored
             }
             LoadOutcome::ValueTooLong(bytes) => {
-                let (key, most) = (name(), cache.value_bytes_max());
+                let (key, most) = (name(), cache.loaded_bytes_max());
                 return Err(format!(
                     "the value of key \"{key}\" has {bytes} bytes, and at most {most} are possible; raise maxmemory"
                 ));

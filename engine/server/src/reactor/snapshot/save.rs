@@ -7,22 +7,22 @@
 //! ```
 //!
 //! Invariants
-//! - Serialized data that is not yet written is bounded. The scan pauses while the file lags behind, and the snapshot
-//!   is aborted if old values of changed keys add more than 1 / `BACKLOG_SHARE` of the memory limit.
+//! - Serialized data that is not yet written is bounded. The scan leaves half of the account to the old values of
+//!   changed keys. Beyond that writes wait, and the snapshot fails if it makes no progress meanwhile.
 //! - A snapshot fails if the SSD hangs, since other snapshots, full syncs and a shutdown wait for it.
 //! - No write is acknowledged after the final snapshot has started, unless that snapshot fails.
 
 use cache::rdb::Piece;
-use cache::{Cache, Progress};
+use cache::{Account, Cache, Progress};
 
 use crate::reactor::cores::loans::{Loans, Purpose};
 
 /// Items serialized per tick, which takes a few tens of microseconds.
 const ITEMS_PER_TICK: usize = 64;
-/// The scan pauses while this many bytes are unwritten.
+/// The scan pauses while this many bytes are unwritten, or fewer if the account is small.
 pub const BACKLOG_BYTES: usize = 4 << 20;
-/// Unwritten old values of changed keys may take 1 / `BACKLOG_SHARE` of the memory limit.
-const BACKLOG_SHARE: u64 = 8;
+/// How long writes wait for a snapshot that makes no progress, in microseconds.
+const WRITER_TIMEOUT_US: u64 = 5_000_000;
 /// Serialized data is passed to the sink in batches of this size.
 const PIECES_BYTES: usize = 64 * 1024;
 /// How long a snapshot waits for one SSD operation. Linux times out NVMe and SCSI commands after the same time.
@@ -36,6 +36,11 @@ pub trait SnapshotSink: Send {
 
     /// Bytes from all cores that have not been written yet.
     fn backlog_bytes(&self) -> usize;
+
+    /// The memory that they take, without the values that they share with the store.
+    fn held_bytes(&self) -> usize {
+        0
+    }
 
     /// Gives back one of this core's buffers whose content has been written. Freeing it on the writer's thread would
     /// contend for the core's heap.
@@ -52,6 +57,8 @@ pub struct Saver {
     /// How long a snapshot waits for one SSD operation, in microseconds.
     pub ssd_timeout_us: u64,
     stall: Stall,
+    /// The snapshot's number and the bytes written when either last changed, and that time in microseconds.
+    progress: ([u64; 2], u64),
     /// `None` if this server cannot save snapshots.
     pub sink: Option<Box<dyn SnapshotSink>>,
     /// A loan has been requested to start a snapshot.
@@ -88,6 +95,7 @@ impl Default for Saver {
             items_per_tick: ITEMS_PER_TICK,
             ssd_timeout_us: SSD_TIMEOUT_US,
             stall: Stall::default(),
+            progress: ([0; 2], 0),
             sink: None,
             is_requested: false,
             is_final: false,
@@ -98,7 +106,7 @@ impl Default for Saver {
 impl Saver {
     /// Serializes the next items of the current snapshot, if there is one. Returns true if more work is ready.
     #[cold]
-    pub fn advance(&mut self, cache: &mut Cache, now_us: u64) -> bool {
+    pub fn advance(&mut self, cache: &mut Cache, now_us: u64, do_writes_wait: bool) -> bool {
         let (Some(number), Some(sink)) = (cache.shards.snapshot(), &mut self.sink) else { return false };
         if cache.saves.current() != Some(number) {
             // Another core or thread has aborted the snapshot.
@@ -109,12 +117,21 @@ impl Saver {
             cache.shards.observers.reuse_piece(buffer);
         }
         let backlog_bytes = sink.backlog_bytes();
-        if backlog_bytes as u64 > backlog_bytes_max(cache) {
-            sink.give_up(number, "clients changed values faster than the old ones could be written to disk");
+        let written = [number, cache.saves.written_bytes()];
+        if written != self.progress.0 || backlog_bytes == 0 {
+            self.progress = (written, now_us);
+        }
+        if do_writes_wait && now_us - self.progress.1 > WRITER_TIMEOUT_US {
+            let seconds = WRITER_TIMEOUT_US / 1_000_000;
+            sink.give_up(
+                number,
+                &format!("its disk or replica has taken nothing for {seconds} s, and writes were waiting"),
+            );
             cache.shards.end_snapshot();
             return false;
         }
-        let may_scan = backlog_bytes < BACKLOG_BYTES;
+        let half_bytes = cache.accounts.bounds[Account::Snapshot] / 2;
+        let may_scan = backlog_bytes < BACKLOG_BYTES && (backlog_bytes.max(sink.held_bytes()) as u64) < half_bytes;
         let progress = match may_scan && cache.shards.advance_snapshot(self.items_per_tick) {
             true => cache.shards.advance_snapshot_of_ssd(cache.saves.is_last()),
             false if may_scan => Progress::Ready,
@@ -134,6 +151,11 @@ impl Saver {
             cache.shards.end_snapshot();
         }
         progress == Progress::Ready
+    }
+
+    /// The memory of the serialized data of all cores that is not yet written.
+    pub fn held_bytes(&self) -> usize {
+        self.sink.as_ref().map_or(0, |sink| sink.held_bytes())
     }
 
     /// Frees buffers that came back after a snapshot ended, and retries a postponed final snapshot. Call every 100 ms.
@@ -182,12 +204,4 @@ impl Saver {
         }
         std::mem::take(&mut self.is_final)
     }
-}
-
-/// The limit on unwritten bytes from all cores.
-fn backlog_bytes_max(cache: &Cache) -> u64 {
-    let memory = cache.shards.memory();
-    // Each core may hand over two of the largest values at once, up to half of the memory in total.
-    let values_bytes = (cache.shards.core_count() as u64 * 2 * memory.value_bytes_max()).min(memory.limit() / 2);
-    memory.limit() / BACKLOG_SHARE + BACKLOG_BYTES as u64 + values_bytes
 }

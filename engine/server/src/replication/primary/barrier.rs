@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use crate::settings::{AppendSync, LiveSettings};
 
-/// The queue limit is `maxmemory` divided by this, clamped to `QUEUED_BYTES`. Chunks count as used memory once they are
-/// dequeued, and eviction could not keep up with a larger burst.
-const QUEUED_SHARE: u64 = 32;
+/// The queue limit is `maxmemory` divided by this, clamped to `QUEUED_BYTES`. Chunks are not charged while the
+/// propagation thread is blocked, and eviction could not keep up with a larger burst.
+const QUEUED_SHARE: u64 = 64;
 const QUEUED_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=64 << 20;
 /// How often a waiting core rechecks its condition without being notified.
 const RECHECK_EVERY: Duration = Duration::from_millis(100);
@@ -54,6 +54,11 @@ impl WriteBarrier {
 
     fn queued_bytes_max(&self) -> usize {
         self.queued_bytes_max.load(Ordering::Acquire)
+    }
+
+    /// The size of the chunks in the queue.
+    pub fn queued_bytes(&self) -> usize {
+        self.queued_bytes.load(Ordering::Relaxed)
     }
 
     /// Sets whether there is an AOF that a restart could load.

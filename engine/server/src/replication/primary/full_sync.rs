@@ -2,6 +2,7 @@
 //!
 //! A snapshot has one format for hash field TTLs. Replicas that need another format wait for the next snapshot.
 
+use super::lag::Lag;
 use cache::PendingReplica;
 use cache::rdb::FieldTtls;
 use client::Stream;
@@ -75,6 +76,7 @@ impl Propagator {
             } else if let Some(stream) = replica.start_full_sync(number, &self.stream.id, offset) {
                 replicas.push(((replica.number, stream), replica.handshake.supports_eof_marker));
                 names.push(replica.name());
+                replica.lag = Lag::new(self.now.mono_us, true);
             }
         }
         self.publish_waiting();

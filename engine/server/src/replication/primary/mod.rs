@@ -9,18 +9,21 @@
 //!
 //! Invariants
 //! - A snapshot plus the stream from the snapshot's offset equals the server's data.
-//! - Memory held for replicas is bounded. A replica that lags too far is disconnected and needs a full sync.
+//! - Memory held for replicas is bounded. The rest of their lag is on disk, or writes wait for them.
 //! - When this thread is idle the cores wake it. Under load it polls the queue every `BATCH_DELAY` instead.
 
 mod aof;
 mod backlog;
 mod barrier;
 mod failover;
+mod flow;
 mod fsynced;
 mod full_sync;
+mod lag;
 mod queue;
 mod replica;
 mod snapshot;
+mod spill;
 mod ssd_sync;
 mod stream;
 mod waiters;
@@ -35,6 +38,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use self::aof::AofWriter;
 use self::failover::Failovers;
+use self::flow::Flow;
 use self::fsynced::{FsyncTracker, save_position};
 use self::queue::EventQueue;
 use self::replica::{GET_ACK, Replica, Stage};
@@ -62,18 +66,15 @@ const MAINTENANCE_EVERY_US: u64 = 100_000;
 const EVENTS_PER_TURN_MAX: usize = 1024;
 /// How long a promoted server waits for the final position in its old primary's stream, in microseconds.
 const PREVIOUS_STREAM_TIMEOUT_US: u64 = 2_000_000;
-/// A replica may lag by at most `maxmemory` divided by this.
-const LAG_SHARE: u64 = 4;
 /// Items from the SSD wait while this much of the stream has not been sent to some replica.
 const BULK_LAG_BYTES: u64 = 512 * 1024;
-/// The backlog holds at most `maxmemory` divided by this.
-const BACKLOG_SHARE: u64 = 16;
 
 /// The state of the propagation thread.
 pub struct Propagator {
     queue: EventQueue,
     stream: ReplicationStream,
     replicas: Vec<Replica>,
+    flow: Flow,
     /// Replicas that have connected since startup.
     replica_count: u64,
     waiters: AckWaiters,
@@ -144,12 +145,15 @@ pub fn create_propagator(
     queue.barrier.set_has_aof(log.is_some());
     let control_sender = queue.control_sender();
     let ((snapshot_jobs, jobs), (results, snapshot_results)) = (mpsc::channel(), mpsc::channel());
-    let snapshot_channels = SnapshotChannels { jobs, results, primary_role: primary_role.clone() };
-    let mut clock = HostClock::new();
+    let snapshot_channels =
+        SnapshotChannels { jobs, results, primary_role: primary_role.clone(), saves: saves.clone() };
+    let (mut clock, mut flow) = (HostClock::new(), Flow::default());
+    flow.apply_settings(&live.settings());
     let propagator = Propagator {
         queue,
         stream: ReplicationStream::default(),
         replicas: Vec::new(),
+        flow,
         replica_count: 0,
         waiters: AckWaiters::default(),
         failovers: Failovers::new(primary_role.clone(), inbox),
@@ -227,7 +231,8 @@ impl Propagator {
             self.ssd_sync.finish(&mut self.replicas, &mut self.stream.backlog);
         }
         self.publish_online_change();
-        let has_progressed = self.serve_replicas();
+        let has_progressed = self.serve_replicas() | self.primary_role.is_stream_full();
+        self.control_flow();
         self.primary_role.set_stream_behind(self.stream.backlog.end() - self.oldest_needed_offset() > BULK_LAG_BYTES);
         self.poll_previous_stream();
         self.failovers.advance(&self.replicas, &self.stream.backlog, now.mono_us);
@@ -294,7 +299,7 @@ impl Propagator {
             if let Some(announcement) = self.prover.as_mut().and_then(Prover::announce_view) {
                 self.stream.backlog.push(&announcement);
             }
-            self.stream.push(&chunk);
+            self.push_chunk(&chunk);
         }
         self.queue.recycle(core, chunk.bytes);
     }
@@ -348,10 +353,19 @@ impl Propagator {
         let (mut has_progressed, mut failed) = (false, Vec::new());
         for replica in self.replicas.iter_mut().filter(|replica| !matches!(replica.stage, Stage::Syncing(_))) {
             let received = replica.receive(self.now);
-            let sent = if replica.stage == Stage::Online { replica.send(&self.stream.backlog) } else { Ok(0) };
+            let sent = if replica.stage == Stage::Online { replica.send(&mut self.stream.backlog) } else { Ok(0) };
             match (received, sent) {
                 (Ok(has_acked), Ok(sent)) => {
                     self.primary_role.count_output(sent);
+                    if replica.is_loading() {
+                        replica.lag.note_loading(replica.last_input_us, self.now.mono_us);
+                    } else if replica.stage == Stage::Online {
+                        replica.lag.note_stream(
+                            sent,
+                            self.stream.backlog.end() - replica.sent_offset,
+                            self.now.mono_us,
+                        );
+                    }
                     has_progressed |= has_acked || sent > 0;
                 }
                 (Err(error), _) | (_, Err(error)) => failed.push((replica.number, error)),
@@ -378,7 +392,7 @@ impl Propagator {
         }
     }
 
-    /// Enforces timeouts and limits, trims the backlog, and publishes stats.
+    /// Enforces timeouts, follows the settings, and publishes stats.
     fn maintain(&mut self) {
         let (now_us, settings) = (self.now.mono_us, self.live.settings().clone());
         self.last_maintenance_us = now_us;
@@ -394,16 +408,9 @@ impl Propagator {
         self.disconnect(|replica| {
             replica.has_timed_out(settings.repl_timeout, now_us).then(|| "timed out (repl-timeout)".to_owned())
         });
-        let memory = if settings.maxmemory == 0 { u64::MAX } else { settings.maxmemory };
-        self.queue.barrier.set_memory_limit(memory);
-        let ([hard, soft, seconds], end) =
-            (settings.client_output_buffer_limit.for_replicas(), self.stream.backlog.end());
-        let hard = if hard == 0 { memory / LAG_SHARE } else { hard.min(memory / LAG_SHARE) };
-        self.disconnect(|replica| {
-            let lag = replica.excess_lag(end, [hard, soft, seconds], now_us)?;
-            Some(format!("it lags by {lag} bytes; raise client-output-buffer-limit replica to let it catch up"))
-        });
-        self.stream.backlog.drop_before(self.oldest_needed_offset().min(end.saturating_sub(backlog_max(&settings))));
+        self.flow.apply_settings(&settings);
+        self.queue.barrier.set_memory_limit(self.flow.memory_bytes());
+        self.report_disk_failure();
         self.publish_stats(&settings);
     }
 
@@ -465,7 +472,7 @@ impl Propagator {
     }
 
     fn publish_stats(&self, settings: &Settings) {
-        let (backlog_max, lag_max) = (backlog_max(settings), settings.min_replicas_max_lag);
+        let (backlog_max, lag_max) = (self.flow.backlog_bytes, settings.min_replicas_max_lag);
         let backlog = &self.stream.backlog;
         let good_replicas = self.replicas.iter().filter(|replica| {
             replica.stage == Stage::Online && (lag_max.is_zero() || !self.has_elapsed(replica.last_input_us, lag_max))
@@ -486,8 +493,7 @@ impl Propagator {
             aof: self.aof.stats(),
             ..PrimaryStats::default()
         };
-        let aof_bytes = self.aof.log().map_or(0, AofLog::pending_bytes);
-        self.primary_role.set_stats(stats, good_replicas.count(), backlog.held_bytes() + aof_bytes);
+        self.primary_role.set_stats(stats, good_replicas.count());
     }
 
     /// Waits for a wake from a core or an event on a replica's socket, for at most `timeout`.
@@ -497,10 +503,4 @@ impl Propagator {
         // A signal only ends the wait early.
         let _ = poll(&mut descriptors, Some(&Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() }));
     }
-}
-
-/// The size of the replication backlog, in bytes.
-fn backlog_max(settings: &Settings) -> u64 {
-    let memory = if settings.maxmemory == 0 { u64::MAX } else { settings.maxmemory };
-    settings.repl_backlog_size.min(memory / BACKLOG_SHARE)
 }

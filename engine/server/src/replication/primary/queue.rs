@@ -14,7 +14,7 @@ use crate::settings::LiveSettings;
 const SPARE_BYTES_MAX: usize = 256 * 1024;
 /// The most that a core's unused buffers may hold together. A burst leaves hundreds behind, and each would grow to the
 /// size of the largest chunks.
-const POOL_BYTES_MAX: usize = 1 << 20;
+const POOL_BYTES_MAX: usize = 512 * 1024;
 
 /// The receiving end.
 pub struct EventQueue {
@@ -85,6 +85,11 @@ impl EventQueue {
             spare_bytes.fetch_add(capacity, Ordering::Relaxed);
             let _ = spares.send(bytes);
         }
+    }
+
+    /// The memory of the queued chunks and of the buffers for later ones, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.barrier.queued_bytes() + self.spares.iter().map(|(_, bytes)| bytes.load(Ordering::Relaxed)).sum::<usize>()
     }
 
     /// Tells waiting cores that every chunk taken so far is on disk.

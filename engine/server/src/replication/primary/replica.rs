@@ -16,6 +16,7 @@ use protocol::resp::{Limits, Parsed, parse};
 use rustix::event::{PollFd, PollFlags};
 
 use super::backlog::Backlog;
+use super::lag::Lag;
 use crate::replication::proof::Question;
 
 /// Asks replicas to acknowledge their offset at once.
@@ -58,8 +59,8 @@ pub struct Replica {
     pub question: Option<Question>,
     /// When it last acknowledged, in Unix milliseconds.
     last_ack_ms: u64,
-    /// When the replica's lag rose above the soft output buffer limit, in monotonic microseconds.
-    over_soft_limit_since_us: Option<u64>,
+    /// What its lag calls for.
+    pub lag: Lag,
     /// The last write would have blocked.
     is_blocked: bool,
     /// The stream is held back until the replica acknowledges its snapshot, because a Redis replica recognises the
@@ -89,7 +90,7 @@ impl Replica {
             lacks_ssd_items: false,
             question: None,
             last_ack_ms: 0,
-            over_soft_limit_since_us: None,
+            lag: Lag::new(now_us, false),
             is_blocked: false,
             awaits_first_ack: false,
             shutdown: stream.shutdown_handle(),
@@ -187,23 +188,17 @@ impl Replica {
         must_ack && u128::from(now_us.saturating_sub(self.last_input_us)) > timeout.as_micros()
     }
 
-    /// Checks the replica's lag behind the stream offset `end` against the output buffer limits. Returns the lag in
-    /// bytes if it is too large.
-    pub fn excess_lag(&mut self, end: u64, [hard, soft, soft_seconds]: [u64; 3], now_us: u64) -> Option<u64> {
-        let lag = if self.needs_stream() { end - self.sent_offset } else { 0 };
-        let since_us = (soft > 0 && lag > soft).then(|| self.over_soft_limit_since_us.unwrap_or(now_us));
-        self.over_soft_limit_since_us = since_us;
-        let is_over_too_long = self.stage == Stage::Online
-            && since_us.is_some_and(|since_us| now_us - since_us > soft_seconds * 1_000_000);
-        (lag > hard || is_over_too_long).then_some(lag)
+    /// True between the end of its snapshot and its first acknowledgement.
+    pub fn is_loading(&self) -> bool {
+        self.stage == Stage::Online && self.acked_offset.is_none() && (self.awaits_first_ack || self.is_blocked)
     }
 
     /// Sends as much of the pending stream as the socket takes. Returns the number of bytes sent.
-    pub fn send(&mut self, backlog: &Backlog) -> io::Result<u64> {
+    pub fn send(&mut self, backlog: &mut Backlog) -> io::Result<u64> {
         let before = self.sent_offset;
         self.is_blocked = false;
         while self.sent_offset < backlog.end() && !self.awaits_first_ack {
-            let bytes = backlog.slice_from(self.sent_offset);
+            let bytes = backlog.slice_from(self.sent_offset)?;
             match self.stream()?.write(bytes) {
                 // The backlog no longer holds this offset.
                 Ok(0) => return Err(io::ErrorKind::InvalidInput.into()),

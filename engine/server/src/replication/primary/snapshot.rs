@@ -16,7 +16,7 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
 
 use cache::rdb::{self, Check, Encoder, FieldTtls, Piece};
-use cache::{PrimaryRole, REDIS_VERSION};
+use cache::{PrimaryRole, REDIS_VERSION, SaveState};
 use client::Stream;
 
 use crate::pace::clock::monotonic_ns;
@@ -62,6 +62,8 @@ pub struct SnapshotChannels {
     pub(super) results: Sender<SnapshotResult>,
     /// Counts the bytes sent.
     pub(super) primary_role: PrimaryRole,
+    /// Learns of the snapshot's progress.
+    pub(super) saves: SaveState,
 }
 
 /// Encodes the cores' snapshot pieces and sends them to the recipients.
@@ -103,7 +105,10 @@ impl SnapshotSender {
         let Some((transfer, encoder)) = &mut self.transfer else { return Ok(false) };
         // Yield after each chunk, so that a core that shares this CPU does not have to wait until a whole large value
         // is encoded.
-        let mut send = |chunk: &[u8]| transfer.write(chunk).inspect(|()| std::thread::yield_now());
+        let mut send = |chunk: &[u8]| {
+            self.channels.saves.count_written(chunk.len());
+            transfer.write(chunk).inspect(|()| std::thread::yield_now())
+        };
         pieces.iter().try_for_each(|piece| encoder.encode(piece, &mut send))?;
         transfer.cores_done += usize::from(is_last);
         if transfer.cores_done < self.core_count {

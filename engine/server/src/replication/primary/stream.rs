@@ -5,7 +5,7 @@
 
 use cache::{Chunk, StreamPosition};
 
-use super::backlog::Backlog;
+use super::backlog::{Backlog, Room};
 use crate::random::random_name;
 
 /// The stream that this server produces. The default value stands for no stream.
@@ -39,8 +39,8 @@ impl ReplicationStream {
     }
 
     /// Appends a chunk of commands.
-    pub fn push(&mut self, chunk: &Chunk) {
-        chunk.write(&mut self.database, |bytes| self.backlog.push(bytes));
+    pub fn push(&mut self, chunk: &Chunk, room: &Room<'_>) {
+        chunk.write(&mut self.database, |bytes| self.backlog.push_within(bytes, room));
     }
 }
 
@@ -97,17 +97,18 @@ mod tests {
                     Step::Write(database, byte) => {
                         let bytes = request([&[byte; 3][..usize::from(byte % 4)], b"x"]);
                         let before = stream.backlog.end();
-                        stream.push(&Chunk { bytes, database, database_after: database, is_broken: false });
+                        let room = Room { needed_offset: 0, bytes_max: u64::MAX, directory: "".as_ref(), disk_bytes_min: 0 };
+                        stream.push(&Chunk { bytes, database, database_after: database, is_broken: false }, &room);
                         let mut at = before;
                         while at < stream.backlog.end() {
-                            let piece = stream.backlog.slice_from(at);
+                            let piece = stream.backlog.slice_from(at).unwrap();
                             all.extend_from_slice(piece);
                             at += piece.len() as u64;
                         }
                     }
                     Step::Read(reader, most) => {
                         let reader = &mut readers[reader];
-                        let piece = stream.backlog.slice_from(reader.offset);
+                        let piece = stream.backlog.slice_from(reader.offset).unwrap();
                         let piece = &piece[..piece.len().min(most)];
                         reader.read.extend_from_slice(piece);
                         reader.offset += piece.len() as u64;

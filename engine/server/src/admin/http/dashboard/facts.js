@@ -1,5 +1,5 @@
-// Facts about the server: its identity in the header, and cards on replication, persistence, security and the tiers
-// behind memory.
+// Facts about the server: its identity in the header, and cards on memory, replication, persistence, security and the
+// tiers behind memory.
 
 /** @import { Origin, ReplicaLink, Status } from './types.js' */
 /** @import { Child } from './dom.js' */
@@ -20,6 +20,7 @@ export function showFacts(status) {
   render(byId('process'), process.join(' · '));
   render(
     byId('facts'),
+    card('Memory', 'Largest first', accounts(status)),
     card('Replication', '', replication(status)),
     card('Persistence', '', persistence(status)),
     card('Security', '', security(status)),
@@ -37,6 +38,20 @@ function card(title, caption, facts) {
 /** @param {string} label @param {Child[]} value */
 function fact(label, ...value) {
   return html('div.fact', html('dt', label), html('dd', value));
+}
+
+/** @param {Status} status */
+function accounts({ memory }) {
+  const counted = memory.accounts.reduce((sum, account) => sum + account.bytes, memory.data_bytes);
+  const rows = memory.accounts.filter((account) => account.limit_bytes > 0).sort((a, b) => b.bytes - a.bytes);
+  return [
+    fact('Data', bytes(memory.data_bytes)),
+    fact('Program and allocator', bytes(Math.max(0, memory.resident_bytes - counted))),
+    ...rows.map(({ name, bytes: held, limit_bytes: limit }) => fact(
+      name === 'ssd' ? 'SSD tier' : capitalized(name.replace('_', ' ')),
+      `${bytes(held)} of ${bytes(limit)}`,
+    )),
+  ];
 }
 
 /** @param {Status} status */

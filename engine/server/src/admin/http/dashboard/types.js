@@ -12,7 +12,8 @@
  * @property {Server} server
  * @property {Point} now
  * @property {{used_bytes: number, resident_bytes: number, limit_bytes: number, effective_limit_bytes: number,
- *   policy: string, keys: number}} memory
+ *   policy: string, keys: number, data_bytes: number,
+ *   accounts: {name: string, bytes: number, limit_bytes: number}[]}} memory
  * @property {{connected: number, blocked: number, limit: number}} clients
  * @property {Core[]} cores
  * @property {{primary: PrimaryLink | null, replicas: ReplicaLink[]}} replication

@@ -1,0 +1,164 @@
+//! Fills in a core's accounts, charges them against the memory limit, and holds the commands that fill a full one.
+//!
+//! Invariant: a held command keeps its position among its connection's requests, and runs once its account has room.
+
+use super::{Cache, Call};
+use crate::accounts::{Account, AccountBytes};
+use crate::error::CommandError;
+use crate::modes::cache_mode;
+use crate::session::ClientIndex;
+use crate::spec::flag;
+use crate::stats::CommandLog;
+
+/// Tombstones, hot key copies and the sets of a snapshot take less than `maxmemory` divided by this.
+const METADATA_DIVISOR: u64 = 8;
+/// A blocking command up to this size is never refused.
+const BLOCKED_EXEMPT_BYTES: usize = 4096;
+
+/// The commands that wait for memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HeldCommands {
+    /// No command waits.
+    #[default]
+    None,
+    /// PUBLISH, and the scripts that may call it.
+    Publishing,
+    /// Those, and all writes.
+    Writing,
+}
+
+impl Cache {
+    /// Counts this core's accounts, and charges them against the limit. `own` has what the server holds.
+    pub fn count_accounts(&mut self, mut own: AccountBytes) {
+        let (observers, core_count) = (self.shards.observers.held_bytes(), self.shards.core_count());
+        let is_first = self.shards.core().index() == 0;
+        let prefetch_bytes = self.predictor.as_ref().map_or(0, |it| it.successors.held_bytes() / core_count);
+        let hot_bytes = self.hot.held_bytes() + self.copies.held_bytes() + prefetch_bytes;
+        let (script_bytes, function_bytes) = self.scripts.used_bytes();
+        for (account, bytes) in [
+            (Account::Requests, self.transaction_bytes),
+            (Account::Pending, if is_first { self.flights.fetching_bytes() } else { 0 }),
+            (Account::Subscriptions, self.pubsub.held_bytes() + self.blocked.held_bytes),
+            (Account::Tracking, observers.tracking),
+            (Account::Snapshot, observers.snapshot),
+            (Account::Replication, self.primary_role.held_bytes() / core_count),
+            (Account::Links, observers.migration),
+            (Account::Logs, self.command_logs.iter().map(CommandLog::held_bytes).sum()),
+            (Account::Metadata, observers.keys + hot_bytes + self.shards.local_expiry_bytes()),
+            (Account::Ssd, self.fetches.held_bytes),
+        ] {
+            own[account] += bytes as u64;
+        }
+        let held_bytes: u64 = own.0.iter().sum();
+        // The store charges removed values itself, and scripts are outside the limit.
+        own[Account::RemovedValues] = self.shards.memory().removed_bytes()[0];
+        own[Account::Scripts] = (script_bytes + function_bytes) as u64;
+        let accounts = &mut self.accounts;
+        accounts.own = own;
+        // One reply or message can exceed its bound many times over, which must not empty the cache.
+        accounts.overflow_bytes = accounts.own_excess(Account::Replies) + accounts.own_excess(Account::Messages);
+        self.shards.memory_mut().charge(held_bytes - accounts.overflow_bytes);
+    }
+
+    /// Charges `bytes` against the limit in place of what the server holds, until the next count.
+    pub fn charge(&mut self, bytes: u64) {
+        let mut own = AccountBytes::default();
+        own[Account::Connections] = bytes;
+        self.count_accounts(own);
+    }
+
+    /// Updates the bounds. `others` has the accounts of the other cores, and `charged_bytes` is what all cores hold
+    /// in data and accounts. `connection_bytes_max` is the bound of the connections.
+    pub fn bound_accounts(&mut self, others: AccountBytes, charged_bytes: u64, connection_bytes_max: u64) {
+        self.accounts.others = others;
+        let sizes @ [limit_bytes, _] = [self.memory_limit(), self.usable_bytes()];
+        for account in Account::ALL {
+            let bound = account.bound(sizes, charged_bytes.saturating_sub(self.accounts.total(account)));
+            self.accounts.bounds[account] = bound.unwrap_or(0);
+        }
+        let prefetch_bytes = self.predictor.as_ref().map_or(0, |it| it.successors.held_bytes() as u64);
+        let bounds = &mut self.accounts.bounds;
+        bounds[Account::Connections] = connection_bytes_max;
+        bounds[Account::Metadata] = limit_bytes / METADATA_DIVISOR + prefetch_bytes;
+        bounds[Account::Ssd] = (self.fetches.held_bytes_max * self.shards.core_count()) as u64;
+        bounds[Account::Scripts] = self.settings.script_bytes_max(self.host_memory_bytes);
+        if self.shards.core().index() == 0 {
+            self.primary_role.set_stream_bytes_max(bounds[Account::Replication]);
+        }
+    }
+
+    /// The effective `maxmemory`, in bytes.
+    pub fn memory_limit(&self) -> u64 {
+        self.settings.memory_limit(self.host_memory_bytes)
+    }
+
+    /// What the program itself leaves of `maxmemory`, in bytes.
+    pub fn usable_bytes(&self) -> u64 {
+        self.shards.memory().even_usable_bytes() * self.shards.core_count() as u64
+    }
+
+    /// Sets the commands that wait for memory, and wakes those that no longer do.
+    pub fn hold_commands(&mut self, held: HeldCommands) {
+        self.wakes += u64::from(held < std::mem::replace(&mut self.held_commands, held));
+        self.modes.set(cache_mode::WAITS_FOR_MEMORY, held != HeldCommands::None);
+    }
+
+    /// The commands that can send a message to a client.
+    pub fn message_senders(&self) -> HeldCommands {
+        if self.shards.observers.notifies_clients() { HeldCommands::Writing } else { HeldCommands::Publishing }
+    }
+
+    /// The memory of this core's open transactions and watches, in bytes.
+    #[inline]
+    pub fn transaction_bytes(&self) -> usize {
+        self.transaction_bytes
+    }
+
+    /// The memory of a client's open transaction and of its watches, in bytes.
+    pub fn transaction_bytes_of(&self, client: ClientIndex) -> usize {
+        self.clients.get(client).transaction_bytes()
+    }
+
+    /// True if held commands wait for nothing but memory.
+    pub(super) fn is_held_by_memory(&self) -> bool {
+        self.held_commands != HeldCommands::None && self.pause.is_none()
+    }
+
+    /// True if a command with these flags has to wait for memory.
+    pub(super) fn waits_for_memory(&self, flags: u64) -> bool {
+        match self.held_commands {
+            HeldCommands::None => false,
+            HeldCommands::Publishing => flags & flag::MAY_REPLICATE != 0,
+            HeldCommands::Writing => flags & (flag::WRITE | flag::MAY_REPLICATE) != 0,
+        }
+    }
+
+    /// Like `check_subscription_room`, for a command that is about to block. A short one always may, so that the
+    /// workers of a queue keep running.
+    pub(crate) fn check_blocking_room(&self, call: &Call<'_>) -> Result<(), CommandError> {
+        let bytes: usize = call.request.args().iter().map(|arg| size_of_val(arg) + arg.bytes().len()).sum();
+        if bytes <= BLOCKED_EXEMPT_BYTES { Ok(()) } else { self.check_subscription_room() }
+    }
+
+    /// Fails if no more subscriptions or blocked commands fit. Waiting would not help, since nothing drains them.
+    pub(crate) fn check_subscription_room(&self) -> Result<(), CommandError> {
+        if !self.accounts.is_full(Account::Subscriptions) {
+            return self.check_room();
+        }
+        let bytes = self.accounts.bounds[Account::Subscriptions];
+        Err(CommandError::new(format!(
+            "OOM command not allowed when subscriptions and blocked commands exceed {bytes} bytes; raise 'maxmemory'."
+        )))
+    }
+}
+
+/// Shrinks the full accounts whose content can be dropped.
+pub(super) fn shrink_full(cache: &mut Cache) {
+    if cache.accounts.is_full(Account::Tracking) {
+        let bytes = cache.accounts.own_excess(Account::Tracking);
+        cache.shards.observers.shrink_tracking(bytes as usize);
+    }
+    if cache.accounts.is_full(Account::Logs) {
+        cache.command_logs.iter_mut().for_each(|log| log.trim(log.len() / 8 * 7));
+    }
+}

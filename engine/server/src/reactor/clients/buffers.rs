@@ -1,0 +1,199 @@
+//! The memory of a core's connections, as running totals.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use cache::Published;
+
+use crate::connection::replies::SHARED_BYTES_MIN;
+use crate::connection::window::Window;
+use crate::connection::{Connection, Grant};
+
+/// Replies up to this size are not worth a recount. The sweep finds them within a second.
+const UNCHARGED_BYTES_MAX: usize = 512;
+/// What the protocol adds to a message.
+const FRAME_BYTES: usize = 32;
+/// Shared messages that one call of `SharedMessages::sweep` checks.
+const SWEPT_MAX: usize = 256;
+
+/// The memory held by a core's connections. Each total is the sum of the `Connection` fields of the same name.
+#[derive(Debug, Default)]
+pub struct BufferUsage {
+    /// The bytes of all buffers.
+    pub charged_bytes: usize,
+    pub(in crate::reactor) unread_bytes: usize,
+    pub(in crate::reactor) message_bytes: usize,
+    pub(in crate::reactor) promised_bytes: usize,
+    pub(in crate::reactor) referenced_bytes: usize,
+    /// The part of `charged_bytes` that belongs to unauthenticated clients.
+    pub(in crate::reactor) unauthenticated_bytes: usize,
+    /// The connections with `is_awaiting`.
+    awaiting_count: usize,
+    pub(in crate::reactor) shared_messages: SharedMessages,
+    /// What the accounts allowed when they were last reviewed.
+    pub(in crate::reactor) room: Room,
+}
+
+/// What the accounts leave to a core's connections.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::reactor) struct Room {
+    /// The value of `unread_bytes` at which the account of replies is full.
+    pub unread_bytes: usize,
+    /// The value at which further input should stay in the kernel; 0 if another account wants that already.
+    pub crowded_bytes: usize,
+    /// The unsent output of a connection above which its limits are checked after each request.
+    pub checked_bytes: usize,
+    /// For all connections that wait for replies together.
+    pub window: Window,
+}
+
+impl Default for Room {
+    fn default() -> Room {
+        Room {
+            unread_bytes: usize::MAX,
+            crowded_bytes: usize::MAX,
+            checked_bytes: usize::MAX,
+            window: Window::default(),
+        }
+    }
+}
+
+impl BufferUsage {
+    /// The bytes of incomplete requests, with the missing parts of the large values that have been granted memory.
+    #[inline]
+    pub fn request_bytes(&self) -> usize {
+        self.charged_bytes - self.unread_bytes - self.message_bytes + self.promised_bytes
+    }
+
+    /// True if the account of replies is full.
+    #[inline]
+    pub fn is_output_full(&self) -> bool {
+        self.unread_bytes >= self.room.unread_bytes
+    }
+
+    /// True if buffers take so much memory that further input should stay in the kernel.
+    #[inline]
+    pub fn is_crowded(&self) -> bool {
+        self.unread_bytes >= self.room.crowded_bytes
+    }
+
+    /// How many requests a connection may have in flight.
+    #[inline]
+    pub fn window_of(&self, connection: &Connection) -> usize {
+        connection.size_estimate.count_in(self.room.window, self.awaiting_count + usize::from(!connection.is_awaiting))
+    }
+
+    /// Records whether a connection has requests in flight.
+    #[inline]
+    pub fn set_awaiting(&mut self, connection: &mut Connection, is_awaiting: bool) {
+        if connection.is_awaiting != is_awaiting {
+            connection.is_awaiting = is_awaiting;
+            self.awaiting_count = if is_awaiting { self.awaiting_count + 1 } else { self.awaiting_count - 1 };
+        }
+    }
+
+    /// Updates the totals with the current size of a connection's buffers.
+    pub fn recharge(&mut self, connection: &mut Connection) {
+        self.discharge(connection);
+        let queued_bytes = connection.queued_bytes();
+        *if connection.has_messages { &mut connection.message_bytes } else { &mut connection.unread_bytes } =
+            queued_bytes;
+        connection.charged_bytes = queued_bytes + connection.incoming_bytes();
+        connection.referenced_bytes = connection.unsent_bytes().saturating_sub(queued_bytes);
+        if connection.grant != Grant::Waiting {
+            connection.promised_bytes = connection.assembler.promised();
+        }
+        self.charged_bytes += connection.charged_bytes;
+        self.unread_bytes += connection.unread_bytes;
+        self.message_bytes += connection.message_bytes;
+        self.referenced_bytes += connection.referenced_bytes;
+        self.promised_bytes += connection.promised_bytes;
+        if connection.is_unauthenticated {
+            self.unauthenticated_bytes += connection.charged_bytes;
+        }
+    }
+
+    /// Like `recharge`, if the connection's `unsent_bytes` have outgrown what it is charged.
+    #[inline]
+    pub fn recharge_if_grown(&mut self, connection: &mut Connection, unsent_bytes: usize) {
+        if unsent_bytes > connection.charged_bytes + connection.referenced_bytes + UNCHARGED_BYTES_MAX {
+            self.recharge(connection);
+        }
+    }
+
+    /// Subtracts a connection's buffers from the totals.
+    pub fn discharge(&mut self, connection: &mut Connection) {
+        if connection.is_unauthenticated {
+            self.unauthenticated_bytes -= connection.charged_bytes;
+        }
+        self.charged_bytes -= std::mem::take(&mut connection.charged_bytes);
+        self.unread_bytes -= std::mem::take(&mut connection.unread_bytes);
+        self.message_bytes -= std::mem::take(&mut connection.message_bytes);
+        self.referenced_bytes -= std::mem::take(&mut connection.referenced_bytes);
+        self.promised_bytes -= std::mem::take(&mut connection.promised_bytes);
+    }
+}
+
+/// The messages that several connections or cores refer to. Each is counted once, until the last reference is gone.
+#[derive(Debug, Default)]
+pub(in crate::reactor) struct SharedMessages {
+    /// Each with its size.
+    messages: Vec<(SharedMessage, usize)>,
+    /// Where the next sweep resumes.
+    next: usize,
+    pub held_bytes: usize,
+}
+
+#[derive(Debug)]
+enum SharedMessage {
+    /// In the output of this core's clients.
+    Encoded(Bytes),
+    /// On its way from this core to others.
+    Published(Weak<Published>),
+}
+
+impl SharedMessages {
+    /// Counts a message that connections are about to share.
+    pub fn add_encoded(&mut self, message: Bytes) {
+        self.add(message.len(), SharedMessage::Encoded(message));
+    }
+
+    /// Counts a message of this core that is sent to another, unless it was the last one counted.
+    pub fn add_published(&mut self, message: &Arc<Published>) {
+        let is_same =
+            |last: &SharedMessage| matches!(last, SharedMessage::Published(it) if it.as_ptr() == Arc::as_ptr(message));
+        if !self.messages.last().is_some_and(|(last, _)| is_same(last)) {
+            // A short one is about to be copied for each subscriber.
+            let bytes = message.content_bytes() + FRAME_BYTES;
+            let copies = if bytes < SHARED_BYTES_MIN { message.receiver_count } else { 1 };
+            self.add(size_of::<Published>() + bytes * copies, SharedMessage::Published(Arc::downgrade(message)));
+        }
+    }
+
+    /// Frees a bounded number of messages that have been sent.
+    pub fn sweep(&mut self) {
+        self.sweep_some(SWEPT_MAX);
+    }
+
+    fn add(&mut self, bytes: usize, message: SharedMessage) {
+        // Checking two for each new one keeps up with any rate.
+        self.sweep_some(2);
+        self.held_bytes += bytes;
+        self.messages.push((message, bytes));
+    }
+
+    fn sweep_some(&mut self, count: usize) {
+        for _ in 0..count.min(self.messages.len()) {
+            self.next = if self.next < self.messages.len() { self.next } else { 0 };
+            let is_sent = match &self.messages[self.next].0 {
+                SharedMessage::Encoded(bytes) => bytes.is_unique(),
+                SharedMessage::Published(message) => message.strong_count() == 0,
+            };
+            if is_sent {
+                self.held_bytes -= self.messages.swap_remove(self.next).1;
+            } else {
+                self.next += 1;
+            }
+        }
+    }
+}

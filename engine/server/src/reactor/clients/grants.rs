@@ -1,0 +1,157 @@
+//! Grants memory to unfinished requests and transactions. Without a grant, their bytes stay in the socket.
+//!
+//! ```text
+//!   it fits the account of requests              --> granted, up to its announced size
+//!   it does not, and no other request exceeds it --> granted without a bound
+//!   otherwise                                    --> waits in this core's queue
+//! ```
+//!
+//! Invariant: some request can always finish. The one without a bound waits for no other, and `stalls` closes its
+//! client if that stops sending.
+
+use std::collections::VecDeque;
+
+use cache::Account;
+use uring::Token;
+
+use crate::connection::{Grant, State};
+use crate::reactor::core::Core;
+
+/// An unfinished request up to this size needs no grant.
+pub const EXEMPT_BYTES: usize = 4096;
+/// One up to this size does not queue behind larger ones, and may exceed the bound by a quarter.
+pub const SMALL_BYTES: usize = 64 * 1024;
+/// A value with this many bytes missing is received only once keys have been evicted for it.
+const EVICTED_FIRST_BYTES: usize = 256 * 1024;
+/// The longest wait for that eviction, in microseconds. Under `noeviction` it never comes.
+const EVICTION_US_MAX: u64 = 100_000;
+/// Meanwhile the process may exceed its limit by the limit divided by this.
+const EXCESS_DIVISOR: u64 = 64;
+
+/// A core's connections that wait for memory. Entries may be outdated.
+#[derive(Debug, Default)]
+pub struct Grants {
+    /// In order of arrival.
+    queue: VecDeque<Token>,
+    /// Those that have their grant, and wait for eviction.
+    evicting: Vec<Token>,
+}
+
+impl Grants {
+    /// True if some request waits for a grant.
+    pub fn has_queue(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// True if `resume` has nothing to do.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.evicting.is_empty()
+    }
+}
+
+/// Asks for the memory that a connection needs by now. Returns true if it must not receive yet.
+#[inline(never)]
+pub fn must_wait(core: &mut Core, index: u32) -> bool {
+    let (need, now_us) = (needed_bytes(core, index), core.now.mono_us);
+    if need <= EXEMPT_BYTES || core.has_priority(index) {
+        release(core, index);
+        return false;
+    }
+    let Some(connection) = core.connections.at(index) else { return false };
+    let (token, grant) = (connection.token(), connection.grant);
+    if grant == Grant::Unneeded {
+        connection.asked_us = now_us;
+    }
+    let is_granted = match grant {
+        Grant::Waiting => return true,
+        Grant::UpTo(bytes) if need <= bytes => true,
+        Grant::Unbounded => {
+            core.mesh.loads.set_unbounded(need);
+            true
+        }
+        Grant::Unneeded | Grant::UpTo(_) => (need <= SMALL_BYTES || !core.grants.has_queue()) && try_grant(core, index),
+    };
+    if !is_granted {
+        set_grant(core, index, Grant::Waiting);
+        core.grants.queue.push_back(token);
+        core.counters.request_waits += 1;
+        return true;
+    }
+    let is_evicting = waits_for_eviction(core, index);
+    core.grants.evicting.extend(is_evicting.then_some(token));
+    is_evicting
+}
+
+/// Grants memory to the connections that have waited longest, as far as it goes.
+#[cold]
+pub fn resume(core: &mut Core) {
+    for token in std::mem::take(&mut core.grants.evicting) {
+        core.mark_dirty(token.slot);
+    }
+    while let Some(&token) = core.grants.queue.front() {
+        let is_waiting = core.connections.get(token).is_some_and(|connection| connection.grant == Grant::Waiting);
+        if is_waiting && !try_grant(core, token.slot) {
+            return;
+        }
+        core.mark_dirty(token.slot);
+        core.grants.queue.pop_front();
+    }
+}
+
+/// Ends a connection's grant or its wait.
+pub fn release(core: &mut Core, index: u32) {
+    match core.connections.at(index).map(|connection| connection.grant) {
+        None | Some(Grant::Unneeded) => return,
+        Some(Grant::Unbounded) => core.mesh.loads.end_unbounded(),
+        Some(Grant::Waiting | Grant::UpTo(_)) => {}
+    }
+    set_grant(core, index, Grant::Unneeded);
+}
+
+/// The memory of a connection's unfinished request and transaction, once the announced bytes have arrived.
+pub fn needed_bytes(core: &mut Core, index: u32) -> usize {
+    let Some(connection) = core.connections.at(index).filter(|it| it.state == State::Open) else { return 0 };
+    let assembler = &connection.assembler;
+    let request_bytes = if assembler.is_idle() { 0 } else { assembler.held_bytes() + assembler.promised() };
+    request_bytes + connection.client.map_or(0, |client| core.cache.transaction_bytes_of(client))
+}
+
+fn try_grant(core: &mut Core, index: u32) -> bool {
+    let need = needed_bytes(core, index);
+    // Its announced bytes are then not part of the total.
+    set_grant(core, index, Grant::Waiting);
+    let Some(connection) = core.connections.at(index) else { return false };
+    let (accounts, promised) = (&core.cache.accounts, connection.assembler.promised());
+    let held =
+        (core.buffers.request_bytes() + core.cache.transaction_bytes()) as u64 + accounts.others[Account::Requests];
+    let held = held.saturating_sub(core.mesh.loads.unbounded_bytes() as u64);
+    let bound = accounts.bounds[Account::Requests];
+    let grant = if held + promised as u64 <= bound.saturating_add(if need <= SMALL_BYTES { bound / 4 } else { 0 }) {
+        Grant::UpTo(need)
+    } else if core.mesh.loads.begin_unbounded(need) {
+        Grant::Unbounded
+    } else {
+        return false;
+    };
+    connection.granted_us = core.now.mono_us;
+    set_grant(core, index, grant);
+    if promised >= EVICTED_FIRST_BYTES {
+        core.share_accounts();
+    }
+    true
+}
+
+fn set_grant(core: &mut Core, index: u32, grant: Grant) {
+    let Some(connection) = core.connections.at(index) else { return };
+    connection.grant = grant;
+    core.buffers.recharge(connection);
+}
+
+fn waits_for_eviction(core: &mut Core, index: u32) -> bool {
+    let Some(connection) = core.connections.at(index) else { return false };
+    let usable_bytes = core.cache.usable_bytes();
+    connection.assembler.promised() >= EVICTED_FIRST_BYTES
+        && core.now.mono_us - connection.granted_us < EVICTION_US_MAX
+        && core.cache.shards.memory().process_bytes() > usable_bytes + usable_bytes / EXCESS_DIVISOR
+}

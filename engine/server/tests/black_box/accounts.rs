@@ -1,0 +1,452 @@
+//! Every memory account under pressure: its consumer stalls on a full server, and its producer does not stop.
+//!
+//! `PINION_TEST_MAXMEMORY_MB` sets another size than 256. With `--nocapture`, each test prints its figures.
+
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use cache::Account;
+use redis::{Connection, ConnectionLike};
+use testkit::{Server, exchange, path_text, query, run, wait_for_field, wait_until};
+
+use crate::cluster::{self, Member};
+
+/// Defines one test per account. An account that is missing here does not compile.
+macro_rules! drivers {
+    ($($(#[$attribute:meta])? $account:ident => $driver:ident,)+) => {
+        const _: fn(Account) = |account| match account { $(Account::$account => {})+ };
+
+        mod stays_bounded {
+            $(#[test]
+            $(#[$attribute])?
+            fn $driver() {
+                super::$driver(super::Account::$account);
+            })+
+        }
+    };
+}
+
+drivers! {
+    #[ignore = "slow"] Requests => requests,
+    Replies => replies,
+    Messages => messages,
+    #[ignore = "slow"] RemovedValues => removed_values,
+    #[ignore = "slow"] Pending => pending,
+    #[ignore = "slow"] Subscriptions => subscriptions,
+    #[ignore = "slow"] Tracking => tracking,
+    Snapshot => snapshot,
+    #[ignore = "slow"] Replication => replication,
+    #[ignore = "slow"] Links => links,
+    #[ignore = "slow"] Logs => logs,
+    #[ignore = "slow"] Connections => connections,
+    #[ignore = "slow"] Metadata => metadata,
+    #[ignore = "slow"] Ssd => ssd,
+    #[ignore = "slow"] Scripts => scripts,
+}
+
+const VALUE_BYTES: usize = 1000;
+
+fn limit_bytes() -> usize {
+    env::var("PINION_TEST_MAXMEMORY_MB").map_or(256, |text| text.parse().unwrap()) << 20
+}
+
+fn start(flags: &[&str]) -> Server {
+    Server::start(&[&["--maxmemory", &limit_bytes().to_string(), "--rdbcompression", "no"], flags].concat())
+}
+
+/// A field of INFO. Some sections take too long to be polled.
+fn field(client: &mut Connection, name: &str) -> String {
+    let text: String = query(client, "INFO memory stats persistence replication");
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().to_owned()
+}
+
+fn number(client: &mut Connection, name: &str) -> usize {
+    field(client, name).parse().unwrap()
+}
+
+/// The size of the data, what an account holds, and its bound.
+fn sample(client: &mut Connection, account: Account) -> [usize; 3] {
+    let text: String = query(client, "INFO memory");
+    let after =
+        |text: &str, name: &str| text.split_once(name).unwrap().1.split([',', '\r']).next().unwrap().parse().unwrap();
+    let line = text.split_once(&format!("pinion_account_{}:", account.name())).unwrap().1;
+    [after(&text, "used_memory_dataset:"), after(line, "bytes="), after(line, "limit=")]
+}
+
+/// The client library is not optimized in tests, and would take longer than the server.
+fn encode(words: &[&str]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", words.len());
+    words.iter().for_each(|word| bytes.extend(["$", &word.len().to_string(), "\r\n", word, "\r\n"]));
+    bytes.into_bytes()
+}
+
+/// Sends `count` commands in pipelines, without replies. `check` finds their errors in INFO.
+fn send(client: &mut Connection, count: usize, command: impl Fn(usize) -> Vec<u8>) {
+    for from in (0..count).step_by(1000) {
+        let mut requests = vec![encode(&["CLIENT", "REPLY", "OFF"])];
+        requests.extend((from..count.min(from + 1000)).map(&command));
+        requests.push(encode(&["CLIENT", "REPLY", "ON"]));
+        client.req_packed_command(&requests.concat()).unwrap();
+    }
+}
+
+/// Writes new keys of about `bytes` in total.
+fn write_keys(client: &mut Connection, prefix: &str, bytes: usize) {
+    let value = "v".repeat(VALUE_BYTES);
+    send(client, bytes / VALUE_BYTES, |number| encode(&["SET", &format!("{prefix}:{number}"), &value]));
+}
+
+/// A client that sends `bytes` as fast as the server takes them, and reads nothing. Its socket buffers are small.
+#[expect(clippy::disallowed_methods, reason = "the thread ends with its socket")]
+fn flood(server: &Server, bytes: Vec<u8>) -> UnixStream {
+    let stream = UnixStream::connect(server.unix_path()).unwrap();
+    stream.set_read_timeout(Some(testkit::WAIT_TIMEOUT)).unwrap();
+    let mut sender = stream.try_clone().unwrap();
+    thread::spawn(move || sender.write_all(&bytes));
+    stream
+}
+
+/// Sets its flag when it is dropped, also by a panic.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Fills the server, runs `drive`, and checks the resident size, the data that is kept and the errors.
+fn check<T>(server: &Server, account: Account, drive: impl FnOnce(&mut Connection) -> T) {
+    let (mut client, limit) = (server.client(), limit_bytes());
+    write_keys(&mut client, "old", limit + limit / 8);
+    let status = |name: &str| {
+        let text = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+        let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+        line.trim_end_matches("kB").trim().parse::<usize>().unwrap() << 10
+    };
+    wait_until("the limit has followed the program's own memory", || {
+        write_keys(&mut client, "more", limit / 64);
+        status("VmRSS:") <= limit + limit / 100
+    });
+    fs::write(format!("/proc/{}/clear_refs", server.pid()), "5").unwrap();
+    let [before, ..] = sample(&mut client, account);
+    let is_done = AtomicBool::new(false);
+    let (least, most_held) = thread::scope(|scope| {
+        let watcher = scope.spawn(|| {
+            let (mut client, mut least, mut most_held) = (server.client(), before, 0);
+            loop {
+                let is_last = is_done.load(Ordering::Relaxed);
+                let [data, held, _] = sample(&mut client, account);
+                (least, most_held) = (least.min(data), most_held.max(held));
+                if is_last {
+                    return (least, most_held);
+                }
+                thread::park_timeout(Duration::from_millis(10));
+            }
+        });
+        let stop = Stop(&is_done);
+        let _stalled = drive(&mut client);
+        drop(stop);
+        watcher.join().unwrap()
+    });
+    let outside = if account == Account::Scripts { sample(&mut client, account)[2] } else { 0 };
+    let (peak, kept) = (status("VmHWM:").saturating_sub(outside) as f64 / limit as f64, least as f64 / before as f64);
+    let figures = format!("{}: peak {peak:.3}, data kept {kept:.3}, held up to {most_held} bytes", account.name());
+    println!("{figures}");
+    assert!(peak <= 1.05 && kept >= 0.85, "{figures}");
+    // INFO cannot run during a script.
+    assert!(most_held >= 256 << 10 || account == Account::Scripts, "the driver misses its account: {figures}");
+    // Only subscriptions are refused, since nothing drains them.
+    let errors: String = query(&mut client, "INFO errorstats");
+    assert_eq!(errors.contains("OOM"), account == Account::Subscriptions, "{errors}");
+    assert!(!errors.contains("errorstat_ERR") || account == Account::Scripts, "{errors}");
+}
+
+fn requests(account: Account) {
+    let (server, value) = (start(&[]), "v".repeat(limit_bytes() / 64));
+    check(&server, account, |client| {
+        let upload = encode(&["SET", "upload", &value]);
+        let queued = encode(&["SET", "k", &value[..VALUE_BYTES]]).repeat(value.len() / VALUE_BYTES);
+        let transaction = [&encode(&["CLIENT", "REPLY", "OFF"])[..], &encode(&["MULTI"]), &queued].concat();
+        let unfinished = [&upload[..upload.len() - 100], &transaction].repeat(8);
+        let stalled = Vec::from_iter(unfinished.into_iter().map(|bytes| flood(&server, bytes.to_vec())));
+        wait_until("stalled senders are closed", || number(client, "evicted_clients") > 0);
+        send(client, 3, |_| upload.clone());
+        stalled
+    });
+}
+
+fn replies(account: Account) {
+    let server = start(&[]);
+    check(&server, account, |client| {
+        send(client, 20, |_| encode(&["RPUSH", "list", &"v".repeat(VALUE_BYTES)]));
+        let stalled = [(); 200].map(|()| flood(&server, encode(&["LRANGE", "list", "0", "-1"]).repeat(5000)));
+        wait_until("a stalled reader is closed", || {
+            assert_eq!(run(client, "LLEN list"), "int(20)");
+            number(client, "evicted_clients") > 0
+        });
+        stalled
+    });
+}
+
+fn messages(account: Account) {
+    let server = start(&[]);
+    check(&server, account, |client| {
+        // Small messages are copied for each subscriber, and large ones are shared.
+        [(VALUE_BYTES, limit_bytes() / 40), (100 * VALUE_BYTES, limit_bytes() / 2)].map(|(bytes, total_bytes)| {
+            let (channel, message) = (bytes.to_string(), "m".repeat(bytes));
+            let stalled = [(); 40].map(|()| flood(&server, encode(&["SUBSCRIBE", &channel])));
+            wait_until("all have subscribed", || run(client, &format!("PUBLISH {channel} m")) == "int(40)");
+            send(client, total_bytes / bytes, |_| encode(&["PUBLISH", &channel, &message]));
+            assert_eq!(run(client, &format!("PUBLISH {channel} m")), "int(0)");
+            stalled
+        })
+    });
+}
+
+fn removed_values(account: Account) {
+    let (server, value) = (start(&[]), "v".repeat(limit_bytes() / 128));
+    check(&server, account, |client| {
+        [(); 24].map(|()| {
+            send(client, 1, |_| encode(&["SET", "large", &value]));
+            let mut reader = UnixStream::connect(server.unix_path()).unwrap();
+            exchange(&mut reader, b"GET large\r\n", b"$");
+            reader
+        })
+    });
+}
+
+fn pending(account: Account) {
+    let directory = tempfile::tempdir().unwrap();
+    let (count, path) = (limit_bytes() >> 19, |name: String| directory.path().join(name));
+    fs::write(path("0".into()), vec![b'v'; 1 << 19]).unwrap();
+    (1..count).for_each(|number| fs::hard_link(path("0".into()), path(number.to_string())).unwrap());
+    let root = path_text(directory.path());
+    let origin = format!("[[origin]]\nname = 'f'\nurl = 'file://{root}'\nkey = 'f:{{id:text}}'\ntimeout-ms = 60000\n");
+    fs::write(path("pinion.toml".into()), origin).unwrap();
+    let server = Server::start(&[path_text(&path("pinion.toml".into())), "--maxmemory", &limit_bytes().to_string()]);
+    check(&server, account, |_| {
+        let get = |number: usize| encode(&["GET", &format!("f:{number}")]);
+        let stalled = flood(&server, (0..count).rev().flat_map(get).collect());
+        let mut reader = flood(&server, (0..count).flat_map(get).collect());
+        let reply = [&b"$524288\r\n"[..], &[b'v'; 1 << 19], b"\r\n"].concat();
+        (0..count).for_each(|_| exchange(&mut reader, b"", &reply));
+        stalled
+    });
+}
+
+fn subscriptions(account: Account) {
+    let server = start(&[]);
+    check(&server, account, |_| {
+        let (mut subscriber, name) = (server.client(), "c".repeat(100));
+        let refusal = (0..limit_bytes() / 10_000).find_map(|round| {
+            let names = Vec::from_iter((0..100).map(|number| format!("{name}:{round}:{number}")));
+            subscriber.send_packed_command(&redis::cmd("SUBSCRIBE").arg(&names).get_packed_command()).unwrap();
+            names.iter().find_map(|_| subscriber.recv_response().and_then(redis::Value::extract_error).err())
+        });
+        assert!(refusal.unwrap().to_string().contains("subscriptions and blocked commands exceed"));
+        subscriber
+    });
+}
+
+fn tracking(account: Account) {
+    let server = start(&["--tracking-table-max-keys", "0"]);
+    check(&server, account, |client| {
+        // It is not subscribed, so it gets no invalidations.
+        let mut other = server.client();
+        assert_eq!(
+            run(client, &format!("CLIENT TRACKING on REDIRECT {}", query::<u64>(&mut other, "CLIENT ID"))),
+            "ok"
+        );
+        send(client, limit_bytes() / 1000, |number| encode(&["GET", &format!("{number:0200}")]));
+        other
+    });
+}
+
+fn snapshot(account: Account) {
+    let mut server = start(&[]);
+    check(&server, account, |client| {
+        let replica = flood(&server, b"REPLCONF capa eof\r\nPSYNC ? -1\r\n".to_vec());
+        wait_until("the snapshot starts", || query::<String>(client, "INFO replication").contains("send_bulk"));
+        write_keys(client, "new", limit_bytes() / 2);
+        replica
+    });
+    server.log_line("writes are waiting, because the snapshot account is full");
+}
+
+fn replication(account: Account) {
+    let server = start(&[]);
+    let replica = start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);
+    wait_for_field(&mut replica.client(), "master_link_status", "up");
+    check(&server, account, |client| {
+        replica.freeze();
+        write_keys(client, "new", limit_bytes() / 2);
+        wait_for_field(client, "connected_slaves", "0");
+    });
+}
+
+fn links(account: Account) {
+    let limit = limit_bytes().to_string();
+    let members = ["0 16381", "16382 16382", "16383 16383"].map(|slots| {
+        let member =
+            Member::start_with(&["--maxmemory", &limit, "--cluster-proxy", "yes", "--cluster-node-timeout", "5000"]);
+        assert_eq!(member.ask(&format!("CLUSTER ADDSLOTSRANGE {slots}")), "ok");
+        member
+    });
+    cluster::join(&members);
+    cluster::wait_for_voters(&members);
+    let (server, value) = (&members[0].server, "v".repeat(10 * VALUE_BYTES));
+    let key = (0..).map(|number: u32| number.to_string()).find(|key| cache::slot(key.as_bytes()) == 16383).unwrap();
+    check(server, account, |client| {
+        members[2].server.freeze();
+        let requests = encode(&["SET", &key, &value]).repeat(limit_bytes() / 40 / value.len());
+        let mut senders = [(); 40].map(|()| flood(server, requests.clone()));
+        // The link times out, which ends the requests that were waiting for it.
+        senders.iter_mut().for_each(|sender| exchange(sender, b"", b"-"));
+        assert_eq!(run(client, "PING"), r#"simple-string("PONG")"#);
+    });
+}
+
+fn logs(account: Account) {
+    let (server, word) = (start(&["--slowlog-max-len", "100000000"]), "k".repeat(120));
+    check(&server, account, |client| {
+        assert_eq!(run(client, "CONFIG SET slowlog-log-slower-than 0"), "ok");
+        send(client, limit_bytes() / 8000, |_| encode(&[&["COMMAND", "INFO"][..], &[word.as_str(); 30]].concat()));
+    });
+}
+
+fn connections(account: Account) {
+    let server = start(&[]);
+    check(&server, account, |_| {
+        let mut idle = [(); 400].map(|()| server.connect());
+        idle.iter_mut().for_each(|client| exchange(client, b"PING\r\n", b"+PONG\r\n"));
+        idle
+    });
+}
+
+fn metadata(account: Account) {
+    let server = start(&[]);
+    check(&server, account, |client| {
+        send(client, limit_bytes() / 400, |number| encode(&["VDEL", &format!("gone:{number}"), "VER", "1"]));
+    });
+}
+
+fn ssd(account: Account) {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (path, size) = (path_text(directory.path()), (2 * limit_bytes()).to_string());
+    let server = start(&["--l2-path", path, "--l2-index-path", path, "--l2-size", &size]);
+    check(&server, account, |client| write_keys(client, "new", limit_bytes()));
+}
+
+fn scripts(account: Account) {
+    let server = start(&["--script-memory-limit", "32mb"]);
+    check(&server, account, |client| {
+        let script = "redis.call('SET', 'k', 1) local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 1000) .. i end";
+        let error = redis::cmd("EVAL").arg(script).arg(0).exec(client).unwrap_err();
+        assert!(error.to_string().contains("script-memory-limit"), "{error}");
+    });
+}
+
+/// Writes as fast as the server allows, until `is_done`.
+fn write_until(client: &mut Connection, mut is_done: impl FnMut(&mut Connection) -> bool) {
+    (0..100_000)
+        .find(|round| {
+            write_keys(client, &format!("new:{round}"), 1 << 20);
+            is_done(client)
+        })
+        .expect("it ends");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_save_and_an_aof_rewrite_finish_under_writes() {
+    let server = start(&[]);
+    check(&server, Account::Snapshot, |client| {
+        run(client, "BGSAVE");
+        write_until(client, |client| number(client, "rdb_bgsave_in_progress") == 0);
+        assert_eq!(field(client, "rdb_last_bgsave_status"), "ok");
+        assert_eq!(run(client, "CONFIG SET appendonly yes"), "ok");
+        write_until(client, |client| number(client, "aof_base_size") > limit_bytes() / 4);
+        assert_eq!(field(client, "aof_last_bgrewrite_status"), "ok");
+    });
+}
+
+/// Syncs a replica of the same size over a link of `bytes_per_s`, while writes saturate the primary.
+#[expect(clippy::disallowed_methods, reason = "the thread ends with its socket")]
+fn check_full_sync(bytes_per_s: u32) {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (server, replica) = (start(&["--dir", path_text(directory.path())]), start(&[]));
+    let (listener, is_fast) =
+        (TcpListener::bind("127.0.0.1:0").unwrap(), &*Box::leak(Box::new(AtomicBool::new(false))));
+    let (port, relay_port) = (server.port, listener.local_addr().unwrap().port());
+    thread::spawn(move || -> io::Result<()> {
+        let (mut down, mut up) = (listener.accept()?.0, TcpStream::connect(("127.0.0.1", port))?);
+        let (mut acks, mut to_primary, mut buffer) = (down.try_clone()?, up.try_clone()?, vec![0; 1 << 17]);
+        thread::spawn(move || io::copy(&mut acks, &mut to_primary));
+        while let count @ 1.. = up.read(&mut buffer)? {
+            down.write_all(&buffer[..count])?;
+            if !is_fast.load(Ordering::Relaxed) {
+                thread::park_timeout(Duration::from_secs(count as u64) / bytes_per_s);
+            }
+        }
+        Ok(())
+    });
+    let mut reader = replica.client();
+    check(&server, Account::Replication, |client| {
+        assert_eq!(run(&mut reader, &format!("REPLICAOF 127.0.0.1 {relay_port}")), "ok");
+        write_until(client, |client| {
+            assert!(number(client, "sync_full") <= 1);
+            field(&mut reader, "master_link_status") == "up"
+        });
+        write_keys(client, "last", limit_bytes() / 32);
+        is_fast.store(true, Ordering::Relaxed);
+        wait_until("the replica has all keys", || {
+            run(client, "WAIT 1 100") == "int(1)" && run(client, "DBSIZE") == run(&mut reader, "DBSIZE")
+        });
+        assert_eq!(number(client, "sync_full"), 1);
+    });
+    let resident = number(&mut reader, "used_memory_rss") as f64 / limit_bytes() as f64;
+    println!("replica: resident {resident:.3}");
+    assert!(resident <= 1.05, "{resident}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_full_sync_finishes_under_saturating_writes() {
+    check_full_sync(50_000_000);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_full_sync_over_a_slow_link_finishes_under_saturating_writes() {
+    check_full_sync(5_000_000);
+}
+
+#[test]
+fn large_results_do_not_cost_a_replica_its_link() {
+    let server = start(&[]);
+    let replica = start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);
+    wait_for_field(&mut replica.client(), "master_link_status", "up");
+    let (mut client, mut report) = (server.client(), redis::pipe());
+    run(&mut client, &format!("SETBIT bitmap {} 1", limit_bytes() / 2));
+    (0..6).for_each(|_| _ = report.atomic().cmd("BITOP").arg(&["NOT", "result", "bitmap"]));
+    (0..2).for_each(|_| report.exec(&mut client).unwrap());
+    wait_until("the replica has the results", || run(&mut client, "WAIT 1 100") == "int(1)");
+    assert_eq!(number(&mut client, "sync_full"), 1);
+}
+
+#[test]
+fn uploads_beyond_the_bound_wait_and_are_all_stored() {
+    let (server, value) = (start(&[]), "v".repeat(limit_bytes() / 16));
+    let mut client = server.client();
+    let upload = encode(&["SET", "upload", &value]);
+    let (head, rest) = upload.split_at(10_000);
+    let mut uploaders = [(); 16].map(|()| server.connect());
+    uploaders.iter_mut().for_each(|uploader| uploader.write_all(head).unwrap());
+    wait_until("some wait", || number(&mut client, "pinion_request_waits") > 0);
+    thread::scope(|scope| uploaders.iter_mut().for_each(|it| _ = scope.spawn(|| exchange(it, rest, b"+OK\r\n"))));
+}
