@@ -30,6 +30,12 @@ fn consumers_drain_a_full_server_and_nothing_runs_halfway() {
     ops(&["--first-seed", "23", "--seeds", "1"]);
 }
 
+/// This seed has an AOF and a replica, both with two cores.
+#[test]
+fn a_full_server_with_concurrent_clients_saves_syncs_restarts_and_fails_over() {
+    ops(&["--eviction", "--clients", "--seed", "10", "--actions", "save,rewrite,interrupt-sync,failover"]);
+}
+
 /// Tests the operations test: it must detect a server whose directory is emptied before each start.
 #[test]
 fn a_server_that_loses_its_files_fails() {

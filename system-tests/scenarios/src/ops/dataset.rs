@@ -10,6 +10,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The databases that clients write to.
 pub const DATABASES: [u8; 2] = [0, 5];
+/// The start of the keys that a seed with eviction may lose.
+pub const FILLER_PREFIX: &str = "filler:";
 /// Longer texts are kept as a prefix and a hash.
 const TEXT_BYTES_MAX: usize = 32;
 const PREFIX_CHARS: usize = 12;
@@ -33,6 +35,11 @@ impl Key {
     /// The pseudo-key of the function libraries, which belong to no database.
     pub fn functions() -> Key {
         Key { database: u8::MAX, name: "functions".into() }
+    }
+
+    /// True if a server may evict it.
+    pub fn is_filler(&self) -> bool {
+        self.name.starts_with(FILLER_PREFIX)
     }
 }
 

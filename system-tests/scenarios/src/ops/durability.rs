@@ -34,6 +34,12 @@ impl Durability {
             saves.then_some(Promise { floor: self.snapshot, may_miss: false, is_atomic: true })
         }
     }
+
+    /// True if such a stop keeps every acknowledged write, however late it was sent.
+    pub fn keeps_all(mut self, settings: &NodeSettings, is_clean: bool) -> bool {
+        let promise = self.stop(settings, is_clean, Version::MAX);
+        promise.is_some_and(|promise| promise.floor == Version::MAX && !promise.may_miss)
+    }
 }
 
 #[cfg(test)]

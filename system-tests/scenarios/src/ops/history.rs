@@ -86,14 +86,15 @@ impl History {
         self.record(touched);
     }
 
-    /// Checks `found` against a promise. Missing or old data violates `check`.
+    /// Checks `found` against a promise. Missing or old data violates `check`, but a filler key may be missing.
     pub fn verify(&self, found: &Dataset, promise: Promise, scope: Scope, check: Check) -> Outcome {
         let keys: BTreeSet<&Key> = self.timelines.keys().chain(found.keys()).collect();
         let judge = |key: &Key| match self.timelines.get(key) {
             Some(timeline) => timeline.judge(promise.floor, self.version, matcher(found.get(key), scope)),
             None => Verdict::Unwritten,
         };
-        let checked = keys.iter().filter(|key| found.contains_key(key) || !promise.may_miss);
+        let is_checked = |key: &Key| found.contains_key(key) || !(promise.may_miss || key.is_filler());
+        let checked = keys.iter().filter(|key| is_checked(key));
         let wrong = Vec::from_iter(checked.map(|key| (*key, judge(key))).filter(|(_, it)| *it != Verdict::Current));
         if !wrong.is_empty() {
             let is_back = |(_, verdict): &(&Key, Verdict)| matches!(verdict, Verdict::Resurrected(_));
@@ -104,7 +105,8 @@ impl History {
             let detail = format!("{count} keys match no version from {floor} to {version}: {}", shown.join("; "));
             return Err(if has_returned { Check::DeletedKeyReturned } else { check }.violated(detail));
         }
-        let spans = self.timelines.iter().map(|(key, it)| it.spans(matcher(found.get(key), scope)).collect());
+        let timelines = self.timelines.iter().filter(|(key, _)| is_checked(key));
+        let spans = timelines.map(|(key, it)| it.spans(matcher(found.get(key), scope)).collect());
         if promise.is_atomic && !share_a_moment(&Vec::from_iter(spans), promise.floor) {
             return Err(Check::SnapshotNotAtomic.violated("the keys are from different versions"));
         }
@@ -212,6 +214,18 @@ mod tests {
             let outcome = history.verify(&dataset(edits.clone()), promise, ALL, Check::RestartLostData);
             assert_eq!(outcome.err().map(|violation| violation.check), expected, "{edits:?} {promise:?}");
         }
+    }
+
+    #[test]
+    fn a_filler_key_may_be_missing_but_not_old() {
+        let mut history = History::default();
+        history.apply(vec![set("a", "1"), set("filler:0", "1")]);
+        history.apply(vec![set("filler:0", "2")]);
+        let promise = Promise { is_atomic: true, ..Promise::since(2) };
+        let passes = |edits| history.verify(&dataset(edits), promise, ALL, Check::WrongData).is_ok();
+        assert!(passes(vec![set("a", "1")]));
+        assert!(!passes(vec![set("a", "1"), set("filler:0", "1")]));
+        assert!(!passes(vec![set("filler:0", "2")]));
     }
 
     #[test]

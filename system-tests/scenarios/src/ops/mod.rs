@@ -22,9 +22,11 @@ mod action;
 mod actions;
 pub mod client;
 pub mod cluster;
+mod concurrent;
 mod dataset;
 mod durability;
 mod edge;
+mod eviction;
 mod history;
 mod host;
 mod node;
@@ -75,6 +77,13 @@ pub struct Options {
     /// and the credentials come from the AWS_* variables
     #[arg(long, value_name = "URL", num_args = 0..=1, default_missing_value = "")]
     bucket: Option<String>,
+    /// Give every seed an evicting policy, and keep its primary full. Leaves out SSD tiers, large values, Redis and
+    /// Valkey
+    #[arg(long, conflicts_with = "ssd")]
+    eviction: bool,
+    /// Give every seed concurrent clients that write during the actions. Leaves out large values
+    #[arg(long)]
+    clients: bool,
     /// Seconds after which a server that makes no progress fails its seed
     #[arg(long, value_name = "SECONDS", default_value_t = 90, value_parser = value_parser!(u64).range(2..=86_400))]
     timeout: u64,
@@ -103,7 +112,7 @@ impl Options {
 
     fn stock_products(&self) -> Vec<Product> {
         let products = PROGRAM_FLAGS[1..].iter().map(|(product, _)| *product);
-        products.filter(|product| self.program(*product).is_some() && self.bucket.is_none()).collect()
+        products.filter(|product| self.program(*product).is_some() && self.bucket.is_none() && !self.eviction).collect()
     }
 }
 

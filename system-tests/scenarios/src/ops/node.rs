@@ -38,6 +38,8 @@ pub struct Node<'a> {
     root: PathBuf,
     maxmemory_bytes: usize,
     evicts: bool,
+    /// The policy of a seed with eviction.
+    pub volatile_policy: Option<&'static str>,
     client: Option<Client>,
 }
 
@@ -50,7 +52,18 @@ impl<'a> Node<'a> {
         writeln!(keys, "{}", "0123456789abcdef".repeat(4))?;
         let (root, maxmemory_bytes, evicts) = (root.to_owned(), seed.maxmemory_bytes, seed.evicts());
         let settings_file = seed.has_bucket.then(|| objects::settings_path(&root));
-        Ok(Node { server, settings, primary: None, settings_file, host, root, maxmemory_bytes, evicts, client: None })
+        Ok(Node {
+            server,
+            settings,
+            primary: None,
+            settings_file,
+            host,
+            root,
+            maxmemory_bytes,
+            evicts,
+            volatile_policy: seed.volatile_policy,
+            client: None,
+        })
     }
 
     /// Starts the server and waits until it has loaded its files.
@@ -212,13 +225,14 @@ impl<'a> Node<'a> {
         let cpus = self.host.cpus.iter().cycle().skip(usize::from(port) % self.host.cpus.len());
         let mut cpus: Vec<usize> = cpus.take(settings.cores.min(self.host.cpus.len())).copied().collect();
         cpus.sort_unstable();
+        let policy = self.volatile_policy.unwrap_or(if self.evicts { "allkeys-s3fifo" } else { "noeviction" });
         let mut flags = vec![
             ("memcached-port", memcached_port.to_string()),
             ("metrics-bind", String::new()),
             ("spin-us", "0".into()),
             ("cores", harness::host::cpu_list(&cpus)),
             ("maxmemory", self.maxmemory_bytes.to_string()),
-            ("maxmemory-policy", if self.evicts { "allkeys-s3fifo" } else { "noeviction" }.into()),
+            ("maxmemory-policy", policy.into()),
             ("appendonly", yes_no(settings.has_aof).into()),
             ("appendfsync", settings.fsync.text().into()),
         ];

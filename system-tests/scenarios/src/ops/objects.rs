@@ -21,8 +21,6 @@ pub const PREFIX: &str = "object:";
 pub const BACKUP_NAME: &str = "ops";
 const KEY_COUNT: usize = 12;
 const WRITES_PER_ROUND: usize = 3;
-/// A server whose memory or disk is full may give these errors.
-const EXPECTED_ERRORS: [&str; 2] = ["OOM ", "MISCONF"];
 
 /// The settings file that all servers of a seed share.
 pub fn settings_path(root: &Path) -> PathBuf {
@@ -75,7 +73,7 @@ impl Objects {
             };
             match reply.error() {
                 None => self.timelines[index].write(value, self.write_count, self.write_count),
-                Some(error) if is_expected(error) => self.timelines[index].send(value, self.write_count),
+                Some(error) if is_expected(primary, error) => self.timelines[index].send(value, self.write_count),
                 Some(error) => return Err(primary.refusal(&format!("a write of {key}"), error)),
             }
             self.verify_key(primary, index)?;
@@ -97,7 +95,7 @@ impl Objects {
         let reply = node.ask(&["GET", &key])?;
         let verdict = timeline.judge(now, now, |value| *value.unwrap_or(&Reply::Null) == reply);
         match reply.error() {
-            Some(error) if is_expected(error) => Ok(()),
+            Some(error) if is_expected(node, error) => Ok(()),
             Some(error) => Err(node.refusal(&format!("GET {key}"), error)),
             None if verdict == Verdict::Current => Ok(()),
             None => {
@@ -109,6 +107,7 @@ impl Objects {
     }
 }
 
-fn is_expected(error: &str) -> bool {
-    EXPECTED_ERRORS.iter().any(|text| error.contains(text))
+/// True for the error of a full disk, or of a full server that does not evict.
+fn is_expected(node: &Node, error: &str) -> bool {
+    error.contains("MISCONF") || (error.contains("OOM ") && node.volatile_policy.is_none())
 }

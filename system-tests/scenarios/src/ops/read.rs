@@ -7,23 +7,19 @@ use std::collections::BTreeSet;
 use harness::check::Outcome;
 
 use super::client::Reply;
-use super::dataset::{DATABASES, Dataset, Key, Part, Scope, Value, element};
+use super::dataset::{DATABASES, Dataset, FILLER_PREFIX, Key, Part, Scope, Value, element};
 use super::node::Node;
-use super::objects::PREFIX;
 use super::writes::{GROUP, MEMCACHED_PREFIX};
+use super::{concurrent, objects};
 
 const PAGE: usize = 256;
 
-/// Reads all function libraries, and all keys but those of the origin.
+/// Reads all function libraries, and all keys but those of the origin and of the concurrent clients.
 pub fn dataset(node: &mut Node, scope: Scope) -> Outcome<Dataset> {
     let mut dataset = Dataset::new();
     for database in DATABASES {
-        node.call(&["SELECT", &database.to_string()])?;
-        let mut names = BTreeSet::new();
-        scan(node, &["SCAN"], |_, page| {
-            names.extend(page.iter().map(Reply::text).filter(|name| !name.starts_with(PREFIX)).map(str::to_owned));
-            Ok(())
-        })?;
+        let is_modelled = |name: &str| !name.starts_with(objects::PREFIX) && !name.starts_with(concurrent::PREFIX);
+        let names = key_names(node, database, is_modelled)?;
         for page in Vec::from_iter(names).chunks(PAGE) {
             let values = read_keys(node, page, scope)?;
             dataset.extend(values.into_iter().map(|(name, value)| (Key { database, name }, value)));
@@ -36,6 +32,11 @@ pub fn dataset(node: &mut Node, scope: Scope) -> Outcome<Dataset> {
     Ok(dataset)
 }
 
+/// The names of the filler keys that a node holds.
+pub fn filler_names(node: &mut Node) -> Outcome<BTreeSet<String>> {
+    key_names(node, 0, |name| name.starts_with(FILLER_PREFIX))
+}
+
 /// Reads those of the keys that exist in the selected database.
 pub fn read_keys(node: &mut Node, names: &[String], scope: Scope) -> Outcome<Vec<(String, Value)>> {
     let commands = names.iter().flat_map(|name| ["TYPE", "PEXPIRETIME", "GET"].map(|command| vec![command, name]));
@@ -45,6 +46,8 @@ pub fn read_keys(node: &mut Node, names: &[String], scope: Scope) -> Outcome<Vec
         let (kind, ttl, mut value) = (replies[0].text(), replies[1].text(), Value::default());
         match kind {
             "none" => continue,
+            // Evicted between TYPE and GET.
+            "string" if replies[2] == Reply::Null && name.starts_with(FILLER_PREFIX) => continue,
             "string" => read_string(node, name, &replies[2], scope, &mut value)?,
             "list" => read_list(node, name, &mut value)?,
             "stream" => read_stream(node, name, &mut value)?,
@@ -58,6 +61,17 @@ pub fn read_keys(node: &mut Node, names: &[String], scope: Scope) -> Outcome<Vec
         values.push((name.clone(), value));
     }
     Ok(values)
+}
+
+/// Selects a database, and lists those of its keys that are wanted.
+fn key_names(node: &mut Node, database: u8, is_wanted: impl Fn(&str) -> bool) -> Outcome<BTreeSet<String>> {
+    node.call(&["SELECT", &database.to_string()])?;
+    let mut names = BTreeSet::new();
+    scan(node, &["SCAN"], |_, page| {
+        names.extend(page.iter().map(Reply::text).filter(|name| is_wanted(name)).map(str::to_owned));
+        Ok(())
+    })?;
+    Ok(names)
 }
 
 fn read_string(node: &mut Node, name: &str, content: &Reply, scope: Scope, value: &mut Value) -> Outcome {

@@ -17,15 +17,16 @@ use rand::{RngExt, SeedableRng};
 
 use super::actions::backups::Backup;
 use super::client::Reply;
+use super::concurrent::{self, Clients};
 use super::dataset::{DATABASES, Dataset, Scope};
 use super::durability::Durability;
 use super::history::{History, Promise, Version};
 use super::host::Host;
 use super::node::Node;
 use super::objects::Objects;
-use super::read;
 use super::settings::{MIB, Product, Settings, pick};
 use super::writes::{LARGE_KEYS, Request, Write, Writer};
+use super::{eviction, read};
 
 /// Peak resident memory may exceed `maxmemory` by this much.
 const MEMORY_TOLERANCE_PERCENT: usize = 25;
@@ -57,6 +58,7 @@ pub struct Run<'a> {
     /// Draws actions and their parameters. Nothing that depends on timing draws from it.
     pub rng: StdRng,
     pub writer: Writer,
+    pub clients: Clients,
     pub nodes: Vec<Node<'a>>,
     /// The number of the current primary.
     pub primary: usize,
@@ -85,12 +87,14 @@ impl<'a> Run<'a> {
         let mut rng = StdRng::seed_from_u64(trial.seed);
         let settings = Settings::draw(&mut rng, &host.options.stock_products(), host.options.ssd);
         let settings = settings.with_bucket(host.options.bucket.is_some() || trial.seed.is_multiple_of(BUCKET_EVERY));
+        let settings = settings.with_load(trial.seed, host.options.eviction, host.options.clients);
         trial.describe(&settings);
         Run {
             host,
-            settings,
             root: trial.directory().to_owned(),
-            writer: Writer::new(StdRng::seed_from_u64(rng.random())),
+            writer: Writer::new(StdRng::seed_from_u64(rng.random()), settings.volatile_policy.is_some()),
+            clients: Clients::new(settings.has_clients, host.addresses(0)),
+            settings,
             rng,
             nodes: Vec::new(),
             primary: 0,
@@ -191,11 +195,15 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Sends `count` small writes.
+    /// Sends `count` small writes. In a seed with eviction, a filler write follows each.
     pub fn write(&mut self, count: usize) -> Outcome {
         for _ in 0..count {
             let write = self.draw_write();
             self.send(write)?;
+            if self.settings.volatile_policy.is_some() {
+                let write = self.writer.filler();
+                self.send(write)?;
+            }
         }
         if let Some(objects) = self.objects.as_mut().filter(|_| count > 1) {
             objects.write(&mut self.nodes[self.primary])?;
@@ -246,6 +254,8 @@ impl<'a> Run<'a> {
                 return Err(self.nodes[replica].violation(Check::SyncIncomplete, "has no link to its primary"));
             }
         }
+        let target = self.clients.target.clone();
+        let _paused = target.pause();
         for replica in self.replicas() {
             self.compare(replica)?;
         }
@@ -322,12 +332,24 @@ impl<'a> Run<'a> {
             if let Some(objects) = self.objects.as_ref().filter(|_| outcome.is_ok()) {
                 outcome = objects.verify(&mut self.nodes[replica]);
             }
+            if outcome.is_ok() {
+                outcome = self.compare_with_primary(replica);
+            }
             Ok(outcome.is_ok() || is_last)
         })?;
         if !is_decided && outcome.is_ok() {
             return Err(self.nodes[replica].violation(Check::SyncIncomplete, "does not reach its primary's offset"));
         }
         outcome
+    }
+
+    /// Compares what the model leaves open: which filler keys remain, and the counters of the concurrent clients.
+    fn compare_with_primary(&mut self, replica: usize) -> Outcome {
+        let [primary, replica] = self.nodes.get_disjoint_mut([self.primary, replica]).expect("they are two nodes");
+        if self.settings.volatile_policy.is_some() {
+            eviction::compare(primary, replica)?;
+        }
+        if self.settings.has_clients { concurrent::compare(primary, replica) } else { Ok(()) }
     }
 
     /// True if the primary lists all replicas as online, and this one is at the primary's offset.

@@ -19,7 +19,7 @@ use super::node::Node;
 use super::objects::{self, Objects};
 use super::run::Run;
 use super::settings::{Import, NodeSettings, Save, pick};
-use super::{action, actions};
+use super::{action, actions, concurrent, eviction};
 
 const DUMP_WRITES: usize = 150;
 const OVERFLOW_VALUE_BYTES: usize = 1000;
@@ -68,6 +68,7 @@ fn start(run: &mut Run) -> Outcome {
     }
     run.verify(0, Promise::since(version), Check::ImportLostData)?;
     run.write(60)?;
+    eviction::fill(run)?;
     for number in run.replicas() {
         run.note(format_args!("start node {number} as a replica"));
         run.nodes[number].primary = Some(0);
@@ -86,19 +87,25 @@ fn operate(run: &mut Run) -> Outcome {
         run.write(count)?;
         let name = names.get(step..=step).unwrap_or_default();
         let Some(action) = action::choose(&table, run, name, 1, |run| &mut run.rng).pop() else { continue };
-        (action.perform)(run)?;
-        if run.rng.random_ratio(action.restart_percent, 100) {
-            actions::restart::primary(run)?;
-        }
+        perform(run, |run| {
+            (action.perform)(run)?;
+            if run.rng.random_ratio(action.restart_percent, 100) { actions::restart::primary(run) } else { Ok(()) }
+        })?;
         run.verify_objects()?;
     }
     actions::values::compare(run)?;
-    actions::restart::primary(run)?;
+    perform(run, actions::restart::primary)?;
     run.verify_objects()?;
     if run.settings.large_bytes == 0 {
         super::edge::compare(run)?;
     }
     run.sync()
+}
+
+/// Performs an action under the seed's load: on a full primary, and with concurrent clients.
+fn perform<'a>(run: &mut Run<'a>, action: impl FnOnce(&mut Run<'a>) -> Outcome) -> Outcome {
+    eviction::fill(run)?;
+    concurrent::during(run, action)
 }
 
 /// Sends the first writes to a Redis or Valkey server, makes it save, and returns the path of its dump.

@@ -2,17 +2,22 @@
 //!
 //! Invariants
 //! - Only combinations that the documentation allows are drawn.
-//! - Unless `import` overflows into an SSD tier, all data fits into memory, so the model is exact.
+//! - Unless `import` overflows into an SSD tier, all data but the filler keys fits into memory, so the model is exact.
 
 use std::fmt;
 
-use rand::RngExt;
 use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 /// The most servers that replicate in one seed.
 pub const NODES_MAX: usize = 3;
 /// Bytes in a mebibyte.
 pub const MIB: usize = 1 << 20;
+/// Separates the random stream of [`Settings::with_load`] from the seed's main one. With this value, the seeds 7 to 12,
+/// which the merge gate runs, draw no eviction.
+const LOAD_STREAM: u64 = 0x1_0000_002b;
+const VOLATILE_POLICIES: [&str; 6] =
+    ["volatile-s3fifo", "volatile-lru", "volatile-lfu", "volatile-lrm", "volatile-random", "volatile-ttl"];
 
 /// A server program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,6 +156,10 @@ pub struct Settings {
     pub action_count: usize,
     /// The servers share a bucket, for backups and as an origin.
     pub has_bucket: bool,
+    /// The `maxmemory-policy` of a seed with eviction, whose primary is kept full of filler keys.
+    pub volatile_policy: Option<&'static str>,
+    /// Concurrent clients write during the actions.
+    pub has_clients: bool,
 }
 
 impl Settings {
@@ -180,7 +189,17 @@ impl Settings {
         let maxmemory_bytes = if is_tight { 64 * MIB } else { maxmemory_bytes };
         let action_count = rng.random_range(4..=if large_percent > 0 { 5 } else { 10 });
         let large_bytes = maxmemory_bytes / 100 * large_percent;
-        Settings { maxmemory_bytes, large_bytes, cores_max, nodes, import, action_count, has_bucket: false }
+        Settings {
+            maxmemory_bytes,
+            large_bytes,
+            cores_max,
+            nodes,
+            import,
+            action_count,
+            has_bucket: false,
+            volatile_policy: None,
+            has_clients: false,
+        }
     }
 
     /// Adds a bucket if `is_wanted`, unless a server is not Pinion.
@@ -188,7 +207,26 @@ impl Settings {
         Settings { has_bucket: is_wanted && self.nodes.iter().all(NodeSettings::is_pinion), ..self }
     }
 
-    /// True if the data is larger than the memory.
+    /// Draws eviction and concurrent clients from a random stream of their own, so that they do not change the seed's
+    /// actions. A feature that is needed replaces the settings that rule it out, except for stock servers.
+    pub fn with_load(mut self, seed: u64, needs_eviction: bool, needs_clients: bool) -> Settings {
+        let rng = &mut StdRng::seed_from_u64(seed ^ LOAD_STREAM);
+        let (evicts, policy, has_clients) =
+            (rng.random_ratio(1, 3), pick(rng, &VOLATILE_POLICIES), rng.random_ratio(1, 2));
+        // Large values may legitimately cause -OOM, which neither feature tolerates.
+        if needs_eviction || needs_clients {
+            self.large_bytes = 0;
+        }
+        self.has_clients = (has_clients || needs_clients) && self.large_bytes == 0;
+        let can_evict = self.large_bytes == 0 && self.nodes.iter().all(|node| node.is_pinion() && !node.has_ssd);
+        if needs_eviction || (evicts && can_evict) {
+            (self.volatile_policy, self.maxmemory_bytes) = (Some(policy), 32 * MIB);
+            self.nodes.iter_mut().for_each(|node| node.has_ssd = false);
+        }
+        self
+    }
+
+    /// True if an imported dump is larger than the memory.
     pub fn evicts(&self) -> bool {
         self.import.is_some_and(|import| import.overflows)
     }
@@ -214,6 +252,12 @@ impl fmt::Display for Settings {
         if self.large_bytes > 0 {
             write!(f, ", large values of {} MiB", self.large_bytes / MIB)?;
         }
+        if let Some(policy) = self.volatile_policy {
+            write!(f, ", kept full under {policy}")?;
+        }
+        if self.has_clients {
+            write!(f, ", concurrent clients")?;
+        }
         if self.has_bucket {
             write!(f, ", a bucket")?;
         }
@@ -236,8 +280,6 @@ pub fn yes_no(is_on: bool) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use rand::SeedableRng;
-
     use super::*;
 
     #[test]

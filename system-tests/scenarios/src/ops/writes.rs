@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::dataset::{DATABASES, Dataset, Key, Part, Value, element};
+use super::dataset::{DATABASES, Dataset, FILLER_PREFIX, Key, Part, Value, element};
 use super::history::Edit;
 use super::settings::{Product, pick};
 
@@ -24,6 +24,10 @@ pub const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"]
 pub const LARGE_KEYS: [&str; 2] = ["large", "large-copy"];
 /// The small keys are named `TYPE:NUMBER`, with numbers below this.
 pub const KEYS_PER_TYPE: usize = 4;
+/// Together, the filler keys take about 48 MiB. A server holds some of them, so many writes replace a value.
+const FILLER_KEY_COUNT: usize = 12_000;
+/// Ascending. Pinion gives a value above 16 KiB an allocation of its own.
+const FILLER_BYTES: [usize; 6] = [100, 1000, 1000, 2000, 4000, 17_000];
 const STREAM_LENGTH_MAX: usize = 6;
 /// A Unix time in 2096.
 const FAR_FUTURE_MS: u64 = 4_000_000_000_000;
@@ -86,12 +90,16 @@ pub struct Writer {
     rng: StdRng,
     /// Makes every value unique, and makes list elements and stream IDs ascend.
     serial: u64,
+    /// Only filler keys get a TTL, so that a `volatile-*` policy evicts no other key.
+    has_filler: bool,
+    /// The text from which filler values are cut.
+    padding: String,
 }
 
 impl Writer {
     /// A writer whose choices come from `rng`.
-    pub fn new(rng: StdRng) -> Writer {
-        Writer { rng, serial: 0 }
+    pub fn new(rng: StdRng, has_filler: bool) -> Writer {
+        Writer { rng, serial: 0, has_filler, padding: String::new() }
     }
 
     /// Any small write that a primary of this product accepts.
@@ -157,6 +165,19 @@ impl Writer {
             words.extend([key.name, text]);
         }
         Write { database: 0, request: Request::Resp(vec![words]), edits }
+    }
+
+    /// Sets a filler key, with a TTL. The value starts with the serial number of the write and the key's name.
+    pub fn filler(&mut self) -> Write {
+        if self.padding.is_empty() {
+            self.padding = self.text(FILLER_BYTES[FILLER_BYTES.len() - 1]);
+        }
+        let key = Key::new(format!("{FILLER_PREFIX}{}", self.rng.random_range(0..FILLER_KEY_COUNT)));
+        let (serial, bytes, expiry) = (self.text(0), pick(&mut self.rng, &FILLER_BYTES), self.expiry());
+        let text = format!("{serial} {} {}", key.name, &self.padding[..bytes]);
+        let mut edits = set_string(&key, &text);
+        edits.push(Edit::Set(key.clone(), Part::Ttl, expiry.clone()));
+        Write::command(0, &["SET", &key.name, &text, "PXAT", &expiry], edits)
     }
 
     fn key(&mut self, database: u8, kind: &str) -> Key {
@@ -245,7 +266,9 @@ impl Writer {
             0 if other != *key => (&["COPY", &key.name, &other.name, "REPLACE"], vec![copy]),
             1 if other != *key => (&["RENAME", &key.name, &other.name], vec![copy, delete]),
             2 => (&["DEL", &key.name], vec![delete]),
-            3 => (&["PERSIST", &key.name], vec![Edit::Unset(key.clone(), Part::Ttl)]),
+            choice if choice == 3 || self.has_filler => {
+                (&["PERSIST", &key.name], vec![Edit::Unset(key.clone(), Part::Ttl)])
+            }
             _ => (&["PEXPIREAT", &key.name, &expiry], vec![Edit::Set(key.clone(), Part::Ttl, expiry.clone())]),
         };
         Write::command(key.database, words, edits)

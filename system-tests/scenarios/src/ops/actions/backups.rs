@@ -50,11 +50,17 @@ pub fn restore(run: &mut Run) -> Outcome {
     let Some(backup) = run.backup.take() else { return Ok(()) };
     run.sync()?;
     run.note(format_args!("PINION RESTORE of {}", backup.id));
+    run.clients.allow_errors(&["LOADING"]);
+    run.clients.allow_loss();
     let job = run.primary().call(&["PINION", "RESTORE", BACKUP_NAME, "REPLACE", &backup.id])?;
     await_job(run, job.text())?;
-    let found = read::dataset(&mut run.nodes[run.primary], run.scope)?;
+    let mut found = read::dataset(&mut run.nodes[run.primary], run.scope)?;
     let promise = Promise { may_miss: backup.lacks_ssd_items, ..Promise::since(backup.history.version()) };
     backup.history.verify(&found, promise, run.scope, Check::RestoreDiffers)?;
+    // A filler key that was evicted after the restore may still be in the snapshot that the restore has saved.
+    for (key, value) in backup.history.dataset().iter().filter(|(key, _)| key.is_filler()) {
+        found.entry(key.clone()).or_insert_with(|| value.clone());
+    }
     run.adopt(found);
     let version = run.acknowledged;
     run.durability = Durability { snapshot: version, aof: run.primary().settings.has_aof.then_some(version) };

@@ -19,6 +19,7 @@ const SCRIPT: &str = "for i = 1, 10000 do end return redis.call('EXISTS', KEYS[1
 /// Writes while heavy senders have to wait for their turns, and checks that they get no error.
 pub fn flood(run: &mut Run) -> Outcome {
     run.note("overload the primary with scripts and reads");
+    run.clients.allow_errors(&["TRYAGAIN"]);
     let senders = (0..SENDERS).map(|_| run.primary().connect()).collect::<io::Result<Vec<Client>>>();
     let senders = senders.map_err(|error| run.primary().explain("a connection", &error))?;
     let is_over = AtomicBool::new(false);

@@ -113,6 +113,7 @@ pub fn fill_disk(run: &mut Run) -> Outcome {
 /// Fills the primary's disk and sends writes, which it may refuse. False if the connection was lost.
 pub fn write_to_full_disk(run: &mut Run) -> Outcome<bool> {
     run.check_memory(run.primary);
+    run.clients.allow_errors(&["MISCONF"]);
     run.primary().set_disk_full(true)?;
     for _ in 0..FULL_DISK_WRITES {
         let write = run.draw_write();

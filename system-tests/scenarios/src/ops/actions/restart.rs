@@ -12,6 +12,7 @@ use harness::proxy::Fault;
 use rand::RngExt;
 
 use super::{persistence, replication};
+use crate::ops::concurrent::DISCONNECTED;
 use crate::ops::history::{Promise, Version};
 use crate::ops::host::SPARE;
 use crate::ops::node::Node;
@@ -218,6 +219,10 @@ pub fn start_replica_alone(run: &mut Run, number: usize, floor: Version) -> Outc
 /// Starts the stopped primary, checks what it has loaded, and continues from that.
 fn start_primary(run: &mut Run, is_clean: bool) -> Outcome {
     let settings = run.primary().settings.clone();
+    run.clients.allow_errors(&[DISCONNECTED, "LOADING"]);
+    if !run.durability.keeps_all(&settings, is_clean) {
+        run.clients.allow_loss();
+    }
     let promise = run.durability.stop(&settings, is_clean, run.acknowledged);
     start(run, run.primary)?;
     let found = match promise {

@@ -4,6 +4,7 @@ use harness::check::{Check, Outcome};
 
 use super::replication;
 use super::restart::{self, Stop};
+use crate::ops::concurrent::DISCONNECTED;
 use crate::ops::durability::Durability;
 use crate::ops::history::{Promise, Version};
 use crate::ops::run::Run;
@@ -15,6 +16,7 @@ pub fn failover(run: &mut Run) -> Outcome {
     let target = run.any_replica();
     run.note(format!("FAILOVER from node {} to node {target}", run.primary));
     run.write(20)?;
+    run.clients.allow_errors(&["READONLY", "LOADING"]);
     let address = run.host.addresses(target)[0];
     run.primary().call(&["FAILOVER", "TO", &address.ip().to_string(), &address.port().to_string()])?;
     let is_over = run.host.wait_until(|| {
@@ -33,6 +35,8 @@ pub fn promote(run: &mut Run) -> Outcome {
     run.sync()?;
     let (old, target, floor) = (run.primary, run.any_replica(), run.acknowledged);
     run.write(20)?;
+    run.clients.allow_errors(&[DISCONNECTED]);
+    run.clients.allow_loss();
     restart::stop(run, old, Stop::Sigkill)?;
     replication::reset_links(run)?;
     run.note(format_args!("REPLICAOF NO ONE on node {target}"));
@@ -65,6 +69,7 @@ pub fn make_primary(run: &mut Run, number: usize) -> Outcome {
 fn take_over(run: &mut Run, target: usize, floor: Version) -> Outcome {
     (run.primary, run.has_failed_over, run.durability) = (target, true, Durability::default());
     run.primary().primary = None;
+    *run.clients.target.pause() = run.host.addresses(target);
     run.scope.flags = false;
     run.scope.field_ttls &= run.nodes[target].settings.product != Product::Redis7;
     let found = run.verify(target, Promise::since(floor), Check::FailoverLostData)?;

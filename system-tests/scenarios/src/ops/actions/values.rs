@@ -77,6 +77,7 @@ pub fn write_large(run: &mut Run) -> Outcome {
 pub fn flush(run: &mut Run) -> Outcome {
     let words = ["FLUSHALL", pick(&mut run.rng, &["SYNC", "ASYNC"])];
     run.note(words.join(" "));
+    run.clients.allow_loss();
     run.send(Write::command(0, &words, vec![Edit::Flush]))?;
     if run.primary().settings.save != Save::Off {
         run.durability.snapshot = run.acknowledged;
