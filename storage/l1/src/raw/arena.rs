@@ -217,7 +217,7 @@ impl SegmentMemory {
     /// Gives the pages back to the operating system. The bytes read as zero afterwards.
     pub fn discard(&mut self) {
         let offset = self.address() - self.extent.map.as_ptr() as usize;
-        if !offset.is_multiple_of(PAGE_BYTES_MAX) || !self.bytes.is_multiple_of(PAGE_BYTES_MAX) {
+        if !self.address().is_multiple_of(PAGE_BYTES_MAX) || !self.bytes.is_multiple_of(PAGE_BYTES_MAX) {
             // The kernel would discard whole pages, including bytes of other segments.
             return self.fill(0);
         }
@@ -312,6 +312,24 @@ mod tests {
     fn discarded_segment_reads_as_zero_and_can_be_written_again() {
         for segment_bytes in [2048, 65536] {
             check_discard(segment_bytes);
+        }
+    }
+
+    /// Regression: nothing was returned unless the mapping happened to begin at a multiple of the largest page.
+    #[test]
+    fn a_discarded_segment_is_not_resident_wherever_its_arena_is_mapped() {
+        use std::os::unix::fs::FileExt;
+        let (pages, mut kept) = (std::fs::File::open("/proc/self/pagemap").unwrap(), Vec::new());
+        let page_bytes = rustix::param::page_size();
+        for count in 1..=16 {
+            let shift = memmap2::MmapMut::map_anon((32 << 20) + count * page_bytes).unwrap();
+            let mut segment = Arena::new(65536).unwrap().carve().unwrap();
+            segment.fill(7);
+            segment.discard();
+            let mut entry = [0; 8];
+            pages.read_exact_at(&mut entry, (segment.address() / page_bytes * 8) as u64).unwrap();
+            assert_eq!(u64::from_ne_bytes(entry) >> 63, 0, "the page is present");
+            kept.push((shift, segment));
         }
     }
 
