@@ -31,6 +31,8 @@ impl CommandError {
         CommandError::text("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     pub const REPLY_TOO_LARGE: CommandError =
         CommandError::text("ERR reply exceeds the client-output-buffer-limit, ask for fewer keys");
+    pub const NO_ROOM_FOR_REPLY: CommandError =
+        CommandError::text("TRYAGAIN too much memory is held by unread replies; retry, or ask for fewer elements");
     pub const WRONG_TYPE: CommandError =
         CommandError::text("WRONGTYPE Operation against a key holding the wrong kind of value");
     pub const UNBLOCKED_BY_DEMOTION: CommandError = CommandError::text(
@@ -38,6 +40,11 @@ impl CommandError {
     );
     pub const UNBLOCKED: CommandError = CommandError::text("UNBLOCKED client unblocked via CLIENT UNBLOCK");
     pub const NO_ROOM: CommandError = CommandError::text(OUT_OF_MEMORY);
+
+    /// True if a command has stopped at the limit of its reply.
+    pub(crate) fn is_about_reply_size(&self) -> bool {
+        self.0.starts_with("ERR reply exceeds")
+    }
 
     /// The error for a value that is longer than `bytes_max`, which is an eighth of `maxmemory`.
     #[cold]

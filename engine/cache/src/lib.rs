@@ -48,7 +48,7 @@ mod rig;
 
 use commands::SPECS;
 
-pub use accounts::{Account, AccountBytes, Accounts};
+pub use accounts::{Account, AccountBytes, Accounts, LARGE_REPLY_BYTES};
 pub use acl::{Acl, LineError, Login, NODE_USER, ProposedUsers, UserChange, Users};
 pub use balance::{Balance, Move, ShardLoad};
 pub use cluster::{ClusterState, ClusterStats, Clustering, LocalNode, ReplicaProof, ViewStore};

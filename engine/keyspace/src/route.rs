@@ -131,7 +131,7 @@ fn tag(key: &[u8]) -> &[u8] {
 }
 
 /// The CRC16 of `bytes` and whether they contain `{`, computed in one pass.
-#[inline]
+#[inline(always)]
 fn crc16(bytes: &[u8]) -> (u16, bool) {
     let (head, blocks) = bytes.split_at(bytes.len() % BLOCK_BYTES);
     let (mut crc, mut has_brace) = (0, false);

@@ -85,6 +85,14 @@ impl<'a> Reply<'a> {
         self
     }
 
+    /// Sets the limit to `bytes` beyond the output so far, unless it is lower. Returns true if it has done so.
+    pub fn lower_limit(&mut self, bytes: usize) -> bool {
+        let bytes_max = self.bytes.len() + self.spliced_bytes + bytes;
+        let is_lower = bytes_max <= self.bytes_max;
+        self.bytes_max = self.bytes_max.min(bytes_max);
+        is_lower
+    }
+
     /// True if this reply and the client's unsent output together exceed the limit.
     #[inline]
     pub fn is_over_limit(&self) -> bool {

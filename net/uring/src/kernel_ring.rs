@@ -296,6 +296,10 @@ impl Ring for KernelRing {
         socket::has_hung_up(socket)
     }
 
+    fn queued_bytes(socket: Socket) -> usize {
+        socket::queued_bytes(socket)
+    }
+
     fn shutdown(&mut self, socket: Socket) {
         socket::shutdown(socket);
     }

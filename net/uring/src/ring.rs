@@ -329,6 +329,14 @@ pub trait Ring {
         false
     }
 
+    /// The bytes of completed sends that the peer has not taken yet. 0 if the backend cannot tell.
+    fn queued_bytes(_socket: Socket) -> usize
+    where
+        Self: Sized,
+    {
+        0
+    }
+
     /// Shuts down both directions; operations in flight complete soon after. A `Recv` may also need a `Cancel`, because
     /// the kernel can miss a shutdown or reset that follows unread data.
     fn shutdown(&mut self, socket: Socket);

@@ -48,6 +48,14 @@ pub fn has_hung_up(socket: Socket) -> bool {
     outcome(poll).is_ok_and(|ready| ready > 0)
 }
 
+/// The bytes in a socket's send buffer that the peer has not taken; 0 if that is unknown.
+pub fn queued_bytes(socket: Socket) -> usize {
+    let mut count: libc::c_int = 0;
+    // SAFETY: the kernel writes one `int`, which is borrowed for the call; a number that is no descriptor fails.
+    unsafe { libc::ioctl(socket.0, libc::TIOCOUTQ, &raw mut count) };
+    usize::try_from(count).unwrap_or(0)
+}
+
 /// Closes the descriptor.
 pub(crate) fn close(socket: Socket) {
     // SAFETY: the caller owns the descriptor and gives it up here. The result is ignored, since the descriptor is

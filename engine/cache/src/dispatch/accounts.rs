@@ -56,7 +56,8 @@ impl Cache {
         let accounts = &mut self.accounts;
         accounts.own = own;
         // One reply or message can exceed its bound many times over, which must not empty the cache.
-        accounts.overflow_bytes = accounts.own_excess(Account::Replies) + accounts.own_excess(Account::Messages);
+        accounts.overflow_bytes =
+            [Account::Replies, Account::Messages, Account::Pending].map(|it| accounts.own_excess(it)).iter().sum();
         self.shards.memory_mut().charge(held_bytes - accounts.overflow_bytes);
     }
 
@@ -97,10 +98,25 @@ impl Cache {
         self.shards.memory().even_usable_bytes() * self.shards.core_count() as u64
     }
 
+    /// The unread replies at which large ones are refused if they cannot wait, as in a transaction or on another core.
+    /// Beyond their bound, they may take half of what the host has in addition to `maxmemory`.
+    pub fn unread_bytes_max(&self) -> u64 {
+        let limit_bytes = self.memory_limit();
+        let beyond_bytes =
+            (self.host_memory_bytes.saturating_sub(limit_bytes) / 2).clamp(limit_bytes / 16, limit_bytes);
+        self.accounts.bounds[Account::Replies].saturating_add(beyond_bytes)
+    }
+
+    /// True if writes wait for memory.
+    pub fn holds_writes(&self) -> bool {
+        self.held_commands == HeldCommands::Writing
+    }
+
     /// Sets the commands that wait for memory, and wakes those that no longer do.
-    pub fn hold_commands(&mut self, held: HeldCommands) {
-        self.wakes += u64::from(held < std::mem::replace(&mut self.held_commands, held));
-        self.modes.set(cache_mode::WAITS_FOR_MEMORY, held != HeldCommands::None);
+    pub fn hold_commands(&mut self, held: HeldCommands, holds_large_reads: bool) {
+        self.wakes += u64::from(held < self.held_commands || self.holds_large_reads && !holds_large_reads);
+        (self.held_commands, self.holds_large_reads) = (held, holds_large_reads);
+        self.modes.set(cache_mode::WAITS_FOR_MEMORY, held != HeldCommands::None || holds_large_reads);
     }
 
     /// The commands that can send a message to a client.
@@ -121,7 +137,7 @@ impl Cache {
 
     /// True if held commands wait for nothing but memory.
     pub(super) fn is_held_by_memory(&self) -> bool {
-        self.held_commands != HeldCommands::None && self.pause.is_none()
+        self.modes.any(cache_mode::WAITS_FOR_MEMORY) && self.pause.is_none()
     }
 
     /// True if a command with these flags has to wait for memory.

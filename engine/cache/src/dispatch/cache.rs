@@ -140,6 +140,12 @@ pub struct Cache {
     /// The memory that is not data.
     pub accounts: Accounts,
     pub(super) held_commands: HeldCommands,
+    /// Replies are limited by `unread_bytes_max` instead of their client's limit.
+    pub lacks_reply_memory: bool,
+    /// Reads with large replies wait.
+    pub(super) holds_large_reads: bool,
+    /// The running command is a read that waits if its reply turns out large. It clears this if so.
+    pub(super) is_trying_read: bool,
     /// Whether the running script or transaction may use memory.
     pub(crate) verdict: Verdict,
     /// The id of the real client while `ClientIndex::PROXY` runs a command on its behalf, for example for a script or
@@ -213,6 +219,9 @@ impl Cache {
             transaction_bytes: 0,
             accounts: Accounts::default(),
             held_commands: HeldCommands::None,
+            lacks_reply_memory: false,
+            holds_large_reads: false,
+            is_trying_read: false,
             verdict: Verdict::None,
             proxied_id: 0,
             script_caller: None,
@@ -221,10 +230,15 @@ impl Cache {
             scratch: Vec::new(),
             host_memory_bytes: options.host_memory_bytes,
         };
-        cache.copies.set_enabled(cache.settings.hotkeys_copies, options.core_count);
-        notifications::update_interest(&mut cache);
-        admission::refresh_write_error(&mut cache);
+        cache.derive_first_state(options.core_count);
         Ok(cache)
+    }
+
+    /// Sets what follows from the settings that the cache starts with.
+    fn derive_first_state(&mut self, core_count: usize) {
+        self.copies.set_enabled(self.settings.hotkeys_copies, core_count);
+        notifications::update_interest(self);
+        admission::refresh_write_error(self);
     }
 
     /// Starts a tick. `now` is the current time until the next one.
@@ -369,7 +383,7 @@ impl Cache {
     }
 
     /// Looks a key up for a read command. Counts an access, and a hit or miss.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
         if !self.read_modes.is_empty() || self.shards.is_expiry_stopped() {
             return read_slow(self, key);
@@ -412,6 +426,8 @@ impl Cache {
     /// Writes and counts an error reply.
     #[cold]
     pub(crate) fn reply_error(&mut self, error: &CommandError, reply: &mut Reply<'_>) {
+        let lacks_memory = self.lacks_reply_memory && error.is_about_reply_size();
+        let error = if lacks_memory { &CommandError::NO_ROOM_FOR_REPLY } else { error };
         self.timing.note_gap();
         self.statistics.error(&error.0);
         if self.now.unix_ms == 0 && self.is_replica() {

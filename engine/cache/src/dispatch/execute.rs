@@ -9,6 +9,7 @@
 use keyspace::Busy;
 use protocol::{Reply, Request};
 
+use crate::accounts::LARGE_REPLY_BYTES;
 use crate::dispatch::admission::Denial;
 use crate::dispatch::{
     Cache, Call, Context, Job, JobState, Lookup, Outcome, Prepared, access, admission, apply, blocking, fetch, hotkeys,
@@ -257,6 +258,9 @@ fn admit_and_run(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> O
             if is_queuing && command.spec().flags & flag::NO_QUEUE == 0 {
                 return queue(cache, client, command, request, reply);
             }
+            if cache.holds_large_reads && command.spec().flags & flag::READONLY != 0 && !prepared.is_barrier() {
+                return try_read(cache, cx, command, reply);
+            }
             run_observed(cache, cx, command, reply)
         }
         Lookup::Memcache(verb) => {
@@ -273,6 +277,17 @@ fn admit_and_run(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> O
             invalid::reject(cache, client, error, request, reply)
         }
     }
+}
+
+/// Runs a read while memory for replies is scarce, and holds it instead if its reply turns out large.
+#[cold]
+fn try_read(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Reply<'_>) -> Outcome {
+    if command.spec().flags & flag::RUNS_SCRIPT != 0 || !reply.lower_limit(LARGE_REPLY_BYTES) {
+        return run_observed(cache, cx, command, reply);
+    }
+    cache.is_trying_read = true;
+    let outcome = run_observed(cache, cx, command, reply);
+    if std::mem::take(&mut cache.is_trying_read) { outcome } else { hold(cache, cx) }
 }
 
 /// Holds a request until it can be admitted.

@@ -31,15 +31,23 @@ impl<A: FinishReply> FinishReply for Result<A, CommandError> {
     fn finish_reply(self, cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>, start: Mark) -> Outcome {
         match self {
             Ok(answer) => answer.finish_reply(cache, call, reply, start),
-            Err(error) => {
-                reply.rewind(start);
-                cache.statistics.failed(call.command);
-                if error == CommandError::NO_ROOM {
-                    cache.effects.incidents.note(Incident::MemoryFull, String::new);
-                }
-                cache.reply_error(&error, reply);
-                Outcome::Done
-            }
+            Err(error) => fail(cache, call, &error, reply, start),
         }
     }
+}
+
+/// Replaces the reply that begins at `start` by an error.
+#[cold]
+#[inline(never)]
+fn fail(cache: &mut Cache, call: &Call<'_>, error: &CommandError, reply: &mut Reply<'_>, start: Mark) -> Outcome {
+    reply.rewind(start);
+    if error.is_about_reply_size() && std::mem::take(&mut cache.is_trying_read) {
+        return Outcome::Done;
+    }
+    cache.statistics.failed(call.command);
+    if *error == CommandError::NO_ROOM {
+        cache.effects.incidents.note(Incident::MemoryFull, String::new);
+    }
+    cache.reply_error(error, reply);
+    Outcome::Done
 }

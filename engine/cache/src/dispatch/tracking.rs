@@ -1,5 +1,6 @@
 //! Client tracking across cores: enabling it, recording reads, and sending invalidations.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use item::Key;
@@ -22,8 +23,28 @@ impl Cache {
 
     /// Sends invalidations from core `from` to the clients of this core.
     pub fn receive_invalidations(&mut self, from: CoreId, list: Vec<QueuedInvalidation>) {
+        let (home, mut elsewhere) = (self.shards.core(), BTreeMap::<CoreId, Vec<_>>::new());
         for (client, invalidation) in self.tracking.resolve(&self.clients, from, list, self.shards.core_count()) {
-            invalidate(self, client, &invalidation);
+            let session = self.clients.get(client);
+            let Some(target) = session.tracking.as_ref().and_then(|tracking| tracking.redirect) else {
+                if session.version() == Version::Resp3 {
+                    let bytes = invalidation.encode(Version::Resp3);
+                    self.effects.push(Effect::Push { to: vec![client], bytes, is_invalidation: true });
+                }
+                continue;
+            };
+            match (self.clients.core_of(target), session.id()) {
+                (core, id) if core == home => invalidate_redirected(self, target, id, home, &invalidation),
+                (core, id) => elsewhere.entry(core).or_default().push((target, id, invalidation)),
+            }
+        }
+        // One task per core: a task for each key would queue up faster than the mesh carries them.
+        for (core, list) in elsewhere {
+            self.effects.run_on(CoreSet::only(core), move |cache: &mut Cache| {
+                for (target, id, invalidation) in &list {
+                    invalidate_redirected(cache, *target, *id, home, invalidation);
+                }
+            });
         }
     }
 }
@@ -109,26 +130,6 @@ pub(super) fn send_invalidations(cache: &mut Cache) {
             cache.effects.push(Effect::Invalidate { core, stale });
         }
     }
-}
-
-/// Sends an invalidation to a client, or to the client that it redirects to.
-fn invalidate(cache: &mut Cache, client: ClientIndex, invalidation: &Invalidation) {
-    let session = cache.clients.get(client);
-    let Some(target) = session.tracking.as_ref().and_then(|tracking| tracking.redirect) else {
-        if session.version() == Version::Resp3 {
-            let bytes = invalidation.encode(Version::Resp3);
-            cache.effects.push(Effect::Push { to: vec![client], bytes, is_invalidation: true });
-        }
-        return;
-    };
-    let (id, home) = (session.id(), cache.shards.core());
-    let core = cache.clients.core_of(target);
-    if core == home {
-        return invalidate_redirected(cache, target, id, home, invalidation);
-    }
-    let invalidation = invalidation.clone();
-    let task = move |cache: &mut Cache| invalidate_redirected(cache, target, id, home, &invalidation);
-    cache.effects.run_on(CoreSet::only(core), task);
 }
 
 /// Sends an invalidation to client `target`, on behalf of client `id`, which is on core `home` and redirects its

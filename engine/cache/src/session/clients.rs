@@ -612,15 +612,15 @@ impl Clients {
     }
 
     /// The session of a connected client.
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, client: ClientIndex) -> &Session {
-        &self.sessions[client.0 as usize]
+        self.sessions.get(client.0 as usize).expect("the client is connected")
     }
 
     /// The session of a connected client.
-    #[inline]
+    #[inline(always)]
     pub fn get_mut(&mut self, client: ClientIndex) -> &mut Session {
-        &mut self.sessions[client.0 as usize]
+        self.sessions.get_mut(client.0 as usize).expect("the client is connected")
     }
 
     /// All clients with their sessions, in arbitrary order.

@@ -194,7 +194,10 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         }
         Incident::AcceptFailed => tracing::warn!("cannot accept a connection: {example}{more}"),
         Incident::OutputBuffersFull => {
-            tracing::warn!("closed {example}: not reading, and the total output buffer limit is reached{more}");
+            tracing::warn!(
+                "closed {example}: not reading, and the total output buffer limit is reached; \
+                 see the accounts in INFO memory{more}"
+            );
         }
         Incident::StalledRequest => {
             tracing::warn!("closed {example}: its unfinished request held memory that other clients needed{more}");

@@ -13,7 +13,7 @@ use super::schedule::Schedule;
 use super::store::{Store, block_on};
 use super::{Context, POLL_EVERY, Progress, handover, upload, warm};
 
-/// The thread's nice value: that of the snapshot thread.
+/// The thread's nice value: a lower priority than the cores, but higher than idle work.
 const NICE: i32 = 10;
 /// The pause before a bucket that could not be read at startup is tried again.
 const SURVEY_RETRY_MS: u64 = 10_000;

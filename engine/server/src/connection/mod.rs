@@ -241,6 +241,12 @@ pub struct Connection {
     pub has_messages: bool,
     /// When the send in flight began or last advanced.
     pub sending_since_us: u64,
+    /// When its socket's send buffer was last measured, and what it held.
+    pub socket_sample: Option<(u64, usize)>,
+    /// Its limits stay as they are while the account of replies is full: see `clients::overdraft`.
+    pub may_overdraw: bool,
+    /// The part of `charged_bytes` that belongs to a request which waits for a grant.
+    pub waiting_bytes: usize,
     /// The memory that its unfinished request may take.
     pub grant: Grant,
     /// When that request first asked for memory.
@@ -309,6 +315,9 @@ impl Connection {
             referenced_bytes: 0,
             has_messages: false,
             sending_since_us: now_us,
+            socket_sample: None,
+            may_overdraw: false,
+            waiting_bytes: 0,
             grant: Grant::Unneeded,
             asked_us: 0,
             granted_us: 0,
@@ -392,13 +401,13 @@ impl Connection {
     /// memory is full.
     #[inline]
     pub fn pause_bytes(&self, limit: usize, is_output_full: bool) -> usize {
-        extended(limit, OUTPUT_EXTENSION_FACTOR, self.output_extensions, is_output_full)
+        extended(limit, OUTPUT_EXTENSION_FACTOR, self.output_extensions, is_output_full && !self.may_overdraw)
     }
 
     /// The backlog size at which receiving stops, in the same way.
     #[inline]
     pub fn backlog_bytes_max(&self, limit: usize, is_output_full: bool) -> usize {
-        extended(limit, BACKLOG_EXTENSION_FACTOR, self.backlog_extensions, is_output_full)
+        extended(limit, BACKLOG_EXTENSION_FACTOR, self.backlog_extensions, is_output_full && !self.may_overdraw)
     }
 
     /// True if a send has not advanced for `patience_us`.
@@ -415,6 +424,11 @@ impl Connection {
         } else {
             self.output_extensions += 1;
         }
+    }
+
+    /// True if `extend_limits` has been called since the client last caught up.
+    pub fn has_extended_limits(&self) -> bool {
+        self.output_extensions + self.backlog_extensions > 0
     }
 
     /// Frees the empty buffers of an idle connection, so that ten thousand idle connections cost little memory.

@@ -38,9 +38,6 @@ use crate::settings::{LiveSettings, Settings, human_bytes};
 /// Entries verified between two yields of the CPU.
 const PARTS_PER_TURN: u64 = 256;
 
-/// The writer thread's nice value: a lower priority than the cores, but higher than idle work.
-const NICE: i32 = 10;
-
 enum Message {
     Part { core: usize, number: u64, pieces: Vec<Piece>, is_last: bool },
     GiveUp { number: u64, why: String },
@@ -308,9 +305,8 @@ pub fn outlets(
 }
 
 impl Writer {
-    /// Writes snapshots until all cores have stopped.
+    /// Writes snapshots until all cores have stopped. Its thread has the cores' priority, since writes may wait for it.
     pub fn run(mut self) {
-        let _ = rustix::process::setpriority_process(None, NICE);
         while let Ok(message) = self.queue.recv() {
             match message {
                 Message::Part { core, number, pieces, is_last } => {

@@ -484,6 +484,7 @@ impl Core {
             connection.paused = true;
             connection.progress_us = self.now.mono_us;
             self.counters.output_pauses += 1;
+            self.pressure.largest_unread_bytes = self.pressure.largest_unread_bytes.max(connection.unread_bytes);
             self.mark_dirty(index);
         }
     }

@@ -3,7 +3,7 @@
 //! ```text
 //!   full account     who waits                              who is dropped, without progress
 //!   requests         large requests (`clients::grants`)     their clients (`clients::stalls`)
-//!   replies          each client, for its own replies       that client
+//!   replies          each client, and all large reads       the largest clients
 //!   messages         publishers                             subscribers
 //!   removed values   writes and eviction                    readers, or the snapshot
 //!   snapshot         writes and eviction                    the snapshot (`snapshot::save`)
@@ -13,11 +13,13 @@
 //!
 //! Invariant: while anything waits, every core reviews its accounts each millisecond, so none acts on old figures.
 
-use cache::{Account, AccountBytes, HeldCommands, Incident, Session};
+use cache::{Account, AccountBytes, HeldCommands, Incident, LARGE_REPLY_BYTES, Session};
+use uring::Token;
 
 use crate::connection::window::Window;
 use crate::connection::{Connection, SCARCE_BYTES};
 use crate::reactor::clients::buffers::Room;
+use crate::reactor::clients::overdraft;
 use crate::reactor::core::Core;
 use crate::reactor::cores::loads::MemoryLoad;
 
@@ -48,6 +50,14 @@ pub struct Pressure {
     is_snapshot_full: bool,
     /// Large requests wait for a grant, on any core.
     pub has_waiting_requests: bool,
+    /// What those of the other cores have received.
+    pub others_waiting_bytes: u64,
+    /// The client that may exceed the account of replies.
+    pub overdrawn: Option<Token>,
+    /// Since when that account has been full even without each core's largest client, in monotonic microseconds.
+    pub overflow_since_us: Option<u64>,
+    /// The unread replies of the largest client. Current to 100 ms while that account is full.
+    pub largest_unread_bytes: usize,
     /// The next review is due in a millisecond, even if the core is idle.
     pub needs_polling: bool,
     /// The account for which commands are held, and since when, in monotonic microseconds.
@@ -78,6 +88,13 @@ impl Core {
     pub fn resident_bytes(&self) -> u64 {
         let bytes = self.cache.shards.memory().accounted_bytes() + self.cache.accounts.overflow_bytes;
         bytes.saturating_sub(self.pressure.promised_bytes)
+    }
+
+    /// The size at which a command gives up its reply.
+    #[inline]
+    pub fn reply_bytes_max(&self) -> usize {
+        let bytes_max = self.limits.reply_bytes_max();
+        if self.buffers.room.spare_bytes > 0 { bytes_max } else { bytes_max.min(2 * LARGE_REPLY_BYTES) }
     }
 
     /// Reviews the accounts if the buffers have changed much.
@@ -114,18 +131,25 @@ impl Core {
     /// Counts this core's accounts, and exchanges them with the other cores. Returns its own load, and theirs.
     pub(super) fn share_accounts(&mut self) -> [MemoryLoad; 2] {
         self.count_accounts();
+        let overdrawn_bytes = overdraft::review(self);
+        let pressure = &mut self.pressure;
+        pressure.largest_unread_bytes = pressure.largest_unread_bytes.min(self.buffers.unread_bytes);
         let memory = self.cache.shards.memory();
         let own = MemoryLoad {
             accounts: self.cache.accounts.own,
             charged_bytes: memory.charged_bytes() + self.cache.accounts.overflow_bytes,
             referenced_bytes: self.buffers.referenced_bytes as u64,
             largest_removed_bytes: memory.removed_bytes()[1],
-            waiting_requests: self.grants.has_queue().into(),
+            waiting_bytes: (self.buffers.waiting_bytes as u64).max(self.grants.has_queue().into()),
+            overdrawn_bytes,
+            largest_unread_bytes: overdrawn_bytes.max(self.pressure.largest_unread_bytes as u64),
             snapshots: self.cache.shards.snapshot().is_some().into(),
         };
         let others = self.mesh.loads.exchange(self.id(), own);
         let connection_bytes_max = (self.limits.clients_max * CONNECTION_BYTES) as u64;
         self.cache.bound_accounts(others.accounts, own.charged_bytes + others.charged_bytes, connection_bytes_max);
+        let (limit_bytes, bound) = (self.cache.memory_limit(), &mut self.cache.accounts.bounds[Account::Replies]);
+        *bound = overdraft::raised_bound(*bound, own.overdrawn_bytes + others.overdrawn_bytes, limit_bytes);
         [own, others]
     }
 
@@ -134,22 +158,31 @@ impl Core {
     pub(super) fn review_accounts(&mut self) {
         let [own, others] = self.share_accounts();
         let (accounts, has_snapshot) = (&self.cache.accounts, own.snapshots + others.snapshots > 0);
-        // One value of any size may exceed the bound. Values that the SSD tier or a migration holds drain by themselves.
+        // One value of any size may exceed the bound. Values held by the SSD tier or a migration drain by themselves.
         let largest_bytes = own.largest_removed_bytes.max(others.largest_removed_bytes / self.mesh.core_count() as u64);
         let holders_bytes = if has_snapshot { u64::MAX } else { own.referenced_bytes + others.referenced_bytes };
         let removed_bytes = accounts.total(Account::RemovedValues).min(holders_bytes).saturating_sub(largest_bytes);
         let pressure = &mut self.pressure;
         pressure.are_removed_values_full = removed_bytes >= accounts.bounds[Account::RemovedValues];
         pressure.is_snapshot_full = has_snapshot && accounts.is_full(Account::Snapshot);
-        pressure.has_waiting_requests = own.waiting_requests + others.waiting_requests > 0;
+        pressure.has_waiting_requests = own.waiting_bytes + others.waiting_bytes > 0;
+        pressure.others_waiting_bytes = others.waiting_bytes;
+        let largest_bytes = own.largest_unread_bytes + others.largest_unread_bytes;
+        let reply_bytes = accounts.total(Account::Replies).saturating_sub(largest_bytes);
+        // Thousands of small replies can fill the account for good, and must not starve large ones.
+        let overflows = reply_bytes >= accounts.bounds[Account::Replies] && largest_bytes >= LARGE_REPLY_BYTES as u64;
+        pressure.overflow_since_us = overflows.then(|| pressure.overflow_since_us.unwrap_or(self.now.mono_us));
         self.cache.shards.is_eviction_held = pressure.is_snapshot_full || pressure.are_removed_values_full;
-        self.buffers.room = self.room();
+        self.buffers.room = self.room(reply_bytes);
+        self.cache.lacks_reply_memory = self.buffers.room.spare_bytes == 0;
         self.hold_producers();
         let accounts = &self.cache.accounts;
         let is_filling =
             |account: &Account| accounts.own[*account] > 0 && accounts.total(*account) >= accounts.bounds[*account] / 2;
         self.pressure.needs_polling = self.pressure.held.is_some()
             || self.pressure.has_waiting_requests
+            || self.pressure.overflow_since_us.is_some()
+            || self.cache.lacks_reply_memory
             || self.buffers.shared_messages.held_bytes > REVIEW_AFTER_BYTES
             || DRAINED.iter().any(is_filling);
     }
@@ -178,11 +211,11 @@ impl Core {
             pressure.recently_held = Some((account, pressure.recently_held.map_or(0, |(_, us)| us) + waited_us));
         }
         pressure.held = reason.map(|(account, ..)| (account, pressure.held.map_or(now_us, |(_, since_us)| since_us)));
-        cache.hold_commands(reason.map_or(HeldCommands::None, |(.., held)| held));
+        cache.hold_commands(reason.map_or(HeldCommands::None, |(.., held)| held), pressure.overflow_since_us.is_some());
     }
 
-    /// What the accounts leave to this core's connections.
-    fn room(&self) -> Room {
+    /// What the accounts leave to this core's connections. `reply_bytes` omits each core's largest client.
+    fn room(&self, reply_bytes: u64) -> Room {
         let accounts = &self.cache.accounts;
         let (bound, others) = (accounts.bounds[Account::Replies], accounts.others[Account::Replies]);
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -201,6 +234,7 @@ impl Core {
             } else {
                 size(crowded_bytes.saturating_sub(others))
             },
+            spare_bytes: size(self.cache.unread_bytes_max().saturating_sub(reply_bytes)),
             window: Window {
                 bytes: if is_scarce { SCARCE_WINDOW_BYTES } else { size(bound / 2) / self.mesh.core_count() },
                 // With two, one slow request does not hold up the next.

@@ -42,6 +42,8 @@ pub struct HostStats {
     /// Resident memory minus what all cores had accounted for at the same moment. Both can grow by a gigabyte per
     /// second while a cache fills, so a core that did the subtraction later would be off by that growth.
     pub excess_bytes: AtomicI64,
+    /// The number of samples of resident memory.
+    pub sample_count: AtomicU64,
     /// CPU time in user mode, microseconds.
     pub user_us: AtomicU64,
     /// CPU time in the kernel, microseconds.
@@ -250,6 +252,7 @@ impl HostReader {
                 stats.excess_bytes.store(resident.cast_signed() - accounted, Ordering::Relaxed);
             }
             stats.resident_bytes.store(resident, Ordering::Release);
+            stats.sample_count.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -273,6 +276,29 @@ impl HostReader {
                 core.waited_us.store(us, Ordering::Relaxed);
             }
         }
+    }
+}
+
+/// Samples resident memory on a core while the control thread does not. With its low priority, that thread can wait for
+/// seconds when every CPU is busy, which is when the memory limit needs it most.
+#[derive(Default)]
+pub struct BackupSampler {
+    /// Opened when it is first needed.
+    reader: Option<HostReader>,
+    seen_count: u64,
+    missed_count: u32,
+}
+
+impl BackupSampler {
+    /// Call at the sampling interval.
+    pub fn check(&mut self, stats: &HostStats) {
+        let has_missed = stats.sample_count.load(Ordering::Relaxed) == self.seen_count;
+        self.missed_count = if has_missed { self.missed_count.saturating_add(1) } else { 0 };
+        // One sample can be missed by chance, since the two intervals drift.
+        if self.missed_count >= 2 {
+            self.reader.get_or_insert_with(HostReader::open).refresh_memory(stats);
+        }
+        self.seen_count = stats.sample_count.load(Ordering::Relaxed);
     }
 }
 
@@ -325,5 +351,18 @@ mod tests {
         assert!(resident > 0);
         stats.cores[1].accounted_bytes.store(0, Ordering::Relaxed);
         assert_eq!(stats.excess(), Some(resident - (1 << 40)), "it dates from the sample");
+    }
+
+    #[test]
+    fn a_core_samples_memory_only_while_the_control_thread_does_not() {
+        let (stats, mut backup, mut reader) = (HostStats::new(1), BackupSampler::default(), HostReader::open());
+        let counts = [true, false, true, false, false, false, true].map(|has_run| {
+            if has_run {
+                reader.refresh_memory(&stats);
+            }
+            backup.check(&stats);
+            stats.sample_count.load(Ordering::Relaxed)
+        });
+        assert_eq!(counts, [1, 1, 2, 2, 3, 4, 5]);
     }
 }

@@ -33,7 +33,7 @@ use crate::reactor::core::Core;
 use crate::reactor::cores::mesh::{Mesh, MeshMessage};
 use crate::reactor::fetch::disk::{Disk, DiskLimits};
 use crate::runtime::background::CoreChannels;
-use crate::runtime::control::{HostReader, HostStats};
+use crate::runtime::control::{BackupSampler, HostReader, HostStats};
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::shutdown::Participant;
 use crate::runtime::start::{self, Banner, Listening};
@@ -229,6 +229,7 @@ pub struct Maintenance {
     accounted_us: u64,
     preemptions: u64,
     coalescer: Coalescer,
+    backup_sampler: BackupSampler,
 }
 
 impl Maintenance {
@@ -257,6 +258,7 @@ impl Maintenance {
             accounted_us: 0,
             preemptions: 0,
             coalescer: Coalescer::default(),
+            backup_sampler: BackupSampler::default(),
         }
     }
 
@@ -357,6 +359,9 @@ impl Maintenance {
         let preemptions = self.stats.cores[self.number].preemptions.load(Ordering::Relaxed);
         let was_preempted = preemptions > self.preemptions;
         self.preemptions = preemptions;
+        if self.number == 0 {
+            self.backup_sampler.check(&self.stats);
+        }
         publish(core, self.number, self.common.cpus[self.number], &self.stats);
         heap::set_thread_cache(!core.cache.shards.memory().is_defragmenting());
         publish_tls(core, &self.live, &self.stats.handshakes);

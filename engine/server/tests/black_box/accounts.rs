@@ -3,7 +3,7 @@
 //! `PINION_TEST_MAXMEMORY_MB` sets another size than 256. With `--nocapture`, each test prints its figures.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::{env, fs, thread};
 
 use cache::Account;
 use redis::{Connection, ConnectionLike};
-use testkit::{Server, exchange, path_text, query, run, wait_for_field, wait_until};
+use testkit::{RawConnection, Server, exchange, path_text, query, run, wait_for_field, wait_until};
 
 use crate::cluster::{self, Member};
 
@@ -384,8 +384,13 @@ fn check_full_sync(bytes_per_s: u32) {
         (TcpListener::bind("127.0.0.1:0").unwrap(), &*Box::leak(Box::new(AtomicBool::new(false))));
     let (port, relay_port) = (server.port, listener.local_addr().unwrap().port());
     thread::spawn(move || -> io::Result<()> {
-        let (mut down, mut up) = (listener.accept()?.0, TcpStream::connect(("127.0.0.1", port))?);
-        let (mut acks, mut to_primary, mut buffer) = (down.try_clone()?, up.try_clone()?, vec![0; 1 << 17]);
+        let (mut down, mut up) = (RawConnection::accept(&listener), RawConnection::open(port));
+        // The primary may be silent for long, and the replica may be slow to take more.
+        for socket in [&down, &up] {
+            socket.set_read_timeout(None)?;
+            socket.set_write_timeout(None)?;
+        }
+        let (mut acks, mut to_primary, mut buffer) = (down.duplicate(), up.duplicate(), vec![0; 1 << 17]);
         thread::spawn(move || io::copy(&mut acks, &mut to_primary));
         while let count @ 1.. = up.read(&mut buffer)? {
             down.write_all(&buffer[..count])?;
@@ -449,4 +454,74 @@ fn uploads_beyond_the_bound_wait_and_are_all_stored() {
     uploaders.iter_mut().for_each(|uploader| uploader.write_all(head).unwrap());
     wait_until("some wait", || number(&mut client, "pinion_request_waits") > 0);
     thread::scope(|scope| uploaders.iter_mut().for_each(|it| _ = scope.spawn(|| exchange(it, rest, b"+OK\r\n"))));
+}
+
+/// A full server whose accounts have bounds of 2 to 3 MiB.
+fn start_small() -> (Server, Connection) {
+    let server = Server::start(&["--maxmemory", "80mb"]);
+    let mut client = server.client();
+    write_keys(&mut client, "old", 80 << 20);
+    (server, client)
+}
+
+#[test]
+fn a_pipeline_that_is_written_before_it_is_read_finishes_on_a_full_server() {
+    let (server, _) = start_small();
+    let (mut stream, value) = (UnixStream::connect(server.unix_path()).unwrap(), "v".repeat(VALUE_BYTES));
+    let replies = format!("+OK\r\n${VALUE_BYTES}\r\n{value}\r\n").repeat(6000);
+    let requests = [encode(&["SET", "k", &value]), encode(&["GET", "k"])].concat().repeat(6000);
+    exchange(&mut stream, &requests, replies.as_bytes());
+}
+
+/// Stores a list of 2 MB, and has 60 clients send `request` at once.
+fn herd(flags: &[&str], request: &str) -> (Server, [UnixStream; 60]) {
+    let server = Server::start(&[&["--maxmemory", "80mb"], flags].concat());
+    send(&mut server.client(), 2000, |_| encode(&["RPUSH", "list", &"v".repeat(VALUE_BYTES)]));
+    let readers = [(); 60].map(|()| flood(&server, request.into()));
+    (server, readers)
+}
+
+#[test]
+fn large_reads_of_many_clients_wait_for_each_other() {
+    let (server, readers) = herd(&["--threads", "1"], "LRANGE list 0 -1\r\n");
+    let mut client = server.client();
+    wait_until("the first stalled readers are closed", || {
+        assert!(sample(&mut client, Account::Replies)[1] < 48 << 20);
+        assert_eq!(query::<Vec<String>>(&mut client, "LRANGE list 0 9").len(), 10);
+        number(&mut client, "evicted_clients") > 0
+    });
+    readers.iter().for_each(|reader| _ = reader.shutdown(Shutdown::Both));
+    assert_eq!(query::<Vec<String>>(&mut client, "LRANGE list 0 -1").len(), 2000);
+    assert!(!query::<String>(&mut client, "INFO errorstats").contains("errorstat"));
+}
+
+#[test]
+fn large_replies_that_cannot_wait_are_refused_before_they_double_the_memory() {
+    let request = format!("MULTI\r\n{}EXEC\r\n", "LRANGE list 0 -1\r\n".repeat(4));
+    let (server, _readers) = herd(&[], &request);
+    wait_until("some are refused", || query::<String>(&mut server.client(), "INFO errorstats").contains("TRYAGAIN"));
+}
+
+#[test]
+fn a_small_upload_does_not_wait_for_large_ones() {
+    let (server, mut client) = start_small();
+    let upload = encode(&["SET", "upload", &"v".repeat(2 << 20)]);
+    let _unfinished = [(); 8].map(|()| flood(&server, upload[..100_000].to_vec()));
+    wait_until("some wait", || number(&mut client, "pinion_request_waits") > 0);
+    exchange(&mut server.connect(), &encode(&["SET", "k", &"v".repeat(200_000)]), b"+OK\r\n");
+    assert_eq!(number(&mut client, "evicted_clients"), 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_client_that_reads_slowly_is_not_closed() {
+    let (server, mut client) = start_small();
+    send(&mut client, 16_000, |_| encode(&["RPUSH", "list", &"v".repeat(VALUE_BYTES)]));
+    let mut reader = server.connect();
+    reader.write_all(&encode(&["LRANGE", "list", "0", "-1"])).unwrap();
+    for _ in 0..120 {
+        reader.read_exact(&mut [0; 15_000]).unwrap();
+        thread::park_timeout(Duration::from_millis(100));
+    }
+    assert_eq!(number(&mut client, "evicted_clients"), 0);
 }

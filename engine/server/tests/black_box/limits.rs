@@ -102,8 +102,8 @@ fn a_value_over_an_eighth_of_memory_is_refused_and_the_old_one_stays() {
     let mut request = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 9 << 20).into_bytes();
     request.resize(request.len() + (9 << 20), b'x');
     request.extend_from_slice(b"\r\nGET k\r\n");
-    let replies = b"-OOM command not allowed when a value exceeds 8388608 bytes or a request exceeds 16777216 bytes; raise 'maxmemory' or \
-        'client-query-buffer-limit'.\r\n$3\r\nold\r\n";
+    let replies = b"-OOM command not allowed when a value exceeds 8388608 bytes or a request exceeds \
+        16777216 bytes; raise 'maxmemory' or 'client-query-buffer-limit'.\r\n$3\r\nold\r\n";
     exchange(&mut stream, &request, replies);
 }
 

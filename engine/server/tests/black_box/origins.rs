@@ -100,8 +100,13 @@ fn wait_for_value(client: &mut Connection, key: &str, value: Option<&str>) {
 #[ignore = "needs PostgreSQL"]
 fn a_thundering_herd_costs_one_query_and_blocks_no_other_key() {
     let database = Database::open();
-    let (server, mut lock) = (database.server(), database.lock());
+    let server = database.server();
     let mut herd: Vec<_> = (0..200).map(|_| server.connect()).collect();
+    // A connection waits for only two replies at a time until it knows their size.
+    for (stream, id) in herd.iter_mut().zip(100..) {
+        exchange(stream, format!("GET product:{id}\r\n").as_bytes(), format!("$4\r\nv{id}\r\n").as_bytes());
+    }
+    let mut lock = database.lock();
     // One client at a time: if the row's core fell behind, INCR would wait for the replies before it.
     for (stream, count) in herd.iter_mut().zip(1..) {
         stream.write_all(b"GET row:7\r\nHGET row:7 body\r\nINCR n\r\n").expect("the server reads");

@@ -205,7 +205,8 @@ impl Simulation {
             let (holdings, parked, charged) =
                 (node.cache.client_resources(), node.parked.len(), node.buffers.charged_bytes);
             if holdings != ClientResources::default() || parked != 0 {
-                return Err(format!("core {number} leaked client state: {holdings:?}, {parked} parked"));
+                let shown = core.shown();
+                return Err(format!("core {number} leaked client state: {holdings:?}, {parked} parked: {shown}"));
             }
             if charged != 0 {
                 return Err(format!("{charged} bytes are charged for connections of core {number}, which has none"));

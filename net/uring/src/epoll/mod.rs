@@ -407,6 +407,10 @@ impl Ring for EpollRing {
         socket::has_hung_up(socket)
     }
 
+    fn queued_bytes(socket: Socket) -> usize {
+        socket::queued_bytes(socket)
+    }
+
     fn shutdown(&mut self, socket: Socket) {
         socket::shutdown(socket);
         self.socket_state(socket).note(poller::ENDED);

@@ -380,6 +380,11 @@ impl Job {
             )
     }
 
+    /// True if the job waits for the snapshot after a flush.
+    pub fn awaits_snapshot(&self) -> bool {
+        matches!(self.kind, Kind::FlushSave(_))
+    }
+
     /// Makes the job time out the next time it runs.
     pub(crate) fn wait_no_longer(&mut self) {
         match &mut self.kind {

@@ -25,6 +25,7 @@ pub struct BufferUsage {
     pub(in crate::reactor) message_bytes: usize,
     pub(in crate::reactor) promised_bytes: usize,
     pub(in crate::reactor) referenced_bytes: usize,
+    pub(in crate::reactor) waiting_bytes: usize,
     /// The part of `charged_bytes` that belongs to unauthenticated clients.
     pub(in crate::reactor) unauthenticated_bytes: usize,
     /// The connections with `is_awaiting`.
@@ -43,6 +44,8 @@ pub(in crate::reactor) struct Room {
     pub crowded_bytes: usize,
     /// The unsent output of a connection above which its limits are checked after each request.
     pub checked_bytes: usize,
+    /// What further replies may take before large ones are refused.
+    pub spare_bytes: usize,
     /// For all connections that wait for replies together.
     pub window: Window,
 }
@@ -53,6 +56,7 @@ impl Default for Room {
             unread_bytes: usize::MAX,
             crowded_bytes: usize::MAX,
             checked_bytes: usize::MAX,
+            spare_bytes: usize::MAX,
             window: Window::default(),
         }
     }
@@ -100,7 +104,10 @@ impl BufferUsage {
             queued_bytes;
         connection.charged_bytes = queued_bytes + connection.incoming_bytes();
         connection.referenced_bytes = connection.unsent_bytes().saturating_sub(queued_bytes);
-        if connection.grant != Grant::Waiting {
+        if connection.grant == Grant::Waiting {
+            connection.waiting_bytes = connection.charged_bytes - queued_bytes;
+            self.waiting_bytes += connection.waiting_bytes;
+        } else {
             connection.promised_bytes = connection.assembler.promised();
         }
         self.charged_bytes += connection.charged_bytes;
@@ -130,6 +137,7 @@ impl BufferUsage {
         self.unread_bytes -= std::mem::take(&mut connection.unread_bytes);
         self.message_bytes -= std::mem::take(&mut connection.message_bytes);
         self.referenced_bytes -= std::mem::take(&mut connection.referenced_bytes);
+        self.waiting_bytes -= std::mem::take(&mut connection.waiting_bytes);
         self.promised_bytes -= std::mem::take(&mut connection.promised_bytes);
     }
 }

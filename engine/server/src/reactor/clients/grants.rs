@@ -19,8 +19,11 @@ use crate::reactor::core::Core;
 
 /// An unfinished request up to this size needs no grant.
 pub const EXEMPT_BYTES: usize = 4096;
-/// One up to this size does not queue behind larger ones, and may exceed the bound by a quarter.
+/// One up to this size is always small.
 pub const SMALL_BYTES: usize = 64 * 1024;
+/// So is one up to the bound divided by this. Small ones do not queue behind larger ones, and together may exceed the
+/// bound by as much.
+const SMALL_DIVISOR: u64 = 4;
 /// A value with this many bytes missing is received only once keys have been evicted for it.
 const EVICTED_FIRST_BYTES: usize = 256 * 1024;
 /// The longest wait for that eviction, in microseconds. Under `noeviction` it never comes.
@@ -31,8 +34,8 @@ const EXCESS_DIVISOR: u64 = 64;
 /// A core's connections that wait for memory. Entries may be outdated.
 #[derive(Debug, Default)]
 pub struct Grants {
-    /// In order of arrival.
-    queue: VecDeque<Token>,
+    /// The large requests and the small ones, each in order of arrival.
+    queues: [VecDeque<Token>; 2],
     /// Those that have their grant, and wait for eviction.
     evicting: Vec<Token>,
 }
@@ -40,13 +43,13 @@ pub struct Grants {
 impl Grants {
     /// True if some request waits for a grant.
     pub fn has_queue(&self) -> bool {
-        !self.queue.is_empty()
+        self.queues.iter().any(|queue| !queue.is_empty())
     }
 
     /// True if `resume` has nothing to do.
     #[inline]
     pub fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.evicting.is_empty()
+        !self.has_queue() && self.evicting.is_empty()
     }
 }
 
@@ -58,6 +61,7 @@ pub fn must_wait(core: &mut Core, index: u32) -> bool {
         release(core, index);
         return false;
     }
+    let is_small = is_small(core, need);
     let Some(connection) = core.connections.at(index) else { return false };
     let (token, grant) = (connection.token(), connection.grant);
     if grant == Grant::Unneeded {
@@ -70,11 +74,11 @@ pub fn must_wait(core: &mut Core, index: u32) -> bool {
             core.mesh.loads.set_unbounded(need);
             true
         }
-        Grant::Unneeded | Grant::UpTo(_) => (need <= SMALL_BYTES || !core.grants.has_queue()) && try_grant(core, index),
+        Grant::Unneeded | Grant::UpTo(_) => (is_small || core.grants.queues[0].is_empty()) && try_grant(core, index),
     };
     if !is_granted {
         set_grant(core, index, Grant::Waiting);
-        core.grants.queue.push_back(token);
+        core.grants.queues[usize::from(is_small)].push_back(token);
         core.counters.request_waits += 1;
         return true;
     }
@@ -89,13 +93,15 @@ pub fn resume(core: &mut Core) {
     for token in std::mem::take(&mut core.grants.evicting) {
         core.mark_dirty(token.slot);
     }
-    while let Some(&token) = core.grants.queue.front() {
-        let is_waiting = core.connections.get(token).is_some_and(|connection| connection.grant == Grant::Waiting);
-        if is_waiting && !try_grant(core, token.slot) {
-            return;
+    for class in 0..core.grants.queues.len() {
+        while let Some(&token) = core.grants.queues[class].front() {
+            let is_waiting = core.connections.get(token).is_some_and(|connection| connection.grant == Grant::Waiting);
+            if is_waiting && !try_grant(core, token.slot) {
+                break;
+            }
+            core.mark_dirty(token.slot);
+            core.grants.queues[class].pop_front();
         }
-        core.mark_dirty(token.slot);
-        core.grants.queue.pop_front();
     }
 }
 
@@ -117,8 +123,13 @@ pub fn needed_bytes(core: &mut Core, index: u32) -> usize {
     request_bytes + connection.client.map_or(0, |client| core.cache.transaction_bytes_of(client))
 }
 
+fn is_small(core: &Core, need: usize) -> bool {
+    need <= SMALL_BYTES || need as u64 <= core.cache.accounts.bounds[Account::Requests] / SMALL_DIVISOR
+}
+
 fn try_grant(core: &mut Core, index: u32) -> bool {
     let need = needed_bytes(core, index);
+    let is_small = is_small(core, need);
     // Its announced bytes are then not part of the total.
     set_grant(core, index, Grant::Waiting);
     let Some(connection) = core.connections.at(index) else { return false };
@@ -127,7 +138,10 @@ fn try_grant(core: &mut Core, index: u32) -> bool {
         (core.buffers.request_bytes() + core.cache.transaction_bytes()) as u64 + accounts.others[Account::Requests];
     let held = held.saturating_sub(core.mesh.loads.unbounded_bytes() as u64);
     let bound = accounts.bounds[Account::Requests];
-    let grant = if held + promised as u64 <= bound.saturating_add(if need <= SMALL_BYTES { bound / 4 } else { 0 }) {
+    // The first parts of waiting requests are freed only by letting them finish, so they must not prevent that.
+    let waiting = (core.buffers.waiting_bytes - connection.waiting_bytes) as u64 + core.pressure.others_waiting_bytes;
+    let allowed = bound.saturating_add(if is_small { bound / SMALL_DIVISOR + waiting } else { 0 });
+    let grant = if held + promised as u64 <= allowed {
         Grant::UpTo(need)
     } else if core.mesh.loads.begin_unbounded(need) {
         Grant::Unbounded

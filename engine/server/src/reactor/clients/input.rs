@@ -201,42 +201,82 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
             }
             continue;
         }
+        let is_alone = core.slice.is_spent() || !P::is_authenticated(&limits);
+        let count_max = if is_alone { 1 } else { places.clamp(1, connection.commands_left as usize) };
+        let bytes_max = connection.bytes_left as usize;
+        let added = add_requests::<P>(core, batch, index, &input[at..], &limits, [count_max, bytes_max]);
+        at += added.bytes;
+        places = places.saturating_sub(added.count);
+        let Some(connection) = core.connections.at(index) else { return at };
+        connection.commands_left -= added.count as u32;
+        connection.bytes_left = connection.bytes_left.saturating_sub(added.bytes as u32);
+        if added.is_incomplete {
+            // The request is split, large or malformed. The assembler finds out which.
+            match assemble::<P>(core, batch, index, &input[at..]) {
+                Some(consumed) => at += consumed,
+                None => return at,
+            }
+        } else if added.count > 0 && (batch.is_full() || places == 0 || !P::is_authenticated(&limits)) {
+            let is_expensive = batch.ends_with_expensive();
+            batch.run(core);
+            if is_expensive && let Some(connection) = core.connections.at(index) {
+                connection.is_costly = core.slice.is_spent();
+            }
+            if places == 0 {
+                (pending_max, places) = renew_window(core, index);
+            }
+            core.pause_if_unread(index);
+            if !P::is_authenticated(&limits) {
+                unauthenticated::enforce_memory_limit(core, index);
+            }
+            limits = P::limits(core, index);
+        }
+    }
+    at
+}
+
+/// What `add_requests` has taken from its input.
+struct Added {
+    count: usize,
+    bytes: usize,
+    /// The next request cannot be parsed in place.
+    is_incomplete: bool,
+}
+
+/// Adds requests to the batch until it is full or a limit is reached. It runs none, so whether the connection may be
+/// served does not change meanwhile. Not inlined, since the parser needs all registers.
+#[inline(never)]
+fn add_requests<'t, P: ClientProtocol>(
+    core: &mut Core,
+    batch: &mut Batch<'t>,
+    index: u32,
+    input: &'t [u8],
+    limits: &P::Limits,
+    [count_max, bytes_max]: [usize; 2],
+) -> Added {
+    let (mut rest, mut count_left) = (input, count_max);
+    let rest_bytes_min = input.len().saturating_sub(bytes_max);
+    let is_incomplete = loop {
         let args_from = batch.args.len();
-        match P::parse(&input[at..], &limits, &mut batch.args) {
+        match P::parse(rest, limits, &mut batch.args) {
             Parsed::Request { consumed, .. } => {
-                at += consumed;
-                connection.commands_left -= 1;
-                connection.bytes_left = connection.bytes_left.saturating_sub(consumed as u32);
+                (rest, count_left) = (&rest[consumed..], count_left - 1);
                 if consumed >= core.cache.large_request_bytes() {
                     P::log_if_large(core, index, Request::new(&batch.args[args_from..]));
                 }
                 batch.push(core, index, args_from, P::prepare);
-                places = places.saturating_sub(1);
-                if batch.is_full() || places == 0 || !P::is_authenticated(&limits) {
-                    let is_expensive = batch.ends_with_expensive();
-                    batch.run(core);
-                    if is_expensive && let Some(connection) = core.connections.at(index) {
-                        connection.is_costly = core.slice.is_spent();
-                    }
-                    if places == 0 {
-                        (pending_max, places) = renew_window(core, index);
-                    }
-                    core.pause_if_unread(index);
-                    if !P::is_authenticated(&limits) {
-                        unauthenticated::enforce_memory_limit(core, index);
-                    }
-                    limits = P::limits(core, index);
+                if count_left == 0 || rest.len() <= rest_bytes_min || batch.is_full() {
+                    break false;
                 }
             }
-            Parsed::Nothing { consumed } => at += consumed,
-            // The request is split, large or malformed. The assembler finds out which.
-            Parsed::Incomplete => match assemble::<P>(core, batch, index, &input[at..]) {
-                Some(consumed) => at += consumed,
-                None => return at,
-            },
+            Parsed::Nothing { consumed } => {
+                rest = &rest[consumed..];
+                break false;
+            }
+            Parsed::Incomplete => break true,
         }
-    }
-    at
+    };
+    Added { count: count_max - count_left, bytes: input.len() - rest.len(), is_incomplete }
 }
 
 /// Call after the requests of a connection's window have run. Returns how many it may have in flight now, and

@@ -206,7 +206,7 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     start_receive(ring, connection, is_full, if is_large { THROTTLED_BYTES } else { HEAD_BYTES });
 }
 
-/// While memory for buffers is scarce: frees the spare buffers of a paused client, and throttles a new one, or any
+/// While memory for buffers is scarce: frees the spare buffers of a waiting client, and throttles a new one, or any
 /// client if an account is full.
 #[cold]
 fn economize(core: &mut Core, index: u32) {
@@ -214,7 +214,7 @@ fn economize(core: &mut Core, index: u32) {
         (core.is_output_full() || core.pressure.has_waiting_requests, core.has_priority(index));
     let Some(connection) = core.connections.at(index) else { return };
     connection.is_throttled |= !has_priority && (is_full || connection.received_bytes == 0);
-    if connection.paused {
+    if connection.paused || connection.replies.is_blocked() {
         connection.replies.shrink();
         core.buffers.recharge(connection);
     }
@@ -375,6 +375,7 @@ fn enforce_output_limits<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         connection.paused = true;
         connection.progress_us = core.now.mono_us;
         core.counters.output_pauses += 1;
+        core.pressure.largest_unread_bytes = core.pressure.largest_unread_bytes.max(connection.unread_bytes);
     }
 }
 

@@ -8,6 +8,7 @@ pub(super) mod input;
 pub(super) mod lifecycle;
 pub mod limits;
 pub mod listeners;
+pub mod overdraft;
 mod protocols;
 pub mod run_list;
 pub mod stalls;

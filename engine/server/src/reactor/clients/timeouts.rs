@@ -52,7 +52,7 @@ pub(in crate::reactor) fn enforce<R: Ring>(core: &mut Core, ring: &mut R, index:
     // Raise the limits of a stalled client. It may be writing a whole pipeline before it reads any reply, and if the
     // server stopped reading too, both sides would wait forever.
     let is_stalled = connection.paused && now_us - connection.progress_us >= STALL_US;
-    let must_extend = is_stalled && !is_output_full && !connection.backlog.is_empty();
+    let must_extend = is_stalled && (!is_output_full || connection.may_overdraw) && !connection.backlog.is_empty();
     if must_extend {
         connection.extend_limits();
         core.counters.stalled_resumes += 1;

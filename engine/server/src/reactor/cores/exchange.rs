@@ -4,7 +4,7 @@
 //! - Messages from one core are handled in the order in which they were sent.
 //! - While this core's shards are lent, only loan messages are handled. The others are stashed, in order.
 
-use cache::{Attachment, Cache, CoreId, Outcome, SCRIPT_QUEUE};
+use cache::{Attachment, Cache, CoreId, LARGE_REPLY_BYTES, Outcome, SCRIPT_QUEUE};
 use mesh::Received;
 use protocol::{Reply, Request, Spliced};
 use uring::Ring;
@@ -150,7 +150,9 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     let mut list = storage.lend();
     list.extend(args.iter());
     let mut args_from = 0;
-    let reply_bytes_max = core.limits.reply_bytes_max();
+    // Each core may have such an envelope on its way.
+    let (reply_bytes_max, scarce_bytes) =
+        (core.reply_bytes_max(), core.buffers.room.spare_bytes / core.mesh.core_count());
     for batch in entries.chunks(BATCH_MAX) {
         let cache = &mut *core.cache;
         batch.iter().for_each(|entry| cache.prefetch_slot(&entry.prepared));
@@ -162,7 +164,10 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
             let args_to = entry.args_to as usize;
             let request = Request::new(&list[std::mem::replace(&mut args_from, args_to)..args_to]);
             let caller = &entry.target.caller;
-            let bytes_max = replies.bytes.len().saturating_add(reply_bytes_max);
+            let mut bytes_max = replies.bytes.len().saturating_add(reply_bytes_max);
+            if replies.bytes.len() > scarce_bytes {
+                (bytes_max, cache.lacks_reply_memory) = (bytes_max.min(replies.bytes.len() + LARGE_REPLY_BYTES), true);
+            }
             let reply = Reply::new(&mut replies.bytes, &mut replies.splices, caller.version());
             let mut reply = reply.with_limit(bytes_max);
             let mut attachment = None;

@@ -28,14 +28,18 @@ pub struct MemoryLoad {
     pub referenced_bytes: u64,
     /// The largest of its removed values.
     pub largest_removed_bytes: u64,
-    /// 1 if requests wait for a grant.
-    pub waiting_requests: u64,
+    /// What the requests that wait for a grant have received; at least 1 if any waits.
+    pub waiting_bytes: u64,
+    /// What its client with an overdraft holds.
+    pub overdrawn_bytes: u64,
+    /// The unread replies of its largest client.
+    pub largest_unread_bytes: u64,
     /// 1 if it is taking a snapshot.
     pub snapshots: u64,
 }
 
 impl MemoryLoad {
-    const LEN: usize = Account::ALL.len() + 5;
+    const LEN: usize = Account::ALL.len() + 7;
 
     fn figures(&mut self) -> impl Iterator<Item = &mut u64> {
         let MemoryLoad {
@@ -43,14 +47,18 @@ impl MemoryLoad {
             charged_bytes,
             referenced_bytes,
             largest_removed_bytes,
-            waiting_requests,
+            waiting_bytes,
+            overdrawn_bytes,
+            largest_unread_bytes,
             snapshots,
         } = self;
         accounts.0.iter_mut().chain([
             charged_bytes,
             referenced_bytes,
             largest_removed_bytes,
-            waiting_requests,
+            waiting_bytes,
+            overdrawn_bytes,
+            largest_unread_bytes,
             snapshots,
         ])
     }

@@ -167,8 +167,9 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
     {
         return;
     }
+    let reply_bytes_max = core.reply_bytes_max();
     let Some(connection) = core.connections.at(index) else { return };
-    let outcome = execute_on(&mut core.cache, connection, core.limits.reply_bytes_max(), prepared, request);
+    let outcome = execute_on(&mut core.cache, connection, reply_bytes_max, prepared, request);
     match outcome {
         Outcome::Done if connection.replies.tail().bytes.len() > core.buffers.room.checked_bytes => {
             pause_if_unread(core, index)
@@ -197,6 +198,8 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
 #[cold]
 fn pause_if_unread(core: &mut Core, index: u32) {
     core.pause_if_unread(index);
+    // The next requests of the batch may be other clients'.
+    core.review_if_changed();
 }
 
 /// Readies a request that may depend on earlier ones. Returns false if it was postponed until they are answered, or

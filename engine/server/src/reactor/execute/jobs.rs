@@ -3,7 +3,7 @@
 //! Only the first job in a connection's queue, its front job, runs. When it finishes, its reply and those queued after
 //! it can be sent. A job that needs answers or shards from other cores runs again once they have arrived.
 
-use cache::{CoreId, JobState, OwnedRequest, Prepared, Reroute, TaskResult};
+use cache::{Cache, CoreId, Job, JobState, OwnedRequest, Prepared, Reroute, TaskResult};
 use protocol::Reply;
 use uring::Token;
 
@@ -84,26 +84,26 @@ pub fn run_front(core: &mut Core, index: u32) {
         }
         core.refresh_stats_for(index, &prepared);
     }
+    let reply_bytes_max = core.reply_bytes_max();
     let Some(connection) = core.connections.at(index) else { return };
     let (Some(client), token) = (connection.client, connection.token()) else { return };
     let Some(job) = connection.replies.job() else { return };
     let mut encoded = Encoded::default();
     let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, core.cache.session(client).version());
-    let state = core.cache.run_job(client, job, &mut reply.with_limit(core.limits.reply_bytes_max()));
+    let state = core.cache.run_job(client, job, &mut reply.with_limit(reply_bytes_max));
     connection.awaits_loan = matches!(state, JobState::Borrows { .. });
     connection.is_parked = matches!(state, JobState::Parked | JobState::Asleep);
-    // During a shutdown, close a blocked client, since it may never be woken. A job that waits for the SSD is the
-    // exception.
-    connection.close_asap |= core.stopping && connection.is_parked && !job.is_fetching();
+    connection.close_asap |= core.stopping && connection.is_parked && !can_end_in_shutdown(job, &core.cache);
     if let Some(rest) = job.take_reroute() {
         reroute(core, index, encoded, &rest);
         return effects::apply(core);
     }
-    let has_few_cores = core.mesh.core_count() <= PIPELINE_LOAN_CORES_MAX;
     match state {
         // A pipeline that needs a second loan right after the first is likely to need all cores sooner or later.
         JobState::Borrows { is_quiet: false, .. }
-            if core.cache.shards.is_borrowing() && !connection.backlog.is_empty() && has_few_cores =>
+            if core.cache.shards.is_borrowing()
+                && !connection.backlog.is_empty()
+                && core.mesh.core_count() <= PIPELINE_LOAN_CORES_MAX =>
         {
             core.loans.request_all(Purpose::Job(token), &core.cache, false);
         }
@@ -122,15 +122,29 @@ pub fn run_front(core: &mut Core, index: u32) {
                 connection.state = State::Draining;
                 connection.replies.drop_queued_jobs();
             }
+            // Many of its postponed requests may run in this tick.
+            core.pause_if_unread(index);
             core.schedule_next(index);
         }
     }
+    end_step(core, index, state);
+}
+
+/// Accounts for what a job's step has added to its connection, and applies its effects.
+fn end_step(core: &mut Core, index: u32, state: JobState) {
     if !matches!(state, JobState::Borrows { .. } | JobState::QueriesCores) {
         core.recharge(index);
+        core.review_if_changed();
         // Mark the connection dirty even if the job is blocked: its client may have disconnected in the meantime.
         core.mark_dirty(index);
     }
     effects::apply(core);
+}
+
+/// True if a blocked job is still woken during a shutdown, in which no snapshot begins.
+#[cold]
+fn can_end_in_shutdown(job: &Job, cache: &Cache) -> bool {
+    job.is_fetching() && (!job.awaits_snapshot() || cache.saves.current().is_some())
 }
 
 /// Requests a loan for a request that had to wait for other cores, if more follow it. They are likely to alternate

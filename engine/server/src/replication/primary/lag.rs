@@ -10,6 +10,8 @@
 const WAIT_DIVISOR: u64 = 8;
 /// A stalled replica may lag by `maxmemory` divided by this.
 const STALLED_DIVISOR: u64 = 4;
+/// One that stalls again and again, and so does not hold writes for long, may lag by `maxmemory` divided by this.
+const FALTERING_DIVISOR: u64 = 2;
 /// A replica has stalled after this long without progress, in microseconds.
 const PATIENCE_US: u64 = 1_000_000;
 /// The same during a full sync. It is also how long any stall is tolerated if the lag is on disk.
@@ -112,7 +114,8 @@ impl Lag {
         let wait_bytes = (memory_bytes / WAIT_DIVISOR).min(if is_syncing { hard / 2 } else { u64::MAX });
         if behind > hard || since_us.is_some_and(|since_us| now_us - since_us > soft_seconds * 1_000_000) {
             Verdict::OverLimit
-        } else if has_stalled && lacks_room || silent_us >= SYNC_PATIENCE_US && behind > memory_bytes / STALLED_DIVISOR
+        } else if has_stalled && (lacks_room || behind > memory_bytes / FALTERING_DIVISOR)
+            || silent_us >= SYNC_PATIENCE_US && behind > memory_bytes / STALLED_DIVISOR
         {
             Verdict::Stalled
         } else if !has_stalled && (lacks_room || behind > wait_bytes) {
@@ -163,6 +166,7 @@ mod tests {
             (9, 0, Some(8 * MB), Verdict::HoldWrites),
             (9, SECOND, Some(8 * MB), Verdict::Stalled),
             (40, SECOND, None, Verdict::Fine),
+            (65, SECOND, None, Verdict::Stalled),
             (30, 5 * SECOND, None, Verdict::Fine),
             (40, 5 * SECOND, None, Verdict::Stalled),
             (257, 0, None, Verdict::OverLimit),

@@ -97,7 +97,8 @@ mod tests {
                     Step::Write(database, byte) => {
                         let bytes = request([&[byte; 3][..usize::from(byte % 4)], b"x"]);
                         let before = stream.backlog.end();
-                        let room = Room { needed_offset: 0, bytes_max: u64::MAX, directory: "".as_ref(), disk_bytes_min: 0 };
+                        let directory = "".as_ref();
+                        let room = Room { needed_offset: 0, bytes_max: u64::MAX, directory, disk_bytes_min: 0 };
                         stream.push(&Chunk { bytes, database, database_after: database, is_broken: false }, &room);
                         let mut at = before;
                         while at < stream.backlog.end() {

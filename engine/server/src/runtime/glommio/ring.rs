@@ -159,6 +159,10 @@ impl Ring for GlommioRing {
         uring::has_hung_up(socket)
     }
 
+    fn queued_bytes(socket: Socket) -> usize {
+        uring::queued_bytes(socket)
+    }
+
     fn shutdown(&mut self, socket: Socket) {
         if let Some(link) = self.link(socket) {
             link.shutdown();
