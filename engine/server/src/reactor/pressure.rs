@@ -33,6 +33,8 @@ const CROWDED_DIVISOR: u64 = 32;
 const SCARCE_WINDOW_BYTES: usize = 256 * 1024;
 /// With this much unsent output, a client may be paused in the middle of a batch.
 const LARGE_OUTPUT_BYTES: usize = 128 * 1024;
+/// The least that a throttled client receives at once, however many there are.
+const RECEIVE_BYTES_MIN: usize = 2048;
 /// The size that is assumed for a connection's first replies, without and with origins.
 const UNKNOWN_REPLY_BYTES: [usize; 2] = [64 * 1024, 1 << 20];
 /// A wait of writes is logged once it has taken this part of an interval of the sweep, in microseconds.
@@ -222,6 +224,7 @@ impl Core {
         let is_scarce = [Account::Replies, Account::Pending, Account::Links].into_iter().any(|it| accounts.is_full(it));
         let has_many_requests = accounts.total(Account::Requests) >= accounts.bounds[Account::Requests] / 2;
         let crowded_bytes = (bound / 2).min(self.cache.memory_limit() / CROWDED_DIVISOR);
+        let client_count = accounts.total(Account::Connections) / CONNECTION_BYTES as u64;
         Room {
             unread_bytes: size(bound.saturating_sub(others)),
             checked_bytes: if accounts.total(Account::Replies) >= crowded_bytes {
@@ -234,6 +237,8 @@ impl Core {
             } else {
                 size(crowded_bytes.saturating_sub(others))
             },
+            // Each client may hold its input, and the replies to as much.
+            receive_bytes: size(bound / (2 * client_count).max(1)).max(RECEIVE_BYTES_MIN),
             spare_bytes: size(self.cache.unread_bytes_max().saturating_sub(reply_bytes)),
             window: Window {
                 bytes: if is_scarce { SCARCE_WINDOW_BYTES } else { size(bound / 2) / self.mesh.core_count() },

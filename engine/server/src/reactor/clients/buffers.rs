@@ -44,6 +44,8 @@ pub(in crate::reactor) struct Room {
     pub crowded_bytes: usize,
     /// The unsent output of a connection above which its limits are checked after each request.
     pub checked_bytes: usize,
+    /// The most that a throttled client receives at once.
+    pub receive_bytes: usize,
     /// What further replies may take before large ones are refused.
     pub spare_bytes: usize,
     /// For all connections that wait for replies together.
@@ -56,6 +58,7 @@ impl Default for Room {
             unread_bytes: usize::MAX,
             crowded_bytes: usize::MAX,
             checked_bytes: usize::MAX,
+            receive_bytes: usize::MAX,
             spare_bytes: usize::MAX,
             window: Window::default(),
         }

@@ -202,8 +202,12 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     let is_full = lacks_grant
         || connection.backlog.len() >= connection.backlog_bytes_max(backlog_bytes, is_output_full)
         || connection.is_throttled && connection.on_run_list;
-    let is_large = connection.is_throttled && connection.heads_left == 0 && !core.buffers.is_crowded();
-    start_receive(ring, connection, is_full, if is_large { THROTTLED_BYTES } else { HEAD_BYTES });
+    let head_bytes = match connection.is_throttled && connection.heads_left == 0 {
+        true if core.buffers.is_crowded() => HEAD_BYTES.min(core.buffers.room.receive_bytes),
+        true => THROTTLED_BYTES.min(core.buffers.room.receive_bytes),
+        false => HEAD_BYTES,
+    };
+    start_receive(ring, connection, is_full, head_bytes);
 }
 
 /// While memory for buffers is scarce: frees the spare buffers of a waiting client, and throttles a new one, or any
