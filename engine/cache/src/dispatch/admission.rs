@@ -133,7 +133,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
             if cache.clients.get(cx.client).is_in_subscriber_mode() && !command.is_allowed_while_subscribed() {
                 return Err(Denial::SubscriberMode);
             }
-            check_not_held(cache, flags)?;
+            check_not_held(cache, cx.client, flags)?;
             check_not_shed(cache, cx.client, command, flags)
         }
         Lookup::Memcache(_) | Lookup::Invalid(_) => {
@@ -141,7 +141,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
             check_loaded(cache, flags)?;
             check_slots(cache, cx).map_err(Denial::Slot)?;
             check_writable(cache, flags)?;
-            check_not_held(cache, flags)?;
+            check_not_held(cache, cx.client, flags)?;
             check_authenticated(cache, cx.client, flags)
         }
     }
@@ -161,8 +161,18 @@ pub(super) fn deny(cache: &mut Cache, cx: Context<'_>, denial: Denial, reply: &m
 /// True if a held request must keep waiting.
 pub(super) fn is_still_held(cache: &Cache, cx: Context<'_>) -> bool {
     Flags::of(cache, cx).is_some_and(|flags| is_paused(cache, flags) || cache.waits_for_memory(flags.any))
-        || cache.shards.busy() == Busy::Held
+        || waits_for_script(cache, cx.client)
         || is_slot_held(cache, cx)
+}
+
+/// True if a slow script has the shards, and this client waits for its end instead of getting -BUSY. The primary's
+/// stream always waits, since an error would stop the replica.
+pub(super) fn waits_for_script(cache: &Cache, client: ClientIndex) -> bool {
+    match cache.shards.busy() {
+        Busy::No => false,
+        Busy::Held => true,
+        Busy::Refused => cache.replication.is_primary(client),
+    }
 }
 
 /// True while the slot of a request's keys is changing owners.
@@ -372,9 +382,9 @@ fn check_authenticated(cache: &Cache, client: ClientIndex, flags: Flags) -> Resu
     if cache.needs_auth(client) && flags.own & flag::NO_AUTH == 0 { Err(Denial::Unauthenticated) } else { Ok(()) }
 }
 
-fn check_not_held(cache: &Cache, flags: Flags) -> Result<(), Denial> {
+fn check_not_held(cache: &Cache, client: ClientIndex, flags: Flags) -> Result<(), Denial> {
     if cache.modes.any(cache_mode::BUSY) && flags.own & flag::ALLOW_BUSY == 0 {
-        return Err(if cache.shards.busy() == Busy::Held { Denial::Held } else { Denial::Busy });
+        return Err(if waits_for_script(cache, client) { Denial::Held } else { Denial::Busy });
     }
     if is_paused(cache, flags) || cache.waits_for_memory(flags.any) { Err(Denial::Held) } else { Ok(()) }
 }

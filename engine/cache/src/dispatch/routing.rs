@@ -224,7 +224,7 @@ fn wait_for_script(
     request: Request<'_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    if cache.must_wait_for_script(caller) {
+    if caller.is_primary || cache.must_wait_for_script(caller) {
         // Earlier requests may have been queued on this key before the script started.
         let key = fetch::queue_of(cache, caller, prepared, request).unwrap_or(SCRIPT_QUEUE);
         return Outcome::OnDisk { key, is_silent: false };

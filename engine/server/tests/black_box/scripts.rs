@@ -1,7 +1,7 @@
 //! Long-running scripts as other clients see them: -BUSY, SCRIPT KILL and atomicity, on any core.
 
 use redis::{Connection, RedisResult, Value};
-use testkit::{Server, wait_until};
+use testkit::{Server, run, wait_until};
 
 /// Repeats a command until its result is the expected one. An I/O error fails the test.
 fn repeat_until(client: &mut Connection, command: &str, is_wanted: impl Fn(&RedisResult<Value>) -> bool) {
@@ -48,6 +48,34 @@ fn any_client_can_kill_a_looping_script() {
             repeat_until(client, "SET key value", |answer| *answer == Ok(Value::Okay));
         }
     }
+}
+
+#[test]
+fn a_replica_applies_what_arrived_during_its_slow_script() {
+    let primary = Server::start(&[]);
+    let replica =
+        Server::start(&["--replicaof", "127.0.0.1", &primary.port.to_string(), "--busy-reply-threshold", "20"]);
+    let (mut writer, mut killer) = (primary.client(), replica.client());
+    // The first write of each round is the one that meets the script: on one core, on several, or on none.
+    for (first, round) in ["SET a 1", "MSET a 2 b 2 c 2 d 2", "PUBLISH channel 3", "FLUSHALL"].into_iter().zip(1..) {
+        repeat_until(&mut writer, "WAIT 1 100", |answer| *answer == Ok(Value::Int(1)));
+        let mut looping = replica.client();
+        std::thread::scope(|threads| {
+            threads.spawn(move || eval(&mut looping, "while true do pcall(redis.call, 'ping') end"));
+            for key in 0..16 {
+                repeat_until(&mut killer, &format!("GET key{key}"), is_busy);
+            }
+            repeat_until(&mut writer, first, RedisResult::is_ok);
+            (0..16).for_each(|key| repeat_until(&mut writer, &format!("SET key{key} {round}"), RedisResult::is_ok));
+            let acknowledged = run(&mut writer, "WAIT 1 100");
+            repeat_until(&mut killer, "SCRIPT KILL", RedisResult::is_ok);
+            assert_eq!(acknowledged, "int(0)", "{first}");
+        });
+        repeat_until(&mut writer, "WAIT 1 100", |answer| *answer == Ok(Value::Int(1)));
+        let expected = Ok(Value::BulkString(round.to_string().into()));
+        (0..16).for_each(|key| repeat_until(&mut killer, &format!("GET key{key}"), |answer| *answer == expected));
+    }
+    assert!(run(&mut writer, "INFO stats").contains("sync_full:1"));
 }
 
 #[test]

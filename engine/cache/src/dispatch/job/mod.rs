@@ -13,7 +13,7 @@ mod waits;
 use std::sync::Arc;
 
 use item::Keyspace;
-use keyspace::{Busy, CoreId, CoreSet, SsdScan};
+use keyspace::{CoreId, CoreSet, SsdScan};
 use protocol::{Reply, Request};
 
 use self::key_scan::KeyScan;
@@ -476,7 +476,7 @@ impl Job {
             Kind::Loan { cores, prepared, .. } if !cache.shards.held_cores().contains_all(*cores) => {
                 JobState::Borrows { cores: *cores, is_quiet: prepared.needs_quiet(cache.clients.get(client)) }
             }
-            Kind::Loan { .. } if cache.shards.busy() == Busy::Held => {
+            Kind::Loan { .. } if admission::waits_for_script(cache, client) => {
                 // The script's end wakes only the jobs of the cores whose shards it has.
                 cache.wake_at(cache.now.mono_us + FILE_POLL_US);
                 self.waits_briefly = true;
