@@ -214,6 +214,8 @@ fn fetch_all(cache: &mut Cache, cx: Context<'_>) -> bool {
 /// Fetches the keys that EXEC needs: those of the queued commands, and the watched ones.
 fn fetch_transaction(cache: &mut Cache, client: ClientIndex) -> bool {
     let mut database = cache.clients.get(client).database();
+    // After SWAPDB, a key may be in any of the databases that were swapped.
+    let mut is_swapped = [false; DATABASE_COUNT];
     let mut is_pending = false;
     for (keyspace, key) in cache.clients.get(client).watched_keys() {
         is_pending |= cache.fetches.fetch_key(&mut cache.shards, keyspace, &key, false);
@@ -223,11 +225,18 @@ fn fetch_transaction(cache: &mut Cache, client: ClientIndex) -> bool {
     for request in &queued {
         is_pending |= request.with(|request| match cache.prepare(client, request).lookup {
             Lookup::Command(Command::Select) => {
-                let wanted = number::parse(request.arg(1)).and_then(|number| usize::try_from(number).ok());
-                database = wanted.filter(|database| *database < DATABASE_COUNT).unwrap_or(database);
+                database = parse_database(request.arg(1)).unwrap_or(database);
                 false
             }
-            Lookup::Command(command) => cache.fetches.fetch_keys(&mut cache.shards, database, command, request),
+            Lookup::Command(Command::Swapdb) => {
+                [1, 2].iter().filter_map(|at| parse_database(request.arg(*at))).for_each(|it| is_swapped[it] = true);
+                false
+            }
+            Lookup::Command(command) => {
+                (0..DATABASE_COUNT).filter(|it| *it == database || is_swapped[*it]).fold(false, |is_pending, it| {
+                    cache.fetches.fetch_keys(&mut cache.shards, it, command, request) | is_pending
+                })
+            }
             Lookup::Memcache(_) | Lookup::Invalid(_) => false,
         });
     }
@@ -235,6 +244,10 @@ fn fetch_transaction(cache: &mut Cache, client: ClientIndex) -> bool {
         transaction.queued = queued;
     }
     is_pending
+}
+
+fn parse_database(text: &[u8]) -> Option<usize> {
+    usize::try_from(number::parse(text)?).ok().filter(|database| *database < DATABASE_COUNT)
 }
 
 /// Called before each command of a transaction, since those cannot wait for the SSD. The keys were fetched before EXEC,

@@ -182,6 +182,28 @@ fn ssd_items_are_served_to_transactions_and_with_full_memory() {
     assert!(served > KEYS / 10 * 8 && served > before / 10 * 9, "{served} keys of {before}");
 }
 
+#[test]
+fn a_transaction_does_not_take_a_key_on_the_ssd_for_missing() {
+    let directory = directory();
+    let server = start(directory.path(), &[]);
+    let mut client = server.client();
+    redis::pipe().set("swapped", 100).set("undeclared", 100).exec(&mut client).expect("SET");
+    // After a restart, the keys are only on the SSD.
+    stop(server, "-TERM");
+    let server = start(directory.path(), &[]);
+    let mut client = server.client();
+
+    let mut script = redis::pipe();
+    script.atomic().cmd("EVAL").arg("return redis.call('INCR', ARGV[1])").arg(0).arg("undeclared");
+    let error = script.query::<(u32,)>(&mut client).expect_err("the script cannot wait").to_string();
+    assert!(error.contains("only on the SSD"), "{error}");
+    wait_until("the key is loaded", || script.query::<(u32,)>(&mut client).inspect(|it| assert_eq!(it.0, 101)).is_ok());
+
+    let mut swap = redis::pipe();
+    swap.atomic().cmd("SWAPDB").arg(0).arg(1).ignore().cmd("SELECT").arg(1).ignore().incr("swapped", 1);
+    assert_eq!(swap.query::<(u32,)>(&mut client).expect("EXEC"), (101,));
+}
+
 /// A shutdown must not disconnect clients whose keys are still being read from the SSD.
 #[test]
 fn a_shutdown_completes_transactions_that_wait_for_the_ssd() {

@@ -274,6 +274,13 @@ fn check_call(
     if !is_held {
         return Err(CommandError::text("ERR Script attempted to access a key that it has not declared"));
     }
+    // The reads that this starts let a retry succeed. The primary's commands (time 0) must not fail.
+    let cannot_wait = cache.fetches.is_on && state.is_non_blocking && cache.now.unix_ms != 0;
+    if cannot_wait && cache.fetches.fetch_keys(&mut cache.shards, state.database, command, request) {
+        return Err(CommandError::text(
+            "TRYAGAIN A script inside MULTI cannot wait for a key that is only on the SSD; declare the key, or retry",
+        ));
+    }
     state.has_written |= flags & flag::WRITE != 0;
     Ok(command)
 }
