@@ -281,22 +281,25 @@ impl HostReader {
 
 /// Samples resident memory on a core while the control thread does not. With its low priority, that thread can wait for
 /// seconds when every CPU is busy, which is when the memory limit needs it most.
-#[derive(Default)]
 pub struct BackupSampler {
-    /// Opened when it is first needed.
-    reader: Option<HostReader>,
+    reader: HostReader,
     seen_count: u64,
     missed_count: u32,
 }
 
 impl BackupSampler {
+    /// Opens its files now, since a busy server may have no descriptor left.
+    pub fn open() -> BackupSampler {
+        BackupSampler { reader: HostReader::open(), seen_count: 0, missed_count: 0 }
+    }
+
     /// Call at the sampling interval.
     pub fn check(&mut self, stats: &HostStats) {
         let has_missed = stats.sample_count.load(Ordering::Relaxed) == self.seen_count;
         self.missed_count = if has_missed { self.missed_count.saturating_add(1) } else { 0 };
         // One sample can be missed by chance, since the two intervals drift.
         if self.missed_count >= 2 {
-            self.reader.get_or_insert_with(HostReader::open).refresh_memory(stats);
+            self.reader.refresh_memory(stats);
         }
         self.seen_count = stats.sample_count.load(Ordering::Relaxed);
     }
@@ -355,7 +358,7 @@ mod tests {
 
     #[test]
     fn a_core_samples_memory_only_while_the_control_thread_does_not() {
-        let (stats, mut backup, mut reader) = (HostStats::new(1), BackupSampler::default(), HostReader::open());
+        let (stats, mut backup, mut reader) = (HostStats::new(1), BackupSampler::open(), HostReader::open());
         let counts = [true, false, true, false, false, false, true].map(|has_run| {
             if has_run {
                 reader.refresh_memory(&stats);

@@ -229,7 +229,8 @@ pub struct Maintenance {
     accounted_us: u64,
     preemptions: u64,
     coalescer: Coalescer,
-    backup_sampler: BackupSampler,
+    /// Only the first core has one.
+    backup_sampler: Option<BackupSampler>,
 }
 
 impl Maintenance {
@@ -258,7 +259,7 @@ impl Maintenance {
             accounted_us: 0,
             preemptions: 0,
             coalescer: Coalescer::default(),
-            backup_sampler: BackupSampler::default(),
+            backup_sampler: (number == 0).then(BackupSampler::open),
         }
     }
 
@@ -359,8 +360,8 @@ impl Maintenance {
         let preemptions = self.stats.cores[self.number].preemptions.load(Ordering::Relaxed);
         let was_preempted = preemptions > self.preemptions;
         self.preemptions = preemptions;
-        if self.number == 0 {
-            self.backup_sampler.check(&self.stats);
+        if let Some(sampler) = &mut self.backup_sampler {
+            sampler.check(&self.stats);
         }
         publish(core, self.number, self.common.cpus[self.number], &self.stats);
         heap::set_thread_cache(!core.cache.shards.memory().is_defragmenting());
