@@ -150,10 +150,19 @@ fn try_grant(core: &mut Core, index: u32) -> bool {
     };
     connection.granted_us = core.now.mono_us;
     set_grant(core, index, grant);
-    if promised >= EVICTED_FIRST_BYTES {
+    if promised < EVICTED_FIRST_BYTES {
+        return true;
+    }
+    // Another core may have granted the same bytes just now. Each publishes its grant first, so at least one sees that.
+    let known = core.cache.accounts.others[Account::Requests];
+    core.share_accounts();
+    let added = core.cache.accounts.others[Account::Requests].saturating_sub(known);
+    let is_kept = grant == Grant::Unbounded || held + added + promised as u64 <= allowed;
+    if !is_kept {
+        set_grant(core, index, Grant::Waiting);
         core.share_accounts();
     }
-    true
+    is_kept
 }
 
 fn set_grant(core: &mut Core, index: u32, grant: Grant) {
