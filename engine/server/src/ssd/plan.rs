@@ -19,8 +19,11 @@ use crate::settings::Settings;
 const ROOM_PERCENT: u64 = 95;
 /// Writes queued for the SSD may take at most `maxmemory` divided by this, so that a slow disk leaves room for items.
 const WAITING_DIVISOR: u64 = 16;
-/// Each shard may still queue a second write behind its first, if those of all shards fit `maxmemory` divided by this.
-const SECOND_WRITE_DIVISOR: u64 = 4;
+/// Each shard may still queue this many writes. With fewer, a load would lose keys: one step of eviction can fill more
+/// pieces than are left when the load pauses.
+const PIECES_WANTED: u64 = 4;
+/// That holds as long as the writes of all shards fit `maxmemory` divided by this.
+const WANTED_DIVISOR: u64 = 3;
 /// The target number of regions per file, so that reclaim frees a small share at a time.
 const REGIONS_WANTED: u64 = 32;
 /// The minimum number of regions per file.
@@ -129,7 +132,7 @@ pub fn admission(settings: &Settings, shard_count: usize) -> AdmissionOptions {
     let (bytes_per_second, usual) =
         ((settings.l2_write_rate != 0).then_some(settings.l2_write_rate), AdmissionOptions::default());
     let all_pieces = settings.maxmemory / PIECE_BYTES as u64 / shard_count as u64;
-    let pieces = (all_pieces / WAITING_DIVISOR).max((all_pieces / SECOND_WRITE_DIVISOR).min(2));
+    let pieces = (all_pieces / WAITING_DIVISOR).max((all_pieces / WANTED_DIVISOR).min(PIECES_WANTED));
     let pieces_max = usize::try_from(pieces).unwrap_or(usize::MAX).clamp(1, usual.pieces_max);
     AdmissionOptions { bytes_per_second, seen_min: settings.l2_seen_min, pieces_max, ..usual }
 }
