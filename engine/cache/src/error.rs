@@ -9,6 +9,9 @@ use l1::NoRoom;
 
 use crate::spec::Command;
 
+/// The start of the errors for a reply above its limit.
+pub(crate) const REPLY_EXCEEDS: &str = "ERR reply exceeds";
+
 /// The text of an error reply, starting with the error code.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct CommandError(pub Cow<'static, str>);
@@ -43,7 +46,7 @@ impl CommandError {
 
     /// True if a command has stopped at the limit of its reply.
     pub(crate) fn is_about_reply_size(&self) -> bool {
-        self.0.starts_with("ERR reply exceeds")
+        self.0.starts_with(REPLY_EXCEEDS)
     }
 
     /// The error for a value that is longer than `bytes_max`, which is an eighth of `maxmemory`.

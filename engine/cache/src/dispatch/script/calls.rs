@@ -14,7 +14,7 @@ use crate::dispatch::{
     Cache, Context, Job, Lookup, LookupError, Outcome, Prepared, access, admission, execute, fetch, monitor,
     notifications, room, routing, tracking,
 };
-use crate::error::CommandError;
+use crate::error::{CommandError, REPLY_EXCEEDS};
 use crate::modes::cache_mode;
 use crate::scripting::Running;
 use crate::session::ClientIndex;
@@ -23,9 +23,6 @@ use crate::stats::Incident;
 
 /// A `redis.call` with at most this many arguments keeps them in an array on the stack.
 const FEW_ARGS: usize = 8;
-
-/// How the error of a command that has stopped at `Reply::is_over_limit` begins.
-const OVER_LIMIT: &[u8] = b"-ERR reply exceeds";
 
 /// Runs a script until it ends or `policy` makes it yield.
 pub(crate) fn advance(cache: &mut Cache, running: &mut Running, policy: YieldPolicy) -> Stop {
@@ -305,7 +302,8 @@ struct CallState<'u> {
 /// `room_bytes`, which raises a memory error in the script.
 fn finish_answer(answer: &mut Vec<u8>, splices: &mut Vec<Spliced>, room_bytes: usize) {
     let bytes = answer.len() + splices.iter().map(|splice| splice.value.len()).sum::<usize>();
-    if bytes > room_bytes || answer.starts_with(OVER_LIMIT) {
+    if bytes > room_bytes || answer.strip_prefix(b"-").is_some_and(|error| error.starts_with(REPLY_EXCEEDS.as_bytes()))
+    {
         answer.clear();
         splices.clear();
     }
