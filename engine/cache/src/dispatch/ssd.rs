@@ -13,7 +13,8 @@ const MEMORY_DIVISOR: u64 = 8;
 
 /// Does a bounded amount of work. True if there is more to do right now.
 pub(super) fn maintain(cache: &mut Cache) -> bool {
-    let more = cache.shards.complete_demotions(cache.modes.any(cache_mode::LOADING));
+    cache.shards.is_loading = cache.modes.any(cache_mode::LOADING);
+    let more = cache.shards.complete_demotions();
     let is_behind = cache.shards.observers.has_waiting_demotions();
     if std::mem::replace(&mut cache.fetches.is_behind, is_behind) != is_behind {
         cache.replica_role.count_slow_ssd(is_behind);

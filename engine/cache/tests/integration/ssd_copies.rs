@@ -283,3 +283,18 @@ fn scan_finds_keys_that_move_between_the_tiers() {
     rig.check(&[("MULTI", "+OK"), ("KEYS list", "+QUEUED"), ("EXEC", "[[]]")]);
     rig.check(&[("CONFIG SET l2-scan no", "+OK"), ("KEYS list", "[]")]);
 }
+
+/// Regression: one round of eviction took more than the write buffers hold, so a load lost keys on a slow disk.
+#[test]
+fn a_round_of_eviction_fits_into_the_write_buffers() {
+    let mut rig = with_ssd();
+    let value = vec![b'v'; 8000];
+    // One hash tag puts all keys into one shard.
+    (0..1000).for_each(|key| _ = rig.run_args(&[b"SET", format!("{{tag}}{key}").as_bytes(), &value]));
+    rig.check(&[("CONFIG SET maxmemory 4mb", "+OK")]);
+    // The disk completes no write meanwhile.
+    (0..100).for_each(|_| _ = rig.cache().maintain());
+    let stats = rig.cache().shards.tier_report().stats;
+    assert!(stats.admitted > 100, "{stats:?}");
+    assert_eq!(rig.cache().shards.dropped_items(), 0, "{stats:?}");
+}

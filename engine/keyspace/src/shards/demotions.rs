@@ -148,22 +148,22 @@ impl Shards {
         count
     }
 
-    /// Completes a bounded number of pending demotions. Returns true if more can be completed at once. With
-    /// `is_loading`, any amount may wait: a load pauses for the SSD, but only after a batch that may demote many items.
-    pub fn complete_demotions(&mut self, is_loading: bool) -> bool {
+    /// Completes a bounded number of pending demotions. Returns true if more can be completed at once. During
+    /// a load, any amount may wait: it pauses for the SSD, but only after a batch that may demote many items.
+    pub fn complete_demotions(&mut self) -> bool {
         let (now_ms, mut more) = (self.observers.clock_ms, false);
         for shard in 0..self.observers.tiers.len() {
             more |= !self.observers.demotions[shard].is_empty()
-                && (0..DEMOTED_AT_ONCE).all(|_| self.complete_demotion(shard, now_ms, is_loading));
+                && (0..DEMOTED_AT_ONCE).all(|_| self.complete_demotion(shard, now_ms));
         }
         more
     }
 
     /// Completes the first pending demotion of a shard. Returns false if none is due, or the SSD is behind.
-    fn complete_demotion(&mut self, shard: usize, now_ms: u64, is_loading: bool) -> bool {
+    fn complete_demotion(&mut self, shard: usize, now_ms: u64) -> bool {
         let demotions = &mut self.observers.demotions[shard];
         let Some((keyspace, bytes)) = demotions.first_due(now_ms) else { return false };
-        let may_wait = (is_loading || demotions.waiting_bytes <= self.ssd_options.waiting_bytes_max)
+        let may_wait = (self.is_loading || demotions.waiting_bytes <= self.ssd_options.waiting_bytes_max)
             && demotions.refused_since_ms.is_none_or(|since_ms| now_ms.abs_diff(since_ms) < REFUSED_MS_MAX);
         let moved = self.move_to_ssd(shard, &self.key_of(keyspace, &bytes), may_wait);
         let refused_since_ms = &mut self.observers.demotions[shard].refused_since_ms;

@@ -106,6 +106,8 @@ pub struct Shards {
     ssd_behind_since_ms: Option<u64>,
     /// Background eviction waits, because a snapshot or unsent replies would keep the evicted values.
     pub is_eviction_held: bool,
+    /// With an SSD tier: a snapshot or an AOF is being loaded, which pauses while the tier is behind.
+    pub is_loading: bool,
     routing: Routing,
     random: Random,
     /// The keyspace of each database.
@@ -200,6 +202,7 @@ impl Shards {
             borrowed_uses: Vec::new(),
             ssd_behind_since_ms: None,
             is_eviction_held: false,
+            is_loading: false,
             memory: Memory::new(memory)?,
             routing,
             random: Random::new(routing.seed),

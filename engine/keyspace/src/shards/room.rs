@@ -18,6 +18,10 @@ use crate::values::Type;
 
 /// How long background eviction waits for an SSD tier that is behind with its writes, in milliseconds.
 const SSD_WAIT_MS_MAX: u64 = 10_000;
+/// The same while the memory is above its limit. A load adds nothing meanwhile, so it has the longer time.
+const SSD_WAIT_ABOVE_LIMIT_MS_MAX: u64 = 100;
+/// With an SSD tier, one round evicts this much more than its write has added. A tier that is not behind can take it.
+const SSD_ROUND_BYTES: u64 = l2::PIECE_BYTES as u64 / 2;
 
 impl Shards {
     /// Does a bounded amount of background reclaim. Returns true if more is due.
@@ -26,8 +30,10 @@ impl Shards {
             return false;
         }
         let has_moves = self.memory.is_defragmenting() && l1::defragment(&mut self.memory, &mut self.shards);
-        self.reclaim(|memory, shards, on_removed| l1::maintain_room(memory, shards, on_removed));
-        has_moves || self.memory.is_lowering() || self.memory.has_memory_to_return()
+        let round_end_bytes = self.memory.charged_bytes().saturating_sub(SSD_ROUND_BYTES);
+        self.reclaim(0, |memory, shards, on_removed| l1::maintain_room(memory, shards, on_removed));
+        let has_paused = !self.observers.tiers.is_empty() && self.memory.charged_bytes() < round_end_bytes;
+        has_moves || has_paused || self.memory.is_lowering() || self.memory.has_memory_to_return()
     }
 
     /// The cores that must free memory because this core has taken part of their quota.
@@ -122,25 +128,36 @@ impl Shards {
     /// Frees memory if a write has used too much, in proportion to its size.
     #[inline]
     pub(super) fn make_room(&mut self, written_bytes: usize) {
-        self.reclaim(|memory, shards, on_removed| l1::make_room(memory, shards, written_bytes, on_removed));
+        if !self.memory.has_room() {
+            self.make_room_now(written_bytes);
+        }
+    }
+
+    #[cold]
+    fn make_room_now(&mut self, bytes: usize) {
+        self.reclaim(bytes, |memory, shards, on_removed| l1::make_room(memory, shards, bytes, on_removed));
     }
 
     /// Frees what a failed write may have been waiting for. Returns true if it should be tried again.
     #[cold]
     pub(super) fn make_room_to_retry(&mut self) -> bool {
-        self.reclaim(|memory, shards, on_removed| l1::make_room_to_retry(memory, shards, on_removed))
+        self.reclaim(0, |memory, shards, on_removed| l1::make_room_to_retry(memory, shards, on_removed))
     }
 
     /// Runs `reclaim` with a callback that counts the removed items and passes them to the observers.
     #[inline]
     fn reclaim<T>(
         &mut self,
+        written_bytes: usize,
         reclaim: impl FnOnce(&mut l1::Memory, &mut [Shard], &mut dyn FnMut(usize, RemovedItem<'_>)) -> T,
     ) -> T {
         let Shards { removal_counts, observers, granted, memory, shards, routing, databases, now_ms, .. } = self;
-        reclaim(memory, shards, &mut |shard, removed| {
-            granted.end(|| routing.place(removed.key).hash);
-            note_removed(removal_counts, observers, shard, &removed, (*routing, databases), *now_ms);
+        let bytes_max = if observers.tiers.is_empty() { u64::MAX } else { SSD_ROUND_BYTES + 2 * written_bytes as u64 };
+        l1::evicting_at_most(memory, bytes_max, |memory| {
+            reclaim(memory, shards, &mut |shard, removed| {
+                granted.end(|| routing.place(removed.key).hash);
+                note_removed(removal_counts, observers, shard, &removed, (*routing, databases), *now_ms);
+            })
         })
     }
 
@@ -149,8 +166,9 @@ impl Shards {
         let now_ms = self.observers.clock_ms;
         self.ssd_behind_since_ms =
             self.observers.is_tier_backlogged().then(|| self.ssd_behind_since_ms.unwrap_or(now_ms));
-        self.ssd_behind_since_ms.is_some_and(|since_ms| now_ms.abs_diff(since_ms) < SSD_WAIT_MS_MAX)
-            && self.memory.charged_bytes() <= self.memory.limit()
+        let is_urgent = !self.is_loading && self.memory.charged_bytes() > self.memory.limit();
+        let wait_ms = if is_urgent { SSD_WAIT_ABOVE_LIMIT_MS_MAX } else { SSD_WAIT_MS_MAX };
+        self.ssd_behind_since_ms.is_some_and(|since_ms| now_ms.abs_diff(since_ms) < wait_ms)
     }
 }
 

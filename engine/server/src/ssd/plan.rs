@@ -19,8 +19,7 @@ use crate::settings::Settings;
 const ROOM_PERCENT: u64 = 95;
 /// Writes queued for the SSD may take at most `maxmemory` divided by this, so that a slow disk leaves room for items.
 const WAITING_DIVISOR: u64 = 16;
-/// Each shard may still queue this many writes. With fewer, a load would lose keys: one step of eviction can fill more
-/// pieces than are left when the load pauses.
+/// Each shard may still queue this many writes. A load pauses at half of them, and eviction uses the others.
 const PIECES_WANTED: u64 = 4;
 /// That holds as long as the writes of all shards fit `maxmemory` divided by this.
 const WANTED_DIVISOR: u64 = 3;

@@ -76,6 +76,20 @@ pub(crate) struct Cursors {
     compact_credit: usize,
     /// The store and segment at which the search for a victim resumes.
     search: (usize, usize),
+    /// Eviction pauses once the charged bytes have fallen to this.
+    floor_bytes: u64,
+}
+
+/// Calls `reclaim`, in which eviction pauses after about `bytes`, unless a write needs a segment.
+pub fn evicting_at_most<T>(memory: &mut Memory, bytes: u64, reclaim: impl FnOnce(&mut Memory) -> T) -> T {
+    memory.cursors.floor_bytes = memory.charged_bytes().saturating_sub(bytes);
+    let result = reclaim(memory);
+    memory.cursors.floor_bytes = 0;
+    result
+}
+
+fn is_paused(memory: &Memory) -> bool {
+    memory.cursors.floor_bytes > 0 && memory.charged_bytes() <= memory.cursors.floor_bytes
 }
 
 /// Evicts and compacts after a write of `bytes`, in proportion to it. `stores` are all stores of the core, in the same
@@ -109,7 +123,11 @@ pub fn maintain_room<S: AsMut<Store>>(
     let before = memory.reclaimed_items();
     reclaim(memory, stores, 0, &mut on_removed);
     let mut steps = MAINTENANCE_STEPS;
-    while steps > 0 && memory.reclaimed_items() - before < MAINTENANCE_ITEMS && memory.lower_ceiling() {
+    while steps > 0
+        && memory.reclaimed_items() - before < MAINTENANCE_ITEMS
+        && !is_paused(memory)
+        && memory.lower_ceiling()
+    {
         steps -= 1;
         reclaim(memory, stores, 0, &mut on_removed);
     }
@@ -160,7 +178,7 @@ fn reclaim<S: AsMut<Store>>(
     let mut steps = EVICT_STEPS + bytes / EVICT_BYTES_PER_STEP;
     let mut can_evict = true;
     memory.cursors.spared = 0;
-    while can_evict && steps > 0 && memory.must_evict() {
+    while can_evict && steps > 0 && memory.must_evict() && !is_paused(memory) {
         steps -= 1;
         can_evict = sweep(memory, stores) || memory.free_excess_orphans() || evict::step(memory, stores, on_removed);
     }
