@@ -1,3 +1,3 @@
-//! The atomics that the handshake uses. tests/handshake.rs replaces this module with loom's.
+//! The atomics of the handshake and the tickets. Their tests replace this module with loom's.
 
-pub(crate) use std::sync::atomic::{AtomicU32, Ordering, fence};
+pub(crate) use std::sync::atomic::{AtomicU32, AtomicU64, Ordering, fence};

@@ -4,6 +4,7 @@
 //! Port --- Outgoing, Incoming   per peer: a queue each way, credits, answers owed
 //!     |--- Arrivals             per core: which peers have sent something
 //!     |--- Sleeper              per core: awake or sleeping
+//!     |--- TicketCounter        for all cores: the order of their batches
 //!     '--- MeshFacts            counters
 //! ```
 //!
@@ -18,10 +19,11 @@
 //! Invariants
 //! - Messages between two cores arrive in the order in which they were sent.
 //! - A request can always be answered: sending it takes a credit, which reserves a queue entry for the response. A
-//!   sender without credit stops accepting work, so no queue grows and no core waits for space.
+//!   sender that cannot wait for a credit overdraws, and the queues grow. No core waits for space.
 //! - Once the sender has called `publish`, the receiver either has seen the message and does not sleep, or is woken
 //!   exactly once.
-//! - Nothing here allocates after [`mesh`] returns; `tests/integration/allocations.rs` checks that.
+//! - Nothing here allocates after [`mesh`] returns, unless credits are overdrawn.
+//!   `tests/integration/allocations.rs` checks that.
 //!
 //! Absent on purpose: the message type, the ring that delivers a wake, clocks and threads.
 
@@ -33,12 +35,14 @@ mod facts;
 mod handshake;
 mod link;
 mod port;
+mod ticket;
 
 use std::sync::Arc;
 
 pub use facts::MeshFacts;
 pub use link::{CONTROLS_MAX, REQUESTS_MAX, Received};
 pub use port::{CoreId, Port};
+pub use ticket::{TicketCell, TicketCounter};
 
 use arrivals::Arrivals;
 use handshake::Sleeper;
@@ -63,9 +67,16 @@ pub fn mesh<T: Send>(core_count: usize) -> Vec<Port<T>> {
             ends[to].1.push(incoming);
         }
     }
-    let arrivals = Arrivals::new(core_count);
+    let (arrivals, tickets) = (Arrivals::new(core_count), Arc::<TicketCounter>::default());
     let ports = (0..).map(CoreId).zip(ends).map(|(id, (outgoing, incoming))| {
-        Port::new(id, outgoing.into_boxed_slice(), incoming.into_boxed_slice(), Arc::clone(&sleepers), arrivals.clone())
+        Port::new(
+            id,
+            outgoing.into_boxed_slice(),
+            incoming.into_boxed_slice(),
+            Arc::clone(&sleepers),
+            arrivals.clone(),
+            Arc::clone(&tickets),
+        )
     });
     ports.collect()
 }

@@ -7,17 +7,18 @@
 //! ```
 //!
 //! Invariants
-//! - `credits` plus the unanswered requests is `REQUESTS_MAX`, which bounds the requests in one queue and the responses
-//!   in the other.
+//! - There is a credit while fewer than `REQUESTS_MAX` requests are unanswered, which bounds the requests in one queue
+//!   and the responses in the other.
 //! - `controls` has the positions of all control messages that the peer has not received, oldest first.
-//! - A queue therefore never holds more than `QUEUE_CAPACITY` messages, and a push never finds it full.
+//! - A queue therefore holds at most `QUEUE_CAPACITY` messages, unless credits are overdrawn. Its last entry then leads
+//!   to a queue of twice the size, which takes `CONTROLS_MAX` more control messages.
 //!
 //! A push is visible to the receiver at once, by a write to a cache line that the receiver reads. Callers send only one
 //! message per destination and tick, so batching pushes would save nothing.
 
 use std::collections::VecDeque;
 
-use rtrb::{Consumer, Producer, PushError, RingBuffer};
+use rtrb::{Consumer, Producer, RingBuffer};
 
 /// Maximum unanswered requests from one core to another.
 pub const REQUESTS_MAX: usize = 16;
@@ -39,11 +40,18 @@ pub enum Received<T> {
     Control(T),
 }
 
+/// An entry of a queue.
+enum Entry<T> {
+    Message(Received<T>),
+    /// All further messages are in this larger queue.
+    Moved(Box<Consumer<Entry<T>>>),
+}
+
 /// The sending end of a queue, with its flow control.
 pub(crate) struct Outgoing<T> {
-    queue: Producer<Received<T>>,
-    /// Requests that may be sent before one is answered.
-    credits: usize,
+    queue: Producer<Entry<T>>,
+    /// Requests that were sent and not answered.
+    unanswered: usize,
     /// The credits when no request is in flight.
     credits_max: usize,
     /// Maximum control messages in the queue.
@@ -58,17 +66,17 @@ pub(crate) struct Outgoing<T> {
 
 /// The receiving end of a queue.
 pub(crate) struct Incoming<T> {
-    queue: Consumer<Received<T>>,
+    queue: Consumer<Entry<T>>,
     /// Requests that were received and not answered.
     answers_owed: usize,
 }
 
 /// A queue from one core to another.
 pub(crate) fn queue<T>() -> (Outgoing<T>, Incoming<T>) {
-    let (producer, consumer) = RingBuffer::new(QUEUE_CAPACITY);
+    let (producer, consumer) = RingBuffer::new(QUEUE_CAPACITY + 1);
     let outgoing = Outgoing {
         queue: producer,
-        credits: REQUESTS_MAX,
+        unanswered: 0,
         credits_max: REQUESTS_MAX,
         controls_max: CONTROLS_MAX,
         pushed: 0,
@@ -81,18 +89,18 @@ pub(crate) fn queue<T>() -> (Outgoing<T>, Incoming<T>) {
 impl<T> Outgoing<T> {
     /// Requests that may be sent before one is answered.
     pub(crate) fn credits(&self) -> usize {
-        self.credits
+        self.credits_max.saturating_sub(self.unanswered)
     }
 
     /// True if every request is answered.
     pub(crate) fn is_settled(&self) -> bool {
-        self.credits == self.credits_max
+        self.unanswered == 0
     }
 
     /// Limits the requests in flight to `credits`.
     pub(crate) fn limit_credits(&mut self, credits: usize) {
         assert!(self.is_settled() && (1..=REQUESTS_MAX).contains(&credits), "set before the first request");
-        (self.credits, self.credits_max) = (credits, credits);
+        self.credits_max = credits;
     }
 
     /// Limits the control messages in the queue to `controls`.
@@ -101,23 +109,18 @@ impl<T> Outgoing<T> {
         self.controls_max = controls;
     }
 
-    /// Sends a request, or returns it if there is no credit.
-    pub(crate) fn request(&mut self, message: T) -> Result<(), T> {
-        if self.credits == 0 {
-            return Err(message);
-        }
-        self.credits -= 1;
+    /// Sends a request, with or without a credit.
+    pub(crate) fn request(&mut self, message: T) {
+        self.unanswered += 1;
         self.push(Received::Request(message));
-        Ok(())
     }
 
     /// Restores a credit when a response arrives.
     pub(crate) fn return_credit(&mut self) {
-        self.credits += 1;
-        assert!(self.credits <= self.credits_max, "an answer belongs to a request that was sent");
+        self.unanswered = self.unanswered.checked_sub(1).expect("an answer belongs to a request that was sent");
     }
 
-    /// Sends the response to a received request. The request's credit guarantees room for it.
+    /// Sends the response to a received request.
     pub(crate) fn answer(&mut self, message: T) {
         self.push(Received::Answer(message));
     }
@@ -136,15 +139,25 @@ impl<T> Outgoing<T> {
     }
 
     fn push(&mut self, message: Received<T>) {
-        match self.queue.push(message) {
-            Ok(()) => self.pushed += 1,
-            Err(PushError::Full(_)) => unreachable!("a queue has a place for all that its bounds let through"),
+        self.pushed += 1;
+        // One entry stays free for `Entry::Moved`.
+        if self.queue.write_chunk_uninit(2).is_err() {
+            return self.push_to_larger(message);
         }
+        assert!(self.queue.push(Entry::Message(message)).is_ok(), "two entries are free");
+    }
+
+    #[cold]
+    fn push_to_larger(&mut self, message: Received<T>) {
+        let (mut producer, consumer) = RingBuffer::new(2 * self.queue.buffer().capacity());
+        assert!(producer.push(Entry::Message(message)).is_ok(), "the queue is new");
+        assert!(self.queue.push(Entry::Moved(Box::new(consumer))).is_ok(), "one entry is free");
+        self.queue = producer;
     }
 
     #[cold]
     fn forget_received_controls(&mut self) {
-        let queued = QUEUE_CAPACITY - self.queue.slots();
+        let queued = self.queue.buffer().capacity() - self.queue.slots();
         let received = self.pushed - queued as u64;
         while self.controls.front().is_some_and(|&position| position < received) {
             self.controls.pop_front();
@@ -161,11 +174,13 @@ impl<T> Incoming<T> {
 
     /// The next message.
     pub(crate) fn receive(&mut self) -> Option<Received<T>> {
-        let received = self.queue.pop().ok()?;
-        if let Received::Request(_) = received {
-            self.answers_owed += 1;
-            assert!(self.answers_owed <= REQUESTS_MAX, "a peer asks as often as it has credit");
-        }
+        let received = loop {
+            match self.queue.pop().ok()? {
+                Entry::Message(received) => break received,
+                Entry::Moved(larger) => self.queue = *larger,
+            }
+        };
+        self.answers_owed += usize::from(matches!(received, Received::Request(_)));
         Some(received)
     }
 

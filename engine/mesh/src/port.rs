@@ -11,6 +11,7 @@ use crate::arrivals::Arrivals;
 use crate::facts::MeshFacts;
 use crate::handshake::{Sleeper, wake_sleepers};
 use crate::link::{Incoming, Outgoing, Received};
+use crate::ticket::TicketCounter;
 
 /// A core's number in the mesh: 0 to `core_count` - 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -32,6 +33,7 @@ pub struct Port<T> {
     /// changes only when a port is created or dropped.
     sleepers: Arc<[Sleeper]>,
     arrivals: Arrivals,
+    tickets: Arc<TicketCounter>,
     facts: MeshFacts,
 }
 
@@ -42,11 +44,12 @@ impl<T> Port<T> {
         incoming: Box<[Incoming<T>]>,
         sleepers: Arc<[Sleeper]>,
         arrivals: Arrivals,
+        tickets: Arc<TicketCounter>,
     ) -> Port<T> {
         assert_eq!(outgoing.len() + 1, sleepers.len(), "a queue to each peer");
         assert_eq!(incoming.len() + 1, sleepers.len(), "a queue from each peer");
         let unpublished = Vec::with_capacity(outgoing.len());
-        Port { id, outgoing, incoming, unpublished, sleepers, arrivals, facts: MeshFacts::default() }
+        Port { id, outgoing, incoming, unpublished, sleepers, arrivals, tickets, facts: MeshFacts::default() }
     }
 
     /// The core's own number.
@@ -63,6 +66,12 @@ impl<T> Port<T> {
     pub fn peers(&self) -> impl Iterator<Item = CoreId> + use<T> {
         let own = self.id;
         (0..self.core_count() as u16).map(CoreId).filter(move |&core| core != own)
+    }
+
+    /// The counter of the mesh's tickets.
+    #[inline]
+    pub fn tickets(&self) -> &TicketCounter {
+        &self.tickets
     }
 
     /// Requests that may still be sent to `to` before one is answered.
@@ -88,15 +97,19 @@ impl<T> Port<T> {
 
     /// Sends a request, which takes a credit until its answer is received. Gives it back if there is no credit.
     pub fn request(&mut self, to: CoreId, message: T) -> Result<(), T> {
-        let sent = self.outgoing_to(to).request(message);
-        match sent {
-            Ok(()) => {
-                self.facts.requests_sent += 1;
-                self.note_sent(to);
-            }
-            Err(_) => self.facts.credit_shortages += 1,
+        if self.credits(to) == 0 {
+            self.facts.credit_shortages += 1;
+            return Err(message);
         }
-        sent
+        self.overdraw(to, message);
+        Ok(())
+    }
+
+    /// Sends a request even if there is no credit.
+    pub fn overdraw(&mut self, to: CoreId, message: T) {
+        self.outgoing_to(to).request(message);
+        self.facts.requests_sent += 1;
+        self.note_sent(to);
     }
 
     /// Answers a request that was received from `to`. There is always room for it.

@@ -98,6 +98,21 @@ fn credits_run_out_and_come_back_with_received_answers() {
 }
 
 #[test]
+fn overdrawn_requests_and_their_answers_arrive_in_order() {
+    let (mut a, mut b) = pair();
+    (0..1000).for_each(|number| a.overdraw(B, number));
+    for number in 0..1000 {
+        assert_eq!(b.receive(A), Some(Received::Request(number)));
+        b.answer(A, number);
+    }
+    for number in 0..1000 {
+        assert_eq!(a.credits(B), REQUESTS_MAX.saturating_sub(1000 - number as usize));
+        assert_eq!(a.receive(B), Some(Received::Answer(number)));
+    }
+    assert!(a.is_settled(B) && !a.has_messages() && !b.has_messages());
+}
+
+#[test]
 fn credits_are_per_peer() {
     let mut ports = mesh::<u32>(3);
     fill_requests(&mut ports[0], B);
