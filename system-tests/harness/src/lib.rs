@@ -4,7 +4,7 @@
 //! - A [`node`] is a server that restarts on the same files and address. [`cluster`] forms a cluster of them.
 //! - [`proxy`] injects faults into TCP connections.
 //! - [`seeds`] runs a scenario for many seeds, and reports the [`check`]s that they violate.
-//! - [`history`] judges reads by the writes to their key.
+//! - [`history`] judges reads by the writes to their key, and [`order`] judges all commands together.
 //!
 //! Absent on purpose: any part of the server. The harness sees a server only as a process and its sockets, so a change
 //! to the server does not rebuild it.
@@ -22,6 +22,7 @@ pub mod host;
 pub mod keys;
 pub mod launch;
 pub mod node;
+pub mod order;
 pub mod ports;
 pub mod postgres;
 pub mod print;

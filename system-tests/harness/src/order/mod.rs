@@ -1,0 +1,141 @@
+//! Checks that a server behaves like one thread: one serial order of all commands explains every reply, and agrees with
+//! real time and with the order of each connection.
+//!
+//! A [`Recorder`] makes the requests and collects the replies. It does no I/O, so the simulator and tests of real
+//! processes share it. The check knows nothing of the server: it searches for an order.
+
+mod command;
+mod search;
+
+use std::collections::VecDeque;
+
+use client::Decoder;
+use rand::RngExt;
+use rand::rngs::StdRng;
+
+use self::command::{Command, Value};
+pub use self::command::{KEY_COUNT, key_name};
+
+/// A command with its reply.
+#[derive(Clone, Debug)]
+struct Operation {
+    command: Command,
+    /// Before it was sent, and after its reply was read, on any clock that all connections share.
+    sent_at: u64,
+    replied_at: u64,
+    /// The numbers and nulls in its replies.
+    seen: Vec<Value>,
+}
+
+/// The history of one connection.
+#[derive(Default)]
+pub struct Recorder {
+    /// Makes this connection's values differ from all others'.
+    number: u32,
+    written_count: u32,
+    decoder: Decoder,
+    /// The commands in flight, each with the number of replies that it still lacks.
+    pending: VecDeque<(Operation, usize)>,
+    done: Vec<Operation>,
+}
+
+impl Recorder {
+    /// Starts the history of the connection with this number, which is below 100.
+    pub fn new(number: usize) -> Recorder {
+        Recorder { number: number as u32, ..Recorder::default() }
+    }
+
+    /// Returns a pipeline of up to `depth_max` random commands, to be sent after `now`.
+    pub fn pipeline(&mut self, rng: &mut StdRng, depth_max: usize, now: u64) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for _ in 0..rng.random_range(1..=depth_max) {
+            let command = Command::random(rng, || {
+                self.written_count += 1;
+                self.written_count * 100 + self.number
+            });
+            let requests = command.requests();
+            requests.iter().for_each(|words| bytes.extend(client::request(words)));
+            let operation = Operation { command, sent_at: now, replied_at: u64::MAX, seen: Vec::new() };
+            self.pending.push_back((operation, requests.len()));
+        }
+        bytes
+    }
+
+    /// Takes bytes that were read before `now`.
+    ///
+    /// # Errors
+    /// A reply is malformed, is an error, or answers no request.
+    pub fn receive(&mut self, bytes: &[u8], now: u64) -> Result<(), String> {
+        self.decoder.feed(bytes);
+        while let Some(reply) = self.decoder.next_reply(|_| {}).map_err(|error| error.to_string())? {
+            let (operation, missing) = self.pending.front_mut().ok_or("a reply answers no request")?;
+            command::parse_values(reply, &mut operation.seen)?;
+            (operation.replied_at, *missing) = (now, *missing - 1);
+            if *missing == 0 {
+                self.done.extend(self.pending.pop_front().map(|(operation, _)| operation));
+            }
+        }
+        Ok(())
+    }
+
+    /// The number of commands that lack a reply.
+    pub fn pending_count(&self) -> usize {
+        self.pending.len()
+    }
+}
+
+/// Checks the complete histories of all connections to a server that was empty. Returns the number of commands.
+///
+/// # Errors
+/// A command has no reply, or no order exists. The text lists the commands at which the longest attempt has failed.
+pub fn check(recorders: &[Recorder]) -> Result<usize, String> {
+    if let Some((operation, _)) = recorders.iter().find_map(|recorder| recorder.pending.front()) {
+        return Err(format!("a command has no reply: {operation:?}"));
+    }
+    let histories: Vec<&[Operation]> = recorders.iter().map(|recorder| &recorder.done[..]).collect();
+    search::find_order(&histories)?;
+    Ok(histories.iter().map(|history| history.len()).sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::command::Step::{Get, Mget, Mset, Set};
+    use super::*;
+
+    /// One connection's commands, each with its times and what it has seen.
+    fn history(operations: &[(command::Step, [u64; 2], &[Value])]) -> Recorder {
+        let done = operations.iter().map(|(step, [sent_at, replied_at], seen)| Operation {
+            command: Command(vec![step.clone()]),
+            sent_at: *sent_at,
+            replied_at: *replied_at,
+            seen: seen.to_vec(),
+        });
+        Recorder { done: done.collect(), ..Recorder::default() }
+    }
+
+    #[test]
+    fn a_pipeline_takes_effect_in_order() {
+        for (second, is_right) in [(Some(100), true), (None, false)] {
+            let writer = history(&[(Set(0, 100), [0, 9], &[]), (Set(1, 200), [0, 9], &[])]);
+            let reader = history(&[(Get(1), [1, 2], &[Some(200)]), (Get(0), [3, 4], &[second])]);
+            assert_eq!(check(&[writer, reader]).is_ok(), is_right);
+        }
+    }
+
+    #[test]
+    fn a_write_of_several_keys_is_seen_whole() {
+        for (seen, is_right) in [([None, None], true), ([Some(100), Some(200)], true), ([None, Some(200)], false)] {
+            let writer = history(&[(Mset(vec![(0, 100), (1, 200)]), [0, 9], &[])]);
+            assert_eq!(check(&[writer, history(&[(Mget(vec![0, 1]), [1, 2], &seen)])]).is_ok(), is_right);
+        }
+    }
+
+    #[test]
+    fn a_read_after_a_reply_sees_the_write() {
+        for (sent_at, is_right) in [(1, true), (3, false)] {
+            let (writer, reader) =
+                (history(&[(Set(0, 100), [0, 2], &[])]), history(&[(Get(0), [sent_at, 4], &[None])]));
+            assert_eq!(check(&[writer, reader]).is_ok(), is_right);
+        }
+    }
+}
