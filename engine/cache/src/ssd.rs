@@ -26,6 +26,8 @@ pub struct DiskFetches {
     /// Set while a command is about to run without waiting for its keys. `fetch_key` then starts no reads, and instead
     /// discards the SSD version of any key that the command may change.
     pub(crate) is_giving_up: bool,
+    /// Set while the keys of a whole request are checked. It must not overtake requests that are queued on any of them.
+    pub(crate) follows_queues: bool,
     /// Items wait in memory for the SSD, and the replica role has been told so.
     pub(crate) is_behind: bool,
     /// The items that the tiers had dropped for lack of room at the last sample.
@@ -86,7 +88,8 @@ impl DiskFetches {
         command: Command,
         request: Request<'_>,
     ) -> bool {
-        if command.spec().keys.is_empty() || (command.spec().overwrites)(request.args()) {
+        let overwrites = (command.spec().overwrites)(request.args());
+        if command.spec().keys.is_empty() || overwrites && !self.follows_queues {
             return false;
         }
         let Some(positions) = keys::positions(command.spec().keys, request.args()) else { return false };
@@ -94,8 +97,11 @@ impl DiskFetches {
         for database in std::iter::once(database).chain((command.spec().other_database)(request.args())) {
             let keyspace = shards.keyspace(database);
             for at in &positions {
-                let may_change = keys::may_change(command, *at, request.args());
-                is_pending |= self.fetch_key(shards, keyspace, request.arg(*at), may_change);
+                let (bytes, may_change) = (request.arg(*at), keys::may_change(command, *at, request.args()));
+                is_pending |= match overwrites {
+                    true => self.has_queue(shards, l2::id_of(keyspace.0, shards.place(bytes).hash)),
+                    false => self.fetch_key(shards, keyspace, bytes, may_change),
+                };
             }
         }
         if matches!(command, Command::Sort | Command::SortRo) && !is_pending {
@@ -139,7 +145,11 @@ impl DiskFetches {
             }
             return false;
         }
-        self.is_awaited(id) || shards.fetch(&key, may_change)
+        self.has_queue(shards, id) || shards.fetch(&key, may_change)
+    }
+
+    fn has_queue(&self, shards: &Shards, id: u64) -> bool {
+        self.is_awaited(id) || self.follows_queues && shards.is_awaited_by_lender(id)
     }
 
     /// Records that a request is queued on a key, so that later requests queue after it.

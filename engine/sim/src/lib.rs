@@ -10,6 +10,7 @@
 //! nodes:      replication and the AOF on several servers that crash, without reactors, over real sockets and files
 //! forwarding: two cluster nodes with reactors, connected through a fake dialer
 //! migration:  the same nodes, while slots move between them
+//! order:      one order over all keys, with cores that pause inside a turn
 //! ```
 //!
 //! Invariants
@@ -41,7 +42,9 @@ pub mod model;
 pub mod near;
 pub mod network;
 pub mod nodes;
+pub mod order;
 pub mod pool;
+pub mod prompt;
 pub mod reply;
 pub mod ring;
 mod script_form;

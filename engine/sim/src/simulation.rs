@@ -226,12 +226,13 @@ fn started_clock() -> VirtualTime {
 }
 
 /// Chooses the features that the clients of `seed` use besides strings.
-fn choose_commands(terms: &mut SimSettings, seed: u64, feature_rng: &mut StdRng) {
+fn choose_commands(terms: &mut SimSettings, seed: u64, plant: Option<Plant>, feature_rng: &mut StdRng) {
     if seed % SEEDS_PER_HASHES.1 < SEEDS_PER_HASHES.0 {
         (terms.has_hashes, terms.packed_fields) = (true, pick(feature_rng, &[2, 6, 512]));
     }
     terms.has_scripts = SEEDS_WITH_SCRIPTS.contains(&(seed % 8));
     terms.has_hot_keys = seed.is_multiple_of(SEEDS_PER_HOT_KEYS);
+    terms.is_strict = !seed.is_multiple_of(2 * SEEDS_PER_HOT_KEYS) && plant != Some(Plant::LateInvalidation);
     terms.slice_ns = SLICES_NS.get((seed % SEEDS_PER_SLICES) as usize).copied().unwrap_or(terms.slice_ns);
     terms.has_tracking = SEEDS_WITH_TRACKING.contains(&(seed % SEEDS_PER_TRACKING));
     terms.has_saves = SEEDS_WITH_SAVES.contains(&(seed % SEEDS_PER_SAVES));
@@ -263,7 +264,7 @@ impl Simulation {
         let mut terms = SimSettings::random(&mut rng);
         let mut fault_rates = FaultRates::of(rng.random());
         layout.adapt(&mut terms, &mut fault_rates, feature_rng);
-        choose_commands(&mut terms, seed, feature_rng);
+        choose_commands(&mut terms, seed, plant, feature_rng);
         trace::line(|| format!("{layout:?}\n{terms:?}\n{fault_rates:?}"));
         let ssds = layout.ssds(feature_rng);
         let time = started_clock();

@@ -76,6 +76,8 @@ pub struct SimSettings {
     pub has_tracking: bool,
     /// Snapshots are written, one after the other.
     pub has_saves: bool,
+    /// The setting `strict-order`. Without it, cores keep hot key copies.
+    pub is_strict: bool,
 }
 
 /// Shared string keys per database, unless the seed uses fewer for more contention.
@@ -111,6 +113,7 @@ impl SimSettings {
             slice_ns: SLICE_NS,
             has_tracking: false,
             has_saves: false,
+            is_strict: true,
         }
     }
 
@@ -139,6 +142,7 @@ impl SimSettings {
             slice_ns: SLICE_NS,
             has_tracking: false,
             has_saves: false,
+            is_strict: true,
         }
     }
 
@@ -191,6 +195,7 @@ impl SimSettings {
             // Save as soon as anything has changed.
             save: self.has_saves.then_some(SavePoint { seconds: 0, changes: 1 }).into_iter().collect(),
             requirepass: SecretText.parse(self.password.unwrap_or_default()).expect("a short password"),
+            strict_order: self.is_strict,
             ..CacheSettings::default()
         }
     }

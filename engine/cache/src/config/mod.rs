@@ -97,6 +97,11 @@ pub fn set_failed(name: &str, reason: &str) -> String {
 }
 
 impl CacheSettings {
+    /// True if cores keep hot key copies. A copy cannot know of a write that has its ticket and has not run yet.
+    pub(crate) fn uses_copies(&self) -> bool {
+        self.hotkeys_copies && !self.strict_order
+    }
+
     /// `requirepass`, if it is set.
     #[inline]
     pub(crate) fn password(&self) -> Option<&str> {

@@ -230,8 +230,12 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// from the mean by 9 % or more.
         rebalance: bool = "no" in YesNo, AnyTime;
 
-        /// Lets each core keep copies of the strings of other cores that its clients read most. A write ends the copies
-        /// before it is acknowledged.
+        /// Makes the commands of all cores take effect in one order, as on one core. With `no`, only commands for the
+        /// same key keep their order, and MGET, EXISTS and DEL are not atomic.
+        strict_order: bool = "yes" in YesNo, AnyTime;
+
+        /// Without `strict-order`, lets each core keep copies of the strings of other cores that its clients read most.
+        /// A write ends the copies before it is acknowledged.
         hotkeys_copies: bool = "yes" in YesNo, AnyTime;
     }
 } $($more)* } }; }

@@ -155,6 +155,8 @@ pub struct Cache {
     pub(super) script_caller: Option<ScriptCaller>,
     /// Requests are being served during a loan that was not taken for them.
     pub(super) is_sharing_loan: bool,
+    /// The request is forwarded even if this core has its keys, because it has to follow an earlier one.
+    pub forwards_all: bool,
     /// Bits of `read_mode`; usually none.
     pub(super) read_modes: Modes,
     pub(super) host_memory_bytes: u64,
@@ -226,6 +228,7 @@ impl Cache {
             proxied_id: 0,
             script_caller: None,
             is_sharing_loan: false,
+            forwards_all: false,
             read_modes: Modes::default(),
             scratch: Vec::new(),
             host_memory_bytes: options.host_memory_bytes,
@@ -236,7 +239,7 @@ impl Cache {
 
     /// Sets what follows from the settings that the cache starts with.
     fn derive_first_state(&mut self, core_count: usize) {
-        self.copies.set_enabled(self.settings.hotkeys_copies, core_count);
+        self.copies.set_enabled(self.settings.uses_copies(), core_count);
         notifications::update_interest(self);
         admission::refresh_write_error(self);
     }

@@ -9,7 +9,6 @@ use protocol::{Reply, Request};
 
 use crate::copies::{self, Grants};
 use crate::dispatch::{Cache, Caller, Lookup, Prepared};
-use crate::modes::cache_mode;
 use crate::session::{ClientIndex, mode};
 use crate::spec::{Command, memcache};
 
@@ -39,8 +38,7 @@ impl Cache {
     /// Counts a request that is about to be forwarded. True if it reads a hot key; then call `read_copy`.
     #[inline]
     pub fn is_hot_read(&mut self, prepared: &Prepared) -> bool {
-        matches!(prepared.lookup, Lookup::Command(Command::Get) | Lookup::Memcache(memcache::Verb::Get))
-            && self.copies.is_hot(prepared.place.hash)
+        prepared.plain_read_hash().is_some_and(|hash| self.copies.is_hot(hash))
     }
 
     /// Replies from the copy of a hot key. Otherwise returns false, and may make `prepared` ask for a copy.
@@ -53,13 +51,7 @@ impl Cache {
         reply: &mut Reply<'_>,
     ) -> bool {
         let session = self.clients.get(client);
-        // All of these need the owner to see the read.
-        if session.modes() & (mode::TRACKING | mode::NO_TOUCH) != 0
-            || self.modes.any(cache_mode::HOTKEYS)
-            || self.timing.is_precise
-            || self.memcache.is_detailed
-            || self.flights.may_name_origin(&[protocol::Arg::new(key)])
-        {
+        if session.modes() & (mode::TRACKING | mode::NO_TOUCH) != 0 || self.observes_each_read(key) {
             return false;
         }
         let database = if prepared.is_memcache() { memcache::DATABASE } else { session.database() };
@@ -95,12 +87,8 @@ impl Cache {
     /// Adds a copy to `grants` for a request that has asked for one and has just run, if its key may have one.
     #[inline(never)]
     pub fn grant_copy(&mut self, caller: &Caller, prepared: &Prepared, request: Request<'_>, grants: &mut Grants) {
-        let database = if prepared.is_memcache() { memcache::DATABASE } else { caller.database() };
-        let key = Key { keyspace: self.shards.keyspace(database), place: prepared.place, bytes: request.arg(1) };
-        for _ in 0..self.hot.detection.samples_among(prepared.copy_reads.unwrap_or(0).into()) {
-            self.hot.detection.roll(self.now);
-            self.hot.detection.note(key.place.hash, key.keyspace, key.bytes);
-        }
+        let key = self.key_of_read(caller, prepared, request);
+        self.note_unseen_reads(&key, prepared.copy_reads.unwrap_or(0).into());
         if let Some(grant) = self.shards.grant_copy(&key) {
             grants.push(&key, grant);
             grants.set_epochs(self.shards.epochs());

@@ -147,7 +147,7 @@ fn run(
     if routing::is_needed(cache) {
         if command.shape().has_one_key {
             let core = cache.shards.owner(prepared.place.slot);
-            if core != cache.shards.core() && !routing::is_borrowed(cache, core) {
+            if core != cache.shards.core() && !routing::is_borrowed(cache, core) || cache.forwards_all {
                 cache.clients.get_mut(client).begin(command, cache.now.mono_us);
                 return Outcome::OtherCore { core, is_silent: false };
             }

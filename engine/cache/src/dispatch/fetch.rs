@@ -188,6 +188,13 @@ fn fetch_one(cache: &mut Cache, key: &Key<'_>, may_change: bool, overwrites: boo
 
 /// Starts reading all keys of a request that are not in memory. True if it must wait.
 fn fetch_all(cache: &mut Cache, cx: Context<'_>) -> bool {
+    cache.fetches.follows_queues = true;
+    let is_pending = fetch_each(cache, cx);
+    cache.fetches.follows_queues = false;
+    is_pending
+}
+
+fn fetch_each(cache: &mut Cache, cx: Context<'_>) -> bool {
     let Context { client, prepared, request } = cx;
     match prepared.lookup {
         Lookup::Command(Command::Exec) => fetch_transaction(cache, client),

@@ -105,7 +105,7 @@ impl Cache {
         access::refresh(self);
         self.timing.apply_settings(&self.settings);
         self.hot.apply_settings(&self.settings);
-        self.copies.set_enabled(self.settings.hotkeys_copies, self.shards.core_count());
+        self.copies.set_enabled(self.settings.uses_copies(), self.shards.core_count());
         notifications::update_interest(self);
         admission::refresh_write_error(self);
         role::refresh_staleness(self);

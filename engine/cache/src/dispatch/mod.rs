@@ -41,6 +41,7 @@ mod predict;
 mod prepared;
 pub(crate) mod proxy;
 pub(crate) mod pubsub;
+mod repeats;
 mod report;
 mod role;
 pub(crate) mod room;

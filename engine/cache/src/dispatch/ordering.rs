@@ -1,9 +1,9 @@
 //! Whether a request may start while earlier requests of its connection are on other cores, or during a loan.
 //!
-//! Requests for the same key stay in order by themselves, because they go to the same core. That is not enough for a
-//! script that may access any key, or for a request that may notify other clients.
+//! Forwarded requests stay in order by themselves, because their batches have tickets. That is not enough for a request
+//! that cannot be forwarded, for a script that may access any key, or for a request that may notify other clients.
 
-use keyspace::{CoreId, CoreSet};
+use keyspace::{CoreId, CoreSet, Shards};
 use protocol::Request;
 
 use crate::dispatch::{Cache, Context, Lookup, Prepared, routing, script};
@@ -12,6 +12,36 @@ use crate::session::{ClientIndex, mode};
 use crate::spec::flag;
 
 impl Cache {
+    /// True if the requests of several cores have to take effect in one order.
+    #[inline]
+    pub fn is_strictly_ordered(&self) -> bool {
+        self.settings.strict_order & !self.shards.is_single_core()
+    }
+
+    /// True if a forwarded script has just failed to get the script lock, and the core must wait for it. Queuing the
+    /// script would let later requests overtake it. That is left for a suspended holder, which may need this core.
+    pub fn must_await_script_lock(&self) -> bool {
+        self.scripts.awaits_lock() && self.is_strictly_ordered() && !self.scripts.script_cache.lock.is_suspended()
+    }
+
+    /// Takes this core's shards for a borrower.
+    pub fn lend_shards(&mut self) -> Box<Shards> {
+        self.shards.awaited_reads.clone_from(&self.fetches.awaited);
+        self.shards.lend()
+    }
+
+    /// False if a request is certain to be forwarded, to become a job, or to change only its session.
+    pub fn may_run_here(&mut self, client: ClientIndex, prepared: &Prepared, request: Request<'_>) -> bool {
+        match prepared.lookup {
+            _ if self.is_session_only(client, prepared) => false,
+            Lookup::Command(command) if command.shape().is_routed => {
+                let cores = routing::cores_needed(self, Context::new(client, prepared, request), command);
+                cores.is_none_or(|cores| self.shards.held_cores().contains_all(cores))
+            }
+            _ => true,
+        }
+    }
+
     /// True if a request only changes its session, as PING and a command after MULTI do, so it may start at any time.
     pub fn is_session_only(&self, client: ClientIndex, prepared: &Prepared) -> bool {
         let Lookup::Command(command) = prepared.lookup else { return !prepared.is_memcache() };

@@ -81,6 +81,12 @@ impl Caller {
         self.database.into()
     }
 
+    /// True if a read has the same reply and the same effects for both callers.
+    pub(super) fn reads_like(&self, other: &Caller) -> bool {
+        let kind = |it: &Caller| (it.database, it.version, it.is_no_touch, it.is_primary);
+        kind(self) == kind(other) && !self.tracks_reads && !other.tracks_reads
+    }
+
     /// The RESP version of the reply.
     #[inline]
     pub fn version(&self) -> Version {
@@ -283,7 +289,11 @@ pub(super) fn is_borrowed(cache: &Cache, core: CoreId) -> bool {
 /// The cores whose keys a request may use without a job. A wait for the SSD or an origin is tied to the key's owner, so
 /// with either of them only a job may use borrowed shards.
 fn usable_cores(cache: &Cache) -> CoreSet {
-    if cache.fetches.sources == 0 { cache.shards.held_cores() } else { CoreSet::only(cache.shards.core()) }
+    match cache.fetches.sources {
+        _ if cache.forwards_all => CoreSet::default(),
+        0 => cache.shards.held_cores(),
+        _ => CoreSet::only(cache.shards.core()),
+    }
 }
 
 /// The cores that a routed command needs; `None` if it is malformed, and fails on any core.
@@ -394,7 +404,7 @@ pub(super) fn route_memcache(
     let home = cache.shards.core();
     let Some(keys) = memcache::keys_of(verb, request) else {
         let owner = cache.shards.owner(prepared.place.slot);
-        if owner == home || is_borrowed(cache, owner) {
+        if owner == home && !cache.forwards_all || is_borrowed(cache, owner) {
             return None;
         }
         cache.clients.get_mut(client).note_request(cache.now.mono_us);

@@ -45,6 +45,11 @@ impl ScriptLock {
         false
     }
 
+    /// True if the holder keeps the lock beyond its tick.
+    pub fn is_suspended(&self) -> bool {
+        self.0.state.load(Ordering::Relaxed) == SUSPENDED
+    }
+
     /// Tells the other cores that the holder keeps the lock beyond this tick.
     pub fn suspend(&self) {
         self.0.state.store(SUSPENDED, Ordering::Relaxed);

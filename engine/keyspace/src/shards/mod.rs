@@ -120,6 +120,8 @@ pub struct Shards {
     flush_at_ms: Option<u64>,
     /// Disk operations for these shards are in flight, so no shard may move.
     is_disk_busy: bool,
+    /// While these shards are lent: the keys on which their core has queued requests until the SSD has been read.
+    pub awaited_reads: hashbrown::HashSet<u64>,
     /// How an unfinished script affects other commands on this data.
     busy: Busy,
     /// The data follows a primary, which alone decides what expires.
@@ -211,6 +213,7 @@ impl Shards {
             expiry_stopped_at_ms: None,
             flush_at_ms: None,
             is_disk_busy: false,
+            awaited_reads: hashbrown::HashSet::new(),
             busy: Busy::No,
             is_replica: false,
             are_writes_paused: false,

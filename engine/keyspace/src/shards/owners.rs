@@ -158,6 +158,11 @@ impl Shards {
         self.moves
     }
 
+    /// True if a core whose shards are borrowed has requests queued on the key with this SSD id.
+    pub fn is_awaited_by_lender(&self, id: u64) -> bool {
+        self.borrowed.iter().any(|lender| lender.shards.awaited_reads.contains(&id))
+    }
+
     /// Sets whether disk operations for these shards are in flight. Call it before shards may move.
     pub fn set_disk_busy(&mut self, is_busy: bool) {
         self.is_disk_busy = is_busy;

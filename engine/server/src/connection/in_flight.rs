@@ -14,6 +14,8 @@ pub struct InFlight {
     pub has_script: bool,
     /// One of them is for a congested core, so no more are started.
     pub is_congested: bool,
+    /// The mesh's round when the last was forwarded, if later requests have to keep their order with it; otherwise 0.
+    pub round: u64,
     /// One bit for the hash of each key that they may access.
     keys: [u64; 4],
     /// The first queued job is a request that had to wait for requests on other cores.

@@ -136,7 +136,7 @@ pub struct Core {
     pub shutdown_clients: Vec<Token>,
     /// The server is shutting down and admits no connections.
     pub stopping: bool,
-    /// Implements DEBUG SLEEP. In the simulator it returns at once.
+    /// Sleeps, for DEBUG SLEEP or the script lock. In the simulator it returns at once.
     pub sleep: fn(Duration),
     /// Reused allocation for the arguments of requests that were assembled from several receives.
     pub assembled_args: ArgBuffer,
@@ -217,6 +217,12 @@ impl Core {
     pub fn is_quiescent(&self) -> bool {
         let is_disk_done = self.disk.is_idle() || self.loans.has_quiesce_timed_out(self.now.mono_us);
         self.mesh.is_quiescent() && self.disk_waiters.is_empty() && is_disk_done
+    }
+
+    /// True while this core runs no tick, because its shards are lent or it waits for those of its lenders.
+    #[inline]
+    pub fn waits_for_shards(&self) -> bool {
+        self.cache.shards.is_lent() | self.loans.is_gathering()
     }
 
     /// Hands the journal to the replication thread. Must precede any reply or message that reveals those writes.
@@ -378,10 +384,11 @@ impl Core {
     /// Sends a request whose reply has been reserved to the core that owns its keys.
     #[inline]
     pub fn forward(&mut self, to: CoreId, target: ReplyTarget, prepared: Prepared, args: &[Arg<'_>]) {
-        let has_room = self.mesh.forward(to, target, prepared, args.iter().copied());
+        let has_room = self.mesh.forward(&self.cache, to, target, prepared, args);
         if let Some(connection) = self.connections.at(target.token.slot) {
             connection.in_flight.add_key(prepared.only_key_hash());
             connection.in_flight.is_congested |= !has_room;
+            connection.in_flight.round = if self.cache.is_strictly_ordered() { self.mesh.round() } else { 0 };
         }
     }
 

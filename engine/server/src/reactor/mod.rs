@@ -1,7 +1,8 @@
 //! The event loop of one core. Each tick parses the input that has arrived, executes it in batches and sends replies.
 //!
 //! ```text
-//! enter -> reap completions -> parse + execute new input -> backlogs -> jobs -> loans
+//! enter -> reap completions -> other cores' requests -> parse + execute new input -> backlogs -> jobs -> loans
+//!       -> seal the batch, run its local requests
 //!       -> maintenance (a bounded amount of expiry and reclaim) -> settle (send, receive, close) -> enter
 //! ```
 //!
@@ -14,7 +15,8 @@
 //! - There is one `enter` (the ring's system call) per tick. It submits the previous tick's operations and collects
 //!   completions.
 //! - A tick uses one timestamp, read after `enter`. The clock is read again only for stats and the cluster lease.
-//! - Each phase that serves requests stops after a time slice, and leaves the rest for the next tick.
+//! - Input is served only after a drain of the mesh that began after the input had arrived.
+//! - Each phase that serves this core's clients stops after a time slice, and leaves the rest for the next tick.
 //! - A receive buffer is returned to the ring in the tick that received it, after the last request that borrows from
 //!   it.
 //! - Every connection whose state changed (is dirty) has its next I/O started (is settled) before the next `enter`.
@@ -77,7 +79,7 @@ pub enum Progress {
     Busy,
     /// There is nothing to do until an event arrives or this much time has passed.
     Idle(Duration),
-    /// The shards are lent to another core. Nothing can run until they return, which is soon.
+    /// The shards are lent to another core, or this core waits for borrowed ones. Nothing can run, but not for long.
     Lent,
     /// The shutdown is complete on this core: every reply is sent or its client is gone, and no shards are borrowed.
     Drained,
@@ -106,8 +108,6 @@ pub struct Reactor<R, C> {
     maintained_ms: u64,
     /// Maintenance has work left.
     maintain_more: bool,
-    /// The mesh may have unread messages.
-    exchange_more: bool,
     /// Saving or loading a snapshot has work left.
     snapshot_more: bool,
     /// True if this core has told the others that it is asleep, so that they wake it when they send a message.
@@ -136,7 +136,6 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             ended_us: 0,
             maintained_ms: 0,
             maintain_more: false,
-            exchange_more: false,
             snapshot_more: false,
             is_asleep: false,
         }
@@ -187,7 +186,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// The ring has failed, and the core cannot continue.
     pub fn tick(&mut self, wait: Wait) -> io::Result<Progress> {
         let wait = self.begin(wait);
-        if !self.core.cache.shards.is_lent() {
+        if !self.core.waits_for_shards() {
             self.ring.enter(wait)?;
         }
         self.turn()
@@ -196,7 +195,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// The part of a tick before `enter`. Returns how long `enter` may sleep, and announces a sleep to the other cores.
     #[inline]
     pub fn begin(&mut self, wait: Wait) -> Wait {
-        if self.core.cache.shards.is_lent() {
+        if self.core.waits_for_shards() {
             return Wait::No;
         }
         if self.drain_until_us.is_none() {
@@ -211,8 +210,10 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// # Errors
     /// The ring has failed, and the core cannot continue.
     pub fn turn(&mut self) -> io::Result<Progress> {
-        if self.core.cache.shards.is_lent() {
-            return self.wait_for_shards();
+        if self.core.waits_for_shards()
+            && let Some(progress) = self.wait_for_shards()?
+        {
+            return Ok(progress);
         }
         if std::mem::take(&mut self.is_asleep) {
             self.core.mesh.end_sleep(!self.ring.is_ready());
@@ -224,19 +225,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if lost_lease {
             lifecycle::close_after_lost_lease(&mut self.core);
         }
-        self.read_messages();
-        self.reap();
-        let buffers_used = self.arrivals.len();
-        self.serve_arrivals();
-        if self.core.buffers.is_crowded() {
-            input::throttle_all(&mut self.core);
-        }
-        if !self.core.run_list.is_empty() {
-            input::serve_run_list(&mut self.core, &mut self.storage);
-        }
-        self.resume_long_work();
-        self.core.flush_journal();
-        self.core.mesh.flush();
+        let buffers_used = self.serve();
         borrow::report_if_quiescent(&mut self.core);
         self.maintain();
         // Propagate what maintenance has expired or evicted.
@@ -261,16 +250,54 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.ended_us = self.clock.now().mono_us;
         self.core.ticks.record_tick(self.ended_us - self.core.now.mono_us, buffers_used);
         let progress = self.progress();
-        let is_lent = borrow::lend_if_asked(&mut self.core);
+        let is_halted = std::mem::take(&mut self.core.mesh.is_halted);
+        if is_halted {
+            borrow::lend_if_asked(&mut self.core);
+        }
         // Wake-ups for other cores are submitted by the next `enter`, so busy-polling before it would keep those cores
         // asleep.
         self.has_submissions |= self.core.mesh.publish(&mut self.ring);
-        if is_lent {
-            // Submit now: this tick's sends must not wait for the shards, and the borrower has to be woken.
+        if is_halted {
+            // Submit now: this tick's sends must not wait for the shards, and the loan's other cores have to be woken.
             self.ring.enter(Wait::No)?;
-            return Ok(Progress::Lent);
+            return Ok(if self.core.loans.has_gathered() { Progress::Busy } else { Progress::Lent });
         }
         Ok(progress)
+    }
+
+    /// Runs this tick's requests, or this core's loan. Returns the number of receive buffers that were used.
+    #[inline]
+    fn serve(&mut self) -> usize {
+        if self.core.loans.is_gathering() {
+            // The core must stay at the loan's ticket.
+            borrow::advance(&mut self.core, &mut self.storage);
+            self.core.flush_journal();
+            self.core.mesh.flush();
+            return 0;
+        }
+        if !exchange::is_interrupted(&self.core) {
+            self.ring.reap(&mut self.completions, COMPLETIONS_PER_TICK_MAX);
+        }
+        let is_behind = self.read_messages();
+        self.handle_completions(is_behind);
+        let buffers_used = self.arrivals.len();
+        self.serve_arrivals();
+        if self.core.buffers.is_crowded() {
+            input::throttle_all(&mut self.core);
+        }
+        if !self.core.mesh.is_halted {
+            if !self.core.run_list.is_empty() {
+                input::serve_run_list(&mut self.core, &mut self.storage);
+            }
+            self.resume_long_work();
+        }
+        self.core.flush_journal();
+        self.core.mesh.flush();
+        if self.core.mesh.has_own_messages() && !self.core.mesh.is_halted {
+            exchange::receive_own(&mut self.core, &mut self.ring, &self.listeners);
+            self.core.mesh.flush();
+        }
+        buffers_used
     }
 
     /// Stops accepting, sends outstanding replies and closes every connection. `tick` then returns `Drained`.
@@ -292,16 +319,20 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.settle();
     }
 
-    /// Reads messages from other cores and from origins.
+    /// Reads messages from other cores and from origins. Returns true if their requests took a whole time slice.
     #[inline]
-    fn read_messages(&mut self) {
-        self.exchange_more = exchange::receive(&mut self.core, &mut self.ring, &self.listeners);
+    fn read_messages(&mut self) -> bool {
+        let is_behind = !self.core.mesh.is_single_core() && {
+            exchange::receive(&mut self.core, &mut self.ring, &self.listeners);
+            self.core.slice.is_spent()
+        };
         self.core.mesh.broadcast_deferred(&mut self.core.cache);
         if self.core.flight_waiters.needs_polling(&self.core.cache) {
             resume::after_flights(&mut self.core);
         }
         // Commands that another core ran on our lent shards may have queued effects for our clients.
         effects::apply(&mut self.core);
+        is_behind
     }
 
     /// Advances the work that spans ticks: jobs, a slow script, a loan, a snapshot.
@@ -343,15 +374,20 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
     }
 
-    /// Handles only loan messages until the shards are back.
-    fn wait_for_shards(&mut self) -> io::Result<Progress> {
-        let is_back = exchange::receive_while_lent(&mut self.core);
-        // The message that lends our shards may still be in the outbox, if the borrower's queue was full.
+    /// Handles only loan messages, until the shards are back or those of the lenders have arrived. Returns `None` if
+    /// this core's loan can run now.
+    fn wait_for_shards(&mut self) -> io::Result<Option<Progress>> {
+        exchange::receive_loan_messages(&mut self.core);
+        if self.core.loans.is_gathering() {
+            self.core.loans.abandon_if_late(&mut self.core.mesh, self.clock.now().mono_us);
+        }
+        // Shards that this core has returned may still be in the outbox, if a queue was full.
         self.core.mesh.flush_controls();
         if self.core.mesh.publish(&mut self.ring) {
             self.ring.enter(Wait::No)?;
         }
-        Ok(if is_back { Progress::Busy } else { Progress::Lent })
+        let progress = if self.core.waits_for_shards() { Progress::Lent } else { Progress::Busy };
+        Ok((!self.core.loans.has_gathered()).then_some(progress))
     }
 
     /// Runs expiry, reclaim and lazy frees: once per millisecond (the precision of TTLs), or every tick while work is
@@ -369,12 +405,10 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
     }
 
-    fn reap(&mut self) {
+    fn handle_completions(&mut self, is_behind: bool) {
         let mut completions = std::mem::take(&mut self.completions);
-        self.ring.reap(&mut completions, COMPLETIONS_PER_TICK_MAX);
-        let is_behind = completions.len() == COMPLETIONS_PER_TICK_MAX
-            || self.exchange_more
-            || self.core.cache.scripts.awaits_lock();
+        let is_behind =
+            is_behind || completions.len() == COMPLETIONS_PER_TICK_MAX || self.core.cache.scripts.awaits_lock();
         let now_us = self.core.now.mono_us;
         self.core.overload.record_tick(now_us, self.core.run_list.longest_wait_us(now_us), is_behind);
         // New input has one slice, which includes the single receives that are served here.
@@ -504,7 +538,8 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
         // A job may have woken others that ran earlier in this tick.
         let has_jobs = !core.jobs.is_empty() || core.wakes_seen != core.cache.wakes();
-        let has_more = self.maintain_more || self.exchange_more || core.mesh.is_backlogged() || core.loans.is_due();
+        let has_more =
+            self.maintain_more || core.mesh.holds_messages() || core.mesh.is_backlogged() || core.loans.is_due();
         let has_script = core.cache.is_script_due() && !core.loans.is_borrowing() || core.has_script_backlog;
         // Cleanup left by clients that disconnected in this tick.
         let has_cleanup = core.cache.has_effects() || core.cache.pubsub.must_sweep();

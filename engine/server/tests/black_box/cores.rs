@@ -96,7 +96,7 @@ fn a_slow_script_on_any_core_makes_the_server_busy_but_not_for_its_own_pipeline(
 
 #[test]
 fn a_hot_key_is_read_from_a_copy_until_anything_changes_it() {
-    let (_server, [mut reader, mut writer]) = start(&[]);
+    let (_server, [mut reader, mut writer]) = start(&["--strict-order", "no"]);
     for (change, expected) in [
         ("MSET a new b new", Some("new")),
         ("EVAL redis.call('MSET','a','lua','b','lua') 0", Some("lua")),

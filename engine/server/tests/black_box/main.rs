@@ -66,6 +66,7 @@ mod near_cache;
 mod newer_commands;
 mod observability;
 #[cfg(not(feature = "glommio"))]
+mod order;
 mod origins;
 mod overload;
 #[cfg(not(feature = "glommio"))]

@@ -3,9 +3,10 @@
 //! The load comes in rounds. In each, every connection sends one pipeline at the same time, as on a saturated server,
 //! and the cores run until all have their replies. The clock advances between rounds.
 
+use pinion_sim::prompt::CONNECTIONS_PER_CORE;
+
 use crate::node::Node;
 use crate::replication::{Feed, Follower};
-use crate::ring::CONNECTIONS_PER_CORE;
 use crate::workload::{Requests, Workload};
 
 /// Requests per core before the measurement, so that buffers and pools have their final sizes.

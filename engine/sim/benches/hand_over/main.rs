@@ -15,7 +15,6 @@ mod callgrind;
 mod case;
 mod node;
 mod replication;
-mod ring;
 mod table;
 mod workload;
 

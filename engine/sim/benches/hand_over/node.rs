@@ -6,24 +6,14 @@
 
 use std::time::{Duration, Instant};
 
-use cache::{
-    Cache, CacheOptions, CacheSettings, CoreId, MemoryBudget, PrimaryRole, ReplicaRole, Routing, SaveState,
-    ScriptCache, shard_count,
-};
+use cache::CacheSettings;
 use client::Decoder;
-use pinion_sim::terms::SimSettings;
-use pinion_sim::time::{SimClock, VirtualTime};
-use protocol::Protocol;
-use server::reactor::core::Core;
-use server::reactor::cores::loads::Loads;
-use server::reactor::cores::mesh::{Mesh, MeshMessage};
-use server::reactor::{Listener, Progress, Reactor, Scope};
-use uring::{RingHandle, Socket, Wait};
+use pinion_sim::prompt::{self, CONNECTIONS_PER_CORE, PromptCore};
+use pinion_sim::time::VirtualTime;
+use server::reactor::Progress;
+use uring::Wait;
 
 use crate::callgrind;
-use crate::ring::{CONNECTIONS_PER_CORE, PromptRing};
-
-const MEMORY_BYTES_PER_CORE: u64 = 64 << 20;
 
 /// Totals over all cores.
 #[derive(Clone, Copy)]
@@ -38,7 +28,7 @@ pub struct Counts {
 
 /// The cores of one server.
 pub struct Node {
-    pub cores: Vec<Reactor<PromptRing, SimClock>>,
+    pub cores: Vec<PromptCore>,
     pub time: VirtualTime,
     /// The result of each core's last tick.
     progress: Vec<Progress>,
@@ -48,46 +38,14 @@ pub struct Node {
     lenders: u64,
 }
 
-/// The routing of a standalone server.
-pub fn routing() -> Routing {
-    Routing::with_seed(1)
-}
-
 impl Node {
     /// Starts a server, and connects its clients.
-    pub fn new(core_count: usize, has_copies: bool) -> Node {
+    pub fn new(core_count: usize, strict_order: bool) -> Node {
         let time = VirtualTime::default();
         time.pass(1_000_000);
-        let maxmemory = MEMORY_BYTES_PER_CORE * core_count as u64;
-        let (loads, memory_budget) = (Loads::new(core_count), MemoryBudget::new(core_count));
-        let (script_cache, saves) = (ScriptCache::default(), SaveState::default());
-        let (replica_role, primary_role) = (ReplicaRole::default(), PrimaryRole::default());
-        let terms = SimSettings { clients_max: 10_000, memory_bytes: maxmemory, ..SimSettings::generous() };
-        let cores = mesh::mesh::<MeshMessage>(core_count).into_iter().enumerate().map(|(number, port)| {
-            let settings =
-                CacheSettings { maxmemory, hotkeys_copies: has_copies, save: <_>::default(), ..<_>::default() };
-            let options = CacheOptions {
-                routing: routing(),
-                shard_count: shard_count(core_count),
-                core: CoreId(number as u16),
-                core_count,
-                host_memory_bytes: maxmemory,
-                config: Box::new(settings),
-                stopwatch: || 0,
-                memory_budget: memory_budget.clone(),
-                script_cache: script_cache.clone(),
-                saves: saves.clone(),
-                replica_role: replica_role.clone(),
-                primary_role: primary_role.clone(),
-            };
-            let cache = Cache::new(options).expect("the host has memory");
-            let mesh = Mesh::new(port, vec![RingHandle(0); core_count], loads.clone());
-            let address = "127.0.0.1:6379".to_owned();
-            let listener = Listener { socket: Socket(0), address, protocol: Protocol::Resp, scope: Scope::Own };
-            let core = Core::new(cache, terms.connection_limits(), mesh);
-            Reactor::new(PromptRing::new(), SimClock(time.clone()), core, vec![listener])
-        });
-        let (cores, progress) = (cores.collect(), vec![Progress::Busy; core_count]);
+        let settings = CacheSettings { strict_order, ..CacheSettings::default() };
+        let (cores, progress) =
+            (prompt::cores(mesh::mesh(core_count), &settings, &time), vec![Progress::Busy; core_count]);
         let mut node = Node { cores, time, progress, first: 0, elapsed: Duration::ZERO, lenders: 0 };
         node.settle();
         for core in &mut node.cores {
@@ -104,11 +62,12 @@ impl Node {
         while std::mem::take(&mut has_ticked) {
             for number in (self.first..count).chain(0..self.first) {
                 if self.has_work(number) {
-                    let (core, was_lent) = (&mut self.cores[number], self.progress[number] == Progress::Lent);
+                    let core = &mut self.cores[number];
+                    let was_lent = core.core().cache.shards.is_lent();
                     let mut tick = || self.progress[number] = core.tick(Wait::No).expect("this ring never fails");
                     callgrind::count_for_core(number, &mut tick);
                     core.ring().complete_sends();
-                    self.lenders += u64::from(!was_lent && self.progress[number] == Progress::Lent);
+                    self.lenders += u64::from(!was_lent && core.core().cache.shards.is_lent());
                     has_ticked = true;
                 }
             }

@@ -14,13 +14,13 @@ use std::sync::mpsc::{self, Receiver, Sender};
 
 use cache::Chunk;
 use client::{RawCommand, Reader};
+use pinion_sim::prompt::{self, PRIMARY_WIRE};
 use server::reactor::message::CoreMessage;
 use server::reactor::replication::{ReplicationEvent, ReplicationSink};
 use server::replication::replica::{Outbox, Position, Progress, Splitter};
 
 use crate::callgrind;
-use crate::node::{self, Node};
-use crate::ring::PRIMARY_WIRE;
+use crate::node::Node;
 
 /// The size of a receive buffer.
 const RECEIVE_BYTES_MAX: usize = 32 * 1024;
@@ -107,7 +107,7 @@ impl Follower {
         node.read_inboxes();
         let (position, core_count) = (Position::default(), node.cores.len());
         Follower {
-            splitter: (core_count > 1).then(|| Splitter::new(node::routing(), core_count)),
+            splitter: (core_count > 1).then(|| Splitter::new(prompt::routing(), core_count)),
             outbox: Outbox::new(&position).for_cores(core_count),
             progress: Progress::new(&position),
             input: Reader::new(Cursor::default()),

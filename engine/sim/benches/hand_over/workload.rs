@@ -4,10 +4,11 @@
 
 use cache::{SLOT_COUNT, initial_owner, shard_count};
 use client::{encode, request};
+use pinion_sim::prompt;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::node::{self, Node};
+use crate::node::Node;
 
 const KEY_COUNT: usize = 100_000;
 const VALUE: &[u8] = &[b'v'; 64];
@@ -23,12 +24,14 @@ const FILL_DEPTH: usize = 256;
 pub enum Workload {
     /// Ten GETs per SET, of equally popular keys
     Uniform,
+    /// Like `uniform`, with `strict-order no`
+    UniformPerKey,
     /// Like `uniform`, with each key sent to the core that owns it
     Direct,
     /// Ten GETs per SET, with Zipf 1.2 popularity
     Zipf,
-    /// Like `zipf`, with `hotkeys-copies no`
-    ZipfNoCopies,
+    /// Like `zipf`, with `strict-order no`, and so with hot key copies
+    ZipfPerKey,
     /// 1,000 GETs per SET, with Zipf 1.2 popularity
     ZipfReads,
     /// MSET of two unrelated keys
@@ -49,7 +52,7 @@ impl Workload {
 
     /// True if some keys are hot.
     pub fn is_skewed(self) -> bool {
-        matches!(self, Workload::Zipf | Workload::ZipfNoCopies | Workload::ZipfReads)
+        matches!(self, Workload::Zipf | Workload::ZipfPerKey | Workload::ZipfReads)
     }
 }
 
@@ -69,7 +72,8 @@ impl Requests {
         let keys: Vec<_> = (0..KEY_COUNT).map(|index| format!("key:{index}").into_bytes()).collect();
         let (mut owned, shards) = (vec![Vec::new(); core_count], shard_count(core_count));
         for (index, key) in keys.iter().enumerate() {
-            let shard = usize::from(node::routing().map.position(cache::slot(key))) * shards / usize::from(SLOT_COUNT);
+            let shard =
+                usize::from(prompt::routing().map.position(cache::slot(key))) * shards / usize::from(SLOT_COUNT);
             owned[initial_owner(shard, shards, core_count).index()].push(index);
         }
         let add = |sum: &mut f64, rank: usize| {
@@ -82,7 +86,8 @@ impl Requests {
 
     /// Starts a server that has all keys and the script.
     pub fn start_node(&self) -> Node {
-        let mut node = Node::new(self.owned.len(), self.workload != Workload::ZipfNoCopies);
+        let mut node =
+            Node::new(self.owned.len(), !matches!(self.workload, Workload::UniformPerKey | Workload::ZipfPerKey));
         let value = if self.workload == Workload::Evalsha { b"0" } else { VALUE };
         for keys in self.keys.chunks(FILL_DEPTH) {
             node.send(&Vec::from_iter(keys.iter().map(|key| request([b"SET", &key[..], value]))));
@@ -96,7 +101,9 @@ impl Requests {
         let index = self.draw_key(core);
         let key = &self.keys[index][..];
         let gets_per_set = match self.workload {
-            Workload::Uniform | Workload::Direct | Workload::Zipf | Workload::ZipfNoCopies => 10,
+            Workload::Uniform | Workload::UniformPerKey | Workload::Direct | Workload::Zipf | Workload::ZipfPerKey => {
+                10
+            }
             Workload::ZipfReads => 1000,
             Workload::Primary | Workload::Replica => 0,
             Workload::Evalsha => return encode([b"EVALSHA", SCRIPT_SHA, b"1", key], out),

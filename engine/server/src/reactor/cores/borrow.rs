@@ -136,12 +136,11 @@ pub fn report_if_quiescent(core: &mut Core) {
     }
 }
 
-/// Lends this core's shards if a borrower has asked for them, and returns true if so. Call at the end of a tick.
-pub fn lend_if_asked(core: &mut Core) -> bool {
-    let Some(borrower) = core.loans.begin_lending(&core.mesh) else { return false };
+/// Lends this core's shards if a borrower has asked for them. Call at the end of a tick.
+pub fn lend_if_asked(core: &mut Core) {
+    let Some(borrower) = core.loans.begin_lending(&core.mesh) else { return };
     core.cache.shards.set_disk_busy(!core.disk.is_idle());
     core.cache.flights.send_queries();
-    let shards = core.cache.shards.lend();
-    core.mesh.control(borrower, MeshMessage::Loan(LoanMessage::Lent(shards)));
-    true
+    let shards = core.cache.lend_shards();
+    core.mesh.answer(borrower, MeshMessage::Loan(LoanMessage::Lent(shards)));
 }

@@ -12,9 +12,11 @@
 //! Absent on purpose: queues and credits, which are in `mesh`.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use cache::{Attachment, Grants, Prepared};
+use cache::{Attachment, Cache, Grants, Prepared};
+use mesh::TicketCell;
 use protocol::Arg;
 
 use crate::connection::replies::{Encoded, ReplyTarget};
@@ -38,6 +40,16 @@ pub(super) struct Entry {
     pub prepared: Prepared,
     /// The index in `Args::refs` just past this request's last argument.
     pub args_to: u32,
+    /// How many of the envelope's repeats share its reply.
+    pub repeat_count: u32,
+}
+
+/// A read that is equal to an earlier one, and shares its reply.
+#[derive(Debug)]
+pub(super) struct Repeat {
+    pub target: ReplyTarget,
+    /// The index of the earlier one.
+    pub of: usize,
 }
 
 /// The location of an argument, packed into four bytes because every cache line of an envelope has to move between
@@ -89,6 +101,7 @@ impl ReplyEnd {
 pub struct Envelope {
     pub(super) args: Args,
     pub(super) entries: Vec<Entry>,
+    pub(super) repeats: Vec<Repeat>,
     /// One for each request that needs one, in order.
     pub(super) attachments: VecDeque<Attachment>,
     pub(super) replies: Encoded,
@@ -102,6 +115,12 @@ pub struct Envelope {
     pub(super) cold_count: usize,
     /// How long the requests took to execute.
     pub(super) spent_ns: u64,
+    /// The ticket of its batch, from when it is sent until it is back.
+    pub(super) ticket: Option<Arc<TicketCell>>,
+    /// It was closed before its batch, because it was full.
+    pub(super) was_full: bool,
+    /// The bytes that its sender counts for it until it is back.
+    pub(super) charged_bytes: usize,
 }
 
 impl Envelope {
@@ -120,7 +139,31 @@ impl Envelope {
                 large.push(value);
             }
         }
-        self.entries.push(Entry { target, prepared, args_to: refs.len() as u32 });
+        self.entries.push(Entry { target, prepared, args_to: refs.len() as u32, repeat_count: 0 });
+    }
+
+    /// Adds a read as a repeat of the read at index `of`, if they are equal. The last argument of both is the key.
+    #[inline(never)]
+    pub fn repeat(
+        &mut self,
+        cache: &Cache,
+        of: usize,
+        target: ReplyTarget,
+        prepared: &Prepared,
+        args: &[Arg<'_>],
+    ) -> bool {
+        let Some(entry) = self.entries.get_mut(of) else { return false };
+        let key = match self.args.refs[..entry.args_to as usize] {
+            [.., ArgRef(from), ArgRef(to)] if (from | to) & LARGE == 0 => &self.args.bytes[from as usize..to as usize],
+            _ => return false,
+        };
+        let is_equal = args.last().is_some_and(|last| last.bytes() == key)
+            && cache.may_repeat(key, (prepared, &target.caller), (&entry.prepared, &entry.target.caller));
+        if is_equal {
+            entry.repeat_count += 1;
+            self.repeats.push(Repeat { target, of });
+        }
+        is_equal
     }
 
     /// Adds the attachment of the next request.
@@ -131,7 +174,7 @@ impl Envelope {
 
     /// Adds the reply to a request that has already run.
     pub fn push_reply(&mut self, target: ReplyTarget, prepared: Prepared, reply: Encoded) {
-        self.entries.push(Entry { target, prepared, args_to: self.args.refs.len() as u32 });
+        self.entries.push(Entry { target, prepared, args_to: self.args.refs.len() as u32, repeat_count: 0 });
         self.replies.extend(&reply.bytes, reply.splices.into_iter());
         self.ends.push(ReplyEnd::of(&self.replies));
     }
@@ -148,6 +191,7 @@ impl Envelope {
             + self.args.large_bytes
             + self.args.refs.capacity() * size_of::<ArgRef>()
             + self.entries.capacity() * size_of::<Entry>()
+            + self.repeats.capacity() * size_of::<Repeat>()
             + self.replies.bytes.capacity()
             + self.grants.held_bytes()
     }
@@ -159,6 +203,7 @@ impl Envelope {
         self.args.large_bytes = 0;
         self.args.refs.clear();
         self.entries.clear();
+        self.repeats.clear();
         self.replies.bytes.clear();
         self.replies.splices.clear();
         self.ends.clear();

@@ -2,9 +2,12 @@
 //!
 //! Invariants
 //! - Messages from one core are handled in the order in which they were sent.
-//! - While this core's shards are lent, only loan messages are handled. The others are stashed, in order.
+//! - Requests run in the order of their tickets, and a loan takes its place among them.
+//! - While this core waits for a loan to start or end, it handles only loan messages.
 
-use cache::{Attachment, Cache, CoreId, LARGE_REPLY_BYTES, Outcome, SCRIPT_QUEUE};
+use std::time::Duration;
+
+use cache::{Attachment, Cache, CoreId, Grants, LARGE_REPLY_BYTES, Outcome, SCRIPT_QUEUE};
 use mesh::Received;
 use protocol::{Reply, Request, Spliced};
 use uring::Ring;
@@ -13,91 +16,110 @@ use crate::reactor::clients::accept;
 use crate::reactor::clients::limits::BATCH_MAX;
 use crate::reactor::clients::listeners::Listeners;
 use crate::reactor::core::Core;
-use crate::reactor::cores::envelope::{Entry, Envelope, ReplyEnd};
-use crate::reactor::cores::mesh::MeshMessage;
+use crate::reactor::cores::envelope::{Entry, Envelope, Repeat, ReplyEnd};
+use crate::reactor::cores::mesh::{LoanMessage, MeshMessage};
 use crate::reactor::cores::{borrow, rebalance};
 use crate::reactor::execute::{effects, jobs, scripts};
 use crate::reactor::fetch::waiters::Waiter;
 
-/// Messages handled per tick from each core. The rest stay in the queue.
-const MESSAGES_PER_TICK_MAX: usize = 64;
+/// The pause between two attempts to get the script lock. Its holder may need this CPU.
+const SCRIPT_LOCK_POLL: Duration = Duration::from_micros(20);
 
-/// Handles the messages that have arrived; once the time slice is spent, only one from each core. Returns true if more
-/// may be waiting.
-pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) -> bool {
-    if core.mesh.is_single_core() {
-        return false;
-    }
-    core.slice.restart();
-    while let Some((from, received)) = core.mesh.stash.pop_front() {
-        handle(core, ring, listeners, from, received);
-    }
-    let (mut more, mut next) = (false, core.mesh.first_sender());
-    while let Some(from) = next {
-        let mut left = MESSAGES_PER_TICK_MAX;
-        while left > 0
-            && let Some(received) = core.mesh.receive(from)
-        {
-            handle(core, ring, listeners, from, received);
-            left = if core.slice.is_spent() { 0 } else { left - 1 };
-        }
-        more |= left == 0;
-        next = core.mesh.next_sender(from);
+/// Runs every request up to the horizon, and handles the messages that precede them. Stops early at a loan's ticket,
+/// and then returns the horizon.
+fn drain<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, horizon: Option<u64>) -> Option<u64> {
+    let horizon = core.mesh.begin_drain(horizon);
+    while !core.mesh.is_halted
+        && let Some((from, message)) = core.mesh.next_message()
+    {
+        handle(core, ring, listeners, from, message);
     }
     if !core.mesh.executed.is_empty() {
         core.flush_journal();
         let mut executed = std::mem::take(&mut core.mesh.executed);
-        executed.drain(..).for_each(|(from, envelope)| core.mesh.reply(from, envelope));
+        executed.drain(..).for_each(|(from, envelope)| core.mesh.answer(from, MeshMessage::Envelope(envelope)));
         core.mesh.executed = executed;
     }
-    more
+    if core.mesh.is_halted {
+        return Some(horizon);
+    }
+    core.mesh.end_drain(horizon);
+    None
 }
 
-/// Handles loan messages and stashes the rest. Returns true once the shards are back.
-pub fn receive_while_lent(core: &mut Core) -> bool {
-    let mut next = core.mesh.first_sender();
-    while let Some(from) = next {
+/// Handles the messages that have arrived. Unless the core halts for a loan, requests that it has received from clients
+/// before this call may then run at once.
+pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) {
+    core.slice.restart();
+    // No further loan can be within an interrupted drain's horizon, so a core serves its clients between two loans.
+    let horizon = core.mesh.interrupted_horizon.take();
+    core.mesh.interrupted_horizon = drain(core, ring, listeners, horizon);
+}
+
+/// True if the next `receive` continues a drain, and so does not cover new input.
+#[inline]
+pub fn is_interrupted(core: &Core) -> bool {
+    core.mesh.interrupted_horizon.is_some()
+}
+
+/// Runs the requests that this core has sent to itself in this tick, and all that precede them.
+pub fn receive_own<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) {
+    drain(core, ring, listeners, None);
+}
+
+/// Handles loan messages and holds the rest, while this core waits for its own shards or for those of lenders.
+pub fn receive_loan_messages(core: &mut Core) {
+    for from in core.mesh.senders().iter() {
         while let Some(received) = core.mesh.receive(from) {
             match received {
-                Received::Control(MeshMessage::Loan(message)) => borrow::on_message(core, from, message),
-                received => core.mesh.stash.push_back((from, received)),
+                Received::Control(MeshMessage::Loan(message)) | Received::Answer(MeshMessage::Loan(message)) => {
+                    borrow::on_message(core, from, message);
+                }
+                received => core.mesh.hold(from, received),
             }
         }
-        next = core.mesh.next_sender(from);
     }
-    !core.cache.shards.is_lent()
 }
 
 fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: CoreId, message: Received<MeshMessage>) {
     match message {
         Received::Request(MeshMessage::Envelope(mut envelope)) => {
             execute(core, &mut envelope, from);
-            if core.cache.shards.observers.is_journaled() {
+            if from == core.id() {
+                on_returned(core, from, envelope);
+            } else if core.cache.shards.observers.is_journaled() {
                 // All cores share the journal's queue, so it is flushed once for all envelopes of a tick.
                 core.mesh.executed.push((from, envelope));
             } else {
-                core.mesh.reply(from, envelope);
+                core.mesh.answer(from, MeshMessage::Envelope(envelope));
             }
         }
-        Received::Answer(MeshMessage::Envelope(mut envelope)) => {
+        Received::Answer(MeshMessage::Envelope(envelope)) => {
             core.mesh.cold_requests += envelope.cold_count;
-            core.mesh.commands_per_slice =
-                core.mesh.cost.record(envelope.entries.len(), envelope.spent_ns, core.limits.slice_ns);
-            if !envelope.grants.is_empty() {
-                core.cache.store_copies(from, &mut envelope.grants);
-            }
-            deliver(core, &mut envelope);
-            core.mesh.recycle(envelope);
+            on_returned(core, from, envelope);
         }
-        Received::Request(_) | Received::Answer(_) => unreachable!("requests and replies travel in envelopes"),
+        Received::Request(MeshMessage::Loan(message @ LoanMessage::Ask(_)))
+        | Received::Answer(MeshMessage::Loan(message)) => borrow::on_message(core, from, message),
+        Received::Request(_) | Received::Answer(_) => unreachable!("only envelopes and shards are requested"),
         Received::Control(message) => handle_control(core, ring, listeners, from, message),
     }
+}
+
+/// Delivers the replies in an envelope that core `from` has executed.
+fn on_returned(core: &mut Core, from: CoreId, mut envelope: Box<Envelope>) {
+    core.mesh.commands_per_slice =
+        core.mesh.cost.record(envelope.entries.len(), envelope.spent_ns, core.limits.slice_ns);
+    if !envelope.grants.is_empty() {
+        core.cache.store_copies(from, &mut envelope.grants);
+    }
+    deliver(core, &mut envelope);
+    core.mesh.recycle(from, envelope);
 }
 
 fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: CoreId, message: MeshMessage) {
     match message {
         MeshMessage::Envelope(_) => unreachable!("an envelope is not a control message"),
-        MeshMessage::Task { token, task } => {
+        MeshMessage::Task { token, task, .. } => {
             core.refresh_stats(task.shows());
             let answer = task.run(&mut core.cache);
             core.flush_journal();
@@ -119,7 +141,7 @@ fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners,
         MeshMessage::LateReplies(mut envelope) => {
             core.mesh.cold_requests -= envelope.cold_count;
             deliver(core, &mut envelope);
-            core.mesh.recycle(envelope);
+            core.mesh.recycle(from, envelope);
         }
         MeshMessage::MonitorLines(lines) => {
             core.cache.receive_monitor_lines(&lines);
@@ -143,7 +165,8 @@ fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners,
 /// Executes the requests from core `from` in order. A request whose value must first be fetched from the SSD or an
 /// origin is queued, and its reply follows in a later envelope.
 fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
-    let Envelope { args, entries, attachments, replies, ends, grants, late, cold_count, spent_ns } = envelope;
+    let Envelope { args, entries, repeats, attachments, replies, ends, grants, late, cold_count, spent_ns, .. } =
+        envelope;
     *spent_ns = 0;
     let mut cold = Vec::new();
     let mut storage = std::mem::take(&mut core.envelope_args);
@@ -161,6 +184,7 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
         cache.begin_batch();
         let began_ns = cache.last_reading_ns();
         for entry in batch {
+            let cache = &mut *core.cache;
             let args_to = entry.args_to as usize;
             let request = Request::new(&list[std::mem::replace(&mut args_from, args_to)..args_to]);
             let caller = &entry.target.caller;
@@ -173,31 +197,30 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
             let mut attachment = None;
             let outcome = if entry.prepared.needs_attachment() | cache.scripts.awaits_lock() {
                 attachment = entry.prepared.needs_attachment().then(|| attachments.pop_front()).flatten();
-                execute_slow(cache, entry, attachment.as_mut(), request, &mut reply)
+                execute_slow(cache, core.sleep, entry, attachment.as_mut(), request, &mut reply)
             } else {
                 cache.execute_for(caller, &entry.prepared, request, &mut reply)
             };
             if !matches!(outcome, Outcome::Done) {
-                late.push(ends.len() as u32);
-                let mut waiter = Waiter::new(from, entry.target, &entry.prepared, request);
-                match outcome {
-                    Outcome::OnDisk { key, .. } => {
-                        // Later requests for this key have to queue after this one.
-                        cache.fetches.add_awaited(key);
-                        waiter.attachment = attachment.map(Box::new);
-                        cold.push((key, waiter));
-                    }
-                    Outcome::Deferred { flight, .. } => core.flight_waiters.push(flight, waiter),
-                    Outcome::Job(job) => core.forwarded_script = Some((waiter, job)),
-                    _ => unreachable!("a routed request is not routed again"),
-                }
-            } else if entry.prepared.wants_copy() {
-                cache.grant_copy(caller, &entry.prepared, request, grants);
+                let index = ends.len();
+                late.push(index as u32);
+                let repeated = repeats.iter().filter(|repeat| repeat.of == index).map(|repeat| repeat.target);
+                let waiters = [entry.target].into_iter().chain(repeated);
+                let waiters = waiters.map(|target| Waiter::new(from, target, &entry.prepared, request));
+                wait(core, outcome, waiters, attachment, &mut cold);
+            } else if entry.prepared.wants_copy() | (entry.repeat_count > 0) {
+                after_hot_read(
+                    cache,
+                    entry,
+                    request,
+                    &replies.bytes[ends.last().map_or(0, |end| end.bytes as usize)..],
+                    grants,
+                );
             }
             ends.push(ReplyEnd::of(replies));
         }
-        cache.end_batch();
-        *spent_ns += cache.last_reading_ns() - began_ns;
+        core.cache.end_batch();
+        *spent_ns += core.cache.last_reading_ns() - began_ns;
         core.charge_slice(began_ns);
         core.ticks.record_batch(batch.len());
     }
@@ -210,23 +233,69 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     effects::apply(core);
 }
 
+/// Queues a request that cannot be answered now, and its repeats. Those that wait for the SSD or a script go to `cold`.
+#[cold]
+fn wait(
+    core: &mut Core,
+    outcome: Outcome,
+    mut waiters: impl Iterator<Item = Waiter>,
+    mut attachment: Option<Attachment>,
+    cold: &mut Vec<(u64, Waiter)>,
+) {
+    match outcome {
+        Outcome::OnDisk { key, .. } => {
+            // Later requests for this key have to queue after this one.
+            core.cache.fetches.add_awaited(key);
+            for mut waiter in waiters {
+                waiter.attachment = attachment.take().map(Box::new);
+                cold.push((key, waiter));
+            }
+        }
+        Outcome::Deferred { flight, .. } => waiters.for_each(|waiter| core.flight_waiters.push(flight, waiter)),
+        Outcome::Job(job) => core.forwarded_script = waiters.next().map(|waiter| (waiter, job)),
+        _ => unreachable!("a routed request is not routed again"),
+    }
+}
+
+/// Counts the repeats of a read that has just run, and grants the copy that it has asked for.
+#[inline(never)]
+fn after_hot_read(cache: &mut Cache, entry: &Entry, request: Request<'_>, reply: &[u8], grants: &mut Grants) {
+    if entry.repeat_count > 0 {
+        cache.count_repeats(&entry.target.caller, &entry.prepared, request, reply, entry.repeat_count);
+    }
+    if entry.prepared.wants_copy() {
+        cache.grant_copy(&entry.target.caller, &entry.prepared, request, grants);
+    }
+}
+
 /// Executes a request that has an attachment, or queues one that follows a script which waits for the script lock.
 #[inline(never)]
 fn execute_slow(
     cache: &mut Cache,
+    sleep: fn(Duration),
     entry: &Entry,
     attachment: Option<&mut Attachment>,
     request: Request<'_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    match attachment.filter(|_| !cache.scripts.awaits_lock()) {
-        Some(attachment) => cache.execute_attached((&entry.target.caller, attachment), &entry.prepared, request, reply),
-        None => Outcome::OnDisk { key: SCRIPT_QUEUE, is_silent: false },
+    let Some(attachment) = attachment.filter(|_| !cache.scripts.awaits_lock()) else {
+        return Outcome::OnDisk { key: SCRIPT_QUEUE, is_silent: false };
+    };
+    loop {
+        let outcome = cache.execute_attached((&entry.target.caller, attachment), &entry.prepared, request, reply);
+        if !cache.must_await_script_lock() {
+            return outcome;
+        }
+        cache.scripts.retry_lock();
+        sleep(SCRIPT_LOCK_POLL);
     }
 }
 
 /// Delivers an envelope's replies to their connections.
 fn deliver(core: &mut Core, envelope: &mut Envelope) {
+    if !envelope.repeats.is_empty() {
+        deliver_repeats(core, envelope);
+    }
     let Envelope { entries, replies, ends, late, .. } = envelope;
     assert_eq!(ends.len(), entries.len(), "each request has a reply");
     if late.is_empty() && replies.splices.is_empty() {
@@ -237,6 +306,17 @@ fn deliver(core: &mut Core, envelope: &mut Envelope) {
         }
     } else {
         deliver_mixed(core, envelope);
+    }
+}
+
+/// Delivers a copy of a reply for each repeat of its request. Large values are shared.
+#[inline(never)]
+fn deliver_repeats(core: &mut Core, Envelope { repeats, replies, ends, late, .. }: &Envelope) {
+    for Repeat { target, of } in repeats.iter().filter(|repeat| late.binary_search(&(repeat.of as u32)).is_err()) {
+        let (from, to) = (of.checked_sub(1).map_or(ReplyEnd::default(), |before| ends[before]), ends[*of]);
+        let (base, splices) = (from.bytes as usize, &replies.splices[from.splices as usize..to.splices as usize]);
+        let splices = splices.iter().map(|spliced| Spliced { at: spliced.at - base, value: spliced.value.clone() });
+        core.deliver(target, &replies.bytes[base..to.bytes as usize], splices);
     }
 }
 

@@ -6,7 +6,7 @@
 //!   <--------------- Granted
 //!   (Quiesce -----------------------------------------------------> stop serving clients, finish what is in flight
 //!   <---------------------------------------------------- Quiescent   only if slot ownership will change)
-//!   Ask ----------------------------------------------------------> at the end of their tick
+//!   Ask, with a ticket; stops there ------------------------------> stop at that ticket
 //!   <----------------------------------------------- Lent(shards)    then they wait
 //!   runs the operations
 //!   Returned(shards) ---------------------------------------------> resume
@@ -18,7 +18,8 @@
 //! - A core has at most one loan. Conflicting requests are granted in arrival order.
 //! - A quiescing loan does not wait for a script that needs a loan itself. It sends `Resume`, and is requested again
 //!   once the script has ended.
-//! - A lender lends only at the end of a tick, so it serves a whole tick between two loans.
+//! - All cores of a loan have run the same batches: those before its ticket. If a lender is late, the others resume,
+//!   and the loan gets a new ticket once that lender has answered.
 //!
 //! Absent on purpose: the operations that run during a loan, which are in `borrow`.
 
@@ -29,7 +30,7 @@ use uring::Token;
 
 use crate::reactor::cores::mesh::{LoanMessage, Mesh, MeshMessage};
 
-/// How long a borrower keeps the shards that have arrived while it waits for the rest. The timeout doubles on each
+/// How long a borrower and the lenders that have answered wait for the other lenders. The timeout doubles on each
 /// retry; otherwise lenders that are busy in turns could keep the loan from ever starting.
 const GATHER_TIMEOUT_US: u64 = 1_000;
 /// How long a core that is quiescing (finishing everything in flight before a loan) waits for the SSD. No clients are
@@ -52,9 +53,12 @@ enum Stage {
     Withdrawing(CoreSet),
     /// The shards have been returned, but no other core may borrow them: a slow script will borrow them again.
     Kept(CoreSet),
-    /// Waiting for the shards of the cores in `missing`. The cores in `unasked` got their shards back after a timeout,
-    /// and have to be asked again.
-    Granted { cores: CoreSet, missing: CoreSet, unasked: CoreSet },
+    /// The lenders are asked at the end of this tick.
+    Due(CoreSet),
+    /// Waiting for the shards of the cores in `missing`.
+    Granted { cores: CoreSet, missing: CoreSet },
+    /// The cores in `missing` have not answered in time. Their shards are returned as they arrive.
+    Abandoned { cores: CoreSet, missing: CoreSet },
 }
 
 /// The operation that a loan is for.
@@ -130,6 +134,8 @@ pub struct Loans {
     pub withdrawals: u64,
     /// When this core last asked lenders for their shards.
     asked_us: u64,
+    /// This core has stopped at the ticket of its own loan.
+    is_gathering: bool,
     /// Retries of the current loan.
     attempts: u32,
     /// How often borrowed shards were returned early because other lenders took too long.
@@ -186,13 +192,26 @@ impl Loans {
             Stage::None => self.next_request().is_some(),
             Stage::Withdrawing(busy) => busy.is_empty(),
             Stage::Kept(_) => self.is_requested_for(Purpose::Script),
-            Stage::Requested(_) | Stage::Quiescing { .. } | Stage::Granted { .. } => false,
+            Stage::Due(_) => true,
+            Stage::Requested(_) | Stage::Quiescing { .. } | Stage::Granted { .. } | Stage::Abandoned { .. } => false,
         }
     }
 
     /// True from the request for a loan until its end.
     pub fn is_borrowing(&self) -> bool {
         self.has_requests() || self.stage != Stage::None
+    }
+
+    /// True from when this core has stopped for its own loan until the loan runs or is abandoned.
+    #[inline]
+    pub fn is_gathering(&self) -> bool {
+        self.is_gathering
+    }
+
+    /// True if this core has stopped for its own loan, and all shards have arrived.
+    #[inline]
+    pub fn has_gathered(&self) -> bool {
+        self.is_gathering && matches!(self.stage, Stage::Granted { missing, .. } if missing.is_empty())
     }
 
     /// True while another core has our shards.
@@ -211,7 +230,7 @@ impl Loans {
     #[inline]
     pub fn is_quiesced(&self) -> bool {
         let has_confirmed = self.quiesced_for.is_some() && self.owes_quiescent_to.is_none();
-        has_confirmed || (self.must_quiesce && matches!(self.stage, Stage::Granted { .. }))
+        has_confirmed || (self.must_quiesce && matches!(self.stage, Stage::Due(_) | Stage::Granted { .. }))
     }
 
     /// True if this core takes no part in any loan. For the simulator.
@@ -226,10 +245,14 @@ impl Loans {
     /// The longest that the core may sleep while it waits for its loan. `None` if a message will wake it.
     pub fn sleep_us_max(&self) -> Option<u64> {
         match self.stage {
-            Stage::Granted { .. } => Some(self.gather_timeout_us()),
             Stage::Quiescing { .. } => Some(BLOCKED_POLL_US),
             Stage::None => self.has_requests().then_some(BLOCKED_POLL_US),
-            Stage::Requested(_) | Stage::Withdrawing(_) | Stage::Kept(_) => None,
+            Stage::Requested(_)
+            | Stage::Withdrawing(_)
+            | Stage::Kept(_)
+            | Stage::Due(_)
+            | Stage::Granted { .. }
+            | Stage::Abandoned { .. } => None,
         }
     }
 
@@ -250,21 +273,29 @@ impl Loans {
                 let &LoanRequest { cores, must_quiesce, .. } = self.next_request()?;
                 (self.must_quiesce, self.stage) = (must_quiesce, Stage::Requested(cores));
                 self.send_to_granter(mesh, LoanMessage::Request(cores), now_us);
-                // On a single core, an uncontended loan is complete at once.
-                let is_complete = matches!(self.stage, Stage::Granted { missing, .. } if missing.is_empty());
-                return is_complete.then_some(cores);
+                // The granting core may have granted its own loan.
+                if self.stage == Stage::Due(cores) {
+                    return self.ask(mesh, cores, now_us);
+                }
             }
-            Stage::Granted { cores, missing, .. } if missing.is_empty() => return Some(cores),
-            Stage::Granted { cores, missing, unasked } => self.wait_for_slow(mesh, cores, missing, unasked, now_us),
-            Stage::Quiescing { cores, busy } if busy.is_empty() && is_quiescent => self.ask(mesh, cores, now_us),
+            Stage::Due(cores) => return self.ask(mesh, cores, now_us),
+            Stage::Granted { cores, .. } if self.has_gathered() => return Some(cores),
+            Stage::Quiescing { cores, busy } if busy.is_empty() && is_quiescent => {
+                return self.ask(mesh, cores, now_us);
+            }
             Stage::Quiescing { cores, busy } if self.is_quiescing_blocked => {
                 cores.without(mesh.id()).iter().for_each(|it| mesh.control(it, MeshMessage::Loan(LoanMessage::Resume)));
                 self.withdrawals += 1;
                 self.stage = Stage::Withdrawing(busy);
             }
-            Stage::Kept(cores) if self.is_requested_for(Purpose::Script) => self.ask(mesh, cores, now_us),
+            Stage::Kept(cores) if self.is_requested_for(Purpose::Script) => return self.ask(mesh, cores, now_us),
             Stage::Withdrawing(busy) if busy.is_empty() => self.end(mesh, CoreSet::default(), false, now_us),
-            Stage::Requested(_) | Stage::Quiescing { .. } | Stage::Withdrawing(_) | Stage::Kept(_) => {}
+            Stage::Requested(_)
+            | Stage::Quiescing { .. }
+            | Stage::Withdrawing(_)
+            | Stage::Kept(_)
+            | Stage::Granted { .. }
+            | Stage::Abandoned { .. } => {}
         }
         None
     }
@@ -273,7 +304,7 @@ impl Loans {
     /// them yet, because its loan could wait for cores that are themselves waiting for our slow script.
     pub(super) fn end(&mut self, mesh: &mut Mesh, cores: CoreSet, keeps_grant: bool, now_us: u64) {
         mesh.is_quiescing = false;
-        self.attempts = 0;
+        (self.attempts, self.is_gathering) = (0, false);
         if keeps_grant {
             self.stage = Stage::Kept(cores);
         } else {
@@ -283,23 +314,18 @@ impl Loans {
     }
 
     /// Gives back the shards that have arrived if other lenders take too long, so that one busy core does not stall the
-    /// rest. They are asked for again once the slow lenders' shards have arrived.
-    fn wait_for_slow(&mut self, mesh: &mut Mesh, cores: CoreSet, missing: CoreSet, unasked: CoreSet, now_us: u64) {
-        let is_late = now_us - self.asked_us >= self.gather_timeout_us();
-        if unasked.contains_all(missing) {
-            self.asked_us = now_us;
-            unasked.iter().for_each(|lender| mesh.control(lender, MeshMessage::Loan(LoanMessage::Ask)));
-            self.stage = Stage::Granted { cores, missing, unasked: CoreSet::default() };
-        } else if is_late && !self.borrowed.is_empty() && !self.must_quiesce {
-            let (mut missing, mut unasked) = (missing, unasked);
-            for (lender, shards) in std::mem::take(&mut self.borrowed) {
-                mesh.control(lender, MeshMessage::Loan(LoanMessage::Returned(shards)));
-                (missing, unasked) = (missing.with(lender), unasked.with(lender));
-            }
-            self.retries += 1;
-            self.attempts += 1;
-            self.stage = Stage::Granted { cores, missing, unasked };
+    /// rest.
+    pub(in crate::reactor) fn abandon_if_late(&mut self, mesh: &mut Mesh, now_us: u64) {
+        let Stage::Granted { cores, missing } = self.stage else { return };
+        if missing.is_empty() || self.must_quiesce || now_us - self.asked_us < self.gather_timeout_us() {
+            return;
         }
+        for (lender, shards) in std::mem::take(&mut self.borrowed) {
+            mesh.control(lender, MeshMessage::Loan(LoanMessage::Returned(shards)));
+        }
+        self.retries += 1;
+        self.attempts += 1;
+        (self.stage, self.is_gathering) = (Stage::Abandoned { cores, missing }, false);
     }
 
     /// Handles a loan message. If the message is `Returned`, the result is this core's own shards.
@@ -337,18 +363,12 @@ impl Loans {
                 }
                 self.stop_quiescing_for(mesh, from);
             }
-            LoanMessage::Ask => {
-                // `lent_to` may still be set: the previous borrower's `Returned` can arrive after this `Ask`, because
-                // its `Ended` went through a different queue.
-                assert!(self.asked_by.is_none(), "active loans have no core in common");
-                self.asked_by = Some(from);
+            LoanMessage::Ask(_) => {
+                mesh.is_halted = true;
+                self.is_gathering = from == mesh.id();
+                self.asked_by = (!self.is_gathering).then_some(from);
             }
-            LoanMessage::Lent(shards) => {
-                self.activity += 1;
-                let Stage::Granted { missing, .. } = &mut self.stage else { unreachable!("Lent answers Ask") };
-                *missing = missing.without(from);
-                self.borrowed.push((from, shards));
-            }
+            LoanMessage::Lent(shards) => self.on_lent(mesh, from, shards),
             LoanMessage::Returned(shards) => {
                 assert_eq!(self.lent_to.take(), Some(from), "shards are returned by their borrower");
                 self.stop_quiescing_for(mesh, from);
@@ -356,6 +376,24 @@ impl Loans {
             }
         }
         None
+    }
+
+    fn on_lent(&mut self, mesh: &mut Mesh, lender: CoreId, shards: Box<Shards>) {
+        self.activity += 1;
+        match &mut self.stage {
+            Stage::Granted { missing, .. } => {
+                *missing = missing.without(lender);
+                self.borrowed.push((lender, shards));
+            }
+            Stage::Abandoned { cores, missing } => {
+                mesh.control(lender, MeshMessage::Loan(LoanMessage::Returned(shards)));
+                *missing = missing.without(lender);
+                if missing.is_empty() {
+                    self.stage = Stage::Due(*cores);
+                }
+            }
+            _ => unreachable!("Lent answers Ask"),
+        }
     }
 
     fn stop_quiescing_for(&mut self, mesh: &mut Mesh, borrower: CoreId) {
@@ -393,7 +431,8 @@ impl Loans {
     fn on_granted(&mut self, mesh: &mut Mesh, now_us: u64) {
         let Stage::Requested(cores) = self.stage else { unreachable!("Granted answers Request") };
         if !self.must_quiesce {
-            return self.ask(mesh, cores, now_us);
+            self.stage = Stage::Due(cores);
+            return;
         }
         let busy = cores.without(mesh.id());
         (mesh.is_quiescing, self.quiesced_us) = (true, now_us);
@@ -401,12 +440,16 @@ impl Loans {
         busy.iter().for_each(|lender| mesh.control(lender, MeshMessage::Loan(LoanMessage::Quiesce)));
     }
 
-    /// Asks all lenders for their shards.
-    fn ask(&mut self, mesh: &mut Mesh, cores: CoreSet, now_us: u64) {
+    /// Asks all lenders for their shards. Returns `cores` if there is no lender, so that the loan can run at once.
+    fn ask(&mut self, mesh: &mut Mesh, cores: CoreSet, now_us: u64) -> Option<CoreSet> {
         let missing = cores.without(mesh.id());
         self.asked_us = now_us;
-        self.stage = Stage::Granted { cores, missing, unasked: CoreSet::default() };
-        missing.iter().for_each(|lender| mesh.control(lender, MeshMessage::Loan(LoanMessage::Ask)));
+        self.stage = Stage::Granted { cores, missing };
+        if missing.is_empty() {
+            return Some(cores);
+        }
+        mesh.ask_for_shards(cores.with(mesh.id()));
+        None
     }
 
     fn send_to_granter(&mut self, mesh: &mut Mesh, message: LoanMessage, now_us: u64) {

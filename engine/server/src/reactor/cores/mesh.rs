@@ -1,15 +1,15 @@
 //! A core's end of the mesh: the queues to and from every other core.
 //!
 //! ```text
-//! forward -> one open envelope per core --flush, using a credit--> that core's queue
+//! forward -> the open batch: an envelope per core, this one included --seal, with one ticket--> the cores' queues
 //! control -> that core's queue, or the outbox while the queue is full
 //! publish -> wakes sleeping receivers, through an operation on our own ring
 //! ```
 //!
 //! Invariants
 //! - Requests to a core arrive in the order in which they were forwarded.
-//! - An envelope needs a flow-control credit to be sent. While full ones wait for a credit, a client that adds to
-//!   them is not served again until it has its replies. Other clients are not affected.
+//! - A batch is sealed between two commands, and is sent whole, also to a core that has no credit left. A client that
+//!   adds a request for such a core is not served again until it has its replies. Other clients are not affected.
 //! - The work of a tick grows with the cores that it has dealings with, not with the number of cores.
 //!
 //! Absent on purpose: handling the messages, which `exchange` does.
@@ -20,18 +20,23 @@ use std::sync::Arc;
 use cache::{
     Attachment, Cache, CoreId, CoreSet, CoreTask, Prepared, Published, QueuedInvalidation, Shards, TaskResult,
 };
-use mesh::{MeshFacts, Port, Received};
+use mesh::{MeshFacts, Port, Received, TicketCell};
 use protocol::Arg;
 use uring::{Op, Ring, RingHandle, Socket, Token};
 
 use crate::connection::replies::{Encoded, ReplyTarget};
 use crate::pace::cost::MeanCost;
 use crate::reactor::cores::envelope::{COMMANDS_MAX, Envelope};
+use crate::reactor::cores::inbound::{Inbound, Message};
 use crate::reactor::cores::loads::Loads;
 use crate::reactor::cores::pool::Pool;
+use crate::reactor::cores::repeats::RecentReads;
 
 /// The token of a task whose answer is discarded. No connection has it.
 const DISCARD: Token = Token { slot: u32::MAX - 1, generation: 0 };
+
+/// A core is congested once it has this many full envelopes to run. Each takes about a time slice.
+const FULL_ENVELOPES_MAX: u32 = 2;
 
 /// A message between cores.
 #[expect(missing_debug_implementations, reason = "shards cannot be printed")]
@@ -44,6 +49,8 @@ pub enum MeshMessage {
         token: Token,
         /// What to compute.
         task: CoreTask,
+        /// The highest ticket when it was sent.
+        after: u64,
     },
     /// The result of a `Task`.
     TaskResult {
@@ -81,8 +88,8 @@ pub enum LoanMessage {
     Request(CoreSet),
     /// From the granting core: no other loan involves these cores now.
     Granted,
-    /// To a lender: send your shards.
-    Ask,
+    /// To all cores of the loan, as a batch: stop at this ticket, and send your shards.
+    Ask(Arc<TicketCell>),
     /// To a lender: finish what is in flight, start nothing new, then reply `Quiescent`.
     Quiesce,
     /// To a lender: the loan that sent `Quiesce` is withdrawn. Reply `Quiescent` now, if that is still due.
@@ -104,12 +111,24 @@ pub struct Mesh {
     port: Option<Port<MeshMessage>>,
     /// For each core, the envelope that collects this tick's requests to it.
     open: Vec<Option<Box<Envelope>>>,
-    /// For each core, the full envelopes that wait for a credit. They precede the open one.
-    waiting: Vec<VecDeque<Box<Envelope>>>,
-    /// The bytes of all envelopes in `waiting`.
-    waiting_bytes: usize,
-    /// The cores that have an entry in `open` or `waiting`.
+    /// The full envelopes of the open batch. They precede the open ones.
+    full: Vec<(CoreId, Box<Envelope>)>,
+    /// For each core, the full envelopes that have not come back.
+    full_counts: Vec<u32>,
+    /// The bytes of the envelopes that were sent without a credit, and have not come back.
+    charged_bytes: usize,
+    /// The cores that have an entry in `open`.
     open_cores: CoreSet,
+    /// Ticket cells that no message refers to.
+    spare_cells: Vec<Arc<TicketCell>>,
+    /// The ticket of the last batch.
+    last_ticket: u64,
+    /// Advances whenever this core has passed all its own batches.
+    round: u64,
+    inbound: Inbound,
+    recent_reads: RecentReads,
+    /// The horizon of a drain that a loan has interrupted.
+    pub(super) interrupted_horizon: Option<u64>,
     pool: Pool,
     /// For each core, this tick's replies to requests whose envelope has already been returned.
     late: Vec<Option<Box<Envelope>>>,
@@ -119,8 +138,6 @@ pub struct Mesh {
     unsent_cores: CoreSet,
     /// Executed envelopes that wait for the journal to be flushed.
     pub(super) executed: Vec<(CoreId, Box<Envelope>)>,
-    /// Messages that arrived while our shards were lent. They are handled once the shards are back.
-    pub(super) stash: VecDeque<(CoreId, Received<MeshMessage>)>,
     /// Tasks that other cores have not answered yet.
     pub(super) unanswered: usize,
     /// Forwarded requests that are waiting for another core's SSD read.
@@ -131,7 +148,11 @@ pub struct Mesh {
     pub is_quiescing: bool,
     /// A shutdown's final snapshot has started, so no clients are served.
     pub is_frozen: bool,
-    /// How often an envelope had to wait for a flow-control credit.
+    /// This core has reached the ticket of a loan, so no clients are served in the rest of the tick.
+    pub is_halted: bool,
+    /// Called between the steps of sealing and draining, so that the simulator can pause the core there.
+    pub pause: Option<fn()>,
+    /// How often an envelope was sent without a flow-control credit.
     pub credit_shortages: u64,
     /// Requests in the envelopes sent so far.
     pub forwarded_requests: u64,
@@ -161,15 +182,23 @@ impl Mesh {
             id: CoreId(port.id().0),
             port: (count > 1).then_some(port),
             open: (0..count).map(|_| None).collect(),
-            waiting: (0..count).map(|_| VecDeque::new()).collect(),
-            waiting_bytes: 0,
+            full: Vec::new(),
+            full_counts: vec![0; count],
+            charged_bytes: 0,
+            spare_cells: Vec::new(),
+            last_ticket: 0,
+            round: 1,
+            inbound: Inbound::new(count),
+            recent_reads: RecentReads::default(),
+            interrupted_horizon: None,
+            is_halted: false,
+            pause: None,
             open_cores: CoreSet::default(),
             pool: Pool::default(),
             late: (0..count).map(|_| None).collect(),
             outbox: (0..count).map(|_| VecDeque::new()).collect(),
             unsent_cores: CoreSet::default(),
             executed: Vec::new(),
-            stash: VecDeque::new(),
             unanswered: 0,
             cold_requests: 0,
             deferred: Vec::new(),
@@ -202,43 +231,116 @@ impl Mesh {
         self.port.is_none()
     }
 
-    /// The first core that may have sent a message.
+    /// The cores that may have sent a message.
     #[inline]
-    pub fn first_sender(&mut self) -> Option<CoreId> {
-        self.port.as_mut()?.first_sender().map(|core| CoreId(core.0))
+    pub(super) fn senders(&mut self) -> CoreSet {
+        let Some(port) = &mut self.port else { return CoreSet::default() };
+        let senders = std::iter::successors(port.first_sender(), |after| port.next_sender(*after));
+        senders.fold(CoreSet::default(), |cores, core| cores.with(CoreId(core.0)))
     }
 
-    /// The next core after `after` that may have sent a message.
+    /// The highest ticket that any core has drawn.
     #[inline]
-    pub fn next_sender(&self, after: CoreId) -> Option<CoreId> {
-        self.port.as_ref()?.next_sender(mesh::CoreId(after.0)).map(|core| CoreId(core.0))
+    fn horizon(&self) -> u64 {
+        self.port.as_ref().map_or(0, |port| port.tickets().horizon())
     }
 
-    /// Adds a request to the envelope for `core`. Returns false if that core is congested: full envelopes are waiting
-    /// for it.
+    /// Begins a drain up to `horizon`, or else up to the current one, and returns that.
     #[inline]
-    pub fn forward<'a>(
+    pub(super) fn begin_drain(&mut self, horizon: Option<u64>) -> u64 {
+        self.seal();
+        let horizon = horizon.unwrap_or_else(|| self.horizon());
+        self.pause();
+        let senders = self.senders();
+        self.inbound.begin_drain(horizon, senders);
+        horizon
+    }
+
+    /// The next message of the drain.
+    #[inline]
+    pub(super) fn next_message(&mut self) -> Option<(CoreId, Message)> {
+        self.pause();
+        self.inbound.next(self.port.as_mut()?)
+    }
+
+    /// Ends a drain that has run every batch up to `horizon`.
+    #[inline]
+    pub(super) fn end_drain(&mut self, horizon: u64) {
+        self.round += u64::from(self.last_ticket <= horizon);
+    }
+
+    /// A number that changes once this core has passed all the requests that it has forwarded so far. Until then, later
+    /// requests of their connections cannot run at once.
+    #[inline]
+    pub fn round(&self) -> u64 {
+        self.round
+    }
+
+    /// Keeps a message for a later drain.
+    pub(super) fn hold(&mut self, from: CoreId, message: Message) {
+        self.inbound.hold(from, message);
+    }
+
+    /// True if messages wait for the next drain.
+    #[inline]
+    pub fn holds_messages(&self) -> bool {
+        !self.inbound.is_empty()
+    }
+
+    /// True if this core has sent itself a message that it has not handled.
+    #[inline]
+    pub fn has_own_messages(&self) -> bool {
+        self.inbound.holds(self.id)
+    }
+
+    #[inline]
+    fn pause(&self) {
+        if let Some(pause) = self.pause {
+            pause();
+        }
+    }
+
+    /// Adds a request to the open batch, for `core`, which may be this one. Returns false if that core is congested.
+    #[inline]
+    pub fn forward(
         &mut self,
+        cache: &Cache,
         core: CoreId,
         target: ReplyTarget,
         prepared: Prepared,
-        args: impl Iterator<Item = Arg<'a>>,
+        args: &[Arg<'_>],
     ) -> bool {
         let commands_max = self.envelope_commands_max.min(self.commands_per_slice);
+        let read_hash = prepared.plain_read_hash();
+        let earlier = read_hash.and_then(|hash| self.recent_reads.find(hash));
         let envelope = self.open_envelope(core);
-        envelope.push(target, prepared, args);
-        if envelope.is_full(commands_max) {
-            return self.send_full(core);
+        if !earlier.is_some_and(|earlier| envelope.repeat(cache, earlier, target, &prepared, args)) {
+            let index = envelope.entries.len();
+            envelope.push(target, prepared, args.iter().copied());
+            let is_full = envelope.is_full(commands_max);
+            match read_hash {
+                Some(hash) => self.recent_reads.add(hash, index),
+                None => self.recent_reads.forget(prepared.only_key_hash()),
+            }
+            if is_full {
+                self.close_full(core);
+            }
         }
-        self.waiting_bytes == 0 || self.waiting[core.index()].is_empty()
+        self.full_counts[core.index()] < FULL_ENVELOPES_MAX && (self.charged_bytes == 0 || self.has_credit(core))
     }
 
-    /// Closes the open envelope even if it cannot be sent yet, since the other core runs each envelope to its end.
-    fn send_full(&mut self, core: CoreId) -> bool {
-        let envelope = self.open[core.index()].take().expect("the core has an open envelope");
-        self.waiting_bytes += envelope.held_bytes();
-        self.waiting[core.index()].push_back(envelope);
-        self.send_open(core)
+    /// Closes the open envelope for `core`, since that core runs each envelope to its end.
+    fn close_full(&mut self, core: CoreId) {
+        let mut envelope = self.open[core.index()].take().expect("the core has an open envelope");
+        self.open_cores = self.open_cores.without(core);
+        envelope.was_full = true;
+        self.recent_reads.forget(None);
+        self.full_counts[core.index()] += 1;
+        self.full.push((core, envelope));
+    }
+
+    fn has_credit(&self, core: CoreId) -> bool {
+        core == self.id || self.port.as_ref().is_none_or(|port| port.credits(mesh::CoreId(core.0)) > 0)
     }
 
     /// Adds the attachment of the request that is forwarded to `core` next.
@@ -257,31 +359,77 @@ impl Mesh {
     /// True while no client may be served.
     #[inline]
     pub fn is_stopped(&self) -> bool {
-        self.is_quiescing | self.is_frozen
+        self.is_quiescing | self.is_frozen | self.is_halted
     }
 
-    /// Sends the waiting envelopes for `core`, then the open one. Returns false if flow-control credits ran out.
-    fn send_open(&mut self, core: CoreId) -> bool {
-        let (port, to) = (self.port.as_mut().expect("only other cores get envelopes"), mesh::CoreId(core.0));
-        let (waiting, open) = (&mut self.waiting[core.index()], &mut self.open[core.index()]);
-        while !waiting.is_empty() || open.is_some() {
-            if port.credits(to) == 0 {
-                self.credit_shortages += 1;
-                return false;
-            }
-            let full = waiting.pop_front().inspect(|envelope| self.waiting_bytes -= envelope.held_bytes());
-            let envelope = full.or_else(|| open.take()).expect("an envelope is left");
-            self.forwarded_requests += envelope.entries.len() as u64;
-            assert!(port.request(to, MeshMessage::Envelope(envelope)).is_ok(), "a credit was available");
+    /// Sends the open batch before the tick ends, if an envelope is full. Call between two commands.
+    #[inline]
+    pub fn seal_if_full(&mut self) {
+        if !self.full.is_empty() {
+            self.send_batch();
         }
-        self.open_cores = self.open_cores.without(core);
-        true
     }
 
-    /// Sends the open envelopes, late replies and queued control messages, as far as credits and queues allow.
+    /// Sends the open batch.
+    #[inline]
+    fn seal(&mut self) {
+        if !self.open_cores.is_empty() || !self.full.is_empty() {
+            self.send_batch();
+        }
+    }
+
+    fn send_batch(&mut self) {
+        self.recent_reads.forget(None);
+        let cell = self.spare_cells.pop().unwrap_or_default();
+        let mut full = std::mem::take(&mut self.full);
+        full.drain(..).for_each(|(core, envelope)| self.send_envelope(core, envelope, &cell));
+        self.full = full;
+        for core in std::mem::take(&mut self.open_cores).iter() {
+            let envelope = self.open[core.index()].take().expect("the core has an open envelope");
+            self.send_envelope(core, envelope, &cell);
+        }
+        self.last_ticket = self.draw_ticket(&cell);
+    }
+
+    fn send_envelope(&mut self, core: CoreId, mut envelope: Box<Envelope>, cell: &Arc<TicketCell>) {
+        if !self.has_credit(core) {
+            self.credit_shortages += 1;
+            envelope.charged_bytes = envelope.held_bytes();
+            self.charged_bytes += envelope.charged_bytes;
+        }
+        self.forwarded_requests +=
+            if core == self.id { 0 } else { (envelope.entries.len() + envelope.repeats.len()) as u64 };
+        envelope.ticket = Some(Arc::clone(cell));
+        self.request(core, MeshMessage::Envelope(envelope));
+    }
+
+    fn request(&mut self, core: CoreId, message: MeshMessage) {
+        match &mut self.port {
+            Some(port) if core != self.id => port.overdraw(mesh::CoreId(core.0), message),
+            _ => self.inbound.hold(core, Received::Request(message)),
+        }
+        self.pause();
+    }
+
+    fn draw_ticket(&self, cell: &TicketCell) -> u64 {
+        cell.seal();
+        self.pause();
+        let port = self.port.as_ref().expect("only a server with several cores has batches");
+        cell.ticket(port.tickets()).expect("the batch is sealed")
+    }
+
+    /// Asks `cores`, which include this one, to stop for a loan after all requests that this core has forwarded.
+    pub(super) fn ask_for_shards(&mut self, cores: CoreSet) {
+        self.seal();
+        let cell = Arc::default();
+        cores.iter().for_each(|core| self.request(core, MeshMessage::Loan(LoanMessage::Ask(Arc::clone(&cell)))));
+        self.draw_ticket(&cell);
+    }
+
+    /// Sends the open batch, and as many late replies and control messages as the queues take.
     #[inline]
     pub fn flush(&mut self) {
-        self.open_cores.iter().for_each(|core| _ = self.send_open(core));
+        self.seal();
         for core in self.unsent_cores.iter() {
             self.outbox[core.index()].extend(self.late[core.index()].take().map(MeshMessage::LateReplies));
             self.flush_outbox(core);
@@ -314,7 +462,7 @@ impl Mesh {
     /// Sends a task to another core. Its answer will carry `token`.
     pub fn ask(&mut self, core: CoreId, token: Token, task: CoreTask) {
         self.unanswered += 1;
-        self.control(core, MeshMessage::Task { token, task });
+        self.control(core, MeshMessage::Task { token, task, after: self.horizon() });
     }
 
     /// Runs a task on each of `cores` and discards the answers. This is postponed while shards are about to move:
@@ -343,10 +491,10 @@ impl Mesh {
         }
     }
 
-    /// Returns an executed envelope to its sender.
-    pub fn reply(&mut self, core: CoreId, envelope: Box<Envelope>) {
-        let port = self.port.as_mut().expect("the envelope came from another core");
-        port.answer(mesh::CoreId(core.0), MeshMessage::Envelope(envelope));
+    /// Answers a request from another core: returns its envelope, or lends it the shards.
+    pub fn answer(&mut self, core: CoreId, message: MeshMessage) {
+        let port = self.port.as_mut().expect("the request came from another core");
+        port.answer(mesh::CoreId(core.0), message);
     }
 
     /// Queues a reply for a client of `core` whose request's envelope has already been returned.
@@ -364,20 +512,28 @@ impl Mesh {
         self.late[core.index()].get_or_insert_with(|| self.pool.take())
     }
 
-    /// Takes the next message from `core`.
-    #[inline]
-    pub fn receive(&mut self, core: CoreId) -> Option<Received<MeshMessage>> {
+    /// Takes the next message from the queue of `core`, outside a drain.
+    pub(super) fn receive(&mut self, core: CoreId) -> Option<Message> {
         self.port.as_mut()?.receive(mesh::CoreId(core.0))
     }
 
-    /// Keeps a delivered envelope for reuse.
-    pub fn recycle(&mut self, envelope: Box<Envelope>) {
+    /// Keeps a delivered envelope from `core` for reuse.
+    pub fn recycle(&mut self, core: CoreId, mut envelope: Box<Envelope>) {
+        self.charged_bytes -= std::mem::take(&mut envelope.charged_bytes);
+        self.full_counts[core.index()] -= u32::from(std::mem::take(&mut envelope.was_full));
+        if let Some(mut cell) = envelope.ticket.take()
+            && let Some(unshared) = Arc::get_mut(&mut cell)
+        {
+            *unshared = TicketCell::default();
+            self.spare_cells.push(cell);
+        }
         self.pool.put(envelope);
     }
 
     /// Frees the pooled envelopes that were not used since the last call.
     pub fn shrink_pool(&mut self) {
         self.pool.shrink();
+        self.spare_cells.truncate(mesh::REQUESTS_MAX);
     }
 
     /// Queues a wake-up on `ring` for each sleeping core that was sent a message. Returns true if it queued any.
@@ -419,10 +575,10 @@ impl Mesh {
         }
     }
 
-    /// Bytes allocated by open, waiting and pooled envelopes.
+    /// Bytes allocated by open and pooled envelopes, and by those that were sent without a credit.
     pub fn held_bytes(&self) -> usize {
         let open = self.open_cores.iter().flat_map(|core| &self.open[core.index()]).map(|open| open.held_bytes());
-        open.sum::<usize>() + self.waiting_bytes + self.pool.held_bytes()
+        open.sum::<usize>() + self.charged_bytes + self.pool.held_bytes()
     }
 
     /// The port's counters.
@@ -436,11 +592,13 @@ impl Mesh {
         self.unanswered > 0
             || self.cold_requests > 0
             || !self.open_cores.is_empty()
+            || !self.full.is_empty()
+            || self.has_own_messages()
             || !self.port.as_ref().is_none_or(is_settled)
     }
 
     /// True if no request or task awaits an answer, and no message is waiting to be sent or handled.
     pub fn is_quiescent(&self) -> bool {
-        !self.awaits_replies() && self.unsent_cores.is_empty() && self.stash.is_empty()
+        !self.awaits_replies() && self.unsent_cores.is_empty() && self.inbound.is_empty()
     }
 }

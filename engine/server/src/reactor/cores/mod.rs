@@ -3,8 +3,10 @@
 pub(super) mod borrow;
 pub mod envelope;
 pub(super) mod exchange;
+mod inbound;
 pub mod loads;
 pub mod loans;
 pub mod mesh;
 mod pool;
 pub mod rebalance;
+mod repeats;

@@ -169,7 +169,10 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
     }
     let reply_bytes_max = core.reply_bytes_max();
     let Some(connection) = core.connections.at(index) else { return };
+    // A request for this core's keys cannot run before an earlier one has its place in the order of all cores.
+    core.cache.forwards_all = connection.in_flight.round == core.mesh.round() && !prepared.is_barrier();
     let outcome = execute_on(&mut core.cache, connection, reply_bytes_max, prepared, request);
+    core.cache.forwards_all = false;
     match outcome {
         Outcome::Done if connection.replies.tail().bytes.len() > core.buffers.room.checked_bytes => {
             pause_if_unread(core, index)
@@ -238,6 +241,7 @@ pub fn forward_to_core(
         attach(core, index, &prepared, request, to);
     }
     core.forward(to, target, prepared, request.args());
+    core.mesh.seal_if_full();
 }
 
 /// Replies to a read of a hot key from this core's copy, if that is possible.

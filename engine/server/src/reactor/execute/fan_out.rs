@@ -1,10 +1,8 @@
 //! Splits a multi-key request into one request per key, each executed by the core or node that owns the key.
 //!
-//! Parts with local keys run at once, prefetched so that their CPU cache misses overlap. The others travel in this
-//! tick's envelopes. Either each part has its own position in the reply order, or all share one position that sums
-//! their integer replies.
-//!
-//! Absent on purpose: atomicity. MGET and similar commands do not guarantee it across keys.
+//! All parts travel in the open batch, those for this core too, so the request is atomic. Without `strict-order`, local
+//! parts run at once instead. Either each part has its own position in the reply order, or all share one position that
+//! sums their integer replies.
 
 use cache::{CoreId, FanOut, Outcome, Prepared, ReplyMerge};
 use protocol::{Arg, Reply, Request};
@@ -63,6 +61,7 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
     let mut part = Vec::with_capacity(plan.first + 1);
     part.extend_from_slice(&request.args()[..plan.first]);
     let mut parts = Vec::with_capacity(BATCH_MAX);
+    let is_atomic = core.cache.is_strictly_ordered();
     for keys in keys.chunks(BATCH_MAX) {
         prepare(core, index, prepared, keys, &mut parts);
         for (key, (owner, prepared)) in keys.iter().zip(&parts) {
@@ -77,6 +76,8 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
                     (false, Some(_)) => ForwardedRequest::resp(Request::new(&args)),
                 };
                 forward::send(core, to, Recipient::Client(target), &request);
+            } else if is_atomic {
+                forward_part(core, core.cache.owner_of(prepared), prepared.for_owner(), &part, destination);
             } else if *owner == core.id() {
                 run_local(core, prepared, Request::new(&part), destination);
             } else {
@@ -84,6 +85,7 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
             }
         }
     }
+    core.mesh.seal_if_full();
     let Some(connection) = core.connections.at(index) else { return };
     if let (ReplyMerge::Concatenation(end), false) = (plan.merge, plan.is_silent) {
         connection.replies.tail().bytes.extend_from_slice(end);

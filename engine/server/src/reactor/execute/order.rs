@@ -1,7 +1,8 @@
 //! Decides whether a request must wait for the earlier requests of its connection.
 //!
-//! Most requests need not: those for the same key go to the same core, in order. A script that may access any key runs
-//! after all earlier requests and before all later ones. That takes no waiting as long as they all go to one core.
+//! Most requests need not: they follow the earlier ones in the open batch. One that only this core can run, such as a
+//! transaction on its keys, waits for them. A script that may access any key runs after all earlier requests and before
+//! all later ones. That takes no waiting as long as they all go to one core.
 
 use cache::Prepared;
 use protocol::Request;
@@ -31,10 +32,15 @@ pub fn must_wait(core: &mut Core, index: u32, prepared: &Prepared, request: Requ
     if prepared.is_barrier() && (cache.has_tiers() || cache.cluster.is_rerouting()) {
         return true;
     }
+    if in_flight.round == core.mesh.round() && prepared.is_barrier() && cache.may_run_here(client, prepared, request) {
+        return true;
+    }
     // A command that spans cores runs after all earlier requests, also if it shares a loan.
     let is_ordered = in_flight.has_script || cache.is_sharing_loan() || cache.must_follow_all(prepared, request);
     in_flight.has_conflict = is_ordered
         && !cache.is_session_only(client, prepared)
-        && !in_flight.only_core.is_some_and(|to| cache.is_routed_to(client, prepared, request, to));
+        && !in_flight
+            .only_core
+            .is_some_and(|to| to != core.mesh.id() && cache.is_routed_to(client, prepared, request, to));
     in_flight.has_conflict
 }

@@ -7,8 +7,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use uring::{Chunk, Completion, Event, Op, Outgoing, Peer, Ring, RingHandle, Socket, Token, Wait};
+use uring::{Chunk, Completion, Errno, Event, Op, Outgoing, Peer, Ring, RingHandle, Socket, Token, Wait};
 
+/// The most clients of a core.
 pub const CONNECTIONS_PER_CORE: usize = 50;
 /// The wire on which a replica's core receives the replication stream.
 pub const PRIMARY_WIRE: usize = CONNECTIONS_PER_CORE;
@@ -35,16 +36,23 @@ pub struct PromptRing {
     sends: Vec<(Token, Socket, Outgoing)>,
 }
 
-impl PromptRing {
-    pub fn new() -> PromptRing {
+impl Default for PromptRing {
+    fn default() -> PromptRing {
         let wires = (0..=PRIMARY_WIRE).map(|_| Wire::default()).collect();
         PromptRing { wires, ready: VecDeque::new(), accepting: None, sends: Vec::new() }
     }
+}
 
+impl PromptRing {
     /// Connects a client.
     pub fn connect(&mut self, wire: usize) {
         let event = Event::Accepted { result: Ok(Socket(FIRST_CLIENT_SOCKET + wire as i32)), more: true };
         self.ready.push_back(Completion { token: self.accepting.expect("the first tick accepts"), event });
+    }
+
+    /// True if a wire has a receive in flight.
+    pub fn is_receiving(&self, index: usize) -> bool {
+        self.wires[index].token.is_some()
     }
 
     /// Delivers a wire's input, which must not change until the core has ticked.
@@ -73,7 +81,13 @@ impl Ring for PromptRing {
             Op::Recv { socket } => self.wires[wire_of(socket)].token = Some(token),
             Op::Send { socket, out, .. } => self.sends.push((token, socket, out)),
             Op::Wake { .. } => {}
-            Op::RecvInto { .. } | Op::Cancel => unreachable!("values are small and no client leaves"),
+            Op::Cancel => {
+                let wire = self.wires.iter_mut().find(|wire| wire.token == Some(token));
+                wire.expect("only receives are cancelled").token = None;
+                let event = Event::Received { result: Err(Errno::CANCELED), more: false };
+                self.ready.push_back(Completion { token, event });
+            }
+            Op::RecvInto { .. } => unreachable!("values are small"),
             Op::Read { .. } | Op::Write { .. } => unreachable!("there is no SSD"),
         }
     }

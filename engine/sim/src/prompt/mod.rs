@@ -1,0 +1,62 @@
+//! A server of real reactors on rings without faults, for models that choose when each core runs.
+
+mod ring;
+
+use cache::{
+    Cache, CacheOptions, CacheSettings, CoreId, MemoryBudget, PrimaryRole, ReplicaRole, Routing, SaveState,
+    ScriptCache, shard_count,
+};
+use mesh::Port;
+use protocol::Protocol;
+use server::reactor::core::Core;
+use server::reactor::cores::loads::Loads;
+use server::reactor::cores::mesh::{Mesh, MeshMessage};
+use server::reactor::{Listener, Reactor, Scope};
+use uring::{RingHandle, Socket};
+
+pub use self::ring::{CONNECTIONS_PER_CORE, PRIMARY_WIRE, PromptRing};
+use crate::terms::SimSettings;
+use crate::time::{SimClock, VirtualTime};
+
+const MEMORY_BYTES_PER_CORE: u64 = 64 << 20;
+
+/// One core of such a server.
+pub type PromptCore = Reactor<PromptRing, SimClock>;
+
+/// The routing of a standalone server.
+pub fn routing() -> Routing {
+    Routing::with_seed(1)
+}
+
+/// Creates a core for each port. `settings` gets ample memory and no save points.
+pub fn cores(ports: Vec<Port<MeshMessage>>, settings: &CacheSettings, time: &VirtualTime) -> Vec<PromptCore> {
+    let core_count = ports.len();
+    let maxmemory = MEMORY_BYTES_PER_CORE * core_count as u64;
+    let (loads, memory_budget) = (Loads::new(core_count), MemoryBudget::new(core_count));
+    let (script_cache, saves) = (ScriptCache::default(), SaveState::default());
+    let (replica_role, primary_role) = (ReplicaRole::default(), PrimaryRole::default());
+    let terms = SimSettings { clients_max: 10_000, memory_bytes: maxmemory, ..SimSettings::generous() };
+    let cores = ports.into_iter().enumerate().map(|(number, port)| {
+        let options = CacheOptions {
+            routing: routing(),
+            shard_count: shard_count(core_count),
+            core: CoreId(number as u16),
+            core_count,
+            host_memory_bytes: maxmemory,
+            config: Box::new(CacheSettings { maxmemory, save: <_>::default(), ..settings.clone() }),
+            stopwatch: || 0,
+            memory_budget: memory_budget.clone(),
+            script_cache: script_cache.clone(),
+            saves: saves.clone(),
+            replica_role: replica_role.clone(),
+            primary_role: primary_role.clone(),
+        };
+        let cache = Cache::new(options).expect("the host has memory");
+        let mesh = Mesh::new(port, vec![RingHandle(0); core_count], loads.clone());
+        let address = "127.0.0.1:6379".to_owned();
+        let listener = Listener { socket: Socket(0), address, protocol: Protocol::Resp, scope: Scope::Own };
+        let core = Core::new(cache, terms.connection_limits(), mesh);
+        Reactor::new(PromptRing::default(), SimClock(time.clone()), core, vec![listener])
+    });
+    cores.collect()
+}

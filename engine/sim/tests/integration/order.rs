@@ -1,0 +1,69 @@
+//! Many cores behave like one, and none waits for a core whose keys it does not need.
+
+use cache::{CacheSettings, CoreId};
+use pinion_sim::order::{self, tick};
+use pinion_sim::prompt::{self, PromptCore};
+use pinion_sim::time::VirtualTime;
+
+fn check_seeds(seeds: std::ops::Range<u64>) {
+    for seed in seeds {
+        let count = order::run(seed, &CacheSettings::default()).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        assert!(count > 500, "seed {seed} has run {count} commands");
+    }
+}
+
+#[test]
+fn one_order_explains_all_replies() {
+    check_seeds(0..100);
+}
+
+#[test]
+#[ignore = "slow"]
+fn one_order_explains_all_replies_of_10_000_seeds() {
+    check_seeds(0..10_000);
+}
+
+#[test]
+fn the_order_per_key_is_found_to_be_no_serial_order() {
+    let settings = CacheSettings { strict_order: false, ..CacheSettings::default() };
+    let found: Vec<String> = (0..10).filter_map(|seed| order::run(seed, &settings).err()).collect();
+    assert!(found.len() >= 5 && found.iter().all(|why| why.starts_with("no serial order")), "{found:?}");
+}
+
+/// Sends a pipeline on a wire of the first core, lets `cores` run for 20 ms, and returns the replies so far.
+fn exchange(cores: &mut [PromptCore], time: &VirtualTime, wire: usize, pipeline: &str) -> String {
+    if !cores[0].ring().is_receiving(wire) {
+        tick(&mut cores[0]);
+    }
+    cores[0].ring().wires[wire].input = pipeline.into();
+    cores[0].ring().arrive(wire);
+    for _ in 0..40 {
+        time.pass(500);
+        cores.iter_mut().for_each(tick);
+    }
+    String::from_utf8(std::mem::take(&mut cores[0].ring().wires[wire].output)).expect("the replies are text")
+}
+
+#[test]
+fn a_frozen_core_delays_only_the_clients_that_need_its_keys() {
+    let (time, mut ports) = (VirtualTime::default(), mesh::mesh(4));
+    ports.iter_mut().for_each(|port| port.limit_credits(1));
+    let mut cores = prompt::cores(ports, &CacheSettings::default(), &time);
+    cores.iter_mut().for_each(tick);
+    (0..prompt::CONNECTIONS_PER_CORE).for_each(|wire| cores[0].ring().connect(wire));
+    cores.iter_mut().for_each(tick);
+    // The last core is frozen. It is not the one that grants loans.
+    let shards = &cores[0].core().cache.shards;
+    let key_of = |core: u16| {
+        (0..).map(|n| format!("k{n}")).find(|key| shards.owner(shards.slot(key.as_bytes())) == CoreId(core))
+    };
+    let [own, other, frozen] = [0, 1, 3].map(|core| key_of(core).unwrap());
+    assert_eq!(exchange(&mut cores[..3], &time, 0, &format!("MSETNX {other} 0 {frozen} 0\r\n")), "");
+    for wire in 1..prompt::CONNECTIONS_PER_CORE - 1 {
+        assert_eq!(exchange(&mut cores[..3], &time, wire, &format!("INCR {frozen}\r\nGET {own}\r\n")), "");
+        let pipeline = format!("SET {other} 1\r\nSET {own} 2\r\nEXISTS {own} {other}\r\n");
+        let last = prompt::CONNECTIONS_PER_CORE - 1;
+        assert_eq!(exchange(&mut cores[..3], &time, last, &pipeline), "+OK\r\n+OK\r\n:2\r\n");
+    }
+    assert_eq!(exchange(&mut cores, &time, 1, &format!("GET {frozen}\r\n")), ":1\r\n$-1\r\n$2\r\n48\r\n");
+}
