@@ -370,11 +370,11 @@ impl Memory {
         self.raise_ceiling();
     }
 
-    /// Frees part of a removed collection. Returns false if there is none.
+    /// Frees part of a removed collection, and removed values that no reply holds any more. False if there were none.
     pub(crate) fn free_removed_object(&mut self) -> bool {
-        let has_objects = self.orphans.has_objects();
+        let (has_objects, before_bytes) = (self.orphans.has_objects(), self.orphans.bytes());
         self.sweep_orphans();
-        has_objects
+        has_objects || self.orphans.bytes() < before_bytes
     }
 
     /// Frees part of a removed collection if live items would otherwise be evicted for it. Returns true if it did.
