@@ -28,12 +28,13 @@ const SCRIPT_LOCK_POLL: Duration = Duration::from_micros(20);
 /// Runs every request up to the horizon, and handles the messages that precede them. Stops early at a loan's ticket,
 /// and then returns the horizon.
 fn drain<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, horizon: Option<u64>) -> Option<u64> {
-    let horizon = core.mesh.begin_drain(horizon);
+    let (horizon, spare_bytes) = (core.mesh.begin_drain(horizon), core.buffers.room.spare_bytes);
     while !core.mesh.is_halted
         && let Some((from, message)) = core.mesh.next_message()
     {
         handle(core, ring, listeners, from, message);
     }
+    core.buffers.room.spare_bytes = spare_bytes;
     if !core.mesh.executed.is_empty() {
         core.flush_journal();
         let mut executed = std::mem::take(&mut core.mesh.executed);
@@ -224,6 +225,9 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
         core.charge_slice(began_ns);
         core.ticks.record_batch(batch.len());
     }
+    // No account has these replies before they are delivered, so the rest of the drain has that much less room.
+    core.buffers.room.spare_bytes = core.buffers.room.spare_bytes.saturating_sub(replies.bytes.len());
+    core.cache.lacks_reply_memory |= core.buffers.room.spare_bytes == 0;
     *cold_count = cold.len();
     for (key, waiter) in cold {
         core.wait_for_disk(key, waiter);
