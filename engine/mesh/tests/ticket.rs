@@ -1,4 +1,5 @@
-//! Checks the tickets with loom, in every interleaving and with every stale read that the memory model allows.
+//! Checks the tickets with loom, in every interleaving with up to two preemptions, and with every stale read that the
+//! memory model allows.
 //!
 //! The crate's own source is compiled against loom's atomics, and each queue is modelled as one flag.
 
@@ -33,7 +34,10 @@ impl Batch {
 
 #[test]
 fn all_cores_agree_on_a_ticket_and_find_those_up_to_their_horizon() {
-    loom::model(|| {
+    let mut model = loom::model::Builder::new();
+    // Without a bound, the search takes many minutes.
+    model.preemption_bound = Some(2);
+    model.check(|| {
         let batch = Arc::new(Batch::default());
         let receivers = [0, 1].map(|core| {
             let batch = Arc::clone(&batch);
