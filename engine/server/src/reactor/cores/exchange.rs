@@ -225,9 +225,7 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
         core.charge_slice(began_ns);
         core.ticks.record_batch(batch.len());
     }
-    // No account has these replies before they are delivered, so the rest of the drain has that much less room.
-    core.buffers.room.spare_bytes = core.buffers.room.spare_bytes.saturating_sub(replies.bytes.len());
-    core.cache.lacks_reply_memory |= core.buffers.room.spare_bytes == 0;
+    take_reply_room(core, replies.bytes.len());
     *cold_count = cold.len();
     for (key, waiter) in cold {
         core.wait_for_disk(key, waiter);
@@ -235,6 +233,12 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     storage.reclaim(list);
     core.envelope_args = storage;
     effects::apply(core);
+}
+
+/// Leaves the rest of the drain less room for replies. No account has these bytes before they are delivered.
+fn take_reply_room(core: &mut Core, bytes: usize) {
+    core.buffers.room.spare_bytes = core.buffers.room.spare_bytes.saturating_sub(bytes);
+    core.cache.lacks_reply_memory |= core.buffers.room.spare_bytes == 0;
 }
 
 /// Queues a request that cannot be answered now, and its repeats. Those that wait for the SSD or a script go to `cold`.
