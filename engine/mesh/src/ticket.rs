@@ -10,7 +10,7 @@
 //!   is at most that horizon.
 //! - A batch has one ticket. Any core that finds it sealed may draw one, and the first to store it wins.
 //!
-//! tests/ticket.rs includes this file and checks both invariants in every interleaving.
+//! tests/ticket.rs includes this file and checks both invariants with loom.
 
 use crate::atomics::{AtomicU64, Ordering};
 
