@@ -119,6 +119,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
             check_writable(cache, flags)
         }
         Lookup::Command(command) => {
+            check_authenticated(cache, cx.client, flags)?;
             if cache.replication.is_primary(cx.client) {
                 check_durable(cache, flags)?;
             } else {
@@ -129,7 +130,6 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
                 }
                 check_writable(cache, flags)?;
             }
-            check_authenticated(cache, cx.client, flags)?;
             if cache.clients.get(cx.client).is_in_subscriber_mode() && !command.is_allowed_while_subscribed() {
                 return Err(Denial::SubscriberMode);
             }
@@ -137,12 +137,12 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
             check_not_shed(cache, cx.client, command, flags)
         }
         Lookup::Memcache(_) | Lookup::Invalid(_) => {
+            check_authenticated(cache, cx.client, flags)?;
             check_permitted(cache, cx)?;
             check_loaded(cache, flags)?;
             check_slots(cache, cx).map_err(Denial::Slot)?;
             check_writable(cache, flags)?;
-            check_not_held(cache, cx.client, flags)?;
-            check_authenticated(cache, cx.client, flags)
+            check_not_held(cache, cx.client, flags)
         }
     }
 }
@@ -304,7 +304,7 @@ fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial,
     Outcome::Done
 }
 
-/// A client that has yet to authenticate passes, and is refused later. Scripts check their own commands.
+/// A client that has yet to authenticate passes, since it gets here only to do that. Scripts check their own commands.
 fn check_permitted(cache: &Cache, cx: Context<'_>) -> Result<(), Denial> {
     if cache.clients.get(cx.client).modes() & mode::RESTRICTED == 0 || cache.needs_auth(cx.client) {
         return Ok(());
@@ -413,11 +413,12 @@ mod tests {
     const NO_REPLICAS: &str = "-NOREPLICAS Not enough good replicas to write.";
 
     #[test]
-    fn write_checks_precede_authentication() {
+    fn authentication_precedes_the_checks_of_the_servers_state() {
         Rig::with(&[("requirepass", "secret"), ("min-replicas-to-write", "1")]).check(&[
-            ("SET k v", NO_REPLICAS),
+            ("SET k v", "-NOAUTH Authentication required."),
             ("GET k", "-NOAUTH Authentication required."),
             ("AUTH secret", "+OK"),
+            ("SET k v", NO_REPLICAS),
             ("GET k", "nil"),
             ("EVAL 'return redis.pcall([[set]], [[k]], 1)' 0", NO_REPLICAS),
         ]);
