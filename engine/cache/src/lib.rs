@@ -57,15 +57,16 @@ pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
 pub use dispatch::{
     Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, HeldCommands, Job, JobState,
-    LoadOutcome, LoadedItem, Outcome, PartialValue, Prepared, PreviousPause, RemoteReply, ReplyMerge, Reroute,
-    SCRIPT_QUEUE, ScriptState, TaskResult, shard_count,
+    LoadOutcome, LoadedItem, MESSAGE_SLOT, Outcome, PartialValue, Prepared, PreviousPause, RemoteReply, ReplyMerge,
+    Reroute, Round, RoundBuilder, RoundEntry, SCRIPT_QUEUE, ScriptState, TaskResult, shard_count,
 };
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{
-    CORES_MAX, Change, Chunk, CoreId, CoreSet, DATABASE_COUNT, DEMOTION_MARK, Delivery, Duty, Edit, EditOp, Elements,
-    Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, LargeKey, Lifetime, MoveError, Progress,
-    QueuedInvalidation, ReadOutcome, Recorder, Routing, SLOT_COUNT, Score, ShardStats, Shards, SlotMap, SpillCursor,
-    Stream, StreamEdit, StreamId, TierReport, Type, WRAPPED_PREFIX, initial_owner, slot,
+    CORES_MAX, Change, Chunk, Commands, CoreId, CoreSet, DATABASE_COUNT, DEMOTION_MARK, Delivery, Duty, Edit, EditOp,
+    Elements, Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, LargeKey, Lifetime, MoveError,
+    Progress, QueuedInvalidation, ReadOutcome, RecordEnd, Recorder, Routing, SLOT_COUNT, Score, SerialPosition,
+    ShardStats, Shards, SlotMap, SpillCursor, Stream, StreamEdit, StreamId, TierReport, Type, WRAPPED_PREFIX,
+    initial_owner, slot,
 };
 pub use keyspace::{INDEX_BYTES_PER_ITEM, rdb, sample, successors};
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;

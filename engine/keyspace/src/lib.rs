@@ -36,9 +36,9 @@ pub mod successors;
 mod values;
 
 pub use changes::{
-    Change, Chunk, DEMOTION_MARK, Event, EventNames, EventSource, FrozenValue, Group, Interest, Lease, Notification,
-    ObserverBytes, Observers, QueuedInvalidation, ReadyKey, Recorder, TOMBSTONE_MS, WRAPPED_PREFIX, Waiter,
-    store_command, tag_of,
+    Change, Chunk, Commands, DEMOTION_MARK, Event, EventNames, EventSource, FrozenValue, Group, Interest, Lease,
+    Notification, ObserverBytes, Observers, QueuedInvalidation, ReadyKey, RecordEnd, Recorder, SerialPosition,
+    TOMBSTONE_MS, WRAPPED_PREFIX, Waiter, store_command, tag_of,
 };
 pub use cores::{CORES_MAX, CoreId, CoreSet, Duty};
 pub use random::Random;

@@ -18,10 +18,12 @@ mod payload;
 mod reply;
 mod request;
 pub mod resp;
+mod scan;
 
 pub use foreign::Foreign;
 pub use reply::{Mark, Piece, Reply, Spliced, Version};
 pub use request::{Arg, ArgBuffer, LARGE_BULK_MIN, Request};
+pub use scan::scan_request;
 
 /// The protocol of a connection, determined by its listener.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

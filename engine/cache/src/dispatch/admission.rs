@@ -11,7 +11,7 @@ use protocol::Reply;
 
 use crate::acl::Violation;
 use crate::cluster::SlotError;
-use crate::dispatch::{Cache, Context, Lookup, Outcome, access, execute, proxy, role, slots, transaction};
+use crate::dispatch::{Cache, Context, Lookup, Outcome, access, execute, proxy, role, round, slots, transaction};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::session::{ClientIndex, mode};
@@ -89,6 +89,7 @@ impl Flags {
                     all: own & !session.missing_queued_flags(),
                 });
             }
+            Lookup::Command(_) if round::is_round(cache, cx) => flag::WRITE,
             Lookup::Command(command) => command.spec().flags,
             Lookup::Memcache(verb) if verb.writes() => flag::WRITE,
             Lookup::Memcache(_) => 0,

@@ -13,7 +13,7 @@ use crate::accounts::LARGE_REPLY_BYTES;
 use crate::dispatch::admission::Denial;
 use crate::dispatch::{
     Cache, Call, Context, Job, JobState, Lookup, Outcome, Prepared, access, admission, apply, blocking, fetch, hotkeys,
-    invalid, monitor, role, room, routing, script, timing, tracking, transaction,
+    invalid, monitor, role, room, round, routing, script, timing, tracking, transaction,
 };
 use crate::error::CommandError;
 use crate::modes::{cache_mode, read_mode};
@@ -257,6 +257,9 @@ fn admit_and_run(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> O
             let is_queuing = cache.clients.get(client).modes() & mode::TRANSACTION != 0;
             if is_queuing && command.spec().flags & flag::NO_QUEUE == 0 {
                 return queue(cache, client, command, request, reply);
+            }
+            if round::is_round(cache, cx) {
+                return round::begin(cache, cx);
             }
             if cache.holds_large_reads && command.spec().flags & flag::READONLY != 0 && !prepared.is_barrier() {
                 return try_read(cache, cx, command, reply);

@@ -80,6 +80,18 @@ impl Prepared {
         }
     }
 
+    /// True if it is one key's part of a command.
+    #[inline]
+    pub fn is_part(&self) -> bool {
+        self.is_part
+    }
+
+    /// True if it is one key's part of a write.
+    #[inline]
+    pub fn is_written_part(&self) -> bool {
+        self.is_part && matches!(self.lookup, Lookup::Command(command) if command.spec().flags & flag::WRITE != 0)
+    }
+
     /// True if it runs this command.
     pub(crate) fn is(&self, command: Command) -> bool {
         matches!(self.lookup, Lookup::Command(own) if own == command)

@@ -43,7 +43,7 @@ const _: () = assert!(LONG_REQUEST_MIN < FAN_OUT_KEYS_MAX);
 #[derive(Clone, Copy, Debug)]
 pub struct Caller {
     pub(super) id: u64,
-    database: u8,
+    pub(super) database: u8,
     version: Version,
     is_no_touch: bool,
     /// Client tracking records the keys that this request reads.
@@ -73,6 +73,8 @@ pub enum ReplyMerge {
     Array,
     /// The replies are integers, and the result is their sum.
     Sum,
+    /// The request is a round of the replication stream, which has a part for each core.
+    Round,
 }
 
 impl Caller {

@@ -101,10 +101,6 @@ struct Shared {
     has_synced_once: AtomicBool,
     /// The server is shutting down, and applies no more of the stream.
     is_stopping: AtomicBool,
-    /// Commands of the stream are in flight to several cores.
-    is_applying_in_parallel: AtomicBool,
-    /// The number of cores that need that to end.
-    stream_holds: AtomicU64,
     /// The number of cores on which items wait in memory for the SSD.
     slow_ssds: AtomicU64,
     /// The SSD tier lacks the primary's items, so a partial resync is not enough.
@@ -125,27 +121,6 @@ impl fmt::Debug for ReplicaRole {
 }
 
 impl ReplicaRole {
-    /// Called before commands of the stream are sent to several cores. Returns false if the stream is held: then wait
-    /// for the commands in flight, call `end_parallel`, and try again later.
-    pub fn begin_parallel(&self) -> bool {
-        // With `hold_stream`, each side writes and then reads, so at least one sees the other.
-        self.0.is_applying_in_parallel.store(true, Ordering::SeqCst);
-        self.0.stream_holds.load(Ordering::SeqCst) == 0
-    }
-
-    /// Records that no command of the stream is in flight.
-    pub fn end_parallel(&self) {
-        self.0.is_applying_in_parallel.store(false, Ordering::SeqCst);
-    }
-
-    /// Stops or resumes the parallel application of the stream. Calls must be paired.
-    pub fn hold_stream(&self, is_held: bool) {
-        match is_held {
-            true => self.0.stream_holds.fetch_add(1, Ordering::SeqCst),
-            false => self.0.stream_holds.fetch_sub(1, Ordering::SeqCst),
-        };
-    }
-
     /// Records that a core's SSD tier has fallen behind, or has caught up again.
     pub(crate) fn count_slow_ssd(&self, is_behind: bool) {
         match is_behind {
@@ -167,11 +142,6 @@ impl ReplicaRole {
     /// The value of `set_lacks_ssd_items`.
     pub fn lacks_ssd_items(&self) -> bool {
         self.0.lacks_ssd_items.load(Ordering::Acquire)
-    }
-
-    /// True if the data may have a later command of the stream without an earlier one.
-    pub fn is_applying_in_parallel(&self) -> bool {
-        self.0.is_applying_in_parallel.load(Ordering::SeqCst)
     }
 
     fn lock(&self) -> MutexGuard<'_, ReplicaLinkStats> {

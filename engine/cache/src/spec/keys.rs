@@ -49,9 +49,15 @@ pub(crate) fn indexes(keys: Keys, args: &[Arg<'_>]) -> Option<impl Iterator<Item
 pub fn only_written_key(name: &[u8], second: &[u8], arg_count: usize) -> Option<usize> {
     let command = Command::find(name)?;
     let command = if command.shape().is_container { command.subcommand(second)? } else { command };
+    writes_one_key(command, arg_count).then_some(command.shape().first_key.into())
+}
+
+/// True if a request with `arg_count` arguments writes its first key, and accesses nothing else.
+#[inline]
+pub(crate) fn writes_one_key(command: Command, arg_count: usize) -> bool {
     let (shape, index) = (command.shape(), usize::from(command.shape().first_key));
     let has_one_key = shape.has_one_key || index > 0 && !shape.may_wait && arg_count == index + 1;
-    (has_one_key && command.spec().flags & flag::WRITE != 0).then_some(index)
+    has_one_key && command.spec().flags & flag::WRITE != 0
 }
 
 /// The indexes of the option names from argument `first` on. `value_count` gives the number of values after a name.

@@ -472,6 +472,7 @@ impl Node {
             };
             match spread.merge {
                 ReplyMerge::Concatenation(_) | ReplyMerge::Array => part_of(self, reply),
+                ReplyMerge::Round => unreachable!("the rig sends no rounds"),
                 ReplyMerge::Sum => {
                     let mut own = Written::default();
                     part_of(self, &mut Reply::new(&mut own.bytes, &mut own.splices, reply.version()));
@@ -483,7 +484,7 @@ impl Node {
         }
         match spread.merge {
             ReplyMerge::Concatenation(end) => reply.raw(end),
-            ReplyMerge::Array => {}
+            ReplyMerge::Array | ReplyMerge::Round => {}
             ReplyMerge::Sum => reply.integer(sum),
         }
     }

@@ -76,7 +76,7 @@ impl<E> Writer<'_, E> {
     /// Passes the commands on if they have more than `bytes`. False once the sink has failed.
     fn flush_above(&mut self, bytes: usize) -> bool {
         if self.journal.pending_bytes() > bytes
-            && let Some(chunk) = self.journal.take(Vec::new(), false).filter(|_| self.result.is_ok())
+            && let Some(chunk) = self.journal.take(Vec::new(), false, None).filter(|_| self.result.is_ok())
         {
             self.result = (self.sink)(&chunk.bytes);
         }

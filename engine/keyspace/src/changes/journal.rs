@@ -8,6 +8,7 @@
 //! - Applying a chunk to the core's previous state yields its current state.
 //! - A group (the effects of one command or EXEC) of two or more commands is wrapped in MULTI and EXEC. A group that
 //!   spans cores is written by the core that borrowed their data.
+//! - With several cores, a chunk is divided into records. Each has a position in the serial order of all cores.
 //! - A chunk is self-contained: it records its starting database and never ends inside a group.
 //!
 //! Absent on purpose: the choice of commands (see `propagate`), and the consumers of the chunks.
@@ -23,14 +24,77 @@ pub struct Chunk {
     pub database_after: usize,
     /// A change could not be expressed as commands, so replicas need a full sync and the AOF a rewrite.
     pub is_broken: bool,
+    /// With several cores, the records that make up `bytes`. Their positions do not decrease.
+    pub records: Vec<RecordEnd>,
+}
+
+/// A position in the serial order of all cores' commands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SerialPosition {
+    /// The ticket of a batch.
+    pub ticket: u64,
+    /// The order within that batch.
+    pub step: u64,
+}
+
+impl SerialPosition {
+    /// The position after all commands of a batch, and before the next batch.
+    pub fn after(ticket: u64) -> SerialPosition {
+        SerialPosition { ticket, step: u64::MAX }
+    }
+}
+
+/// The end of a record: the commands of a chunk that have the same position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordEnd {
+    /// Its offset in the chunk.
+    pub at: usize,
+    /// The record's position.
+    pub position: SerialPosition,
+    /// The database selected after the record.
+    pub database_after: u8,
+    /// The record forms one transaction with the other parts at its position.
+    pub is_part: bool,
+}
+
+/// Borrowed commands, with the fields of a `Chunk`.
+#[derive(Clone, Copy, Debug)]
+pub struct Commands<'a> {
+    /// The encoded commands.
+    pub bytes: &'a [u8],
+    /// The database of the first command.
+    pub database: usize,
+    /// The database selected after the last command.
+    pub database_after: usize,
 }
 
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 
 impl Chunk {
-    /// Writes the chunk to a stream whose current database is `selected` (`None` if unknown), adding SELECT if needed.
+    /// All its commands.
+    pub fn commands(&self) -> Commands<'_> {
+        Commands { bytes: &self.bytes, database: self.database, database_after: self.database_after }
+    }
+
+    /// The commands of one record.
+    #[inline]
+    pub fn record(&self, index: usize) -> Commands<'_> {
+        let (end, before) = (&self.records[index], self.records[..index].last());
+        let (from, database) = before.map_or((0, self.database), |it| (it.at, it.database_after.into()));
+        Commands { bytes: &self.bytes[from..end.at], database, database_after: end.database_after.into() }
+    }
+
+    /// Allocated bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.bytes.capacity() + self.records.capacity() * size_of::<RecordEnd>()
+    }
+}
+
+impl Commands<'_> {
+    /// Writes them to a stream whose current database is `selected` (`None` if unknown), adding SELECT if needed.
+    #[inline]
     pub fn write(&self, selected: &mut Option<usize>, mut write: impl FnMut(&[u8])) {
-        let mut rest = &self.bytes[..];
+        let mut rest = self.bytes;
         if *selected != Some(self.database) {
             // Redis puts the SELECT inside the transaction, and some consumers check for that.
             if let Some(after) = rest.strip_prefix(MULTI) {
@@ -65,6 +129,8 @@ pub(crate) struct Journal {
     database_before: usize,
     /// Commands that are not allowed in a transaction, to be written after the group.
     deferred: Vec<u8>,
+    /// Such commands are among those that follow the last record.
+    has_deferred: bool,
     /// A change could not be expressed as commands.
     pub is_broken: bool,
     /// A random value that no list contains, used to address a list element by value.
@@ -174,7 +240,26 @@ impl Journal {
             write(&mut self.chunk.bytes, &[b"EXEC"]);
         }
         (self.group, self.group_len) = (0, 0);
-        self.chunk.bytes.append(&mut self.deferred);
+        if !self.deferred.is_empty() {
+            self.has_deferred = true;
+            self.chunk.bytes.append(&mut self.deferred);
+        }
+    }
+
+    /// Makes the commands since the last record a record at `position`. With `is_open`, the last group may get more
+    /// commands, and is left out.
+    #[inline]
+    pub fn end_record(&mut self, position: SerialPosition, is_part: bool, is_open: bool) {
+        let (at, database_after) = if is_open && self.group != 0 {
+            (self.group_at, self.database_before)
+        } else {
+            self.end_group();
+            (self.chunk.bytes.len(), self.chunk.database_after)
+        };
+        if at > self.chunk.records.last().map_or(0, |last| last.at) {
+            let is_part = !std::mem::take(&mut self.has_deferred) && is_part;
+            self.chunk.records.push(RecordEnd { at, position, database_after: database_after as u8, is_part });
+        }
     }
 
     /// Moves the commands of `other`, the journal of a borrowed core, to the end of this journal.
@@ -204,15 +289,18 @@ impl Journal {
 
     /// Takes the commands written since the last call, if any, and continues in the buffer `spare`. `is_open` means
     /// that the last group may get more commands; it then stays in the journal unless it exceeds `OPEN_BYTES_MAX`.
-    pub fn take(&mut self, mut spare: Vec<u8>, is_open: bool) -> Option<Chunk> {
+    /// Commands that are in no record yet get `position`, if there is one.
+    pub fn take(&mut self, mut spare: Vec<u8>, is_open: bool, position: Option<SerialPosition>) -> Option<Chunk> {
         if self.is_empty() {
             return None;
         }
-        if is_open && self.group != 0 && self.chunk.bytes.len() - self.group_at <= OPEN_BYTES_MAX {
+        let is_open = is_open && self.group != 0 && self.chunk.bytes.len() - self.group_at <= OPEN_BYTES_MAX;
+        position.into_iter().for_each(|position| self.end_record(position, false, is_open));
+        if is_open {
             spare.extend_from_slice(&self.chunk.bytes[self.group_at..]);
             self.chunk.bytes.truncate(self.group_at);
             let (database, database_after) = (self.database_before, self.chunk.database_after);
-            let rest = Chunk { bytes: spare, database, database_after, is_broken: false };
+            let rest = Chunk { bytes: spare, database, database_after, ..Chunk::default() };
             self.group_at = 0;
             let chunk = Chunk { database_after: database, ..std::mem::replace(&mut self.chunk, rest) };
             let is_broken = std::mem::take(&mut self.is_broken);
@@ -316,13 +404,13 @@ mod tests {
             journal.begin(database, group);
             journal.push(&[arg.as_bytes()]);
         }
-        let chunk = journal.take(Vec::new(), false).unwrap();
+        let chunk = journal.take(Vec::new(), false, None).unwrap();
         assert_eq!(text(&chunk), "a MULTI b x SELECT 3 c EXEC d e");
         assert_eq!((chunk.database, chunk.database_after), (0, 3));
-        assert_eq!(journal.take(Vec::new(), false), None);
+        assert_eq!(journal.take(Vec::new(), false, None), None);
         journal.begin(2, 4);
         journal.push(&[b"f"]);
-        let chunk = journal.take(Vec::new(), false).unwrap();
+        let chunk = journal.take(Vec::new(), false, None).unwrap();
         assert_eq!((text(&chunk).as_str(), chunk.database, chunk.database_after), ("f", 2, 2));
     }
 
@@ -333,12 +421,12 @@ mod tests {
             journal.begin(database, group);
             journal.push(&[arg.as_bytes()]);
         }
-        let chunk = journal.take(Vec::new(), true).expect("the first group is complete");
+        let chunk = journal.take(Vec::new(), true, None).expect("the first group is complete");
         assert_eq!((text(&chunk).as_str(), chunk.database_after), ("a", 0));
-        assert_eq!(journal.take(Vec::new(), true), None);
+        assert_eq!(journal.take(Vec::new(), true, None), None);
         journal.begin(0, 2);
         journal.push(&[b"d"]);
-        let chunk = journal.take(Vec::new(), false).expect("the second group is complete");
+        let chunk = journal.take(Vec::new(), false, None).expect("the second group is complete");
         assert_eq!((text(&chunk).as_str(), chunk.database), ("MULTI SELECT 3 b c SELECT 0 d EXEC", 0));
     }
 
@@ -360,17 +448,23 @@ mod tests {
                 }
                 if takes == 1 {
                     own.absorb(&mut other);
-                    chunks.extend(own.take(Vec::new(), true));
+                    chunks.extend(own.take(Vec::new(), true, Some(SerialPosition::default())));
+                } else if is_grouped == 0 {
+                    own.end_record(SerialPosition::default(), false, true);
                 }
             }
             own.absorb(&mut other);
-            chunks.extend(own.take(Vec::new(), false));
-            chunks.iter().for_each(check_databases);
+            chunks.extend(own.take(Vec::new(), false, Some(SerialPosition::default())));
+            for chunk in &chunks {
+                assert_eq!(chunk.records.last().map(|last| last.at), Some(chunk.bytes.len()));
+                check_databases(chunk.commands());
+                (0..chunk.records.len()).for_each(|index| check_databases(chunk.record(index)));
+            }
         }
     }
 
-    fn check_databases(chunk: &Chunk) {
-        let (text, mut selected) = (text(chunk), chunk.database);
+    fn check_databases(chunk: Commands<'_>) {
+        let (text, mut selected) = (text(&Chunk { bytes: chunk.bytes.into(), ..Chunk::default() }), chunk.database);
         for word in text.split(' ') {
             selected = word.parse().unwrap_or(selected);
             assert!(!word.starts_with("in") || word == format!("in{selected}"), "from {}: {text}", chunk.database);
@@ -388,7 +482,10 @@ mod tests {
         journal.push_deferred(&[b"x"], &[b"y"]);
         journal.begin(0, 1);
         journal.push(&[b"c"]);
-        assert_eq!(text(&journal.take(Vec::new(), false).expect("the journal is not empty")), "MULTI a b EXEC x y c");
+        assert_eq!(
+            text(&journal.take(Vec::new(), false, None).expect("the journal is not empty")),
+            "MULTI a b EXEC x y c"
+        );
     }
 
     #[test]
@@ -405,6 +502,6 @@ mod tests {
         other.push(&[b"d"]);
         own.absorb(&mut other);
         own.absorb(&mut other);
-        assert_eq!(text(&own.take(Vec::new(), false).unwrap()), "MULTI a SELECT 1 b EXEC SELECT 0 c d");
+        assert_eq!(text(&own.take(Vec::new(), false, None).unwrap()), "MULTI a SELECT 1 b EXEC SELECT 0 c d");
     }
 }

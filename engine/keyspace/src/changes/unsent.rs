@@ -110,7 +110,7 @@ impl UnsentKeys {
     pub fn take_edits(&mut self, key: &[u8]) -> Option<Vec<u8>> {
         let journal = self.followed.get_mut(key)?;
         self.held_bytes -= journal.pending_bytes();
-        Some(journal.take(Vec::new(), false).unwrap_or_default().bytes)
+        Some(journal.take(Vec::new(), false, None).unwrap_or_default().bytes)
     }
 
     /// Records that a key has to be sent in full.

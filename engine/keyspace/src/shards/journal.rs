@@ -3,13 +3,13 @@
 //! Invariants
 //! - The journal starts on all cores atomically, while one core holds all data.
 //! - A journal is drained before its data is lent and before it is returned. The order in which cores hand over chunks
-//!   is therefore the order of the changes to each key.
+//!   is therefore the order of the changes to each key. The order across keys is that of the records' positions.
 //! - A change that cannot be expressed as commands breaks the journal, which forces a full sync.
 
 use item::{Class, Key};
 
 use super::{Busy, Shards};
-use crate::changes::{Change, Chunk, EventSource, Journal, database_of, ssd_commands};
+use crate::changes::{Change, Chunk, EventSource, Journal, SerialPosition, database_of, ssd_commands};
 use crate::route::SlotMap;
 
 /// A flush of only one core is propagated as one UNLINK per key, up to this many keys; beyond that a full sync is
@@ -43,13 +43,23 @@ impl Shards {
     }
 
     /// Takes the commands written since the last call, if any, and continues in the buffer from `spare`.
-    pub fn take_journal(&mut self, spare: impl FnOnce() -> Vec<u8>) -> Option<Chunk> {
+    /// Those that are in no record yet get `position`.
+    pub fn take_journal(&mut self, spare: impl FnOnce() -> Vec<u8>, position: Option<SerialPosition>) -> Option<Chunk> {
         self.gather_journals();
         // While a script is unfinished, hold back its effects: they must form one transaction, and no client sees them
         // meanwhile.
         let is_open = self.busy() != Busy::No;
         let journal = self.observers.journal.as_mut().filter(|journal| !journal.is_empty())?;
-        journal.take(spare(), is_open)
+        journal.take(spare(), is_open, position)
+    }
+
+    /// Gives the commands since the last record their position. `is_part` if other cores have parts of their command.
+    #[inline]
+    pub fn end_record(&mut self, position: SerialPosition, is_part: bool) {
+        let is_open = self.busy() != Busy::No;
+        if let Some(journal) = &mut self.observers.journal {
+            journal.end_record(position, is_part, is_open);
+        }
     }
 
     /// Propagates a command that has no key and no particular database, as Redis would.

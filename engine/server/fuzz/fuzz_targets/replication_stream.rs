@@ -18,20 +18,18 @@ fuzz_target!(|input: &[u8]| {
             received += command.consumed() as u64;
             if !is_split {
                 outbox.add(&command, || 1_700_000_000_000);
-            } else if let Some((commands, core)) = splitter.push(&mut command) {
-                commands.iter().for_each(|command| outbox.add_for(core.unwrap_or(0), command));
+            } else {
+                splitter.push(&mut command, &mut outbox);
             }
         }
         outbox.mark_in_flight(&mut progress);
-        for core in 0..core_count {
-            let mut sent = outbox.bytes_for(core);
-            let (mut left, mut reader) = (sent.len(), Reader::new(&mut sent));
-            while command.read(&mut reader).is_ok() {
-                left -= command.consumed();
-                progress.feed(core, b"+OK\r\n");
-            }
-            assert_eq!(left, 0);
+        let mut sent = outbox.bytes();
+        let (mut left, mut reader) = (sent.len(), Reader::new(&mut sent));
+        while command.read(&mut reader).is_ok() {
+            left -= command.consumed();
+            progress.feed(b"+OK\r\n");
         }
+        assert_eq!(left, 0);
         assert!(progress.is_idle() && progress.offset() <= received && received <= input.len() as u64);
     }
 });

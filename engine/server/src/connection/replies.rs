@@ -95,8 +95,8 @@ struct Sum {
     total: i64,
     parts_left: usize,
     is_silent: bool,
-    /// The first reply of a part that was not an integer, which means that it is an error.
-    error: Option<Vec<u8>>,
+    /// The first error among the parts' replies, or else the first status, such as `+OK`. It replaces the sum.
+    line: Option<Vec<u8>>,
 }
 
 #[derive(Debug, Default)]
@@ -119,18 +119,19 @@ impl Sum {
         let number =
             number.and_then(|digits| str::from_utf8(digits).ok()).and_then(|digits| digits.parse::<i64>().ok());
         match number {
-            Some(number) => self.total += number,
-            None => {
-                self.error.get_or_insert_with(|| reply.to_vec());
-            }
+            Some(number) => self.total = self.total.wrapping_add(number),
+            None => match (reply.first(), self.line.as_deref()) {
+                (Some(b'+' | b'-'), None) | (Some(b'-'), Some([b'+', ..])) => self.line = Some(reply.to_vec()),
+                _ => {}
+            },
         }
     }
 
     /// Writes the reply.
     fn write(&self, bytes: &mut Vec<u8>) {
-        match &self.error {
+        match &self.line {
             _ if self.is_silent => {}
-            Some(error) => bytes.extend_from_slice(error),
+            Some(line) => bytes.extend_from_slice(line),
             None => {
                 bytes.push(b':');
                 bytes.extend_from_slice(itoa::Buffer::new().format(self.total).as_bytes());
@@ -373,6 +374,13 @@ impl<J> Replies<J> {
     pub fn reserve_sum(&mut self, parts: usize, is_silent: bool) -> SlotNumber {
         self.pending += 1;
         self.push(Slot::Sum(Box::new(Sum { parts_left: parts, is_silent, ..Sum::default() })))
+    }
+
+    /// Makes the sum in slot `number` wait for `count` more replies.
+    pub fn add_parts(&mut self, number: SlotNumber, count: usize) {
+        if let Some(Slot::Sum(sum)) = self.slots.get_mut(number.0.wrapping_sub(self.front.0) as usize) {
+            sum.parts_left += count;
+        }
     }
 
     #[inline]

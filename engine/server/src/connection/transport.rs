@@ -174,6 +174,25 @@ impl Transport {
         ring.push(self.token, Op::Send { socket: self.socket, out });
     }
 
+    /// Counts `out` as being sent, although it is sent only by `release_send`.
+    pub fn hold_send(&mut self, out: &Outgoing) {
+        (self.sending, self.sending_held_bytes) = (Some(out.len()), out.bytes.capacity() + unshared_bytes(out));
+    }
+
+    /// Undoes `hold_send`.
+    pub fn drop_held_send(&mut self) {
+        (self.sending, self.sending_held_bytes) = (None, 0);
+    }
+
+    /// Starts the send that was held. Returns false if the socket has been shut down meanwhile.
+    pub fn release_send(&mut self, ring: &mut impl Ring, out: Outgoing) -> bool {
+        self.drop_held_send();
+        if !self.is_shut_down {
+            self.send(ring, out);
+        }
+        !self.is_shut_down
+    }
+
     /// Handles a send completion. A short send is resumed, unless the socket is shut down.
     #[inline]
     pub fn on_sent(&mut self, ring: &mut impl Ring, out: Outgoing, result: Result<usize, Errno>) -> Sent {

@@ -29,6 +29,7 @@ use crate::reactor::clients::grants::Grants;
 use crate::reactor::clients::limits::ConnectionLimits;
 use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, RunList, Waiting};
 use crate::reactor::clients::tls::UpgradeSink;
+use crate::reactor::clients::unsynced::UnsyncedReplies;
 use crate::reactor::cluster::peers::Peers;
 use crate::reactor::cores::loans::Loans;
 use crate::reactor::cores::mesh::Mesh;
@@ -128,6 +129,7 @@ pub struct Core {
     pub wakes_seen: u64,
     /// Connections whose finished replies are held back, to be sent together with pending replies from other cores.
     pub corks: Corks,
+    pub(super) unsynced: UnsyncedReplies,
     /// Connections waiting for the client to close its side.
     pub lingering: Vec<Token>,
     /// A SHUTDOWN command that the runtime has not picked up yet.
@@ -184,6 +186,7 @@ impl Core {
             parked_stale: 0,
             wakes_seen: 0,
             corks: Corks::default(),
+            unsynced: UnsyncedReplies::default(),
             lingering: Vec::new(),
             shutdown_request: None,
             shutdown_clients: Vec::new(),
@@ -388,7 +391,9 @@ impl Core {
         if let Some(connection) = self.connections.at(target.token.slot) {
             connection.in_flight.add_key(prepared.only_key_hash());
             connection.in_flight.is_congested |= !has_room;
-            connection.in_flight.round = if self.cache.is_strictly_ordered() { self.mesh.round() } else { 0 };
+            if self.cache.is_strictly_ordered() {
+                connection.in_flight.round = self.mesh.round();
+            }
         }
     }
 

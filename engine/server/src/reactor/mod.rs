@@ -47,7 +47,7 @@ use crate::pace::clock::Clock;
 use crate::reactor::clients::listeners::Listeners;
 pub use crate::reactor::clients::listeners::{Listener, Scope};
 use crate::reactor::clients::tls::Decrypted;
-use crate::reactor::clients::{accept, grants, input, lifecycle, stalls, timeouts};
+use crate::reactor::clients::{accept, grants, input, lifecycle, stalls, timeouts, unsynced};
 use crate::reactor::cluster::forward;
 use crate::reactor::core::Core;
 use crate::reactor::cores::{borrow, exchange};
@@ -67,6 +67,8 @@ const SLEEP_MAX: Duration = Duration::from_millis(100);
 const VIEW_POLL: Duration = Duration::from_millis(5);
 /// The longest sleep while another thread reads or writes a snapshot, connects to a node, or holds the script lock.
 const THREAD_POLL: Duration = Duration::from_micros(200);
+/// The longest sleep while replies wait for an fsync.
+const FSYNC_POLL: Duration = Duration::from_micros(50);
 /// The longest sleep while an account is filling up, or something waits for one.
 const PRESSURE_POLL: Duration = Duration::from_millis(1);
 /// How long a shutdown waits for outstanding replies to be sent.
@@ -242,6 +244,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.core.uncork_due();
         // Flush again, because requests whose SSD reads timed out may have run just now.
         self.core.flush_journal();
+        self.core.mesh.batches.retire();
         if self.core.cache.is_clustered() && self.core.cache.cluster.has_lost_lease(self.clock.now().mono_us) {
             lifecycle::close_after_lost_lease(&mut self.core);
         }
@@ -475,8 +478,12 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if self.core.cache.flights.is_active() {
             self.core.cache.flights.send_queries();
         }
+        let had_unsynced = !self.core.unsynced.is_empty() | self.core.unsynced.awaited.is_some();
+        if had_unsynced | self.core.cache.shards.observers.is_journaled() {
+            unsynced::release(&mut self.core, &mut self.ring);
+        }
         let mut dirty = std::mem::take(&mut self.core.dirty);
-        self.has_submissions = !dirty.is_empty();
+        self.has_submissions = had_unsynced | !dirty.is_empty();
         for index in dirty.drain(..) {
             lifecycle::settle(&mut self.core, &mut self.ring, index);
         }
@@ -559,6 +566,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         let polls = has_snapshot || core.peers.is_connecting() || core.cache.scripts.awaits_lock();
         let until_poll = if polls { THREAD_POLL } else { SLEEP_MAX };
         let until_poll = if core.receives_views() { until_poll.min(VIEW_POLL) } else { until_poll };
+        let until_poll = if core.unsynced.is_empty() { until_poll } else { FSYNC_POLL };
         let is_pressed = core.pressure.needs_polling || !core.grants.is_idle();
         let mut sleep = until_expiry.min(if is_pressed { until_poll.min(PRESSURE_POLL) } else { until_poll });
         if core.flight_waiters.needs_polling(&core.cache)

@@ -7,26 +7,24 @@
 //!               the primary sends a full sync -> loan of all shards -> all data is deleted at once
 //! ```
 //!
-//! Invariant: events reach the replication thread in the order in which they happened. This also holds across cores,
-//! because a core flushes its journal before it lends or returns shards.
+//! Invariant: events that concern the same key reach the replication thread in the order in which they happened, because
+//! a core flushes its journal before it lends or returns shards. The thread orders the others by their positions.
 //!
 //! Absent on purpose: the replication protocol, the backlog and the files. Background threads own them.
 
-use std::ops::RangeInclusive;
-
+use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 
-use cache::{Cache, Chunk, CoreId, JournalEvent, PendingReplica, Primary};
+use cache::{Cache, Chunk, CoreId, JournalEvent, PendingReplica, Primary, SerialPosition};
 use client::Stream;
 
+use crate::reactor::cores::batches::Floor;
 use crate::reactor::cores::loans::{Loans, Purpose};
 
 /// The last reply on the connection that carries the primary's commands, sent when the server stops replicating.
 pub const PARTED: &[u8] = b"+PARTED\r\n";
-
-/// How long a quiescing loan waits for the primary's commands in flight. They take longer only during CLIENT PAUSE.
-const STREAM_WAIT_US_MAX: u64 = 1_000_000;
 
 /// Ranges of slots, each with the core that owns it. Slots are numbered by `SlotMap::position`, which makes each
 /// shard's slots contiguous.
@@ -66,8 +64,18 @@ pub trait ReplicationSink: Send {
     /// Queues an event.
     fn send(&mut self, event: ReplicationEvent);
 
-    /// Blocks until the writes sent so far may be acknowledged to clients.
+    /// Blocks while the queue is full.
     fn wait(&mut self);
+
+    /// With `appendfsync always`, the numbers of all cores' events that are not on disk, if there are any.
+    fn unsynced(&self) -> Option<Range<u64>> {
+        None
+    }
+
+    /// Where this core publishes its floor.
+    fn floor(&self) -> Arc<Floor> {
+        Arc::default()
+    }
 
     /// Returns an empty buffer for the next chunk.
     fn spare(&mut self) -> Vec<u8>;
@@ -76,8 +84,9 @@ pub trait ReplicationSink: Send {
 /// A core's replication state. The fields after `sink` hold `CoreMessage`s that wait for a loan of all shards.
 #[derive(Default)]
 pub struct Replication {
-    /// Since when this core has held the primary's stream, in monotonic microseconds.
-    held_since_us: Option<u64>,
+    /// Where this core is in the order of all cores. Its next writes have this position.
+    position: SerialPosition,
+    is_part: bool,
     /// The channel to the replication thread.
     pub sink: Option<Box<dyn ReplicationSink>>,
     pub(super) set_primary: Option<Option<Primary>>,
@@ -94,18 +103,22 @@ impl Replication {
         }
     }
 
-    /// Holds the primary's stream for a quiescing loan, or releases it. Returns true while the loan must wait: a
-    /// promotion or a final snapshot needs the data at one point of the stream.
-    pub(super) fn hold_stream(&mut self, cache: &Cache, is_held: bool, now_us: u64) -> bool {
-        if is_held != self.held_since_us.is_some() {
-            cache.replica_role.hold_stream(is_held);
-            self.held_since_us = is_held.then_some(now_us);
-        }
-        self.held_since_us.is_some_and(|since_us| now_us - since_us < STREAM_WAIT_US_MAX)
-            && cache.replica_role.is_applying_in_parallel()
+    /// Moves this core forward to `position`, if it is not further. Earlier writes keep the old one.
+    #[inline]
+    pub(super) fn advance(&mut self, cache: &mut Cache, position: SerialPosition) {
+        self.begin_record(cache, position, false);
     }
 
-    /// Hands the journal to the replication thread, and waits until its writes may be acknowledged.
+    /// Like `advance`. `is_part` if the next writes are a part of a command that other cores have parts of.
+    #[inline]
+    pub(super) fn begin_record(&mut self, cache: &mut Cache, position: SerialPosition, is_part: bool) {
+        if position > self.position {
+            cache.shards.end_record(self.position, self.is_part);
+            (self.position, self.is_part) = (position, is_part);
+        }
+    }
+
+    /// Hands the journal to the replication thread, and waits if that thread is behind.
     #[inline]
     pub fn flush_journal(&mut self, cache: &mut Cache) {
         if !cache.shards.is_lent() && cache.shards.observers.is_journaled() {
@@ -116,7 +129,11 @@ impl Replication {
     #[cold]
     fn send_journal(&mut self, cache: &mut Cache) {
         let Some(sink) = &mut self.sink else { return };
-        if let Some(chunk) = cache.shards.take_journal(|| sink.spare()) {
+        if self.is_part {
+            cache.shards.end_record(self.position, true);
+        }
+        let position = (!cache.shards.is_single_core()).then_some(self.position);
+        if let Some(chunk) = cache.shards.take_journal(|| sink.spare(), position) {
             sink.send(ReplicationEvent::Chunk(chunk));
         }
         cache.replication.take_events().into_iter().for_each(|mark| sink.send(ReplicationEvent::Mark(mark)));

@@ -96,6 +96,7 @@ impl CoreChannels {
     /// Installs the channels in a core. `follows` is true if the server starts as a replica.
     pub fn connect(self, core: &mut Core, follows: bool) {
         core.cache.set_loading(self.snapshot_input.is_some());
+        core.mesh.batches.floor = self.replication_sink.floor();
         (core.saver.sink, core.replication.sink) = (Some(self.snapshot_sink), Some(self.replication_sink));
         (core.peers.connect, core.upgrades) = (self.connect, self.upgrades);
         core.doorbell = self.doorbell.map(|socket| Doorbell(uring::Socket(socket.into_raw_fd())));

@@ -1,32 +1,34 @@
 //! Clients cannot tell four event loops from one.
 
+use std::fs;
 use std::io::{Read, Write};
+use std::path::Path;
 use std::sync::Barrier;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use harness::order::{self, Recorder};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use testkit::{Server, info_field, path_text, run};
+use testkit::{Server, info_field, path_text, run, wait_for_field, wait_for_reply};
 
 const CLIENT_COUNT: usize = 6;
 
 /// Runs concurrent clients for `rounds` of `pipelines` each, with `between` after each round. Checks their histories.
-fn check(server: &Server, [rounds, pipelines]: [usize; 2], mut between: impl FnMut()) -> Result<usize, String> {
+fn check(server: &Server, [rounds, pipelines]: [usize; 2], between: impl FnMut()) -> Result<usize, String> {
+    order::check(&record(server, [rounds, pipelines], between))
+}
+
+fn record(server: &Server, [rounds, pipelines]: [usize; 2], mut between: impl FnMut()) -> Vec<Recorder> {
     let (clock, start) = (AtomicU64::new(0), Barrier::new(CLIENT_COUNT));
     let now = || clock.fetch_add(1, Ordering::SeqCst);
     let mut recorders: [_; CLIENT_COUNT] = std::array::from_fn(Recorder::new);
     let round = |recorder: &mut Recorder, seed: usize| {
-        let (mut connection, mut buffer, mut rng) = (server.connect(), [0; 4096], StdRng::seed_from_u64(seed as u64));
+        let (mut connection, mut rng) = (server.connect(), StdRng::seed_from_u64(seed as u64));
         start.wait();
         for _ in 0..pipelines {
             connection.write_all(&recorder.pipeline(&mut rng, 5, now())).unwrap();
-            while recorder.pending_count() > 0 {
-                let count = connection.read(&mut buffer).unwrap();
-                assert!(count > 0, "the server has closed the connection");
-                recorder.receive(&buffer[..count], now()).unwrap();
-            }
+            read_replies(&mut connection, recorder, now);
         }
     };
     for number in 0..rounds {
@@ -37,7 +39,61 @@ fn check(server: &Server, [rounds, pipelines]: [usize; 2], mut between: impl FnM
         });
         between();
     }
-    order::check(&recorders)
+    recorders.into()
+}
+
+fn read_replies(connection: &mut impl Read, recorder: &mut Recorder, now: impl Fn() -> u64) {
+    let mut buffer = [0; 4096];
+    while recorder.pending_count() > 0 {
+        let count = connection.read(&mut buffer).unwrap();
+        assert!(count > 0, "the server has closed the connection");
+        recorder.receive(&buffer[..count], now()).unwrap();
+    }
+}
+
+/// Stops a server, and returns the states in the incremental files of its AOF.
+fn observe_aof(server: Server, directory: &Path) -> Recorder {
+    server.stop();
+    let files = fs::read_dir(directory.join("appendonlydir")).unwrap().map(|entry| entry.unwrap().path());
+    let mut files: Vec<_> = files.filter(|path| path_text(path).ends_with(".incr.aof")).collect();
+    files.sort();
+    let mut recorder = Recorder::default();
+    files.iter().for_each(|path| recorder.observe(&fs::read(path).unwrap(), u64::MAX).unwrap());
+    recorder.end_stream(u64::MAX);
+    recorder
+}
+
+#[test]
+fn the_aof_and_a_replica_hold_only_states_of_that_order() {
+    for (policy, pipelines) in [("everysec", 500), ("always", 50)] {
+        let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let start = |directory: &Path, more: &[&str]| {
+            let flags = ["--threads", "4", "--dir", path_text(directory), "--appendonly", "yes", "--appendfsync"];
+            Server::start(&[&flags[..], &[policy], more].concat())
+        };
+        let primary = start(directories[0].path(), &[]);
+        let replica = start(directories[1].path(), &["--replicaof", "127.0.0.1", &primary.port.to_string()]);
+        // The replica's AOF is rewritten after its full sync, and must have all later writes.
+        wait_for_field(&mut replica.client(), "master_link_status", "up");
+        wait_for_reply(&mut primary.client(), "WAITAOF 1 1 100", |reply| reply.matches("int(1)").count() == 2);
+        let (is_done, mut reader) = (AtomicBool::new(false), Recorder::default());
+        let mut recorders = thread::scope(|scope| {
+            scope.spawn(|| {
+                let mut connection = replica.connect();
+                for _ in (0..10 * pipelines).take_while(|_| !is_done.load(Ordering::SeqCst)) {
+                    connection.write_all(&reader.stale_read()).unwrap();
+                    read_replies(&mut connection, &mut reader, || u64::MAX);
+                }
+            });
+            let recorders = record(&primary, [1, pipelines], || {});
+            is_done.store(true, Ordering::SeqCst);
+            recorders
+        });
+        // A primary that stops waits for its replica.
+        recorders.extend([observe_aof(primary, directories[0].path()), reader]);
+        recorders.push(observe_aof(replica, directories[1].path()));
+        order::check(&recorders).unwrap_or_else(|why| panic!("appendfsync {policy}: {why}"));
+    }
 }
 
 #[test]

@@ -5,8 +5,9 @@
 
 use pinion_sim::prompt::CONNECTIONS_PER_CORE;
 
+use pinion_sim::prompt::{Feed, Follower};
+
 use crate::node::Node;
-use crate::replication::{Feed, Follower};
 use crate::workload::{Requests, Workload};
 
 /// Requests per core before the measurement, so that buffers and pools have their final sizes.
@@ -50,7 +51,8 @@ impl Case {
         let rounds = self.rounds_for(self.requests_per_core);
         let mut requests = Requests::new(self.workload, self.core_count);
         let mut node = requests.start_node();
-        let mut feed = matches!(self.workload, Workload::Primary | Workload::Replica).then(|| Feed::attach(&mut node));
+        let mut feed =
+            matches!(self.workload, Workload::Primary | Workload::Replica).then(|| Feed::attach(&mut node.cores));
         let replica = (self.workload == Workload::Replica).then(|| requests.start_node());
         let mut serve = |node: &mut Node| {
             node.round(self.depth, |core, out| requests.write(core, out));
@@ -61,9 +63,10 @@ impl Case {
         };
         // The primary runs first, so that its work is not counted.
         let mut streams = Vec::from_iter((0..warm_up + rounds).map(|_| serve(&mut node))).into_iter();
-        let mut follower = Follower::attach(&mut replica);
+        let mut follower = Follower::attach(&mut replica.cores);
+        replica.read_inboxes();
         self.measure(&mut replica, [warm_up, rounds], begin, |replica| {
-            follower.apply(replica, streams.next().expect("each round has its stream"));
+            replica.apply(&mut follower, streams.next().expect("each round has its stream"));
         })
     }
 

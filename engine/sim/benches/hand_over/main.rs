@@ -14,7 +14,6 @@
 mod callgrind;
 mod case;
 mod node;
-mod replication;
 mod table;
 mod workload;
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use cache::CacheSettings;
 use client::Decoder;
-use pinion_sim::prompt::{self, CONNECTIONS_PER_CORE, PromptCore};
+use pinion_sim::prompt::{self, CONNECTIONS_PER_CORE, Follower, PromptCore};
 use pinion_sim::time::VirtualTime;
 use server::reactor::Progress;
 use uring::Wait;
@@ -103,6 +103,18 @@ impl Node {
         self.cores[0].ring().arrive(0);
         self.settle();
         self.check_replies(requests.len());
+    }
+
+    /// Applies a part of the primary's stream that ends with a complete command.
+    pub fn apply(&mut self, follower: &mut Follower, mut stream: Vec<u8>) {
+        assert!(!stream.is_empty(), "the writes are journaled");
+        let offset = follower.progress.offset() + stream.len() as u64;
+        callgrind::count_for_follower(&mut || follower.split(std::mem::take(&mut stream)));
+        while follower.deliver(&mut self.cores[0]) {
+            self.settle();
+            callgrind::count_for_follower(&mut || follower.read_replies(&mut self.cores[0]));
+        }
+        assert_eq!(follower.progress.exact_position(), Some((offset, 0)), "{:?}", follower.progress.error());
     }
 
     /// The totals since the start.

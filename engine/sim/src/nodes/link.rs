@@ -166,7 +166,7 @@ impl Link {
         });
         let Stage::Stream(mut streaming) = self.stage else { return Ok(()) };
         if has_parted {
-            streaming.progress.feed(0, PARTED);
+            streaming.progress.feed(PARTED);
         } else {
             streaming.run(cache, usize::MAX)?;
         }
@@ -192,7 +192,7 @@ impl Streaming {
         }
         arrived.drain(..at);
         self.outbox.mark_in_flight(&mut self.progress);
-        self.pending.extend_from_slice(self.outbox.bytes_for(0));
+        self.pending.extend_from_slice(self.outbox.bytes());
         self.outbox.clear();
         Ok(())
     }
@@ -201,7 +201,7 @@ impl Streaming {
     fn run(&mut self, cache: &mut Cache, commands: usize) -> Result<bool, String> {
         let (replies, taken) = execute_stream(cache, self.client, &self.pending, commands)?;
         self.pending.drain(..taken);
-        let must_ack = self.progress.feed(0, &replies);
+        let must_ack = self.progress.feed(&replies);
         match self.progress.error() {
             Some(refused) => Err(format!("a replicated command failed: {refused}")),
             None => Ok(must_ack),

@@ -1,5 +1,6 @@
 //! A server of real reactors on rings without faults, for models that choose when each core runs.
 
+mod replication;
 mod ring;
 
 use cache::{
@@ -14,6 +15,7 @@ use server::reactor::cores::mesh::{Mesh, MeshMessage};
 use server::reactor::{Listener, Reactor, Scope};
 use uring::{RingHandle, Socket};
 
+pub use self::replication::{Feed, Follower};
 pub use self::ring::{CONNECTIONS_PER_CORE, PRIMARY_WIRE, PromptRing};
 use crate::terms::SimSettings;
 use crate::time::{SimClock, VirtualTime};

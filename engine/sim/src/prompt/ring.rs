@@ -7,12 +7,15 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use bytes::BytesMut;
 use uring::{Chunk, Completion, Errno, Event, Op, Outgoing, Peer, Ring, RingHandle, Socket, Token, Wait};
 
 /// The most clients of a core.
 pub const CONNECTIONS_PER_CORE: usize = 50;
 /// The wire on which a replica's core receives the replication stream.
 pub const PRIMARY_WIRE: usize = CONNECTIONS_PER_CORE;
+/// The size of a receive buffer.
+const RECEIVE_BYTES_MAX: usize = 32 * 1024;
 /// Above every real descriptor, such as that of a primary's connection.
 const FIRST_CLIENT_SOCKET: i32 = 1 << 30;
 
@@ -21,6 +24,8 @@ const FIRST_CLIENT_SOCKET: i32 = 1 << 30;
 pub struct Wire {
     /// The token of the core's pending receive.
     token: Option<Token>,
+    /// Its buffer, if it is a direct receive.
+    into: Option<BytesMut>,
     /// The bytes for the next `arrive`. They also serve as the receive buffer.
     pub input: Vec<u8>,
     /// The bytes that the core has sent.
@@ -63,6 +68,23 @@ impl PromptRing {
         self.ready.push_back(Completion { token: wire.token.expect("the core receives on this socket"), event });
     }
 
+    /// Delivers as many of `bytes` as the wire's receive takes, and returns their number. That is 0 unless the core has
+    /// taken all completions.
+    pub fn arrive_some(&mut self, index: usize, bytes: &[u8]) -> usize {
+        let wire = &mut self.wires[index];
+        let Some(token) = wire.token.filter(|_| self.ready.is_empty() && !bytes.is_empty()) else { return 0 };
+        let Some(mut into) = wire.into.take() else {
+            bytes[..bytes.len().min(RECEIVE_BYTES_MAX)].clone_into(&mut wire.input);
+            self.arrive(index);
+            return self.wires[index].input.len();
+        };
+        let count = bytes.len().min(into.capacity() - into.len());
+        into.extend_from_slice(&bytes[..count]);
+        wire.token = None;
+        self.ready.push_back(Completion { token, event: Event::Filled { into, got: Ok(count) } });
+        count
+    }
+
     /// Moves the last tick's sends to their wires, and queues their completions.
     pub fn complete_sends(&mut self) {
         for (token, socket, mut out) in self.sends.drain(..) {
@@ -82,12 +104,18 @@ impl Ring for PromptRing {
             Op::Send { socket, out, .. } => self.sends.push((token, socket, out)),
             Op::Wake { .. } => {}
             Op::Cancel => {
-                let wire = self.wires.iter_mut().find(|wire| wire.token == Some(token));
-                wire.expect("only receives are cancelled").token = None;
-                let event = Event::Received { result: Err(Errno::CANCELED), more: false };
+                let Some(wire) = self.wires.iter_mut().find(|wire| wire.token == Some(token)) else { return };
+                wire.token = None;
+                let event = match wire.into.take() {
+                    Some(into) => Event::Filled { into, got: Err(Errno::CANCELED) },
+                    None => Event::Received { result: Err(Errno::CANCELED), more: false },
+                };
                 self.ready.push_back(Completion { token, event });
             }
-            Op::RecvInto { .. } => unreachable!("values are small"),
+            Op::RecvInto { socket, into } => {
+                let wire = &mut self.wires[wire_of(socket)];
+                (wire.token, wire.into) = (Some(token), Some(into));
+            }
             Op::Read { .. } | Op::Write { .. } => unreachable!("there is no SSD"),
         }
     }

@@ -3,9 +3,13 @@
 //!
 //! A [`Recorder`] makes the requests and collects the replies. It does no I/O, so the simulator and tests of real
 //! processes share it. The check knows nothing of the server: it searches for an order.
+//!
+//! A replication stream and the readers of a replica are further connections, whose reads may be late. Each state that
+//! they show must occur in the same order.
 
 mod command;
 mod search;
+mod stream;
 
 use std::collections::VecDeque;
 
@@ -13,7 +17,7 @@ use client::Decoder;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use self::command::{Command, Value};
+use self::command::{Command, Step, Store, Value};
 pub use self::command::{KEY_COUNT, key_name};
 
 /// A command with its reply.
@@ -27,6 +31,12 @@ struct Operation {
     seen: Vec<Value>,
 }
 
+impl Operation {
+    fn stale_read(seen: Vec<Value>, replied_at: u64) -> Operation {
+        Operation { command: Command(vec![Step::Mget((0..KEY_COUNT).collect())]), sent_at: 0, replied_at, seen }
+    }
+}
+
 /// The history of one connection.
 #[derive(Default)]
 pub struct Recorder {
@@ -37,6 +47,8 @@ pub struct Recorder {
     /// The commands in flight, each with the number of replies that it still lacks.
     pending: VecDeque<(Operation, usize)>,
     done: Vec<Operation>,
+    /// The state after the stream that was observed.
+    streamed: Store,
 }
 
 impl Recorder {
@@ -59,6 +71,29 @@ impl Recorder {
             self.pending.push_back((operation, requests.len()));
         }
         bytes
+    }
+
+    /// Returns a read of all keys, whose reply may be stale, but not older than the previous one.
+    pub fn stale_read(&mut self) -> Vec<u8> {
+        let operation = Operation::stale_read(Vec::new(), u64::MAX);
+        let bytes = client::request(&operation.command.requests()[0]);
+        self.pending.push_back((operation, 1));
+        bytes
+    }
+
+    /// Records each state of the next piece of a replication stream, which was read before `now`.
+    ///
+    /// # Errors
+    /// It has a command that no client has caused, or ends inside a transaction.
+    pub fn observe(&mut self, stream: &[u8], now: u64) -> Result<(), String> {
+        let states = stream::states(stream, &mut self.streamed)?;
+        self.done.extend(states.into_iter().map(|state| Operation::stale_read(state.into(), now)));
+        Ok(())
+    }
+
+    /// Records that the observed stream is complete, so that its state must be the final one.
+    pub fn end_stream(&mut self, now: u64) {
+        self.done.push(Operation { sent_at: now, ..Operation::stale_read(self.streamed.into(), now) });
     }
 
     /// Takes bytes that were read before `now`.
@@ -127,6 +162,23 @@ mod tests {
         for (seen, is_right) in [([None, None], true), ([Some(100), Some(200)], true), ([None, Some(200)], false)] {
             let writer = history(&[(Mset(vec![(0, 100), (1, 200)]), [0, 9], &[])]);
             assert_eq!(check(&[writer, history(&[(Mget(vec![0, 1]), [1, 2], &seen)])]).is_ok(), is_right);
+        }
+    }
+
+    #[test]
+    fn a_stream_shows_only_states_of_the_order() {
+        for (commands, is_right) in [
+            ("SET order:0 100,MULTI,SET order:1 200,SET order:2 300,EXEC", true),
+            ("MULTI,SET order:1 200,SET order:2 300,EXEC,SET order:0 100", false),
+            ("SET order:0 100,SET order:1 200,SET order:2 300", false),
+            ("SET order:0 100", false),
+        ] {
+            let writer = history(&[(Set(0, 100), [0, 9], &[]), (Mset(vec![(1, 200), (2, 300)]), [0, 9], &[])]);
+            let stream = commands.split(',').flat_map(|text| client::request(Vec::from_iter(text.split(' '))));
+            let mut observer = Recorder::default();
+            observer.observe(&Vec::from_iter(stream), 10).unwrap();
+            observer.end_stream(11);
+            assert_eq!(check(&[writer, observer]).is_ok(), is_right, "{commands}");
         }
     }
 

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cache::{AofFlush, AofStats, Chunk, RewriteStats};
+use cache::{AofFlush, AofStats, Commands, RewriteStats};
 use l2::DataKey;
 
 use super::encrypted::{self, RecordReader, RecordWriter};
@@ -192,11 +192,11 @@ impl AofLog {
 
     /// Buffers a chunk of commands. While the files are incomplete and no usable rewrite is running, the chunk is
     /// dropped instead, because the next base will include its changes.
-    pub fn push(&mut self, chunk: &Chunk) {
+    pub fn push(&mut self, commands: Commands<'_>) {
         if !self.is_whole && self.rewrite.as_ref().is_none_or(|rewrite| rewrite.is_stale) {
             return;
         }
-        chunk.write(&mut self.database, |bytes| match &mut self.records {
+        commands.write(&mut self.database, |bytes| match &mut self.records {
             Some(records) => records.add(bytes, &mut self.pending),
             None => self.pending.extend_from_slice(bytes),
         });

@@ -11,6 +11,7 @@ use crate::connection::Grant;
 use crate::connection::transport::{NoData, Receiving, Sent};
 use crate::connection::{CloseReason, Connection, Handover, Lane, State};
 use crate::reactor::clients::tls::{self, Decrypted};
+use crate::reactor::clients::unsynced::{self, UnsyncedReplies};
 use crate::reactor::clients::{grants, input};
 use crate::reactor::cluster::forward;
 use crate::reactor::core::Core;
@@ -176,7 +177,7 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     }
     if matches!(connection.state, State::Open | State::Draining) {
         if !core.corks.holds_back(connection, now_us) {
-            start_send(ring, connection, now_us);
+            start_send(ring, connection, &mut core.unsynced, now_us);
         }
         if connection.state == State::Open && connection.peer_ended && is_served(connection) {
             connection.state = State::Draining;
@@ -228,6 +229,7 @@ fn economize(core: &mut Core, index: u32) {
 /// served the same keys since, so those replies could be stale.
 #[cold]
 pub fn close_after_lost_lease(core: &mut Core) {
+    unsynced::close_all(core);
     for index in core.connections.slots() {
         let Some(connection) = core.connections.at(index) else { continue };
         // A change of the users reads no keys, and often outlasts the lease: it waits for the next leader.
@@ -294,10 +296,13 @@ fn may_detach(connection: &Connection) -> bool {
 }
 
 #[inline]
-fn start_send<R: Ring>(ring: &mut R, connection: &mut Connection, now_us: u64) {
+fn start_send<R: Ring>(ring: &mut R, connection: &mut Connection, unsynced: &mut UnsyncedReplies, now_us: u64) {
     if !connection.transport.is_sending() && connection.replies.is_ready() {
         connection.sending_since_us = now_us;
-        connection.transport.send(ring, connection.replies.take());
+        match unsynced.awaited {
+            None => connection.transport.send(ring, connection.replies.take()),
+            Some(count) => unsynced.hold(connection, count),
+        }
     }
 }
 

@@ -15,3 +15,4 @@ pub mod stalls;
 pub mod timeouts;
 pub mod tls;
 mod unauthenticated;
+pub(super) mod unsynced;

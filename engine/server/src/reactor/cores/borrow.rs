@@ -42,12 +42,9 @@ pub fn advance(core: &mut Core, storage: &mut BatchStorage) {
     check_quiescence(core);
 }
 
-/// Finds out whether a quiescing loan must wait, and holds the primary's stream for one that can start.
+/// Finds out whether a quiescing loan must wait.
 fn check_quiescence(core: &mut Core) {
-    let needs_quiescence = core.loans.needs_quiescence();
-    let has_script = needs_quiescence && core.cache.scripts.blocks_quiescence();
-    let has_stream = core.replication.hold_stream(&core.cache, needs_quiescence && !has_script, core.now.mono_us);
-    core.loans.is_quiescing_blocked = has_script || has_stream;
+    core.loans.is_quiescing_blocked = core.loans.needs_quiescence() && core.cache.scripts.blocks_quiescence();
 }
 
 /// Runs the waiting operations that need only the shards of `cores`.

@@ -42,6 +42,8 @@ pub(super) struct Entry {
     pub args_to: u32,
     /// How many of the envelope's repeats share its reply.
     pub repeat_count: u32,
+    /// The number of its command in the batch. The parts of a command have the same.
+    pub step: u32,
 }
 
 /// A read that is equal to an earlier one, and shares its reply.
@@ -113,6 +115,10 @@ pub struct Envelope {
     /// How many of the `late` requests wait for the SSD; the sender counts them as still in flight. In an envelope of
     /// late replies: how many requests that waited for the SSD have now run.
     pub(super) cold_count: usize,
+    /// It holds a round of the replication stream, or the commands that one core has in it.
+    pub(super) is_round: bool,
+    /// How many commands of the round have replies that follow later.
+    pub(super) late_parts: usize,
     /// How long the requests took to execute.
     pub(super) spent_ns: u64,
     /// The ticket of its batch, from when it is sent until it is back.
@@ -126,7 +132,13 @@ pub struct Envelope {
 impl Envelope {
     /// Adds a request, copying its small arguments and sharing its large ones.
     #[inline]
-    pub fn push<'a>(&mut self, target: ReplyTarget, prepared: Prepared, args: impl Iterator<Item = Arg<'a>>) {
+    pub fn push<'a>(
+        &mut self,
+        target: ReplyTarget,
+        prepared: Prepared,
+        step: u32,
+        args: impl Iterator<Item = Arg<'a>>,
+    ) {
         let Args { bytes, large, large_bytes, refs } = &mut self.args;
         for arg in args {
             if arg.as_large().is_none() && bytes.len() < SMALL_BYTES_MAX {
@@ -139,7 +151,7 @@ impl Envelope {
                 large.push(value);
             }
         }
-        self.entries.push(Entry { target, prepared, args_to: refs.len() as u32, repeat_count: 0 });
+        self.entries.push(Entry { target, prepared, args_to: refs.len() as u32, repeat_count: 0, step });
     }
 
     /// Adds a read as a repeat of the read at index `of`, if they are equal. The last argument of both is the key.
@@ -174,7 +186,7 @@ impl Envelope {
 
     /// Adds the reply to a request that has already run.
     pub fn push_reply(&mut self, target: ReplyTarget, prepared: Prepared, reply: Encoded) {
-        self.entries.push(Entry { target, prepared, args_to: self.args.refs.len() as u32, repeat_count: 0 });
+        self.entries.push(Entry { target, prepared, args_to: self.args.refs.len() as u32, repeat_count: 0, step: 0 });
         self.replies.extend(&reply.bytes, reply.splices.into_iter());
         self.ends.push(ReplyEnd::of(&self.replies));
     }
@@ -208,7 +220,7 @@ impl Envelope {
         self.replies.splices.clear();
         self.ends.clear();
         self.late.clear();
-        self.cold_count = 0;
+        (self.cold_count, self.late_parts, self.is_round) = (0, 0, false);
         self.args.bytes.shrink_to(KEPT_BYTES_MAX);
         self.replies.bytes.shrink_to(KEPT_BYTES_MAX);
     }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use cache::{Attachment, Cache, CoreId, Grants, LARGE_REPLY_BYTES, Outcome, SCRIPT_QUEUE};
+use cache::{Attachment, Cache, CoreId, Grants, LARGE_REPLY_BYTES, Outcome, SCRIPT_QUEUE, SerialPosition};
 use mesh::Received;
 use protocol::{Reply, Request, Spliced};
 use uring::Ring;
@@ -18,7 +18,7 @@ use crate::reactor::clients::listeners::Listeners;
 use crate::reactor::core::Core;
 use crate::reactor::cores::envelope::{Entry, Envelope, Repeat, ReplyEnd};
 use crate::reactor::cores::mesh::{LoanMessage, MeshMessage};
-use crate::reactor::cores::{borrow, rebalance};
+use crate::reactor::cores::{borrow, rebalance, rounds};
 use crate::reactor::execute::{effects, jobs, scripts};
 use crate::reactor::fetch::waiters::Waiter;
 
@@ -45,6 +45,7 @@ fn drain<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, horizon:
         return Some(horizon);
     }
     core.mesh.end_drain(horizon);
+    core.replication.advance(&mut core.cache, SerialPosition::after(horizon));
     None
 }
 
@@ -85,7 +86,12 @@ pub fn receive_loan_messages(core: &mut Core) {
 fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: CoreId, message: Received<MeshMessage>) {
     match message {
         Received::Request(MeshMessage::Envelope(mut envelope)) => {
-            execute(core, &mut envelope, from);
+            if envelope.is_round {
+                execute_round(core, &mut envelope, from);
+            } else {
+                execute(core, &mut envelope, from);
+            }
+            effects::apply(core);
             if from == core.id() {
                 on_returned(core, from, envelope);
             } else if core.cache.shards.observers.is_journaled() {
@@ -99,8 +105,11 @@ fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: C
             core.mesh.cold_requests += envelope.cold_count;
             on_returned(core, from, envelope);
         }
-        Received::Request(MeshMessage::Loan(message @ LoanMessage::Ask(_)))
-        | Received::Answer(MeshMessage::Loan(message)) => borrow::on_message(core, from, message),
+        Received::Request(MeshMessage::Loan(message @ LoanMessage::Ask(_))) => {
+            core.replication.advance(&mut core.cache, SerialPosition::after(core.mesh.ticket()));
+            borrow::on_message(core, from, message);
+        }
+        Received::Answer(MeshMessage::Loan(message)) => borrow::on_message(core, from, message),
         Received::Request(_) | Received::Answer(_) => unreachable!("only envelopes and shards are requested"),
         Received::Control(message) => handle_control(core, ring, listeners, from, message),
     }
@@ -108,8 +117,12 @@ fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: C
 
 /// Delivers the replies in an envelope that core `from` has executed.
 fn on_returned(core: &mut Core, from: CoreId, mut envelope: Box<Envelope>) {
-    core.mesh.commands_per_slice =
-        core.mesh.cost.record(envelope.entries.len(), envelope.spent_ns, core.limits.slice_ns);
+    if !envelope.is_round {
+        core.mesh.commands_per_slice =
+            core.mesh.cost.record(envelope.entries.len(), envelope.spent_ns, core.limits.slice_ns);
+    } else if let Some(connection) = core.connections.get(envelope.entries[0].target.token) {
+        connection.replies.add_parts(envelope.entries[0].target.slot, envelope.late_parts);
+    }
     if !envelope.grants.is_empty() {
         core.cache.store_copies(from, &mut envelope.grants);
     }
@@ -120,7 +133,8 @@ fn on_returned(core: &mut Core, from: CoreId, mut envelope: Box<Envelope>) {
 fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: CoreId, message: MeshMessage) {
     match message {
         MeshMessage::Envelope(_) => unreachable!("an envelope is not a control message"),
-        MeshMessage::Task { token, task, .. } => {
+        MeshMessage::Task { token, task, after } => {
+            core.replication.advance(&mut core.cache, SerialPosition::after(after));
             core.refresh_stats(task.shows());
             let answer = task.run(&mut core.cache);
             core.flush_journal();
@@ -163,9 +177,22 @@ fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners,
     }
 }
 
+/// Executes this core's commands of a round of the replication stream.
+#[inline(never)]
+fn execute_round(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
+    let mut share = core.mesh.pool.take();
+    let is_valid = rounds::unpack(core, envelope, &mut share);
+    if is_valid {
+        execute(core, &mut share, from);
+    }
+    rounds::answer(envelope, is_valid.then_some(&share));
+    core.mesh.pool.put(share);
+}
+
 /// Executes the requests from core `from` in order. A request whose value must first be fetched from the SSD or an
 /// origin is queued, and its reply follows in a later envelope.
 fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
+    let (is_round, is_journaled) = (envelope.is_round, core.cache.shards.observers.is_journaled());
     let Envelope { args, entries, repeats, attachments, replies, ends, grants, late, cold_count, spent_ns, .. } =
         envelope;
     *spent_ns = 0;
@@ -185,6 +212,9 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
         cache.begin_batch();
         let began_ns = cache.last_reading_ns();
         for entry in batch {
+            if is_journaled {
+                begin_record(core, entry, is_round);
+            }
             let cache = &mut *core.cache;
             let args_to = entry.args_to as usize;
             let request = Request::new(&list[std::mem::replace(&mut args_from, args_to)..args_to]);
@@ -232,7 +262,13 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     }
     storage.reclaim(list);
     core.envelope_args = storage;
-    effects::apply(core);
+}
+
+/// Gives the writes of the next request their position. Any command of a round may be a part of a transaction.
+#[inline(never)]
+fn begin_record(core: &mut Core, entry: &Entry, is_round: bool) {
+    let position = SerialPosition { ticket: core.mesh.ticket(), step: entry.step.into() };
+    core.replication.begin_record(&mut core.cache, position, is_round || entry.prepared.is_written_part());
 }
 
 /// Leaves the rest of the drain less room for replies. No account has these bytes before they are delivered.

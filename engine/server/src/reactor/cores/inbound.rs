@@ -33,6 +33,8 @@ pub struct Inbound {
     held_cores: CoreSet,
     /// The highest rank that the current drain yields.
     rank_max: u64,
+    /// The rank of the last message with a position.
+    rank: u64,
     /// The cores that the drain has yet to look at.
     unvisited: CoreSet,
     /// The core whose messages are being taken, and how many more may be control messages.
@@ -48,6 +50,7 @@ impl Inbound {
             held: (0..core_count).map(|_| VecDeque::new()).collect(),
             held_cores: CoreSet::default(),
             rank_max: 0,
+            rank: 0,
             unvisited: CoreSet::default(),
             current: None,
             due: BinaryHeap::with_capacity(core_count),
@@ -92,9 +95,17 @@ impl Inbound {
             let Some(from) = self.unvisited.lowest() else { break };
             (self.unvisited, self.current) = (self.unvisited.without(from), Some((from, CONTROLS_PER_DRAIN_MAX)));
         }
-        let from = CoreId(self.due.pop()?.0.1);
+        let Reverse((rank, from)) = self.due.pop()?;
+        let from = CoreId(from);
+        self.rank = rank;
         self.current = Some((from, CONTROLS_PER_DRAIN_MAX));
         self.pop_held(from).map(|message| (from, message))
+    }
+
+    /// The rank of the last message that had one.
+    #[inline]
+    pub fn rank(&self) -> u64 {
+        self.rank
     }
 
     /// Takes the next message from a core if it has no position, and says whether it is a control message from the

@@ -124,7 +124,7 @@ pub struct Loans {
     pub(super) borrowed: Vec<(CoreId, Box<Shards>)>,
     /// True if the requested or active loan needs its cores to have nothing in flight.
     pub(super) must_quiesce: bool,
-    /// A script, or the replication stream, keeps quiescing loans from starting.
+    /// A script keeps quiescing loans from starting.
     pub(super) is_quiescing_blocked: bool,
     /// A request that shares the active loan would have needed one of its own.
     pub(in crate::reactor) is_in_use: bool,

@@ -26,6 +26,7 @@ use uring::{Op, Ring, RingHandle, Socket, Token};
 
 use crate::connection::replies::{Encoded, ReplyTarget};
 use crate::pace::cost::MeanCost;
+use crate::reactor::cores::batches::Batches;
 use crate::reactor::cores::envelope::{COMMANDS_MAX, Envelope};
 use crate::reactor::cores::inbound::{Inbound, Message};
 use crate::reactor::cores::loads::Loads;
@@ -119,17 +120,21 @@ pub struct Mesh {
     charged_bytes: usize,
     /// The cores that have an entry in `open`.
     open_cores: CoreSet,
-    /// Ticket cells that no message refers to.
-    spare_cells: Vec<Arc<TicketCell>>,
+    /// The batches that have been sent.
+    pub batches: Batches,
+    /// The number of commands in the open batch.
+    step: u32,
     /// The ticket of the last batch.
     last_ticket: u64,
+    /// The horizon of the last complete drain.
+    reached: u64,
     /// Advances whenever this core has passed all its own batches.
     round: u64,
     inbound: Inbound,
     recent_reads: RecentReads,
     /// The horizon of a drain that a loan has interrupted.
     pub(super) interrupted_horizon: Option<u64>,
-    pool: Pool,
+    pub(super) pool: Pool,
     /// For each core, this tick's replies to requests whose envelope has already been returned.
     late: Vec<Option<Box<Envelope>>>,
     /// For each core, the control messages that did not fit into its queue.
@@ -185,8 +190,10 @@ impl Mesh {
             full: Vec::new(),
             full_counts: vec![0; count],
             charged_bytes: 0,
-            spare_cells: Vec::new(),
+            batches: Batches::default(),
+            step: 0,
             last_ticket: 0,
+            reached: 0,
             round: 1,
             inbound: Inbound::new(count),
             recent_reads: RecentReads::default(),
@@ -263,9 +270,16 @@ impl Mesh {
         self.inbound.next(self.port.as_mut()?)
     }
 
+    /// The ticket of the last batch, loan or task that the drain has yielded.
+    #[inline]
+    pub(super) fn ticket(&self) -> u64 {
+        self.inbound.rank() / 2
+    }
+
     /// Ends a drain that has run every batch up to `horizon`.
     #[inline]
     pub(super) fn end_drain(&mut self, horizon: u64) {
+        self.reached = horizon;
         self.round += u64::from(self.last_ticket <= horizon);
     }
 
@@ -313,10 +327,12 @@ impl Mesh {
         let commands_max = self.envelope_commands_max.min(self.commands_per_slice);
         let read_hash = prepared.plain_read_hash();
         let earlier = read_hash.and_then(|hash| self.recent_reads.find(hash));
+        self.step += u32::from(!prepared.is_part());
+        let step = self.step;
         let envelope = self.open_envelope(core);
         if !earlier.is_some_and(|earlier| envelope.repeat(cache, earlier, target, &prepared, args)) {
             let index = envelope.entries.len();
-            envelope.push(target, prepared, args.iter().copied());
+            envelope.push(target, prepared, step, args.iter().copied());
             let is_full = envelope.is_full(commands_max);
             match read_hash {
                 Some(hash) => self.recent_reads.add(hash, index),
@@ -326,7 +342,36 @@ impl Mesh {
                 self.close_full(core);
             }
         }
+        self.has_room(core)
+    }
+
+    #[inline]
+    fn has_room(&self, core: CoreId) -> bool {
         self.full_counts[core.index()] < FULL_ENVELOPES_MAX && (self.charged_bytes == 0 || self.has_credit(core))
+    }
+
+    /// Sends a round of the replication stream to `cores`, in a batch of its own. Returns false if one is congested.
+    pub(super) fn forward_round(
+        &mut self,
+        cores: CoreSet,
+        target: ReplyTarget,
+        prepared: Prepared,
+        args: &[Arg<'_>],
+    ) -> bool {
+        self.seal();
+        for core in cores.iter() {
+            let envelope = self.open_envelope(core);
+            envelope.push(target, prepared, 0, args.iter().copied());
+            envelope.is_round = true;
+            self.close_full(core);
+        }
+        self.send_batch();
+        cores.iter().all(|core| self.has_room(core))
+    }
+
+    /// Begins a command whose parts are forwarded next.
+    pub fn begin_parts(&mut self) {
+        self.step += 1;
     }
 
     /// Closes the open envelope for `core`, since that core runs each envelope to its end.
@@ -380,7 +425,8 @@ impl Mesh {
 
     fn send_batch(&mut self) {
         self.recent_reads.forget(None);
-        let cell = self.spare_cells.pop().unwrap_or_default();
+        self.step = 0;
+        let cell = self.batches.begin(self.last_ticket.max(self.reached));
         let mut full = std::mem::take(&mut self.full);
         full.drain(..).for_each(|(core, envelope)| self.send_envelope(core, envelope, &cell));
         self.full = full;
@@ -389,6 +435,7 @@ impl Mesh {
             self.send_envelope(core, envelope, &cell);
         }
         self.last_ticket = self.draw_ticket(&cell);
+        self.batches.add(cell, self.last_ticket);
     }
 
     fn send_envelope(&mut self, core: CoreId, mut envelope: Box<Envelope>, cell: &Arc<TicketCell>) {
@@ -521,19 +568,14 @@ impl Mesh {
     pub fn recycle(&mut self, core: CoreId, mut envelope: Box<Envelope>) {
         self.charged_bytes -= std::mem::take(&mut envelope.charged_bytes);
         self.full_counts[core.index()] -= u32::from(std::mem::take(&mut envelope.was_full));
-        if let Some(mut cell) = envelope.ticket.take()
-            && let Some(unshared) = Arc::get_mut(&mut cell)
-        {
-            *unshared = TicketCell::default();
-            self.spare_cells.push(cell);
-        }
+        envelope.ticket = None;
         self.pool.put(envelope);
     }
 
     /// Frees the pooled envelopes that were not used since the last call.
     pub fn shrink_pool(&mut self) {
         self.pool.shrink();
-        self.spare_cells.truncate(mesh::REQUESTS_MAX);
+        self.batches.shrink();
     }
 
     /// Queues a wake-up on `ring` for each sleeping core that was sent a message. Returns true if it queued any.

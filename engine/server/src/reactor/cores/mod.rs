@@ -1,5 +1,6 @@
 //! Cooperation between cores: forwarding requests over the mesh, lending shards, and rebalancing them.
 
+pub mod batches;
 pub(super) mod borrow;
 pub mod envelope;
 pub(super) mod exchange;
@@ -10,3 +11,4 @@ pub mod mesh;
 mod pool;
 pub mod rebalance;
 mod repeats;
+pub(super) mod rounds;

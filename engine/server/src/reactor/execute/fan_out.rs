@@ -13,6 +13,7 @@ use crate::reactor::cluster::codec::ForwardedRequest;
 use crate::reactor::cluster::forward;
 use crate::reactor::cluster::peers::Recipient;
 use crate::reactor::core::Core;
+use crate::reactor::cores::rounds;
 use crate::reactor::execute::batch;
 use crate::reactor::fetch::waiters::Waiter;
 
@@ -46,13 +47,16 @@ impl Destination {
 
 /// Executes a request key by key.
 pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>, plan: &FanOut) {
+    if plan.merge == ReplyMerge::Round {
+        return rounds::forward(core, index, prepared, request);
+    }
     // Values from an origin need not fit into the cache, so the reply could otherwise have any size.
     let room_bytes = usize::try_from(core.cache.memory_limit() / 2).unwrap_or(usize::MAX);
     let Some(connection) = core.connections.at(index) else { return };
     connection.in_flight.add(None, connection.replies.pending_count() == 0);
     let keys = &request.args()[plan.first..];
     let sum = match plan.merge {
-        ReplyMerge::Concatenation(_) | ReplyMerge::Array => None,
+        ReplyMerge::Concatenation(_) | ReplyMerge::Array | ReplyMerge::Round => None,
         ReplyMerge::Sum => Some(connection.replies.reserve_sum(keys.len(), plan.is_silent)),
     };
     let array = (plan.merge == ReplyMerge::Array && !plan.is_silent)
@@ -62,6 +66,7 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
     part.extend_from_slice(&request.args()[..plan.first]);
     let mut parts = Vec::with_capacity(BATCH_MAX);
     let is_atomic = core.cache.is_strictly_ordered();
+    core.mesh.begin_parts();
     for keys in keys.chunks(BATCH_MAX) {
         prepare(core, index, prepared, keys, &mut parts);
         for (key, (owner, prepared)) in keys.iter().zip(&parts) {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process;
 use std::time::Duration;
 
-use cache::{AofStats, Chunk, PrimaryRole, SaveState};
+use cache::{AofStats, Commands, PrimaryRole, SaveState};
 use client::Backoff;
 
 use super::queue::EventQueue;
@@ -60,17 +60,19 @@ impl AofWriter {
         self.wants_rewrite
     }
 
-    /// Buffers a chunk of commands.
-    pub fn append(&mut self, chunk: &Chunk) {
-        let Some(log) = &mut self.log else { return };
-        if chunk.is_broken {
-            log.note_gap();
-        }
-        log.push(chunk);
+    /// Buffers commands.
+    pub fn append(&mut self, commands: Commands<'_>) {
+        self.log.iter_mut().for_each(|log| log.push(commands));
     }
 
-    /// Writes the buffered commands. With `appendfsync always` it also syncs them and releases the waiting cores.
-    pub fn flush(&mut self, queue: &EventQueue) {
+    /// Notes that a change could not be expressed as commands.
+    pub fn note_gap(&mut self) {
+        self.log.iter_mut().for_each(AofLog::note_gap);
+    }
+
+    /// Writes the buffered commands. With `appendfsync always` it also syncs them, and releases the replies that wait
+    /// for the first `event_count` events.
+    pub fn flush(&mut self, queue: &EventQueue, event_count: u64) {
         let Some(log) = &mut self.log else { return };
         if !queue.barrier.waits_for_fsync() {
             log.write();
@@ -85,7 +87,7 @@ impl AofWriter {
             ));
             process::exit(1);
         }
-        queue.mark_synced();
+        queue.barrier.mark_synced(event_count);
     }
 
     /// Brings the file up to date when the server stops, and reports acknowledged writes that it lacks.

@@ -1,10 +1,11 @@
-//! Blocks a core between a write and its reply.
+//! Makes the cores wait for the propagation thread.
 //!
-//! With `appendfsync always` the core waits for the fsync. With any setting it waits while too many bytes are queued
-//! for the propagation thread, which provides backpressure.
+//! With `appendfsync always` their replies wait for the fsync. With any setting a core blocks while too many bytes are
+//! queued, which provides backpressure.
 //!
 //! Invariant: a write that follows the reply to CONFIG SET is treated by the new `appendonly` and `appendfsync`.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
@@ -27,21 +28,25 @@ pub struct WriteBarrier {
     policy: AtomicU64,
     queued_bytes: AtomicUsize,
     queued_bytes_max: AtomicUsize,
-    /// For each core, the number of its chunks that are on disk; `None` once the barrier is closed.
-    synced_chunks: Mutex<Option<Vec<u64>>>,
+    /// The number of events that have been sent or are about to be, and how many of the first ones are on disk.
+    sent_count: AtomicU64,
+    synced_count: AtomicU64,
+    is_closed: Mutex<bool>,
     changed: Condvar,
 }
 
 impl WriteBarrier {
     /// Creates a barrier that has the largest queue limit and does not make cores wait for fsync.
-    pub fn new(core_count: usize, live: LiveSettings) -> WriteBarrier {
+    pub fn new(live: LiveSettings) -> WriteBarrier {
         WriteBarrier {
             live,
             has_aof: AtomicBool::new(false),
             policy: AtomicU64::new(u64::MAX),
             queued_bytes: AtomicUsize::new(0),
             queued_bytes_max: AtomicUsize::new(*QUEUED_BYTES.end() as usize),
-            synced_chunks: Mutex::new(Some(vec![0; core_count])),
+            sent_count: AtomicU64::new(0),
+            synced_count: AtomicU64::new(0),
+            is_closed: Mutex::new(false),
             changed: Condvar::new(),
         }
     }
@@ -52,7 +57,8 @@ impl WriteBarrier {
         self.queued_bytes_max.store(bytes_max as usize, Ordering::Release);
     }
 
-    fn queued_bytes_max(&self) -> usize {
+    /// The queue limit.
+    pub fn queued_bytes_max(&self) -> usize {
         self.queued_bytes_max.load(Ordering::Acquire)
     }
 
@@ -63,12 +69,10 @@ impl WriteBarrier {
 
     /// Sets whether there is an AOF that a restart could load.
     pub fn set_has_aof(&self, has_aof: bool) {
-        if self.has_aof.swap(has_aof, Ordering::AcqRel) && !has_aof {
-            self.changed.notify_all();
-        }
+        self.has_aof.store(has_aof, Ordering::Release);
     }
 
-    /// True if cores wait for the fsync of their writes.
+    /// True if replies wait for the fsync of earlier writes.
     pub fn waits_for_fsync(&self) -> bool {
         if !self.has_aof.load(Ordering::Acquire) {
             return false;
@@ -83,14 +87,24 @@ impl WriteBarrier {
         let settings = self.live.settings();
         let is_always = settings.appendonly && settings.appendfsync == AppendSync::Always;
         self.policy.store(revision << 1 | u64::from(is_always), Ordering::Relaxed);
-        self.changed.notify_all();
         is_always
     }
 
-    /// Accounts for a chunk that a core is about to queue. True if the core must call `wait` before it replies.
+    /// Accounts for an event that is about to be queued. True if the queue is full, so that a core must call `wait`.
     pub fn enqueue(&self, bytes: usize) -> bool {
-        let queued_bytes = self.queued_bytes.fetch_add(bytes, Ordering::AcqRel) + bytes;
-        self.waits_for_fsync() || queued_bytes > self.queued_bytes_max()
+        self.sent_count.fetch_add(1, Ordering::AcqRel);
+        self.queued_bytes.fetch_add(bytes, Ordering::AcqRel) + bytes > self.queued_bytes_max()
+    }
+
+    /// A number of events that includes all those sent so far.
+    pub fn sent_count(&self) -> u64 {
+        self.sent_count.load(Ordering::Acquire)
+    }
+
+    /// The numbers of the events that replies have to wait for, if there are any.
+    pub fn unsynced(&self) -> Option<Range<u64>> {
+        let events = self.waits_for_fsync().then(|| self.synced_count.load(Ordering::Acquire)..self.sent_count());
+        events.filter(|events| !events.is_empty())
     }
 
     /// Accounts for a chunk that has left the queue.
@@ -98,34 +112,28 @@ impl WriteBarrier {
         let before = self.queued_bytes.fetch_sub(bytes, Ordering::AcqRel);
         let low_watermark = self.queued_bytes_max() / 2;
         if before > low_watermark && before - bytes <= low_watermark {
+            // Without the lock, a core that has just found the queue full could miss the notification.
+            drop(self.is_closed.lock());
             self.changed.notify_all();
         }
     }
 
-    /// Blocks until `chunk_count` chunks of `core` are on disk or, without fsync, until the queue is half empty.
-    pub fn wait(&self, core: usize, chunk_count: u64) {
-        let mut synced = self.synced_chunks.lock().expect("the lock is not poisoned");
-        while let Some(counts) = &*synced {
-            let has_room =
-                !self.waits_for_fsync() && self.queued_bytes.load(Ordering::Acquire) <= self.queued_bytes_max() / 2;
-            if counts[core] >= chunk_count || has_room {
-                return;
-            }
-            synced = self.changed.wait_timeout(synced, RECHECK_EVERY).expect("the lock is not poisoned").0;
+    /// Blocks until the queue is half empty.
+    pub fn wait(&self) {
+        let mut is_closed = self.is_closed.lock().expect("the lock is not poisoned");
+        while !*is_closed && self.queued_bytes.load(Ordering::Acquire) > self.queued_bytes_max() / 2 {
+            is_closed = self.changed.wait_timeout(is_closed, RECHECK_EVERY).expect("the lock is not poisoned").0;
         }
     }
 
-    /// Records how many chunks of each core are on disk.
-    pub fn mark_synced(&self, chunk_counts: &[u64]) {
-        if let Some(synced) = &mut *self.synced_chunks.lock().expect("the lock is not poisoned") {
-            synced.copy_from_slice(chunk_counts);
-        }
-        self.changed.notify_all();
+    /// Records that the first `count` events are on disk.
+    pub fn mark_synced(&self, count: u64) {
+        self.synced_count.fetch_max(count, Ordering::Release);
     }
 
     /// Releases all cores for good, when the propagation thread exits.
     pub fn close(&self) {
-        *self.synced_chunks.lock().expect("the lock is not poisoned") = None;
+        *self.is_closed.lock().expect("the lock is not poisoned") = true;
         self.changed.notify_all();
     }
 }

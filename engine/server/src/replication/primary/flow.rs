@@ -44,9 +44,9 @@ impl Flow {
 }
 
 impl Propagator {
-    /// Appends a chunk to the stream.
-    pub(super) fn push_chunk(&mut self, chunk: &cache::Chunk) {
-        self.replicas.iter_mut().for_each(|replica| replica.lag.note_write(chunk.bytes.len() as u64));
+    /// Appends commands to the stream.
+    pub(super) fn push_commands(&mut self, commands: cache::Commands<'_>) {
+        self.replicas.iter_mut().for_each(|replica| replica.lag.note_write(commands.bytes.len() as u64));
         let readers = self.replicas.iter().filter(|replica| replica.needs_stream());
         let room = Room {
             needed_offset: readers.map(|replica| replica.sent_offset).min().unwrap_or(u64::MAX),
@@ -54,7 +54,7 @@ impl Propagator {
             directory: &self.flow.directory,
             disk_bytes_min: self.flow.memory_bytes,
         };
-        self.stream.push(chunk, &room);
+        self.stream.push(commands, &room);
     }
 
     /// Frees what has been sent, judges each replica's lag, and tells the cores. Call in each turn.
@@ -64,7 +64,8 @@ impl Propagator {
         let snapshot_bytes = written - std::mem::replace(&mut self.flow.snapshot_bytes, written);
         let room_bytes = self.stream.backlog.failure().map(|_| self.backlog_bytes_max());
         let limits = LagLimits { memory_bytes: self.flow.memory_bytes, output: self.flow.output_limits, room_bytes };
-        let (mut is_full, mut dropped) = (false, Vec::new());
+        // Chunks pile up in the merge while a core with incomplete batches is stalled.
+        let (mut is_full, mut dropped) = (self.merge.held_bytes() > self.queue.barrier.queued_bytes_max(), Vec::new());
         for replica in self.replicas.iter_mut().filter(|replica| replica.needs_stream()) {
             if matches!(replica.stage, Stage::Syncing(_)) {
                 replica.lag.note_snapshot(snapshot_bytes, now_us);
@@ -85,7 +86,8 @@ impl Propagator {
         }
         self.stream.backlog.drop_before(self.oldest_needed_offset().min(end.saturating_sub(self.flow.backlog_bytes)));
         let aof_bytes = self.aof.log().map_or(0, |log| log.pending_bytes());
-        let held_bytes = self.stream.backlog.held_bytes() + aof_bytes + self.queue.held_bytes();
+        let held_bytes =
+            self.stream.backlog.held_bytes() + aof_bytes + self.queue.held_bytes() + self.merge.held_bytes();
         self.primary_role.set_stream_usage(held_bytes / PUBLISHED_STEP_BYTES * PUBLISHED_STEP_BYTES, is_full);
     }
 

@@ -26,24 +26,15 @@ pub struct FsyncTracker {
 }
 
 impl FsyncTracker {
-    /// Reports how much of the primary's stream is on disk. `is_drained` says that the event queue was emptied after
-    /// `link` was read.
-    pub fn report(
-        &mut self,
-        replica_role: &ReplicaRole,
-        link: &ReplicaLinkStats,
-        aof: Option<&AofLog>,
-        is_drained: bool,
-    ) {
+    /// Reports how much of the primary's stream is on disk. The AOF must have all writes up to `link`'s offset.
+    pub fn report(&mut self, replica_role: &ReplicaRole, link: &ReplicaLinkStats, aof: Option<&AofLog>) {
         let aof = aof.filter(|aof| link.is_connected && !aof.lacks_base());
         if aof.is_none() || self.link_number != link.link_number {
             *self = FsyncTracker { link_number: link.link_number, ..FsyncTracker::default() };
             replica_role.note_fsynced(link.link_number, 0);
         }
         let Some(aof) = aof else { return };
-        if is_drained {
-            self.sample(link.offset, aof.pushed_bytes());
-        }
+        self.sample(link.offset, aof.pushed_bytes());
         if let Some(offset) = self.take_synced(aof.synced()) {
             replica_role.note_fsynced(link.link_number, offset);
         }

@@ -2,9 +2,9 @@
 //! replicas and the AOF.
 //!
 //! ```text
-//!   cores --> event queue --+--> backlog --> replicas --REPLCONF ACK--> WAIT, min-replicas-to-write, INFO
-//!                           +--> AOF
-//!                           +--> a snapshot starts: waiting replicas move to the snapshot writer, and return after it
+//!   cores --> queue --> merge --+--> backlog --> replicas --REPLCONF ACK--> WAIT, min-replicas-to-write, INFO
+//!                               +--> AOF
+//!                               +--> a snapshot starts: waiting replicas move to the snapshot writer until its end
 //! ```
 //!
 //! Invariants
@@ -15,11 +15,13 @@
 mod aof;
 mod backlog;
 mod barrier;
+mod checkpoint;
 mod failover;
 mod flow;
 mod fsynced;
 mod full_sync;
 mod lag;
+pub mod merge;
 mod queue;
 mod replica;
 mod snapshot;
@@ -32,14 +34,16 @@ mod waker;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-use cache::{Chunk, JournalEvent, Now, PrimaryRole, PrimaryStats, ReplicaRole, SaveState, StreamPosition};
+use cache::{Commands, JournalEvent, Now, PrimaryRole, PrimaryStats, SaveState, StreamPosition};
 use client::request;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use self::aof::AofWriter;
+use self::checkpoint::Checkpoint;
 use self::failover::Failovers;
 use self::flow::Flow;
 use self::fsynced::{FsyncTracker, save_position};
+use self::merge::{Merge, Released};
 use self::queue::EventQueue;
 use self::replica::{GET_ACK, Replica, Stage};
 use self::snapshot::{KEEP_ALIVE_EVERY_US, SnapshotJob, SnapshotResult};
@@ -56,6 +60,8 @@ use crate::settings::{LiveSettings, Settings};
 
 /// How long writes may be held to be sent in one batch.
 const BATCH_DELAY: Duration = Duration::from_micros(500);
+/// How often the merge is checked while a client or a replica waits for it.
+const MERGE_POLL: Duration = Duration::from_micros(50);
 /// The longest wait of the idle thread.
 const IDLE_WAIT: Duration = Duration::from_millis(100);
 /// The thread counts as idle after this long without activity, in microseconds.
@@ -72,6 +78,8 @@ const BULK_LAG_BYTES: u64 = 512 * 1024;
 /// The state of the propagation thread.
 pub struct Propagator {
     queue: EventQueue,
+    merge: Merge,
+    checkpoint: Option<Checkpoint>,
     stream: ReplicationStream,
     replicas: Vec<Replica>,
     flow: Flow,
@@ -98,6 +106,7 @@ pub struct Propagator {
     online: Vec<u64>,
     last_keep_alive_us: u64,
     last_ping_us: u64,
+    last_link_us: u64,
     has_ended: Box<dyn Fn() -> bool + Send>,
 }
 
@@ -150,6 +159,8 @@ pub fn create_propagator(
     let (mut clock, mut flow) = (HostClock::new(), Flow::default());
     flow.apply_settings(&live.settings());
     let propagator = Propagator {
+        merge: Merge::new(queue.floors.clone()),
+        checkpoint: None,
         queue,
         stream: ReplicationStream::default(),
         replicas: Vec::new(),
@@ -173,6 +184,7 @@ pub fn create_propagator(
         online: Vec::new(),
         last_keep_alive_us: 0,
         last_ping_us: 0,
+        last_link_us: 0,
         has_ended,
     };
     Ok(PropagatorParts { propagator, core_senders, control_sender, snapshot_channels })
@@ -187,17 +199,18 @@ impl Propagator {
             if self.turn(now) {
                 last_busy_us = now.mono_us;
             }
-            let is_idle = now.mono_us - last_busy_us >= IDLE_AFTER_US;
+            let is_idle = now.mono_us - last_busy_us >= IDLE_AFTER_US && self.merge.held_bytes() == 0;
             self.queue.waker.prepare_wait(is_idle);
             let has_more = self.handle_events() > 0;
-            self.aof.flush(&self.queue);
+            self.flush_aof();
             if !has_more {
-                self.wait(if is_idle { IDLE_WAIT } else { BATCH_DELAY });
+                self.wait(if is_idle { IDLE_WAIT } else { self.poll_interval() });
             }
             self.queue.waker.finish_wait();
         }
         // Send the last writes, as far as the sockets take them.
         while self.handle_events() > 0 {}
+        self.release(u64::MAX);
         self.serve_replicas();
         // This also unblocks the snapshot writer if it is sending to a replica.
         self.disconnect(|_| Some("this server is shutting down".to_owned()));
@@ -212,18 +225,11 @@ impl Propagator {
     pub fn turn(&mut self, now: Now) -> bool {
         self.now = now;
         let is_maintenance_due = now.mono_us - self.last_maintenance_us >= MAINTENANCE_EVERY_US;
-        // On a replica, read the applied offset before emptying the queue, so that all changes up to that offset are
-        // among the events handled below.
-        let link = self.primary_role.upstream().filter(|_| is_maintenance_due).map(ReplicaRole::stats);
         let is_asked = self.replicas.iter().any(|replica| replica.question.is_some());
-        let vouched_epoch = self.prover.as_ref().filter(|_| is_asked).and_then(Prover::vouch);
+        self.begin_checkpoint();
         let event_count = self.handle_events();
-        let is_drained = event_count < EVENTS_PER_TURN_MAX;
-        if self.prover.is_some() && is_drained {
-            self.send_timestamp();
-            vouched_epoch.into_iter().for_each(|epoch| self.answer_questions(epoch));
-        }
-        self.aof.flush(&self.queue);
+        self.flush_aof();
+        self.pass_checkpoint();
         while let Ok(result) = self.snapshot_results.try_recv() {
             self.finish_full_sync(result);
         }
@@ -236,9 +242,6 @@ impl Propagator {
         self.primary_role.set_stream_behind(self.stream.backlog.end() - self.oldest_needed_offset() > BULK_LAG_BYTES);
         self.poll_previous_stream();
         self.failovers.advance(&self.replicas, &self.stream.backlog, now.mono_us);
-        if let (Some(replica_role), Some(link)) = (self.primary_role.upstream(), link) {
-            self.fsynced.report(replica_role, &link, self.aof.log(), is_drained);
-        }
         if is_maintenance_due {
             self.maintain();
         }
@@ -251,57 +254,99 @@ impl Propagator {
         self.aof.log()
     }
 
-    /// Handles queued events, and returns how many.
-    fn handle_events(&mut self) -> usize {
-        for count in 0..EVENTS_PER_TURN_MAX {
-            let Some((core, event)) = self.queue.pop() else { return count };
-            match event {
-                ReplicationEvent::Chunk(chunk) => self.propagate(core, chunk),
-                ReplicationEvent::Mark(JournalEvent::AckRequest(counts)) => {
-                    self.waiters.add(counts, self.stream.backlog.end(), self.aof.log());
-                    if self.replicas.iter().any(|replica| replica.stage == Stage::Online) {
-                        self.stream.backlog.push(GET_ACK);
-                    }
-                }
-                ReplicationEvent::Mark(JournalEvent::Failover(command)) => {
-                    self.failovers.start(command, &mut self.stream.backlog)
-                }
-                ReplicationEvent::Mark(JournalEvent::Promoted) => self.start_stream_after_promotion(),
-                ReplicationEvent::Mark(JournalEvent::Demoted) => {
-                    let (id, end) = (self.stream.id.clone(), self.stream.backlog.end());
-                    self.primary_role.set_final_position(Some((id, end)).filter(|(id, _)| !id.is_empty()));
-                    // The new primary may be one of these replicas.
-                    self.disconnect(|_| Some("this server is now a replica".to_owned()));
-                }
-                ReplicationEvent::Mark(JournalEvent::SsdSent { round, count, of }) => {
-                    self.ssd_sync.note_sent(round, count, of);
-                }
-                ReplicationEvent::FullSyncStarted(number) => self.start_full_sync(number),
-                ReplicationEvent::NewReplica(stream, handshake) => self.add_replica(stream, handshake),
-                ReplicationEvent::AwaitReplica(target, reply) => {
-                    self.failovers.request_successor(target, reply, &self.replicas, &mut self.stream.backlog);
-                }
-                ReplicationEvent::FlushAof(reply) => {
-                    self.aof.flush(&self.queue);
-                    let _ = reply.send(self.aof.log().and_then(AofLog::files));
-                }
-            }
-        }
-        EVENTS_PER_TURN_MAX
+    /// How long to wait while writes are arriving.
+    fn poll_interval(&self) -> Duration {
+        let is_urgent =
+            self.merge.holds_events() || self.is_checkpoint_urgent() || self.queue.barrier.waits_for_fsync();
+        if is_urgent && self.merge.held_bytes() > 0 { MERGE_POLL } else { BATCH_DELAY }
     }
 
-    fn propagate(&mut self, core: usize, chunk: Chunk) {
-        self.aof.append(&chunk);
-        if chunk.is_broken {
-            self.end_stream("a change cannot be expressed as commands, so a full sync is needed");
+    fn flush_aof(&mut self) {
+        self.aof.flush(&self.queue, self.merge.released_count());
+    }
+
+    /// Takes queued events, handles those that are due, and returns how many it has taken.
+    fn handle_events(&mut self) -> usize {
+        let mut count = 0;
+        while count < EVENTS_PER_TURN_MAX && self.take_event() {
+            count += 1;
         }
+        let ticket = self.merge.complete_ticket();
+        // The batches up to that ticket may have completed just now, with chunks that are still in the queue.
+        let sent_count = self.queue.barrier.sent_count();
+        while self.merge.arrival_count() < sent_count && self.take_event() {
+            count += 1;
+        }
+        self.release(ticket);
+        count
+    }
+
+    fn take_event(&mut self) -> bool {
+        self.queue.pop().map(|(core, event)| self.merge.push(core, event)).is_some()
+    }
+
+    /// Handles the events up to `ticket`.
+    fn release(&mut self, ticket: u64) {
+        let mut merge = std::mem::take(&mut self.merge);
+        merge.release(ticket, |released| match released {
+            Released::Commands(commands) => self.propagate(commands),
+            Released::Event(core, event) => self.handle(core, event),
+            Released::Spent(core, bytes) => self.queue.recycle(core, bytes),
+        });
+        self.merge = merge;
+    }
+
+    fn handle(&mut self, core: usize, event: ReplicationEvent) {
+        match event {
+            ReplicationEvent::Chunk(chunk) => {
+                if chunk.is_broken {
+                    self.aof.note_gap();
+                    self.end_stream("a change cannot be expressed as commands, so a full sync is needed");
+                }
+                if !chunk.bytes.is_empty() {
+                    self.propagate(chunk.commands());
+                    self.queue.recycle(core, chunk.bytes);
+                }
+            }
+            ReplicationEvent::Mark(JournalEvent::AckRequest(counts)) => {
+                self.waiters.add(counts, self.stream.backlog.end(), self.aof.log());
+                if self.replicas.iter().any(|replica| replica.stage == Stage::Online) {
+                    self.stream.backlog.push(GET_ACK);
+                }
+            }
+            ReplicationEvent::Mark(JournalEvent::Failover(command)) => {
+                self.failovers.start(command, &mut self.stream.backlog)
+            }
+            ReplicationEvent::Mark(JournalEvent::Promoted) => self.start_stream_after_promotion(),
+            ReplicationEvent::Mark(JournalEvent::Demoted) => {
+                let (id, end) = (self.stream.id.clone(), self.stream.backlog.end());
+                self.primary_role.set_final_position(Some((id, end)).filter(|(id, _)| !id.is_empty()));
+                // The new primary may be one of these replicas.
+                self.disconnect(|_| Some("this server is now a replica".to_owned()));
+            }
+            ReplicationEvent::Mark(JournalEvent::SsdSent { round, count, of }) => {
+                self.ssd_sync.note_sent(round, count, of);
+            }
+            ReplicationEvent::FullSyncStarted(number) => self.start_full_sync(number),
+            ReplicationEvent::NewReplica(stream, handshake) => self.add_replica(stream, handshake),
+            ReplicationEvent::AwaitReplica(target, reply) => {
+                self.failovers.request_successor(target, reply, &self.replicas, &mut self.stream.backlog);
+            }
+            ReplicationEvent::FlushAof(reply) => {
+                self.aof.flush(&self.queue, 0);
+                let _ = reply.send(self.aof.log().and_then(AofLog::files));
+            }
+        }
+    }
+
+    fn propagate(&mut self, commands: Commands<'_>) {
+        self.aof.append(commands);
         if !self.stream.id.is_empty() {
             if let Some(announcement) = self.prover.as_mut().and_then(Prover::announce_view) {
                 self.stream.backlog.push(&announcement);
             }
-            self.push_chunk(&chunk);
+            self.push_commands(commands);
         }
-        self.queue.recycle(core, chunk.bytes);
     }
 
     /// Starts a new stream. It will continue the old primary's offsets once the replica thread has reported them.
@@ -432,27 +477,6 @@ impl Propagator {
 
     fn has_elapsed(&self, since_us: u64, duration: Duration) -> bool {
         u128::from(self.now.mono_us.saturating_sub(since_us)) >= duration.as_micros()
-    }
-
-    /// Appends a PING with the current time to the stream. If a replica is promoted, its last timestamp tells it since
-    /// when writes may be missing. The queue must have been emptied since the clock was read, so that all writes
-    /// acknowledged before that time precede the PING.
-    fn send_timestamp(&mut self) {
-        let is_due = self.now.mono_us - self.last_ping_us >= MAINTENANCE_EVERY_US;
-        if is_due && self.replicas.iter().any(Replica::needs_stream) && !self.primary_role.is_failing_over() {
-            self.last_ping_us = self.now.mono_us;
-            // Subtract 1, because the clock is rounded to a millisecond and the timestamp must not be too late.
-            self.stream.backlog.push(&request(["PING", &(self.now.unix_ms - 1).to_string()]));
-        }
-    }
-
-    /// Answers REPLCONF SYNC. The queue must have been emptied since `epoch` was vouched for.
-    fn answer_questions(&mut self, epoch: u64) {
-        if self.prover.as_ref().is_some_and(|prover| prover.is_current(epoch)) && !self.primary_role.is_failing_over() {
-            for question in self.replicas.iter_mut().filter_map(|replica| replica.question.take()) {
-                self.stream.backlog.push(&question.answer(epoch));
-            }
-        }
     }
 
     /// Keeps replicas from timing out: a PING in the stream, and a newline for those that wait for a snapshot.

@@ -1,12 +1,14 @@
 //! The queue from the cores to the propagation thread.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use super::barrier::WriteBarrier;
 use super::waker::Waker;
+use crate::reactor::cores::batches::Floor;
 use crate::reactor::replication::{ReplicationEvent, ReplicationSink};
 use crate::settings::LiveSettings;
 
@@ -27,15 +29,15 @@ pub struct EventQueue {
     receiver: Receiver<(usize, ReplicationEvent)>,
     /// For each core, the channel that returns its chunk buffers, and their total capacity.
     spares: Vec<(Sender<Vec<u8>>, Arc<AtomicUsize>)>,
-    /// For each core, the number of chunks received.
-    chunk_counts: Vec<u64>,
+    /// The floor of each core.
+    pub floors: Vec<Arc<Floor>>,
 }
 
 /// A core's sending end.
 struct EventSender {
     core: usize,
-    chunk_count: u64,
-    /// The core must wait at the barrier for its last chunk before it sends replies to clients.
+    floor: Arc<Floor>,
+    /// The last chunk has found the queue full.
     must_wait: bool,
     waker: Arc<Waker>,
     barrier: Arc<WriteBarrier>,
@@ -47,11 +49,12 @@ struct EventSender {
 impl EventQueue {
     /// Creates the queue and one sender for each core.
     pub fn new(core_count: usize, live: LiveSettings) -> io::Result<(EventQueue, Vec<Box<dyn ReplicationSink>>)> {
-        let (waker, barrier) = (Arc::new(Waker::new()?), Arc::new(WriteBarrier::new(core_count, live)));
+        let (waker, barrier) = (Arc::new(Waker::new()?), Arc::new(WriteBarrier::new(live)));
         let (sender, receiver) = mpsc::channel();
         let (spares, returned): (Vec<_>, Vec<_>) = (0..core_count).map(|_| mpsc::channel()).unzip();
         let spares = spares.into_iter().map(|sender| (sender, Arc::default())).collect();
-        let queue = EventQueue { waker, barrier, sender, receiver, spares, chunk_counts: vec![0; core_count] };
+        let floors = (0..core_count).map(|_| Arc::default()).collect();
+        let queue = EventQueue { waker, barrier, sender, receiver, spares, floors };
         let senders = returned.into_iter().enumerate().map(|(core, spares)| queue.sender_for(core, spares)).collect();
         Ok((queue, senders))
     }
@@ -63,15 +66,14 @@ impl EventQueue {
 
     fn sender_for(&self, core: usize, spares: Receiver<Vec<u8>>) -> Box<dyn ReplicationSink> {
         let (waker, barrier, sender) = (Arc::clone(&self.waker), Arc::clone(&self.barrier), self.sender.clone());
-        let spare_bytes = Arc::clone(&self.spares[core].1);
-        Box::new(EventSender { core, chunk_count: 0, must_wait: false, waker, barrier, sender, spares, spare_bytes })
+        let (spare_bytes, floor) = (Arc::clone(&self.spares[core].1), Arc::clone(&self.floors[core]));
+        Box::new(EventSender { core, floor, must_wait: false, waker, barrier, sender, spares, spare_bytes })
     }
 
     /// Takes the next event, with the core that sent it.
     pub fn pop(&mut self) -> Option<(usize, ReplicationEvent)> {
         let (core, event) = self.receiver.try_recv().ok()?;
         if let ReplicationEvent::Chunk(chunk) = &event {
-            self.chunk_counts[core] += 1;
             self.barrier.dequeue(chunk.bytes.len());
         }
         Some((core, event))
@@ -91,27 +93,29 @@ impl EventQueue {
     pub fn held_bytes(&self) -> usize {
         self.barrier.queued_bytes() + self.spares.iter().map(|(_, bytes)| bytes.load(Ordering::Relaxed)).sum::<usize>()
     }
-
-    /// Tells waiting cores that every chunk taken so far is on disk.
-    pub fn mark_synced(&self) {
-        self.barrier.mark_synced(&self.chunk_counts);
-    }
 }
 
 impl ReplicationSink for EventSender {
     fn send(&mut self, event: ReplicationEvent) {
         let chunk_bytes = if let ReplicationEvent::Chunk(chunk) = &event { Some(chunk.bytes.len()) } else { None };
-        let must_wait = chunk_bytes.is_some_and(|bytes| self.barrier.enqueue(bytes));
+        let must_wait = self.barrier.enqueue(chunk_bytes.unwrap_or(0)) && chunk_bytes.is_some();
         let _ = self.sender.send((self.core, event));
-        self.waker.wake(must_wait || chunk_bytes.is_none());
-        self.chunk_count += u64::from(chunk_bytes.is_some());
+        self.waker.wake(must_wait || chunk_bytes.is_none() || self.barrier.waits_for_fsync());
         self.must_wait |= must_wait;
     }
 
     fn wait(&mut self) {
         if std::mem::take(&mut self.must_wait) {
-            self.barrier.wait(self.core, self.chunk_count);
+            self.barrier.wait();
         }
+    }
+
+    fn unsynced(&self) -> Option<Range<u64>> {
+        self.barrier.unsynced()
+    }
+
+    fn floor(&self) -> Arc<Floor> {
+        Arc::clone(&self.floor)
     }
 
     fn spare(&mut self) -> Vec<u8> {

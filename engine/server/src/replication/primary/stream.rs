@@ -3,7 +3,7 @@
 //! Invariant: a replica that resumes at `resume_offset` misses no byte and gets none twice, under either replication
 //! ID.
 
-use cache::{Chunk, StreamPosition};
+use cache::{Commands, StreamPosition};
 
 use super::backlog::{Backlog, Room};
 use crate::random::random_name;
@@ -38,9 +38,9 @@ impl ReplicationStream {
         ((is_current || is_previous) && is_retained).then_some(offset)
     }
 
-    /// Appends a chunk of commands.
-    pub fn push(&mut self, chunk: &Chunk, room: &Room<'_>) {
-        chunk.write(&mut self.database, |bytes| self.backlog.push_within(bytes, room));
+    /// Appends commands.
+    pub fn push(&mut self, commands: Commands<'_>, room: &Room<'_>) {
+        commands.write(&mut self.database, |bytes| self.backlog.push_within(bytes, room));
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
                         let before = stream.backlog.end();
                         let directory = "".as_ref();
                         let room = Room { needed_offset: 0, bytes_max: u64::MAX, directory, disk_bytes_min: 0 };
-                        stream.push(&Chunk { bytes, database, database_after: database, is_broken: false }, &room);
+                        stream.push(Commands { bytes: &bytes, database, database_after: database }, &room);
                         let mut at = before;
                         while at < stream.backlog.end() {
                             let piece = stream.backlog.slice_from(at).unwrap();

@@ -1,11 +1,11 @@
-//! Applies the replication stream: passes the primary's commands to the cores, and acknowledges what they have run.
+//! Applies the replication stream: passes the primary's commands to the first core, and acknowledges what has run.
 //!
 //! ```text
-//!   primary --commands--> Applier --a socket pair each--> the first core, or all cores
-//!   primary <----ACK----- Applier <-------replies-------- the first core, or all cores
+//!   primary --commands--> Applier --a socket pair--> the first core, which distributes them
+//!   primary <----ACK----- Applier <-----replies----- the first core
 //! ```
 //!
-//! One thread serves all sockets. Whenever it waits for any, it also reads replies and sends acknowledgements.
+//! One thread serves both sockets. Whenever it waits for either, it also reads replies and sends acknowledgements.
 //!
 //! Invariants
 //! - Every command sent to the cores is accounted for by a reply, or the position is dropped and a full sync follows.
@@ -37,11 +37,11 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The pause after sending a small batch, to let more commands accumulate. All cores but the first stop while a batch
 /// runs, so a few large batches leave them more time for reads than many small ones.
 const BATCH_PAUSE: Duration = Duration::from_micros(500);
-/// How often a held stream checks whether it may continue.
+/// How often a stream that waits for the SSD checks whether it may continue.
 const HELD_POLL: Duration = Duration::from_micros(200);
 /// The longest that one chunk waits for the SSD. The writes of clients wait behind it.
 const SSD_WAIT_MAX: Duration = Duration::from_millis(50);
-/// Bytes of commands that are sent to a core at once, and of replies that are read at once.
+/// Bytes of commands that are sent to the core at once, and of replies that are read at once.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 impl ReplicaLink {
@@ -49,13 +49,9 @@ impl ReplicaLink {
     pub(super) fn apply_stream(&mut self, link: Reader<PrimarySocket>, revision: u64) -> Result<Infallible, LinkError> {
         let splitter =
             (self.is_primary_pinion && self.inboxes.len() > 1).then(|| Splitter::new(self.routing, self.inboxes.len()));
-        let mut cores = Vec::new();
-        for inbox in &self.inboxes[..if splitter.is_some() { self.inboxes.len() } else { 1 }] {
-            let (ours, cores_end) = UnixStream::pair()?;
-            ours.set_nonblocking(true)?;
-            let _ = inbox.send(CoreMessage::PrimaryLink(cores_end, revision));
-            cores.push(Some(Stream::from(ours)));
-        }
+        let (ours, cores_end) = UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        let _ = self.inboxes[0].send(CoreMessage::PrimaryLink(cores_end, revision));
         let cluster = self.clustering.clone().map(|clustering| TimedCluster { clustering, clock: self.clock.clone() });
         let asker = cluster.filter(|_| self.is_primary_pinion).map(Asker::new);
         let mut outbox =
@@ -63,8 +59,7 @@ impl ReplicaLink {
         let mut applier = Applier {
             asker,
             primary: link,
-            cores,
-            is_parallel: false,
+            core: Some(Stream::from(ours)),
             is_closed: false,
             replies: vec![0; CHUNK_BYTES],
             progress: Progress::new(&self.position),
@@ -101,15 +96,14 @@ fn forward(
 ) -> io::Result<Infallible> {
     let (mut command, mut clock) = (RawCommand::default(), HostClock::new());
     loop {
-        let bytes_max = CHUNK_BYTES * if input.get_ref().is_parallel { input.get_ref().cores.len() } else { 1 };
-        if !outbox.is_empty() && (input.buffered().is_empty() || outbox.len() >= bytes_max) {
+        if !outbox.is_empty() && (input.buffered().is_empty() || outbox.len() >= CHUNK_BYTES) {
             let may_pause = outbox.may_pause() && outbox.len() < CHUNK_BYTES / 2;
             input.get_mut().send(&mut outbox)?;
             if may_pause {
                 input.get_mut().pause()?;
             }
         }
-        if let Some(splitter) = splitter.as_ref().filter(|_| input.get_ref().is_parallel)
+        if let Some(splitter) = &mut splitter
             && let len @ 1.. = splitter.split_writes(input.buffered(), &mut outbox)
         {
             input.consume(len);
@@ -122,21 +116,9 @@ fn forward(
             }
             return Err(error);
         }
-        let Some(splitter) = &mut splitter else {
-            outbox.add(&command, || clock.now().unix_ms);
-            continue;
-        };
-        let Some((commands, core)) = splitter.push(&mut command) else { continue };
-        if core.is_some() != input.get_ref().is_parallel {
-            input.get_mut().send(&mut outbox)?;
-            input.get_mut().drain()?;
-            input.get_mut().is_parallel = core.is_some();
-        }
-        for command in commands {
-            match core {
-                Some(core) => outbox.add_for(core, command),
-                None => outbox.add(command, || clock.now().unix_ms),
-            }
+        match &mut splitter {
+            Some(splitter) => splitter.push(&mut command, &mut outbox),
+            None => outbox.add(&command, || clock.now().unix_ms),
         }
     }
 }
@@ -145,18 +127,16 @@ fn forward(
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Interest {
     PrimaryReadable,
-    CoreWritable(usize),
+    CoreWritable,
     RepliesOnly,
 }
 
 /// Owns all sockets. Reading from it yields the replication stream.
 struct Applier<'a> {
     primary: Reader<PrimarySocket>,
-    /// The nonblocking socket to each core that applies the stream; `None` once the core has closed it.
-    cores: Vec<Option<Stream>>,
-    /// The commands in the outbox and in flight are for all cores.
-    is_parallel: bool,
-    /// The cores will run no more commands: one has closed its end, they have stopped, or a command has failed.
+    /// The nonblocking socket to the first core; `None` once that has closed it.
+    core: Option<Stream>,
+    /// The core will run no more commands: it has closed its end, it has stopped, or a command has failed.
     is_closed: bool,
     replies: Vec<u8>,
     progress: Progress,
@@ -196,24 +176,17 @@ impl Applier<'_> {
         if outbox.has_ssd_items() {
             self.wait_for_ssd()?;
         }
-        while self.is_parallel && !outbox.is_empty() && !self.replica_role.begin_parallel() {
-            self.drain()?;
-            self.replica_role.end_parallel();
-            self.wait(Interest::RepliesOnly, HELD_POLL)?;
-        }
         if let Some((asker, epoch)) = self.asker.as_ref().zip(outbox.take_primary_epoch()) {
             asker.proof().note_primary_epoch(epoch);
         }
         outbox.mark_in_flight(&mut self.progress);
         self.publish();
-        for core in 0..self.cores.len() {
-            let mut bytes = outbox.bytes_for(core);
-            while !bytes.is_empty() {
-                match self.cores[core].as_mut().ok_or(io::ErrorKind::BrokenPipe)?.write(bytes) {
-                    Ok(count) => bytes = &bytes[count..],
-                    Err(error) if is_retryable(&error) => _ = self.wait(Interest::CoreWritable(core), POLL_EVERY)?,
-                    Err(error) => return Err(error),
-                }
+        let mut bytes = outbox.bytes();
+        while !bytes.is_empty() {
+            match self.core.as_mut().ok_or(io::ErrorKind::BrokenPipe)?.write(bytes) {
+                Ok(count) => bytes = &bytes[count..],
+                Err(error) if is_retryable(&error) => _ = self.wait(Interest::CoreWritable, POLL_EVERY)?,
+                Err(error) => return Err(error),
             }
         }
         outbox.clear();
@@ -237,14 +210,6 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Waits until no command is in flight.
-    fn drain(&mut self) -> io::Result<()> {
-        while !self.progress.is_idle() {
-            self.wait(Interest::RepliesOnly, POLL_EVERY)?;
-        }
-        Ok(())
-    }
-
     /// Leaves the primary's socket unread for `BATCH_PAUSE`.
     fn pause(&mut self) -> io::Result<()> {
         let started_ns = monotonic_ns();
@@ -256,13 +221,12 @@ impl Applier<'_> {
 
     /// Lets the cores run the commands in flight, and closes all sockets.
     fn finish(mut self) -> Progress {
-        // A core closes its end once it has replied to everything.
-        self.cores.iter().flatten().for_each(|core| _ = core.shutdown(Shutdown::Write));
-        while self.cores.iter().any(Option::is_some)
+        // The core closes its end once it has replied to everything.
+        self.core.iter().for_each(|core| _ = core.shutdown(Shutdown::Write));
+        while self.core.is_some()
             && self.progress.error().is_none()
             && self.poll(Interest::RepliesOnly, POLL_EVERY).is_ok()
         {}
-        self.replica_role.end_parallel();
         let _ = self.primary.get_ref().stream.shutdown(Shutdown::Both);
         self.progress
     }
@@ -297,11 +261,8 @@ impl Applier<'_> {
     fn poll(&mut self, interest: Interest, timeout: Duration) -> io::Result<(bool, bool)> {
         // Check for shutdown before reading replies, so that the last replies of stopping cores are not missed.
         let has_ended = (self.has_ended)();
-        let open = self.cores.iter().enumerate().filter_map(|(core, socket)| Some((core, socket.as_ref()?)));
-        let events = |core| {
-            if interest == Interest::CoreWritable(core) { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN }
-        };
-        let mut sockets: Vec<_> = open.clone().map(|(core, socket)| PollFd::new(socket, events(core))).collect();
+        let events = if interest == Interest::CoreWritable { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN };
+        let mut sockets: Vec<_> = self.core.iter().map(|socket| PollFd::new(socket, events)).collect();
         if interest == Interest::PrimaryReadable {
             sockets.push(PollFd::new(&self.primary.get_ref().stream, PollFlags::IN));
         }
@@ -311,32 +272,27 @@ impl Applier<'_> {
         }
         let is_readable = |socket: &PollFd<'_>| !(socket.revents() - PollFlags::OUT).is_empty();
         let has_input = interest == Interest::PrimaryReadable && sockets.last().is_some_and(is_readable);
-        let readable = open.zip(&sockets).filter(|(_, socket)| has_ended || is_readable(socket));
-        let readable: Vec<usize> = readable.map(|((core, _), _)| core).collect();
-        let is_ack_requested = readable.iter().fold(false, |any, core| self.read_replies(*core, has_ended) | any);
-        if !readable.is_empty() {
-            self.publish();
-            if self.progress.is_idle() {
-                self.replica_role.end_parallel();
-            }
+        if self.core.is_none() || !has_ended && !is_readable(&sockets[0]) {
+            return Ok((has_input, false));
         }
+        let is_ack_requested = self.read_replies(has_ended);
+        self.publish();
         Ok((has_input, is_ack_requested))
     }
 
-    /// Reads replies from a core once. True if all commands before a REPLCONF GETACK have now run, so an
-    /// acknowledgement is due.
-    fn read_replies(&mut self, core: usize, has_ended: bool) -> bool {
-        let Some(socket) = &mut self.cores[core] else { return false };
+    /// Reads replies once. True if all commands before a REPLCONF GETACK have now run, so an acknowledgement is due.
+    fn read_replies(&mut self, has_ended: bool) -> bool {
+        let Some(socket) = &mut self.core else { return false };
         match socket.read(&mut self.replies) {
             Ok(count @ 1..) => {
-                let is_ack_requested = self.progress.feed(core, &self.replies[..count]);
+                let is_ack_requested = self.progress.feed(&self.replies[..count]);
                 self.is_closed |= self.progress.error().is_some();
                 return is_ack_requested;
             }
             // No reply yet. If the server has stopped, treat the socket as closed: a core that stops before it has
             // adopted the socket never closes it.
             Err(error) if is_retryable(&error) && !has_ended => {}
-            Ok(0) | Err(_) => (self.cores[core], self.is_closed) = (None, true),
+            Ok(0) | Err(_) => (self.core, self.is_closed) = (None, true),
         }
         false
     }

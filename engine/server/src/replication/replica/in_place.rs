@@ -5,37 +5,19 @@
 //!
 //! Absent on purpose: errors. Anything that is not recognized here is left to `RawCommand::read`.
 
-/// A count or length with more digits does not fit into a receive buffer.
-const DIGITS_MAX: usize = 6;
+use protocol::scan_request;
 
 /// If `bytes` starts with a complete command that writes exactly one key, returns the command and that key.
 #[inline]
 pub fn single_key_write(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (count, mut rest) = header(b'*', bytes)?;
     // The name, and the key or a subcommand and its key.
-    let mut args: [&[u8]; 3] = [&[]; 3];
-    for index in 0..count {
-        let (len, after) = header(b'$', rest)?;
-        let (arg, after) = after.split_at_checked(len)?;
-        rest = after.strip_prefix(b"\r\n")?;
-        args.get_mut(index).into_iter().for_each(|place| *place = arg);
-    }
+    let (mut args, mut count): ([&[u8]; 3], _) = ([&[]; 3], 0);
+    let len = scan_request(bytes, |arg| {
+        args.get_mut(count).into_iter().for_each(|place| *place = arg);
+        count += 1;
+    })?;
     let key = args.get(cache::only_written_key(args[0], args[1], count)?)?;
-    Some((&bytes[..bytes.len() - rest.len()], key))
-}
-
-/// Parses a line such as `$12\r\n`. Returns its number and the bytes after it.
-#[inline]
-fn header(kind: u8, bytes: &[u8]) -> Option<(usize, &[u8])> {
-    let (mut number, mut rest) = (0, bytes.strip_prefix(&[kind])?);
-    for _ in 0..DIGITS_MAX {
-        let [digit @ b'0'..=b'9', after @ ..] = rest else { return None };
-        (number, rest) = (number * 10 + usize::from(digit - b'0'), after);
-        if let Some(after) = rest.strip_prefix(b"\r\n") {
-            return Some((number, after));
-        }
-    }
-    None
+    Some((&bytes[..len], key))
 }
 
 #[cfg(test)]

@@ -1,17 +1,16 @@
-//! Tracks how far the primary's commands have been applied, by matching the cores' replies against the commands sent.
+//! Tracks how far the primary's commands have been applied, by matching the first core's replies against the commands sent.
 //!
 //! ```text
-//!   commands --Outbox--> cores --replies--> Progress: the offset after the last applied command
+//!   commands --Outbox--> first core --replies--> Progress: the offset after the last applied command
 //! ```
-//!
-//! Each core has its own connection. A stream that `Splitter` has split uses all of them, and any other only the first.
 //!
 //! The first core forwards commands to other cores, where they run in parallel, so later commands could be applied
 //! before an earlier one fails. The outbox therefore wraps a command that can fail, and those after it, between
 //! `REPLCONF batch` and `EXEC`. The first core runs this batch in order, with exclusive access to the other shards.
+//! `Splitter` puts most commands of a Pinion primary into rounds instead, each of which gets one reply.
 //!
 //! Invariants
-//! - The applied offset is never inside a transaction or a batch.
+//! - The applied offset is never inside a transaction, a batch or a round.
 //! - It never passes a command that failed.
 //!
 //! Absent on purpose: sockets and threads.
@@ -19,6 +18,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
+use cache::RoundBuilder;
 use client::{Decoder, RETAINED_BYTES_MAX, RawCommand, request};
 
 use super::commands::{is_infallible, number_at, with_absolute_expiry};
@@ -29,6 +29,8 @@ use crate::replication::proof::Question;
 
 /// The most commands in one batch. The first core runs the batch while the other cores wait.
 const BATCH_COMMANDS_MAX: usize = 512;
+/// A round ends once its commands have this size.
+const ROUND_BYTES_MAX: usize = 128 * 1024;
 
 /// A point in the stream from which a partial resync can resume.
 #[derive(Clone, Copy)]
@@ -41,16 +43,15 @@ struct Checkpoint {
 
 /// An entry in the queue of commands in flight.
 enum Pending {
-    /// A reply is expected from this core, and advances the offset to this checkpoint; `None` inside a transaction or a
-    /// batch.
-    Reply(usize, Option<Checkpoint>),
+    /// A reply is expected, and advances the offset to this checkpoint; `None` inside a transaction or a batch.
+    Reply(Option<Checkpoint>),
     /// The primary has requested an acknowledgement here.
     AckRequest,
     /// The primary has answered a question here, in this epoch. That counts at the next checkpoint.
     Answer { sent_us: u64, epoch: u64 },
 }
 
-/// Commands that are buffered for the cores.
+/// Commands that are buffered for the first core.
 pub struct Outbox {
     checkpoint: Checkpoint,
     /// A MULTI has been added, and its EXEC has not.
@@ -67,18 +68,14 @@ pub struct Outbox {
     link: Option<u64>,
     /// The epoch in the last answer to any replica, until it is taken.
     primary_epoch: Option<u64>,
-    /// The commands for each core.
-    lanes: Vec<Lane>,
-    /// The size of all lanes, in bytes.
-    len: usize,
-    pending: Vec<Pending>,
-}
-
-#[derive(Default)]
-struct Lane {
+    /// The requests, apart from the open round.
     bytes: Vec<u8>,
-    /// The database that the core's connection has selected, once it has run these commands.
+    /// The database that the connection has selected, once it has run them.
     database: u64,
+    round: RoundBuilder,
+    /// The checkpoint has moved since the last request.
+    is_round_open: bool,
+    pending: Vec<Pending>,
 }
 
 impl Outbox {
@@ -95,8 +92,10 @@ impl Outbox {
             has_last_ssd_item: false,
             link: None,
             primary_epoch: None,
-            lanes: vec![Lane::default()],
-            len: 0,
+            bytes: Vec::new(),
+            database: 0,
+            round: RoundBuilder::default(),
+            is_round_open: false,
             pending: Vec::new(),
         }
     }
@@ -104,7 +103,7 @@ impl Outbox {
     /// Adapts the outbox to a server with `core_count` cores.
     #[must_use]
     pub fn for_cores(self, core_count: usize) -> Outbox {
-        Outbox { uses_batches: core_count > 1, lanes: (0..core_count).map(|_| Lane::default()).collect(), ..self }
+        Outbox { uses_batches: core_count > 1, ..self }
     }
 
     /// Makes the answers to the questions of `link` count.
@@ -125,34 +124,86 @@ impl Outbox {
 
     /// The number of buffered bytes.
     pub fn len(&self) -> usize {
-        self.len
+        self.bytes.len() + self.round.command_bytes()
     }
 
     /// True if nothing is buffered.
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.bytes.is_empty() && !self.is_round_open
     }
 
-    /// Adds the next command of the stream, to be applied through the first core.
+    /// Adds the next command of the stream.
     pub fn add(&mut self, command: &RawCommand, now_ms: impl FnMut() -> u64) {
-        self.select(0);
+        self.close_round();
+        self.select();
         if self.uses_batches {
             self.batch(command);
         }
         let rewritten = self.unwrap(command).or_else(|| with_absolute_expiry(command, now_ms).map(Cow::Owned));
-        self.push(0, command, rewritten.as_deref().unwrap_or(command.bytes()));
+        self.push(command, rewritten.as_deref().unwrap_or(command.bytes()));
     }
 
-    /// Adds the next command of a split stream, to be applied by `core`.
-    pub fn add_for(&mut self, core: usize, command: &RawCommand) {
-        self.select(core);
+    /// Like `add`, for a command that needs no loan, although it can fail.
+    pub(super) fn add_unbatched(&mut self, command: &RawCommand) {
+        self.close_round();
+        self.close_batch();
+        self.select();
         let unwrapped = self.unwrap(command);
-        self.push(core, command, unwrapped.as_deref().unwrap_or(command.bytes()));
+        self.push(command, unwrapped.as_deref().unwrap_or(command.bytes()));
+    }
+
+    /// Adds the next command of the stream to the round. `is_first` is false for the later commands of a transaction.
+    pub(super) fn add_to_round(&mut self, command: &RawCommand, slot: u16, is_first: bool) {
+        self.extend_round(command.bytes().len());
+        let unwrapped = self.unwrap(command);
+        self.round.add(unwrapped.as_deref().unwrap_or(command.bytes()), slot, self.checkpoint.database, is_first);
+    }
+
+    /// Like `add_to_round`, for an encoded write that is not part of a transaction.
+    #[inline]
+    pub(super) fn add_write_to_round(&mut self, command: &[u8], slot: u16) {
+        self.extend_round(command.len());
+        self.round.add(command, slot, self.checkpoint.database, true);
+    }
+
+    /// Makes the round pass a MULTI, EXEC or SELECT.
+    pub(super) fn skip(&mut self, command: &RawCommand) {
+        self.extend_round(command.bytes().len());
+        self.is_in_transaction = command.is("multi") || self.is_in_transaction && !command.is("exec");
+        if command.is("select") {
+            self.checkpoint.database = number_at(command, 1).unwrap_or(0);
+        }
+    }
+
+    /// Moves the end of the round past `len` bytes of the stream. Begins a new round if it is full.
+    #[inline]
+    fn extend_round(&mut self, len: usize) {
+        if self.round.command_bytes() >= ROUND_BYTES_MAX && !self.is_in_transaction {
+            self.close_round();
+        }
+        self.close_batch();
+        self.checkpoint.offset += len as u64;
+        self.is_round_open = true;
+    }
+
+    /// True if the round has no command.
+    #[inline]
+    pub(super) fn is_round_empty(&self) -> bool {
+        self.round.command_bytes() == 0
+    }
+
+    /// Ends the round, if one is open.
+    #[inline]
+    pub(super) fn close_round(&mut self) {
+        if std::mem::take(&mut self.is_round_open) {
+            self.round.finish(&mut self.bytes);
+            self.pending.push(Pending::Reply(Some(self.checkpoint)));
+        }
     }
 
     /// Adds the command that empties the SSD tier, before the stream.
     pub fn drop_ssd_items(&mut self) {
-        self.write(0, &request(["PINION", "SSD-DROP"]), Some(self.checkpoint));
+        self.write(&request(["PINION", "SSD-DROP"]), Some(self.checkpoint));
     }
 
     /// True if the outbox has items that the primary sends from its SSD in bulk.
@@ -169,35 +220,21 @@ impl Outbox {
         unwrapped(command).inspect(|_| self.has_ssd_items |= command.is("ping"))
     }
 
-    /// Like `add_for`, for an encoded write that is not part of a transaction.
+    /// Makes the connection select the stream's database, if it has not.
     #[inline]
-    pub fn add_write_for(&mut self, core: usize, command: &[u8]) {
-        debug_assert!(!self.is_in_transaction && self.batch_len == 0, "the stream can resume after this write");
-        self.select(core);
-        self.checkpoint.offset += command.len() as u64;
-        self.write(core, command, Some(self.checkpoint));
-    }
-
-    /// Makes a core's connection select the stream's database, if it has not.
-    #[inline]
-    fn select(&mut self, core: usize) {
-        if self.lanes[core].database != self.checkpoint.database {
-            self.write_select(core);
+    fn select(&mut self) {
+        if self.database != self.checkpoint.database {
+            self.database = self.checkpoint.database;
+            self.write(&request(["SELECT", &self.database.to_string()]), None);
         }
     }
 
-    #[cold]
-    fn write_select(&mut self, core: usize) {
-        self.lanes[core].database = self.checkpoint.database;
-        self.write(core, &request(["SELECT", &self.checkpoint.database.to_string()]), None);
-    }
-
     /// Adds `command`, which is sent as `bytes`.
-    fn push(&mut self, core: usize, command: &RawCommand, bytes: &[u8]) {
+    fn push(&mut self, command: &RawCommand, bytes: &[u8]) {
         self.checkpoint.offset += command.bytes().len() as u64;
         if command.is("select") {
             self.checkpoint.database = number_at(command, 1).unwrap_or(0);
-            self.lanes[core].database = self.checkpoint.database;
+            self.database = self.checkpoint.database;
         } else if command.is("ping") {
             self.checkpoint.time_ms = number_at(command, 1).unwrap_or(self.checkpoint.time_ms);
             self.has_last_ssd_item |= command.arg(1) == ALL_ITEMS_SENT;
@@ -210,19 +247,18 @@ impl Outbox {
         let checkpoint = (!self.is_in_transaction && self.batch_len == 0).then_some(self.checkpoint);
         if command.is("replconf") {
             // A PING takes the place of GETACK: its reply shows that all earlier commands have run.
-            self.write(core, &request(["PING"]), checkpoint);
+            self.write(&request(["PING"]), checkpoint);
             self.pending.push(Pending::AckRequest);
             self.may_pause = false;
         } else {
-            self.write(core, bytes, checkpoint);
+            self.write(bytes, checkpoint);
         }
     }
 
     #[inline]
-    fn write(&mut self, core: usize, bytes: &[u8], checkpoint: Option<Checkpoint>) {
-        self.lanes[core].bytes.extend_from_slice(bytes);
-        self.len += bytes.len();
-        self.pending.push(Pending::Reply(core, checkpoint));
+    fn write(&mut self, bytes: &[u8], checkpoint: Option<Checkpoint>) {
+        self.bytes.extend_from_slice(bytes);
+        self.pending.push(Pending::Reply(checkpoint));
     }
 
     /// Opens, extends or closes the batch for the command that is added next.
@@ -235,55 +271,46 @@ impl Outbox {
             return;
         }
         if self.batch_len == 0 {
-            self.write(0, &request(["REPLCONF", "batch", "1"]), None);
+            self.write(&request(["REPLCONF", "batch", "1"]), None);
             self.may_pause = true;
         }
         self.batch_len += 1;
     }
 
+    #[inline]
     fn close_batch(&mut self) {
         if std::mem::take(&mut self.batch_len) > 0 {
-            self.write(0, &request(["EXEC"]), Some(self.checkpoint));
+            self.write(&request(["EXEC"]), Some(self.checkpoint));
         }
     }
 
-    /// Records the buffered commands as in flight. Send `bytes_for` each core, then call `clear`.
+    /// Records the buffered commands as in flight. Send `bytes`, then call `clear`.
     pub fn mark_in_flight(&mut self, progress: &mut Progress) {
+        self.close_round();
         self.close_batch();
-        progress.lanes.resize_with(self.lanes.len(), LaneProgress::default);
         progress.pending.extend(self.pending.drain(..));
     }
 
-    /// The buffered commands for a core.
-    pub fn bytes_for(&self, core: usize) -> &[u8] {
-        &self.lanes[core].bytes
+    /// The buffered requests.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
-    /// Empties the buffers.
+    /// Empties the buffer.
     pub fn clear(&mut self) {
-        for lane in &mut self.lanes {
-            lane.bytes.clear();
-            lane.bytes.shrink_to(RETAINED_BYTES_MAX);
-        }
-        (self.len, self.may_pause, self.has_ssd_items) = (0, false, false);
+        self.bytes.clear();
+        self.bytes.shrink_to(RETAINED_BYTES_MAX.max(2 * ROUND_BYTES_MAX));
+        (self.may_pause, self.has_ssd_items) = (false, false);
     }
-}
-
-/// The replies of one core.
-#[derive(Default)]
-struct LaneProgress {
-    replies: Decoder,
-    /// Replies that have arrived before those to earlier commands on other cores.
-    early_count: usize,
-    /// The core has reported that it will run no more commands, because this server was promoted.
-    is_detached: bool,
 }
 
 /// The commands in flight, and the offset up to which the stream is applied.
 pub struct Progress {
     pending: VecDeque<Pending>,
     applied: Checkpoint,
-    lanes: Vec<LaneProgress>,
+    replies: Decoder,
+    /// The core has reported that it will run no more commands, because this server was promoted.
+    is_detached: bool,
     error: Option<String>,
     /// The time and epoch of an answer that waits for a checkpoint, and of the last that has reached one.
     answer: Option<(u64, u64)>,
@@ -295,7 +322,7 @@ impl Progress {
     pub fn new(position: &Position) -> Progress {
         let applied = Checkpoint { offset: position.offset, database: position.database, time_ms: 0 };
         let (pending, error, answer, confirmed) = Default::default();
-        Progress { pending, applied, lanes: vec![LaneProgress::default()], error, answer, confirmed }
+        Progress { pending, applied, replies: Decoder::default(), is_detached: false, error, answer, confirmed }
     }
 
     /// The time and epoch of the last answer before which everything is applied.
@@ -328,16 +355,15 @@ impl Progress {
         self.error.as_deref()
     }
 
-    /// Consumes replies from a core. True if the primary expects an acknowledgement now.
-    pub fn feed(&mut self, core: usize, bytes: &[u8]) -> bool {
-        self.lanes.resize_with(self.lanes.len().max(core + 1), LaneProgress::default);
-        let lane = &mut self.lanes[core];
-        lane.replies.feed(bytes);
+    /// Consumes replies. True if the primary expects an acknowledgement now.
+    pub fn feed(&mut self, bytes: &[u8]) -> bool {
+        self.replies.feed(bytes);
+        let mut count = 0;
         loop {
             let on_error = |text: &[u8]| _ = self.error.get_or_insert_with(|| String::from_utf8_lossy(text).into());
-            match lane.replies.next_reply(on_error) {
-                Ok(Some(PARTED)) => lane.is_detached = true,
-                Ok(Some(_)) => lane.early_count += usize::from(self.error.is_none()),
+            match self.replies.next_reply(on_error) {
+                Ok(Some(PARTED)) => self.is_detached = true,
+                Ok(Some(_)) => count += usize::from(self.error.is_none()),
                 Ok(None) => break,
                 Err(error) => {
                     self.error.get_or_insert_with(|| error.to_string());
@@ -345,19 +371,19 @@ impl Progress {
                 }
             }
         }
-        self.advance()
+        self.advance(count)
     }
 
-    /// Moves the offset past the commands that have been answered, up to the first that has not.
-    fn advance(&mut self) -> bool {
+    /// Moves the offset past `count` requests that have been answered.
+    fn advance(&mut self, mut count: usize) -> bool {
         let mut must_ack = false;
         while let Some(front) = self.pending.front() {
             match *front {
                 Pending::AckRequest => must_ack = true,
                 Pending::Answer { sent_us, epoch } => self.answer = Some((sent_us, epoch)),
-                Pending::Reply(core, _) if self.lanes[core].early_count == 0 => break,
-                Pending::Reply(core, checkpoint) => {
-                    self.lanes[core].early_count -= 1;
+                Pending::Reply(_) if count == 0 => break,
+                Pending::Reply(checkpoint) => {
+                    count -= 1;
                     self.applied = checkpoint.unwrap_or(self.applied);
                     self.confirmed = self.answer.take_if(|_| checkpoint.is_some()).or(self.confirmed);
                 }
@@ -371,7 +397,7 @@ impl Progress {
     /// run.
     pub fn end(self, position: &mut Position) {
         let has_not_run = |pending: &Pending| match *pending {
-            Pending::Reply(core, _) => self.lanes[core].is_detached && self.lanes[core].early_count == 0,
+            Pending::Reply(_) => self.is_detached,
             Pending::AckRequest | Pending::Answer { .. } => true,
         };
         if self.error.is_some() || !self.pending.iter().all(has_not_run) {
@@ -406,7 +432,7 @@ mod tests {
                 outbox.add(&command, || 0);
             }
             outbox.mark_in_flight(&mut progress);
-            replies.as_bytes().chunks(3).for_each(|piece| _ = progress.feed(0, piece));
+            replies.as_bytes().chunks(3).for_each(|piece| _ = progress.feed(piece));
             progress.end(&mut position);
             assert_eq!(position.known().map(|_| position.offset), expected, "{replies:?}");
         }
@@ -425,35 +451,9 @@ mod tests {
         }
         assert_eq!(outbox.take_primary_epoch(), Some(201));
         outbox.mark_in_flight(&mut progress);
-        progress.feed(0, b"+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n");
+        progress.feed(b"+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n");
         assert_eq!(progress.confirmed(), None);
-        progress.feed(0, b"*3\r\n:1\r\n+a\r\n+b\r\n");
+        progress.feed(b"*3\r\n:1\r\n+a\r\n+b\r\n");
         assert_eq!(progress.confirmed(), Some((100, 101)));
-    }
-
-    #[test]
-    fn the_offset_of_a_split_stream_does_not_pass_the_slowest_core() {
-        let sent = request(["SET", "k", "v"]);
-        let mut command = RawCommand::default();
-        command.read(&mut Reader::new(&sent[..])).unwrap();
-        // The commands go to cores 0, 1 and 0. Each core first gets a SELECT.
-        for (replies, applied, is_exact) in [
-            (["+OK\r\n+OK\r\n+OK\r\n", "+OK\r\n+OK\r\n"], 3, true),
-            (["+OK\r\n+OK\r\n+OK\r\n", ""], 1, false),
-            (["+OK\r\n+OK\r\n+OK\r\n", "+PARTED\r\n"], 1, false),
-            (["+OK\r\n+OK\r\n+PARTED\r\n", "+PARTED\r\n"], 1, true),
-            (["+OK\r\n+OK\r\n+PARTED\r\n", ""], 1, false),
-            (["+OK\r\n+OK\r\n+OK\r\n", "+OK\r\n-ERR no\r\n"], 1, false),
-        ] {
-            let mut position = Position { id: "id".to_owned(), offset: 0, database: 5 };
-            let (mut outbox, mut progress) = (Outbox::new(&position).for_cores(2), Progress::new(&position));
-            [0, 1, 0].into_iter().for_each(|core| outbox.add_for(core, &command));
-            outbox.mark_in_flight(&mut progress);
-            assert_eq!(outbox.bytes_for(1), [request(["SELECT", "5"]), sent.clone()].concat());
-            replies.iter().enumerate().for_each(|(core, replies)| _ = progress.feed(core, replies.as_bytes()));
-            assert_eq!(progress.offset(), applied * sent.len() as u64, "{replies:?}");
-            progress.end(&mut position);
-            assert_eq!(position.known().is_some(), is_exact, "{replies:?}");
-        }
     }
 }

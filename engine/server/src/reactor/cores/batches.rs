@@ -1,0 +1,84 @@
+//! The batches that a core has sent and that are not complete, and the floor below which it has none.
+//!
+//! An envelope returns only after its writes have been flushed. Once all cores' floors are above a ticket, the
+//! replication thread therefore has every write up to it.
+//!
+//! Invariant: the floor is lowered before a batch can get a ticket.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use mesh::TicketCell;
+
+/// No batch of a core that is incomplete has a lower ticket than this. Only that core writes it.
+#[derive(Debug)]
+#[repr(align(128))]
+pub struct Floor(AtomicU64);
+
+impl Default for Floor {
+    fn default() -> Floor {
+        Floor(AtomicU64::new(u64::MAX))
+    }
+}
+
+impl Floor {
+    /// The floor; `u64::MAX` if the core has no incomplete batch.
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Acquire)
+    }
+
+    /// Changes the floor.
+    #[inline]
+    pub fn set(&self, ticket: u64) {
+        self.0.store(ticket, Ordering::Release);
+    }
+}
+
+/// A core's batches.
+#[derive(Default)]
+pub struct Batches {
+    /// Each with its ticket, oldest first. A batch is complete once no envelope refers to its cell.
+    sent: VecDeque<(Arc<TicketCell>, u64)>,
+    spare_cells: Vec<Arc<TicketCell>>,
+    /// The floor of these batches.
+    // Arc: the replication thread reads it.
+    pub floor: Arc<Floor>,
+}
+
+impl Batches {
+    /// Returns the cell for a new batch, whose ticket will be above `reached`.
+    #[inline]
+    pub(super) fn begin(&mut self, reached: u64) -> Arc<TicketCell> {
+        if self.sent.is_empty() {
+            self.floor.set(reached + 1);
+        }
+        self.spare_cells.pop().unwrap_or_default()
+    }
+
+    /// Keeps a batch that has been sent.
+    #[inline]
+    pub(super) fn add(&mut self, cell: Arc<TicketCell>, ticket: u64) {
+        self.sent.push_back((cell, ticket));
+    }
+
+    /// Forgets the complete batches, and raises the floor. The journal must have been flushed: the batches may hold
+    /// requests that follow its writes.
+    #[inline]
+    pub fn retire(&mut self) {
+        if self.sent.is_empty() {
+            return;
+        }
+        while let Some(cell) = self.sent.front_mut().and_then(|(cell, _)| Arc::get_mut(cell)) {
+            *cell = TicketCell::default();
+            self.spare_cells.extend(self.sent.pop_front().map(|(cell, _)| cell));
+        }
+        self.floor.set(self.sent.front().map_or(u64::MAX, |(_, ticket)| *ticket));
+    }
+
+    /// Frees the cells that a burst has left.
+    pub(super) fn shrink(&mut self) {
+        self.spare_cells.truncate(mesh::REQUESTS_MAX);
+        self.sent.shrink_to(mesh::REQUESTS_MAX);
+    }
+}
