@@ -157,6 +157,8 @@ pub struct Cache {
     pub(super) is_sharing_loan: bool,
     /// The request is forwarded even if this core has its keys, because it has to follow an earlier one.
     pub forwards_all: bool,
+    /// The memory of the MSET parts that this core has admitted, and that may not have run. The server lowers it.
+    pub admitted_part_bytes: u64,
     /// Bits of `read_mode`; usually none.
     pub(super) read_modes: Modes,
     pub(super) host_memory_bytes: u64,
@@ -229,6 +231,7 @@ impl Cache {
             script_caller: None,
             is_sharing_loan: false,
             forwards_all: false,
+            admitted_part_bytes: 0,
             read_modes: Modes::default(),
             scratch: Vec::new(),
             host_memory_bytes: options.host_memory_bytes,

@@ -3,7 +3,7 @@
 //! Forwarded requests stay in order by themselves, because their batches have tickets. That is not enough for a request
 //! that cannot be forwarded, for a script that may access any key, or for a request that may notify other clients.
 
-use keyspace::{CoreId, CoreSet, Shards};
+use keyspace::{Busy, CoreId, CoreSet, Shards};
 use protocol::Request;
 
 use crate::dispatch::{Cache, Context, Lookup, Prepared, routing, script};
@@ -22,6 +22,12 @@ impl Cache {
     /// script would let later requests overtake it. That is left for a suspended holder, which may need this core.
     pub fn must_await_script_lock(&self) -> bool {
         self.scripts.awaits_lock() && self.is_strictly_ordered() && !self.scripts.script_cache.lock.is_suspended()
+    }
+
+    /// True while a slow script has this core's shards.
+    #[inline]
+    pub fn is_behind_script(&self) -> bool {
+        self.shards.busy() != Busy::No
     }
 
     /// Takes this core's shards for a borrower.

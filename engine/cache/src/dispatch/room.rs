@@ -5,6 +5,7 @@
 
 use item::{KEY_BYTES_MAX, Key, Keyspace};
 use keyspace::DATABASE_COUNT;
+use l1::Growth;
 use protocol::{Arg, Request};
 
 use crate::dispatch::{Cache, Call, Lookup};
@@ -12,6 +13,9 @@ use crate::error::CommandError;
 use crate::session::{ClientIndex, Transaction};
 use crate::spec::{Command, flag, keys};
 use crate::text::number;
+
+/// A larger MSET runs as one operation, so that it cannot evict its own keys.
+const PART_BYTES_MAX: u64 = 256 * 1024;
 
 /// Whether the running script or transaction may use memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,6 +57,23 @@ impl Cache {
             return Ok(());
         }
         Ok(self.shards.admit(bytes, &[])?)
+    }
+
+    /// True if strings can be stored under these keys on any cores, without a further check. Near the limit it is false,
+    /// and the command is checked under a loan instead.
+    pub(crate) fn admit_parts(&mut self, pairs: &[[Arg<'_>; 2]]) -> bool {
+        let (mut bytes, value_bytes_max) = (0, self.value_bytes_max());
+        for [key, value] in pairs.iter().map(|pair| pair.map(|arg| arg.bytes().len())) {
+            if key > KEY_BYTES_MAX || value > value_bytes_max {
+                return false;
+            }
+            bytes += self.shards.cost_of(key, value);
+        }
+        // Every other core may have admitted as much.
+        let growth = Growth::of((self.admitted_part_bytes + bytes) * self.shards.core_count() as u64);
+        let fits = bytes <= PART_BYTES_MAX && self.shards.memory().fits_after_eviction(growth, 0);
+        self.admitted_part_bytes += if fits { bytes } else { 0 };
+        fits
     }
 
     /// Fails with OOM if memory use exceeds `maxmemory` by more than eviction can free. For commands that hold a little

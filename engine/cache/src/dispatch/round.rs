@@ -156,7 +156,7 @@ pub(super) fn begin(cache: &mut Cache, cx: Context<'_>) -> Outcome {
     if cache.modes.any(cache_mode::MONITORED) {
         show(cache, cx.client, Round::new(cx.request));
     }
-    Outcome::FanOut(FanOut { first: 0, merge: ReplyMerge::Round, is_silent: false })
+    Outcome::FanOut(FanOut { first: 0, width: 1, merge: ReplyMerge::Round, is_silent: false })
 }
 
 /// Sends the commands of a round to the monitors.

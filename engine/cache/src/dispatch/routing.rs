@@ -4,7 +4,7 @@
 //! keys on this core  -> runs here
 //! on one other core  -> Outcome::OtherCore: runs there on behalf of a `Caller`, perhaps with an `Attachment`
 //!                    -> blocking commands -> a job that asks that core
-//! on several cores   -> MGET, DEL, ...  -> Outcome::FanOut: one request per key, replies merged in order
+//! on several cores   -> MGET, MSET, ... -> Outcome::FanOut: one request per key, replies merged in order
 //!                    -> atomic commands -> a job that borrows the shards of those cores and runs here
 //! ```
 //!
@@ -58,6 +58,8 @@ pub struct Caller {
 pub struct FanOut {
     /// Index of the first key. Every part repeats the arguments before it.
     pub first: usize,
+    /// The arguments of each part after those: its key, and perhaps a value.
+    pub width: usize,
     /// How the replies of the parts are merged.
     pub merge: ReplyMerge,
     /// The reply is suppressed.
@@ -71,7 +73,7 @@ pub enum ReplyMerge {
     Concatenation(&'static [u8]),
     /// The elements of an array whose header is not written yet. If any is an error, that is the whole reply.
     Array,
-    /// The replies are integers, and the result is their sum.
+    /// The replies are integers, and the result is their sum. Or all are `+OK`, and so is the result.
     Sum,
     /// The request is a round of the replication stream, which has a part for each core.
     Round,
@@ -232,7 +234,8 @@ fn wait_for_script(
     request: Request<'_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    if caller.is_primary || cache.must_wait_for_script(caller) {
+    // Other cores may have run their parts of a write already.
+    if caller.is_primary || prepared.is_written_part() || cache.must_wait_for_script(caller) {
         // Earlier requests may have been queued on this key before the script started.
         let key = fetch::queue_of(cache, caller, prepared, request).unwrap_or(SCRIPT_QUEUE);
         return Outcome::OnDisk { key, is_silent: false };
@@ -340,7 +343,7 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
         }
     }
     let is_fan_out = match command.spec().parts {
-        Parts::Whole => false,
+        Parts::Whole => command == Command::Mset && may_split_pairs(cache, request),
         Parts::Sum => true,
         Parts::Elements(_) => request.len() <= FAN_OUT_KEYS_MAX,
     };
@@ -349,6 +352,16 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
         return Some(Outcome::Job(Box::new(job)));
     }
     Some(fan_out(cache, client, command, reply, request))
+}
+
+/// True if an MSET can run as one request per pair, none of which will fail or wait for the SSD or an origin.
+fn may_split_pairs(cache: &mut Cache, request: Request<'_>) -> bool {
+    let (pairs, []) = request.args()[1..].as_chunks() else { return false };
+    cache.is_strictly_ordered()
+        && pairs.len() <= FAN_OUT_KEYS_MAX
+        && !cache.fetches.is_on
+        && !cache.flights.may_name_origin(request.args())
+        && cache.admit_parts(pairs)
 }
 
 /// True if a request may block its client. A stream is read with blocking only if an argument says so.
@@ -378,14 +391,15 @@ pub(super) fn fan_out(
         }
         Parts::Whole | Parts::Sum => ReplyMerge::Sum,
     };
-    Outcome::FanOut(FanOut { first: usize::from(command.shape().first_key), merge, is_silent: false })
+    let (first, width) = (command.shape().first_key.into(), command.spec().keys.step as usize);
+    Outcome::FanOut(FanOut { first, width, merge, is_silent: false })
 }
 
 /// Splits a memcached retrieval whose first key is argument `first`.
 pub(super) fn fan_out_memcache(cache: &mut Cache, client: ClientIndex, first: usize) -> Outcome {
     cache.clients.get_mut(client).note_request(cache.now.mono_us);
     cache.timing.note_memcache();
-    Outcome::FanOut(FanOut { first, merge: ReplyMerge::Concatenation(memcache::END), is_silent: false })
+    Outcome::FanOut(FanOut { first, width: 1, merge: ReplyMerge::Concatenation(memcache::END), is_silent: false })
 }
 
 /// Routes a memcached request that may need other cores; `None` if it can run here.

@@ -239,7 +239,7 @@ impl Pair {
     /// Runs the primary's new journal on the replica, and returns it as text.
     pub fn carry(&mut self) -> String {
         let (mut chunks, mut transcript) = (Vec::new(), String::new());
-        self.primary.node().each(|cache| chunks.extend(cache.shards.take_journal(Vec::new, None)));
+        self.primary.node().each(|cache| chunks.extend(cache.shards.take_journal(Vec::new)));
         for chunk in chunks {
             assert!(!chunk.is_broken);
             let select = vec![Bytes::from("SELECT"), Bytes::from(chunk.database.to_string())];

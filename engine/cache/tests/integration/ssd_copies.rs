@@ -130,7 +130,7 @@ fn a_write_to_a_key_that_only_the_replica_still_has_removes_it_there() {
         pair.carry();
         // The primary's SSD drops the item, as when its region is reused. Replicas are not told of that.
         pair.primary.check(&[("PINION SSD-DROP", "+OK")]);
-        pair.primary.cache().shards.take_journal(Vec::new, None);
+        pair.primary.cache().shards.take_journal(Vec::new);
         if is_promoted {
             as_other_client(&mut pair.replica, |rig| rig.check(&[("OBJECT ENCODING k", "'listpack'")]));
         }

@@ -458,15 +458,14 @@ impl Node {
 
     /// Runs each part of a fan-out on the core that owns its key.
     fn spread(&mut self, spread: FanOut, prepared: &Prepared, request: Request<'_>, reply: &mut Reply<'_>) {
-        let (index, mut sum) = (self.index(), 0);
+        let (index, mut sum) = (self.index(), Some(0));
         let caller = self.home().caller(index);
         if spread.merge == ReplyMerge::Array {
             reply.array(request.len() - spread.first);
         }
-        for key in &request.args()[spread.first..] {
-            let mut args = request.args()[..spread.first].to_vec();
-            args.push(*key);
-            let (core, part) = self.home().prepare_part(index, prepared, key.bytes());
+        for own in request.args()[spread.first..].chunks(spread.width) {
+            let args = [&request.args()[..spread.first], own].concat();
+            let (core, part) = self.home().prepare_part(index, prepared, own[0].bytes());
             let part_of = |node: &mut Node, reply: &mut Reply<'_>| {
                 node.run_for(core, &caller, &part, Request::new(&args), reply);
             };
@@ -476,16 +475,20 @@ impl Node {
                 ReplyMerge::Sum => {
                     let mut own = Written::default();
                     part_of(self, &mut Reply::new(&mut own.bytes, &mut own.splices, reply.version()));
-                    let number = own.bytes.strip_prefix(b":").and_then(|rest| rest.strip_suffix(b"\r\n"));
-                    let number = std::str::from_utf8(number.expect("an integer")).expect("digits");
-                    sum += number.parse::<i64>().expect("an integer");
+                    let line = std::str::from_utf8(&own.bytes).expect("one line").trim_end();
+                    let number = (line != "+OK").then(|| line[1..].parse::<i64>().expect("an integer"));
+                    sum = sum.zip(number).map(|(sum, number)| sum + number);
                 }
             }
         }
+        self.home().admitted_part_bytes = 0;
         match spread.merge {
             ReplyMerge::Concatenation(end) => reply.raw(end),
             ReplyMerge::Array | ReplyMerge::Round => {}
-            ReplyMerge::Sum => reply.integer(sum),
+            ReplyMerge::Sum => match sum {
+                Some(sum) => reply.integer(sum),
+                None => reply.ok(),
+            },
         }
     }
 

@@ -289,13 +289,13 @@ impl Journal {
 
     /// Takes the commands written since the last call, if any, and continues in the buffer `spare`. `is_open` means
     /// that the last group may get more commands; it then stays in the journal unless it exceeds `OPEN_BYTES_MAX`.
-    /// Commands that are in no record yet get `position`, if there is one.
-    pub fn take(&mut self, mut spare: Vec<u8>, is_open: bool, position: Option<SerialPosition>) -> Option<Chunk> {
+    /// Commands that are in no record yet form the record `last`, if there is one.
+    pub fn take(&mut self, mut spare: Vec<u8>, is_open: bool, last: Option<(SerialPosition, bool)>) -> Option<Chunk> {
         if self.is_empty() {
             return None;
         }
         let is_open = is_open && self.group != 0 && self.chunk.bytes.len() - self.group_at <= OPEN_BYTES_MAX;
-        position.into_iter().for_each(|position| self.end_record(position, false, is_open));
+        last.into_iter().for_each(|(position, is_part)| self.end_record(position, is_part, is_open));
         if is_open {
             spare.extend_from_slice(&self.chunk.bytes[self.group_at..]);
             self.chunk.bytes.truncate(self.group_at);
@@ -448,13 +448,13 @@ mod tests {
                 }
                 if takes == 1 {
                     own.absorb(&mut other);
-                    chunks.extend(own.take(Vec::new(), true, Some(SerialPosition::default())));
+                    chunks.extend(own.take(Vec::new(), true, Some(<_>::default())));
                 } else if is_grouped == 0 {
                     own.end_record(SerialPosition::default(), false, true);
                 }
             }
             own.absorb(&mut other);
-            chunks.extend(own.take(Vec::new(), false, Some(SerialPosition::default())));
+            chunks.extend(own.take(Vec::new(), false, Some(<_>::default())));
             for chunk in &chunks {
                 assert_eq!(chunk.records.last().map(|last| last.at), Some(chunk.bytes.len()));
                 check_databases(chunk.commands());

@@ -109,12 +109,14 @@ impl Shards {
             self.use_fences();
         }
         shards.flush_if_due();
+        self.begin_record(shards.position, false);
         self.borrowed.push(Borrowed { core: shards.core, shards });
     }
 
     /// Removes all borrowed data, for the caller to return to the lenders.
     pub fn return_borrowed(&mut self) -> impl Iterator<Item = (CoreId, Box<Shards>)> + use<> {
         self.gather_journals();
+        self.borrowed.iter_mut().for_each(|lender| lender.shards.begin_record(self.position, false));
         std::mem::take(&mut self.borrowed).into_iter().map(|lender| (lender.core, lender.shards))
     }
 

@@ -4,6 +4,8 @@
 //! - The journal starts on all cores atomically, while one core holds all data.
 //! - A journal is drained before its data is lent and before it is returned. The order in which cores hand over chunks
 //!   is therefore the order of the changes to each key. The order across keys is that of the records' positions.
+//! - A core's position never decreases, and all cores of a loan take the highest of theirs. The two orders therefore
+//!   agree.
 //! - A change that cannot be expressed as commands breaks the journal, which forces a full sync.
 
 use item::{Class, Key};
@@ -43,22 +45,24 @@ impl Shards {
     }
 
     /// Takes the commands written since the last call, if any, and continues in the buffer from `spare`.
-    /// Those that are in no record yet get `position`.
-    pub fn take_journal(&mut self, spare: impl FnOnce() -> Vec<u8>, position: Option<SerialPosition>) -> Option<Chunk> {
+    pub fn take_journal(&mut self, spare: impl FnOnce() -> Vec<u8>) -> Option<Chunk> {
         self.gather_journals();
         // While a script is unfinished, hold back its effects: they must form one transaction, and no client sees them
         // meanwhile.
         let is_open = self.busy() != Busy::No;
+        let position = (!self.is_single_core()).then_some((self.position, self.is_part));
         let journal = self.observers.journal.as_mut().filter(|journal| !journal.is_empty())?;
         journal.take(spare(), is_open, position)
     }
 
-    /// Gives the commands since the last record their position. `is_part` if other cores have parts of their command.
+    /// Gives the next changes `position`, unless this core is further. `is_part` if other cores may have parts of their
+    /// command.
     #[inline]
-    pub fn end_record(&mut self, position: SerialPosition, is_part: bool) {
-        let is_open = self.busy() != Busy::No;
-        if let Some(journal) = &mut self.observers.journal {
-            journal.end_record(position, is_part, is_open);
+    pub fn begin_record(&mut self, position: SerialPosition, is_part: bool) {
+        if position > self.position {
+            let is_open = self.busy() != Busy::No;
+            self.observers.journal.iter_mut().for_each(|it| it.end_record(self.position, self.is_part, is_open));
+            (self.position, self.is_part) = (position, is_part);
         }
     }
 

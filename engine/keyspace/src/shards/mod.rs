@@ -59,7 +59,7 @@ pub use self::ssd_scan::{SSD_CURSOR, SsdScan, SsdScanState};
 use self::ssd_transfer::Pace;
 pub use self::ssd_transfer::{Progress, UnsentSsdItems};
 pub use self::tiers::{FinishedRead, ReadOutcome, SpillCursor, SsdOptions, TierReport};
-use crate::changes::{Change, Event, EventNames, EventSource, Fences, Group, Observers};
+use crate::changes::{Change, Event, EventNames, EventSource, Fences, Group, Observers, SerialPosition};
 use crate::cores::CoreId;
 use crate::random::Random;
 use crate::route::{self, DATABASE_COUNT, Routing, SLOT_COUNT, SlotMap};
@@ -139,6 +139,9 @@ pub struct Shards {
     source: EventSource,
     /// New commands join the current group of changes instead of starting their own, as inside EXEC.
     is_grouped: bool,
+    /// The position of the next changes in the order of all cores, and whether other cores have parts of their command.
+    position: SerialPosition,
+    is_part: bool,
     /// The number of groups started on this core.
     groups: u64,
     /// The next change moves or copies another key's value, and the caller propagates that itself.
@@ -222,6 +225,8 @@ impl Shards {
             removal_counts: RemovalCounts::default(),
             source: EventSource::default(),
             is_grouped: false,
+            position: SerialPosition::default(),
+            is_part: false,
             groups: 0,
             is_transfer: false,
         };

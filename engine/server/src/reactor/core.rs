@@ -9,7 +9,8 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use cache::{
-    BufferStats, Cache, ClientIndex, ConnectionCounters, CoreId, Job, Now, Prepared, SCRIPT_QUEUE, StatsNeeded,
+    BufferStats, Cache, ClientIndex, ConnectionCounters, CoreId, Job, Now, Prepared, SCRIPT_QUEUE, SerialPosition,
+    StatsNeeded,
 };
 use cluster::View;
 use protocol::resp::Limits;
@@ -232,6 +233,15 @@ impl Core {
     #[inline]
     pub fn flush_journal(&mut self) {
         self.replication.flush_journal(&mut self.cache);
+    }
+
+    /// Moves this core to `position` in the order of all cores. It stays behind while requests wait for a slow script,
+    /// since they take effect at their own positions.
+    #[inline]
+    pub(super) fn reach(&mut self, position: SerialPosition, is_part: bool) {
+        if !self.cache.is_behind_script() & !self.has_script_backlog {
+            self.cache.shards.begin_record(position, is_part);
+        }
     }
 
     /// True while a snapshot is being saved or loaded.

@@ -245,6 +245,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         // Flush again, because requests whose SSD reads timed out may have run just now.
         self.core.flush_journal();
         self.core.mesh.batches.retire();
+        if self.core.cache.admitted_part_bytes > 0 {
+            self.core.mesh.batches.release_admitted(&mut self.core.cache.admitted_part_bytes);
+        }
         if self.core.cache.is_clustered() && self.core.cache.cluster.has_lost_lease(self.clock.now().mono_us) {
             lifecycle::close_after_lost_lease(&mut self.core);
         }

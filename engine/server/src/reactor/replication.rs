@@ -17,8 +17,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 
-use cache::{Cache, Chunk, CoreId, JournalEvent, PendingReplica, Primary, SerialPosition};
+use cache::{Cache, Chunk, CoreId, JournalEvent, PendingReplica, Primary};
 use client::Stream;
+use mesh::TicketCell;
 
 use crate::reactor::cores::batches::Floor;
 use crate::reactor::cores::loans::{Loans, Purpose};
@@ -84,9 +85,8 @@ pub trait ReplicationSink: Send {
 /// A core's replication state. The fields after `sink` hold `CoreMessage`s that wait for a loan of all shards.
 #[derive(Default)]
 pub struct Replication {
-    /// Where this core is in the order of all cores. Its next writes have this position.
-    position: SerialPosition,
-    is_part: bool,
+    /// The batches whose last writes are in the journal. They are complete once that is flushed.
+    pub(super) unflushed_batches: Vec<Arc<TicketCell>>,
     /// The channel to the replication thread.
     pub sink: Option<Box<dyn ReplicationSink>>,
     pub(super) set_primary: Option<Option<Primary>>,
@@ -103,25 +103,10 @@ impl Replication {
         }
     }
 
-    /// Moves this core forward to `position`, if it is not further. Earlier writes keep the old one.
-    #[inline]
-    pub(super) fn advance(&mut self, cache: &mut Cache, position: SerialPosition) {
-        self.begin_record(cache, position, false);
-    }
-
-    /// Like `advance`. `is_part` if the next writes are a part of a command that other cores have parts of.
-    #[inline]
-    pub(super) fn begin_record(&mut self, cache: &mut Cache, position: SerialPosition, is_part: bool) {
-        if position > self.position {
-            cache.shards.end_record(self.position, self.is_part);
-            (self.position, self.is_part) = (position, is_part);
-        }
-    }
-
     /// Hands the journal to the replication thread, and waits if that thread is behind.
     #[inline]
     pub fn flush_journal(&mut self, cache: &mut Cache) {
-        if !cache.shards.is_lent() && cache.shards.observers.is_journaled() {
+        if !cache.shards.is_lent() && (cache.shards.observers.is_journaled() | !self.unflushed_batches.is_empty()) {
             self.send_journal(cache);
         }
     }
@@ -129,14 +114,11 @@ impl Replication {
     #[cold]
     fn send_journal(&mut self, cache: &mut Cache) {
         let Some(sink) = &mut self.sink else { return };
-        if self.is_part {
-            cache.shards.end_record(self.position, true);
-        }
-        let position = (!cache.shards.is_single_core()).then_some(self.position);
-        if let Some(chunk) = cache.shards.take_journal(|| sink.spare(), position) {
+        if let Some(chunk) = cache.shards.take_journal(|| sink.spare()) {
             sink.send(ReplicationEvent::Chunk(chunk));
         }
         cache.replication.take_events().into_iter().for_each(|mark| sink.send(ReplicationEvent::Mark(mark)));
+        self.unflushed_batches.clear();
         sink.wait();
     }
 

@@ -95,7 +95,10 @@ pub(crate) fn mset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     }
     call.check_keys(2)?;
     cache.as_one_operation(|cache| {
-        cache.admit_strings(call.args_from(1).chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1])))?;
+        // A part was admitted on its client's core.
+        if !call.is_part {
+            cache.admit_strings(call.args_from(1).chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1])))?;
+        }
         for_each_key(cache, call, 2, |cache, key, index| {
             let put = Put { value: value_of(call.request.args()[index + 1]), fields: Fields::STRING };
             cache.commit(Change::Put { key: *key, put }).map(|_| ())

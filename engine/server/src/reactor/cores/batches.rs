@@ -41,6 +41,8 @@ pub struct Batches {
     /// Each with its ticket, oldest first. A batch is complete once no envelope refers to its cell.
     sent: VecDeque<(Arc<TicketCell>, u64)>,
     spare_cells: Vec<Arc<TicketCell>>,
+    /// A ticket, and the memory of the admitted parts that have run once the batches up to it are complete.
+    admitted: (u64, u64),
     /// The floor of these batches.
     // Arc: the replication thread reads it.
     pub floor: Arc<Floor>,
@@ -74,6 +76,15 @@ impl Batches {
             self.spare_cells.extend(self.sent.pop_front().map(|(cell, _)| cell));
         }
         self.floor.set(self.sent.front().map_or(u64::MAX, |(_, ticket)| *ticket));
+    }
+
+    /// Lowers `bytes`, the memory of the admitted parts, by what has run. No batch may be open.
+    #[cold]
+    pub fn release_admitted(&mut self, bytes: &mut u64) {
+        if self.sent.front().is_none_or(|(_, ticket)| *ticket > self.admitted.0) {
+            *bytes = if self.sent.is_empty() { 0 } else { *bytes - self.admitted.1 };
+            self.admitted = (self.sent.back().map_or(0, |(_, ticket)| *ticket), *bytes);
+        }
     }
 
     /// Frees the cells that a burst has left.

@@ -45,7 +45,7 @@ fn drain<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, horizon:
         return Some(horizon);
     }
     core.mesh.end_drain(horizon);
-    core.replication.advance(&mut core.cache, SerialPosition::after(horizon));
+    core.reach(SerialPosition::after(horizon), false);
     None
 }
 
@@ -106,7 +106,7 @@ fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: C
             on_returned(core, from, envelope);
         }
         Received::Request(MeshMessage::Loan(message @ LoanMessage::Ask(_))) => {
-            core.replication.advance(&mut core.cache, SerialPosition::after(core.mesh.ticket()));
+            core.reach(SerialPosition::after(core.mesh.ticket()), false);
             borrow::on_message(core, from, message);
         }
         Received::Answer(MeshMessage::Loan(message)) => borrow::on_message(core, from, message),
@@ -134,7 +134,7 @@ fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners,
     match message {
         MeshMessage::Envelope(_) => unreachable!("an envelope is not a control message"),
         MeshMessage::Task { token, task, after } => {
-            core.replication.advance(&mut core.cache, SerialPosition::after(after));
+            core.reach(SerialPosition::after(after), false);
             core.refresh_stats(task.shows());
             let answer = task.run(&mut core.cache);
             core.flush_journal();
@@ -183,7 +183,9 @@ fn execute_round(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     let mut share = core.mesh.pool.take();
     let is_valid = rounds::unpack(core, envelope, &mut share);
     if is_valid {
+        share.ticket.clone_from(&envelope.ticket);
         execute(core, &mut share, from);
+        share.ticket = None;
     }
     rounds::answer(envelope, is_valid.then_some(&share));
     core.mesh.pool.put(share);
@@ -193,8 +195,9 @@ fn execute_round(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
 /// origin is queued, and its reply follows in a later envelope.
 fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     let (is_round, is_journaled) = (envelope.is_round, core.cache.shards.observers.is_journaled());
-    let Envelope { args, entries, repeats, attachments, replies, ends, grants, late, cold_count, spent_ns, .. } =
-        envelope;
+    let Envelope {
+        args, entries, repeats, attachments, replies, ends, grants, late, cold_count, spent_ns, ticket, ..
+    } = envelope;
     *spent_ns = 0;
     let mut cold = Vec::new();
     let mut storage = std::mem::take(&mut core.envelope_args);
@@ -236,9 +239,10 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
                 let index = ends.len();
                 late.push(index as u32);
                 let repeated = repeats.iter().filter(|repeat| repeat.of == index).map(|repeat| repeat.target);
-                let waiters = [entry.target].into_iter().chain(repeated);
-                let waiters = waiters.map(|target| Waiter::new(from, target, &entry.prepared, request));
-                wait(core, outcome, waiters, attachment, &mut cold);
+                let (mut first, holds_batch) = waiter_for(core, from, entry, request, is_round);
+                first.batch = ticket.clone().filter(|_| holds_batch);
+                let repeated = repeated.map(|target| Waiter::new(from, target, &entry.prepared, request));
+                wait(core, outcome, std::iter::once(first).chain(repeated), attachment, &mut cold);
             } else if entry.prepared.wants_copy() | (entry.repeat_count > 0) {
                 after_hot_read(
                     cache,
@@ -264,11 +268,28 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     core.envelope_args = storage;
 }
 
-/// Gives the writes of the next request their position. Any command of a round may be a part of a transaction.
+/// The position of a request, and whether it is a part. Any command of a round may be a part of a transaction.
+#[inline]
+fn position_of(core: &Core, entry: &Entry, is_round: bool) -> (SerialPosition, bool) {
+    let position = SerialPosition { ticket: core.mesh.ticket(), step: entry.step.into() };
+    (position, is_round || entry.prepared.is_written_part())
+}
+
+/// Gives the writes of the next request their position.
 #[inline(never)]
 fn begin_record(core: &mut Core, entry: &Entry, is_round: bool) {
-    let position = SerialPosition { ticket: core.mesh.ticket(), step: entry.step.into() };
-    core.replication.begin_record(&mut core.cache, position, is_round || entry.prepared.is_written_part());
+    let (position, is_part) = position_of(core, entry, is_round);
+    core.reach(position, is_part);
+}
+
+/// The waiter for a request that cannot be answered now. Behind a script it keeps its position.
+#[cold]
+fn waiter_for(core: &Core, from: CoreId, entry: &Entry, request: Request<'_>, is_round: bool) -> (Waiter, bool) {
+    let mut waiter = Waiter::new(from, entry.target, &entry.prepared, request);
+    let (position, is_part) = position_of(core, entry, is_round);
+    let is_behind = core.cache.is_behind_script() || core.has_script_backlog;
+    waiter.position = if is_behind { position } else { SerialPosition::default() };
+    (waiter, is_behind && is_part && core.cache.shards.observers.is_journaled())
 }
 
 /// Leaves the rest of the drain less room for replies. No account has these bytes before they are delivered.

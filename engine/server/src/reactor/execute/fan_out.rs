@@ -57,21 +57,22 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
     let keys = &request.args()[plan.first..];
     let sum = match plan.merge {
         ReplyMerge::Concatenation(_) | ReplyMerge::Array | ReplyMerge::Round => None,
-        ReplyMerge::Sum => Some(connection.replies.reserve_sum(keys.len(), plan.is_silent)),
+        ReplyMerge::Sum => Some(connection.replies.reserve_sum(keys.len() / plan.width, plan.is_silent)),
     };
     let array = (plan.merge == ReplyMerge::Array && !plan.is_silent)
         .then(|| connection.replies.begin_array(keys.len(), room_bytes));
     let destination = Destination { index, is_silent: plan.is_silent, sum, array };
-    let mut part = Vec::with_capacity(plan.first + 1);
+    let mut part = Vec::with_capacity(plan.first + plan.width);
     part.extend_from_slice(&request.args()[..plan.first]);
-    let mut parts = Vec::with_capacity(BATCH_MAX);
+    let mut parts = Vec::with_capacity(BATCH_MAX.min(keys.len()));
     let is_atomic = core.cache.is_strictly_ordered();
     core.mesh.begin_parts();
-    for keys in keys.chunks(BATCH_MAX) {
-        prepare(core, index, prepared, keys, &mut parts);
-        for (key, (owner, prepared)) in keys.iter().zip(&parts) {
+    for keys in keys.chunks(BATCH_MAX * plan.width) {
+        prepare(core, index, prepared, keys.iter().step_by(plan.width), &mut parts);
+        for (args, (owner, prepared)) in keys.chunks(plan.width).zip(&parts) {
+            let key = &args[0];
             part.truncate(plan.first);
-            part.push(*key);
+            part.extend_from_slice(args);
             if let Some(to) = core.cache.cluster.remote_owner(key.bytes()) {
                 let Some(target) = destination.reserve(core) else { return };
                 let args = [Arg::new(prepared.name().as_bytes()), *key];
@@ -98,12 +99,21 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
     array.into_iter().for_each(|array| connection.replies.end_array(array));
 }
 
-/// Fills `parts` with each key's owning core and prepared request, and prefetches the local keys.
-fn prepare(core: &mut Core, index: u32, whole: &Prepared, keys: &[Arg<'_>], parts: &mut Vec<(CoreId, Prepared)>) {
+/// Fills `parts` with each key's owning core and prepared request, and prefetches the keys that run at once.
+fn prepare<'a>(
+    core: &mut Core,
+    index: u32,
+    whole: &Prepared,
+    keys: impl Iterator<Item = &'a Arg<'a>>,
+    parts: &mut Vec<(CoreId, Prepared)>,
+) {
     parts.clear();
     let Some(client) = core.client(index) else { return };
     let cache = &mut *core.cache;
-    parts.extend(keys.iter().map(|key| cache.prepare_part(client, whole, key.bytes())));
+    parts.extend(keys.map(|key| cache.prepare_part(client, whole, key.bytes())));
+    if cache.is_strictly_ordered() {
+        return;
+    }
     parts.iter().for_each(|(_, prepared)| cache.prefetch_slot(prepared));
     parts.iter().for_each(|(_, prepared)| cache.prefetch_bucket(prepared));
     parts.iter().for_each(|(_, prepared)| cache.prefetch_record(prepared));

@@ -23,6 +23,9 @@ pub fn after_read(core: &mut Core, arrival: FinishedRead) {
     // The requests of a slow script's own client wait for it, even while those of others get -BUSY.
     let mut skipped = VecDeque::new();
     while let Some(mut waiter) = queue.pop_front() {
+        if !core.cache.is_behind_script() {
+            core.cache.shards.begin_record(waiter.position, waiter.batch.is_some());
+        }
         let mut encoded = Encoded::default();
         let Waiter { target, prepared, request, attachment, .. } = &mut waiter;
         let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, target.caller.version());
@@ -51,6 +54,7 @@ pub fn after_read(core: &mut Core, arrival: FinishedRead) {
             _ => {}
         }
         core.disk_waiters.held_bytes -= waiter.request.held_bytes();
+        core.replication.unflushed_batches.extend(waiter.batch.take());
         if waiter.from != core.id() {
             core.mesh.report_cold_done(waiter.from);
         }

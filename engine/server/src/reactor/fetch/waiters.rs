@@ -15,8 +15,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cache::{Attachment, Cache, CoreId, Flight, FlightId, OwnedRequest, Prepared};
+use cache::{Attachment, Cache, CoreId, Flight, FlightId, OwnedRequest, Prepared, SerialPosition};
 use hashbrown::HashMap;
+use mesh::TicketCell;
 use protocol::{Reply, Request, Spliced};
 
 use crate::connection::replies::{Encoded, ReplyTarget};
@@ -36,12 +37,17 @@ pub struct Waiter {
     pub(super) request: OwnedRequest,
     /// Only a request that waits for a script can have one.
     pub(in crate::reactor) attachment: Option<Box<Attachment>>,
+    /// The position of a request that waits for a script. Others take effect when they run.
+    pub(in crate::reactor) position: SerialPosition,
+    /// The batch of such a request, if it is a part of a write. The stream must not pass that batch without it.
+    pub(in crate::reactor) batch: Option<Arc<TicketCell>>,
 }
 
 impl Waiter {
     /// Copies a request from a client of core `from`.
     pub fn new(from: CoreId, target: ReplyTarget, prepared: &Prepared, request: Request<'_>) -> Waiter {
-        Waiter { from, target, prepared: *prepared, request: OwnedRequest::new(request), attachment: None }
+        let (request, position) = (OwnedRequest::new(request), SerialPosition::default());
+        Waiter { from, target, prepared: *prepared, request, attachment: None, position, batch: None }
     }
 
     fn held_bytes(&self) -> usize {
