@@ -9,13 +9,18 @@
 //! - A ticket is drawn only for a sealed batch. A core that has read a horizon therefore finds every batch whose ticket
 //!   is at most that horizon.
 //! - A batch has one ticket. Any core that finds it sealed may draw one, and the first to store it wins.
+//! - A ticket's upper bits are a time, so that all cores agree on which keys have expired at it.
 //!
-//! tests/ticket.rs includes this file and checks both invariants with loom.
+//! tests/ticket.rs includes this file and checks the first two with loom.
 
 use crate::atomics::{AtomicU64, Ordering};
 
 const OPEN: u64 = 0;
 const SEALED: u64 = 1;
+/// The bits below a ticket's time. No host draws a million tickets in a millisecond.
+const SEQUENCE_BITS: u32 = 20;
+/// The latest time, in the year 2248. It leaves a ticket's highest bit free.
+const TIME_MS_MAX: u64 = (1 << 43) - 2;
 
 /// The last ticket that was drawn. All cores share it.
 #[derive(Debug)]
@@ -34,10 +39,17 @@ impl Default for TicketCounter {
 }
 
 impl TicketCounter {
-    /// The highest ticket so far. Read it before looking at the queues.
+    /// The time of a ticket or horizon, in Unix milliseconds.
     #[inline]
-    pub fn horizon(&self) -> u64 {
-        self.0.load(Ordering::SeqCst)
+    pub fn time_ms_of(ticket: u64) -> u64 {
+        ticket >> SEQUENCE_BITS
+    }
+
+    /// The highest ticket so far, with a time of at least `now_ms`. Read it before looking at the queues.
+    #[inline]
+    pub fn horizon(&self, now_ms: u64) -> u64 {
+        let (horizon, start) = (self.0.load(Ordering::SeqCst), now_ms.min(TIME_MS_MAX) << SEQUENCE_BITS);
+        if horizon >= start { horizon } else { self.0.fetch_max(start, Ordering::SeqCst).max(start) }
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! The crate's own source is compiled against loom's atomics, and each queue is modelled as one flag.
 
+#[allow(dead_code, reason = "the model has no time")]
 #[path = "../src/ticket.rs"]
 mod ticket;
 
@@ -26,7 +27,7 @@ struct Batch {
 impl Batch {
     /// Returns a receiver's horizon, and the ticket that it has found.
     fn drain(&self, core: usize) -> (u64, Option<u64>) {
-        let horizon = self.counter.horizon();
+        let horizon = self.counter.horizon(0);
         let is_queued = self.is_queued[core].load(Ordering::Acquire);
         (horizon, is_queued.then(|| self.cell.ticket(&self.counter)).flatten())
     }

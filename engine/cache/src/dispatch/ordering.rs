@@ -24,6 +24,15 @@ impl Cache {
         self.scripts.awaits_lock() && self.is_strictly_ordered() && !self.scripts.script_cache.lock.is_suspended()
     }
 
+    /// Makes commands see this time, until the next tick.
+    #[inline]
+    pub fn set_time(&mut self, unix_ms: u64) {
+        if unix_ms != self.now.unix_ms {
+            self.now.unix_ms = unix_ms;
+            self.shards.set_time(unix_ms);
+        }
+    }
+
     /// True while a slow script has this core's shards.
     #[inline]
     pub fn is_behind_script(&self) -> bool {

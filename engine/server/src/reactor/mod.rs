@@ -15,6 +15,7 @@
 //! - There is one `enter` (the ring's system call) per tick. It submits the previous tick's operations and collects
 //!   completions.
 //! - A tick uses one timestamp, read after `enter`. The clock is read again only for stats and the cluster lease.
+//!   With several cores, commands see the time of their ticket instead.
 //! - Input is served only after a drain of the mesh that began after the input had arrived.
 //! - Each phase that serves this core's clients stops after a time slice, and leaves the rest for the next tick.
 //! - A receive buffer is returned to the ring in the tick that received it, after the last request that borrows from
@@ -275,7 +276,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     #[inline]
     fn serve(&mut self) -> usize {
         if self.core.loans.is_gathering() {
-            // The core must stay at the loan's ticket.
+            exchange::stay_at_loan(&mut self.core);
             borrow::advance(&mut self.core, &mut self.storage);
             self.core.flush_journal();
             self.core.mesh.flush();

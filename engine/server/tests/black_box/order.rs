@@ -103,6 +103,30 @@ fn one_order_explains_the_replies_of_all_clients() {
 }
 
 #[test]
+fn a_full_sync_and_a_promotion_leave_a_state_of_that_order() {
+    let primary = Server::start(&["--threads", "4", "--repl-diskless-sync-delay", "0"]);
+    let (replica, is_done) = (Server::start(&["--threads", "4"]), AtomicBool::new(false));
+    let (mut admin, mut reader) = (replica.client(), Recorder::default());
+    let mut recorders = thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::SeqCst) {
+                assert_eq!(run(&mut admin, &format!("REPLICAOF 127.0.0.1 {}", primary.port)), "ok");
+                wait_for_field(&mut admin, "master_link_status", "up");
+                wait_for_reply(&mut admin, "REPLICAOF NO ONE", |reply| reply == "ok");
+                let mut connection = replica.connect();
+                connection.write_all(&reader.stale_read()).unwrap();
+                read_replies(&mut connection, &mut reader, || u64::MAX);
+            }
+        });
+        let recorders = record(&primary, [1, 1000], || {});
+        is_done.store(true, Ordering::SeqCst);
+        recorders
+    });
+    recorders.push(reader);
+    order::check(&recorders).unwrap_or_else(|why| panic!("{why}"));
+}
+
+#[test]
 fn the_order_holds_while_keys_move_to_the_ssd() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = path_text(directory.path());

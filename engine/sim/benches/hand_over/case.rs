@@ -52,8 +52,8 @@ impl Case {
         let mut requests = Requests::new(self.workload, self.core_count);
         let mut node = requests.start_node();
         let mut feed =
-            matches!(self.workload, Workload::Primary | Workload::Replica).then(|| Feed::attach(&mut node.cores));
-        let replica = (self.workload == Workload::Replica).then(|| requests.start_node());
+            (self.workload == Workload::Primary || self.workload.is_replica()).then(|| Feed::attach(&mut node.cores));
+        let replica = self.workload.is_replica().then(|| requests.start_node());
         let mut serve = |node: &mut Node| {
             node.round(self.depth, |core, out| requests.write(core, out));
             feed.as_mut().map(Feed::take).unwrap_or_default()

@@ -42,12 +42,19 @@ pub enum Workload {
     Primary,
     /// The replication stream of `primary`, applied by a replica
     Replica,
+    /// Like `replica`, with one MSET per 1,000 SETs
+    ReplicaMset,
 }
 
 impl Workload {
     /// Its name on the command line and in the table.
     pub fn name(self) -> String {
         clap::ValueEnum::to_possible_value(&self).expect("no variant is hidden").get_name().to_owned()
+    }
+
+    /// True if a replica is measured.
+    pub fn is_replica(self) -> bool {
+        matches!(self, Workload::Replica | Workload::ReplicaMset)
     }
 
     /// True if some keys are hot.
@@ -105,9 +112,10 @@ impl Requests {
                 10
             }
             Workload::ZipfReads => 1000,
+            Workload::ReplicaMset if !self.rng.random_ratio(1, 1000) => 0,
             Workload::Primary | Workload::Replica => 0,
             Workload::Evalsha => return encode([b"EVALSHA", SCRIPT_SHA, b"1", key], out),
-            Workload::Mset => {
+            Workload::Mset | Workload::ReplicaMset => {
                 let other = &self.keys[self.rng.random_range(0..KEY_COUNT)];
                 return encode([b"MSET", key, VALUE, other, VALUE], out);
             }

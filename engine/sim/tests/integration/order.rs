@@ -2,7 +2,7 @@
 
 use cache::{CacheSettings, CoreId};
 use pinion_sim::order::{self, tick};
-use pinion_sim::prompt::{self, PromptCore};
+use pinion_sim::prompt::{self, Feed, PromptCore};
 use pinion_sim::time::VirtualTime;
 
 fn check_seeds(seeds: std::ops::Range<u64>) {
@@ -44,20 +44,68 @@ fn exchange(cores: &mut [PromptCore], time: &VirtualTime, wire: usize, pipeline:
     String::from_utf8(std::mem::take(&mut cores[0].ring().wires[wire].output)).expect("the replies are text")
 }
 
-#[test]
-fn a_frozen_core_delays_only_the_clients_that_need_its_keys() {
+/// Starts four cores with one credit each, and connects clients to the first. Returns a key of each core.
+fn start() -> (VirtualTime, Vec<PromptCore>, [String; 4]) {
     let (time, mut ports) = (VirtualTime::default(), mesh::mesh(4));
     ports.iter_mut().for_each(|port| port.limit_credits(1));
     let mut cores = prompt::cores(ports, &CacheSettings::default(), &time);
     cores.iter_mut().for_each(tick);
     (0..prompt::CONNECTIONS_PER_CORE).for_each(|wire| cores[0].ring().connect(wire));
     cores.iter_mut().for_each(tick);
-    // The last core is frozen. It is not the one that grants loans.
     let shards = &cores[0].core().cache.shards;
     let key_of = |core: u16| {
         (0..).map(|n| format!("k{n}")).find(|key| shards.owner(shards.slot(key.as_bytes())) == CoreId(core))
     };
-    let [own, other, frozen] = [0, 1, 3].map(|core| key_of(core).unwrap());
+    let keys = [0, 1, 2, 3].map(|core| key_of(core).expect("each core has keys"));
+    (time, cores, keys)
+}
+
+#[test]
+fn keys_with_one_expiry_time_expire_together_although_a_core_is_late() {
+    let (time, mut cores, [own, .., late]) = start();
+    let pipeline = format!("MULTI\r\nSET {own} 1 PX 30\r\nSET {late} 1 PX 30\r\nEXEC\r\n");
+    assert!(exchange(&mut cores, &time, 0, &pipeline).ends_with("*2\r\n+OK\r\n+OK\r\n"));
+    assert_eq!(exchange(&mut cores[..3], &time, 0, &format!("EXISTS {own} {late}\r\n")), "");
+    assert_eq!(exchange(&mut cores, &time, 0, &format!("EXISTS {own} {late}\r\n")), ":2\r\n:0\r\n");
+}
+
+#[test]
+fn mset_needs_no_other_core_and_reaches_the_stream_whole() {
+    let (time, mut cores, [own, _, other, frozen]) = start();
+    let mut feed = Feed::attach(&mut cores);
+    // The second core, which grants loans, does not run at all.
+    let _granting = cores.remove(1);
+    assert_eq!(exchange(&mut cores[..2], &time, 0, &format!("MSET {other} 1 {frozen} 1\r\n")), "");
+    assert_eq!(exchange(&mut cores[..2], &time, 1, &format!("MSET {own} 2 {other} 2\r\n")), "+OK\r\n");
+    assert_eq!(words(feed.take()), "");
+    assert_eq!(exchange(&mut cores, &time, 0, "PING\r\n"), "+OK\r\n+PONG\r\n");
+    let stream = words(feed.take());
+    assert!(stream.starts_with(&format!("MULTI SELECT 0 SET {other} 1 SET {frozen} 1 EXEC MULTI SET")), "{stream}");
+}
+
+#[test]
+fn mset_reaches_the_stream_whole_although_a_part_waits_for_a_script() {
+    let (time, mut cores, [_, busy, other, _]) = start();
+    let mut feed = Feed::attach(&mut cores);
+    // INFO waits for the frozen core.
+    let script = "\"redis.call('SET', KEYS[1], 0) redis.call('INFO') redis.call('SET', KEYS[1], 1)\"";
+    assert_eq!(exchange(&mut cores[..3], &time, 0, &format!("EVAL {script} 1 {busy}\r\n")), "");
+    assert_eq!(exchange(&mut cores[..3], &time, 1, &format!("MSET {busy} 2 {other} 2\r\n")), "");
+    assert_eq!(words(feed.take()), "");
+    assert_eq!(exchange(&mut cores, &time, 1, "PING\r\n"), "+OK\r\n+PONG\r\n");
+    let expected = format!("MULTI SELECT 0 SET {busy} 0 SET {busy} 1 EXEC MULTI SET {other} 2 SET {busy} 2 EXEC");
+    assert_eq!(words(feed.take()), expected);
+}
+
+fn words(stream: Vec<u8>) -> String {
+    let text = String::from_utf8(stream).expect("the stream is text");
+    Vec::from_iter(text.lines().filter(|line| !line.starts_with(['*', '$']))).join(" ")
+}
+
+#[test]
+fn a_frozen_core_delays_only_the_clients_that_need_its_keys() {
+    let (time, mut cores, [own, other, _, frozen]) = start();
+    // The last core is frozen. It is not the one that grants loans.
     assert_eq!(exchange(&mut cores[..3], &time, 0, &format!("MSETNX {other} 0 {frozen} 0\r\n")), "");
     for wire in 1..prompt::CONNECTIONS_PER_CORE - 1 {
         assert_eq!(exchange(&mut cores[..3], &time, wire, &format!("INCR {frozen}\r\nGET {own}\r\n")), "");

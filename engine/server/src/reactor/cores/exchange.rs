@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use cache::{Attachment, Cache, CoreId, Grants, LARGE_REPLY_BYTES, Outcome, SCRIPT_QUEUE, SerialPosition};
-use mesh::Received;
+use mesh::{Received, TicketCounter};
 use protocol::{Reply, Request, Spliced};
 use uring::Ring;
 
@@ -24,11 +24,13 @@ use crate::reactor::fetch::waiters::Waiter;
 
 /// The pause between two attempts to get the script lock. Its holder may need this CPU.
 const SCRIPT_LOCK_POLL: Duration = Duration::from_micros(20);
+/// A ticket that is further ahead of this core's clock was drawn before the clock was set back.
+const CLOCK_LEAD_MS_MAX: u64 = 50;
 
 /// Runs every request up to the horizon, and handles the messages that precede them. Stops early at a loan's ticket,
 /// and then returns the horizon.
 fn drain<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, horizon: Option<u64>) -> Option<u64> {
-    let (horizon, spare_bytes) = (core.mesh.begin_drain(horizon), core.buffers.room.spare_bytes);
+    let (horizon, spare_bytes) = (core.mesh.begin_drain(horizon, core.now.unix_ms), core.buffers.room.spare_bytes);
     while !core.mesh.is_halted
         && let Some((from, message)) = core.mesh.next_message()
     {
@@ -45,8 +47,22 @@ fn drain<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, horizon:
         return Some(horizon);
     }
     core.mesh.end_drain(horizon);
-    core.reach(SerialPosition::after(horizon), false);
+    pass(core, horizon);
     None
+}
+
+/// Puts the next commands of this core after the batch with `ticket`.
+#[inline]
+fn pass(core: &mut Core, ticket: u64) {
+    use_time_of(core, ticket);
+    core.reach(SerialPosition::after(ticket), false);
+}
+
+/// Makes the next commands see the time of `ticket`, unless the clock has been set back since.
+#[inline]
+fn use_time_of(core: &mut Core, ticket: u64) {
+    let (time_ms, now_ms) = (TicketCounter::time_ms_of(ticket), core.now.unix_ms);
+    core.cache.set_time(if time_ms <= now_ms + CLOCK_LEAD_MS_MAX { time_ms } else { now_ms });
 }
 
 /// Handles the messages that have arrived. Unless the core halts for a loan, requests that it has received from clients
@@ -56,6 +72,11 @@ pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) {
     // No further loan can be within an interrupted drain's horizon, so a core serves its clients between two loans.
     let horizon = core.mesh.interrupted_horizon.take();
     core.mesh.interrupted_horizon = drain(core, ring, listeners, horizon);
+}
+
+/// Gives a tick that runs this core's loan the time of that loan's ticket.
+pub fn stay_at_loan(core: &mut Core) {
+    use_time_of(core, core.mesh.ticket());
 }
 
 /// True if the next `receive` continues a drain, and so does not cover new input.
@@ -86,6 +107,7 @@ pub fn receive_loan_messages(core: &mut Core) {
 fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: CoreId, message: Received<MeshMessage>) {
     match message {
         Received::Request(MeshMessage::Envelope(mut envelope)) => {
+            use_time_of(core, core.mesh.ticket());
             if envelope.is_round {
                 execute_round(core, &mut envelope, from);
             } else {
@@ -106,7 +128,7 @@ fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: C
             on_returned(core, from, envelope);
         }
         Received::Request(MeshMessage::Loan(message @ LoanMessage::Ask(_))) => {
-            core.reach(SerialPosition::after(core.mesh.ticket()), false);
+            pass(core, core.mesh.ticket());
             borrow::on_message(core, from, message);
         }
         Received::Answer(MeshMessage::Loan(message)) => borrow::on_message(core, from, message),
@@ -134,7 +156,7 @@ fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners,
     match message {
         MeshMessage::Envelope(_) => unreachable!("an envelope is not a control message"),
         MeshMessage::Task { token, task, after } => {
-            core.reach(SerialPosition::after(after), false);
+            pass(core, after);
             core.refresh_stats(task.shows());
             let answer = task.run(&mut core.cache);
             core.flush_journal();

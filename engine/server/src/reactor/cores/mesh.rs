@@ -248,15 +248,15 @@ impl Mesh {
 
     /// The highest ticket that any core has drawn.
     #[inline]
-    fn horizon(&self) -> u64 {
-        self.port.as_ref().map_or(0, |port| port.tickets().horizon())
+    fn horizon(&self, now_ms: u64) -> u64 {
+        self.port.as_ref().map_or(0, |port| port.tickets().horizon(now_ms))
     }
 
     /// Begins a drain up to `horizon`, or else up to the current one, and returns that.
     #[inline]
-    pub(super) fn begin_drain(&mut self, horizon: Option<u64>) -> u64 {
+    pub(super) fn begin_drain(&mut self, horizon: Option<u64>, now_ms: u64) -> u64 {
         self.seal();
-        let horizon = horizon.unwrap_or_else(|| self.horizon());
+        let horizon = horizon.unwrap_or_else(|| self.horizon(now_ms));
         self.pause();
         let senders = self.senders();
         self.inbound.begin_drain(horizon, senders);
@@ -509,7 +509,7 @@ impl Mesh {
     /// Sends a task to another core. Its answer will carry `token`.
     pub fn ask(&mut self, core: CoreId, token: Token, task: CoreTask) {
         self.unanswered += 1;
-        self.control(core, MeshMessage::Task { token, task, after: self.horizon() });
+        self.control(core, MeshMessage::Task { token, task, after: self.horizon(0) });
     }
 
     /// Runs a task on each of `cores` and discards the answers. This is postponed while shards are about to move:
