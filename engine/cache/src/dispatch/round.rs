@@ -56,7 +56,8 @@ pub struct RoundBuilder {
 }
 
 impl RoundBuilder {
-    /// Adds an encoded command. `is_first` is false for the later commands of a transaction.
+    /// Adds an encoded command. `slot` is the `SlotMap::position` of its key's slot. `is_first` is false for the later
+    /// commands of a transaction.
     #[inline]
     pub fn add(&mut self, command: &[u8], slot: u16, database: u64, is_first: bool) {
         let (at, database) = (self.commands.len() as u32, u8::try_from(database).unwrap_or(u8::MAX));

@@ -217,7 +217,7 @@ fn keys_are_the_same_before_and_after_and_from_both_cores() {
             pair.check(core, &[(&format!("GET k{i}"), &format!("'v{i}'")), (&format!("TTL t{i}"), &ttl)]);
         }
         pair.check(1, &[("INCR n", &format!(":{}", round + 1)), ("RENAME n x", "+OK"), ("RENAME x n", "+OK")]);
-        pair.check(1, &[("MSET m 1 o 2", "+OK"), ("GETDEL m", "'1'"), ("GETDEL o", "'2'"), ("DBSIZE", ":401")]);
+        pair.check(1, &[("MSETNX m 1 o 2", ":1"), ("GETDEL m", "'1'"), ("GETDEL o", "'2'"), ("DBSIZE", ":401")]);
         pair.check(0, &[("SELECT 3", "+OK"), ("DBSIZE", ":20")]);
         for i in 0..20 {
             pair.check(0, &[(&format!("GET k{i}"), &format!("'{i}{large}'"))]);
@@ -353,7 +353,7 @@ fn loan_is_requested_again_after_a_shard_move() {
         (0..).map(|i| format!("k{i}")).find(|key| shards.contains(&number(key))).expect("some key is there")
     };
     let keys = [key_in(0..4), key_in(4..8)];
-    let words = ["MSET", &keys[0], "1", &keys[1], "2"];
+    let words = ["MSETNX", &keys[0], "1", &keys[1], "2"];
     let args: Vec<Arg<'_>> = words.iter().map(|word| Arg::new(word.as_bytes())).collect();
     let (mut bytes, mut splices) = (Vec::new(), Vec::new());
     let mut reply = Reply::new(&mut bytes, &mut splices, Version::Resp2);
@@ -377,5 +377,5 @@ fn loan_is_requested_again_after_a_shard_move() {
     let keys_of = |data: &Shards| data.stats().iter().map(|stats| stats.keys).sum::<u64>();
     let counts: Vec<u64> = home.shards.return_borrowed().map(|(_, data)| keys_of(&data)).collect();
     assert_eq!((keys_of(&home.shards), counts), (1, vec![0, 1]));
-    assert_eq!(bytes, b"+OK\r\n");
+    assert_eq!(bytes, b":1\r\n");
 }

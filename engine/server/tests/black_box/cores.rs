@@ -55,8 +55,10 @@ fn work_on_the_keys_of_one_core_takes_no_loan() {
 fn a_pipeline_across_cores_shares_loans() {
     let (_server, [mut client, _other]) = start(&[]);
     let mut pipeline = redis::pipe();
-    (0..1000).for_each(|number| _ = pipeline.cmd("MSET").arg("a").arg(number).arg("b").arg(number).cmd("GET").arg("a"));
-    let replies: Vec<(String, u32)> = pipeline.query(&mut client).unwrap();
+    for number in 0..1000 {
+        pipeline.cmd("MSETEX").arg(2).arg("a").arg(number).arg("b").arg(number).cmd("GET").arg("a");
+    }
+    let replies: Vec<(u32, u32)> = pipeline.query(&mut client).unwrap();
     assert!(replies.iter().map(|(_, read)| *read).eq(0..1000));
     assert!((1..500).contains(&counter(&mut client, "pinion_loans")));
 }
@@ -133,15 +135,20 @@ fn a_replica_applies_each_write_on_the_core_of_its_key() {
             pipeline.cmd("SELECT").arg(number / 100 % 3);
             pipeline.cmd("RPUSH").arg(format!("list:{}", number % 7)).arg(number);
             pipeline.cmd("SET").arg(format!("text:{}", number % 100)).arg(number);
+            if number % 500 == 0 {
+                pipeline.cmd("MSET").arg("a").arg(number).arg("b").arg(number).cmd("PUBLISH").arg("news").arg(number);
+            }
             if with_all_cores && number % 2000 == 0 {
-                pipeline.cmd("MSET").arg("a").arg(number).arg("b").arg(number).cmd("SWAPDB").arg(0).arg(1);
+                pipeline.cmd("SWAPDB").arg(0).arg(1);
             }
         }
         pipeline.exec(&mut writer).unwrap();
         assert_eq!(run(&mut writer, "WAIT 1 60000"), "int(1)");
     };
     write(false);
-    assert_eq!(["pinion_loans", "pinion_forwarded_requests"].map(|name| counter(&mut client, name)), before);
+    let [loans, forwarded] = ["pinion_loans", "pinion_forwarded_requests"].map(|name| counter(&mut client, name));
+    // Only whole rounds are forwarded. Half of the 18,000 writes are for each core.
+    assert!(loans == before[0] && forwarded - before[1] < 4500, "{loans} loans, {forwarded} forwarded: {before:?}");
     write(true);
     for command in ["SELECT 0", "SELECT 1", "SELECT 2"] {
         let read = |client: &mut Connection| {

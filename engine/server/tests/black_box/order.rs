@@ -104,7 +104,7 @@ fn one_order_explains_the_replies_of_all_clients() {
 
 #[test]
 fn a_full_sync_and_a_promotion_leave_a_state_of_that_order() {
-    let primary = Server::start(&["--threads", "4", "--repl-diskless-sync-delay", "0"]);
+    let primary = Server::start(&["--threads", "4"]);
     let (replica, is_done) = (Server::start(&["--threads", "4"]), AtomicBool::new(false));
     let (mut admin, mut reader) = (replica.client(), Recorder::default());
     let mut recorders = thread::scope(|scope| {

@@ -162,10 +162,11 @@ fn client_list_in_a_transaction_is_current() {
     let server = Server::start(&[]);
     let (mut client, mut other) = (server.connect(), server.connect());
     exchange(&mut client, b"MULTI\r\nCLIENT LIST\r\n", b"+OK\r\n+QUEUED\r\n");
-    exchange(&mut other, b"PING\r\n", b"+PONG\r\n");
+    (0..2).for_each(|_| exchange(&mut other, b"PING\r\n", b"+PONG\r\n"));
     exchange(&mut client, b"EXEC\r\n", b"*1\r\n");
     let list = read_bulk(&mut client);
-    assert!(list.contains("tot-net-in=6 tot-net-out=7 "), "{list}");
+    // A send is counted when its completion is handled, which the last reply can precede.
+    assert!([7, 14].iter().any(|sent| list.contains(&format!("tot-net-in=12 tot-net-out={sent} "))), "{list}");
 }
 
 /// SHUTDOWN must take effect even if it spans several receives and no other request follows.

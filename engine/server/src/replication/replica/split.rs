@@ -35,7 +35,7 @@ const COMMANDS_PER_CORE_MAX: usize = 512;
 enum Needs {
     /// It is MULTI, EXEC or SELECT, which a round expresses in its index.
     Nothing,
-    /// The core that owns this slot.
+    /// The core that owns the slot at this position.
     Slot(u16),
     /// The first core, but no loan.
     Connection,
@@ -126,7 +126,7 @@ impl Splitter {
         }
         let mut rest = bytes;
         while let Some((command, key)) = single_key_write(rest).filter(|it| it.0.len() <= COMMAND_BYTES_MAX) {
-            let slot = cache::slot(key);
+            let slot = self.routing.map.position(cache::slot(key));
             let is_full = self.count(slot, outbox);
             outbox.add_write_to_round(command, slot);
             if is_full {
@@ -143,7 +143,7 @@ impl Splitter {
         if outbox.is_round_empty() {
             self.counts.fill(0);
         }
-        let (position, shards) = (usize::from(self.routing.map.position(slot)), shard_count(self.counts.len()));
+        let (position, shards) = (usize::from(slot), shard_count(self.counts.len()));
         let core = initial_owner(position * shards / usize::from(SLOT_COUNT), shards, self.counts.len());
         self.counts[core.index()] += 1;
         self.counts[core.index()] >= COMMANDS_PER_CORE_MAX
@@ -152,7 +152,7 @@ impl Splitter {
     fn needs_of(&self, command: &RawCommand) -> Needs {
         let of_key = |key: &[u8]| match command.bytes().len() > COMMAND_BYTES_MAX && !self.is_in_transaction {
             true => Needs::Connection,
-            false => Needs::Slot(cache::slot(key)),
+            false => Needs::Slot(self.routing.map.position(cache::slot(key))),
         };
         if self.is_in_transaction && command.bytes().len() >= BUFFERED_BYTES_MAX {
             return Needs::Several;
