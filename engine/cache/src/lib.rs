@@ -62,7 +62,7 @@ pub use dispatch::{
 };
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{
-    CORES_MAX, Change, Chunk, Commands, CoreId, CoreSet, DATABASE_COUNT, DEMOTION_MARK, Delivery, Duty, Edit, EditOp,
+    CORES_MAX, Change, Chunk, Commands, CoreId, CoreSet, DATABASE_COUNT, DEMOTION_MARK, Delivery, Edit, EditOp,
     Elements, Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, LargeKey, Lifetime, MoveError,
     Progress, QueuedInvalidation, ReadOutcome, RecordEnd, Recorder, Routing, SLOT_COUNT, Score, SerialPosition,
     ShardStats, Shards, SlotMap, SpillCursor, Stream, StreamEdit, StreamId, TierReport, Type, WRAPPED_PREFIX,

@@ -17,23 +17,6 @@ impl CoreId {
     }
 }
 
-/// Work that one core does for all. If there are enough cores, each kind has its own, and none is on the first core,
-/// which accepts the connections.
-#[derive(Clone, Copy, Debug)]
-pub enum Duty {
-    /// Granting loans.
-    Loans = 1,
-    /// Ordering the messages of pub/sub channels.
-    Channels = 2,
-}
-
-impl Duty {
-    /// The core that has this duty.
-    pub fn core(self, core_count: usize) -> CoreId {
-        CoreId((self as usize % core_count) as u16)
-    }
-}
-
 /// A bit set of cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CoreSet(u128);

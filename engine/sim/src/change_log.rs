@@ -90,6 +90,17 @@ impl ChangeLog {
         Box::new(move |event, origin| book.lock().expect("the lock is not poisoned").hear(core, event, origin, plant))
     }
 
+    /// Returns what a core calls when its time changes within a turn. The rest of that turn counts as another one.
+    pub fn time_recorder(&self) -> Box<dyn FnMut(u64) + Send> {
+        let change_log = self.clone();
+        Box::new(move |until_now_ms| {
+            change_log.with_history(|history| {
+                history.end_turn(until_now_ms);
+                history.begin_turn();
+            });
+        })
+    }
+
     /// Compares the events with the contents of `caches`, none of which may have its shards on loan. `times_ms` holds
     /// each core's current time.
     ///

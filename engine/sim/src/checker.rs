@@ -269,7 +269,8 @@ impl Checker {
             }
             _ => {}
         }
-        if !self.is_in_order && note.checks_each_key(history, self.lanes.entry(note.lane).or_default(), rules)? {
+        let known = self.lanes.entry(note.lane).or_default();
+        if !self.is_in_order && note.checks_each_key(history, known, (rules, !self.layout.has_ssd()))? {
             return Ok(());
         }
         let stepped = |since: Moment| self.stepped_at >= since;

@@ -26,6 +26,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use server::reactor::core::Core;
 use server::reactor::cores::loads::Loads;
+use server::reactor::cores::loan_table::LoanTable;
 use server::reactor::cores::mesh::{Mesh, MeshMessage};
 use server::reactor::{Listener, Reactor, Scope};
 use uring::{RingHandle, Socket};
@@ -269,7 +270,8 @@ impl Simulation {
         let ssds = layout.ssds(feature_rng);
         let time = started_clock();
         let routing = Routing { seed: rng.random(), map: layout.map };
-        let (change_log, loads) = (ChangeLog::new(layout.cores, layout.has_ssd()), Loads::new(layout.cores));
+        let change_log = ChangeLog::new(layout.cores, layout.has_ssd());
+        let (loads, loan_table) = (Loads::new(layout.cores), LoanTable::default());
         let handles: Vec<RingHandle> = (0..layout.cores as i32).map(RingHandle).collect();
         let (script_cache, copies) = (ScriptCache::default(), Copies::new(layout.cores, terms.has_saves));
         let (envelope_commands_max, budget) = (pick(feature_rng, &[1, 3, 512]), MemoryBudget::new(layout.cores));
@@ -292,8 +294,9 @@ impl Simulation {
             let mut cache = Cache::new(options).expect("the host has memory");
             cache.shards.observers.set_recorder(change_log.recorder(core, plant));
             ssds.equip(&mut cache);
-            let mut links = Mesh::new(port, handles.clone(), loads.clone());
+            let mut links = Mesh::new(port, handles.clone(), loads.clone(), loan_table.clone());
             links.envelope_commands_max = envelope_commands_max;
+            links.on_time_change = Some(change_log.time_recorder());
             let mut node = Core::new(cache, terms.connection_limits(), links);
             node.disk = ssds.disk();
             copies.equip(&mut node);

@@ -25,12 +25,9 @@ impl Cache {
     }
 
     /// Makes commands see this time, until the next tick.
-    #[inline]
     pub fn set_time(&mut self, unix_ms: u64) {
-        if unix_ms != self.now.unix_ms {
-            self.now.unix_ms = unix_ms;
-            self.shards.set_time(unix_ms);
-        }
+        self.now.unix_ms = unix_ms;
+        self.shards.set_time(unix_ms);
     }
 
     /// True while a slow script has this core's shards.

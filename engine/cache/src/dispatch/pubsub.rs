@@ -237,9 +237,8 @@ pub(super) fn route_message(
 fn home_of(cache: &Cache, message: &Published) -> CoreId {
     match message.kind {
         SubscriptionKind::Shard => CoreId(message.slot % cache.shards.core_count() as u16),
-        SubscriptionKind::Channel | SubscriptionKind::Pattern => {
-            keyspace::Duty::Channels.core(cache.shards.core_count())
-        }
+        // If there are enough cores, it is not the first, which accepts the connections.
+        SubscriptionKind::Channel | SubscriptionKind::Pattern => CoreId(2 % cache.shards.core_count() as u16),
     }
 }
 

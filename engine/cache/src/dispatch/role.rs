@@ -131,7 +131,8 @@ impl Cache {
 
     /// The wall-clock time in Unix milliseconds. Unlike `now.unix_ms`, which is set to 0 while the primary's commands
     /// run, it is always valid.
-    pub(crate) fn clock_ms(&self) -> u64 {
+    #[inline]
+    pub fn clock_ms(&self) -> u64 {
         if self.now.unix_ms == 0 { self.replication.clock_ms_of_primary } else { self.now.unix_ms }
     }
 }

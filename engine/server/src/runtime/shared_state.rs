@@ -14,6 +14,7 @@ use crate::admin::event_log::IncidentQueue;
 use crate::pace::clock::HostClock;
 use crate::random::random_name;
 use crate::reactor::cores::loads::Loads;
+use crate::reactor::cores::loan_table::LoanTable;
 use crate::replication::proof::TimedCluster;
 use crate::runtime::barrier::StartupBarrier;
 use crate::runtime::numa::NumaNodes;
@@ -28,6 +29,8 @@ pub struct SharedState {
     pub barrier: Arc<StartupBarrier>,
     /// The client load of each core.
     pub loads: Loads,
+    /// The loans of all cores.
+    pub loan_table: LoanTable,
     /// Maps keys to shards. It must be the same on all cores, because a key is hashed on its client's core, which may
     /// not own the key.
     pub routing: Routing,
@@ -100,6 +103,7 @@ impl SharedState {
         SharedState {
             barrier: Arc::new(StartupBarrier::new(cpus.len())),
             loads: Loads::new(cpus.len()),
+            loan_table: LoanTable::default(),
             memory_budget: MemoryBudget::new(cpus.len()),
             routing,
             shard_count,

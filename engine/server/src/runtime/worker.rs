@@ -163,7 +163,7 @@ impl Worker {
         // Every core has its buffers now. Do not wait for the control thread: a small cache fills up in 100 ms.
         HostReader::open().refresh_memory(&stats);
         stats.excess().into_iter().for_each(|excess_bytes| cache.shards.memory_mut().feedback(excess_bytes));
-        let links = Mesh::new(port, handles, common.loads.clone());
+        let links = Mesh::new(port, handles, common.loads.clone(), common.loan_table.clone());
         let mut core = Core::new(cache, start::connection_limits(&live.settings()), links);
         core.sleep = std::thread::sleep;
         channels.connect(&mut core, common.primary(&live.settings()).is_some());

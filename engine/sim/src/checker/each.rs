@@ -1,6 +1,6 @@
-//! Checks multi-key commands that are not atomic: each core executes its keys independently.
+//! Checks multi-key commands whose keys are executed one by one, on their cores. `order` checks that they are atomic.
 
-use super::parts::Plan;
+use super::parts::{self, Plan};
 use super::{Known, Note, blame, moments, place};
 use crate::command::{Command, Key, KeyOp};
 use crate::history::{History, Moment};
@@ -13,7 +13,7 @@ impl Note {
         &self,
         history: &mut History,
         known: &mut Known,
-        rules: Rules,
+        (rules, splits_mset): (Rules, bool),
     ) -> Result<bool, String> {
         match (&self.command, &self.reply) {
             (Command::Mget(keys), Some(Reply::Array(parts))) if parts.len() == keys.len() => {
@@ -21,6 +21,17 @@ impl Note {
                 let is_told = |part: &Reply| !rules.limits_replies || *part != Reply::Null2;
                 for (key, part) in keys.iter().zip(parts).filter(|(_, part)| is_told(part)) {
                     let plan = Plan::of_touch(key, KeyOp::Element, part.clone());
+                    if !self.is_settled(history, known, &plan, rules) {
+                        return Err(blame(history, self, (known, &plan), (self.since, history.now())));
+                    }
+                }
+            }
+            (Command::Mset(pairs), reply @ (Some(Reply::Simple(_)) | None)) if splits_mset => {
+                let whole = parts::plan(&self.command, reply.as_ref(), rules, |_| false)?;
+                if place(history, known, &whole, known.window(self.since, history, &whole, false), rules).is_some() {
+                    return Ok(false);
+                }
+                for plan in pairs.chunks(1).map(Plan::of_pair) {
                     if !self.is_settled(history, known, &plan, rules) {
                         return Err(blame(history, self, (known, &plan), (self.since, history.now())));
                     }

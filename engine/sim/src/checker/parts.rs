@@ -257,6 +257,13 @@ impl Plan {
         plan
     }
 
+    /// A plan for one pair of an MSET.
+    pub fn of_pair(pair: &[(Key, Bytes)]) -> Plan {
+        let mut plan = Plan { is_part: true, ..Plan::default() };
+        plan.add_pairs(pair, SetIf::Always, &Answer::Is(ok()));
+        plan
+    }
+
     /// The operations that may have changed a key.
     pub fn into_unknown_ops(self) -> impl Iterator<Item = Part> {
         self.parts.into_iter().filter(Part::writes)

@@ -11,6 +11,7 @@ use mesh::Port;
 use protocol::Protocol;
 use server::reactor::core::Core;
 use server::reactor::cores::loads::Loads;
+use server::reactor::cores::loan_table::LoanTable;
 use server::reactor::cores::mesh::{Mesh, MeshMessage};
 use server::reactor::{Listener, Reactor, Scope};
 use uring::{RingHandle, Socket};
@@ -34,7 +35,8 @@ pub fn routing() -> Routing {
 pub fn cores(ports: Vec<Port<MeshMessage>>, settings: &CacheSettings, time: &VirtualTime) -> Vec<PromptCore> {
     let core_count = ports.len();
     let maxmemory = MEMORY_BYTES_PER_CORE * core_count as u64;
-    let (loads, memory_budget) = (Loads::new(core_count), MemoryBudget::new(core_count));
+    let (loads, loan_table, memory_budget) =
+        (Loads::new(core_count), LoanTable::default(), MemoryBudget::new(core_count));
     let (script_cache, saves) = (ScriptCache::default(), SaveState::default());
     let (replica_role, primary_role) = (ReplicaRole::default(), PrimaryRole::default());
     let terms = SimSettings { clients_max: 10_000, memory_bytes: maxmemory, ..SimSettings::generous() };
@@ -54,7 +56,7 @@ pub fn cores(ports: Vec<Port<MeshMessage>>, settings: &CacheSettings, time: &Vir
             primary_role: primary_role.clone(),
         };
         let cache = Cache::new(options).expect("the host has memory");
-        let mesh = Mesh::new(port, vec![RingHandle(0); core_count], loads.clone());
+        let mesh = Mesh::new(port, vec![RingHandle(0); core_count], loads.clone(), loan_table.clone());
         let address = "127.0.0.1:6379".to_owned();
         let listener = Listener { socket: Socket(0), address, protocol: Protocol::Resp, scope: Scope::Own };
         let core = Core::new(cache, terms.connection_limits(), mesh);

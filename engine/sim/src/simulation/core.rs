@@ -211,10 +211,10 @@ impl Simulation {
         let core = &mut self.cores[number];
         core.progress = progress;
         core.has_drained |= progress == Progress::Drained;
-        let now_ms = core.node().now.unix_ms;
+        let (now_ms, seen_ms) = (core.node().now.unix_ms, core.node().cache.clock_ms());
         self.summary.seen.turns_without_cache += u64::from(progress == Progress::Lent);
-        self.checker.change_log().with_history(|history| history.end_turn(now_ms));
-        self.check_copies(turn, now_ms)?;
+        self.checker.change_log().with_history(|history| history.end_turn(seen_ms));
+        self.check_copies(turn, seen_ms)?;
         self.observe(number, turn)?;
         let rules = self.rules(now_ms);
         self.checker.end_turn(turn, rules)?;

@@ -193,7 +193,7 @@ impl Simulation {
         })?;
         let now_ms = self.time.now().unix_ms;
         self.checker.close(self.rules(now_ms))?;
-        let times_ms: Vec<u64> = self.cores.iter_mut().map(|core| core.node().now.unix_ms).collect();
+        let times_ms: Vec<u64> = self.cores.iter_mut().map(|core| core.node().cache.clock_ms()).collect();
         let caches = self.cores.iter_mut().map(|core| &*core.reactor.core().cache);
         self.checker.change_log().check(caches, &times_ms)
     }

@@ -73,8 +73,8 @@ fn keys_with_one_expiry_time_expire_together_although_a_core_is_late() {
 fn mset_needs_no_other_core_and_reaches_the_stream_whole() {
     let (time, mut cores, [own, _, other, frozen]) = start();
     let mut feed = Feed::attach(&mut cores);
-    // The second core, which grants loans, does not run at all.
-    let _granting = cores.remove(1);
+    // The second core does not run at all.
+    let _stopped = cores.remove(1);
     assert_eq!(exchange(&mut cores[..2], &time, 0, &format!("MSET {other} 1 {frozen} 1\r\n")), "");
     assert_eq!(exchange(&mut cores[..2], &time, 1, &format!("MSET {own} 2 {other} 2\r\n")), "+OK\r\n");
     assert_eq!(words(feed.take()), "");
@@ -103,15 +103,22 @@ fn words(stream: Vec<u8>) -> String {
 }
 
 #[test]
+fn a_loan_needs_no_core_outside_it() {
+    let (time, mut cores, [own, _, _, other]) = start();
+    let _stopped: Vec<PromptCore> = cores.drain(1..3).collect();
+    assert_eq!(exchange(&mut cores, &time, 0, &format!("MSETNX {own} 1 {other} 1\r\n")), ":1\r\n");
+}
+
+#[test]
 fn a_frozen_core_delays_only_the_clients_that_need_its_keys() {
     let (time, mut cores, [own, other, _, frozen]) = start();
-    // The last core is frozen. It is not the one that grants loans.
+    // The last core is frozen.
     assert_eq!(exchange(&mut cores[..3], &time, 0, &format!("MSETNX {other} 0 {frozen} 0\r\n")), "");
     for wire in 1..prompt::CONNECTIONS_PER_CORE - 1 {
         assert_eq!(exchange(&mut cores[..3], &time, wire, &format!("INCR {frozen}\r\nGET {own}\r\n")), "");
-        let pipeline = format!("SET {other} 1\r\nSET {own} 2\r\nEXISTS {own} {other}\r\n");
+        let pipeline = format!("SET {other} 1\r\nRENAME {other} {own}\r\nEXISTS {own} {other}\r\n");
         let last = prompt::CONNECTIONS_PER_CORE - 1;
-        assert_eq!(exchange(&mut cores[..3], &time, last, &pipeline), "+OK\r\n+OK\r\n:2\r\n");
+        assert_eq!(exchange(&mut cores[..3], &time, last, &pipeline), "+OK\r\n+OK\r\n:1\r\n");
     }
     assert_eq!(exchange(&mut cores, &time, 1, &format!("GET {frozen}\r\n")), ":1\r\n$-1\r\n$2\r\n48\r\n");
 }

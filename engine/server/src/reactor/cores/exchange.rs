@@ -62,14 +62,18 @@ fn pass(core: &mut Core, ticket: u64) {
 #[inline]
 fn use_time_of(core: &mut Core, ticket: u64) {
     let (time_ms, now_ms) = (TicketCounter::time_ms_of(ticket), core.now.unix_ms);
-    core.cache.set_time(if time_ms <= now_ms + CLOCK_LEAD_MS_MAX { time_ms } else { now_ms });
+    let time_ms = if time_ms <= now_ms + CLOCK_LEAD_MS_MAX { time_ms } else { now_ms };
+    if time_ms != core.cache.clock_ms() {
+        core.mesh.on_time_change.iter_mut().for_each(|notify| notify(core.cache.clock_ms()));
+        core.cache.set_time(time_ms);
+    }
 }
 
 /// Handles the messages that have arrived. Unless the core halts for a loan, requests that it has received from clients
 /// before this call may then run at once.
 pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) {
     core.slice.restart();
-    // No further loan can be within an interrupted drain's horizon, so a core serves its clients between two loans.
+    // The next loan is granted after an interrupted drain's horizon, so a core serves its clients between two loans.
     let horizon = core.mesh.interrupted_horizon.take();
     core.mesh.interrupted_horizon = drain(core, ring, listeners, horizon);
 }

@@ -1,31 +1,31 @@
 //! The loan protocol: a core borrows other cores' shards to run an operation that is atomic across them.
 //!
 //! ```text
-//! borrower                     granting core                     lenders
-//!   Request {a, b, c} ---------> waits for conflicting loans
-//!   <--------------- Granted
+//! borrower                      loan table                       lenders
+//!   requests {a, b, c} --------> waits for conflicting loans
+//!   <--- Granted, by the borrower of the last one
 //!   (Quiesce -----------------------------------------------------> stop serving clients, finish what is in flight
 //!   <---------------------------------------------------- Quiescent   only if slot ownership will change)
 //!   Ask, with a ticket; stops there ------------------------------> stop at that ticket
 //!   <----------------------------------------------- Lent(shards)    then they wait
 //!   runs the operations
 //!   Returned(shards) ---------------------------------------------> resume
-//!   Ended ----------------------> grants the next request
+//!   ends ----------------------> grants the next requests
 //! ```
 //!
 //! Invariants
 //! - A loan includes its borrower, and active loans have no core in common, so loans cannot deadlock.
-//! - A core has at most one loan. Conflicting requests are granted in arrival order.
+//! - A core has at most one loan.
 //! - A quiescing loan does not wait for a script that needs a loan itself. It sends `Resume`, and is requested again
 //!   once the script has ended.
-//! - All cores of a loan have run the same batches: those before its ticket. If a lender is late, the others resume,
-//!   and the loan gets a new ticket once that lender has answered.
+//! - All cores of a loan have run the same batches: those before its ticket. If a lender is late, the loan ends, and is
+//!   requested again once that lender has answered. Loans that do not need that lender run meanwhile.
 //!
 //! Absent on purpose: the operations that run during a loan, which are in `borrow`.
 
 use std::collections::VecDeque;
 
-use cache::{Cache, CoreId, CoreSet, Duty, Shards};
+use cache::{Cache, CoreId, CoreSet, Shards};
 use uring::Token;
 
 use crate::reactor::cores::mesh::{LoanMessage, Mesh, MeshMessage};
@@ -45,7 +45,7 @@ const BLOCKED_POLL_US: u64 = 1_000;
 enum Stage {
     #[default]
     None,
-    /// Waiting for the granting core.
+    /// Waiting for conflicting loans.
     Requested(CoreSet),
     /// Waiting until nothing is in flight between the cores. Those in `busy` have not confirmed that yet.
     Quiescing { cores: CoreSet, busy: CoreSet },
@@ -57,8 +57,6 @@ enum Stage {
     Due(CoreSet),
     /// Waiting for the shards of the cores in `missing`.
     Granted { cores: CoreSet, missing: CoreSet },
-    /// The cores in `missing` have not answered in time. Their shards are returned as they arrive.
-    Abandoned { cores: CoreSet, missing: CoreSet },
 }
 
 /// The operation that a loan is for.
@@ -87,32 +85,7 @@ pub(super) struct LoanRequest {
     pub must_quiesce: bool,
 }
 
-/// The waiting and active loans, as tracked by the granting core.
-#[derive(Default)]
-struct Grants {
-    waiting: VecDeque<(CoreId, CoreSet)>,
-    active: Vec<(CoreId, CoreSet)>,
-}
-
-impl Grants {
-    /// Grants each request that conflicts with no active loan and no earlier request. Returns the borrowers.
-    fn grant(&mut self) -> Vec<CoreId> {
-        let mut taken = self.active.iter().fold(CoreSet::default(), |taken, (_, cores)| taken.or(*cores));
-        let mut granted = Vec::new();
-        self.waiting.retain(|&(borrower, cores)| {
-            let is_free = cores.is_disjoint(taken);
-            taken = taken.or(cores);
-            if is_free {
-                self.active.push((borrower, cores));
-                granted.push(borrower);
-            }
-            !is_free
-        });
-        granted
-    }
-}
-
-/// A core's state as a borrower, as a lender and, on one core, as the granter.
+/// A core's state as a borrower and as a lender.
 #[derive(Default)]
 pub struct Loans {
     stage: Stage,
@@ -136,11 +109,15 @@ pub struct Loans {
     asked_us: u64,
     /// This core has stopped at the ticket of its own loan.
     is_gathering: bool,
-    /// Retries of the current loan.
-    attempts: u32,
+    /// The lenders that have not answered in time. Their shards are returned as they arrive.
+    late: CoreSet,
+    /// The cores of the last loan that was abandoned, and how often that has happened since such a loan has run.
+    abandoned: (CoreSet, u32),
+    /// The loan continues one that was `Kept`.
+    was_kept: bool,
     /// How often borrowed shards were returned early because other lenders took too long.
     pub retries: u64,
-    /// Total loan requests and shard transfers that this core has handled.
+    /// Total shard transfers that this core has handled.
     pub activity: u64,
     /// When this core began to quiesce.
     quiesced_us: u64,
@@ -152,7 +129,6 @@ pub struct Loans {
     asked_by: Option<CoreId>,
     /// The borrower that has our shards.
     lent_to: Option<CoreId>,
-    grants: Grants,
 }
 
 impl Loans {
@@ -191,15 +167,15 @@ impl Loans {
         match self.stage {
             Stage::None => self.next_request().is_some(),
             Stage::Withdrawing(busy) => busy.is_empty(),
-            Stage::Kept(_) => self.is_requested_for(Purpose::Script),
+            Stage::Kept(cores) => self.may_continue(cores),
             Stage::Due(_) => true,
-            Stage::Requested(_) | Stage::Quiescing { .. } | Stage::Granted { .. } | Stage::Abandoned { .. } => false,
+            Stage::Requested(_) | Stage::Quiescing { .. } | Stage::Granted { .. } => false,
         }
     }
 
     /// True from the request for a loan until its end.
     pub fn is_borrowing(&self) -> bool {
-        self.has_requests() || self.stage != Stage::None
+        self.has_requests() || self.stage != Stage::None || !self.late.is_empty()
     }
 
     /// True from when this core has stopped for its own loan until the loan runs or is abandoned.
@@ -238,8 +214,6 @@ impl Loans {
         !self.is_borrowing()
             && self.borrowed.is_empty()
             && [self.asked_by, self.owes_quiescent_to, self.quiesced_for, self.lent_to] == [None; 4]
-            && self.grants.waiting.is_empty()
-            && self.grants.active.is_empty()
     }
 
     /// The longest that the core may sleep while it waits for its loan. `None` if a message will wake it.
@@ -247,22 +221,25 @@ impl Loans {
         match self.stage {
             Stage::Quiescing { .. } => Some(BLOCKED_POLL_US),
             Stage::None => self.has_requests().then_some(BLOCKED_POLL_US),
-            Stage::Requested(_)
-            | Stage::Withdrawing(_)
-            | Stage::Kept(_)
-            | Stage::Due(_)
-            | Stage::Granted { .. }
-            | Stage::Abandoned { .. } => None,
+            Stage::Requested(_) | Stage::Withdrawing(_) | Stage::Kept(_) | Stage::Due(_) | Stage::Granted { .. } => {
+                None
+            }
         }
     }
 
     /// The oldest operation whose loan can be requested now.
     fn next_request(&self) -> Option<&LoanRequest> {
-        self.requests.iter().find(|request| !(request.must_quiesce && self.is_quiescing_blocked))
+        let is_blocked = |request: &LoanRequest| request.must_quiesce && self.is_quiescing_blocked;
+        self.requests.iter().find(|request| !is_blocked(request) && request.cores.is_disjoint(self.late))
+    }
+
+    /// True if the slow script can borrow `cores`, which were kept for it.
+    fn may_continue(&self, cores: CoreSet) -> bool {
+        self.is_requested_for(Purpose::Script) && cores.is_disjoint(self.late)
     }
 
     fn gather_timeout_us(&self) -> u64 {
-        GATHER_TIMEOUT_US << self.attempts.min(16)
+        GATHER_TIMEOUT_US << self.abandoned.1.min(16)
     }
 
     /// Takes the next step of this core's loan. Once all borrowed shards have arrived, returns the cores in the loan;
@@ -272,8 +249,7 @@ impl Loans {
             Stage::None => {
                 let &LoanRequest { cores, must_quiesce, .. } = self.next_request()?;
                 (self.must_quiesce, self.stage) = (must_quiesce, Stage::Requested(cores));
-                self.send_to_granter(mesh, LoanMessage::Request(cores), now_us);
-                // The granting core may have granted its own loan.
+                self.grant(mesh.loan_table.request(mesh.id(), cores), mesh, now_us);
                 if self.stage == Stage::Due(cores) {
                     return self.ask(mesh, cores, now_us);
                 }
@@ -288,14 +264,13 @@ impl Loans {
                 self.withdrawals += 1;
                 self.stage = Stage::Withdrawing(busy);
             }
-            Stage::Kept(cores) if self.is_requested_for(Purpose::Script) => return self.ask(mesh, cores, now_us),
+            Stage::Kept(cores) if self.may_continue(cores) => return self.ask(mesh, cores, now_us),
             Stage::Withdrawing(busy) if busy.is_empty() => self.end(mesh, CoreSet::default(), false, now_us),
             Stage::Requested(_)
             | Stage::Quiescing { .. }
             | Stage::Withdrawing(_)
             | Stage::Kept(_)
-            | Stage::Granted { .. }
-            | Stage::Abandoned { .. } => {}
+            | Stage::Granted { .. } => {}
         }
         None
     }
@@ -304,12 +279,20 @@ impl Loans {
     /// them yet, because its loan could wait for cores that are themselves waiting for our slow script.
     pub(super) fn end(&mut self, mesh: &mut Mesh, cores: CoreSet, keeps_grant: bool, now_us: u64) {
         mesh.is_quiescing = false;
-        (self.attempts, self.is_gathering) = (0, false);
-        if keeps_grant {
+        if cores.contains_all(self.abandoned.0) {
+            self.abandoned = (CoreSet::default(), 0);
+        }
+        self.was_kept = keeps_grant;
+        self.release(mesh, cores, now_us);
+    }
+
+    fn release(&mut self, mesh: &mut Mesh, cores: CoreSet, now_us: u64) {
+        self.is_gathering = false;
+        if self.was_kept {
             self.stage = Stage::Kept(cores);
         } else {
             self.stage = Stage::None;
-            self.send_to_granter(mesh, LoanMessage::Ended, now_us);
+            self.grant(mesh.loan_table.end(mesh.id()), mesh, now_us);
         }
     }
 
@@ -324,8 +307,8 @@ impl Loans {
             mesh.control(lender, MeshMessage::Loan(LoanMessage::Returned(shards)));
         }
         self.retries += 1;
-        self.attempts += 1;
-        (self.stage, self.is_gathering) = (Stage::Abandoned { cores, missing }, false);
+        (self.abandoned, self.late) = ((cores, self.abandoned.1 + 1), self.late.or(missing));
+        self.release(mesh, cores, now_us);
     }
 
     /// Handles a loan message. If the message is `Returned`, the result is this core's own shards.
@@ -337,15 +320,6 @@ impl Loans {
         now_us: u64,
     ) -> Option<Box<Shards>> {
         match message {
-            LoanMessage::Request(cores) => {
-                self.activity += 1;
-                self.grants.waiting.push_back((from, cores));
-                self.grant(mesh, now_us);
-            }
-            LoanMessage::Ended => {
-                self.grants.active.retain(|(borrower, _)| *borrower != from);
-                self.grant(mesh, now_us);
-            }
             LoanMessage::Granted => self.on_granted(mesh, now_us),
             LoanMessage::Quiesce => {
                 (mesh.is_quiescing, self.quiesced_us) = (true, now_us);
@@ -380,20 +354,13 @@ impl Loans {
 
     fn on_lent(&mut self, mesh: &mut Mesh, lender: CoreId, shards: Box<Shards>) {
         self.activity += 1;
-        match &mut self.stage {
-            Stage::Granted { missing, .. } => {
-                *missing = missing.without(lender);
-                self.borrowed.push((lender, shards));
-            }
-            Stage::Abandoned { cores, missing } => {
-                mesh.control(lender, MeshMessage::Loan(LoanMessage::Returned(shards)));
-                *missing = missing.without(lender);
-                if missing.is_empty() {
-                    self.stage = Stage::Due(*cores);
-                }
-            }
-            _ => unreachable!("Lent answers Ask"),
+        if self.late.contains(lender) {
+            self.late = self.late.without(lender);
+            return mesh.control(lender, MeshMessage::Loan(LoanMessage::Returned(shards)));
         }
+        let Stage::Granted { missing, .. } = &mut self.stage else { unreachable!("Lent answers Ask") };
+        *missing = missing.without(lender);
+        self.borrowed.push((lender, shards));
     }
 
     fn stop_quiescing_for(&mut self, mesh: &mut Mesh, borrower: CoreId) {
@@ -452,17 +419,8 @@ impl Loans {
         None
     }
 
-    fn send_to_granter(&mut self, mesh: &mut Mesh, message: LoanMessage, now_us: u64) {
-        let granter = Duty::Loans.core(mesh.core_count());
-        if mesh.id() == granter {
-            self.on_message(mesh, granter, message, now_us);
-        } else {
-            mesh.control(granter, MeshMessage::Loan(message));
-        }
-    }
-
-    fn grant(&mut self, mesh: &mut Mesh, now_us: u64) {
-        for borrower in self.grants.grant() {
+    fn grant(&mut self, borrowers: CoreSet, mesh: &mut Mesh, now_us: u64) {
+        for borrower in borrowers.iter() {
             if borrower == mesh.id() {
                 self.on_granted(mesh, now_us);
             } else {

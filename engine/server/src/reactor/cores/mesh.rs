@@ -30,6 +30,7 @@ use crate::reactor::cores::batches::Batches;
 use crate::reactor::cores::envelope::{COMMANDS_MAX, Envelope};
 use crate::reactor::cores::inbound::{Inbound, Message};
 use crate::reactor::cores::loads::Loads;
+use crate::reactor::cores::loan_table::LoanTable;
 use crate::reactor::cores::pool::Pool;
 use crate::reactor::cores::repeats::RecentReads;
 
@@ -85,9 +86,7 @@ pub enum MeshMessage {
 /// A step of the loan protocol.
 #[expect(missing_debug_implementations, reason = "shards cannot be printed")]
 pub enum LoanMessage {
-    /// To the granting core: the sender wants the shards of these cores, which include itself.
-    Request(CoreSet),
-    /// From the granting core: no other loan involves these cores now.
+    /// To a borrower: no other loan involves its cores now.
     Granted,
     /// To all cores of the loan, as a batch: stop at this ticket, and send your shards.
     Ask(Arc<TicketCell>),
@@ -101,8 +100,6 @@ pub enum LoanMessage {
     Lent(Box<Shards>),
     /// To a lender: its shards, back from the loan.
     Returned(Box<Shards>),
-    /// To the granting core: all shards have been returned.
-    Ended,
 }
 
 /// A core's queues to and from the other cores.
@@ -157,6 +154,8 @@ pub struct Mesh {
     pub is_halted: bool,
     /// Called between the steps of sealing and draining, so that the simulator can pause the core there.
     pub pause: Option<fn()>,
+    /// Called with the time that commands have seen so far, before a ticket changes it. For the simulator.
+    pub on_time_change: Option<Box<dyn FnMut(u64) + Send>>,
     /// How often an envelope was sent without a flow-control credit.
     pub credit_shortages: u64,
     /// Requests in the envelopes sent so far.
@@ -170,17 +169,18 @@ pub struct Mesh {
     handles: Vec<RingHandle>,
     /// The client load of all cores.
     pub loads: Loads,
+    pub(super) loan_table: LoanTable,
 }
 
 impl Mesh {
     /// Creates the mesh of a single-core server.
     pub fn single_core() -> Mesh {
         let port = mesh::mesh(1).pop().expect("there is one port per core");
-        Mesh::new(port, vec![RingHandle(-1)], Loads::new(1))
+        Mesh::new(port, vec![RingHandle(-1)], Loads::new(1), LoanTable::default())
     }
 
     /// Creates a core's end of the mesh. `handles` has the ring of each core.
-    pub fn new(port: Port<MeshMessage>, handles: Vec<RingHandle>, loads: Loads) -> Mesh {
+    pub fn new(port: Port<MeshMessage>, handles: Vec<RingHandle>, loads: Loads, loan_table: LoanTable) -> Mesh {
         let count = port.core_count();
         assert_eq!(handles.len(), count, "each core has a ring");
         Mesh {
@@ -200,6 +200,7 @@ impl Mesh {
             interrupted_horizon: None,
             is_halted: false,
             pause: None,
+            on_time_change: None,
             open_cores: CoreSet::default(),
             pool: Pool::default(),
             late: (0..count).map(|_| None).collect(),
@@ -218,6 +219,7 @@ impl Mesh {
             cost: MeanCost::default(),
             handles,
             loads,
+            loan_table,
         }
     }
 

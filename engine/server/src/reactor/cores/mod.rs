@@ -6,6 +6,7 @@ pub mod envelope;
 pub(super) mod exchange;
 mod inbound;
 pub mod loads;
+pub mod loan_table;
 pub mod loans;
 pub mod mesh;
 mod pool;
