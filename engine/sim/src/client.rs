@@ -252,7 +252,7 @@ impl Client {
     fn send(&mut self, rng: &mut StdRng, command: Command) {
         let Some(conversation) = &mut self.conversation else { return };
         let mut wire = command.encode();
-        if self.workload.has_scripts && rng.random_bool(0.5) {
+        if self.workload.has_scripts && rng.random_bool(0.5) && self.workload.may_send_as_script(&command) {
             wire = crate::script_form::encode(&command, rng, self.workload.may_be_refused()).unwrap_or(wire);
         } else if rng.random_bool(self.behavior.inline) {
             wire = command.encode_inline().unwrap_or(wire);

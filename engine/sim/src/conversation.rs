@@ -24,6 +24,7 @@ use crate::reply::{self, Malformed, Reply};
 use crate::trace;
 
 /// EXEC's error when memory is full and a queued command may allocate.
+const SSD_TIMED_OUT: &[u8] = b"TRYAGAIN A key could not be read from the SSD in time";
 const EXEC_OUT_OF_MEMORY: &[u8] = b"EXECABORT Transaction discarded because of: OOM ";
 
 /// The error of a shard move that an SSD, a script or a snapshot prevents.
@@ -461,6 +462,10 @@ impl Conversation {
             // CLIENT UNBLOCK ended the command, so it popped nothing and there is nothing to check.
             return Ok(());
         }
+        if command != Command::Exec && has_timed_out(&reply, checker) {
+            // It was sent as a script, which has changed nothing.
+            return Ok(());
+        }
         self.note_walk(&command, &reply, checker, since)?;
         if command == Command::Exec {
             return self.check_exec(reply, checker, (since, seen));
@@ -490,7 +495,9 @@ impl Conversation {
         }
         match &reply {
             Reply::Array(parts) if parts.len() == transaction.commands.len() => {
-                for (command, part) in transaction.commands.iter().zip(parts) {
+                let all = transaction.commands.into_iter().zip(parts.iter().cloned());
+                let (commands, parts): (Vec<_>, Vec<_>) = all.filter(|(_, part)| !has_timed_out(part, checker)).unzip();
+                for (command, part) in commands.iter().zip(&parts) {
                     // Inside a transaction nothing waits.
                     if matches!(command, Command::Wait(_)) && *part == Reply::Integer(0) {
                         continue;
@@ -500,12 +507,12 @@ impl Conversation {
                         return Err(format!("{command} was answered {part} in a transaction"));
                     }
                 }
-                if is_half_refused(&transaction.commands, parts) {
+                if is_half_refused(&commands, &parts) {
                     return wrong("refused a write for lack of memory after another had run");
                 }
                 let read = watched.into_iter().filter_map(|(key, read)| Some((key, read?))).collect();
                 seen.transactions_run_watched += u64::from(is_watched);
-                checker.answered(self.lane, asked, Command::Ran(transaction.commands, read, since), reply);
+                checker.answered(self.lane, asked, Command::Ran(commands, read, since), Reply::Array(parts));
                 Ok(())
             }
             Reply::Null2 | Reply::Null3 if !watched.is_empty() => {
@@ -514,6 +521,7 @@ impl Conversation {
             }
             // Nothing ran, as when a command is rejected while being queued.
             Reply::Error(text) if self.may_be_refused && text.starts_with(EXEC_OUT_OF_MEMORY) => Ok(()),
+            _ if has_timed_out(&reply, checker) => Ok(()),
             _ => wrong(&format!("of {} commands", transaction.commands.len())),
         }
     }
@@ -660,6 +668,11 @@ fn unwrapped(command: &Command) -> &Command {
         Command::Silent(command) | Command::Queued(command) => command,
         command => command,
     }
+}
+
+/// True for the error of a script or transaction that has given up waiting for a failing SSD.
+fn has_timed_out(reply: &Reply, checker: &Checker) -> bool {
+    checker.may_lose_keys() && matches!(reply, Reply::Error(text) if text.ends_with(SSD_TIMED_OUT))
 }
 
 /// True for a MONITOR line: a timestamp, then a command.

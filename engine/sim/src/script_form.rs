@@ -18,14 +18,13 @@ const DECLARED: &str = "#!lua flags=declared-keys\n";
 /// Encodes a command as an EVAL, if there is an equivalent one. With `may_be_refused`, memory is short, and only forms
 /// that the server refuses like the command itself are used.
 pub fn encode(command: &Command, rng: &mut StdRng, may_be_refused: bool) -> Option<Vec<u8>> {
-    let (inner, is_queued) = match command {
+    let inner = match command {
         Command::Silent(inner) => return encode(inner, rng, may_be_refused),
-        Command::Queued(inner) => (&**inner, true),
-        _ => (command, false),
+        Command::Queued(inner) => &**inner,
+        _ => command,
     };
     let keys = keys_of(inner)?;
-    // A transaction does not wait for the SSD for keys that are not declared.
-    let declared = if is_queued { keys.len() } else { pick(rng, &[0, 1, keys.len(), keys.len()]) };
+    let declared = pick(rng, &[0, 1, keys.len(), keys.len()]);
     let has_flag = declared == keys.len() && !may_be_refused && rng.random_bool(0.3);
     let is_split = matches!(inner, Command::Mset(_)) && !may_be_refused;
     let script = format!(

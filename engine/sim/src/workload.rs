@@ -150,6 +150,11 @@ impl Workload {
         self.changes_memory
     }
 
+    /// False if a failing SSD could make the server refuse the script without a reply that shows it.
+    pub fn may_send_as_script(&self, command: &Command) -> bool {
+        self.layout.world != World::BadSsd || !matches!(command, Command::Silent(_))
+    }
+
     /// The next command. `cursor` is the client's SCAN cursor, or `None` while requests are in flight. `connections` is
     /// the number of connections so far.
     pub fn next(&mut self, rng: &mut StdRng, behavior: &Behavior, cursor: Option<u64>, connections: usize) -> Command {

@@ -99,6 +99,11 @@ impl<'a> Reply<'a> {
         self.bytes.len() + self.spliced_bytes > self.bytes_max
     }
 
+    /// The bytes that can still be written within the limit.
+    pub fn room_bytes(&self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes.len() + self.spliced_bytes)
+    }
+
     /// The RESP version of subsequent output.
     #[inline]
     pub fn version(&self) -> Version {

@@ -5,14 +5,8 @@
 
 use protocol::Reply;
 
-use crate::dispatch::room::Verdict;
-use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, PendingExec, fetch, room, transaction};
-use crate::session::Transaction;
+use crate::dispatch::{Cache, Call, CommandError, Outcome, exec, room, transaction};
 use crate::spec::{Keys, Spec, category, flag};
-
-const OUT_OF_MEMORY: CommandError = CommandError::text(
-    "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.",
-);
 
 const TRANSACTION: Spec = Spec {
     flags: flag::NOSCRIPT | flag::LOADING | flag::STALE | flag::FAST | flag::ALLOW_BUSY,
@@ -64,59 +58,21 @@ pub(crate) fn exec(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     if transaction.aborted {
         return Err(CommandError::text("EXECABORT Transaction discarded because of previous errors."));
     }
+    // Such a transaction could not be suspended, so nothing could stop an endless script.
+    let is_unstoppable = transaction.flags & flag::QUIESCE != 0 && transaction.flags & flag::RUNS_SCRIPT != 0;
+    if is_unstoppable && !cache.replication.is_primary(call.client) {
+        return Err(CommandError::text(
+            "EXECABORT Transaction discarded because of: a transaction cannot contain both a script and REPLICAOF",
+        ));
+    }
     cache.as_one_operation(|cache| {
-        let verdict = room::admit_transaction(cache, call, &transaction).map_err(|_| OUT_OF_MEMORY)?;
+        let verdict = room::admit_transaction(cache, call, &transaction).map_err(|_| exec::OUT_OF_MEMORY)?;
         if !unchanged {
             reply.null_array();
             return Ok(Outcome::Done);
         }
-        cache.verdict = verdict;
-        let outcome = run_queued(cache, call, transaction, is_batch, reply);
-        match std::mem::take(&mut cache.verdict) {
-            Verdict::Refused => Err(OUT_OF_MEMORY),
-            Verdict::None | Verdict::Undecided | Verdict::Granted => Ok(outcome),
-        }
+        exec::run(cache, call.client, (transaction, verdict), is_batch, reply)
     })
-}
-
-fn run_queued(
-    cache: &mut Cache,
-    call: &Call<'_>,
-    mut transaction: Transaction,
-    is_batch: bool,
-    reply: &mut Reply<'_>,
-) -> Outcome {
-    cache.timing.note_gap();
-    let (start, mut pending_exec) = (reply.mark(), PendingExec::default());
-    reply.array(transaction.queued.len());
-    let has_fetched = std::mem::replace(&mut cache.fetches.is_done, true);
-    // Propagate the commands to the AOF and replicas as one transaction, unless they are only a batch of separate
-    // commands from this server's primary.
-    cache.shards.hold_group(!is_batch);
-    for queued in transaction.queued.drain(..) {
-        queued.with(|request| fetch::discard_unfetched(cache, call.client, request));
-        match queued.with(|request| cache.execute_queued(call.client, request, reply)) {
-            Outcome::Close => pending_exec.closes = true,
-            Outcome::Job(job) => pending_exec.wait_for(job, start, reply),
-            Outcome::Done
-            | Outcome::OtherCore { .. }
-            | Outcome::OtherNode { .. }
-            | Outcome::Deferred { .. }
-            | Outcome::OnDisk { .. }
-            | Outcome::FanOut(_) => {}
-        }
-        if cache.verdict == Verdict::Refused {
-            break;
-        }
-    }
-    cache.shards.hold_group(false);
-    cache.clients.get_mut(call.client).set_last_command(call.command);
-    cache.fetches.is_done = has_fetched;
-    if !pending_exec.is_empty() {
-        pending_exec.keep(start, reply);
-        return Outcome::Job(Box::new(Job::pending_exec(pending_exec)));
-    }
-    if pending_exec.closes { Outcome::Close } else { Outcome::Done }
 }
 
 pub(crate) const DISCARD: Spec = Spec {

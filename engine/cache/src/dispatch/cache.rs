@@ -25,9 +25,12 @@ use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
 use crate::config::{CacheSettings, Config};
 use crate::copies::HotCopies;
+use crate::dispatch::Outcome;
 use crate::dispatch::attachment::ScriptCaller;
+use crate::dispatch::exec::{self, Exec, Interruption};
 use crate::dispatch::room::Verdict;
 use crate::dispatch::script::slow;
+use crate::dispatch::script::slow::YieldPolicy;
 use crate::dispatch::tracking_sync::SyncRounds;
 use crate::dispatch::{
     BlockedClients, Effect, Effects, Pause, access, admission, blocking, hotkeys, monitor, notifications, pause, role,
@@ -124,6 +127,14 @@ pub struct Cache {
     pub scripts: Scripts,
     /// The command of the slow script, while it waits for results from other cores.
     pub(crate) script_job: Option<Box<super::Job>>,
+    /// While a transaction runs its commands: when its scripts must yield.
+    pub(super) exec_policy: Option<YieldPolicy>,
+    /// The script that has just yielded inside a transaction, until the transaction takes it.
+    pub(super) yielded: Option<Box<Interruption>>,
+    /// The rest of the transaction that `Scripts::slow` stands for, if any.
+    pub(super) slow_exec: Option<Box<Exec>>,
+    /// The outcome of a suspended transaction that has ended, until its client takes it.
+    pub(super) ended_exec: Option<(ClientIndex, Outcome)>,
     /// Snapshot state, shared by all cores.
     pub saves: SaveState,
     /// The link to a primary, shared by all cores.
@@ -214,6 +225,10 @@ impl Cache {
             flights: Flights::default(),
             scripts: Scripts::new(options.script_cache, options.routing.seed.wrapping_add(options.core.index() as u64)),
             script_job: None,
+            exec_policy: None,
+            yielded: None,
+            slow_exec: None,
+            ended_exec: None,
             saves: options.saves,
             replica_role: options.replica_role,
             primary_role: options.primary_role,
@@ -316,6 +331,9 @@ impl Cache {
     pub fn disconnect(&mut self, client: ClientIndex) {
         blocking::abandon(self, client);
         self.scripts.abandon(client);
+        if exec::keeps_session(self, client) {
+            return self.effects.forget(client);
+        }
         transaction::unwatch(self, client);
         transaction::take(self, client);
         monitor::stop(self, client);

@@ -12,6 +12,7 @@
 //!   earlier requests have been answered. The server enforces this.
 //! - A command that has waited runs even if the disk fails or times out, and treats unfetched keys as missing. If it
 //!   writes such a key, the version on the SSD never reappears.
+//! - Scripts and transactions never treat an unfetched key as missing. They are refused before they start, or wait.
 //!
 //! RANDOMKEY and DBSIZE deliberately see only the keys in memory.
 
@@ -21,14 +22,33 @@ use protocol::{Reply, Request};
 
 use crate::dispatch::origin::gate;
 use crate::dispatch::{
-    Cache, Caller, Context, FAN_OUT_KEYS_MAX, Job, Lookup, Outcome, Prepared, predict, routing, ssd,
+    Cache, Caller, Context, FAN_OUT_KEYS_MAX, Job, Lookup, Outcome, Prepared, predict, routing, ssd, transaction,
 };
+use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::{Command, flag, keys, memcache};
 use crate::text::number;
 
 /// How often a job or script checks whether its keys have been fetched, in microseconds: about the time of one read.
 pub(crate) const FETCH_POLL_US: u64 = 200;
+
+/// A script or transaction that can no longer be refused as a whole waits this many times the usual timeout. It needs
+/// some limit, because the keys of one command may not fit in memory together.
+const COMMITTED_TIMEOUTS: u64 = 15;
+
+/// The error for a script, a transaction or one of their commands, whose keys were not fetched.
+pub(super) const TIMED_OUT: CommandError = CommandError::text("TRYAGAIN A key could not be read from the SSD in time");
+
+/// The state of a wait for keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fetch {
+    /// The command can run.
+    Ready,
+    /// Reads are in progress.
+    Pending,
+    /// The keys have not arrived in time. They must not be treated as missing.
+    TimedOut,
+}
 
 impl Cache {
     /// Attaches an SSD tier to each shard of this core, in shard order. Either all cores have tiers or none does. A
@@ -257,10 +277,9 @@ fn parse_database(text: &[u8]) -> Option<usize> {
     usize::try_from(number::parse(text)?).ok().filter(|database| *database < DATABASE_COUNT)
 }
 
-/// Called before each command of a transaction, since those cannot wait for the SSD. The keys were fetched before EXEC,
-/// but earlier commands may have evicted or renamed them since. If the command may change a key that is not in memory,
-/// this discards the key's SSD version, so that it cannot reappear.
-pub(crate) fn discard_unfetched(cache: &mut Cache, client: ClientIndex, request: Request<'_>) {
+/// Called before each command in a transaction of the primary or the AOF, since those can neither wait nor fail. If the
+/// command may change a key that is not in memory, this discards the key's SSD version, so that it cannot reappear.
+pub(super) fn discard_unfetched(cache: &mut Cache, client: ClientIndex, request: Request<'_>) {
     if cache.fetches.is_on
         && let Lookup::Command(command) = cache.prepare(client, request).lookup
     {
@@ -270,47 +289,66 @@ pub(crate) fn discard_unfetched(cache: &mut Cache, client: ClientIndex, request:
     }
 }
 
-/// True if a job must keep waiting for its keys. `since_us` is when it began to wait.
-pub(super) fn must_wait(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64>) -> bool {
+/// Fetches the keys of a job. `since_us` is when it began to wait. Only scripts and transactions time out.
+pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64>) -> Fetch {
     let now_us = cache.now.mono_us;
     let since_us = *since_us.get_or_insert(now_us);
     if !cache.fetches.is_on || !fetch_all(cache, cx) {
-        return false;
+        return Fetch::Ready;
     }
     if now_us - since_us > cache.fetches.timeout_us {
+        let is_atomic = matches!(cx.prepared.lookup, Lookup::Command(command)
+            if command == Command::Exec || command.spec().flags & flag::RUNS_SCRIPT != 0);
+        if is_atomic && !cache.replication.is_primary(cx.client) {
+            return Fetch::TimedOut;
+        }
         // The command runs without the keys and may change them, so their SSD versions must not reappear.
         cache.fetches.is_giving_up = true;
         fetch_all(cache, cx);
         cache.fetches.is_giving_up = false;
-        return false;
+        return Fetch::Ready;
     }
     cache.fetches.has_jobs = true;
     cache.wake_at(now_us + FETCH_POLL_US);
-    true
+    Fetch::Pending
 }
 
-/// Like `must_wait`, for a command called by a script.
-pub(super) fn must_wait_in_script(
+/// The successful reads from the SSD on `cores` so far. Their shards must be here.
+pub(super) fn hit_count(cache: &mut Cache, cores: CoreSet) -> u64 {
+    cache.shards.map_cores(cores, |shards| shards.tier_report().stats.hits).iter().sum()
+}
+
+/// Rejects a script or transaction for which `poll` has timed out.
+#[cold]
+pub(super) fn refuse(cache: &mut Cache, client: ClientIndex, prepared: &Prepared, reply: &mut Reply<'_>) {
+    if let Lookup::Command(command) = prepared.lookup {
+        cache.statistics.rejected[command.index()] += 1;
+    }
+    let is_exec = prepared.is(Command::Exec);
+    let error = if is_exec { transaction::reject_exec(cache, client, &TIMED_OUT.0) } else { TIMED_OUT };
+    cache.reply_error(&error, reply);
+}
+
+/// Like `poll`, for a command of a running script or transaction. `is_committed`: a failure would leave it half done.
+pub(super) fn poll_nested(
     cache: &mut Cache,
     database: usize,
     request: Request<'_>,
+    is_committed: bool,
     since_us: &mut Option<u64>,
-) -> bool {
-    let Lookup::Command(command) = cache.prepare(ClientIndex::PROXY, request).lookup else { return false };
+) -> Fetch {
+    let Lookup::Command(command) = cache.prepare(ClientIndex::PROXY, request).lookup else { return Fetch::Ready };
     if !cache.fetches.fetch_keys(&mut cache.shards, database, command, request) {
         *since_us = None;
-        return false;
+        return Fetch::Ready;
     }
-    let now_us = cache.now.mono_us;
-    if now_us - *since_us.get_or_insert(now_us) > cache.fetches.timeout_us {
-        cache.fetches.is_giving_up = true;
-        cache.fetches.fetch_keys(&mut cache.shards, database, command, request);
-        cache.fetches.is_giving_up = false;
+    let timeout_us = cache.fetches.timeout_us.saturating_mul(if is_committed { COMMITTED_TIMEOUTS } else { 1 });
+    if cache.now.mono_us - *since_us.get_or_insert(cache.now.mono_us) > timeout_us {
         *since_us = None;
-        return false;
+        return Fetch::TimedOut;
     }
     cache.fetches.has_jobs = true;
-    true
+    Fetch::Pending
 }
 
 fn handle_arrival(cache: &mut Cache, arrival: Option<FinishedRead>) -> Option<FinishedRead> {
@@ -434,15 +472,15 @@ mod tests {
         rig.check(&[("GET k", "nil")]);
     }
 
-    /// If EXEC has fetched from the wrong database and replied nil, the item must not reappear.
     #[test]
-    fn transaction_discards_keys_it_did_not_fetch() {
+    fn transaction_keeps_keys_it_did_not_fetch() {
         let mut rig = Rig::on_disk();
         rig.check(&[("SELECT 1", "+OK"), ("SET k value", "+OK"), ("SELECT 0", "+OK"), ("GET k", "nil")]);
         rig.node().set_hung(true);
-        rig.check(&[("MULTI", "+OK"), ("SWAPDB 0 1", "+QUEUED"), ("GETDEL k", "+QUEUED"), ("EXEC", "[+OK nil]")]);
+        rig.check(&[("MULTI", "+OK"), ("SWAPDB 0 1", "+QUEUED"), ("GETDEL k", "+QUEUED")]);
+        assert!(rig.run("EXEC").starts_with("-EXECABORT Transaction discarded because of: TRYAGAIN"));
         rig.node().set_hung(false);
-        rig.check(&[("GET k", "nil")]);
+        rig.check(&[("SELECT 1", "+OK"), ("GET k", "'value'")]);
     }
 
     /// A waiting request must read from the database that has its number when it runs.

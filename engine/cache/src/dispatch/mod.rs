@@ -21,6 +21,7 @@ mod collections;
 mod commandlog;
 mod copies;
 mod effect;
+pub(crate) mod exec;
 mod execute;
 pub(crate) mod fetch;
 mod finish;

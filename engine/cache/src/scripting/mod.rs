@@ -323,7 +323,7 @@ impl Scripts {
     /// Detaches a disconnecting client from its slow script, if it has one.
     pub(crate) fn abandon(&mut self, client: ClientIndex) {
         if let Some(slow) = &mut self.slow
-            && slow.running.client == client
+            && slow.client == client
         {
             slow.is_disconnected = true;
         }
@@ -334,21 +334,22 @@ impl Scripts {
     pub fn kill_for_shutdown(&mut self) {
         if let Some(slow) = &mut self.slow
             && slow.busy == Busy::Refused
+            && let Some(running) = &mut slow.running
         {
-            slow.running.vm.kill("ERR Script killed: the server is shutting down");
+            running.kill("ERR Script killed: the server is shutting down");
         }
     }
 
-    /// Kills the slow script, unless it has written.
+    /// Kills the slow script, unless it has written. As in Redis, the transaction around it then continues.
     pub(crate) fn kill(&mut self, is_function: bool) -> KillOutcome {
         let Some(slow) = &mut self.slow else { return KillOutcome::Idle };
-        if slow.running.has_written {
+        let Some(running) = slow.running.as_mut().filter(|running| !running.has_written) else {
             return KillOutcome::HasWritten;
-        }
-        if is_function != (slow.running.program.scope() == Scope::Functions) {
+        };
+        if is_function != (running.program.scope() == Scope::Functions) {
             return KillOutcome::WrongKind;
         }
-        slow.running.vm.kill(match is_function {
+        running.kill(match is_function {
             true => "ERR Script killed by user with FUNCTION KILL.",
             false => "ERR Script killed by user with SCRIPT KILL.",
         });
@@ -358,13 +359,13 @@ impl Scripts {
     /// The BUSY error for the script that holds the shards.
     #[cold]
     pub(crate) fn busy_error(&self) -> CommandError {
-        let slow = self.slow.as_ref();
-        CommandError::busy(slow.is_some_and(|slow| slow.running.program.scope() == Scope::Functions))
+        let running = self.slow.as_ref().and_then(|slow| slow.running.as_ref());
+        CommandError::busy(running.is_some_and(|running| running.program.scope() == Scope::Functions))
     }
 
     /// The slow script on this core, if any.
     pub(crate) fn slow_program(&self, timing: &Timing) -> Option<SlowProgram> {
-        let running = &self.slow.as_ref()?.running;
+        let running = self.slow.as_ref()?.running.as_ref()?;
         let words = running.request.with(|request| request.args().iter().map(|arg| arg.bytes().to_vec()).collect());
         let spent_ms = timing.read().saturating_sub(running.began_ns) / 1_000_000;
         let is_function = running.program.scope() == Scope::Functions;

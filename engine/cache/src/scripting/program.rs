@@ -64,8 +64,6 @@ pub(crate) struct Running {
     pub program: Program,
     /// The command that started it.
     pub command: Command,
-    /// The calling client; `ClientIndex::PROXY` if it is on another core.
-    pub client: ClientIndex,
     pub client_id: u64,
     /// The user whose permissions its commands need; `None` if that user is unrestricted.
     pub user: Option<std::sync::Arc<User>>,
@@ -78,8 +76,12 @@ pub(crate) struct Running {
     /// Memory was full when the script started, and it has no shebang. Commands that need memory then fail, unless the
     /// script has already written.
     pub is_short_of_memory: bool,
-    /// It runs inside a transaction, and therefore cannot wait.
+    /// It runs inside a transaction of the primary or the AOF, and therefore cannot wait.
     pub is_non_blocking: bool,
+    /// It runs inside a transaction.
+    pub is_queued: bool,
+    /// It was killed, so its next command must not run.
+    pub is_killed: bool,
     /// It has run a write command.
     pub has_written: bool,
     /// The stopwatch time of its start, in nanoseconds.
@@ -92,6 +94,14 @@ pub(crate) struct Running {
     pub fetching_since_us: Option<u64>,
     /// The client's request; stored only once the script is slow.
     pub request: OwnedRequest,
+}
+
+impl Running {
+    /// Aborts the script with this error at its next step.
+    pub fn kill(&mut self, reason: &'static str) {
+        self.vm.kill(reason);
+        self.is_killed = true;
+    }
 }
 
 /// The result of SCRIPT KILL or FUNCTION KILL on one core. The greatest value over all cores decides the reply.
@@ -117,9 +127,15 @@ pub(crate) struct SlowProgram {
     pub spent_ms: u64,
 }
 
-/// A script that has yielded.
+/// A script that has yielded, or a suspended transaction.
 pub(crate) struct SlowScript {
-    pub running: Running,
+    /// `None` while a transaction is between two commands.
+    pub running: Option<Running>,
+    /// The calling client; `ClientIndex::PROXY` if it is on another core.
+    pub client: ClientIndex,
+    pub client_id: u64,
+    /// The stopwatch time from which `busy-reply-threshold` counts, in nanoseconds.
+    pub began_ns: u64,
     /// The cores whose shards it holds.
     pub cores: CoreSet,
     /// It waits for the shards of all other cores.
@@ -134,6 +150,13 @@ pub(crate) struct SlowScript {
     pub due_us: u64,
     /// Its client has disconnected.
     pub is_disconnected: bool,
+}
+
+impl SlowScript {
+    /// The name of its script, for the log.
+    pub fn name(&self) -> String {
+        self.running.as_ref().map_or_else(|| "EXEC".to_owned(), |running| running.program.name())
+    }
 }
 
 /// Parses `numkeys`: how many of the arguments from the fourth on are keys.

@@ -604,6 +604,15 @@ impl Clients {
         self.hidden.push(client);
     }
 
+    /// Keeps the session of a client that has disconnected, but hides it and unlinks it from its connection.
+    pub fn detach(&mut self, client: ClientIndex) {
+        self.forget_id(client);
+        if !self.hidden.contains(&client) {
+            self.hide(client);
+        }
+        self.get_mut(client).connection = u32::MAX;
+    }
+
     /// Ends a session.
     pub fn disconnect(&mut self, client: ClientIndex) {
         let session = self.sessions.remove(client.0 as usize);

@@ -1,7 +1,11 @@
 //! Long-running scripts as other clients see them: -BUSY, SCRIPT KILL and atomicity, on any core.
 
+use std::io::Write;
+
 use redis::{Connection, RedisResult, Value};
-use testkit::{Server, run, wait_until};
+use testkit::{Server, read_until, run, wait_for_info, wait_for_reply, wait_until};
+
+use crate::data_files::AOF;
 
 /// Repeats a command until its result is the expected one. An I/O error fails the test.
 fn repeat_until(client: &mut Connection, command: &str, is_wanted: impl Fn(&RedisResult<Value>) -> bool) {
@@ -26,6 +30,14 @@ fn eval(client: &mut Connection, script: &str) -> RedisResult<Value> {
 /// Enough clients for every core to get one.
 fn clients(server: &Server) -> [Connection; 4] {
     [(); 4].map(|()| server.client())
+}
+
+/// Starts a replica, and waits until it has synchronized. `client` is connected to `primary`.
+fn replica_of(primary: &Server, client: &mut Connection) -> Server {
+    let replica = Server::start(&["--replicaof", "127.0.0.1", &primary.port.to_string()]);
+    wait_for_info(&mut replica.client(), &["master_link_status:up"]);
+    wait_for_info(client, &["state=online"]);
+    replica
 }
 
 #[test]
@@ -136,7 +148,7 @@ fn a_script_completes_after_its_client_disconnects() {
     let script = "for i = 1, 20000 do redis.call('incr', 'a') redis.call('incr', 'b') end";
     let request = format!("*3\r\n$4\r\nEVAL\r\n${}\r\n{script}\r\n$1\r\n0\r\n", script.len());
     let mut leaving = server.connect();
-    std::io::Write::write_all(&mut leaving, request.as_bytes()).expect("the server reads");
+    leaving.write_all(request.as_bytes()).expect("the server reads");
     repeat_until(&mut reader, "GET a", is_busy);
     drop(leaving);
     repeat_until(&mut reader, "GET a", |answer| !is_busy(answer));
@@ -145,13 +157,26 @@ fn a_script_completes_after_its_client_disconnects() {
 }
 
 #[test]
-fn a_looping_script_in_a_transaction_is_aborted() {
-    let server = Server::start(&["--busy-reply-threshold", "20"]);
-    let mut client = server.client();
-    let mut pipe = redis::pipe();
-    pipe.atomic().set("k", 1).cmd("EVAL").arg("while true do end").arg(0);
-    let error = pipe.query::<Value>(&mut client).expect_err("the script was aborted").to_string();
-    assert!(error.contains("inside MULTI"), "{error}");
+fn a_transaction_with_a_looping_script_is_atomic_everywhere_and_ends_after_script_kill() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [&AOF[..], &["--busy-reply-threshold", "20"]].concat();
+    let (server, mut client) = Server::start_in(dir.path(), &flags);
+    let replica = replica_of(&server, &mut client);
+    let mut looping = server.connect();
+    looping.write_all(b"MULTI\r\nMSET a 1 b 1 c 1\r\nEVAL 'while true do end' 0\r\nMSET d 1 e 1\r\nEXEC\r\n").unwrap();
+    for key in ["a", "b", "c", "d", "e"] {
+        repeat_until(&mut client, &format!("GET {key}"), |answer| {
+            assert!(is_busy(answer) || *answer == Ok(Value::Nil), "{answer:?}");
+            is_busy(answer)
+        });
+    }
+    assert_eq!(run(&mut replica.client(), "DBSIZE"), "int(0)");
+    assert_eq!(run(&mut client, "SCRIPT KILL"), "ok");
+    let reply = String::from_utf8(read_until(&mut looping, b".\r\n+OK\r\n")).unwrap();
+    assert!(reply.contains("*3\r\n+OK\r\n-ERR Script killed by user"), "{reply}");
+    wait_for_reply(&mut replica.client(), "DBSIZE", |reply| reply == "int(5)");
+    server.stop();
+    assert_eq!(run(&mut Server::start_in(dir.path(), &AOF).1, "DBSIZE"), "int(5)");
 }
 
 #[test]

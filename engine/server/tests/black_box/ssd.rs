@@ -195,13 +195,31 @@ fn a_transaction_does_not_take_a_key_on_the_ssd_for_missing() {
 
     let mut script = redis::pipe();
     script.atomic().cmd("EVAL").arg("return redis.call('INCR', ARGV[1])").arg(0).arg("undeclared");
-    let error = script.query::<(u32,)>(&mut client).expect_err("the script cannot wait").to_string();
-    assert!(error.contains("only on the SSD"), "{error}");
-    wait_until("the key is loaded", || script.query::<(u32,)>(&mut client).inspect(|it| assert_eq!(it.0, 101)).is_ok());
+    assert_eq!(script.query::<(u32,)>(&mut client).expect("EXEC"), (101,));
 
     let mut swap = redis::pipe();
     swap.atomic().cmd("SWAPDB").arg(0).arg(1).ignore().cmd("SELECT").arg(1).ignore().incr("swapped", 1);
     assert_eq!(swap.query::<(u32,)>(&mut client).expect("EXEC"), (101,));
+}
+
+/// The keys of the waiting transactions do not fit in memory together, so they evict each other.
+#[test]
+fn transactions_that_compete_for_memory_find_all_their_keys() {
+    let directory = directory();
+    let server = start(directory.path(), &[]);
+    fill(&server);
+    let missing = missing_keys(&server);
+    let present: Vec<u32> = (0..KEYS / 2).filter(|key| !missing.contains(key)).collect();
+    std::thread::scope(|threads| {
+        for keys in present.chunks(100) {
+            let mut client = server.client();
+            threads.spawn(move || {
+                let mut transaction = redis::pipe();
+                keys.iter().for_each(|key| _ = transaction.atomic().exists(format!("key:{key}")));
+                assert_eq!(transaction.query(&mut client), Ok(vec![true; keys.len()]));
+            });
+        }
+    });
 }
 
 /// A shutdown must not disconnect clients whose keys are still being read from the SSD.

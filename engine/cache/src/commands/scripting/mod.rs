@@ -272,11 +272,11 @@ mod tests {
         let both = "EVAL 'return {redis.call(\"get\", \"a\"), redis.call(\"incr\", \"b\")}' 0";
         let mut rig = Rig::on_disk();
         rig.check(&[("SET a one", "+OK"), ("SET b 5", "+OK"), (both, "['one' :6]"), ("GET b", "'6'")]);
-        // If the disk hangs, the script overwrites the key without reading it. The old value must never reappear.
+        // If the disk hangs, the script fails instead of taking the keys for missing.
         rig.node().set_hung(true);
-        rig.check(&[(both, "[nil :1]")]);
+        assert!(rig.run(both).starts_with("-TRYAGAIN A key could not be read from the SSD"));
         rig.node().set_hung(false);
-        rig.check(&[("GET a", "'one'"), ("GET b", "'1'")]);
+        rig.check(&[("GET a", "'one'"), ("GET b", "'6'")]);
     }
 
     #[test]

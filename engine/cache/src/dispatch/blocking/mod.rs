@@ -242,7 +242,8 @@ pub(super) fn resume(
         let must_fetch = |request: Request<'_>| {
             let prepared = cache.prepare(client, request);
             admission::is_slot_held(cache, Context::new(client, &prepared, request))
-                || fetch::must_wait(cache, Context::new(client, &prepared, request), fetching_since_us)
+                || fetch::poll(cache, Context::new(client, &prepared, request), fetching_since_us)
+                    == fetch::Fetch::Pending
         };
         if blocked.request.with(must_fetch) {
             return JobState::Parked;

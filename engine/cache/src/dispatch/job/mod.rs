@@ -21,6 +21,7 @@ use self::ssd_scan::{KeyFilter, SsdKeyScan};
 pub(crate) use self::waits::{FILE_POLL_US, WaitTarget};
 use self::waits::{poll_acks, poll_reload, poll_save};
 use crate::acl::UserChange;
+use crate::dispatch::fetch::Fetch;
 use crate::dispatch::origin::prefetch;
 use crate::dispatch::{
     BlockedCommand, Cache, ClassChange, ClusterWide, Context, CoreTask, Effect, FanOut, FlushSave, Gather, Lookup,
@@ -92,6 +93,8 @@ pub struct Job {
     reroute: Option<Reroute>,
     /// The job starts only once no request is in flight, even on a single core.
     pub(crate) needs_quiesce_first: bool,
+    /// The value of `fetch::hit_count` when it began to wait for the SSD.
+    ssd_hits: Option<u64>,
     /// The origin flights that it waits for.
     prefetch: Prefetch,
     /// Total time of its slices so far.
@@ -152,7 +155,7 @@ enum Kind {
     /// PINION SYNC.
     Sync(tracking_sync::SyncJob),
     ClassChange(ClassChange),
-    /// A slow script.
+    /// A slow script, or a suspended transaction.
     Script,
     /// A blocking command.
     Awaiting {
@@ -258,7 +261,7 @@ impl Job {
         Kind::ClassChange(change).into()
     }
 
-    /// Waits for the reply of a slow script.
+    /// Waits for the reply of a slow script or a suspended transaction.
     pub(crate) fn script() -> Job {
         Kind::Script.into()
     }
@@ -520,13 +523,7 @@ impl Job {
                 }
                 None => JobState::Asleep,
             },
-            Kind::Script => match cache.scripts.take_reply(client) {
-                Some(piece) => {
-                    reply.put(piece);
-                    JobState::Done
-                }
-                None => JobState::Asleep,
-            },
+            Kind::Script => self.take_slow_reply(cache, client, reply),
             Kind::Awaiting { wait, fetching_since_us } => {
                 blocking::resume(cache, client, wait, fetching_since_us, reply)
             }
@@ -553,17 +550,40 @@ impl Job {
         }
     }
 
+    /// Continues with the reply of a slow script or a suspended transaction, if it has ended.
+    fn take_slow_reply(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
+        if let Some((_, outcome)) = cache.ended_exec.take_if(|(of, _)| *of == client) {
+            return self.continue_with(outcome);
+        }
+        let Some(piece) = cache.scripts.take_reply(client) else { return JobState::Asleep };
+        reply.put(piece);
+        JobState::Done
+    }
+
     /// Runs a command on borrowed shards, once its keys are in memory.
     fn run_borrowing(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
-        let Kind::Loan { prepared, request, fetching_since_us, .. } = &mut self.kind else {
+        let Kind::Loan { cores, prepared, request, fetching_since_us, .. } = &mut self.kind else {
             unreachable!("the caller has matched the kind")
         };
         if request.with(|request| admission::is_revoked(cache, Context::new(client, prepared, request))) {
             self.kind = Kind::Postponed(*prepared, std::mem::take(request));
             return JobState::More;
         }
-        if request.with(|request| fetch::must_wait(cache, Context::new(client, prepared, request), fetching_since_us)) {
-            return JobState::Parked;
+        match request.with(|request| fetch::poll(cache, Context::new(client, prepared, request), fetching_since_us)) {
+            Fetch::Ready => {}
+            Fetch::Pending => {
+                self.ssd_hits.get_or_insert_with(|| fetch::hit_count(cache, *cores));
+                return JobState::Parked;
+            }
+            // The SSD works, so keys are evicted as fast as they arrive. Once started, a script or transaction has the
+            // shards to itself, and needs the keys of only one command at a time.
+            Fetch::TimedOut
+                if !prepared.needs_quiet(cache.clients.get(client))
+                    && self.ssd_hits.is_some_and(|before| fetch::hit_count(cache, *cores) > before) => {}
+            Fetch::TimedOut => {
+                fetch::refuse(cache, client, prepared, reply);
+                return JobState::Done;
+            }
         }
         if request
             .with(|request| prefetch::must_wait(cache, Context::new(client, prepared, request), &mut self.prefetch))
@@ -574,7 +594,9 @@ impl Job {
         }
         let outcome =
             request.with(|request| execute::run_borrowed(cache, Context::new(client, prepared, request), reply));
-        cache.shards.end_stand_ins();
+        if !cache.scripts.has_slow_script() {
+            cache.shards.end_stand_ins();
+        }
         match outcome {
             Outcome::Done => JobState::Done,
             Outcome::Close => JobState::Close,

@@ -9,6 +9,7 @@ use protocol::{Arg, LARGE_BULK_MIN, Reply, Request, Spliced, Version};
 use scripts::{Flag, Step};
 
 use crate::acl::User;
+use crate::dispatch::fetch::Fetch;
 use crate::dispatch::script::slow::{self, Stop, YieldPolicy};
 use crate::dispatch::{
     Cache, Context, Job, Lookup, LookupError, Outcome, Prepared, access, admission, execute, fetch, monitor,
@@ -33,10 +34,11 @@ pub(crate) fn advance(cache: &mut Cache, running: &mut Running, policy: YieldPol
             return stop;
         }
         running.step = match step {
+            Step::Call(_) if running.is_killed && cache.script_job.is_none() => running.vm.go_on(),
             Step::Call(version) => {
                 let stop = match cache.script_job.take() {
                     Some(job) => continue_call(cache, running, version, job),
-                    None => run_call(cache, running, version),
+                    None => fetch_and_run_call(cache, running, version),
                 };
                 if let Some(stop) = stop {
                     running.step = step;
@@ -76,30 +78,37 @@ fn check_permission(cache: &Cache, user: Option<&User>, request: Request<'_>) ->
 }
 
 /// The reason why a script cannot take its next step now, if any.
-fn must_stop(cache: &mut Cache, running: &mut Running, step: &Step, policy: YieldPolicy) -> Option<Stop> {
+fn must_stop(cache: &Cache, running: &Running, step: &Step, policy: YieldPolicy) -> Option<Stop> {
     match (step, policy) {
         (Step::Done(_), _) => Some(Stop::Finished),
         (Step::Call(_), YieldPolicy::At { has_data: false, .. }) => Some(Stop::NeedsShards),
-        (Step::Call(_), YieldPolicy::WhenSlow | YieldPolicy::At { .. }) => {
-            (cache.fetches.is_on && cache.script_job.is_none() && must_fetch(cache, running)).then_some(Stop::Disk)
-        }
-        (Step::Pause, YieldPolicy::Never) => {
-            if slow::is_past_threshold(cache, running) {
-                running.vm.kill("ERR Script killed: inside MULTI it may not exceed busy-reply-threshold");
-            }
-            None
-        }
-        (Step::Pause, YieldPolicy::WhenSlow) => slow::is_past_threshold(cache, running).then_some(Stop::Yield),
+        (Step::Pause, YieldPolicy::WhenSlow) => slow::is_past_threshold(cache, running.began_ns).then_some(Stop::Yield),
         (Step::Pause, YieldPolicy::At { until_ns, .. }) => (cache.timing.read() >= until_ns).then_some(Stop::Yield),
         _ => None,
     }
 }
 
-/// Starts fetching the keys of a script's next command from the SSD. True if the script must wait.
-fn must_fetch(cache: &mut Cache, running: &mut Running) -> bool {
-    let words = running.vm.words();
-    let args: Vec<Arg<'_>> = words.iter().map(Arg::new).collect();
-    fetch::must_wait_in_script(cache, running.database, Request::new(&args), &mut running.fetching_since_us)
+/// Like `run_call`, once the command's keys are in memory.
+fn fetch_and_run_call(cache: &mut Cache, running: &mut Running, version: Version) -> Option<Stop> {
+    if !cache.fetches.is_on || running.is_non_blocking {
+        return run_call(cache, running, version);
+    }
+    let Running { vm, database, has_written, is_queued, fetching_since_us, .. } = running;
+    let fetch = {
+        let words = vm.words();
+        let args: Vec<Arg<'_>> = words.iter().map(Arg::new).collect();
+        fetch::poll_nested(cache, *database, Request::new(&args), *has_written || *is_queued, fetching_since_us)
+    };
+    match fetch {
+        Fetch::Ready => run_call(cache, running, version),
+        Fetch::Pending => Some(Stop::Disk),
+        Fetch::TimedOut => {
+            vm.answer(|_, answer| {
+                cache.reply_error(&fetch::TIMED_OUT, &mut Reply::new(answer, &mut Vec::new(), version));
+            });
+            None
+        }
+    }
 }
 
 /// Runs the command that a script calls, and writes the reply for it. Returns why the script must stop, if so.
@@ -270,13 +279,6 @@ fn check_call(
     }
     if !is_held {
         return Err(CommandError::text("ERR Script attempted to access a key that it has not declared"));
-    }
-    // The reads that this starts let a retry succeed. The primary's commands (time 0) must not fail.
-    let cannot_wait = cache.fetches.is_on && state.is_non_blocking && cache.now.unix_ms != 0;
-    if cannot_wait && cache.fetches.fetch_keys(&mut cache.shards, state.database, command, request) {
-        return Err(CommandError::text(
-            "TRYAGAIN A script inside MULTI cannot wait for a key that is only on the SSD; declare the key, or retry",
-        ));
     }
     state.has_written |= flags & flag::WRITE != 0;
     Ok(command)

@@ -58,10 +58,10 @@ pub(crate) fn run(
         Some(caller) => (cache.proxied_id, caller.user, caller.tracks_reads),
         None => (session.id(), user, session.tracks_reads()),
     };
+    let policy = cache.exec_policy.unwrap_or(YieldPolicy::WhenSlow);
     let mut running = Running {
         vm,
         command: call.command,
-        client: call.client,
         client_id,
         user,
         tracks_reads,
@@ -69,7 +69,9 @@ pub(crate) fn run(
         is_read_only: is_read_only || program.has(Flag::NoWrites),
         program,
         is_short_of_memory,
-        is_non_blocking: cache.shards.is_group_held(),
+        is_non_blocking: matches!(policy, YieldPolicy::Never),
+        is_queued: cache.exec_policy.is_some(),
+        is_killed: false,
         has_written: false,
         began_ns: cache.timing.read(),
         time: None,
@@ -80,14 +82,17 @@ pub(crate) fn run(
     let was_held = cache.shards.is_group_held();
     let has_fetched = std::mem::replace(&mut cache.fetches.is_done, true);
     cache.shards.hold_group(true);
-    // Inside a transaction the script cannot yield.
-    let policy = if was_held { YieldPolicy::Never } else { YieldPolicy::WhenSlow };
     let stop = calls::advance(cache, &mut running, policy);
     cache.shards.hold_group(was_held);
     cache.fetches.is_done = has_fetched;
     if stop != Stop::Finished {
         running.request = OwnedRequest::new(call.request);
-        slow::suspend(cache, running, stop);
+        if running.is_queued {
+            // The transaction suspends itself, and writes the script's reply later.
+            cache.yielded = Some(Box::new((stop, Some(running))));
+            return Ok(Outcome::Done);
+        }
+        slow::suspend(cache, (call.client, client_id), Some(running), stop);
         return Ok(Outcome::Job(Box::new(Job::script())));
     }
     finish(cache, running, reply);
@@ -124,7 +129,7 @@ fn check_start(
 
 /// Returns the Lua state to its engine, and writes the script's reply.
 pub(crate) fn finish(cache: &mut Cache, running: Running, reply: &mut Reply<'_>) {
-    if running.has_written && running.is_non_blocking {
+    if running.has_written && running.is_queued {
         cache.verdict = Verdict::Granted;
     }
     cache.shards.end_operation();

@@ -1,5 +1,6 @@
 //! Slow scripts: those that yield the core, to wait for the SSD or other cores, or after `busy-reply-threshold`.
 //! A script that holds the script lock also yields at a key of another core, and then continues with all shards.
+//! A suspended transaction (see `exec`) counts as one slow script, whichever of its commands it is at.
 //!
 //! ```text
 //! started --SSD, INFO, ...--> Busy::Held:    shards are returned with a mark, other commands wait --+--> reply,
@@ -17,7 +18,9 @@ use keyspace::{Busy, CoreId, CoreSet};
 use protocol::{Reply, Version};
 
 use crate::dispatch::script::calls;
-use crate::dispatch::{Cache, Caller, CoreTask, Effect, FETCH_POLL_US, Job, JobState, TaskResult, blocking, script};
+use crate::dispatch::{
+    Cache, Caller, CoreTask, Effect, FETCH_POLL_US, Job, JobState, TaskResult, blocking, exec, script,
+};
 use crate::modes::cache_mode;
 use crate::scripting::{Running, SlowScript};
 use crate::session::ClientIndex;
@@ -44,7 +47,7 @@ pub enum ScriptState {
 /// When a script must yield.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum YieldPolicy {
-    /// Never. It runs inside a transaction, and is killed at `busy-reply-threshold`.
+    /// Never. It runs inside a transaction that cannot be suspended.
     Never,
     /// At `busy-reply-threshold`.
     WhenSlow,
@@ -94,10 +97,10 @@ impl Cache {
         let until_ns = self.timing.read() + SLICE_NS;
         let has_fetched = std::mem::replace(&mut self.fetches.is_done, true);
         self.shards.resume_group(slow.group);
-        let stop = advance_at_own_time(self, &mut slow.running, YieldPolicy::At { until_ns, has_data });
+        let stop = advance_at_own_time(self, &mut slow, YieldPolicy::At { until_ns, has_data });
         self.shards.hold_group(false);
         self.fetches.is_done = has_fetched;
-        let has_passed_threshold = slow.busy == Busy::Held && is_past_threshold(self, &slow.running);
+        let has_passed_threshold = slow.busy == Busy::Held && is_past_threshold(self, slow.began_ns);
         if !has_data && (matches!(stop, Stop::Finished | Stop::NeedsShards) || has_passed_threshold) {
             let cores = slow.cores;
             self.scripts.slow = Some(slow);
@@ -141,7 +144,7 @@ impl Cache {
 
     /// True if a request from another core must wait for the slow script. Its own client's requests never get -BUSY.
     pub(crate) fn must_wait_for_script(&self, caller: &Caller) -> bool {
-        self.is_held_by_script() || self.scripts.slow.as_ref().is_some_and(|slow| slow.running.client_id == caller.id)
+        self.is_held_by_script() || self.scripts.slow.as_ref().is_some_and(|slow| slow.client_id == caller.id)
     }
 
     /// True while commands get -BUSY because of a script.
@@ -155,18 +158,26 @@ impl Cache {
     }
 }
 
-/// True if a script has exceeded `busy-reply-threshold`.
-pub(crate) fn is_past_threshold(cache: &Cache, running: &Running) -> bool {
+/// True if a script that started at this stopwatch time has exceeded `busy-reply-threshold`.
+pub(crate) fn is_past_threshold(cache: &Cache, began_ns: u64) -> bool {
     let threshold_ms = cache.settings.busy_reply_threshold;
-    let spent_ns = cache.timing.read().saturating_sub(running.began_ns);
+    let spent_ns = cache.timing.read().saturating_sub(began_ns);
     threshold_ms > 0 && spent_ns >= threshold_ms.saturating_mul(1_000_000)
 }
 
-/// Suspends a script that has yielded for the first time.
-pub(crate) fn suspend(cache: &mut Cache, running: Running, stop: Stop) {
+/// Suspends a script or transaction that has yielded for the first time.
+pub(crate) fn suspend(
+    cache: &mut Cache,
+    (client, client_id): (ClientIndex, u64),
+    running: Option<Running>,
+    stop: Stop,
+) {
     let (cores, group) = (cache.shards.held_cores(), cache.shards.group());
     let mut slow = SlowScript {
+        began_ns: running.as_ref().map_or_else(|| cache.timing.read(), |running| running.began_ns),
         running,
+        client,
+        client_id,
         cores,
         needs_all_cores: false,
         is_stalled: false,
@@ -181,22 +192,43 @@ pub(crate) fn suspend(cache: &mut Cache, running: Running, stop: Stop) {
 }
 
 /// Continues a script with the wall clock set back to its first command. The monotonic clock runs on, for timeouts.
-fn advance_at_own_time(cache: &mut Cache, running: &mut Running, policy: YieldPolicy) -> Stop {
-    let Some(time) = running.time else { return calls::advance(cache, running, policy) };
+fn advance_at_own_time(cache: &mut Cache, slow: &mut SlowScript, policy: YieldPolicy) -> Stop {
+    let time = cache.slow_exec.as_ref().map(|exec| exec.time).or_else(|| slow.running.as_ref()?.time);
+    let Some(time) = time else { return advance(cache, slow, policy) };
     let now_ms = std::mem::replace(&mut cache.now.unix_ms, time.unix_ms);
     cache.shards.set_time(time.unix_ms);
     cache.scripts.frozen_time = Some(time);
-    let stop = calls::advance(cache, running, policy);
+    let stop = advance(cache, slow, policy);
     cache.scripts.frozen_time = None;
     cache.now.unix_ms = now_ms;
     cache.shards.set_time(now_ms);
     stop
 }
 
+/// Continues the script, and then the rest of its transaction.
+fn advance(cache: &mut Cache, slow: &mut SlowScript, policy: YieldPolicy) -> Stop {
+    let Some(mut exec) = cache.slow_exec.take() else {
+        return calls::advance(
+            cache,
+            slow.running.as_mut().expect("only a transaction can be without a script"),
+            policy,
+        );
+    };
+    let mut stop = match &mut slow.running {
+        Some(running) => exec.with_verdict(cache, |cache| calls::advance(cache, running, policy)),
+        None => Stop::Finished,
+    };
+    if stop == Stop::Finished && matches!(policy, YieldPolicy::At { has_data: true, .. }) {
+        (stop, slow.running) = exec.resume(cache, slow.running.take(), policy).unwrap_or((Stop::Finished, None));
+    }
+    cache.slow_exec = Some(exec);
+    stop
+}
+
 /// Sets when a script that has stopped is resumed, and keeps the core from sleeping through its next step.
 fn schedule(cache: &mut Cache, slow: &mut SlowScript, stop: Stop) {
     if stop == Stop::NeedsAllCores {
-        let name = slow.running.program.name();
+        let name = slow.name();
         cache.run_on_all_cores(move |cache| cache.scripts.note_spanning(&name));
         need_all_cores(cache, slow);
     }
@@ -213,9 +245,9 @@ fn schedule(cache: &mut Cache, slow: &mut SlowScript, stop: Stop) {
 /// Marks the script's shards as busy: other commands wait (`Busy::Held`), or get -BUSY (`Busy::Refused`) once the
 /// script has exceeded `busy-reply-threshold`.
 fn mark_busy(cache: &mut Cache, slow: &mut SlowScript) {
-    let is_late = is_past_threshold(cache, &slow.running);
+    let is_late = is_past_threshold(cache, slow.began_ns);
     if is_late && slow.busy != Busy::Refused {
-        cache.effects.incidents.note(Incident::SlowScript, || slow.running.program.name());
+        cache.effects.incidents.note(Incident::SlowScript, || slow.name());
     }
     slow.busy = if is_late { Busy::Refused } else { Busy::Held };
     cache.shards.set_busy(slow.busy);
@@ -253,12 +285,16 @@ fn widen(cache: &mut Cache, slow: &mut SlowScript) -> bool {
 }
 
 fn finish(cache: &mut Cache, slow: SlowScript) {
-    let SlowScript { running, is_disconnected, is_stalled, .. } = slow;
+    let SlowScript { running, client, is_disconnected, is_stalled, .. } = slow;
+    cache.shards.end_stand_ins();
     cache.scripts.release_lock();
     if is_stalled {
         cache.scripts.script_cache.lock.set_stalled(false);
     }
-    let client = running.client;
+    if let Some(exec) = cache.slow_exec.take() {
+        return exec::finish(cache, *exec, is_disconnected);
+    }
+    let running = running.expect("only a transaction can be without a script");
     let version = if is_disconnected { Version::Resp2 } else { cache.clients.get(client).version() };
     let (mut bytes, mut splices) = (Vec::new(), Vec::new());
     let mut reply = Reply::new(&mut bytes, &mut splices, version);
