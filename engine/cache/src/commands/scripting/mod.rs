@@ -280,6 +280,19 @@ mod tests {
     }
 
     #[test]
+    fn a_script_that_has_written_goes_on_when_writes_become_refused() {
+        let mut rig = Rig::new().alone();
+        rig.check(&[("CONFIG SET busy-reply-threshold 1", "+OK")]);
+        rig.use_stopwatch(1_000_000);
+        let script = "redis.call([[incr]], [[a]]) for i = 1, 1e6 do end return redis.call([[incr]], [[b]])";
+        let mut blocked = rig.begin(&format!("EVAL '{script}' 0"));
+        rig.cache().settings.min_replicas_to_write = 1;
+        rig.cache().modes.set(crate::modes::cache_mode::WRITES_REFUSED, true);
+        assert_eq!(rig.resume(&mut blocked).as_deref(), Some(":1"));
+        rig.check(&[("INCR b", "-NOREPLICAS Not enough good replicas to write.")]);
+    }
+
+    #[test]
     fn replies_to_a_script_count_towards_its_memory_limit() {
         let mut rig = Rig::new();
         rig.check(&[("CONFIG SET script-memory-limit 1mb", "+OK"), ("SETRANGE large 1500000 x", ":1500001")]);

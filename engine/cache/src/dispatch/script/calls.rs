@@ -9,6 +9,7 @@ use protocol::{Arg, LARGE_BULK_MIN, Reply, Request, Spliced, Version};
 use scripts::{Flag, Step};
 
 use crate::acl::User;
+use crate::dispatch::admission::Denial;
 use crate::dispatch::fetch::Fetch;
 use crate::dispatch::script::slow::{self, Stop, YieldPolicy};
 use crate::dispatch::{
@@ -271,8 +272,11 @@ fn check_call(
     if state.is_read_only && flags & (flag::WRITE | flag::MAY_REPLICATE) != 0 {
         return Err(CommandError::text("ERR Write commands are not allowed from read-only scripts."));
     }
-    admission::admit(cache, Context::new(ClientIndex::PROXY, prepared, request))
-        .map_err(|denial| denial.into_script_error(cache, command))?;
+    match admission::admit(cache, Context::new(ClientIndex::PROXY, prepared, request)) {
+        // As in Redis, a lost replica or a failing disk does not stop a script that has begun to write.
+        Err(Denial::WritesRefused(_)) if state.has_written => {}
+        admitted => admitted.map_err(|denial| denial.into_script_error(cache, command))?,
+    }
     if state.is_short_of_memory && !state.has_written && room::needs_memory(command) {
         room::note_refusal(cache);
         return Err(CommandError::NO_ROOM);
