@@ -330,16 +330,6 @@ impl Scripts {
         self.take_reply(client);
     }
 
-    /// Kills a script that has exceeded the threshold, even if it has written, because the server is shutting down.
-    pub fn kill_for_shutdown(&mut self) {
-        if let Some(slow) = &mut self.slow
-            && slow.busy == Busy::Refused
-            && let Some(running) = &mut slow.running
-        {
-            running.kill("ERR Script killed: the server is shutting down");
-        }
-    }
-
     /// Kills the slow script, unless it has written. As in Redis, the transaction around it then continues.
     pub(crate) fn kill(&mut self, is_function: bool) -> KillOutcome {
         let Some(slow) = &mut self.slow else { return KillOutcome::Idle };

@@ -53,7 +53,9 @@ fn save_ssd_tiers<R: Ring>(reactor: &mut Reactor<R, HostClock>, storage: &Storag
     let until_us = reactor.clock().now().mono_us + SPILL_US_MAX;
     let mut spilling = SpillCursor::default();
     let tick = |reactor: &mut Reactor<R, HostClock>, wait| reactor.tick(wait).map(drop).map_err(ring_failed);
+    // The writes of an unfinished script must not outlast the process.
     while !reactor.core().cache.shards.is_lent()
+        && !reactor.core().cache.has_busy_data()
         && reactor.clock().now().mono_us < until_us
         && reactor.core().cache.shards.spill(&mut spilling)
     {

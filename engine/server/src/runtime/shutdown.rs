@@ -226,6 +226,10 @@ impl State {
                 true => self.begin_save(core, settings),
                 false => Next::Wait,
             },
+            // SHUTDOWN NOSAVE ends the wait for a script that keeps the snapshot from starting.
+            Step::Saving if self.request.saves == Some(false) && core.saver.withdraw_final() => {
+                Next::Step(Step::Ending)
+            }
             Step::Saving => match core.cache.saves.last_outcome() {
                 None => Next::Wait,
                 Some(is_saved) if is_saved || self.request.is_forced => Next::Step(Step::Ending),

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use redis::{Connection, RedisResult, Value};
-use testkit::{Server, read_until, run, wait_for_info, wait_for_reply, wait_until};
+use testkit::{Server, path_text, query, read_to_close, read_until, run, wait_for_info, wait_for_reply, wait_until};
 
 use crate::data_files::AOF;
 
@@ -229,4 +229,51 @@ fn no_key_expires_while_a_script_has_yielded() {
     assert_eq!(eval(&mut client, script), Ok(Value::Array([1, 0, 0].map(Value::Int).to_vec())));
     repeat_until(&mut client, "PING", RedisResult::is_ok);
     assert_eq!(redis::cmd("EXISTS").arg("brief").query(&mut client), Ok(0));
+}
+
+/// Sends a request that writes the key `half` and never ends, and stops the server with `stop`. The write must reach
+/// neither the AOF, nor the replica, nor the SSD.
+fn check_stop(request: &str, stop: impl FnOnce(&mut Server, &mut Connection)) {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = path_text(dir.path());
+    let ssd = ["--maxmemory", "40mb", "--l2-path", path, "--l2-size", "128mb", "--l2-index-path", path];
+    let flags = [&AOF[..], &ssd, &["--save", "", "--busy-reply-threshold", "20"]].concat();
+    let (mut server, mut client) = Server::start_in(dir.path(), &flags);
+    let replica = replica_of(&server, &mut client);
+    assert_eq!(run(&mut client, "SET before 1"), "ok");
+    let mut looping = server.connect();
+    looping.write_all(request.as_bytes()).unwrap();
+    repeat_until(&mut client, "GET half", is_busy);
+    stop(&mut server, &mut client);
+    let reply = String::from_utf8(read_to_close(&mut looping)).unwrap();
+    assert!(server.wait().0.success());
+    wait_for_info(&mut replica.client(), &["master_link_status:down"]);
+    let (_restarted, client) = Server::start_in(dir.path(), &flags);
+    for mut client in [client, replica.client()] {
+        assert_eq!(query::<Vec<Option<u8>>>(&mut client, "MGET before half"), [Some(1), None], "{request}");
+    }
+    assert!(reply.ends_with("discards the unfinished writes\r\n"), "{reply}");
+}
+
+const HALF_DONE_SCRIPT: &str = "EVAL \"redis.call('set', 'half', 1) while true do end\" 0\r\n";
+const HALF_DONE_TRANSACTION: &str = "MULTI\r\nSET half 1\r\nEVAL 'while true do end' 0\r\nSET rest 1\r\nEXEC\r\n";
+
+#[test]
+fn sigterm_discards_a_half_done_script() {
+    check_stop(HALF_DONE_SCRIPT, |server, _| server.signal("-TERM"));
+}
+
+#[test]
+fn shutdown_discards_a_half_done_transaction() {
+    check_stop(HALF_DONE_TRANSACTION, |_, client| drop(redis::cmd("SHUTDOWN").arg("NOSAVE").exec(client)));
+}
+
+#[test]
+fn shutdown_nosave_ends_a_shutdown_whose_snapshot_waits_for_a_script() {
+    check_stop(HALF_DONE_SCRIPT, |server, client| {
+        let mut first = server.connect();
+        first.write_all(b"SHUTDOWN SAVE\r\n").unwrap();
+        server.log_line("saving the last snapshot");
+        drop(redis::cmd("SHUTDOWN").arg("NOSAVE").exec(client));
+    });
 }

@@ -12,7 +12,8 @@
 //! - Until the script ends, no other command reads or changes its shards, because they carry the busy mark. A script is
 //!   therefore atomic however long it takes.
 //! - Its commands see the time of the first, and shards with the mark expire nothing, so no key expires under it.
-//! - A script continues after its client disconnects, so its writes are never left half done.
+//! - A script continues after its client disconnects, so its writes are never left half done. Only a shutdown abandons
+//!   it, and then none of its writes is propagated or saved.
 
 use keyspace::{Busy, CoreId, CoreSet};
 use protocol::{Reply, Version};
@@ -21,6 +22,7 @@ use crate::dispatch::script::calls;
 use crate::dispatch::{
     Cache, Caller, CoreTask, Effect, FETCH_POLL_US, Job, JobState, TaskResult, blocking, exec, script,
 };
+use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::scripting::{Running, SlowScript};
 use crate::session::ClientIndex;
@@ -32,6 +34,9 @@ const SLICE_NS: u64 = 2_000_000;
 /// The queue id under which requests from other cores wait for a slow script. They reuse the mechanism for waiting on
 /// the SSD (`Outcome::OnDisk`), whose queue ids otherwise identify keys.
 pub const SCRIPT_QUEUE: u64 = u64::MAX;
+
+const ABANDONED: CommandError =
+    CommandError::text("ERR Script killed: the server is shutting down, and discards the unfinished writes");
 
 /// What the server must do next for a slow script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +125,27 @@ impl Cache {
         ScriptState::Over
     }
 
+    /// Ends a script or transaction that has exceeded the threshold, because the server is shutting down.
+    ///
+    /// One that may have written is abandoned, and its shards stay busy until the process exits. Its group therefore
+    /// never leaves the journal, and no command or snapshot sees its writes.
+    pub fn stop_script_for_shutdown(&mut self) {
+        let Some(mut slow) = self.scripts.slow.take_if(|slow| slow.busy == Busy::Refused) else { return };
+        if let Some(running) = slow.running.as_mut().filter(|running| !running.has_written && !running.is_queued) {
+            running.kill("ERR Script killed: the server is shutting down");
+            self.scripts.slow = Some(slow);
+            return;
+        }
+        self.script_job = None;
+        self.scripts.release_lock();
+        let is_exec = self.slow_exec.take().is_some();
+        if !slow.is_disconnected {
+            send_reply(self, slow.client, |cache, reply| cache.reply_error(&ABANDONED, reply));
+        } else if is_exec {
+            self.disconnect(slow.client);
+        }
+    }
+
     /// The task of the slow script's command and the cores to send it to, if it was not taken yet. Call outside a loan,
     /// and pass the results to `put_script_result`.
     pub fn take_script_task(&mut self) -> Option<(CoreSet, CoreTask)> {
@@ -128,9 +154,8 @@ impl Cache {
 
     /// Stores a core's result for the slow script, which is due once it has all.
     pub fn put_script_result(&mut self, core: CoreId, result: TaskResult) {
-        let (Some(job), Some(slow)) = (&mut self.script_job, &mut self.scripts.slow) else {
-            unreachable!("a script waits for all results")
-        };
+        // A shutdown may have abandoned the script.
+        let (Some(job), Some(slow)) = (&mut self.script_job, &mut self.scripts.slow) else { return };
         if job.put_result(core, result) {
             slow.due_us = 0;
         }
@@ -295,15 +320,21 @@ fn finish(cache: &mut Cache, slow: SlowScript) {
         return exec::finish(cache, *exec, is_disconnected);
     }
     let running = running.expect("only a transaction can be without a script");
-    let version = if is_disconnected { Version::Resp2 } else { cache.clients.get(client).version() };
-    let (mut bytes, mut splices) = (Vec::new(), Vec::new());
-    let mut reply = Reply::new(&mut bytes, &mut splices, version);
-    let start = reply.mark();
-    script::finish(cache, running, &mut reply);
-    if !is_disconnected {
-        cache.scripts.ended = Some((client, reply.take_since(start)));
+    if is_disconnected {
+        script::finish(cache, running, &mut Reply::new(&mut Vec::new(), &mut Vec::new(), Version::Resp2));
+    } else {
+        send_reply(cache, client, |cache, reply| script::finish(cache, running, reply));
     }
-    if !is_disconnected && client != ClientIndex::PROXY {
+}
+
+/// Passes the reply that `write` produces to the job of the slow script's client.
+pub(crate) fn send_reply(cache: &mut Cache, client: ClientIndex, write: impl FnOnce(&mut Cache, &mut Reply<'_>)) {
+    let (mut bytes, mut splices) = (Vec::new(), Vec::new());
+    let mut reply = Reply::new(&mut bytes, &mut splices, cache.clients.get(client).version());
+    let start = reply.mark();
+    write(cache, &mut reply);
+    cache.scripts.ended = Some((client, reply.take_since(start)));
+    if client != ClientIndex::PROXY {
         cache.effects.push(Effect::Wake(client));
     }
 }

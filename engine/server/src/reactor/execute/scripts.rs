@@ -16,7 +16,9 @@ pub const TOKEN: Token = Token { slot: u32::MAX, generation: 1 };
 /// Resumes this core's slow script, unless it is waiting for a loan.
 pub fn advance(core: &mut Core) {
     if core.stopping {
-        core.cache.scripts.kill_for_shutdown();
+        core.cache.stop_script_for_shutdown();
+        effects::apply(core);
+        release_waiters(core);
     }
     // If some cores answered before shards moved and others after, the moved shards could be missed.
     if !core.mesh.is_quiescing {

@@ -184,6 +184,12 @@ impl Saver {
         }
     }
 
+    /// Withdraws the request for the final snapshot. False if that has already started.
+    pub fn withdraw_final(&mut self) -> bool {
+        self.is_requested &= !self.is_final;
+        std::mem::take(&mut self.is_final)
+    }
+
     fn request(&mut self, cache: &Cache, loans: &mut Loans) {
         self.is_requested = true;
         loans.request_all(Purpose::Save, cache, self.is_final);
