@@ -98,11 +98,13 @@ impl Shards {
         }
     }
 
-    /// Moves the commands from the journals of borrowed cores into this core's.
+    /// Moves the commands from the journals of borrowed cores into this core's. The open group of an unfinished script
+    /// moves only while that script runs, since any other borrower would propagate it.
     pub(super) fn gather_journals(&mut self) {
-        let Shards { borrowed, observers, .. } = self;
+        let Shards { borrowed, observers, is_grouped, .. } = self;
         if let Some(journal) = &mut observers.journal {
-            let others = borrowed.iter_mut().filter_map(|lender| lender.shards.observers.journal.as_mut());
+            let lenders = borrowed.iter_mut().filter(|lender| *is_grouped || lender.shards.busy == Busy::No);
+            let others = lenders.filter_map(|lender| lender.shards.observers.journal.as_mut());
             others.for_each(|other| journal.absorb(other));
         }
     }

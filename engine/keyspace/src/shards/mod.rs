@@ -296,6 +296,12 @@ impl Shards {
         self.is_grouped = true;
     }
 
+    /// Undoes `resume_group`. The changes of the group so far stay in this core's journal.
+    pub fn suspend_group(&mut self) {
+        self.gather_journals();
+        self.is_grouped = false;
+    }
+
     /// Flags the data of this core and all borrowed ones as in use by an unfinished script, or as free. Borrowed data
     /// keeps the flag after it is returned to its owner.
     pub fn set_busy(&mut self, busy: Busy) {

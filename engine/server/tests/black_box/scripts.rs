@@ -277,3 +277,16 @@ fn shutdown_nosave_ends_a_shutdown_whose_snapshot_waits_for_a_script() {
         drop(redis::cmd("SHUTDOWN").arg("NOSAVE").exec(client));
     });
 }
+
+/// A loan that includes the shards of a slow script must not carry its writes off to another core, which would
+/// propagate them.
+#[test]
+fn commands_on_other_cores_do_not_propagate_a_half_done_script() {
+    let script = "EVAL \"#!lua flags=declared-keys\\nredis.call('set', KEYS[1], 1) while true do end\" 1 half\r\n";
+    check_stop(script, |server, _| {
+        for mut client in clients(server) {
+            repeat_until(&mut client, "MSETNX half 2 a 2 b 2 c 2 d 2 e 2 f 2", is_busy);
+        }
+        server.signal("-TERM");
+    });
+}

@@ -103,7 +103,7 @@ impl Cache {
         let has_fetched = std::mem::replace(&mut self.fetches.is_done, true);
         self.shards.resume_group(slow.group);
         let stop = advance_at_own_time(self, &mut slow, YieldPolicy::At { until_ns, has_data });
-        self.shards.hold_group(false);
+        self.shards.suspend_group();
         self.fetches.is_done = has_fetched;
         let has_passed_threshold = slow.busy == Busy::Held && is_past_threshold(self, slow.began_ns);
         if !has_data && (matches!(stop, Stop::Finished | Stop::NeedsShards) || has_passed_threshold) {
@@ -198,6 +198,7 @@ pub(crate) fn suspend(
     stop: Stop,
 ) {
     let (cores, group) = (cache.shards.held_cores(), cache.shards.group());
+    cache.shards.suspend_group();
     let mut slow = SlowScript {
         began_ns: running.as_ref().map_or_else(|| cache.timing.read(), |running| running.began_ns),
         running,
