@@ -25,12 +25,11 @@ use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
 use crate::config::{CacheSettings, Config};
 use crate::copies::HotCopies;
-use crate::dispatch::Outcome;
 use crate::dispatch::attachment::ScriptCaller;
-use crate::dispatch::exec::{self, Exec, Interruption};
+use crate::dispatch::exec;
 use crate::dispatch::room::Verdict;
 use crate::dispatch::script::slow;
-use crate::dispatch::script::slow::YieldPolicy;
+use crate::dispatch::script::slow::Suspension;
 use crate::dispatch::tracking_sync::SyncRounds;
 use crate::dispatch::{
     BlockedClients, Effect, Effects, Pause, access, admission, blocking, hotkeys, monitor, notifications, pause, role,
@@ -125,16 +124,8 @@ pub struct Cache {
     pub flights: Flights,
     /// Lua states and the slow script.
     pub scripts: Scripts,
-    /// The command of the slow script, while it waits for results from other cores.
-    pub(crate) script_job: Option<Box<super::Job>>,
-    /// While a transaction runs its commands: when its scripts must yield.
-    pub(super) exec_policy: Option<YieldPolicy>,
-    /// The script that has just yielded inside a transaction, until the transaction takes it.
-    pub(super) yielded: Option<Box<Interruption>>,
-    /// The rest of the transaction that `Scripts::slow` stands for, if any.
-    pub(super) slow_exec: Option<Box<Exec>>,
-    /// The outcome of a suspended transaction that has ended, until its client takes it.
-    pub(super) ended_exec: Option<(ClientIndex, Outcome)>,
+    /// What a slow script or a suspended transaction keeps outside `scripts`.
+    pub(super) suspension: Suspension,
     /// Snapshot state, shared by all cores.
     pub saves: SaveState,
     /// The link to a primary, shared by all cores.
@@ -224,11 +215,7 @@ impl Cache {
             predictor: None,
             flights: Flights::default(),
             scripts: Scripts::new(options.script_cache, options.routing.seed.wrapping_add(options.core.index() as u64)),
-            script_job: None,
-            exec_policy: None,
-            yielded: None,
-            slow_exec: None,
-            ended_exec: None,
+            suspension: Suspension::default(),
             saves: options.saves,
             replica_role: options.replica_role,
             primary_role: options.primary_role,

@@ -79,7 +79,7 @@ pub(crate) fn run(
     exec.keep(start, reply);
     // The operation outlasts the command. `finish` ends it.
     cache.shards.begin_operation();
-    cache.slow_exec = Some(Box::new(exec));
+    cache.suspension.exec = Some(Box::new(exec));
     slow::suspend(cache, (client, cache.clients.get(client).id()), running, stop);
     let job = Job::script();
     Ok(Outcome::Job(Box::new(if may_subscribe { job.subscribing() } else { job })))
@@ -96,7 +96,7 @@ pub(super) fn finish(cache: &mut Cache, exec: Exec, is_disconnected: bool) {
     let mut reply = Reply::new(&mut bytes, &mut splices, cache.clients.get(client).version());
     let start = reply.mark();
     match exec.conclude(start, &mut reply) {
-        Ok(outcome) => cache.ended_exec = Some((client, outcome)),
+        Ok(outcome) => cache.suspension.ended_exec = Some((client, outcome)),
         Err(error) => {
             cache.statistics.failed(Command::Exec);
             cache.reply_error(&error, &mut reply);
@@ -108,8 +108,8 @@ pub(super) fn finish(cache: &mut Cache, exec: Exec, is_disconnected: bool) {
 
 /// Called when a client disconnects. True if its suspended transaction still needs the session.
 pub(super) fn keeps_session(cache: &mut Cache, client: ClientIndex) -> bool {
-    cache.ended_exec.take_if(|(of, _)| *of == client);
-    let is_needed = cache.slow_exec.as_ref().is_some_and(|exec| exec.client == client);
+    cache.suspension.ended_exec.take_if(|(of, _)| *of == client);
+    let is_needed = cache.suspension.exec.as_ref().is_some_and(|exec| exec.client == client);
     if is_needed {
         cache.clients.detach(client);
     }
@@ -154,7 +154,7 @@ impl Exec {
         start: Mark,
         reply: &mut Reply<'_>,
     ) -> Option<Interruption> {
-        (cache.verdict, cache.exec_policy) = (self.verdict, Some(policy));
+        (cache.verdict, cache.suspension.exec_policy) = (self.verdict, Some(policy));
         let mut interruption = None;
         while interruption.is_none()
             && cache.verdict != Verdict::Refused
@@ -165,7 +165,7 @@ impl Exec {
                 Fetch::Ready => {
                     let outcome = next.with(|request| cache.execute_queued(self.client, request, reply));
                     self.note(outcome, start, reply);
-                    interruption = cache.yielded.take().map(|yielded| *yielded);
+                    interruption = cache.suspension.yielded.take().map(|yielded| *yielded);
                 }
                 Fetch::TimedOut => cache.reply_error(&fetch::TIMED_OUT, reply),
                 Fetch::Pending => {
@@ -176,7 +176,7 @@ impl Exec {
             // Each command is dropped after it runs, so its memory is available to the items that the next one writes.
             self.queued.next();
         }
-        (self.verdict, cache.exec_policy) = (std::mem::take(&mut cache.verdict), None);
+        (self.verdict, cache.suspension.exec_policy) = (std::mem::take(&mut cache.verdict), None);
         cache.clients.get_mut(self.client).set_last_command(Command::Exec);
         interruption
     }

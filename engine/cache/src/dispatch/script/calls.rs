@@ -35,9 +35,9 @@ pub(crate) fn advance(cache: &mut Cache, running: &mut Running, policy: YieldPol
             return stop;
         }
         running.step = match step {
-            Step::Call(_) if running.is_killed && cache.script_job.is_none() => running.vm.go_on(),
+            Step::Call(_) if running.is_killed && cache.suspension.script_job.is_none() => running.vm.go_on(),
             Step::Call(version) => {
-                let stop = match cache.script_job.take() {
+                let stop = match cache.suspension.script_job.take() {
                     Some(job) => continue_call(cache, running, version, job),
                     None => fetch_and_run_call(cache, running, version),
                 };
@@ -175,7 +175,7 @@ fn continue_call(cache: &mut Cache, running: &mut Running, version: Version, job
         let outcome = execute::finish_now(cache, ClientIndex::PROXY, Outcome::Job(job), &mut reply);
         finish_answer(answer, &mut splices, room_bytes);
         let Outcome::Job(job) = outcome else { return None };
-        cache.script_job = Some(job);
+        cache.suspension.script_job = Some(job);
         Some(Stop::QueriesCores)
     })
 }
@@ -227,7 +227,7 @@ fn run_command(
                     let text = "ERR This command is not allowed from scripts inside MULTI on a multi-core server";
                     cache.reply_error(&CommandError::text(text), &mut reply);
                 }
-                Outcome::Job(job) => cache.script_job = Some(job),
+                Outcome::Job(job) => cache.suspension.script_job = Some(job),
                 _ => {}
             }
         }
@@ -241,7 +241,7 @@ fn run_command(
     notifications::publish_if_many(cache);
     state.database = cache.clients.get(ClientIndex::PROXY).database();
     finish_answer(answer, splices, state.room_bytes);
-    cache.script_job.is_some().then_some(Stop::QueriesCores)
+    cache.suspension.script_job.is_some().then_some(Stop::QueriesCores)
 }
 
 /// Checks whether a script may run a command now. `is_held`: this core holds the shards of all its keys.

@@ -58,7 +58,7 @@ pub(crate) fn run(
         Some(caller) => (cache.proxied_id, caller.user, caller.tracks_reads),
         None => (session.id(), user, session.tracks_reads()),
     };
-    let policy = cache.exec_policy.unwrap_or(YieldPolicy::WhenSlow);
+    let policy = cache.suspension.exec_policy.unwrap_or(YieldPolicy::WhenSlow);
     let mut running = Running {
         vm,
         command: call.command,
@@ -70,7 +70,7 @@ pub(crate) fn run(
         program,
         is_short_of_memory,
         is_non_blocking: matches!(policy, YieldPolicy::Never),
-        is_queued: cache.exec_policy.is_some(),
+        is_queued: cache.suspension.exec_policy.is_some(),
         is_killed: false,
         has_written: false,
         began_ns: cache.timing.read(),
@@ -89,7 +89,7 @@ pub(crate) fn run(
         running.request = OwnedRequest::new(call.request);
         if running.is_queued {
             // The transaction suspends itself, and writes the script's reply later.
-            cache.yielded = Some(Box::new((stop, Some(running))));
+            cache.suspension.yielded = Some(Box::new((stop, Some(running))));
             return Ok(Outcome::Done);
         }
         slow::suspend(cache, (call.client, client_id), Some(running), stop);

@@ -18,9 +18,10 @@
 use keyspace::{Busy, CoreId, CoreSet};
 use protocol::{Reply, Version};
 
+use crate::dispatch::exec::{Exec, Interruption};
 use crate::dispatch::script::calls;
 use crate::dispatch::{
-    Cache, Caller, CoreTask, Effect, FETCH_POLL_US, Job, JobState, TaskResult, blocking, exec, script,
+    Cache, Caller, CoreTask, Effect, FETCH_POLL_US, Job, JobState, Outcome, TaskResult, blocking, exec, script,
 };
 use crate::error::CommandError;
 use crate::modes::cache_mode;
@@ -74,8 +75,23 @@ pub(crate) enum Stop {
     NeedsAllCores,
     /// Its next command waits for the SSD.
     Disk,
-    /// Its command, in `Cache::script_job`, waits for results from other cores.
+    /// Its command, in `Suspension::script_job`, waits for results from other cores.
     QueriesCores,
+}
+
+/// The state that a slow script or a suspended transaction has in addition to its `SlowScript`.
+#[derive(Default)]
+pub(in crate::dispatch) struct Suspension {
+    /// The command of the slow script, while it waits for results from other cores.
+    pub script_job: Option<Box<Job>>,
+    /// While a transaction runs its commands: when its scripts must yield.
+    pub exec_policy: Option<YieldPolicy>,
+    /// The script that has just yielded inside a transaction, until the transaction takes it.
+    pub yielded: Option<Box<Interruption>>,
+    /// The rest of the suspended transaction.
+    pub exec: Option<Box<Exec>>,
+    /// The outcome of a suspended transaction that has ended, until its client takes it.
+    pub ended_exec: Option<(ClientIndex, Outcome)>,
 }
 
 impl Cache {
@@ -136,9 +152,9 @@ impl Cache {
             self.scripts.slow = Some(slow);
             return;
         }
-        self.script_job = None;
+        self.suspension.script_job = None;
         self.scripts.release_lock();
-        let is_exec = self.slow_exec.take().is_some();
+        let is_exec = self.suspension.exec.take().is_some();
         if !slow.is_disconnected {
             send_reply(self, slow.client, |cache, reply| cache.reply_error(&ABANDONED, reply));
         } else if is_exec {
@@ -149,13 +165,13 @@ impl Cache {
     /// The task of the slow script's command and the cores to send it to, if it was not taken yet. Call outside a loan,
     /// and pass the results to `put_script_result`.
     pub fn take_script_task(&mut self) -> Option<(CoreSet, CoreTask)> {
-        self.script_job.as_mut()?.take_task()
+        self.suspension.script_job.as_mut()?.take_task()
     }
 
     /// Stores a core's result for the slow script, which is due once it has all.
     pub fn put_script_result(&mut self, core: CoreId, result: TaskResult) {
         // A shutdown may have abandoned the script.
-        let (Some(job), Some(slow)) = (&mut self.script_job, &mut self.scripts.slow) else { return };
+        let (Some(job), Some(slow)) = (&mut self.suspension.script_job, &mut self.scripts.slow) else { return };
         if job.put_result(core, result) {
             slow.due_us = 0;
         }
@@ -219,7 +235,7 @@ pub(crate) fn suspend(
 
 /// Continues a script with the wall clock set back to its first command. The monotonic clock runs on, for timeouts.
 fn advance_at_own_time(cache: &mut Cache, slow: &mut SlowScript, policy: YieldPolicy) -> Stop {
-    let time = cache.slow_exec.as_ref().map(|exec| exec.time).or_else(|| slow.running.as_ref()?.time);
+    let time = cache.suspension.exec.as_ref().map(|exec| exec.time).or_else(|| slow.running.as_ref()?.time);
     let Some(time) = time else { return advance(cache, slow, policy) };
     let now_ms = std::mem::replace(&mut cache.now.unix_ms, time.unix_ms);
     cache.shards.set_time(time.unix_ms);
@@ -233,7 +249,7 @@ fn advance_at_own_time(cache: &mut Cache, slow: &mut SlowScript, policy: YieldPo
 
 /// Continues the script, and then the rest of its transaction.
 fn advance(cache: &mut Cache, slow: &mut SlowScript, policy: YieldPolicy) -> Stop {
-    let Some(mut exec) = cache.slow_exec.take() else {
+    let Some(mut exec) = cache.suspension.exec.take() else {
         return calls::advance(
             cache,
             slow.running.as_mut().expect("only a transaction can be without a script"),
@@ -247,7 +263,7 @@ fn advance(cache: &mut Cache, slow: &mut SlowScript, policy: YieldPolicy) -> Sto
     if stop == Stop::Finished && matches!(policy, YieldPolicy::At { has_data: true, .. }) {
         (stop, slow.running) = exec.resume(cache, slow.running.take(), policy).unwrap_or((Stop::Finished, None));
     }
-    cache.slow_exec = Some(exec);
+    cache.suspension.exec = Some(exec);
     stop
 }
 
@@ -317,7 +333,7 @@ fn finish(cache: &mut Cache, slow: SlowScript) {
     if is_stalled {
         cache.scripts.script_cache.lock.set_stalled(false);
     }
-    if let Some(exec) = cache.slow_exec.take() {
+    if let Some(exec) = cache.suspension.exec.take() {
         return exec::finish(cache, *exec, is_disconnected);
     }
     let running = running.expect("only a transaction can be without a script");
