@@ -282,8 +282,14 @@ impl Checker {
         let is_barrier = self.is_in_order || note.command.is_atomic() && self.layout.is_barrier(plan.keys());
         let known = self.lanes.entry(note.lane).or_default();
         let (from, to) = known.window(note.since, history, &plan, is_barrier);
-        let place = place(history, known, &plan, (from, to), rules);
-        let Some(place) = place else { return Err(blame(history, note, (known, &plan), (from, to))) };
+        // A transaction that waits for the SSD keeps the time of its start.
+        let may_suspend = self.layout.has_ssd() && matches!(note.command, Command::Ran(..));
+        let starts = [from].into_iter().chain(history.turns(from, to)).filter(|_| may_suspend);
+        let frozen = starts.map(|at| Rules { frozen_ms: Some(history.time_ms(at)), ..rules });
+        let placed = |rules| Some((place(history, known, &plan, (from, to), rules)?, rules));
+        let Some((place, rules)) = [rules].into_iter().chain(frozen).find_map(placed) else {
+            return Err(blame(history, note, (known, &plan), (from, to)));
+        };
         trace::line(|| format!("link {} {} ran at {}", note.lane, shown_command(&note.command), place.at));
         if place.group.is_some() && plan.may_do_nothing() {
             let mut before = moments(history, plan.keys(), from, place.at - 1).into_iter();
@@ -480,7 +486,7 @@ fn check_walk(history: &History, walk: &Walk) -> Result<(), String> {
 
 /// `rules` with the clock set to its value at moment `at`.
 fn at_time(history: &History, at: Moment, rules: Rules) -> Rules {
-    Rules { now_ms: history.time_ms(at), ..rules }
+    Rules { now_ms: rules.frozen_ms.unwrap_or_else(|| history.time_ms(at)), ..rules }
 }
 
 /// True if an operation with this reply turns `before` into `after`.

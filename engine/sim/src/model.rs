@@ -87,12 +87,14 @@ pub struct Rules {
     pub refuses: bool,
     /// A long reply may be rejected by the output buffer limit.
     pub limits_replies: bool,
+    /// The time that the command sees at every moment, if it is a transaction that was suspended.
+    pub frozen_ms: Option<u64>,
 }
 
 impl Rules {
     /// Nothing is ever refused or missed.
     pub fn strict(now_ms: u64) -> Rules {
-        Rules { now_ms, now_us: 0, forgets: false, refuses: false, limits_replies: false }
+        Rules { now_ms, now_us: 0, forgets: false, refuses: false, limits_replies: false, frozen_ms: None }
     }
 }
 
@@ -392,7 +394,8 @@ fn ttl(state: &State, unit: impl Fn(i64) -> i64, now_ms: u64) -> Expect {
 mod tests {
     use super::*;
 
-    const CALM: Rules = Rules { now_ms: 1_000, now_us: 0, forgets: false, refuses: false, limits_replies: false };
+    const CALM: Rules =
+        Rules { now_ms: 1_000, now_us: 0, forgets: false, refuses: false, limits_replies: false, frozen_ms: None };
 
     fn present(value: &'static str, expires_at_ms: Option<u64>) -> State {
         State::Present { value: Value::Text(Bytes::from_static(value.as_bytes())), expires_at_ms }

@@ -385,6 +385,7 @@ impl Simulation {
             forgets: self.layout.world == World::BadSsd,
             refuses: self.terms.refuses(),
             limits_replies: self.terms.unsent_hard_bytes.is_some(),
+            frozen_ms: None,
         }
     }
 
