@@ -1,6 +1,8 @@
 //! Checks multi-key commands whose keys are executed one by one, on their cores. `order` checks that they are atomic.
 
-use super::parts::{self, Plan};
+use std::collections::BTreeSet;
+
+use super::parts::Plan;
 use super::{Known, Note, blame, moments, place};
 use crate::command::{Command, Key, KeyOp};
 use crate::history::{History, Moment};
@@ -27,13 +29,18 @@ impl Note {
                 }
             }
             (Command::Mset(pairs), reply @ (Some(Reply::Simple(_)) | None)) if splits_mset => {
-                let whole = parts::plan(&self.command, reply.as_ref(), rules, |_| false)?;
-                if place(history, known, &whole, known.window(self.since, history, &whole, false), rules).is_some() {
-                    return Ok(false);
-                }
-                for plan in pairs.chunks(1).map(Plan::of_pair) {
-                    if !self.is_settled(history, known, &plan, rules) {
-                        return Err(blame(history, self, (known, &plan), (self.since, history.now())));
+                for key in pairs.iter().map(|(key, _)| key).collect::<BTreeSet<_>>() {
+                    // The pairs of a repeated key are one group, unless the command was split.
+                    let pairs = Vec::from_iter(pairs.iter().filter(|pair| pair.0 == *key).cloned());
+                    let mut settle = |pairs: &[_]| self.is_settled(history, known, &Plan::of_pairs(pairs), rules);
+                    // A command without a reply may have been refused.
+                    if !settle(&pairs) && !pairs.chunks(1).all(settle) && (reply.is_some() || !rules.refuses) {
+                        return Err(blame(
+                            history,
+                            self,
+                            (known, &Plan::of_pairs(&pairs)),
+                            (self.since, history.now()),
+                        ));
                     }
                 }
             }

@@ -257,10 +257,10 @@ impl Plan {
         plan
     }
 
-    /// A plan for one pair of an MSET.
-    pub fn of_pair(pair: &[(Key, Bytes)]) -> Plan {
+    /// A plan for the pairs of an MSET that have one key.
+    pub fn of_pairs(pairs: &[(Key, Bytes)]) -> Plan {
         let mut plan = Plan { is_part: true, ..Plan::default() };
-        plan.add_pairs(pair, SetIf::Always, &Answer::Is(ok()));
+        plan.add_pairs(pairs, SetIf::Always, &Answer::Is(ok()));
         plan
     }
 
