@@ -268,13 +268,12 @@ impl Simulation {
         choose_commands(&mut terms, seed, plant, feature_rng);
         trace::line(|| format!("{layout:?}\n{terms:?}\n{fault_rates:?}"));
         let ssds = layout.ssds(feature_rng);
-        let time = started_clock();
+        let (time, change_log) = (started_clock(), ChangeLog::new(layout.cores, layout.has_ssd()));
         let routing = Routing { seed: rng.random(), map: layout.map };
-        let change_log = ChangeLog::new(layout.cores, layout.has_ssd());
         let (loads, loan_table) = (Loads::new(layout.cores), LoanTable::default());
         let handles: Vec<RingHandle> = (0..layout.cores as i32).map(RingHandle).collect();
         let (script_cache, copies) = (ScriptCache::default(), Copies::new(layout.cores, terms.has_saves));
-        let (envelope_commands_max, budget) = (pick(feature_rng, &[1, 3, 512]), MemoryBudget::new(layout.cores));
+        let (commands_max, budget) = (pick(feature_rng, &[1, 3, 512]), MemoryBudget::new(layout.cores));
         let cores = ports(layout, feature_rng).into_iter().enumerate().map(|(number, port)| {
             let core = CoreId(number as u16);
             let options = CacheOptions {
@@ -295,8 +294,7 @@ impl Simulation {
             cache.shards.observers.set_recorder(change_log.recorder(core, plant));
             ssds.equip(&mut cache);
             let mut links = Mesh::new(port, handles.clone(), loads.clone(), loan_table.clone());
-            links.envelope_commands_max = envelope_commands_max;
-            links.on_time_change = Some(change_log.time_recorder());
+            (links.envelope_commands_max, links.on_time_change) = (commands_max, Some(change_log.time_recorder()));
             let mut node = Core::new(cache, terms.connection_limits(), links);
             node.disk = ssds.disk();
             copies.equip(&mut node);

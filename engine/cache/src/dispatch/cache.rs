@@ -168,22 +168,27 @@ pub struct Cache {
     pub(crate) scratch: Vec<u8>,
 }
 
+impl CacheOptions {
+    fn shards(&self, settings: &CacheSettings) -> io::Result<Shards> {
+        assert!(self.memory_budget.core_count() == self.core_count, "each core has a share of the budget");
+        let memory = MemoryOptions {
+            limit_bytes: settings.memory_limit(self.host_memory_bytes),
+            budget: self.memory_budget.clone(),
+            core: self.core.index(),
+            policy: settings.maxmemory_policy,
+            ..MemoryOptions::default()
+        };
+        Shards::new(self.shard_count, [self.core.index(), self.core_count], self.routing, memory)
+    }
+}
+
 impl Cache {
     /// Creates an empty cache. Fails if the operating system refuses the memory.
     pub fn new(options: CacheOptions) -> io::Result<Cache> {
         let settings = options.config.cache_settings();
-        let place = [options.core.index(), options.core_count];
-        assert!(options.memory_budget.core_count() == options.core_count, "each core has a share of the budget");
-        let memory = MemoryOptions {
-            limit_bytes: settings.memory_limit(options.host_memory_bytes),
-            budget: options.memory_budget,
-            core: options.core.index(),
-            policy: settings.maxmemory_policy,
-            ..MemoryOptions::default()
-        };
         let acl = CoreAcl::new(options.config.acl(), options.core);
         let mut cache = Cache {
-            shards: Lendable::new(Shards::new(options.shard_count, place, options.routing, memory)?),
+            shards: Lendable::new(options.shards(&settings)?),
             clients: Clients::new(options.core, options.core_count, Arc::clone(&acl.node)),
             acl,
             statistics: Statistics::default(),

@@ -59,8 +59,8 @@ impl Cache {
         Ok(self.shards.admit(bytes, &[])?)
     }
 
-    /// True if strings can be stored under these keys on any cores, without a further check. Near the limit it is false,
-    /// and the command is checked under a loan instead.
+    /// True if strings can be stored under these keys on any cores, without a further check. Near the limit it is
+    /// false, and the command is checked under a loan instead.
     pub(crate) fn admit_parts(&mut self, pairs: &[[Arg<'_>; 2]]) -> bool {
         let (mut bytes, value_bytes_max) = (0, self.value_bytes_max());
         for [key, value] in pairs.iter().map(|pair| pair.map(|arg| arg.bytes().len())) {

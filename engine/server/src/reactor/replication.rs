@@ -7,8 +7,8 @@
 //!               the primary sends a full sync -> loan of all shards -> all data is deleted at once
 //! ```
 //!
-//! Invariant: events that concern the same key reach the replication thread in the order in which they happened, because
-//! a core flushes its journal before it lends or returns shards. The thread orders the others by their positions.
+//! Invariant: events that concern the same key reach the replication thread in the order in which they happened,
+//! because a core flushes its journal before it lends or returns shards. The thread orders the others by position.
 //!
 //! Absent on purpose: the replication protocol, the backlog and the files. Background threads own them.
 

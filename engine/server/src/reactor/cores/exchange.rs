@@ -230,9 +230,7 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     let mut list = storage.lend();
     list.extend(args.iter());
     let mut args_from = 0;
-    // Each core may have such an envelope on its way.
-    let (reply_bytes_max, scarce_bytes) =
-        (core.reply_bytes_max(), core.buffers.room.spare_bytes / core.mesh.core_count());
+    let (reply_bytes_max, scarce_bytes) = reply_limits(core, is_round);
     for batch in entries.chunks(BATCH_MAX) {
         let cache = &mut *core.cache;
         batch.iter().for_each(|entry| cache.prefetch_slot(&entry.prepared));
@@ -270,13 +268,8 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
                 let repeated = repeated.map(|target| Waiter::new(from, target, &entry.prepared, request));
                 wait(core, outcome, std::iter::once(first).chain(repeated), attachment, &mut cold);
             } else if entry.prepared.wants_copy() | (entry.repeat_count > 0) {
-                after_hot_read(
-                    cache,
-                    entry,
-                    request,
-                    &replies.bytes[ends.last().map_or(0, |end| end.bytes as usize)..],
-                    grants,
-                );
+                let start = ends.last().map_or(0, |end| end.bytes as usize);
+                after_hot_read(cache, entry, request, &replies.bytes[start..], grants);
             }
             ends.push(ReplyEnd::of(replies));
         }
@@ -292,6 +285,15 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     }
     storage.reclaim(list);
     core.envelope_args = storage;
+}
+
+/// The largest reply, and the size of an envelope's replies beyond which large ones are refused. A round has no limits,
+/// since an error would stop the replica.
+#[inline]
+fn reply_limits(core: &Core, is_round: bool) -> (usize, usize) {
+    // Each core may have such an envelope on its way.
+    let scarce_bytes = core.buffers.room.spare_bytes / core.mesh.core_count();
+    if is_round { (usize::MAX, usize::MAX) } else { (core.reply_bytes_max(), scarce_bytes) }
 }
 
 /// The position of a request, and whether it is a part. Any command of a round may be a part of a transaction.

@@ -1,4 +1,4 @@
-//! Tracks how far the primary's commands have been applied, by matching the first core's replies against the commands sent.
+//! Tracks how far the primary's commands have been applied, by matching replies against the requests sent.
 //!
 //! ```text
 //!   commands --Outbox--> first core --replies--> Progress: the offset after the last applied command
