@@ -11,6 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh::TicketCell;
 
+/// Complete batches behind an incomplete one are dropped once there are this many.
+const SWEEP_COUNT_MIN: usize = 64;
+
 /// No batch of a core that is incomplete has a lower ticket than this. Only that core writes it.
 #[derive(Debug)]
 #[repr(align(128))]
@@ -40,6 +43,8 @@ impl Floor {
 pub struct Batches {
     /// Each with its ticket, oldest first. A batch is complete once no envelope refers to its cell.
     sent: VecDeque<(Arc<TicketCell>, u64)>,
+    /// How many of them were incomplete at the last sweep.
+    swept_count: usize,
     spare_cells: Vec<Arc<TicketCell>>,
     /// A ticket, and the memory of the admitted parts that have run once the batches up to it are complete.
     admitted: (u64, u64),
@@ -75,7 +80,17 @@ impl Batches {
             *cell = TicketCell::default();
             self.spare_cells.extend(self.sent.pop_front().map(|(cell, _)| cell));
         }
+        if self.sent.len() >= SWEEP_COUNT_MIN + 2 * self.swept_count {
+            self.sweep();
+        }
         self.floor.set(self.sent.front().map_or(u64::MAX, |(_, ticket)| *ticket));
+    }
+
+    /// Drops the complete batches behind one that waits for a stalled core.
+    #[cold]
+    fn sweep(&mut self) {
+        self.sent.retain_mut(|(cell, _)| Arc::get_mut(cell).is_none());
+        self.swept_count = self.sent.len();
     }
 
     /// Lowers `bytes`, the memory of the admitted parts, by what has run. No batch may be open.
@@ -91,5 +106,25 @@ impl Batches {
     pub(super) fn shrink(&mut self) {
         self.spare_cells.truncate(mesh::REQUESTS_MAX);
         self.sent.shrink_to(mesh::REQUESTS_MAX);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_batch_holds_the_floor_but_not_the_later_batches() {
+        let (mut batches, mut stalled) = (Batches::default(), None);
+        for ticket in 5..1000 {
+            let cell = batches.begin(ticket - 1);
+            stalled.get_or_insert_with(|| Arc::clone(&cell));
+            batches.add(cell, ticket);
+            batches.retire();
+            assert!(batches.floor.get() == 5 && batches.sent.len() < 2 * SWEEP_COUNT_MIN);
+        }
+        drop(stalled);
+        batches.retire();
+        assert_eq!(batches.floor.get(), u64::MAX);
     }
 }

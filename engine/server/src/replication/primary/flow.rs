@@ -65,7 +65,7 @@ impl Propagator {
         let room_bytes = self.stream.backlog.failure().map(|_| self.backlog_bytes_max());
         let limits = LagLimits { memory_bytes: self.flow.memory_bytes, output: self.flow.output_limits, room_bytes };
         // Chunks pile up in the merge while a core with incomplete batches is stalled.
-        let (mut is_full, mut dropped) = (self.merge.held_bytes() > self.queue.barrier.queued_bytes_max(), Vec::new());
+        let (mut is_full, mut dropped) = (self.merge.held_bytes() > self.queue.merged_bytes_max(), Vec::new());
         for replica in self.replicas.iter_mut().filter(|replica| replica.needs_stream()) {
             if matches!(replica.stage, Stage::Syncing(_)) {
                 replica.lag.note_snapshot(snapshot_bytes, now_us);

@@ -89,6 +89,11 @@ impl EventQueue {
         }
     }
 
+    /// The memory of the chunks that may wait in the merge. Those in reused buffers can be large without being full.
+    pub fn merged_bytes_max(&self) -> usize {
+        self.barrier.queued_bytes_max() + self.spares.len() * POOL_BYTES_MAX
+    }
+
     /// The memory of the queued chunks and of the buffers for later ones, in bytes.
     pub fn held_bytes(&self) -> usize {
         self.barrier.queued_bytes() + self.spares.iter().map(|(_, bytes)| bytes.load(Ordering::Relaxed)).sum::<usize>()
