@@ -134,7 +134,8 @@ fn a_cluster_works_with_the_default_user_off() {
     let new = Member::start_with(&JOINS_AS_ADMIN);
     let id = new.id();
     assert_eq!(new.ask(&format!("CLUSTER MEET 127.0.0.1 {}", members[1].server.port)), "ok");
-    wait_until("the new node has the users", || new.ask("PING").contains("NOAUTH"));
+    // The node closes the connections of the default user when it gets the users.
+    new.wait_for_reply("PING", |reply| reply.contains("NOAUTH"));
     wait_for_reply(&mut admin, "SET k2 migrated", |reply| reply == "ok");
     wait_for_reply(&mut admin, &format!("PINION MOVE-SLOTS {id} 449 449"), |reply| reply == "ok");
     wait_for_reply(&mut log_in(&new.server, ADMIN), "GET k2", |reply| reply.contains("migrated"));
