@@ -3,7 +3,7 @@
 //! Forwarded requests stay in order by themselves, because their batches have tickets. That is not enough for a request
 //! that cannot be forwarded, for a script that may access any key, or for a request that may notify other clients.
 
-use keyspace::{Busy, CoreId, CoreSet, Shards};
+use keyspace::{CoreId, CoreSet, Shards};
 use protocol::Request;
 
 use crate::dispatch::{Cache, Context, Lookup, Prepared, routing, script};
@@ -28,12 +28,6 @@ impl Cache {
     pub fn set_time(&mut self, unix_ms: u64) {
         self.now.unix_ms = unix_ms;
         self.shards.set_time(unix_ms);
-    }
-
-    /// True while a slow script has this core's shards.
-    #[inline]
-    pub fn is_behind_script(&self) -> bool {
-        self.shards.busy() != Busy::No
     }
 
     /// Takes this core's shards for a borrower.

@@ -56,6 +56,7 @@ impl Cache {
     }
 
     /// True if a slow script has marked the shards on this core as busy.
+    #[inline]
     pub fn has_busy_data(&self) -> bool {
         self.shards.busy() != Busy::No
     }

@@ -239,7 +239,7 @@ impl Core {
     /// since they take effect at their own positions.
     #[inline]
     pub(super) fn reach(&mut self, position: SerialPosition, is_part: bool) {
-        if !self.cache.is_behind_script() & !self.has_script_backlog {
+        if !self.cache.has_busy_data() & !self.has_script_backlog {
             self.cache.shards.begin_record(position, is_part);
         }
     }

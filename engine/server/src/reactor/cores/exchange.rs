@@ -315,7 +315,7 @@ fn begin_record(core: &mut Core, entry: &Entry, is_round: bool) {
 fn waiter_for(core: &Core, from: CoreId, entry: &Entry, request: Request<'_>, is_round: bool) -> (Waiter, bool) {
     let mut waiter = Waiter::new(from, entry.target, &entry.prepared, request);
     let (position, is_part) = position_of(core, entry, is_round);
-    let is_behind = core.cache.is_behind_script() || core.has_script_backlog;
+    let is_behind = core.cache.has_busy_data() || core.has_script_backlog;
     waiter.position = if is_behind { position } else { SerialPosition::default() };
     (waiter, is_behind && is_part && core.cache.shards.observers.is_journaled())
 }

@@ -23,7 +23,7 @@ pub fn after_read(core: &mut Core, arrival: FinishedRead) {
     // The requests of a slow script's own client wait for it, even while those of others get -BUSY.
     let mut skipped = VecDeque::new();
     while let Some(mut waiter) = queue.pop_front() {
-        if !core.cache.is_behind_script() {
+        if !core.cache.has_busy_data() {
             core.cache.shards.begin_record(waiter.position, waiter.batch.is_some());
         }
         let mut encoded = Encoded::default();
