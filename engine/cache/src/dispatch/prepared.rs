@@ -21,7 +21,7 @@ pub struct Prepared {
     pub(crate) is_barrier: bool,
     /// The command is timed individually.
     pub(crate) is_timed: bool,
-    /// The request has a key, and this core owns it.
+    /// The request has a key, and this core owns it and should prefetch it.
     pub(crate) is_home: bool,
     /// The key's value is always stored outside of its record.
     pub(crate) has_object: bool,
@@ -102,11 +102,12 @@ impl Prepared {
         matches!(self.lookup, Lookup::Command(command) if session.flags_of(command) & flag::QUIESCE != 0)
     }
 
-    /// The request as the core that owns its key should see it.
+    /// The request as the core that owns its key should see it. If that is this core, its batch has already
+    /// prefetched the key, unless the request is a part.
     #[inline]
     #[must_use]
     pub fn for_owner(&self) -> Prepared {
-        Prepared { is_home: self.has_key, ..*self }
+        Prepared { is_home: self.has_key & (self.is_part | !self.is_home), ..*self }
     }
 
     /// True if the client's later requests must wait until this one has run, because it may take several ticks or they

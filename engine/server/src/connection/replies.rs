@@ -286,7 +286,7 @@ impl<J> Replies<J> {
     /// Inserts a message before slot `at`. This renumbers the later slots, which is safe: no request starts after a
     /// job, so no reply is on its way to them.
     fn insert(&mut self, at: usize, message: &Bytes) {
-        self.slots.extend(self.reorder.close().map(Slot::Ready));
+        self.close_tail();
         let part = self.reorder.put(message, std::iter::empty());
         self.slots.insert(at, Slot::Ready(part));
     }
@@ -298,6 +298,7 @@ impl<J> Replies<J> {
     }
 
     /// Reserves a slot for a reply that arrives later.
+    #[inline]
     pub fn reserve(&mut self, is_silent: bool) -> SlotNumber {
         self.pending += 1;
         self.push(Slot::Pending { is_silent, array_distance: 0 })
@@ -324,7 +325,7 @@ impl<J> Replies<J> {
 
     /// Ends the open array.
     pub fn end_array(&mut self, array: SlotNumber) {
-        self.slots.extend(self.reorder.close().map(Slot::Ready));
+        self.close_tail();
         let (index, count) = (array.0.wrapping_sub(self.front.0) as usize, self.slots.len());
         if let Some(Slot::Array(array)) = self.slots.get_mut(index) {
             array.slot_count = Some(count - index - 1);
@@ -340,7 +341,7 @@ impl<J> Replies<J> {
             let header = format!("*{}\r\n", array.length);
             return self.complete(index, header.as_bytes(), std::iter::empty());
         };
-        self.slots.extend(self.reorder.close().map(Slot::Ready));
+        self.close_tail();
         for element in index + 1..=index + slot_count {
             if let Slot::Ready(part) = self.slots[element] {
                 self.reorder.take(part, &mut Encoded::default());
@@ -383,9 +384,17 @@ impl<J> Replies<J> {
         }
     }
 
+    /// Gives the replies after the last slot a slot of their own.
     #[inline]
+    fn close_tail(&mut self) {
+        if let Some(open) = self.reorder.close() {
+            self.slots.push_back(Slot::Ready(open));
+        }
+    }
+
+    #[inline(always)]
     fn push(&mut self, slot: Slot<J>) -> SlotNumber {
-        self.slots.extend(self.reorder.close().map(Slot::Ready));
+        self.close_tail();
         self.slots.push_back(slot);
         SlotNumber(self.front.0.wrapping_add(self.slots.len() as u32 - 1))
     }
@@ -446,9 +455,7 @@ impl<J> Replies<J> {
             self.release();
             return true;
         }
-        if let Some(open) = self.reorder.close() {
-            self.slots.push_back(Slot::Ready(open));
-        }
+        self.close_tail();
         self.slots[index] = Slot::Ready(self.reorder.put(bytes, splices));
         false
     }
@@ -496,7 +503,7 @@ impl<J> Replies<J> {
     /// Removes everything after the front job, so that the per-key parts of the job's request can reserve their slots
     /// first. `requeue` puts it back.
     pub fn take_queued(&mut self) -> Queued<J> {
-        self.slots.extend(self.reorder.close().map(Slot::Ready));
+        self.close_tail();
         self.jobs = 1;
         let taken = self.slots.drain(1..).map(|slot| {
             let mut encoded = Encoded::default();

@@ -384,7 +384,7 @@ impl Core {
 
     /// Reserves a position in a connection's reply order, for a request that completes later. `to` is the core to which
     /// it is forwarded as a whole, if any.
-    #[inline]
+    #[inline(always)]
     pub fn reserve_reply(&mut self, index: u32, to: Option<CoreId>, is_silent: bool) -> Option<ReplyTarget> {
         let connection = self.connections.at(index)?;
         let client = connection.client?;
@@ -395,15 +395,15 @@ impl Core {
     }
 
     /// Sends a request whose reply has been reserved to the core that owns its keys.
-    #[inline]
+    #[inline(always)]
     pub fn forward(&mut self, to: CoreId, target: ReplyTarget, prepared: Prepared, args: &[Arg<'_>]) {
-        let has_room = self.mesh.forward(&self.cache, to, target, prepared, args);
-        if let Some(connection) = self.connections.at(target.token.slot) {
-            connection.in_flight.add_key(prepared.only_key_hash());
-            connection.in_flight.is_congested |= !has_room;
-            if self.cache.is_strictly_ordered() {
-                connection.in_flight.round = self.mesh.round();
-            }
+        let Some(connection) = self.connections.at(target.token.slot) else { return };
+        let is_alone = connection.replies.pending_count() == 1 && !prepared.is_part();
+        let has_room = self.mesh.forward(&self.cache, to, (target, is_alone), prepared, args);
+        connection.in_flight.add_key(prepared.only_key_hash());
+        connection.in_flight.is_congested |= !has_room;
+        if self.cache.is_strictly_ordered() {
+            connection.in_flight.round = self.mesh.round();
         }
     }
 

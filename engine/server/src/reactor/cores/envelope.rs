@@ -131,7 +131,7 @@ pub struct Envelope {
 
 impl Envelope {
     /// Adds a request, copying its small arguments and sharing its large ones.
-    #[inline]
+    #[inline(always)]
     pub fn push<'a>(
         &mut self,
         target: ReplyTarget,

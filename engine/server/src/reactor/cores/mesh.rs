@@ -317,18 +317,19 @@ impl Mesh {
     }
 
     /// Adds a request to the open batch, for `core`, which may be this one. Returns false if that core is congested.
+    /// `is_alone`: it is a whole command, and its connection has nothing else in flight.
     #[inline]
     pub fn forward(
         &mut self,
         cache: &Cache,
         core: CoreId,
-        target: ReplyTarget,
+        (target, is_alone): (ReplyTarget, bool),
         prepared: Prepared,
         args: &[Arg<'_>],
     ) -> bool {
         let commands_max = self.envelope_commands_max.min(self.commands_per_slice);
         let read_hash = prepared.plain_read_hash();
-        let earlier = read_hash.and_then(|hash| self.recent_reads.find(hash));
+        let earlier = read_hash.and_then(|hash| self.recent_reads.find(hash, is_alone));
         self.step += u32::from(!prepared.is_part());
         let step = self.step;
         let envelope = self.open_envelope(core);
@@ -338,7 +339,7 @@ impl Mesh {
             let is_full = envelope.is_full(commands_max);
             match read_hash {
                 Some(hash) => self.recent_reads.add(hash, index),
-                None => self.recent_reads.forget(prepared.only_key_hash()),
+                None => self.recent_reads.note_write(prepared.only_key_hash()),
             }
             if is_full {
                 self.close_full(core);
@@ -381,7 +382,7 @@ impl Mesh {
         let mut envelope = self.open[core.index()].take().expect("the core has an open envelope");
         self.open_cores = self.open_cores.without(core);
         envelope.was_full = true;
-        self.recent_reads.forget(None);
+        self.recent_reads.clear();
         self.full_counts[core.index()] += 1;
         self.full.push((core, envelope));
     }
@@ -426,7 +427,7 @@ impl Mesh {
     }
 
     fn send_batch(&mut self) {
-        self.recent_reads.forget(None);
+        self.recent_reads.clear();
         self.step = 0;
         let cell = self.batches.begin(self.last_ticket.max(self.reached));
         let mut full = std::mem::take(&mut self.full);

@@ -1,7 +1,7 @@
 //! Finds the reads that repeat one in the same envelope, so that the owner of a hot key runs it once.
 //!
-//! Invariant: a read repeats another only if no request between them in the open batch may write its key. The batch is
-//! atomic, so both would see the same value.
+//! Invariant: a read repeats another only if it could have run right after it. The batch is atomic, so that holds if no
+//! request between them may write the key, or if the read is its connection's first request in the batch.
 
 /// Keys share this many entries.
 const ENTRY_COUNT: usize = 256;
@@ -13,6 +13,8 @@ struct Entry {
     generation: u64,
     /// The read's index in its envelope.
     index: u32,
+    /// A later request may write the key.
+    is_outdated: bool,
 }
 
 /// The last read of each key in the open envelopes.
@@ -28,25 +30,33 @@ impl Default for RecentReads {
 }
 
 impl RecentReads {
-    /// The index of the last read of a key with this hash.
+    /// The index of the last read of a key with this hash. With `may_precede_writes`, also if a write has followed it.
     #[inline]
-    pub fn find(&self, hash: u64) -> Option<usize> {
+    pub fn find(&self, hash: u64, may_precede_writes: bool) -> Option<usize> {
         let entry = &self.entries[hash as usize % ENTRY_COUNT];
-        (entry.hash == hash && entry.generation == self.generation).then_some(entry.index as usize)
+        let is_usable = entry.hash == hash && entry.generation == self.generation;
+        (is_usable && (may_precede_writes || !entry.is_outdated)).then_some(entry.index as usize)
     }
 
     /// Records a read.
     #[inline]
     pub fn add(&mut self, hash: u64, index: usize) {
-        self.entries[hash as usize % ENTRY_COUNT] = Entry { hash, generation: self.generation, index: index as u32 };
+        self.entries[hash as usize % ENTRY_COUNT] =
+            Entry { hash, generation: self.generation, index: index as u32, is_outdated: false };
     }
 
-    /// Forgets the reads of the key with this hash, or with `None`, all reads.
+    /// Records a request that may write the key with this hash, or with `None`, any key.
     #[inline]
-    pub fn forget(&mut self, hash: Option<u64>) {
+    pub fn note_write(&mut self, hash: Option<u64>) {
         match hash {
-            Some(hash) => self.entries[hash as usize % ENTRY_COUNT].generation = 0,
-            None => self.generation += 1,
+            Some(hash) => self.entries[hash as usize % ENTRY_COUNT].is_outdated = true,
+            None => self.clear(),
         }
+    }
+
+    /// Forgets all reads.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.generation += 1;
     }
 }
