@@ -15,9 +15,10 @@ pub const HTTP_CONNECTIONS_MAX: u32 = 48;
 /// Connections to the admin port that are admitted even if `maxclients` has been reached.
 pub const ADMIN_RESERVED: usize = 16;
 
-/// A core's ring or epoll instance and its auxiliary descriptors, and the socket pair for its part of a primary's
-/// stream.
-const PER_CORE: u32 = 4 + 2;
+/// A core's ring or epoll instance and its auxiliary descriptors.
+const PER_CORE: u32 = 4;
+/// The socket pair that passes a primary's stream to the first core.
+const PRIMARY_STREAM: u32 = 2;
 /// A shard's data file on the SSD. Its index file is closed once it is mapped.
 const PER_SHARD: u32 = 1;
 /// The event loop of the TLS handshake thread, and the socket pair with which it wakes a core.
@@ -44,6 +45,7 @@ impl Settings {
         let backups = if self.backup_url.is_some() { BACKUPS } else { 0 };
         (listeners + admin) as u32
             + backups
+            + PRIMARY_STREAM
             + self.direct_listener_count()
             + self.core_count() as u32 * PER_CORE
             + ssd
