@@ -108,7 +108,8 @@ impl Commands<'_> {
     }
 }
 
-/// The most bytes of an unfinished group that the journal holds back. A larger group reaches replicas in parts.
+/// The most bytes of an unfinished group that the journal holds back. It drops a larger group, and is broken once that
+/// ends, so that replicas and the AOF get its effects in one snapshot.
 const OPEN_BYTES_MAX: usize = 64 << 20;
 /// The number of a group that belongs to no client command.
 const OWN_GROUP: u64 = u64::MAX;
@@ -123,6 +124,8 @@ pub(crate) struct Journal {
     group_at: usize,
     /// The number of commands in `group` so far.
     group_len: usize,
+    /// Commands of `group` have been dropped.
+    is_group_dropped: bool,
     /// Whether the next commands belong to `group`.
     is_of_group: bool,
     /// The database that is selected at `group_at`.
@@ -233,7 +236,18 @@ impl Journal {
         first.iter().chain(more).for_each(|arg| write_arg(&mut self.deferred, arg));
     }
 
+    /// Drops the commands that the last group has so far.
+    #[cold]
+    fn drop_group(&mut self) {
+        self.chunk.bytes.truncate(self.group_at);
+        (self.chunk.database_after, self.group_len, self.is_group_dropped) = (self.database_before, 0, true);
+    }
+
     fn end_group(&mut self) {
+        if self.is_group_dropped {
+            self.drop_group();
+            (self.is_group_dropped, self.is_broken) = (false, true);
+        }
         if self.group != 0 && self.group_len > 1 {
             let multi = request(&[b"MULTI"]);
             self.chunk.bytes.splice(self.group_at..self.group_at, multi);
@@ -288,13 +302,17 @@ impl Journal {
     }
 
     /// Takes the commands written since the last call, if any, and continues in the buffer `spare`. `is_open` means
-    /// that the last group may get more commands; it then stays in the journal unless it exceeds `OPEN_BYTES_MAX`.
+    /// that the last group may get more commands; it then stays in the journal.
     /// Commands that are in no record yet form the record `last`, if there is one.
     pub fn take(&mut self, mut spare: Vec<u8>, is_open: bool, last: Option<(SerialPosition, bool)>) -> Option<Chunk> {
         if self.is_empty() {
             return None;
         }
-        let is_open = is_open && self.group != 0 && self.chunk.bytes.len() - self.group_at <= OPEN_BYTES_MAX;
+        let is_open = is_open && self.group != 0;
+        if is_open && (self.is_group_dropped || self.chunk.bytes.len() - self.group_at > OPEN_BYTES_MAX) {
+            self.drop_group();
+            self.chunk.bytes.shrink_to_fit();
+        }
         last.into_iter().for_each(|(position, is_part)| self.end_record(position, is_part, is_open));
         if is_open {
             spare.extend_from_slice(&self.chunk.bytes[self.group_at..]);
@@ -326,7 +344,7 @@ impl Journal {
     /// True if there is nothing to take.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.chunk.bytes.is_empty() && self.deferred.is_empty() && !self.is_broken
+        self.chunk.bytes.is_empty() && self.deferred.is_empty() && !self.is_broken && !self.is_group_dropped
     }
 }
 
@@ -428,6 +446,24 @@ mod tests {
         journal.push(&[b"d"]);
         let chunk = journal.take(Vec::new(), false, None).expect("the second group is complete");
         assert_eq!((text(&chunk).as_str(), chunk.database), ("MULTI SELECT 3 b c SELECT 0 d EXEC", 0));
+    }
+
+    #[test]
+    fn a_group_that_is_too_large_to_hold_is_never_taken_in_parts() {
+        let mut journal = Journal::default();
+        for (group, arg) in [(1, &b"a"[..]), (2, &vec![b'b'; OPEN_BYTES_MAX])] {
+            journal.begin(0, group);
+            journal.push(&[arg]);
+        }
+        let chunk = journal.take(Vec::new(), true, None).expect("the first group is complete");
+        assert_eq!((text(&chunk).as_str(), chunk.is_broken, journal.pending_bytes()), ("a", false, 0));
+        journal.begin(0, 2);
+        journal.push(&[b"c"]);
+        assert_eq!(journal.take(Vec::new(), true, None), None);
+        journal.begin(0, 2);
+        journal.push(&[b"d"]);
+        let chunk = journal.take(Vec::new(), false, None).expect("the second group has ended");
+        assert!(chunk.is_broken && chunk.bytes.is_empty() && journal.is_empty());
     }
 
     /// Each step begins a command in one of two journals, perhaps without writing it, and is followed by

@@ -20,6 +20,8 @@ pub struct AofWriter {
     log: Option<AofLog>,
     /// The next snapshot will become the new base file.
     wants_rewrite: bool,
+    /// The file lacks a change until the next rewrite ends. With `appendfsync always`, replies wait for that.
+    has_gap: bool,
     backoff: Backoff,
     /// No automatic open or rewrite starts before this time, in monotonic microseconds.
     retry_at_us: u64,
@@ -41,6 +43,7 @@ impl AofWriter {
         AofWriter {
             log,
             wants_rewrite: false,
+            has_gap: false,
             backoff: RETRY_BACKOFF,
             retry_at_us: 0,
             primary_role,
@@ -67,13 +70,21 @@ impl AofWriter {
 
     /// Notes that a change could not be expressed as commands.
     pub fn note_gap(&mut self) {
-        self.log.iter_mut().for_each(AofLog::note_gap);
+        let Some(log) = &mut self.log else { return };
+        if !log.lacks_base() {
+            tracing::warn!(
+                "a change cannot be appended to the AOF, which lacks it and all later writes until it is rewritten"
+            );
+            self.has_gap = true;
+        }
+        log.note_gap();
     }
 
     /// Writes the buffered commands. With `appendfsync always` it also syncs them, and releases the replies that wait
     /// for the first `event_count` events.
     pub fn flush(&mut self, queue: &EventQueue, event_count: u64) {
         let Some(log) = &mut self.log else { return };
+        self.has_gap &= log.lacks_base();
         if !queue.barrier.waits_for_fsync() {
             log.write();
             return;
@@ -87,7 +98,9 @@ impl AofWriter {
             ));
             process::exit(1);
         }
-        queue.barrier.mark_synced(event_count);
+        if !self.has_gap {
+            queue.barrier.mark_synced(event_count);
+        }
     }
 
     /// Brings the file up to date when the server stops, and reports acknowledged writes that it lacks.
@@ -131,13 +144,14 @@ impl AofWriter {
         let is_requested = self.primary_role.take_rewrite() || is_requested;
         let Some(log) = &mut self.log else {
             flush.into_iter().for_each(|flush| flush.end(Err("it cannot be started".to_owned())));
+            self.has_gap = false;
             queue.barrier.set_has_aof(false);
             return;
         };
         log.apply_key_file(settings.save_key_file.as_deref());
         flush.into_iter().for_each(|flush| log.begin_flush(flush));
         log.answer_flush();
-        queue.barrier.set_has_aof(!log.lacks_base());
+        queue.barrier.set_has_aof(!log.lacks_base() || self.has_gap);
         log.sync_by_time(settings.appendfsync, now_us);
         if is_requested || may_retry && !log.is_rewriting() && (log.needs_rewrite() || log.is_rewrite_due(settings)) {
             self.wants_rewrite = true;
