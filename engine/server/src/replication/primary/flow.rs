@@ -12,6 +12,8 @@ use crate::settings::Settings;
 const BACKLOG_SHARE: u64 = 16;
 /// The memory of the stream is published in steps of this size, so that it seldom changes.
 const PUBLISHED_STEP_BYTES: usize = 64 * 1024;
+/// With an AOF, writes wait once the merge has been stalled for this long, since a crash would lose them.
+const MERGE_STALL_US_MAX: u64 = 100_000;
 /// A failure of the disk is logged at most this often, in microseconds.
 const WARN_EVERY_US: u64 = 60_000_000;
 
@@ -26,6 +28,8 @@ pub struct Flow {
     /// The last value of `SaveState::written_bytes`.
     snapshot_bytes: u64,
     warned_us: Option<u64>,
+    /// The number of events that the merge has released, and when it last had released more or held nothing.
+    merge_progress: (u64, u64),
 }
 
 impl Flow {
@@ -64,8 +68,7 @@ impl Propagator {
         let snapshot_bytes = written - std::mem::replace(&mut self.flow.snapshot_bytes, written);
         let room_bytes = self.stream.backlog.failure().map(|_| self.backlog_bytes_max());
         let limits = LagLimits { memory_bytes: self.flow.memory_bytes, output: self.flow.output_limits, room_bytes };
-        // Chunks pile up in the merge while a core with incomplete batches is stalled.
-        let (mut is_full, mut dropped) = (self.merge.held_bytes() > self.queue.merged_bytes_max(), Vec::new());
+        let (mut is_full, mut dropped) = (self.is_merge_full(), Vec::new());
         for replica in self.replicas.iter_mut().filter(|replica| replica.needs_stream()) {
             if matches!(replica.stage, Stage::Syncing(_)) {
                 replica.lag.note_snapshot(snapshot_bytes, now_us);
@@ -89,6 +92,16 @@ impl Propagator {
         let held_bytes =
             self.stream.backlog.held_bytes() + aof_bytes + self.queue.held_bytes() + self.merge.held_bytes();
         self.primary_role.set_stream_usage(held_bytes / PUBLISHED_STEP_BYTES * PUBLISHED_STEP_BYTES, is_full);
+    }
+
+    /// True if writes must wait for the merge, where they pile up while a core with incomplete batches is stalled.
+    fn is_merge_full(&mut self) -> bool {
+        let (held_bytes, released_count) = (self.merge.held_bytes(), self.merge.released_count());
+        if held_bytes == 0 || released_count != self.flow.merge_progress.0 {
+            self.flow.merge_progress = (released_count, self.now.mono_us);
+        }
+        let is_stalled = self.now.mono_us - self.flow.merge_progress.1 > MERGE_STALL_US_MAX;
+        held_bytes > self.queue.merged_bytes_max() || is_stalled && self.aof.log().is_some()
     }
 
     /// Logs that the disk cannot take the stream. Once memory has room again, the next overflow retries it.
