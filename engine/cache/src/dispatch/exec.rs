@@ -14,7 +14,7 @@ use protocol::{Mark, Reply, Request};
 use crate::dispatch::fetch::{self, Fetch};
 use crate::dispatch::room::Verdict;
 use crate::dispatch::script::slow::{self, Stop, YieldPolicy};
-use crate::dispatch::{Cache, Effect, Job, Outcome, PendingExec, script};
+use crate::dispatch::{Cache, Effect, Job, Outcome, PendingExec, room, script};
 use crate::error::CommandError;
 use crate::scripting::Running;
 use crate::session::{ClientIndex, OwnedRequest, Transaction};
@@ -167,7 +167,10 @@ impl Exec {
                     self.note(outcome, start, reply);
                     interruption = cache.suspension.yielded.take().map(|yielded| *yielded);
                 }
-                Fetch::TimedOut => cache.reply_error(&fetch::TIMED_OUT, reply),
+                Fetch::TimedOut => {
+                    room::note_partly_applied(cache, &fetch::TIMED_OUT.0);
+                    cache.reply_error(&fetch::TIMED_OUT, reply);
+                }
                 Fetch::Pending => {
                     interruption = Some((Stop::Disk, None));
                     break;

@@ -2,6 +2,7 @@
 
 use protocol::{Mark, Reply};
 
+use crate::dispatch::room::{self, Verdict};
 use crate::dispatch::{Cache, Call, Outcome};
 use crate::error::CommandError;
 use crate::stats::Incident;
@@ -47,6 +48,9 @@ fn fail(cache: &mut Cache, call: &Call<'_>, error: &CommandError, reply: &mut Re
     cache.statistics.failed(call.command);
     if *error == CommandError::NO_ROOM {
         cache.effects.incidents.note(Incident::MemoryFull, String::new);
+        if cache.verdict == Verdict::Granted {
+            room::note_partly_applied(cache, &error.0);
+        }
     }
     cache.reply_error(error, reply);
     Outcome::Done

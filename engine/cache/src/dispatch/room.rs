@@ -12,6 +12,7 @@ use crate::dispatch::{Cache, Call, Lookup};
 use crate::error::CommandError;
 use crate::session::{ClientIndex, Transaction};
 use crate::spec::{Command, flag, keys};
+use crate::stats::Incident;
 use crate::text::number;
 
 /// A larger MSET runs as one operation, so that it cannot evict its own keys.
@@ -141,6 +142,12 @@ pub(super) fn note_refusal(cache: &mut Cache) {
     if cache.verdict == Verdict::Undecided {
         cache.verdict = Verdict::Refused;
     }
+}
+
+/// Warns that a limit has failed a script or transaction whose other writes stay.
+#[cold]
+pub(super) fn note_partly_applied(cache: &mut Cache, error: &str) {
+    cache.effects.incidents.note(Incident::PartlyApplied, || error.to_owned());
 }
 
 /// Updates the verdict after a transaction has run a command. One that may have had an effect commits it to finish.

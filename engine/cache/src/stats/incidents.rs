@@ -45,6 +45,8 @@ pub enum Incident {
     ScriptLog,
     /// A script exceeded `busy-reply-threshold`. The example is its SHA1 or the function's name.
     SlowScript,
+    /// A limit has failed a script or transaction after its first write. The example is the error.
+    PartlyApplied,
     /// A list, stream or sorted set was evicted. There is no example.
     QueueEvicted,
     /// The SSD tier dropped items while it received others. The example names the transfer.
@@ -53,7 +55,7 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 20] = [
+    pub const ALL: [Incident; 21] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -72,6 +74,7 @@ impl Incident {
         Incident::Overloaded,
         Incident::ScriptLog,
         Incident::SlowScript,
+        Incident::PartlyApplied,
         Incident::QueueEvicted,
         Incident::SsdFull,
     ];
@@ -133,6 +136,22 @@ mod tests {
         let seen = incidents.take().unwrap();
         assert_eq!(seen[Incident::Protected as usize], IncidentSummary { count: 3, example: "a".to_owned() });
         assert_eq!(incidents.take(), None);
+    }
+
+    #[test]
+    fn a_limit_that_fails_a_script_after_its_first_write_is_reported() {
+        let mut rig = Rig::with(&[("maxmemory", "32mb"), ("maxmemory-policy", "noeviction")]).alone();
+        rig.check(&[("CONFIG SET script-memory-limit 1mb", "+OK")]);
+        for (script, error, count) in [
+            ("return ([[x]]):rep(1e7)", "ERR not enough memory", 0),
+            ("redis.call([[set]], 1, 1) error([[mine]])", "ERR", 0),
+            ("redis.call([[set]], 1, 1) return ([[x]]):rep(1e7)", "ERR not enough memory", 1),
+            ("for i = 1, 1e6 do redis.call([[setrange]], [[{k}]] .. i, 1e5, 1) end", "OOM", 1),
+        ] {
+            assert!(rig.run(&format!("EVAL '{script}' 0"))[1..].starts_with(error), "{script}");
+            let seen = &rig.cache().incidents().take().unwrap_or_default()[Incident::PartlyApplied as usize];
+            assert!(seen.count == count && (count == 0 || seen.example.starts_with(error)), "{script}: {seen:?}");
+        }
     }
 
     #[test]

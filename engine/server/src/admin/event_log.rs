@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cache::{Incident, IncidentSummary, Incidents};
+use cache::{Account, Incident, IncidentSummary, Incidents};
 
 use crate::admin::logs::Logs;
 
@@ -203,7 +203,8 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
             tracing::warn!("closed {example}: its unfinished request held memory that other clients needed{more}");
         }
         Incident::WritesWait => {
-            tracing::warn!("writes are waiting, because the {example} account is full; see INFO memory{more}");
+            let or = if example == Account::Replication.name() { " or the stream waits for a busy core" } else { "" };
+            tracing::warn!("writes are waiting, because the {example} account is full{or}; see INFO memory{more}");
         }
         Incident::BinaryMemcache => {
             tracing::warn!(
@@ -220,6 +221,9 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
              heavy senders are slowed first; see INFO tick and INFO commandstats"
         ),
         Incident::ScriptLog => tracing::info!("script log: {example}{more}"),
+        Incident::PartlyApplied => {
+            tracing::warn!("a script or transaction is applied only in part, because it got -{example}{more}");
+        }
         Incident::SlowScript => {
             let threshold_ms = settings.busy_reply_threshold;
             tracing::warn!(

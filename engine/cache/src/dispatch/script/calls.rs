@@ -104,6 +104,9 @@ fn fetch_and_run_call(cache: &mut Cache, running: &mut Running, version: Version
         Fetch::Ready => run_call(cache, running, version),
         Fetch::Pending => Some(Stop::Disk),
         Fetch::TimedOut => {
+            if *has_written || *is_queued {
+                room::note_partly_applied(cache, &fetch::TIMED_OUT.0);
+            }
             vm.answer(|_, answer| {
                 cache.reply_error(&fetch::TIMED_OUT, &mut Reply::new(answer, &mut Vec::new(), version));
             });

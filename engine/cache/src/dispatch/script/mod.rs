@@ -133,11 +133,14 @@ pub(crate) fn finish(cache: &mut Cache, running: Running, reply: &mut Reply<'_>)
         cache.verdict = Verdict::Granted;
     }
     cache.shards.end_operation();
-    let Running { mut vm, program, step, command, .. } = running;
+    let Running { mut vm, program, step, command, has_written, is_queued, .. } = running;
     match step {
         Step::Done(Ending::Reply) => vm.take_reply(|bytes| reply.raw(bytes)),
         Step::Done(Ending::Failed(failure)) => {
             cache.statistics.failed(command);
+            if (has_written || is_queued) && failure.text == scripts::OUT_OF_MEMORY {
+                room::note_partly_applied(cache, scripts::OUT_OF_MEMORY);
+            }
             let text = match failure.place {
                 Some(place) => format!("{} script: {}, on {place}.", failure.text, program.name()),
                 None => failure.text,
