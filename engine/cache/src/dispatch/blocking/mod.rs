@@ -490,11 +490,14 @@ fn serve(cache: &mut Cache, blocked: &Arc<BlockedCommand>) -> Served {
     }
     blocked.request.with(|request| {
         let call = call_of(cache, blocked, request);
-        let is_ready = (blocked.condition.is_ready)(cache, &call, &blocked.condition);
-        if !is_ready && !has_key_on_disk(cache, blocked, call.keyspace) {
+        let is_ready = |cache: &Cache| (blocked.condition.is_ready)(cache, &call, &blocked.condition);
+        // XREADGROUP is ready, with an error, if its stream is not in memory.
+        let may_be_on_disk = blocked.command == Command::Xreadgroup || !is_ready(cache);
+        let is_on_disk = may_be_on_disk && has_key_on_disk(cache, blocked, call.keyspace);
+        if may_be_on_disk && !is_on_disk && !is_ready(cache) {
             return Served::NotYet;
         }
-        if !is_ready || lacks_key(cache, blocked, &call) {
+        if is_on_disk || lacks_key(cache, blocked, &call) {
             if !blocked.is_recalled.swap(true, Ordering::AcqRel) {
                 wake(cache, blocked);
             }
@@ -521,9 +524,10 @@ fn is_consumer_gone(cache: &Cache, blocked: &BlockedCommand) -> bool {
     consumes && cache.blocked.hang_up_probe.is_some_and(|probe| probe(blocked.fd))
 }
 
-/// True if an awaited key is on the SSD, which can happen after SWAPDB.
+/// True if an awaited key must be read from the SSD, as after its eviction or SWAPDB. One in a write buffer returns to
+/// memory at once.
 fn has_key_on_disk(cache: &mut Cache, blocked: &BlockedCommand, keyspace: Keyspace) -> bool {
-    cache.fetches.is_due()
+    cache.fetches.is_on
         && blocked.condition.names.iter().any(|name| {
             let key = cache.shards.key_of(keyspace, name);
             cache.shards.holds_slot(key.place.slot) && cache.shards.fetch(&key, true)
@@ -531,12 +535,14 @@ fn has_key_on_disk(cache: &mut Cache, blocked: &BlockedCommand, keyspace: Keyspa
 }
 
 /// True if the command needs another key, such as a destination, that is on another core or on the SSD.
+/// XREAD needs all its keys: it must not return an entry without the earlier ones of its other streams.
 fn lacks_key(cache: &mut Cache, blocked: &BlockedCommand, call: &Call<'_>) -> bool {
     let positions = keys::positions(blocked.command.spec().keys, call.request.args()).unwrap_or_default();
-    let is_other = |name: &&[u8]| blocked.condition.names.iter().all(|condition| **condition != **name);
+    let writes = blocked.command != Command::Xread;
+    let is_other = |name: &&[u8]| !writes || blocked.condition.names.iter().all(|condition| **condition != **name);
     positions.iter().map(|&at| call.arg(at)).filter(is_other).any(|name| {
         let key = cache.shards.key_of(call.keyspace, name);
-        !cache.shards.holds_slot(key.place.slot) || cache.fetches.is_due() && cache.shards.fetch(&key, true)
+        !cache.shards.holds_slot(key.place.slot) || cache.fetches.is_due() && cache.shards.fetch(&key, writes)
     })
 }
 
