@@ -81,7 +81,7 @@ pub enum ReplyMerge {
 
 impl Caller {
     /// The selected database.
-    pub(crate) fn database(&self) -> usize {
+    pub fn database(&self) -> usize {
         self.database.into()
     }
 
@@ -234,8 +234,8 @@ fn wait_for_script(
     request: Request<'_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    // Other cores may have run their parts of a write already.
-    if caller.is_primary || prepared.is_written_part() || cache.must_wait_for_script(caller) {
+    // Other cores may have run their parts already.
+    if caller.is_primary || prepared.is_part || cache.must_wait_for_script(caller) {
         // Earlier requests may have been queued on this key before the script started.
         let key = fetch::queue_of(cache, caller, prepared, request).unwrap_or(SCRIPT_QUEUE);
         return Outcome::OnDisk { key, is_silent: false };

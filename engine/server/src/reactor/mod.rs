@@ -346,7 +346,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     #[inline]
     fn resume_long_work(&mut self) {
         jobs::run(&mut self.core);
-        if self.core.cache.scripts.has_slow_script() {
+        if self.core.cache.scripts.has_slow_script() | self.core.stopping {
             scripts::advance(&mut self.core);
         }
         if self.core.cache.scripts.awaits_lock() {

@@ -3,7 +3,9 @@
 use std::io::Write;
 
 use redis::{Connection, RedisResult, Value};
-use testkit::{Server, path_text, query, read_to_close, read_until, run, wait_for_info, wait_for_reply, wait_until};
+use testkit::{
+    RawConnection, Server, path_text, query, read_to_close, read_until, run, wait_for_info, wait_for_reply, wait_until,
+};
 
 use crate::data_files::AOF;
 
@@ -231,6 +233,31 @@ fn no_key_expires_while_a_script_has_yielded() {
     assert_eq!(redis::cmd("EXISTS").arg("brief").query(&mut client), Ok(0));
 }
 
+#[test]
+fn a_slow_script_that_outgrows_the_journal_is_propagated_whole_or_not_at_all() {
+    const WRITES: &str = "local v = ('v'):rep(1e6) for i = 1, 80 do redis.call('mset', 'a', v, 'b', i) end";
+    // The pauses make it yield before and after its writes.
+    let script = |end: &str| format!("redis.call('info') {WRITES} redis.call('info') {end}");
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [&AOF[..], &["--appendfsync", "always", "--busy-reply-threshold", "20"]].concat();
+    let (mut server, mut client) = Server::start_in(dir.path(), &flags);
+    let replica = replica_of(&server, &mut client);
+    assert_eq!(eval(&mut client, &script("redis.call('set', 'c', 1)")), Ok(Value::Nil));
+    server.log_line("cannot be appended to the AOF");
+    wait_for_reply(&mut replica.client(), "EXISTS a b c", |reply| reply == "int(3)");
+
+    let endless = script("redis.call('del', 'c') redis.log(redis.LOG_WARNING, 'written') while true do end");
+    let mut looping = server.connect();
+    looping.write_all(&client::request(["EVAL", &endless.replace("'b', i", "'b', -i"), "0"])).unwrap();
+    server.log_line("script log: written");
+    server.kill();
+    let (_restarted, client) = Server::start_in(dir.path(), &flags);
+    for mut client in [client, replica.client()] {
+        wait_for_reply(&mut client, "DBSIZE", |reply| reply == "int(3)");
+        assert_eq!(query::<Vec<i64>>(&mut client, "MGET b c"), [80, 1]);
+    }
+}
+
 /// Sends a request that writes the key `half` and never ends, and stops the server with `stop`. The write must reach
 /// neither the AOF, nor the replica, nor the SSD.
 fn check_stop(request: &str, stop: impl FnOnce(&mut Server, &mut Connection)) {
@@ -253,6 +280,51 @@ fn check_stop(request: &str, stop: impl FnOnce(&mut Server, &mut Connection)) {
         assert_eq!(query::<Vec<Option<u8>>>(&mut client, "MGET before half"), [Some(1), None], "{request}");
     }
     assert!(reply.ends_with("discards the unfinished writes\r\n"), "{reply}");
+}
+
+/// Four cores, on which a script keeps only one busy.
+const PARALLEL: [&str; 6] = ["--threads", "4", "--script-declared-keys", "yes", "--busy-reply-threshold", "20"];
+
+/// Starts an endless script on the core of `key0`. Returns its connection, and a connection to another core.
+fn occupy_one_core(server: &Server, script: &str) -> (RawConnection, RawConnection) {
+    let mut looping = server.connect();
+    looping.write_all(format!("EVAL \"{script} while true do end\" 1 key0\r\n").as_bytes()).unwrap();
+    repeat_until(&mut server.client(), "GET key0", is_busy);
+    let is_free = |connection: &mut RawConnection| {
+        connection.write_all(b"PING\r\n").unwrap();
+        read_until(connection, b"\r\n") == b"+PONG\r\n"
+    };
+    let connections: [_; 4] = std::array::from_fn(|_| server.connect());
+    (looping, connections.into_iter().find_map(|mut it| is_free(&mut it).then_some(it)).unwrap())
+}
+
+#[test]
+fn an_mset_behind_an_abandoned_script_holds_later_writes_and_is_propagated_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [&AOF[..], &PARALLEL, &["--save", "", "--shutdown-timeout", "0"]].concat();
+    let (mut server, mut client) = Server::start_in(dir.path(), &flags);
+    let replica = replica_of(&server, &mut client);
+    let (_looping, mut writer) = occupy_one_core(&server, "redis.call('set', KEYS[1], 2)");
+    let keys = Vec::from_iter((0..16).map(|key| format!("key{key}")));
+    writer.write_all(format!("MSET {} 1\r\n", keys.join(" 1 ")).as_bytes()).unwrap();
+    server.log_line("the stream waits for a busy core");
+    server.stop();
+    wait_for_info(&mut replica.client(), &["master_link_status:down"]);
+    let (_restarted, client) = Server::start_in(dir.path(), &flags);
+    for mut client in [client, replica.client()] {
+        assert_eq!(query::<Vec<Option<u8>>>(&mut client, &format!("MGET {}", keys.join(" "))), [Some(1); 16]);
+    }
+}
+
+#[test]
+fn mget_has_no_error_among_its_values_while_a_script_loops() {
+    let server = Server::start(&PARALLEL);
+    let (_looping, mut reader) = occupy_one_core(&server, "");
+    reader.write_all(b"MGET key0 key1 key2 key3\r\n").unwrap();
+    // The request has reached the script's core once its header is here.
+    assert!(read_until(&mut reader, b"\r\n").starts_with(b"*4\r\n"));
+    assert_eq!(run(&mut server.client(), "SCRIPT KILL"), "ok");
+    assert_eq!(read_until(&mut reader, &b"$-1\r\n".repeat(4)), b"$-1\r\n".repeat(4));
 }
 
 const HALF_DONE_SCRIPT: &str = "EVAL \"redis.call('set', 'half', 1) while true do end\" 0\r\n";

@@ -92,6 +92,8 @@ pub(in crate::dispatch) struct Suspension {
     pub exec: Option<Box<Exec>>,
     /// The outcome of a suspended transaction that has ended, until its client takes it.
     pub ended_exec: Option<(ClientIndex, Outcome)>,
+    /// A shutdown has abandoned the script that has this core's shards.
+    is_abandoned: bool,
 }
 
 impl Cache {
@@ -152,7 +154,8 @@ impl Cache {
             self.scripts.slow = Some(slow);
             return;
         }
-        self.suspension.script_job = None;
+        (self.suspension.script_job, self.suspension.is_abandoned) = (None, true);
+        self.effects.run_on(slow.cores.without(self.shards.core()), |cache| cache.suspension.is_abandoned = true);
         self.scripts.release_lock();
         let is_exec = self.suspension.exec.take().is_some();
         if !slow.is_disconnected {
@@ -160,6 +163,11 @@ impl Cache {
         } else if is_exec {
             self.disconnect(slow.client);
         }
+    }
+
+    /// True if this core's shards stay busy until the process exits.
+    pub fn has_abandoned_script(&self) -> bool {
+        self.suspension.is_abandoned
     }
 
     /// The task of the slow script's command and the cores to send it to, if it was not taken yet. Call outside a loan,

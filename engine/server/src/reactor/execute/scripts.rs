@@ -13,12 +13,15 @@ use crate::reactor::fetch::resume;
 /// The token of a script's tasks. No connection has it.
 pub const TOKEN: Token = Token { slot: u32::MAX, generation: 1 };
 
-/// Resumes this core's slow script, unless it is waiting for a loan.
+/// Resumes this core's slow script, unless it is waiting for a loan. Also call it while the server is stopping.
 pub fn advance(core: &mut Core) {
     if core.stopping {
         core.cache.stop_script_for_shutdown();
         effects::apply(core);
         release_waiters(core);
+        if core.cache.has_abandoned_script() {
+            resume::propagate_waiting_parts(core);
+        }
     }
     // If some cores answered before shards moved and others after, the moved shards could be missed.
     if !core.mesh.is_quiescing {

@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 
-use cache::{FinishedRead, Outcome, SCRIPT_QUEUE};
+use cache::{Chunk, FinishedRead, Outcome, RecordEnd, SCRIPT_QUEUE};
 use protocol::Reply;
 
 use crate::connection::replies::Encoded;
 use crate::reactor::core::Core;
 use crate::reactor::execute::effects;
 use crate::reactor::fetch::waiters::{LONG_BYTES, Waiter};
+use crate::reactor::replication::ReplicationEvent;
 
 /// The most requests answered from completed flights per tick, so that a thundering herd does not delay other clients.
 /// A long reply counts as one more for every `LONG_BYTES` of its length.
@@ -79,6 +80,22 @@ pub fn after_read(core: &mut Core, arrival: FinishedRead) {
         core.disk_waiters.queues.insert(arrival.key, queue);
     }
     effects::apply(core);
+}
+
+/// Propagates the parts of writes that wait for an abandoned script. They will never run, but their other parts have,
+/// and they do not depend on the data. Their clients get no reply.
+pub fn propagate_waiting_parts(core: &mut Core) {
+    core.flush_journal();
+    for waiter in core.disk_waiters.queues.get_mut(&SCRIPT_QUEUE).into_iter().flatten() {
+        // The batch is complete once this is dropped, after the part has been sent.
+        let Some(_batch) = waiter.batch.take() else { continue };
+        let Waiter { target, ref request, position, .. } = *waiter;
+        let bytes = request.with(|request| client::request(request.args().iter().map(|arg| arg.bytes())));
+        let database = target.caller.database();
+        let records = vec![RecordEnd { at: bytes.len(), position, database_after: database as u8, is_part: true }];
+        let chunk = Chunk { bytes, database, database_after: database, is_broken: false, records };
+        core.replication.send(ReplicationEvent::Chunk(chunk));
+    }
 }
 
 /// Answers a bounded number of the requests whose flights have completed.
