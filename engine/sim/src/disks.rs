@@ -160,6 +160,25 @@ impl Ssds {
     }
 }
 
+/// Evicts every key that can be evicted, to the SSD if there is a tier.
+pub fn evict_all(cache: &mut Cache) {
+    evict(cache, 1000);
+}
+
+/// Like `evict_all`, for at most this many steps of maintenance.
+pub fn evict(cache: &mut Cache, steps_max: usize) {
+    /// A memory charge above any limit.
+    const PRESSURE_BYTES: u64 = 1 << 40;
+    for _ in 0..steps_max {
+        if cache.usage().live_bytes == 0 {
+            break;
+        }
+        cache.charge(PRESSURE_BYTES);
+        cache.maintain();
+    }
+    cache.charge(0);
+}
+
 impl Disks {
     fn new(shard_count: usize, is_tight: bool) -> Files {
         let (geometry, buckets) = if is_tight { TIGHT } else { ROOMY };

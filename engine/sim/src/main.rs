@@ -6,11 +6,11 @@ use std::io::{IsTerminal as _, Write as _};
 use std::ops::Range;
 use std::process::ExitCode;
 
+use cache::CacheSettings;
 use clap::{Parser, ValueEnum};
-use pinion_sim::nodes;
 use pinion_sim::simulation::{self, Summary, Violation};
-use pinion_sim::trace;
 use pinion_sim::world::World;
+use pinion_sim::{nodes, order, trace};
 
 /// Runs the server's reactors in a simulated world, seed by seed.
 #[derive(Parser)]
@@ -22,7 +22,8 @@ struct Args {
     /// One seed to run.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// The scenario: one core, several cores, 16 or 64 cores, healthy or failing SSDs, or several servers.
+    /// The scenario: one core, several cores, 16 or 64 cores, healthy or failing SSDs, several servers, or the order
+    /// over all keys.
     #[arg(long, value_enum, default_value_t = Choice::All)]
     world: Choice,
     /// Fault-injection steps per seed with one core.
@@ -54,6 +55,7 @@ enum Choice {
     Ssd,
     BadSsd,
     Nodes,
+    Order,
     All,
 }
 
@@ -65,24 +67,27 @@ impl Choice {
             Choice::ManyCores => &[World::ManyCores],
             Choice::Ssd => &[World::Ssd],
             Choice::BadSsd => &[World::BadSsd],
-            Choice::Nodes => &[],
+            Choice::Nodes | Choice::Order => &[],
             Choice::All => &[World::OneCore, World::Cores, World::ManyCores, World::Ssd, World::BadSsd],
         }
     }
 }
+
+/// The counters of the scenarios that are not a `World`.
+type OtherCoverage = (nodes::Summary, order::Coverage);
 
 fn main() -> ExitCode {
     let args = Args::parse();
     trace::install_panic_hook();
     let seeds = args.seed.map_or(args.seeds.clone(), |seed| seed..seed + 1);
     let (mut total, mut failed, mut seed_count) = (Summary::default(), Vec::new(), 0u32);
-    let mut between = nodes::Summary::default();
+    let mut others = OtherCoverage::default();
     #[expect(clippy::disallowed_methods, reason = "the rate is for people")]
     let began = std::time::Instant::now();
     for seed in seeds.clone() {
         progress(seed, &seeds, &total);
         seed_count += 1;
-        if let Err((world, what)) = run(&args, seed, &mut total, &mut between) {
+        if let Err((world, what)) = run(&args, seed, &mut total, &mut others) {
             eprintln!("\n{}\nVIOLATION in seed {seed}, {world}: {}", trace::tail(), what.0);
             failed.push(seed);
         }
@@ -100,7 +105,7 @@ fn main() -> ExitCode {
         total.digest
     );
     println!("{:.1} seeds per second", f64::from(seed_count) / began.elapsed().as_secs_f64());
-    for (name, count) in tables(&args, &total, &between) {
+    for (name, count) in tables(&args, &total, &others) {
         println!("  {count:>10} {}", name.replace('_', " "));
     }
     if failed.is_empty() {
@@ -112,23 +117,32 @@ fn main() -> ExitCode {
 }
 
 /// The coverage counters, by name.
-fn tables(args: &Args, total: &Summary, between: &nodes::Summary) -> Vec<(&'static str, u64)> {
+fn tables(args: &Args, total: &Summary, (between, order): &OtherCoverage) -> Vec<(&'static str, u64)> {
     let in_one = || total.seen.table().into_iter().chain(total.disk_coverage.table());
     match args.world {
         Choice::Nodes => between.table(),
-        Choice::All => in_one().chain(between.table()).collect(),
+        Choice::Order => order.table(),
+        Choice::All => in_one().chain(between.table()).chain(order.table()).collect(),
         _ => in_one().collect(),
     }
 }
 
 /// Runs every selected scenario with this seed.
-fn run(args: &Args, seed: u64, total: &mut Summary, between: &mut nodes::Summary) -> Result<(), (String, Violation)> {
+fn run(
+    args: &Args,
+    seed: u64,
+    total: &mut Summary,
+    (between, order): &mut OtherCoverage,
+) -> Result<(), (String, Violation)> {
     for &world in args.world.worlds() {
         let steps = if world == World::OneCore { args.steps } else { args.cores_steps };
         *total += simulation::run(world, seed, steps, args.verbose).map_err(|what| (format!("{world:?}"), what))?;
     }
     if matches!(args.world, Choice::Nodes | Choice::All) {
         *between += nodes::run(seed, args.nodes_steps, args.verbose).map_err(|what| ("Nodes".to_owned(), what))?;
+    }
+    if matches!(args.world, Choice::Order | Choice::All) {
+        *order += order::run(seed, &CacheSettings::default()).map_err(|what| ("Order".to_owned(), Violation(what)))?;
     }
     Ok(())
 }

@@ -3,20 +3,27 @@
 //! A core pauses between the steps of sealing a batch and of draining its queues. Other cores and their clients run
 //! meanwhile, and may be paused in turn. `harness::order` judges the replies, the replication stream, the reads of a
 //! replica's client, and the replica's own stream.
+//!
+//! In some runs both servers have an SSD tier, to which their cores keep evicting all keys. A write that has waited for
+//! the SSD enters the stream when it runs, so these runs check only the replica's final state.
 
 use std::cell::{Cell, RefCell};
+use std::ops::AddAssign;
 use std::rc::Rc;
 
 use cache::CacheSettings;
 use harness::order::{self, Recorder};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use server::reactor::core::Core;
 use uring::{Ring, Wait};
 
+use crate::disks::{self, DiskFlights, Ssds};
 use crate::fault_rates::pick;
-use crate::prompt::{self, Feed, Follower, PromptCore};
+use crate::prompt::{self, Feed, Follower, MEMCACHED_LISTENER, PromptCore, RESP_LISTENER};
 use crate::time::VirtualTime;
 
+/// The first client uses memcached's protocol.
 const CLIENT_COUNT: usize = 6;
 /// The recorders that follow those of the primary's clients. The first number is also the wire of the replica's client.
 const REPLICA_READER: usize = CLIENT_COUNT;
@@ -25,12 +32,46 @@ const PIPELINES_PER_CLIENT: usize = 60;
 const DEPTH_MAX: usize = 5;
 /// The most cores that are paused at once.
 const PAUSED_MAX: usize = 2;
+/// The chance, in each turn, that an operation on the SSD completes, and that the core evicts its keys.
+const DISK_PROGRESS: f64 = 0.3;
+const EVICTION_RATE: f64 = 0.05;
+const EVICTION_STEPS: usize = 4;
 /// A run that takes more steps for each core has stalled.
 const STEPS_PER_CORE_MAX: u64 = 200_000;
 
 thread_local! {
     /// The run on this thread, for `pause`.
     static RUN: RefCell<Option<Rc<Run>>> = const { RefCell::new(None) };
+}
+
+/// What a run has covered.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Coverage {
+    /// The commands and stream states that were checked.
+    pub command_count: u64,
+    /// The primary's requests that have waited for the SSD.
+    pub disk_wait_count: u64,
+    /// The primary's loans.
+    pub loan_count: u64,
+}
+
+impl Coverage {
+    /// The counters, by name.
+    pub fn table(&self) -> Vec<(&'static str, u64)> {
+        vec![
+            ("commands and stream states in one order", self.command_count),
+            ("waits for the SSD in that order", self.disk_wait_count),
+            ("loans in that order", self.loan_count),
+        ]
+    }
+}
+
+impl AddAssign for Coverage {
+    fn add_assign(&mut self, other: Coverage) {
+        self.command_count += other.command_count;
+        self.disk_wait_count += other.disk_wait_count;
+        self.loan_count += other.loan_count;
+    }
 }
 
 struct Client {
@@ -43,6 +84,8 @@ struct Run {
     /// Those of the primary, then those of the replica.
     cores: Vec<RefCell<PromptCore>>,
     first_replica_core: usize,
+    /// For each core, its operations on the SSD. Empty without a tier.
+    disks: RefCell<Vec<DiskFlights>>,
     /// The streams of the primary and of the replica.
     feeds: RefCell<[Feed; 2]>,
     follower: RefCell<Follower>,
@@ -57,11 +100,11 @@ struct Run {
     failure: RefCell<Option<String>>,
 }
 
-/// Runs one seed on 3, 4 or 16 cores, with a replica of 2, 3 or 4. Returns the number of commands that were checked.
+/// Runs one seed on 3, 4 or 16 cores, with a replica of 2, 3 or 4.
 ///
 /// # Errors
 /// No serial order explains the replies, or the server has stalled.
-pub fn run(seed: u64, settings: &CacheSettings) -> Result<usize, String> {
+pub fn run(seed: u64, settings: &CacheSettings) -> Result<Coverage, String> {
     let run = Rc::new(Run::new(seed, settings));
     RUN.set(Some(Rc::clone(&run)));
     while !run.is_done() && run.now.get() < STEPS_PER_CORE_MAX * run.cores.len() as u64 {
@@ -69,7 +112,15 @@ pub fn run(seed: u64, settings: &CacheSettings) -> Result<usize, String> {
     }
     RUN.set(None);
     run.finish();
-    run.failure.take().map_or_else(|| order::check(&run.recorders.borrow()), Err)
+    let command_count = run.failure.take().map_or_else(|| order::check(&run.recorders.borrow()), Err)? as u64;
+    let sum = |count: fn(&Core) -> u64| -> u64 {
+        run.cores[..run.first_replica_core].iter().map(|core| count(core.borrow_mut().core())).sum()
+    };
+    Ok(Coverage {
+        command_count,
+        disk_wait_count: sum(|core| core.disk.stats.waits),
+        loan_count: sum(|core| core.loans.count),
+    })
 }
 
 fn pause() {
@@ -83,15 +134,30 @@ fn pause() {
     }
 }
 
+fn attach_ssds(cores: &mut [PromptCore]) -> Vec<DiskFlights> {
+    let ssds = Ssds::sound(cache::shard_count(cores.len()));
+    let attach = |reactor: &mut PromptCore| {
+        ssds.equip(&mut reactor.core().cache);
+        reactor.core().disk = ssds.disk();
+        ssds.flights()
+    };
+    cores.iter_mut().map(attach).collect()
+}
+
 impl Run {
     fn new(seed: u64, settings: &CacheSettings) -> Run {
         let (mut rng, time) = (StdRng::seed_from_u64(seed), VirtualTime::default());
         let core_count = pick(&mut rng, &[3, 3, 4, 4, 16]);
         let (credits, commands_max) = (pick(&mut rng, &[1, mesh::REQUESTS_MAX]), pick(&mut rng, &[1, 3, 512]));
-        let start = |count: usize| {
+        let (has_ssd, mut disks) = (rng.random_ratio(1, 3), Vec::new());
+        let mut start = |count: usize| {
             let mut ports = mesh::mesh(count);
             ports.iter_mut().for_each(|port| port.limit_credits(credits));
-            prompt::cores(ports, settings, &time)
+            let mut cores = prompt::cores(ports, settings, &time);
+            if has_ssd {
+                disks.extend(attach_ssds(&mut cores));
+            }
+            cores
         };
         let (mut cores, mut replica) = (start(core_count), start(pick(&mut rng, &[2, 3, 4])));
         let (feeds, follower) =
@@ -107,16 +173,20 @@ impl Run {
             core.core().mesh.envelope_commands_max = commands_max;
             core.core().mesh.pause = Some(pause);
             tick(core);
-            (0..clients.len()).filter(|it| clients[*it].core == number).for_each(|wire| core.ring().connect(wire));
+            for wire in (0..clients.len()).filter(|it| clients[*it].core == number) {
+                core.ring().connect_to(if wire == 0 { MEMCACHED_LISTENER } else { RESP_LISTENER }, wire);
+            }
             tick(core);
         }
+        let recorders = std::iter::once(Recorder::memcached(0)).chain((1..=STREAMS[1]).map(Recorder::new));
         Run {
+            disks: RefCell::new(disks),
             cores: cores.into_iter().map(RefCell::new).collect(),
             first_replica_core: core_count,
             feeds: RefCell::new(feeds),
             follower: RefCell::new(follower),
             clients: RefCell::new(clients),
-            recorders: RefCell::new((0..=STREAMS[1]).map(Recorder::new).collect()),
+            recorders: RefCell::new(recorders.collect()),
             pause_rate: pick(&mut rng, &[0.0, 0.01, 0.05]),
             rng: RefCell::new(rng),
             time,
@@ -131,8 +201,28 @@ impl Run {
             && self.recorders.borrow()[..CLIENT_COUNT].iter().all(|recorder| recorder.pending_count() == 0)
     }
 
-    /// Lets the replica catch up. Both streams must then have all writes.
+    fn has_ssd(&self) -> bool {
+        !self.disks.borrow().is_empty()
+    }
+
+    /// Lets the replica catch up. It and both streams must then have all writes.
     fn finish(&self) {
+        self.settle();
+        let now = self.advance_clock();
+        let read = self.recorders.borrow_mut()[REPLICA_READER].read_all(now);
+        let mut core = self.cores[self.clients.borrow()[REPLICA_READER].core].borrow_mut();
+        core.ring().wires[REPLICA_READER].input = read;
+        core.ring().arrive(REPLICA_READER);
+        drop(core);
+        self.settle();
+        if !self.has_ssd() {
+            STREAMS.into_iter().for_each(|stream| self.recorders.borrow_mut()[stream].end_stream(now));
+        }
+        self.note(self.follower.borrow().progress.error().map_or(Ok(()), |error| Err(error.to_owned())));
+    }
+
+    /// Runs all cores until the replica has nothing left to do.
+    fn settle(&self) {
         let mut quiet_turns = 0;
         while quiet_turns < 8 && self.now.get() < 2 * STEPS_PER_CORE_MAX * self.cores.len() as u64 {
             self.time.pass(50);
@@ -142,9 +232,6 @@ impl Run {
                 && self.recorders.borrow()[REPLICA_READER].pending_count() == 0;
             quiet_turns = if is_quiet { quiet_turns + 1 } else { 0 };
         }
-        let now = self.advance_clock();
-        STREAMS.into_iter().for_each(|stream| self.recorders.borrow_mut()[stream].end_stream(now));
-        self.note(self.follower.borrow().progress.error().map_or(Ok(()), |error| Err(error.to_owned())));
     }
 
     fn note(&self, result: Result<(), String>) {
@@ -154,7 +241,7 @@ impl Run {
     /// Does the work of the threads that merge and follow the streams.
     fn replicate(&self) {
         let (now, streams) = (self.advance_clock(), self.feeds.borrow_mut().each_mut().map(Feed::take));
-        for (recorder, stream) in STREAMS.into_iter().zip(&streams) {
+        for (recorder, stream) in STREAMS.into_iter().zip(&streams).filter(|_| !self.has_ssd()) {
             self.note(self.recorders.borrow_mut()[recorder].observe(stream, now));
         }
         let ([stream, _], mut follower) = (streams, self.follower.borrow_mut());
@@ -188,9 +275,24 @@ impl Run {
     fn take_turn(&self, number: usize) {
         let Ok(mut core) = self.cores[number].try_borrow_mut() else { return };
         tick(&mut core);
+        if let Some(disk) = self.disks.borrow_mut().get_mut(number) {
+            self.use_ssd(&mut core, disk);
+        }
         let now = self.advance_clock();
         for (wire, recorder) in core.ring().wires.iter_mut().zip(self.recorders.borrow_mut().iter_mut()) {
             self.note(recorder.receive(&std::mem::take(&mut wire.output), now));
+        }
+    }
+
+    /// Advances a core's operations on the SSD, and sometimes evicts its keys.
+    fn use_ssd(&self, core: &mut PromptCore, disk: &mut DiskFlights) {
+        let (rng, ring) = (&mut *self.rng.borrow_mut(), core.ring());
+        std::mem::take(&mut ring.disk_ops).into_iter().for_each(|(token, op)| disk.begin(rng, 0, token, op));
+        disk.advance(rng, 0, DISK_PROGRESS).into_iter().for_each(|(token, event)| ring.complete(token, event));
+        let cache = &mut core.core().cache;
+        if rng.random_bool(EVICTION_RATE) && !cache.shards.is_lent() {
+            disks::evict(cache, EVICTION_STEPS);
+            cache.shards.observers.write_tiers();
         }
     }
 
@@ -200,11 +302,12 @@ impl Run {
         let (client, recorder) = (&mut self.clients.borrow_mut()[wire], &mut self.recorders.borrow_mut()[wire]);
         // A wire has one buffer, which is free once the core has taken all completions.
         let may_send = recorder.pending_count() == 0 || recorder.pending_count() < DEPTH_MAX && !core.ring().is_ready();
-        if !may_send || !core.ring().is_receiving(wire) || wire != REPLICA_READER && client.pipelines_left == 0 {
+        let has_more = if wire == REPLICA_READER { !self.has_ssd() } else { client.pipelines_left > 0 };
+        if !may_send || !has_more || !core.ring().is_receiving(wire) {
             return;
         }
         core.ring().wires[wire].input = if wire == REPLICA_READER {
-            recorder.stale_read()
+            recorder.read_all(0)
         } else {
             client.pipelines_left -= 1;
             recorder.pipeline(&mut self.rng.borrow_mut(), DEPTH_MAX, now)

@@ -10,9 +10,14 @@ use std::thread;
 use harness::order::{self, Recorder};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use testkit::{Server, info_field, path_text, run, wait_for_field, wait_for_reply};
+use tempfile::TempDir;
+use testkit::{Server, info_field, path_text, read_until, run, wait_for_field, wait_for_reply};
 
 const CLIENT_COUNT: usize = 6;
+
+trait Connection: Read + Write {}
+
+impl<T: Read + Write> Connection for T {}
 
 /// Runs concurrent clients for `rounds` of `pipelines` each, with `between` after each round. Checks their histories.
 fn check(server: &Server, [rounds, pipelines]: [usize; 2], between: impl FnMut()) -> Result<usize, String> {
@@ -23,8 +28,11 @@ fn record(server: &Server, [rounds, pipelines]: [usize; 2], mut between: impl Fn
     let (clock, start) = (AtomicU64::new(0), Barrier::new(CLIENT_COUNT));
     let now = || clock.fetch_add(1, Ordering::SeqCst);
     let mut recorders: [_; CLIENT_COUNT] = std::array::from_fn(Recorder::new);
+    recorders[0] = Recorder::memcached(0);
     let round = |recorder: &mut Recorder, seed: usize| {
-        let (mut connection, mut rng) = (server.connect(), StdRng::seed_from_u64(seed as u64));
+        let mut connection: Box<dyn Connection> =
+            if recorder.is_memcached() { Box::new(server.connect_memcached()) } else { Box::new(server.connect()) };
+        let mut rng = StdRng::seed_from_u64(seed as u64);
         start.wait();
         for _ in 0..pipelines {
             connection.write_all(&recorder.pipeline(&mut rng, 5, now())).unwrap();
@@ -81,7 +89,7 @@ fn the_aof_and_a_replica_hold_only_states_of_that_order() {
             scope.spawn(|| {
                 let mut connection = replica.connect();
                 for _ in (0..10 * pipelines).take_while(|_| !is_done.load(Ordering::SeqCst)) {
-                    connection.write_all(&reader.stale_read()).unwrap();
+                    connection.write_all(&reader.read_all(0)).unwrap();
                     read_replies(&mut connection, &mut reader, || u64::MAX);
                 }
             });
@@ -114,7 +122,7 @@ fn a_full_sync_and_a_promotion_leave_a_state_of_that_order() {
                 wait_for_field(&mut admin, "master_link_status", "up");
                 wait_for_reply(&mut admin, "REPLICAOF NO ONE", |reply| reply == "ok");
                 let mut connection = replica.connect();
-                connection.write_all(&reader.stale_read()).unwrap();
+                connection.write_all(&reader.read_all(0)).unwrap();
                 read_replies(&mut connection, &mut reader, || u64::MAX);
             }
         });
@@ -126,12 +134,37 @@ fn a_full_sync_and_a_promotion_leave_a_state_of_that_order() {
     order::check(&recorders).unwrap_or_else(|why| panic!("{why}"));
 }
 
-#[test]
-fn the_order_holds_while_keys_move_to_the_ssd() {
+fn start_with_ssd() -> (Server, TempDir) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = path_text(directory.path());
     let tier = ["--l2-path", path, "--l2-index-path", path, "--l2-size", "1gb", "--l2-queue-us", "1000000"];
-    let server = Server::start(&[&["--threads", "4", "--maxmemory", "256mb"], &tier[..]].concat());
+    (Server::start(&[&["--threads", "4", "--maxmemory", "256mb"], &tier[..]].concat()), directory)
+}
+
+#[test]
+fn a_blocked_client_does_not_take_a_key_on_the_ssd_for_missing() {
+    let (server, _directory) = start_with_ssd();
+    let (mut client, mut blocked) = (server.client(), server.connect());
+    for (before, command, after) in [
+        (
+            "XGROUP CREATE a g $ MKSTREAM",
+            "XREADGROUP GROUP g w BLOCK 0 STREAMS a >",
+            "PINION DEMOTE a,PING,XADD a * f job",
+        ),
+        ("SELECT 1,RPUSH b job,PINION DEMOTE b", "BLPOP b 0", "SWAPDB 0 1"),
+    ] {
+        before.split(',').for_each(|command| _ = run(&mut client, command));
+        write!(blocked, "{command}\r\n").unwrap();
+        wait_for_field(&mut client, "blocked_clients", "1");
+        after.split(',').for_each(|command| _ = run(&mut client, command));
+        assert!(read_until(&mut blocked, b"\r\n").starts_with(b"*"), "{command}");
+        read_until(&mut blocked, b"job\r\n");
+    }
+}
+
+#[test]
+fn the_order_holds_while_keys_move_to_the_ssd() {
+    let (server, _directory) = start_with_ssd();
     let (mut client, padding) = (server.client(), "p".repeat(70_000));
     let demote_all = || {
         for name in (0..order::KEY_COUNT).map(order::key_name) {

@@ -31,7 +31,7 @@ use server::settings::{LiveSettings, Loaded as LoadedSettings, Settings};
 use super::state_log::{Entry, Keys};
 use super::writer;
 use crate::terms::SimSettings;
-use crate::{time, trace};
+use crate::{disks, time, trace};
 
 /// The interval of the server's periodic sampling.
 const SAMPLE_EVERY_US: u64 = 100_000;
@@ -266,15 +266,7 @@ impl Server {
 
     /// Evicts every key that can be evicted.
     pub fn evict(&mut self, now: Now) {
-        const PRESSURE_BYTES: u64 = 1 << 40;
-        for _ in 0..1000 {
-            if self.core.cache.usage().live_bytes == 0 {
-                break;
-            }
-            self.core.cache.charge(PRESSURE_BYTES);
-            self.core.cache.maintain();
-        }
-        self.core.cache.charge(0);
+        disks::evict_all(&mut self.core.cache);
         self.propagate(now);
     }
 

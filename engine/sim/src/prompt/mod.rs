@@ -14,10 +14,10 @@ use server::reactor::cores::loads::Loads;
 use server::reactor::cores::loan_table::LoanTable;
 use server::reactor::cores::mesh::{Mesh, MeshMessage};
 use server::reactor::{Listener, Reactor, Scope};
-use uring::{RingHandle, Socket};
+use uring::RingHandle;
 
 pub use self::replication::{Feed, Follower};
-pub use self::ring::{CONNECTIONS_PER_CORE, PRIMARY_WIRE, PromptRing};
+pub use self::ring::{CONNECTIONS_PER_CORE, MEMCACHED_LISTENER, PRIMARY_WIRE, PromptRing, RESP_LISTENER};
 use crate::terms::SimSettings;
 use crate::time::{SimClock, VirtualTime};
 
@@ -57,10 +57,12 @@ pub fn cores(ports: Vec<Port<MeshMessage>>, settings: &CacheSettings, time: &Vir
         };
         let cache = Cache::new(options).expect("the host has memory");
         let mesh = Mesh::new(port, vec![RingHandle(0); core_count], loads.clone(), loan_table.clone());
-        let address = "127.0.0.1:6379".to_owned();
-        let listener = Listener { socket: Socket(0), address, protocol: Protocol::Resp, scope: Scope::Own };
+        let listeners =
+            [(RESP_LISTENER, Protocol::Resp), (MEMCACHED_LISTENER, Protocol::Memcache)].map(|(socket, protocol)| {
+                Listener { socket, address: "127.0.0.1:6379".to_owned(), protocol, scope: Scope::Own }
+            });
         let core = Core::new(cache, terms.connection_limits(), mesh);
-        Reactor::new(PromptRing::default(), SimClock(time.clone()), core, vec![listener])
+        Reactor::new(PromptRing::default(), SimClock(time.clone()), core, listeners.into())
     });
     cores.collect()
 }

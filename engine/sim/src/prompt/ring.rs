@@ -14,6 +14,10 @@ use uring::{Chunk, Completion, Errno, Event, Op, Outgoing, Peer, Ring, RingHandl
 pub const CONNECTIONS_PER_CORE: usize = 50;
 /// The wire on which a replica's core receives the replication stream.
 pub const PRIMARY_WIRE: usize = CONNECTIONS_PER_CORE;
+/// The listener for RESP.
+pub const RESP_LISTENER: Socket = Socket(0);
+/// The listener for memcached's protocol.
+pub const MEMCACHED_LISTENER: Socket = Socket(1);
 /// The size of a receive buffer.
 const RECEIVE_BYTES_MAX: usize = 32 * 1024;
 /// Above every real descriptor, such as that of a primary's connection.
@@ -37,22 +41,35 @@ pub struct PromptRing {
     /// The connections of the clients, then that of a primary.
     pub wires: Vec<Wire>,
     ready: VecDeque<Completion>,
-    accepting: Option<Token>,
+    /// The pending accept of the RESP listener, and of the memcached listener.
+    accepting: [Option<Token>; 2],
+    /// The reads and writes of SSD files that the model has yet to take.
+    pub disk_ops: Vec<(Token, Op)>,
     sends: Vec<(Token, Socket, Outgoing)>,
 }
 
 impl Default for PromptRing {
     fn default() -> PromptRing {
         let wires = (0..=PRIMARY_WIRE).map(|_| Wire::default()).collect();
-        PromptRing { wires, ready: VecDeque::new(), accepting: None, sends: Vec::new() }
+        PromptRing { wires, ready: VecDeque::new(), accepting: [None; 2], disk_ops: Vec::new(), sends: Vec::new() }
     }
 }
 
 impl PromptRing {
     /// Connects a client.
     pub fn connect(&mut self, wire: usize) {
+        self.connect_to(RESP_LISTENER, wire);
+    }
+
+    /// Connects a client to one of the two listeners.
+    pub fn connect_to(&mut self, listener: Socket, wire: usize) {
         let event = Event::Accepted { result: Ok(Socket(FIRST_CLIENT_SOCKET + wire as i32)), more: true };
-        self.ready.push_back(Completion { token: self.accepting.expect("the first tick accepts"), event });
+        self.complete(self.accepting[listener.0 as usize].expect("the first tick accepts"), event);
+    }
+
+    /// Queues a completion.
+    pub fn complete(&mut self, token: Token, event: Event) {
+        self.ready.push_back(Completion { token, event });
     }
 
     /// True if a wire has a receive in flight.
@@ -99,7 +116,7 @@ impl PromptRing {
 impl Ring for PromptRing {
     fn push(&mut self, token: Token, op: Op) {
         match op {
-            Op::Accept { .. } => self.accepting = Some(token),
+            Op::Accept { listener } => self.accepting[listener.0 as usize] = Some(token),
             Op::Recv { socket } => self.wires[wire_of(socket)].token = Some(token),
             Op::Send { socket, out, .. } => self.sends.push((token, socket, out)),
             Op::Wake { .. } => {}
@@ -116,7 +133,7 @@ impl Ring for PromptRing {
                 let wire = &mut self.wires[wire_of(socket)];
                 (wire.token, wire.into) = (Some(token), Some(into));
             }
-            Op::Read { .. } | Op::Write { .. } => unreachable!("there is no SSD"),
+            Op::Read { .. } | Op::Write { .. } => self.disk_ops.push((token, op)),
         }
     }
 

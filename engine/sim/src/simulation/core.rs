@@ -17,15 +17,12 @@ use crate::history::{History, Moment};
 use crate::network::LinkId;
 use crate::ring::SimRing;
 use crate::time::SimClock;
-use crate::trace;
+use crate::{disks, trace};
 
 /// The probability per turn of evicting everything to the SSD, and the maximum steps that this takes.
 const EVICTION: f64 = 0.1;
-const EVICTION_STEPS_MAX: usize = 1000;
 /// The snapshot writer repeatedly accepts data for this many steps, then applies backpressure for twice as many.
 const SAVE_SPELL_STEPS: u64 = 20;
-/// A memory charge above any limit, used to make the cache evict everything.
-const CROWD_BYTES: u64 = 1 << 40;
 
 /// A reactor and its scheduling state.
 pub(super) struct SimulatedCore {
@@ -247,14 +244,7 @@ impl Simulation {
             return;
         }
         trace::line(|| format!("core {number} evicts all"));
-        for _ in 0..EVICTION_STEPS_MAX {
-            if node.cache.usage().live_bytes == 0 {
-                break;
-            }
-            node.cache.charge(CROWD_BYTES);
-            node.cache.maintain();
-        }
-        node.cache.charge(0);
+        disks::evict_all(&mut node.cache);
         if does_write {
             node.cache.shards.observers.write_tiers();
         }

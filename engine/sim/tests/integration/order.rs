@@ -5,22 +5,15 @@ use pinion_sim::order::{self, tick};
 use pinion_sim::prompt::{self, Feed, PromptCore};
 use pinion_sim::time::VirtualTime;
 
-fn check_seeds(seeds: std::ops::Range<u64>) {
-    for seed in seeds {
-        let count = order::run(seed, &CacheSettings::default()).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
-        assert!(count > 500, "seed {seed} has run {count} commands");
-    }
-}
-
 #[test]
 fn one_order_explains_all_replies() {
-    check_seeds(0..100);
-}
-
-#[test]
-#[ignore = "slow"]
-fn one_order_explains_all_replies_of_10_000_seeds() {
-    check_seeds(0..10_000);
+    let mut total = order::Coverage::default();
+    for seed in 0..100 {
+        let coverage = order::run(seed, &CacheSettings::default()).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        assert!(coverage.command_count > 500, "seed {seed}: {coverage:?}");
+        total += coverage;
+    }
+    assert!(total.table().iter().all(|(_, count)| *count > 0), "{total:?}");
 }
 
 #[test]
@@ -100,6 +93,15 @@ fn mset_reaches_the_stream_whole_although_a_part_waits_for_a_script() {
 fn words(stream: Vec<u8>) -> String {
     let text = String::from_utf8(stream).expect("the stream is text");
     Vec::from_iter(text.lines().filter(|line| !line.starts_with(['*', '$']))).join(" ")
+}
+
+#[test]
+fn a_blocked_xread_returns_no_entry_without_the_earlier_ones_of_its_other_streams() {
+    let (time, mut cores, [own, .., late]) = start();
+    assert_eq!(exchange(&mut cores, &time, 0, &format!("XREAD BLOCK 0 STREAMS {own} {late} $ $\r\n")), "");
+    exchange(&mut cores[..3], &time, 1, &format!("XADD {late} 1-1 f first\r\nXADD {own} 1-1 f second\r\n"));
+    let replies = exchange(&mut cores, &time, 0, "PING\r\n");
+    assert!(replies.contains("first"), "{replies}");
 }
 
 #[test]

@@ -1,17 +1,24 @@
 //! The commands of the order check, and their effect on a model of a few keys. Each write stores a unique number.
 
+use std::ops::Range;
+
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-/// The number of keys that all connections share.
+/// The number of string keys that all connections share.
 pub const KEY_COUNT: usize = 8;
+/// The numbers of the keys that clients block on. Each is a sorted set with one member, whose score is its value.
+pub(super) const QUEUES: Range<usize> = KEY_COUNT..KEY_COUNT + 2;
+pub(super) const MEMBER: &str = "member";
+/// The timeout of a blocking command, in seconds.
+const TIMEOUT: &str = "0.003";
 
 const SCRIPT: &str = "local old = redis.call('GET', KEYS[1]) redis.call('SET', KEYS[2], ARGV[1]) return old";
 
 /// A key's value, or a count in a reply.
 pub(super) type Value = Option<u32>;
 /// The values of all keys.
-pub(super) type Store = [Value; KEY_COUNT];
+pub(super) type Store = [Value; QUEUES.end];
 
 /// One request, with the numbers of its keys.
 #[derive(Clone, Debug)]
@@ -26,6 +33,9 @@ pub(super) enum Step {
     Del(Vec<usize>),
     Mset(Vec<(usize, u32)>),
     Msetnx(Vec<(usize, u32)>),
+    Push(usize, u32),
+    /// Takes the value of the first queue that has one, and may block.
+    Pop(Vec<usize>),
 }
 
 /// What must be atomic: one request, or a transaction of several.
@@ -40,7 +50,8 @@ pub fn key_name(key: usize) -> String {
 impl Step {
     fn random(rng: &mut StdRng, new_value: &mut impl FnMut() -> u32) -> Step {
         let keys: Vec<usize> = (0..rng.random_range(2..=4)).map(|_| rng.random_range(0..KEY_COUNT)).collect();
-        match rng.random_range(0..32) {
+        let queues: Vec<usize> = (0..rng.random_range(1..=2)).map(|_| rng.random_range(QUEUES)).collect();
+        match rng.random_range(0..35) {
             0..9 => Step::Get(keys[0]),
             9..17 => Step::Set(keys[0], new_value()),
             17 => Step::Getset(keys[0], new_value()),
@@ -50,7 +61,9 @@ impl Step {
             26 => Step::Exists(keys),
             27..29 => Step::Del(keys),
             29..31 => Step::Mset(keys.iter().map(|key| (*key, new_value())).collect()),
-            _ => Step::Msetnx(keys.iter().map(|key| (*key, new_value())).collect()),
+            31 => Step::Msetnx(keys.iter().map(|key| (*key, new_value())).collect()),
+            32 => Step::Push(queues[0], new_value()),
+            _ => Step::Pop(queues),
         }
     }
 
@@ -69,6 +82,8 @@ impl Step {
             Step::Del(keys) => ("DEL", names(keys)),
             Step::Mset(pairs) => ("MSET", pairs.iter().flat_map(pair).collect()),
             Step::Msetnx(pairs) => ("MSETNX", pairs.iter().flat_map(pair).collect()),
+            Step::Push(queue, value) => ("ZADD", vec![key_name(*queue), value.to_string(), MEMBER.into()]),
+            Step::Pop(queues) => ("BZPOPMIN", [names(queues), vec![TIMEOUT.into()]].concat()),
         };
         std::iter::once(name.to_owned()).chain(args).collect()
     }
@@ -92,6 +107,8 @@ impl Step {
                 set_all(store, if is_free { pairs } else { &[] });
                 seen.push(Some(is_free.into()));
             }
+            Step::Push(queue, value) => seen.push(Some(store[*queue].replace(*value).is_none().into())),
+            Step::Pop(queues) => seen.push(queues.iter().find_map(|queue| store[*queue].take())),
         }
     }
 }
@@ -109,11 +126,15 @@ impl Command {
         if self.0.len() == 1 { steps } else { [vec![vec!["MULTI".into()]], steps, vec![vec!["EXEC".into()]]].concat() }
     }
 
-    /// Runs it on the model, and returns the values in its replies.
-    pub fn apply(&self, store: &mut Store) -> Vec<Value> {
-        let mut seen = Vec::new();
-        self.0.iter().for_each(|step| step.apply(store, &mut seen));
-        seen
+    /// Runs it on the model. Returns true if its replies can have the values `seen`.
+    pub fn apply(&self, store: &mut Store, seen: &[Value]) -> bool {
+        // A client that has blocked is served by whichever core claims it first, not by the order of its keys.
+        if let ([Step::Pop(queues)], [value @ Some(_)]) = (&self.0[..], seen) {
+            return queues.iter().any(|queue| store[*queue].take_if(|it| Some(*it) == *value).is_some());
+        }
+        let mut expected = Vec::new();
+        self.0.iter().for_each(|step| step.apply(store, &mut expected));
+        expected == seen
     }
 
     /// True if it changes no key.
@@ -126,7 +147,8 @@ impl Command {
 pub(super) fn parse_values(reply: &[u8], values: &mut Vec<Value>) -> Result<(), String> {
     for line in String::from_utf8_lossy(reply).lines() {
         match line.as_bytes().first() {
-            _ if line == "$-1" => values.push(None),
+            _ if line == "$-1" || line == "*-1" => values.push(None),
+            _ if line == MEMBER || QUEUES.map(key_name).any(|name| name == line) => {}
             Some(b'+' | b'*' | b'$') => {}
             _ => values.push(Some(line.trim_start_matches(':').parse().map_err(|_| format!("a reply has {line}"))?)),
         }

@@ -8,6 +8,7 @@
 //! they show must occur in the same order.
 
 mod command;
+mod memcached;
 mod search;
 mod stream;
 
@@ -32,8 +33,15 @@ struct Operation {
 }
 
 impl Operation {
-    fn stale_read(seen: Vec<Value>, replied_at: u64) -> Operation {
-        Operation { command: Command(vec![Step::Mget((0..KEY_COUNT).collect())]), sent_at: 0, replied_at, seen }
+    /// A read of the first `key_count` keys, without a reply yet.
+    fn read(key_count: usize, sent_at: u64) -> Operation {
+        let command = Command(vec![Step::Mget((0..key_count).collect())]);
+        Operation { command, sent_at, replied_at: u64::MAX, seen: Vec::new() }
+    }
+
+    /// The state of a stream, which the server has had between the two times.
+    fn of_stream(state: Store, [sent_at, replied_at]: [u64; 2]) -> Operation {
+        Operation { replied_at, seen: state.into(), ..Operation::read(state.len(), sent_at) }
     }
 }
 
@@ -44,6 +52,8 @@ pub struct Recorder {
     number: u32,
     written_count: u32,
     decoder: Decoder,
+    /// On a memcached connection, the text after the last complete line.
+    memcached_text: Option<String>,
     /// The commands in flight, each with the number of replies that it still lacks.
     pending: VecDeque<(Operation, usize)>,
     done: Vec<Operation>,
@@ -57,25 +67,41 @@ impl Recorder {
         Recorder { number: number as u32, ..Recorder::default() }
     }
 
+    /// Like `new`, for a connection that uses memcached's text protocol.
+    pub fn memcached(number: usize) -> Recorder {
+        Recorder { memcached_text: Some(String::new()), ..Recorder::new(number) }
+    }
+
+    /// True if it was created by `memcached`.
+    pub fn is_memcached(&self) -> bool {
+        self.memcached_text.is_some()
+    }
+
     /// Returns a pipeline of up to `depth_max` random commands, to be sent after `now`.
     pub fn pipeline(&mut self, rng: &mut StdRng, depth_max: usize, now: u64) -> Vec<u8> {
-        let mut bytes = Vec::new();
+        let (mut bytes, is_memcached) = (Vec::new(), self.is_memcached());
         for _ in 0..rng.random_range(1..=depth_max) {
-            let command = Command::random(rng, || {
+            let new_value = || {
                 self.written_count += 1;
                 self.written_count * 100 + self.number
-            });
-            let requests = command.requests();
-            requests.iter().for_each(|words| bytes.extend(client::request(words)));
+            };
+            let command = if is_memcached {
+                memcached::write_random(rng, new_value, &mut bytes)
+            } else {
+                let command = Command::random(rng, new_value);
+                bytes.extend(command.requests().iter().flat_map(client::request));
+                command
+            };
+            let reply_count = command.requests().len();
             let operation = Operation { command, sent_at: now, replied_at: u64::MAX, seen: Vec::new() };
-            self.pending.push_back((operation, requests.len()));
+            self.pending.push_back((operation, reply_count));
         }
         bytes
     }
 
-    /// Returns a read of all keys, whose reply may be stale, but not older than the previous one.
-    pub fn stale_read(&mut self) -> Vec<u8> {
-        let operation = Operation::stale_read(Vec::new(), u64::MAX);
+    /// Returns a read of all strings, whose reply must not be older than `since`, or than the previous one.
+    pub fn read_all(&mut self, since: u64) -> Vec<u8> {
+        let operation = Operation::read(KEY_COUNT, since);
         let bytes = client::request(&operation.command.requests()[0]);
         self.pending.push_back((operation, 1));
         bytes
@@ -87,13 +113,13 @@ impl Recorder {
     /// It has a command that no client has caused, or ends inside a transaction.
     pub fn observe(&mut self, stream: &[u8], now: u64) -> Result<(), String> {
         let states = stream::states(stream, &mut self.streamed)?;
-        self.done.extend(states.into_iter().map(|state| Operation::stale_read(state.into(), now)));
+        self.done.extend(states.into_iter().map(|state| Operation::of_stream(state, [0, now])));
         Ok(())
     }
 
     /// Records that the observed stream is complete, so that its state must be the final one.
     pub fn end_stream(&mut self, now: u64) {
-        self.done.push(Operation { sent_at: now, ..Operation::stale_read(self.streamed.into(), now) });
+        self.done.push(Operation::of_stream(self.streamed, [now, now]));
     }
 
     /// Takes bytes that were read before `now`.
@@ -101,16 +127,32 @@ impl Recorder {
     /// # Errors
     /// A reply is malformed, is an error, or answers no request.
     pub fn receive(&mut self, bytes: &[u8], now: u64) -> Result<(), String> {
-        self.decoder.feed(bytes);
-        while let Some(reply) = self.decoder.next_reply(|_| {}).map_err(|error| error.to_string())? {
-            let (operation, missing) = self.pending.front_mut().ok_or("a reply answers no request")?;
-            command::parse_values(reply, &mut operation.seen)?;
-            (operation.replied_at, *missing) = (now, *missing - 1);
+        match &mut self.memcached_text {
+            Some(text) => text.push_str(&String::from_utf8_lossy(bytes)),
+            None => self.decoder.feed(bytes),
+        }
+        while let Some(is_complete) = self.take_piece()? {
+            let (operation, missing) = &mut self.pending[0];
+            (operation.replied_at, *missing) = (now, *missing - usize::from(is_complete));
             if *missing == 0 {
                 self.done.extend(self.pending.pop_front().map(|(operation, _)| operation));
             }
         }
         Ok(())
+    }
+
+    /// Parses the next reply or memcached line, if it has arrived, and says whether it completes a reply.
+    fn take_piece(&mut self) -> Result<Option<bool>, String> {
+        let operation = self.pending.front_mut().map(|(operation, _)| operation).ok_or("a reply answers no request");
+        let Some(text) = &mut self.memcached_text else {
+            let Some(reply) = self.decoder.next_reply(|_| {}).map_err(|error| error.to_string())? else {
+                return Ok(None);
+            };
+            return command::parse_values(reply, &mut operation?.seen).map(|()| Some(true));
+        };
+        let Some(end) = text.find('\n') else { return Ok(None) };
+        let (line, operation): (String, _) = (text.drain(..=end).collect(), operation?);
+        memcached::parse_line(&operation.command, line.trim_end(), &mut operation.seen).map(Some)
     }
 
     /// The number of commands that lack a reply.

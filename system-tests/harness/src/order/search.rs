@@ -70,7 +70,7 @@ impl Search<'_> {
     fn run(&self, before: &State, connection: usize, operation: &Operation) -> Option<State> {
         let mut after = before.clone();
         after.counts[connection] += 1;
-        if operation.command.apply(&mut after.store) != operation.seen {
+        if !operation.command.apply(&mut after.store, &operation.seen) {
             return None;
         }
         let is_awaited = |value: &u32| {
