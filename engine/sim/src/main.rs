@@ -142,6 +142,7 @@ fn run(
         *between += nodes::run(seed, args.nodes_steps, args.verbose).map_err(|what| ("Nodes".to_owned(), what))?;
     }
     if matches!(args.world, Choice::Order | Choice::All) {
+        trace::begin(seed, args.verbose);
         *order += order::run(seed, &CacheSettings::default()).map_err(|what| ("Order".to_owned(), Violation(what)))?;
     }
     Ok(())

@@ -68,6 +68,10 @@ pub fn run_front(core: &mut Core, index: u32) {
     if connection.state == State::Closing || connection.close_asap || connection.awaits_loan {
         return;
     }
+    if connection.in_flight.round == core.mesh.round() {
+        // A reply can arrive before this core has reached its request's ticket, if a loan interrupts the drain.
+        return core.jobs.push(index);
+    }
     if connection.paused && connection.replies.job().is_some_and(|job| job.is_postponed()) {
         // The end of the pause schedules it again.
         connection.is_parked = false;
@@ -190,6 +194,8 @@ fn ask_cores(core: &mut Core, token: Token) {
         // missed.
         return core.jobs.push(token.slot);
     }
+    // The task may write, at the same position as this core's last writes. Those must reach the stream first.
+    core.flush_journal();
     let Some(connection) = core.connections.get(token) else { return };
     let Some((cores, task)) = connection.replies.job().and_then(|job| job.take_task()) else { return };
     for to in cores.iter() {
