@@ -202,10 +202,7 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         Incident::StalledRequest => {
             tracing::warn!("closed {example}: its unfinished request held memory that other clients needed{more}");
         }
-        Incident::WritesWait => {
-            let or = if example == Account::Replication.name() { " or the stream waits for a busy core" } else { "" };
-            tracing::warn!("writes are waiting, because the {example} account is full{or}; see INFO memory{more}");
-        }
+        Incident::WritesWait => tracing::warn!("writes are waiting, because {}{more}", wait_reason(example)),
         Incident::BinaryMemcache => {
             tracing::warn!(
                 "closed {example}: memcached's binary protocol is not supported; use the text protocol{more}"
@@ -221,9 +218,7 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
              heavy senders are slowed first; see INFO tick and INFO commandstats"
         ),
         Incident::ScriptLog => tracing::info!("script log: {example}{more}"),
-        Incident::PartlyApplied => {
-            tracing::warn!("a script or transaction is applied only in part, because it got -{example}{more}");
-        }
+        Incident::PartlyApplied => tracing::warn!("a script or transaction is partly applied: -{example}{more}"),
         Incident::SlowScript => {
             let threshold_ms = settings.busy_reply_threshold;
             tracing::warn!(
@@ -236,6 +231,12 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
             tracing::warn!("closed {example}: unauthenticated clients hold too much memory or too many slots{more}");
         }
     }
+}
+
+/// Why writes wait for the account with this name.
+fn wait_reason(account: &str) -> String {
+    let or = if account == Account::Replication.name() { " or the stream waits for a busy core" } else { "" };
+    format!("the {account} account is full{or}; see INFO memory")
 }
 
 /// The suffix of a line that summarizes `count` further incidents.
