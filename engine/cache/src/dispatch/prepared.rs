@@ -117,6 +117,12 @@ impl Prepared {
         self.is_barrier
     }
 
+    /// True if it can follow its connection's forwarded requests in their batch, even if its keys are on this core.
+    #[inline]
+    pub fn may_join_batch(&self) -> bool {
+        !self.is_barrier || self.is(Command::Mset)
+    }
+
     /// True for a script, a set operation or the like, which may take longer than a whole batch of other requests.
     #[inline]
     pub fn is_expensive(&self) -> bool {

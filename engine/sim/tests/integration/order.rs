@@ -105,6 +105,19 @@ fn a_blocked_xread_returns_no_entry_without_the_earlier_ones_of_its_other_stream
 }
 
 #[test]
+fn a_pipeline_that_alternates_between_cores_needs_no_round_trip_for_each_request() {
+    for request in
+        ["MSET {k} 1 {k} 2", "MULTI\r\nINCR {k}\r\nEXEC", "EVAL \"return redis.call('INCR', KEYS[1])\" 1 {k}"]
+    {
+        let (time, mut cores, [own, other, ..]) = start();
+        let pair = [other, own].map(|key| request.replace("{k}", &key) + "\r\n").concat();
+        // A round trip takes at least one of the exchange's 40 turns.
+        let replies = exchange(&mut cores, &time, 0, &(pair.repeat(50) + "PING\r\n"));
+        assert!(replies.ends_with("+PONG\r\n"), "{request}: {replies}");
+    }
+}
+
+#[test]
 fn a_loan_needs_no_core_outside_it() {
     let (time, mut cores, [own, _, _, other]) = start();
     let _stopped: Vec<PromptCore> = cores.drain(1..3).collect();

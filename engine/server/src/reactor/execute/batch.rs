@@ -170,7 +170,7 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
     let reply_bytes_max = core.reply_bytes_max();
     let Some(connection) = core.connections.at(index) else { return };
     // A request for this core's keys cannot run before an earlier one has its place in the order of all cores.
-    core.cache.forwards_all = connection.in_flight.round == core.mesh.round() && !prepared.is_barrier();
+    core.cache.forwards_all = connection.in_flight.round == core.mesh.round() && prepared.may_join_batch();
     let outcome = execute_on(&mut core.cache, connection, reply_bytes_max, prepared, request);
     core.cache.forwards_all = false;
     match outcome {

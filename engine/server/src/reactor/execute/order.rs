@@ -24,15 +24,19 @@ pub fn must_wait(core: &mut Core, index: u32, prepared: &Prepared, request: Requ
         core.loans.is_in_use = true;
     }
     let in_flight = &mut connection.in_flight;
-    if in_flight.round == core.mesh.round() && prepared.is_barrier() && cache.may_run_here(client, prepared, request) {
-        return true;
-    }
+    let would_overtake = in_flight.round == core.mesh.round()
+        && !prepared.may_join_batch()
+        && cache.may_run_here(client, prepared, request);
     if !connection.replies.is_waiting() {
         in_flight.has_script = false;
-        return false;
+        return would_overtake;
     }
     // An earlier request may be waiting for the SSD or another node, where it keeps no order with other keys.
     if prepared.is_barrier() && (cache.has_tiers() || cache.cluster.is_rerouting()) {
+        return true;
+    }
+    if would_overtake {
+        in_flight.has_conflict = true;
         return true;
     }
     // A command that spans cores runs after all earlier requests, also if it shares a loan.
