@@ -172,7 +172,11 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         core.buffers.set_awaiting(connection, false);
     }
     // A half-closed client can still read replies, so let its commands finish, unless they may block forever.
-    if connection.close_asap || connection.peer_ended && connection.is_blocked_indefinitely() {
+    // A client that blocks during a shutdown first gets its earlier replies.
+    let is_given_up = connection.is_blocked_indefinitely()
+        && (connection.peer_ended
+            || core.stopping && !connection.replies.is_ready() && connection.transport.unsent_bytes() == 0);
+    if connection.close_asap || is_given_up {
         connection.begin_close(ring);
     }
     if matches!(connection.state, State::Open | State::Draining) {

@@ -97,7 +97,7 @@ pub fn run_front(core: &mut Core, index: u32) {
     let state = core.cache.run_job(client, job, &mut reply.with_limit(reply_bytes_max));
     connection.awaits_loan = matches!(state, JobState::Borrows { .. });
     connection.is_parked = matches!(state, JobState::Parked | JobState::Asleep);
-    connection.close_asap |= core.stopping && connection.is_parked && !can_end_in_shutdown(job, &core.cache);
+    connection.close_asap |= core.stopping && connection.is_parked && awaits_cancelled_snapshot(job, &core.cache);
     if let Some(rest) = job.take_reroute() {
         reroute(core, index, encoded, &rest);
         return effects::apply(core);
@@ -145,10 +145,10 @@ fn end_step(core: &mut Core, index: u32, state: JobState) {
     effects::apply(core);
 }
 
-/// True if a blocked job is still woken during a shutdown, in which no snapshot begins.
+/// True if a job waits for a snapshot that will not begin, because the server is shutting down.
 #[cold]
-fn can_end_in_shutdown(job: &Job, cache: &Cache) -> bool {
-    job.is_fetching() && (!job.awaits_snapshot() || cache.saves.current().is_some())
+fn awaits_cancelled_snapshot(job: &Job, cache: &Cache) -> bool {
+    job.is_fetching() && job.awaits_snapshot() && cache.saves.current().is_none()
 }
 
 /// Requests a loan for a request that had to wait for other cores, if more follow it. They are likely to alternate
