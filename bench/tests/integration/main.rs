@@ -29,6 +29,8 @@ const BENCH: &str = env!("CARGO_BIN_EXE_pinion-bench");
 fn run_with_pinion(arguments: &[&str]) -> Output {
     let output = Command::new(BENCH).args(arguments).arg("--server").arg(testkit::pinion_program()).output().unwrap();
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    assert!(output.status.success(), "{arguments:?}:\n{stdout}{stderr}");
+    // The cause of a failure is at the end, and logs of CI cut long output.
+    let end = &stdout[stdout.floor_char_boundary(stdout.len().saturating_sub(4000))..];
+    assert!(output.status.success(), "{arguments:?}:\n{stderr}{end}");
     output
 }

@@ -179,6 +179,7 @@ impl<'a> EventLoop<'a> {
             match session.turn(clock.now(), buffer) {
                 Turn::On => continue,
                 Turn::Gone(how) => *self.ledger.borrow_mut().endings.entry(how).or_default() += 1,
+                Turn::Dropped(text) => self.ledger.borrow_mut().dropped.push(text),
                 Turn::Wrong(text) => self.ledger.borrow_mut().fault(text),
             }
             self.slots[slot] = None;

@@ -63,6 +63,9 @@ pub struct Ledger {
     /// IDs of connections that CLIENT KILL was sent for.
     #[serde(skip)]
     pub killed: HashSet<u64>,
+    /// The connections that the server has closed unasked, each with its exchange.
+    #[serde(skip)]
+    pub dropped: Vec<String>,
     /// Failures, each with its exchange.
     pub faults: Vec<String>,
     /// The total number of failures.
@@ -104,6 +107,17 @@ impl Ledger {
         self.faults.push(text);
     }
 
+    /// Accepts the dropped connections if the server has evicted at least as many clients. On a slow host, the soak
+    /// itself leaves replies unread for seconds, and a server that lacks memory closes such clients.
+    pub fn judge_dropped(&mut self, evicted_count: u64) {
+        let dropped = std::mem::take(&mut self.dropped);
+        if dropped.len() as u64 > evicted_count {
+            dropped.into_iter().for_each(|text| self.fault(text));
+        } else if !dropped.is_empty() {
+            self.endings.insert("evicted", dropped.len() as u64);
+        }
+    }
+
     /// Requests that were answered.
     pub fn total(&self) -> u64 {
         self.commands.values().chain(self.verbs.values()).map(|calls| calls.calls).sum()
@@ -118,5 +132,19 @@ fn count(table: &mut BTreeMap<String, Calls>, name: &str, code: Option<&str>) {
     calls.calls += 1;
     if let Some(code) = code {
         *calls.errors.entry(code.to_owned()).or_default() += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_connection_is_a_failure_unless_the_server_has_evicted_it() {
+        for (evicted_count, fault_count) in [(0, 2), (1, 2), (2, 0), (3, 0)] {
+            let mut ledger = Ledger { dropped: vec![String::new(); 2], ..Ledger::default() };
+            ledger.judge_dropped(evicted_count);
+            assert_eq!(ledger.fault_count, fault_count);
+        }
     }
 }

@@ -163,6 +163,7 @@ fn soak(options: &Options, server: &Server, duration: Duration, stop: &AtomicBoo
     }
     restore(&mut control, &settings)?;
     settle(server.pid, &mut control, &before, &mut ledger)?;
+    ledger.judge_dropped(server.metrics.map_or(Ok(0), scrape::evicted_clients)?);
     let trend = Trend::of(&samples, maxmemory);
     if let Err(text) = trend.check(maxmemory) {
         ledger.fault(text);

@@ -9,13 +9,24 @@ use harness::query::TIMEOUT;
 /// The paths to request in turn, with their allowed statuses. A starved server may report itself unhealthy.
 pub const PATHS: &[(&str, &[u16])] = &[("/metrics", &[200]), ("/healthz", &[200, 503]), ("/nothing", &[404])];
 
+/// The number of clients that the server has closed for lack of memory. Unlike INFO, the metric is never reset.
+pub fn evicted_clients(address: SocketAddr) -> io::Result<u64> {
+    let answer = get(address, "/metrics")?;
+    let count = |line: &str| line.strip_prefix("pinion_evicted_clients_total")?.rsplit(' ').next()?.parse::<u64>().ok();
+    Ok(String::from_utf8_lossy(&answer).lines().filter_map(count).sum())
+}
+
 /// Requests `path`. Fails unless the response is complete and has one of these statuses.
 pub fn scrape(address: SocketAddr, path: &str, statuses: &[u16]) -> io::Result<()> {
+    check(&get(address, path)?, statuses).map_err(|why| io::Error::other(format!("{path}: {why}")))
+}
+
+fn get(address: SocketAddr, path: &str) -> io::Result<Vec<u8>> {
     let mut stream = Stream::connect(address, TIMEOUT)?;
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: soak\r\nConnection: close\r\n\r\n").as_bytes())?;
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer)?;
-    check(&answer, statuses).map_err(|why| io::Error::other(format!("{path}: {why}")))
+    Ok(answer)
 }
 
 fn check(answer: &[u8], statuses: &[u16]) -> Result<(), String> {

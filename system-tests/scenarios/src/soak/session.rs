@@ -75,6 +75,8 @@ pub enum Turn {
     On,
     /// It ended normally, in the named way.
     Gone(&'static str),
+    /// The server has closed it, which is right only if it counts the client as evicted.
+    Dropped(String),
     /// A check failed.
     Wrong(String),
 }
@@ -379,7 +381,7 @@ impl Session {
         let is_awaited = is_half_closed && (self.is_idle() || self.protocol_client.may_wait(self.sent_at));
         match is_awaited || self.protocol_client.may_be_closed() {
             true => Turn::Gone(self.ending.name()),
-            false => Turn::Wrong(format!(
+            false => Turn::Dropped(format!(
                 "the server closed the connection ({:?}, {:?}, {} bytes unsent): {}",
                 self.behaviour,
                 self.ending,
@@ -392,7 +394,7 @@ impl Session {
     fn broken(&mut self, why: &str) -> Turn {
         match self.protocol_client.may_be_closed() {
             true => Turn::Gone("killed"),
-            false => Turn::Wrong(format!(
+            false => Turn::Dropped(format!(
                 "{why} ({:?}, {:?}): {}",
                 self.behaviour,
                 self.ending,
