@@ -20,7 +20,8 @@
 //! publication order and would otherwise cycle through all of them. Buffers beyond the window stay untouched until a
 //! burst needs them, which saves 3.5 MiB of resident memory per core at the default sizes. (Windows of 32, 128 and 1024
 //! cost the same per request on a Zen 4 with 1 MiB of L2 cache.) A burst that runs out of buffers doubles the window
-//! permanently. Buffer addresses are staggered by a cache line so that they do not all map to the same cache sets.
+//! permanently, unless it has filled most of them: more of such bulk input would only make the tick longer.
+//! Buffer addresses are staggered by a cache line so that they do not all map to the same cache sets.
 
 use std::io;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -56,6 +57,8 @@ pub(crate) struct Buffers {
     window: u16,
     /// The kernel ran out of published buffers since the last `publish`.
     starved: bool,
+    /// The buffers that it has filled completely since then.
+    full_count: u16,
     reserve: Vec<u16>,
     lent: Box<[u32]>,
 }
@@ -75,6 +78,7 @@ impl Buffers {
             published: 0,
             window: buffer_count.min(WINDOW_MIN),
             starved: false,
+            full_count: 0,
             reserve: (0..buffer_count).rev().collect(),
             lent: vec![0; count].into_boxed_slice(),
         })
@@ -98,8 +102,11 @@ impl Buffers {
     pub(crate) fn publish(&mut self) {
         if self.starved {
             self.starved = false;
-            self.window = self.window.saturating_mul(2).min(self.buffer_count);
+            if self.full_count < self.window / 2 {
+                self.window = self.window.saturating_mul(2).min(self.buffer_count);
+            }
         }
+        self.full_count = 0;
         let before = self.tail;
         while self.published < self.window {
             let Some(buffer) = self.reserve.pop() else { break };
@@ -118,6 +125,7 @@ impl Buffers {
         let lent = &mut self.lent[usize::from(buffer)];
         assert!(*lent == 0, "the kernel gave a buffer that it does not own");
         *lent = len;
+        self.full_count += u16::from(len == self.buffer_bytes);
         self.published -= 1;
         Chunk { buffer, len }
     }
@@ -150,7 +158,7 @@ impl Buffers {
         self.reserve.push(chunk.buffer);
     }
 
-    /// Records that the kernel ran out of published buffers; the next `publish` doubles the window.
+    /// Records that the kernel ran out of published buffers; the next `publish` may double the window.
     pub(crate) fn starve(&mut self) {
         self.starved = true;
     }

@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::file_memory::FileMemory;
 use crate::op::send::Scatter;
-use crate::ring::{Outgoing, Token};
+use crate::ring::{Outgoing, Socket, Token};
 use crate::user_data::GENERATION_MASK;
 
 /// The first slot of the second table.
@@ -31,7 +31,7 @@ const SCATTER_POOL_MAX: usize = 256;
 pub(crate) enum Incoming {
     #[default]
     Nothing,
-    Accept,
+    Accept(Socket),
     Recv,
     RecvInto(BytesMut),
 }
@@ -80,6 +80,8 @@ struct Slot {
 /// All operations in flight, by slot.
 #[derive(Default)]
 pub(crate) struct InFlight {
+    /// The kernel can end a multishot receive after a number of bytes.
+    pub(crate) limits_receives: bool,
     tables: [Vec<Slot>; 2],
     /// The buffers of file operations, by token slot. File slots are numbered separately from socket slots.
     files: Vec<Option<FileBuffer>>,

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use io_uring::IoUring;
+use io_uring::types::Napi;
 
 use crate::buffers::Buffers;
 use crate::features::{Features, kernel_release};
@@ -76,9 +77,12 @@ impl KernelRing {
         buffers
             .register(queues.submitter())
             .map_err(|error| SetupError::from_io("registering the receive buffers", "buffer rings", &error))?;
+        let mut in_flight = InFlight::default();
+        let version = features.kernel.split(|it: char| !it.is_ascii_digit()).map_while(|it| it.parse::<u32>().ok());
+        in_flight.limits_receives = version.take(2).ge([6, 17]);
         Ok(KernelRing {
             queues,
-            in_flight: ManuallyDrop::new(InFlight::default()),
+            in_flight: ManuallyDrop::new(in_flight),
             buffers: ManuallyDrop::new(buffers),
             features,
             woken: 0,
@@ -89,6 +93,14 @@ impl KernelRing {
     /// The features that the kernel supports.
     pub fn features(&self) -> &Features {
         &self.features
+    }
+
+    /// Lets each sleep first poll the network cards' receive queues for this long.
+    ///
+    /// # Errors
+    /// The kernel is older than 6.9, or was built without busy polling.
+    pub fn poll_network_cards(&self, us: u32) -> io::Result<()> {
+        self.queues.submitter().register_napi(&mut Napi::new().set_busy_poll_timeout(us))
     }
 
     /// Calls of `io_uring_enter` so far.
@@ -226,6 +238,13 @@ impl Ring for KernelRing {
             };
             match op::finish(&mut self.in_flight, &mut self.buffers, token, code, outcome) {
                 Interpretation::Event(event) => completions.push(Completion { token, event }),
+                Interpretation::Accepted => {
+                    let more_count = end - completions.len() - 1;
+                    let emit = |event| completions.push(Completion { token, event });
+                    if let Some(next) = op::accept::finish(&mut self.in_flight, token, outcome, more_count, emit) {
+                        self.submit(next);
+                    }
+                }
                 Interpretation::Woken => self.woken += 1,
                 Interpretation::WakeFailed => self.wake_failures += 1,
                 Interpretation::Nothing => {}

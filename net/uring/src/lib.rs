@@ -74,6 +74,7 @@ mod mapping;
 mod op;
 mod queues;
 mod ring;
+pub mod scheduler;
 mod self_test;
 mod setup;
 mod socket;

@@ -184,7 +184,7 @@ pub enum Event {
         more: bool,
     },
     /// Bytes (`Some`), end of stream (`None`), or an error: `ENOBUFS` when provided buffers ran out, `ECANCELED` after
-    /// `Cancel`. Without `more` the receive has ended.
+    /// `Cancel`. Without `more` the receive has ended, which it also may with bytes.
     Received {
         /// The received chunk, end of stream, or error.
         result: Result<Option<Chunk>, Errno>,

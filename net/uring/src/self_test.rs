@@ -123,7 +123,7 @@ impl<'a> Trial<'a> {
         while self.held.len() <= buffer_count {
             self.write(&filler, step)?;
             match self.next(step)? {
-                (Ok(Some(chunk)), true) => self.hold(chunk),
+                (Ok(Some(chunk)), more) => self.hold_and_continue(chunk, more),
                 (Err(Errno(libc::ENOBUFS)), false) => return Ok(()),
                 other => return Err(unexpected(step, &other)),
             }
@@ -137,7 +137,7 @@ impl<'a> Trial<'a> {
         self.ring.push(TOKEN, Op::Recv { socket: self.socket });
         while self.received_bytes < self.written_bytes {
             match self.next(step)? {
-                (Ok(Some(chunk)), true) => self.hold(chunk),
+                (Ok(Some(chunk)), more) => self.hold_and_continue(chunk, more),
                 (Err(Errno(libc::ENOBUFS)), false) => {
                     self.ring.push(TOKEN, Op::Recv { socket: self.socket });
                 }
@@ -184,6 +184,14 @@ impl<'a> Trial<'a> {
     fn hold(&mut self, chunk: Chunk) {
         self.received_bytes += chunk.len as usize;
         self.held.push(chunk);
+    }
+
+    /// A receive may end with a chunk, at its limit of bytes.
+    fn hold_and_continue(&mut self, chunk: Chunk, more: bool) {
+        self.hold(chunk);
+        if !more {
+            self.ring.push(TOKEN, Op::Recv { socket: self.socket });
+        }
     }
 
     fn release(&mut self) {

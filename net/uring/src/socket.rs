@@ -14,6 +14,7 @@ use std::ptr;
 
 use bytes::BytesMut;
 
+use crate::op::recv_into::RECEIVE_BYTES_MAX;
 use crate::op::send::{FLAGS, SEND_BYTES_MAX, Scatter};
 use crate::ring::{Errno, FileHandle, Outgoing, Peer, Socket};
 
@@ -39,8 +40,17 @@ pub(crate) fn finish_writing(socket: Socket) {
 /// True if the peer has closed or reset the connection, even if unread bytes precede that. Never blocks, and may be
 /// called from any thread.
 pub fn has_hung_up(socket: Socket) -> bool {
+    has_events(socket, libc::POLLRDHUP)
+}
+
+/// True if a listener has a connection to accept.
+pub(crate) fn is_readable(listener: Socket) -> bool {
+    has_events(listener, libc::POLLIN)
+}
+
+fn has_events(socket: Socket, events: libc::c_short) -> bool {
     let poll = || {
-        let mut watched = libc::pollfd { fd: socket.0, events: libc::POLLRDHUP, revents: 0 };
+        let mut watched = libc::pollfd { fd: socket.0, events, revents: 0 };
         // SAFETY: the kernel writes to one `pollfd`, which is borrowed for the call; a number that is no descriptor is
         // reported as POLLNVAL.
         unsafe { libc::poll(&raw mut watched, 1, 0) as isize }
@@ -78,7 +88,7 @@ pub(crate) fn set_nonblocking(listener: Socket) {
     }
 }
 
-/// Accepts the next connection of a non-blocking listener.
+/// Accepts the next connection of a listener that is readable or does not block.
 pub(crate) fn accept(listener: Socket) -> Result<Socket, Errno> {
     let accept = || {
         // SAFETY: accept4(2) takes no address here, so it touches no memory of ours.
@@ -97,7 +107,7 @@ pub(crate) fn receive(socket: Socket, room: &mut [u8]) -> Result<usize, Errno> {
 
 /// Receives into the spare capacity of `into` and appends there; 0 bytes are the end of the stream.
 pub(crate) fn receive_into(socket: Socket, into: &mut BytesMut) -> Result<usize, Errno> {
-    append(into, usize::MAX, |to, len| {
+    append(into, RECEIVE_BYTES_MAX, |to, len| {
         // SAFETY: the kernel writes at most `len` bytes to spare capacity of as many.
         unsafe { libc::recv(socket.0, to, len, libc::MSG_DONTWAIT) }
     })

@@ -29,6 +29,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use crate::op::accept::ACCEPTS_PER_TURN_MAX;
 use crate::op::send::Scatter;
 use crate::ring::{
     Chunk, Completion, Errno, Event, Op, Outgoing, Peer, Ring, RingHandle, RingUsage, Socket, Token, Wait,
@@ -44,8 +45,6 @@ use socket_state::{Incoming, SocketState};
 
 /// Maximum receives per socket and `reap`. With the default sizes this is a connection's share of a tick.
 const PIECES_PER_TURN_MAX: usize = 4;
-/// Maximum accepts per listener and `reap`.
-const ACCEPTS_PER_TURN_MAX: usize = 64;
 
 /// A `Ring` that performs its operations with epoll and non-blocking system calls.
 pub struct EpollRing {

@@ -19,7 +19,7 @@ use crate::user_data;
 pub(super) fn start(in_flight: &mut InFlight, token: Token) -> Option<Prepared> {
     let code = match in_flight.incoming(token) {
         Incoming::Nothing => return None,
-        Incoming::Accept => Code::Accept,
+        Incoming::Accept(_) => Code::Accept,
         Incoming::Recv => Code::Recv,
         Incoming::RecvInto(_) => Code::RecvInto,
     };

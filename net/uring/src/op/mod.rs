@@ -2,11 +2,11 @@
 //!
 //! To add an operation, add a file here, a variant of `ring::Op`, and a `Code`.
 
-mod accept;
+pub(crate) mod accept;
 mod cancel;
 mod read;
 mod recv;
-mod recv_into;
+pub(crate) mod recv_into;
 pub(crate) mod send;
 mod wake;
 mod write;
@@ -104,6 +104,8 @@ impl Outcome {
 pub(crate) enum Interpretation {
     /// An event for the caller.
     Event(Event),
+    /// Pass the completion to `accept::finish`, which has several events.
+    Accepted,
     /// Another ring woke this one.
     Woken,
     /// Waking another ring failed.
@@ -142,7 +144,7 @@ pub(crate) fn finish(
         Code::Recv => recv::finish(in_flight, buffers, token, outcome),
         Code::Send => send::finish(in_flight, token, outcome),
         Code::RecvInto => recv_into::finish(in_flight, token, outcome),
-        Code::Accept => accept::finish(in_flight, token, outcome),
+        Code::Accept => return Interpretation::Accepted,
         Code::Read => read::finish(in_flight, token, outcome),
         Code::Write => write::finish(in_flight, token, outcome),
         Code::Cancel => return cancel::finish(in_flight, token, outcome),

@@ -11,8 +11,8 @@ use super::{Code, Outcome, Prepared};
 use crate::in_flight::{InFlight, Incoming};
 use crate::ring::{Event, Socket, Token};
 
-/// Maximum bytes per receive; the result is a signed 32-bit number.
-const RECEIVE_BYTES_MAX: usize = 1 << 30;
+/// Maximum bytes per receive. The kernel faults in their pages, which takes a few hundred microseconds.
+pub(crate) const RECEIVE_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) fn start(in_flight: &mut InFlight, token: Token, socket: Socket, mut into: BytesMut) -> Prepared {
     let spare = into.spare_capacity_mut();

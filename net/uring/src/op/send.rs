@@ -22,8 +22,9 @@ use crate::ring::{Event, Outgoing, Socket, Token};
 /// Maximum iovecs per SENDMSG.
 const PART_COUNT_MAX: usize = 64;
 
-/// Maximum bytes per operation. A long reply is sent in steps, so the caller can see whether the reader makes progress.
-pub(crate) const SEND_BYTES_MAX: usize = 1 << 20;
+/// Maximum bytes per operation. A long reply is sent in steps, so that the kernel's copy takes about 100 us, and
+/// the caller can see whether the reader makes progress.
+pub(crate) const SEND_BYTES_MAX: usize = 256 * 1024;
 
 pub(crate) const FLAGS: i32 = libc::MSG_WAITALL | libc::MSG_NOSIGNAL;
 

@@ -10,7 +10,7 @@ use pinion_uring::{Errno, Event, Op, Outgoing, Peer, Ring, self_test};
 /// Accepts one connection, echoes until end of stream, and closes it. Returns the number of receives.
 fn echo_one(fixture: &mut Fixture<dyn Ring>, slot: u32) -> usize {
     let (accepted, more) = fixture.next_accepted();
-    assert!(more, "a multishot accept continues");
+    assert!(more, "an accept continues");
     let peer = accepted.unwrap();
     fixture.recv(token(slot), peer);
     let (mut waiting, mut sending, mut ended) = (Vec::new(), false, false);
@@ -19,10 +19,13 @@ fn echo_one(fixture: &mut Fixture<dyn Ring>, slot: u32) -> usize {
         let completion = fixture.next();
         assert_eq!(completion.token, token(slot));
         match completion.event {
-            Event::Received { result: Ok(Some(chunk)), more: true } => {
+            Event::Received { result: Ok(Some(chunk)), more } => {
                 receive_count += 1;
                 waiting.extend_from_slice(fixture.ring.chunk(&chunk));
                 fixture.ring.recycle(chunk);
+                if !more {
+                    fixture.recv(token(slot), peer);
+                }
             }
             Event::Received { result: Ok(None), more: false } => ended = true,
             // A fast sender can fill all buffers, which ends the receive.

@@ -10,7 +10,7 @@ use pinion_uring::{Errno, Event, Op, Outgoing, Ring, Setup};
 
 #[test]
 #[ignore = "needs io_uring"]
-fn a_big_reply_reaches_a_slow_reader_whole_in_steps_of_a_megabyte() {
+fn a_big_reply_reaches_a_slow_reader_whole_in_steps_of_256_kib() {
     let mut fixture = Fixture::new();
     let (near, mut far) = tcp_pair();
     let bytes = pattern((4 << 20) + 12_345);
@@ -41,7 +41,7 @@ fn a_big_reply_reaches_a_slow_reader_whole_in_steps_of_a_megabyte() {
         got.extend_from_slice(&piece[..count]);
     }
     assert!(got == bytes);
-    assert_eq!(steps, [1 << 20, 1 << 20, 1 << 20, 1 << 20, 12_345]);
+    assert_eq!(steps, [[256 << 10; 16].as_slice(), &[12_345]].concat());
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn splices_arrive_in_wire_order_from_wherever_sending_had_stopped() {
 
 #[test]
 fn more_splices_than_one_message_holds_take_several_sends() {
-    let value = pattern(20_000);
+    let value = pattern(5000);
     let splices: Vec<(usize, &[u8])> = (0..100).map(|at| (at, &value[at..])).collect();
     // The output has 100 values and 100 pieces between them, and one send takes at most 64 parts.
     if has_io_uring() {
@@ -195,7 +195,7 @@ fn a_second_send_of_a_token_panics() {
     let (near, _far) = tcp_pair();
     // With epoll, whatever fits in the socket buffer is sent at once, so only a larger send stays in flight.
     let more_than_fits = pattern(16 << 20);
-    for _ in 0..10 {
+    for _ in 0..64 {
         fixture.send(token(0), socket(&near), &more_than_fits);
     }
 }
