@@ -21,7 +21,10 @@ pub fn run(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
         Err(failure) => return Err(failure),
     };
     let problems = merge(&answers);
-    let servers = answers.iter().map(|answer| json!({ "address": answer.address, "answered": answer.report.is_ok() }));
+    let servers = answers.iter().map(|answer| {
+        let late = answer.report.as_ref().ok().map(|report| &report.status.late);
+        json!({ "address": answer.address, "answered": answer.report.is_ok(), "late": late })
+    });
     let document = verdict::document(&problems, json!({ "servers": servers.collect::<Vec<_>>() }));
     output.result(&document, &lines(&problems, &answers));
     Ok(verdict::exit(&problems))
@@ -37,6 +40,13 @@ fn lines(problems: &[Problem], answers: &[Answer]) -> Vec<String> {
         lines.extend(group.iter().map(verdict::headline));
         lines.push(format!("  {} {}", Style::Dim.paint("Remedy: "), group[0].remedy));
         lines.extend([format!("  {} {}", Style::Dim.paint("Runbook:"), verdict::runbook(&group[0])), String::new()]);
+    }
+    // Late ticks that are too rare to be a problem can still explain a slow request.
+    for answer in answers.iter().filter(|_| problems.iter().all(|problem| problem.id != "late-ticks")) {
+        let Ok(late) = answer.report.as_ref().map(|report| &report.status.late) else { continue };
+        let Some((summary, cause)) = late.summary().zip(late.causes.first()) else { continue };
+        lines.push(format!("Ticks on {} were late for {summary}", answer.address));
+        lines.extend([format!("  {} {}", Style::Dim.paint("Remedy: "), cause.remedy), String::new()]);
     }
     let answered = answers.iter().filter(|answer| answer.report.is_ok()).count();
     lines.push(Style::Dim.paint(match answers {

@@ -34,7 +34,9 @@ pub fn figures(status: &Status) -> Vec<(&'static str, String)> {
     let Status { now, memory, clients, cores, .. } = status;
     let hits = hit_ratio(now).map(|ratio| format!(", {:.1}% hits", ratio * 100.0)).unwrap_or_default();
     let (received, sent) = (bytes(now.received_bytes as u64), bytes(now.sent_bytes as u64));
-    let quantiles = [("p50", now.p50_us), ("p99", now.p99_us), ("p99.9", now.p999_us)];
+    // An older server reports only the time of execution.
+    let [p50, p99, p999] = now.response_us.map_or([now.p50_us, now.p99_us, now.p999_us], |times| times.map(Some));
+    let quantiles = [("p50", p50), ("p99", p99), ("p99.9", p999)];
     let latency = list(quantiles.iter().filter_map(|(name, us)| Some(format!("{name} {}", microseconds((*us)?)))));
     let overhead_bytes = memory.limit_bytes.saturating_sub(memory.effective_limit_bytes);
     let share = percent((memory.used_bytes + overhead_bytes) as f64 / memory.limit_bytes.max(1) as f64);

@@ -34,6 +34,8 @@ impl CommandError {
         CommandError::text("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
     pub const REPLY_TOO_LARGE: CommandError =
         CommandError::text("ERR reply exceeds the client-output-buffer-limit, ask for fewer keys");
+    pub const TOO_MANY_ELEMENTS: CommandError =
+        CommandError::text("ERR reply exceeds the client-output-buffer-limit, ask for fewer elements");
     pub const NO_ROOM_FOR_REPLY: CommandError =
         CommandError::text("TRYAGAIN too much memory is held by unread replies; retry, or ask for fewer elements");
     pub const WRONG_TYPE: CommandError =

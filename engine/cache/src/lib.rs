@@ -57,8 +57,8 @@ pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
 pub use dispatch::{
     Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, HeldCommands, Job, JobState,
-    LoadOutcome, LoadedItem, MESSAGE_SLOT, Outcome, PartialValue, Prepared, PreviousPause, RemoteReply, ReplyMerge,
-    Reroute, Round, RoundBuilder, RoundEntry, SCRIPT_QUEUE, ScriptState, TaskResult, shard_count,
+    LoadOutcome, LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, PreviousPause, RemoteReply,
+    ReplyMerge, Reroute, Round, RoundBuilder, RoundEntry, SCRIPT_QUEUE, ScriptState, TaskResult, shard_count,
 };
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{
@@ -90,10 +90,11 @@ pub use spec::keys::only_written_key;
 pub use spec::{Command, StatsNeeded};
 pub use ssd::DiskFetches;
 pub use stats::{
-    BATCH_SIZES, CommandLogEntry, CommandReport, ConnectionCounters, CoreReport, Cost, DURATION_BUCKETS,
-    DatabaseReport, DiskCounters, DurationBuckets, Durations, HotAlert, HotKey, HotReport, Incident, IncidentSummary,
-    Incidents, KeyReport, PINION_VERSION, Placement, PublishedStatus, REDIS_VERSION, Report, ResourceUsage,
-    SCALAR_METRICS, ScalarMetric, ServerInfo, Stopwatch, TickCounters, TrackingReport,
+    BATCH_SIZES, Cause, CauseTimes, CommandLogEntry, CommandReport, ConnectionCounters, CoreReport, Cost,
+    DURATION_BUCKETS, DatabaseReport, DiskCounters, DurationBuckets, Durations, HotAlert, HotKey, HotReport, Incident,
+    IncidentSummary, Incidents, KeyReport, LATE_US, LateCommand, PINION_VERSION, Placement, PublishedStatus,
+    REDIS_VERSION, Report, ResourceUsage, SCALAR_METRICS, ScalarMetric, ServerInfo, Stopwatch, TickCounters,
+    TrackingReport, duration_bucket,
 };
 pub use text::classes::EventClasses;
 pub use time::Now;

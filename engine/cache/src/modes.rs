@@ -76,5 +76,7 @@ pub(crate) mod cache_mode {
         SHEDDING = 27;
         /// Some commands are held, because an account that they fill is full.
         WAITS_FOR_MEMORY = 28;
+        /// Writes to some keys are held, while a command that reads them runs in steps.
+        HOLDS_KEYS = 29;
     }
 }

@@ -32,12 +32,13 @@ pub mod rdb;
 mod route;
 pub mod sample;
 mod shards;
+mod stepper;
 pub mod successors;
 mod values;
 
 pub use changes::{
-    Change, Chunk, Commands, DEMOTION_MARK, Event, EventNames, EventSource, FrozenValue, Group, Interest, Lease,
-    Notification, ObserverBytes, Observers, QueuedInvalidation, ReadyKey, RecordEnd, Recorder, SerialPosition,
+    Change, Chunk, Commands, DEMOTION_MARK, Event, EventNames, EventSource, FrozenValue, Group, Interest, KeyLog,
+    Lease, Notification, ObserverBytes, Observers, QueuedInvalidation, ReadyKey, RecordEnd, Recorder, SerialPosition,
     TOMBSTONE_MS, WRAPPED_PREFIX, Waiter, store_command, tag_of,
 };
 pub use cores::{CORES_MAX, CoreId, CoreSet};
@@ -48,8 +49,9 @@ pub use shards::{
     LargeExport, LargeKey, Lendable, MoveError, Progress, ReadOutcome, RemovalCounts, SSD_CURSOR, ShardStats, Shards,
     SpillCursor, SsdOptions, SsdScan, SsdScanState, TierReport, UnsentSsdItems, initial_owner,
 };
+pub use stepper::{BYTES_PER_WORK, LOOKUP_WORK, STEP_BYTES, Stepper};
 pub use values::{
-    Builder, Built, Consumer, Delivery, EXPIRES_AT_MS_MAX, Edit, EditOp, Element, Elements, Entry,
-    Group as ConsumerGroup, Lifetime, Outcome, PackingLimits, Pending, Score, Stream, StreamEdit, StreamId, Type, pack,
-    sort_members,
+    Builder, Built, Consumer, Delivery, ENTRY_EDIT_WORK, EXPIRES_AT_MS_MAX, Edit, EditOp, Element, Elements, Entry,
+    Group as ConsumerGroup, Lifetime, Outcome, PackingLimits, Pending, Score, Shared, Source, Stream, StreamEdit,
+    StreamId, Type, pack, sort_members,
 };

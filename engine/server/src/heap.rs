@@ -6,8 +6,10 @@
 //! Freed pages return to the kernel at once, so each new large value would have to fault in all its pages. To avoid
 //! that, a core keeps its last few freed large blocks as *spares*, for 100 to 200 ms.
 //!
+//! Returning pages takes about 100 us per megabyte, so a core returns those of a larger block in steps, between ticks.
+//!
 //! Invariants
-//! - A spare is a live jemalloc allocation with no other owner.
+//! - A spare, and a block that is being returned, is a live jemalloc allocation with no other owner.
 //! - A spare is reused only for a size that needs at least as many pages, so a value never holds unused pages.
 #![allow(unsafe_code)]
 
@@ -15,6 +17,7 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ptr::{NonNull, null_mut};
 
+use rustix::mm::{Advice, madvise};
 use tikv_jemallocator::Jemalloc;
 
 /// The smallest block that is kept as a spare. Smaller ones are kept by jemalloc's own thread cache.
@@ -23,6 +26,11 @@ const SPARE_BYTES_MIN: usize = 32 * 1024 + 1;
 const SPARES_DIVISOR: usize = 256;
 const SPARES_BYTES_MAX: usize = 64 << 20;
 const SPARE_COUNT_MAX: usize = 64;
+/// The bytes that one step returns to the kernel. Smaller blocks are freed at once.
+const RETURNED_PER_STEP_BYTES: usize = 1 << 20;
+/// Once the blocks that wait to be returned take 1 / `RETURNING_DIVISOR` of a core's memory, others are freed at once.
+const RETURNING_DIVISOR: usize = 8;
+const RETURNING_COUNT_MAX: usize = 32;
 /// The smallest page size.
 const PAGE_BYTES: usize = 4096;
 
@@ -36,6 +44,9 @@ static SETTINGS: &[u8; 56] = b"dirty_decay_ms:0,muzzy_decay_ms:0,cache_oblivious
 thread_local! {
     // `SPARES` has no destructor and no lazy initialization, so the allocator can use it at any time.
     static SPARES: Spares = const { Spares { blocks: [const { Cell::new(None) }; _], room_bytes: Cell::new(0) } };
+    static RETURNING: Returning = const {
+        Returning { blocks: [const { Cell::new(None) }; _], bytes: Cell::new(0), bytes_max: Cell::new(0) }
+    };
 }
 
 /// jemalloc, with spares on the threads that call `trim_spares`.
@@ -44,19 +55,49 @@ pub struct Heap;
 /// Frees this thread's spares that have been unused since the previous call, and sets the limit on spares from
 /// `memory_bytes`, the core's share of `maxmemory`.
 pub fn trim_spares(memory_bytes: usize) {
+    RETURNING.with(|returning| returning.bytes_max.set(memory_bytes / RETURNING_DIVISOR));
     SPARES.with(|spares| {
         let mut room_bytes = (memory_bytes / SPARES_DIVISOR).min(SPARES_BYTES_MAX);
         for block in &spares.blocks {
             let Some(spare) = block.take() else { continue };
             if spare.is_old || spare.layout.size() > room_bytes {
                 // SAFETY: a spare is a live allocation with this layout, and it was just removed from the list.
-                unsafe { Jemalloc.dealloc(spare.start.as_ptr(), spare.layout) };
+                unsafe { free_large(spare.start.as_ptr(), spare.layout) };
             } else {
                 room_bytes -= spare.layout.size();
                 block.set(Some(Spare { is_old: true, ..spare }));
             }
         }
         spares.room_bytes.set(room_bytes);
+    });
+}
+
+/// The bytes of freed blocks that this thread has yet to return to the kernel.
+#[inline]
+pub fn unreturned_bytes() -> usize {
+    RETURNING.with(|returning| returning.bytes.get())
+}
+
+/// Returns some of those bytes.
+#[cold]
+pub fn return_some() {
+    RETURNING.with(|returning| {
+        let Some((place, block)) = returning.blocks.iter().find_map(|place| Some((place, place.take()?))) else {
+            return;
+        };
+        let left_bytes = block.left_bytes.saturating_sub(RETURNED_PER_STEP_BYTES);
+        returning.bytes.set(returning.bytes.get() - (block.left_bytes - left_bytes));
+        if left_bytes == 0 {
+            // SAFETY: the block is a live allocation with this layout, and it was just removed from the list.
+            return unsafe { Jemalloc.dealloc(block.start, block.layout) };
+        }
+        let page_bytes = rustix::param::page_size();
+        let from = (block.start.addr() + left_bytes).next_multiple_of(page_bytes);
+        let to = (block.start.addr() + block.left_bytes) / page_bytes * page_bytes;
+        // SAFETY: these whole pages are inside a block whose content nobody reads again. If the call fails, jemalloc
+        // returns them with the rest.
+        let _ = unsafe { madvise(block.start.with_addr(from).cast(), to - from, Advice::LinuxDontNeed) };
+        place.set(Some(Freed { left_bytes, ..block }));
     });
 }
 
@@ -84,9 +125,12 @@ unsafe impl GlobalAlloc for Heap {
 
     #[inline]
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
-        if layout.size() < SPARE_BYTES_MIN || !keep(start, layout) {
+        if layout.size() < SPARE_BYTES_MIN {
             // SAFETY: the caller gives up a jemalloc block with this layout.
             unsafe { Jemalloc.dealloc(start, layout) };
+        } else if !keep(start, layout) {
+            // SAFETY: as above.
+            unsafe { free_large(start, layout) };
         }
     }
 
@@ -116,6 +160,40 @@ struct Spare {
     layout: Layout,
     /// It has survived one call of `trim_spares`.
     is_old: bool,
+}
+
+/// The freed blocks of one thread whose pages are being returned.
+struct Returning {
+    blocks: [Cell<Option<Freed>>; RETURNING_COUNT_MAX],
+    /// The sum of their `left_bytes`, and its limit, which is 0 on a thread that is not a core's.
+    bytes: Cell<usize>,
+    bytes_max: Cell<usize>,
+}
+
+#[derive(Clone, Copy)]
+struct Freed {
+    start: *mut u8,
+    layout: Layout,
+    /// The bytes at its start that have not been returned.
+    left_bytes: usize,
+}
+
+/// Frees a block, in steps if it is large and there is room to keep it meanwhile.
+///
+/// # Safety
+/// The caller gives up a jemalloc block with this layout.
+#[cold]
+unsafe fn free_large(start: *mut u8, layout: Layout) {
+    RETURNING.with(|Returning { blocks, bytes, bytes_max }| {
+        let has_room = bytes.get() < bytes_max.get() && layout.size() > RETURNED_PER_STEP_BYTES;
+        if let Some(place) = blocks.iter().find(|place| has_room && place.get().is_none()) {
+            place.set(Some(Freed { start, layout, left_bytes: layout.size() }));
+            bytes.set(bytes.get() + layout.size());
+        } else {
+            // SAFETY: the caller guarantees it.
+            unsafe { Jemalloc.dealloc(start, layout) };
+        }
+    });
 }
 
 /// Keeps a freed block as a spare. Returns false if there is no room.

@@ -11,6 +11,7 @@
 //! forwarding: two cluster nodes with reactors, connected through a fake dialer
 //! migration:  the same nodes, while slots move between them
 //! order:      one order over all keys, with cores that pause inside a turn
+//! large:      the longest tick of every command, on large values
 //! ```
 //!
 //! Invariants
@@ -36,6 +37,7 @@ pub mod follower;
 pub mod forwarding;
 pub mod hashes;
 pub mod history;
+pub mod large;
 pub mod memcache;
 pub mod migration;
 pub mod model;

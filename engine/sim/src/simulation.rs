@@ -65,9 +65,9 @@ const SEEDS_PER_HASHES: (u64, u64) = (2, 8);
 const SEEDS_WITH_SCRIPTS: [u64; 3] = [1, 5, 7];
 /// Clients mostly read a few keys if the seed is a multiple of this.
 pub const SEEDS_PER_HOT_KEYS: u64 = 3;
-/// Of every `SEEDS_PER_SLICES` seeds, the first have time slices so short that clients often wait for a turn.
-const SLICES_NS: [u64; 2] = [0, 700];
-const SEEDS_PER_SLICES: u64 = 7;
+/// Of every `SEEDS_PER_BUDGETS` seeds, the first have budgets so short that clients often wait for a turn.
+const BUDGETS_NS: [u64; 2] = [0, 700];
+const SEEDS_PER_BUDGETS: u64 = 7;
 /// A run uses client tracking if its seed, modulo this number, is in `SEEDS_WITH_TRACKING`.
 pub const SEEDS_PER_TRACKING: u64 = 16;
 /// The remainders of the seeds that use client tracking.
@@ -234,7 +234,7 @@ fn choose_commands(terms: &mut SimSettings, seed: u64, plant: Option<Plant>, fea
     terms.has_scripts = SEEDS_WITH_SCRIPTS.contains(&(seed % 8));
     terms.has_hot_keys = seed.is_multiple_of(SEEDS_PER_HOT_KEYS);
     terms.is_strict = !seed.is_multiple_of(2 * SEEDS_PER_HOT_KEYS) && plant != Some(Plant::LateInvalidation);
-    terms.slice_ns = SLICES_NS.get((seed % SEEDS_PER_SLICES) as usize).copied().unwrap_or(terms.slice_ns);
+    terms.budget_ns = BUDGETS_NS.get((seed % SEEDS_PER_BUDGETS) as usize).copied().unwrap_or(terms.budget_ns);
     terms.has_tracking = SEEDS_WITH_TRACKING.contains(&(seed % SEEDS_PER_TRACKING));
     terms.has_saves = SEEDS_WITH_SAVES.contains(&(seed % SEEDS_PER_SAVES));
 }

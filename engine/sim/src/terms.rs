@@ -70,8 +70,8 @@ pub struct SimSettings {
     pub has_scripts: bool,
     /// With several cores, clients often read the same key many times.
     pub has_hot_keys: bool,
-    /// The length of a time slice, by a stopwatch that advances 100 ns per reading.
-    pub slice_ns: u64,
+    /// A tick's budget, by a stopwatch that advances 100 ns per reading.
+    pub budget_ns: u64,
     /// Clients use client tracking and pub/sub.
     pub has_tracking: bool,
     /// Snapshots are written, one after the other.
@@ -82,8 +82,8 @@ pub struct SimSettings {
 
 /// Shared string keys per database, unless the seed uses fewer for more contention.
 const TEXT_KEYS: u32 = 12;
-/// A time slice that is never spent.
-const SLICE_NS: u64 = 1_000_000_000;
+/// A budget that is never spent.
+const BUDGET_NS: u64 = 1_000_000_000;
 
 impl SimSettings {
     /// Draws random settings.
@@ -110,7 +110,7 @@ impl SimSettings {
             packed_fields: 512,
             has_scripts: false,
             has_hot_keys: false,
-            slice_ns: SLICE_NS,
+            budget_ns: BUDGET_NS,
             has_tracking: false,
             has_saves: false,
             is_strict: true,
@@ -139,7 +139,7 @@ impl SimSettings {
             packed_fields: 512,
             has_scripts: false,
             has_hot_keys: false,
-            slice_ns: SLICE_NS,
+            budget_ns: BUDGET_NS,
             has_tracking: false,
             has_saves: false,
             is_strict: true,
@@ -167,7 +167,7 @@ impl SimSettings {
             unsent_pause_bytes: self.unsent_pause_bytes,
             pending_max: self.pending_max,
             backlog_bytes: self.backlog_bytes,
-            slice_ns: self.slice_ns,
+            budget_ns: self.budget_ns,
             overload_timeout_us: None,
             unsent_hard_bytes: self.unsent_hard_bytes,
             unsent_soft_bytes: self.unsent_soft.map(|(bytes, _)| bytes),

@@ -37,6 +37,8 @@ pub struct Status {
     pub certificates: Vec<Certificate>,
     /// Recent failures of requests.
     pub errors: Errors,
+    /// The late ticks of the last minute.
+    pub late: LateTicks,
     /// `None` on a standalone server.
     pub cluster: Option<Cluster>,
 }
@@ -115,6 +117,65 @@ pub struct Point {
     pub p999_us: Option<f64>,
     /// Commands by execution time: entry `i` up to 2^(i + 7) ns, and the 24th above. No trailing zeros.
     pub latency: Vec<u64>,
+    /// The median, 99th and 99.9th percentile of the response time: execution, and the wait in the server before it.
+    pub response_us: Option<[f64; 3]>,
+    /// Requests by response time, as in `latency`.
+    pub responses: Vec<u64>,
+}
+
+/// Times that a core has kept its clients waiting for 1 ms or longer.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LateTicks {
+    /// Their number.
+    pub count: u64,
+    /// The causes that have occurred, the longest first.
+    pub causes: Vec<LateCause>,
+    /// The longest command in one of them.
+    pub command: Option<LateCommand>,
+}
+
+/// A cause of late ticks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LateCause {
+    /// `own-work`, `page-faults`, `run-queue`, `cpu-quota`, `hypervisor` or `other-core`.
+    pub name: String,
+    /// Its time, summed over the cores.
+    pub ms: f64,
+    /// What it means, and what to do about it.
+    pub remedy: String,
+}
+
+/// A command that has made a tick late.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LateCommand {
+    /// Its name.
+    pub name: String,
+    /// Its client's ID, or 0 if that is not known.
+    pub client_id: u64,
+    /// How long it ran without a break.
+    pub ms: f64,
+}
+
+impl LateTicks {
+    /// The time of all causes.
+    pub fn ms(&self) -> f64 {
+        self.causes.iter().map(|cause| cause.ms).sum()
+    }
+
+    /// One line with the time, the shares of the causes, and the command. `None` if no tick was late.
+    pub fn summary(&self) -> Option<String> {
+        let total_ms = Some(self.ms()).filter(|ms| *ms > 0.0)?;
+        let shares = self.causes.iter().map(|cause| (&cause.name, 100.0 * cause.ms / total_ms));
+        let shares = Vec::from_iter(shares.filter(|it| it.1 >= 0.5).map(|(name, share)| format!("{name} {share:.0}%")));
+        let command = self.command.as_ref().map(|LateCommand { name, client_id, ms }| {
+            let client = if *client_id == 0 { String::new() } else { format!(" of client {client_id}") };
+            format!("; the longest command was {}{client}, with {ms:.1} ms", name.to_uppercase().replace('|', " "))
+        });
+        Some(format!("{total_ms:.0} ms in the last minute: {}{}", shares.join(", "), command.unwrap_or_default()))
+    }
 }
 
 /// The last hour.

@@ -21,7 +21,7 @@ pub mod resp;
 mod scan;
 
 pub use foreign::Foreign;
-pub use reply::{Mark, Piece, Reply, Spliced, Version};
+pub use reply::{Deferred, Mark, Piece, Reply, Spliced, Version};
 pub use request::{Arg, ArgBuffer, LARGE_BULK_MIN, Request};
 pub use scan::scan_request;
 

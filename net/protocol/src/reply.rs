@@ -11,6 +11,9 @@
 
 mod double;
 
+use std::any::Any;
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 /// The RESP version that a client has chosen with HELLO.
@@ -23,20 +26,46 @@ pub enum Version {
     Resp3,
 }
 
-/// A large value that goes out by reference.
-#[derive(Clone, Debug)]
+/// A large value that goes out by reference, or a part of a reply that is not written yet.
+#[derive(Clone, Debug, Default)]
 pub struct Spliced {
     /// Offset in the encoded bytes before which the value goes out.
     pub at: usize,
-    /// The value.
+    /// The value; empty if it is deferred.
     pub value: Bytes,
+    /// If set, this output replaces the placeholder byte at `at`.
+    pub deferred: Option<Deferred>,
+}
+
+impl Spliced {
+    /// A value that goes out before offset `at`.
+    pub fn new(at: usize, value: Bytes) -> Spliced {
+        Spliced { at, value, deferred: None }
+    }
+
+    /// Its size on the wire, which is an estimate if it is deferred.
+    #[inline]
+    pub fn wire_bytes(&self) -> usize {
+        self.deferred.as_ref().map_or(self.value.len(), |deferred| deferred.bytes)
+    }
+}
+
+/// Output that is written when its turn to be sent has come.
+#[derive(Clone, Debug)]
+pub struct Deferred {
+    /// An estimate of its size.
+    pub bytes: usize,
+    /// What is needed to write it. Only its creator knows the type.
+    pub content: Arc<dyn Any + Send + Sync>,
 }
 
 /// Output that `Reply::take_since` removed, to be appended again later with `Reply::put`.
 #[derive(Clone, Debug, Default)]
 pub struct Piece {
-    bytes: Vec<u8>,
-    splices: Vec<Spliced>,
+    /// Encoded bytes.
+    pub bytes: Vec<u8>,
+    /// Large values, ordered by position.
+    pub splices: Vec<Spliced>,
 }
 
 impl Piece {
@@ -62,6 +91,7 @@ pub struct Reply<'a> {
     /// Wire bytes of the large values written here.
     pub(crate) spliced_bytes: usize,
     bytes_max: usize,
+    may_defer: bool,
 }
 
 /// Longest decimal `i64`, sign included, in bytes.
@@ -74,7 +104,7 @@ impl<'a> Reply<'a> {
     /// Appends to `bytes` and `splices` in RESP version `version`.
     #[inline]
     pub fn new(bytes: &'a mut Vec<u8>, splices: &'a mut Vec<Spliced>, version: Version) -> Self {
-        Reply { bytes, splices, version, spliced_bytes: 0, bytes_max: usize::MAX }
+        Reply { bytes, splices, version, spliced_bytes: 0, bytes_max: usize::MAX, may_defer: false }
     }
 
     /// Sets the size at which commands with long replies stop early: see `is_over_limit`.
@@ -83,6 +113,48 @@ impl<'a> Reply<'a> {
     pub fn with_limit(mut self, bytes_max: usize) -> Self {
         self.bytes_max = bytes_max;
         self
+    }
+
+    /// Like `with_limit`, for output that goes to a connection, which can send deferred parts.
+    #[inline]
+    #[must_use]
+    pub fn for_connection(self, bytes_max: usize) -> Self {
+        Reply { bytes_max, may_defer: true, ..self }
+    }
+
+    /// True if `defer` may be called.
+    #[inline]
+    pub fn may_defer(&self) -> bool {
+        self.may_defer
+    }
+
+    /// Reserves the place of output that is written later.
+    pub fn defer(&mut self, deferred: Deferred) {
+        assert!(self.may_defer, "only a connection sends deferred output");
+        self.spliced_bytes += deferred.bytes;
+        self.splices.push(Spliced { at: self.bytes.len(), value: Bytes::new(), deferred: Some(deferred) });
+        self.bytes.push(b'\n');
+    }
+
+    /// The deferred parts since `mark`.
+    pub fn deferred_since(&self, mark: Mark) -> impl Iterator<Item = &Deferred> {
+        self.splices.iter().skip(mark.splices).filter_map(|spliced| spliced.deferred.as_ref())
+    }
+
+    /// The wire bytes of all output, counting only the large values that were written here.
+    pub fn written_bytes(&self) -> usize {
+        self.bytes.len() + self.spliced_bytes
+    }
+
+    /// Sets the limit to `bytes` beyond the output so far.
+    pub fn allow(&mut self, bytes: usize) {
+        self.bytes_max = self.written_bytes() + bytes;
+    }
+
+    /// Removes and returns all output, and continues in `buffer`.
+    pub fn take_all(&mut self, buffer: Vec<u8>) -> Piece {
+        self.spliced_bytes = 0;
+        Piece { bytes: std::mem::replace(self.bytes, buffer), splices: std::mem::take(self.splices) }
     }
 
     /// Sets the limit to `bytes` beyond the output so far, unless it is lower. Returns true if it has done so.
@@ -156,6 +228,16 @@ impl<'a> Reply<'a> {
         self.bytes.extend_from_slice(b"\r\n");
     }
 
+    /// The header of a bulk string whose `length` bytes follow with `raw`, and then `end_bulk`.
+    pub fn begin_bulk(&mut self, length: usize) {
+        self.length(b'$', length);
+    }
+
+    /// Ends what `begin_bulk` began.
+    pub fn end_bulk(&mut self) {
+        self.raw(b"\r\n");
+    }
+
     /// A bulk string that holds a decimal integer.
     #[inline]
     pub fn bulk_integer(&mut self, value: i64) {
@@ -166,7 +248,7 @@ impl<'a> Reply<'a> {
     pub fn large(&mut self, value: &Bytes) {
         self.length(b'$', value.len());
         self.spliced_bytes += value.len();
-        self.splices.push(Spliced { at: self.bytes.len(), value: value.clone() });
+        self.splices.push(Spliced::new(self.bytes.len(), value.clone()));
         self.bytes.extend_from_slice(b"\r\n");
     }
 
@@ -242,15 +324,20 @@ impl<'a> Reply<'a> {
     /// A verbatim string with a three-character `format` such as `txt` or `mkd`. In RESP2, a bulk string of just the
     /// text.
     pub fn verbatim(&mut self, format: &str, text: &str) {
+        self.begin_verbatim(format, text.len());
+        self.raw(text.as_bytes());
+        self.end_bulk();
+    }
+
+    /// Like `begin_bulk`, for a verbatim string.
+    pub fn begin_verbatim(&mut self, format: &str, length: usize) {
         assert_eq!(format.len(), 3, "a verbatim format has three characters");
         match self.version {
-            Version::Resp2 => self.bulk(text.as_bytes()),
+            Version::Resp2 => self.begin_bulk(length),
             Version::Resp3 => {
-                self.length(b'=', format.len() + 1 + text.len());
+                self.length(b'=', format.len() + 1 + length);
                 self.bytes.extend_from_slice(format.as_bytes());
                 self.bytes.push(b':');
-                self.bytes.extend_from_slice(text.as_bytes());
-                self.bytes.extend_from_slice(b"\r\n");
             }
         }
     }
@@ -258,6 +345,20 @@ impl<'a> Reply<'a> {
     /// Appends elements that are already RESP-encoded.
     pub fn raw(&mut self, encoded: &[u8]) {
         self.bytes.extend_from_slice(encoded);
+    }
+
+    /// Like `raw`, but many bytes are not copied.
+    pub fn raw_owned(&mut self, encoded: Vec<u8>) {
+        const COPIED_BYTES_MAX: usize = 4096;
+        if encoded.len() <= COPIED_BYTES_MAX {
+            return self.raw(&encoded);
+        }
+        // A spliced value needs a byte after it to keep its position.
+        let (mut value, at) = (Bytes::from(encoded), self.bytes.len());
+        self.bytes.extend(value.last());
+        value.truncate(value.len() - 1);
+        self.spliced_bytes += value.len();
+        self.splices.push(Spliced::new(at, value));
     }
 
     /// Where the output ends now.
@@ -296,7 +397,7 @@ impl<'a> Reply<'a> {
     /// Wire bytes written since `mark`; 0 if the output was truncated to before it.
     pub fn bytes_since(&self, mark: Mark) -> usize {
         let spliced = self.splices.get(mark.splices..).unwrap_or_default();
-        self.bytes.len().saturating_sub(mark.bytes) + spliced.iter().map(|spliced| spliced.value.len()).sum::<usize>()
+        self.bytes.len().saturating_sub(mark.bytes) + spliced.iter().map(Spliced::wire_bytes).sum::<usize>()
     }
 
     fn line(&mut self, kind: u8, text: &[u8]) {

@@ -43,6 +43,7 @@ mod header;
 mod key;
 mod marks;
 mod record;
+pub mod work;
 
 pub use draft::Draft;
 pub use fields::{BLOCK_BYTES_MAX, Block, Class, Fields};

@@ -43,8 +43,8 @@ pub use eviction::s3fifo::Tuning;
 pub use eviction::{Balance, Decision, NewItem, Order, Policy};
 pub use log::Queue;
 pub use memory::{
-    Growth, HUGE_LIMIT_BYTES_MIN, LIMIT_BYTES_MIN, Memory, MemoryBudget, MemoryOptions, NoRoom, Statistics, Usage,
-    transfer,
+    Growth, HUGE_LIMIT_BYTES_MIN, LIMIT_BYTES_MIN, LargeValues, Memory, MemoryBudget, MemoryOptions, NoRoom,
+    Statistics, Usage, transfer,
 };
 pub use raw::{ArenaMappings, Prefault, prefetch};
 pub use reclaim::{defragment, evicting_at_most, maintain_room, make_room, make_room_to_retry, sweep};

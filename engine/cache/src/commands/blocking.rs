@@ -6,6 +6,7 @@
 use keyspace::Type;
 use protocol::{Arg, Reply};
 
+use crate::commands::collection::count_is_long;
 use crate::commands::list::{self, LMOVE, LMPOP, LPOP, RPOP, RPOPLPUSH, Side};
 use crate::commands::zset::{self, ZMPOP, ZPOPMAX, ZPOPMIN};
 use crate::dispatch::{BlockCondition, Cache, Call, CommandError, Outcome, blocking};
@@ -199,13 +200,12 @@ fn pop_member(
     let (keys, until_us) = keys_and_timeout(cache, call)?;
     for name in keys {
         let key = cache.key_of(call, name)?;
-        if cache.shards.holds_slot(key.place.slot)
-            && let Some([(member, score)]) = zset::pop(cache, &key, 1, is_max)?.as_deref()
-        {
+        let begin = |reply: &mut Reply<'_>, _| {
             reply.array(3);
             reply.bulk(name.bytes());
-            reply.bulk(member);
-            reply.double(*score);
+        };
+        let one = zset::Pop { count: 1, is_max, is_nested: false };
+        if cache.shards.holds_slot(key.place.slot) && zset::pop(cache, call, &key, one, reply, begin)? {
             return Ok(Outcome::Done);
         }
     }
@@ -219,6 +219,7 @@ pub(crate) const BZMPOP: Spec = Spec {
     flags: ZMPOP.flags | BLOCKING_FLAGS,
     keys: Keys::counted(2, 1, ACCESS_TAKE),
     summary: "Pops members from the first non-empty sorted set, or blocks until there is one.",
+    may_be_long: Some(count_is_long),
     ..ZMPOP
 };
 

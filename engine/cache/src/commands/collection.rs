@@ -1,19 +1,30 @@
 //! Argument parsing, random sampling and scanning shared by hashes, lists, sets and sorted sets.
 
+use std::hash::BuildHasher;
 use std::ops::{ControlFlow, Range};
 
-use hashbrown::HashSet;
-use keyspace::{Element, Elements, Random, Type};
-use protocol::{Arg, Reply, Version};
+use hashbrown::DefaultHashBuilder;
+use hashbrown::hash_table::Entry;
+use keyspace::{Element, Elements, LOOKUP_WORK, Random, Source, Stepper, Type};
+use protocol::{Arg, Reply, Request, Version};
 
 use crate::commands::keyspace::scan::{self, Options};
-use crate::dispatch::{Cache, Call, CommandError, reply_value};
+use crate::dispatch::steps::SplitIndex;
+use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps, reply_value};
+use crate::spec::LONG_BUILD_BYTES;
 use crate::text::number;
 
 /// Parses a non-negative element count.
 pub(super) fn parse_count(arg: &Arg<'_>) -> Result<usize, CommandError> {
     let count = number::parse(arg.bytes()).and_then(|count| usize::try_from(count).ok());
     count.ok_or(CommandError::text("ERR value is out of range, must be positive"))
+}
+
+/// For `Spec::may_be_long`: whether a pop, whose last argument may be its count, removes many elements of a large value.
+pub(super) fn count_is_long(request: Request<'_>, value_bytes: usize) -> bool {
+    const COUNT_MIN: usize = 512;
+    let count = request.args()[2..].last().and_then(|count| parse_count(count).ok());
+    value_bytes >= LONG_BUILD_BYTES && count >= Some(COUNT_MIN)
 }
 
 /// Converts inclusive indexes to a range within `0..len`. Negative indexes count from the end.
@@ -53,20 +64,68 @@ pub(super) fn continue_if(condition: bool) -> ControlFlow<()> {
     if condition { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
 }
 
-/// Counts the members of all `sets`, and stops at `limit` unless that is 0. A missing set is empty.
-pub(super) fn count_common(sets: &[Option<Elements<'_>>], limit: usize) -> usize {
-    let Some((smallest, others)) = split_smallest(sets) else { return 0 };
-    let mut count = 0;
-    let _ = smallest.try_each(0, |member| {
-        count += usize::from(others.iter().all(|set| set.get(member.name, 0).is_some()));
-        continue_if(limit == 0 || count < limit)
-    });
-    count
+/// An operation on sets or sorted sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    /// Members of every set.
+    Intersection,
+    /// Members of any set.
+    Union,
+    /// Members of the first set that are in no other.
+    Difference,
+}
+
+impl Operation {
+    /// An upper bound of its cost.
+    pub fn cost(self, sets: &[Source<'_>]) -> Cost {
+        let (returned, lookups) = match self {
+            Operation::Intersection => (lengths(sets).min().unwrap_or(0), sets.len()),
+            Operation::Union => (lengths(sets).sum(), 1),
+            Operation::Difference => (lengths(sets).next().unwrap_or(0), sets.len()),
+        };
+        Cost { work: returned.saturating_mul(lookups * LOOKUP_WORK), kept: returned, ..Cost::of(returned) }
+    }
+}
+
+/// The number of elements of each source. A missing one has none.
+pub(super) fn lengths<'s>(sets: &'s [Source<'_>]) -> impl Iterator<Item = usize> + 's {
+    sets.iter().map(|set| set.as_elements().map_or(0, |set| set.len(0)))
+}
+
+/// Replies with the number of members of all `sets`, and stops at `limit` unless that is 0. A missing set is empty.
+pub(super) fn reply_common_count(sets: &[Source<'_>], limit: usize, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let work = lengths(sets).min().unwrap_or(0).saturating_mul(sets.len() * LOOKUP_WORK);
+    reply_in_steps(reply, sets, Cost { work, ..Cost::default() }, move |sets, out| {
+        let mut count = 0;
+        if let Some((smallest, others)) = split_smallest(sets) {
+            let _ = smallest.try_each(0, |member| {
+                count += usize::from(is_in_all(&others, member.name, out.stepper));
+                continue_if(limit == 0 || count < limit)
+            });
+        }
+        out.integer(count as i64);
+        Ok(())
+    })
+}
+
+/// True if each of `sets` has this member.
+#[inline]
+pub(super) fn is_in_all(sets: &[Elements<'_>], name: &[u8], stepper: &Stepper<'_>) -> bool {
+    stepper.spend(1);
+    sets.iter().inspect(|_| stepper.look_up(name)).all(|set| set.get(name, 0).is_some())
+}
+
+/// True if none of `sets` has this member.
+#[inline]
+pub(super) fn is_in_none(sets: &[Source<'_>], name: &[u8], stepper: &Stepper<'_>) -> bool {
+    stepper.spend(1);
+    let mut sets = sets.iter().inspect(|_| stepper.look_up(name)).filter_map(|set| set.as_elements());
+    sets.all(|set| set.get(name, 0).is_none())
 }
 
 /// The smallest of the sets to intersect, and the others by ascending size. Returns `None` if one is missing.
-pub(super) fn split_smallest<'a>(sets: &[Option<Elements<'a>>]) -> Option<(Elements<'a>, Vec<Elements<'a>>)> {
-    let mut sets: Vec<Elements<'a>> = sets.iter().copied().collect::<Option<_>>()?;
+pub(super) fn split_smallest<'a>(sets: &[Source<'a>]) -> Option<(Elements<'a>, Vec<Elements<'a>>)> {
+    let mut sets: Vec<Elements<'a>> = sets.iter().map(|set| set.as_elements()).collect::<Option<_>>()?;
     sets.sort_by_key(|set| set.len(0));
     (!sets.is_empty()).then(|| (sets.remove(0), sets))
 }
@@ -101,24 +160,36 @@ fn reply_picked(reply: &mut Reply<'_>, kind: Type, element: &Element<'_>, with_v
     }
 }
 
-/// Samples up to `count` distinct elements uniformly.
-pub(super) fn pick<'a>(elements: Elements<'a>, count: usize, now_ms: u64, random: &mut Random) -> Vec<Element<'a>> {
-    let len = elements.len(now_ms);
-    let mut picked = Vec::with_capacity(count.min(len));
+/// Picking a random element takes about three lookups.
+pub(super) const PICK_WORK: usize = 3 * LOOKUP_WORK;
+
+/// Samples up to `count` distinct elements uniformly. The collection has `len` of them at `now_ms`.
+pub(super) fn pick<'a>(
+    elements: Elements<'a>,
+    [len, count]: [usize; 2],
+    (now_ms, seed): (u64, u64),
+    stepper: &Stepper<'_>,
+) -> Vec<Element<'a>> {
+    let (mut picked, mut random) = (Vec::with_capacity(count.min(len)), Random::new(seed));
     // Rejection sampling is cheaper for a small sample, and a single pass for a large one.
     if count < len / 4 {
-        let mut names = HashSet::with_capacity(count);
+        let (mut names, hasher) = (SplitIndex::new(count, stepper), DefaultHashBuilder::default());
         while picked.len() < count
             && let Some(element) = elements.random(now_ms, |bound| random.below(bound))
         {
-            if names.insert(element.name) {
+            stepper.spend(PICK_WORK);
+            let (hash, rehash) = (hasher.hash_one(element.name), |name: &&[u8]| hasher.hash_one(name));
+            if let Entry::Vacant(place) = names.part(hash).entry(hash, |name| *name == element.name, rehash) {
+                place.insert(element.name);
                 picked.push(element);
             }
         }
+        names.free(stepper);
         return picked;
     }
     let (mut left, mut wanted) = (len as u64, count.min(len) as u64);
     let _ = elements.try_each(now_ms, |element| {
+        stepper.spend(2);
         if left > 0 && random.below(left) < wanted {
             wanted -= 1;
             picked.push(element);
@@ -129,6 +200,36 @@ pub(super) fn pick<'a>(elements: Elements<'a>, count: usize, now_ms: u64, random
     picked
 }
 
+/// Replies with `count` random elements, which are distinct unless `count` is negative.
+pub(super) fn reply_sample(
+    elements: Elements<'_>,
+    (count, with_values): (i64, bool),
+    (now_ms, seed): (u64, u64),
+    too_large: fn() -> CommandError,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let (kind, len, wanted) = (elements.kind(), elements.len(now_ms), count.unsigned_abs() as usize);
+    let returned = if count >= 0 || len == 0 { wanted.min(len) } else { wanted };
+    let kept = if count >= 0 { 2 * returned } else { 0 };
+    let cost = Cost { work: returned.saturating_mul(PICK_WORK), kept, ..Cost::of(returned) };
+    reply_in_steps(reply, &[Source::Elements(elements)], cost, move |sources, out| {
+        let (elements, stepper) = (sources[0].elements(), out.stepper);
+        let write = |out: &mut Output<'_, '_>, element: &Element<'_>| {
+            reply_picked(out, kind, element, with_values);
+            if out.has_room() { Ok(()) } else { Err(too_large()) }
+        };
+        if count >= 0 {
+            let picked = pick(elements, [len, wanted], (now_ms, seed), stepper);
+            begin_pairs(out, picked.len(), with_values);
+            return picked.iter().inspect(|element| stepper.look_up(element.name)).try_for_each(|it| write(out, it));
+        }
+        let mut random = Random::new(seed);
+        begin_pairs(out, returned, with_values);
+        let picks = (0..returned).inspect(|_| stepper.spend(PICK_WORK));
+        picks.filter_map(|_| elements.random(now_ms, |bound| random.below(bound))).try_for_each(|it| write(out, &it))
+    })
+}
+
 /// Implements HRANDFIELD and ZRANDMEMBER.
 pub(super) fn reply_random(
     cache: &mut Cache,
@@ -137,12 +238,9 @@ pub(super) fn reply_random(
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
     const OUT_OF_RANGE: CommandError = CommandError::text("ERR value is out of range");
-    const REPLY_TOO_LARGE: CommandError =
-        CommandError::text("ERR reply exceeds the client-output-buffer-limit, ask for fewer elements");
-    let now_ms = cache.now.unix_ms;
-    let mut random = Random::new(cache.shards.random_below(u64::MAX));
+    let (now_ms, seed) = (cache.now.unix_ms, cache.shards.random_below(u64::MAX));
     let Some(count) = call.request.get(2) else {
-        let elements = cache.elements(&call.key(), kind)?;
+        let (elements, mut random) = (cache.elements(&call.key(), kind)?, Random::new(seed));
         match elements.and_then(|elements| elements.random(now_ms, |bound| random.below(bound))) {
             Some(element) => reply.bulk(element.name),
             None => reply.null(),
@@ -166,23 +264,7 @@ pub(super) fn reply_random(
         reply.array(0);
         return Ok(());
     };
-    if count >= 0 {
-        let picked = pick(elements, usize::try_from(count).unwrap_or(usize::MAX), now_ms, &mut random);
-        begin_pairs(reply, picked.len(), with_values);
-        picked.iter().for_each(|element| reply_picked(reply, kind, element, with_values));
-        return if reply.is_over_limit() { Err(REPLY_TOO_LARGE) } else { Ok(()) };
-    }
-    let count = if elements.len(now_ms) == 0 { 0 } else { count.unsigned_abs() as usize };
-    begin_pairs(reply, count, with_values);
-    for _ in 0..count {
-        if let Some(element) = elements.random(now_ms, |bound| random.below(bound)) {
-            reply_picked(reply, kind, &element, with_values);
-        }
-        if reply.is_over_limit() {
-            return Err(REPLY_TOO_LARGE);
-        }
-    }
-    Ok(())
+    reply_sample(elements, (count, with_values), (now_ms, seed), || CommandError::TOO_MANY_ELEMENTS, reply)
 }
 
 /// Implements HSCAN, SSCAN and ZSCAN.
@@ -202,26 +284,29 @@ pub(super) fn reply_scan(
     let elements = cache.elements(&call.key(), kind)?;
     // The options of a scan of a missing key are not checked.
     let options = Options::parse(if elements.is_some() { call.args_from(3) } else { &[] }, Some(word))?;
-    let mut found = Vec::new();
-    let mut next = 0;
-    if let Some(elements) = elements {
-        next = elements.scan(cursor, options.count, now_ms, |element| {
-            if options.matches(element.name) {
-                found.push(element);
-            }
-        });
-    }
     let has_values = kind != Type::Set && !options.has_keyword;
-    reply.array(2);
-    reply.bulk(itoa::Buffer::new().format(next).as_bytes());
-    reply.array(if has_values { found.len() * 2 } else { found.len() });
-    for element in &found {
-        reply.bulk(element.name);
-        if has_values && kind == Type::SortedSet {
-            reply.bulk_double(element.score());
-        } else if has_values {
-            reply_value(reply, element);
+    let visited = elements.map_or(0, |elements| elements.len(0).min(options.count));
+    let (sources, cost) = ([elements.map_or(Source::Missing, Source::Elements)], Cost::of(visited));
+    reply_in_steps(reply, &sources, cost, move |sources, out| {
+        let mut found = Vec::new();
+        let next = sources[0].as_elements().map_or(0, |elements| {
+            elements.scan(cursor, options.count, now_ms, |element| {
+                out.stepper.visit(element.name.len());
+                found.extend(options.matches(element.name).then_some(element));
+            })
+        });
+        out.array(2);
+        out.bulk(itoa::Buffer::new().format(next).as_bytes());
+        out.array(if has_values { found.len() * 2 } else { found.len() });
+        for element in &found {
+            out.bulk(element.name);
+            if has_values && kind == Type::SortedSet {
+                out.bulk_double(element.score());
+            } else if has_values {
+                reply_value(out, element);
+            }
+            out.check(CommandError::TOO_MANY_ELEMENTS)?;
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }

@@ -135,9 +135,9 @@ impl Cache {
         self.clients.get(client).transaction_bytes()
     }
 
-    /// True if held commands wait for nothing but memory.
-    pub(super) fn is_held_by_memory(&self) -> bool {
-        self.modes.any(cache_mode::WAITS_FOR_MEMORY) && self.pause.is_none()
+    /// True if held commands wait only for memory, or for a command that runs in steps.
+    pub(super) fn is_held_briefly(&self) -> bool {
+        self.modes.any(cache_mode::WAITS_FOR_MEMORY | cache_mode::HOLDS_KEYS) && self.pause.is_none()
     }
 
     /// True if a command with these flags has to wait for memory.

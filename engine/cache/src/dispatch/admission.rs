@@ -11,7 +11,9 @@ use protocol::Reply;
 
 use crate::acl::Violation;
 use crate::cluster::SlotError;
-use crate::dispatch::{Cache, Context, Lookup, Outcome, access, execute, proxy, role, round, slots, transaction};
+use crate::dispatch::{
+    Cache, Context, Lookup, Outcome, access, execute, proxy, role, round, slots, steps, transaction,
+};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::session::{ClientIndex, mode};
@@ -62,7 +64,7 @@ pub(super) enum Denial {
     Busy,
     /// The command is expensive, and its client has waited too long on an overloaded core.
     Overloaded,
-    /// The request must wait for a pause to end, for a script, or for memory.
+    /// The request must wait for a pause to end, for a script, for memory, or for a command that runs in steps.
     Held,
 }
 
@@ -134,7 +136,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
             if cache.clients.get(cx.client).is_in_subscriber_mode() && !command.is_allowed_while_subscribed() {
                 return Err(Denial::SubscriberMode);
             }
-            check_not_held(cache, cx.client, flags)?;
+            check_not_held(cache, cx, flags)?;
             check_not_shed(cache, cx.client, command, flags)
         }
         Lookup::Memcache(_) | Lookup::Invalid(_) => {
@@ -143,7 +145,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
             check_loaded(cache, flags)?;
             check_slots(cache, cx).map_err(Denial::Slot)?;
             check_writable(cache, flags)?;
-            check_not_held(cache, cx.client, flags)
+            check_not_held(cache, cx, flags)
         }
     }
 }
@@ -383,11 +385,16 @@ fn check_authenticated(cache: &Cache, client: ClientIndex, flags: Flags) -> Resu
     if cache.needs_auth(client) && flags.own & flag::NO_AUTH == 0 { Err(Denial::Unauthenticated) } else { Ok(()) }
 }
 
-fn check_not_held(cache: &Cache, client: ClientIndex, flags: Flags) -> Result<(), Denial> {
+fn check_not_held(cache: &Cache, cx: Context<'_>, flags: Flags) -> Result<(), Denial> {
     if cache.modes.any(cache_mode::BUSY) && flags.own & flag::ALLOW_BUSY == 0 {
-        return Err(if waits_for_script(cache, client) { Denial::Held } else { Denial::Busy });
+        return Err(if waits_for_script(cache, cx.client) { Denial::Held } else { Denial::Busy });
     }
-    if is_paused(cache, flags) || cache.waits_for_memory(flags.any) { Err(Denial::Held) } else { Ok(()) }
+    let is_key_held = cache.modes.any(cache_mode::HOLDS_KEYS)
+        && flags.any & (flag::WRITE | flag::MAY_REPLICATE) != 0
+        && flags.own & flag::PUBSUB == 0
+        && !cache.replication.is_primary(cx.client)
+        && steps::is_held(cache, cx);
+    if is_key_held || is_paused(cache, flags) || cache.waits_for_memory(flags.any) { Err(Denial::Held) } else { Ok(()) }
 }
 
 /// A transaction is rejected as a whole, at EXEC.

@@ -30,6 +30,7 @@ use crate::dispatch::exec;
 use crate::dispatch::room::Verdict;
 use crate::dispatch::script::slow;
 use crate::dispatch::script::slow::Suspension;
+use crate::dispatch::steps::{self, LongWork};
 use crate::dispatch::tracking_sync::SyncRounds;
 use crate::dispatch::{
     BlockedClients, Effect, Effects, Pause, access, admission, blocking, hotkeys, monitor, notifications, pause, role,
@@ -126,6 +127,8 @@ pub struct Cache {
     pub scripts: Scripts,
     /// What a slow script or a suspended transaction keeps outside `scripts`.
     pub(super) suspension: Suspension,
+    /// Commands that run in steps.
+    pub(crate) long: LongWork,
     /// Snapshot state, shared by all cores.
     pub saves: SaveState,
     /// The link to a primary, shared by all cores.
@@ -221,6 +224,7 @@ impl Cache {
             flights: Flights::default(),
             scripts: Scripts::new(options.script_cache, options.routing.seed.wrapping_add(options.core.index() as u64)),
             suspension: Suspension::default(),
+            long: LongWork::default(),
             saves: options.saves,
             replica_role: options.replica_role,
             primary_role: options.primary_role,
@@ -269,6 +273,9 @@ impl Cache {
         }
         if self.blocked.next_deadline_us().is_some_and(|us| us <= now.mono_us) {
             blocking::expire(self);
+        }
+        if self.modes.any(cache_mode::HOLDS_KEYS) {
+            steps::refresh_holds(self);
         }
         if self.monitors.is_muted() {
             self.monitors.unmute(&mut self.modes, self.now, &self.statistics, &self.timing);
@@ -343,6 +350,11 @@ impl Cache {
     /// Number of connected clients.
     pub fn client_count(&self) -> usize {
         self.clients.len()
+    }
+
+    /// The connections of the clients whose indexes are in this range.
+    pub fn connections_of(&self, indexes: [usize; 2]) -> Vec<u32> {
+        self.clients.in_range(indexes).map(|session| session.connection).collect()
     }
 
     /// The session of a connected client.

@@ -1,8 +1,10 @@
 //! Access to the elements of collections, with the type checks that produce WRONGTYPE.
 
 use item::{Fields, Key};
-use keyspace::{Builder, Built, Change, Edit, EditOp, Elements, Outcome, PackingLimits, Stream, StreamEdit, Type};
-use l1::Item;
+use keyspace::{
+    Builder, Built, Change, Edit, EditOp, Elements, Outcome, PackingLimits, Source, Stream, StreamEdit, Type,
+};
+use l1::{Item, ObjectCell};
 use protocol::{Arg, Reply};
 
 use crate::dispatch::{Cache, Call, KEY_TOO_LONG, load};
@@ -44,8 +46,18 @@ impl Cache {
 
     /// Changes a stream.
     pub(crate) fn edit_stream(&mut self, key: &Key<'_>, ops: &[StreamEdit<'_>]) -> Result<(), CommandError> {
+        self.edit_stream_prepared(key, ops, Built::Empty)
+    }
+
+    /// Like `edit_stream`. `edited` is what `Stream::edited` has computed for these operations, or empty.
+    pub(crate) fn edit_stream_prepared(
+        &mut self,
+        key: &Key<'_>,
+        ops: &[StreamEdit<'_>],
+        edited: Built,
+    ) -> Result<(), CommandError> {
         let is_new_consumer = self.shards.observers.is_recorded() && is_new_consumer(self, key, ops);
-        self.edit(key, Type::Stream, EditOp::Stream(ops))?;
+        self.edit_prepared(key, Type::Stream, EditOp::Stream(ops), edited)?;
         if is_new_consumer {
             self.notify(key, "xgroup-createconsumer");
         }
@@ -61,13 +73,13 @@ impl Cache {
         Ok(Key { keyspace: call.keyspace, place: self.shards.place(bytes), bytes })
     }
 
-    /// The collections at several keys, each of one of `kinds`; `None` for missing keys.
+    /// The collections at several keys, each of one of `kinds`.
     pub(crate) fn collections<'c>(
         &'c mut self,
         call: &Call<'_>,
         keys: &[Arg<'_>],
         kinds: &[Type],
-    ) -> Result<Vec<Option<Elements<'c>>>, CommandError> {
+    ) -> Result<Vec<Source<'c>>, CommandError> {
         for arg in keys {
             let key = self.key_of(call, arg)?;
             // Counts the access, and the hit or miss.
@@ -76,14 +88,21 @@ impl Cache {
             }
         }
         let cache = &*self;
+        let elements = |key: &Key<'_>| cache.shards.peek(key).and_then(|item| Elements::of_any(&item));
         keys.iter()
-            .map(|arg| Ok(cache.shards.peek(&cache.key_of(call, arg)?).and_then(|item| Elements::of_any(&item))))
+            .map(|arg| Ok(elements(&cache.key_of(call, arg)?).map_or(Source::Missing, Source::Elements)))
             .collect()
     }
 
     /// Starts a collection for `store_built`.
     pub(crate) fn builder(&self, kind: Type) -> Builder {
-        Builder::new(kind, packing_limits(self, kind), self.shards.seed())
+        self.builders(kind)()
+    }
+
+    /// Like `builder`, for a closure that may run more than once.
+    pub(crate) fn builders(&self, kind: Type) -> impl Fn() -> Builder + use<> {
+        let (limits, seed) = (packing_limits(self, kind), self.shards.seed());
+        move || Builder::new(kind, limits, seed)
     }
 
     /// Stores a collection and returns its length. An empty one removes the key.
@@ -91,6 +110,22 @@ impl Cache {
         let len = built.elements().map_or(0, |elements| elements.len(0));
         load::store_decoded(self, *key, built, Fields::STRING)?;
         Ok(len)
+    }
+
+    /// Like `edit`. `rest` is what `Elements::without` has computed for this operation, or empty.
+    pub(crate) fn edit_prepared(
+        &mut self,
+        key: &Key<'_>,
+        kind: Type,
+        op: EditOp<'_>,
+        rest: Built,
+    ) -> Result<(), CommandError> {
+        let Built::Object(rest) = rest else { return self.edit(key, kind, op).map(drop) };
+        let cell = ObjectCell::new(rest);
+        let edit = Edit { prepared: Some(&cell), ..Edit::new(kind, op, self.now.unix_ms, packing_limits(self, kind)) };
+        let result = self.commit(Change::Edit { key: *key, edit: &edit });
+        self.long.free_object_later(cell.take());
+        result.map(drop)
     }
 
     /// Changes elements of a collection.

@@ -5,7 +5,7 @@
 use keyspace::CoreSet;
 use protocol::{Mark, Reply, Request};
 
-use crate::dispatch::{Cache, Call, Lookup};
+use crate::dispatch::{Cache, Call, Lookup, steps};
 use crate::session::ClientIndex;
 use crate::spec::{Command, flag};
 use crate::stats::{LOG_CORE, LogKind, LoggedRequest};
@@ -37,13 +37,15 @@ impl Cache {
 #[inline]
 pub(super) fn check_reply(cache: &mut Cache, call: &Call<'_>, reply: &Reply<'_>, start: Mark) {
     if reply.may_have_grown_by(start, cache.settings.commandlog_reply_larger_than as usize) {
-        check_reply_exactly(cache, call, reply.bytes_since(start));
+        check_reply_exactly(cache, call, reply, start);
     }
 }
 
 #[cold]
-fn check_reply_exactly(cache: &mut Cache, call: &Call<'_>, bytes: usize) {
-    if is_large_reply(cache, bytes) {
+fn check_reply_exactly(cache: &mut Cache, call: &Call<'_>, reply: &Reply<'_>, start: Mark) {
+    let bytes = reply.bytes_since(start);
+    // A deferred reply is logged once it has been written.
+    if !steps::describe_deferred(cache, call, reply, start) && is_large_reply(cache, bytes) {
         let request = describe(cache, call.command, call.request, call.client);
         add(cache, LogKind::LargeReply, call.command, bytes as u64, request);
     }

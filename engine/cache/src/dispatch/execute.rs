@@ -6,14 +6,14 @@
 //!         --otherwise--------> admit --> rejected, held, queued by MULTI, or: monitors and tracking --> run
 //! ```
 
-use keyspace::Busy;
+use keyspace::{Busy, CoreSet};
 use protocol::{Reply, Request};
 
 use crate::accounts::LARGE_REPLY_BYTES;
 use crate::dispatch::admission::Denial;
 use crate::dispatch::{
     Cache, Call, Context, Job, JobState, Lookup, Outcome, Prepared, access, admission, apply, blocking, fetch, hotkeys,
-    invalid, monitor, role, room, round, routing, script, timing, tracking, transaction,
+    invalid, monitor, role, room, round, routing, script, steps, timing, tracking, transaction,
 };
 use crate::error::CommandError;
 use crate::modes::{cache_mode, read_mode};
@@ -148,6 +148,9 @@ fn run(
         if command.shape().has_one_key {
             let core = cache.shards.owner(prepared.place.slot);
             if core != cache.shards.core() && !routing::is_borrowed(cache, core) || cache.forwards_all {
+                if command.shape().may_be_long && steps::may_be_long(cache, command, request) {
+                    return routing::borrow(cache, CoreSet::only(core), prepared, request);
+                }
                 cache.clients.get_mut(client).begin(command, cache.now.mono_us);
                 return Outcome::OtherCore { core, is_silent: false };
             }
@@ -340,6 +343,9 @@ fn run_on_loan(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Out
                 .read_modes
                 .set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch() && !command.always_touches());
             tracking::record_own_reads(cache, client, command, request);
+            if command.shape().may_be_long {
+                steps::note_sizes(cache, client, command, request);
+            }
             match command.spec().flags & flag::RUNS_SCRIPT {
                 0 => run_here(cache, client, command, prepared, request, reply),
                 _ => script::run_or_borrow(cache, cx, command, reply),

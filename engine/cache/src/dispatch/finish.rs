@@ -3,7 +3,7 @@
 use protocol::{Mark, Reply};
 
 use crate::dispatch::room::{self, Verdict};
-use crate::dispatch::{Cache, Call, Outcome};
+use crate::dispatch::{Cache, Call, Outcome, steps};
 use crate::error::CommandError;
 use crate::stats::Incident;
 
@@ -41,6 +41,11 @@ impl<A: FinishReply> FinishReply for Result<A, CommandError> {
 #[cold]
 #[inline(never)]
 fn fail(cache: &mut Cache, call: &Call<'_>, error: &CommandError, reply: &mut Reply<'_>, start: Mark) -> Outcome {
+    if *error == steps::IN_STEPS {
+        steps::describe_deferred(cache, call, reply, start);
+        reply.rewind(start);
+        return steps::start_job(cache, call);
+    }
     reply.rewind(start);
     if error.is_about_reply_size() && std::mem::take(&mut cache.is_trying_read) {
         return Outcome::Done;

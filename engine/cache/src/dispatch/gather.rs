@@ -98,6 +98,28 @@ impl Gather {
         Gather { command, cores, task, is_sent: false, results: Vec::with_capacity(cores.len()), finish: None }
     }
 
+    /// Has `finish` continue the command with the results.
+    pub fn then<T: 'static>(
+        self,
+        finish: impl FnOnce(&mut Cache, Vec<T>, &mut Reply<'_>) -> Result<Outcome, CommandError> + 'static,
+    ) -> Gather {
+        Gather {
+            finish: Some(Box::new(move |gather, cache, reply| finish(cache, gather.take_results(), reply))),
+            ..self
+        }
+    }
+
+    /// Has each core refresh the buffer sizes of the clients with these indexes before it runs the task.
+    pub fn showing_clients(mut self, indexes: [usize; 2]) -> Gather {
+        self.task.shows.clients = indexes;
+        self
+    }
+
+    /// The outcome of a command that continues with this in a later tick, even if it asks only this core.
+    pub fn later(self) -> Outcome {
+        Outcome::Job(Box::new(Job::gather(self)))
+    }
+
     /// The results, in core order.
     pub fn take_results<T: 'static>(&mut self) -> Vec<T> {
         self.results.sort_unstable_by_key(|(core, _)| *core);
@@ -169,9 +191,7 @@ impl Cache {
             let results = cores.iter().map(|_| each(self)).collect();
             return finish(self, results, reply);
         }
-        let mut gather = Gather::new(command.into(), cores, each);
-        gather.finish = Some(Box::new(move |gather, cache, reply| finish(cache, gather.take_results(), reply)));
-        Ok(Outcome::Job(Box::new(Job::gather(gather))))
+        Ok(Gather::new(command.into(), cores, each).then(finish).later())
     }
 
     /// Like `gather`, but always as a job, even on a single core. `finish` therefore runs after all earlier push
@@ -182,9 +202,7 @@ impl Cache {
         each: impl Fn(&mut Cache) -> T + Send + Sync + 'static,
         finish: impl FnOnce(&mut Cache, Vec<T>, &mut Reply<'_>) -> Result<Outcome, CommandError> + 'static,
     ) -> Job {
-        let mut gather = Gather::new(Some(command), self.shards.all_cores(), each);
-        gather.finish = Some(Box::new(move |gather, cache, reply| finish(cache, gather.take_results(), reply)));
-        Job::gather(gather)
+        Job::gather(Gather::new(Some(command), self.shards.all_cores(), each).then(finish))
     }
 
     /// Runs `each` on every core, then replies `OK`.

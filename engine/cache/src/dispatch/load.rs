@@ -8,7 +8,7 @@
 
 use item::{Class, Fields, KEY_BYTES_MAX, Key, Marks};
 use keyspace::rdb::{self, DecodeOptions, Decoder, FileEntry};
-use keyspace::{Built, Change};
+use keyspace::{Built, Change, PackingLimits, Stepper, Type};
 use l1::{ObjectCell, Policy, Put, Value};
 
 use crate::dispatch::{Cache, collections};
@@ -135,20 +135,37 @@ impl Cache {
     }
 }
 
-/// Decodes the value of a DUMP payload.
-///
-/// # Errors
-/// The value is corrupt or a collection that was dumped empty, or it takes more than `bytes_max`.
-pub(crate) fn decode(cache: &Cache, value: &[u8], now_ms: u64, bytes_max: usize) -> Result<Built, CommandError> {
-    const BAD_DATA: CommandError = CommandError::text("ERR Bad data format");
-    let limits = &|kind| collections::packing_limits(cache, kind);
-    let target = DecodeOptions { now_ms, seed: cache.shards.seed(), limits };
-    let decoder = Decoder::begin_within(value, target, bytes_max);
-    if decoder.is_too_large() {
-        return Err(CommandError::NO_ROOM);
+/// Decodes the values of DUMP payloads. It borrows nothing, so it can be used in steps.
+#[derive(Clone, Copy)]
+pub(crate) struct PayloadDecoder {
+    now_ms: u64,
+    seed: u64,
+    limits: [(Type, PackingLimits); 5],
+}
+
+impl PayloadDecoder {
+    /// A decoder with the settings of `cache`, which drops the fields that have expired by `now_ms`.
+    pub fn new(cache: &Cache, now_ms: u64) -> PayloadDecoder {
+        let kinds = [Type::Hash, Type::Set, Type::SortedSet, Type::List, Type::Stream];
+        let limits = kinds.map(|kind| (kind, collections::packing_limits(cache, kind)));
+        PayloadDecoder { now_ms, seed: cache.shards.seed(), limits }
     }
-    let built = decoder.finish().ok_or(BAD_DATA)?;
-    if matches!(built, Built::Empty) && rdb::is_empty_collection(value) { Err(BAD_DATA) } else { Ok(built) }
+
+    /// Decodes a payload without its footer.
+    ///
+    /// # Errors
+    /// The value is corrupt or a collection that was dumped empty, or it takes more than `bytes_max`.
+    pub fn decode(&self, value: &[u8], bytes_max: usize, stepper: &Stepper<'_>) -> Result<Built, CommandError> {
+        const BAD_DATA: CommandError = CommandError::text("ERR Bad data format");
+        let limits = &|kind| self.limits.iter().find(|(of, _)| *of == kind).map_or(PackingLimits::NONE, |it| it.1);
+        let target = DecodeOptions { now_ms: self.now_ms, seed: self.seed, limits };
+        let decoder = Decoder::begin_within(value, target, bytes_max, stepper);
+        if decoder.is_too_large() {
+            return Err(CommandError::NO_ROOM);
+        }
+        let built = decoder.finish().ok_or(BAD_DATA)?;
+        if matches!(built, Built::Empty) && rdb::is_empty_collection(value) { Err(BAD_DATA) } else { Ok(built) }
+    }
 }
 
 /// The most memory that a client's new value for `key` may take. It is built before anything is evicted for it, so it

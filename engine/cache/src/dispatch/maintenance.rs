@@ -16,8 +16,9 @@ impl Cache {
     /// Does a bounded amount of expiry, eviction and lazy freeing. True if there is more to do right now.
     pub fn maintain(&mut self) -> bool {
         super::accounts::shrink_full(self);
+        let has_garbage = self.long.clean_up();
         if self.pause.is_some() || self.shards.busy() != Busy::No || self.cluster.is_handing_over() {
-            return false;
+            return has_garbage;
         }
         if self.shards.has_ready_keys() {
             // Blocked clients can still be waiting on changed keys if a pause has just ended, or if their streams have
@@ -33,7 +34,7 @@ impl Cache {
         };
         let more = self.fetches.is_on && ssd::maintain(self) || more;
         self.wake_donors();
-        pubsub::sweep(self) | self.cluster.sweep_foreign_keys(&mut self.shards, &self.saves) | more
+        pubsub::sweep(self) | self.cluster.sweep_foreign_keys(&mut self.shards, &self.saves) | more | has_garbage
     }
 
     /// Wakes the cores that must free memory because this one has taken part of their quota. They may be asleep.

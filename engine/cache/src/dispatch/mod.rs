@@ -52,6 +52,7 @@ mod saves;
 pub(crate) mod script;
 mod slots;
 mod ssd;
+pub(crate) mod steps;
 mod strings;
 mod timing;
 pub(crate) mod tracking;
@@ -91,6 +92,8 @@ pub(crate) use self::routing::{FAN_OUT_KEYS_MAX, LONG_REQUEST_MIN};
 pub use self::saves::PreviousPause;
 pub use self::script::slow::{SCRIPT_QUEUE, ScriptState};
 
-pub(crate) use self::strings::{Found, Text};
+pub use self::steps::LongReply;
+pub(crate) use self::steps::{Cost, Output, Steps, reply_in_steps};
+pub(crate) use self::strings::{Found, Text, source_of};
 pub use self::transaction::ClientResources;
 pub(crate) use crate::error::CommandError;

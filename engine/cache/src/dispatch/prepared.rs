@@ -80,6 +80,12 @@ impl Prepared {
         }
     }
 
+    /// True if its cost depends on its data.
+    #[inline]
+    pub fn is_timed(&self) -> bool {
+        self.is_timed
+    }
+
     /// True if it is one key's part of a command.
     #[inline]
     pub fn is_part(&self) -> bool {

@@ -22,7 +22,7 @@ use protocol::{Arg, Reply, Request, Version};
 
 use crate::dispatch::{
     Cache, Call, Context, Job, Lookup, Outcome, Prepared, SCRIPT_QUEUE, admission, apply, attachment, blocking,
-    commandlog, execute, fetch, hotkeys, role, script, tracking,
+    commandlog, execute, fetch, hotkeys, role, script, steps, tracking,
 };
 use crate::error::CommandError;
 use crate::modes::{cache_mode, read_mode};
@@ -318,7 +318,6 @@ pub(super) fn cores_needed(cache: &mut Cache, cx: Context<'_>, command: Command)
 pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Reply<'_>) -> Option<Outcome> {
     let Context { client, prepared, request } = cx;
     let (shape, flags) = (command.shape(), command.spec().flags);
-    let home = cache.shards.core();
     if !shape.is_routed {
         return None;
     }
@@ -329,6 +328,8 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
     // A multi-key command that may wait for the SSD or an origin needs a job, which only the client's core can run.
     let is_many = shape.may_wait || shape.has_more_keys && request.len() > usize::from(shape.first_key) + 1;
     let may_stall = is_many && (cache.fetches.is_on || cache.flights.may_name_origin(request.args()));
+    let may_stall = may_stall || shape.may_be_long && steps::may_be_long(cache, command, request);
+    let may_stall = may_stall || command == Command::Mget && request.len() > FAN_OUT_KEYS_MAX;
     if let (Some(core), 1, false) = (cores.lowest(), cores.len(), may_stall) {
         if may_block(command, request) {
             return Some(Outcome::Job(Box::new(Job::attempt(cache, cx, core))));
@@ -347,11 +348,17 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
         Parts::Sum => true,
         Parts::Elements(_) => request.len() <= FAN_OUT_KEYS_MAX,
     };
-    if !is_fan_out {
-        let job = Job::loan(cores.with(home), cache.shards.moves(), *prepared, request);
-        return Some(Outcome::Job(Box::new(job)));
-    }
-    Some(fan_out(cache, client, command, reply, request))
+    Some(if is_fan_out {
+        fan_out(cache, client, command, reply, request)
+    } else {
+        borrow(cache, cores, prepared, request)
+    })
+}
+
+/// Runs a request here, on the borrowed shards of `cores`.
+#[inline(never)]
+pub(super) fn borrow(cache: &Cache, cores: CoreSet, prepared: &Prepared, request: Request<'_>) -> Outcome {
+    Outcome::Job(Box::new(Job::loan(cores.with(cache.shards.core()), cache.shards.moves(), *prepared, request)))
 }
 
 /// True if an MSET can run as one request per pair, none of which will fail or wait for the SSD or an origin.
@@ -411,8 +418,7 @@ pub(super) fn route_memcache(
 ) -> Option<Outcome> {
     let Context { client, prepared, request } = cx;
     if verb == memcache::Verb::FlushAll {
-        let job = Job::loan(cache.shards.all_cores(), cache.shards.moves(), *prepared, request);
-        return Some(Outcome::Job(Box::new(job)));
+        return Some(borrow(cache, cache.shards.all_cores(), prepared, request));
     }
     if !prepared.has_key {
         return None;
@@ -435,8 +441,7 @@ pub(super) fn route_memcache(
         return None;
     }
     if keys.len() > FAN_OUT_KEYS_MAX {
-        let job = Job::loan(cores.with(home), cache.shards.moves(), *prepared, request);
-        return Some(Outcome::Job(Box::new(job)));
+        return Some(borrow(cache, cores, prepared, request));
     }
     let fan_out = fan_out_memcache(cache, client, keys.start);
     if !memcache::are_keys_valid(&request.args()[keys]) {

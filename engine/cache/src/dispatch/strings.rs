@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use item::{Class, Record};
+use keyspace::Source;
 use l1::{Item, Stored};
 
 use crate::error::CommandError;
@@ -15,6 +16,20 @@ pub(crate) struct Text<'a> {
     pub large: Option<&'a Bytes>,
     /// The record, for the item's metadata.
     pub record: Record<'a>,
+}
+
+impl<'a> Text<'a> {
+    /// The value, as the source of a command that may run in steps.
+    #[inline]
+    pub fn source(self) -> Source<'a> {
+        self.large.map_or(Source::Bytes(self.bytes), Source::Large)
+    }
+}
+
+/// An argument, as the source of a command that may run in steps.
+#[inline]
+pub(crate) fn source_of<'a>(arg: &protocol::Arg<'a>) -> Source<'a> {
+    arg.as_large().map_or(Source::Bytes(arg.bytes()), Source::Large)
 }
 
 /// The result of a key lookup, as string commands use it.

@@ -8,7 +8,10 @@ use protocol::Reply;
 use crate::dispatch::{Cache, Call, Job, JobState, Outcome, commandlog, role};
 use crate::session::ClientIndex;
 use crate::spec::{Command, flag};
-use crate::stats::{Event, LogKind, LoggedRequest, PRECISE_EVERY_US, PRECISE_FOR_US, is_precise};
+use crate::stats::{
+    Cause, CauseTimes, Event, LATE_US, LateCommand, LogKind, LoggedRequest, PRECISE_EVERY_US, PRECISE_FOR_US,
+    is_precise,
+};
 
 impl Cache {
     /// Starts a batch of requests.
@@ -44,6 +47,26 @@ impl Cache {
         let state = run_slice(self, client, job, reply);
         self.end_batch();
         state
+    }
+
+    /// Records a late tick for LATENCY DOCTOR. Returns the command that has taken most of its work, if there is one.
+    #[cold]
+    pub fn note_late_tick(&mut self, times: CauseTimes) -> Option<LateCommand> {
+        let work_us = times[Cause::OwnWork as usize] + times[Cause::PageFaults as usize];
+        // A command also takes long if the core is preempted.
+        let is_own = work_us >= LATE_US / 2;
+        let began_ns = self.timing.read().saturating_sub(1000 * times.iter().sum::<u64>());
+        let is_cause =
+            |(command, _, ended_ns): &(LateCommand, _, u64)| *ended_ns >= began_ns && command.us * 2 >= work_us;
+        let run = self.timing.long_run.take().filter(|run| is_own && is_cause(run));
+        let run = run.map(|(command, client, _)| (LateCommand { us: command.us.min(work_us), ..command }, client));
+        let address_of = |command: LateCommand, client| {
+            let session =
+                self.clients.iter().find(|(index, session)| *index == client && session.id() == command.client_id);
+            session.map_or("", |(_, session)| session.origin().address.as_str())
+        };
+        self.latency.late.add(times, run.map(|(command, client)| (command, address_of(command, client))));
+        run.map(|(command, _)| command)
     }
 
     /// Reports an event to the latency monitor if it reaches the threshold.
@@ -89,20 +112,28 @@ pub(super) fn run_slice(cache: &mut Cache, client: ClientIndex, job: &mut Job, r
     let (began_ns, start) = (begin_timed(cache), reply.mark());
     let state = job.run(cache, client, reply);
     cache.timing.since_ns = cache.timing.read();
-    job.spent_ns += cache.timing.since_ns.saturating_sub(began_ns);
+    let slice_ns = cache.timing.since_ns.saturating_sub(began_ns);
+    job.spent_ns += slice_ns;
+    if let Some((command, _)) = job.asked {
+        note_run(cache, command, Some(client), slice_ns);
+    }
     if matches!(state, JobState::Done | JobState::Close)
         && let Some((command, asked)) = job.asked.take()
     {
         cache.statistics.ran(command, 1, job.spent_ns, 0, cache.settings.latency_tracking);
-        let bytes = reply.bytes_since(start);
-        if commandlog::is_large_reply(cache, bytes) {
-            commandlog::add(cache, LogKind::LargeReply, command, bytes as u64, asked.clone());
-        }
-        if job.spent_ns >= cache.timing.slow_ns {
-            record_slow(cache, command, job.spent_ns, asked);
-        }
+        log_finished(cache, command, asked, job.spent_ns, reply.bytes_since(start));
     }
     state
+}
+
+/// Adds a command that has taken several ticks to the logs in which it belongs.
+pub(super) fn log_finished(cache: &mut Cache, command: Command, asked: LoggedRequest, spent_ns: u64, bytes: usize) {
+    if commandlog::is_large_reply(cache, bytes) {
+        commandlog::add(cache, LogKind::LargeReply, command, bytes as u64, asked.clone());
+    }
+    if spent_ns >= cache.timing.slow_ns {
+        record_slow(cache, command, spent_ns, asked);
+    }
 }
 
 /// Divides the span's time among its commands, and starts the next span.
@@ -130,8 +161,10 @@ fn end_span(cache: &mut Cache, now_ns: u64) {
         cache.statistics.ran(command, calls, elapsed_ns / total, left_ns, cache.settings.latency_tracking);
         all_fast &= command.spec().flags & flag::FAST != 0;
     }
+    let (only, slow_ns) = (Some(timing.seen[0]).filter(|_| timing.seen_count == 1 && others == 0), timing.slow_ns);
     timing.seen_count = 0;
-    if elapsed_ns >= timing.slow_ns {
+    only.into_iter().for_each(|command| note_run(cache, command, None, elapsed_ns));
+    if elapsed_ns >= slow_ns {
         record_slow_span(cache, elapsed_ns, all_fast);
     }
 }
@@ -152,7 +185,8 @@ fn end_timed(cache: &mut Cache, began_ns: u64, call: &Call<'_>, outcome: &mut Ou
     let now_ns = cache.timing.read();
     // Accounts for nested commands, such as those of EXEC.
     end_span(cache, now_ns);
-    let spent_ns = now_ns.saturating_sub(began_ns);
+    note_run(cache, call.command, Some(call.client), now_ns.saturating_sub(began_ns));
+    let spent_ns = now_ns.saturating_sub(began_ns) + cache.long.earlier_ns;
     if let Outcome::Job(job) = outcome {
         job.spent_ns = spent_ns;
         job.asked = Some((call.command, commandlog::describe(cache, call.command, call.request, call.client)));
@@ -162,6 +196,25 @@ fn end_timed(cache: &mut Cache, began_ns: u64, call: &Call<'_>, outcome: &mut Ou
     if spent_ns >= cache.timing.slow_ns {
         let asked = commandlog::describe(cache, call.command, call.request, call.client);
         record_slow(cache, call.command, spent_ns, asked);
+    }
+}
+
+/// Remembers a command that has run long enough to make its tick late.
+#[inline]
+fn note_run(cache: &mut Cache, command: Command, client: Option<ClientIndex>, ns: u64) {
+    if ns >= LATE_US * 1000 / 2 {
+        note_long_run(cache, command, client, ns / 1000);
+    }
+}
+
+#[cold]
+fn note_long_run(cache: &mut Cache, command: Command, client: Option<ClientIndex>, us: u64) {
+    let now_ns = cache.timing.since_ns;
+    if cache.timing.long_run.is_none_or(|(longest, _, ended_ns)| us >= longest.us || now_ns - ended_ns > 2000 * us) {
+        let id_of =
+            |client| if client == ClientIndex::PROXY { cache.proxied_id } else { cache.clients.get(client).id() };
+        let run = LateCommand { name: command.name(), client_id: client.map_or(0, id_of), us };
+        cache.timing.long_run = Some((run, client.unwrap_or(ClientIndex::PROXY), now_ns));
     }
 }
 

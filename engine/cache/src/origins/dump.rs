@@ -24,7 +24,8 @@ impl Dump {
     pub(super) fn item(&self, key: &Key<'_>, fields: Fields<'_>, now_ms: u64) -> Result<Option<ItemCopy>, String> {
         const UNKNOWN: &str = "the value at the home has a type or a format that this version cannot read";
         let options = DecodeOptions { now_ms, seed: key.place.hash, limits: &limits };
-        let decoder = Decoder::begin_within(rdb::strip_footer(&self.payload).ok_or(UNKNOWN)?, options, self.bytes_max);
+        let value = rdb::strip_footer(&self.payload).ok_or(UNKNOWN)?;
+        let decoder = Decoder::begin_within(value, options, self.bytes_max, &keyspace::Stepper::at_once());
         if decoder.is_too_large() {
             return Err(format!("the value is larger than {} bytes; raise maxmemory", self.bytes_max));
         }

@@ -638,6 +638,17 @@ impl Clients {
         all.map(|(index, session)| (ClientIndex(index as u32), session)).filter(|(it, _)| !self.hidden.contains(it))
     }
 
+    /// The clients whose indexes are in this range.
+    pub fn in_range(&self, [from, to]: [usize; 2]) -> impl Iterator<Item = &Session> {
+        let shown = (from..to).filter(|index| !self.hidden.contains(&ClientIndex(*index as u32)));
+        shown.filter_map(|index| self.sessions.get(index)).filter(|session| session.id != PROXY_ID)
+    }
+
+    /// All indexes are below this.
+    pub fn index_bound(&self) -> usize {
+        self.sessions.capacity()
+    }
+
     /// Number of connected clients.
     pub fn len(&self) -> usize {
         self.sessions.len() - 1 - self.hidden.len()

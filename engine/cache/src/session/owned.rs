@@ -54,6 +54,15 @@ impl OwnedRequest {
         each(Request::new(&args))
     }
 
+    /// One argument.
+    pub fn arg(&self, at: usize) -> &[u8] {
+        let end_of = |arg: &OwnedArg| if let OwnedArg::SmallTo(to) = arg { Some(*to) } else { None };
+        match &self.args[at] {
+            OwnedArg::SmallTo(to) => &self.small[self.args[..at].iter().rev().find_map(end_of).unwrap_or(0)..*to],
+            OwnedArg::Large(large) => large,
+        }
+    }
+
     /// Bytes held, for accounting.
     pub fn held_bytes(&self) -> usize {
         let large_bytes = |arg: &OwnedArg| match arg {
@@ -80,6 +89,7 @@ mod tests {
             assert_eq!(found, expected);
             assert_eq!(request.args()[2].as_large().map(|large| large.as_ptr()), Some(large.as_ptr()), "by reference");
         });
+        assert!(args.iter().enumerate().all(|(at, arg)| owned.arg(at) == arg.bytes()));
         assert!(owned.held_bytes() > 20_000);
     }
 }

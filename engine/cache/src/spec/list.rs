@@ -96,10 +96,10 @@ macro_rules! for_each_command {
             Lrange => list::{LRANGE, lrange};
             Lindex => list::{LINDEX, lindex};
             Lset => list::{LSET, lset};
-            Linsert => list::{LINSERT, linsert};
-            Lrem => list::{LREM, lrem};
+            Linsert => list::search::{LINSERT, linsert};
+            Lrem => list::search::{LREM, lrem};
             Ltrim => list::{LTRIM, ltrim};
-            Lpos => list::{LPOS, lpos};
+            Lpos => list::search::{LPOS, lpos};
             Lmove => list::{LMOVE, lmove};
             Rpoplpush => list::{RPOPLPUSH, rpoplpush};
             Blpop => blocking::{BLPOP, blpop};
@@ -163,7 +163,7 @@ macro_rules! for_each_command {
             Xackdel => stream::group::{XACKDEL, xackdel};
             Xpending => stream::group::{XPENDING, xpending};
             Xclaim => stream::group::{XCLAIM, xclaim};
-            Xautoclaim => stream::group::{XAUTOCLAIM, xautoclaim};
+            Xautoclaim => stream::autoclaim::{XAUTOCLAIM, xautoclaim};
             Xinfo => stream::xinfo::{XINFO, container};
             XinfoStream => stream::xinfo::{XINFO_STREAM, stream};
             XinfoGroups => stream::xinfo::{XINFO_GROUPS, groups};

@@ -17,8 +17,9 @@ pub(crate) mod syntax;
 mod table;
 
 use keyspace::EventNames;
-use protocol::Arg;
+use protocol::{Arg, Request};
 
+pub(crate) use stats_needed::LISTED_PER_STEP;
 pub use stats_needed::StatsNeeded;
 pub(crate) use table::COMMAND_COUNT;
 pub use table::Command;
@@ -48,6 +49,9 @@ pub(crate) struct Spec {
     pub other_database: fn(&[Arg<'_>]) -> Option<usize>,
     /// Whether a request may access keys that `keys` does not describe. It then borrows all shards.
     pub has_undeclared_keys: fn(&[Arg<'_>]) -> bool,
+    /// For a handler that calls `Steps::compute`: whether a request may need steps if its keys have this many bytes. It
+    /// then borrows their shards instead of being forwarded.
+    pub may_be_long: Option<fn(Request<'_>, usize) -> bool>,
     /// The event names of its keyspace notifications.
     pub events: EventNames,
     /// Command tips, which tell a cluster client how to route the command and merge the replies.
@@ -77,6 +81,7 @@ impl Spec {
         only_reads: |_| false,
         other_database: |_| None,
         has_undeclared_keys: |_| false,
+        may_be_long: None,
         events: EventNames::stored("set"),
         tips: &[],
         group: "server",
@@ -116,6 +121,11 @@ impl Spec {
         all
     }
 }
+
+/// For `Spec::may_be_long`: a pass over a value of this size may take too long to run at once.
+pub(crate) const LONG_PASS_BYTES: usize = 512 * 1024;
+/// The same for building a collection from values of this size.
+pub(crate) const LONG_BUILD_BYTES: usize = 32 * 1024;
 
 /// How a command runs when its keys are on several cores, or some of them are only on the SSD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

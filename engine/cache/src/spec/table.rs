@@ -147,6 +147,8 @@ pub(crate) struct Shape {
     /// Whether its first key's value is always stored outside the record, which is true of streams. Other collections
     /// are usually small enough to be stored inside it.
     pub has_object: bool,
+    /// Whether it has `Spec::may_be_long`.
+    pub may_be_long: bool,
     /// The length of the name.
     name_bytes: u8,
     /// The argument count, including the name, from which it is timed individually; 0 means always.
@@ -254,6 +256,7 @@ const fn shapes() -> [Shape; COMMAND_COUNT] {
         may_wait: false,
         has_more_keys: false,
         has_object: false,
+        may_be_long: false,
         name_bytes: 0,
         timed_from: 0,
     }; COMMAND_COUNT];
@@ -272,6 +275,7 @@ const fn shapes() -> [Shape; COMMAND_COUNT] {
             may_wait: may_wait(spec),
             has_more_keys: has_more_keys(spec),
             has_object: matches!(spec.group.as_bytes(), b"stream"),
+            may_be_long: spec.may_be_long.is_some(),
             name_bytes: spec.name.len() as u8,
             timed_from: timed_from(spec),
         };

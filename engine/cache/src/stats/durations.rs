@@ -16,7 +16,7 @@ const DIGITS: u8 = 2;
 /// Bucket `i` counts durations above 2^(i-1) ns and up to 2^i ns. The last bucket also counts all longer ones.
 pub const DURATION_BUCKETS: usize = 31;
 
-const _: () = assert!(bucket_of(NS_MAX) == DURATION_BUCKETS - 1 && bucket_of(NS_MIN) == 0);
+const _: () = assert!(duration_bucket(NS_MAX) == DURATION_BUCKETS - 1 && duration_bucket(NS_MIN) == 0);
 
 /// Call counts by duration; see `DURATION_BUCKETS`.
 pub type DurationBuckets = [u64; DURATION_BUCKETS];
@@ -45,7 +45,7 @@ impl Durations {
     #[inline]
     pub fn record(&mut self, ns_each: u64, calls: u64) {
         let ns = ns_each.clamp(NS_MIN, NS_MAX);
-        self.by_power[bucket_of(ns)] += calls;
+        self.by_power[duration_bucket(ns)] += calls;
         self.precise.saturating_record_n(ns, calls);
     }
 
@@ -90,8 +90,9 @@ impl Durations {
     }
 }
 
+/// The index in `DurationBuckets` for a duration.
 #[inline]
-pub(super) const fn bucket_of(ns: u64) -> usize {
+pub const fn duration_bucket(ns: u64) -> usize {
     let ns = if ns > NS_MAX { NS_MAX } else { ns };
     (u64::BITS - ns.saturating_sub(1).leading_zeros()) as usize
 }
@@ -103,7 +104,7 @@ mod tests {
     #[test]
     fn buckets_end_at_powers_of_two() {
         for (ns, bucket) in [(1, 0), (2, 1), (3, 2), (4, 2), (5, 3), (1024, 10), (1025, 11), (1_000_000_000, 30)] {
-            assert_eq!(bucket_of(ns), bucket, "{ns}");
+            assert_eq!(duration_bucket(ns), bucket, "{ns}");
         }
     }
 

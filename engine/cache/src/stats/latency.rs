@@ -2,9 +2,11 @@
 //!
 //! Invariants
 //! - A series holds at most `SAMPLES_MAX` samples, one per second: the worst of that second.
-//! - Nothing is recorded while `latency-monitor-threshold` is 0.
+//! - No event is recorded while `latency-monitor-threshold` is 0.
 
 use std::collections::{BTreeMap, VecDeque};
+
+use super::LateTicks;
 
 /// The number of samples kept per event, as in Redis.
 pub(crate) const SAMPLES_MAX: usize = 160;
@@ -102,6 +104,8 @@ impl Series {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LatencyMonitor {
     series: [Series; Event::ALL.len()],
+    /// These are recorded whatever the threshold.
+    pub late: LateTicks,
 }
 
 impl LatencyMonitor {
@@ -117,6 +121,7 @@ impl LatencyMonitor {
         for (series, others) in monitors.iter().map(|monitor| &monitor.series).flat_map(|all| all.iter().enumerate()) {
             merged.series[series].merge(others);
         }
+        monitors.iter().for_each(|monitor| merged.late.merge(&monitor.late));
         merged
     }
 

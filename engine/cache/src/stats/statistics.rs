@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::spec::{COMMAND_COUNT, Command};
-use crate::stats::durations::bucket_of;
+use crate::stats::durations::duration_bucket;
 use crate::stats::{CommandCounters, Durations};
 
 /// The maximum number of distinct error codes; further ones count only in the total. Clients cannot invent codes, so
@@ -79,12 +79,18 @@ impl Statistics {
         }
     }
 
+    /// Adds time to a call that has been counted.
+    pub fn ran_longer(&mut self, command: Command, spent_ns: u64) {
+        self.spent_ns[command.index()] += spent_ns;
+        self.untracked_ns[command.index()] += spent_ns;
+    }
+
     /// Records `calls` memcached requests that took `ns_each` each.
     #[inline]
     pub fn ran_memcache(&mut self, calls: u64, ns_each: u64) {
         self.counters.memcache_requests += calls;
         self.counters.memcache_spent_ns += calls * ns_each;
-        self.counters.memcache_durations[bucket_of(ns_each)] += calls;
+        self.counters.memcache_durations[duration_bucket(ns_each)] += calls;
     }
 
     /// Counts a failed call.

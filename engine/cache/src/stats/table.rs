@@ -16,7 +16,10 @@ use l1::{LagHistogram, Usage};
 
 use super::merge::{self, first, max, sum, sum_each};
 use super::schema::define_stats;
-use super::{BATCH_SIZES, CommandReport, CoreReport, DatabaseReport, DurationBuckets, Durations, Placement};
+use super::{
+    BATCH_SIZES, CauseTimes, CommandReport, CoreReport, DatabaseReport, DurationBuckets, Durations, LateCommand,
+    Placement,
+};
 use crate::accounts::AccountBytes;
 use crate::spec::Command;
 
@@ -227,6 +230,16 @@ define_stats! {
         length_max_ns: u64 = max;
         /// Histogram of tick durations.
         lengths: DurationBuckets = sum_each;
+        /// Histogram of the time from a request's earliest possible arrival to the end of its tick.
+        responses: DurationBuckets = sum_each;
+        /// The sum of those times.
+        response_sum_ns: u64 = sum;
+        /// Times that a core has kept its clients waiting for 1 ms or longer.
+        late_ticks: u64 = sum, info("tick", "pinion_late_ticks"), metric("pinion_late_ticks_total");
+        /// Their time by cause.
+        late_us: CauseTimes = sum_each;
+        /// The longest command in a late tick of the last minute.
+        late_command: LateCommand = LateCommand::merge;
         /// Histogram of batch sizes; see `BATCH_SIZES`.
         batches: [u64; BATCH_SIZES] = sum_each;
         /// Requests executed in batches.

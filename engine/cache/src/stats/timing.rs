@@ -21,7 +21,9 @@
 use std::time::Duration;
 
 use crate::config::CacheSettings;
+use crate::session::ClientIndex;
 use crate::spec::{COMMAND_COUNT, Command};
+use crate::stats::LateCommand;
 
 /// A monotonic clock in nanoseconds, with an arbitrary origin.
 pub type Stopwatch = fn() -> u64;
@@ -58,6 +60,8 @@ pub(crate) struct Timing {
     /// The duration from which a span or command counts as slow: the lower of the slow log and latency monitor
     /// thresholds.
     pub slow_ns: u64,
+    /// The last command that ran for long without a break, its client, and when it ended.
+    pub long_run: Option<(LateCommand, ClientIndex, u64)>,
 }
 
 impl Timing {
@@ -76,6 +80,7 @@ impl Timing {
             precise_until_us: 0,
             precise_again_us: 0,
             slow_ns: u64::MAX,
+            long_run: None,
         };
         timing.apply_settings(settings);
         timing
@@ -128,6 +133,15 @@ impl Timing {
             self.seen_count += 1;
         }
         *count += 1;
+    }
+
+    /// Takes back the last `note`, unless commands are timed individually.
+    #[cold]
+    pub fn undo_note(&mut self, command: Command) {
+        let count = &mut self.counts[command.index()];
+        // A command that was noted once is the last one seen.
+        self.seen_count -= usize::from(*count == 1 && !self.is_precise);
+        *count -= u32::from(!self.is_precise);
     }
 
     /// Counts a memcached request, which shares the span's time but has separate statistics.

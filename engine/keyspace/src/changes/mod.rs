@@ -7,6 +7,7 @@
 //!   keys lost on the SSD ----+         +--> the ready keys, if a client is blocked on the key
 //!                                      +--> the journal, for replicas and the AOF
 //!                                      +--> the keys that a slot migration has yet to send
+//!                                      +--> the logs of commands that read many keys in steps
 //!                                      +--> a recorder, with the event's source
 //!   before the change -------------------> a snapshot, which needs the old value
 //!                                      +--> fences: leases end, versions leave tombstones
@@ -25,6 +26,7 @@ mod event;
 mod fences;
 mod frozen;
 mod journal;
+mod key_log;
 mod outbox;
 mod propagate;
 mod snapshot;
@@ -44,12 +46,15 @@ pub use self::fences::{Lease, TOMBSTONE_MS};
 pub use self::frozen::FrozenValue;
 pub(crate) use self::journal::Journal;
 pub use self::journal::{Chunk, Commands, RecordEnd, SerialPosition};
+pub use self::key_log::KeyLog;
 pub use self::outbox::{Interest, Notification, QueuedInvalidation};
 pub(crate) use self::snapshot::Snapshot;
 pub(crate) use self::ssd::{Resend, offer};
 pub use self::ssd_commands::{DEMOTION_MARK, WRAPPED_PREFIX, store_command};
 pub(crate) use self::unsent::UnsentKeys;
 pub use self::waiters::{ReadyKey, Waiter};
+
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use item::{Key, Keyspace};
@@ -100,6 +105,7 @@ pub struct Observers {
     pub(crate) journal: Option<Box<Journal>>,
     snapshot: Option<Box<Snapshot>>,
     pub(crate) unsent: Option<Box<UnsentKeys>>,
+    key_logs: Vec<Weak<KeyLog>>,
     /// Some observer needs the `EventSource` of each event.
     is_recorded: bool,
 }
@@ -157,6 +163,19 @@ impl Observers {
     pub(crate) fn set_unsent(&mut self, unsent: Option<UnsentKeys>) {
         self.unsent = unsent.map(Box::new);
         self.recount();
+    }
+
+    /// Records all changes in `log`, for as long as it exists.
+    pub fn add_key_log(&mut self, log: &Arc<KeyLog>) {
+        self.key_logs.push(Arc::downgrade(log));
+        self.recount();
+    }
+
+    #[cold]
+    fn note_in_key_logs(&mut self, key: Option<&Key<'_>>) {
+        let before = self.key_logs.len();
+        self.key_logs.retain(|log| log.upgrade().map(|log| log.note(key)).is_some());
+        self.count -= before - self.key_logs.len();
     }
 
     /// Propagates a change to a key of `database`. `item` is the key's state after the change.
@@ -254,6 +273,9 @@ impl Observers {
         if self.readers[shard].len() > 0 || self.outbox.interest.is_any() {
             self.queue_notifications(shard, event, source);
         }
+        if !self.key_logs.is_empty() {
+            self.note_in_key_logs(event.key());
+        }
         if let Some(unsent) = &mut self.unsent {
             unsent.note(event);
         }
@@ -279,6 +301,7 @@ impl Observers {
     /// Invalidates all keys for all tracking clients. `flush` is as in `note_for_all`.
     pub(crate) fn invalidate_all(&mut self, flush: u64) {
         self.readers.iter_mut().for_each(TrackingTable::clear);
+        self.note_in_key_logs(None);
         self.outbox.add_flush(flush);
         self.recount();
     }
@@ -546,6 +569,7 @@ impl Observers {
     /// Makes all transactions that watch a key of this core fail.
     pub(crate) fn touch_all_watched(&mut self) {
         self.watches.iter_mut().for_each(Watches::all_changed);
+        self.note_in_key_logs(None);
     }
 
     /// The number of distinct watched keys.
@@ -711,7 +735,7 @@ impl Observers {
             self.is_fenced,
             is_copied,
         ];
-        let others = others.map(usize::from).iter().sum::<usize>();
+        let others = others.map(usize::from).iter().sum::<usize>() + self.key_logs.len();
         self.count = self.watched_keys() + blocking_keys + self.tracked_keys + self.tiers.len() + others;
         self.is_recorded =
             is_copied || self.recorder.is_some() || self.unsent.is_some() || self.outbox.interest.needs_source();

@@ -15,6 +15,7 @@ use super::listpack::{self, Items};
 use super::reader::Reader;
 use super::stream_decoder::StreamDecoder;
 use super::{kind, ziplist, zipmap};
+use crate::stepper::{BYTES_PER_WORK, LOOKUP_WORK, Stepper};
 use crate::values::{self, Builder, Built, EXPIRES_AT_MS_MAX, PackingLimits, Score, Type};
 
 /// Container types of a list's nodes.
@@ -70,11 +71,11 @@ struct Collection {
 impl Decoder {
     /// Starts decoding with the first chunk, whose first byte is the value type.
     pub fn begin(chunk: &[u8], target: DecodeOptions<'_>) -> Decoder {
-        Decoder::begin_within(chunk, target, usize::MAX)
+        Decoder::begin_within(chunk, target, usize::MAX, &Stepper::at_once())
     }
 
     /// Like `begin`, but gives up once the value and its decompressed input take more than `bytes_max`.
-    pub fn begin_within(chunk: &[u8], target: DecodeOptions<'_>, bytes_max: usize) -> Decoder {
+    pub fn begin_within(chunk: &[u8], target: DecodeOptions<'_>, bytes_max: usize, stepper: &Stepper<'_>) -> Decoder {
         let Some((&kind, content)) = chunk.split_first() else { return Decoder { state: State::Damaged, bytes_max } };
         let state = match type_of(kind) {
             None => State::Damaged,
@@ -86,14 +87,19 @@ impl Decoder {
             }
         };
         let mut decoder = Decoder { state, bytes_max };
-        decoder.feed(content);
+        decoder.feed_in_steps(content, stepper);
         decoder
     }
 
     /// Decodes the next chunk. Corruption is reported by `finish`.
     pub fn feed(&mut self, chunk: &[u8]) {
+        self.feed_in_steps(chunk, &Stepper::at_once());
+    }
+
+    fn feed_in_steps(&mut self, chunk: &[u8], stepper: &Stepper<'_>) {
         let mut reader = Reader::new(chunk);
         while !reader.is_empty() {
+            let unread_bytes = reader.len();
             if self.bytes_max < usize::MAX {
                 let Some(left_bytes) = self.bytes_max.checked_sub(self.held_bytes()) else {
                     return self.state = State::TooLarge;
@@ -101,8 +107,8 @@ impl Decoder {
                 reader.inflated_bytes_max = left_bytes;
             }
             let step = match &mut self.state {
-                State::String(string @ None) => reader.string().map(|bytes| *string = Some(bytes.into_owned())),
-                State::Collection(collection) => collection.step(&mut reader, self.bytes_max),
+                State::String(string @ None) => reader.string().map(|bytes| *string = Some(owned(bytes, stepper))),
+                State::Collection(collection) => collection.step(&mut reader, self.bytes_max, stepper),
                 State::Stream(stream) => stream.step(&mut reader),
                 State::String(Some(_)) | State::Damaged => None,
                 State::TooLarge => return,
@@ -110,6 +116,9 @@ impl Decoder {
             if step.is_none() {
                 return self.state = if reader.is_too_large { State::TooLarge } else { State::Damaged };
             }
+            // A stream's node has an entry in every few bytes.
+            let bytes_per_work = if matches!(self.state, State::Stream(_)) { 4 } else { BYTES_PER_WORK };
+            stepper.spend(LOOKUP_WORK + (unread_bytes - reader.len()) / bytes_per_work);
         }
     }
 
@@ -188,14 +197,14 @@ fn type_of(kind: u8) -> Option<Type> {
 impl Collection {
     /// Reads the header, or one element or node.
     #[inline]
-    fn step(&mut self, reader: &mut Reader<'_>, bytes_max: usize) -> Option<()> {
-        let Some(left) = self.left else { return self.head(reader) };
+    fn step(&mut self, reader: &mut Reader<'_>, bytes_max: usize, stepper: &Stepper<'_>) -> Option<()> {
+        let Some(left) = self.left else { return self.head(reader, stepper) };
         self.left = Some(left.checked_sub(1)?);
         match self.kind {
             kind::LIST | kind::SET => self.builder.add(&reader.string()?, &[], None),
             kind::LIST_QUICKLIST_2 => match reader.length()? {
                 NODE_IS_PLAIN => self.builder.add(&reader.string()?, &[], None),
-                NODE_IS_PACKED => self.listpack(reader, bytes_max),
+                NODE_IS_PACKED => self.listpack(reader, bytes_max, stepper),
                 _ => None,
             },
             kind::ZSET => self.member(&reader.string()?, text_score(reader)?),
@@ -217,11 +226,11 @@ impl Collection {
             kind::LIST_ZIPLIST | kind::LIST_QUICKLIST | kind::ZSET_ZIPLIST | kind::HASH_ZIPLIST => {
                 self.strings(&ziplist::read(&legacy_string(reader)?)?)
             }
-            _ => self.listpack(reader, bytes_max),
+            _ => self.listpack(reader, bytes_max, stepper),
         }
     }
 
-    fn head(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+    fn head(&mut self, reader: &mut Reader<'_>, stepper: &Stepper<'_>) -> Option<()> {
         // The `_EARLY` encodings (Redis 7.4 release candidates) store absolute expiry times. Decoding them as relative
         // to a base time of 1 gives the same result.
         self.first_ms = match self.kind {
@@ -229,7 +238,7 @@ impl Collection {
             _ => 1,
         };
         let count = if kind::is_one_string(self.kind) { 1 } else { reader.length()? };
-        self.builder.expect(count.min(reader.len() as u64 * EXPECTED_PER_BYTE_MAX) as usize);
+        self.builder.expect(count.min(reader.len() as u64 * EXPECTED_PER_BYTE_MAX) as usize, stepper);
         self.left = Some(count);
         Some(())
     }
@@ -243,7 +252,7 @@ impl Collection {
         }
     }
 
-    fn listpack(&mut self, reader: &mut Reader<'_>, bytes_max: usize) -> Option<()> {
+    fn listpack(&mut self, reader: &mut Reader<'_>, bytes_max: usize, stepper: &Stepper<'_>) -> Option<()> {
         let (bytes, mut count) = (reader.string()?, 0_usize);
         let (mut items, step) = (Items::new(&bytes)?, self.strings_per_element());
         let [mut a, mut b, mut c] = [listpack::Digits::new(); 3];
@@ -253,6 +262,7 @@ impl Collection {
                 reader.check_size(self.builder.held_bytes() + bytes.len() <= bytes_max)?;
             }
             let name = items.text(&mut a)?;
+            stepper.look_up(name);
             match step {
                 1 => self.builder.add(name, &[], None)?,
                 2 => self.pair(name, items.text(&mut b)?, b"0")?,
@@ -291,6 +301,13 @@ impl Collection {
             _ => self.builder.add(name, value, expires_at_ms),
         }
     }
+}
+
+fn owned(bytes: Cow<'_, [u8]>, stepper: &Stepper<'_>) -> Vec<u8> {
+    let Cow::Borrowed(bytes) = bytes else { return bytes.into_owned() };
+    let mut copy = Vec::with_capacity(bytes.len());
+    stepper.extend(&mut copy, bytes, 0);
+    copy
 }
 
 /// Reads a ziplist, zipmap or intset, whose elements are all copied out at once.

@@ -37,10 +37,10 @@ pub use self::encoder::{Encoder, FieldTtls, Options};
 pub use self::file::{Check, KeyAux, write_aux_fields};
 pub use self::library::{LIBRARY_VERSION, read_libraries, write_library};
 pub use self::parser::{FileEntry, FileError, FileParser};
-pub use self::payload::{append_footer, strip_footer};
+pub use self::payload::{append_footer, strip_footer, strip_footer_in_steps};
 pub use self::piece::Piece;
 pub(crate) use self::writer::dump_string;
-pub use self::writer::write;
+pub use self::writer::{dump_large, write};
 
 /// Value type codes.
 mod kind {

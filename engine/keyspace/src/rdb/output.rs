@@ -2,6 +2,7 @@
 
 use super::lzf::Compressor;
 use super::special;
+use crate::stepper::Stepper;
 
 /// The buffer is flushed at this size, and long strings are compressed in parts of this size.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -62,17 +63,24 @@ pub(super) struct Output<'a> {
     compression: Option<&'a mut Compression>,
     /// The sink has stopped; further output is dropped.
     is_closed: bool,
+    pub stepper: Option<&'a Stepper<'a>>,
 }
 
 impl<'a> Output<'a> {
     /// Appends to `buffer`, without compression.
     pub fn new(buffer: &'a mut Vec<u8>) -> Output<'a> {
-        Output { buffer, sink: None, compression: None, is_closed: false }
+        Output { buffer, sink: None, compression: None, is_closed: false, stepper: None }
     }
 
     /// Writes chunks to `sink`. Call `flush` for the last one.
     pub fn chunked(buffer: &'a mut Vec<u8>, sink: Sink<'a>, compression: Option<&'a mut Compression>) -> Output<'a> {
-        Output { buffer, sink: Some(sink), compression, is_closed: false }
+        Output { buffer, sink: Some(sink), compression, is_closed: false, stepper: None }
+    }
+
+    /// Counts work, if the output is written in steps.
+    #[inline]
+    pub fn spend(&self, work: usize) {
+        self.stepper.inspect(|stepper| stepper.spend(work));
     }
 
     /// Passes the buffered bytes to the sink.
@@ -86,6 +94,7 @@ impl<'a> Output<'a> {
     /// Writes bytes without a length.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
+        self.spend(1);
         if self.buffer.len() + bytes.len() < CHUNK_BYTES || self.sink.is_none() {
             return self.buffer.extend_from_slice(bytes);
         }

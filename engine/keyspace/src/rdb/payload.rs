@@ -7,6 +7,8 @@
 
 use crc::{CRC_64_REDIS, Crc, Table};
 
+use crate::stepper::Stepper;
+
 pub(super) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 const VERSION_BYTES: usize = 2;
@@ -24,11 +26,21 @@ pub fn append_footer(payload: &mut Vec<u8>, version: u16) {
 
 /// Returns the encoded value in a payload, or `None` if the payload is corrupt or too new.
 pub fn strip_footer(payload: &[u8]) -> Option<&[u8]> {
+    strip_footer_in_steps(payload, &Stepper::at_once())
+}
+
+/// Like `strip_footer`, and counts its work.
+pub fn strip_footer_in_steps<'p>(payload: &'p [u8], stepper: &Stepper<'_>) -> Option<&'p [u8]> {
     let (sealed, check) = payload.split_last_chunk::<CHECK_BYTES>()?;
     let (value, version) = sealed.split_last_chunk::<VERSION_BYTES>()?;
     let version = u16::from_le_bytes(*version);
     let is_known = version <= REDIS_VERSION_MAX || VALKEY_VERSIONS.contains(&version);
     // Redis writes 0 when checksums are disabled.
     let check = u64::from_le_bytes(*check);
-    (is_known && (check == 0 || check == CRC.checksum(sealed))).then_some(value)
+    let checksum = || {
+        let mut digest = CRC.digest();
+        stepper.parts(sealed).for_each(|part| digest.update(part));
+        digest.finalize()
+    };
+    (is_known && (check == 0 || check == checksum())).then_some(value)
 }

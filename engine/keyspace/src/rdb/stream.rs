@@ -20,6 +20,8 @@ pub(super) const UNKNOWN: u64 = u64::MAX;
 /// Limits per listpack: entries, and approximate bytes of their fields and values.
 const ENTRIES_MAX: usize = 100;
 const BYTES_MAX: usize = 8192;
+/// The work of encoding a small entry.
+const ENTRY_WORK: usize = 4;
 
 fn id_bytes(id: StreamId) -> [u8; 16] {
     (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
@@ -38,10 +40,14 @@ fn put_id(out: &mut Output<'_>, id: StreamId) {
 /// Writes a stream, without its type. The number of listpacks comes first, so the entries are visited twice.
 pub(super) fn write(stream: &Stream, mut pack: Listpack, out: &mut Output<'_>) {
     let mut count = 0;
-    each_block(stream, |_| count += 1);
+    each_block(stream, |entries| {
+        out.spend(entries.len());
+        count += 1;
+    });
     out.length(count);
     each_block(stream, |entries| {
         out.binary(&id_bytes(entries[0].id));
+        out.spend(entries.len() * ENTRY_WORK);
         pack_block(entries, &mut pack);
         out.binary(pack.finish());
         pack.clear();

@@ -5,8 +5,10 @@ use l1::{Item, Stored};
 
 use super::listpack::{self, Listpack};
 use super::output::Output;
+use super::payload::CRC;
 use super::{FieldTtls, kind, stream};
-use crate::values::{self, Elements, Stream, Type};
+use crate::stepper::Stepper;
+use crate::values::{self, Elements, Source, Stream, Type};
 
 /// The RDB version that covers all DUMP output except streams and field TTLs.
 const VERSION: u16 = 9;
@@ -30,15 +32,27 @@ const LISTPACK_ELEMENTS_MAX: usize = 128;
 /// Appends a value in DUMP encoding, without expired elements, and returns the RDB version needed to read it. Returns
 /// `None` and appends nothing if all elements have expired.
 pub fn write(item: &Item<'_>, now_ms: u64, into: &mut Vec<u8>) -> Option<u16> {
-    let mut writer = Writer {
-        out: Output::new(into),
-        now_ms,
-        is_compact: false,
-        field_ttls: FieldTtls::Redis,
-        has_tight_lengths: false,
-        omitted: 0,
+    Writer::for_dump(Output::new(into), now_ms)
+        .value(item.record.kind().class(), item.value, &|out, kind| out.byte(kind))
+}
+
+/// The whole DUMP payload of a value from `Source::of_large`, in parts. It has none if all elements have expired.
+pub fn dump_large(value: Source<'_>, now_ms: u64, stepper: &Stepper<'_>) -> Vec<Vec<u8>> {
+    let (mut parts, mut buffer, mut digest) = (Vec::new(), Vec::new(), CRC.digest());
+    let mut sink = |part: &[u8]| {
+        stepper.visit(part.len());
+        digest.update(part);
+        parts.push(part.to_vec());
+        true
     };
-    writer.value(item.record.kind().class(), item.value, &|out, kind| out.byte(kind))
+    let mut writer = Writer::for_dump(Output::chunked(&mut buffer, &mut sink, None), now_ms);
+    writer.out.stepper = Some(stepper);
+    let version = value.stored().and_then(|(class, value)| writer.value(class, value, &|out, kind| out.byte(kind)));
+    let Some(version) = version else { return Vec::new() };
+    writer.out.raw(&version.to_le_bytes());
+    writer.out.flush();
+    parts.push(digest.finalize().to_le_bytes().to_vec());
+    parts
 }
 
 /// Appends the DUMP payload of a string.
@@ -66,7 +80,11 @@ pub(super) struct Writer<'a> {
     pub omitted: u64,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    fn for_dump(out: Output<'a>, now_ms: u64) -> Writer<'a> {
+        Writer { out, now_ms, is_compact: false, field_ttls: FieldTtls::Redis, has_tight_lengths: false, omitted: 0 }
+    }
+
     /// Writes a value and returns the RDB version that it needs, or `None` if all elements have expired.
     pub fn value(&mut self, class: Class, value: Stored<'_>, begin: Begin<'_>) -> Option<u16> {
         match Type::of_value(class, &value)? {
@@ -110,6 +128,7 @@ impl Writer<'_> {
         let (now_ms, mut count, mut first_ms) = (self.now_ms, 0, None);
         if fields.is_timed() {
             fields.each(now_ms, |field| {
+                self.out.spend(1);
                 count += 1;
                 first_ms = first_ms.into_iter().chain(field.expires_at_ms).min();
             });

@@ -117,7 +117,7 @@ impl Shard {
         let change = |object: &mut dyn Object| {
             let table = Table::of_object_mut(object)?;
             let before_ms = table.next_expiry_ms();
-            Some((edit.apply(table), before_ms, table.next_expiry_ms()))
+            Some((edit.apply_to_table(table), before_ms, table.next_expiry_ms()))
         };
         let changed = self.store.edit_object(memory, key, growth_of(edit), change)?;
         let Some((true, before_ms, after_ms)) = changed.flatten() else { return Ok(false) };
@@ -153,7 +153,12 @@ impl Shard {
             }
             Some(_) => {}
         }
-        let change = |object: &mut dyn Object| Stream::of_object_mut(object).map(apply);
+        let change = |object: &mut dyn Object| {
+            let stream = Stream::of_object_mut(object)?;
+            let Some(cell) = edit.prepared else { return Some(apply(stream)) };
+            cell.with_mut(|other| std::mem::swap(stream, Stream::of_object_mut(other).expect("a stream was prepared")));
+            Some(true)
+        };
         Ok(self.store.edit_object(memory, key, growth_of(edit), change)?.flatten() == Some(true))
     }
 

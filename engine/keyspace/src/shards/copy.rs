@@ -50,7 +50,14 @@ impl Shards {
     }
 
     /// Copies the item of `from` to `to` with all fields but the CAS number. Returns false if there is no such item.
-    pub fn copy(&mut self, from: &Key<'_>, to: &Key<'_>, scratch: &mut Vec<u8>) -> Result<bool, NoRoom> {
+    /// `copied` is a copy of a large string, if the caller has made one.
+    pub fn copy(
+        &mut self,
+        from: &Key<'_>,
+        to: &Key<'_>,
+        copied: Option<Bytes>,
+        scratch: &mut Vec<u8>,
+    ) -> Result<bool, NoRoom> {
         let Some(item) = self.peek(from) else { return Ok(false) };
         if let Stored::Object(object) = item.value {
             let (bytes, is_admitted) = (object.held_bytes() as u64, self.memory.is_in_operation());
@@ -61,7 +68,7 @@ impl Shards {
             self.end_operation();
             return result;
         }
-        let put = copy_of(&item, |value| Bytes::copy_from_slice(value), scratch);
+        let put = copy_of(&item, |value| copied.unwrap_or_else(|| Bytes::copy_from_slice(value)), scratch);
         self.commit(Change::Put { key: *to, put })
     }
 

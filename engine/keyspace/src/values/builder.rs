@@ -10,7 +10,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::packed::{COUNT_MAX, Packing};
 use super::run::Entry;
 use super::table::Batch;
-use super::{Elements, PackingLimits, Score, Table, Type, pack};
+use super::{Elements, MutableCollection, PackingLimits, Score, Table, Type, pack};
+use crate::stepper::{LOOKUP_WORK, Stepper};
+
+/// A table for more elements is presized in steps, before its first element.
+const PRESIZED_AT_ONCE_MAX: usize = 64 * 1024;
 
 /// A finished value, in the form in which it is stored.
 #[derive(Debug)]
@@ -26,6 +30,15 @@ pub enum Built {
 }
 
 impl Built {
+    /// Frees the value in steps.
+    pub fn free(self, stepper: &Stepper<'_>) {
+        const FREED_AT_ONCE: usize = 64;
+        let Built::Object(mut object) = self else { return };
+        while object.free_some(FREED_AT_ONCE) {
+            stepper.spend(FREED_AT_ONCE * LOOKUP_WORK);
+        }
+    }
+
     /// Views a hash, set, sorted set or list that is not empty.
     pub fn elements(&self) -> Option<Elements<'_>> {
         match self {
@@ -79,8 +92,11 @@ impl Builder {
     }
 
     /// Sets the expected total number of elements, so that a table can be presized at about one byte per element.
-    pub fn expect(&mut self, count: usize) {
+    pub fn expect(&mut self, count: usize, stepper: &Stepper<'_>) {
         self.expected = count;
+        if count > self.packed_count_max().max(PRESIZED_AT_ONCE_MAX) && self.table.is_none() && self.count == 0 {
+            self.table = Some(Table::with_capacity(self.kind, self.seed, count, stepper));
+        }
     }
 
     /// Adds an element that is known to be new. A list accepts any.
@@ -113,7 +129,7 @@ impl Builder {
     pub(crate) fn finish(mut self) -> Option<Built> {
         if let Some(mut table) = self.table {
             table.flush(&mut self.batch)?;
-            return Some(Built::Object(Box::new(table)));
+            return Some(if table.len() == 0 { Built::Empty } else { Built::Object(Box::new(table)) });
         }
         if self.count == 0 {
             return Some(Built::Empty);
@@ -164,7 +180,8 @@ impl Builder {
 
     fn become_table(&mut self) -> Option<()> {
         let (packed, mut is_sound) = (std::mem::take(&mut self.bytes), true);
-        self.table = Some(Table::with_capacity(self.kind, self.seed, self.expected.max(self.count)));
+        self.table =
+            Some(Table::with_capacity(self.kind, self.seed, self.expected.max(self.count), &Stepper::at_once()));
         (self.count, self.hashes) = (0, Vec::new());
         Elements::of_bytes(&packed)?.each(0, |element| {
             is_sound &= self.add(element.name, element.value, element.expires_at_ms).is_some();

@@ -2,11 +2,11 @@
 
 use std::cell::{Cell, RefCell};
 
-use l1::Value;
+use l1::{ObjectCell, Value};
 
 use super::run::string_bytes;
 use super::table::{EXPIRY_BYTES, element_bytes};
-use super::{MutableCollection, StreamEdit, Type};
+use super::{MutableCollection, StreamEdit, Table, Type};
 
 /// A change of a collection's elements.
 #[derive(Debug)]
@@ -25,6 +25,8 @@ pub struct Edit<'a> {
     pub names_purged: bool,
     /// The recorded names.
     pub purged: RefCell<Vec<Vec<u8>>>,
+    /// The table or stream as it is after the operation, if that was computed beforehand. The edit exchanges it for the old one.
+    pub prepared: Option<&'a ObjectCell>,
 }
 
 /// An operation on a collection's elements.
@@ -123,7 +125,7 @@ impl<'a> Edit<'a> {
     /// Creates an edit that has not been applied yet.
     pub fn new(kind: Type, op: EditOp<'a>, now_ms: u64, limits: PackingLimits) -> Edit<'a> {
         let (outcome, purged) = (Cell::default(), RefCell::default());
-        Edit { kind, op, now_ms, limits, outcome, names_purged: false, purged }
+        Edit { kind, op, now_ms, limits, outcome, names_purged: false, purged, prepared: None }
     }
 }
 
@@ -152,6 +154,17 @@ impl Edit<'_> {
         let EditOp::Put { elements, .. } = &self.op else { return false };
         elements.len() > self.limits.count.max(self.limits.numbers)
             || elements.iter().any(|(name, value)| self.kind.listed_bytes(name, value.len()) > self.limits.bytes)
+    }
+
+    /// Like `apply`, for a table.
+    #[inline]
+    pub(crate) fn apply_to_table(&self, table: &mut Table) -> bool {
+        let Some(cell) = self.prepared else { return self.apply(table) };
+        let before = table.len();
+        cell.with_mut(|object| std::mem::swap(table, Table::of_object_mut(object).expect("a table was prepared")));
+        let len = table.len();
+        self.outcome.set(Outcome { removed: before - len, len, is_gone: len == 0, ..Outcome::default() });
+        true
     }
 
     /// Applies the edit. Returns true if anything changed.

@@ -24,6 +24,7 @@ mod ranks;
 mod run;
 mod score;
 mod slab;
+mod source;
 mod stream;
 mod table;
 #[cfg(test)]
@@ -40,8 +41,9 @@ pub(crate) use self::packed::{Packed, Packing};
 pub use self::run::EXPIRES_AT_MS_MAX;
 pub use self::score::Score;
 pub(crate) use self::score::score_text;
+pub use self::source::{Shared, Source};
 pub(crate) use self::stream::BlockBuilder;
-pub use self::stream::{Consumer, Delivery, Entry, Group, Pending, Stream, StreamEdit, StreamId};
+pub use self::stream::{Consumer, Delivery, ENTRY_EDIT_WORK, Entry, Group, Pending, Stream, StreamEdit, StreamId};
 pub(crate) use self::table::Table;
 
 /// The Redis type of a value.

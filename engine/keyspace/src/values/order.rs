@@ -222,6 +222,12 @@ impl Order {
         blocks.try_fold(bytes_max, |left, block| left.checked_sub(block.run.len())).is_some()
     }
 
+    /// True if both have the same lists of blocks.
+    pub fn shares_all_with(&self, other: &Order) -> bool {
+        let address = |group: &Group| group.blocks.as_ptr();
+        self.groups.iter().map(address).eq(other.groups.iter().map(address))
+    }
+
     /// Total memory use in bytes.
     #[inline]
     pub fn held_bytes(&self) -> usize {

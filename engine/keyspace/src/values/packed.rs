@@ -27,7 +27,7 @@ pub struct Packed<'a> {
     pub(super) is_timed: bool,
     pub(super) is_mixed: bool,
     pub(super) count: usize,
-    run: &'a [u8],
+    pub(super) run: &'a [u8],
 }
 
 impl<'a> Packed<'a> {

@@ -16,6 +16,8 @@
 
 use std::ops::Range;
 
+use item::work;
+
 use super::Score;
 use super::buffer::Splice;
 
@@ -195,6 +197,7 @@ impl<'a> Run<'a> {
     /// Reads a name, or the bytes of a reference and true.
     #[inline]
     fn name(&mut self) -> Option<(&'a [u8], bool)> {
+        work::count(work::ELEMENT);
         let first = *self.bytes.get(self.at)?;
         if first < TWO_BYTES {
             self.at += 1;

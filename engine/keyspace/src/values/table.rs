@@ -36,6 +36,7 @@ use super::packed::{COUNT_MAX, Packed, Packing};
 use super::run::{Content, Entry, Reference, Run, cut, replace, string_bytes};
 use super::slab::{LongNames, LongValues};
 use super::{Element, Elements, MutableCollection, Score, Type};
+use crate::stepper::Stepper;
 
 /// Names and values of at least this length get their own allocation, so that a change to a leaf does not move them.
 pub(super) const LONG_BYTES_MIN: usize = 1024;
@@ -76,18 +77,18 @@ impl std::fmt::Debug for Table {
 impl Table {
     /// Creates an empty table. `seed` stops clients from choosing names that collide in one leaf.
     pub(super) fn new(kind: Type, seed: u64) -> Table {
-        Table::with_capacity(kind, seed, 0)
+        Table::with_capacity(kind, seed, 0, &Stepper::at_once())
     }
 
     /// An empty table with the leaves for `count` elements.
-    pub(super) fn with_capacity(kind: Type, seed: u64, count: usize) -> Table {
+    pub(super) fn with_capacity(kind: Type, seed: u64, count: usize, stepper: &Stepper<'_>) -> Table {
         let has_values = kind.has_values();
         Table {
             kind,
             is_timed: false,
             seed,
             len: 0,
-            leaves: if kind == Type::List { Leaves::new(0, false) } else { Leaves::for_elements(count, has_values) },
+            leaves: if kind == Type::List { Leaves::none() } else { Leaves::for_elements(count, has_values, stepper) },
             names: LongNames::default(),
             values: LongValues::default(),
             expiries: BTreeSet::new(),
@@ -110,7 +111,8 @@ impl Table {
     /// Builds a table from a packed collection.
     pub fn of(packed: Packed<'_>, seed: u64) -> Table {
         // An element takes at least one byte, which bounds a corrupt count.
-        let mut table = Table::with_capacity(packed.kind, seed, packed.count.min(packed.content_bytes()));
+        let count = packed.count.min(packed.content_bytes());
+        let mut table = Table::with_capacity(packed.kind, seed, count, &Stepper::at_once());
         let mut batch = Batch::distinct();
         Elements::Packed(packed).each(0, |element| {
             table.load(&mut batch, element.name, element.value, element.expires_at_ms);
@@ -122,9 +124,25 @@ impl Table {
     /// A partial clone for a snapshot, which supports only iteration: by rank for a sorted set or list, otherwise
     /// through `try_each`.
     pub(super) fn freeze(&self) -> Table {
-        let leaves = if self.order.is_some() { Leaves::new(0, false) } else { self.leaves.clone() };
+        let leaves = if self.order.is_some() { Leaves::none() } else { self.leaves.clone() };
         let (names, values, order) = (self.names.clone(), self.values.clone(), self.order.clone());
         Table { leaves, names, values, expiries: BTreeSet::new(), order, ..*self }
+    }
+
+    /// A clone without the index of expiry times, which is the only part that would be copied.
+    pub(super) fn share(&self) -> Table {
+        let frozen = self.freeze();
+        if self.order.is_some() { Table { leaves: self.leaves.clone(), ..frozen } } else { frozen }
+    }
+
+    /// True if neither table has changed since one was cloned from the other.
+    pub(super) fn shares_all_with(&self, other: &Table) -> bool {
+        // A long string is replaced only together with the run that refers to it.
+        (self.kind, self.len) == (other.kind, other.len)
+            && match self.order().zip(other.order()) {
+                Some((own, other)) => own.shares_all_with(other),
+                None => self.leaves.shares_all_with(&other.leaves),
+            }
     }
 
     /// Serializes the table as a packed collection. Returns false if it has too many elements for that format, or needs

@@ -11,6 +11,7 @@ use super::{
     Builder, Built, Edit, EditOp, Elements, Lifetime, MutableCollection, Packed, Packing, PackingLimits, Score, Table,
     Type, pack, packed,
 };
+use crate::Stepper;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -301,7 +302,8 @@ fn scored(count: u16, scores: u16) -> BTreeMap<Vec<u8>, f64> {
 }
 
 fn sorted_set(model: &BTreeMap<Vec<u8>, f64>) -> Built {
-    builder(Type::SortedSet).sorted(model.iter().map(|(name, score)| (&name[..], *score)).collect())
+    builder(Type::SortedSet)
+        .sorted(model.iter().map(|(name, score)| (&name[..], *score)).collect(), &Stepper::at_once())
 }
 
 fn names_by_rank(model: &BTreeMap<Vec<u8>, f64>) -> Vec<Vec<u8>> {
@@ -356,7 +358,7 @@ proptest! {
         let (source, names) = (sorted_set(&model), names_by_rank(&model));
         let start = head.min(names.len() - 1);
         let end = names.len().saturating_sub(tail).max(start + 1);
-        let slice = builder(Type::SortedSet).sliced(source.elements().unwrap(), start..end);
+        let slice = builder(Type::SortedSet).sliced(source.elements().unwrap(), start..end, &Stepper::at_once());
         check_order(source.elements().unwrap(), &model);
         names[..start].iter().chain(&names[end..]).for_each(|name| _ = model.remove(name));
         check_order(slice.elements().unwrap(), &model);
@@ -374,9 +376,9 @@ proptest! {
             set.build()
         }).collect();
         let sets: Vec<Elements<'_>> = sources.iter().filter_map(Built::elements).collect();
-        check_members(&builder(Type::Set).united(&sets), &models.iter().flatten().copied().collect());
+        check_members(&builder(Type::Set).united(&sets, &Stepper::at_once()), &models.iter().flatten().copied().collect());
         for (set, model) in sets.iter().zip(&models) {
-            let common = builder(Type::Set).filtered(*set, |name| sets[0].get(name, 0).is_some());
+            let common = builder(Type::Set).filtered(*set, |name| sets[0].get(name, 0).is_some(), &Stepper::at_once());
             check_members(&common, &(model & &models[0]));
         }
         sources.iter().zip(&models).for_each(|(source, model)| check_members(source, model));

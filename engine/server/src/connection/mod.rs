@@ -20,6 +20,7 @@ pub mod backlog;
 pub mod connections;
 mod encryption;
 pub mod in_flight;
+pub mod pieces;
 pub mod reorder;
 pub mod replies;
 pub mod transport;
@@ -161,7 +162,7 @@ pub struct Connection {
     /// The client sends faster than it is served. It gets single receives, and none while it waits for a turn, so its
     /// input stays in the kernel, where TCP's window slows it down.
     pub is_throttled: bool,
-    /// The client's last request was expensive and ended a time slice, so its next one queues with the heavy senders.
+    /// The client's last request was expensive and ended its budget, so its next one queues with the heavy senders.
     pub is_costly: bool,
     /// The client has closed its side. The connection drains once all requests are served.
     pub peer_ended: bool,

@@ -83,8 +83,10 @@ impl ReorderBuffer {
         let before = |position: usize| splices.partition_point(|spliced| spliced.at < position);
         let own = before(span.from)..before(span.to);
         self.dead_splices += own.len();
-        for Spliced { at, value } in &mut splices[own] {
-            out.splices.push(Spliced { at: *at - span.from + base, value: std::mem::take(value) });
+        for spliced in &mut splices[own] {
+            // A dead splice keeps its position, which the search above needs.
+            let taken = std::mem::replace(spliced, Spliced { at: spliced.at, ..Spliced::default() });
+            out.splices.push(Spliced { at: taken.at - span.from + base, ..taken });
         }
     }
 
@@ -130,7 +132,7 @@ impl ReorderBuffer {
     /// The size on the wire of all waiting replies.
     #[inline]
     pub fn wire_bytes(&self) -> usize {
-        let values = self.encoded.splices.iter().map(|spliced| spliced.value.len());
+        let values = self.encoded.splices.iter().map(Spliced::wire_bytes);
         self.encoded.bytes.len() - self.dead_bytes + values.sum::<usize>()
     }
 
@@ -147,7 +149,7 @@ mod tests {
     use super::*;
 
     fn value(at: usize) -> Spliced {
-        Spliced { at, value: Bytes::from_static(b"LARGE") }
+        Spliced::new(at, Bytes::from_static(b"LARGE"))
     }
 
     #[test]

@@ -19,17 +19,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use cache::{Caller, Job};
-use protocol::Spliced;
+use protocol::{Piece, Spliced};
 use uring::{Outgoing, Splice, Token};
 
+use crate::connection::pieces::{Pieces, SPLICES_PER_SEND};
 use crate::connection::reorder::{ReorderBuffer, Span};
 
 /// An emptied buffer with a larger capacity is freed instead of reused.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
-
-/// The most large values in one send. Replies with more are split into several sends: a send has at most 64 iovecs, two
-/// per value, and resuming a short send must not scan a hundred thousand values.
-const SPLICES_PER_SEND: usize = 32;
 
 /// A message of at least this size is sent from one buffer that all its recipients share.
 pub const SHARED_BYTES_MIN: usize = 4096;
@@ -51,7 +48,7 @@ impl Encoded {
     fn append(&mut self, other: &mut Encoded) {
         let base = self.bytes.len();
         self.bytes.append(&mut other.bytes);
-        self.splices.extend(other.splices.drain(..).map(|s| Spliced { at: s.at + base, value: s.value }));
+        self.splices.extend(other.splices.drain(..).map(|s| Spliced { at: s.at + base, ..s }));
     }
 
     /// Appends a reply. The positions in `splices` are relative to the start of `bytes`.
@@ -59,7 +56,7 @@ impl Encoded {
     pub fn extend(&mut self, bytes: &[u8], splices: impl Iterator<Item = Spliced>) {
         let base = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
-        self.splices.extend(splices.map(|s| Spliced { at: s.at + base, value: s.value }));
+        self.splices.extend(splices.map(|s| Spliced { at: s.at + base, ..s }));
     }
 
     fn is_empty(&self) -> bool {
@@ -171,12 +168,12 @@ pub struct Replies<J = Box<Job>> {
     /// How many of the large values in `out` are already included in `splice_bytes`.
     splices_counted: usize,
     splice_bytes: usize,
+    /// The part of `splice_bytes` that nothing else refers to.
+    unshared_bytes: usize,
     /// The buffer of the last send, for reuse.
     spare: Vec<u8>,
-    /// Replies with many large values, split into one piece per send. They are sent before `out`.
-    pieces: VecDeque<Outgoing>,
-    /// Wire bytes in `pieces`.
-    piece_bytes: usize,
+    /// Output that is sent before `out`. Never empty.
+    pieces: Option<Box<Pieces>>,
 }
 
 impl Replies<Box<Job>> {
@@ -211,8 +208,8 @@ impl<J> Default for Replies<J> {
             splices_counted: 0,
             splice_bytes: 0,
             spare: Vec::new(),
-            pieces: VecDeque::new(),
-            piece_bytes: 0,
+            unshared_bytes: 0,
+            pieces: None,
         }
     }
 }
@@ -245,7 +242,7 @@ impl<J> Replies<J> {
             // after it to keep its position.
             let shared_bytes = if message.len() < SHARED_BYTES_MIN { 0 } else { message.len() - 2 };
             if shared_bytes > 0 {
-                out.splices.push(Spliced { at: out.bytes.len(), value: message.slice(..shared_bytes) });
+                out.splices.push(Spliced::new(out.bytes.len(), message.slice(..shared_bytes)));
             }
             out.bytes.extend_from_slice(&message[shared_bytes..]);
             return;
@@ -360,7 +357,7 @@ impl<J> Replies<J> {
     ) -> bool {
         let Slot::Array(array) = &mut self.slots[array_index] else { unreachable!("an array outlasts its elements") };
         let splices = Vec::from_iter(splices);
-        let room = array.room_bytes.checked_sub(bytes.len() + splices.iter().map(|it| it.value.len()).sum::<usize>());
+        let room = array.room_bytes.checked_sub(bytes.len() + splices.iter().map(Spliced::wire_bytes).sum::<usize>());
         let error = if bytes.starts_with(b"-") { Some(bytes) } else { room.is_none().then_some(ARRAY_TOO_LARGE) };
         array.error = array.error.take().or_else(|| error.map(Vec::from));
         (array.room_bytes, array.pending_count) = (room.unwrap_or(0), array.pending_count - 1);
@@ -537,79 +534,94 @@ impl<J> Replies<J> {
     #[inline]
     pub fn encoded_bytes(&mut self) -> usize {
         if self.splices_counted < self.out.splices.len() {
-            let new = &self.out.splices[self.splices_counted..];
-            self.splice_bytes += new.iter().map(|s| s.value.len()).sum::<usize>();
+            for new in &self.out.splices[self.splices_counted..] {
+                self.splice_bytes += new.wire_bytes();
+                self.unshared_bytes += if new.value.is_unique() { new.value.len() } else { 0 };
+            }
             self.splices_counted = self.out.splices.len();
         }
-        self.out.bytes.len() + self.splice_bytes + self.reorder.wire_bytes() + self.piece_bytes
+        self.out.bytes.len()
+            + self.splice_bytes
+            + self.reorder.wire_bytes()
+            + self.pieces.as_ref().map_or(0, |it| it.wire_bytes())
     }
 
-    /// Allocated bytes, without large values.
+    /// Allocated bytes, without the large values that are shared. `encoded_bytes` counts the others.
     pub fn held_bytes(&self) -> usize {
         let slots = self.slots.capacity() * size_of::<Slot<J>>();
-        let pieces: usize = self.pieces.iter().map(|piece| piece.bytes.capacity()).sum();
+        let pieces = self.unshared_bytes + self.pieces.as_ref().map_or(0, |pieces| pieces.held_bytes());
         self.out.bytes.capacity() + self.spare.capacity() + slots + self.reorder.held_bytes() + pieces
     }
 
-    /// True if a send could start.
+    /// True if there is output to send. A long reply among it may have to be written first.
     #[inline]
     pub fn is_ready(&self) -> bool {
-        !self.out.is_empty() || !self.pieces.is_empty()
+        !self.out.is_empty() || self.pieces.is_some()
     }
 
     /// True if the sendable replies are shorter than `bytes_max` and have no large value.
     #[inline]
     pub fn is_short(&self, bytes_max: usize) -> bool {
-        self.out.bytes.len() < bytes_max && self.out.splices.is_empty() && self.pieces.is_empty()
+        self.out.bytes.len() < bytes_max && self.out.splices.is_empty() && self.pieces.is_none()
     }
 
-    /// Takes the data for the next send.
+    /// Takes the data for the next send. It is empty if a long reply has to be written first.
     #[inline]
     pub fn take(&mut self) -> Outgoing {
-        if self.out.splices.len() > SPLICES_PER_SEND || !self.pieces.is_empty() {
-            return self.take_piece();
+        if !self.out.splices.is_empty() || self.pieces.is_some() {
+            return self.take_with_splices();
         }
-        let bytes = std::mem::replace(&mut self.out.bytes, std::mem::take(&mut self.spare));
-        debug_assert!(self.out.bytes.is_empty());
-        let splices = if self.out.splices.is_empty() { Vec::new() } else { self.take_splices() };
-        Outgoing { bytes, splices, sent: 0 }
+        Outgoing { bytes: self.take_bytes(), splices: Vec::new(), sent: 0 }
+    }
+
+    #[inline]
+    fn take_bytes(&mut self) -> Vec<u8> {
+        debug_assert!(self.spare.is_empty());
+        std::mem::replace(&mut self.out.bytes, std::mem::take(&mut self.spare))
     }
 
     #[cold]
-    fn take_splices(&mut self) -> Vec<Splice> {
-        self.splices_counted = 0;
-        self.splice_bytes = 0;
-        self.out.splices.drain(..).map(|Spliced { at, value }| Splice { at, value }).collect()
+    fn take_with_splices(&mut self) -> Outgoing {
+        if self.pieces.is_none() {
+            if self.out.splices.len() <= SPLICES_PER_SEND && !self.has_deferred_output() {
+                (self.splices_counted, self.splice_bytes, self.unshared_bytes) = (0, 0, 0);
+                let splices =
+                    self.out.splices.drain(..).map(|Spliced { at, value, .. }| Splice { at, value }).collect();
+                return Outgoing { bytes: self.take_bytes(), splices, sent: 0 };
+            }
+            self.move_to_pieces();
+        }
+        let piece = self.pieces.as_mut().and_then(|pieces| pieces.take());
+        self.pieces.take_if(|pieces| pieces.is_empty());
+        piece.unwrap_or_default()
     }
 
-    #[cold]
-    fn take_piece(&mut self) -> Outgoing {
-        if self.pieces.is_empty() {
-            self.split_into_pieces();
-        }
-        let piece = self.pieces.pop_front().expect("a reply with values has at least one piece");
-        self.piece_bytes -= piece.len();
-        piece
+    fn has_deferred_output(&self) -> bool {
+        self.out.splices.iter().any(|spliced| spliced.deferred.is_some())
     }
 
-    /// Splits `out` into pieces, in one linear pass.
-    fn split_into_pieces(&mut self) {
-        let bytes = std::mem::take(&mut self.out.bytes);
-        let splices = self.take_splices();
-        let mut from = 0;
-        for (index, group) in splices.chunks(SPLICES_PER_SEND).enumerate() {
-            let is_last = (index + 1) * SPLICES_PER_SEND >= splices.len();
-            let to = if is_last { bytes.len() } else { splices[(index + 1) * SPLICES_PER_SEND - 1].at };
-            let group = group.iter().map(|splice| Splice { at: splice.at - from, value: splice.value.clone() });
-            let piece = Outgoing { bytes: bytes[from..to].to_vec(), splices: group.collect(), sent: 0 };
-            self.piece_bytes += piece.len();
-            self.pieces.push_back(piece);
-            from = to;
+    fn move_to_pieces(&mut self) {
+        (self.splices_counted, self.splice_bytes, self.unshared_bytes) = (0, 0, 0);
+        let piece = Piece { bytes: self.take_bytes(), splices: std::mem::take(&mut self.out.splices) };
+        self.pieces.get_or_insert_default().push(piece);
+    }
+
+    /// The output that takes several sends, if there is any.
+    #[inline]
+    pub fn pieces(&mut self) -> Option<&mut Pieces> {
+        self.pieces.as_deref_mut()
+    }
+
+    /// Like `Pieces::hurry`, also for the long replies that wait behind a send.
+    pub fn hurry(&mut self, before_us: u64) -> bool {
+        if self.has_deferred_output() {
+            self.move_to_pieces();
         }
+        self.pieces().is_some_and(|pieces| pieces.hurry(before_us))
     }
 
     /// Calls `each` with the sendable bytes that have not been taken, in wire order. The simulator uses this to check
-    /// replies in the tick that encodes them.
+    /// replies in the tick that encodes them. Long replies are not supported.
     pub fn for_each_unsent(&self, mut each: impl FnMut(&[u8])) {
         let mut in_wire_order = |bytes: &[u8], splices: &mut dyn Iterator<Item = (usize, &Bytes)>| {
             let mut from = 0;
@@ -620,7 +632,7 @@ impl<J> Replies<J> {
             }
             each(&bytes[from..]);
         };
-        for piece in &self.pieces {
+        for piece in self.pieces.iter().flat_map(|pieces| pieces.ready()) {
             in_wire_order(&piece.bytes, &mut piece.splices.iter().map(|splice| (splice.at, &splice.value)));
         }
         in_wire_order(&self.out.bytes, &mut self.out.splices.iter().map(|spliced| (spliced.at, &spliced.value)));
@@ -679,7 +691,7 @@ mod tests {
     fn large(replies: &mut Replies<()>, value: &'static [u8]) {
         let tail = replies.tail();
         let at = tail.bytes.len();
-        tail.splices.push(Spliced { at, value: Bytes::from_static(value) });
+        tail.splices.push(Spliced::new(at, Bytes::from_static(value)));
     }
 
     #[test]

@@ -15,6 +15,7 @@ use tls::Session;
 use uring::{Chunk, Errno, Op, Outgoing, Ring, Socket, Token};
 
 use crate::connection::encryption::Encryption;
+use crate::connection::pieces::held_bytes_of;
 
 /// The receive in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,16 +168,13 @@ impl Transport {
             return self.send_encrypted(ring, out);
         }
         self.sending = Some(out.len());
-        self.sending_held_bytes = out.bytes.capacity();
-        if !out.splices.is_empty() {
-            self.sending_held_bytes += unshared_bytes(&out);
-        }
+        self.sending_held_bytes = if out.splices.is_empty() { out.bytes.capacity() } else { held_bytes_of(&out) };
         ring.push(self.token, Op::Send { socket: self.socket, out });
     }
 
     /// Counts `out` as being sent, although it is sent only by `release_send`.
     pub fn hold_send(&mut self, out: &Outgoing) {
-        (self.sending, self.sending_held_bytes) = (Some(out.len()), out.bytes.capacity() + unshared_bytes(out));
+        (self.sending, self.sending_held_bytes) = (Some(out.len()), held_bytes_of(out));
     }
 
     /// Undoes `hold_send`.
@@ -315,10 +313,4 @@ impl Transport {
             None => Some(stream),
         }
     }
-}
-
-/// The size of the large values that only `out` refers to, such as those from the SSD or from a job.
-#[cold]
-fn unshared_bytes(out: &Outgoing) -> usize {
-    out.splices.iter().filter(|splice| splice.value.is_unique()).map(|splice| splice.value.len()).sum()
 }

@@ -1,6 +1,6 @@
 //! The recent cost of forwarded requests, which limits how many travel in one envelope.
 //!
-//! An envelope runs to its end, and flow control counts envelopes. Limiting each to one time slice therefore bounds
+//! An envelope runs to its end, and flow control counts envelopes. Limiting each to one tick's budget therefore bounds
 //! both the other core's ticks and the work that is queued there.
 
 /// The latest envelope has a weight of 1 / `DECAY`, so a single stall of the other core changes little.
@@ -15,12 +15,12 @@ pub struct MeanCost {
 }
 
 impl MeanCost {
-    /// Records that `requests` requests took `spent_ns`. Returns how many fit into `slice_ns`, which is at least one.
+    /// Records that `requests` requests took `spent_ns`. Returns how many fit into `budget_ns`, which is at least one.
     #[inline]
-    pub fn record(&mut self, requests: usize, spent_ns: u64, slice_ns: u64) -> usize {
+    pub fn record(&mut self, requests: usize, spent_ns: u64, budget_ns: u64) -> usize {
         self.spent_ns = self.spent_ns - self.spent_ns / DECAY + spent_ns;
         self.requests_milli = self.requests_milli - self.requests_milli / DECAY + requests as u64 * 1000;
-        (slice_ns * self.requests_milli / (self.spent_ns * 1000).max(1)).max(1) as usize
+        (budget_ns * self.requests_milli / (self.spent_ns * 1000).max(1)).max(1) as usize
     }
 }
 
@@ -28,10 +28,10 @@ impl MeanCost {
 mod tests {
     use super::*;
 
-    const SLICE_NS: u64 = 1_000_000;
+    const BUDGET_NS: u64 = 1_000_000;
 
     fn fitting_after(cost: &mut MeanCost, envelopes: usize, requests: usize, spent_ns: u64) -> usize {
-        (0..envelopes).map(|_| cost.record(requests, spent_ns, SLICE_NS)).last().unwrap()
+        (0..envelopes).map(|_| cost.record(requests, spent_ns, BUDGET_NS)).last().unwrap()
     }
 
     #[test]

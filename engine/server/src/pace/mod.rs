@@ -1,12 +1,13 @@
-//! Timing policies without I/O: the clock, spinning, wake-up coalescing, time slices, overload, SSD queue timeouts and
+//! Timing policies without I/O: the clock, spinning, wake-up coalescing, budgets, overload, SSD queue timeouts and
 //! tick stats.
 
+pub mod budget;
 pub mod clock;
 pub mod coalesce;
 pub mod cost;
 pub mod idle;
+pub mod late;
 pub mod lender;
 pub mod overload;
 pub mod read_queue;
-pub mod slice;
 pub mod tick;

@@ -2,7 +2,7 @@
 //!
 //! Absent on purpose: clocks. The reactor passes in each tick's length.
 
-use cache::{Durations, TickCounters};
+use cache::{CauseTimes, Durations, LATE_US, LateCommand, TickCounters, duration_bucket};
 use uring::RingUsage;
 
 /// Cumulative stats of a core's ticks.
@@ -12,7 +12,41 @@ pub struct TickStats {
     lengths: Durations,
     buffers_used_max: u64,
     receives: u64,
+    /// When the last tick began and ended, in monotonic microseconds. A spin counts as a tick of no length.
+    began_us: u64,
+    ended_us: u64,
+    /// The core has not slept since.
+    is_awake: bool,
+    /// The requests whose response times have been recorded.
+    timed_requests: u64,
+    /// The ticket of the oldest batch that other cores have yet to answer, and since when it is the oldest.
+    awaited: Option<(u64, u64)>,
+    /// When `facts.late_command` ran.
+    late_command_us: u64,
+    /// What has happened since the thread's counters were last read.
+    pub activity: Activity,
 }
+
+/// A core's recent ticks, for `runtime::late_ticks`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Activity {
+    /// An estimate of their CPU time, except that of a late one.
+    pub busy_us: u64,
+    /// The length of the last one if it was late, and the part of that in which the core waited for shards.
+    pub late_us: u64,
+    /// See `late_us`.
+    pub lent_us: u64,
+    /// The core has waited for shards since its last tick.
+    pub is_lent: bool,
+    /// A wait for the replies of other cores that was late.
+    pub awaited_us: u64,
+}
+
+/// An estimate of the CPU time of a sleep, and of the sends before it.
+const SLEEP_CPU_US: u64 = 8;
+/// A core that is back from a sleep this soon has probably found requests waiting.
+const NO_SLEEP_US_MAX: u64 = 20;
+const LATE_COMMAND_KEPT_US: u64 = 60_000_000;
 
 impl TickStats {
     /// Counts a batch of `requests` requests, at least one.
@@ -23,16 +57,67 @@ impl TickStats {
         self.facts.batched_requests += requests as u64;
     }
 
-    /// Counts a tick that took `length_us` and handled `buffers_used` receive buffers.
+    /// Counts a tick that began and ended at these times, and handled `buffers_used` receive buffers.
     #[inline]
-    pub fn record_tick(&mut self, length_us: u64, buffers_used: usize) {
-        let length_ns = length_us * 1000;
+    pub fn record_tick(&mut self, [began_us, ended_us]: [u64; 2], buffers_used: usize) {
+        let length_ns = (ended_us - began_us) * 1000;
         self.facts.ticks += 1;
         self.facts.length_sum_ns += length_ns;
         self.facts.length_max_ns = self.facts.length_max_ns.max(length_ns);
         self.lengths.record(length_ns, 1);
         self.buffers_used_max = self.buffers_used_max.max(buffers_used as u64);
         self.receives += buffers_used as u64;
+        let follows_at_once = self.is_awake || began_us.saturating_sub(self.ended_us) <= NO_SLEEP_US_MAX;
+        let since_us = if follows_at_once { self.ended_us.min(began_us) } else { began_us };
+        let count = self.facts.batched_requests - self.timed_requests;
+        self.record_responses(count, ended_us - if follows_at_once { self.began_us.min(since_us) } else { began_us });
+        if ended_us - since_us < LATE_US {
+            self.activity.busy_us += ended_us - since_us;
+        } else {
+            self.activity.late_us = ended_us - since_us;
+            self.activity.lent_us = if self.activity.is_lent { began_us - since_us } else { 0 };
+            self.awaited = None;
+        }
+        (self.began_us, self.ended_us, self.is_awake, self.activity.is_lent) = (began_us, ended_us, true, false);
+    }
+
+    /// The requests executed so far.
+    #[inline]
+    pub fn requests(&self) -> u64 {
+        self.facts.batched_requests
+    }
+
+    /// Records the response time of requests that the current tick has executed.
+    #[inline]
+    pub fn record_responses(&mut self, count: u64, us: u64) {
+        self.timed_requests += count;
+        self.facts.responses[duration_bucket(us * 1000)] += count;
+        self.facts.response_sum_ns += count * us * 1000;
+    }
+
+    /// Call after each tick of one of several cores, with the ticket of its oldest unanswered batch.
+    #[inline]
+    pub fn record_awaited(&mut self, ticket: Option<u64>) {
+        if self.awaited.map(|(ticket, _)| ticket) != ticket {
+            let before = std::mem::replace(&mut self.awaited, ticket.map(|ticket| (ticket, self.ended_us)));
+            let waited_us = before.map_or(0, |(_, since_us)| self.began_us.saturating_sub(since_us));
+            self.activity.awaited_us += if waited_us >= LATE_US { waited_us } else { 0 };
+        }
+    }
+
+    /// Counts a late tick.
+    #[cold]
+    pub fn record_late(&mut self, times: CauseTimes, command: Option<LateCommand>) {
+        self.facts.late_ticks += 1;
+        self.facts.late_us.iter_mut().zip(times).for_each(|(total, us)| *total += us);
+        if let Some(command) = command.filter(|it| it.us >= self.facts.late_command.us) {
+            (self.facts.late_command, self.late_command_us) = (command, self.ended_us);
+        }
+    }
+
+    /// The sleeps so far.
+    pub fn sleeps(&self) -> u64 {
+        self.facts.sleeps
     }
 
     /// The total numbers of receives and of requests.
@@ -44,6 +129,8 @@ impl TickStats {
     #[inline]
     pub fn record_spin(&mut self, found_work: bool, length_us: u64) {
         self.facts.spun_us += length_us;
+        (self.began_us, self.ended_us) = (self.ended_us + length_us, self.ended_us + length_us);
+        self.activity.busy_us += length_us;
         self.facts.spins += 1;
         self.facts.spins_with_work += u64::from(found_work);
     }
@@ -52,10 +139,15 @@ impl TickStats {
     #[inline]
     pub fn record_sleep(&mut self) {
         self.facts.sleeps += 1;
+        self.activity.busy_us += SLEEP_CPU_US;
+        self.is_awake = false;
     }
 
     /// Returns these stats together with the ring's, and resets the peak buffer usage.
     pub fn facts(&mut self, ring: RingUsage, buffer_shortages: u64) -> TickCounters {
+        if self.ended_us.saturating_sub(self.late_command_us) > LATE_COMMAND_KEPT_US {
+            self.facts.late_command = LateCommand::default();
+        }
         TickCounters {
             length_p50_ns: self.lengths.percentile_ns(50.0),
             length_p99_ns: self.lengths.percentile_ns(99.0),
@@ -80,7 +172,7 @@ mod tests {
             stats.record_batch(requests);
         }
         for us in [1, 2, 3, 1000] {
-            stats.record_tick(us, 7);
+            stats.record_tick([us * 10_000, us * 10_001], 7);
         }
         stats.record_spin(true, 3);
         stats.record_spin(false, 20);
@@ -92,5 +184,25 @@ mod tests {
         assert_eq!((facts.spins, facts.spins_with_work, facts.sleeps, facts.enters), (2, 1, 1, 9));
         assert_eq!((facts.buffers_used_max, facts.buffer_shortages), (7, 1));
         assert_eq!(stats.facts(RingUsage::default(), 0).buffers_used_max, 0, "the peak is reset");
+    }
+
+    #[test]
+    fn a_request_waits_for_the_tick_before_its_own_unless_the_core_has_slept() {
+        let mut stats = TickStats::default();
+        for (sleeps, times, response_us, late_us) in [
+            (true, [10_000, 13_000], 3000, 3000),
+            (false, [13_050, 13_060], 3060, 0),
+            (true, [20_000, 20_010], 10, 0),
+            (false, [22_000, 22_010], 2010, 2000),
+        ] {
+            if sleeps {
+                stats.record_sleep();
+            }
+            let before_ns = stats.facts.response_sum_ns;
+            stats.record_batch(2);
+            stats.record_tick(times, 0);
+            assert_eq!(stats.facts.response_sum_ns - before_ns, 2 * 1000 * response_us, "{times:?}");
+            assert_eq!(std::mem::take(&mut stats.activity).late_us, late_us, "{times:?}");
+        }
     }
 }

@@ -1,9 +1,10 @@
 //! The state of one core: the cache, the connections, the subsystems, and the queues of connections with work to do.
 //!
-//! Invariant: a connection is in `dirty` at most once, and in `run_list` at most once. Its flags track both.
+//! Invariant: a connection is in `dirty` or `unsettled` at most once, and in `run_list` at most once. Its flags track both.
 //!
 //! Absent on purpose: the ring. Methods here only record what is due, and the tick does the I/O.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
@@ -21,13 +22,14 @@ use crate::connection::connections::Connections;
 use crate::connection::replies::ReplyTarget;
 use crate::connection::transport::Transport;
 use crate::connection::{Connection, Grant, Lane, State};
+use crate::pace::budget::TickBudget;
 use crate::pace::overload::Overload;
-use crate::pace::slice::TimeSlice;
 use crate::pace::tick::TickStats;
 use crate::reactor::clients::buffers::BufferUsage;
 use crate::reactor::clients::cork::Corks;
 use crate::reactor::clients::grants::Grants;
 use crate::reactor::clients::limits::ConnectionLimits;
+use crate::reactor::clients::long_replies::LongReplies;
 use crate::reactor::clients::run_list::{Class, LIGHT_BYTES_MAX, RunList, Waiting};
 use crate::reactor::clients::tls::UpgradeSink;
 use crate::reactor::clients::unsynced::UnsyncedReplies;
@@ -75,7 +77,7 @@ pub struct Core {
     pub flight_waiters: FlightWaiters,
     /// The request from another core whose script is this core's slow script, and its job.
     pub forwarded_script: Option<(Waiter, Box<Job>)>,
-    /// Requests that were queued behind a script could run, but their time slice has ended.
+    /// Requests that were queued behind a script could run, but the budget is spent.
     pub(super) has_script_backlog: bool,
     /// Links to the other nodes of the cluster.
     pub peers: Peers,
@@ -114,14 +116,18 @@ pub struct Core {
     /// Connections whose state has changed. At the end of the tick, each is settled: its next send, receive or close is
     /// started.
     pub dirty: Vec<u32>,
+    /// Dirty connections that earlier ticks have left: see `clients::bursts`.
+    pub unsettled: VecDeque<u32>,
     /// Connections with received input that is still to be served.
     pub run_list: RunList,
-    /// The time that the current phase of the tick has spent on requests.
-    pub slice: TimeSlice,
+    /// The time that the tick has spent on requests.
+    pub budget: TickBudget,
     /// Whether requests queue for too long.
     pub overload: Overload,
     /// Connections whose first queued job (a blocking or long-running command) can run. May contain duplicates.
     pub jobs: Vec<u32>,
+    /// Connections whose long replies are to be continued.
+    pub long_replies: LongReplies,
     /// Connections whose first queued job is blocked. At most half of the entries refer to closed connections.
     pub parked: Vec<Token>,
     /// The number of entries in `parked` that refer to closed connections.
@@ -180,9 +186,11 @@ impl Core {
             tick: 0,
             dirty: Vec::new(),
             run_list: RunList::default(),
-            slice: TimeSlice::default(),
+            budget: TickBudget::default(),
             overload: Overload::default(),
             jobs: Vec::new(),
+            long_replies: LongReplies::default(),
+            unsettled: VecDeque::new(),
             parked: Vec::new(),
             parked_stale: 0,
             wakes_seen: 0,
@@ -248,6 +256,12 @@ impl Core {
     #[inline]
     pub fn has_snapshot_work(&self) -> bool {
         self.cache.shards.snapshot().is_some() | self.snapshot_input.is_some() | self.mesh.is_frozen
+    }
+
+    /// True if jobs or long replies can run.
+    #[inline]
+    pub fn has_long_work(&self) -> bool {
+        !self.jobs.is_empty() | self.long_replies.has_work(&self.pressure)
     }
 
     /// Stores the next batch of the snapshot being loaded. Returns true if more work is ready.
@@ -356,20 +370,20 @@ impl Core {
         })
     }
 
-    /// Runs requests, and charges the time to the current slice.
+    /// Runs requests, and charges the time to the budget.
     #[inline]
     pub fn in_batch(&mut self, work: impl FnOnce(&mut Core)) {
         self.cache.begin_batch();
         let began_ns = self.cache.last_reading_ns();
         work(self);
         self.cache.end_batch();
-        self.charge_slice(began_ns);
+        self.charge_budget(began_ns);
     }
 
-    /// Charges the current slice for work that began at `began_ns` and has just ended.
+    /// Charges the budget for work that began at `began_ns` and has just ended.
     #[inline]
-    pub fn charge_slice(&mut self, began_ns: u64) {
-        self.slice.record(began_ns, self.cache.last_reading_ns(), self.limits.slice_ns);
+    pub fn charge_budget(&mut self, began_ns: u64) {
+        self.budget.record(began_ns, self.cache.last_reading_ns(), self.limits.budget_ns);
     }
 
     /// Schedules a connection's next job, or else its backlog, after the reply at the front has completed.
@@ -413,7 +427,7 @@ impl Core {
         let index = target.token.slot;
         let Some(connection) = self.connections.get(target.token) else { return };
         let mut length = bytes.len();
-        let was_front = connection.replies.deliver(target.slot, bytes, splices.inspect(|it| length += it.value.len()));
+        let was_front = connection.replies.deliver(target.slot, bytes, splices.inspect(|it| length += it.wire_bytes()));
         connection.size_estimate.record(length);
         if !connection.dirty {
             connection.dirty = true;
@@ -523,14 +537,15 @@ impl Core {
     pub fn refresh_stats_for(&mut self, index: u32, prepared: &Prepared) {
         let Some(client) = self.client(index) else { return };
         let shown = prepared.shows(self.cache.session(client));
+        if shown.wires {
+            self.refresh_client_stats(index);
+        }
         self.refresh_stats(shown);
     }
 
     /// Copies the selected stats from the reactor to the cache.
     pub fn refresh_stats(&mut self, shows: StatsNeeded) {
-        if shows.wires {
-            self.connections.slots().for_each(|index| self.refresh_client_stats(index));
-        }
+        self.cache.connections_of(shows.clients).into_iter().for_each(|index| self.refresh_client_stats(index));
         if shows.counters {
             self.count_accounts();
             self.publish_counters();

@@ -17,10 +17,11 @@
 //! - A tick uses one timestamp, read after `enter`. The clock is read again only for stats and the cluster lease.
 //!   With several cores, commands see the time of their ticket instead.
 //! - Input is served only after a drain of the mesh that began after the input had arrived.
-//! - Each phase that serves this core's clients stops after a time slice, and leaves the rest for the next tick.
+//! - The phases that serve this core's clients share one budget, and leave the rest for the next tick.
 //! - A receive buffer is returned to the ring in the tick that received it, after the last request that borrows from
 //!   it.
-//! - Every connection whose state changed (is dirty) has its next I/O started (is settled) before the next `enter`.
+//! - Every connection whose state changed (is dirty) has its next I/O started (is settled) before the next `enter`,
+//!   except in a burst of closes or messages.
 //!
 //! Absent on purpose: threads, files, signals and any particular ring. The simulator runs this code unchanged.
 
@@ -48,16 +49,18 @@ use crate::pace::clock::Clock;
 use crate::reactor::clients::listeners::Listeners;
 pub use crate::reactor::clients::listeners::{Listener, Scope};
 use crate::reactor::clients::tls::Decrypted;
-use crate::reactor::clients::{accept, grants, input, lifecycle, stalls, timeouts, unsynced};
+use crate::reactor::clients::{accept, bursts, grants, input, lifecycle, stalls, timeouts, unsynced};
 use crate::reactor::cluster::forward;
 use crate::reactor::core::Core;
 use crate::reactor::cores::{borrow, exchange};
 use crate::reactor::execute::batch::BatchStorage;
-use crate::reactor::execute::{effects, jobs, scripts};
+use crate::reactor::execute::{effects, jobs, long, scripts};
 use crate::reactor::fetch::{resume, ssd};
 
 /// Completions handled per tick, which bounds a tick at about a millisecond. The rest stay in the ring.
 const COMPLETIONS_PER_TICK_MAX: usize = 1024;
+/// A core is behind if the requests of other cores take this many budgets in one tick.
+const BEHIND_BUDGETS: u64 = 4;
 /// Interval of the periodic work in `sweep`.
 const SWEEP_EVERY_US: u64 = 100_000;
 /// A sweep checks one in this many connections, so each is checked once per second.
@@ -105,6 +108,8 @@ pub struct Reactor<R, C> {
     drain_until_us: Option<u64>,
     /// The last tick may have queued operations that the next `enter` has to submit.
     has_submissions: bool,
+    /// The kernel has more events than it has delivered in this tick.
+    has_more_events: bool,
     /// When the last tick ended, in monotonic microseconds.
     ended_us: u64,
     /// When maintenance last ran.
@@ -136,6 +141,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             sweep_from: 0,
             drain_until_us: None,
             has_submissions: false,
+            has_more_events: false,
             ended_us: 0,
             maintained_ms: 0,
             maintain_more: false,
@@ -255,7 +261,10 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.settle();
         self.has_submissions |= has_disk_ops | self.core.peers.flush(&mut self.ring);
         self.ended_us = self.clock.now().mono_us;
-        self.core.ticks.record_tick(self.ended_us - self.core.now.mono_us, buffers_used);
+        self.core.ticks.record_tick([self.core.now.mono_us, self.ended_us], buffers_used);
+        if !self.core.mesh.is_single_core() {
+            self.core.ticks.record_awaited(self.core.mesh.batches.oldest_ticket());
+        }
         let progress = self.progress();
         let is_halted = std::mem::take(&mut self.core.mesh.is_halted);
         if is_halted {
@@ -275,6 +284,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// Runs this tick's requests, or this core's loan. Returns the number of receive buffers that were used.
     #[inline]
     fn serve(&mut self) -> usize {
+        self.core.budget.begin_tick();
         if self.core.loans.is_gathering() {
             exchange::stay_at_loan(&mut self.core);
             borrow::advance(&mut self.core, &mut self.storage);
@@ -284,6 +294,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
         if !exchange::is_interrupted(&self.core) {
             self.ring.reap(&mut self.completions, COMPLETIONS_PER_TICK_MAX);
+            self.has_more_events = self.completions.len() >= bursts::SETTLED_PER_TICK && self.ring.is_ready();
         }
         let is_behind = self.read_messages();
         self.handle_completions(is_behind);
@@ -326,12 +337,12 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.settle();
     }
 
-    /// Reads messages from other cores and from origins. Returns true if their requests took a whole time slice.
+    /// Reads messages from other cores and from origins. Returns true if their requests took far too long.
     #[inline]
     fn read_messages(&mut self) -> bool {
         let is_behind = !self.core.mesh.is_single_core() && {
             exchange::receive(&mut self.core, &mut self.ring, &self.listeners);
-            self.core.slice.is_spent()
+            self.core.budget.spent_ns() > BEHIND_BUDGETS * self.core.limits.budget_ns
         };
         self.core.mesh.broadcast_deferred(&mut self.core.cache);
         if self.core.flight_waiters.needs_polling(&self.core.cache) {
@@ -354,6 +365,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
         if self.core.loans.has_requests() {
             borrow::advance(&mut self.core, &mut self.storage);
+        }
+        if self.core.has_long_work() {
+            long::run(&mut self.core);
         }
         if self.core.has_snapshot_work() {
             self.advance_snapshots();
@@ -384,6 +398,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// Handles only loan messages, until the shards are back or those of the lenders have arrived. Returns `None` if
     /// this core's loan can run now.
     fn wait_for_shards(&mut self) -> io::Result<Option<Progress>> {
+        self.core.ticks.activity.is_lent = true;
         exchange::receive_loan_messages(&mut self.core);
         if self.core.loans.is_gathering() {
             self.core.loans.abandon_if_late(&mut self.core.mesh, self.clock.now().mono_us);
@@ -415,11 +430,13 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     fn handle_completions(&mut self, is_behind: bool) {
         let mut completions = std::mem::take(&mut self.completions);
         let is_behind =
-            is_behind || completions.len() == COMPLETIONS_PER_TICK_MAX || self.core.cache.scripts.awaits_lock();
+            is_behind || completions.len() >= COMPLETIONS_PER_TICK_MAX || self.core.cache.scripts.awaits_lock();
         let now_us = self.core.now.mono_us;
         self.core.overload.record_tick(now_us, self.core.run_list.longest_wait_us(now_us), is_behind);
-        // New input has one slice, which includes the single receives that are served here.
-        self.core.slice.restart();
+        // The phase of new input includes the single receives that are served here.
+        self.core
+            .budget
+            .begin_phase(usize::from(!self.core.run_list.is_empty()) + usize::from(self.core.has_long_work()));
         for Completion { token, event } in completions.drain(..) {
             let (core, ring) = (&mut self.core, &mut self.ring);
             match event {
@@ -486,6 +503,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if had_unsynced | self.core.cache.shards.observers.is_journaled() {
             unsynced::release(&mut self.core, &mut self.ring);
         }
+        if self.core.dirty.len() > bursts::SETTLED_PER_TICK || !self.core.unsettled.is_empty() {
+            bursts::spread(&mut self.core, self.has_more_events);
+        }
         let mut dirty = std::mem::take(&mut self.core.dirty);
         self.has_submissions = had_unsynced | !dirty.is_empty();
         for index in dirty.drain(..) {
@@ -548,12 +568,12 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             return Progress::Drained;
         }
         // A job may have woken others that ran earlier in this tick.
-        let has_jobs = !core.jobs.is_empty() || core.wakes_seen != core.cache.wakes();
+        let has_jobs = core.has_long_work() || core.wakes_seen != core.cache.wakes();
         let has_more =
             self.maintain_more || core.mesh.holds_messages() || core.mesh.is_backlogged() || core.loans.is_due();
         let has_script = core.cache.is_script_due() && !core.loans.is_borrowing() || core.has_script_backlog;
         // Cleanup left by clients that disconnected in this tick.
-        let has_cleanup = core.cache.has_effects() || core.cache.pubsub.must_sweep();
+        let has_cleanup = core.cache.has_effects() || core.cache.pubsub.must_sweep() || !core.unsettled.is_empty();
         let has_snapshot = core.has_snapshot_work();
         let has_more = has_more || has_snapshot && self.snapshot_more;
         if has_more || !core.run_list.is_empty() || has_jobs || has_script || has_cleanup {

@@ -305,7 +305,8 @@ impl BackupSampler {
     }
 }
 
-fn read_again<'a>(file: Option<&File>, text: &'a mut [u8]) -> Option<&'a str> {
+/// Reads a short file of /proc or /sys from its start.
+pub(super) fn read_again<'a>(file: Option<&File>, text: &'a mut [u8]) -> Option<&'a str> {
     let count = file?.read_at(text, 0).ok()?;
     str::from_utf8(&text[..count]).ok()
 }

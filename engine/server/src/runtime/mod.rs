@@ -9,11 +9,13 @@ pub mod control;
 pub mod epoll;
 #[cfg(feature = "glommio")]
 mod glommio;
+mod late_ticks;
 pub mod listen;
 pub mod numa;
 pub mod origins;
 mod placement;
 pub mod process;
+mod realtime;
 pub mod serve;
 pub mod shared_state;
 pub mod shutdown;

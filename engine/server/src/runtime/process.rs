@@ -24,6 +24,7 @@ use crate::persistence::load_plan::LoadPlan;
 use crate::runtime::background::{BackgroundThreads, has_ended};
 use crate::runtime::control::{Control, HostStats};
 use crate::runtime::numa::NumaNodes;
+use crate::runtime::realtime;
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::start::print_error;
 use crate::runtime::worker::CoreStart;
@@ -77,6 +78,7 @@ pub fn main() -> Result<(), Failure> {
         }
         Startup::Import(path) => return Ok(import(&path, &facts)?),
     };
+    grow_descriptor_table(loaded.settings.maxclients.min(facts.clients_max));
     let logs = Logs::begin(&loaded.settings)?;
     let is_json = loaded.settings.log_format == LogFormat::Json;
     let ended = serve(loaded, signals, &logs, facts).map_err(|line| {
@@ -134,6 +136,7 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -
     let pages_listener = http::listen(&loaded.settings)?;
     // Arc: shared by all threads. A core reads it once every 100 ms, never per request.
     let stats = Arc::new(HostStats::new(cpus.len()));
+    let _priority_thread = realtime::start(loaded.settings.realtime_priority, &stats)?;
     let (hand_over, prefault) = mpsc::channel();
     let (cores, reporters) = cores::Cores::new(cpus.len());
     let files = DataFiles::open(&loaded.settings)?;
@@ -399,6 +402,15 @@ fn host_facts() -> Result<HostLimits, String> {
     let clients_max = u32::try_from(files).unwrap_or(u32::MAX).saturating_sub(settings::DESCRIPTORS_RESERVED);
     let cpus = (placement::allowed_cpus().len() as u32).clamp(1, settings::cpu_quota(&read).unwrap_or(u32::MAX));
     Ok(HostLimits { memory_bytes, clients_max, cpus })
+}
+
+/// Makes the kernel allocate its table of descriptors now. Once there are threads, each growth stops the accepting core
+/// for milliseconds.
+fn grow_descriptor_table(clients: u32) {
+    /// The table takes 8 bytes per descriptor.
+    const DESCRIPTORS_MAX: u32 = 128 * 1024;
+    let last = (clients + settings::DESCRIPTORS_RESERVED).min(DESCRIPTORS_MAX) - 1;
+    let _ = rustix::io::fcntl_dupfd_cloexec(io::stderr(), last as i32);
 }
 
 /// Raises the soft limit on open files to the hard limit, and returns the limit in effect.

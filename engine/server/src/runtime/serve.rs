@@ -84,7 +84,7 @@ fn save_ssd_tiers<R: Ring>(reactor: &mut Reactor<R, HostClock>, storage: &Storag
 
 /// Ticks until the drain is complete.
 fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, mut maintenance: Maintenance) -> Result<(), String> {
-    let mut spinner = Spinner::new(maintenance.settings().spin_us);
+    let mut spinner = Spinner::new(spin_us(&maintenance));
     let (mut wait, mut lender) = (Wait::No, Lender::default());
     loop {
         let progress = reactor.tick(wait).map_err(ring_failed)?;
@@ -112,12 +112,18 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, mut maintenance: Maintena
             reactor.begin_drain();
         }
         if maintenance.apply_settings(reactor.core()) {
-            spinner.set_max(maintenance.settings().spin_us);
+            spinner.set_max(spin_us(&maintenance));
         }
         if maintenance.housekeep(reactor.core()) {
             spinner.preempted();
         }
     }
+}
+
+/// A core with real-time priority must not spin, since that would keep all other threads off its CPU.
+fn spin_us(maintenance: &Maintenance) -> u32 {
+    let settings = maintenance.settings();
+    if settings.realtime_priority > 0 { 0 } else { settings.spin_us }
 }
 
 fn ring_failed(error: io::Error) -> String {

@@ -165,8 +165,8 @@ const PENDING_MAX: usize = 1024;
 /// Replaces `PENDING_MAX` with an SSD tier. It equals the default `l2-read-depth`, so that one client's long pipeline
 /// cannot fill the read queue that all clients share.
 const PENDING_WITH_SSD_MAX: usize = 128;
-/// The length of a time slice. A tick has at most five, and mostly two.
-const SLICE_NS: u64 = 1_000_000;
+/// The time that a tick spends on requests.
+pub const BUDGET_NS: u64 = 250_000;
 /// The buffers of all unauthenticated clients together may take 1 / `UNAUTHENTICATED_SHARE` of the memory limit.
 const UNAUTHENTICATED_SHARE: u64 = 32;
 /// One request may take 1 / `REQUEST_SHARE` of the memory limit.
@@ -190,7 +190,7 @@ pub fn connection_limits(settings: &Settings) -> ConnectionLimits {
         unsent_pause_bytes: bound(output.soft_bytes).unwrap_or(usize::MAX),
         pending_max: if settings.l2_path.is_empty() { PENDING_MAX } else { PENDING_WITH_SSD_MAX },
         backlog_bytes: BYTES_PER_TICK_MAX as usize,
-        slice_ns: SLICE_NS,
+        budget_ns: BUDGET_NS,
         overload_timeout_us: (settings.overload_timeout != 0).then_some(settings.overload_timeout * 1000),
         unsent_hard_bytes: bound(output.hard_bytes),
         unsent_soft_bytes: if output.soft_time.is_zero() { None } else { bound(output.soft_bytes) },

@@ -28,6 +28,12 @@ pub fn run(start_args: CoreStart) -> Result<(), String> {
     start_args.pin_thread()?;
     let memory_bytes = start_args.live.settings().maxmemory / start_args.port.core_count() as u64;
     let ring = tested_ring(setup_for(memory_bytes)).map_err(|error| error.to_string())?;
+    let busy_poll_us = start_args.live.settings().busy_poll_us;
+    if busy_poll_us > 0 {
+        let failed =
+            |error| format!("--busy-poll-us: the kernel refuses it: {error}; use Linux 6.9 or newer, or set it to 0");
+        ring.poll_network_cards(busy_poll_us).map_err(failed)?;
+    }
     let Some(worker) = Worker::new(start_args, ring.handle(), &ring.features().kernel, "io_uring")? else {
         return Ok(());
     };

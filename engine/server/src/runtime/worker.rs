@@ -34,6 +34,7 @@ use crate::reactor::cores::mesh::{Mesh, MeshMessage};
 use crate::reactor::fetch::disk::{Disk, DiskLimits};
 use crate::runtime::background::CoreChannels;
 use crate::runtime::control::{BackupSampler, HostReader, HostStats};
+use crate::runtime::late_ticks::LateTicks;
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::shutdown::Participant;
 use crate::runtime::start::{self, Banner, Listening};
@@ -229,6 +230,7 @@ pub struct Maintenance {
     accounted_us: u64,
     preemptions: u64,
     coalescer: Coalescer,
+    late_ticks: LateTicks,
     /// Only the first core has one.
     backup_sampler: Option<BackupSampler>,
 }
@@ -259,6 +261,7 @@ impl Maintenance {
             accounted_us: 0,
             preemptions: 0,
             coalescer: Coalescer::default(),
+            late_ticks: LateTicks::open(),
             backup_sampler: (number == 0).then(BackupSampler::open),
         }
     }
@@ -332,7 +335,7 @@ impl Maintenance {
     /// The `Wait` for a sleep of at most `limit`.
     #[inline]
     pub fn wait(&self, limit: Duration) -> Wait {
-        self.coalescer.wait(limit)
+        if heap::unreturned_bytes() > 0 { Wait::No } else { self.coalescer.wait(limit) }
     }
 
     /// Exchanges stats with the control thread, every 100 ms. Returns true if the core was preempted in the last
@@ -343,15 +346,20 @@ impl Maintenance {
             // Hand over the incidents now, without waiting for the interval: this may be the last call.
             self.common.incidents.add(core.cache.incidents());
         }
+        self.late_ticks.after_tick(core);
+        if heap::unreturned_bytes() > 0 {
+            heap::return_some();
+        }
         if core.now.mono_us - self.accounted_us >= ACCOUNT_EVERY_US {
             self.accounted_us = core.now.mono_us;
-            let bytes = core.resident_bytes();
+            let bytes = core.resident_bytes() + heap::unreturned_bytes() as u64;
             self.stats.cores[self.number].accounted_bytes.store(bytes, Ordering::Relaxed);
         }
         if core.now.mono_us - self.housekept_us < HOUSEKEEPING_US {
             return false;
         }
         self.housekept_us = core.now.mono_us;
+        self.late_ticks.explain(core, true);
         heap::trim_spares(self.live.settings().maxmemory as usize / core.cache.shards.core_count());
         let (receives, requests) = core.ticks.traffic();
         let waited_us = self.stats.cores[self.number].waited_us.load(Ordering::Relaxed);

@@ -15,8 +15,8 @@ pub const HTTP_CONNECTIONS_MAX: u32 = 48;
 /// Connections to the admin port that are admitted even if `maxclients` has been reached.
 pub const ADMIN_RESERVED: usize = 16;
 
-/// A core's ring or epoll instance and its auxiliary descriptors.
-const PER_CORE: u32 = 4;
+/// A core's ring or epoll instance and its auxiliary descriptors, and two files that explain its late ticks.
+const PER_CORE: u32 = 6;
 /// The socket pair that passes a primary's stream to the first core.
 const PRIMARY_STREAM: u32 = 2;
 /// A shard's data file on the SSD. Its index file is closed once it is mapped.

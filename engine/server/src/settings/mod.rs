@@ -488,6 +488,14 @@ with_cache_settings! { define_settings {
         /// Maximum microseconds that an idle core polls for work before it sleeps. 0 sleeps immediately.
         spin_us: u32 = "20" in Unsigned::<u32>(0..=1000), AnyTime;
 
+        /// Microseconds that an idle core polls the network card's queues (NAPI busy polling) before it waits for an
+        /// interrupt. It needs io_uring and Linux 6.9, and has no effect on loopback.
+        busy_poll_us: u32 = "0" in Unsigned::<u32>(0..=1000), AtStart;
+
+        /// The SCHED_FIFO priority of the cores, or 0 for none. A core then ignores `spin-us`, and has normal priority
+        /// while it is more than 92% busy. The process needs RLIMIT_RTPRIO above this value, or CAP_SYS_NICE.
+        realtime_priority: u8 = "0" in Unsigned::<u8>(0..=98), AtStart;
+
         /// Log verbosity.
         loglevel: LogLevel = "notice" in Choice::<LogLevel>::new(), AnyTime;
 

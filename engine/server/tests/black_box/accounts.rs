@@ -497,9 +497,18 @@ fn large_reads_of_many_clients_wait_for_each_other() {
 
 #[test]
 fn large_replies_that_cannot_wait_are_refused_before_they_double_the_memory() {
-    let request = format!("MULTI\r\n{}EXEC\r\n", "LRANGE list 0 -1\r\n".repeat(4));
+    let request = format!("MULTI\r\n{}EXEC\r\n", "SORT list BY weight:* ALPHA\r\n".repeat(4));
     let (server, _readers) = herd(&[], &request);
     wait_until("some are refused", || query::<String>(&mut server.client(), "INFO errorstats").contains("TRYAGAIN"));
+}
+
+#[test]
+fn large_replies_of_transactions_are_written_as_they_are_read() {
+    let (server, _readers) = herd(&[], &format!("MULTI\r\n{}EXEC\r\n", "LRANGE list 0 -1\r\n".repeat(4)));
+    let mut client = server.client();
+    wait_until("all have run", || query::<String>(&mut client, "INFO commandstats").contains("exec:calls=60,"));
+    assert!(sample(&mut client, Account::Replies)[1] < 48 << 20);
+    assert!(!query::<String>(&mut client, "INFO errorstats").contains("errorstat"));
 }
 
 #[test]

@@ -232,15 +232,17 @@ fn a_low_descriptor_limit_lowers_maxclients() {
         let mut server = Server::start_under("ulimit -n 1024", flags, &[]);
         let warning = server.log_line("maxclients is ");
         assert!(warning.contains("ulimit -n") && warning.contains(" may open only 1024 files"), "{warning}");
-        let mut clients: Vec<RawConnection> = (0..900).map(|_| server.connect()).collect();
+        let count: usize = warning.split("maxclients is ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
+        assert!(count > 880, "{warning}");
+        let mut clients: Vec<RawConnection> = (0..count).map(|_| server.connect()).collect();
         for client in &mut clients {
             exchange(client, b"PING\r\n", b"+PONG\r\n");
         }
         let stream = &mut clients[0];
         stream.write_all(b"CONFIG SET maxclients 1020\r\n").unwrap();
-        let expected = b"-ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating system is \
-                         not able to handle the specified number of clients, try with 9";
-        exchange(stream, b"", expected);
+        let expected = "-ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating system is \
+                        not able to handle the specified number of clients";
+        exchange(stream, b"", format!("{expected}, try with {count}\r\n").as_bytes());
     }
 }
 

@@ -55,6 +55,7 @@ mod info_fields;
 mod invalidation;
 #[cfg(not(feature = "glommio"))]
 mod large_values;
+mod late_ticks;
 mod limits;
 mod log;
 mod memcached;
@@ -96,6 +97,8 @@ mod ssd_files;
 mod ssd_inspect;
 mod start_stop;
 mod status;
+#[cfg(not(feature = "glommio"))]
+mod steps;
 #[cfg(not(feature = "glommio"))]
 mod tls;
 mod unauthenticated;

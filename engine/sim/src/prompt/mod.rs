@@ -14,6 +14,7 @@ use server::reactor::cores::loads::Loads;
 use server::reactor::cores::loan_table::LoanTable;
 use server::reactor::cores::mesh::{Mesh, MeshMessage};
 use server::reactor::{Listener, Reactor, Scope};
+use server::runtime::start::BUDGET_NS;
 use uring::RingHandle;
 
 pub use self::replication::{Feed, Follower};
@@ -33,13 +34,41 @@ pub fn routing() -> Routing {
 
 /// Creates a core for each port. `settings` gets ample memory and no save points.
 pub fn cores(ports: Vec<Port<MeshMessage>>, settings: &CacheSettings, time: &VirtualTime) -> Vec<PromptCore> {
+    let host = Host { memory_bytes_per_core: MEMORY_BYTES_PER_CORE, stopwatch: || 0, budget_ns: BUDGET_NS };
+    cores_on(host, ports, settings, time)
+}
+
+/// What the cores run on.
+#[derive(Clone, Copy)]
+pub struct Host {
+    /// Each core's share of `maxmemory`.
+    pub memory_bytes_per_core: u64,
+    /// The clock that times commands, in nanoseconds.
+    pub stopwatch: fn() -> u64,
+    /// The budget of a tick by that clock.
+    pub budget_ns: u64,
+}
+
+/// Like `cores`, on another host.
+pub fn cores_on(
+    host: Host,
+    ports: Vec<Port<MeshMessage>>,
+    settings: &CacheSettings,
+    time: &VirtualTime,
+) -> Vec<PromptCore> {
     let core_count = ports.len();
-    let maxmemory = MEMORY_BYTES_PER_CORE * core_count as u64;
+    let maxmemory = host.memory_bytes_per_core * core_count as u64;
     let (loads, loan_table, memory_budget) =
         (Loads::new(core_count), LoanTable::default(), MemoryBudget::new(core_count));
     let (script_cache, saves) = (ScriptCache::default(), SaveState::default());
     let (replica_role, primary_role) = (ReplicaRole::default(), PrimaryRole::default());
-    let terms = SimSettings { clients_max: 10_000, memory_bytes: maxmemory, ..SimSettings::generous() };
+    let terms = SimSettings {
+        clients_max: 10_000,
+        memory_bytes: maxmemory,
+        budget_ns: host.budget_ns,
+        large_bytes_max: maxmemory as usize / 4,
+        ..SimSettings::generous()
+    };
     let cores = ports.into_iter().enumerate().map(|(number, port)| {
         let options = CacheOptions {
             routing: routing(),
@@ -48,7 +77,7 @@ pub fn cores(ports: Vec<Port<MeshMessage>>, settings: &CacheSettings, time: &Vir
             core_count,
             host_memory_bytes: maxmemory,
             config: Box::new(CacheSettings { maxmemory, save: <_>::default(), ..settings.clone() }),
-            stopwatch: || 0,
+            stopwatch: host.stopwatch,
             memory_budget: memory_budget.clone(),
             script_cache: script_cache.clone(),
             saves: saves.clone(),

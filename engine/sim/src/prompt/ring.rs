@@ -67,6 +67,20 @@ impl PromptRing {
         self.complete(self.accepting[listener.0 as usize].expect("the first tick accepts"), event);
     }
 
+    /// Closes the client's side of a wire.
+    pub fn hang_up(&mut self, index: usize) {
+        let wire = &mut self.wires[index];
+        let Some(token) = wire.token.take() else { return };
+        let end = Event::Received { result: Ok(None), more: false };
+        let event = wire.into.take().map_or(end, |into| Event::Filled { into, got: Ok(0) });
+        self.complete(token, event);
+    }
+
+    /// The bytes that the last tick has copied into its sends.
+    pub fn unsent_copied_bytes(&self) -> usize {
+        self.sends.iter().map(|(.., out)| out.bytes.len()).sum()
+    }
+
     /// Queues a completion.
     pub fn complete(&mut self, token: Token, event: Event) {
         self.ready.push_back(Completion { token, event });
@@ -106,7 +120,12 @@ impl PromptRing {
     pub fn complete_sends(&mut self) {
         for (token, socket, mut out) in self.sends.drain(..) {
             let count = out.len();
-            self.wires[wire_of(socket)].output.extend_from_slice(&out.bytes);
+            let (output, mut from) = (&mut self.wires[wire_of(socket)].output, 0);
+            for splice in &out.splices {
+                output.extend_from_slice(&out.bytes[std::mem::replace(&mut from, splice.at)..splice.at]);
+                output.extend_from_slice(&splice.value);
+            }
+            output.extend_from_slice(&out.bytes[from..]);
             out.sent = count;
             self.ready.push_back(Completion { token, event: Event::Sent { out, result: Ok(count) } });
         }

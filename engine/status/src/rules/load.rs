@@ -14,6 +14,8 @@ const HOT_SHARE_MIN: f64 = 0.25;
 const BUSY_LOAD: f64 = 0.7;
 /// The load is uneven if one core is above the first value and the mean of the others is below the second.
 const UNEVEN_LOADS: [f64; 2] = [0.8, 0.3];
+/// One percent of a minute, from which late ticks show in the 99th percentile.
+const LATE_MS_PER_CORE: f64 = 600.0;
 
 pub(super) fn memory_full(status: &Status) -> Option<Problem> {
     let (memory, refused) = (&status.memory, status.errors.out_of_memory);
@@ -88,6 +90,11 @@ pub(super) fn overloaded(status: &Status) -> Option<Problem> {
         format!("Requests queue on {overloaded} of {}", plural(status.cores.len() as u64, "core")),
         "Look for slow commands with `SLOWLOG GET`. Otherwise add cores or nodes, or send less.",
     )
+}
+
+pub(super) fn late_ticks(status: &Status) -> Option<Problem> {
+    (status.late.ms() >= LATE_MS_PER_CORE * status.cores.len() as f64).then_some(())?;
+    found(Notice, format!("Ticks were late for {}", status.late.summary()?), &status.late.causes.first()?.remedy)
 }
 
 pub(super) fn ssd_overloaded(status: &Status) -> Option<Problem> {

@@ -63,6 +63,7 @@ pub(crate) const RULES: &[Rule] = &[
     rule("idle-cores", Scope::Server, 3, load::idle_cores),
     rule("uneven-cores", Scope::Server, 5, load::uneven_cores),
     rule("overloaded", Scope::Server, 3, load::overloaded),
+    rule("late-ticks", Scope::Server, 5, load::late_ticks),
     rule("ssd-overloaded", Scope::Server, 3, load::ssd_overloaded),
     rule("too-many-clients", Scope::Server, 0, load::too_many_clients),
     rule("certificate-expiring", Scope::Server, 0, server::certificate_expiring),

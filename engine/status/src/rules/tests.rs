@@ -119,6 +119,8 @@ const CASES: &[Case] = &[
     (|it| it.server.cpus_available = 3, "idle-cores", "warning: 2 of 3 cores in use, at 90% load"),
     (|it| (it.server.cpus_available, it.cores) = (16, vec![Core::default()]), "idle-cores", "notice: 1 of 16 cores"),
     (|it| it.cores[0].load = 0.1, "uneven-cores", "Core 1 is at 90% load, and the others at 10%"),
+    (|it| it.late.causes = vec![LateCause { name: "run-queue".into(), ms: 1200.0, remedy: "Move them.".into() }],
+        "late-ticks", "1200 ms in the last minute: run-queue 100%"),
     (|it| it.cores[0].is_overloaded = true, "overloaded", "1 of 2 cores"),
     (|it| it.clients.connected = 90, "too-many-clients", "90 of 100"),
     (|it| it.certificates[0].expires_in_s = 6 * 86_400 - 9, "certificate-expiring", "certificate expires in 6 days"),

@@ -53,7 +53,7 @@ impl Reply<'_> {
     /// A bare value sent by reference, followed by CRLF.
     pub fn memcache_large_line(&mut self, value: &Bytes) {
         self.spliced_bytes += value.len();
-        self.splices.push(Spliced { at: self.bytes.len(), value: value.clone() });
+        self.splices.push(Spliced::new(self.bytes.len(), value.clone()));
         self.bytes.extend_from_slice(b"\r\n");
     }
 

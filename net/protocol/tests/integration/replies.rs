@@ -70,7 +70,7 @@ fn encode(value: &Value, version: Version) -> Vec<u8> {
     let (mut bytes, mut splices) = (Vec::new(), Vec::new());
     write(&mut Reply::new(&mut bytes, &mut splices, version), value);
     // Insert the spliced values last to first, so that the earlier offsets stay valid.
-    for Spliced { at, value } in splices.into_iter().rev() {
+    for Spliced { at, value, .. } in splices.into_iter().rev() {
         bytes.splice(at..at, value);
     }
     bytes

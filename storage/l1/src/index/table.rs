@@ -131,6 +131,7 @@ impl Table {
         hash_high: u32,
         mut matches: impl FnMut(Entry) -> bool,
     ) -> Option<Position> {
+        item::work::count(item::work::KEY);
         let tag = tag_of(hash_high);
         let mut at = self.home(hash_high);
         // Probe each bucket at most once: if all overflow counters (`passed`) are saturated, nothing else ends the

@@ -13,12 +13,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
+use super::LargeValues;
+
 /// The share that each core starts with is 2 to this power.
 const EVEN_SHARE_BITS: u32 = 40;
 
 /// The budget that all cores of a process share. Clones refer to the same budget.
 #[derive(Clone, Debug)]
-pub struct MemoryBudget(Arc<[Row]>);
+pub struct MemoryBudget {
+    rows: Arc<[Row]>,
+    pub(super) large_values: LargeValues,
+}
 
 /// What a core tells the others about its memory.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,36 +59,36 @@ impl MemoryBudget {
     /// A budget that is split evenly between `core_count` cores.
     pub fn new(core_count: usize) -> MemoryBudget {
         let row = |_| Row { share: AtomicU64::new(1 << EVEN_SHARE_BITS), ..Row::default() };
-        MemoryBudget((0..core_count).map(row).collect())
+        MemoryBudget { rows: (0..core_count).map(row).collect(), large_values: LargeValues::default() }
     }
 
     /// The number of cores.
     #[inline]
     pub fn core_count(&self) -> usize {
-        self.0.len()
+        self.rows.len()
     }
 
     #[inline]
     pub(super) fn share(&self, core: usize) -> u64 {
-        self.0[core].share.load(Relaxed)
+        self.rows[core].share.load(Relaxed)
     }
 
     /// The part of `total_bytes` that `share` stands for.
     pub(super) fn bytes_of(&self, share: u64, total_bytes: u64) -> u64 {
         let even_parts = (u128::from(total_bytes) * u128::from(share)) >> EVEN_SHARE_BITS;
-        (even_parts / self.0.len() as u128) as u64
+        (even_parts / self.rows.len() as u128) as u64
     }
 
     /// Moves `bytes` of `total_bytes` from one core's share to another's, or the whole share if it is smaller.
     pub(super) fn transfer(&self, from: usize, to: usize, bytes: u64, total_bytes: u64) {
-        let whole = (self.0.len() as u128) << EVEN_SHARE_BITS;
+        let whole = (self.rows.len() as u128) << EVEN_SHARE_BITS;
         let wanted = (u128::from(bytes) * whole).div_ceil(u128::from(total_bytes.max(1))).min(whole) as u64;
-        let before = self.0[from].share.update(Relaxed, Relaxed, |share| share.saturating_sub(wanted));
-        self.0[to].share.fetch_add(wanted.min(before), Relaxed);
+        let before = self.rows[from].share.update(Relaxed, Relaxed, |share| share.saturating_sub(wanted));
+        self.rows[to].share.fetch_add(wanted.min(before), Relaxed);
     }
 
     pub(super) fn report(&self, core: usize) -> Report {
-        let row = &self.0[core];
+        let row = &self.rows[core];
         Report {
             needed_bytes: row.needed_bytes.load(Relaxed),
             evictable_bytes: row.evictable_bytes.load(Relaxed),
@@ -95,7 +100,7 @@ impl MemoryBudget {
     }
 
     pub(super) fn set_report(&self, core: usize, report: &Report) {
-        let row = &self.0[core];
+        let row = &self.rows[core];
         row.needed_bytes.store(report.needed_bytes, Relaxed);
         row.evictable_bytes.store(report.evictable_bytes, Relaxed);
         row.pinned_bytes.store(report.pinned_bytes, Relaxed);

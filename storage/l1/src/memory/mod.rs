@@ -24,6 +24,7 @@ mod admission;
 mod budget;
 mod defrag;
 mod excess;
+mod large_values;
 mod orphans;
 mod pins;
 mod pool;
@@ -37,6 +38,7 @@ pub use account::{Statistics, Usage};
 pub use admission::Growth;
 pub use budget::MemoryBudget;
 pub(crate) use defrag::Position;
+pub use large_values::LargeValues;
 pub(crate) use pins::Pin;
 pub(crate) use quota::Demand;
 pub(crate) use transfer::Charges;
@@ -74,6 +76,8 @@ const RESERVE_SEGMENTS: u64 = 2 * ChainId::COUNT as u64;
 /// segments divided by `HEADROOM_DIVISOR` if that is more.
 const HEADROOM_SEGMENTS_MIN: u64 = 2;
 const HEADROOM_DIVISOR: u64 = 64;
+/// The usual number of stores on a core.
+const BURST_SEGMENTS_MAX: u64 = 8;
 
 /// Segments that even a nearly empty log needs: four open ones in each of eight stores, the reserve and the headroom.
 const SLACK_SEGMENTS_MIN: u64 = 48;
@@ -163,6 +167,8 @@ pub struct Memory {
     /// The limit of the whole process.
     limit_bytes: u64,
     quota: Quota,
+    /// The sizes of the large values of all cores.
+    pub large_values: LargeValues,
     soft_limit: Option<SoftLimit>,
     value_bytes_max: u64,
     /// The limit currently enforced on the stores: the effective limit minus the bytes charged from outside them. When
@@ -208,6 +214,7 @@ impl Memory {
         if even_bytes >= HUGE_LIMIT_BYTES_MIN {
             arena.ask_for_huge_pages();
         }
+        let large_values = options.budget.large_values.clone();
         let quota = Quota::new(options.budget, options.core, options.limit_bytes);
         Ok(Memory {
             pool: Pool::new(arena),
@@ -216,6 +223,7 @@ impl Memory {
             value_bytes_max: options.limit_bytes / options.value_divisor,
             ceiling_bytes: quota.bytes,
             quota,
+            large_values,
             soft_limit: None,
             granted_bytes: u64::MAX,
             orphans: Orphans::default(),
@@ -615,7 +623,18 @@ impl Memory {
     }
 
     fn watermark(&self, allowed: u64) -> u64 {
-        self.reserve(allowed) + HEADROOM_SEGMENTS_MIN.max(allowed / HEADROOM_DIVISOR)
+        self.reserve(allowed) + HEADROOM_SEGMENTS_MIN.max(allowed / HEADROOM_DIVISOR).max(self.burst(allowed) + 1)
+    }
+
+    /// How many segments inserts may need in quick succession, since the stores fill theirs at the same rate. Small
+    /// segments are freed quickly enough when they are needed.
+    fn burst(&self, allowed: u64) -> u64 {
+        if self.segment_bytes() > SEGMENT_BYTES_MIN { (allowed / 16).clamp(1, BURST_SEGMENTS_MAX) } else { 1 }
+    }
+
+    /// True if a burst of inserts would have to wait for reclaim.
+    pub(crate) fn lacks_headroom(&self) -> bool {
+        self.lacks_segments(self.burst(self.allowed_segments()))
     }
 
     pub(crate) fn take_segment(&mut self, purpose: Purpose) -> Option<SegmentMemory> {

@@ -15,26 +15,36 @@ use crate::store::{Find, Store};
 
 /// Segments compared in one search for a victim.
 const SEARCH_MAX: usize = 1024;
+/// After a search has found no victim, this many writes do not search. They rarely change the result.
+const SEARCHES_SKIPPED: usize = 16;
 /// A segment with less than this fraction of dead bytes is not compacted.
 const DEAD_DIVISOR: usize = 32;
 /// The most bytes that compaction scans per byte written. This rate applies to a victim with the fewest dead bytes
 /// allowed.
 const PRICE_MAX: usize = DEAD_DIVISOR;
 
-/// Does an amount of compaction proportional to a write of `bytes`.
-pub(super) fn pay<S: AsMut<Store>>(memory: &mut Memory, stores: &mut [S], bytes: usize) {
+/// Does an amount of compaction proportional to a write of `bytes`. Returns false if there is no victim.
+pub(super) fn pay<S: AsMut<Store>>(memory: &mut Memory, stores: &mut [S], bytes: usize) -> bool {
     // Cap the backlog of bytes to scan at two segments, so that no single call does too much.
     let credit_max = 2 * memory.segment_bytes();
-    let Some(mut victim) = current_victim(memory, stores) else { return };
+    if memory.cursors.skipped_searches > 0 {
+        memory.cursors.skipped_searches -= 1;
+        return false;
+    }
+    let Some(mut victim) = current_victim(memory, stores) else {
+        memory.cursors.skipped_searches = SEARCHES_SKIPPED;
+        return false;
+    };
     memory.cursors.compact_credit = (memory.cursors.compact_credit + bytes * victim.price).min(credit_max);
     while memory.cursors.compact_credit > 0 {
         let Some(looked_at) = advance(memory, stores, &mut victim.walk) else {
             memory.cursors.victim = None;
-            return;
+            return !victim.walk.is_current(stores[victim.walk.store].as_mut());
         };
         memory.cursors.compact_credit = memory.cursors.compact_credit.saturating_sub(looked_at);
     }
     memory.cursors.victim = Some(victim);
+    true
 }
 
 /// Compacts a whole segment, or the rest of the current victim. Returns false if that frees nothing.

@@ -9,7 +9,7 @@ use crate::store::Store;
 /// A call moves this many bytes, about 0.1 ms of work, for each millisecond since the last. So a pass also advances on
 /// a core whose ticks are long. Each part counts for at least `PART_BYTES_MIN`.
 const STEP_BYTES: usize = 64 << 10;
-const STEPS_MAX: u64 = 16;
+const STEPS_MAX: u64 = 2;
 const PART_BYTES_MIN: usize = 512;
 
 /// Continues a pass that `Memory::feedback` has begun. Returns true while it lasts. The allocator must not cache freed

@@ -30,18 +30,24 @@ use crate::store::{RemovedItem, Store};
 
 /// The base number of eviction steps per call.
 const EVICT_STEPS: usize = 128;
+/// Beyond twice the bytes written, a call evicts about this many. Heap values take long to free.
+const EVICT_BYTES: u64 = 128 * 1024;
 /// One more step per this many bytes written, which is about the smallest record.
 const EVICT_BYTES_PER_STEP: usize = 32;
+/// Eviction steps between two failed searches for a segment to compact.
+const EVICTIONS_PER_SEARCH: usize = 32;
 /// Flushed index entries swept per step.
 const SWEEP_ENTRIES: usize = 64;
 /// The most records reclaimed and steps taken per maintenance call while the enforced limit comes down to a lower
 /// target.
-const MAINTENANCE_ITEMS: u64 = 512;
+const MAINTENANCE_ITEMS: u64 = 128;
 const MAINTENANCE_STEPS: usize = 64;
 /// A maintenance call does as much compaction as a write of this many bytes would.
-const MAINTENANCE_BYTES: usize = 4096;
+const MAINTENANCE_BYTES: usize = 1024;
+/// A write pays for at least this many bytes.
+const WRITE_BYTES_MIN: usize = 256;
 /// The most free segments whose pages one maintenance call returns to the OS.
-const MAINTENANCE_TRIMS: usize = 4;
+const MAINTENANCE_TRIMS: usize = 2;
 
 /// A position in a segment being scanned.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +82,8 @@ pub(crate) struct Cursors {
     compact_credit: usize,
     /// The store and segment at which the search for a victim resumes.
     search: (usize, usize),
+    /// How many more writes do not search for one.
+    skipped_searches: usize,
     /// Eviction pauses once the charged bytes have fallen to this.
     floor_bytes: u64,
 }
@@ -120,15 +128,22 @@ pub fn maintain_room<S: AsMut<Store>>(
     if memory.has_room() && !memory.is_lowering() {
         return;
     }
-    let before = memory.reclaimed_items();
+    let (before, floor_bytes) = (memory.reclaimed_items(), memory.charged_bytes().saturating_sub(EVICT_BYTES));
     reclaim(memory, stores, 0, &mut on_removed);
     let mut steps = MAINTENANCE_STEPS;
-    while steps > 0
-        && memory.reclaimed_items() - before < MAINTENANCE_ITEMS
-        && !is_paused(memory)
-        && memory.lower_ceiling()
-    {
+    let has_time = |memory: &Memory| {
+        memory.reclaimed_items() - before < MAINTENANCE_ITEMS && memory.charged_bytes() >= floor_bytes
+    };
+    while steps > 0 && has_time(memory) && !is_paused(memory) {
         steps -= 1;
+        // The limit comes down no faster than memory is freed, or a whole segment would have to be freed at once.
+        let is_behind = memory.is_lowering() && memory.lacks_segments(1);
+        if is_behind && work_ahead(memory, stores, MAINTENANCE_BYTES, &mut on_removed) {
+            continue;
+        }
+        if !memory.lower_ceiling() {
+            break;
+        }
         reclaim(memory, stores, 0, &mut on_removed);
     }
     memory.trim(MAINTENANCE_TRIMS);
@@ -178,16 +193,33 @@ fn reclaim<S: AsMut<Store>>(
     let mut steps = EVICT_STEPS + bytes / EVICT_BYTES_PER_STEP;
     let mut can_evict = true;
     memory.cursors.spared = 0;
-    while can_evict && steps > 0 && memory.must_evict() && !is_paused(memory) {
+    let floor_bytes = memory.charged_bytes().saturating_sub(EVICT_BYTES + 2 * bytes as u64);
+    while can_evict && steps > 0 && memory.must_evict() && memory.charged_bytes() > floor_bytes && !is_paused(memory) {
         steps -= 1;
         can_evict = sweep(memory, stores) || memory.free_excess_orphans() || evict::step(memory, stores, on_removed);
     }
     if memory.is_short_of_segments() {
-        compact::pay(memory, stores, bytes.max(MAINTENANCE_BYTES));
+        work_ahead(memory, stores, if bytes == 0 { MAINTENANCE_BYTES } else { bytes.max(WRITE_BYTES_MIN) }, on_removed);
     }
     if memory.lacks_segments(0) {
         catch_up(memory, stores, u64::from(bytes > 0), on_removed);
     }
+}
+
+/// Works on freeing a segment, in proportion to a write of `bytes`. Returns false if it has nothing to work on.
+fn work_ahead<S: AsMut<Store>>(
+    memory: &mut Memory,
+    stores: &mut [S],
+    bytes: usize,
+    on_removed: &mut dyn FnMut(usize, RemovedItem<'_>),
+) -> bool {
+    if compact::pay(memory, stores, bytes) {
+        return true;
+    }
+    // Without a victim, `catch_up` would evict a whole segment as soon as a write needs one.
+    let is_due = |memory: &Memory| memory.lacks_headroom() && !memory.is_in_operation() && !is_paused(memory);
+    let step = |_: &usize| is_due(memory) && (sweep(memory, stores) || evict::step(memory, stores, on_removed));
+    (0..bytes / EVICT_BYTES_PER_STEP).take_while(step).count() > 0
 }
 
 /// Reclaims until inserts can take `count` more segments, or nothing more can be freed.
@@ -199,15 +231,21 @@ fn catch_up<S: AsMut<Store>>(
     on_removed: &mut dyn FnMut(usize, RemovedItem<'_>),
 ) {
     memory.account.statistics.stalls += count;
+    // A search for a victim costs as much as many evictions, and one eviction rarely makes a victim.
+    let mut evictions_left = 0;
     while memory.lacks_segments(count) {
         // An operation of several writes gets its segments regardless, and must not see its keys disappear.
         let may_evict = !memory.is_in_operation() || memory.must_evict();
-        let done = sweep(memory, stores)
-            || memory.free_excess_orphans()
-            || compact::segment(memory, stores)
-            || may_evict && evict::step(memory, stores, on_removed)
-            || compact::open_segments(memory, stores);
-        if !done {
+        if sweep(memory, stores) || memory.free_excess_orphans() {
+            continue;
+        }
+        if evictions_left > 0 && may_evict && evict::step(memory, stores, on_removed) {
+            evictions_left -= 1;
+        } else if compact::segment(memory, stores) {
+            evictions_left = 0;
+        } else if may_evict && evict::step(memory, stores, on_removed) {
+            evictions_left = EVICTIONS_PER_SEARCH;
+        } else if !compact::open_segments(memory, stores) {
             return;
         }
     }

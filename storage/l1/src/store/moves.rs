@@ -10,6 +10,9 @@ use crate::index::Position;
 use crate::log::{ChainId, Location, Queue, SegmentNumber, Stream};
 use crate::memory::{Memory, Purpose};
 
+/// How many records ahead a walk prefetches.
+const WALK_LOOKAHEAD: u32 = 4;
+
 /// A live record and its index entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Located {
@@ -46,6 +49,8 @@ impl Store {
         let location = Location { segment: number, unit };
         let record = self.log.record(location).expect("records follow each other up to the write offset");
         let next = unit + u32::from(record.span().units());
+        // Neighbours tend to have one size.
+        self.log.prefetch(Location { segment: number, unit: next + WALK_LOOKAHEAD * (next - unit) });
         if record.header().is_dead() {
             return Find::Skip(next);
         }

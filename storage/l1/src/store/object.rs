@@ -55,6 +55,15 @@ impl ObjectCell {
         Some(result)
     }
 
+    /// Calls `change` with the object, unless a store has taken it.
+    pub fn with_mut(&self, change: impl FnOnce(&mut dyn Object)) {
+        let mut object = self.0.take();
+        if let Some(object) = &mut object {
+            change(&mut **object);
+        }
+        self.0.set(object);
+    }
+
     /// Takes the object out, or returns `None` if a store has taken it.
     pub fn take(&self) -> Option<Box<dyn Object>> {
         self.0.take()
@@ -152,6 +161,7 @@ impl Store {
         self.add_heap(memory, chain, after);
         if after / LARGE_BYTES_MIN > before / LARGE_BYTES_MIN {
             self.largest.note(key, after);
+            memory.large_values.note(key.place, after);
         }
         self.replace_entry(key, position, entry.used());
         Ok(result)

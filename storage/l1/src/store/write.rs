@@ -83,6 +83,7 @@ impl Store {
             }
             self.add_heap(memory, self.log.chain_of(location), grown);
             self.largest.note(key, end.max(length));
+            memory.large_values.note(key.place, end.max(length));
         } else {
             let start = record.value_start();
             if end > record.value().len() {
@@ -171,6 +172,7 @@ impl Store {
         value: &mut Option<HeapValue>,
     ) -> Result<(), NoRoom> {
         let (key, expiry) = (&stub.key, stub.fields.expires_at_ms);
+        memory.large_values.note(key.place, value.as_ref().map_or(0, HeapValue::charge));
         let Some((position, entry)) = self.find(key) else {
             return self.put_new(memory, stub, value);
         };

@@ -209,7 +209,7 @@ pub(crate) fn bitfield(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         }
         let length = cache.shards.get(&key).string_bytes()?.len();
         if last_byte >= length {
-            edit::write_at(cache, &key, last_byte, &[0])?;
+            edit::write_in_steps(cache, call, last_byte, &[0])?;
         } else {
             edit::mark(cache, &key)?;
         }

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use item::{Fields, KEY_BYTES_MAX, Key};
-use keyspace::Change;
+use keyspace::{BYTES_PER_WORK, Change, Source, Stepper};
 use l1::raw::vectorized;
 use l1::{Put, Value};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, CommandError, Found, KEY_TOO_LONG};
-use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, Spec, category, flag};
+use crate::dispatch::{Cache, Call, CommandError, Found, KEY_TOO_LONG, Text};
+use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_PASS_BYTES, Spec, category, flag};
 
 /// An operation on the source strings X, Y1, Y2, ...
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +69,7 @@ pub(crate) const BITOP: Spec = Spec {
     since: "2.6.0",
     summary: "Applies a bitwise operation to strings and stores the result.",
     complexity: "O(N) where N is the total length of the strings",
+    may_be_long: Some(|_, bytes| bytes >= LONG_PASS_BYTES),
     ..Spec::PLAIN
 };
 
@@ -94,12 +95,15 @@ pub(crate) fn bitop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
         reply.integer(0);
         return Ok(());
     }
-    let bytes_of = |index| {
-        let key = source(cache, index);
-        cache.shards.peek(&key).string_bytes()
-    };
-    let strings = (0..sources.len()).map(bytes_of).collect::<Result<_, CommandError>>()?;
-    let value = Value::Large(Bytes::from(combined(operation, strings, length)));
+    let string_of =
+        |index| Ok(cache.shards.peek(&source(cache, index)).string()?.map_or(Source::Missing, Text::source));
+    let strings = (0..sources.len()).map(string_of).collect::<Result<Vec<_>, CommandError>>()?;
+    let read_bytes: usize = strings.iter().map(|string| string.bytes().len()).sum();
+    let work = (length + read_bytes / READS_PER_COPY) / BYTES_PER_WORK;
+    let result = cache.steps(call).compute(&strings, work, move |strings, stepper| {
+        combined(operation, strings.iter().map(|string| string.bytes()).collect(), length, stepper)
+    })?;
+    let value = Value::Large(Bytes::from(result));
     cache.commit(Change::Put {
         key: destination,
         put: Put { value, fields: Fields { is_edited: true, ..Fields::STRING } },
@@ -110,9 +114,11 @@ pub(crate) fn bitop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
 
 /// The result is computed in blocks of this size, so a block stays in the CPU cache while every source is applied.
 const BLOCK_BYTES: usize = 16 * 1024;
+/// Applying a source to a block is this many times as fast as writing the block to fresh pages.
+const READS_PER_COPY: usize = 4;
 
 /// Computes the result, which is as long as the longest source.
-fn combined(operation: Operation, mut strings: Vec<&[u8]>, length: usize) -> Vec<u8> {
+fn combined(operation: Operation, mut strings: Vec<&[u8]>, length: usize, stepper: &Stepper<'_>) -> Vec<u8> {
     // DIFF, DIFF1 and ANDOR treat the first source specially: they combine all others, then apply it at the end.
     let first = match operation {
         Operation::Diff | Operation::Diff1 | Operation::AndOr => strings.remove(0),
@@ -131,14 +137,16 @@ fn combined(operation: Operation, mut strings: Vec<&[u8]>, length: usize) -> Vec
         let end = computed_bytes.min(start + BLOCK_BYTES);
         // An exhausted string contributes only zeros, which have no effect.
         strings.retain(|bytes| bytes.len() > start);
-        let mut parts = strings.iter().map(|bytes| &bytes[start..end.min(bytes.len())]);
+        stepper.visit(end - start);
+        let parts = strings.iter().map(|bytes| &bytes[start..end.min(bytes.len())]);
+        let mut parts = parts.inspect(|part| stepper.visit(part.len() / READS_PER_COPY));
         output.extend_from_slice(parts.next().unwrap_or_default());
         output.resize(end, 0);
         let mut block = Block { operation, output: &mut output[start..], repeated: &mut repeated };
         parts.for_each(|part| block.add(part));
         block.finish(&first[start.min(first.len())..end.min(first.len())]);
     }
-    output.resize(length, 0);
+    stepper.extend(&mut output, &[], length);
     output
 }
 
@@ -305,7 +313,8 @@ mod tests {
             for (a, b) in lengths.iter().flat_map(|a| lengths.map(|b| (*a, b))) {
                 let strings = [string(0, a), string(1, b), string(2, BLOCK_BYTES / 2)];
                 let length = strings.iter().map(Vec::len).max().expect("there are three strings");
-                let found = combined(operation, strings.iter().map(|bytes| &bytes[..]).collect(), length);
+                let found =
+                    combined(operation, strings.iter().map(|bytes| &bytes[..]).collect(), length, &Stepper::at_once());
                 assert_eq!(found.len(), length);
                 for index in
                     (0..length).filter(|index| index % BLOCK_BYTES < 3 || index % BLOCK_BYTES > BLOCK_BYTES - 3)
@@ -329,7 +338,7 @@ mod tests {
                 let operation = Operation::parse(name.as_bytes()).expect("a valid operation");
                 let strings = if operation == Operation::Not { &strings[..1] } else { &strings[..] };
                 let length = strings.iter().map(Vec::len).max().expect("at least one string");
-                let found = combined(operation, strings.iter().map(|bytes| &bytes[..]).collect(), length);
+                let found = combined(operation, strings.iter().map(|bytes| &bytes[..]).collect(), length, &Stepper::at_once());
                 prop_assert_eq!(found.len(), length);
                 for index in 0..length * 8 {
                     let bit = |bytes: &[u8]| bytes.get(index / 8).is_some_and(|byte| byte & 0x80 >> (index % 8) != 0);

@@ -3,12 +3,12 @@
 pub(crate) mod bitfield;
 pub(crate) mod bitop;
 
-use keyspace::EventNames;
+use keyspace::{EventNames, STEP_BYTES, Source, Stepper};
 use l1::raw::vectorized;
 use protocol::Reply;
 
-use crate::commands::string::edit;
 use crate::commands::string::range::{clamp_ordered_range, clamp_range};
+use crate::commands::string::{SCANNED_AT_ONCE_BYTES_MAX, edit, scan_work};
 use crate::dispatch::{Cache, Call, CommandError, Found, Text};
 use crate::spec::{ACCESS_MODIFY, ACCESS_READ, Keys, Spec, category, flag};
 use crate::text::number;
@@ -24,6 +24,9 @@ pub(crate) const SETBIT: Spec = Spec {
     group: "bitmap",
     since: "2.2.0",
     summary: "Sets or clears the bit at an offset and returns its previous value.",
+    may_be_long: Some(|request, bytes| {
+        number::parse(request.arg(2)).is_some_and(|at| edit::may_extend_long(at as usize / 8, bytes))
+    }),
     ..Spec::PLAIN
 };
 
@@ -37,7 +40,7 @@ pub(crate) fn setbit(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let byte = old.unwrap_or(0);
     let new = if bit == 1 { byte | mask } else { byte & !mask };
     if old != Some(new) {
-        edit::write_at(cache, &key, at, &[new])?;
+        edit::write_in_steps(cache, call, at, &[new])?;
     } else {
         edit::mark(cache, &key)?;
     }
@@ -52,6 +55,7 @@ pub(crate) const GETBIT: Spec = Spec {
     flags: flag::READONLY | flag::FAST,
     keys: Keys::one(ACCESS_READ),
     summary: "Returns the bit at an offset.",
+    may_be_long: None,
     ..SETBIT
 };
 
@@ -71,14 +75,22 @@ pub(crate) const BITCOUNT: Spec = Spec {
     since: "2.6.0",
     summary: "Returns the number of set bits in a string or a range of it.",
     complexity: "O(N) where N is the number of bytes examined",
+    may_be_long: Some(|_, bytes| bytes >= SCANNED_AT_ONCE_BYTES_MAX),
     ..SETBIT
 };
 
 pub(crate) fn bitcount(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let range = Range::parse(call, 2)?;
-    let bytes = cache.read(&call.key()).string_bytes()?;
-    let found = range.bits_of(bytes, clamp_ordered_range);
-    reply.integer(found.map_or(0, |(first, last)| count(bytes, first, last)) as i64);
+    let steps = cache.steps(call);
+    let value = cache.read(&call.key()).string()?.map_or(Source::Missing, Text::source);
+    let Some((first, last)) = range.bits_of(value.bytes(), clamp_ordered_range) else {
+        reply.integer(0);
+        return Ok(());
+    };
+    let total = steps.compute(&[value], scan_work((last - first) as usize / 8), move |sources, stepper| {
+        in_steps(first, last, stepper).map(|(first, last)| count(sources[0].bytes(), first, last)).sum::<u64>()
+    })?;
+    reply.integer(total as i64);
     Ok(())
 }
 
@@ -99,23 +111,45 @@ pub(crate) fn bitpos(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     };
     let range = Range::parse(call, 3)?;
     const NOT_FOUND: i64 = -1;
-    reply.integer(match cache.read(&call.key()).string()? {
+    let steps = cache.steps(call);
+    let Some(text) = cache.read(&call.key()).string()? else {
         // A missing key behaves as an infinite run of zeros.
-        None if bit => NOT_FOUND,
-        None => 0,
-        Some(Text { bytes, .. }) => {
-            match range.bits_of(bytes, clamp_range) {
-                None => NOT_FOUND,
-                Some((first, last)) => match position(bytes, bit, first, last) {
-                    Some(position) => position as i64,
-                    // The string is implicitly padded with zeros unless the client gave an end.
-                    None if !bit && range.end.is_none() => bytes.len() as i64 * 8,
-                    None => NOT_FOUND,
-                },
-            }
-        }
+        reply.integer(if bit { NOT_FOUND } else { 0 });
+        return Ok(());
+    };
+    let Some((first, last)) = range.bits_of(text.bytes, clamp_range) else {
+        reply.integer(NOT_FOUND);
+        return Ok(());
+    };
+    // The bit is usually near the start.
+    let nearby_last = last.min(first + 8 * STEP_BYTES as u64);
+    let mut found = position(text.bytes, bit, first, nearby_last);
+    if found.is_none() && nearby_last < last {
+        found = steps.compute(&[text.source()], scan_work((last - first) as usize / 8), move |sources, stepper| {
+            in_steps(nearby_last, last, stepper)
+                .find_map(|(first, last)| position(sources[0].bytes(), bit, first, last))
+        })?;
+    }
+    reply.integer(match found {
+        Some(position) => position as i64,
+        // The string is implicitly padded with zeros unless the client gave an end.
+        None if !bit && range.end.is_none() => text.bytes.len() as i64 * 8,
+        None => NOT_FOUND,
     });
     Ok(())
+}
+
+/// Splits the bits `first..=last` into such ranges, and pauses between them.
+fn in_steps(first: u64, last: u64, stepper: &Stepper<'_>) -> impl Iterator<Item = (u64, u64)> {
+    /// Scanning is several times as fast as copying.
+    const STEP_BITS: u64 = 4 * 8 * STEP_BYTES as u64;
+    (first..=last).step_by(STEP_BITS as usize).map(move |start| {
+        if start > first {
+            item::work::count_bytes(STEP_BITS as usize / 8);
+            stepper.pause();
+        }
+        (start, last.min(start + STEP_BITS - 1))
+    })
 }
 
 /// Parses a bit offset, which must be within the maximum string length. Given a `width`, `#n` means `n * width`.

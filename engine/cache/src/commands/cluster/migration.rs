@@ -147,7 +147,10 @@ pub(crate) fn decode_import<'a>(
     let flags = u32::try_from(flags).map_err(|_| CommandError::NOT_INTEGER)?;
     let built = match call.arg(5) {
         [] => Built::Empty,
-        payload => load::decode(cache, rdb::strip_footer(payload).ok_or(BAD_DATA)?, now_ms, usize::MAX)?,
+        payload => {
+            let value = rdb::strip_footer(payload).ok_or(BAD_DATA)?;
+            load::PayloadDecoder::new(cache, now_ms).decode(value, usize::MAX, &keyspace::Stepper::at_once())?
+        }
     };
     let block = marks(call.request.get(6).map_or(b"", |arg| arg.bytes()))?.write(bytes);
     Ok((built, Fields { flags, block, ..Fields::until(expires_at_ms) }))

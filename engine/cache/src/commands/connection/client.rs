@@ -1,12 +1,16 @@
 //! The CLIENT subcommands that describe, configure and list connections.
 
+use std::ops::Range;
+use std::sync::Arc;
+
+use keyspace::BYTES_PER_WORK;
 use protocol::Reply;
 
 use crate::commands::connection::client_filter::{Dialect, Filter};
 pub(crate) use crate::commands::server::command::{container, help};
-use crate::dispatch::{Cache, Call, CommandError, Outcome, blocking};
+use crate::dispatch::{Cache, Call, CommandError, Cost, Gather, Outcome, blocking, reply_in_steps};
 use crate::session::{Session, UnblockReason, mode};
-use crate::spec::{Spec, category, flag};
+use crate::spec::{Command, LISTED_PER_STEP, Spec, category, flag};
 use crate::text::number;
 
 pub(crate) const CLIENT: Spec = Spec {
@@ -104,17 +108,74 @@ pub(crate) const CLIENT_LIST: Spec = Spec {
 pub(crate) fn list(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     let dialect = Dialect { skips_caller: false, bad_id: "ERR Invalid client ID" };
     let filter = Filter::parse(call.args_from(2), dialect, cache.clients.get(call.client).id(), &cache.acl.users)?;
-    let lines = move |cache: &mut Cache| -> Vec<(u64, String)> {
-        let selected = cache.clients.iter().filter(|(_, session)| filter.matches(session, cache.now));
-        selected.map(|(_, session)| (session.id(), session.line(cache.now))).collect()
-    };
-    cache.gather(call.command, reply, lines, |_, lines, reply| {
-        let mut lines = lines.concat();
-        lines.sort_unstable();
-        let text: String = lines.into_iter().map(|(_, line)| line + "\n").collect();
-        reply.verbatim("txt", &text);
-        Ok(Outcome::Done)
-    })
+    let filter = Arc::new(filter);
+    let own = Arc::clone(&filter);
+    cache.gather(
+        call.command,
+        reply,
+        move |cache| Page::of(cache, &own, 0),
+        |cache, pages, reply| continue_list(cache, filter, (Vec::new(), 0), pages, reply),
+    )
+}
+
+/// What one core adds to CLIENT LIST in one step.
+struct Page {
+    text: String,
+    /// The ID of each client, and where its line is.
+    lines: Vec<(u64, Range<usize>)>,
+    is_last: bool,
+}
+
+impl Page {
+    /// Describes the next clients from index `from` on.
+    fn of(cache: &Cache, filter: &Filter, from: usize) -> Page {
+        let to = from + LISTED_PER_STEP;
+        let mut page = Page { text: String::new(), lines: Vec::new(), is_last: to >= cache.clients.index_bound() };
+        for session in cache.clients.in_range([from, to]).filter(|session| filter.matches(session, cache.now)) {
+            let start = page.text.len();
+            page.text.extend([&session.line(cache.now), "\n"]);
+            page.lines.push((session.id(), start..page.text.len()));
+        }
+        page
+    }
+}
+
+/// Asks the cores for the pages after those from index `from` on, or replies if there are none.
+fn continue_list(
+    cache: &mut Cache,
+    filter: Arc<Filter>,
+    (mut pages, from): (Vec<Page>, usize),
+    latest: Vec<Page>,
+    reply: &mut Reply<'_>,
+) -> Result<Outcome, CommandError> {
+    let (is_complete, next) = (latest.iter().all(|page| page.is_last), from + LISTED_PER_STEP);
+    pages.extend(latest.into_iter().filter(|page| !page.lines.is_empty()));
+    if !is_complete {
+        let own = Arc::clone(&filter);
+        let gather =
+            Gather::new(Some(Command::ClientList), cache.shards.all_cores(), move |it| Page::of(it, &own, next));
+        let gather = gather.showing_clients([next, next + LISTED_PER_STEP]);
+        return Ok(gather
+            .then(move |cache, latest, reply| continue_list(cache, filter, (pages, next), latest, reply))
+            .later());
+    }
+    let bytes: usize = pages.iter().map(|page| page.text.len()).sum();
+    reply_in_steps(reply, &[], Cost::of(bytes / BYTES_PER_WORK), move |_, out| {
+        let lines = pages.iter().flat_map(|page| page.lines.iter().map(|(id, at)| (*id, &page.text[at.clone()])));
+        let mut lines: Vec<(u64, &str)> = lines.inspect(|_| out.stepper.spend(1)).collect();
+        lines.sort_unstable_by_key(|(id, _)| {
+            out.stepper.spend(1);
+            *id
+        });
+        out.begin_verbatim("txt", bytes);
+        for (_, line) in lines {
+            out.raw(line.as_bytes());
+            out.check(CommandError::TOO_MANY_ELEMENTS)?;
+        }
+        out.end_bulk();
+        Ok(())
+    })?;
+    Ok(Outcome::Done)
 }
 
 pub(crate) const CLIENT_INFO: Spec = Spec {

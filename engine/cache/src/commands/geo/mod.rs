@@ -3,18 +3,20 @@
 mod geohash;
 mod polygon;
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use item::Key;
-use keyspace::{Elements, EventNames, Type};
+use keyspace::{Builder, Built, Elements, EventNames, LOOKUP_WORK, Source, Stepper, Type};
 use protocol::{Arg, Reply, Version};
 
-use crate::commands::geo::geohash::{Point, Shape};
+use crate::commands::geo::geohash::{Point, Shape, Window};
 use crate::commands::geo::polygon::Polygon;
 use crate::commands::set::REPLY_TOO_LARGE;
 use crate::commands::zset::{NOT_A_FLOAT, ZaddOptions, put_with_options};
-use crate::dispatch::{Cache, Call, CommandError};
-use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, ACCESS_UPDATE, Command, Keys, Spec, category, flag};
+use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps};
+use crate::spec::{
+    ACCESS_OVERWRITE, ACCESS_READ, ACCESS_UPDATE, Command, Keys, LONG_BUILD_BYTES, Spec, category, flag,
+};
 use crate::text::number;
 
 fn float(arg: &Arg<'_>, error: CommandError) -> Result<f64, CommandError> {
@@ -220,6 +222,10 @@ struct Match<'c> {
     number: usize,
 }
 
+/// The work of testing a member, and the most members that are tested before a search starts again in steps.
+const TEST_WORK: usize = 4;
+const TESTED_AT_ONCE_MAX: usize = 1024;
+
 const NO_RADIUS: CommandError = CommandError::text("ERR need numeric radius");
 
 impl<'a> Query<'a> {
@@ -378,32 +384,78 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    /// Returns the matching members in reply order.
-    fn find<'c>(&self, members: Elements<'c>) -> Result<Vec<Match<'c>>, CommandError> {
+    /// The query with its center as a point and without its target, so that it borrows nothing.
+    fn resolved(self, members: Elements<'_>) -> Result<Query<'static>, CommandError> {
         let center = match self.center {
             Some(Center::Point(point)) => Some(point),
             Some(Center::Member(name)) => position_of(Some(members), name),
             None => self.polygon.as_ref().map(Polygon::center),
         };
         let center = center.ok_or(CommandError::text("ERR could not decode requested zset member"))?;
+        let Query { shape, polygon, unit_m, order, count, takes_any, stores_distances, .. } = self;
+        let Query { with_distance, with_score, with_point, .. } = self;
+        let (center, target) = (Some(Center::Point(center)), None);
+        Ok(Query {
+            center,
+            shape,
+            polygon,
+            unit_m,
+            order,
+            count,
+            takes_any,
+            with_distance,
+            with_score,
+            with_point,
+            target,
+            stores_distances,
+        })
+    }
+
+    /// The center and shape of a resolved query, and the cells and the window that enclose its area.
+    fn area(&self) -> (Point, Shape, Vec<Range<u64>>, Window) {
+        let Some(Center::Point(center)) = self.center else { unreachable!("the query is resolved") };
         let shape = self.shape.unwrap_or(Shape::Circle { radius_m: 0.0 });
+        match &self.polygon {
+            Some(polygon) => (center, shape, polygon.scores(), polygon.window()),
+            None => (center, shape, shape.scores(center), shape.window(center)),
+        }
+    }
+
+    /// The number of members in the cells that a resolved query searches.
+    fn candidate_count(&self, members: Elements<'_>) -> usize {
+        let (.., cells, window) = self.area();
+        let rank = |bound: u64| members.rank_by_score(|score| score < bound as f64);
+        cells
+            .into_iter()
+            .filter_map(|scores| window.clip(scores))
+            .map(|it| rank(it.end).saturating_sub(rank(it.start)))
+            .sum()
+    }
+
+    /// Adds the matches of a resolved query to `found`, in reply order. Gives up and returns false if that would test
+    /// more than `tested_max` members.
+    fn find<'c>(
+        &self,
+        members: Elements<'c>,
+        mut tested_max: usize,
+        found: &mut Vec<Match<'c>>,
+        stepper: &Stepper<'_>,
+    ) -> bool {
+        let (center, shape, cells, window) = self.area();
         let enough = if self.takes_any { self.count } else { usize::MAX };
-        let mut found: Vec<Match<'c>> = Vec::new();
         let distance_inside_m = |point| match &self.polygon {
             Some(polygon) => polygon.contains(point).then(|| center.distance_m(point)),
             None => shape.distance_m(center, point),
-        };
-        let (cells, window) = match &self.polygon {
-            Some(polygon) => (polygon.scores(), polygon.window()),
-            None => (shape.scores(center), shape.window(center)),
         };
         let len = members.len(0);
         for scores in cells.into_iter().filter_map(|scores| window.clip(scores)) {
             let (start, end) = (scores.start as f64, scores.end as f64);
             let _ = members.try_ranked(members.rank_by_score(|score| score < start)..len, false, |name, score| {
-                if score >= end {
+                if score >= end || tested_max == 0 {
                     return ControlFlow::Break(());
                 }
+                tested_max -= 1;
+                stepper.spend(TEST_WORK);
                 if window.contains(score)
                     && let Some(distance_m) = distance_inside_m(Point::from_score(score))
                 {
@@ -414,17 +466,34 @@ impl<'a> Query<'a> {
             if found.len() == enough {
                 break;
             }
+            if tested_max == 0 {
+                return false;
+            }
         }
-        self.sort_and_limit(&mut found);
-        Ok(found)
+        self.sort_and_limit(found, stepper);
+        true
     }
 
-    fn sort_and_limit(&self, found: &mut Vec<Match<'_>>) {
+    /// Like `find`, for a search with this many candidates.
+    fn find_all<'c>(&self, members: Elements<'c>, candidate_count: usize, stepper: &Stepper<'_>) -> Vec<Match<'c>> {
+        // With room for the most matches, the vector is never copied. Its unused pages cost nothing.
+        let mut found = Vec::with_capacity(candidate_count);
+        self.find(members, usize::MAX, &mut found, stepper);
+        found
+    }
+
+    fn build(&self, found: &[Match<'_>], builder: Builder, stepper: &Stepper<'_>) -> Built {
+        let score = |member: &Match<'_>| if self.stores_distances { member.distance } else { member.score };
+        builder.sorted(found.iter().inspect(|_| stepper.spend(1)).map(|it| (it.name, score(it))).collect(), stepper)
+    }
+
+    fn sort_and_limit(&self, found: &mut Vec<Match<'_>>, stepper: &Stepper<'_>) {
         // COUNT without an order returns the nearest members.
         if self.order == SortOrder::None && (self.count == 0 || self.takes_any) {
             return;
         }
         let compare = |a: &Match<'_>, b: &Match<'_>| {
+            stepper.spend(1);
             let nearer = a.distance.total_cmp(&b.distance);
             (if self.order == SortOrder::Farthest { nearer.reverse() } else { nearer }).then(a.number.cmp(&b.number))
         };
@@ -435,7 +504,7 @@ impl<'a> Query<'a> {
         found.sort_unstable_by(compare);
     }
 
-    fn write_reply(&self, found: &[Match<'_>], reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    fn write_reply(&self, found: &[Match<'_>], reply: &mut Output<'_, '_>) -> Result<(), CommandError> {
         let extras = [self.with_distance, self.with_score, self.with_point].into_iter().filter(|with| *with).count();
         reply.array(found.len());
         for member in found {
@@ -452,9 +521,8 @@ impl<'a> Query<'a> {
             if self.with_point {
                 reply_point(reply, Point::from_score(member.score));
             }
-            if reply.is_over_limit() {
-                return Err(REPLY_TOO_LARGE);
-            }
+            reply.stepper.spend(LOOKUP_WORK * (1 + extras));
+            reply.check(REPLY_TOO_LARGE)?;
         }
         Ok(())
     }
@@ -467,19 +535,38 @@ fn wrong_type_or(cache: &mut Cache, source: &Key<'_>, error: CommandError) -> Co
 
 fn search(
     cache: &mut Cache,
-    source: &Key<'_>,
-    target: Option<&Key<'_>>,
-    query: &Query<'_>,
+    call: &Call<'_>,
+    (source, target): (&Key<'_>, Option<&Key<'_>>),
+    query: Query<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let builder = cache.builder(Type::SortedSet);
-    let members = cache.elements(source, Type::SortedSet)?;
-    let found = members.map_or(Ok(Vec::new()), |members| query.find(members))?;
-    let Some(target) = target else { return query.write_reply(&found, reply) };
-    let score = |member: &Match<'_>| if query.stores_distances { member.distance } else { member.score };
-    let scores = found.iter().map(|member| (member.name, score(member))).collect();
-    let built = builder.sorted(scores);
-    let count = cache.store_built(target, built)?;
+    let (builder, steps) = (cache.builder(Type::SortedSet), cache.steps(call));
+    let Some(members) = cache.elements(source, Type::SortedSet)? else {
+        match target {
+            Some(target) => reply.integer(cache.store_built(target, Built::Empty)? as i64),
+            None => reply.array(0),
+        }
+        return Ok(());
+    };
+    let (query, mut found, at_once) = (query.resolved(members)?, Vec::new(), Stepper::at_once());
+    let is_found = query.find(members, TESTED_AT_ONCE_MAX, &mut found, &at_once);
+    let count = if is_found { found.len() } else { query.candidate_count(members) };
+    let (sources, work) = ([Source::Ranks(members)], count * (TEST_WORK + LOOKUP_WORK));
+    let built = match target {
+        None if is_found => return query.write_reply(&found, &mut Output::at_once(reply, &at_once)),
+        None => {
+            let cost =
+                Cost { work, kept: count, ..Cost::of(if query.count > 0 { count.min(query.count) } else { count }) };
+            return reply_in_steps(reply, &sources, cost, move |sources, out| {
+                query.write_reply(&query.find_all(sources[0].elements(), count, out.stepper), out)
+            });
+        }
+        Some(_) if is_found => query.build(&found, builder, &at_once),
+        Some(_) => steps.compute(&sources, work, move |sources, stepper| {
+            query.build(&query.find_all(sources[0].elements(), count, stepper), builder, stepper)
+        })?,
+    };
+    let count = target.map_or(Ok(0), |target| cache.store_built(target, built))?;
     reply.integer(count as i64);
     Ok(())
 }
@@ -501,7 +588,7 @@ pub(crate) const GEOSEARCH: Spec = Spec {
 pub(crate) fn geosearch(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let query = Query::parse(call, call.args_from(2), Variant::Search, false);
     let query = query.map_err(|error| wrong_type_or(cache, &call.key(), error))?;
-    search(cache, &call.key(), None, &query, reply)
+    search(cache, call, (&call.key(), None), query, reply)
 }
 
 pub(crate) const GEOSEARCHSTORE: Spec = Spec {
@@ -516,6 +603,7 @@ pub(crate) const GEOSEARCHSTORE: Spec = Spec {
     keys: Keys::two(ACCESS_OVERWRITE, ACCESS_READ),
     events: EventNames::stored("geosearchstore"),
     summary: "Stores the members inside a circle, box or polygon.",
+    may_be_long: Some(|_, bytes| bytes >= LONG_BUILD_BYTES),
     ..GEOSEARCH
 };
 
@@ -523,7 +611,7 @@ pub(crate) fn geosearchstore(cache: &mut Cache, call: &Call<'_>, reply: &mut Rep
     let source = cache.key_of(call, &call.args_from(2)[0])?;
     let query = Query::parse(call, call.args_from(3), Variant::Search, true);
     let query = query.map_err(|error| wrong_type_or(cache, &source, error))?;
-    search(cache, &source, Some(&call.key()), &query, reply)
+    search(cache, call, (&source, Some(&call.key())), query, reply)
 }
 
 pub(crate) const GEORADIUS: Spec = Spec {
@@ -598,7 +686,7 @@ fn search_radius(
     let query = Query::parse(call, call.args_from(2), variant, may_store);
     let query = query.map_err(|error| wrong_type_or(cache, &call.key(), error))?;
     let target = query.target.map(|target| cache.key_of(call, target)).transpose()?;
-    search(cache, &call.key(), target.as_ref(), &query, reply)
+    search(cache, call, (&call.key(), target.as_ref()), query, reply)
 }
 
 #[cfg(test)]

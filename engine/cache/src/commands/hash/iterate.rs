@@ -1,11 +1,11 @@
 //! Commands that iterate over or sample a hash: HGETALL, HKEYS, HVALS, HSCAN and HRANDFIELD.
 
-use keyspace::{Element, Type};
+use keyspace::{Element, Source, Type};
 use protocol::Reply;
 
 use crate::commands::collection::{continue_if, reply_random, reply_scan};
 use crate::commands::hash::READ;
-use crate::dispatch::{Cache, Call, CommandError, reply_value};
+use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps, reply_value};
 use crate::spec::{Spec, flag};
 
 /// Which part of each field the reply contains.
@@ -47,19 +47,21 @@ fn reply_all(cache: &mut Cache, call: &Call<'_>, part: FieldPart, reply: &mut Re
     let now_ms = cache.now.unix_ms;
     let fields = cache.elements(&call.key(), Type::Hash)?;
     let count = fields.map_or(0, |fields| fields.len(now_ms));
-    if part == FieldPart::Both {
-        reply.map(count)
-    } else {
-        reply.array(count)
-    }
-    if let Some(fields) = fields {
-        let _ = fields.try_each(now_ms, |field| {
-            reply_field(reply, &field, part);
-            // An oversized reply is discarded, so stop writing it.
-            continue_if(!reply.is_over_limit())
-        });
-    }
-    if reply.is_over_limit() { Err(REPLY_TOO_LARGE) } else { Ok(()) }
+    let sources = [fields.map_or(Source::Missing, Source::Elements)];
+    reply_in_steps(reply, &sources, Cost::of(count), move |sources, out| {
+        if part == FieldPart::Both {
+            out.map(count)
+        } else {
+            out.array(count)
+        }
+        if let Some(fields) = sources[0].as_elements() {
+            let _ = fields.try_each(now_ms, |field| {
+                reply_field(out, &field, part);
+                continue_if(out.has_room())
+            });
+        }
+        out.check(REPLY_TOO_LARGE)
+    })
 }
 
 const REPLY_TOO_LARGE: CommandError =

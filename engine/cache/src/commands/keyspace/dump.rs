@@ -1,13 +1,18 @@
 //! DUMP and RESTORE, which serialize a value in the format that Redis and Valkey use.
 
 use item::Fields;
-use keyspace::{EventNames, rdb};
+use keyspace::{BYTES_PER_WORK, EventNames, Source, rdb};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, CommandError, load};
-use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, Spec, category, flag};
+use crate::dispatch::{Cache, Call, CommandError, Cost, load, reply_in_steps, source_of};
+use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_BUILD_BYTES, Spec, category, flag};
 use crate::text::number;
 use crate::time::Unit;
+
+/// A smaller value is serialized in one piece.
+const LARGE_BYTES_MIN: usize = 32 * 1024;
+/// Decoding this many bytes of a payload is one unit of work.
+const DECODED_BYTES_PER_WORK: usize = 4;
 
 pub(crate) const DUMP: Spec = Spec {
     name: "dump",
@@ -24,17 +29,40 @@ pub(crate) const DUMP: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn dump(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
-    let now_ms = cache.now.unix_ms;
-    let mut payload = Vec::new();
-    let version = cache.read(&call.key()).and_then(|item| rdb::write(&item, now_ms, &mut payload));
-    match version {
+pub(crate) fn dump(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (now_ms, mut payload) = (cache.now.unix_ms, Vec::new());
+    let item = cache.read(&call.key());
+    if let Some(value) = item.as_ref().and_then(Source::of_large).filter(|value| value.size().1 >= LARGE_BYTES_MIN) {
+        return dump_large(value, now_ms, reply);
+    }
+    match item.and_then(|item| rdb::write(&item, now_ms, &mut payload)) {
         Some(version) => {
             rdb::append_footer(&mut payload, version);
             reply.bulk(&payload);
         }
         None => reply.null(),
     }
+    Ok(())
+}
+
+fn dump_large(value: Source<'_>, now_ms: u64, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (count, bytes) = value.size();
+    // A string counts as elements of one unit of work each.
+    let returned = if count > 0 { count } else { bytes / BYTES_PER_WORK };
+    reply_in_steps(reply, &[value], Cost { work: 2 * count, kept: bytes / 32, ..Cost::of(returned) }, move |it, out| {
+        let parts = rdb::dump_large(it[0], now_ms, out.stepper);
+        if parts.is_empty() {
+            out.null();
+            return Ok(());
+        }
+        out.begin_bulk(parts.iter().map(Vec::len).sum());
+        for part in parts {
+            out.raw(&part);
+            out.check(CommandError::REPLY_TOO_LARGE)?;
+        }
+        out.end_bulk();
+        Ok(())
+    })
 }
 
 /// The options of RESTORE.
@@ -88,6 +116,7 @@ pub(crate) const RESTORE: Spec = Spec {
     keys: Keys::one(ACCESS_OVERWRITE),
     events: EventNames::stored("restore"),
     summary: "Creates a key from a value serialized by DUMP.",
+    may_be_long: Some(|request, _| request.arg(3).len() >= LONG_BUILD_BYTES),
     ..DUMP
 };
 
@@ -112,11 +141,14 @@ pub(crate) fn restore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
     let unit = if options.is_absolute { Unit::UnixMilliseconds } else { Unit::Milliseconds };
     let at_ms = unit.expiry_ms(ttl, now_ms).ok_or(CommandError::text("ERR Invalid TTL value, must be >= 0"))?;
     let expires_at_ms = (ttl > 0).then(|| at_ms.unsigned_abs());
-    let value =
-        rdb::strip_footer(call.arg(3)).ok_or(CommandError::text("ERR DUMP payload version or checksum are wrong"))?;
     let is_from_client = !cache.is_replicated(call);
     let bytes_max = if is_from_client { load::decoded_bytes_max(cache, &key) } else { usize::MAX };
-    let built = load::decode(cache, value, now_ms, bytes_max)?;
+    let (payload, decoder) = (source_of(&call.args_from(3)[0]), load::PayloadDecoder::new(cache, now_ms));
+    let work = payload.bytes().len() / DECODED_BYTES_PER_WORK;
+    let built = cache.steps(call).compute(&[payload], work, move |sources, stepper| {
+        const CORRUPT: CommandError = CommandError::text("ERR DUMP payload version or checksum are wrong");
+        decoder.decode(rdb::strip_footer_in_steps(sources[0].bytes(), stepper).ok_or(CORRUPT)?, bytes_max, stepper)
+    })??;
     load::store_decoded(cache, key, built, Fields { flags: options.flags, ..Fields::until(expires_at_ms) })?;
     reply.ok();
     Ok(())

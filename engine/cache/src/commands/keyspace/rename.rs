@@ -7,10 +7,12 @@
 //! - RENAME and MOVE never copy a large value. COPY does, because a shared value could not be charged to both keys.
 
 use item::{KEY_BYTES_MAX, Key};
+use keyspace::{BYTES_PER_WORK, Source};
 use keyspace::{DATABASE_COUNT, EventNames};
 use protocol::{Arg, Reply};
 
 use crate::dispatch::{Cache, Call, CommandError, KEY_TOO_LONG};
+use crate::spec::LONG_PASS_BYTES;
 use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, ACCESS_TAKE, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -80,6 +82,7 @@ pub(crate) const COPY: Spec = Spec {
     since: "6.2.0",
     summary: "Copies a key's value to another key, optionally in another database.",
     complexity: "O(N) where N is the size of the value",
+    may_be_long: Some(|_, bytes| bytes >= LONG_PASS_BYTES),
     ..Spec::PLAIN
 };
 
@@ -104,7 +107,7 @@ pub(crate) fn copy(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         return Err(SAME_OBJECT);
     }
     cache.touch(&from);
-    let is_copied = (replaces || !cache.touch(&to)) && duplicate(cache, &from, &to)?;
+    let is_copied = (replaces || !cache.touch(&to)) && duplicate(cache, call, &from, &to)?;
     reply.integer(i64::from(is_copied));
     Ok(())
 }
@@ -160,9 +163,18 @@ fn transfer(cache: &mut Cache, from: &Key<'_>, to: &Key<'_>) -> Result<bool, Com
 }
 
 /// Copies an item. Returns false if the source does not exist.
-fn duplicate(cache: &mut Cache, from: &Key<'_>, to: &Key<'_>) -> Result<bool, CommandError> {
+fn duplicate(cache: &mut Cache, call: &Call<'_>, from: &Key<'_>, to: &Key<'_>) -> Result<bool, CommandError> {
+    let mut copied = None;
+    if let Some(source @ Source::Large(value)) = cache.shards.peek(from).as_ref().and_then(Source::of_large) {
+        let copy = cache.steps(call).compute(&[source], value.len() / BYTES_PER_WORK, |sources, stepper| {
+            let mut copy = Vec::with_capacity(sources[0].bytes().len());
+            stepper.extend(&mut copy, sources[0].bytes(), 0);
+            copy
+        })?;
+        copied = Some(copy.into());
+    }
     let Cache { shards, scratch, .. } = cache;
-    Ok(shards.copy(from, to, scratch)?)
+    Ok(shards.copy(from, to, copied, scratch)?)
 }
 
 /// Parses a database index for routing, where an invalid one is not an error.

@@ -8,12 +8,12 @@ use item::Keyspace;
 use keyspace::{CoreSet, SSD_CURSOR, Shards, SsdScan, Type};
 use protocol::{Arg, Reply, Version};
 
-use crate::dispatch::{Cache, Call, CommandError, Job, JobState, Outcome, SLICE_KEYS};
+use crate::dispatch::{Cache, Call, CommandError, Gather, Job, JobState, Outcome, SLICE_KEYS};
 use crate::spec::{Command, Keys, Spec, category, flag};
 use crate::text::glob::{self, Case};
 use crate::text::number;
 
-/// The most keys that one SCAN call visits regardless of COUNT, because other clients wait while it runs.
+/// The most keys that one SCAN call visits regardless of COUNT.
 const COUNT_MAX: usize = 10_000;
 
 /// A SCAN call stops once its reply reaches this size. COUNT is only a hint.
@@ -43,11 +43,13 @@ struct ScanCall {
 }
 
 /// The progress of a SCAN call.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Progress {
     next: u64,
     /// The cursor's slot has moved to another core, so nothing was visited.
     has_moved: bool,
+    /// The visit has ended only because other clients have waited long enough.
+    has_yielded: bool,
     /// The remaining budget of keys to visit.
     left: usize,
     /// The matching keys, RESP-encoded.
@@ -78,7 +80,7 @@ pub(crate) fn scan(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         let filter = move |key: &[u8], kind| options.is_of_type(|| kind) && options.matches(key);
         return Ok(Outcome::Job(Box::new(Job::ssd_scan(call.keyspace, scan, Box::new(filter), count))));
     }
-    let visit = Progress { next: cursor, has_moved: false, left: options.count, found: Vec::new(), found_count: 0 };
+    let visit = Progress { next: cursor, left: options.count, ..Progress::default() };
     ScanCall { keyspace: call.keyspace, options, visit }.advance(cache, reply)
 }
 
@@ -145,19 +147,25 @@ impl ScanCall {
     /// Continues the scan on the core that owns the cursor.
     fn advance(self, cache: &mut Cache, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
         let core = cache.shards.owner_of_cursor(self.visit.next).unwrap_or(cache.shards.core());
+        let yields = self.visit.has_yielded && !cache.shards.is_group_held();
         let visit = move |shards: &mut Shards| {
             let mut step = self.clone();
             step.visit(shards);
             step
         };
-        cache.gather_data_from(Command::Scan, CoreSet::only(core), reply, visit, |cache, mut steps, reply| {
+        let end = |cache: &mut Cache, mut steps: Vec<ScanCall>, reply: &mut Reply<'_>| {
             steps.pop().expect("exactly one core was queried").end(cache, reply)
-        })
+        };
+        if yields {
+            let gather = Gather::new(Some(Command::Scan), CoreSet::only(core), move |cache| visit(&mut cache.shards));
+            return Ok(gather.then(end).later());
+        }
+        cache.gather_data_from(Command::Scan, CoreSet::only(core), reply, visit, end)
     }
 
     /// Replies, or continues on the next core if budget remains.
     fn end(self, cache: &mut Cache, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-        let Progress { next, has_moved, left, found, found_count } = &self.visit;
+        let Progress { next, has_moved, left, found, found_count, .. } = &self.visit;
         if *has_moved || *next != 0 && *left > 0 && found.len() < REPLY_BYTES {
             return self.advance(cache, reply);
         }
@@ -172,6 +180,7 @@ impl ScanCall {
     /// Scans the keys of one core.
     fn visit(&mut self, shards: &Shards) {
         let (options, visit, mut splices) = (&self.options, &mut self.visit, Vec::new());
+        let left_before = visit.left;
         loop {
             let (step, mut visited) = (visit.left.min(STEP_KEYS), 0);
             let mut elements = Reply::new(&mut visit.found, &mut splices, Version::Resp2);
@@ -192,7 +201,8 @@ impl ScanCall {
             // Deduct the full step from the budget even if fewer keys were found, because skipping expired keys costs
             // time too.
             visit.left -= step;
-            if visit.left == 0 || visit.found.len() >= REPLY_BYTES {
+            visit.has_yielded = left_before - visit.left >= SLICE_KEYS;
+            if visit.left == 0 || visit.has_yielded || visit.found.len() >= REPLY_BYTES {
                 return;
             }
         }

@@ -1,18 +1,19 @@
 //! SORT and SORT_RO, which sort a list, set or sorted set by its elements or by the values of other keys.
 //!
-//! They run to completion without yielding, regardless of the number of elements. With LIMIT, they keep only the
-//! elements that can still be in the result.
+//! With LIMIT, they keep only the elements that can still be in the result.
+//!
+//! Absent on purpose: steps for a sort whose BY or GET reads other keys. Those cannot be shared in advance.
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
 use item::Key;
-use keyspace::{Elements, EventNames, Type};
+use keyspace::{Builder, Built, Elements, EventNames, Source, Stepper, Type};
 use protocol::{Arg, Reply};
 
 use crate::commands::collection::continue_if;
 use crate::commands::set::REPLY_TOO_LARGE;
-use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::dispatch::{Cache, Call, CommandError, Cost, Found, Output, reply_in_steps};
 use crate::spec::sort_pattern::{SortPattern, patterns};
 use crate::spec::{ACCESS_READ, Keys, Spec, category, flag};
 use crate::text::number;
@@ -21,6 +22,12 @@ use crate::text::number;
 const ELEMENT: &[u8] = b"#";
 
 const NOT_A_NUMBER: CommandError = CommandError::text("ERR One or more scores can't be converted into double");
+
+/// The work of parsing and sorting an element.
+const SORT_WORK: usize = 4;
+
+/// Reads the key that a BY or GET pattern names for an element.
+type Keyed<'k, 'c> = &'k dyn Fn(SortPattern<'_>, &[u8]) -> Option<&'c [u8]>;
 
 /// The parsed options.
 struct Query<'a> {
@@ -68,59 +75,122 @@ impl<'a> Query<'a> {
         from..usize::try_from(count).map_or(len, |count| from.saturating_add(count).min(len))
     }
 
-    /// The elements that LIMIT selects, in their final order. Returns `None` if a numeric sort meets another value.
-    fn select<'c>(&self, cache: &'c Cache, call: &Call<'_>, elements: Elements<'c>) -> Option<Vec<&'c [u8]>> {
+    /// The query without its target, if it reads no other keys.
+    fn without_patterns(&self) -> Option<Query<'static>> {
+        let Query { is_descending, is_alpha, limit, .. } = *self;
+        let (by, gets) = (self.by.map(|_| None), vec![ELEMENT; self.gets.len()]);
+        let is_plain = self.by.flatten().is_none() && self.gets == gets;
+        is_plain.then_some(Query { by, is_descending, is_alpha, limit, gets, target: None })
+    }
+
+    fn cost(&self, source: Source<'_>) -> Cost {
+        let len = source.as_elements().map_or(0, |elements| elements.len(0));
+        let wanted = self.limit_range(len);
+        let is_by_rank = self.by == Some(None) && source.as_elements().is_some_and(|it| it.kind() != Type::Set);
+        let work = if is_by_rank { wanted.len() } else { len * SORT_WORK };
+        Cost { work, kept: len.min(2 * wanted.end), ..Cost::of(wanted.len() * self.gets.len().max(1)) }
+    }
+
+    /// The elements that LIMIT selects, in their final order.
+    fn select<'c>(
+        &self,
+        source: Source<'c>,
+        keys: Keyed<'_, 'c>,
+        stepper: &Stepper<'_>,
+    ) -> Result<Vec<&'c [u8]>, CommandError> {
+        let Some(elements) = source.as_elements() else { return Ok(Vec::new()) };
         let wanted = self.limit_range(elements.len(0));
         let value = |element: &'c [u8]| match self.by.flatten() {
-            Some(sort_pattern) => look_up(cache, call, sort_pattern, element),
+            Some(sort_pattern) => keys(sort_pattern, element),
             None => Some(element),
         };
-        let in_order = |order: Ordering| if self.is_descending { order.reverse() } else { order };
+        let in_order = |order: Ordering| {
+            stepper.spend(1);
+            if self.is_descending { order.reverse() } else { order }
+        };
         if self.by == Some(None) {
-            return Some(unsorted(elements, wanted, self.is_descending));
+            return Ok(unsorted(elements, wanted, self.is_descending, stepper));
         }
-        if self.is_alpha {
+        let selected = if self.is_alpha {
             // The position keeps elements with equal values in their original order.
             let key = |position: usize, element| Some((value(element), position));
-            return sorted(elements, wanted, key, |(a, _), (b, _)| in_order(a.0.cmp(&b.0)).then(a.1.cmp(&b.1)));
-        }
-        let score = |_, element| match value(element) {
-            None | Some([]) => Some(0.0),
-            Some(text) => number::parse_float(text.trim_ascii_start()),
+            sorted(elements, wanted, key, |(a, _), (b, _)| in_order(a.0.cmp(&b.0)).then(a.1.cmp(&b.1)), stepper)
+        } else {
+            let score = |_, element| match value(element) {
+                None | Some([]) => Some(0.0),
+                Some(text) => number::parse_float(text.trim_ascii_start()),
+            };
+            let compare = |a: &(f64, &[u8]), b: &(f64, &[u8])| {
+                in_order(a.0.partial_cmp(&b.0).unwrap_or(Ordering::Equal).then_with(|| a.1.cmp(b.1)))
+            };
+            sorted(elements, wanted, score, compare, stepper)
         };
-        sorted(elements, wanted, score, |a, b| {
-            in_order(a.0.partial_cmp(&b.0).unwrap_or(Ordering::Equal).then_with(|| a.1.cmp(b.1)))
-        })
+        selected.ok_or(NOT_A_NUMBER)
     }
 
     /// What an element adds to the result: itself, or one value for each GET.
-    fn results<'c>(
-        &self,
-        cache: &'c Cache,
-        call: &Call<'_>,
-        element: &'c [u8],
-    ) -> impl Iterator<Item = Option<&'c [u8]>> {
+    fn results<'c>(&self, element: &'c [u8], keys: Keyed<'_, 'c>) -> impl Iterator<Item = Option<&'c [u8]>> {
         let patterns = if self.gets.is_empty() { &[ELEMENT] } else { &self.gets[..] };
         patterns.iter().map(move |pattern| match *pattern {
             ELEMENT => Some(element),
-            pattern => look_up(cache, call, SortPattern::parse(pattern)?, element),
+            pattern => keys(SortPattern::parse(pattern)?, element),
         })
+    }
+
+    fn write<'c>(&self, source: Source<'c>, keys: Keyed<'_, 'c>, out: &mut Output<'_, '_>) -> Result<(), CommandError> {
+        let wanted = self.select(source, keys, out.stepper)?;
+        out.array(wanted.len() * self.gets.len().max(1));
+        wanted.iter().flat_map(|element| self.results(element, keys)).try_for_each(|result| {
+            out.stepper.look_up(result.unwrap_or_default());
+            match result {
+                Some(value) => out.bulk(value),
+                None => out.null(),
+            }
+            out.check(REPLY_TOO_LARGE)
+        })
+    }
+
+    /// Builds the result in `list`. GET can make it any multiple of the stored data, so it has a limit.
+    fn build<'c>(
+        &self,
+        source: Source<'c>,
+        keys: Keyed<'_, 'c>,
+        (mut list, bytes_max): (Builder, u64),
+        stepper: &Stepper<'_>,
+    ) -> Result<Built, CommandError> {
+        for value in self.select(source, keys, stepper)?.iter().flat_map(|element| self.results(element, keys)) {
+            stepper.look_up(value.unwrap_or_default());
+            list.push(value.unwrap_or_default(), &[]);
+            if !self.gets.is_empty() && list.held_bytes() as u64 > bytes_max {
+                return Err(CommandError::NO_ROOM);
+            }
+        }
+        Ok(list.build())
     }
 }
 
 /// The elements at these positions of the stored order. Only a list or sorted set can be reversed.
-fn unsorted(elements: Elements<'_>, wanted: Range<usize>, is_reversed: bool) -> Vec<&[u8]> {
+fn unsorted<'c>(
+    elements: Elements<'c>,
+    wanted: Range<usize>,
+    is_reversed: bool,
+    stepper: &Stepper<'_>,
+) -> Vec<&'c [u8]> {
     let (len, mut found) = (elements.len(0), Vec::with_capacity(wanted.len()));
     if elements.kind() == Type::Set {
         let mut position = 0;
         let _ = elements.try_each(0, |member| {
+            stepper.spend(1);
             found.extend(wanted.contains(&position).then_some(member.name));
             position += 1;
             continue_if(position < wanted.end)
         });
     } else {
         let ranks = if is_reversed { len - wanted.end..len - wanted.start } else { wanted };
-        elements.ranked(ranks, is_reversed, |name, _| found.push(name));
+        elements.ranked(ranks, is_reversed, |name, _| {
+            stepper.spend(1);
+            found.push(name);
+        });
     }
     found
 }
@@ -132,6 +202,7 @@ fn sorted<'c, K>(
     wanted: Range<usize>,
     key: impl Fn(usize, &'c [u8]) -> Option<K>,
     compare: impl Fn(&(K, &'c [u8]), &(K, &'c [u8])) -> Ordering,
+    stepper: &Stepper<'_>,
 ) -> Option<Vec<&'c [u8]>> {
     /// Discarding in batches of at least this many takes constant time per element.
     const DISCARDED_MIN: usize = 256;
@@ -148,6 +219,7 @@ fn sorted<'c, K>(
         if keyed.len() == kept_max {
             discard(&mut keyed);
         }
+        stepper.visit(element.len());
         let key = key(position, element);
         position += 1;
         continue_if(key.map(|key| keyed.push((key, element))).is_some())
@@ -160,7 +232,7 @@ fn sorted<'c, K>(
     flow.continue_value()?;
     discard(&mut keyed);
     keyed.sort_unstable_by(&compare);
-    Some(keyed.into_iter().skip(wanted.start).map(|(_, element)| element).collect())
+    Some(keyed.iter().skip(wanted.start).inspect(|_| stepper.spend(1)).map(|(_, element)| *element).collect())
 }
 
 /// Substitutes `element` into a BY or GET pattern and reads the resulting key. This core has already borrowed every
@@ -228,38 +300,30 @@ fn run(cache: &mut Cache, call: &Call<'_>, may_store: bool, reply: &mut Reply<'_
         }
     }
     let target = query.target.map(|target| cache.key_of(call, target)).transpose()?;
-    let source = cache.collections(call, &call.args_from(1)[..1], &SORTABLE)?.pop().flatten();
-    let kind = source.map(Elements::kind);
+    let source = cache.collections(call, &call.args_from(1)[..1], &SORTABLE)?[0];
+    let kind = source.as_elements().map(Elements::kind);
     if query.by == Some(None) && kind == Some(Type::Set) && (target.is_some() || cache.scripts.is_calling) {
         // A stored result, or one that a script sees, must not depend on the set's internal order.
         (query.by, query.is_alpha) = (None, true);
     }
-    let elements = kind.and_then(|kind| cache.peek_elements(&call.key(), kind));
-    let wanted =
-        elements.map_or(Some(Vec::new()), |elements| query.select(cache, call, elements)).ok_or(NOT_A_NUMBER)?;
-    let results = wanted.iter().flat_map(|element| query.results(cache, call, element));
+    let source = kind.and_then(|kind| cache.peek_elements(&call.key(), kind)).map_or(Source::Missing, Source::Elements);
+    let (keys, cost) =
+        (|pattern: SortPattern<'_>, element: &[u8]| look_up(cache, call, pattern, element), query.cost(source));
     let Some(target) = target else {
-        reply.array(wanted.len() * query.gets.len().max(1));
-        for result in results {
-            match result {
-                Some(value) => reply.bulk(value),
-                None => reply.null(),
-            }
-            if reply.is_over_limit() {
-                return Err(REPLY_TOO_LARGE);
-            }
-        }
-        return Ok(());
+        return match query.without_patterns() {
+            Some(query) => reply_in_steps(reply, &[source], cost, move |it, out| query.write(it[0], &|_, _| None, out)),
+            None => query.write(source, &keys, &mut Output::at_once(reply, &Stepper::at_once())),
+        };
     };
-    let mut list = cache.builder(Type::List);
-    for value in results {
-        list.push(value.unwrap_or_default(), &[]);
-        // GET can make the result any multiple of the stored data.
-        if !query.gets.is_empty() && list.held_bytes() as u64 > cache.shards.memory().limit() {
-            return Err(CommandError::NO_ROOM);
+    let list = (cache.builder(Type::List), cache.shards.memory().limit());
+    let built = match query.without_patterns() {
+        Some(query) => {
+            let build = move |it: &[Source<'_>], stepper: &Stepper<'_>| query.build(it[0], &|_, _| None, list, stepper);
+            cache.steps(call).compute(&[source], cost.work, build)??
         }
-    }
-    reply.integer(cache.store_built(&target, list.build())? as i64);
+        None => query.build(source, &keys, list, &Stepper::at_once())?,
+    };
+    reply.integer(cache.store_built(&target, built)? as i64);
     Ok(())
 }
 

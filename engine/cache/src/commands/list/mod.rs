@@ -1,19 +1,22 @@
-//! List commands, except the blocking ones.
-//!
-//! LREM and LTRIM run to completion without yielding, regardless of how many elements they remove.
+//! List commands, except those that block or search.
+
+pub(crate) mod search;
 
 use std::ops::Range;
 
 use item::Key;
-use keyspace::{EditOp, Elements, EventNames, Type};
+use keyspace::{EditOp, Elements, EventNames, Source, Type};
 use protocol::{Arg, Reply};
 
 use crate::commands::collection::{continue_if, index_range, parse_count, parse_mpop};
-use crate::dispatch::{Cache, Call, CommandError, with_names};
+use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps, with_names};
 use crate::spec::{
     ACCESS_DELETE, ACCESS_INSERT, ACCESS_METADATA, ACCESS_READ, ACCESS_TAKE, ACCESS_UPDATE, Keys, Spec, category, flag,
 };
 use crate::text::number;
+
+/// This many removed elements are freed in steps, after their command.
+const FREED_LATER_MIN: usize = 16 * 1024;
 
 /// One end of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,26 +184,27 @@ pub(super) fn pop(
     let Some(values) = cache.elements_to_change(key, Type::List)? else { return Ok(false) };
     let (len, indexes) = (values.len(0), side.indexes(count, values.len(0)));
     begin(reply, indexes.len());
-    reply_values(values, indexes.clone(), side == Side::Right, reply)?;
+    let (popped, cost) = (indexes.clone(), Cost { removes: true, ..Cost::of(indexes.len()) });
+    reply_in_steps(reply, &[Source::Ranks(values)], cost, move |sources, out| {
+        write_values(sources[0].elements(), popped.clone(), side == Side::Right, out)
+    })?;
     cache.set_event_name(if side == Side::Left { "lpop" } else { "rpop" });
     remove(cache, key, indexes, len)?;
     Ok(true)
 }
 
 /// Writes the elements at `indexes`, last first if `is_reversed`.
-fn reply_values(
+fn write_values(
     values: Elements<'_>,
     indexes: Range<usize>,
     is_reversed: bool,
-    reply: &mut Reply<'_>,
+    out: &mut Output<'_, '_>,
 ) -> Result<(), CommandError> {
-    const REPLY_TOO_LARGE: CommandError =
-        CommandError::text("ERR reply exceeds the client-output-buffer-limit, ask for fewer elements");
     let _ = values.try_ranked(indexes, is_reversed, |value, _| {
-        reply.bulk(value);
-        continue_if(!reply.is_over_limit())
+        out.bulk(value);
+        continue_if(out.has_room())
     });
-    if reply.is_over_limit() { Err(REPLY_TOO_LARGE) } else { Ok(()) }
+    out.check(CommandError::TOO_MANY_ELEMENTS)
 }
 
 /// Removes a range from a list of length `len`, and deletes the key if it becomes empty.
@@ -208,6 +212,9 @@ fn remove(cache: &mut Cache, key: &Key<'_>, indexes: Range<usize>, len: usize) -
     if indexes.len() == len {
         cache.remove_emptied(key)?;
     } else if !indexes.is_empty() {
+        if indexes.len() >= FREED_LATER_MIN {
+            cache.peek_elements(key, Type::List).inspect(|values| cache.long.free_later(Source::Ranks(*values)));
+        }
         let change = EditOp::Splice { at: indexes.start, removed: indexes.len(), added: &[] };
         cache.edit(key, Type::List, change)?;
     }
@@ -290,8 +297,10 @@ pub(crate) fn lrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
         return Ok(());
     };
     let indexes = index_range(first, last, values.len(0));
-    reply.array(indexes.len());
-    reply_values(values, indexes, false, reply)
+    reply_in_steps(reply, &[Source::Ranks(values)], Cost::of(indexes.len()), move |sources, out| {
+        out.array(indexes.len());
+        write_values(sources[0].elements(), indexes.clone(), false, out)
+    })
 }
 
 fn bounds(call: &Call<'_>) -> Result<[i64; 2], CommandError> {
@@ -340,102 +349,16 @@ pub(crate) fn lset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-pub(crate) const LINSERT: Spec = Spec {
-    name: "linsert",
-    arity: 5,
-    syntax: "key <where: BEFORE | AFTER> pivot element",
-    keys: Keys::one(ACCESS_INSERT),
-    events: EventNames::stored("linsert"),
-    since: "2.2.0",
-    summary: "Inserts an element before or after a pivot and returns the new length.",
-    ..LSET
-};
-
-pub(crate) fn linsert(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let offset = match call.arg(2).to_ascii_lowercase().as_slice() {
-        b"before" => 0,
-        b"after" => 1,
-        _ => return Err(CommandError::SYNTAX),
-    };
-    let Some(values) = cache.elements_to_change(&call.key(), Type::List)? else {
-        reply.integer(0);
-        return Ok(());
-    };
-    let Some(at) = find_indexes(values, equal_to(call.arg(3)), false, 0..1, 0).first().copied() else {
-        reply.integer(-1);
-        return Ok(());
-    };
-    let change = EditOp::Splice { at: at + offset, removed: 0, added: &[call.arg(4)] };
-    reply.integer(cache.edit(&call.key(), Type::List, change)?.len as i64);
-    Ok(())
-}
-
-/// A test for one value. Elements share prefixes more often than suffixes, so it compares the last byte first.
-fn equal_to(wanted: &[u8]) -> impl Fn(&[u8]) -> bool {
-    move |value| value.len() == wanted.len() && value.last() == wanted.last() && value == wanted
-}
-
-/// Returns the indexes of the matches whose ordinals are in `matches`. Tests at most `max_len` elements (0 means all),
-/// and none after the last of those matches.
-fn find_indexes(
-    values: Elements<'_>,
-    mut is_match: impl FnMut(&[u8]) -> bool,
-    is_reversed: bool,
-    matches: Range<usize>,
-    max_len: usize,
-) -> Vec<usize> {
-    let len = values.len(0);
-    let max_len = if max_len == 0 { len } else { max_len.min(len) };
-    let (mut found, mut seen, mut matched) = (Vec::new(), 0, 0);
-    let indexes = if is_reversed { len - max_len..len } else { 0..max_len };
-    let _ = values.try_ranked(indexes, is_reversed, |value, _| {
-        if is_match(value) {
-            if matched >= matches.start {
-                found.push(if is_reversed { len - 1 - seen } else { seen });
-            }
-            matched += 1;
-        }
-        seen += 1;
-        continue_if(matched < matches.end)
-    });
-    found
-}
-
-pub(crate) const LREM: Spec = Spec {
-    name: "lrem",
-    syntax: "key count element",
-    flags: flag::WRITE,
-    keys: Keys::one(ACCESS_DELETE),
-    events: EventNames::stored("lrem"),
-    summary: "Removes occurrences of an element: all if count is 0, from the tail if it is negative.",
-    ..LSET
-};
-
-pub(crate) fn lrem(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let count = match number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)? {
-        i64::MIN => return Err(CommandError::COUNT_OUT_OF_RANGE),
-        count => count,
-    };
-    let count_max = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-    let key = call.key();
-    let values = cache.elements_to_change(&key, Type::List)?;
-    let mut indexes =
-        values.map_or(Vec::new(), |values| find_indexes(values, equal_to(call.arg(3)), count < 0, 0..count_max, 0));
-    indexes.sort_unstable();
-    if !indexes.is_empty() {
-        cache.edit(&key, Type::List, EditOp::Cut(&indexes))?;
-    }
-    reply.integer(indexes.len() as i64);
-    Ok(())
-}
-
 pub(crate) const LTRIM: Spec = Spec {
     name: "ltrim",
+    arity: 4,
     syntax: "key start stop",
     events: EventNames::stored("ltrim"),
     summary: "Trims a list to a range of indexes.",
     complexity: "O(N) where N is the number of elements removed",
-    ..LREM
+    flags: flag::WRITE,
+    keys: Keys::one(ACCESS_DELETE),
+    ..READ
 };
 
 pub(crate) fn ltrim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
@@ -454,59 +377,6 @@ pub(crate) fn ltrim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
         }
     }
     reply.ok();
-    Ok(())
-}
-
-pub(crate) const LPOS: Spec = Spec {
-    name: "lpos",
-    arity: -3,
-    syntax: "key element [RANK rank/integer] [num-matches: COUNT count] [MAXLEN len/integer]",
-    since: "6.0.6",
-    summary: "Returns the indexes of matching elements.",
-    ..READ
-};
-
-pub(crate) fn lpos(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    const ZERO_RANK: CommandError = CommandError::text(
-        "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start \
-         from the end of the list",
-    );
-    let (mut rank, mut count, mut max_len) = (1, None, 0);
-    for pair in call.args_from(3).chunks(2) {
-        let [word, value] = pair else { return Err(CommandError::SYNTAX) };
-        let is = |name: &str| word.bytes().eq_ignore_ascii_case(name.as_bytes());
-        if is("rank") {
-            rank = match number::parse(value.bytes()).ok_or(CommandError::NOT_INTEGER)? {
-                0 => return Err(ZERO_RANK),
-                i64::MIN => return Err(CommandError::COUNT_OUT_OF_RANGE),
-                rank => rank,
-            };
-        } else if is("count") {
-            count = Some(parse_count(value).map_err(|_| CommandError::text("ERR COUNT can't be negative"))?);
-        } else if is("maxlen") {
-            max_len = parse_count(value).map_err(|_| CommandError::text("ERR MAXLEN can't be negative"))?;
-        } else {
-            return Err(CommandError::SYNTAX);
-        }
-    }
-    let skipped = rank.unsigned_abs() as usize - 1;
-    let wanted = match count {
-        None => 1,
-        Some(0) => usize::MAX,
-        Some(count) => count,
-    };
-    let values = cache.elements(&call.key(), Type::List)?;
-    let indexes = values.map_or(Vec::new(), |values| {
-        find_indexes(values, equal_to(call.arg(2)), rank < 0, skipped..wanted.saturating_add(skipped), max_len)
-    });
-    match (count, &indexes[..]) {
-        (Some(_), indexes) => {
-            reply.array(indexes.len());
-            indexes.iter().for_each(|at| reply.integer(*at as i64));
-        }
-        (None, [at, ..]) => reply.integer(*at as i64),
-        (None, []) => reply.null(),
-    }
     Ok(())
 }
 
@@ -586,32 +456,7 @@ pub(super) fn move_one(
 
 #[cfg(test)]
 mod tests {
-    use keyspace::{Builder, PackingLimits, Type};
-
-    use super::find_indexes;
     use crate::rig::{Rig, check};
-
-    /// Regression: LREM, LPOS and LINSERT read the whole list, wherever the match was.
-    #[test]
-    fn a_search_stops_at_its_last_match() {
-        let mut list = Builder::new(Type::List, PackingLimits { count: 128, bytes: 1024, numbers: 0 }, 1);
-        (0..5000).for_each(|index| list.push(&[(index % 100) as u8], &[]));
-        let list = list.build();
-        for (is_reversed, matches, max_len, expected, expected_tests) in [
-            (false, 0..1, 0, &[7][..], 8),
-            (false, 1..3, 0, &[107, 207], 208),
-            (true, 0..2, 0, &[4907, 4807], 193),
-            (true, 0..usize::MAX, 150, &[4907], 150),
-        ] {
-            let mut tests = 0;
-            let is_match = |value: &[u8]| {
-                tests += 1;
-                value == [7]
-            };
-            assert_eq!(find_indexes(list.elements().unwrap(), is_match, is_reversed, matches, max_len), expected);
-            assert_eq!(tests, expected_tests);
-        }
-    }
 
     #[test]
     fn elements_are_pushed_read_and_popped() {

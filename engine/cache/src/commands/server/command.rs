@@ -3,6 +3,7 @@
 use protocol::{Arg, Reply};
 
 use crate::dispatch::{Cache, Call, CommandError};
+use crate::dispatch::{Cost, reply_in_steps};
 use crate::spec::{Command, Keys, Spec, category, flag, syntax};
 use crate::text::glob::{self, Case};
 
@@ -86,9 +87,21 @@ pub(crate) fn docs(_: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Res
         [] => top_level().collect(),
         names => names.iter().filter_map(|name| Command::by_full_name(name.bytes())).collect(),
     };
-    reply.map(named.len());
-    named.into_iter().for_each(|command| reply_docs(command, reply));
-    Ok(())
+    /// A command's syntax is parsed for its description.
+    const COMMAND_WORK: usize = 128;
+    reply_in_steps(
+        reply,
+        &[],
+        Cost { work: named.len() * COMMAND_WORK, own_bytes: named.len() * 1024, ..Cost::of(named.len()) },
+        move |_, out| {
+            out.map(named.len());
+            named.iter().try_for_each(|command| {
+                out.stepper.spend(COMMAND_WORK);
+                reply_docs(*command, out);
+                out.check(CommandError::REPLY_TOO_LARGE)
+            })
+        },
+    )
 }
 
 pub(crate) const COMMAND_LIST: Spec = Spec {

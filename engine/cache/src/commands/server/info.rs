@@ -17,6 +17,7 @@ use crate::commands::cluster;
 use crate::dispatch::{Cache, Call, CommandError, Outcome, hotkeys};
 use crate::session::SubscriptionKind;
 use crate::spec::{Spec, category, flag};
+use crate::stats::Cause;
 use crate::stats::{
     CommandReport, CoreReport, DatabaseReport, INFO_FIELDS, PINION_VERSION, Placement, REDIS_VERSION, Report,
 };
@@ -435,6 +436,9 @@ fn tick(_: &Cache, report: &Report, text: &mut String) -> fmt::Result {
         "pinion_batch_requests": tick.batched_requests,
         "pinion_batch_mean": format_args!("{:.2}", tick.batched_requests as f64 / batches.max(1) as f64),
     );
+    for (cause, us) in Cause::ALL.into_iter().zip(tick.late_us) {
+        write!(text, "pinion_late_{}_us:{us}\r\n", cause.name().replace('-', "_"))?;
+    }
     for (i, count) in tick.batches.iter().enumerate() {
         write!(text, "pinion_batches_from_{}:{count}\r\n", 1 << i)?;
     }

@@ -1,6 +1,7 @@
 //! LATENCY, which reports recent latency spikes and per-command latency histograms.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use protocol::Reply;
@@ -8,7 +9,7 @@ use protocol::Reply;
 pub(crate) use crate::commands::server::command::{container, help};
 use crate::dispatch::{Cache, Call, CommandError, Outcome};
 use crate::spec::{Command, Spec, flag};
-use crate::stats::{Durations, Event, LatencyMonitor, Sample, Series};
+use crate::stats::{Durations, Event, LateTicks, LatencyMonitor, Sample, Series};
 
 const TIPS: &[&str] = &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"];
 
@@ -89,7 +90,11 @@ pub(crate) fn reset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
     };
     events.sort_unstable_by_key(|event| *event as usize);
     events.dedup();
+    let resets_all = call.len() == 2;
     let forget = move |cache: &mut Cache| -> Vec<Event> {
+        if resets_all {
+            cache.latency.late = LateTicks::default();
+        }
         events.iter().copied().filter(|&event| cache.latency.reset(event)).collect()
     };
     cache.gather(call.command, reply, forget, |_, reset, reply| {
@@ -163,8 +168,8 @@ pub(crate) fn histogram(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_
         [] => commands.extend(Command::all()),
         names => names.iter().for_each(|name| add_named(name.bytes(), &mut commands)),
     }
-    let wanted = commands.clone();
-    let durations = move |cache: &mut Cache| cache.durations(|command| wanted.contains(&command));
+    let wanted: BTreeSet<usize> = commands.iter().map(|command| command.index()).collect();
+    let durations = move |cache: &mut Cache| cache.durations(|command| wanted.contains(&command.index()));
     cache.gather(call.command, reply, durations, move |_, durations, reply| {
         let mut merged: BTreeMap<usize, Durations> = BTreeMap::new();
         for (command, durations) in durations.into_iter().flatten() {
@@ -246,6 +251,7 @@ fn age(seconds: u64) -> String {
 }
 
 fn diagnose(cache: &Cache, monitor: &LatencyMonitor, text: &mut String) -> std::fmt::Result {
+    monitor.late.describe(text)?;
     let threshold_ms = cache.settings.latency_monitor_threshold;
     if threshold_ms == 0 {
         text.push_str("The latency monitor is off. CONFIG SET latency-monitor-threshold <milliseconds> turns it on.\n");

@@ -1,26 +1,13 @@
 //! Set intersection, union and difference: SINTER, SUNION, SDIFF, their STORE variants, and SINTERCARD.
-//!
-//! They run to completion without yielding.
 
-use keyspace::{Builder, Built, Elements, EventNames, Type};
+use keyspace::{Builder, Built, EventNames, Source, Stepper, Type};
 use protocol::Reply;
 
-use crate::commands::collection::{count_common, split_smallest};
-use crate::commands::set::{READ, reply_members};
-use crate::dispatch::{Cache, Call, CommandError};
-use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, Spec, flag};
+use crate::commands::collection::{Operation, is_in_all, is_in_none, reply_common_count, split_smallest};
+use crate::commands::set::{READ, write_members};
+use crate::dispatch::{Cache, Call, CommandError, reply_in_steps};
+use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_BUILD_BYTES, Spec, flag};
 use crate::text::number;
-
-/// A set operation.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Operation {
-    /// Members of every set.
-    Intersection,
-    /// Members of any set.
-    Union,
-    /// Members of the first set that are in no other.
-    Difference,
-}
 
 pub(crate) const SINTER: Spec = Spec {
     name: "sinter",
@@ -69,6 +56,7 @@ pub(crate) const SINTERSTORE: Spec = Spec {
     events: EventNames::stored("sinterstore"),
     tips: &[],
     summary: "Stores the intersection of sets and returns its size.",
+    may_be_long: Some(|_, bytes| bytes >= LONG_BUILD_BYTES),
     ..SINTER
 };
 
@@ -130,22 +118,21 @@ pub(crate) fn sintercard(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
             .and_then(|limit| usize::try_from(limit).ok())
             .ok_or(CommandError::text("ERR LIMIT can't be negative"))?;
     }
-    let sets = cache.collections(call, keys, &[Type::Set])?;
-    reply.integer(count_common(&sets, limit) as i64);
-    Ok(())
+    reply_common_count(&cache.collections(call, keys, &[Type::Set])?, limit, reply)
 }
 
 /// Applies `operation`. A missing set is empty.
-fn combined(builder: Builder, sets: &[Option<Elements<'_>>], operation: Operation) -> Built {
-    match (operation, sets) {
-        (Operation::Intersection, _) => split_smallest(sets).map_or(Built::Empty, |(smallest, others)| {
-            builder.filtered(smallest, |name| others.iter().all(|set| set.get(name, 0).is_some()))
+fn combined(builder: Builder, sets: &[Source<'_>], operation: Operation, stepper: &Stepper<'_>) -> Built {
+    match operation {
+        Operation::Intersection => split_smallest(sets).map_or(Built::Empty, |(smallest, others)| {
+            builder.filtered(smallest, |name| is_in_all(&others, name, stepper), stepper)
         }),
-        (Operation::Union, _) => builder.united(&sets.iter().flatten().copied().collect::<Vec<_>>()),
-        (Operation::Difference, [Some(first), others @ ..]) => {
-            builder.filtered(*first, |name| others.iter().flatten().all(|set| set.get(name, 0).is_none()))
+        Operation::Union => {
+            builder.united(&sets.iter().filter_map(|set| set.as_elements()).collect::<Vec<_>>(), stepper)
         }
-        (Operation::Difference, [] | [None, ..]) => Built::Empty,
+        Operation::Difference => sets[0].as_elements().map_or(Built::Empty, |first| {
+            builder.filtered(first, |name| is_in_none(&sets[1..], name, stepper), stepper)
+        }),
     }
 }
 
@@ -155,14 +142,21 @@ fn reply_combined(
     operation: Operation,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let builder = cache.builder(Type::Set);
+    let new_builder = cache.builders(Type::Set);
     let sets = cache.collections(call, call.args_from(1), &[Type::Set])?;
-    reply_members(combined(builder, &sets, operation).elements(), reply)
+    reply_in_steps(reply, &sets, operation.cost(&sets), move |sets, out| {
+        let built = combined(new_builder(), sets, operation, out.stepper);
+        let result = write_members(built.elements(), out);
+        built.free(out.stepper);
+        result
+    })
 }
 
 fn store(cache: &mut Cache, call: &Call<'_>, operation: Operation, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let builder = cache.builder(Type::Set);
-    let built = combined(builder, &cache.collections(call, call.args_from(2), &[Type::Set])?, operation);
+    let (builder, steps) = (cache.builder(Type::Set), cache.steps(call));
+    let sets = cache.collections(call, call.args_from(2), &[Type::Set])?;
+    let work = operation.cost(&sets).work;
+    let built = steps.compute(&sets, work, move |sets, stepper| combined(builder, sets, operation, stepper))?;
     reply.integer(cache.store_built(&call.key(), built)? as i64);
     Ok(())
 }

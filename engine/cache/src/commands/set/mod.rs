@@ -2,12 +2,12 @@
 
 pub(crate) mod algebra;
 
-use keyspace::{EditOp, Elements, EventNames, Lifetime, Random, Type};
+use keyspace::{Built, EditOp, Elements, EventNames, Lifetime, Random, Source, Type};
 use l1::Value;
 use protocol::{Arg, Reply};
 
-use crate::commands::collection::{continue_if, parse_count, pick, reply_scan};
-use crate::dispatch::{Cache, Call, CommandError, with_names};
+use crate::commands::collection::{PICK_WORK, continue_if, count_is_long, parse_count, pick, reply_sample, reply_scan};
+use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps, with_names};
 use crate::spec::{
     ACCESS_DELETE, ACCESS_INSERT, ACCESS_METADATA, ACCESS_READ, ACCESS_TAKE, Keys, Spec, category, flag,
 };
@@ -132,19 +132,25 @@ pub(crate) const SMEMBERS: Spec = Spec {
 };
 
 pub(crate) fn smembers(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_members(cache.elements(&call.key(), Type::Set)?, reply)
+    reply_members(cache.elements(&call.key(), Type::Set)?, false, reply)
 }
 
-/// Replies with all members of a set, which may be missing.
-fn reply_members(members: Option<Elements<'_>>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply.set(members.map_or(0, |members| members.len(0)));
+/// Replies with all members of a set, which may be missing. `removes` is as in `Cost`.
+fn reply_members(members: Option<Elements<'_>>, removes: bool, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let cost = Cost { removes, ..Cost::of(members.map_or(0, |members| members.len(0))) };
+    let sources = [members.map_or(Source::Missing, Source::Elements)];
+    reply_in_steps(reply, &sources, cost, |sources, out| write_members(sources[0].as_elements(), out))
+}
+
+fn write_members(members: Option<Elements<'_>>, out: &mut Output<'_, '_>) -> Result<(), CommandError> {
+    out.set(members.map_or(0, |members| members.len(0)));
     if let Some(members) = members {
         let _ = members.try_each(0, |member| {
-            reply.bulk(member.name);
-            continue_if(!reply.is_over_limit())
+            out.bulk(member.name);
+            continue_if(out.has_room())
         });
     }
-    if reply.is_over_limit() { Err(REPLY_TOO_LARGE) } else { Ok(()) }
+    out.check(REPLY_TOO_LARGE)
 }
 
 pub(crate) const REPLY_TOO_LARGE: CommandError =
@@ -174,6 +180,7 @@ pub(crate) const SPOP: Spec = Spec {
     tips: &["nondeterministic_output"],
     summary: "Removes and returns random members of a set.",
     complexity: "O(N) where N is the number of members returned",
+    may_be_long: Some(count_is_long),
     ..SREM
 };
 
@@ -183,7 +190,7 @@ pub(crate) fn spop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         [count] => Some(parse_count(count)?),
         _ => return Err(CommandError::SYNTAX),
     };
-    let mut random = Random::new(cache.shards.random_below(u64::MAX));
+    let seed = cache.shards.random_below(u64::MAX);
     let Some(members) = cache.elements_to_change(&call.key(), Type::Set)? else {
         if count.is_some() {
             reply.set(0)
@@ -193,24 +200,45 @@ pub(crate) fn spop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         return Ok(());
     };
     let Some(count) = count else {
+        let mut random = Random::new(seed);
         let name = members.random(0, |bound| random.below(bound)).map_or(Vec::new(), |member| member.name.to_vec());
         reply.bulk(&name);
         cache.edit(&call.key(), Type::Set, EditOp::Remove(&[&name]))?;
         return Ok(());
     };
     if count >= members.len(0) {
-        reply_members(Some(members), reply)?;
+        reply_members(Some(members), true, reply)?;
         cache.remove_emptied(&call.key())?;
         return Ok(());
     }
-    let names: Vec<Vec<u8>> = pick(members, count, 0, &mut random).iter().map(|member| member.name.to_vec()).collect();
-    reply.set(names.len());
-    names.iter().for_each(|name| reply.bulk(name));
-    if !names.is_empty() {
-        let names: Vec<&[u8]> = names.iter().map(|name| &name[..]).collect();
-        cache.edit(&call.key(), Type::Set, EditOp::Remove(&names))?;
+    pop_some(cache, call, (count, seed), reply)
+}
+
+/// Pops fewer members than the set has.
+fn pop_some(
+    cache: &mut Cache,
+    call: &Call<'_>,
+    (count, seed): (usize, u64),
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let (key, steps, work) = (call.key(), cache.steps(call), count * PICK_WORK);
+    let (mut list, is_at_once) = (cache.builder(Type::List), steps.is_at_once(work));
+    let sources = [cache.peek_elements(&key, Type::Set).map_or(Source::Missing, Source::Elements)];
+    let (popped, rest) = steps.compute(&sources, work, move |sources, stepper| {
+        let members = sources[0].elements();
+        let picked = pick(members, [members.len(0), count], (0, seed), stepper);
+        let names: Vec<&[u8]> = picked.iter().map(|member| member.name).inspect(|_| stepper.spend(1)).collect();
+        names.iter().inspect(|name| stepper.look_up(name)).for_each(|name| list.push(name, &[]));
+        (list.build(), if is_at_once { Built::Empty } else { members.without(&EditOp::Remove(&names), stepper) })
+    })?;
+    reply_members(popped.elements(), true, reply)?;
+    let Some(popped) = popped.elements() else { return Ok(()) };
+    let mut names = Vec::new();
+    // With the rest at hand, only replicas and migrations need the names.
+    if matches!(rest, Built::Empty) || cache.shards.observers.is_recorded() {
+        popped.each(0, |member| names.push(member.name));
     }
-    Ok(())
+    cache.edit_prepared(&key, Type::Set, EditOp::Remove(&names), rest)
 }
 
 pub(crate) const SRANDMEMBER: Spec = Spec {
@@ -224,7 +252,7 @@ pub(crate) const SRANDMEMBER: Spec = Spec {
 };
 
 pub(crate) fn srandmember(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let mut random = Random::new(cache.shards.random_below(u64::MAX));
+    let seed = cache.shards.random_below(u64::MAX);
     let count = match call.args_from(2) {
         [] => None,
         [count] => match number::parse(count.bytes()).ok_or(CommandError::NOT_INTEGER)? {
@@ -235,6 +263,7 @@ pub(crate) fn srandmember(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<
     };
     let members = cache.elements(&call.key(), Type::Set)?;
     let (Some(count), Some(members)) = (count, members) else {
+        let mut random = Random::new(seed);
         match members.and_then(|members| members.random(0, |bound| random.below(bound))) {
             Some(member) => reply.bulk(member.name),
             None if count.is_some() => reply.array(0),
@@ -242,22 +271,7 @@ pub(crate) fn srandmember(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<
         }
         return Ok(());
     };
-    if count >= 0 {
-        let picked = pick(members, usize::try_from(count).unwrap_or(usize::MAX), 0, &mut random);
-        reply.array(picked.len());
-        picked.iter().for_each(|member| reply.bulk(member.name));
-        return if reply.is_over_limit() { Err(REPLY_TOO_LARGE) } else { Ok(()) };
-    }
-    reply.array(count.unsigned_abs() as usize);
-    for _ in 0..count.unsigned_abs() {
-        if let Some(member) = members.random(0, |bound| random.below(bound)) {
-            reply.bulk(member.name);
-        }
-        if reply.is_over_limit() {
-            return Err(REPLY_TOO_LARGE);
-        }
-    }
-    Ok(())
+    reply_sample(members, (count, false), (0, seed), || REPLY_TOO_LARGE, reply)
 }
 
 pub(crate) const SMOVE: Spec = Spec {

@@ -8,12 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use keyspace::{ConsumerGroup, Delivery, Entry, Stream, StreamId};
-use protocol::Reply;
-
-use crate::commands::set::REPLY_TOO_LARGE;
-use crate::commands::stream::id;
-use crate::dispatch::CommandError;
+use keyspace::{ConsumerGroup, Delivery, ENTRY_EDIT_WORK, Stepper, Stream, StreamId};
 
 /// Which pending entries may be claimed.
 #[derive(Clone, Copy, Debug)]
@@ -26,16 +21,20 @@ pub(crate) struct Claim {
 impl Claim {
     /// Whether there is an entry to claim.
     pub fn finds_any(self, stream: &Stream, group: &ConsumerGroup) -> bool {
-        self.idle(group).any(|delivery| stream.has(delivery.id))
+        self.idle(group, &Stepper::at_once()).any(|delivery| stream.has(delivery.id))
     }
 
-    /// Up to `count` entries to claim, the longest idle first, each with its previous delivery.
-    pub fn oldest<'s>(self, stream: &'s Stream, group: &ConsumerGroup, count: usize) -> Vec<(Entry<'s>, Delivery)> {
-        let by_age = |Delivery { id, delivered_ms, count }| Reverse((delivered_ms, id, count));
-        let mut idle: BinaryHeap<_> = self.idle(group).map(by_age).collect();
-        let with_entry =
-            |Reverse((delivered_ms, id, count))| Some((stream.get(id)?, Delivery { id, delivered_ms, count }));
-        std::iter::from_fn(|| idle.pop()).filter_map(with_entry).take(count).collect()
+    /// The previous deliveries of up to `count` entries to claim, the longest idle first.
+    pub fn oldest(self, stream: &Stream, group: &ConsumerGroup, count: usize, stepper: &Stepper<'_>) -> Vec<Delivery> {
+        let mut idle = BinaryHeap::with_capacity(group.pending_len());
+        for Delivery { id, delivered_ms, count } in self.idle(group, stepper) {
+            idle.push(Reverse((delivered_ms, id, count)));
+        }
+        let mut found = Vec::with_capacity(count.min(idle.len()));
+        let by_age = std::iter::from_fn(|| idle.pop()).inspect(|_| stepper.spend(2 * ENTRY_EDIT_WORK));
+        let by_age = by_age.map(|Reverse((delivered_ms, id, count))| Delivery { id, delivered_ms, count });
+        found.extend(by_age.filter(|delivery| stream.has(delivery.id)).take(count));
+        found
     }
 
     /// Milliseconds until the next pending entry reaches `min_idle_ms`, allowing for one that is delivered right now.
@@ -45,36 +44,15 @@ impl Claim {
         idle_ms.chain([0]).map(|idle_ms| self.min_idle_ms.saturating_sub(idle_ms)).filter(|ms| *ms > 0).min()
     }
 
-    /// Writes claimed and new entries, each followed by its idle time and its number of earlier deliveries.
-    pub fn write_entries(
-        self,
-        claimed: &[(Entry<'_>, Delivery)],
-        new: &[Entry<'_>],
-        reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
-        reply.array(claimed.len() + new.len());
-        let claimed = claimed.iter().map(|(entry, before)| (entry, self.idle_ms(before.delivered_ms), before.count));
-        for (entry, idle_ms, count) in claimed.chain(new.iter().map(|entry| (entry, 0, 0))) {
-            reply.array(4);
-            id::reply_id(reply, entry.id);
-            id::reply_fields(reply, entry);
-            reply.integer(idle_ms as i64);
-            reply.integer(count as i64);
-            if reply.is_over_limit() {
-                return Err(REPLY_TOO_LARGE);
-            }
-        }
-        Ok(())
-    }
-
-    fn idle(self, group: &ConsumerGroup) -> impl Iterator<Item = Delivery> {
-        let pending = group.pending_from(StreamId::MIN);
+    fn idle(self, group: &ConsumerGroup, stepper: &Stepper<'_>) -> impl Iterator<Item = Delivery> {
+        let pending = group.pending_from(StreamId::MIN).inspect(|_| stepper.spend(1));
         pending
             .map(|(id, pending)| Delivery { id, delivered_ms: pending.delivered_ms, count: pending.count })
             .filter(move |delivery| self.idle_ms(delivery.delivered_ms) >= self.min_idle_ms)
     }
 
-    fn idle_ms(self, delivered_ms: u64) -> u64 {
+    /// How long an entry has been idle.
+    pub fn idle_ms(self, delivered_ms: u64) -> u64 {
         self.now_ms.saturating_sub(delivered_ms)
     }
 }

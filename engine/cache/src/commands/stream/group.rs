@@ -1,17 +1,21 @@
-//! Consumer groups: XGROUP, XACK, XACKDEL, XPENDING, XCLAIM and XAUTOCLAIM.
+//! Consumer groups: XGROUP, XACK, XACKDEL, XPENDING and XCLAIM.
 
 use std::collections::HashMap;
 
 use item::Key;
-use keyspace::{ConsumerGroup, Delivery, EventNames, Pending, Stream, StreamEdit, StreamId};
+use keyspace::{Built, ENTRY_EDIT_WORK};
+use keyspace::{ConsumerGroup, Delivery, EventNames, Pending, Source, Stream, StreamEdit, StreamId};
 use protocol::{Arg, Reply};
 
 pub(crate) use crate::commands::server::command::{container, help};
 use crate::commands::set::REPLY_TOO_LARGE;
+use crate::commands::stream::deliver::redelivered;
+use crate::commands::stream::edited;
 use crate::commands::stream::id::{self, parse, parse_end, parse_start, reply_entry};
-use crate::commands::stream::read::{no_group, redelivered};
+use crate::commands::stream::read::no_group;
 use crate::commands::stream::{DELETED, DeletePolicy, NO_ENTRY, READ, STILL_NEEDED, ids};
-use crate::dispatch::{Cache, Call, CommandError};
+use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps};
+use crate::spec::LONG_BUILD_BYTES;
 use crate::spec::{ACCESS_DELETE, ACCESS_INSERT, ACCESS_UPDATE, Keys, Spec, flag};
 use crate::text::number;
 
@@ -157,8 +161,10 @@ pub(crate) const XGROUP_DESTROY: Spec = Spec {
 
 pub(crate) fn destroy(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, group) = (call.key_at(2), call.arg(3));
-    let exists = stream_of(cache, &key)?.group(group).is_some();
+    let stream = stream_of(cache, &key)?;
+    let exists = stream.group(group).is_some();
     if exists {
+        cache.long.free_later(Source::Stream(stream));
         cache.edit_stream(&key, &[StreamEdit::RemoveGroup(group)])?;
     }
     reply.integer(i64::from(exists));
@@ -192,6 +198,7 @@ pub(crate) const XGROUP_DELCONSUMER: Spec = Spec {
     syntax: "key group consumer",
     events: EventNames::stored("xgroup-delconsumer"),
     summary: "Deletes a consumer and returns how many pending entries it had.",
+    may_be_long: Some(|_, bytes| bytes >= LONG_BUILD_BYTES),
     ..XGROUP_DESTROY
 };
 
@@ -199,8 +206,16 @@ pub(crate) fn delconsumer(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<
     let (key, group, consumer) = (call.key_at(2), call.arg(3), call.arg(4));
     cache.touch(&key);
     let pending = group_of(cache, &key, group)?.consumer(consumer).map(|consumer| consumer.pending_len());
-    if pending.is_some() {
-        cache.edit_stream(&key, &[StreamEdit::RemoveConsumer { group, consumer }])?;
+    if let Some(count) = pending {
+        let (steps, work, mut rest) = (cache.steps(call), count * ENTRY_EDIT_WORK, Built::Empty);
+        if !steps.is_at_once(work) {
+            let (names, limits) = ([group, consumer].map(<[u8]>::to_vec), cache.settings.stream_packing());
+            rest = steps.compute(&[Source::Stream(stream_of(cache, &key)?)], work, move |sources, stepper| {
+                let remove = StreamEdit::RemoveConsumer { group: &names[0], consumer: &names[1] };
+                edited(sources[0].stream(), &[remove], limits, stepper)
+            })?;
+        }
+        cache.edit_stream_prepared(&key, &[StreamEdit::RemoveConsumer { group, consumer }], rest)?;
     }
     reply.integer(pending.unwrap_or(0) as i64);
     Ok(())
@@ -261,7 +276,7 @@ pub(crate) fn xackdel(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
 }
 
 /// Parses `min-idle-time`. Negative values count as 0.
-fn idle_ms(arg: &[u8], command: &str) -> Result<u64, CommandError> {
+pub(super) fn idle_ms(arg: &[u8], command: &str) -> Result<u64, CommandError> {
     let ms = number::parse(arg);
     let ms = ms.ok_or_else(|| CommandError::new(format!("ERR Invalid min-idle-time argument for {command}")))?;
     Ok(u64::try_from(ms).unwrap_or(0))
@@ -296,30 +311,35 @@ pub(crate) fn xpending(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     let count = usize::try_from(count).unwrap_or(0);
     let (from, to) = (parse_start(from.bytes())?, parse_end(to.bytes())?);
     let now_ms = cache.clock_ms();
-    let group = cache.stream(&key)?.and_then(|stream| stream.group(name));
-    let group = group.ok_or_else(|| no_group(key.bytes, name, ""))?;
-    let is_in_range = |(id, _): &(StreamId, &Pending)| *id <= to;
-    let is_idle = |(_, pending): &(StreamId, &Pending)| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms;
-    let found: Vec<(StreamId, &Pending)> = match consumer.map(|name| group.consumer(name)) {
-        Some(None) => Vec::new(),
-        Some(Some(consumer)) => {
+    let found = cache.stream(&key)?.and_then(|stream| Some((stream, stream.group(name)?.pending_len())));
+    let (stream, pending_len) = found.ok_or_else(|| no_group(key.bytes, name, ""))?;
+    let count = count.min(pending_len);
+    let cost = Cost { work: if idle_ms > 0 { pending_len / 4 } else { 0 } + 4 * count, kept: count, ..Cost::of(count) };
+    let sources = [Source::Stream(stream), Source::Bytes(name), consumer.map_or(Source::Missing, Source::Bytes)];
+    reply_in_steps(reply, &sources, cost, move |sources, out| {
+        let group = sources[0].stream().group(sources[1].bytes()).expect("the handler has found it");
+        let is_in_range = |(id, _): &(StreamId, &Pending)| {
+            out.stepper.spend(2);
+            *id <= to
+        };
+        let is_idle = |(_, pending): &(StreamId, &Pending)| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms;
+        let mut found = Vec::with_capacity(count);
+        if matches!(sources[2], Source::Missing) {
+            found.extend(group.pending_from(from).take_while(is_in_range).filter(is_idle).take(count));
+        } else if let Some(consumer) = group.consumer(sources[2].bytes()) {
             let own = consumer.pending_from(from).filter_map(|id| Some((id, group.pending(id)?)));
-            own.take_while(is_in_range).filter(is_idle).take(count).collect()
+            found.extend(own.take_while(is_in_range).filter(is_idle).take(count));
         }
-        None => group.pending_from(from).take_while(is_in_range).filter(is_idle).take(count).collect(),
-    };
-    reply.array(found.len());
-    for (id, pending) in found {
-        reply.array(4);
-        id::reply_id(reply, id);
-        reply.bulk(&pending.consumer);
-        reply.integer(now_ms.saturating_sub(pending.delivered_ms) as i64);
-        reply.integer(pending.count as i64);
-        if reply.is_over_limit() {
-            return Err(REPLY_TOO_LARGE);
-        }
-    }
-    Ok(())
+        out.array(found.len());
+        found.into_iter().try_for_each(|(id, pending)| {
+            out.array(4);
+            id::reply_id(out, id);
+            out.bulk(&pending.consumer);
+            out.integer(now_ms.saturating_sub(pending.delivered_ms) as i64);
+            out.integer(pending.count as i64);
+            out.check(REPLY_TOO_LARGE)
+        })
+    })
 }
 
 /// The summary form of XPENDING: the pending count, the lowest and highest ID, and the count per consumer.
@@ -463,69 +483,6 @@ fn reply_claimed(
         }
     }
     Ok(())
-}
-
-pub(crate) const XAUTOCLAIM: Spec = Spec {
-    name: "xautoclaim",
-    syntax: "key group consumer min-idle-time start/string [COUNT count] [JUSTID]",
-    keys: Keys::one(ACCESS_DELETE),
-    events: EventNames::SILENT,
-    since: "6.2.0",
-    summary: "Scans for idle pending entries with a cursor and transfers them to a consumer.",
-    complexity: "O(1) for a small COUNT",
-    ..XCLAIM
-};
-
-pub(crate) fn xautoclaim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    const COUNT_DEFAULT: usize = 100;
-    /// Pending entries scanned per entry requested.
-    const SCAN_FACTOR: usize = 10;
-    /// The same limit as in Redis.
-    const COUNT_MAX: i64 = i64::MAX / 16;
-    let (key, group, consumer) = (call.key(), call.arg(2), call.arg(3));
-    let (min_idle_ms, from) = (idle_ms(call.arg(4), "XAUTOCLAIM")?, parse_start(call.arg(5))?);
-    let (mut count, mut only_ids, mut options) = (COUNT_DEFAULT, false, call.args_from(6));
-    while let [word, rest @ ..] = options {
-        options = rest;
-        match (word.bytes().to_ascii_lowercase().as_slice(), rest) {
-            (b"justid", _) => only_ids = true,
-            (b"count", [number, rest @ ..]) => {
-                let number = number::parse(number.bytes()).filter(|number| (1..=COUNT_MAX).contains(number));
-                count = number.ok_or(CommandError::text("ERR COUNT must be > 0"))? as usize;
-                options = rest;
-            }
-            _ => return Err(CommandError::SYNTAX),
-        }
-    }
-    let now_ms = cache.clock_ms();
-    let stream = cache.peek_stream(&key)?;
-    let own = stream.and_then(|stream| Some((stream, stream.group(group)?)));
-    let (stream, own) = own.ok_or_else(|| no_group(key.bytes, group, ""))?;
-    let (mut deleted, mut claimed) = (Vec::new(), Vec::new());
-    let mut pending = own.pending_from(from);
-    for _ in 0..count.saturating_mul(SCAN_FACTOR) {
-        if deleted.len() + claimed.len() == count {
-            break;
-        }
-        let Some((id, before)) = pending.next() else { break };
-        if !stream.has(id) {
-            deleted.push(id);
-        } else if now_ms.saturating_sub(before.delivered_ms) >= min_idle_ms {
-            let count = if only_ids { before.count } else { redelivered(before.count) };
-            claimed.push(Delivery { id, delivered_ms: now_ms, count });
-        }
-    }
-    let next = pending.next().map_or(StreamId::MIN, |(id, _)| id);
-    drop(pending);
-    reply.array(3);
-    id::reply_id(reply, next);
-    reply.array(claimed.len());
-    reply_claimed(stream, &claimed, only_ids, reply)?;
-    reply.array(deleted.len());
-    deleted.iter().for_each(|id| id::reply_id(reply, *id));
-    let see = StreamEdit::TouchConsumer { group, consumer, seen_ms: now_ms, is_active: !claimed.is_empty() };
-    let forget = StreamEdit::Acknowledge { group, ids: &deleted };
-    cache.edit_stream(&key, &[see, forget, StreamEdit::Deliver { group, consumer, entries: &claimed }])
 }
 
 pub(crate) const XGROUP_HELP: Spec = Spec {

@@ -1,6 +1,8 @@
 //! Stream commands. This file adds, deletes and reads entries by range.
 
+pub(crate) mod autoclaim;
 mod claim;
+mod deliver;
 pub(crate) mod group;
 mod id;
 pub(crate) mod read;
@@ -8,13 +10,16 @@ mod trim;
 pub(crate) mod xinfo;
 
 use item::Key;
-use keyspace::{Entry, EventNames, Stream, StreamEdit, StreamId};
+use keyspace::{Built, PackingLimits, Stepper};
+use keyspace::{Entry, EventNames, Source, Stream, StreamEdit, StreamId};
 use protocol::{Arg, Reply};
 
 use crate::commands::set::REPLY_TOO_LARGE;
 use crate::commands::stream::id::{NewId, parse, parse_end, parse_start, reply_entry};
 use crate::commands::stream::trim::Options;
-use crate::dispatch::{Cache, Call, CommandError, with_names};
+use crate::dispatch::steps::count_at_once;
+use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps, with_names};
+use crate::spec::LONG_BUILD_BYTES;
 use crate::spec::{ACCESS_DELETE, ACCESS_METADATA, ACCESS_READ, ACCESS_UPDATE, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -70,9 +75,11 @@ pub(crate) fn xadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     let id = new_id.resolve(last_id, cache.now.unix_ms).ok_or(CommandError::text(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
+    let planned = options.trim.map(|trim| trim.plan_if_long(cache, call, Some((id, fields)))).transpose()?.flatten();
+    let id = planned.as_ref().and_then(|(planned, _)| planned.added).unwrap_or(id);
     with_names(fields, |fields| cache.edit_stream(&key, &[StreamEdit::Add { id, fields }]))?;
     if let Some(trim) = options.trim {
-        trim.run(cache, &key)?;
+        trim.run(cache, &key, planned)?;
     }
     id::reply_id(reply, id);
     Ok(())
@@ -104,13 +111,15 @@ pub(crate) const XTRIM: Spec = Spec {
     events: EventNames::stored("xtrim"),
     summary: "Deletes the oldest entries of a stream and returns the number deleted.",
     complexity: "O(N) where N is the number of entries removed",
+    may_be_long: Some(|_, bytes| bytes >= LONG_BUILD_BYTES),
     ..XDEL
 };
 
 pub(crate) fn xtrim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     cache.touch(&call.key());
     let options = Options::parse(cache, call, false)?;
-    let trimmed = options.trim.map_or(Ok(0), |trim| trim.run(cache, &call.key()))?;
+    let planned = options.trim.map(|trim| trim.plan_if_long(cache, call, None)).transpose()?.flatten();
+    let trimmed = options.trim.map_or(Ok(0), |trim| trim.run(cache, &call.key(), planned))?;
     reply.integer(trimmed as i64);
     Ok(())
 }
@@ -157,7 +166,65 @@ fn reply_range(
         reply.null_array();
         return Ok(());
     }
-    reply_entries(&entries(stream, from, to, is_reversed, count), reply)
+    reply_entries_of(stream, Span { from, to, is_reversed, count }, reply)
+}
+
+/// Up to `count` entries with IDs in `from..=to`.
+#[derive(Clone, Copy)]
+pub(crate) struct Span {
+    pub from: StreamId,
+    pub to: StreamId,
+    pub is_reversed: bool,
+    pub count: usize,
+}
+
+impl Span {
+    fn each<'s>(self, stream: &'s Stream, mut each: impl FnMut(Entry<'s>) -> bool) {
+        let mut left = self.count;
+        if left == 0 {
+            return;
+        }
+        let take = |entry| {
+            left = left.saturating_sub(1);
+            each(entry) && left > 0
+        };
+        if self.is_reversed {
+            stream.each_back(self.from, self.to, take)
+        } else {
+            stream.each(self.from, self.to, take)
+        }
+    }
+
+    /// Writes the entries as an array. Its length comes first, so they are visited twice.
+    pub fn write(self, stream: &Stream, out: &mut Output<'_, '_>) -> Result<(), CommandError> {
+        let mut count = 0;
+        self.each(stream, |_| {
+            out.stepper.spend(1);
+            count += 1;
+            true
+        });
+        out.array(count);
+        self.each(stream, |entry| {
+            reply_entry(out, &entry);
+            out.has_room()
+        });
+        out.check(REPLY_TOO_LARGE)
+    }
+}
+
+/// Replies with entries as an array, in steps if there are many.
+pub(crate) fn reply_entries_of(stream: &Stream, span: Span, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    /// An entry takes as long to write as this many elements.
+    const ENTRY_WORK: usize = 4;
+    let source = Source::Stream(stream);
+    let at_once_max = if reply.may_defer() { count_at_once(source) / ENTRY_WORK } else { usize::MAX - 1 };
+    let first = entries(stream, span.from, span.to, span.is_reversed, span.count.min(at_once_max + 1));
+    if first.len() <= at_once_max {
+        return reply_entries(&first, reply);
+    }
+    let count = span.count.min(stream.len());
+    let cost = Cost { work: count * ENTRY_WORK, ..Cost::of(count) };
+    reply_in_steps(reply, &[source], cost, move |sources, out| span.write(sources[0].stream(), out))
 }
 
 /// Collects up to `count` entries of a range.
@@ -171,15 +238,10 @@ pub(crate) fn entries(
     /// Room for a typical reply, so that the vector need not grow.
     const RESERVED_MAX: usize = 16;
     let mut found = Vec::with_capacity(count.min(RESERVED_MAX));
-    let take = |entry| {
+    Span { from, to, is_reversed, count }.each(stream, |entry| {
         found.push(entry);
-        found.len() < count
-    };
-    if is_reversed {
-        stream.each_back(from, to, take)
-    } else {
-        stream.each(from, to, take)
-    }
+        true
+    });
     found
 }
 
@@ -193,6 +255,11 @@ pub(crate) fn reply_entries(entries: &[Entry<'_>], reply: &mut Reply<'_>) -> Res
         }
     }
     Ok(())
+}
+
+/// A stream as it is after `ops`, for `Cache::edit_stream_prepared`.
+fn edited(stream: &Stream, ops: &[StreamEdit<'_>], limits: PackingLimits, stepper: &Stepper<'_>) -> Built {
+    Built::Object(Box::new(stream.edited(ops, limits, stepper)))
 }
 
 /// Parses all IDs up front, so that an invalid one changes nothing.

@@ -1,15 +1,19 @@
 //! XREAD and XREADGROUP. With BLOCK the client blocks, and the command runs again when a stream has new entries.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use item::Key;
-use keyspace::{ConsumerGroup, Delivery, Entry, EventNames, Stream, StreamEdit, StreamId, Type};
+use keyspace::{
+    Built, ConsumerGroup, ENTRY_EDIT_WORK, EventNames, Source, Stepper, Stream, StreamEdit, StreamId, Type,
+};
 use protocol::{Arg, Reply, Request, Version};
 
 use crate::commands::stream::claim::Claim;
-use crate::commands::stream::id::{self, format_id, parse, reply_entry};
-use crate::commands::stream::{READ, entries, reply_entries};
-use crate::dispatch::{BlockCondition, Cache, Call, CommandError, Outcome, blocking};
+use crate::commands::stream::deliver::{Read, Selection, Start, may_deliver_many};
+use crate::commands::stream::id::{format_id, parse};
+use crate::commands::stream::{READ, Span, edited, reply_entries, reply_entries_of};
+use crate::dispatch::{BlockCondition, Cache, Call, CommandError, Cost, Outcome, Output, blocking, reply_in_steps};
 use crate::session::OwnedRequest;
 use crate::spec::{ACCESS_CONSULT, ACCESS_READ, Keys, Spec, flag};
 use crate::text::number;
@@ -28,15 +32,6 @@ struct Query<'a> {
     reader: Option<(&'a [u8], &'a [u8])>,
     keys: &'a [Arg<'a>],
     ids: &'a [Arg<'a>],
-}
-
-/// The position to read a stream from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Start {
-    /// The entries after this ID.
-    After(StreamId),
-    /// `>`: the entries not yet delivered to the group.
-    New,
 }
 
 impl<'a> Query<'a> {
@@ -238,9 +233,11 @@ pub(crate) fn xread(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
     for (key, id) in found {
         begin_stream(reply, &key);
         let from = id.next().unwrap_or(StreamId::MAX);
-        let stream = cache.peek_stream(&key)?;
-        let entries = stream.map_or(Vec::new(), |stream| entries(stream, from, StreamId::MAX, false, query.count));
-        reply_entries(&entries, reply)?;
+        let span = Span { from, to: StreamId::MAX, is_reversed: false, count: query.count };
+        match cache.peek_stream(&key)? {
+            Some(stream) => reply_entries_of(stream, span, reply)?,
+            None => reply.array(0),
+        }
     }
     Ok(Outcome::Done)
 }
@@ -273,6 +270,7 @@ pub(crate) const XREADGROUP: Spec = Spec {
     keys: Keys::after_keyword("streams", ACCESS_CONSULT),
     events: EventNames::SILENT,
     summary: "Returns new or pending entries for a consumer in a group, or blocks until there are some.",
+    may_be_long: Some(|request, bytes| may_deliver_many(request, bytes, true)),
     ..XREAD
 };
 
@@ -297,22 +295,82 @@ pub(crate) fn xreadgroup(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
         readings.push(StreamRead { key, from, is_in_reply });
     }
     let reply_count = readings.iter().filter(|reading| reading.is_in_reply).count();
+    let (names, now_ms, claim) = ([group, consumer], cache.now.unix_ms, query.claim(cache));
+    let read_from = |from| Read { from, count: query.count, is_noack: query.is_noack, claim, now_ms };
+    let wanted = readings.iter().filter(|it| it.is_in_reply).map(|it| (it.key, read_from(it.from)));
+    let mut planned = plan_if_long(cache, call, names, wanted)?.into_iter();
     if reply_count > 0 {
         begin_streams(reply, reply_count);
     }
     for StreamRead { key, from, is_in_reply } in readings {
         if is_in_reply {
             begin_stream(reply, &key);
-        }
-        match from {
-            Start::New => read_new(cache, &key, &query, (group, consumer), is_in_reply.then_some(&mut *reply))?,
-            Start::After(id) => read_pending(cache, &key, (group, consumer), (id, query.count), reply)?,
+            deliver(cache, &key, names, (read_from(from), planned.next()), reply)?;
+        } else {
+            cache.edit_stream(
+                &key,
+                &[StreamEdit::TouchConsumer { group, consumer, seen_ms: now_ms, is_active: false }],
+            )?;
         }
     }
     if reply_count > 0 {
         return Ok(Outcome::Done);
     }
     query.wait(cache, call, is_group_ready, reply)
+}
+
+/// A selection that was made in steps, and the stream as it is afterwards.
+type Planned = (Arc<Selection>, Built);
+
+/// Computes the reads in steps if they take long, and no stream is read twice. Otherwise returns nothing.
+fn plan_if_long<'k>(
+    cache: &Cache,
+    call: &Call<'_>,
+    names: [&[u8]; 2],
+    wanted: impl Iterator<Item = (Key<'k>, Read)> + Clone,
+) -> Result<Vec<Planned>, CommandError> {
+    let streams = wanted.clone().filter_map(|(key, read)| Some((cache.peek_stream(&key).ok()??, read)));
+    let work_of = |(stream, read): (&Stream, Read)| Some(read.work(stream, stream.group(names[0])?, names[1]));
+    let (work, steps) = (streams.clone().filter_map(work_of).sum(), cache.steps(call));
+    if steps.is_at_once(work) || wanted.clone().map(|(key, _)| key.bytes).collect::<HashSet<_>>().len() < wanted.count()
+    {
+        return Ok(Vec::new());
+    }
+    let (sources, reads): (Vec<_>, Vec<_>) = streams.map(|(stream, read)| (Source::Stream(stream), read)).unzip();
+    let (names, limits) = (names.map(<[u8]>::to_vec), cache.settings.stream_packing());
+    steps.compute(&sources, work, move |sources, stepper| {
+        let plan = |(source, read): (&Source<'_>, Read)| {
+            let names = [&names[0][..], &names[1]];
+            let selection = read.select(source.stream(), names, stepper);
+            let changed = selection.with_edits(names, |edits| edited(source.stream(), edits, limits, stepper));
+            (Arc::new(selection), changed)
+        };
+        sources.iter().zip(reads).map(plan).collect()
+    })
+}
+
+/// Writes the entries that a read delivers from one stream, and records their delivery.
+fn deliver(
+    cache: &mut Cache,
+    key: &Key<'_>,
+    names: [&[u8]; 2],
+    (read, planned): (Read, Option<Planned>),
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let Some(stream) = cache.peek_stream(key)?.filter(|stream| stream.group(names[0]).is_some()) else {
+        return reply_entries(&[], reply);
+    };
+    let Some((selection, changed)) = planned else {
+        let selection = read.select(stream, names, &Stepper::at_once());
+        selection.write(stream, &mut Output::at_once(reply, &Stepper::at_once()))?;
+        return selection.with_edits(names, |edits| cache.edit_stream(key, edits));
+    };
+    let cost = Cost { work: selection.len() * ENTRY_EDIT_WORK, removes: true, ..Cost::of(selection.len()) };
+    let written = Arc::clone(&selection);
+    reply_in_steps(reply, &[Source::Stream(stream)], cost, move |sources, out| {
+        written.write(sources[0].stream(), out)
+    })?;
+    selection.with_edits(names, |edits| cache.edit_stream_prepared(key, edits, changed))
 }
 
 /// Whether a stream has more than `count` entries that the group has not read.
@@ -356,87 +414,6 @@ fn next_claim_in_ms(cache: &Cache, call: &Call<'_>) -> u64 {
         groups.filter_map(|group| claim.next_idle_in_ms(group)).min()
     };
     earliest().map_or(RECHECK_MS_MAX, |ms| ms.min(RECHECK_MS_MAX))
-}
-
-/// Increments a delivery count, saturating at `i64::MAX`. The count is replicated as XCLAIM RETRYCOUNT, which accepts
-/// no larger number.
-pub(crate) fn redelivered(count: u64) -> u64 {
-    count.saturating_add(1).min(i64::MAX.unsigned_abs())
-}
-
-/// Delivers the group's new entries to `consumer`. Without a `reply` it only updates the consumer's seen time.
-fn read_new(
-    cache: &mut Cache,
-    key: &Key<'_>,
-    query: &Query<'_>,
-    (group, consumer): (&[u8], &[u8]),
-    reply: Option<&mut Reply<'_>>,
-) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let see = |is_active| StreamEdit::TouchConsumer { group, consumer, seen_ms: now_ms, is_active };
-    let Some(reply) = reply else { return cache.edit_stream(key, &[see(false)]) };
-    let stream = cache.peek_stream(key)?;
-    let Some((stream, own)) = stream.and_then(|stream| Some((stream, stream.group(group)?))) else {
-        return reply_entries(&[], reply);
-    };
-    let from = own.last_id.next().unwrap_or(StreamId::MAX);
-    let claim = query.claim(cache);
-    let claimed = claim.map_or(Vec::new(), |claim| claim.oldest(stream, own, query.count));
-    let found = match query.count - claimed.len() {
-        0 => Vec::new(),
-        count => entries(stream, from, StreamId::MAX, false, count),
-    };
-    match claim {
-        Some(claim) => claim.write_entries(&claimed, &found, reply)?,
-        None => reply_entries(&found, reply)?,
-    }
-    let (last_id, read) = found.iter().fold((own.last_id, own.read), |(last_id, read), entry| {
-        (entry.id, stream.entries_read_after(read, last_id, entry.id))
-    });
-    let deliver = |entry: &Entry<'_>| Delivery { id: entry.id, delivered_ms: now_ms, count: 1 };
-    let again = claimed.iter().map(|(entry, before)| Delivery { count: redelivered(before.count), ..deliver(entry) });
-    let entries: Vec<Delivery> = again.chain(found.iter().filter(|_| !query.is_noack).map(deliver)).collect();
-    let is_active = !query.is_noack || !claimed.is_empty();
-    let set = StreamEdit::SetGroup { group, last_id, read };
-    cache.edit_stream(key, &[set, see(is_active), StreamEdit::Deliver { group, consumer, entries: &entries }])
-}
-
-/// Replies with the consumer's pending entries after an ID.
-fn read_pending(
-    cache: &mut Cache,
-    key: &Key<'_>,
-    (group, consumer): (&[u8], &[u8]),
-    (after, count): (StreamId, usize),
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let stream = cache.peek_stream(key)?;
-    let own = stream.and_then(|stream| Some((stream, stream.group(group)?)));
-    let mut again = Vec::new();
-    match own.and_then(|(stream, own)| Some((stream, own, own.consumer(consumer)?))) {
-        None => reply.array(0),
-        Some((stream, own, reader)) => {
-            let ids = after.next().map_or(Vec::new(), |from| reader.pending_from(from).take(count).collect());
-            reply.array(ids.len());
-            for id in ids {
-                match stream.get(id) {
-                    Some(entry) => {
-                        reply_entry(reply, &entry);
-                        let count = own.pending(id).map_or(1, |pending| redelivered(pending.count));
-                        again.push(Delivery { id, delivered_ms: now_ms, count });
-                    }
-                    // The entry was deleted after its delivery.
-                    None => {
-                        reply.array(2);
-                        id::reply_id(reply, id);
-                        reply.null_array();
-                    }
-                }
-            }
-        }
-    }
-    let see = StreamEdit::TouchConsumer { group, consumer, seen_ms: now_ms, is_active: false };
-    cache.edit_stream(key, &[see, StreamEdit::Deliver { group, consumer, entries: &again }])
 }
 
 #[cfg(test)]

@@ -4,11 +4,12 @@
 //! the same block boundaries.
 
 use item::Key;
-use keyspace::{ConsumerGroup, Stream, StreamEdit, StreamId};
+use keyspace::{Built, ConsumerGroup, ENTRY_EDIT_WORK, LOOKUP_WORK, Source, Stepper, Stream, StreamEdit, StreamId};
 use protocol::Arg;
 
-use crate::commands::stream::DeletePolicy;
 use crate::commands::stream::id::parse;
+use crate::commands::stream::{DeletePolicy, edited};
+use crate::dispatch::steps::AT_ONCE_WORK_MAX;
 use crate::dispatch::{Cache, Call, CommandError};
 use crate::text::number;
 
@@ -42,7 +43,9 @@ pub(crate) struct Trim {
 
 /// The entries that a trim removes.
 #[derive(Default)]
-struct Removal {
+pub(crate) struct Removal {
+    /// The ID of the entry that XADD adds first, if the removal was planned with it.
+    pub added: Option<StreamId>,
     /// All entries below this id.
     below: Option<StreamId>,
     /// Further entries to remove individually, because an earlier entry stays in the stream.
@@ -52,30 +55,81 @@ struct Removal {
 }
 
 impl Trim {
-    /// Trims the stream and returns the number of entries removed.
-    pub fn run(self, cache: &mut Cache, key: &Key<'_>) -> Result<usize, CommandError> {
+    /// Computes the trim in steps if it may remove much. `added` is the entry that XADD is about to add.
+    pub fn plan_if_long(
+        self,
+        cache: &Cache,
+        call: &Call<'_>,
+        added: Option<(StreamId, &[Arg<'_>])>,
+    ) -> Result<Option<(Removal, Built)>, CommandError> {
+        let Some(stream) = cache.peek_stream(&call.key())? else { return Ok(None) };
+        let work = self.work(stream);
+        if work <= AT_ONCE_WORK_MAX || cache.steps(call).is_at_once(work) {
+            return Ok(None);
+        }
+        let owned = |fields: &[Arg<'_>]| Vec::from_iter(fields.iter().map(|field| field.bytes().to_vec()));
+        let (added, limits) = (added.map(|(id, fields)| (id, owned(fields))), cache.settings.stream_packing());
+        let planned = cache.steps(call).compute(&[Source::Stream(stream)], work, move |sources, stepper| {
+            let fields: Vec<&[u8]> = added.iter().flat_map(|(_, fields)| fields).map(Vec::as_slice).collect();
+            let add = added.as_ref().map(|(id, _)| StreamEdit::Add { id: *id, fields: &fields });
+            let stream = sources[0].stream().edited(add.as_slice(), limits, stepper);
+            let removal = Removal { added: added.as_ref().map(|(id, _)| *id), ..self.select(&stream, stepper) };
+            let edits = removal.edits();
+            let trimmed = if edits.is_empty() { Built::Empty } else { edited(&stream, &edits, limits, stepper) };
+            (removal, trimmed)
+        });
+        planned.map(Some)
+    }
+
+    /// Trims the stream, as planned or else at once. Returns the number of entries removed.
+    pub fn run(
+        self,
+        cache: &mut Cache,
+        key: &Key<'_>,
+        planned: Option<(Removal, Built)>,
+    ) -> Result<usize, CommandError> {
         let Some(stream) = cache.peek_stream(key)? else { return Ok(0) };
         let before = stream.len();
-        if self.references == DeletePolicy::Keep {
-            let below = match self.bound {
-                Bound::Len(len_max) => stream.trim_point_for_len(len_max, self.is_approximate, self.limit),
-                Bound::Id(id) => stream.trim_point_for_id(id, self.is_approximate, self.limit),
-            };
-            let removes_highest_id = self.bound == Bound::Len(0) && below == Some(StreamId::MAX);
-            apply(cache, key, below.map(StreamEdit::Trim).as_slice())?;
-            if removes_highest_id {
-                apply(cache, key, &[StreamEdit::Delete(&[StreamId::MAX])])?;
-            }
-        } else {
-            let removal = self.scan(stream);
-            apply(cache, key, &removal.edits())?;
+        let (removal, trimmed) = planned.unwrap_or_else(|| (self.select(stream, &Stepper::at_once()), Built::Empty));
+        if removal.below.is_none() && removal.scattered.is_empty() {
+            return Ok(0);
+        }
+        cache.set_event_name("xtrim");
+        match (removal.below, &removal.scattered[..], &removal.pending[..]) {
+            (Some(below), [], []) => cache.edit_stream_prepared(key, &[StreamEdit::Trim(below)], trimmed)?,
+            _ => cache.edit_stream_prepared(key, &removal.edits(), trimmed)?,
         }
         Ok(before - cache.peek_stream(key)?.map_or(0, Stream::len))
     }
 
+    /// An estimate of the trim's work. Without DELREF and ACKED, that is per block and not per entry.
+    fn work(self, stream: &Stream) -> usize {
+        const COUNTED_BLOCKS_MAX: usize = AT_ONCE_WORK_MAX / ENTRY_EDIT_WORK + 1;
+        let mut len = stream.len();
+        let goes = |&(last_id, count): &(StreamId, usize)| {
+            len -= count;
+            self.bound.removes(len + 1, last_id) && (self.limit == 0 || stream.len() - len <= self.limit)
+        };
+        let blocks = stream.block_ends().take(COUNTED_BLOCKS_MAX).take_while(goes);
+        let (block_count, count) = blocks.fold((0, 0), |sum, (_, count)| (sum.0 + 1, sum.1 + count));
+        ENTRY_EDIT_WORK * if self.references == DeletePolicy::Keep { block_count } else { count }
+    }
+
+    fn select(self, stream: &Stream, stepper: &Stepper<'_>) -> Removal {
+        if self.references != DeletePolicy::Keep {
+            return self.scan(stream, stepper);
+        }
+        let below = match self.bound {
+            Bound::Len(len_max) => stream.trim_point_for_len(len_max, self.is_approximate, self.limit, stepper),
+            Bound::Id(id) => stream.trim_point_for_id(id, self.is_approximate, self.limit, stepper),
+        };
+        let removes_highest_id = self.bound == Bound::Len(0) && below == Some(StreamId::MAX);
+        Removal { below, scattered: Vec::from_iter(below.filter(|_| removes_highest_id)), ..Removal::default() }
+    }
+
     /// Selects the entries to remove under DELREF or ACKED. As in Redis, `~` has no effect here except to allow LIMIT,
     /// and the scan stops after the first block that cannot be removed whole without passing the threshold.
-    fn scan(self, stream: &Stream) -> Removal {
+    fn scan(self, stream: &Stream, stepper: &Stepper<'_>) -> Removal {
         let only_acked = self.references == DeletePolicy::OnlyAcked;
         let read_by_all = stream.groups().map(|(_, group)| group.last_id).min().filter(|_| only_acked);
         let read_by_all = read_by_all.unwrap_or(StreamId::MAX);
@@ -88,6 +142,7 @@ impl Trim {
             }
             let is_whole = self.bound.removes(len - count + 1, last_id);
             stream.each(from, last_id.min(read_by_all), |entry| {
+                stepper.spend(LOOKUP_WORK);
                 if !self.bound.removes(len, entry.id) {
                     return false;
                 }
@@ -106,7 +161,7 @@ impl Trim {
             from = next;
         }
         if !only_acked {
-            let pending = stream.groups().map(|(name, group)| (name, removal.pending_in(stream, group)));
+            let pending = stream.groups().map(|(name, group)| (name, removal.pending_in(stream, group, stepper)));
             let pending = pending.filter(|(_, ids)| !ids.is_empty());
             removal.pending = pending.map(|(name, ids)| (name.to_vec(), ids)).collect();
         }
@@ -126,15 +181,15 @@ impl Bound {
 
 impl Removal {
     /// The removed entries that are pending in `group`, excluding entries that were deleted earlier.
-    fn pending_in(&self, stream: &Stream, group: &ConsumerGroup) -> Vec<StreamId> {
-        let mut ids = self.scattered.clone();
+    fn pending_in(&self, stream: &Stream, group: &ConsumerGroup, stepper: &Stepper<'_>) -> Vec<StreamId> {
+        let mut ids = Vec::from_iter(self.scattered.iter().copied().filter(|id| group.pending(*id).is_some()));
         if let Some(last_id) = self.below.and_then(StreamId::previous) {
             stream.each(StreamId::MIN, last_id, |entry| {
+                stepper.spend(LOOKUP_WORK);
                 ids.extend(group.pending(entry.id).map(|_| entry.id));
                 true
             });
         }
-        ids.retain(|id| group.pending(*id).is_some());
         ids
     }
 
@@ -147,14 +202,6 @@ impl Removal {
         edits.extend(self.scattered.chunks(IDS_PER_COMMAND_MAX).map(StreamEdit::Delete));
         edits
     }
-}
-
-fn apply(cache: &mut Cache, key: &Key<'_>, edits: &[StreamEdit<'_>]) -> Result<(), CommandError> {
-    if edits.is_empty() {
-        return Ok(());
-    }
-    cache.set_event_name("xtrim");
-    cache.edit_stream(key, edits)
 }
 
 /// The options of XTRIM, or those before the ID of XADD.

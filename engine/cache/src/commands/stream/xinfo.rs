@@ -1,15 +1,15 @@
 //! XINFO, which describes a stream, its consumer groups and their consumers.
 
 use item::Key;
-use keyspace::{Consumer, ConsumerGroup, Stream, StreamId};
+use keyspace::{Consumer, ConsumerGroup, Source, Stream, StreamId};
 use protocol::Reply;
 
 pub(crate) use crate::commands::server::command::{container, help};
 use crate::commands::set::REPLY_TOO_LARGE;
 use crate::commands::stream::group::{no_such_group, subcommand_syntax};
 use crate::commands::stream::id::{self, reply_entry};
-use crate::commands::stream::{READ, entries, reply_entries};
-use crate::dispatch::{Cache, Call, CommandError};
+use crate::commands::stream::{READ, Span, entries};
+use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps};
 use crate::spec::{ACCESS_READ, Keys, Spec, flag};
 use crate::text::number;
 
@@ -71,6 +71,16 @@ pub(crate) fn stream(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
         }
         _ => return Err(subcommand_syntax(call)),
     };
+    let count = count.map(|count| if count == 0 { usize::MAX } else { count });
+    let listed = |len: usize| count.map_or(0, |count| count.min(len));
+    let of_group = |(_, group): (_, &ConsumerGroup)| group.consumers().len() + 2 * listed(group.pending_len());
+    let returned = count.map_or(0, |_| listed(stream.len()) + stream.groups().map(of_group).sum::<usize>());
+    let cost = Cost { work: 4 * returned, ..Cost::of(returned) };
+    reply_in_steps(reply, &[Source::Stream(stream)], cost, move |it, out| write_stream(it[0].stream(), count, out))
+}
+
+/// With a `count`, writes the FULL form.
+fn write_stream(stream: &Stream, count: Option<usize>, reply: &mut Output<'_, '_>) -> Result<(), CommandError> {
     reply.map(if count.is_some() { 9 } else { 10 });
     field(reply, "length", stream.len() as u64);
     field(reply, "radix-tree-keys", stream.block_count() as u64);
@@ -80,7 +90,7 @@ pub(crate) fn stream(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     field(reply, "entries-added", stream.added);
     id_field(reply, "recorded-first-entry-id", stream.first_id().unwrap_or_default());
     if let Some(count) = count {
-        return reply_all(stream, if count == 0 { usize::MAX } else { count }, reply);
+        return reply_all(stream, count, reply);
     }
     field(reply, "groups", stream.groups().len() as u64);
     for (name, is_reversed) in [("first-entry", false), ("last-entry", true)] {
@@ -94,9 +104,9 @@ pub(crate) fn stream(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
 }
 
 /// XINFO STREAM FULL. `count` limits the entries and each pending list.
-fn reply_all(stream: &Stream, count: usize, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn reply_all(stream: &Stream, count: usize, reply: &mut Output<'_, '_>) -> Result<(), CommandError> {
     reply.bulk(b"entries");
-    reply_entries(&entries(stream, StreamId::MIN, StreamId::MAX, false, count), reply)?;
+    Span { from: StreamId::MIN, to: StreamId::MAX, is_reversed: false, count }.write(stream, reply)?;
     reply.bulk(b"groups");
     reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
@@ -115,20 +125,25 @@ fn reply_all(stream: &Stream, count: usize, reply: &mut Reply<'_>) -> Result<(),
             reply.bulk(&pending.consumer);
             reply.integer(pending.delivered_ms as i64);
             reply.integer(pending.count as i64);
+            reply.check(REPLY_TOO_LARGE)?;
         }
         reply.bulk(b"consumers");
         reply.array(group.consumers().len());
         for (name, consumer) in group.consumers() {
-            reply_consumer(group, name, consumer, count, reply);
+            reply_consumer(group, name, consumer, count, reply)?;
         }
-        if reply.is_over_limit() {
-            return Err(REPLY_TOO_LARGE);
-        }
+        reply.check(REPLY_TOO_LARGE)?;
     }
     Ok(())
 }
 
-fn reply_consumer(group: &ConsumerGroup, name: &[u8], consumer: &Consumer, count: usize, reply: &mut Reply<'_>) {
+fn reply_consumer(
+    group: &ConsumerGroup,
+    name: &[u8],
+    consumer: &Consumer,
+    count: usize,
+    reply: &mut Output<'_, '_>,
+) -> Result<(), CommandError> {
     reply.map(5);
     reply.bulk(b"name");
     reply.bulk(name);
@@ -144,7 +159,9 @@ fn reply_consumer(group: &ConsumerGroup, name: &[u8], consumer: &Consumer, count
         id::reply_id(reply, id);
         reply.integer(pending.map_or(0, |pending| pending.delivered_ms as i64));
         reply.integer(pending.map_or(0, |pending| pending.count as i64));
+        reply.check(REPLY_TOO_LARGE)?;
     }
+    reply.check(REPLY_TOO_LARGE)
 }
 
 pub(crate) const XINFO_GROUPS: Spec = Spec {

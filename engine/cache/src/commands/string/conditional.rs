@@ -2,11 +2,12 @@
 //!
 //! The digest of a value is its xxh3 hash (64 bits, seed 0) as 16 hexadecimal digits.
 
-use keyspace::Change;
+use keyspace::{Change, STEP_BYTES, Source};
 use protocol::Reply;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::commands::string::{SCANNED_AT_ONCE_BYTES_MAX, scan_work};
+use crate::dispatch::{Cache, Call, CommandError, Found, Steps, Text};
 use crate::spec::{ACCESS_DELETE, ACCESS_READ, Keys, Spec, category, flag};
 
 /// A condition that a key must meet before it is modified.
@@ -56,16 +57,17 @@ impl<'a> Condition<'a> {
     }
 
     /// Evaluates the condition. `value` is `None` for a missing key.
-    pub fn holds(self, value: Option<&[u8]>) -> bool {
-        match self {
+    pub fn holds(self, value: Option<Source<'_>>, steps: &Steps) -> Result<bool, CommandError> {
+        let digest = || value.map(|value| digest_of(value, steps)).transpose();
+        Ok(match self {
             Condition::Always => true,
             Condition::IfMissing => value.is_none(),
             Condition::IfExists => value.is_some(),
-            Condition::IfEqual(expected) => value == Some(expected),
-            Condition::IfDifferent(unwanted) => value != Some(unwanted),
-            Condition::IfDigest(expected) => value.is_some_and(|value| xxh3_64(value) == expected),
-            Condition::IfOtherDigest(unwanted) => value.is_none_or(|value| xxh3_64(value) != unwanted),
-        }
+            Condition::IfEqual(expected) => value.map(Source::bytes) == Some(expected),
+            Condition::IfDifferent(unwanted) => value.map(Source::bytes) != Some(unwanted),
+            Condition::IfDigest(expected) => digest()? == Some(expected),
+            Condition::IfOtherDigest(unwanted) => digest()? != Some(unwanted),
+        })
     }
 }
 
@@ -91,6 +93,7 @@ pub(crate) const DELEX: Spec = Spec {
     since: "8.4.0",
     summary: "Deletes a key if its value meets a condition.",
     complexity: "O(1), or O(N) for a digest condition where N is the length of the value",
+    may_be_long: Some(|_, bytes| bytes >= SCANNED_AT_ONCE_BYTES_MAX),
     ..Spec::PLAIN
 };
 
@@ -126,9 +129,10 @@ fn remove_if(
 ) -> Result<(), CommandError> {
     let key = call.key();
     cache.touch(&key);
-    let text = cache.shards.peek(&key).string()?;
+    let value = cache.shards.peek(&key).string()?.map(Text::source);
     // A missing key satisfies some conditions, but does not count as deleted.
-    let removed = text.is_some_and(|text| condition.holds(Some(text.bytes))) && cache.commit(Change::Remove { key })?;
+    let removed =
+        value.is_some() && condition.holds(value, &cache.steps(call))? && cache.commit(Change::Remove { key })?;
     reply.integer(i64::from(removed));
     Ok(())
 }
@@ -141,15 +145,30 @@ pub(crate) const DIGEST: Spec = Spec {
     keys: Keys::one(ACCESS_READ),
     summary: "Returns the hash of a string value, for use with IFDEQ and IFDNE.",
     complexity: "O(N) where N is the size of the value",
+    may_be_long: Some(|_, bytes| bytes >= SCANNED_AT_ONCE_BYTES_MAX),
     ..DELEX
 };
 
 pub(crate) fn digest(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    match cache.read(&call.key()).string()? {
-        Some(text) => reply.bulk(format!("{:016x}", xxh3_64(text.bytes)).as_bytes()),
-        None => reply.null(),
-    }
+    let steps = cache.steps(call);
+    let Some(text) = cache.read(&call.key()).string()? else {
+        reply.null();
+        return Ok(());
+    };
+    let digest = digest_of(text.source(), &steps)?;
+    reply.bulk(format!("{digest:016x}").as_bytes());
     Ok(())
+}
+
+fn digest_of(value: Source<'_>, steps: &Steps) -> Result<u64, CommandError> {
+    steps.compute(&[value], scan_work(value.bytes().len()), |sources, stepper| match sources[0].bytes() {
+        bytes if bytes.len() <= STEP_BYTES => xxh3_64(bytes),
+        bytes => {
+            let mut hasher = Box::new(Xxh3Default::new());
+            stepper.parts(bytes).for_each(|part| hasher.update(part));
+            hasher.digest()
+        }
+    })
 }
 
 #[cfg(test)]

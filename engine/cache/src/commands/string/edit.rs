@@ -8,17 +8,43 @@
 
 use bytes::Bytes;
 use item::{Fields, INLINE_VALUE_BYTES_MAX, Key};
-use keyspace::Change;
+use keyspace::{BYTES_PER_WORK, Change, Source, Stepper};
 use l1::{GROWING_BYTES_MIN, Put, Value};
 
-use crate::dispatch::{Cache, CommandError, Found};
+use crate::dispatch::{Cache, Call, CommandError, Found, Steps, Text};
+
+/// For `Spec::may_be_long`: whether a write at a byte offset may have to copy a long string, in order to extend it.
+/// `known_bytes` is at least half of its length.
+pub(crate) fn may_extend_long(at: usize, known_bytes: usize) -> bool {
+    at >= known_bytes && known_bytes >= 1 << 20
+}
 
 /// Writes `bytes` at offset `at` and returns the string's new length. A short or missing string is padded with zeros.
 /// The caller must check `at + bytes.len()` against the maximum string length.
 pub(crate) fn write_at(cache: &mut Cache, key: &Key<'_>, at: usize, bytes: &[u8]) -> Result<usize, CommandError> {
+    write(cache, None, key, at, bytes)
+}
+
+/// Like `write_at` for the first key of a command that has changed nothing yet. A long string is copied in steps.
+pub(crate) fn write_in_steps(
+    cache: &mut Cache,
+    call: &Call<'_>,
+    at: usize,
+    bytes: &[u8],
+) -> Result<usize, CommandError> {
+    write(cache, Some(call), &call.key(), at, bytes)
+}
+
+fn write(
+    cache: &mut Cache,
+    call: Option<&Call<'_>>,
+    key: &Key<'_>,
+    at: usize,
+    bytes: &[u8],
+) -> Result<usize, CommandError> {
     let end = at + bytes.len();
     let Some(old) = cache.shards.get(key).string()? else {
-        rewrite_with(cache, key, end, at, bytes)?;
+        rewrite_with(cache, call, key, [end, at], bytes)?;
         return Ok(end);
     };
     let (old_length, is_large) = (old.bytes.len(), old.large.is_some());
@@ -29,22 +55,33 @@ pub(crate) fn write_at(cache: &mut Cache, key: &Key<'_>, at: usize, bytes: &[u8]
             cache.shards.make_room_at(key.place.slot, length - old_length);
         }
     } else {
-        rewrite_with(cache, key, length, at, bytes)?;
+        rewrite_with(cache, call, key, [length, at], bytes)?;
     }
     Ok(length)
 }
 
 /// Stores a copy of the string, resized to `length`, with the edit applied.
-fn rewrite_with(cache: &mut Cache, key: &Key<'_>, length: usize, at: usize, bytes: &[u8]) -> Result<(), CommandError> {
+fn rewrite_with(
+    cache: &mut Cache,
+    call: Option<&Call<'_>>,
+    key: &Key<'_>,
+    [length, at]: [usize; 2],
+    bytes: &[u8],
+) -> Result<(), CommandError> {
     if length > cache.value_bytes_max() {
         return Err(CommandError::too_long(cache.value_bytes_max()));
     }
     let old = cache.shards.peek(key).string()?;
     let (expires_at_ms, flags) = old.map_or((None, 0), |text| (text.record.expires_at_ms(), text.record.flags()));
-    let old = old.map_or(&[][..], |text| text.bytes);
+    let source = old.map_or(Source::Missing, Text::source);
+    let old = source.bytes();
     let is_growing = length >= GROWING_BYTES_MIN && (1..length).contains(&old.len());
     let value = if length > INLINE_VALUE_BYTES_MAX || is_growing {
-        let mut copy = copy_with_capacity(old, length);
+        let (steps, work) =
+            (call.map_or(Steps::NONE, |call| cache.steps(call)), if old.is_empty() { 0 } else { length });
+        let mut copy = steps.compute(&[source], work / BYTES_PER_WORK, move |sources, stepper| {
+            copy_with_capacity(sources[0].bytes(), length, stepper)
+        })?;
         copy[at..at + bytes.len()].copy_from_slice(bytes);
         Value::Large(Bytes::from(copy))
     } else {
@@ -67,14 +104,13 @@ pub(crate) fn mark(cache: &mut Cache, key: &Key<'_>) -> Result<(), CommandError>
 }
 
 /// Copies `old` and pads it with zeros to `length`. A string that grows gets spare capacity for further growth.
-fn copy_with_capacity(old: &[u8], length: usize) -> Vec<u8> {
+fn copy_with_capacity(old: &[u8], length: usize, stepper: &Stepper<'_>) -> Vec<u8> {
     if old.is_empty() {
         // `vec![0; n]` gets zeroed pages from the kernel, which cost nothing until they are written.
         return vec![0; length];
     }
     let mut copy = Vec::with_capacity(if length > old.len() { l1::growth_capacity(length) } else { length });
-    copy.extend_from_slice(old);
-    copy.resize(length, 0);
+    stepper.extend(&mut copy, old, length);
     copy
 }
 

@@ -9,9 +9,10 @@
 //! `proto-max-bulk-len` still limits the size that the full table would have, as in Redis.
 
 use item::{KEY_BYTES_MAX, Key};
+use keyspace::{Source, Stepper};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, CommandError, Found, KEY_TOO_LONG};
+use crate::dispatch::{Cache, Call, CommandError, Cost, Found, KEY_TOO_LONG, Text, reply_in_steps};
 use crate::spec::{ACCESS_READ, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -50,6 +51,8 @@ impl Options {
 
 /// The size of a cell in Redis's table, to which the memory limit applies.
 const CELL_BYTES: u64 = 4;
+/// Computing and storing this many cells is one unit of work.
+const CELLS_PER_WORK: u64 = 256;
 
 pub(crate) const LCS: Spec = Spec {
     name: "lcs",
@@ -73,28 +76,31 @@ pub(crate) fn lcs(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> 
     // Record an access to each key first, then borrow both values at once.
     cache.read(&call.key());
     cache.read(&key_b);
-    let (Ok(a), Ok(b)) = (cache.shards.peek(&call.key()).string_bytes(), cache.shards.peek(&key_b).string_bytes())
-    else {
+    let (Ok(a), Ok(b)) = (cache.shards.peek(&call.key()).string(), cache.shards.peek(&key_b).string()) else {
         return Err(CommandError::text("ERR The specified keys must contain string values"));
     };
-    let options = Options::parse(call)?;
+    let (options, sources) = (Options::parse(call)?, [a, b].map(|text| text.map_or(Source::Missing, Text::source)));
+    let [a, b] = sources.map(Source::bytes);
     let cells = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
     if cells.saturating_mul(CELL_BYTES) > cache.settings.proto_max_bulk_len {
         const TOO_LARGE: &str = "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
         return Err(CommandError::text(TOO_LARGE));
     }
-    if options.only_length {
-        reply.integer(Rows::of(a, b, false).length() as i64);
-        return Ok(());
-    }
-    let runs = Rows::of(a, b, true).runs(a, b);
-    if options.with_matches {
-        reply_matches(&runs, &options, reply);
-    } else {
-        let common: Vec<u8> = runs.iter().rev().flat_map(|run| &a[run.a..run.a + run.length]).copied().collect();
-        reply.bulk(&common);
-    }
-    Ok(())
+    // The rows have one bit per cell.
+    let work = (cells / CELLS_PER_WORK) as usize + (a.len() + b.len()) / 4;
+    reply_in_steps(reply, &sources, Cost { work, kept: work, ..Cost::default() }, move |sources, out| {
+        let (a, b) = (sources[0].bytes(), sources[1].bytes());
+        let rows = Rows::of(a, b, !options.only_length, out.stepper);
+        if options.only_length {
+            out.integer(rows.length() as i64);
+        } else if options.with_matches {
+            reply_matches(&rows.runs(a, b, out.stepper), &options, out);
+        } else {
+            let runs = rows.runs(a, b, out.stepper);
+            out.bulk(&runs.iter().rev().flat_map(|run| &a[run.a..run.a + run.length]).copied().collect::<Vec<u8>>());
+        }
+        Ok(())
+    })
 }
 
 fn reply_matches(runs: &[Run], options: &Options, reply: &mut Reply<'_>) {
@@ -133,13 +139,14 @@ struct Rows {
 }
 
 impl Rows {
-    fn of(a: &[u8], b: &[u8], keep_all: bool) -> Rows {
+    fn of(a: &[u8], b: &[u8], keep_all: bool, stepper: &Stepper<'_>) -> Rows {
         let words_per_row = b.len().div_ceil(64);
         let masks = Masks::of(a, b, words_per_row);
         let mut words = Vec::with_capacity(words_per_row * if keep_all { a.len() + 1 } else { 1 });
         // Bits past the end of `b` match nothing and so remain 1.
         words.resize(words_per_row, u64::MAX);
         for byte in a {
+            stepper.spend(1 + b.len() / CELLS_PER_WORK as usize);
             let last = if keep_all {
                 words.extend_from_within(words.len() - words_per_row..);
                 words.len() - words_per_row
@@ -158,11 +165,12 @@ impl Rows {
     }
 
     /// Backtracks to find the common runs, last one first. Requires all rows.
-    fn runs(&self, a: &[u8], b: &[u8]) -> Vec<Run> {
+    fn runs(&self, a: &[u8], b: &[u8], stepper: &Stepper<'_>) -> Vec<Run> {
         let grows = |i: usize, j: usize| self.words[i * self.words_per_row + (j - 1) / 64] >> ((j - 1) % 64) & 1 == 0;
         let mut runs: Vec<Run> = Vec::new();
         let (mut i, mut j) = (a.len(), b.len());
         while i > 0 && j > 0 {
+            stepper.spend(1);
             if a[i - 1] == b[j - 1] {
                 (i, j) = (i - 1, j - 1);
                 match runs.last_mut() {
@@ -323,11 +331,11 @@ mod tests {
             a in prop::collection::vec(0u8..4, 0..200),
             b in prop::collection::vec(0u8..5, 0..200),
         ) {
-            let rows = Rows::of(&a, &b, true);
+            let rows = Rows::of(&a, &b, true, &Stepper::at_once());
             let expected = naive(&a, &b);
             prop_assert_eq!(rows.length(), expected.iter().map(|run| run.length).sum::<usize>());
-            prop_assert_eq!(Rows::of(&a, &b, false).length(), rows.length());
-            prop_assert_eq!(rows.runs(&a, &b), expected);
+            prop_assert_eq!(Rows::of(&a, &b, false, &Stepper::at_once()).length(), rows.length());
+            prop_assert_eq!(rows.runs(&a, &b, &Stepper::at_once()), expected);
         }
     }
 }

@@ -16,7 +16,8 @@ use keyspace::{Change, EventNames};
 use l1::{Put, Value};
 use protocol::{Arg, Reply};
 
-use crate::dispatch::{Cache, Call, CommandError, Found, Text};
+use crate::dispatch::steps::AT_ONCE_WORK_MAX;
+use crate::dispatch::{Cache, Call, CommandError, Cost, Found, Text, reply_in_steps};
 use crate::spec::{
     ACCESS_INSERT, ACCESS_METADATA, ACCESS_OVERWRITE, ACCESS_READ, Command, Keys, Parts, Spec, category, flag,
 };
@@ -62,6 +63,16 @@ pub(crate) const MGET: Spec = Spec {
 
 pub(crate) fn mget(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     call.check_keys(1)?;
+    if let Some(strings) = cache.read_strings(call, reply)? {
+        let (count, now_ms) = (call.len() - 1, cache.now.unix_ms);
+        return reply_in_steps(reply, &[], Cost { own_bytes: strings.bytes(), ..Cost::of(count) }, move |_, out| {
+            out.array(count);
+            (0..count).try_for_each(|at| {
+                strings.write(at, now_ms, out);
+                out.check(CommandError::REPLY_TOO_LARGE)
+            })
+        });
+    }
     reply.array(call.len() - 1);
     for_each_key(cache, call, 1, |cache, key, _| {
         match cache.read(key).string() {
@@ -120,6 +131,7 @@ pub(crate) const APPEND: Spec = Spec {
     since: "2.0.0",
     summary: "Appends a string to a value, creating the key if needed.",
     complexity: "O(N) where N is the length of the new value",
+    may_be_long: Some(|_, bytes| edit::may_extend_long(usize::MAX, bytes)),
     ..Spec::PLAIN
 };
 
@@ -138,7 +150,7 @@ pub(crate) fn append(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
         return Err(CommandError::TOO_LARGE);
     }
     // As in Redis, appending an empty string still counts as a modification.
-    edit::write_at(cache, &key, head_length, tail.bytes())?;
+    edit::write_in_steps(cache, call, head_length, tail.bytes())?;
     reply.integer(length as i64);
     Ok(())
 }
@@ -178,6 +190,14 @@ pub(crate) fn reply_text(reply: &mut Reply<'_>, text: &Text<'_>) {
         None => reply.bulk(text.bytes),
         Some(value) => reply.large(value),
     }
+}
+
+/// The most bytes of a string that are scanned at once.
+pub(crate) const SCANNED_AT_ONCE_BYTES_MAX: usize = 2 << 20;
+
+/// The work of scanning this many bytes.
+pub(crate) fn scan_work(bytes: usize) -> usize {
+    bytes / (SCANNED_AT_ONCE_BYTES_MAX / AT_ONCE_WORK_MAX)
 }
 
 /// The number of a command's keys that are prefetched together.

@@ -2,12 +2,14 @@
 
 use item::{Fields, KEY_BYTES_MAX, Key};
 use keyspace::Change;
+use keyspace::Source;
 use l1::Put;
 use protocol::{Arg, Reply};
 
 use crate::commands::string::conditional::Condition;
 use crate::commands::string::set::{Expiry, ExpiryOption, existence};
 use crate::commands::string::value_of;
+use crate::dispatch::Steps;
 use crate::dispatch::{Cache, Call, CommandError, KEY_TOO_LONG};
 use crate::spec::{ACCESS_OVERWRITE, Keys, Spec, category, flag};
 use crate::text::number;
@@ -93,7 +95,7 @@ fn set_all(
     for (key, _) in pairs() {
         let key = Key { keyspace: call.keyspace, place: cache.shards.place(key), bytes: key };
         // NX and XX test only for existence, so any value will do.
-        if !condition.holds(cache.shards.peek(&key).map(|_| &[][..])) {
+        if !condition.holds(cache.shards.peek(&key).map(|_| Source::Bytes(&[])), &Steps::NONE)? {
             cache.touch(&key);
             return Ok(false);
         }

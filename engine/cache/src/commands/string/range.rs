@@ -20,6 +20,10 @@ pub(crate) const SETRANGE: Spec = Spec {
     since: "2.2.0",
     summary: "Overwrites part of a string at an offset, padding it with zero bytes if needed.",
     complexity: "O(N) where N is the number of bytes written",
+    may_be_long: Some(|request, bytes| {
+        let end = |at: i64| (at as usize).saturating_add(request.arg(3).len());
+        number::parse(request.arg(2)).is_some_and(|at| edit::may_extend_long(end(at), bytes))
+    }),
     ..Spec::PLAIN
 };
 
@@ -35,7 +39,7 @@ pub(crate) fn setrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     if at.saturating_add(bytes.len()) > cache.string_bytes_max() {
         return Err(CommandError::TOO_LARGE);
     }
-    let length = edit::write_at(cache, &key, at, bytes)?;
+    let length = edit::write_in_steps(cache, call, at, bytes)?;
     reply.integer(length as i64);
     Ok(())
 }

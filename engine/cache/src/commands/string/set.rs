@@ -2,6 +2,7 @@
 
 use item::{Block, Fields, Marks, Tag};
 use keyspace::Change;
+use keyspace::Source;
 use l1::Put;
 use protocol::{Arg, Reply};
 
@@ -9,6 +10,7 @@ use crate::commands::keyspace::tag::add_tag;
 use crate::commands::string::conditional::Condition;
 use crate::commands::string::{reply_text, value_of};
 use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::dispatch::{Steps, Text};
 use crate::spec::{ACCESS_INSERT, ACCESS_OVERWRITE, ACCESS_VARIABLE, Keys, Spec, category, flag};
 use crate::text::number;
 use crate::time::{Unit, positive_expiry_ms};
@@ -122,13 +124,13 @@ fn set_with_ttl(cache: &mut Cache, call: &Call<'_>, unit: Unit, reply: &mut Repl
 fn set_with_options(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let now_ms = cache.now.unix_ms;
     let options = Options::parse(call, now_ms)?;
-    let key = call.key();
+    let (key, steps) = (call.key(), if options.condition.compares() { cache.steps(call) } else { Steps::NONE });
     let old = if options.returns_old { cache.read(&key) } else { cache.shards.peek(&key) };
     let needs_string = options.returns_old || options.condition.compares();
     let old_expiry = old.as_ref().and_then(|item| item.record.expires_at_ms());
     let exists = old.is_some();
     let old = if needs_string { old.string()? } else { None };
-    let wanted = options.condition.holds(old.map(|text| text.bytes).or(exists.then_some(&[])));
+    let wanted = options.condition.holds(old.map(Text::source).or(exists.then_some(Source::Bytes(&[]))), &steps)?;
     if options.returns_old {
         match old {
             Some(text) => reply_text(reply, &text),

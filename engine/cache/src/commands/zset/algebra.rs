@@ -1,35 +1,31 @@
 //! Sorted set union, intersection and difference: ZUNION, ZINTER, ZDIFF, their STORE variants, and ZINTERCARD. An input
 //! may be a plain set, whose members have the score 1.
 //!
-//! They run to completion without yielding. Besides the result, they hold one reference and one score per member.
+//! Besides the result, they hold one reference and one score per member.
 
 use std::hash::BuildHasher;
 
+use hashbrown::DefaultHashBuilder;
 use hashbrown::hash_table::Entry;
-use hashbrown::{DefaultHashBuilder, HashTable};
-use keyspace::{Elements, EventNames, Type, sort_members};
+use keyspace::{Elements, EventNames, Source, Stepper, Type, sort_members};
 use protocol::{Arg, Reply};
 
-use crate::commands::collection::{begin_pairs, count_common, parse_count, reply_scored};
+use crate::commands::collection::{Operation, begin_pairs, is_in_none, parse_count, reply_common_count, reply_scored};
 use crate::commands::set::REPLY_TOO_LARGE;
 use crate::commands::zset::READ;
-use crate::dispatch::{Cache, Call, CommandError};
-use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, Spec, flag};
+use crate::dispatch::steps::SplitIndex;
+use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps};
+use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_BUILD_BYTES, Spec, flag};
 use crate::text::number;
 
 /// The types that an input may have.
 const INPUT_TYPES: [Type; 2] = [Type::SortedSet, Type::Set];
 
+/// The work of sorting a member.
+const SORT_WORK: usize = 4;
+
 /// Members with their scores.
 type Members<'a> = Vec<(&'a [u8], f64)>;
-
-/// A set operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Operation {
-    Union,
-    Intersection,
-    Difference,
-}
 
 /// How to combine the scores of a member that is in several sets.
 #[derive(Clone, Copy, Debug)]
@@ -59,9 +55,8 @@ fn number_or_zero(score: f64) -> f64 {
 }
 
 /// The parsed arguments.
-struct Query<'a> {
+struct Query {
     operation: Operation,
-    keys: &'a [Arg<'a>],
     weights: Vec<f64>,
     aggregate: Aggregate,
     with_scores: bool,
@@ -77,16 +72,16 @@ enum Purpose {
     Count,
 }
 
-impl<'a> Query<'a> {
-    /// Parses `args`, which start with `numkeys`. As in Redis, a key of the wrong type is reported before an invalid
-    /// option.
-    fn parse(
-        cache: &mut Cache,
+impl Query {
+    /// Parses `args`, which start with `numkeys`, and reads the keys. As in Redis, a key of the wrong type is reported
+    /// before an invalid option.
+    fn parse<'c>(
+        cache: &'c mut Cache,
         call: &Call<'_>,
-        args: &'a [Arg<'a>],
+        args: &[Arg<'_>],
         operation: Operation,
         purpose: Purpose,
-    ) -> Result<Query<'a>, CommandError> {
+    ) -> Result<(Query, Vec<Source<'c>>), CommandError> {
         let [count, rest @ ..] = args else { return Err(CommandError::SYNTAX) };
         let count = number::parse(count.bytes()).ok_or(CommandError::NOT_INTEGER)?;
         let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
@@ -94,23 +89,15 @@ impl<'a> Query<'a> {
             CommandError::new(format!("ERR at least 1 input key is needed for '{name}' command"))
         })?;
         let (keys, options) = rest.split_at_checked(count).ok_or(CommandError::SYNTAX)?;
-        let mut query = Query {
-            operation,
-            keys,
-            weights: vec![1.0; count],
-            aggregate: Aggregate::Sum,
-            with_scores: false,
-            limit: 0,
-        };
-        if let Err(error) = query.parse_options(options, purpose) {
-            cache.collections(call, keys, &INPUT_TYPES)?;
-            return Err(error);
-        }
-        Ok(query)
+        let mut query =
+            Query { operation, weights: vec![1.0; count], aggregate: Aggregate::Sum, with_scores: false, limit: 0 };
+        let sets = cache.collections(call, keys, &INPUT_TYPES)?;
+        query.parse_options(options, purpose)?;
+        Ok((query, sets))
     }
 
     fn parse_options(&mut self, mut options: &[Arg<'_>], purpose: Purpose) -> Result<(), CommandError> {
-        let count = self.keys.len();
+        let count = self.weights.len();
         let has_scores = self.operation != Operation::Difference && purpose != Purpose::Count;
         while let [word, rest @ ..] = options {
             let is = |name: &str| word.bytes().eq_ignore_ascii_case(name.as_bytes());
@@ -155,38 +142,45 @@ impl<'a> Query<'a> {
         if matches!(self.aggregate, Aggregate::Count) { weight } else { score_in(set, score) * weight }
     }
 
+    /// The cost of the members, with their sorting.
+    fn cost(&self, sets: &[Source<'_>]) -> Cost {
+        let cost = self.operation.cost(sets);
+        Cost { work: cost.work.saturating_add(cost.returned * SORT_WORK), ..cost }
+    }
+
     /// Computes the resulting members and scores, unsorted.
-    fn members<'c>(&self, cache: &'c mut Cache, call: &Call<'_>) -> Result<Members<'c>, CommandError> {
-        let sets = cache.collections(call, self.keys, &INPUT_TYPES)?;
-        Ok(match self.operation {
-            Operation::Union => self.union(&self.by_size(&sets)),
-            Operation::Intersection if sets.iter().any(Option::is_none) => Members::new(),
-            Operation::Intersection => self.intersection(&self.by_size(&sets)),
-            Operation::Difference => difference(&sets),
-        })
+    fn members<'c>(&self, sets: &[Source<'c>], stepper: &Stepper<'_>) -> Members<'c> {
+        // With room for the most members, the vector is never copied. Its unused pages cost nothing.
+        let mut found = Members::with_capacity(self.operation.cost(sets).returned);
+        match self.operation {
+            Operation::Union => self.unite(&self.by_size(sets), &mut found, stepper),
+            Operation::Intersection if sets.iter().any(|set| set.as_elements().is_none()) => {}
+            Operation::Intersection => self.intersect(&self.by_size(sets), &mut found, stepper),
+            Operation::Difference => subtract(sets, &mut found, stepper),
+        }
+        found
     }
 
     /// The sets that exist, with their weights, smallest first. Redis aggregates in this order, and the order decides a
     /// sum's rounding and what becomes of opposite infinities.
-    fn by_size<'c>(&self, sets: &[Option<Elements<'c>>]) -> Vec<(Elements<'c>, f64)> {
+    fn by_size<'c>(&self, sets: &[Source<'c>]) -> Vec<(Elements<'c>, f64)> {
         let mut sets: Vec<_> =
-            sets.iter().zip(&self.weights).filter_map(|(set, weight)| Some(((*set)?, *weight))).collect();
+            sets.iter().zip(&self.weights).filter_map(|(set, weight)| Some((set.as_elements()?, *weight))).collect();
         sets.sort_by_key(|(set, _)| set.len(0));
         sets
     }
 
-    fn union<'c>(&self, sets: &[(Elements<'c>, f64)]) -> Members<'c> {
-        let expected = sets.iter().rev().take(2).map(|(set, _)| set.len(0)).sum();
-        let mut found = Members::with_capacity(expected);
-        let Some(((largest, largest_weight), others)) = sets.split_last() else { return found };
+    fn unite<'c>(&self, sets: &[(Elements<'c>, f64)], found: &mut Members<'c>, stepper: &Stepper<'_>) {
+        let Some(((largest, largest_weight), others)) = sets.split_last() else { return };
         // The largest set comes last, so none of its members needs a place in the index.
-        let mut index = HashTable::with_capacity(expected - largest.len(0));
+        let mut index = SplitIndex::new(others.iter().map(|(set, _)| set.len(0)).sum(), stepper);
         let hasher = DefaultHashBuilder::default();
         for (set, weight) in others {
             each_scored(*set, |name, score| {
-                let score = number_or_zero(self.weighted(*set, score, *weight));
+                stepper.look_up(name);
+                let (score, hash) = (number_or_zero(self.weighted(*set, score, *weight)), hasher.hash_one(name));
                 let rehash = |at: &usize| hasher.hash_one(found[*at].0);
-                match index.entry(hasher.hash_one(name), |at| found[*at].0 == name, rehash) {
+                match index.part(hash).entry(hash, |at| found[*at].0 == name, rehash) {
                     Entry::Occupied(at) => found[*at.get()].1 = self.aggregate.of(found[*at.get()].1, score),
                     Entry::Vacant(vacant) => {
                         vacant.insert(found.len());
@@ -196,39 +190,39 @@ impl<'a> Query<'a> {
             });
         }
         each_scored(*largest, |name, score| {
-            let score = number_or_zero(self.weighted(*largest, score, *largest_weight));
-            match index.find(hasher.hash_one(name), |at| found[*at].0 == name) {
+            stepper.look_up(name);
+            let (score, hash) =
+                (number_or_zero(self.weighted(*largest, score, *largest_weight)), hasher.hash_one(name));
+            match index.part(hash).find(hash, |at| found[*at].0 == name) {
                 Some(at) => found[*at].1 = self.aggregate.of(found[*at].1, score),
                 None => found.push((name, score)),
             }
         });
-        found
+        index.free(stepper);
     }
 
-    fn intersection<'c>(&self, sets: &[(Elements<'c>, f64)]) -> Members<'c> {
-        let mut found = Members::new();
-        let Some(((smallest, weight), others)) = sets.split_first() else { return found };
+    fn intersect<'c>(&self, sets: &[(Elements<'c>, f64)], found: &mut Members<'c>, stepper: &Stepper<'_>) {
+        let Some(((smallest, weight), others)) = sets.split_first() else { return };
         smallest.each(0, |member| {
+            stepper.spend(1);
             // As in Redis, only the first score becomes 0 if it is NaN.
             let first = number_or_zero(self.weighted(*smallest, member.score(), *weight));
             let score = others.iter().try_fold(first, |total, (set, weight)| {
+                stepper.look_up(member.name);
                 Some(self.aggregate.of(total, self.weighted(*set, set.get(member.name, 0)?.score(), *weight)))
             });
             found.extend(score.map(|score| (member.name, score)));
         });
-        found
     }
 }
 
-fn difference<'c>(sets: &[Option<Elements<'c>>]) -> Members<'c> {
-    let mut found = Members::new();
-    let [Some(first), others @ ..] = sets else { return found };
+fn subtract<'c>(sets: &[Source<'c>], found: &mut Members<'c>, stepper: &Stepper<'_>) {
+    let Some(first) = sets[0].as_elements() else { return };
     first.each(0, |member| {
-        if others.iter().flatten().all(|set| set.get(member.name, 0).is_none()) {
-            found.push((member.name, score_in(*first, member.score())));
+        if is_in_none(&sets[1..], member.name, stepper) {
+            found.push((member.name, score_in(first, member.score())));
         }
     });
-    found
 }
 
 /// Visits the members of a sorted set by rank, which leaves the result partly sorted, or those of a plain set.
@@ -291,17 +285,17 @@ fn reply_combined(
     operation: Operation,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let query = Query::parse(cache, call, call.args_from(1), operation, Purpose::Return)?;
-    let mut members = query.members(cache, call)?;
-    sort_members(&mut members);
-    begin_pairs(reply, members.len(), query.with_scores);
-    for (name, score) in members {
-        reply_scored(reply, name, score, query.with_scores);
-        if reply.is_over_limit() {
-            return Err(REPLY_TOO_LARGE);
-        }
-    }
-    Ok(())
+    let (query, sets) = Query::parse(cache, call, call.args_from(1), operation, Purpose::Return)?;
+    reply_in_steps(reply, &sets, query.cost(&sets), move |sets, out| {
+        let mut members = query.members(sets, out.stepper);
+        sort_members(&mut members, out.stepper);
+        begin_pairs(out, members.len(), query.with_scores);
+        members.into_iter().try_for_each(|(name, score)| {
+            out.stepper.look_up(name);
+            reply_scored(out, name, score, query.with_scores);
+            out.check(REPLY_TOO_LARGE)
+        })
+    })
 }
 
 pub(crate) const ZUNIONSTORE: Spec = Spec {
@@ -314,6 +308,7 @@ pub(crate) const ZUNIONSTORE: Spec = Spec {
     events: EventNames::stored("zunionstore"),
     since: "2.0.0",
     summary: "Stores the union of sorted sets and returns its size.",
+    may_be_long: Some(|_, bytes| bytes >= LONG_BUILD_BYTES),
     ..ZUNION
 };
 
@@ -348,8 +343,11 @@ pub(crate) fn zdiffstore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
 }
 
 fn store(cache: &mut Cache, call: &Call<'_>, operation: Operation, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let query = Query::parse(cache, call, call.args_from(2), operation, Purpose::Store)?;
-    let built = cache.builder(Type::SortedSet).sorted(query.members(cache, call)?);
+    let (builder, steps) = (cache.builder(Type::SortedSet), cache.steps(call));
+    let (query, sets) = Query::parse(cache, call, call.args_from(2), operation, Purpose::Store)?;
+    let work = query.cost(&sets).work;
+    let built =
+        steps.compute(&sets, work, move |sets, stepper| builder.sorted(query.members(sets, stepper), stepper))?;
     reply.integer(cache.store_built(&call.key(), built)? as i64);
     Ok(())
 }
@@ -364,9 +362,8 @@ pub(crate) const ZINTERCARD: Spec = Spec {
 };
 
 pub(crate) fn zintercard(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let query = Query::parse(cache, call, call.args_from(1), Operation::Intersection, Purpose::Count)?;
-    reply.integer(count_common(&cache.collections(call, query.keys, &INPUT_TYPES)?, query.limit) as i64);
-    Ok(())
+    let (query, sets) = Query::parse(cache, call, call.args_from(1), Operation::Intersection, Purpose::Count)?;
+    reply_common_count(&sets, query.limit, reply)
 }
 
 #[cfg(test)]

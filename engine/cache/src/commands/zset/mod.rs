@@ -7,12 +7,12 @@ use std::ops::Range;
 
 use hashbrown::HashMap;
 use item::Key;
-use keyspace::{EditOp, EventNames, Lifetime, Outcome, Score, Type};
+use keyspace::{Built, EditOp, Elements, EventNames, LOOKUP_WORK, Lifetime, Outcome, Score, Source, Type};
 use l1::Value;
 use protocol::{Arg, Reply, Version};
 
-use crate::commands::collection::{parse_count, parse_mpop, reply_random, reply_scan};
-use crate::dispatch::{Cache, Call, CommandError, with_names};
+use crate::commands::collection::{count_is_long, parse_count, parse_mpop, reply_random, reply_scan};
+use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps, with_names};
 use crate::spec::{
     ACCESS_DELETE, ACCESS_METADATA, ACCESS_MODIFY, ACCESS_READ, ACCESS_TAKE, ACCESS_UPDATE, Keys, Spec, category, flag,
 };
@@ -399,6 +399,7 @@ pub(crate) const ZPOPMIN: Spec = Spec {
     events: EventNames::stored("zpopmin"),
     since: "5.0.0",
     summary: "Removes and returns the members with the lowest scores.",
+    may_be_long: Some(count_is_long),
     ..ZREM
 };
 
@@ -423,48 +424,87 @@ fn reply_popped(cache: &mut Cache, call: &Call<'_>, is_max: bool, reply: &mut Re
         [count] => Some(parse_count(count)?),
         _ => return Err(CommandError::SYNTAX),
     };
-    let popped = pop(cache, &call.key(), count.unwrap_or(1), is_max)?.unwrap_or_default();
     // Without a count, the reply is flat even in RESP3.
     let is_nested = count.is_some() && reply.version() == Version::Resp3;
-    reply.array(if is_nested { popped.len() } else { popped.len() * 2 });
-    for (name, score) in &popped {
-        if is_nested {
-            reply.array(2);
-        }
-        reply.bulk(name);
-        reply.double(*score);
+    let begin = |reply: &mut Reply<'_>, found: usize| reply.array(if is_nested { found } else { found * 2 });
+    if !pop(cache, call, &call.key(), Pop { count: count.unwrap_or(1), is_max, is_nested }, reply, begin)? {
+        reply.array(0);
     }
     Ok(())
 }
 
-/// Popped members with their scores.
-type Popped = Vec<(Vec<u8>, f64)>;
+/// What to pop.
+#[derive(Clone, Copy)]
+pub(crate) struct Pop {
+    pub count: usize,
+    /// The members with the highest scores instead of the lowest.
+    pub is_max: bool,
+    /// Each member and its score form an array.
+    pub is_nested: bool,
+}
 
-/// Pops the members with the lowest or highest scores. Returns `None` if the key does not exist.
+/// Pops members and writes them to `reply`. `begin` receives their number and writes the header. Returns false if the
+/// key does not exist.
 pub(crate) fn pop(
     cache: &mut Cache,
+    call: &Call<'_>,
     key: &Key<'_>,
-    count: usize,
-    is_max: bool,
-) -> Result<Option<Popped>, CommandError> {
-    let Some(members) = cache.elements_to_change(key, Type::SortedSet)? else { return Ok(None) };
-    let len = members.len(0);
-    let count = count.min(len);
-    let mut popped = Popped::with_capacity(count);
-    let ranks = if is_max { len - count..len } else { 0..count };
-    members.ranked(ranks.clone(), is_max, |name, score| popped.push((name.to_vec(), score)));
+    Pop { count, is_max, is_nested }: Pop,
+    reply: &mut Reply<'_>,
+    begin: impl FnOnce(&mut Reply<'_>, usize),
+) -> Result<bool, CommandError> {
+    let Some(members) = cache.elements_to_change(key, Type::SortedSet)? else { return Ok(false) };
+    let (len, count) = (members.len(0), count.min(members.len(0)));
+    let (start, end) = if is_max { (len - count, len) } else { (0, count) };
+    let rest = prepare_removal(cache, call, members, start..end)?;
+    begin(reply, count);
+    let cost = Cost { work: 2 * count, removes: true, ..Cost::of(count) };
+    reply_in_steps(reply, &[Source::Ranks(members)], cost, move |sources, out| {
+        sources[0].elements().ranked(start..end, is_max, |name, score| {
+            if is_nested {
+                out.array(2);
+            }
+            out.bulk(name);
+            out.double(score);
+            // A pop is not refused for the size of its reply.
+            out.has_room();
+        });
+        Ok(())
+    })?;
     cache.set_event_name(if is_max { "zpopmax" } else { "zpopmin" });
-    remove_ranks(cache, key, ranks, len)?;
-    Ok(Some(popped))
+    remove_ranks(cache, key, start..end, len, rest)?;
+    Ok(true)
+}
+
+/// What removing a range leaves of a sorted set, for `remove_ranks`. `Built::Empty` if the removal is quick.
+fn prepare_removal(
+    cache: &Cache,
+    call: &Call<'_>,
+    members: Elements<'_>,
+    ranks: Range<usize>,
+) -> Result<Built, CommandError> {
+    let (steps, work) = (cache.steps(call), ranks.len() * LOOKUP_WORK);
+    if steps.is_at_once(work) || ranks.len() == members.len(0) {
+        return Ok(Built::Empty);
+    }
+    steps.compute(&[Source::Elements(members)], work, move |sources, stepper| {
+        sources[0].elements().without(&EditOp::Splice { at: ranks.start, removed: ranks.len(), added: &[] }, stepper)
+    })
 }
 
 /// Removes a range from a sorted set of length `len`, and deletes the key if it becomes empty.
-fn remove_ranks(cache: &mut Cache, key: &Key<'_>, ranks: Range<usize>, len: usize) -> Result<(), CommandError> {
+fn remove_ranks(
+    cache: &mut Cache,
+    key: &Key<'_>,
+    ranks: Range<usize>,
+    len: usize,
+    rest: Built,
+) -> Result<(), CommandError> {
     if ranks.len() == len {
         cache.remove_emptied(key)?;
     } else if !ranks.is_empty() {
         let change = EditOp::Splice { at: ranks.start, removed: ranks.len(), added: &[] };
-        cache.edit(key, Type::SortedSet, change)?;
+        cache.edit_prepared(key, Type::SortedSet, change, rest)?;
     }
     Ok(())
 }
@@ -479,6 +519,7 @@ pub(crate) const ZMPOP: Spec = Spec {
     summary: "Removes and returns members from the first non-empty sorted set.",
     complexity: "O(K)+O(N*log(M)) where K is the number of keys, N the members popped and M the size of the \
                  sorted set",
+    may_be_long: Some(count_is_long),
     ..ZPOPMIN
 };
 
@@ -506,16 +547,14 @@ pub(crate) fn pop_first<'a>(
         if !cache.shards.holds_slot(key.place.slot) {
             continue;
         }
-        let Some(popped) = pop(cache, &key, count, is_max)? else { continue };
-        reply.array(2);
-        reply.bulk(name.bytes());
-        reply.array(popped.len());
-        for (name, score) in &popped {
+        let begin = |reply: &mut Reply<'_>, found: usize| {
             reply.array(2);
-            reply.bulk(name);
-            reply.double(*score);
+            reply.bulk(name.bytes());
+            reply.array(found);
+        };
+        if pop(cache, call, &key, Pop { count, is_max, is_nested: true }, reply, begin)? {
+            return Ok((keys, true));
         }
-        return Ok((keys, true));
     }
     Ok((keys, false))
 }

@@ -1,16 +1,16 @@
 //! Sorted set range commands: ZRANGE and its older variants, ZRANGESTORE, ZCOUNT, ZLEXCOUNT and ZREMRANGEBY*.
 //!
-//! Every range is first converted to a range of ranks. Removals run to completion without yielding.
+//! Every range is first converted to a range of ranks.
 
 use std::ops::Range;
 
-use keyspace::{Built, Elements, EventNames, Type};
+use keyspace::{Built, Elements, EventNames, LOOKUP_WORK, Source, Type};
 use protocol::{Arg, Reply};
 
 use crate::commands::collection::{begin_pairs, continue_if, index_range, reply_scored};
-use crate::commands::zset::{READ, remove_ranks};
-use crate::dispatch::{Cache, Call, CommandError};
-use crate::spec::{ACCESS_DELETE, ACCESS_OVERWRITE, ACCESS_READ, Keys, Spec, flag};
+use crate::commands::zset::{READ, prepare_removal, remove_ranks};
+use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps};
+use crate::spec::{ACCESS_DELETE, ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_BUILD_BYTES, LONG_PASS_BYTES, Spec, flag};
 use crate::text::number;
 
 const REPLY_TOO_LARGE: CommandError =
@@ -269,14 +269,16 @@ fn reply_range(
         reply.array(0);
         return Ok(());
     };
-    let ranks = query.ranks(members);
-    begin_pairs(reply, ranks.len(), query.with_scores);
-    let _ = members.try_ranked(ranks, query.is_reversed, |name, score| {
-        reply_scored(reply, name, score, query.with_scores);
-        // An oversized reply is discarded, so stop writing it.
-        continue_if(!reply.is_over_limit())
-    });
-    if reply.is_over_limit() { Err(REPLY_TOO_LARGE) } else { Ok(()) }
+    let (ranks, Query { is_reversed, with_scores, .. }) = (query.ranks(members), query);
+    let cost = Cost { work: if with_scores { 2 * ranks.len() } else { 0 }, ..Cost::of(ranks.len()) };
+    reply_in_steps(reply, &[Source::Ranks(members)], cost, move |sources, out| {
+        begin_pairs(out, ranks.len(), with_scores);
+        let _ = sources[0].elements().try_ranked(ranks.clone(), is_reversed, |name, score| {
+            reply_scored(out, name, score, with_scores);
+            continue_if(out.has_room())
+        });
+        out.check(REPLY_TOO_LARGE)
+    })
 }
 
 pub(crate) const ZRANGESTORE: Spec = Spec {
@@ -288,15 +290,21 @@ pub(crate) const ZRANGESTORE: Spec = Spec {
     events: EventNames::stored("zrangestore"),
     since: "6.2.0",
     summary: "Stores a range of members in another key and returns their number.",
+    may_be_long: Some(|_, bytes| bytes >= LONG_BUILD_BYTES),
     ..ZRANGE
 };
 
 pub(crate) fn zrangestore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let query = Query::parse(call.args_from(3), None, None, true)?;
     let source = cache.key_of(call, &call.args_from(2)[0])?;
-    let builder = cache.builder(Type::SortedSet);
-    let members = cache.elements(&source, Type::SortedSet)?;
-    let built = members.map_or(Built::Empty, |members| builder.sliced(members, query.ranks(members)));
+    let (builder, steps) = (cache.builder(Type::SortedSet), cache.steps(call));
+    let built = match cache.elements(&source, Type::SortedSet)?.map(|members| (members, query.ranks(members))) {
+        None => Built::Empty,
+        Some((members, ranks)) => {
+            let (sources, work) = ([Source::Elements(members)], ranks.len() * LOOKUP_WORK);
+            steps.compute(&sources, work, |sources, stepper| builder.sliced(sources[0].elements(), ranks, stepper))?
+        }
+    };
     reply.integer(cache.store_built(&call.key(), built)? as i64);
     Ok(())
 }
@@ -342,6 +350,7 @@ pub(crate) const ZREMRANGEBYRANK: Spec = Spec {
     events: EventNames::stored("zremrangebyrank"),
     since: "2.0.0",
     summary: "Removes the members in a range of ranks and returns the number removed.",
+    may_be_long: Some(|_, bytes| bytes >= LONG_PASS_BYTES),
     ..ZRANGE
 };
 
@@ -376,9 +385,13 @@ pub(crate) fn zremrangebylex(cache: &mut Cache, call: &Call<'_>, reply: &mut Rep
 
 fn remove(cache: &mut Cache, call: &Call<'_>, by: By, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (span, key) = (Span::parse(by, call.arg(2), call.arg(3))?, call.key());
-    let members = cache.elements_to_change(&key, Type::SortedSet)?;
-    let (ranks, len) = members.map_or((0..0, 0), |members| (span.ranks(members, false), members.len(0)));
-    remove_ranks(cache, &key, ranks.clone(), len)?;
+    let Some(members) = cache.elements_to_change(&key, Type::SortedSet)? else {
+        reply.integer(0);
+        return Ok(());
+    };
+    let (ranks, len) = (span.ranks(members, false), members.len(0));
+    let rest = prepare_removal(cache, call, members, ranks.clone())?;
+    remove_ranks(cache, &key, ranks.clone(), len, rest)?;
     reply.integer(ranks.len() as i64);
     Ok(())
 }

@@ -115,7 +115,7 @@ pub(crate) struct BlockedClients {
     rechecks: BTreeSet<(u64, ClientIndex)>,
     recheck_us: HashMap<ClientIndex, u64>,
     /// A blocked command is being served, and must not block again.
-    is_serving: bool,
+    pub(super) is_serving: bool,
     /// A command of another core's client is running. Instead of blocking, it leaves its condition in `unserved`.
     is_attempting: bool,
     unserved: Option<Unserved>,

@@ -12,13 +12,17 @@ use crate::dispatch::{Cache, Gather};
 use crate::spec::Command;
 use crate::text::glob::{self, Case};
 
+/// The reply is kept in chunks of at least this size, so that it is never copied as a whole.
+const CHUNK_BYTES_MIN: usize = 16 * 1024;
+
 #[derive(Debug, Default)]
 pub(super) struct KeyScan {
     keyspace: Keyspace,
     pub pattern: Vec<u8>,
     cursor: u64,
-    /// Encoded elements of the reply.
-    pub found: Vec<u8>,
+    /// Encoded elements of the reply, in chunks.
+    found: Vec<Vec<u8>>,
+    pub found_bytes: usize,
     found_count: usize,
     /// If the SSD is scanned afterwards: the hashes of the keys in `found`, since it has some of them too.
     pub seen: Option<HashSet<u128>>,
@@ -53,20 +57,24 @@ impl KeyScan {
         };
         self.remote_slice = None;
         let Some(next) = slice.next else { return Ok(JobState::More) };
-        self.found.extend_from_slice(&slice.found);
+        self.found_bytes += slice.found.len();
+        match self.found.last_mut() {
+            Some(last) if last.len() < CHUNK_BYTES_MIN => last.extend_from_slice(&slice.found),
+            Some(_) | None => self.found.push(slice.found),
+        }
         self.seen.iter_mut().for_each(|seen| seen.extend(slice.hashes.iter().flatten()));
         (self.found_count, self.cursor) = (self.found_count + slice.found_count, next);
         if next != 0 {
             return Ok(JobState::More);
         }
         if let Some((mut seen, scan)) = self.seen.take().zip(SsdScan::at(SSD_CURSOR)) {
-            let (pattern, found) = (std::mem::take(&mut self.pattern), std::mem::take(&mut self.found));
+            let (pattern, found) = (std::mem::take(&mut self.pattern), std::mem::take(&mut self.found).concat());
             let is_new =
                 move |key: &[u8], _| glob::matches(&pattern, key, Case::Sensitive) && seen.insert(xxh3_128(key));
             return Err(Box::new(SsdKeyScan::new(keyspace, scan, Box::new(is_new), None, (found, self.found_count))));
         }
         reply.array(self.found_count);
-        reply.raw(&self.found);
+        self.found.drain(..).for_each(|chunk| reply.raw_owned(chunk));
         Ok(JobState::Done)
     }
 }

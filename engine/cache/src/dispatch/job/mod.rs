@@ -7,6 +7,7 @@
 //! As with SCAN, concurrent changes may or may not be seen. Keys that exist throughout are always found.
 
 mod key_scan;
+mod long;
 mod ssd_scan;
 mod waits;
 
@@ -23,6 +24,7 @@ use self::waits::{poll_acks, poll_reload, poll_save};
 use crate::acl::UserChange;
 use crate::dispatch::fetch::Fetch;
 use crate::dispatch::origin::prefetch;
+use crate::dispatch::steps::{self, LongCommand};
 use crate::dispatch::{
     BlockedCommand, Cache, ClassChange, ClusterWide, Context, CoreTask, Effect, FanOut, FlushSave, Gather, Lookup,
     Outcome, PendingExec, Prefetch, Prepared, RemoteReply, TaskResult, access, admission, apply, blocking, execute,
@@ -97,6 +99,8 @@ pub struct Job {
     ssd_hits: Option<u64>,
     /// The origin flights that it waits for.
     prefetch: Prefetch,
+    /// The state of its command, if that runs in steps.
+    long: Option<Box<LongCommand>>,
     /// Total time of its slices so far.
     pub(crate) spent_ns: u64,
     /// The command and its slow log description, once it has been dispatched.
@@ -121,6 +125,8 @@ enum Kind {
         /// When it began to wait for the SSD, in monotonic microseconds.
         fetching_since_us: Option<u64>,
     },
+    /// A command that runs in steps, between the runs of its handler.
+    Long(Prepared, OwnedRequest),
     /// A blocking command that is tried on the core of its keys.
     Attempt(Prepared, OwnedRequest, Gather),
     /// A command that waits for results from other cores.
@@ -291,6 +297,7 @@ impl Job {
     fn pending_gather(&mut self) -> Option<&mut Gather> {
         match &mut self.kind {
             Kind::Gather(gather) | Kind::Attempt(.., gather) => Some(gather),
+            Kind::Long(..) => self.long.as_mut().map(|long| &mut long.holding),
             Kind::Keys(scan) => scan.remote_slice.as_mut(),
             Kind::SsdKeys(scan) => scan.remote_slice.as_mut(),
             Kind::PendingExec(pending_exec) => pending_exec.awaited()?.pending_gather(),
@@ -322,6 +329,7 @@ impl Job {
     pub fn may_have_read(&self) -> bool {
         match &self.kind {
             Kind::Postponed(..)
+            | Kind::Long(..)
             | Kind::Wait { .. }
             | Kind::Saving(_)
             | Kind::FlushSave(_)
@@ -368,6 +376,7 @@ impl Job {
             || matches!(
                 self.kind,
                 Kind::Deferred(..)
+                    | Kind::Long(..)
                     | Kind::ClusterWide(_)
                     | Kind::UserChange(..)
                     | Kind::FlushSave(_)
@@ -402,10 +411,11 @@ impl Job {
     /// The size of the reply so far, for output limits.
     pub fn reply_bytes(&self) -> usize {
         match &self.kind {
-            Kind::Keys(scan) => scan.found.len(),
+            Kind::Keys(scan) => scan.found_bytes,
             Kind::SsdKeys(scan) => scan.found_bytes,
             Kind::PendingExec(pending_exec) => pending_exec.held_bytes(),
             Kind::Postponed(..)
+            | Kind::Long(..)
             | Kind::Loan { .. }
             | Kind::Attempt(..)
             | Kind::Gather(_)
@@ -426,11 +436,12 @@ impl Job {
     /// Memory used, in bytes.
     pub fn held_bytes(&self) -> usize {
         match &self.kind {
-            Kind::Keys(scan) => scan.found.capacity() + scan.pattern.capacity(),
+            Kind::Keys(scan) => scan.found_bytes + scan.pattern.capacity(),
             Kind::SsdKeys(scan) => scan.found_bytes,
-            Kind::Postponed(_, request) | Kind::Loan { request, .. } | Kind::Attempt(_, request, _) => {
-                request.held_bytes()
-            }
+            Kind::Postponed(_, request)
+            | Kind::Long(_, request)
+            | Kind::Loan { request, .. }
+            | Kind::Attempt(_, request, _) => request.held_bytes() + self.long.as_ref().map_or(0, |it| it.held_bytes()),
             Kind::PendingExec(pending_exec) => pending_exec.held_bytes(),
             // `BlockedClients` accounts for blocking commands.
             Kind::Gather(_)
@@ -468,7 +479,7 @@ impl Job {
 
     fn advance(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
         self.widen_after_shard_moves(cache);
-        self.waits_briefly = cache.is_held_by_script() || self.is_postponed() && cache.is_held_by_memory();
+        self.waits_briefly = cache.is_held_by_script() || self.is_postponed() && cache.is_held_briefly();
         match &mut self.kind {
             Kind::Keys(scan) => scan.run(cache, reply).unwrap_or_else(|rest| {
                 self.kind = Kind::SsdKeys(*rest);
@@ -485,6 +496,7 @@ impl Job {
                 self.waits_briefly = true;
                 JobState::Parked
             }
+            Kind::Long(..) => self.advance_long(cache, client),
             Kind::Attempt(..) => self.continue_attempt(cache, client, reply),
             Kind::Loan { .. } => self.run_borrowing(cache, client, reply),
             Kind::Deferred(.., flight) if !flight.has_completed() || cache.has_busy_data() => await_flight(cache),
@@ -566,7 +578,7 @@ impl Job {
             unreachable!("the caller has matched the kind")
         };
         if request.with(|request| admission::is_revoked(cache, Context::new(client, prepared, request))) {
-            self.kind = Kind::Postponed(*prepared, std::mem::take(request));
+            (self.kind, self.long) = (Kind::Postponed(*prepared, std::mem::take(request)), None);
             return JobState::More;
         }
         match request.with(|request| fetch::poll(cache, Context::new(client, prepared, request), fetching_since_us)) {
@@ -592,8 +604,13 @@ impl Job {
             *fetching_since_us = None;
             return JobState::Parked;
         }
-        let outcome =
-            request.with(|request| execute::run_borrowed(cache, Context::new(client, prepared, request), reply));
+        let mut run = |cache: &mut Cache| {
+            request.with(|request| execute::run_borrowed(cache, Context::new(client, prepared, request), reply))
+        };
+        let outcome = match self.long.take() {
+            Some(long) => steps::run_again(cache, client, long, run),
+            None => run(cache),
+        };
         if !cache.scripts.has_slow_script() {
             cache.shards.end_stand_ins();
         }
@@ -601,7 +618,7 @@ impl Job {
             Outcome::Done => JobState::Done,
             Outcome::Close => JobState::Close,
             Outcome::Job(job) => {
-                // An EXEC that waits for results from other cores.
+                // An EXEC that waits for results from other cores, or a command that runs in steps.
                 *self = Job { is_silent: self.is_silent, ..*job };
                 JobState::More
             }

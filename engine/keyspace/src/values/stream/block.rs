@@ -119,6 +119,7 @@ pub(super) fn put_string(into: &mut Vec<u8>, string: &[u8]) {
 
 #[inline]
 pub(super) fn take_string<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    item::work::count(item::work::ELEMENT);
     let length = usize::try_from(take_number(from)?).ok()?;
     let (string, rest) = from.split_at_checked(length)?;
     *from = rest;

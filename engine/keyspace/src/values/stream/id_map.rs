@@ -77,6 +77,7 @@ impl<V: Clone> IdMap<V> {
                 leaf = self.root.at_or_after(last?.next()?).iter();
             }
             let (id, value) = leaf.next()?;
+            item::work::count(item::work::ELEMENT);
             last = Some(*id);
             Some((*id, value))
         })
@@ -91,6 +92,7 @@ impl<V: Clone> IdMap<V> {
                 leaf = self.root.at_or_before(last?.previous()?).iter();
             }
             let (id, value) = leaf.next_back()?;
+            item::work::count(item::work::ELEMENT);
             last = Some(*id);
             Some((*id, value))
         })

@@ -22,6 +22,7 @@ mod serialize;
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use l1::{Item, Object, Stored, allocated_size};
 
@@ -30,8 +31,9 @@ pub(crate) use self::block::BlockBuilder;
 pub use self::block::Entry;
 use self::blocks::Blocks;
 pub use self::groups::{Consumer, Group, Pending};
-pub use self::op::{Delivery, StreamEdit};
+pub use self::op::{Delivery, ENTRY_EDIT_WORK, StreamEdit};
 use super::PackingLimits;
+use crate::{LOOKUP_WORK, Stepper};
 
 /// The ID of a stream entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -89,6 +91,8 @@ pub struct Stream {
     block_bytes: usize,
     /// Bytes allocated by the groups, with their names.
     group_bytes: usize,
+    /// Shared with its clones until one of them changes.
+    version: Arc<()>,
 }
 
 /// Prints only sizes, since entries may be secret.
@@ -123,6 +127,11 @@ impl Stream {
     /// True if there are no entries. Unlike other collections, an empty stream keeps its key.
     pub fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// True if one is a clone of the other, and neither has changed since.
+    pub(super) fn is_same(&self, other: &Stream) -> bool {
+        Arc::ptr_eq(&self.version, &other.version)
     }
 
     /// The number of blocks.
@@ -208,31 +217,44 @@ impl Stream {
     /// The ID below which to trim so that `len_max` entries remain, or `None` if nothing is to be trimmed. With
     /// `blocks_only` no block is split. A nonzero `limit` caps the number of trimmed entries. An entry with the highest
     /// possible ID is below no ID, so it remains.
-    pub fn trim_point_for_len(&self, len_max: usize, blocks_only: bool, limit: usize) -> Option<StreamId> {
+    pub fn trim_point_for_len(
+        &self,
+        len_max: usize,
+        blocks_only: bool,
+        limit: usize,
+        stepper: &Stepper<'_>,
+    ) -> Option<StreamId> {
         self.cut(
-            blocks_only,
-            limit,
+            (blocks_only, limit),
+            stepper,
             |gone, block, _| self.len - gone - block.count() >= len_max,
             |gone, _| self.len - gone <= len_max,
         )
     }
 
     /// Like `trim_point_for_len`, but trims the entries below `id`.
-    pub fn trim_point_for_id(&self, id: StreamId, blocks_only: bool, limit: usize) -> Option<StreamId> {
-        self.cut(blocks_only, limit, |_, block, _| block.last_id < id, |_, entry| entry.id >= id)
+    pub fn trim_point_for_id(
+        &self,
+        id: StreamId,
+        blocks_only: bool,
+        limit: usize,
+        stepper: &Stepper<'_>,
+    ) -> Option<StreamId> {
+        self.cut((blocks_only, limit), stepper, |_, block, _| block.last_id < id, |_, entry| entry.id >= id)
     }
 
     /// Skips whole blocks while `may_go` holds, then single entries until `stays` holds.
     fn cut(
         &self,
-        blocks_only: bool,
-        limit: usize,
+        (blocks_only, limit): (bool, usize),
+        stepper: &Stepper<'_>,
         may_go: impl Fn(usize, &Block, StreamId) -> bool,
         stays: impl Fn(usize, &Entry<'_>) -> bool,
     ) -> Option<StreamId> {
         let mut gone = 0;
         let mut below = None;
         for (base, block) in self.blocks.iter() {
+            stepper.spend(LOOKUP_WORK);
             if limit > 0 && gone + block.count() > limit {
                 break;
             }
@@ -397,7 +419,7 @@ impl Stream {
 impl Object for Stream {
     fn held_bytes(&self) -> usize {
         let maps = self.blocks.held_bytes() + btree_bytes(&self.groups);
-        allocated_size(size_of::<Stream>()) + maps + self.block_bytes + self.group_bytes
+        allocated_size(size_of::<Stream>()) + allocated_size(ARC_BYTES) + maps + self.block_bytes + self.group_bytes
     }
 
     fn reallocate(&mut self, part: usize) -> Option<usize> {
@@ -405,7 +427,8 @@ impl Object for Stream {
     }
 
     fn free_some(&mut self, steps: usize) -> bool {
-        for _ in 0..steps {
+        // A block has pages of its own, which take long to free.
+        for _ in 0..if self.is_empty() { steps } else { steps.div_ceil(4) } {
             if let Some((_, bytes)) = self.blocks.pop_first() {
                 self.block_bytes -= bytes;
             } else if let Some(mut group) = self.groups.first_entry() {
@@ -516,13 +539,13 @@ mod tests {
             let mut stream = stream.clone();
             cut.map_or(23, |below| 23 - stream.trim(below))
         };
-        assert_eq!(left(stream.trim_point_for_len(7, false, 0)), 7);
-        assert_eq!(left(stream.trim_point_for_len(7, true, 0)), 8);
-        assert_eq!(left(stream.trim_point_for_len(7, true, 9)), 18);
-        assert_eq!(left(stream.trim_point_for_len(23, false, 0)), 23);
-        assert_eq!(left(stream.trim_point_for_len(0, true, 0)), 0);
-        assert_eq!(left(stream.trim_point_for_id(id(6), false, 0)), 17);
-        assert_eq!(left(stream.trim_point_for_id(id(6), true, 0)), 18);
+        assert_eq!(left(stream.trim_point_for_len(7, false, 0, &Stepper::at_once())), 7);
+        assert_eq!(left(stream.trim_point_for_len(7, true, 0, &Stepper::at_once())), 8);
+        assert_eq!(left(stream.trim_point_for_len(7, true, 9, &Stepper::at_once())), 18);
+        assert_eq!(left(stream.trim_point_for_len(23, false, 0, &Stepper::at_once())), 23);
+        assert_eq!(left(stream.trim_point_for_len(0, true, 0, &Stepper::at_once())), 0);
+        assert_eq!(left(stream.trim_point_for_id(id(6), false, 0, &Stepper::at_once())), 17);
+        assert_eq!(left(stream.trim_point_for_id(id(6), true, 0, &Stepper::at_once())), 18);
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! Operations on a stream. Each carries all its inputs, so that a replica can repeat it exactly.
 
+use std::sync::Arc;
+
 use super::{Stream, StreamId};
+use crate::Stepper;
 use crate::values::PackingLimits;
 
 /// An operation on a stream.
@@ -106,9 +109,51 @@ impl StreamEdit<'_> {
     }
 }
 
+/// The work of changing or finding one entry, pending entry or block.
+pub const ENTRY_EDIT_WORK: usize = 16;
+
 impl Stream {
+    /// A clone to which the operations have been applied in steps.
+    pub fn edited(&self, ops: &[StreamEdit<'_>], limits: PackingLimits, stepper: &Stepper<'_>) -> Stream {
+        let mut copy = self.clone();
+        let mut apply = |op: StreamEdit<'_>| {
+            stepper.spend(ENTRY_EDIT_WORK);
+            copy.apply(&op, limits);
+        };
+        for op in ops {
+            match *op {
+                StreamEdit::Delete(ids) => ids.chunks(1).for_each(|ids| apply(StreamEdit::Delete(ids))),
+                StreamEdit::Acknowledge { group, ids } => {
+                    ids.chunks(1).for_each(|ids| apply(StreamEdit::Acknowledge { group, ids }));
+                }
+                StreamEdit::Deliver { group, consumer, entries } => {
+                    entries.chunks(1).for_each(|entries| apply(StreamEdit::Deliver { group, consumer, entries }));
+                }
+                StreamEdit::Trim(below) => {
+                    let bases = self.blocks.iter().map(|(base, _)| base).take_while(|base| *base < below);
+                    bases.chain([below]).for_each(|below| apply(StreamEdit::Trim(below)));
+                }
+                StreamEdit::RemoveConsumer { group, consumer } => {
+                    let owner = self.group(group).and_then(|group| group.consumer(consumer));
+                    let ids = owner.into_iter().flat_map(|owner| owner.pending_from(StreamId::MIN));
+                    ids.for_each(|id| apply(StreamEdit::Acknowledge { group, ids: &[id] }));
+                    apply(*op);
+                }
+                StreamEdit::Add { .. }
+                | StreamEdit::Set { .. }
+                | StreamEdit::SetGroup { .. }
+                | StreamEdit::RemoveGroup(_)
+                | StreamEdit::TouchConsumer { .. } => apply(*op),
+            }
+        }
+        copy
+    }
+
     /// Applies an operation. Returns true if anything changed.
     pub(crate) fn apply(&mut self, op: &StreamEdit<'_>, limits: PackingLimits) -> bool {
+        if Arc::strong_count(&self.version) > 1 {
+            self.version = Arc::default();
+        }
         match *op {
             StreamEdit::Add { id, fields } => {
                 self.add(id, fields, limits);

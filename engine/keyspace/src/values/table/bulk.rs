@@ -9,13 +9,17 @@ use l1::Value;
 
 use super::leaves::{Leaves, PREFETCH_DISTANCE};
 use super::{LONG_BYTES_MIN, Table, hash_of};
-use crate::values::Type;
+use crate::stepper::{LOOKUP_WORK, Stepper};
 use crate::values::buffer::Buffer;
 use crate::values::order::SCORED_BLOCK_ELEMENTS;
 use crate::values::run::{self, Entry, Reference, Run, cut};
+use crate::values::{EditOp, Elements, MutableCollection, Score, Type};
 
 /// The maximum number of elements in a batch, except for lists.
 const BATCH_ELEMENTS: usize = SCORED_BLOCK_ELEMENTS;
+
+/// Each removal may copy a leaf or block.
+const REMOVED_PER_STEP: usize = 128;
 
 /// The most bytes that a new leaf reserves.
 const LEAF_BYTES_MAX: usize = 1024;
@@ -92,7 +96,7 @@ impl Table {
     }
 
     /// Sets only: removes the members for which `keep` is false. Leaves that lose none stay shared with clones.
-    pub(in crate::values) fn retain(&mut self, mut keep: impl FnMut(&[u8]) -> bool) {
+    pub(in crate::values) fn retain(&mut self, mut keep: impl FnMut(&[u8]) -> bool, stepper: &Stepper<'_>) {
         let mut kept = Vec::new();
         for number in self.leaves.numbers() {
             if self.leaves.numbers().contains(&(number + PREFETCH_DISTANCE)) {
@@ -112,7 +116,52 @@ impl Table {
                 self.leaves.change(number, |leaf| *leaf = Buffer::of(&kept));
             }
         }
-        self.leaves.shrink(self.len);
+        while self.leaves.shrink_once(self.len) {
+            stepper.spend(LOOKUP_WORK);
+        }
+    }
+
+    /// A set, sorted set or list as it is after `op`, which removes some of its elements.
+    pub(in crate::values) fn without(&self, op: &EditOp<'_>, stepper: &Stepper<'_>) -> Table {
+        match *op {
+            // Indexing the remaining members is cheaper than looking up more than that many.
+            EditOp::Splice { at, removed, .. } if removed > self.len / 2 => {
+                let mut rest = Table::with_capacity(self.kind, self.seed, self.len - removed, stepper);
+                let mut batch = Batch::distinct();
+                for ranks in [0..at, at + removed..self.len] {
+                    Elements::Table(self).ranked(ranks, false, |name, score| {
+                        stepper.look_up(name);
+                        rest.load(&mut batch, name, Score::new(score).as_bytes(), None);
+                    });
+                }
+                rest.flush(&mut batch);
+                rest
+            }
+            EditOp::Splice { at, removed, .. } => self.changed(|rest| {
+                for done in (0..removed).step_by(REMOVED_PER_STEP) {
+                    rest.splice(at, REMOVED_PER_STEP.min(removed - done), &[]);
+                    stepper.pause();
+                }
+            }),
+            EditOp::Cut(places) => self.changed(|rest| {
+                for places in places.rchunks(REMOVED_PER_STEP) {
+                    rest.cut(places);
+                    stepper.pause();
+                }
+            }),
+            EditOp::Remove(names) => self.changed(|rest| {
+                names.iter().inspect(|name| stepper.look_up(name)).for_each(|name| _ = rest.remove(name));
+            }),
+            EditOp::Put { .. } | EditOp::Expire { .. } | EditOp::Purge | EditOp::Stream(_) => {
+                unreachable!("the operation removes elements")
+            }
+        }
+    }
+
+    fn changed(&self, change: impl FnOnce(&mut Table)) -> Table {
+        let mut clone = self.clone();
+        change(&mut clone);
+        clone
     }
 
     /// Sorted sets only: removes the members with these ranks.
@@ -134,7 +183,7 @@ impl Table {
         }
         order.remove_at(ranks.start, ranks.len());
         if rebuilds {
-            self.leaves = Leaves::for_elements(self.len, true);
+            self.leaves = Leaves::for_elements(self.len, true, &Stepper::at_once());
             let _ = order.try_runs(0..self.len, false, |run, count| {
                 self.add_to_leaves(run, count, true);
                 ControlFlow::Continue(())

@@ -15,6 +15,7 @@ use std::ops::Range;
 use ecow::EcoVec;
 use l1::allocated_size;
 
+use crate::stepper::Stepper;
 use crate::values::buffer::{Buffer, insert_in_list, list_bytes, move_list, move_vec};
 use crate::values::run::{Entry, Run};
 
@@ -48,16 +49,24 @@ struct Page {
 }
 
 impl Leaves {
-    /// Creates `count` empty leaves.
-    pub fn new(count: usize, has_values: bool) -> Leaves {
+    /// No leaves, for a table that is read only by rank.
+    pub fn none() -> Leaves {
+        Leaves { pages: VecDeque::new(), count: 0, has_values: false, held_bytes: 0 }
+    }
+
+    /// Creates enough empty leaves for `len` elements.
+    pub fn for_elements(len: usize, has_values: bool, stepper: &Stepper<'_>) -> Leaves {
+        let count = len.div_ceil(LEAF_ELEMENTS).max(1);
         let firsts = (count / PAGE_LEAVES * PAGE_LEAVES..2 * count).step_by(PAGE_LEAVES);
+        let firsts = firsts.inspect(|_| stepper.visit(PAGE_LEAVES * size_of::<Buffer>()));
         let pages: VecDeque<Page> = firsts.map(|first| Page::new(PAGE_LEAVES.min(2 * count - first))).collect();
         Leaves { held_bytes: pages.iter().map(|page| page.held_bytes).sum(), pages, count, has_values }
     }
 
-    /// Creates enough empty leaves for `len` elements.
-    pub fn for_elements(len: usize, has_values: bool) -> Leaves {
-        Leaves::new(len.div_ceil(LEAF_ELEMENTS).max(1), has_values)
+    /// True if both have the same pages.
+    pub fn shares_all_with(&self, other: &Leaves) -> bool {
+        let address = |page: &Page| page.leaves.as_ptr();
+        self.count == other.count && self.pages.iter().map(address).eq(other.pages.iter().map(address))
     }
 
     #[inline]
@@ -153,9 +162,17 @@ impl Leaves {
     /// Merges leaves until `len` elements fill them at least half.
     #[inline]
     pub fn shrink(&mut self, len: usize) {
-        while self.count > 1 && len < (self.count - 1) * LEAF_ELEMENTS / 2 {
+        while self.shrink_once(len) {}
+    }
+
+    /// One merge of `shrink`. Returns false if none is needed.
+    #[inline]
+    pub fn shrink_once(&mut self, len: usize) -> bool {
+        let is_sparse = self.count > 1 && len < (self.count - 1) * LEAF_ELEMENTS / 2;
+        if is_sparse {
             self.merge();
         }
+        is_sparse
     }
 
     /// Total memory use in bytes.
@@ -272,7 +289,8 @@ mod tests {
     fn leaf_sizes_have_the_same_distribution_at_any_leaf_count() {
         const SAMPLES: usize = 1000;
         for count in [64, 80, 96, 127] {
-            let (leaves, mut lens) = (Leaves::new(count, false), vec![0usize; count]);
+            let (leaves, mut lens) =
+                (Leaves::for_elements(count * LEAF_ELEMENTS, false, &Stepper::at_once()), vec![0usize; count]);
             let step = u64::MAX / (count * SAMPLES) as u64;
             (0..count * SAMPLES).for_each(|at| lens[leaves.number_of(at as u64 * step) - count] += 1);
             for (number, len) in leaves.numbers().zip(lens) {

@@ -17,6 +17,7 @@ const FILES: &[(&str, &str)] = files![
     "icon.svg",
     "index.html",
     "keys.js",
+    "late.js",
     "main.js",
     "overview.js",
     "panels.css",

@@ -192,6 +192,21 @@ pub(super) const FAMILIES: &[Family] = &[
         let tick = &r.server_info.tick;
         vec![(Vec::new(), Times { buckets: tick.lengths, spent_ns: tick.length_sum_ns })]
     }),
+    histogram(
+        "pinion_response_duration_seconds",
+        "Time from a request's earliest possible arrival to the end of its tick.",
+        |r| {
+            let tick = &r.server_info.tick;
+            only(Times { buckets: tick.responses, spent_ns: tick.response_sum_ns })
+        },
+    ),
+    labelled(
+        "cause",
+        metric("pinion_late_seconds_total", "Time for which late ticks have kept clients waiting, by cause.", |r| {
+            let times = cache::Cause::ALL.into_iter().zip(r.server_info.tick.late_us);
+            times.map(|(cause, us)| (vec![cause.name().to_owned()], us as f64 / 1e6)).collect()
+        }),
+    ),
     metric("pinion_batches_total", "Batches of requests.", |r| {
         only(r.server_info.tick.batches.iter().sum::<u64>() as f64)
     }),

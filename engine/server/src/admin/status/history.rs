@@ -10,7 +10,7 @@ use super::rates::set_percentiles;
 const SAMPLES_PER_POINT: usize = 5;
 const STEP_MS: u64 = SAMPLES_PER_POINT as u64 * 1000;
 const KEPT_US: u64 = 3_600_000_000;
-/// With about 300 bytes each, the history takes 200 KiB.
+/// With about 500 bytes each, the history takes 350 KiB.
 const POINTS_MAX: usize = (KEPT_US / 1000 / STEP_MS) as usize;
 
 /// The points of the last hour.
@@ -44,12 +44,15 @@ impl History {
     }
 }
 
-/// The mean rates and the whole latency histogram of `samples`, with the time and memory of the `last`.
+/// The mean rates and the whole histograms of `samples`, with the time and memory of the `last`.
 fn average(samples: &[Point], last: &Point) -> Point {
     let mean = |rate: fn(&Point) -> f64| {
         (samples.iter().map(rate).sum::<f64>() * 100.0 / samples.len() as f64).round() / 100.0
     };
-    let buckets = samples.iter().map(|sample| sample.latency.len()).max().unwrap_or(0);
+    let sum = |of: fn(&Point) -> &Vec<u64>| {
+        let buckets = samples.iter().map(|sample| of(sample).len()).max().unwrap_or(0);
+        (0..buckets).map(|at| samples.iter().filter_map(|sample| of(sample).get(at)).sum()).collect()
+    };
     let mut point = Point {
         requests: mean(|it| it.requests),
         memory_hits: mean(|it| it.memory_hits),
@@ -61,7 +64,8 @@ fn average(samples: &[Point], last: &Point) -> Point {
         errors: mean(|it| it.errors),
         received_bytes: mean(|it| it.received_bytes),
         sent_bytes: mean(|it| it.sent_bytes),
-        latency: (0..buckets).map(|at| samples.iter().filter_map(|sample| sample.latency.get(at)).sum()).collect(),
+        latency: sum(|it| &it.latency),
+        responses: sum(|it| &it.responses),
         ..*last
     };
     set_percentiles(&mut point);

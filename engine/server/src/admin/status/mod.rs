@@ -152,6 +152,7 @@ impl Sampler {
             cores,
             ssd: report.tiers.map(|tiers| Ssd { shards_off: tiers.stats.off, read_us, is_overloaded }),
             certificates: info.certificates.iter().map(certificate).collect(),
+            late: self.rates.late_ticks(&info.tick, now.mono_us),
             errors: self.rates.errors(samples.failed_logins, now.mono_us),
             ..Status::default()
         })

@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
-use cache::{DURATION_BUCKETS, DurationBuckets, Report};
-use status::{Core, Errors, Point};
+use cache::{Cause, DURATION_BUCKETS, DurationBuckets, Report, TickCounters};
+use status::{Core, Errors, LateCause, LateCommand, LateTicks, Point};
 
 /// The bucket of `DurationBuckets` with which `Point::latency` begins: up to 128 ns.
 const BUCKET_FIRST: usize = 7;
@@ -72,6 +72,7 @@ struct Totals {
     /// In the order of the fields of `Errors`.
     failures: [u64; 4],
     durations: DurationBuckets,
+    responses: DurationBuckets,
 }
 
 impl Totals {
@@ -100,6 +101,7 @@ impl Totals {
             sent_bytes: info.connections.sent_bytes,
             failures: [counters.refused_writes, counters.unreplicated_writes, counters.acl_denied_auth, denied],
             durations,
+            responses: info.tick.responses,
         }
     }
 }
@@ -109,6 +111,8 @@ impl Totals {
 pub(super) struct Rates {
     cores: Vec<Totals>,
     errors: Window<4>,
+    /// The time of each cause of late ticks, and their number.
+    late: Window<{ Cause::ALL.len() + 1 }>,
     /// The sum of `Totals::failures`, without resets. A reset can fall between the reports of two cores.
     failures: [u64; 4],
     /// See `Sample::reads`.
@@ -155,7 +159,8 @@ impl Rates {
             errors: rate(|it| it.errors),
             received_bytes: rate(|it| it.received_bytes),
             sent_bytes: rate(|it| it.sent_bytes),
-            latency: latency(&before, &now),
+            latency: histogram(&before, &now, |it| it.durations),
+            responses: histogram(&before, &now, |it| it.responses),
             ..Point::default()
         };
         set_percentiles(&mut point);
@@ -174,6 +179,22 @@ impl Rates {
         (point, cores.collect())
     }
 
+    /// The late ticks of the last minute.
+    pub fn late_ticks(&mut self, tick: &TickCounters, now_us: u64) -> LateTicks {
+        self.late.add(std::array::from_fn(|at| tick.late_us.get(at).copied().unwrap_or(tick.late_ticks)), now_us);
+        let ([times @ .., count], ms) = (self.late.sum(LONG_US, now_us), |us: u64| us as f64 / 1000.0);
+        let cause = |(cause, us): (Cause, u64)| LateCause {
+            name: cause.name().into(),
+            ms: ms(us),
+            remedy: cause.remedy().into(),
+        };
+        let mut causes = Vec::from_iter(Cause::ALL.into_iter().zip(times).filter(|(_, us)| *us > 0).map(cause));
+        causes.sort_by(|one, other| other.ms.total_cmp(&one.ms));
+        let command = Some(tick.late_command).filter(|it| it.us > 0);
+        let command = command.map(|it| LateCommand { name: it.name.into(), client_id: it.client_id, ms: ms(it.us) });
+        LateTicks { count, causes, command }
+    }
+
     /// The recent failures, given the dashboard's own count of failed logins.
     pub fn errors(&mut self, dashboard_logins: u64, now_us: u64) -> Errors {
         let [out_of_memory, no_replicas, logins, denied] = self.failures;
@@ -184,11 +205,11 @@ impl Rates {
     }
 }
 
-/// The commands between two samples by execution time, as in `Point::latency`.
-fn latency(before: &[Totals], now: &[Totals]) -> Vec<u64> {
+/// The growth of a histogram between two samples, as in `Point::latency`.
+fn histogram(before: &[Totals], now: &[Totals], of: fn(&Totals) -> DurationBuckets) -> Vec<u64> {
     let mut counts = vec![0; DURATION_BUCKETS - BUCKET_FIRST];
     for (old, new) in before.iter().zip(now) {
-        for (bucket, (old, new)) in old.durations.iter().zip(new.durations).enumerate() {
+        for (bucket, (old, new)) in of(old).iter().zip(of(new)).enumerate() {
             counts[bucket.saturating_sub(BUCKET_FIRST)] += growth(*old, new);
         }
     }
@@ -196,12 +217,19 @@ fn latency(before: &[Totals], now: &[Totals]) -> Vec<u64> {
     counts
 }
 
-/// Computes the percentiles from the histogram. Like Prometheus, it interpolates linearly within a bucket.
+/// Computes the percentiles from the histograms.
 pub(super) fn set_percentiles(point: &mut Point) {
-    let total: u64 = point.latency.iter().sum();
-    [point.p50_us, point.p99_us, point.p999_us] = [0.5, 0.99, 0.999].map(|quantile| {
+    [point.p50_us, point.p99_us, point.p999_us] = percentiles(&point.latency);
+    let [p50, p99, p999] = percentiles(&point.responses);
+    point.response_us = p50.zip(p99).zip(p999).map(|((p50, p99), p999)| [p50, p99, p999]);
+}
+
+/// Like Prometheus, it interpolates linearly within a bucket.
+fn percentiles(counts: &[u64]) -> [Option<f64>; 3] {
+    let total: u64 = counts.iter().sum();
+    [0.5, 0.99, 0.999].map(|quantile| {
         let mut rank = quantile * total as f64;
-        for (bucket, &count) in point.latency.iter().enumerate().filter(|(_, count)| **count > 0) {
+        for (bucket, &count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
             if rank <= count as f64 {
                 let end_ns = (1u64 << (bucket + BUCKET_FIRST)) as f64;
                 let start_ns = if bucket == 0 { 0.0 } else { end_ns / 2.0 };
@@ -210,7 +238,7 @@ pub(super) fn set_percentiles(point: &mut Point) {
             rank -= count as f64;
         }
         None
-    });
+    })
 }
 
 #[cfg(test)]

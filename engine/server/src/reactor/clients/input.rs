@@ -4,7 +4,7 @@
 //! large value, is assembled in its own buffer and executed alone, after all earlier requests.
 //!
 //! For fairness, a connection gets `COMMANDS_PER_TICK_MAX` requests and `BYTES_PER_TICK_MAX` bytes per tick, not
-//! counting large values, and only while the time slice lasts. The rest stays in its backlog of unserved input, and the
+//! counting large values, and only while the budget lasts. The rest stays in its backlog of unserved input, and the
 //! connection waits for a turn in the run list. A client that does not read its replies is not served.
 //!
 //! This module does no I/O. `lifecycle` chooses the next receive from the state that this module leaves.
@@ -31,6 +31,8 @@ const HEADS_AFTER_BYTES: usize = 64 * 1024;
 const HEAD_COUNT: u8 = 32;
 /// A client with more unserved input than this is throttled if others are waiting for a turn too.
 const THROTTLE_AFTER_BYTES: usize = 8 * 1024;
+/// The same if no other is waiting. A multishot receive would copy all that its socket holds in one tick.
+const THROTTLE_ALONE_AFTER_BYTES: usize = 128 * 1024;
 /// With this many clients waiting and little memory for buffers, all active clients are throttled.
 const THROTTLE_ALL_WAITING: usize = 256;
 /// For that purpose, a client is active if it has connected or sent something within this time.
@@ -61,15 +63,16 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
     }
 }
 
-/// Gives the waiting connections a turn each, for one time slice per class.
+/// Gives the waiting connections a turn each, as far as each class's part of the budget lasts.
 pub fn serve_run_list(core: &mut Core, storage: &mut BatchStorage) {
     // A connection that is queued again during this loop waits for the next tick.
     for (class, count) in Class::ALL.map(|class| (class, core.run_list.len_of(class))) {
-        core.slice.restart();
+        let has_heavy_later = class != Class::Heavy && core.run_list.len_of(Class::Heavy) > 0;
+        core.budget.begin_phase(usize::from(has_heavy_later) + usize::from(core.has_long_work()));
         for _ in 0..count {
             let Some(waiting) = core.run_list.pop(class) else { break };
             take_turn(core, storage, waiting);
-            if core.slice.is_spent() && class != Class::Priority {
+            if core.budget.is_spent() && class != Class::Priority {
                 break;
             }
         }
@@ -108,7 +111,9 @@ fn take_turn(core: &mut Core, storage: &mut BatchStorage, Waiting { index, since
     let sheds = core.overload.sheds(core.now.mono_us, waited_us, core.limits.overload_timeout_us);
     let sheds = sheds && !core.has_priority(index);
     core.cache.shed_expensive(sheds);
+    let before = core.ticks.requests();
     serve_backlog(core, storage, index);
+    core.ticks.record_responses(core.ticks.requests() - before, waited_us + core.budget.spent_ns() / 1000);
     core.cache.shed_expensive(false);
     core.mark_dirty(index);
 }
@@ -159,7 +164,7 @@ fn defer(core: &mut Core, index: u32, rest: &[u8]) {
     let allowed_bytes = match core.buffers.is_crowded() {
         true => LIGHT_BYTES_MAX,
         false if core.run_list.len() > usize::from(connection.on_run_list) => THROTTLE_AFTER_BYTES,
-        false => usize::MAX,
+        false => THROTTLE_ALONE_AFTER_BYTES,
     };
     connection.is_throttled = !has_priority && (connection.is_throttled || connection.backlog.len() > allowed_bytes);
     core.schedule_backlog(index);
@@ -187,7 +192,7 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
     let mut places = window.saturating_sub(connection.replies.pending_count());
     let mut pending_max = core.limits.pending_max.min(window);
     while at < input.len() {
-        if core.slice.is_spent() && must_yield(core, index) {
+        if core.budget.is_spent() && must_yield(core, index) {
             return at;
         }
         let Some(connection) = core.connections.at(index) else { return at };
@@ -201,7 +206,7 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
             }
             continue;
         }
-        let is_alone = core.slice.is_spent() || !P::is_authenticated(&limits);
+        let is_alone = core.budget.is_spent() || !P::is_authenticated(&limits);
         let count_max = if is_alone { 1 } else { places.clamp(1, connection.commands_left as usize) };
         let bytes_max = connection.bytes_left as usize;
         let added = add_requests::<P>(core, batch, index, &input[at..], &limits, [count_max, bytes_max]);
@@ -220,7 +225,7 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
             let is_expensive = batch.ends_with_expensive();
             batch.run(core);
             if is_expensive && let Some(connection) = core.connections.at(index) {
-                connection.is_costly = core.slice.is_spent();
+                connection.is_costly = core.budget.is_spent();
             }
             if places == 0 {
                 (pending_max, places) = renew_window(core, index);
@@ -265,6 +270,7 @@ fn add_requests<'t, P: ClientProtocol>(
                     P::log_if_large(core, index, Request::new(&batch.args[args_from..]));
                 }
                 batch.push(core, index, args_from, P::prepare);
+                batch.add_bytes(consumed);
                 if count_left == 0 || rest.len() <= rest_bytes_min || batch.is_full() {
                     break false;
                 }
@@ -295,7 +301,7 @@ fn renew_window(core: &mut Core, index: u32) -> (usize, usize) {
     (core.limits.pending_max.min(window), window.saturating_sub(pending_count))
 }
 
-/// True if a connection has to wait once the time slice is spent. Deferring part of a large value would only add a
+/// True if a connection has to wait once the budget is spent. Deferring part of a large value would only add a
 /// copy. A client that has not authenticated gets one request per tick regardless: if that is AUTH, the pipeline behind
 /// it does not count towards the memory limit of such clients.
 #[cold]

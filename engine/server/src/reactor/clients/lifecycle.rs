@@ -183,6 +183,7 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         if !core.corks.holds_back(connection, now_us) {
             start_send(ring, connection, &mut core.unsynced, now_us);
         }
+        core.long_replies.schedule(connection, is_output_full);
         if connection.state == State::Open && connection.peer_ended && is_served(connection) {
             connection.state = State::Draining;
         }
@@ -209,6 +210,7 @@ pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         || connection.is_throttled && connection.on_run_list;
     let head_bytes = match connection.is_throttled && connection.heads_left == 0 {
         true if core.buffers.is_crowded() => HEAD_BYTES.min(core.buffers.room.receive_bytes),
+        true if core.run_list.is_empty() => backlog_bytes.min(core.buffers.room.receive_bytes),
         true => THROTTLED_BYTES.min(core.buffers.room.receive_bytes),
         false => HEAD_BYTES,
     };
@@ -302,10 +304,12 @@ fn may_detach(connection: &Connection) -> bool {
 #[inline]
 fn start_send<R: Ring>(ring: &mut R, connection: &mut Connection, unsynced: &mut UnsyncedReplies, now_us: u64) {
     if !connection.transport.is_sending() && connection.replies.is_ready() {
+        let out = connection.replies.take();
         connection.sending_since_us = now_us;
         match unsynced.awaited {
-            None => connection.transport.send(ring, connection.replies.take()),
-            Some(count) => unsynced.hold(connection, count),
+            _ if out.is_empty() => {}
+            None => connection.transport.send(ring, out),
+            Some(count) => unsynced.hold(connection, out, count),
         }
     }
 }

@@ -24,8 +24,8 @@ pub struct ConnectionLimits {
     pub pending_max: usize,
     /// The amount of received but unserved input at which the server stops receiving from a client.
     pub backlog_bytes: usize,
-    /// The length of a time slice: how long each phase of a tick serves requests before the rest have to wait.
-    pub slice_ns: u64,
+    /// How long a tick serves requests before the rest have to wait.
+    pub budget_ns: u64,
     /// How long a client may wait for its turn on an overloaded core before its expensive commands are rejected.
     pub overload_timeout_us: Option<u64>,
     /// Unsent reply bytes above which a client is closed at once.

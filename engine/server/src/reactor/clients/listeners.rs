@@ -35,7 +35,7 @@ pub struct Listener {
     pub scope: Scope,
 }
 
-/// The state of a listener's multishot accept.
+/// The state of a listener's accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Accept {
     /// No accept is in flight. The next tick starts one.

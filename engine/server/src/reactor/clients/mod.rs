@@ -2,12 +2,14 @@
 
 pub(super) mod accept;
 pub mod buffers;
+pub mod bursts;
 pub mod cork;
 pub mod grants;
 pub(super) mod input;
 pub(super) mod lifecycle;
 pub mod limits;
 pub mod listeners;
+pub mod long_replies;
 pub mod overdraft;
 mod protocols;
 pub mod run_list;

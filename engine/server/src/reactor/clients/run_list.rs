@@ -1,6 +1,6 @@
 //! The connections that wait for a turn, in three classes.
 //!
-//! Each class is first in, first out and has its own time slice in every tick, so none starves. As in FQ-CoDel, a
+//! Each class is first in, first out and has a part of the budget in every tick, so none starves. As in FQ-CoDel, a
 //! client that sends little does not queue behind those that send much.
 
 use std::collections::VecDeque;

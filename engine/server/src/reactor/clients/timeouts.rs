@@ -7,7 +7,7 @@ use uring::Ring;
 
 use crate::connection::transport::Receiving;
 use crate::connection::{CloseReason, Connection, Grant, State};
-use crate::reactor::clients::{lifecycle, unauthenticated};
+use crate::reactor::clients::{lifecycle, long_replies, unauthenticated};
 use crate::reactor::core::Core;
 
 /// A client that is paused for unread replies and has read nothing for this long gets higher buffer limits, unless
@@ -57,7 +57,7 @@ pub(in crate::reactor) fn enforce<R: Ring>(core: &mut Core, ring: &mut R, index:
         connection.extend_limits();
         core.counters.stalled_resumes += 1;
     }
-    if must_probe || must_extend {
+    if connection.replies.hurry(now_us.saturating_sub(long_replies::PATIENCE_US)) || must_probe || must_extend {
         core.mark_dirty(index);
     }
     enforce_soft_limit(core, ring, index);

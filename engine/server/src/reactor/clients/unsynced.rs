@@ -30,8 +30,7 @@ impl UnsyncedReplies {
 
     /// Holds a connection's finished replies until `count` events are synced.
     #[cold]
-    pub(super) fn hold(&mut self, connection: &mut Connection, count: u64) {
-        let out = connection.replies.take();
+    pub(super) fn hold(&mut self, connection: &mut Connection, out: Outgoing, count: u64) {
         connection.transport.hold_send(&out);
         self.held.push_back((count, connection.token(), out));
     }

@@ -86,6 +86,12 @@ impl Batches {
         self.floor.set(self.sent.front().map_or(u64::MAX, |(_, ticket)| *ticket));
     }
 
+    /// The ticket of the oldest batch that was incomplete at the last `retire`.
+    #[inline]
+    pub fn oldest_ticket(&self) -> Option<u64> {
+        self.sent.front().map(|(_, ticket)| *ticket)
+    }
+
     /// Drops the complete batches behind one that waits for a stalled core.
     #[cold]
     fn sweep(&mut self) {

@@ -97,7 +97,7 @@ fn share(core: &mut Core, storage: &mut BatchStorage, index: u32) -> bool {
         return true;
     }
     core.loans.is_in_use = false;
-    core.slice.restart();
+    core.budget.begin_phase(0);
     core.cache.share_loan(true);
     input::serve_some(core, storage, index, UNUSED_REQUESTS_MAX);
     core.cache.share_loan(false);

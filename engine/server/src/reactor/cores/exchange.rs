@@ -72,7 +72,6 @@ fn use_time_of(core: &mut Core, ticket: u64) {
 /// Handles the messages that have arrived. Unless the core halts for a loan, requests that it has received from clients
 /// before this call may then run at once.
 pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) {
-    core.slice.restart();
     // The next loan is granted after an interrupted drain's horizon, so a core serves its clients between two loans.
     let horizon = core.mesh.interrupted_horizon.take();
     core.mesh.interrupted_horizon = drain(core, ring, listeners, horizon);
@@ -145,7 +144,7 @@ fn handle<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: C
 fn on_returned(core: &mut Core, from: CoreId, mut envelope: Box<Envelope>) {
     if !envelope.is_round {
         core.mesh.commands_per_slice =
-            core.mesh.cost.record(envelope.entries.len(), envelope.spent_ns, core.limits.slice_ns);
+            core.mesh.cost.record(envelope.entries.len(), envelope.spent_ns, core.limits.budget_ns);
     } else if let Some(connection) = core.connections.get(envelope.entries[0].target.token) {
         connection.replies.add_parts(envelope.entries[0].target.slot, envelope.late_parts);
     }
@@ -251,7 +250,7 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
                 (bytes_max, cache.lacks_reply_memory) = (bytes_max.min(replies.bytes.len() + LARGE_REPLY_BYTES), true);
             }
             let reply = Reply::new(&mut replies.bytes, &mut replies.splices, caller.version());
-            let mut reply = reply.with_limit(bytes_max);
+            let mut reply = reply.for_connection(bytes_max);
             let mut attachment = None;
             let outcome = if entry.prepared.needs_attachment() | cache.scripts.awaits_lock() {
                 attachment = entry.prepared.needs_attachment().then(|| attachments.pop_front()).flatten();
@@ -275,7 +274,7 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
         }
         core.cache.end_batch();
         *spent_ns += core.cache.last_reading_ns() - began_ns;
-        core.charge_slice(began_ns);
+        core.charge_budget(began_ns);
         core.ticks.record_batch(batch.len());
     }
     take_reply_room(core, replies.bytes.len());
@@ -408,7 +407,7 @@ fn deliver_repeats(core: &mut Core, Envelope { repeats, replies, ends, late, .. 
     for Repeat { target, of } in repeats.iter().filter(|repeat| late.binary_search(&(repeat.of as u32)).is_err()) {
         let (from, to) = (of.checked_sub(1).map_or(ReplyEnd::default(), |before| ends[before]), ends[*of]);
         let (base, splices) = (from.bytes as usize, &replies.splices[from.splices as usize..to.splices as usize]);
-        let splices = splices.iter().map(|spliced| Spliced { at: spliced.at - base, value: spliced.value.clone() });
+        let splices = splices.iter().map(|spliced| Spliced { at: spliced.at - base, ..spliced.clone() });
         core.deliver(target, &replies.bytes[base..to.bytes as usize], splices);
     }
 }

@@ -37,7 +37,7 @@ use crate::reactor::cores::repeats::RecentReads;
 /// The token of a task whose answer is discarded. No connection has it.
 const DISCARD: Token = Token { slot: u32::MAX - 1, generation: 0 };
 
-/// A core is congested once it has this many full envelopes to run. Each takes about a time slice.
+/// A core is congested once it has this many full envelopes to run. Each takes about a tick's budget.
 const FULL_ENVELOPES_MAX: u32 = 2;
 
 /// A message between cores.

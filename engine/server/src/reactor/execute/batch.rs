@@ -21,6 +21,11 @@ use crate::reactor::core::Core;
 use crate::reactor::execute::{effects, fan_out, order};
 use crate::reactor::fetch::waiters::Waiter;
 
+/// A request whose cost depends on its data counts as this many in a batch, since it may take 100 us.
+const TIMED_WEIGHT: usize = 8;
+/// A request counts once more for each so many of its bytes.
+const BYTES_PER_WEIGHT: usize = 256;
+
 /// The allocations of a batch, kept between ticks.
 #[derive(Default)]
 pub struct BatchStorage {
@@ -35,9 +40,9 @@ pub struct Batch<'t> {
     entries: Vec<Entry>,
     /// Some request accesses a value that is stored outside its record, such as a collection.
     has_object: bool,
-    /// True if the last request has to run before the next one is parsed: it may become a job (a blocking or
-    /// long-running command), or spend the time slice.
-    ends_with_barrier: bool,
+    /// How much of `BATCH_MAX` the requests take. One that has to run before the next is parsed takes it all: it may
+    /// become a job (a blocking or long-running command), or spend the tick's budget.
+    weight: usize,
 }
 
 struct Entry {
@@ -50,12 +55,7 @@ struct Entry {
 impl BatchStorage {
     /// Creates an empty batch from these allocations.
     pub fn lend<'t>(&mut self) -> Batch<'t> {
-        Batch {
-            args: self.args.lend(),
-            entries: std::mem::take(&mut self.entries),
-            has_object: false,
-            ends_with_barrier: false,
-        }
+        Batch { args: self.args.lend(), entries: std::mem::take(&mut self.entries), has_object: false, weight: 0 }
     }
 
     /// Takes back the allocations of an executed batch.
@@ -85,16 +85,23 @@ impl Batch<'_> {
         let follows_script = in_flight.has_script;
         let prepared = prepare(&core.cache, client, request);
         core.cache.prefetch_slot(&prepared);
-        self.ends_with_barrier = prepared.is_barrier() | prepared.is_expensive() | follows_script;
+        let is_last = prepared.is_barrier() | prepared.is_expensive() | follows_script;
+        self.weight += if is_last { BATCH_MAX } else { 1 + usize::from(prepared.is_timed()) * (TIMED_WEIGHT - 1) };
         self.has_object |= prepared.has_object();
         // The casts are safe: a batch has at most BATCH_MAX requests of 2^20 arguments each.
         self.entries.push(Entry { connection, args_from: args_from as u32, args_to: args_to as u32, prepared });
     }
 
+    /// Counts the size of the last request. The eviction and compaction after a write are in proportion to it.
+    #[inline]
+    pub fn add_bytes(&mut self, bytes: usize) {
+        self.weight += bytes / BYTES_PER_WEIGHT;
+    }
+
     /// True if the batch should be executed now.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.entries.len() >= BATCH_MAX || self.ends_with_barrier
+        self.weight >= BATCH_MAX
     }
 
     /// True if the last request is expensive.
@@ -128,7 +135,7 @@ impl Batch<'_> {
         });
         self.entries.clear();
         self.args.clear();
-        (self.has_object, self.ends_with_barrier) = (false, false);
+        (self.has_object, self.weight) = (false, 0);
         effects::apply(core);
     }
 
@@ -294,6 +301,6 @@ fn execute_on(
     let client = connection.client.expect("only connections with a session are served");
     let version = cache.session(client).version();
     let tail = connection.replies.tail();
-    let mut reply = Reply::new(&mut tail.bytes, &mut tail.splices, version).with_limit(reply_bytes_max);
+    let mut reply = Reply::new(&mut tail.bytes, &mut tail.splices, version).for_connection(reply_bytes_max);
     cache.execute(client, prepared, request, &mut reply)
 }

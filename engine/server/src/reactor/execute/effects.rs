@@ -161,5 +161,10 @@ fn push(core: &mut Core, client: ClientIndex, message: &Bytes, is_invalidation: 
     } else {
         connection.replies.push_after_confirmation(message, |job| job.subscribes());
     }
+    if connection.dirty && !core.unsettled.is_empty() {
+        // It may be settled only in a later tick.
+        let unsent_bytes = connection.unsent_bytes();
+        core.buffers.recharge_if_grown(connection, unsent_bytes);
+    }
     core.mark_dirty(index);
 }

@@ -17,7 +17,7 @@ use crate::reactor::execute::{batch, effects, fan_out};
 /// would cost more than it saves.
 const PIPELINE_LOAN_CORES_MAX: usize = 4;
 
-/// Runs one step of each runnable job, until the time slice is spent. No job runs once a shutdown's final snapshot has
+/// Runs one step of each runnable job, until their part of the budget is spent. No job runs once a shutdown's final snapshot has
 /// started: either the server exits without them, or they continue after the shutdown is cancelled.
 pub fn run(core: &mut Core) {
     if core.mesh.is_frozen && !core.stopping {
@@ -30,16 +30,16 @@ pub fn run(core: &mut Core) {
     if core.jobs.is_empty() {
         return;
     }
-    core.slice.restart();
+    core.budget.begin_phase(usize::from(core.long_replies.has_work(&core.pressure)));
     let began_ns = core.cache.stopwatch_ns();
     let mut jobs = std::mem::take(&mut core.jobs);
     jobs.retain(|&index| {
-        if core.slice.is_spent() && may_wait(core, index) {
+        if core.budget.is_spent() && may_wait(core, index) {
             return true;
         }
         if !core.mesh.is_frozen {
             run_front(core, index);
-            core.charge_slice(began_ns);
+            core.charge_budget(began_ns);
         } else if let Some(connection) = core.connections.at(index) {
             connection.close_asap = true;
             core.mark_dirty(index);
@@ -94,7 +94,7 @@ pub fn run_front(core: &mut Core, index: u32) {
     let Some(job) = connection.replies.job() else { return };
     let mut encoded = Encoded::default();
     let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, core.cache.session(client).version());
-    let state = core.cache.run_job(client, job, &mut reply.with_limit(reply_bytes_max));
+    let state = core.cache.run_job(client, job, &mut reply.for_connection(reply_bytes_max));
     connection.awaits_loan = matches!(state, JobState::Borrows { .. });
     connection.is_parked = matches!(state, JobState::Parked | JobState::Asleep);
     connection.close_asap |= core.stopping && connection.is_parked && awaits_cancelled_snapshot(job, &core.cache);

@@ -4,5 +4,6 @@ pub(super) mod batch;
 pub(super) mod effects;
 mod fan_out;
 pub(super) mod jobs;
+pub(super) mod long;
 mod order;
 pub(super) mod scripts;

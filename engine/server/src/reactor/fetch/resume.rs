@@ -16,11 +16,11 @@ use crate::reactor::replication::ReplicationEvent;
 const REPLIES_PER_TICK_MAX: usize = 512;
 
 /// Runs the requests that were waiting for a key's SSD read, in order. Stops early if one needs another read of that
-/// key. Those that were waiting for a script run for one time slice.
+/// key. Those that were waiting for a script run while the budget lasts.
 pub fn after_read(core: &mut Core, arrival: FinishedRead) {
     let Some(mut queue) = core.disk_waiters.queues.remove(&arrival.key) else { return };
     core.cache.begin_batch();
-    let until_ns = core.cache.last_reading_ns() + core.limits.slice_ns;
+    let until_ns = core.cache.last_reading_ns() + core.limits.budget_ns;
     // The requests of a slow script's own client wait for it, even while those of others get -BUSY.
     let mut skipped = VecDeque::new();
     while let Some(mut waiter) = queue.pop_front() {
@@ -30,7 +30,7 @@ pub fn after_read(core: &mut Core, arrival: FinishedRead) {
         let mut encoded = Encoded::default();
         let Waiter { target, prepared, request, attachment, .. } = &mut waiter;
         let reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, target.caller.version());
-        let (cache, mut reply) = (&mut core.cache, reply.with_limit(core.limits.reply_bytes_max()));
+        let (cache, mut reply) = (&mut core.cache, reply.for_connection(core.limits.reply_bytes_max()));
         let outcome = match attachment {
             Some(it) => {
                 request.with(|request| cache.execute_attached((&target.caller, it), prepared, request, &mut reply))

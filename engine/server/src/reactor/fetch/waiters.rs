@@ -162,7 +162,7 @@ impl FlightWaiters {
             // A spliced value needs at least one byte of its reply on either side, so copy the first and last bytes.
             let last = value.len() - 1;
             encoded.bytes.extend([value[0], value[last]]);
-            encoded.splices.push(Spliced { at: 1, value: value.slice(1..last) });
+            encoded.splices.push(Spliced::new(1, value.slice(1..last)));
         }
     }
 }

@@ -32,6 +32,7 @@ use glommio::timer::Timer;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use uring::{RingHandle, Wait};
 
+use crate::heap;
 use crate::pace::clock::HostClock;
 use crate::reactor::{Progress, Reactor};
 use crate::runtime::start::Listening;
@@ -107,7 +108,7 @@ async fn serve(
         let now_us = reactor.core().now.mono_us;
         let is_turn_wanted = events.is_turn_wanted();
         match progress {
-            Progress::Idle(longest) if events.is_empty() && !is_turn_wanted => {
+            Progress::Idle(longest) if events.is_empty() && !is_turn_wanted && heap::unreturned_bytes() == 0 => {
                 alarm.set(now_us, longest);
                 reactor.core().ticks.record_sleep();
                 sleep(events, &mut alarm).await;

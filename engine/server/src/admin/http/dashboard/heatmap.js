@@ -20,11 +20,11 @@ export function heatMap() {
   return {
     title: 'Latency heat map',
     legend: [
-      html('span.caption', 'Command execution time in the server, without network and queueing'),
+      html('span.caption', 'Response time in the server, with queueing and without the network'),
       html('span.legend', 'Few', html('span.ramp', ramp), 'Many commands'),
     ],
     draw,
-    describe: (point) => describe(point.latency),
+    describe: (point) => describe(point.responses),
   };
 }
 
@@ -70,13 +70,13 @@ function columns(period, area) {
     const column = all[all.length - 1];
     column.right = pixel(point.time_ms);
     column.samples += 1;
-    point.latency.forEach((commands, bucket) => (column.counts[bucket] += commands));
+    point.responses.forEach((commands, bucket) => (column.counts[bucket] += commands));
   });
   return all;
 }
 
 /**
- * The commands of one sample by execution time, slowest first.
+ * The commands of one sample by response time, slowest first.
  * @param {number[]} counts @returns {ReturnType<Plot['describe']>}
  */
 function describe(counts) {

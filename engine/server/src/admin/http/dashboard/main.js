@@ -7,6 +7,7 @@ import { showCores } from './cores.js';
 import { byId, icon } from './dom.js';
 import { showFacts } from './facts.js';
 import { refreshKeys, setUpLogin } from './keys.js';
+import { showLateTicks } from './late.js';
 import { setUpOverview, showFigures, showHistory } from './overview.js';
 import { showStarting, showUnreachable, showVerdict } from './verdict.js';
 
@@ -50,7 +51,7 @@ async function refresh() {
   }
   failedPolls = 0;
   document.body.classList.remove('waiting', 'stale');
-  for (const show of [showVerdict, showFigures, showCores, showFacts, showCluster]) show(status);
+  for (const show of [showVerdict, showFigures, showCores, showLateTicks, showFacts, showCluster]) show(status);
   if (--pollsUntilHistory <= 0) await refreshHistory(status);
   // Every 2 or 3 s, and never in the same poll as the history: two timeouts in a row would delay the verdict.
   else if (pollsUntilHistory % 2 === 0) await refreshKeys();

@@ -34,11 +34,11 @@ const PLOTS = {
     empty: 'No reads in this period',
   }),
   latency: linePlot({
-    title: 'Execution time',
+    title: 'Response time',
     series: [
-      { name: 'p50', color: 'first', value: (point) => point.p50_us },
-      { name: 'p99', color: 'second', value: (point) => point.p99_us },
-      { name: 'p99.9', color: 'third', value: (point) => point.p999_us },
+      { name: 'p50', color: 'first', value: (point) => point.response_us?.[0] ?? null },
+      { name: 'p99', color: 'second', value: (point) => point.response_us?.[1] ?? null },
+      { name: 'p99.9', color: 'third', value: (point) => point.response_us?.[2] ?? null },
     ],
     format: latency,
     scale: logScale,
@@ -97,13 +97,14 @@ export function showFigures({ now, memory, clients, cluster, ssd }) {
   const usedBytes = memory.used_bytes + memory.limit_bytes - memory.effective_limit_bytes;
   const share = memory.limit_bytes ? usedBytes / memory.limit_bytes : null;
   const limit = share === null ? ['No limit'] : [`${percent(share)} of ${bytes(memory.limit_bytes)}`, meter(share)];
-  const tail = now.p50_us === null ? 'No commands' : `p50 ${latency(now.p50_us)} · p99.9 ${latency(now.p999_us)}`;
+  const [p50, p99, p999] = now.response_us ?? [null, null, null];
+  const tail = p50 === null ? 'No commands' : `p50 ${latency(p50)} · p99.9 ${latency(p999)}`;
   render(byId('scope'), cluster ? 'This node only' : '');
   render(
     byId('figures'),
     figure('Requests', `${compact(now.requests)} /s`, `${compact(now.errors)} errors/s`),
     figure('Hit ratio', percent(hitRatio(now)), reads(now) ? `of ${compact(reads(now))} reads/s` : 'No reads'),
-    figure('p99 execution time', latency(now.p99_us), tail),
+    figure('p99 response time', latency(p99), tail),
     figure('Memory, with overhead', bytes(usedBytes), ...limit),
     figure(ssd ? 'Keys in memory' : 'Keys', compact(memory.keys), `${compact(now.evictions)} evictions/s`),
     figure('Clients', count(clients.connected), `${count(clients.blocked)} blocked`),

@@ -22,6 +22,8 @@
  * @property {Origin[]} origins
  * @property {{role: string, expires_in_s: number}[]} certificates
  * @property {{out_of_memory: number, no_replicas: number, failed_logins: number, denied: number}} errors
+ * @property {{count: number, causes: {name: string, ms: number, remedy: string}[],
+ *   command: {name: string, client_id: number, ms: number} | null}} late
  * @property {Cluster | null} cluster
  */
 
@@ -31,7 +33,7 @@
  * @typedef {{time_ms: number, requests: number, memory_hits: number, ssd_hits: number, origin_reads: number,
  *   misses: number, evictions: number, expirations: number, errors: number, received_bytes: number,
  *   sent_bytes: number, used_bytes: number, limit_bytes: number, p50_us: number | null, p99_us: number | null,
- *   p999_us: number | null, latency: number[]}} Point
+ *   p999_us: number | null, latency: number[], response_us: number[] | null, responses: number[]}} Point
  * @typedef {{step_ms: number, points: Point[]}} History
  * @typedef {{cpu: number | null, numa_node: number | null, load: number, requests: number, handoffs: number,
  *   is_overloaded: boolean, clients: number, keys: number, used_bytes: number, remote_bytes: number}} Core

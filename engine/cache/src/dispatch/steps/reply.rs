@@ -1,0 +1,334 @@
+//! Long replies. The command shares its sources and leaves a placeholder in its reply. That travels like any reply,
+//! from another core or inside EXEC, and the client's core writes the content in steps as the client takes it.
+//!
+//! Invariants
+//! - A closure writes one whole element of a reply. It fails before it writes, or because `Output::has_room` is false.
+//! - A reply that may exceed the client's limit is withheld until it is complete, so an error can still replace it.
+
+use std::cell::{Cell, RefCell};
+use std::ops::{Deref, DerefMut};
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+
+use keyspace::{BYTES_PER_WORK, Shared, Source, Stepper};
+use protocol::{Deferred, Mark, Piece, Reply, Version};
+
+use super::Garbage;
+use super::routine::Routine;
+use crate::accounts::LARGE_REPLY_BYTES;
+use crate::dispatch::{Cache, Call, commandlog, timing};
+use crate::error::CommandError;
+use crate::spec::Command;
+use crate::stats::LoggedRequest;
+
+/// A reply with up to this much work is written at once, which takes up to about 100 us.
+const AT_ONCE_WORK_MAX: usize = 2048;
+/// So many elements are written at once whatever their size, since the long ones are sent by reference.
+const FEW_ELEMENTS: usize = 32;
+/// Sharing a source takes one unit of work for this many of its elements.
+const SHARED_PER_WORK: usize = 256;
+/// With a lower limit, memory for replies is scarce. The command then runs at once, and stops at that limit.
+const SCARCE_BYTES_MAX: usize = 4 * LARGE_REPLY_BYTES;
+/// The output of one step.
+const STEP_BYTES: usize = 16 * 1024;
+/// Output is passed on in chunks of this size.
+const CHUNK_BYTES: usize = 96 * 1024;
+/// What the protocol adds to an element, and what it takes to refer to one in a list or an index.
+const FRAME_BYTES: usize = 16;
+const REFERENCE_BYTES: usize = 32;
+
+/// An estimate of what a command does with its sources.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Cost {
+    /// The work before the reply begins.
+    pub work: usize,
+    /// The elements that it keeps in memory meanwhile.
+    pub kept: usize,
+    /// The elements of the reply, or an upper bound.
+    pub returned: usize,
+    /// The size of the returned elements, if the closure has them and there are no sources.
+    pub own_bytes: usize,
+    /// The command goes on to remove them, so the reply must not fail later.
+    pub removes: bool,
+}
+
+impl Cost {
+    /// The cost of returning `count` elements.
+    #[inline]
+    pub fn of(count: usize) -> Cost {
+        Cost { returned: count, ..Cost::default() }
+    }
+}
+
+/// A reply that may be written in steps.
+pub(crate) struct Output<'o, 'r> {
+    reply: &'o mut Reply<'r>,
+    /// Counts the work that writes nothing.
+    pub stepper: &'o Stepper<'o>,
+    end_step: Option<&'o EndStep<'o>>,
+}
+
+/// Passes output on and pauses. Returns false if no more is wanted.
+type EndStep<'a> = dyn Fn(&mut Reply<'_>) -> bool + 'a;
+
+impl<'o, 'r> Output<'o, 'r> {
+    /// A reply that is written now.
+    #[inline]
+    pub fn at_once(reply: &'o mut Reply<'r>, stepper: &'o Stepper<'o>) -> Output<'o, 'r> {
+        Output { reply, stepper, end_step: None }
+    }
+
+    /// Call after each element. False if the reply is too large, and the closure has to fail.
+    #[inline]
+    pub fn has_room(&mut self) -> bool {
+        !self.reply.is_over_limit() || self.end_step.is_some_and(|end_step| end_step(self.reply))
+    }
+
+    /// Like `has_room`, with the error to fail with.
+    #[inline]
+    pub fn check(&mut self, error: CommandError) -> Result<(), CommandError> {
+        if self.has_room() { Ok(()) } else { Err(error) }
+    }
+}
+
+impl<'r> Deref for Output<'_, 'r> {
+    type Target = Reply<'r>;
+
+    #[inline]
+    fn deref(&self) -> &Reply<'r> {
+        self.reply
+    }
+}
+
+impl DerefMut for Output<'_, '_> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        self.reply
+    }
+}
+
+/// Lets `write` continue a reply: at once if it costs little, and otherwise later and in steps.
+#[inline]
+pub(crate) fn reply_in_steps(
+    reply: &mut Reply<'_>,
+    sources: &[Source<'_>],
+    cost: Cost,
+    write: impl Fn(&[Source<'_>], &mut Output<'_, '_>) -> Result<(), CommandError> + Send + Sync + 'static,
+) -> Result<(), CommandError> {
+    if cost.work.saturating_add(cost.returned) > FEW_ELEMENTS
+        && let Some(plan) = Plan::of(reply, sources, cost)
+    {
+        defer(reply, sources, plan, Box::new(write));
+        return Ok(());
+    }
+    write(sources, &mut Output::at_once(reply, &Stepper::at_once()))
+}
+
+/// How many elements of a source `reply_in_steps` would write at once, for a command that cannot count its own first.
+pub(crate) fn count_at_once(source: Source<'_>) -> usize {
+    let (count, bytes) = source.size();
+    ((AT_ONCE_WORK_MAX + count / SHARED_PER_WORK) / (1 + bytes / count.max(1) / BYTES_PER_WORK)).max(FEW_ELEMENTS)
+}
+
+/// The estimated sizes of a deferred reply.
+#[derive(Clone, Copy)]
+struct Plan {
+    reply_bytes: usize,
+    kept_bytes: usize,
+    own_bytes: usize,
+    /// The most that the reply may take.
+    room_bytes: usize,
+}
+
+impl Plan {
+    /// `None` if the reply is to be written at once.
+    fn of(reply: &Reply<'_>, sources: &[Source<'_>], cost: Cost) -> Option<Plan> {
+        if !reply.may_defer() {
+            return None;
+        }
+        let (count, bytes) = sources.iter().map(|it| it.size()).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+        let element_bytes =
+            if count == 0 { BYTES_PER_WORK.max(cost.own_bytes / cost.returned.max(1)) } else { bytes / count };
+        let work = cost.returned.saturating_mul(1 + element_bytes / BYTES_PER_WORK).saturating_add(cost.work);
+        if work <= AT_ONCE_WORK_MAX + count / SHARED_PER_WORK {
+            return None;
+        }
+        let (reply_bytes, room_bytes) = (cost.returned.saturating_mul(element_bytes + FRAME_BYTES), reply.room_bytes());
+        let kept_bytes = cost.kept.saturating_mul(REFERENCE_BYTES);
+        let plan = Plan { reply_bytes, kept_bytes, own_bytes: cost.own_bytes, room_bytes };
+        (room_bytes > SCARCE_BYTES_MAX.min(reply_bytes) && !(cost.removes && plan.is_withheld())).then_some(plan)
+    }
+
+    fn is_withheld(self) -> bool {
+        self.reply_bytes > self.room_bytes / 2
+    }
+}
+
+type Write = dyn Fn(&[Source<'_>], &mut Output<'_, '_>) -> Result<(), CommandError> + Send + Sync;
+
+/// The content of a placeholder.
+struct LongRead {
+    sources: Vec<Shared>,
+    write: Box<Write>,
+    version: Version,
+    plan: Plan,
+    origin: OnceLock<Origin>,
+}
+
+/// The command that a placeholder belongs to.
+struct Origin {
+    command: Command,
+    request: LoggedRequest,
+    began_us: u64,
+    garbage: Arc<Garbage>,
+}
+
+impl Drop for LongRead {
+    fn drop(&mut self) {
+        if let Some(origin) = self.origin.get() {
+            origin.garbage.add(self.sources.drain(..).filter_map(Shared::release));
+        }
+    }
+}
+
+#[cold]
+fn defer(reply: &mut Reply<'_>, sources: &[Source<'_>], plan: Plan, write: Box<Write>) {
+    /// Even without a limit, a sum of estimates must not overflow.
+    const ESTIMATE_BYTES_MAX: usize = 1 << 40;
+    let sources = sources.iter().map(|source| source.share()).collect();
+    let read = LongRead { sources, write, version: reply.version(), plan, origin: OnceLock::new() };
+    let bytes = plan.reply_bytes.min(plan.room_bytes / 2).min(ESTIMATE_BYTES_MAX);
+    reply.defer(Deferred { bytes, content: Arc::new(read) });
+}
+
+/// Tells the placeholders since `start` which command they belong to. Returns false if there are none.
+pub(in crate::dispatch) fn describe_deferred(cache: &Cache, call: &Call<'_>, reply: &Reply<'_>, start: Mark) -> bool {
+    let reads = reply.deferred_since(start).filter_map(|deferred| deferred.content.downcast_ref::<LongRead>());
+    let describe = |read: &LongRead| {
+        read.origin.get_or_init(|| Origin {
+            command: call.command,
+            request: commandlog::describe(cache, call.command, call.request, call.client),
+            began_us: cache.now.mono_us,
+            garbage: Arc::clone(&cache.long.attempts.garbage),
+        });
+    };
+    reads.map(describe).count() > 0
+}
+
+/// A deferred reply on its client's core.
+pub struct LongReply {
+    read: Arc<LongRead>,
+    estimate_bytes: usize,
+    routine: Option<Routine>,
+    written: Rc<Written>,
+    /// The wire bytes of the chunks that were passed on.
+    released_bytes: usize,
+    spent_ns: u64,
+}
+
+/// What a routine has written and its reply has not taken.
+#[derive(Default)]
+struct Written {
+    chunks: RefCell<Vec<Piece>>,
+    /// The wire bytes of all chunks so far.
+    bytes: Cell<usize>,
+    error: Cell<Option<CommandError>>,
+}
+
+impl Written {
+    fn add(&self, reply: &mut Reply<'_>, buffer: Vec<u8>) {
+        self.bytes.set(self.bytes.get() + reply.written_bytes());
+        self.chunks.borrow_mut().push(reply.take_all(buffer));
+    }
+}
+
+impl LongReply {
+    /// The reply for a placeholder.
+    pub fn new(Deferred { bytes, content }: Deferred) -> LongReply {
+        let read = content.downcast().expect("only `reply_in_steps` defers output");
+        LongReply { read, estimate_bytes: bytes, routine: None, written: Rc::default(), released_bytes: 0, spent_ns: 0 }
+    }
+
+    /// An estimate of the bytes that have not been passed on.
+    pub fn remaining_bytes(&self) -> usize {
+        self.estimate_bytes.saturating_sub(self.released_bytes)
+    }
+
+    /// The memory that it takes apart from its sources, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        let running_bytes = self.routine.as_ref().map_or(0, |_| CHUNK_BYTES + self.read.plan.kept_bytes);
+        running_bytes + self.read.plan.own_bytes + self.written.bytes.get() - self.released_bytes
+    }
+
+    /// True if its next step is the first, and will take more memory than a chunk.
+    pub fn is_about_to_grow(&self) -> bool {
+        self.routine.is_none() && self.read.plan.kept_bytes > CHUNK_BYTES
+    }
+
+    /// When its command ran, in monotonic microseconds.
+    pub fn began_us(&self) -> u64 {
+        self.read.origin.get().map_or(0, |origin| origin.began_us)
+    }
+}
+
+impl Cache {
+    /// Runs one step of a long reply, and appends the chunks that can be sent. Returns true once it is complete.
+    pub fn write_step(&mut self, long: &mut LongReply, chunks: &mut Vec<Piece>) -> bool {
+        self.begin_batch();
+        let (began_ns, plan) = (self.last_reading_ns(), long.read.plan);
+        let routine = long.routine.get_or_insert_with(|| {
+            let (read, written) = (Arc::clone(&long.read), Rc::clone(&long.written));
+            Routine::new(&self.long.attempts.routines, move |stepper, is_stopped| {
+                read.run(&written, stepper, is_stopped)
+            })
+        });
+        let (is_done, written_bytes) = (routine.step(), long.written.bytes.get());
+        if plan.is_withheld() && (written_bytes > plan.room_bytes || self.lacks_reply_memory && written_bytes > 0) {
+            routine.stop();
+        }
+        if let Some(error) = long.written.error.take() {
+            assert_eq!(long.released_bytes, 0, "a reply that has begun cannot fail");
+            let mut piece = Piece::default();
+            self.reply_error(&error, &mut Reply::new(&mut piece.bytes, &mut piece.splices, long.read.version));
+            long.read.origin.get().inspect(|origin| self.statistics.failed(origin.command));
+            *long.written.chunks.borrow_mut() = vec![piece];
+        }
+        if is_done || !plan.is_withheld() {
+            chunks.append(&mut long.written.chunks.borrow_mut());
+            long.released_bytes = written_bytes;
+        }
+        self.timing.since_ns = self.timing.read();
+        long.spent_ns += self.timing.since_ns.saturating_sub(began_ns);
+        if let Some(origin) = long.read.origin.get().filter(|_| is_done) {
+            self.statistics.ran_longer(origin.command, long.spent_ns);
+            timing::log_finished(self, origin.command, origin.request.clone(), long.spent_ns, written_bytes);
+        }
+        is_done
+    }
+}
+
+impl LongRead {
+    fn run(&self, written: &Written, stepper: &Stepper<'_>, is_stopped: &Cell<bool>) {
+        let buffer = || Vec::with_capacity(CHUNK_BYTES + 2 * STEP_BYTES);
+        let (mut bytes, mut splices) = (buffer(), Vec::new());
+        let mut reply = Reply::new(&mut bytes, &mut splices, self.version).with_limit(STEP_BYTES);
+        let end_step = |reply: &mut Reply<'_>| {
+            if reply.written_bytes() >= CHUNK_BYTES {
+                written.add(reply, buffer());
+            }
+            stepper.pause();
+            reply.allow(STEP_BYTES);
+            !is_stopped.get()
+        };
+        let sources: Vec<Source<'_>> = self.sources.iter().map(Shared::source).collect();
+        match (self.write)(&sources, &mut Output { reply: &mut reply, stepper, end_step: Some(&end_step) }) {
+            Ok(()) if !is_stopped.get() => written.add(&mut reply, Vec::new()),
+            result => {
+                for _chunk in written.chunks.take() {
+                    stepper.pause();
+                }
+                written.error.set(Some(result.err().unwrap_or(CommandError::REPLY_TOO_LARGE)));
+            }
+        }
+    }
+}

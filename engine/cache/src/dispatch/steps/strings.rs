@@ -1,0 +1,158 @@
+//! Reads of many strings, a slice of the keys per loan.
+//!
+//! All cores log the keys that change meanwhile, and each slice first reads those again. So does the last run of the
+//! handler, and the values are then those of that instant.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use item::{Key, Keyspace};
+use keyspace::{KeyLog, Stepper};
+use protocol::Reply;
+
+use super::SplitIndex;
+use crate::dispatch::routing::FAN_OUT_KEYS_MAX;
+use crate::dispatch::{Cache, Found, Text};
+
+/// Up to this many keys are read at once, which takes up to about 250 us.
+pub(super) const AT_ONCE_KEYS_MAX: usize = FAN_OUT_KEYS_MAX;
+/// A slice reads so many keys, or copies one chunk.
+const SLICE_KEYS: usize = 512;
+const CHUNK_BYTES: usize = 128 * 1024;
+/// The keys whose cache misses overlap.
+const PREFETCHED_KEYS: usize = 32;
+
+/// The strings that a command has read.
+#[derive(Default)]
+pub(crate) struct Strings {
+    /// Each value, with its expiry time in Unix milliseconds.
+    values: Vec<(Value, u64)>,
+    chunks: Vec<Vec<u8>>,
+    large: Vec<Bytes>,
+    /// The size of all values, including those that were read again.
+    bytes: usize,
+}
+
+#[derive(Clone)]
+enum Value {
+    Missing,
+    /// The number of a chunk, and a part of it.
+    Copied(u32, Range<u32>),
+    Large(u32),
+}
+
+impl Strings {
+    /// The size of the values, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Writes one value as it is at `now_ms`.
+    pub fn write(&self, at: usize, now_ms: u64, reply: &mut Reply<'_>) {
+        match &self.values[at] {
+            (Value::Copied(chunk, part), until_ms) if now_ms < *until_ms => {
+                reply.bulk(&self.chunks[*chunk as usize][part.start as usize..part.end as usize]);
+            }
+            (Value::Large(number), until_ms) if now_ms < *until_ms => reply.large(&self.large[*number as usize]),
+            (Value::Missing | Value::Copied(..) | Value::Large(_), _) => reply.null(),
+        }
+    }
+
+    fn keep(&mut self, text: Option<Text<'_>>) -> (Value, u64) {
+        let Some(Text { bytes, large, record }) = text else { return (Value::Missing, 0) };
+        self.bytes += bytes.len();
+        let until_ms = record.expires_at_ms().unwrap_or(u64::MAX);
+        if let Some(large) = large {
+            self.large.push(large.clone());
+            return (Value::Large(self.large.len() as u32 - 1), until_ms);
+        }
+        if self.chunks.last().is_none_or(|chunk| chunk.len() + bytes.len() > CHUNK_BYTES) {
+            self.chunks.push(Vec::with_capacity(CHUNK_BYTES));
+        }
+        let number = self.chunks.len() - 1;
+        let chunk = &mut self.chunks[number];
+        chunk.extend_from_slice(bytes);
+        (Value::Copied(number as u32, (chunk.len() - bytes.len()) as u32..chunk.len() as u32), until_ms)
+    }
+}
+
+/// A read in progress. Its keys are the arguments of its request.
+pub(super) struct Reading {
+    pub log: Arc<KeyLog>,
+    keyspace: Keyspace,
+    count: usize,
+    /// The most that the values may take.
+    room_bytes: usize,
+    strings: Strings,
+    /// For each hash, the number of the last key that has been read.
+    numbers: SplitIndex<(u64, usize)>,
+    /// For each key, the number of the one before it with the same hash, or else its own.
+    earlier: Vec<usize>,
+    /// The values are of no use, and the command has to run at once.
+    has_failed: bool,
+}
+
+impl Reading {
+    pub fn new(keyspace: Keyspace, count: usize, room_bytes: usize) -> Reading {
+        let strings = Strings { values: Vec::with_capacity(count), ..Strings::default() };
+        let (numbers, earlier) = (SplitIndex::new(count, &Stepper::at_once()), Vec::with_capacity(count));
+        Reading { log: Arc::default(), keyspace, count, room_bytes, strings, numbers, earlier, has_failed: false }
+    }
+
+    /// True if no slice is left.
+    pub fn has_ended(&self) -> bool {
+        self.has_failed || self.strings.values.len() == self.count
+    }
+
+    /// The memory of the copied values, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.strings.chunks.len() * CHUNK_BYTES
+    }
+
+    /// Reads the next keys. The shards of all cores must be here.
+    pub fn read_slice<'r>(&mut self, cache: &mut Cache, name_of: impl Fn(usize) -> &'r [u8]) {
+        self.has_failed |= cache.has_busy_data() || cache.lacks_reply_memory;
+        self.catch_up(cache, &name_of);
+        let (first, chunks_max) = (self.strings.values.len(), self.strings.chunks.len().max(1));
+        let mut places = Vec::with_capacity(PREFETCHED_KEYS);
+        while !self.has_ended()
+            && self.strings.values.len() < first + SLICE_KEYS
+            && self.strings.chunks.len() <= chunks_max
+        {
+            let numbers = self.strings.values.len()..self.count.min(self.strings.values.len() + PREFETCHED_KEYS);
+            places.clear();
+            places.extend(numbers.clone().map(|number| cache.shards.place(name_of(number))));
+            places.iter().for_each(|place| cache.shards.prefetch_slot(self.keyspace, *place));
+            cache.shards.prefetch_all(self.keyspace, &places);
+            for (number, &place) in numbers.zip(&places) {
+                let key = Key { keyspace: self.keyspace, place, bytes: name_of(number) };
+                let value = self.strings.keep(cache.read(&key).string().unwrap_or_default());
+                self.strings.values.push(value);
+                let entry = self.numbers.part(place.hash).entry(place.hash, |it| it.0 == place.hash, |it| it.0);
+                self.earlier.push(std::mem::replace(&mut entry.or_insert((place.hash, number)).get_mut().1, number));
+            }
+            self.has_failed = self.strings.bytes > self.room_bytes;
+        }
+    }
+
+    /// The values as they are now, unless the read has failed. The shards of all its keys must be here.
+    pub fn finish<'r>(mut self, cache: &Cache, name_of: impl Fn(usize) -> &'r [u8]) -> Option<Strings> {
+        self.catch_up(cache, &name_of);
+        (!self.has_failed).then_some(self.strings)
+    }
+
+    /// Reads the keys again that have changed.
+    fn catch_up<'r>(&mut self, cache: &Cache, name_of: impl Fn(usize) -> &'r [u8]) {
+        let Some(mut hashes) = self.log.take().filter(|_| !self.has_failed) else { return self.has_failed = true };
+        hashes.sort_unstable();
+        hashes.dedup();
+        for hash in hashes {
+            let last = self.numbers.part(hash).find(hash, |it| it.0 == hash).map(|it| it.1);
+            for number in std::iter::successors(last, |&number| Some(self.earlier[number]).filter(|it| *it < number)) {
+                let item = cache.shards.peek(&cache.shards.key_of(self.keyspace, name_of(number)));
+                self.strings.values[number] = self.strings.keep(item.string().unwrap_or_default());
+            }
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Spreads a burst of closes, or of sends to subscribers, over several ticks.
+//!
+//! Each costs the kernel about 5 us, and one event can cause thousands: a PUBLISH, or the end of a client's process.
+//! Replies to requests are not delayed.
+//!
+//! Invariant: a tick settles at least as many of these connections as of others, so their queue cannot keep growing.
+
+use crate::connection::{Connection, State};
+use crate::reactor::core::Core;
+
+/// How many such connections a tick settles if it has few others.
+pub const SETTLED_PER_TICK: usize = 16;
+
+/// Moves the connections that can wait from `dirty` to the end of the queue, and takes some from its front.
+/// `has_events` means that the kernel has more events than it could deliver, which may include requests.
+#[cold]
+pub fn spread(core: &mut Core, has_events: bool) {
+    let Core { dirty, unsettled, connections, tick, .. } = core;
+    dirty.retain(|&index| {
+        let may_wait = connections.at(index).is_some_and(|connection| may_wait(connection, *tick));
+        unsettled.extend(may_wait.then_some(index));
+        !may_wait
+    });
+    let count = dirty.len().max(if has_events { 1 } else { SETTLED_PER_TICK }).min(unsettled.len());
+    dirty.extend(unsettled.drain(..count));
+}
+
+fn may_wait(connection: &Connection, tick: u64) -> bool {
+    let is_ending = connection.state != State::Open || connection.peer_ended || connection.close_asap;
+    (is_ending || connection.has_messages && !connection.is_awaiting) && !connection.was_served_in(tick)
+}
