@@ -3,6 +3,7 @@
 //! - `load` sends requests and verifies the replies; `sweep` repeats that at increasing rates.
 //! - `compare` runs one load against several servers, including the minimal `floor` server.
 //! - `scale` measures Pinion on more and more cores, and `overload` beyond its capacity.
+//! - `tail` measures tail latency beside snapshots, migrations and other work.
 //! - `replay` measures hit ratios on recorded traces, and `tiers` each tier's share, latency and cost.
 //! - `report` renders results as a page.
 //! - `costs` compares the CPU time of each command with a stock server's.
@@ -29,6 +30,7 @@ mod scale;
 mod servers;
 mod sheet;
 mod sweep;
+mod tail;
 mod tiers;
 
 use std::ffi::OsString;
@@ -69,6 +71,8 @@ enum Command {
     Report(report::Options),
     /// Measure throughput and CPU per request on 1, 2, 4 and more cores
     Scale(Box<scale::Options>),
+    /// Measure p99.9 at half of saturation beside a snapshot, a migration and other work, without the host's gaps
+    Tail(Box<tail::Options>),
     /// Offer twice the peak throughput, and measure what is served, other clients' latency, memory and recovery
     Overload(Box<overload::Options>),
     /// Measure the CPU time of commands on small and large values, compared with Valkey or Redis
@@ -115,6 +119,7 @@ pub fn run<A: Into<OsString> + Clone>(arguments: impl IntoIterator<Item = A>) ->
         Command::Floor(options) => floor::run(options),
         Command::Compare(options) => compare::run(options, &*stop_on_signal()?),
         Command::Scale(options) => scale::run(options, &*stop_on_signal()?),
+        Command::Tail(options) => tail::run(options, &*stop_on_signal()?),
         Command::Overload(options) => overload::run(options, &*stop_on_signal()?),
         Command::Soak(options) => soak::run(options, &*stop_on_signal()?),
         Command::Kill(options) => kill::run(options, &*stop_on_signal()?),

@@ -65,6 +65,10 @@ pub struct ThreadConfig {
     pub reconnect_after: Option<u64>,
     /// The slot map, in cluster mode.
     pub slots: Option<SlotMap>,
+    /// The thread has real-time priority, so it wakes on time and must not spin.
+    pub is_realtime: bool,
+    /// How many requests to keep in `Counters::times`.
+    pub times_max: usize,
 }
 
 /// Opens a new connection to the node with this index.
@@ -110,6 +114,7 @@ impl<'a, R: Ring, T: Time> Client<'a, R, T> {
     ) -> Client<'a, R, T> {
         let nodes = config.slots.as_ref().map_or(1, |slots| slots.nodes().len());
         let count = lines.len();
+        let tally = Counters { times: Vec::with_capacity(config.times_max), ..Counters::new() };
         let mut client = Client {
             ring,
             time,
@@ -122,7 +127,7 @@ impl<'a, R: Ring, T: Time> Client<'a, R, T> {
             next_client: 0,
             held_until: 0,
             generator,
-            tally: Counters::new(),
+            tally,
             pending: 0,
             broken: Vec::new(),
             touched: Vec::new(),
@@ -179,7 +184,7 @@ impl<'a, R: Ring, T: Time> Client<'a, R, T> {
     fn wait(&self) -> Wait {
         let Some(pace) = &self.config.pace else { return Wait::AtMost(SLEEP_MAX) };
         let until_due = pace.next_due().saturating_sub(self.time.now());
-        match until_due.checked_sub(AWAKE_NS) {
+        match until_due.checked_sub(if self.config.is_realtime { 0 } else { AWAKE_NS }) {
             None | Some(0) => Wait::No,
             Some(sleep) => Wait::AtMost(Duration::from_nanos(sleep).min(SLEEP_MAX)),
         }
@@ -357,6 +362,7 @@ impl<'a, R: Ring, T: Time> Client<'a, R, T> {
             replies += 1;
             let latency = now.saturating_sub(pending.since);
             tally.timeline.count(pending.since, latency);
+            tally.times.extend((tally.times.len() < config.times_max).then_some([pending.since, now]));
             match (pending.request_kind, answer) {
                 (RequestKind::GetMany { .. }, Reply::Items(items)) => {
                     tally.count_many(generator.judge(keys.copied(), &items, config.verifies), latency);

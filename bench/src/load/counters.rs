@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use harness::clock::Nanos;
 use hdrhistogram::Histogram;
 
+use super::host_gaps::HostReport;
 use super::reply::Reply;
 use super::timeline::Timeline;
 use super::workload::{Found, RequestKind};
@@ -61,6 +62,10 @@ pub struct Counters {
     pub ended_ns: Nanos,
     /// Open loop: how late requests were sent. This delay is caused by the load generator.
     pub lag_ns: Histogram<u64>,
+    /// While CPUs are watched: when each request was due and answered, as far as the capacity lasts.
+    pub times: Vec<[Nanos; 2]>,
+    /// What follows from those times and the host's gaps.
+    pub host: Option<HostReport>,
 }
 
 impl Counters {
@@ -85,6 +90,8 @@ impl Counters {
             wrong_values: Vec::new(),
             ended_ns: 0,
             lag_ns: latency_histogram(),
+            times: Vec::new(),
+            host: None,
         }
     }
 
@@ -171,6 +178,7 @@ impl Counters {
         self.deleted += other.deleted;
         self.commands += other.commands;
         self.timeline.merge(&other.timeline);
+        self.times.extend(&other.times);
         self.ended_ns = self.ended_ns.max(other.ended_ns);
         let room = WRONG_SHOWN.saturating_sub(self.wrong_values.len());
         self.wrong_values.extend(other.wrong_values.iter().take(room).cloned());

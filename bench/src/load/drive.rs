@@ -15,6 +15,7 @@ use uring::{EpollRing, KernelRing, Setup};
 
 use super::client::{Client, ThreadConfig};
 use super::counters::Counters;
+use super::host_gaps::{self, HostReport};
 use super::protocol::Protocol;
 use super::schedule::{Arrivals, Schedule};
 use super::socket::{Handshake, OpenSocket};
@@ -60,6 +61,10 @@ pub struct Load<'a> {
     pub is_cluster: bool,
     /// Reconnect after this many requests.
     pub reconnect_after: Option<u64>,
+    /// The real-time priority of the threads, or 0.
+    pub priority: u8,
+    /// The CPUs on which the host's gaps are recorded.
+    pub watched_cpus: &'a [usize],
 }
 
 /// When requests are sent.
@@ -128,6 +133,8 @@ impl<'a> Load<'a> {
             cores: &[],
             is_cluster: false,
             reconnect_after: None,
+            priority: 0,
+            watched_cpus: &[],
         }
     }
 
@@ -166,13 +173,15 @@ pub fn drive(load: &Load<'_>, on_progress: OnProgress<'_>, stop: &AtomicBool) ->
     let usage_before = load.pid.map(cpu::Usage::of).unwrap_or_default();
     let clock = Clock::start();
     let run = |part: Part<'_>| part.run(&clock, on_progress, stop);
-    let outcomes: Vec<io::Result<(Counters, u64)>> = match parts.len() {
-        1 if load.cores.is_empty() => parts.into_iter().map(run).collect(),
+    let run_all = || match parts.len() {
+        1 if load.cores.is_empty() && load.priority == 0 => parts.into_iter().map(run).collect(),
         _ => thread::scope(|scope| {
             let threads: Vec<_> = parts.into_iter().map(|part| scope.spawn(|| run(part))).collect();
             threads.into_iter().map(|thread| thread.join().expect("the load does not panic")).collect()
         }),
     };
+    let (outcomes, gaps): (Vec<io::Result<(Counters, u64)>>, _) =
+        host_gaps::watching(load.watched_cpus, &clock, run_all)?;
     let elapsed_ns = clock.now();
     // If the server has exited, its CPU time is no longer readable.
     let cpu_after = load.pid.and_then(|pid| cpu::process_ns(pid).ok());
@@ -184,6 +193,7 @@ pub fn drive(load: &Load<'_>, on_progress: OnProgress<'_>, stop: &AtomicBool) ->
         tally.merge(&part);
         client_cpu_ns += cpu_ns;
     }
+    tally.host = (!load.watched_cpus.is_empty()).then(|| HostReport::of(std::mem::take(&mut tally.times), gaps));
     let keys_per_get = load.workload.keys_per_get;
     // Time spent waiting for replies that never arrive does not count.
     let elapsed_ns = if tally.ended_ns > 0 { tally.ended_ns } else { elapsed_ns };
@@ -205,6 +215,9 @@ impl Part<'_> {
         let Part { load, number, count, lines, slots, versions } = self;
         if let Some(core) = load.cores.get(number % load.cores.len().max(1)) {
             host::pin_to(*core)?;
+        }
+        if load.priority > 0 {
+            host_gaps::raise_priority(0, load.priority)?;
         }
         let cpu_before = cpu::own_thread_ns();
         let seed = load.workload.seed.wrapping_add(number as u64 * 0x9e37_79b9);
@@ -230,6 +243,8 @@ impl Part<'_> {
             handshake: load.handshake(),
             reconnect_after: load.reconnect_after,
             slots: slots.clone(),
+            is_realtime: load.priority > 0,
+            times_max: if load.watched_cpus.is_empty() { 0 } else { host_gaps::REQUESTS_MAX },
         };
         let nodes = load.target.nodes(slots.as_ref());
         let open_socket = |node: usize| OpenSocket::begin(nodes.get(node).unwrap_or(load.target));

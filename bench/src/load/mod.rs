@@ -9,6 +9,7 @@
 pub mod client;
 pub mod counters;
 pub mod drive;
+pub mod host_gaps;
 pub mod protocol;
 pub mod report;
 pub mod schedule;
@@ -114,6 +115,8 @@ pub fn fill(load: &Load<'_>, stop: &AtomicBool) -> io::Result<Outcome> {
         pid: None,
         threads: 1,
         reconnect_after: None,
+        priority: 0,
+        watched_cpus: &[],
         ..load.clone()
     };
     let outcome = drive(&load, &|part| progress.set(part), stop)?;

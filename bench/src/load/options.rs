@@ -42,6 +42,13 @@ pub struct Options {
     /// Cores for the load, one thread each: 1 or 1,2,3
     #[arg(long, value_delimiter = ',')]
     pub core: Vec<usize>,
+    /// Run the load's threads with this SCHED_FIFO priority; needs root or ulimit -r
+    #[arg(long, value_name = "PRIORITY", value_parser = clap::value_parser!(u8).range(1..=98))]
+    pub realtime_priority: Option<u8>,
+    /// Record the host's own gaps on these CPUs, those of the server and the load, and report latency without them too;
+    /// needs root or ulimit -r 99
+    #[arg(long, value_delimiter = ',', value_name = "CPUS")]
+    pub host_gaps: Vec<usize>,
     #[command(flatten)]
     pub requests: RequestOptions,
     /// Stop after this many requests
@@ -269,6 +276,8 @@ impl Options {
             cores: &self.core,
             is_cluster: self.server.cluster_mode,
             reconnect_after: self.reconnect,
+            priority: self.realtime_priority.unwrap_or(0),
+            watched_cpus: &self.host_gaps,
             ..Load::new(target, self.server.protocol, workload)
         })
     }

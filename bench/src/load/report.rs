@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{CLOSED, PROTOCOL_ERROR};
 use super::drive::Outcome;
+use super::host_gaps::HostReport;
 use super::per_get;
 use super::timeline::TimelineReport;
 
@@ -132,6 +133,9 @@ pub struct LoadReport {
     pub lag_p999_us: Option<f64>,
     /// The latency of all requests.
     pub latency: Latency,
+    /// The host's gaps, and the latency without them.
+    #[serde(default)]
+    pub host: Option<HostReport>,
     /// Latencies over time.
     #[serde(default)]
     pub timeline: TimelineReport,
@@ -213,6 +217,7 @@ impl LoadReport {
             lag_p99_us: lag(0.99),
             lag_p999_us: lag(0.999),
             latency: Latency::of(&tally.all_ns()),
+            host: tally.host.clone(),
             timeline: tally.timeline.report(),
             about: None,
         }
@@ -267,6 +272,9 @@ pub fn describe(outcome: &Outcome) -> String {
             format!("half of the requests left within {half} µs of their time, 99.9 % within {most} µs"),
         );
     }
+    if let Some(host) = &report.host {
+        line("host's gaps", format!("{}, with {:.1} ms in all", grouped(host.gap_count as u64), host.gap_ms));
+    }
     line("faults", faults(&report));
     for (text, count) in &tally.errors {
         line("", format!("{} x {text}", grouped(*count)));
@@ -309,6 +317,12 @@ fn latency_table(outcome: &Outcome) -> Table {
         cells.push(micros(histogram.max()));
         cells.push(micros(histogram.mean() as u64));
         table.row(cells);
+    }
+    for (name, it) in
+        tally.host.iter().flat_map(|host| [("host's baseline", &host.baseline), ("corrected", &host.corrected)])
+    {
+        let figures = [it.p50_us, it.p90_us, it.p99_us, it.p999_us, it.p9999_us, it.max_us, it.mean_us];
+        table.row([name.to_owned()].into_iter().chain(figures.map(|us| micros((us * 1000.0) as u64))));
     }
     table
 }

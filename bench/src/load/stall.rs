@@ -114,6 +114,8 @@ fn measure_until(deadline: Nanos, pace: Option<Schedule>) -> Counters {
         handshake: Handshake::default(),
         reconnect_after: None,
         slots: None,
+        is_realtime: false,
+        times_max: 0,
     };
     let generator = Generator::new(&workload, Protocol::Resp, Order::Drawn, None);
     let lines = (0..CONNECTIONS).map(|number| OpenSocket::fake(number as i32)).collect();

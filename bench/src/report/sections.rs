@@ -106,6 +106,15 @@ fn of_loads(loads: &[(&str, &LoadReport)], curves: &[(&str, &[(f64, f64)])]) -> 
         section.grid = Some(curve_grid(curves));
         return Some(section);
     }
+    for (name, report, host) in loads.iter().filter_map(|(name, report)| Some((name, report, report.host.as_ref()?))) {
+        let curves = [
+            ("raw: as clients see it", &report.latency),
+            ("baseline: the host's gaps alone", &host.baseline),
+            ("corrected: without the host's gaps", &host.corrected),
+        ];
+        let chart = percentiles(curves.map(|(name, latency)| (name, &latency.curve[..])), false).chart;
+        section.charts.push(titled(format!("Host and server, {name}"), chart));
+    }
     section.grid = Some(load_grid(loads));
     let caveats = caveat::merge_caveats(loads.iter().map(|(name, report)| ((*name).to_owned(), report.caveats())));
     section.notes.extend(caveats.into_iter().map(Note::from));
@@ -168,13 +177,15 @@ fn throughput(name: &str, timeline: &TimelineReport) -> Line {
 /// A metric of a run: its display and CSV names, its getter, its unit, and whether higher is better.
 type Figure = ((&'static str, &'static str), fn(&LoadReport) -> Option<f64>, Unit, bool);
 
-const STATS: [Figure; 10] = [
+const STATS: [Figure; 12] = [
     (("requests per second", "requests per second"), |report| Some(report.rate), Unit::Count, true),
     (("p50", "p50 µs"), |report| Some(report.latency.p50_us), Unit::Us, false),
     (("p99", "p99 µs"), |report| Some(report.latency.p99_us), Unit::Us, false),
     (("p99.9", "p99.9 µs"), |report| Some(report.latency.p999_us), Unit::Us, false),
     (("p99.99", "p99.99 µs"), |report| Some(report.latency.p9999_us), Unit::Us, false),
     (("max", "max µs"), |report| Some(report.latency.max_us), Unit::Us, false),
+    (("host's baseline p99.9", "baseline p99.9 µs"), |it| Some(it.host.as_ref()?.baseline.p999_us), Unit::Us, false),
+    (("corrected p99.9", "corrected p99.9 µs"), |it| Some(it.host.as_ref()?.corrected.p999_us), Unit::Us, false),
     (("load's lag p99.9", "load's lag p99.9 µs"), |report| report.lag_p999_us, Unit::Us, false),
     (("server's CPU per request", "server's CPU µs/request"), |it| it.server_cpu_us_per_request, Unit::Us, false),
     (("reads that hit", "hits %"), hits_percent, Unit::Percent, true),

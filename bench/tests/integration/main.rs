@@ -18,6 +18,7 @@ mod replay;
 mod scale;
 mod soak;
 mod staleness;
+mod tail;
 mod tiers;
 
 use std::process::{Command, Output};
