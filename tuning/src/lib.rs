@@ -4,6 +4,7 @@
 //! /sys, /proc --probe--> Facts --plan--> Plan (TOML, a reason for each line) --apply--> commands and revert script
 //!                                          |                                            pinion --plan
 //! a file on an SSD --disk--> the depth ----+
+//! wake-ups --jitter--> delays per CPU -----+
 //! ```
 //!
 //! Invariants
@@ -17,6 +18,7 @@ pub mod apply;
 pub mod cpus;
 pub mod disk;
 pub mod facts;
+pub mod jitter;
 pub mod plan;
 pub mod probe;
 pub mod tree;

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use tuning::{apply, disk, plan, probe};
+use tuning::{apply, disk, jitter, plan, probe};
 
 /// Inspects this host and plans how Pinion should run on it.
 #[derive(Parser)]
@@ -25,6 +25,8 @@ enum Command {
     Apply(apply::Args),
     /// Measures an SSD through a temporary file.
     Disk(disk::Args),
+    /// Measures on each CPU how late a thread wakes.
+    Jitter(jitter::Args),
 }
 
 fn main() -> ExitCode {
@@ -33,6 +35,7 @@ fn main() -> ExitCode {
         Command::Plan(args) => plan::run(&args),
         Command::Apply(args) => apply::run(&args),
         Command::Disk(args) => disk::run(&args),
+        Command::Jitter(args) => jitter::run(&args),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -35,6 +35,8 @@ pub struct Preparation {
 pub enum Subject {
     /// The CPUs of an interrupt: its number, and its name if it has one.
     Interrupt(String),
+    /// The idle states of a CPU.
+    IdleStates(usize),
     /// Transparent huge pages.
     HugePages,
     /// A kernel setting.
@@ -45,6 +47,7 @@ impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Subject::Interrupt(name) => write!(f, "interrupt {name}"),
+            Subject::IdleStates(cpu) => write!(f, "the idle exit limit of CPU {cpu}"),
             Subject::HugePages => f.write_str("transparent_hugepage"),
             Subject::Sysctl(name) => f.write_str(name),
         }
@@ -106,6 +109,7 @@ impl Change {
             Change::Stop(..) => "Services",
             Change::Value { subject, .. } => match subject {
                 Subject::Interrupt(_) => "Interrupts",
+                Subject::IdleStates(_) => "Idle states",
                 Subject::HugePages => "Memory",
                 Subject::Sysctl(_) => "Kernel settings",
             },
@@ -126,6 +130,7 @@ impl Preparation {
         let mut preparation = Preparation::default();
         preparation.interrupts(plan, facts);
         preparation.governor(plan, facts);
+        preparation.idle_states(plan, tree);
         preparation.huge_pages(plan, facts);
         preparation.sysctls(plan, tree);
         preparation.open_files(plan, facts, tree);
@@ -171,6 +176,17 @@ impl Preparation {
         let change =
             |(now, cpus): (&String, _)| Change::Governor { cpus, before: now.clone(), after: governor.clone() };
         self.changes.extend(others.into_iter().map(change));
+    }
+
+    fn idle_states(&mut self, plan: &Plan, tree: &Tree) {
+        let Some(us) = plan.host.idle_exit_us else { return };
+        for cpu in plan.cores.iter().map(|core| core.cpu) {
+            let path = format!("sys/devices/system/cpu/cpu{cpu}/power/pm_qos_resume_latency_us");
+            match tree.text(&path) {
+                Some(now) => self.value(Subject::IdleStates(cpu), path, &now, &us.to_string()),
+                None => self.remarks.push(format!("the kernel has no limit on the idle states of CPU {cpu}")),
+            }
+        }
     }
 
     fn huge_pages(&mut self, plan: &Plan, facts: &HostLimits) {

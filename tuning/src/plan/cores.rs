@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 
 use crate::cpus;
 use crate::facts::{Cpu, HostLimits};
+use crate::jitter::Jitter;
 use crate::plan::irqs::Cards;
 use crate::plan::{Options, memory};
 
@@ -127,6 +128,12 @@ pub fn assign(facts: &HostLimits, options: &Options) -> Result<Roles, String> {
     let uses_isolated = isolated_count > 0 && has_others && options.cores.is_none_or(|count| count <= isolated_count);
     if uses_isolated {
         cores.retain(|core| core.is_isolated);
+    }
+    let noisy = options.jitter.as_ref().map(Jitter::noisy_cpus).unwrap_or_default();
+    let is_quiet = |core: &Core| core.cpus.iter().all(|cpu| !noisy.contains(cpu));
+    if cores.iter().filter(|core| is_quiet(core)).count() >= options.cores.unwrap_or(1) + options.irq_cores.unwrap_or(0)
+    {
+        cores.retain(is_quiet);
     }
     let core_count = cores.len();
     let interrupts = interrupts(facts, options, &cards, uses_isolated || core_count >= APART_CORES_MIN);

@@ -83,6 +83,7 @@ fn lines(plan: &Plan) -> BTreeMap<String, String> {
         put(format!("settings.{name}"), Some(value.to_string()));
     }
     put("host.governor".to_owned(), plan.host.governor.clone());
+    put("host.idle-exit-us".to_owned(), plan.host.idle_exit_us.map(|us| us.to_string()));
     put("host.transparent-huge-pages".to_owned(), plan.host.transparent_huge_pages.clone());
     put(OPEN_FILES.to_owned(), plan.host.open_files.map(|files| files.to_string()));
     for (name, value) in &plan.host.sysctl {

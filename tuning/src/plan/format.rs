@@ -119,6 +119,8 @@ pub struct Memory {
 pub struct Host {
     /// The frequency governor of the plan's CPUs.
     pub governor: Option<String>,
+    /// The slowest exit from an idle state that the CPUs of the event loops may use, in microseconds.
+    pub idle_exit_us: Option<u64>,
     /// `always`, `madvise` or `never`.
     #[serde(default, deserialize_with = "transparent_huge_pages")]
     pub transparent_huge_pages: Option<String>,
@@ -210,6 +212,7 @@ impl Plan {
             "host",
             [
                 ("governor", text(&self.host.governor)),
+                ("idle-exit-us", self.host.idle_exit_us.and_then(|us| i64::try_from(us).ok()).map(Value::from)),
                 ("transparent-huge-pages", text(&self.host.transparent_huge_pages)),
                 ("open-files", open_files.map(Value::from)),
             ],
@@ -326,6 +329,7 @@ mod tests {
             host: Host {
                 governor: Some("performance".into()),
                 transparent_huge_pages: Some("madvise".into()),
+                idle_exit_us: Some(20),
                 open_files: Some(1 << 20),
                 sysctl: [("net.core.somaxconn".to_owned(), 4096)].into(),
             },

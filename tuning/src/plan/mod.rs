@@ -12,6 +12,7 @@ mod cores;
 mod differences;
 mod format;
 mod irqs;
+mod latency;
 mod memory;
 mod propose;
 mod ssd;
@@ -26,6 +27,7 @@ use serde::de::DeserializeOwned;
 use crate::apply::Preparation;
 use crate::disk::parse_size;
 use crate::facts::HostLimits;
+use crate::jitter::Jitter;
 use crate::probe;
 use crate::tree::Tree;
 use crate::words::{counted, print};
@@ -49,6 +51,9 @@ pub struct Args {
     /// The output of `pinion-tune disk --json`, for read-depth; repeat for several SSDs
     #[arg(long, value_name = "FILE")]
     disk: Vec<PathBuf>,
+    /// The output of `pinion-tune jitter --json`, for quiet CPUs, real-time priority, idle states and busy polling
+    #[arg(long, value_name = "FILE")]
+    jitter: Option<PathBuf>,
     /// Write the plan to a new file
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -88,6 +93,9 @@ pub struct Options {
     /// The SSD measurements.
     #[arg(skip)]
     pub measured: Vec<Measured>,
+    /// The delays of the CPUs.
+    #[arg(skip)]
+    pub jitter: Option<Jitter>,
 }
 
 /// Prints or writes a plan, explains it, or compares one.
@@ -104,6 +112,7 @@ pub fn run(args: &Args) -> Result<(), String> {
     for file in &args.disk {
         options.measured.push(read_json(file, "pinion-tune disk --json")?);
     }
+    options.jitter = args.jitter.as_ref().map(|file| read_json(file, "pinion-tune jitter --json")).transpose()?;
     let proposal = propose(&facts, &options)?;
     if let Some(file) = &args.diff {
         let plan = read(file)?;

@@ -15,7 +15,7 @@ use crate::plan::cores::{Interrupts, Roles};
 use crate::plan::format::{Core, Node, Plan, Reasons, VERSION};
 use crate::plan::irqs::Cards;
 use crate::plan::memory::{self, Room};
-use crate::plan::{Options, cores, irqs, ssd};
+use crate::plan::{Options, cores, irqs, latency, ssd};
 use crate::probe;
 use crate::words::{counted, size};
 
@@ -51,11 +51,11 @@ impl Proposal {
         self.plan.write(&self.head, &self.reasons)
     }
 
-    fn reason(&mut self, place: impl Into<String>, reason: impl Into<String>) {
+    pub(super) fn reason(&mut self, place: impl Into<String>, reason: impl Into<String>) {
         self.reasons.insert(place.into(), reason.into());
     }
 
-    fn set(&mut self, name: &str, value: impl Into<Value>, reason: impl Into<String>) {
+    pub(super) fn set(&mut self, name: &str, value: impl Into<Value>, reason: impl Into<String>) {
         self.plan.settings.insert(name.to_owned(), value.into());
         self.reason(format!("settings.{name}"), reason);
     }
@@ -65,7 +65,7 @@ impl Proposal {
         self.reason(format!("host.sysctl.{name}"), reason);
     }
 
-    fn tell(&mut self, title: &'static str, text: String) {
+    pub(super) fn tell(&mut self, title: &'static str, text: String) {
         self.story.push((title, text));
     }
 }
@@ -83,7 +83,8 @@ pub fn propose(facts: &HostLimits, options: &Options) -> Result<Proposal, String
     }
     let roles = cores::assign(facts, options)?;
     let mut proposal = Proposal { plan: Plan { version: VERSION, ..Plan::default() }, ..Proposal::default() };
-    let steps = [head, nodes, event_loops, interrupts, memory, ssds, spinning, limits, host, left_out];
+    let steps =
+        [head, nodes, event_loops, interrupts, memory, ssds, spinning, latency::propose, limits, host, left_out];
     steps.iter().for_each(|step| step(&mut proposal, facts, options, &roles));
     Ok(proposal)
 }
@@ -488,7 +489,7 @@ fn left_out(proposal: &mut Proposal, facts: &HostLimits, _: &Options, roles: &Ro
             crate::cpus::shown(&cpus)
         ));
     }
-    if proposal.plan.host.governor.is_some() {
+    if proposal.plan.host.governor.is_some() && proposal.plan.host.idle_exit_us.is_none() {
         lines.push(
             "- Idle cores fall asleep, and take some tenths of a millisecond to wake from the deepest sleep. `cpupower \
              idle-set -D 10` allows only what ends within 10 µs, and costs power."

@@ -26,7 +26,7 @@ use crate::facts::{HostLimits, HugePages, IoUring};
 use crate::tree::Tree;
 use crate::words;
 
-pub(crate) use problems::{KERNEL_MIN, OPEN_FILES_MIN, costly_flaws, is_old};
+pub(crate) use problems::{KERNEL_MIN, OPEN_FILES_MIN, costly_flaws, is_old, version};
 pub use problems::{Problem, problems};
 pub use text::text;
 

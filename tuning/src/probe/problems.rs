@@ -73,7 +73,7 @@ pub fn is_old(facts: &HostLimits) -> bool {
 }
 
 /// The first two numbers of a release such as `6.8.0-45-generic`.
-fn version(release: &str) -> Option<(u32, u32)> {
+pub fn version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|letter: char| !letter.is_ascii_digit()).map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }

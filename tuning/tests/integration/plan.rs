@@ -13,6 +13,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use server::settings::{Cores, FileText, Loaded, NumaPolicy, Startup, load};
 use tuning::facts::{Cpu, HostLimits, Irq, Limits, Nic, Node};
+use tuning::jitter::{CpuJitter, Delays, Jitter};
 use tuning::plan::{Measured, Options, Plan, Proposal, propose};
 use tuning::tree::Tree;
 use tuning::{cpus, probe};
@@ -497,4 +498,37 @@ fn the_explanation_has_the_real_numbers() {
         let (_, text) = &proposal.story[0];
         assert!(text.contains(&format!("{} event loop", proposal.plan.cores.len())), "{name}: {text}");
     }
+}
+
+#[test]
+fn measured_jitter_moves_event_loops_and_adds_the_settings_that_would_help() {
+    let delays = |p50_us, p999_us| Delays { p50_us, p999_us, max_us: 9000 };
+    let planned = |facts: &HostLimits, normal: Delays, irq_cores| {
+        let realtime = |cpu| Some(delays(normal.p50_us, if cpu == 20 { 900 } else { 40 }));
+        let cpus = (0..64).map(|cpu| CpuJitter { cpu, normal, realtime: realtime(cpu), idle_exit_us: Some(170) });
+        let options = Options { jitter: Some(Jitter { cpus: cpus.collect() }), irq_cores, ..Options::default() };
+        let text = propose(facts, &options).unwrap().toml();
+        let (plan, settings) = (Plan::read(&text).unwrap(), loaded(&text).settings);
+        assert!(!loops(&plan).contains(&20) && loops(&plan).contains(&21));
+        (settings.realtime_priority, plan.host.idle_exit_us, settings.busy_poll_us)
+    };
+    let old = facts("graviton");
+    assert_eq!(planned(&old, delays(4, 50), None), (0, None, 0));
+    assert_eq!(planned(&old, delays(90, 3000), None), (10, Some(10), 0));
+    let mut few = HostLimits { kernel: Some("6.12.1".into()), ..old };
+    few.cpus.retain(|cpu| cpu.number < 24);
+    assert_eq!(planned(&few, delays(4, 50), Some(0)), (0, None, 50));
+}
+
+#[test]
+fn a_measurement_of_this_host_can_be_planned_against() {
+    let directory = tempfile::tempdir().unwrap();
+    let tune = |arguments: &[&str]| {
+        let output = Command::new(env!("CARGO_BIN_EXE_pinion-tune")).args(arguments).current_dir(&directory).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    let json = tune(&["jitter", "--seconds", "1", "--json"]);
+    assert!(serde_json::from_str::<Jitter>(&json).unwrap().cpus.iter().all(|cpu| cpu.normal.max_us > 0));
+    fs::write(directory.path().join("jitter.json"), json).unwrap();
+    assert!(tune(&["plan", "--jitter", "jitter.json", "--explain"]).contains("\nJitter\n"));
 }
