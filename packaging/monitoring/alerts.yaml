@@ -72,6 +72,16 @@ groups:
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#overloaded
 
+  - alert: PinionLateTicks
+    expr: pinion_problem{problem="late-ticks"} > 0
+    for: 15m
+    labels: { severity: warning, problem: late-ticks }
+    annotations:
+      summary: Requests to {{ $labels.instance }} are often held up for more than a millisecond
+      description: LATENCY DOCTOR names the cause and its remedy.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#late-ticks
+
   - alert: PinionTooManyClients
     expr: pinion_clients / pinion_clients_limit >= 0.9
     for: 1m

@@ -3,6 +3,7 @@
 from panels import Row, dashboard, graph, heat_map, percentiles, quantile, rate, severities, stat, verdict
 
 DURATION = "pinion_command_duration_seconds"
+RESPONSE = "pinion_response_duration_seconds"
 HITS = 'pinion_reads_total{result=~"memory|ssd"}'
 HIT_RATIO = f"{rate(HITS)} / {rate('pinion_reads_total')}"
 
@@ -14,7 +15,7 @@ OVERVIEW = [
              "count(up) - sum(up)", {None: "green", 1: "red"}),
         stat("Requests", "reqps", "Requests over both protocols.", rate("pinion_commands_total")),
         stat("Hit ratio", "percentunit", "Reads served from memory or the SSD.", HIT_RATIO),
-        stat("p99", "s", "99th percentile of execution time, without network and queueing.", quantile(0.99, DURATION)),
+        stat("p99", "s", "99th percentile of the time in the server, with queueing.", quantile(0.99, RESPONSE)),
         stat("Keys", "short", "Keys in the memory of primaries.",
              "sum(pinion_keys and on (instance) pinion_replication_is_replica == 0)"),
     ],
@@ -51,8 +52,13 @@ HIT_RATIOS = [
 
 LATENCY = [
     [
+        graph("Response time", "s", "Time in the server, with queueing.", percentiles(RESPONSE)),
+        heat_map("Response time distribution", "Requests per second, by time in the server.", RESPONSE),
+    ],
+    [
         graph("Execution time", "s", "Redis commands, without network and queueing.", percentiles(DURATION)),
-        heat_map("Execution time distribution", "Redis commands per second, by execution time.", DURATION),
+        graph("Late ticks by cause", "percentunit", "The share of a core's time in ticks of 1 ms or longer.",
+              {"{{cause}}": rate("pinion_late_seconds_total", "cause")}, stacked=True),
     ],
     [
         graph("Slowest commands", "s", "The five commands with the highest 99th percentile.",

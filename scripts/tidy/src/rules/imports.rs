@@ -75,7 +75,7 @@ const CRATES: &[Crate] = &[
     Crate {
         directory: "engine/cache",
         // `slab`: clients by index. `xxhash-rust`: digests of values. `hdrhistogram`: command latencies.
-        // `ring`: the hashes of passwords, and random passwords.
+        // `ring`: the hashes of passwords, and random passwords. `corosensei`: commands that run in steps.
         dependencies: Some(&[
             "protocol",
             "scripts",
@@ -85,6 +85,7 @@ const CRATES: &[Crate] = &[
             "l1",
             "l2",
             "bytes",
+            "corosensei",
             "hashbrown",
             "slab",
             "xxhash-rust",
