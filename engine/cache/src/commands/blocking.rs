@@ -109,6 +109,7 @@ pub(crate) const BLMPOP: Spec = Spec {
     flags: LMPOP.flags | BLOCKING_FLAGS,
     keys: Keys::counted(2, 1, ACCESS_TAKE),
     summary: "Pops elements from the first non-empty list, or blocks until there is one.",
+    may_be_long: Some(count_is_long),
     ..LMPOP
 };
 

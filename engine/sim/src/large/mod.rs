@@ -64,6 +64,17 @@ pub fn run_all(
     results
 }
 
+/// True for the requests that are known to run at once: SORT that may read other keys, which cannot be shared in
+/// advance, and a SET that compares digests on another core, which would cost every forwarded SET a test.
+pub fn runs_at_once(request: &Request, core_count: usize) -> bool {
+    let text = request.to_string();
+    match request.command.as_str() {
+        "sort" | "sort_ro" => text.contains(" GET ") || text.contains(" BY "),
+        "set" => core_count > 1 && text.contains(" IFD"),
+        _ => false,
+    }
+}
+
 /// The entries of a map in RESP2.
 fn entries(map: &Value) -> impl Iterator<Item = (&str, &Value)> {
     map.items().chunks_exact(2).filter_map(|pair| Some((pair[0].as_str()?, &pair[1])))

@@ -151,6 +151,7 @@ impl LargeServer {
         for (key, (payload, fingerprint)) in [first, second].iter().zip(&originals) {
             if self.fingerprint(key) != *fingerprint {
                 self.ask(&[b"RESTORE", key.as_bytes(), b"0", payload, b"REPLACE"]);
+                assert_eq!(self.fingerprint(key).items()[0], fingerprint.items()[0], "cannot restore {key}");
             }
         }
         self.originals = originals;

@@ -13,7 +13,7 @@ const METER: Meter = Meter { read: work::counted, stopwatch: || 1 + 4 * work::co
 
 fn check(core_count: usize) {
     let all = large::run_all(&mut LargeServer::new(core_count, SIZE, METER), |_| true, |_| {});
-    let late = all.iter().filter(|it| it.longest > WORK_MAX);
+    let late = all.iter().filter(|it| it.longest > WORK_MAX && !large::runs_at_once(&it.request, core_count));
     let late: Vec<String> = late.map(|it| format!("{} ({:?}): {}", it.request, it.value_type, it.longest)).collect();
     assert!(late.is_empty(), "these requests have to run in steps:\n{}", late.join("\n"));
     let commands: BTreeSet<&str> = all.iter().map(|it| it.request.command.as_str()).collect();

@@ -23,7 +23,7 @@ impl LargeValues {
     /// Notes that the value of a key has this size, unless it is small.
     #[inline]
     pub(crate) fn note(&self, place: KeyPlace, bytes: usize) {
-        if bytes >= BYTES_MIN && self.bytes_of(place) <= bytes / 2 {
+        if bytes >= BYTES_MIN && self.bytes_of(place).ilog2() != bytes.ilog2() {
             self.set(place, bytes);
         }
     }

@@ -27,7 +27,7 @@ pub(crate) const LINSERT: Spec = Spec {
     events: EventNames::stored("linsert"),
     since: "2.2.0",
     summary: "Inserts an element before or after a pivot and returns the new length.",
-    may_be_long: Some(|_, bytes| bytes >= LONG_PASS_BYTES),
+    may_be_long: Some(|_, bytes| bytes >= LONG_PASS_BYTES / 4),
     ..LSET
 };
 
@@ -122,7 +122,7 @@ pub(crate) const LREM: Spec = Spec {
     keys: Keys::one(ACCESS_DELETE),
     events: EventNames::stored("lrem"),
     summary: "Removes occurrences of an element: all if count is 0, from the tail if it is negative.",
-    may_be_long: Some(|_, bytes| bytes >= LONG_PASS_BYTES),
+    may_be_long: Some(|_, bytes| bytes >= LONG_PASS_BYTES / 4),
     ..LSET
 };
 

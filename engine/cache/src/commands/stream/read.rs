@@ -211,6 +211,11 @@ pub(crate) const XREAD: Spec = Spec {
     flags: flag::READONLY | flag::BLOCKING | flag::MOVABLEKEYS | flag::BARRIER | flag::COMPLEX_ROUTING,
     keys: Keys::after_keyword("streams", ACCESS_READ),
     summary: "Returns the entries after given IDs from streams, or blocks until there are some.",
+    // Another core can reply in steps only to a request that cannot block.
+    may_be_long: Some(|request, bytes| {
+        let has = |word: &[u8]| request.args().iter().any(|arg| arg.bytes().eq_ignore_ascii_case(word));
+        may_deliver_many(request, bytes, true) && has(b"block") && !has(b"$")
+    }),
     ..READ
 };
 

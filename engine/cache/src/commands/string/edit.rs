@@ -16,7 +16,7 @@ use crate::dispatch::{Cache, Call, CommandError, Found, Steps, Text};
 /// For `Spec::may_be_long`: whether a write at a byte offset may have to copy a long string, in order to extend it.
 /// `known_bytes` is at least half of its length.
 pub(crate) fn may_extend_long(at: usize, known_bytes: usize) -> bool {
-    at >= known_bytes && known_bytes >= 1 << 20
+    at >= known_bytes.max(1 << 20)
 }
 
 /// Writes `bytes` at offset `at` and returns the string's new length. A short or missing string is padded with zeros.

@@ -131,7 +131,7 @@ pub(crate) const APPEND: Spec = Spec {
     since: "2.0.0",
     summary: "Appends a string to a value, creating the key if needed.",
     complexity: "O(N) where N is the length of the new value",
-    may_be_long: Some(|_, bytes| edit::may_extend_long(usize::MAX, bytes)),
+    may_be_long: Some(|_, bytes| edit::may_extend_long(bytes, bytes)),
     ..Spec::PLAIN
 };
 
