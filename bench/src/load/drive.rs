@@ -211,26 +211,43 @@ fn share(total: u64, number: usize, count: usize) -> u64 {
 }
 
 impl Part<'_> {
+    /// Returns the thread's counters and its CPU time.
     fn run(self, clock: &Clock, on_progress: OnProgress<'_>, stop: &AtomicBool) -> io::Result<(Counters, u64)> {
-        let Part { load, number, count, lines, slots, versions } = self;
-        if let Some(core) = load.cores.get(number % load.cores.len().max(1)) {
+        let load = self.load;
+        if let Some(core) = load.cores.get(self.number % load.cores.len().max(1)) {
             host::pin_to(*core)?;
         }
         if load.priority > 0 {
             host_gaps::raise_priority(0, load.priority)?;
         }
-        let cpu_before = cpu::own_thread_ns();
+        // Setting up a ring takes milliseconds, so it comes before the schedule.
+        match KernelRing::new(RING) {
+            Ok(ring) => self.run_on(ring, clock, on_progress, stop),
+            // Some containers forbid io_uring. The epoll fallback costs the load more CPU.
+            Err(_) => self.run_on(EpollRing::new(RING)?, clock, on_progress, stop),
+        }
+    }
+
+    fn run_on(
+        self,
+        ring: impl uring::Ring,
+        clock: &Clock,
+        on_progress: OnProgress<'_>,
+        stop: &AtomicBool,
+    ) -> io::Result<(Counters, u64)> {
+        let Part { load, number, count, lines, slots, versions } = self;
         let seed = load.workload.seed.wrapping_add(number as u64 * 0x9e37_79b9);
         let workload = Workload { seed, ..load.workload.clone() };
         let generator = Generator::new(&workload, load.protocol, load.order, versions);
+        let (cpu_before, began) = (cpu::own_thread_ns(), clock.now());
         let (budget, deadline) = match load.until {
             Until::Requests(total) => (share(total, number, count), Nanos::MAX),
-            Until::Elapsed(duration) => (u64::MAX, clock.now() + nanos(duration)),
+            Until::Elapsed(duration) => (u64::MAX, began + nanos(duration)),
         };
         let pace = match load.pacing {
             Pacing::Closed => None,
             Pacing::Open { rate, arrivals } => {
-                Some(Schedule::new(rate / count as f64, load.pipeline, arrivals, clock.now(), seed))
+                Some(Schedule::new(rate / count as f64, load.pipeline, arrivals, began, seed))
             }
         };
         let config = ThreadConfig {
@@ -257,12 +274,9 @@ impl Part<'_> {
                 on_progress((part / whole.max(1.0)).min(1.0));
             }
         };
-        let tally = match KernelRing::new(RING) {
-            Ok(ring) => Client::new(ring, clock, config, generator, lines, &open_socket).run(&on_progress_tick, stop),
-            // Some containers forbid io_uring. The epoll fallback costs the load more CPU.
-            Err(_) => Client::new(EpollRing::new(RING)?, clock, config, generator, lines, &open_socket)
-                .run(&on_progress_tick, stop),
-        }?;
+        let mut tally =
+            Client::new(ring, clock, config, generator, lines, &open_socket).run(&on_progress_tick, stop)?;
+        tally.ended_ns = tally.ended_ns.saturating_sub(began);
         Ok((tally, cpu::own_thread_ns().saturating_sub(cpu_before)))
     }
 }

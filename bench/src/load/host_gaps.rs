@@ -103,6 +103,11 @@ impl Gaps {
         self.0[..self.0.partition_point(|(gap, _)| gap.start <= time)].last()
     }
 
+    /// The time in gaps between two times.
+    fn between(&self, from: Nanos, to: Nanos) -> Nanos {
+        self.until(to).saturating_sub(self.until(from))
+    }
+
     /// The time in gaps up to `time`.
     fn until(&self, time: Nanos) -> Nanos {
         self.last_at(time).map_or(0, |(gap, before)| before + time.min(gap.end) - gap.start)
@@ -113,16 +118,15 @@ impl HostReport {
     /// Corrects requests, each of which is the time at which it was due and the time of its reply.
     pub fn of(mut requests: Vec<[Nanos; 2]>, gaps: Vec<Range<Nanos>>) -> HostReport {
         let (gaps, mut baseline, mut corrected) = (Gaps::new(gaps), latency_histogram(), latency_histogram());
-        requests.sort_unstable_by_key(|[due, done]| (*done, *due));
-        // When the request before was answered, and when it would have been.
+        requests.sort_unstable();
+        // When all earlier requests had been answered, and when they would have been.
         let (mut last_done, mut last_corrected) = (0, 0);
         for [due, done] in requests {
-            let began = due.max(last_done).min(done);
-            let service_ns = done - began - (gaps.until(done) - gaps.until(began));
-            (last_done, last_corrected) = (done, due.max(last_corrected) + service_ns);
-            // The corrected order of replies can differ, which must not make a request slower than it was.
-            last_corrected = last_corrected.min(done.max(due));
-            corrected.saturating_record(last_corrected - due);
+            let without_gaps = |from: Nanos| done.saturating_sub(from).saturating_sub(gaps.between(from, done));
+            last_corrected = due.max(last_corrected) + without_gaps(due.max(last_done));
+            last_done = last_done.max(done);
+            // A request that has overtaken others does not wait for them.
+            corrected.saturating_record((last_corrected - due).min(without_gaps(due)));
             baseline.saturating_record(gaps.last_at(due).map_or(0, |(gap, _)| gap.end.saturating_sub(due)));
         }
         let (gap_count, gap_ms) = (gaps.0.len(), gaps.until(Nanos::MAX) as f64 / 1e6);
@@ -157,5 +161,12 @@ mod tests {
         assert!((host_only.baseline.max_us - 10_000.0).abs() < 10.0, "{}", host_only.baseline.max_us);
         let both = report(&[gap, stall], &overlapping);
         assert!((both.corrected.max_us - 3020.0).abs() < 5.0, "{}", both.corrected.max_us);
+    }
+
+    #[test]
+    fn the_order_of_the_replies_after_a_gap_does_not_matter() {
+        let reversed = (0..10).map(|number| [number * 1000 * US, (10_100 - number * 10) * US]).collect();
+        let report = HostReport::of(reversed, Vec::from_iter(Some(0..10_000 * US)));
+        assert!((report.corrected.max_us - 100.0).abs() < 1.0, "{}", report.corrected.max_us);
     }
 }

@@ -1,7 +1,7 @@
 //! `pinion-bench tail`: the p99.9 of an open loop at half of saturation, alone and beside other work.
 //!
 //! Server and load have real-time priority, each on one CPU. The other work runs at normal priority on the load's CPU.
-//! The host's gaps are recorded on both, so each figure is given raw and corrected.
+//! Both CPUs are kept from idling, and the host's gaps are recorded on both, so each figure is given raw and corrected.
 
 mod chart;
 mod neighbors;
@@ -120,6 +120,14 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     outcome
 }
 
+/// Does what `idle=poll` does. Waking an idle virtual CPU can take longer than a request.
+fn keep_awake(cpu: usize, has_ended: &AtomicBool) -> io::Result<()> {
+    host::pin_to(cpu).and_then(|()| uring::scheduler::set_idle_priority())?;
+    // No spin hint: a hypervisor takes the CPU from a guest that seems to wait for a lock.
+    while !std::hint::black_box(has_ended).load(Ordering::Relaxed) {}
+    Ok(())
+}
+
 fn table(rows: &[Row]) -> Table {
     let mut table =
         Table::new(["beside", "server", "p50 µs", "raw p99.9", "host's baseline", "corrected p99.9", "done"]);
@@ -177,6 +185,7 @@ impl Run<'_> {
         let has_ended = AtomicBool::new(false);
         let measured = thread::scope(|scope| {
             let neighbor = scope.spawn(|| subject.work_until(&has_ended, self.stop));
+            self.cpus.iter().for_each(|cpu| _ = scope.spawn(|| keep_awake(*cpu, &has_ended)));
             let outcome = drive(&load, &|_| {}, self.stop);
             has_ended.store(true, Ordering::Relaxed);
             let (done, outcome) = (neighbor.join().expect("it does not panic")?, outcome?);

@@ -43,7 +43,19 @@ pub fn thread_cpu_ns(thread: u32) -> Option<u64> {
 /// # Errors
 /// `RLIMIT_RTPRIO` is lower and the process lacks `CAP_SYS_NICE`, or its cgroup has no real-time budget.
 pub fn set_realtime_priority(thread: u32, priority: u8) -> io::Result<()> {
-    let policy = if priority == 0 { libc::SCHED_OTHER } else { libc::SCHED_FIFO } | libc::SCHED_RESET_ON_FORK;
+    let policy = if priority == 0 { libc::SCHED_OTHER } else { libc::SCHED_FIFO };
+    set_policy(thread, policy | libc::SCHED_RESET_ON_FORK, priority)
+}
+
+/// Lets the calling thread run only while its CPU has nothing else to do.
+///
+/// # Errors
+/// A sandbox forbids it.
+pub fn set_idle_priority() -> io::Result<()> {
+    set_policy(0, libc::SCHED_IDLE, 0)
+}
+
+fn set_policy(thread: u32, policy: libc::c_int, priority: u8) -> io::Result<()> {
     let parameters = libc::c_int::from(priority);
     // SAFETY: the kernel reads its `sched_param`, which is one `int` and is borrowed for the call. musl's wrapper
     // always fails, so the system call is made directly.

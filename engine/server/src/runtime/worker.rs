@@ -364,6 +364,8 @@ impl Maintenance {
         let (receives, requests) = core.ticks.traffic();
         let waited_us = self.stats.cores[self.number].waited_us.load(Ordering::Relaxed);
         let (loans, disk_reads) = (core.loans.activity, core.disk.stats.reads);
+        // A core with real-time priority is there to answer at once, whatever shares its CPU.
+        let waited_us = if self.live.settings().realtime_priority > 0 { 0 } else { waited_us };
         self.coalescer.decide(Sample { now_us: core.now.mono_us, waited_us, receives, requests, loans, disk_reads });
         let preemptions = self.stats.cores[self.number].preemptions.load(Ordering::Relaxed);
         let was_preempted = preemptions > self.preemptions;
