@@ -21,7 +21,7 @@
 //! - A receive buffer is returned to the ring in the tick that received it, after the last request that borrows from
 //!   it.
 //! - Every connection whose state changed (is dirty) has its next I/O started (is settled) before the next `enter`,
-//!   except in a burst of closes or messages.
+//!   except in a burst of new clients, closes or messages.
 //!
 //! Absent on purpose: threads, files, signals and any particular ring. The simulator runs this code unchanged.
 
@@ -57,7 +57,7 @@ use crate::reactor::execute::batch::BatchStorage;
 use crate::reactor::execute::{effects, jobs, long, scripts};
 use crate::reactor::fetch::{resume, ssd};
 
-/// Completions handled per tick, which bounds a tick at about a millisecond. The rest stay in the ring.
+/// Completions handled per tick. The rest stay in the ring.
 const COMPLETIONS_PER_TICK_MAX: usize = 1024;
 /// A core is behind if the requests of other cores take this many budgets in one tick.
 const BEHIND_BUDGETS: u64 = 4;

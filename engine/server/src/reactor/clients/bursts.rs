@@ -1,7 +1,7 @@
-//! Spreads a burst of closes, or of sends to subscribers, over several ticks.
+//! Spreads a burst of closes, of sends to subscribers, or of first replies to new clients over several ticks.
 //!
-//! Each costs the kernel about 5 us, and one event can cause thousands: a PUBLISH, or the end of a client's process.
-//! Replies to requests are not delayed.
+//! Each costs the kernel about 5 us, and one event can cause thousands: a PUBLISH, or the end or the start of a client's
+//! process. Other replies are not delayed.
 //!
 //! Invariant: a tick settles at least as many of these connections as of others, so their queue cannot keep growing.
 
@@ -27,5 +27,6 @@ pub fn spread(core: &mut Core, has_events: bool) {
 
 fn may_wait(connection: &Connection, tick: u64) -> bool {
     let is_ending = connection.state != State::Open || connection.peer_ended || connection.close_asap;
-    (is_ending || connection.has_messages && !connection.is_awaiting) && !connection.was_served_in(tick)
+    let is_unasked = is_ending || connection.has_messages && !connection.is_awaiting;
+    connection.sent_bytes == 0 || is_unasked && !connection.was_served_in(tick)
 }

@@ -25,6 +25,8 @@ use crate::reactor::fetch::waiters::Waiter;
 const TIMED_WEIGHT: usize = 8;
 /// A request counts once more for each so many of its bytes.
 const BYTES_PER_WEIGHT: usize = 256;
+/// A request of this size ends its batch.
+const LAST_REQUEST_BYTES: usize = 2048;
 
 /// The allocations of a batch, kept between ticks.
 #[derive(Default)]
@@ -95,7 +97,7 @@ impl Batch<'_> {
     /// Counts the size of the last request. The eviction and compaction after a write are in proportion to it.
     #[inline]
     pub fn add_bytes(&mut self, bytes: usize) {
-        self.weight += bytes / BYTES_PER_WEIGHT;
+        self.weight += if bytes < LAST_REQUEST_BYTES { bytes / BYTES_PER_WEIGHT } else { BATCH_MAX };
     }
 
     /// True if the batch should be executed now.
