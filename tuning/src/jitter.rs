@@ -83,11 +83,10 @@ impl Jitter {
         self.cpus.iter().filter(|it| it.least().p999_us > (3 * usual_us).max(DELAY_US_MIN)).map(|it| it.cpu).collect()
     }
 
-    /// The usual p99.9 with normal and with real-time priority, if that at least halves it.
+    /// The p99.9 with normal and with real-time priority, on the worst of the CPUs where that at least halves it.
     pub fn gain_of_priority(&self) -> Option<[u64; 2]> {
-        let normal_us = self.median(|cpu| Some(cpu.normal.p999_us))?;
-        let realtime_us = self.median(|cpu| Some(cpu.realtime?.p999_us))?;
-        (normal_us > (2 * realtime_us).max(DELAY_US_MIN)).then_some([normal_us, realtime_us])
+        let both = self.cpus.iter().filter_map(|cpu| Some([cpu.normal.p999_us, cpu.realtime?.p999_us]));
+        both.filter(|[normal_us, realtime_us]| *normal_us > (2 * realtime_us).max(DELAY_US_MIN)).max()
     }
 
     /// The usual median delay, if deep idle states can explain it.

@@ -6,7 +6,7 @@
 //! Freed pages return to the kernel at once, so each new large value would have to fault in all its pages. To avoid
 //! that, a core keeps its last few freed large blocks as *spares*, for 100 to 200 ms.
 //!
-//! Returning pages takes about 100 us per megabyte, so a core returns those of a larger block in steps, between ticks.
+//! Returning pages takes 100 to 400 us per megabyte, so a core returns those of a larger block in steps, between ticks.
 //!
 //! Invariants
 //! - A spare, and a block that is being returned, is a live jemalloc allocation with no other owner.
@@ -27,7 +27,7 @@ const SPARES_DIVISOR: usize = 256;
 const SPARES_BYTES_MAX: usize = 64 << 20;
 const SPARE_COUNT_MAX: usize = 64;
 /// The bytes that one step returns to the kernel. Smaller blocks are freed at once.
-const RETURNED_PER_STEP_BYTES: usize = 1 << 20;
+const RETURNED_PER_STEP_BYTES: usize = 256 * 1024;
 /// Once the blocks that wait to be returned take 1 / `RETURNING_DIVISOR` of a core's memory, others are freed at once.
 const RETURNING_DIVISOR: usize = 8;
 const RETURNING_COUNT_MAX: usize = 32;

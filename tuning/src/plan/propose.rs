@@ -81,6 +81,10 @@ pub fn propose(facts: &HostLimits, options: &Options) -> Result<Proposal, String
         let (wanted, allowed) = (size(wanted), size(allowed));
         return Err(format!("--memory: {wanted} exceeds the {allowed} available; use less"));
     }
+    let is_known = |number| facts.cpus.iter().any(|cpu| cpu.number == number);
+    if options.jitter.as_ref().is_some_and(|it| it.cpus.is_empty() || !it.cpus.iter().all(|it| is_known(it.cpu))) {
+        return Err("--jitter: the file does not describe this host's CPUs; run pinion-tune jitter --json there".into());
+    }
     let roles = cores::assign(facts, options)?;
     let mut proposal = Proposal { plan: Plan { version: VERSION, ..Plan::default() }, ..Proposal::default() };
     let steps =

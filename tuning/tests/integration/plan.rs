@@ -505,7 +505,12 @@ fn measured_jitter_moves_event_loops_and_adds_the_settings_that_would_help() {
     let delays = |p50_us, p999_us| Delays { p50_us, p999_us, max_us: 9000 };
     let planned = |facts: &HostLimits, normal: Delays, irq_cores| {
         let realtime = |cpu| Some(delays(normal.p50_us, if cpu == 20 { 900 } else { 40 }));
-        let cpus = (0..64).map(|cpu| CpuJitter { cpu, normal, realtime: realtime(cpu), idle_exit_us: Some(170) });
+        let cpus = (0..facts.cpus.len()).map(|cpu| CpuJitter {
+            cpu,
+            normal,
+            realtime: realtime(cpu),
+            idle_exit_us: Some(170),
+        });
         let options = Options { jitter: Some(Jitter { cpus: cpus.collect() }), irq_cores, ..Options::default() };
         let text = propose(facts, &options).unwrap().toml();
         let (plan, settings) = (Plan::read(&text).unwrap(), loaded(&text).settings);

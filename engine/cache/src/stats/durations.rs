@@ -75,14 +75,14 @@ impl Durations {
     pub fn cumulative_us(&self) -> Vec<(u64, u64)> {
         const FIRST_EDGE_NS: u64 = 1024;
         let mut found: Vec<(u64, u64)> = Vec::new();
-        let mut edge_ns = FIRST_EDGE_NS;
+        let (mut first_ns, mut edge_ns, mut calls) = (0, FIRST_EDGE_NS, 0);
         loop {
             let last_ns = self.precise.highest_equivalent(edge_ns);
-            let calls = self.precise.count_between(0, last_ns);
+            calls += self.precise.count_between(std::mem::replace(&mut first_ns, last_ns + 1), last_ns);
             if calls > found.last().map_or(0, |&(_, before)| before) {
                 found.push((last_ns / 1000, calls));
             }
-            if edge_ns > NS_MAX {
+            if edge_ns > NS_MAX || calls == self.count() {
                 return found;
             }
             edge_ns *= 2;

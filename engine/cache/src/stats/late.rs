@@ -58,7 +58,8 @@ impl Cause {
             }
             Cause::CpuQuota => "The cgroup was throttled. Remove its CPU limit, or raise it above the number of cores.",
             Cause::Hypervisor => {
-                "The CPU did not run, which in a virtual machine is steal time. Use dedicated CPUs or bare metal."
+                "The core did not run: steal time, a paused machine or a stopped process. Use dedicated CPUs or bare \
+                 metal."
             }
             Cause::OtherCore => {
                 "A core waited for another. Remove that core's own cause, or keep related keys together with hash tags."
@@ -121,7 +122,7 @@ impl LateTicks {
         const COMMANDS_MAX: usize = 5;
         let (total_us, ms) = (self.times.iter().sum::<u64>(), |us: u64| us as f64 / 1000.0);
         if total_us == 0 {
-            return Ok(());
+            return writeln!(text, "No late ticks (1 ms or longer).");
         }
         writeln!(text, "Late ticks (1 ms or longer): {}, with {:.1} ms in all.", self.count, ms(total_us))?;
         let mut causes = Vec::from_iter(Cause::ALL.into_iter().zip(self.times).filter(|(_, us)| *us * 200 >= total_us));

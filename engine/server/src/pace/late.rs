@@ -33,6 +33,8 @@ pub struct Evidence {
     pub late_us: u64,
     /// The part of it in which it waited for shards.
     pub lent_us: u64,
+    /// It should have woken from a sleep then.
+    pub has_overslept: bool,
     /// Its CPU time.
     pub cpu_us: u64,
     /// The time for which its cgroup was throttled.
@@ -58,7 +60,8 @@ impl Evidence {
         assign(Cause::CpuQuota, self.throttled_us);
         assign(Cause::RunQueue, if was_preempted { self.growth(|it| it.queued_us) } else { 0 });
         assign(Cause::PageFaults, all_if(self.growth(|it| it.usage.major_faults) > 0));
-        assign(Cause::OwnWork, all_if(self.growth(|it| it.usage.voluntary_switches) > self.growth(|it| it.sleeps)));
+        let was_blocked = self.growth(|it| it.usage.voluntary_switches) > self.growth(|it| it.sleeps);
+        assign(Cause::OwnWork, all_if(was_blocked && !self.has_overslept));
         assign(Cause::Hypervisor, u64::MAX);
         times
     }

@@ -36,6 +36,8 @@ pub struct Activity {
     pub late_us: u64,
     /// See `late_us`.
     pub lent_us: u64,
+    /// That tick was late because a sleep has lasted too long.
+    pub has_overslept: bool,
     /// The core has waited for shards since its last tick.
     pub is_lent: bool,
     /// A wait for the replies of other cores that was late.
@@ -46,6 +48,8 @@ pub struct Activity {
 const SLEEP_CPU_US: u64 = 8;
 /// A core that is back from a sleep this soon has probably found requests waiting.
 const NO_SLEEP_US_MAX: u64 = 20;
+/// A core sleeps for at most 100 ms. If it takes this long, the process was stopped or the machine paused.
+const SLEEP_US_MAX: u64 = 150_000;
 const LATE_COMMAND_KEPT_US: u64 = 60_000_000;
 
 impl TickStats {
@@ -68,17 +72,24 @@ impl TickStats {
         self.buffers_used_max = self.buffers_used_max.max(buffers_used as u64);
         self.receives += buffers_used as u64;
         let follows_at_once = self.is_awake || began_us.saturating_sub(self.ended_us) <= NO_SLEEP_US_MAX;
-        let since_us = if follows_at_once { self.ended_us.min(began_us) } else { began_us };
+        let since_us = if follows_at_once { self.ended_us.min(began_us) } else { self.end_of_sleep(began_us) };
         let count = self.facts.batched_requests - self.timed_requests;
         self.record_responses(count, ended_us - if follows_at_once { self.began_us.min(since_us) } else { began_us });
         if ended_us - since_us < LATE_US {
             self.activity.busy_us += ended_us - since_us;
         } else {
             self.activity.late_us = ended_us - since_us;
+            self.activity.has_overslept = !follows_at_once && since_us < began_us;
             self.activity.lent_us = if self.activity.is_lent { began_us - since_us } else { 0 };
             self.awaited = None;
         }
         (self.began_us, self.ended_us, self.is_awake, self.activity.is_lent) = (began_us, ended_us, true, false);
+    }
+
+    /// When a sleep should have ended that lasted until `woken_us`.
+    #[inline]
+    fn end_of_sleep(&self, woken_us: u64) -> u64 {
+        if self.ended_us == 0 { woken_us } else { woken_us.min(self.ended_us + SLEEP_US_MAX) }
     }
 
     /// The requests executed so far.
@@ -129,6 +140,8 @@ impl TickStats {
     #[inline]
     pub fn record_spin(&mut self, found_work: bool, length_us: u64) {
         self.facts.spun_us += length_us;
+        // No spin is meant to be longer, so the rest counts towards the next tick.
+        let length_us = length_us.min(LATE_US);
         (self.began_us, self.ended_us) = (self.ended_us + length_us, self.ended_us + length_us);
         self.activity.busy_us += length_us;
         self.facts.spins += 1;
@@ -184,6 +197,16 @@ mod tests {
         assert_eq!((facts.spins, facts.spins_with_work, facts.sleeps, facts.enters), (2, 1, 1, 9));
         assert_eq!((facts.buffers_used_max, facts.buffer_shortages), (7, 1));
         assert_eq!(stats.facts(RingUsage::default(), 0).buffers_used_max, 0, "the peak is reset");
+    }
+
+    #[test]
+    fn a_sleep_is_late_only_if_it_lasts_far_too_long() {
+        let mut stats = TickStats::default();
+        for (began_us, late_us) in [(5_000_000, 0), (5_110_000, 0), (7_110_000, 1_850_000)] {
+            stats.record_sleep();
+            stats.record_tick([began_us, began_us], 0);
+            assert_eq!((stats.activity.late_us, stats.activity.has_overslept), (late_us, late_us > 0));
+        }
     }
 
     #[test]

@@ -293,6 +293,7 @@ impl fmt::Display for Banner<'_> {
             false => write!(f, "  {label}    {}, of {allowed} allowed", cpus_text(&cpus))?,
         }
         match settings.spin_us {
+            _ if settings.realtime_priority > 0 => writeln!(f, "; real-time priority {}", settings.realtime_priority)?,
             0 => writeln!(f, "; sleeps at once when idle")?,
             us => writeln!(f, "; spins up to {us} us before it sleeps")?,
         }

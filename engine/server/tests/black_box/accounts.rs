@@ -496,6 +496,18 @@ fn large_reads_of_many_clients_wait_for_each_other() {
 }
 
 #[test]
+fn long_replies_that_need_memory_to_begin_wait_for_each_other() {
+    let server = Server::start(&["--maxmemory", "80mb", "--threads", "1"]);
+    let mut client = server.client();
+    send(&mut client, 100_000, |number| encode(&["SADD", "set", &number.to_string()]));
+    let _readers = [(); 24].map(|()| flood(&server, b"ZUNION 2 set set\r\n".into()));
+    wait_until("the first stalled readers are closed", || {
+        assert!(sample(&mut client, Account::Replies)[1] < 48 << 20);
+        number(&mut client, "evicted_clients") > 0
+    });
+}
+
+#[test]
 fn large_replies_that_cannot_wait_are_refused_before_they_double_the_memory() {
     let request = format!("MULTI\r\n{}EXEC\r\n", "SORT list BY weight:* ALPHA\r\n".repeat(4));
     let (server, _readers) = herd(&[], &request);

@@ -31,7 +31,7 @@ use crate::store::{RemovedItem, Store};
 /// The base number of eviction steps per call.
 const EVICT_STEPS: usize = 128;
 /// Beyond twice the bytes written, a call evicts about this many. Heap values take long to free.
-const EVICT_BYTES: u64 = 128 * 1024;
+const EVICT_BYTES: u64 = 32 * 1024;
 /// One more step per this many bytes written, which is about the smallest record.
 const EVICT_BYTES_PER_STEP: usize = 32;
 /// Eviction steps between two failed searches for a segment to compact.

@@ -173,7 +173,7 @@ pub(crate) fn histogram(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_
     cache.gather(call.command, reply, durations, move |_, durations, reply| {
         let mut merged: BTreeMap<usize, Durations> = BTreeMap::new();
         for (command, durations) in durations.into_iter().flatten() {
-            merged.entry(command.index()).or_default().add(&durations);
+            merged.entry(command.index()).and_modify(|merged| merged.add(&durations)).or_insert(durations);
         }
         // Reply in the order of the request.
         reply.map(merged.len());
@@ -340,7 +340,7 @@ mod tests {
             ("LATENCY GRAPH command", "-ERR No samples available for event 'command'"),
             ("LATENCY HISTORY blabla", "[]"),
             ("LATENCY RESET blabla", ":0"),
-            ("LATENCY DOCTOR", "'Nothing has taken 200 ms or longer.\n'"),
+            ("LATENCY DOCTOR", "'No late ticks (1 ms or longer).\nNothing has taken 200 ms or longer.\n'"),
         ]);
         for (ms, pause_ms) in [(300, 1100), (199, 0), (400, 1100), (500, 0)] {
             rig.cache().note_latency(Event::Command, ms * 1_000_000);

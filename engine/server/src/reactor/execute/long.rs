@@ -46,6 +46,7 @@ fn write_step(core: &mut Core) -> bool {
         connection.progress_us = core.now.mono_us;
     }
     core.buffers.recharge(connection);
+    core.pressure.largest_unread_bytes = core.pressure.largest_unread_bytes.max(connection.unread_bytes);
     if has_output {
         core.mark_dirty(token.slot);
     } else {
