@@ -10,13 +10,14 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use clap::ValueEnum as _;
 use harness::host::{self, Machine};
 use harness::progress::Progress;
 use harness::stats::{grouped, micros};
 use harness::table::Table;
-use harness::{clock, files, print};
+use harness::{clock, cpu, files, print};
 
 use self::neighbors::{Neighbor, Subject};
 use crate::load;
@@ -31,6 +32,7 @@ use crate::servers::peer::{self, Peer};
 
 const PRIORITY: u8 = 10;
 const CONNECTIONS: usize = 50;
+const STARVED_AFTER: Duration = Duration::from_millis(300);
 
 /// Flags of `pinion-bench tail`.
 #[derive(clap::Args)]
@@ -121,10 +123,14 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
 }
 
 /// Does what `idle=poll` does. Waking an idle virtual CPU can take longer than a request.
-fn keep_awake(cpu: usize, has_ended: &AtomicBool) -> io::Result<()> {
-    host::pin_to(cpu).and_then(|()| uring::scheduler::set_idle_priority())?;
-    // No spin hint: a hypervisor takes the CPU from a guest that seems to wait for a lock.
-    while !std::hint::black_box(has_ended).load(Ordering::Relaxed) {}
+fn keep_awake(number: usize, has_ended: &AtomicBool) -> io::Result<()> {
+    host::pin_to(number).and_then(|()| uring::scheduler::set_idle_priority())?;
+    // The kernel gives a starved thread 50 ms at once, so this one ends on a CPU that is busy anyway.
+    let began = Instant::now();
+    let is_starved = |time: Duration| time > STARVED_AFTER && Duration::from_nanos(10 * cpu::own_thread_ns()) < time;
+    while !has_ended.load(Ordering::Relaxed) && !is_starved(began.elapsed()) {
+        (0..10_000).for_each(|count| _ = std::hint::black_box(count));
+    }
     Ok(())
 }
 
