@@ -143,6 +143,7 @@ pub fn run(args: &Args) -> Result<(), String> {
 }
 
 /// The two priorities take turns, so that both see the same load.
+#[expect(clippy::disallowed_methods, reason = "it measures time")]
 fn measure(cpu: usize, length: Duration) -> Result<CpuJitter, String> {
     const WAKES_PER_TURN: usize = 100;
     let mut only = CpuSet::new();

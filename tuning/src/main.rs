@@ -20,7 +20,7 @@ enum Command {
     /// Describes this host: CPUs, NUMA nodes, caches, network cards, disks and limits. Changes nothing.
     Probe(probe::Args),
     /// Proposes a plan for `pinion --plan`, with a reason for each line.
-    Plan(plan::Args),
+    Plan(Box<plan::Args>),
     /// Prints the commands that prepare this host for a plan; runs them with --yes.
     Apply(apply::Args),
     /// Measures an SSD through a temporary file.

@@ -45,8 +45,8 @@ pub struct Options {
     /// Run the load's threads with this SCHED_FIFO priority; needs root or ulimit -r
     #[arg(long, value_name = "PRIORITY", value_parser = clap::value_parser!(u8).range(1..=98))]
     pub realtime_priority: Option<u8>,
-    /// Record the host's own gaps on the CPUs of the server and the load, such as 0,1, and report the latency of an open
-    /// loop without them too; needs root or ulimit -r 99
+    /// Record the host's own gaps on the CPUs of the server and the load, such as 0,1, and report the latency of an
+    /// open loop without them too; needs root or ulimit -r 99
     #[arg(long, value_delimiter = ',', value_name = "CPUS", requires = "rate")]
     pub host_gaps: Vec<usize>,
     #[command(flatten)]

@@ -10,7 +10,6 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use clap::ValueEnum as _;
 use harness::host::{self, Machine};
@@ -32,7 +31,7 @@ use crate::servers::peer::{self, Peer};
 
 const PRIORITY: u8 = 10;
 const CONNECTIONS: usize = 50;
-const STARVED_AFTER: Duration = Duration::from_millis(300);
+const STARVED_AFTER_NS: u64 = 300_000_000;
 
 /// Flags of `pinion-bench tail`.
 #[derive(clap::Args)]
@@ -126,9 +125,9 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
 fn keep_awake(number: usize, has_ended: &AtomicBool) -> io::Result<()> {
     host::pin_to(number).and_then(|()| uring::scheduler::set_idle_priority())?;
     // The kernel gives a starved thread 50 ms at once, so this one ends on a CPU that is busy anyway.
-    let began = Instant::now();
-    let is_starved = |time: Duration| time > STARVED_AFTER && Duration::from_nanos(10 * cpu::own_thread_ns()) < time;
-    while !has_ended.load(Ordering::Relaxed) && !is_starved(began.elapsed()) {
+    let clock = clock::Clock::start();
+    let is_starved = |ns: u64| ns > STARVED_AFTER_NS && 10 * cpu::own_thread_ns() < ns;
+    while !has_ended.load(Ordering::Relaxed) && !is_starved(clock.now()) {
         (0..10_000).for_each(|count| _ = std::hint::black_box(count));
     }
     Ok(())

@@ -1,8 +1,7 @@
 //! The work that runs beside the load, and the servers that it needs.
 
 use std::fs;
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -253,10 +252,8 @@ fn write_new_keys(connection: &mut Connection) -> io::Result<()> {
 
 fn connect_and_disconnect(server: &Server) -> io::Result<()> {
     let connect = |_| {
-        let mut stream = TcpStream::connect(server.process.address())?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
-        stream.read_exact(&mut [0; "+PONG\r\n".len()]).map(|()| stream)
+        let mut connection = server.connect()?;
+        connection.text(&["PING"]).map(|_| connection)
     };
-    (0..CONNECTIONS).map(connect).collect::<io::Result<Vec<TcpStream>>>().map(drop)
+    (0..CONNECTIONS).map(connect).collect::<io::Result<Vec<Connection>>>().map(drop)
 }

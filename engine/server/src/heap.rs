@@ -75,7 +75,7 @@ pub fn trim_spares(memory_bytes: usize) {
 /// The bytes of freed blocks that this thread has yet to return to the kernel.
 #[inline]
 pub fn unreturned_bytes() -> usize {
-    RETURNING.with(|returning| returning.bytes.get())
+    RETURNING.try_with(|returning| returning.bytes.get()).unwrap_or(0)
 }
 
 /// Returns some of those bytes.

@@ -42,6 +42,7 @@ struct Options {
     bench: bool,
 }
 
+#[expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn main() -> ExitCode {
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
     let Options { commands, elements, string_bytes, cores, rounds, .. } = Options::parse();

@@ -20,7 +20,7 @@ pub(super) fn parse_count(arg: &Arg<'_>) -> Result<usize, CommandError> {
     count.ok_or(CommandError::text("ERR value is out of range, must be positive"))
 }
 
-/// For `Spec::may_be_long`: whether a pop, whose last argument may be its count, removes many elements of a large value.
+/// For `Spec::may_be_long`: whether a pop removes many elements of a large value. Its count comes last.
 pub(super) fn count_is_long(request: Request<'_>, value_bytes: usize) -> bool {
     const COUNT_MIN: usize = 512;
     let count = request.args()[2..].last().and_then(|count| parse_count(count).ok());

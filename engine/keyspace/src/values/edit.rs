@@ -25,7 +25,8 @@ pub struct Edit<'a> {
     pub names_purged: bool,
     /// The recorded names.
     pub purged: RefCell<Vec<Vec<u8>>>,
-    /// The table or stream as it is after the operation, if that was computed beforehand. The edit exchanges it for the old one.
+    /// The table or stream as it is after the operation, if that was computed beforehand. The edit exchanges it for
+    /// the old one.
     pub prepared: Option<&'a ObjectCell>,
 }
 

@@ -376,7 +376,8 @@ proptest! {
             set.build()
         }).collect();
         let sets: Vec<Elements<'_>> = sources.iter().filter_map(Built::elements).collect();
-        check_members(&builder(Type::Set).united(&sets, &Stepper::at_once()), &models.iter().flatten().copied().collect());
+        let united = builder(Type::Set).united(&sets, &Stepper::at_once());
+        check_members(&united, &models.iter().flatten().copied().collect());
         for (set, model) in sets.iter().zip(&models) {
             let common = builder(Type::Set).filtered(*set, |name| sets[0].get(name, 0).is_some(), &Stepper::at_once());
             check_members(&common, &(model & &models[0]));

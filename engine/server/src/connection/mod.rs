@@ -393,7 +393,7 @@ impl Connection {
     }
 
     /// Reply bytes that the kernel has not accepted yet.
-    #[inline]
+    #[inline(always)]
     pub fn unsent_bytes(&mut self) -> usize {
         self.replies.encoded_bytes() + self.replies.job_reply_bytes() + self.transport.unsent_bytes()
     }

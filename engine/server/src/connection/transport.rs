@@ -192,7 +192,7 @@ impl Transport {
     }
 
     /// Handles a send completion. A short send is resumed, unless the socket is shut down.
-    #[inline]
+    #[inline(always)]
     pub fn on_sent(&mut self, ring: &mut impl Ring, out: Outgoing, result: Result<usize, Errno>) -> Sent {
         if self.is_encrypted() {
             return self.on_ciphertext_sent(ring, out, result);

@@ -62,7 +62,7 @@ impl TickStats {
     }
 
     /// Counts a tick that began and ended at these times, and handled `buffers_used` receive buffers.
-    #[inline]
+    #[inline(always)]
     pub fn record_tick(&mut self, [began_us, ended_us]: [u64; 2], buffers_used: usize) {
         let length_ns = (ended_us - began_us) * 1000;
         self.facts.ticks += 1;
@@ -71,25 +71,35 @@ impl TickStats {
         self.lengths.record(length_ns, 1);
         self.buffers_used_max = self.buffers_used_max.max(buffers_used as u64);
         self.receives += buffers_used as u64;
-        let follows_at_once = self.is_awake || began_us.saturating_sub(self.ended_us) <= NO_SLEEP_US_MAX;
-        let since_us = if follows_at_once { self.ended_us.min(began_us) } else { self.end_of_sleep(began_us) };
+        let pause_us = began_us.saturating_sub(self.ended_us);
+        let follows_at_once = self.is_awake | (pause_us <= NO_SLEEP_US_MAX);
         let count = self.facts.batched_requests - self.timed_requests;
-        self.record_responses(count, ended_us - if follows_at_once { self.began_us.min(since_us) } else { began_us });
-        if ended_us - since_us < LATE_US {
-            self.activity.busy_us += ended_us - since_us;
+        if count > 0 {
+            self.record_responses(
+                count,
+                ended_us - if follows_at_once { self.began_us.min(began_us) } else { began_us },
+            );
+        }
+        let overslept_us = pause_us.saturating_sub(SLEEP_US_MAX);
+        let away_us = ended_us - began_us + if follows_at_once { pause_us } else { overslept_us };
+        if away_us < LATE_US {
+            self.activity.busy_us += away_us;
         } else {
-            self.activity.late_us = ended_us - since_us;
-            self.activity.has_overslept = !follows_at_once && since_us < began_us;
-            self.activity.lent_us = if self.activity.is_lent { began_us - since_us } else { 0 };
-            self.awaited = None;
+            self.note_late(ended_us - began_us, away_us, follows_at_once);
         }
         (self.began_us, self.ended_us, self.is_awake, self.activity.is_lent) = (began_us, ended_us, true, false);
     }
 
-    /// When a sleep should have ended that lasted until `woken_us`.
-    #[inline]
-    fn end_of_sleep(&self, woken_us: u64) -> u64 {
-        if self.ended_us == 0 { woken_us } else { woken_us.min(self.ended_us + SLEEP_US_MAX) }
+    /// Notes that the core has not looked for requests for `away_us`, which ended with a tick of `length_us`.
+    #[cold]
+    fn note_late(&mut self, length_us: u64, away_us: u64, follows_at_once: bool) {
+        let before_us = if self.facts.ticks == 1 { 0 } else { away_us - length_us };
+        if length_us + before_us >= LATE_US {
+            self.activity.late_us = length_us + before_us;
+            self.activity.has_overslept = !follows_at_once && before_us > 0;
+            self.activity.lent_us = if self.activity.is_lent { before_us } else { 0 };
+            self.awaited = None;
+        }
     }
 
     /// The requests executed so far.

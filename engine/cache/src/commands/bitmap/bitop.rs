@@ -338,7 +338,8 @@ mod tests {
                 let operation = Operation::parse(name.as_bytes()).expect("a valid operation");
                 let strings = if operation == Operation::Not { &strings[..1] } else { &strings[..] };
                 let length = strings.iter().map(Vec::len).max().expect("at least one string");
-                let found = combined(operation, strings.iter().map(|bytes| &bytes[..]).collect(), length, &Stepper::at_once());
+                let sources = strings.iter().map(|bytes| &bytes[..]).collect();
+                let found = combined(operation, sources, length, &Stepper::at_once());
                 prop_assert_eq!(found.len(), length);
                 for index in 0..length * 8 {
                     let bit = |bytes: &[u8]| bytes.get(index / 8).is_some_and(|byte| byte & 0x80 >> (index % 8) != 0);

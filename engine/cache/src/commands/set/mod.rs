@@ -228,7 +228,10 @@ fn pop_some(
         let members = sources[0].elements();
         let picked = pick(members, [members.len(0), count], (0, seed), stepper);
         let names: Vec<&[u8]> = picked.iter().map(|member| member.name).inspect(|_| stepper.spend(1)).collect();
-        names.iter().inspect(|name| stepper.look_up(name)).for_each(|name| list.push(name, &[]));
+        for name in &names {
+            stepper.look_up(name);
+            list.push(name, &[]);
+        }
         (list.build(), if is_at_once { Built::Empty } else { members.without(&EditOp::Remove(&names), stepper) })
     })?;
     reply_members(popped.elements(), true, reply)?;

@@ -1,4 +1,4 @@
-//! XAUTOCLAIM.
+//! XAUTOCLAIM, which gives idle pending entries to a consumer, in steps if they are many.
 
 use std::sync::Arc;
 

@@ -148,7 +148,7 @@ impl Plan {
         }
         let (count, bytes) = sources.iter().map(|it| it.size()).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
         let element_bytes =
-            if count == 0 { BYTES_PER_WORK.max(cost.own_bytes / cost.returned.max(1)) } else { bytes / count };
+            bytes.checked_div(count).unwrap_or_else(|| BYTES_PER_WORK.max(cost.own_bytes / cost.returned.max(1)));
         let work = cost.returned.saturating_mul(1 + element_bytes / BYTES_PER_WORK).saturating_add(cost.work);
         if work <= AT_ONCE_WORK_MAX + count / SHARED_PER_WORK {
             return None;

@@ -150,7 +150,10 @@ impl Table {
                 }
             }),
             EditOp::Remove(names) => self.changed(|rest| {
-                names.iter().inspect(|name| stepper.look_up(name)).for_each(|name| _ = rest.remove(name));
+                for name in names.iter() {
+                    stepper.look_up(name);
+                    rest.remove(name);
+                }
             }),
             EditOp::Put { .. } | EditOp::Expire { .. } | EditOp::Purge | EditOp::Stream(_) => {
                 unreachable!("the operation removes elements")

@@ -1,6 +1,6 @@
 //! Spreads a burst of closes, of sends to subscribers, or of first replies to new clients over several ticks.
 //!
-//! Each costs the kernel about 5 us, and one event can cause thousands: a PUBLISH, or the end or the start of a client's
+//! Each costs the kernel about 5 us, and one event can cause thousands: a PUBLISH, or the start or end of a client's
 //! process. Other replies are not delayed.
 //!
 //! Invariant: a tick settles at least as many of these connections as of others, so their queue cannot keep growing.
