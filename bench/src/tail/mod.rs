@@ -1,4 +1,4 @@
-//! `pinion-bench tail`: the p99.9 of an open loop at half of saturation, alone and beside other work.
+//! `pinion-bench tail`: the p99.9 of an open loop below saturation, alone and beside other work.
 //!
 //! Server and load have real-time priority, each on one CPU. The other work runs at normal priority on the load's CPU.
 //! Both CPUs are kept from idling, and the host's gaps are recorded on both, so each figure is given raw and corrected.
@@ -45,7 +45,7 @@ pub struct Options {
     /// The work beside the load [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     beside: Vec<Neighbor>,
-    /// Requests per second [default: half of what the slowest server reaches]
+    /// Requests per second [default: half of what the slowest server reaches; a sixth with other work]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
     /// Rounds; the servers take turns within each
@@ -108,7 +108,10 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     print::line(Machine::read(*server_cpu))?;
     run.peers.iter().try_for_each(|peer| print::line(peer.describe()))?;
     host::pin_to(*load_cpu)?;
-    let rate = options.rate.map_or_else(|| run.half_of_saturation(), |rate| Ok(rate.into()))?;
+    // At half of saturation, the load leaves no time on its CPU for other work.
+    let divisor = if options.beside == [Neighbor::Nothing] { 2.0 } else { 6.0 };
+    let part_of = |rate: f64| (rate / divisor / 1000.0).ceil() * 1000.0;
+    let rate = options.rate.map_or_else(|| run.saturation().map(part_of), |rate| Ok(rate.into()))?;
     let title = format!("p99.9 at {} requests per second, on one core with real-time priority", grouped(rate as u64));
     print::line(format_args!("{title}; medians of {} rounds of {} s", options.rounds, options.seconds))?;
     let (mut rows, neighbors) =
@@ -165,13 +168,13 @@ impl Run<'_> {
         })
     }
 
-    /// Half of the slowest server's rate in a closed loop, in whole thousands.
-    fn half_of_saturation(&self) -> io::Result<f64> {
+    /// The slowest server's rate in a closed loop.
+    fn saturation(&self) -> io::Result<f64> {
         let rate_of =
             |subject: &mut Subject, _| Ok(LoadReport::of(&drive(&self.load(subject, 1.0)?, &|_| {}, self.stop)?).rate);
         let rates = Rounds { count: 3, on_progress: &|_| {}, stop: self.stop }
             .run(&mut self.start(Neighbor::Nothing)?, rate_of)?;
-        Ok((rates.iter().map(|rates| rates.median(|rate| *rate)).fold(f64::MAX, f64::min) / 2000.0).ceil() * 1000.0)
+        Ok(rates.iter().map(|rates| rates.median(|rate| *rate)).fold(f64::MAX, f64::min))
     }
 
     fn measure(&self, neighbor: Neighbor, rate: f64) -> io::Result<Vec<Row>> {
