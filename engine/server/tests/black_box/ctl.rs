@@ -14,7 +14,7 @@ use testkit::{RedisServer, Server, info_field, path_text, run, wait_until};
 
 /// Hides the problems that depend on the host of the test.
 pub const QUIET: [&str; 2] =
-    ["--ignore-problems", "idle-cores uneven-cores overloaded stalled node-degraded disk-full hot-key"];
+    ["--ignore-problems", "idle-cores uneven-cores overloaded stalled node-degraded disk-full hot-key late-ticks"];
 
 /// A finished run.
 #[derive(Debug)]

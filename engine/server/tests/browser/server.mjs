@@ -61,7 +61,7 @@ export class Server {
       dir: this.#directory,
       maxmemory: '256mb',
       // These depend on the machine that runs the tests.
-      'ignore-problems': 'idle-cores uneven-cores overloaded node-degraded disk-full',
+      'ignore-problems': 'idle-cores uneven-cores overloaded node-degraded disk-full late-ticks',
     };
     this.#flags ??= Object.entries({ ...defaults, ...settings })
       .flatMap(([name, values]) => [values].flat().flatMap((value) => [`--${name}`, String(value)]));
