@@ -24,8 +24,8 @@ const CORES_STEPS: u64 = 1_000;
 const LONG_STEPS: u64 = 6_000;
 /// The extra runs are made in batches of this many.
 const LONG_BATCH_SEEDS: u64 = 10;
-/// The test fails if a fault is unseen after this many batches.
-const LONG_BATCHES_MAX: u64 = 20;
+/// The test fails if a fault is unseen after this many batches. The rarest occurs about once in ten.
+const LONG_BATCHES_MAX: u64 = 100;
 /// The number of seeds for the replication simulation.
 const NODES_SEED_COUNT: u64 = 150;
 
