@@ -21,7 +21,6 @@ mod bulk;
 mod leaves;
 
 use std::any::Any;
-use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
@@ -35,6 +34,8 @@ use super::order::Order;
 use super::packed::{COUNT_MAX, Packed, Packing};
 use super::run::{Content, Entry, Reference, Run, cut, replace, string_bytes};
 use super::slab::{LongNames, LongValues};
+use super::stream::StreamId;
+use super::stream::id_map::IdMap;
 use super::{Element, Elements, MutableCollection, Score, Type};
 use crate::stepper::Stepper;
 
@@ -42,7 +43,7 @@ use crate::stepper::Stepper;
 pub(super) const LONG_BYTES_MIN: usize = 1024;
 /// From this length on, a member of a sorted set takes less memory in its own allocation than in two runs.
 pub(super) const LONG_MEMBER_BYTES_MIN: usize = 44;
-/// The memory per entry in `expiries`, whose nodes are a little more than half full if times are added in order.
+/// The memory per entry in `expiries`, if its nodes are half full.
 pub(super) const EXPIRY_BYTES: usize = 36;
 /// Bits of a cursor.
 const CURSOR_BITS: u32 = 48;
@@ -62,8 +63,8 @@ pub struct Table {
     leaves: Leaves,
     names: LongNames,
     values: LongValues,
-    /// The expiry time and name hash of each element with a TTL.
-    expiries: BTreeSet<(u64, u64)>,
+    /// The expiry time and name hash of each element with a TTL, as the two halves of an ID.
+    expiries: IdMap<()>,
     order: Option<Box<Order>>,
 }
 
@@ -91,7 +92,7 @@ impl Table {
             leaves: if kind == Type::List { Leaves::none() } else { Leaves::for_elements(count, has_values, stepper) },
             names: LongNames::default(),
             values: LongValues::default(),
-            expiries: BTreeSet::new(),
+            expiries: IdMap::default(),
             order: matches!(kind, Type::SortedSet | Type::List).then(|| Box::new(Order::new(has_values))),
         }
     }
@@ -126,10 +127,10 @@ impl Table {
     pub(super) fn freeze(&self) -> Table {
         let leaves = if self.order.is_some() { Leaves::none() } else { self.leaves.clone() };
         let (names, values, order) = (self.names.clone(), self.values.clone(), self.order.clone());
-        Table { leaves, names, values, expiries: BTreeSet::new(), order, ..*self }
+        Table { leaves, names, values, expiries: IdMap::default(), order, ..*self }
     }
 
-    /// A clone without the index of expiry times, which is the only part that would be copied.
+    /// A clone without the index of expiry times, which a reader does not need.
     pub(super) fn share(&self) -> Table {
         let frozen = self.freeze();
         if self.order.is_some() { Table { leaves: self.leaves.clone(), ..frozen } } else { frozen }
@@ -204,7 +205,7 @@ impl Table {
     /// The number of expired elements not yet removed.
     #[inline]
     pub(super) fn expired_len(&self, now_ms: u64) -> usize {
-        if self.is_timed { self.expiries.range(..=(now_ms, u64::MAX)).count() } else { 0 }
+        if self.is_timed { self.expiries.count_up_to(StreamId { ms: now_ms, seq: u64::MAX }) } else { 0 }
     }
 
     /// Visits about `count` elements from `cursor` and returns the next cursor, or 0 at the end.
@@ -297,15 +298,20 @@ impl Table {
     }
 
     #[inline]
+    fn first_expiry(&self) -> Option<StreamId> {
+        self.is_timed.then(|| self.expiries.ascending(StreamId::MIN).next())?.map(|(id, ())| id)
+    }
+
+    #[inline]
     fn note_expiry(&mut self, hash: u64, old: Option<u64>, new: Option<u64>) {
         if old == new {
             return;
         }
         if let Some(old) = old {
-            self.expiries.remove(&(old, hash));
+            self.expiries.remove(StreamId { ms: old, seq: hash });
         }
         if let Some(new) = new {
-            self.expiries.insert((new, hash));
+            self.expiries.insert(StreamId { ms: new, seq: hash }, ());
             self.is_timed = true;
         }
     }
@@ -436,11 +442,11 @@ impl MutableCollection for Table {
 
     fn purge(&mut self, now_ms: u64, mut gone: impl FnMut(&[u8])) -> usize {
         let before = self.len;
-        while let Some(&(at_ms, hash)) = self.expiries.first()
+        while let Some(first @ StreamId { ms: at_ms, seq: hash }) = self.first_expiry()
             && at_ms <= now_ms
             && before - self.len < PURGED_AT_ONCE
         {
-            self.expiries.pop_first();
+            self.expiries.remove(first);
             let number = self.leaves.number_of(hash);
             let is_it = |entry: &Entry<'_>| !entry.is_alive(now_ms) && self.hash(self.names.of(entry)) == hash;
             if let Some((range, entry)) = self.leaves.run(number).find(|(_, entry)| is_it(entry)) {
@@ -453,7 +459,7 @@ impl MutableCollection for Table {
 
     #[inline]
     fn next_expiry_ms(&self) -> Option<u64> {
-        self.expiries.first().map(|(at_ms, _)| *at_ms)
+        self.first_expiry().map(|first| first.ms)
     }
 }
 
@@ -461,7 +467,7 @@ impl Object for Table {
     fn held_bytes(&self) -> usize {
         let order = self.order.as_ref().map_or(0, |order| allocated_size(size_of::<Order>()) + order.held_bytes());
         let long = self.names.held_bytes() + self.values.held_bytes();
-        let expiries = self.expiries.len() * EXPIRY_BYTES;
+        let expiries = self.expiries.held_bytes();
         allocated_size(size_of::<Table>()) + self.leaves.held_bytes() + order + long + expiries
     }
 
@@ -470,7 +476,7 @@ impl Object for Table {
             self.leaves.free_some()
                 || self.names.free_some()
                 || self.values.free_some()
-                || self.expiries.pop_first().is_some()
+                || self.expiries.free_some()
                 || self.order.as_mut().is_some_and(|order| order.free_some())
         })
     }
@@ -483,7 +489,7 @@ impl Object for Table {
         if part == 0 {
             self.order = self.order.take().map(|order| Box::new(*order));
             if self.expiries.len() <= PURGED_AT_ONCE {
-                self.expiries = self.expiries.clone();
+                self.expiries.reallocate();
             }
         }
         let order = self.order.as_mut().and_then(|order| order.reallocate(part));

@@ -20,7 +20,7 @@ type Entries<T> = EcoVec<(StreamId, T)>;
 
 /// A copy-on-write B-tree keyed by stream ID.
 #[derive(Clone, Debug)]
-pub(super) struct IdMap<V> {
+pub(in crate::values) struct IdMap<V> {
     root: Node<V>,
     len: usize,
     held_bytes: usize,
@@ -98,10 +98,27 @@ impl<V: Clone> IdMap<V> {
         })
     }
 
+    /// The number of entries up to and including `last`. It takes one step per leaf.
+    pub fn count_up_to(&self, last: StreamId) -> usize {
+        self.root.count_up_to(last)
+    }
+
+    /// Moves all nodes to new allocations of the same size.
+    pub fn reallocate(&mut self) {
+        self.root = self.root.copied();
+    }
+
+    /// Frees the first leaf of a map that is no longer used. Returns false if there is none.
+    pub fn free_some(&mut self) -> bool {
+        let count = self.root.remove_first_leaf(&mut self.held_bytes);
+        self.len -= count;
+        count > 0
+    }
+
     /// Adds an entry, and returns the value that it replaces.
     pub fn insert(&mut self, id: StreamId, value: V) -> Option<V> {
         let mut old = None;
-        if let Some(right) = self.root.insert(id, value, &mut old, &mut self.held_bytes) {
+        if let Some(right) = self.root.insert((id, value), true, &mut old, &mut self.held_bytes) {
             let left = std::mem::replace(&mut self.root, Node::Leaf(EcoVec::new()));
             let children = EcoVec::from([(StreamId::MIN, left), right]);
             self.held_bytes += node_bytes(&children);
@@ -154,20 +171,77 @@ impl<V: Clone> Node<V> {
         }
     }
 
-    /// Returns the new right sibling, with its separator, if this node had to be split.
-    fn insert(&mut self, id: StreamId, value: V, old: &mut Option<V>, held: &mut usize) -> Option<(StreamId, Node<V>)> {
+    fn count_up_to(&self, last: StreamId) -> usize {
+        match self {
+            Node::Leaf(entries) => entries.partition_point(|(id, _)| *id <= last),
+            Node::Inner(children) => {
+                let at = child_of(children, last);
+                children[..at].iter().map(|(_, child)| child.count()).sum::<usize>() + children[at].1.count_up_to(last)
+            }
+        }
+    }
+
+    fn copied(&self) -> Node<V> {
+        fn copy<T: Clone>(entries: &Entries<T>, copy_one: fn(&T) -> T) -> Entries<T> {
+            let mut copy = EcoVec::with_capacity(entries.capacity());
+            entries.iter().for_each(|(id, value)| copy.push((*id, copy_one(value))));
+            copy
+        }
+        match self {
+            Node::Leaf(entries) => Node::Leaf(copy(entries, V::clone)),
+            Node::Inner(children) => Node::Inner(copy(children, Node::copied)),
+        }
+    }
+
+    fn count(&self) -> usize {
+        match self {
+            Node::Leaf(entries) => entries.len(),
+            Node::Inner(children) => children.iter().map(|(_, child)| child.count()).sum(),
+        }
+    }
+
+    /// Returns the number of entries removed. A node that becomes empty gives up its allocation.
+    fn remove_first_leaf(&mut self, held: &mut usize) -> usize {
+        let count = match self {
+            Node::Leaf(entries) => entries.len(),
+            Node::Inner(children) => {
+                let count = unshared(children, held)[0].1.remove_first_leaf(held);
+                if children[0].1.is_empty() {
+                    children.remove(0);
+                }
+                if !children.is_empty() {
+                    return count;
+                }
+                count
+            }
+        };
+        *held -= std::mem::replace(self, Node::Leaf(EcoVec::new())).own_bytes();
+        count
+    }
+
+    /// Returns the new right sibling, with its separator, if this node had to be split. `is_last` says that no node of
+    /// its level follows it.
+    fn insert(
+        &mut self,
+        (id, value): (StreamId, V),
+        is_last: bool,
+        old: &mut Option<V>,
+        held: &mut usize,
+    ) -> Option<(StreamId, Node<V>)> {
         match self {
             Node::Leaf(entries) => match search(entries, id) {
                 Ok(at) => {
                     *old = Some(std::mem::replace(&mut unshared(entries, held)[at].1, value));
                     None
                 }
-                Err(at) => insert_or_split(entries, at, (id, value), held).map(|right| (right[0].0, Node::Leaf(right))),
+                Err(at) => insert_or_split(entries, at, (id, value), is_last, held)
+                    .map(|right| (right[0].0, Node::Leaf(right))),
             },
             Node::Inner(children) => {
                 let at = child_of(children, id);
-                let sibling = unshared(children, held)[at].1.insert(id, value, old, held)?;
-                insert_or_split(children, at + 1, sibling, held).map(|right| (right[0].0, Node::Inner(right)))
+                let is_child_last = is_last && at + 1 == children.len();
+                let sibling = unshared(children, held)[at].1.insert((id, value), is_child_last, old, held)?;
+                insert_or_split(children, at + 1, sibling, is_last, held).map(|right| (right[0].0, Node::Inner(right)))
             }
         }
     }
@@ -231,6 +305,7 @@ fn insert_or_split<T: Clone>(
     entries: &mut Entries<T>,
     at: usize,
     entry: (StreamId, T),
+    is_last: bool,
     held: &mut usize,
 ) -> Option<Entries<T>> {
     if entries.len() < NODE_ENTRIES {
@@ -241,7 +316,7 @@ fn insert_or_split<T: Clone>(
         return None;
     }
     // IDs mostly arrive in order, so on an append keep this node full instead of splitting it in half.
-    let kept = if at == NODE_ENTRIES { at } else { NODE_ENTRIES / 2 };
+    let kept = if is_last && at == NODE_ENTRIES { at } else { NODE_ENTRIES / 2 };
     let mut right = EcoVec::with_capacity(NODE_ENTRIES);
     *held += node_bytes(&right);
     unshared(entries, held);
@@ -277,8 +352,22 @@ mod tests {
     fn check(map: &IdMap<u64>, model: &BTreeMap<StreamId, u64>, from: StreamId) {
         assert_eq!(map.held_bytes(), bytes_below(&map.root));
         assert_eq!((map.len(), map.get(from)), (model.len(), model.get(&from)));
+        assert_eq!(map.count_up_to(from), model.range(..=from).count());
+        let mut freed = map.clone();
+        if from.ms.is_multiple_of(2) {
+            freed.reallocate();
+        }
+        while freed.free_some() {}
+        assert_eq!((freed.len(), freed.held_bytes()), (0, 0));
         assert!(map.ascending(from).eq(model.range(from..).map(|(id, value)| (*id, value))));
         assert!(map.descending(from).eq(model.range(..=from).rev().map(|(id, value)| (*id, value))));
+    }
+
+    #[test]
+    fn descending_ids_after_a_full_leaf_share_leaves() {
+        let mut map = IdMap::default();
+        (0..NODE_ENTRIES as u64).chain((100..5000).rev()).for_each(|ms| _ = map.insert(StreamId { ms, seq: 0 }, ()));
+        assert!(map.held_bytes() < 40 * map.len(), "{}", map.held_bytes());
     }
 
     #[test]

@@ -16,7 +16,7 @@
 mod block;
 mod blocks;
 mod groups;
-mod id_map;
+pub(super) mod id_map;
 mod op;
 mod serialize;
 
