@@ -1,14 +1,13 @@
 //! Runs every command on large values, and reports the CPU time of its longest tick.
 //!
-//! Each command's slowest requests are repeated, and the median counts. The exit status is 1 if one exceeds the limit.
+//! A request with a tick above the limit is repeated, and the median counts. The exit status is 1 if that is above too.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 use std::time::Instant;
 
 use clap::Parser;
-use pinion_sim::large::{self, LargeServer, Measured, Meter, Size};
+use pinion_sim::large::{self, LargeServer, Measured, Meter, Request, Size, ValueType};
 use rustix::time::{ClockId, clock_gettime};
 use server::heap::{self, Heap};
 
@@ -17,8 +16,6 @@ use server::heap::{self, Heap};
 static HEAP: Heap = Heap;
 
 const LIMIT_NS: u64 = 1_000_000;
-/// Besides a command's slowest request, those with a tick above this are repeated.
-const REPEATED_NS: u64 = 700_000;
 
 /// Reports the longest tick of each command on large values
 #[derive(Parser)]
@@ -34,7 +31,7 @@ struct Options {
     /// With several cores, the keys belong to another core than the client
     #[arg(long, default_value_t = 1)]
     cores: usize,
-    /// How often the slowest requests are repeated
+    /// The most runs of a request whose first exceeds the limit
     #[arg(long, default_value_t = 7)]
     rounds: usize,
     /// Passed by `cargo bench`
@@ -50,33 +47,38 @@ fn main() -> ExitCode {
     let meter = Meter { read: cpu_ns, stopwatch: || 1 + BEGAN.elapsed().as_nanos() as u64, after_tick: return_pages };
     let mut server = LargeServer::new(cores.max(1), Size { elements, string_bytes }, meter);
     let is_chosen = |name: &str| commands.is_empty() || commands.iter().any(|it| it.eq_ignore_ascii_case(name));
-    let mut all = large::run_all(&mut server, is_chosen, |value_type| eprintln!("running on {value_type:?}"));
-    let (count, worst) = (all.len(), slowest_by_command(&all));
-    all.retain(|it| {
-        it.longest > REPEATED_NS || worst.get(&it.request.command).is_some_and(|worst| worst.longest == it.longest)
-    });
-    eprintln!("repeating {} requests", all.len());
-    for measured in &mut all {
-        let again = (0..rounds).filter_map(|_| server.measure(&measured.request, measured.value_type));
-        let mut again: Vec<Measured> = again.collect();
-        again.sort_by_key(|it| it.longest);
-        *measured = again.get(again.len() / 2).unwrap_or(measured).clone();
+    let mut requests = large::all_requests(&mut server);
+    requests.retain(|(_, request)| is_chosen(&request.command));
+    let (mut tried_count, mut count, mut late_count) = (0, 0, 0);
+    println!("done  longest ms  total ms  each command's slowest request");
+    for group in requests.chunk_by(|a, b| (a.0, &a.1.command) == (b.0, &b.1.command)) {
+        let all =
+            Vec::from_iter(group.iter().filter_map(|(kind, request)| measure(&mut server, request, *kind, rounds)));
+        (tried_count, count) = (tried_count + group.len(), count + all.len());
+        late_count += all.iter().filter(|it| it.longest > LIMIT_NS).count();
+        if let Some(Measured { request, value_type, longest, total }) = all.iter().max_by_key(|it| it.longest) {
+            let (percent, [longest, total]) =
+                (100 * tried_count / requests.len(), [*longest, *total].map(|ns| ns as f64 / 1e6));
+            println!("{percent:3}% {longest:11.2} {total:9.1}  {request} ({value_type:?})");
+        }
     }
-    let mut rows: Vec<Measured> = slowest_by_command(&all).into_values().collect();
-    rows.sort_by_key(|it| it.longest);
-    println!("longest ms  total ms  request");
-    for Measured { request, value_type, longest, total } in &rows {
-        println!("{:10.2} {:9.1}  {request} ({value_type:?})", *longest as f64 / 1e6, *total as f64 / 1e6);
-    }
-    let late_count = rows.iter().filter(|it| it.longest > LIMIT_NS).count();
-    println!("{count} requests; {late_count} of {} commands have a tick above 1 ms of CPU", rows.len());
+    println!("{late_count} of {count} requests have a tick above 1 ms of CPU");
     ExitCode::from(u8::from(late_count > 0))
 }
 
-fn slowest_by_command(all: &[Measured]) -> BTreeMap<String, Measured> {
-    let mut sorted = all.to_vec();
-    sorted.sort_by_key(|it| it.longest);
-    sorted.into_iter().map(|it| (it.request.command.clone(), it)).collect()
+/// The first run if it is within the limit. Otherwise the median, once more than half of the rounds agree.
+fn measure(server: &mut LargeServer, request: &Request, value_type: ValueType, rounds: usize) -> Option<Measured> {
+    let mut runs = vec![server.measure(request, value_type)?];
+    while runs[0].longest > LIMIT_NS {
+        let late_count = runs.iter().filter(|it| it.longest > LIMIT_NS).count();
+        if late_count.max(runs.len() - late_count) > rounds / 2 {
+            break;
+        }
+        let Some(run) = server.measure(request, value_type) else { break };
+        runs.push(run);
+    }
+    runs.sort_by_key(|it| it.longest);
+    Some(runs.swap_remove(runs.len() / 2))
 }
 
 fn cpu_ns() -> u64 {

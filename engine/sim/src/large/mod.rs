@@ -46,33 +46,20 @@ pub struct Measured {
     pub total: u64,
 }
 
-/// Runs the requests of the commands that `is_chosen`. Returns those that did not fail, and reports its progress.
-pub fn run_all(
-    server: &mut LargeServer,
-    is_chosen: impl Fn(&str) -> bool,
-    mut progress: impl FnMut(ValueType),
-) -> Vec<Measured> {
+/// The requests of all commands that are not skipped, with the type of their values. They are ordered by type, and
+/// then by command.
+pub fn all_requests(server: &mut LargeServer) -> Vec<(ValueType, Request)> {
     let docs = server.ask(&[b"COMMAND", b"DOCS"]);
     let mut requests = requests::of_commands(&docs, server.size().elements);
-    requests.retain(|request| is_chosen(&request.command) && !SKIPPED.contains(&request.command.as_str()));
-    let mut results = Vec::new();
-    for value_type in ValueType::ALL {
-        progress(value_type);
-        let fits = |request: &&Request| request.has_keys() != (value_type == ValueType::Keys);
-        results.extend(requests.iter().filter(fits).filter_map(|request| server.measure(request, value_type)));
-    }
-    results
+    requests.retain(|request| !SKIPPED.contains(&request.command.as_str()));
+    let all = ValueType::ALL.into_iter().flat_map(|kind| requests.iter().map(move |request| (kind, request.clone())));
+    all.filter(|(kind, request)| request.has_keys() != (*kind == ValueType::Keys)).collect()
 }
 
-/// True for the requests that are known to run at once: SORT that may read other keys, which cannot be shared in
-/// advance, and a SET that compares digests on another core, which would cost every forwarded SET a test.
+/// True for the request that is known to run at once: a SET that compares digests on another core, which would cost
+/// every forwarded SET a test.
 pub fn runs_at_once(request: &Request, core_count: usize) -> bool {
-    let text = request.to_string();
-    match request.command.as_str() {
-        "sort" | "sort_ro" => text.contains(" GET ") || text.contains(" BY "),
-        "set" => core_count > 1 && text.contains(" IFD"),
-        _ => false,
-    }
+    core_count > 1 && request.command == "set" && request.to_string().contains(" IFD")
 }
 
 /// The entries of a map in RESP2.

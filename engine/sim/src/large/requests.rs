@@ -155,7 +155,9 @@ fn fill(command: &str, form: &Form<'_>, number: i64, range: [&str; 2]) -> Vec<Wo
                     "group" | "consumer" => name.to_owned(),
                     _ if name.contains("digest") => "0".repeat(16),
                     "id" if number < 0 => ">".to_owned(),
-                    _ if kind == "pattern" => if number < 0 { "absent" } else { "*" }.to_owned(),
+                    _ if kind == "pattern" || name.ends_with("-pattern") => {
+                        if number < 0 { "absent" } else { "*" }.to_owned()
+                    }
                     _ => number.to_string(),
                 };
                 // These come once per key.

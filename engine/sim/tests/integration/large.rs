@@ -9,10 +9,22 @@ use pinion_sim::large::{self, LargeServer, Meter, Request, Size, ValueType};
 /// One pass over a value counts as at least 260,000.
 const SIZE: Size = Size { elements: 66_000, string_bytes: 4_200_000 };
 const WORK_MAX: u64 = 200_000;
-const METER: Meter = Meter { read: work::counted, stopwatch: || 1 + 4 * work::counted(), after_tick: || false };
+const METER: Meter = Meter { read: counted, stopwatch: || 1 + 4 * counted(), after_tick: || false };
+const ALLOCATION_WORK: u64 = 32;
+
+#[global_allocator]
+static ALLOCATOR: testkit::CountingAllocator = testkit::CountingAllocator;
+
+/// Allocations show the copying of a structure whose code counts no work.
+fn counted() -> u64 {
+    work::counted() + ALLOCATION_WORK * testkit::allocation_count()
+}
 
 fn check(core_count: usize) {
-    let all = large::run_all(&mut LargeServer::new(core_count, SIZE, METER), |_| true, |_| {});
+    let mut server = LargeServer::new(core_count, SIZE, METER);
+    let requests = large::all_requests(&mut server);
+    let all: Vec<_> =
+        requests.iter().filter_map(|(value_type, request)| server.measure(request, *value_type)).collect();
     let late = all.iter().filter(|it| it.longest > WORK_MAX && !large::runs_at_once(&it.request, core_count));
     let late: Vec<String> = late.map(|it| format!("{} ({:?}): {}", it.request, it.value_type, it.longest)).collect();
     assert!(late.is_empty(), "these requests have to run in steps:\n{}", late.join("\n"));
