@@ -1,6 +1,15 @@
 //! The system calls about threads that `rustix` lacks: their scheduling policy, and what the kernel counts for them.
 
+use std::cell::Cell;
 use std::io;
+use std::time::Duration;
+
+/// The sleep that replaces a yield. It is long enough for a switch to another thread and back.
+const YIELD_SLEEP: Duration = Duration::from_micros(20);
+
+thread_local! {
+    static SLEEPS_TO_YIELD: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Counters of the calling thread.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,10 +64,47 @@ pub fn set_idle_priority() -> io::Result<()> {
     set_policy(0, libc::SCHED_IDLE, 0)
 }
 
+/// Makes the calling thread sleep briefly whenever any library yields on it.
+///
+/// Channels and allocators yield in a loop while another thread finishes an update. A thread with real-time priority
+/// yields only to its equals, so it would never let a thread that it has preempted finish. Without that priority, a
+/// yield can cost a whole time slice.
+pub fn sleep_instead_of_yielding() {
+    SLEEPS_TO_YIELD.set(true);
+}
+
+// SAFETY: this replaces the C library's function, and has its signature. POSIX allows it to return at any later time.
+#[unsafe(no_mangle)]
+extern "C" fn sched_yield() -> libc::c_int {
+    if SLEEPS_TO_YIELD.get() {
+        std::thread::sleep(YIELD_SLEEP);
+    } else {
+        // SAFETY: the call has no arguments, and cannot fail.
+        unsafe { libc::syscall(libc::SYS_sched_yield) };
+    }
+    0
+}
+
 fn set_policy(thread: u32, policy: libc::c_int, priority: u8) -> io::Result<()> {
     let parameters = libc::c_int::from(priority);
     // SAFETY: the kernel reads its `sched_param`, which is one `int` and is borrowed for the call. musl's wrapper
     // always fails, so the system call is made directly.
     let status = unsafe { libc::syscall(libc::SYS_sched_setscheduler, thread, policy, &raw const parameters) };
     if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_yield_of_the_standard_library_gives_up_the_cpu() {
+        let yield_often = || {
+            sleep_instead_of_yielding();
+            (0..200).for_each(|_| std::thread::yield_now());
+            thread_usage().voluntary_switches
+        };
+        // A sleep can end before the thread has left its CPU.
+        assert!(std::thread::spawn(yield_often).join().unwrap() >= 50);
+    }
 }
