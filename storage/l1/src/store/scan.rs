@@ -161,17 +161,21 @@ impl Store {
     /// Visits the items of the table that holds `hash`, from that hash on. Returns the next hash in this slot, if any.
     fn scan_table(&self, slot: &SlotIndex, hash: u32, left: &mut usize, each: &mut impl FnMut(Entry)) -> Option<u32> {
         let table = slot.table(hash);
-        let mut entries: Vec<Entry> =
-            table.entries(&self.lines).map(|(_, entry)| entry).filter(|entry| entry.hash_high() >= hash).collect();
+        let mut entries = Vec::with_capacity(table.len());
+        table.for_each_entry(&self.lines, &mut |entry| entries.extend((entry.hash_high() >= hash).then_some(entry)));
+        let mut next = None;
+        if entries.len() > *left {
+            // Sorting a whole table for a few of its items would dominate the scan of a large slot.
+            let (_, last, later) = entries.select_nth_unstable_by_key(*left - 1, |entry| entry.hash_high());
+            let last = last.hash_high();
+            next = later.iter().map(|entry| entry.hash_high()).filter(|hash| *hash > last).min();
+            entries.retain(|entry| entry.hash_high() <= last);
+        }
         entries.sort_unstable_by_key(|entry| entry.hash_high());
-        let mut previous = None;
-        for entry in &entries {
-            if *left == 0 && previous != Some(entry.hash_high()) {
-                return Some(entry.hash_high());
-            }
-            previous = Some(entry.hash_high());
-            *left = left.saturating_sub(1);
-            each(*entry);
+        *left = left.saturating_sub(entries.len());
+        entries.into_iter().for_each(each);
+        if next.is_some() {
+            return next;
         }
         // The table covers the hashes that share its top `depth` bits; the next one begins after them.
         let covered = 1u64 << (32 - u32::from(table.depth()));
