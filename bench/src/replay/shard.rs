@@ -155,6 +155,7 @@ impl Shard {
             return;
         }
         let Shard { memory, store, held, held_bytes, .. } = self;
+        memory.maintain(now_ms);
         while store.maintain(memory, now_ms, Budget { entries: 1024 }, |departure| {
             let number = departure.key.first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
             *held_bytes -= number.and_then(|number| held.remove(&number)).unwrap_or(0);

@@ -98,12 +98,9 @@ fn measure(
             bytes.clear();
             prepared.clear();
             for args in batch.chunks_exact(width) {
-                let one = cache.prepare(client, Request::new(args));
-                cache.prefetch_slot(&one);
-                prepared.push(one);
+                prepared.push(cache.prepare(client, Request::new(args)));
             }
-            prepared.iter().for_each(|one| cache.prefetch_bucket(one));
-            prepared.iter().for_each(|one| cache.prefetch_record(one));
+            cache.prefetch_items(&prepared, |one| one);
             let mut reply = Reply::new(&mut bytes, &mut splices, Version::Resp2);
             for (one, args) in prepared.iter().zip(batch.chunks_exact(width)) {
                 black_box(cache.execute(client, one, Request::new(args), &mut reply));

@@ -18,9 +18,21 @@ pub const SLOT_COUNT: u16 = 16384;
 /// The number of databases.
 pub const DATABASE_COUNT: usize = 16;
 
-static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
+const CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 
-const BLOCK_BYTES: usize = 16;
+const BLOCK_BYTES: usize = 8;
+
+/// For each position in a block, what a byte there adds to the CRC16. For `{`, it also has a higher bit of its own.
+static TERMS: [[u32; 256]; BLOCK_BYTES] = {
+    let (crc, mut terms, mut at) = (CRC, [[0; 256]; BLOCK_BYTES], 0);
+    while at < 256 * BLOCK_BYTES {
+        let (position, byte) = (at / 256, at % 256);
+        let brace = ((byte == b'{' as usize) as u32) << (16 + position);
+        terms[position][byte] = crc.table()[BLOCK_BYTES - 1 - position][byte] as u32 | brace;
+        at += 1;
+    }
+    terms
+};
 
 /// The base-2 logarithm of `SLOT_COUNT`.
 const SLOT_BITS: u32 = SLOT_COUNT.ilog2();
@@ -115,7 +127,7 @@ pub fn slot(key: &[u8]) -> u16 {
     }
 }
 
-#[cold]
+#[inline(never)]
 fn slot_by_tag(key: &[u8]) -> u16 {
     crc16(tag(key)).0 % SLOT_COUNT
 }
@@ -133,42 +145,41 @@ fn tag(key: &[u8]) -> &[u8] {
 /// The CRC16 of `bytes` and whether they contain `{`, computed in one pass.
 #[inline(always)]
 fn crc16(bytes: &[u8]) -> (u16, bool) {
-    let (head, blocks) = bytes.split_at(bytes.len() % BLOCK_BYTES);
-    let (mut crc, mut has_brace) = (0, false);
-    if !head.is_empty() {
-        let block = padded(head);
-        crc = crc16_of_block(block);
-        has_brace = holds_brace(block);
+    // Leading zeros do not change this CRC, so the bytes before the whole blocks count as the end of a block.
+    let (head, blocks) = bytes.as_rchunks::<BLOCK_BYTES>();
+    let mut sum = match *head {
+        [a] => sum_of_terms(&[a]),
+        [a, b] => sum_of_terms(&[a, b]),
+        [a, b, c] => sum_of_terms(&[a, b, c]),
+        [a, b, c, d] => sum_of_terms(&[a, b, c, d]),
+        [a, b, c, d, e] => sum_of_terms(&[a, b, c, d, e]),
+        [a, b, c, d, e, f] => sum_of_terms(&[a, b, c, d, e, f]),
+        [a, b, c, d, e, f, g] => sum_of_terms(&[a, b, c, d, e, f, g]),
+        _ => 0,
+    };
+    let mut all = sum;
+    for block in blocks {
+        let carried = TERMS[0][usize::from((sum >> 8) as u8)] ^ TERMS[1][usize::from(sum as u8)];
+        sum = sum_of_terms(block);
+        all |= sum;
+        sum ^= carried;
     }
-    for block in blocks.as_chunks().0 {
-        let block = u128::from_be_bytes(*block);
-        has_brace |= holds_brace(block);
-        crc = crc16_of_block(block ^ u128::from(crc) << (u128::BITS - u16::BITS));
-    }
-    (crc, has_brace)
+    (sum as u16, all > u32::from(u16::MAX))
 }
 
-/// The CRC16 of one block. Leading zeros do not change this CRC (its initial value is 0), so a short key is left-padded
-/// to a block, whose 16 table lookups are independent. Byte by byte, each would wait for the last.
-#[inline]
-fn crc16_of_block(block: u128) -> u16 {
-    let tables = CRC.table();
-    let from_the_end = block.to_le_bytes();
-    from_the_end.iter().zip(tables).fold(0, |crc, (&byte, table)| crc ^ table[usize::from(byte)])
-}
-
-/// True if `block` contains `{`: XOR turns braces into zero bytes, and the usual borrow trick detects those.
-#[inline]
-fn holds_brace(block: u128) -> bool {
-    const ONES: u128 = u128::from_ne_bytes([0x01; BLOCK_BYTES]);
-    let zeroed = block ^ (ONES * b'{' as u128);
-    zeroed.wrapping_sub(ONES) & !zeroed & (ONES << 7) != 0
+/// Combines the terms of a block's last bytes. The lookups are independent; byte by byte, each would wait for the last.
+#[inline(always)]
+fn sum_of_terms<const COUNT: usize>(bytes: &[u8; COUNT]) -> u32 {
+    (0..COUNT).fold(0, |sum, at| sum ^ TERMS[BLOCK_BYTES - COUNT + at][usize::from(bytes[at])])
 }
 
 /// Up to 16 bytes as one big-endian number, read as two overlapping halves.
 #[inline]
 pub fn padded(bytes: &[u8]) -> u128 {
     let length = bytes.len();
+    if let [a, b, c] = *bytes {
+        return u32::from_be_bytes([0, a, b, c]).into();
+    }
     if let (Some(first), Some(last)) = (bytes.first_chunk::<8>(), bytes.last_chunk::<8>()) {
         let (first, last) = (u64::from_be_bytes(*first), u64::from_be_bytes(*last));
         return u128::from(first) << (8 * (length - 8)) | u128::from(last);

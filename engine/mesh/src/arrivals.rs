@@ -83,14 +83,17 @@ impl Arrivals {
     /// True if `has_message` is true for a peer that may have sent something to core `own`.
     #[inline]
     pub fn any(&self, own: usize, has_message: impl Fn(usize) -> bool) -> bool {
-        self.private.iter().enumerate().any(|(index, private)| {
-            let word = self.shared.get(own * self.private.len() + index);
-            let mut bits = word.map_or(self.all_but(own), |word| private | word.0.load(Ordering::Acquire));
+        let any_in = |index: usize, mut bits: u64| {
             while bits != 0 && !has_message(index * SENDERS_PER_WORD + bits.trailing_zeros() as usize) {
                 bits &= bits - 1;
             }
             bits != 0
-        })
+        };
+        if self.shared.is_empty() {
+            return any_in(0, self.all_but(own));
+        }
+        let mut words = self.private.iter().zip(&self.shared[own * self.private.len()..]).enumerate();
+        words.any(|(index, (private, word))| any_in(index, private | word.0.load(Ordering::Acquire)))
     }
 
     /// The peers of a core in a small mesh.

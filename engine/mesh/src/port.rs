@@ -223,6 +223,7 @@ impl<T> Port<T> {
 }
 
 /// A peer's index in the lists of core `own`, which omit that core itself.
+#[inline]
 fn peer_index(own: CoreId, peer: CoreId) -> usize {
     assert_ne!(own, peer, "a core has no queue to itself");
     usize::from(peer.0) - usize::from(peer > own)

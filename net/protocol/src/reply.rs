@@ -223,7 +223,12 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn bulk(&mut self, payload: &[u8]) {
         self.bytes.reserve(payload.len() + FRAME_BYTES_MAX);
-        self.length(b'$', payload.len());
+        match payload.len() {
+            length @ 10..100 => {
+                self.bytes.extend_from_slice(&[b'$', b'0' + length as u8 / 10, b'0' + length as u8 % 10, b'\r', b'\n'])
+            }
+            length => self.length(b'$', length),
+        }
         self.bytes.extend_from_slice(payload);
         self.bytes.extend_from_slice(b"\r\n");
     }

@@ -208,7 +208,7 @@ fn build(setup: &Setup) -> Result<(IoUring, bool), SetupError> {
 }
 
 impl Ring for KernelRing {
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, token: Token, op: Op) {
         if matches!(op, Op::Send { .. }) {
             self.queues.expect_prompt();
@@ -218,7 +218,7 @@ impl Ring for KernelRing {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn enter(&mut self, wait: Wait) -> io::Result<()> {
         self.buffers.publish();
         self.queues.enter(wait)
@@ -294,6 +294,7 @@ impl Ring for KernelRing {
         }
     }
 
+    #[inline(always)]
     fn chunk(&self, chunk: &Chunk) -> &[u8] {
         self.buffers.bytes(chunk)
     }

@@ -216,6 +216,7 @@ impl Queues {
         assert_eq!(unsafe { libc::dup2(null.as_raw_fd(), self.descriptor) }, self.descriptor);
     }
 
+    #[inline]
     fn call(&mut self, completions_min: u32, wait: Option<&SubmitArgs<'_, '_>>) -> io::Result<()> {
         self.enter_count += 1;
         let mut flags = self.flags;

@@ -88,16 +88,19 @@ pub struct Splice {
 
 impl Outgoing {
     /// Length on the wire, sent part included, in bytes.
+    #[inline]
     pub fn len(&self) -> usize {
         self.bytes.len() + self.splices.iter().map(|s| s.value.len()).sum::<usize>()
     }
 
     /// True if there is nothing to send at all.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty() && self.splices.is_empty()
     }
 
     /// Clears the content and keeps the allocations.
+    #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.splices.clear();

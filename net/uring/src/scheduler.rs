@@ -105,6 +105,6 @@ mod tests {
             thread_usage().voluntary_switches
         };
         // A sleep can end before the thread has left its CPU.
-        assert!(std::thread::spawn(yield_often).join().unwrap() >= 50);
+        assert!(std::thread::scope(|scope| scope.spawn(yield_often).join().unwrap()) >= 50);
     }
 }

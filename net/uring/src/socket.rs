@@ -100,9 +100,11 @@ pub(crate) fn accept(listener: Socket) -> Result<Socket, Errno> {
 /// Receives into `room`; 0 bytes are the end of the stream.
 #[inline]
 pub(crate) fn receive(socket: Socket, room: &mut [u8]) -> Result<usize, Errno> {
-    let (to, len) = (room.as_mut_ptr().cast(), room.len());
+    let (to, len) = (room.as_mut_ptr(), room.len());
     // SAFETY: the kernel writes at most `len` bytes to memory that is borrowed for the call.
-    outcome(|| unsafe { libc::recv(socket.0, to, len, libc::MSG_DONTWAIT) })
+    outcome(|| unsafe {
+        libc::syscall(libc::SYS_recvfrom, socket.0, to, len, libc::MSG_DONTWAIT, 0_usize, 0_usize) as isize
+    })
 }
 
 /// Receives into the spare capacity of `into` and appends there; 0 bytes are the end of the stream.
@@ -114,14 +116,16 @@ pub(crate) fn receive_into(socket: Socket, into: &mut BytesMut) -> Result<usize,
 }
 
 /// Sends as much of `out` as fits, up to `SEND_BYTES_MAX`, and advances `out.sent`.
-#[inline]
+#[inline(always)]
 pub(crate) fn send(socket: Socket, out: &mut Outgoing, scatter: &mut Scatter) -> Result<usize, Errno> {
     let flags = FLAGS | libc::MSG_DONTWAIT;
     let sent = if out.splices.is_empty() {
         let rest = &out.bytes[out.sent..];
         let len = rest.len().min(SEND_BYTES_MAX);
         // SAFETY: the kernel reads `len` initialised bytes that are borrowed for the call.
-        outcome(|| unsafe { libc::send(socket.0, rest.as_ptr().cast(), len, flags) })
+        outcome(|| unsafe {
+            libc::syscall(libc::SYS_sendto, socket.0, rest.as_ptr(), len, flags, 0_usize, 0_usize) as isize
+        })
     } else {
         scatter.fill(out);
         // SAFETY: the header and everything that its parts point to (the bytes of `out`) outlive the call.

@@ -89,6 +89,8 @@ impl Draft<'_> {
             kind: self.kind(),
             extensions: self.extensions(),
         });
+        // The padding is within the last eight bytes.
+        *into.last_chunk_mut()? = [0; 8];
         let mut cursor = Cursor { into, at: 0 };
         cursor.put(&header.to_bytes());
         if header.extensions() & !EDITED | u8::from(escaped) != 0 {
@@ -96,7 +98,6 @@ impl Draft<'_> {
         }
         cursor.put(self.key.bytes);
         cursor.put(self.value);
-        cursor.pad();
         Some(span)
     }
 
@@ -138,12 +139,5 @@ impl Cursor<'_> {
     fn put(&mut self, bytes: &[u8]) {
         self.into[self.at..self.at + bytes.len()].copy_from_slice(bytes);
         self.at += bytes.len();
-    }
-
-    #[inline]
-    fn pad(&mut self) {
-        for byte in &mut self.into[self.at..] {
-            *byte = 0;
-        }
     }
 }

@@ -48,7 +48,7 @@ impl fmt::Debug for Record<'_> {
 
 impl<'a> Record<'a> {
     /// Checks and views the record at the start of `bytes`, which may be followed by anything.
-    #[inline]
+    #[inline(always)]
     pub fn parse(bytes: &'a [u8]) -> Result<Record<'a>, RecordError> {
         let header = Header::read(bytes).ok_or(RecordError::Truncated)?;
         let span = header.span().ok_or(RecordError::End)?;
@@ -59,10 +59,12 @@ impl<'a> Record<'a> {
         }
         let mut key_start = HEADER_BYTES + bytes_of_extensions(extensions);
         if extensions & BLOCK != 0 {
+            std::hint::cold_path();
             key_start += block_bytes(bytes, extensions).ok_or(RecordError::Overlong)?;
         }
         let mut key_bytes = header.key_size() as usize;
         if key_bytes == KEY_SIZE_ESCAPE as usize {
+            std::hint::cold_path();
             key_bytes = u16::from_le_bytes(array_at(bytes, key_start).ok_or(RecordError::Overlong)?) as usize;
             key_start += 2;
         }
@@ -194,6 +196,12 @@ impl<'a> Record<'a> {
         self.header.extensions() & EDITED != 0
     }
 
+    /// Whether it holds a string of this length and no metadata, so that such a string can replace just the value.
+    #[inline]
+    pub fn is_plain_string_of(self, value_bytes: usize) -> bool {
+        self.header.extensions() & !KEYSPACE == 0 && self.kind() == Kind::Inline && self.value().len() == value_bytes
+    }
+
     /// Whether `draft` would have the same span, fields and key size, so that it may overwrite this record in place.
     #[inline]
     pub fn fits(self, draft: &Draft<'_>) -> bool {
@@ -317,7 +325,7 @@ impl Record<'_> {
 }
 
 /// The length of a record's extension block, read from the last fixed-size field.
-#[cold]
+#[inline]
 fn block_bytes(bytes: &[u8], extensions: u8) -> Option<usize> {
     let at = HEADER_BYTES + bytes_of_extensions(extensions & !BLOCK);
     array_at(bytes, at).map(|length| usize::from(u16::from_le_bytes(length)))

@@ -71,6 +71,7 @@ fn main() {
 fn maintenance(core: &mut Core, now_ms: u64) -> bool {
     let mut more = false;
     for store in &mut core.stores {
+        core.memory.maintain(now_ms);
         more |= store.maintain(&mut core.memory, now_ms, Budget { entries: ENTRIES }, |_| {});
     }
     more

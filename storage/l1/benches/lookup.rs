@@ -108,15 +108,10 @@ fn overwrite(core: &mut Core, batch: &[([u8; KEY_BYTES], KeyPlace)]) -> usize {
 }
 
 fn prefetch(core: &Core, batch: &[([u8; KEY_BYTES], KeyPlace)]) {
-    for (_, place) in batch {
-        core.stores[Core::store_of(place.slot)].prefetch_slot(Keyspace(0), *place);
-    }
-    for (_, place) in batch {
-        core.stores[Core::store_of(place.slot)].prefetch_bucket(Keyspace(0), *place);
-    }
-    for (_, place) in batch {
-        core.stores[Core::store_of(place.slot)].prefetch_record(Keyspace(0), *place);
-    }
+    let begin = |&(_, place): &(_, KeyPlace)| core.stores[Core::store_of(place.slot)].prefetch_slot(Keyspace(0), place);
+    let mut probes: [_; BATCH] = std::array::from_fn(|at| batch.get(at).and_then(begin));
+    probes.iter_mut().flatten().for_each(|probe| probe.prefetch_bucket());
+    probes.iter().flatten().for_each(|probe| _ = probe.prefetch_record());
 }
 
 /// hashbrown takes the bucket from the low bits and the tag from the high bits, so repeat the record's 32 bits.

@@ -49,6 +49,6 @@ pub use memory::{
 pub use raw::{ArenaMappings, Prefault, prefetch};
 pub use reclaim::{defragment, evicting_at_most, maintain_room, make_room, make_room_to_retry, sweep};
 pub use store::{
-    Budget, Cause, Due, Footprint, Item, LagHistogram, Object, ObjectCell, Put, RemovedItem, Store, StoreOptions,
-    Stored, Value, cursor_of,
+    Budget, Cause, Due, Footprint, Item, LagHistogram, Object, ObjectCell, Probe, Put, RemovedItem, Store,
+    StoreOptions, Stored, Value, cursor_of,
 };

@@ -60,7 +60,7 @@ impl Geometry {
     #[inline]
     pub(crate) fn region_of(self, file_offset: u64) -> (u32, u32) {
         let at = file_offset - REGIONS_AT;
-        ((at / u64::from(self.region_bytes)) as u32, (at % u64::from(self.region_bytes)) as u32)
+        ((at >> self.region_bytes.trailing_zeros()) as u32, at as u32 & (self.region_bytes - 1))
     }
 
     /// True if these sizes are valid for a tier.

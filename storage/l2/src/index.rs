@@ -38,10 +38,7 @@ impl Index {
         // The upper half chooses the bucket, the lower bits are the tag.
         let home = (((id >> 32) * self.buckets as u64) >> 32) as usize;
         let first = self.first;
-        [home, home ^ 1].into_iter().flat_map(move |bucket| {
-            let from = first + bucket * BUCKET_WORDS;
-            from..from + BUCKET_WORDS
-        })
+        (0..2 * BUCKET_WORDS).map(move |at| first + ((home * BUCKET_WORDS) ^ at))
     }
 
     /// The first word of each bucket that may hold `id`.
@@ -104,7 +101,8 @@ impl Index {
         self.first..self.first + self.buckets * BUCKET_WORDS
     }
 
-    /// The number of used slots, for stats. Scans the whole index.
+    /// The number of used slots.
+    #[cfg(test)]
     pub fn len(&self, words: &Words) -> usize {
         self.all().filter(|at| words.get(*at) != 0).count()
     }

@@ -32,6 +32,7 @@ mod bans;
 mod cipher;
 mod frame;
 mod geometry;
+mod hits;
 mod index;
 mod inspect;
 mod keyring;

@@ -1,11 +1,13 @@
 //! Reclaim: frees the oldest full region.
 //!
 //! ```text
-//!  oldest --read piece by piece--> items hit since they were written --> moved to the `Reinserted` stream,
+//!  oldest --read the hit parts---> items hit since they were written --> moved to the `Reinserted` stream,
 //!                                                                        with their hit count reset
 //!                                  the rest                          --> removed from the index
 //!  all moved items written, no read in flight --> clean
 //! ```
+//!
+//! The items of the other parts become stale when the generation ends, and a sweep of the index removes them.
 //!
 //! Invariant: a region becomes clean (free for reuse) only after its generation has ended, and no read or moved item
 //! still depends on it.
@@ -14,6 +16,7 @@ use item::Record;
 
 use crate::frame::{self, Frame};
 use crate::geometry::{BLOCK_BYTES, PIECE_BYTES};
+use crate::slot::Slot;
 use crate::stream::Kind;
 use crate::tier::Tier;
 
@@ -21,6 +24,19 @@ use crate::tier::Tier;
 const CLEAN_WANTED: usize = 2;
 /// The maximum percentage of a region's bytes that reclaim moves to another region. Moving costs an extra disk write.
 const CARRIED_PERCENT_MAX: u32 = 15;
+
+/// The index is swept once in the time in which this fraction of the regions is reclaimed, so no more of it is stale.
+const STALE_DIVISOR: usize = 32;
+/// The index words that one call sweeps, in about ten microseconds.
+const SWEPT_WORDS: usize = 4096;
+
+/// The sweep for stale index slots.
+#[derive(Default)]
+pub(crate) struct Sweep {
+    /// The next word, counted from the start of the index.
+    at: usize,
+    due_words: usize,
+}
 
 /// A region being reclaimed.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +56,10 @@ impl Tier {
         if !self.large.is_empty() {
             self.write_large();
         }
+        // The old slots of moved items look stale until their new copies are written.
+        if self.sweep.due_words > 0 && self.reclaim.is_none_or(|it| it.offset < self.geometry.region_bytes) {
+            self.sweep_index();
+        }
         let Some(reclaim) = self.reclaim else {
             // Frames still being written to the region are not indexed yet.
             let is_written = |region: &u32| self.writing.values().all(|piece| piece.region != *region);
@@ -47,9 +67,9 @@ impl Tier {
                 && let Some(region) = self.sealed.front().copied().filter(is_written)
             {
                 self.sealed.pop_front();
-                self.reclaim =
-                    Some(Reclaim { region, offset: 0, carried_bytes: 0, is_reading: false, is_in_step: true });
-                self.read_next_piece();
+                self.scanned(Reclaim { region, offset: 0, carried_bytes: 0, is_reading: false, is_in_step: true });
+                // A region without hits needs no read, whose completion would lead to the next call.
+                self.advance();
             }
             return;
         };
@@ -108,13 +128,30 @@ impl Tier {
         self.scanned(reclaim);
     }
 
-    fn scanned(&mut self, reclaim: Reclaim) {
+    fn sweep_index(&mut self) {
+        let all = self.shared.index.all();
+        let count = SWEPT_WORDS.min(self.sweep.due_words).min(all.len() - self.sweep.at);
+        for at in all.start + self.sweep.at..all.start + self.sweep.at + count {
+            if Slot::of(self.shared.words.get(at)).is_some_and(|slot| self.generation_of(slot).is_none()) {
+                self.shared.words.set(at, 0);
+                self.stats.evicted += 1;
+            }
+        }
+        self.sweep = Sweep { at: (self.sweep.at + count) % all.len(), due_words: self.sweep.due_words - count };
+    }
+
+    fn scanned(&mut self, mut reclaim: Reclaim) {
+        let next = self.hits.next(reclaim.region, reclaim.offset).unwrap_or(self.geometry.region_bytes);
+        (reclaim.is_in_step, reclaim.offset) = (reclaim.is_in_step || next > reclaim.offset, next);
         self.reclaim = Some(reclaim);
         if reclaim.offset < self.geometry.region_bytes {
             self.read_next_piece();
         } else {
-            // Unreadable items are still indexed; ending the generation invalidates them.
+            // Items that were not read are still indexed; ending the generation invalidates them.
             self.shared.end_generation(reclaim.region);
+            let words = self.shared.index.all().len();
+            let share = (words * STALE_DIVISOR).div_ceil(self.geometry.region_count as usize);
+            self.sweep.due_words = words.min(self.sweep.due_words + share);
             // Write the moved items out now. Otherwise they would wait for their buffer to fill, and delay the region's
             // reuse.
             self.send(Kind::Reinserted);

@@ -128,8 +128,8 @@ impl Stream {
         self.open = Some(Open { region, generation, offset: 0 });
     }
 
-    /// Starts a piece if there is none. The region must have room for `bytes`.
-    pub fn begin(&mut self, geometry: Geometry, id: WriteId, bytes: usize) {
+    /// Starts a piece if there is none. The region must have room for `bytes`. Reuses the buffers of a spare piece.
+    pub fn begin(&mut self, geometry: Geometry, id: WriteId, bytes: usize, spares: &mut Vec<Piece>) {
         if self.piece.is_some() {
             return;
         }
@@ -139,8 +139,11 @@ impl Stream {
         debug_assert!(length as usize >= bytes, "a frame is shorter than a piece");
         let at = geometry.file_offset(open.region, open.offset);
         let (region, generation) = (open.region, open.generation);
-        let blocks = Blocks::zeroed(length as usize);
-        self.piece = Some(Piece { id, region, generation, at, blocks, filled: 0, items: Vec::new() });
+        let spare = spares.pop().filter(|spare| spare.blocks.bytes().len() == length as usize);
+        let (blocks, mut items) =
+            spare.map_or_else(|| (Blocks::zeroed(length as usize), Vec::new()), |it| (it.blocks, it.items));
+        items.clear();
+        self.piece = Some(Piece { id, region, generation, at, blocks, filled: 0, items });
     }
 
     /// Appends a frame to the piece, which must have room. Returns its file offset and the piece's write ID.
@@ -158,7 +161,8 @@ impl Stream {
 
     /// Takes the current piece for writing.
     pub fn take(&mut self) -> Option<Piece> {
-        let piece = self.piece.take()?;
+        let mut piece = self.piece.take()?;
+        piece.blocks.bytes_mut()[piece.filled..whole_blocks(piece.filled)].fill(0);
         if let Some(open) = &mut self.open {
             open.offset += whole_blocks(piece.filled) as u32;
         }

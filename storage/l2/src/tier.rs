@@ -37,9 +37,10 @@ use crate::admission::{Admission, AdmissionOptions};
 use crate::cipher::{Cipher, DataKey, TAG_BYTES};
 use crate::frame::{self, FrameAddress};
 use crate::geometry::{Geometry, whole_blocks};
+use crate::hits::Hits;
 use crate::keyring::Salt;
 use crate::raw::{Blocks, Words};
-use crate::reclaim::Reclaim;
+use crate::reclaim::{Reclaim, Sweep};
 use crate::shared::{KEYSPACES_MAX, Shared, Sizes, key_slots_of};
 use crate::slot::Slot;
 use crate::stats::Stats;
@@ -60,7 +61,7 @@ const KEYSPACE_FACTOR: u64 = 0xd6e8_feb8_6659_fd93;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ReadId(pub u64);
 
-/// A disk operation for the owner to perform. Offsets and lengths are whole blocks.
+/// A disk operation for the owner to perform. Offsets and lengths are whole blocks, or for reads whole sectors.
 #[derive(Debug)]
 pub enum DiskOp {
     /// A read, to be completed with [`Tier::read_done`].
@@ -202,6 +203,8 @@ pub struct Tier {
     /// Regions up to this sequence number may have flushed items that are still in the index.
     flushed_sequence: u64,
     pub(crate) writing: HashMap<WriteId, Arc<Piece>>,
+    /// Written pieces, whose pages need not be faulted in again. Each new piece replaces one, so they raise no peak.
+    spares: Vec<Piece>,
     reads: HashMap<ReadId, Read>,
     /// By key ID: a read that later lookups may share.
     joinable: HashMap<u64, ReadId>,
@@ -210,6 +213,10 @@ pub struct Tier {
     /// Full regions, oldest first.
     pub(crate) sealed: VecDeque<u32>,
     pub(crate) reclaim: Option<Reclaim>,
+    pub(crate) hits: Hits,
+    pub(crate) sweep: Sweep,
+    /// The alignment that the file requires of reads.
+    sector_bytes: u64,
     ops: VecDeque<DiskOp>,
     last_id: u64,
     errors: DiskErrors,
@@ -260,16 +267,27 @@ impl Tier {
             retained: None,
             suspended: None,
             writing: HashMap::new(),
+            spares: Vec::new(),
             reads: HashMap::new(),
             joinable: HashMap::new(),
             pins: vec![0; geometry.region_count as usize],
             clean,
             sealed,
             reclaim: None,
+            hits: Hits::unknown(geometry),
+            sweep: Sweep::default(),
+            sector_bytes: crate::BLOCK_BYTES as u64,
             ops: VecDeque::new(),
             last_id: 0,
             errors: DiskErrors::default(),
             stats: Stats::default(),
+        }
+    }
+
+    /// Lets the read of an item begin at a multiple of `bytes`, if that divides the block size. Call it before any read.
+    pub fn set_sector_bytes(&mut self, bytes: usize) {
+        if crate::BLOCK_BYTES.is_multiple_of(bytes) {
+            self.sector_bytes = bytes as u64;
         }
     }
 
@@ -343,17 +361,22 @@ impl Tier {
 
     /// The memory use in bytes of write buffers and in-process tables. `index_bytes` has that of the shared state.
     pub fn held_bytes(&self) -> usize {
-        let gathering: usize =
-            self.streams.iter().filter_map(|stream| stream.piece.as_ref()).map(Piece::held_bytes).sum();
+        let gathering: usize = self
+            .streams
+            .iter()
+            .filter_map(|stream| stream.piece.as_ref())
+            .chain(&self.spares)
+            .map(Piece::held_bytes)
+            .sum();
         let writing: usize = self.writing.values().map(|piece| piece.held_bytes()).sum();
         let tables = self.pending.allocation_size() + self.reads.allocation_size() + self.joinable.allocation_size();
         let others = self.large_bytes() + self.retained.as_ref().map_or(0, Retained::held_bytes);
         gathering + writing + tables + others + self.admission.held_bytes() + self.pins.capacity() * size_of::<u32>()
     }
 
-    /// The size of the shared state (the index and metadata), in bytes.
+    /// The size of the index and the other tables that never grow, in bytes.
     pub fn index_bytes(&self) -> usize {
-        self.shared.words.len() * size_of::<u64>()
+        self.shared.words.len() * size_of::<u64>() + self.hits.held_bytes()
     }
 
     /// Counts a hit on an item that `look_up` found in a write buffer.
@@ -403,12 +426,13 @@ impl Tier {
 
     /// The number of indexed items. Scans the whole index.
     pub fn len(&self) -> usize {
-        self.shared.index.len(&self.shared.words)
+        let slots = self.shared.index.all().filter_map(|at| Slot::of(self.shared.words.get(at)));
+        slots.filter(|slot| self.generation_of(*slot).is_some()).count()
     }
 
     /// True if the index is empty.
     pub fn is_empty(&self) -> bool {
-        self.shared.index.all().all(|at| self.shared.words.get(at) == 0)
+        self.len() == 0
     }
 
     /// Returns the shared state, to be saved for the next process.
@@ -504,7 +528,7 @@ impl Tier {
     }
 
     /// The region that an index slot points into, and its generation; `None` if the slot is stale or corrupt.
-    fn generation_of(&self, slot: Slot) -> Option<(u32, u64)> {
+    pub(crate) fn generation_of(&self, slot: Slot) -> Option<(u32, u64)> {
         let is_in_file = self.geometry.contains(slot.file_offset());
         let (region, _) = is_in_file.then(|| self.geometry.region_of(slot.file_offset()))?;
         let generation = self.shared.generation(region);

@@ -1,8 +1,8 @@
 //! `Cache`, the state of one core.
 //!
 //! ```text
-//! prepare ---> prefetch_slot ---> prefetch_bucket ---> prefetch_record ---> execute ---> reply
-//! look up, route   slot entry       index bucket         record             Outcome
+//! prepare ---> prefetch_items -----------------------> execute ---> reply
+//! look up, route   slot entry, index bucket, record            Outcome
 //! ```
 //!
 //! The requests of a batch pass each stage together, so that their CPU cache misses overlap. `prepare` and the
@@ -259,6 +259,7 @@ impl Cache {
     }
 
     /// Starts a tick. `now` is the current time until the next one.
+    #[inline(always)]
     pub fn begin_tick(&mut self, now: Now) {
         self.now = now;
         self.shards.begin_tick(now.unix_ms);

@@ -3,6 +3,7 @@
 //! ```text
 //! execute --no mode bit set--> run --> route to another core, or fetch the keys first, or perform here
 //!         --a restricted user--> check its permissions --> run
+//!         --a simple read on a replica, or with tracking--> run
 //!         --otherwise--------> admit --> rejected, held, queued by MULTI, or: monitors and tracking --> run
 //! ```
 
@@ -24,9 +25,12 @@ use crate::spec::{Command, flag, memcache};
 // certain bits are set. A shared bit would take a shortcut by mistake.
 const _: () = assert!(mode::ALL & cache_mode::ALL == 0, "a client's mode and a cache mode share a bit");
 
+/// The modes that `execute_read` handles.
+const READ_MODES: u32 = cache_mode::REPLICA | cache_mode::CLUSTERED | mode::TRACKING | mode::RESTRICTED;
+
 impl Cache {
     /// Runs a prepared request and appends its reply.
-    #[inline]
+    #[inline(always)]
     pub fn execute(
         &mut self,
         client: ClientIndex,
@@ -41,6 +45,7 @@ impl Cache {
                 _ if modes & !cache_mode::CLUSTERED == mode::RESTRICTED => {
                     execute_restricted(self, client, prepared, request, reply)
                 }
+                _ if modes & !READ_MODES == 0 => execute_read(self, client, prepared, request, reply),
                 _ => execute_slow(self, Context::new(client, prepared, request), reply),
             };
         }
@@ -135,7 +140,7 @@ pub(super) fn run_memcache_here(
     outcome
 }
 
-#[inline]
+#[inline(always)]
 fn run(
     cache: &mut Cache,
     client: ClientIndex,
@@ -162,7 +167,7 @@ fn run(
 }
 
 /// Runs a command whose keys are local.
-#[inline]
+#[inline(always)]
 pub(super) fn run_here(
     cache: &mut Cache,
     client: ClientIndex,
@@ -480,4 +485,33 @@ fn execute_restricted(
         Lookup::Memcache(verb) => run_memcache(cache, client, verb, prepared, request, reply),
         Lookup::Invalid(error) => invalid::reject(cache, client, error, request, reply),
     }
+}
+
+/// The path of `execute` on a replica and for a tracking client. Neither mode can deny a read of one key.
+#[inline(never)]
+fn execute_read(
+    cache: &mut Cache,
+    client: ClientIndex,
+    prepared: &Prepared,
+    request: Request<'_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let (cx, session) = (Context::new(client, prepared, request), cache.clients.get(client));
+    if let Lookup::Command(command) = prepared.lookup
+        && command.shape().has_one_key
+        && prepared.has_key
+        && command.spec().flags & (flag::READONLY | flag::WRITE | flag::MAY_REPLICATE) == flag::READONLY
+        && !cache.replication.is_primary(client)
+        && (!cache.is_clustered() || cache.cluster.is_open(prepared.place.slot))
+        && session.tracking.as_ref().is_none_or(|tracking| tracking.caching == Caching::NotGiven)
+        && (session.modes() & mode::RESTRICTED == 0 || access::check(cache, cx).is_ok())
+    {
+        if session.tracks_reads() && cache.shards.holds_slot(prepared.place.slot) {
+            let (id, keyspace) = (session.id(), cache.shards.keyspace(session.database()));
+            let bytes = request.arg(command.shape().first_key.into());
+            cache.shards.track_key(&item::Key { keyspace, place: prepared.place, bytes }, id);
+        }
+        return run(cache, client, command, prepared, request, reply);
+    }
+    execute_slow(cache, cx, reply)
 }

@@ -56,6 +56,7 @@ impl Cache {
     }
 
     /// When `maintain` should be called next, in Unix milliseconds; `None` if only a change can give it work.
+    #[inline]
     pub fn next_deadline_ms(&self) -> Option<u64> {
         if self.pause.is_some() || self.cluster.is_handing_over() {
             return None;

@@ -222,7 +222,7 @@ pub enum Outcome {
 
 impl Cache {
     /// Looks up the command and locates its first key. Has no side effects.
-    #[inline]
+    #[inline(always)]
     pub fn prepare(&self, client: ClientIndex, request: Request<'_>) -> Prepared {
         let mut prepared = Prepared {
             lookup: Lookup::Invalid(LookupError::UnknownCommand),
@@ -276,31 +276,14 @@ impl Cache {
         prepared
     }
 
-    /// Prefetches the slot entry that locates the first key's index bucket.
+    /// Prefetches the index bucket and the record of each request's first key.
     #[inline]
-    pub fn prefetch_slot(&self, prepared: &Prepared) {
-        if prepared.is_home {
-            self.shards.prefetch_slot(prepared.keyspace, prepared.place);
-        }
+    pub fn prefetch_items<T>(&self, requests: &[T], prepared_of: impl Fn(&T) -> &Prepared) {
+        let key_of = |prepared: &Prepared| prepared.is_home.then_some((prepared.keyspace, prepared.place));
+        self.shards.prefetch_items(requests, |request| key_of(prepared_of(request)));
     }
 
-    /// Prefetches the first key's index bucket; call some time after `prefetch_slot`.
-    #[inline]
-    pub fn prefetch_bucket(&self, prepared: &Prepared) {
-        if prepared.is_home {
-            self.shards.prefetch_bucket(prepared.keyspace, prepared.place);
-        }
-    }
-
-    /// Prefetches the first key's record; call some time after `prefetch_bucket`.
-    #[inline]
-    pub fn prefetch_record(&self, prepared: &Prepared) {
-        if prepared.is_home {
-            self.shards.prefetch_record(prepared.keyspace, prepared.place);
-        }
-    }
-
-    /// Prefetches the table entry of a value stored outside of its record; call some time after `prefetch_record`.
+    /// Prefetches the table entry of a value stored outside of its record; call some time after `prefetch_items`.
     #[inline]
     pub fn prefetch_heap_entry(&self, prepared: &Prepared) -> Option<u32> {
         let may_be = prepared.is_home && prepared.has_object;

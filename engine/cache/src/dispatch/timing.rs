@@ -26,7 +26,7 @@ impl Cache {
     }
 
     /// Ends a batch, and adds its commands and their time to the statistics.
-    #[inline]
+    #[inline(always)]
     pub fn end_batch(&mut self) {
         if self.timing.seen_count > 0 || self.timing.others > 0 {
             let now_ns = self.timing.read();
@@ -137,6 +137,7 @@ pub(super) fn log_finished(cache: &mut Cache, command: Command, asked: LoggedReq
 }
 
 /// Divides the span's time among its commands, and starts the next span.
+#[inline(always)]
 fn end_span(cache: &mut Cache, now_ns: u64) {
     let elapsed_ns = now_ns.saturating_sub(cache.timing.since_ns);
     let timing = &mut cache.timing;

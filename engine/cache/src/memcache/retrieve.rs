@@ -146,7 +146,6 @@ fn in_group<'a>(
             return Err(Failure::FORMAT);
         }
         *place = cache.shards.place(word.bytes());
-        cache.shards.prefetch_slot(call.keyspace, *place);
     }
     cache.shards.prefetch_all(call.keyspace, places);
     for (place, word) in places.iter().zip(group) {

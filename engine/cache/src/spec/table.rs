@@ -90,7 +90,7 @@ impl Command {
     }
 
     /// Looks up a top-level command or container, ignoring case.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(name: &[u8]) -> Option<Command> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Command::find_long(name);

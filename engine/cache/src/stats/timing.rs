@@ -98,6 +98,7 @@ impl Timing {
     }
 
     /// Reads the clock, in nanoseconds.
+    #[inline]
     pub fn read(&self) -> u64 {
         (self.stopwatch)() + self.slept_ns
     }

@@ -239,9 +239,7 @@ impl Node {
         let mut reply = Reply::new(&mut written.bytes, &mut written.splices, version);
         let home = self.home();
         let prepared = home.prepare(index, request);
-        home.prefetch_slot(&prepared);
-        home.prefetch_bucket(&prepared);
-        home.prefetch_record(&prepared);
+        home.prefetch_items(&[prepared], |it| it);
         match self.execute(&prepared, request, &mut reply) {
             Outcome::Job(job) => Some(job),
             _ => None,

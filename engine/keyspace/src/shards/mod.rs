@@ -24,6 +24,7 @@ mod journal;
 mod largest;
 mod load;
 mod local_expiries;
+mod maintenance;
 mod outbox;
 mod owners;
 mod prefetch;
@@ -41,7 +42,7 @@ mod walk;
 use std::io;
 
 use item::{Key, KeyPlace, Keyspace};
-use l1::{Budget, Footprint, Item, LagHistogram, Memory, MemoryOptions, NoRoom, Put, Value};
+use l1::{Footprint, Item, LagHistogram, Memory, MemoryOptions, NoRoom, Put, Value};
 
 use self::borrowed::Borrowed;
 pub use self::borrowed::{BorrowedUse, Lendable};
@@ -397,7 +398,7 @@ impl Shards {
     }
 
     /// Like `get`, for an item in memory.
-    #[inline]
+    #[inline(never)]
     fn get_stored(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
         let now_ms = self.now_ms;
         let holder = self.holder_mut(key.place.slot);
@@ -644,31 +645,6 @@ impl Shards {
         self.observers.tiers.iter_mut().for_each(|tier| tier.set_flush_at_ms(at_ms));
     }
 
-    /// Removes a bounded number of expired items from all shards. Returns true if more are due.
-    pub fn expire(&mut self) -> bool {
-        let now_ms = self.expiry_stopped_at_ms.unwrap_or(self.now_ms);
-        let mut more = false;
-        if self.shards.is_empty() {
-            self.memory.maintain(now_ms);
-        }
-        let Shards { shards, memory, observers, granted, removal_counts, routing, databases, .. } = self;
-        for (index, shard) in shards.iter_mut().enumerate() {
-            more |= shard.store_mut().maintain(memory, now_ms, Budget { entries: MAINTENANCE_ENTRIES }, |removed| {
-                granted.end(|| routing.place(removed.key).hash);
-                removal_counts.count(removed.cause);
-                if observers.is_active() {
-                    observers.on_removed(index, &removed, (*routing, databases), now_ms);
-                }
-            });
-        }
-        if self.observers.next_ssd_expiry_ms().is_some_and(|next_ms| next_ms <= now_ms) {
-            self.notify_expired_on_ssd(now_ms);
-        }
-        more |= self.observers.is_fenced && self.maintain_fences();
-        more |= self.is_replica && self.expire_local_keys(now_ms);
-        self.purge(now_ms) | more
-    }
-
     /// Changes by clients since startup, counted as Redis counts them for save points.
     pub fn changes(&self) -> u64 {
         self.shards.iter().map(Shard::changes).sum()
@@ -740,22 +716,6 @@ impl Shards {
         &self.memory
     }
 
-    /// When maintenance is next due, in Unix milliseconds.
-    pub fn next_maintenance_ms(&self) -> Option<u64> {
-        let may_evict = self.ssd_behind_since_ms.is_none() && !self.is_eviction_held && self.busy == Busy::No;
-        if self.memory.is_quota_stale() && may_evict {
-            return Some(0);
-        }
-        let next_ms = self.shards.iter().filter_map(|shard| shard.store().next_maintenance_ms()).min();
-        let next_ms = next_ms.into_iter().chain(self.observers.next_ssd_expiry_ms()).min();
-        let next_ms =
-            if self.is_replica { next_ms.into_iter().chain(self.next_local_expiry_ms()).min() } else { next_ms };
-        let next_ms =
-            next_ms.filter(|&next_ms| self.expiry_stopped_at_ms.is_none_or(|stopped_ms| next_ms <= stopped_ms));
-        let next_ms = next_ms.into_iter().chain(self.next_ssd_work_ms()).min();
-        if self.observers.is_fenced { next_ms.into_iter().chain(self.next_fence_ms()).min() } else { next_ms }
-    }
-
     /// The delay between expiry times and removal by active expiry, over all shards.
     pub fn expiry_lag(&self) -> LagHistogram {
         let mut lag = LagHistogram::default();
@@ -769,9 +729,6 @@ pub const DELAYED_FLUSH_DATABASE: usize = 0;
 
 /// An upper bound on a record's overhead, used to estimate how much memory to free after a write.
 const RECORD_BYTES: usize = 32;
-
-/// Items that maintenance checks per shard and call: tens of microseconds.
-const MAINTENANCE_ENTRIES: usize = 128;
 
 /// About how much memory a stored value takes.
 #[inline]

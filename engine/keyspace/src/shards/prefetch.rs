@@ -1,29 +1,36 @@
 //! The stages of prefetching a key's item into the CPU cache. Each needs what the one before it has loaded.
 
 use item::{KeyPlace, Keyspace};
+use l1::Probe;
 
 use super::Shards;
 
+/// The keys that pass each stage together.
+const GROUP_KEYS: usize = 64;
+
 impl Shards {
-    /// Prefetches the key's index bucket in memory and in the SSD tier.
-    #[inline]
-    pub fn prefetch_bucket(&self, keyspace: Keyspace, place: KeyPlace) {
-        self.shard(place.slot).store().prefetch_bucket(keyspace, place);
-        if !self.observers.tiers.is_empty() {
-            self.prefetch_ssd_index(keyspace, place);
+    /// Prefetches the slot entries, then the index buckets, and then the records of requests' keys.
+    #[inline(never)]
+    pub fn prefetch_items<T>(&self, requests: &[T], key_of: impl Fn(&T) -> Option<(Keyspace, KeyPlace)>) {
+        for group in requests.chunks(GROUP_KEYS) {
+            let mut probes = [None; GROUP_KEYS];
+            let probes = &mut probes[..group.len()];
+            for (probe, request) in probes.iter_mut().zip(group) {
+                *probe = key_of(request)
+                    .and_then(|(keyspace, place)| self.shard(place.slot).store().prefetch_slot(keyspace, place));
+            }
+            if !self.observers.tiers.is_empty() {
+                group.iter().filter_map(&key_of).for_each(|(keyspace, place)| self.prefetch_ssd_index(keyspace, place));
+            }
+            probes.iter_mut().flatten().for_each(Probe::prefetch_bucket);
+            for (probe, request) in probes.iter().zip(group) {
+                if probe.as_ref().is_some_and(|probe| !probe.prefetch_record())
+                    && let Some((keyspace, place)) = key_of(request)
+                {
+                    self.memory.prefetch_ghost(keyspace, place);
+                }
+            }
         }
-    }
-
-    /// Prefetches the descriptor of the slot's index table.
-    #[inline]
-    pub fn prefetch_slot(&self, keyspace: Keyspace, place: KeyPlace) {
-        self.shard(place.slot).store().prefetch_slot(keyspace, place);
-    }
-
-    /// Prefetches the key's record. Its index bucket should already be cached.
-    #[inline]
-    pub fn prefetch_record(&self, keyspace: Keyspace, place: KeyPlace) {
-        self.shard(place.slot).store().prefetch_record(keyspace, place);
     }
 
     /// Prefetches the key's heap entry and returns its number, if it has one. Its record should already be cached.
@@ -38,10 +45,8 @@ impl Shards {
         self.shard(place.slot).store().prefetch_object(number);
     }
 
-    /// Prefetches the buckets and then the records of one command's keys, whose slots were prefetched earlier.
-    #[inline]
+    /// Like `prefetch_items`, for the keys of one command.
     pub fn prefetch_all(&self, keyspace: Keyspace, places: &[KeyPlace]) {
-        places.iter().for_each(|place| self.prefetch_bucket(keyspace, *place));
-        places.iter().for_each(|place| self.prefetch_record(keyspace, *place));
+        self.prefetch_items(places, |place| Some((keyspace, *place)));
     }
 }

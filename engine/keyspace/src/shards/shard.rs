@@ -79,7 +79,7 @@ impl Shard {
     }
 
     /// Returns the item of `key`, and tells the eviction policy of the access or the miss.
-    #[inline]
+    #[inline(always)]
     pub fn get(&mut self, memory: &mut Memory, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
         if !memory.policy().counts_reads() {
             return self.peek(key, now_ms);

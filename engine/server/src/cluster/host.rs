@@ -1,6 +1,5 @@
 //! The server as its Raft member sees it: the state that the member reports, and the effects of the leader's answers.
 
-use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::cluster::files_age::FilesAge;
 use crate::pace::clock::{Clock, HostClock, monotonic_ns};
 use crate::persistence::demoted;
 use crate::random::random_secret;
-use crate::reactor::message::CoreMessage;
+use crate::reactor::message::{CoreMessage, WakingSender};
 use crate::settings::LiveSettings;
 
 /// A replica that has heard nothing from its primary for this long misses writes. A primary sends ten PINGs a second.
@@ -30,7 +29,7 @@ pub struct HostParts {
     /// The current settings.
     pub live: LiveSettings,
     /// The inbox of the first core.
-    pub first_core: Sender<CoreMessage>,
+    pub first_core: WakingSender,
     /// The clock of the cores.
     pub clock: HostClock,
 }
@@ -188,13 +187,13 @@ impl Host for ServerHost {
 
     fn apply_view(&self, view: Arc<View>) {
         self.keep_files_of_lost_slots(&view);
-        // The cores may have stopped.
-        let _ = self.parts.first_core.send(CoreMessage::View(view));
+        self.parts.first_core.send(CoreMessage::View(view));
         self.parts.clustering.announce();
     }
 
     fn apply_users(&self, table: Arc<UserTable>) {
         self.parts.live.acl().apply_table(table);
+        self.parts.first_core.wake();
     }
 
     fn has_applied_users(&self) -> bool {

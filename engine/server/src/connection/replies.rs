@@ -185,7 +185,7 @@ impl Replies<Box<Job>> {
     /// Reply bytes that the jobs have produced so far.
     #[inline]
     pub fn job_reply_bytes(&self) -> usize {
-        self.jobs().map(|job| job.reply_bytes()).sum()
+        if self.jobs == 0 { 0 } else { self.jobs().map(|job| job.reply_bytes()).sum() }
     }
 
     fn jobs(&self) -> impl Iterator<Item = &Job> {
@@ -394,6 +394,12 @@ impl<J> Replies<J> {
         self.close_tail();
         self.slots.push_back(slot);
         SlotNumber(self.front.0.wrapping_add(self.slots.len() as u32 - 1))
+    }
+
+    /// The size of the replies, if all are finished and none refers to a large value.
+    #[inline]
+    pub fn plain_bytes(&self) -> Option<usize> {
+        (self.slots.is_empty() && self.out.splices.is_empty() && self.pieces.is_none()).then_some(self.out.bytes.len())
     }
 
     /// True while some reply is unfinished.
@@ -639,9 +645,9 @@ impl<J> Replies<J> {
     }
 
     /// Keeps the buffer of a finished send for reuse.
-    #[inline]
+    #[inline(always)]
     pub fn recycle(&mut self, mut sent: Outgoing) {
-        sent.clear();
+        sent.bytes.clear();
         if sent.bytes.capacity() > KEPT_BYTES_MAX {
             return;
         }

@@ -161,7 +161,7 @@ impl Transport {
     }
 
     /// Starts a send. No other send may be in flight.
-    #[inline]
+    #[inline(always)]
     pub fn send(&mut self, ring: &mut impl Ring, out: Outgoing) {
         debug_assert!(!self.is_sending());
         if self.is_encrypted() {

@@ -44,6 +44,12 @@ impl HostClock {
     pub fn mono_us_at(&self, time_ns: u64) -> u64 {
         time_ns.saturating_sub(self.start_ns) / 1000
     }
+
+    #[cold]
+    fn resync(&mut self, mono_us: u64) {
+        self.unix_ms_at_start = rounded_ms(unix_us().saturating_sub(mono_us));
+        self.synced_at_us = mono_us;
+    }
 }
 
 impl Default for HostClock {
@@ -53,12 +59,11 @@ impl Default for HostClock {
 }
 
 impl Clock for HostClock {
-    #[inline]
+    #[inline(always)]
     fn now(&mut self) -> Now {
         let mono_us = (monotonic_ns() - self.start_ns) / 1000;
         if mono_us - self.synced_at_us >= RESYNC_US {
-            self.unix_ms_at_start = rounded_ms(unix_us().saturating_sub(mono_us));
-            self.synced_at_us = mono_us;
+            self.resync(mono_us);
         }
         Now { unix_ms: self.unix_ms_at_start + mono_us / 1000, mono_us }
     }

@@ -10,6 +10,8 @@ use uring::RingUsage;
 pub struct TickStats {
     facts: TickCounters,
     lengths: Durations,
+    /// For each length in microseconds, the short ticks that `lengths` does not have yet.
+    recent_lengths: [u32; 32],
     buffers_used_max: u64,
     receives: u64,
     /// When the last tick began and ended, in monotonic microseconds. A spin counts as a tick of no length.
@@ -64,22 +66,45 @@ impl TickStats {
     /// Counts a tick that began and ended at these times, and handled `buffers_used` receive buffers.
     #[inline(always)]
     pub fn record_tick(&mut self, [began_us, ended_us]: [u64; 2], buffers_used: usize) {
-        let length_ns = (ended_us - began_us) * 1000;
         self.facts.ticks += 1;
-        self.facts.length_sum_ns += length_ns;
-        self.facts.length_max_ns = self.facts.length_max_ns.max(length_ns);
-        self.lengths.record(length_ns, 1);
+        match self.recent_lengths.get_mut((ended_us - began_us) as usize) {
+            Some(count) => *count += 1,
+            None => self.record_lengths(ended_us - began_us, 1),
+        }
         self.buffers_used_max = self.buffers_used_max.max(buffers_used as u64);
         self.receives += buffers_used as u64;
-        let pause_us = began_us.saturating_sub(self.ended_us);
-        let follows_at_once = self.is_awake | (pause_us <= NO_SLEEP_US_MAX);
         let count = self.facts.batched_requests - self.timed_requests;
         if count > 0 {
             self.record_responses(
                 count,
-                ended_us - if follows_at_once { self.began_us.min(began_us) } else { began_us },
+                ended_us - if self.follows_at_once(began_us) { self.began_us.min(began_us) } else { began_us },
             );
         }
+        self.record_time_away([began_us, ended_us]);
+    }
+
+    /// Counts a wake-up that has needed no tick.
+    #[inline(always)]
+    pub fn record_wake(&mut self, now_us: u64) {
+        self.record_time_away([now_us; 2]);
+    }
+
+    #[inline(never)]
+    fn record_lengths(&mut self, length_us: u64, count: u64) {
+        self.facts.length_sum_ns += 1000 * length_us * count;
+        self.facts.length_max_ns = self.facts.length_max_ns.max(1000 * length_us);
+        self.lengths.record(1000 * length_us, count);
+    }
+
+    /// True if the core has not really slept between its last tick and this time.
+    #[inline]
+    fn follows_at_once(&self, began_us: u64) -> bool {
+        self.is_awake | (began_us <= self.ended_us + NO_SLEEP_US_MAX)
+    }
+
+    #[inline(always)]
+    fn record_time_away(&mut self, [began_us, ended_us]: [u64; 2]) {
+        let (pause_us, follows_at_once) = (began_us.saturating_sub(self.ended_us), self.follows_at_once(began_us));
         let overslept_us = pause_us.saturating_sub(SLEEP_US_MAX);
         let away_us = ended_us - began_us + if follows_at_once { pause_us } else { overslept_us };
         if away_us < LATE_US {
@@ -170,6 +195,9 @@ impl TickStats {
     pub fn facts(&mut self, ring: RingUsage, buffer_shortages: u64) -> TickCounters {
         if self.ended_us.saturating_sub(self.late_command_us) > LATE_COMMAND_KEPT_US {
             self.facts.late_command = LateCommand::default();
+        }
+        for (length_us, count) in (0..).zip(std::mem::take(&mut self.recent_lengths)).filter(|(_, count)| *count > 0) {
+            self.record_lengths(length_us, count.into());
         }
         TickCounters {
             length_p50_ns: self.lengths.percentile_ns(50.0),

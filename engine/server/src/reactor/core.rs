@@ -112,6 +112,8 @@ pub struct Core {
     pub ticks: TickStats,
     /// The timestamp of this tick.
     pub now: Now,
+    /// Until this time, in monotonic microseconds, only an event gives the core work. A change between ticks resets it.
+    pub idle_until_us: u64,
     /// The number of this tick.
     pub tick: u64,
     /// Connections whose state has changed. At the end of the tick, each is settled: its next send, receive or close is
@@ -184,6 +186,7 @@ impl Core {
             counters: ConnectionCounters::default(),
             ticks: TickStats::default(),
             now: Now { unix_ms: 0, mono_us: 0 },
+            idle_until_us: 0,
             tick: 0,
             dirty: Vec::new(),
             run_list: RunList::default(),
@@ -372,7 +375,7 @@ impl Core {
     }
 
     /// Runs requests, and charges the time to the budget.
-    #[inline]
+    #[inline(always)]
     pub fn in_batch(&mut self, work: impl FnOnce(&mut Core)) {
         self.cache.begin_batch();
         let began_ns = self.cache.last_reading_ns();

@@ -13,6 +13,7 @@ use crate::reactor::cores::loans::Purpose;
 use crate::reactor::message::CoreMessage;
 
 /// Handles all messages that have arrived.
+#[inline(never)]
 pub fn read<R: Ring>(core: &mut Core, ring: &mut R) {
     while let Some(message) = core.inbox.as_ref().and_then(|inbox| inbox.try_recv().ok()) {
         match message {

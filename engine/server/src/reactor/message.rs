@@ -45,9 +45,10 @@ pub enum CoreMessage {
 }
 
 /// Sends messages to a core, and wakes it through its `Doorbell`.
+#[derive(Clone)]
 pub struct WakingSender {
     inbox: Sender<CoreMessage>,
-    doorbell: UnixStream,
+    doorbell: Arc<UnixStream>,
 }
 
 impl WakingSender {
@@ -57,13 +58,18 @@ impl WakingSender {
     /// The process is out of file descriptors.
     pub fn new(inbox: Sender<CoreMessage>) -> io::Result<(WakingSender, UnixStream)> {
         let (doorbell, cores_end) = UnixStream::pair()?;
-        doorbell.set_nonblocking(true).map(|()| (WakingSender { inbox, doorbell }, cores_end))
+        doorbell.set_nonblocking(true).map(|()| (WakingSender { inbox, doorbell: doorbell.into() }, cores_end))
     }
 
     /// Queues a message. It is dropped if the core has stopped.
     pub fn send(&self, message: CoreMessage) {
         let _ = self.inbox.send(message);
+        self.wake();
+    }
+
+    /// Makes the core run a tick.
+    pub fn wake(&self) {
         // If the socket is full, the core has not read the earlier bytes yet and will wake anyway.
-        let _ = (&self.doorbell).write(&[0]);
+        let _ = (&*self.doorbell).write(&[0]);
     }
 }

@@ -14,6 +14,7 @@
 //! Invariants
 //! - There is one `enter` (the ring's system call) per tick. It submits the previous tick's operations and collects
 //!   completions.
+//! - If an idle core wakes only because replies have been sent, it runs no tick.
 //! - A tick uses one timestamp, read after `enter`. The clock is read again only for stats and the cluster lease.
 //!   With several cores, commands see the time of their ticket instead.
 //! - Input is served only after a drain of the mesh that began after the input had arrived.
@@ -36,6 +37,7 @@ mod inbox;
 pub mod message;
 pub mod pressure;
 pub mod replication;
+mod sleep;
 pub mod snapshot;
 
 use std::io;
@@ -65,16 +67,6 @@ const BEHIND_BUDGETS: u64 = 4;
 const SWEEP_EVERY_US: u64 = 100_000;
 /// A sweep checks one in this many connections, so each is checked once per second.
 const SWEEP_SHARE: usize = 10;
-/// The longest sleep, which bounds the cost of a lost wake-up.
-const SLEEP_MAX: Duration = Duration::from_millis(100);
-/// The longest sleep of the first core in a cluster, which has to poll its inbox for new views.
-const VIEW_POLL: Duration = Duration::from_millis(5);
-/// The longest sleep while another thread reads or writes a snapshot, connects to a node, or holds the script lock.
-const THREAD_POLL: Duration = Duration::from_micros(200);
-/// The longest sleep while replies wait for an fsync.
-const FSYNC_POLL: Duration = Duration::from_micros(50);
-/// The longest sleep while an account is filling up, or something waits for one.
-const PRESSURE_POLL: Duration = Duration::from_millis(1);
 /// How long a shutdown waits for outstanding replies to be sent.
 const DRAIN_US_MAX: u64 = 5_000_000;
 
@@ -193,6 +185,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     ///
     /// # Errors
     /// The ring has failed, and the core cannot continue.
+    #[inline(always)]
     pub fn tick(&mut self, wait: Wait) -> io::Result<Progress> {
         let wait = self.begin(wait);
         if !self.core.waits_for_shards() {
@@ -202,7 +195,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     }
 
     /// The part of a tick before `enter`. Returns how long `enter` may sleep, and announces a sleep to the other cores.
-    #[inline]
+    #[inline(always)]
     pub fn begin(&mut self, wait: Wait) -> Wait {
         if self.core.waits_for_shards() {
             return Wait::No;
@@ -228,6 +221,36 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             self.core.mesh.end_sleep(!self.ring.is_ready());
         }
         self.core.now = self.clock.now();
+        let idle_us = std::mem::take(&mut self.core.idle_until_us).saturating_sub(self.core.now.mono_us);
+        if !self.core.loans.is_gathering() && !exchange::is_interrupted(&self.core) {
+            self.ring.reap(&mut self.completions, COMPLETIONS_PER_TICK_MAX);
+            self.has_more_events = self.completions.len() >= bursts::SETTLED_PER_TICK && self.ring.is_ready();
+            if idle_us > 0 && self.finish_sends() {
+                (self.ended_us, self.has_submissions) = (self.core.now.mono_us, false);
+                self.core.idle_until_us = self.ended_us + idle_us;
+                self.core.ticks.record_wake(self.ended_us);
+                return Ok(Progress::Idle(Duration::from_micros(idle_us)));
+            }
+        }
+        self.run_phases()
+    }
+
+    /// Handles the completions if all are sends. Returns true if that was all there is to do.
+    #[inline]
+    fn finish_sends(&mut self) -> bool {
+        let is_send = |completion: &Completion| matches!(completion.event, Event::Sent { .. });
+        if self.completions.is_empty() || !self.completions.iter().all(is_send) {
+            return false;
+        }
+        let mut needs_tick = self.core.stopping || self.core.mesh.has_messages();
+        while let Some(Completion { token, event: Event::Sent { out, result } }) = self.completions.pop() {
+            needs_tick |= lifecycle::on_sent(&mut self.core, &mut self.ring, token, out, result);
+        }
+        !needs_tick
+    }
+
+    #[inline]
+    fn run_phases(&mut self) -> io::Result<Progress> {
         self.core.tick += 1;
         let lost_lease = self.core.cache.cluster.has_lost_lease(self.core.now.mono_us);
         self.core.cache.begin_tick(self.core.now);
@@ -243,8 +266,10 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         // invalidation overtakes the reply to the read that it refers to.
         self.core.cache.flush_notifications();
         effects::apply(&mut self.core);
-        let has_disk_ops = ssd::submit(&mut self.core, &mut self.ring);
-        self.sweep();
+        let has_disk_ops = self.core.cache.has_tiers() && ssd::submit(&mut self.core, &mut self.ring);
+        if self.core.now.mono_us - self.swept_us >= SWEEP_EVERY_US {
+            self.sweep();
+        }
         if !self.core.lingering.is_empty() {
             lifecycle::end_lingering(&mut self.core, &mut self.ring);
         }
@@ -262,12 +287,17 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.has_submissions |= has_disk_ops | self.core.peers.flush(&mut self.ring);
         self.ended_us = self.clock.now().mono_us;
         self.core.ticks.record_tick([self.core.now.mono_us, self.ended_us], buffers_used);
-        if !self.core.mesh.is_single_core() {
-            self.core.ticks.record_awaited(self.core.mesh.batches.oldest_ticket());
-        }
         let progress = self.progress();
+        if self.core.mesh.is_single_core() && !self.core.mesh.is_halted { Ok(progress) } else { self.publish(progress) }
+    }
+
+    /// Ends the tick of one of several cores: lends its shards if a loan is due, and wakes the cores that have messages.
+    #[inline(never)]
+    fn publish(&mut self, progress: Progress) -> io::Result<Progress> {
+        self.core.ticks.record_awaited(self.core.mesh.batches.oldest_ticket());
         let is_halted = std::mem::take(&mut self.core.mesh.is_halted);
         if is_halted {
+            self.core.idle_until_us = 0;
             borrow::lend_if_asked(&mut self.core);
         }
         // Wake-ups for other cores are submitted by the next `enter`, so busy-polling before it would keep those cores
@@ -292,10 +322,6 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             self.core.mesh.flush();
             return 0;
         }
-        if !exchange::is_interrupted(&self.core) {
-            self.ring.reap(&mut self.completions, COMPLETIONS_PER_TICK_MAX);
-            self.has_more_events = self.completions.len() >= bursts::SETTLED_PER_TICK && self.ring.is_ready();
-        }
         let is_behind = self.read_messages();
         self.handle_completions(is_behind);
         let buffers_used = self.arrivals.len();
@@ -319,6 +345,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     }
 
     /// Stops accepting, sends outstanding replies and closes every connection. `tick` then returns `Drained`.
+    #[cold]
     pub fn begin_drain(&mut self) {
         if self.drain_until_us.is_some() {
             return;
@@ -356,7 +383,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// Advances the work that spans ticks: jobs, a slow script, a loan, a snapshot.
     #[inline]
     fn resume_long_work(&mut self) {
-        jobs::run(&mut self.core);
+        if !self.core.jobs.is_empty() || self.core.wakes_seen != self.core.cache.wakes() {
+            jobs::run(&mut self.core);
+        }
         if self.core.cache.scripts.has_slow_script() | self.core.stopping {
             scripts::advance(&mut self.core);
         }
@@ -397,8 +426,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
 
     /// Handles only loan messages, until the shards are back or those of the lenders have arrived. Returns `None` if
     /// this core's loan can run now.
+    #[inline(never)]
     fn wait_for_shards(&mut self) -> io::Result<Option<Progress>> {
-        self.core.ticks.activity.is_lent = true;
+        (self.core.ticks.activity.is_lent, self.core.idle_until_us) = (true, 0);
         exchange::receive_loan_messages(&mut self.core);
         if self.core.loans.is_gathering() {
             self.core.loans.abandon_if_late(&mut self.core.mesh, self.clock.now().mono_us);
@@ -428,50 +458,27 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     }
 
     fn handle_completions(&mut self, is_behind: bool) {
-        let mut completions = std::mem::take(&mut self.completions);
         let is_behind =
-            is_behind || completions.len() >= COMPLETIONS_PER_TICK_MAX || self.core.cache.scripts.awaits_lock();
+            is_behind || self.completions.len() >= COMPLETIONS_PER_TICK_MAX || self.core.cache.scripts.awaits_lock();
         let now_us = self.core.now.mono_us;
         self.core.overload.record_tick(now_us, self.core.run_list.longest_wait_us(now_us), is_behind);
         // The phase of new input includes the single receives that are served here.
         self.core
             .budget
             .begin_phase(usize::from(!self.core.run_list.is_empty()) + usize::from(self.core.has_long_work()));
-        for Completion { token, event } in completions.drain(..) {
+        for Completion { token, event } in self.completions.drain(..) {
             let (core, ring) = (&mut self.core, &mut self.ring);
             match event {
                 Event::Received { result, more } => {
                     lifecycle::on_received(core, ring, token, result, more, (&mut self.arrivals, &mut self.decrypted));
                 }
-                Event::Sent { out, result } => lifecycle::on_sent(core, ring, token, out, result),
-                Event::Accepted { result, more } => self.on_accepted(token, result, more),
+                Event::Sent { out, result } => _ = lifecycle::on_sent(core, ring, token, out, result),
+                Event::Accepted { result, more } => on_accepted(core, ring, &mut self.listeners, token, result, more),
                 Event::Filled { into, got } => {
                     lifecycle::on_filled(core, ring, token, into, got, (&mut self.storage, &mut self.decrypted));
                 }
                 Event::Read { into, got } => ssd::on_read(core, token, into, got),
                 Event::Written { result } => core.disk.on_written(&mut core.cache, token, result),
-            }
-        }
-        self.completions = completions;
-    }
-
-    #[cold]
-    fn on_accepted(&mut self, token: Token, result: Result<Socket, Errno>, more: bool) {
-        let listener = self.listeners.on_accepted(token, result.is_ok(), more);
-        match result {
-            Ok(socket) if self.drain_until_us.is_none() => {
-                accept::assign(&mut self.core, &mut self.ring, socket, listener, &self.listeners);
-                if self.core.overload.count_accept() && self.core.mesh.loads.is_any_overloaded() {
-                    self.core.counters.accept_pauses += 1;
-                    self.listeners.pause_accepts(&mut self.ring);
-                }
-            }
-            Ok(socket) => self.ring.close(socket),
-            Err(Errno::CANCELED) => {}
-            Err(error) => {
-                self.core.counters.accept_errors += 1;
-                let reason = || io::Error::from_raw_os_error(error.0).to_string();
-                self.core.cache.incidents().note(Incident::AcceptFailed, reason);
             }
         }
     }
@@ -495,6 +502,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
     }
 
+    #[inline(always)]
     fn settle(&mut self) {
         if self.core.cache.flights.is_active() {
             self.core.cache.flights.send_queries();
@@ -506,23 +514,23 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if self.core.dirty.len() > bursts::SETTLED_PER_TICK || !self.core.unsettled.is_empty() {
             bursts::spread(&mut self.core, self.has_more_events);
         }
-        let mut dirty = std::mem::take(&mut self.core.dirty);
-        self.has_submissions = had_unsynced | !dirty.is_empty();
-        for index in dirty.drain(..) {
+        let count = self.core.dirty.len();
+        self.has_submissions = had_unsynced | (count > 0);
+        for at in 0..count {
+            let index = self.core.dirty[at];
             lifecycle::settle(&mut self.core, &mut self.ring, index);
         }
-        debug_assert!(self.core.dirty.is_empty(), "settling marks no connection dirty");
-        self.core.dirty = dirty;
+        debug_assert_eq!(self.core.dirty.len(), count, "settling marks no connection dirty");
+        self.core.dirty.clear();
         self.core.review_if_changed();
     }
 
     /// Runs the periodic work of all subsystems, every 100 ms.
+    #[cold]
+    #[inline(never)]
     fn sweep(&mut self) {
         let (core, ring) = (&mut self.core, &mut self.ring);
         let now_us = core.now.mono_us;
-        if now_us - self.swept_us < SWEEP_EVERY_US {
-            return;
-        }
         self.swept_us = now_us;
         core.overload.end_interval(now_us);
         core.mesh.loads.set_overloaded(core.id(), core.overload.is_overloaded());
@@ -558,48 +566,49 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         forward::close_dead_links(core, ring);
     }
 
-    fn progress(&self) -> Progress {
-        let core = &self.core;
+    fn progress(&mut self) -> Progress {
+        let core = &mut self.core;
         // A loan can outlast its client, and the lenders need their shards back before they can stop.
-        let is_done = core.connections.is_empty() && !core.loans.is_borrowing() && !core.mesh.is_backlogged();
-        if let Some(until_us) = self.drain_until_us
-            && (is_done || core.now.mono_us >= until_us)
-        {
+        let is_done = || core.connections.is_empty() && !core.loans.is_borrowing() && !core.mesh.is_backlogged();
+        if self.drain_until_us.is_some_and(|until_us| is_done() || core.now.mono_us >= until_us) {
             return Progress::Drained;
         }
-        // A job may have woken others that ran earlier in this tick.
-        let has_jobs = core.has_long_work() || core.wakes_seen != core.cache.wakes();
-        let has_more =
-            self.maintain_more || core.mesh.holds_messages() || core.mesh.is_backlogged() || core.loans.is_due();
-        let has_script = core.cache.is_script_due() && !core.loans.is_borrowing() || core.has_script_backlog;
-        // Cleanup left by clients that disconnected in this tick.
-        let has_cleanup = core.cache.has_effects() || core.cache.pubsub.must_sweep() || !core.unsettled.is_empty();
-        let has_snapshot = core.has_snapshot_work();
-        let has_more = has_more || has_snapshot && self.snapshot_more;
-        if has_more || !core.run_list.is_empty() || has_jobs || has_script || has_cleanup {
-            return Progress::Busy;
+        let is_busy = self.maintain_more || self.snapshot_more && core.has_snapshot_work() || sleep::has_work(core);
+        match if is_busy { 0 } else { sleep::us_max(core) } {
+            0 => Progress::Busy,
+            sleep_us => {
+                core.idle_until_us = core.now.mono_us + sleep_us;
+                Progress::Idle(Duration::from_micros(sleep_us))
+            }
         }
-        let until_expiry = match core.cache.next_deadline_ms() {
-            Some(expiry_ms) => Duration::from_millis(expiry_ms.saturating_sub(core.now.unix_ms)),
-            None => SLEEP_MAX,
-        };
-        let until = |us: u64| Duration::from_micros(us.saturating_sub(core.now.mono_us));
-        let until_wake = core.cache.wake_at_us().map_or(SLEEP_MAX, until);
-        let until_loan = core.loans.sleep_us_max().map_or(SLEEP_MAX, Duration::from_micros);
-        let until_uncork = core.corks.next_due_us().map_or(SLEEP_MAX, until);
-        let polls = has_snapshot || core.peers.is_connecting() || core.cache.scripts.awaits_lock();
-        let until_poll = if polls { THREAD_POLL } else { SLEEP_MAX };
-        let until_poll = if core.receives_views() { until_poll.min(VIEW_POLL) } else { until_poll };
-        let until_poll = if core.unsynced.is_empty() { until_poll } else { FSYNC_POLL };
-        let is_pressed = core.pressure.needs_polling || !core.grants.is_idle();
-        let mut sleep = until_expiry.min(if is_pressed { until_poll.min(PRESSURE_POLL) } else { until_poll });
-        if core.flight_waiters.needs_polling(&core.cache)
-            && let Some(us) = core.flight_waiters.sleep_us_max(&core.cache)
-        {
-            sleep = sleep.min(Duration::from_micros(us));
+    }
+}
+
+#[cold]
+fn on_accepted(
+    core: &mut Core,
+    ring: &mut impl Ring,
+    listeners: &mut Listeners,
+    token: Token,
+    result: Result<Socket, Errno>,
+    more: bool,
+) {
+    let listener = listeners.on_accepted(token, result.is_ok(), more);
+    match result {
+        Ok(socket) if !core.stopping => {
+            accept::assign(core, ring, socket, listener, listeners);
+            if core.overload.count_accept() && core.mesh.loads.is_any_overloaded() {
+                core.counters.accept_pauses += 1;
+                listeners.pause_accepts(ring);
+            }
         }
-        let sleep = sleep.min(until_wake).min(until_loan).min(until_uncork);
-        if sleep.is_zero() { Progress::Busy } else { Progress::Idle(sleep.min(SLEEP_MAX)) }
+        Ok(socket) => ring.close(socket),
+        Err(Errno::CANCELED) => {}
+        Err(error) => {
+            core.counters.accept_errors += 1;
+            let reason = || io::Error::from_raw_os_error(error.0).to_string();
+            core.cache.incidents().note(Incident::AcceptFailed, reason);
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use uring::Token;
 use crate::connection::window::Window;
 use crate::connection::{Connection, SCARCE_BYTES};
 use crate::reactor::clients::buffers::Room;
+use crate::reactor::clients::limits::ConnectionLimits;
 use crate::reactor::clients::overdraft;
 use crate::reactor::core::Core;
 use crate::reactor::cores::loads::MemoryLoad;
@@ -85,6 +86,15 @@ impl Pressure {
     }
 }
 
+impl Room {
+    /// The size at which a command gives up its reply.
+    #[inline]
+    pub fn reply_bytes_max(&self, limits: &ConnectionLimits) -> usize {
+        let bytes_max = limits.reply_bytes_max();
+        if self.spare_bytes > 0 { bytes_max } else { bytes_max.min(2 * LARGE_REPLY_BYTES) }
+    }
+}
+
 impl Core {
     /// The resident memory that this core accounts for. It includes what is not charged, and no promises.
     pub fn resident_bytes(&self) -> u64 {
@@ -95,8 +105,7 @@ impl Core {
     /// The size at which a command gives up its reply.
     #[inline]
     pub fn reply_bytes_max(&self) -> usize {
-        let bytes_max = self.limits.reply_bytes_max();
-        if self.buffers.room.spare_bytes > 0 { bytes_max } else { bytes_max.min(2 * LARGE_REPLY_BYTES) }
+        self.buffers.room.reply_bytes_max(&self.limits)
     }
 
     /// Reviews the accounts if the buffers have changed much.

@@ -59,8 +59,8 @@ pub struct CoreChannels {
     /// Messages from the background threads to the core.
     inbox: Receiver<CoreMessage>,
     inbox_sender: Sender<CoreMessage>,
-    /// The socket on which the handshake thread wakes the core.
-    doorbell: Option<UnixStream>,
+    /// The socket on which the handshake and cluster threads wake the core, with their end.
+    doorbell: Option<(WakingSender, UnixStream)>,
     /// Takes connections from other nodes that begin TLS on a plain port.
     upgrades: Option<Box<dyn UpgradeSink>>,
     /// Opens the core's links to other nodes. `None` if the runtime cannot use sockets that another thread has opened.
@@ -99,7 +99,7 @@ impl CoreChannels {
         core.mesh.batches.floor = self.replication_sink.floor();
         (core.saver.sink, core.replication.sink) = (Some(self.snapshot_sink), Some(self.replication_sink));
         (core.peers.connect, core.upgrades) = (self.connect, self.upgrades);
-        core.doorbell = self.doorbell.map(|socket| Doorbell(uring::Socket(socket.into_raw_fd())));
+        core.doorbell = self.doorbell.map(|(_, socket)| Doorbell(uring::Socket(socket.into_raw_fd())));
         (core.inbox, core.snapshot_input) = (Some(self.inbox), self.snapshot_input);
         if self.aof_start == AofStart::BaseOnly {
             core.cache.start_with_aof_base();
@@ -142,7 +142,8 @@ impl BackgroundThreads {
         let open_own = || open_files(live, common, files, plan, (manifest.as_ref(), aof_start), &senders[0]);
         let loader = loader.map_or_else(open_own, |loader| Ok(Some(loader)))?;
         let settings = live.settings().clone();
-        let open = |(clustering, files)| open_consensus(common, clustering, files, live, senders[0].clone());
+        let mut doorbell = None;
+        let open = |(clustering, files)| open_consensus(common, clustering, files, live, &senders[0], &mut doorbell);
         let (consensus, orders) = common.clustering.clone().zip(node_files).map(open).transpose()?.unzip();
         let log = manifest.map(|manifest| open_log(manifest, &settings)).transpose()?;
         let (inbox, saves, has_ended) = (senders[0].clone(), common.saves.clone(), has_ended(common));
@@ -172,7 +173,7 @@ impl BackgroundThreads {
                     replication_sink,
                     inbox: receiver,
                     inbox_sender: sender.clone(),
-                    doorbell: None,
+                    doorbell: doorbell.take().filter(|_| is_possible),
                     upgrades: None,
                     connect,
                     snapshot_input,
@@ -214,9 +215,8 @@ impl BackgroundThreads {
         }
         let failed = |error| format!("cannot start the TLS thread: {error}; raise the limit of open files (ulimit -n)");
         let connect = |channels: &mut CoreChannels| {
-            let (sender, doorbell) = WakingSender::new(channels.inbox_sender.clone())?;
-            channels.doorbell = Some(doorbell);
-            Ok(sender)
+            let ends = channels.doorbell.take().map_or_else(|| WakingSender::new(channels.inbox_sender.clone()), Ok)?;
+            Ok(channels.doorbell.insert(ends).0.clone())
         };
         let parts = HandshakerParts {
             live: live.clone(),
@@ -346,8 +346,11 @@ fn open_consensus(
     clustering: cache::Clustering,
     files: NodeFiles,
     live: &LiveSettings,
-    first_core: Sender<CoreMessage>,
+    first_inbox: &Sender<CoreMessage>,
+    doorbell: &mut Option<(WakingSender, UnixStream)>,
 ) -> Result<(consensus::Consensus, UnboundedSender<Order>), String> {
+    let failed = |error| format!("cannot start the cluster thread: {error}; raise the limit of open files (ulimit -n)");
+    let first_core = doorbell.insert(WakingSender::new(first_inbox.clone()).map_err(failed)?).0.clone();
     let (replica_role, primary_role) = (common.replica_role.clone(), common.primary_role.clone());
     let (live, clock) = (live.clone(), common.clock.clone());
     let parts = consensus::HostParts { clustering, replica_role, primary_role, live, first_core, clock };

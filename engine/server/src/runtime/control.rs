@@ -4,7 +4,7 @@
 //! A core never opens a file. It reads the atomics in `HostStats` once every 100 ms, so sharing their cache lines costs
 //! nothing on the data path.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::net::TcpListener;
 use std::os::unix::fs::FileExt;
 use std::rc::Rc;
@@ -27,7 +27,6 @@ use crate::admin::event_log::EventLog;
 use crate::admin::http::{self, Endpoints};
 use crate::admin::process::Process;
 use crate::admin::status::Sampler;
-use crate::cluster::health::waited_us;
 use crate::handshakes::HandshakeCounts;
 use crate::pace::clock::monotonic_ns;
 use crate::runtime::numa::{CoreMemory, PageSurvey};
@@ -59,10 +58,6 @@ pub struct HostStats {
 /// The stats of one core's thread.
 #[derive(Debug, Default)]
 pub struct CoreStats {
-    /// Involuntary context switches of its thread.
-    pub preemptions: AtomicU64,
-    /// Its time on the run queue in microseconds, or 0 if the kernel does not report it.
-    pub waited_us: AtomicU64,
     /// Its thread ID, or 0 before it starts.
     pub thread: AtomicU32,
     /// The memory use that the core has accounted for, in bytes. The core updates this every millisecond while it is
@@ -189,7 +184,7 @@ async fn watch(
         if until_refresh.is_zero() {
             reader.refresh(stats);
             cores.observe();
-            survey.advance(stats.cores.iter().map(|core| &core.memory));
+            survey.advance(stats.resident_bytes.load(Ordering::Relaxed), stats.cores.iter().map(|core| &core.memory));
             event_log.advance(monotonic_ns() / 1000);
             until_refresh = REFRESH_EVERY;
         }
@@ -263,19 +258,6 @@ impl HostReader {
             stats.user_us.store(user * TICK_US, Ordering::Relaxed);
             stats.system_us.store(system * TICK_US, Ordering::Relaxed);
         }
-        for core in &stats.cores {
-            let thread = core.thread.load(Ordering::Relaxed);
-            if thread == 0 {
-                continue;
-            }
-            let read = |name: &str| fs::read_to_string(format!("/proc/self/task/{thread}/{name}")).ok();
-            if let Some(count) = read("status").as_deref().and_then(preemptions) {
-                core.preemptions.store(count, Ordering::Relaxed);
-            }
-            if let Some(us) = read("schedstat").as_deref().and_then(waited_us) {
-                core.waited_us.store(us, Ordering::Relaxed);
-            }
-        }
     }
 }
 
@@ -325,21 +307,16 @@ fn cpu_ticks(stat: &str) -> Option<(u64, u64)> {
     Some((user, system))
 }
 
-fn preemptions(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("nonvoluntary_ctxt_switches:"))?;
-    line.trim().parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::health::waited_us;
 
     #[test]
     fn fields_of_proc_are_found() {
         assert_eq!(resident_pages("5000 1234 300 1 0 400 0\n"), Some(1234));
         let stat = "17 (a) b (c)) S 1 17 17 0 -1 4194304 100 0 0 0 250 75 0 0 20 0 2 0 100 0 0";
         assert_eq!(cpu_ticks(stat), Some((250, 75)));
-        assert_eq!(preemptions("Name:\tx\nvoluntary_ctxt_switches:\t9\nnonvoluntary_ctxt_switches:\t42\n"), Some(42));
         assert_eq!(waited_us("90120000 2345678 17\n"), Some(2345));
         assert_eq!(resident_pages(""), None);
         assert_eq!(cpu_ticks("17 (x) S"), None);

@@ -28,7 +28,8 @@ pub struct LateTicks {
     /// The statistics of the cgroup that has a CPU quota.
     cpu_stat: Option<File>,
     cpu_us: u64,
-    counters: Counters,
+    /// The last reading.
+    pub counters: Counters,
     throttled_us: u64,
     readings: u32,
 }

@@ -27,6 +27,9 @@ use crate::settings::{ReadText, cpus_of, cpus_text};
 /// The pause between surveys is this multiple of the last one's CPU time, and at least `PAUSE_NS_MIN`.
 const PAUSE_FACTOR: u64 = 200;
 const PAUSE_NS_MIN: u64 = 1_000_000_000;
+/// The pause is longer by this time unless the resident memory has changed by `CHANGE_BYTES_MIN`.
+const STEADY_PAUSE_NS: u64 = 60_000_000_000;
+const CHANGE_BYTES_MIN: u64 = 512 * 1024;
 /// Bytes per read from /proc, less than the text for one mapping. The kernel locks the memory map until it has filled
 /// the buffer, so with 8 KiB it would walk all cores' memory under one lock.
 const PIECE_BYTES: usize = 64;
@@ -109,16 +112,21 @@ impl CoreMemory {
 #[derive(Debug, Default)]
 pub struct PageSurvey {
     next_ns: u64,
+    /// The resident memory at the last survey that found all cores, in bytes.
+    resident_bytes: u64,
 }
 
 impl PageSurvey {
     /// Surveys the memory of all cores, if a survey is due.
-    pub fn advance<'a>(&mut self, cores: impl Iterator<Item = &'a CoreMemory>) {
-        if monotonic_ns() < self.next_ns {
+    pub fn advance<'a>(&mut self, resident_bytes: u64, cores: impl Iterator<Item = &'a CoreMemory>) {
+        let is_steady = resident_bytes.abs_diff(self.resident_bytes) < CHANGE_BYTES_MIN;
+        if monotonic_ns() < self.next_ns + if is_steady { STEADY_PAUSE_NS } else { 0 } {
             return;
         }
         let begun_ns = thread_ns();
-        survey(&cores.collect::<Vec<_>>());
+        let cores = Vec::from_iter(cores);
+        self.resident_bytes = if cores.iter().all(|core| core.location.get().is_some()) { resident_bytes } else { 0 };
+        survey(&cores);
         self.next_ns = monotonic_ns() + ((thread_ns() - begun_ns) * PAUSE_FACTOR).max(PAUSE_NS_MIN);
     }
 }

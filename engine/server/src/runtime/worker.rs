@@ -28,6 +28,7 @@ use crate::heap;
 use crate::notify;
 use crate::pace::clock::{Clock, HostClock, monotonic_ns};
 use crate::pace::coalesce::{Coalescer, Sample};
+use crate::pace::late::Counters;
 use crate::pace::read_queue::BURST_US;
 use crate::reactor::core::Core;
 use crate::reactor::cores::mesh::{Mesh, MeshMessage};
@@ -288,6 +289,7 @@ impl Maintenance {
 
     #[cold]
     fn begin_stop(&mut self, core: &mut Core) {
+        core.idle_until_us = 0;
         let (shutdown, stop) = (&self.common.shutdown, &self.common.stop);
         if shutdown.may_end(core, &mut self.participant, &self.live, stop) {
             self.is_stopping = true;
@@ -314,22 +316,27 @@ impl Maintenance {
     /// Applies changed settings. Returns true if there were any.
     #[inline]
     pub fn apply_settings(&mut self, core: &mut Core) -> bool {
-        if self.live.revision() == self.revision {
-            return false;
+        let has_changed = self.live.revision() != self.revision;
+        if has_changed {
+            self.apply_changed_settings(core);
         }
-        self.revision = self.live.revision();
+        has_changed
+    }
+
+    #[cold]
+    fn apply_changed_settings(&mut self, core: &mut Core) {
+        (self.revision, core.idle_until_us) = (self.live.revision(), 0);
         let settings = self.live.settings();
         core.limits = start::connection_limits(&settings);
         core.cache.apply_settings();
         if self.number > 0 {
-            return true;
+            return;
         }
         self.logs.apply_settings(&settings);
         if settings.maxmemory_policy != self.policy {
             self.policy = settings.maxmemory_policy;
             log_approximation(&settings);
         }
-        true
     }
 
     /// The `Wait` for a sleep of at most `limit`.
@@ -340,7 +347,7 @@ impl Maintenance {
 
     /// Exchanges stats with the control thread, every 100 ms. Returns true if the core was preempted in the last
     /// interval.
-    #[inline]
+    #[inline(always)]
     pub fn housekeep(&mut self, core: &mut Core) -> bool {
         if self.is_stopping {
             // Hand over the incidents now, without waiting for the interval: this may be the last call.
@@ -355,21 +362,22 @@ impl Maintenance {
             let bytes = core.resident_bytes() + heap::unreturned_bytes() as u64;
             self.stats.cores[self.number].accounted_bytes.store(bytes, Ordering::Relaxed);
         }
-        if core.now.mono_us - self.housekept_us < HOUSEKEEPING_US {
-            return false;
-        }
-        self.housekept_us = core.now.mono_us;
+        core.now.mono_us - self.housekept_us >= HOUSEKEEPING_US && self.exchange_stats(core)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn exchange_stats(&mut self, core: &mut Core) -> bool {
+        (self.housekept_us, core.idle_until_us) = (core.now.mono_us, 0);
         self.late_ticks.explain(core, true);
         heap::trim_spares(self.live.settings().maxmemory as usize / core.cache.shards.core_count());
         let (receives, requests) = core.ticks.traffic();
-        let waited_us = self.stats.cores[self.number].waited_us.load(Ordering::Relaxed);
+        let Counters { queued_us: waited_us, usage, .. } = self.late_ticks.counters;
         let (loans, disk_reads) = (core.loans.activity, core.disk.stats.reads);
         // A core with real-time priority is there to answer at once, whatever shares its CPU.
         let waited_us = if self.live.settings().realtime_priority > 0 { 0 } else { waited_us };
         self.coalescer.decide(Sample { now_us: core.now.mono_us, waited_us, receives, requests, loans, disk_reads });
-        let preemptions = self.stats.cores[self.number].preemptions.load(Ordering::Relaxed);
-        let was_preempted = preemptions > self.preemptions;
-        self.preemptions = preemptions;
+        let was_preempted = std::mem::replace(&mut self.preemptions, usage.involuntary_switches) < self.preemptions;
         if let Some(sampler) = &mut self.backup_sampler {
             sampler.check(&self.stats);
         }

@@ -49,7 +49,7 @@ impl Settings {
             + self.direct_listener_count()
             + self.core_count() as u32 * PER_CORE
             + ssd
-            + tls
+            + tls.max(if self.cluster_enabled { DOORBELL } else { 0 })
     }
 
     /// The number of clients that fit in the open file limit.

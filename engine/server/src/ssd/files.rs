@@ -202,6 +202,12 @@ pub fn write_block(file: &File, at: u64, block: &[u8]) -> io::Result<()> {
     file.sync_data()
 }
 
+/// The alignment that direct reads of a file need, or 0 if the kernel does not say.
+pub(super) fn sector_bytes(file: &File) -> usize {
+    use rustix::fs::{AtFlags, StatxFlags, statx};
+    statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).map_or(0, |it| it.stx_dio_offset_align as usize)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -240,6 +240,7 @@ impl Start<'_> {
         let file = files::open_data(&path, plan.geometry.file_bytes(), must_be_in_place)?;
         let inode = file.metadata().map_or(0, |file| file.ino());
         let mut tier = Tier::open(&self.tier_options(shard)?, words);
+        tier.set_sector_bytes(files::sector_bytes(&file));
         let keyring = keyring.filter(|_| !matches!(state, StartState::Empty(_)));
         let keys = keys::enable_encryption(&mut tier, keyring, (self.identity, shard as u32), self.openers.as_deref());
         // Write this run's stamp into the index before the superblock. After a kill in between, the index then matches

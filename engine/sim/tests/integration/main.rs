@@ -5,3 +5,4 @@ mod large;
 mod order;
 mod regressions;
 mod seeds;
+mod sleep;

@@ -18,29 +18,30 @@ const DECIMAL_BYTES_MAX: usize = 20;
 const SHORT_DIGITS_MAX: usize = 9;
 
 /// Parses `<kind><number>CRLF` at the start of `input` if the number is short and not negative, and returns it with the
-/// header's length. `None` may mean incomplete, too long or malformed.
+/// bytes after it. `None` may mean incomplete, too long or malformed.
 #[inline(always)]
-pub fn short(input: &[u8], kind: u8) -> Option<(usize, usize)> {
+pub fn short(input: &[u8], kind: u8) -> Option<(usize, &[u8])> {
     // Any complete element is at least this long, so one length check covers headers of up to three digits.
     let window: &[u8; ELEMENT_BYTES_MIN] = input.first_chunk()?;
-    if window[0] != kind {
-        return None;
+    // If the other three bytes are right, this leaves only the digit's value.
+    let first =
+        (u32::from_le_bytes(*window.first_chunk()?) ^ u32::from_le_bytes([kind, b'0', b'\r', b'\n'])).rotate_right(8);
+    if first <= 9 {
+        return Some((first as usize, &input[4..]));
     }
-    let first = digit(window[1])?;
-    if [window[2], window[3]] == *b"\r\n" {
-        return Some((first, 4));
-    }
-    if first == 0 {
+    let first = usize::from(first as u8);
+    if window[0] != kind || !(1..=9).contains(&first) {
         return None;
     }
     let two = first * 10 + digit(window[2])?;
     if [window[3], window[4]] == *b"\r\n" {
-        return Some((two, 5));
+        return Some((two, &input[5..]));
     }
     let three = two * 10 + digit(window[3])?;
     if [window[4], window[5]] == *b"\r\n" {
-        return Some((three, 6));
+        return Some((three, &input[6..]));
     }
+    std::hint::cold_path();
     more_digits(input, three)
 }
 
@@ -51,12 +52,12 @@ fn digit(byte: u8) -> Option<usize> {
 }
 
 /// Continues parsing after the third digit.
-#[cold]
-fn more_digits(input: &[u8], mut value: usize) -> Option<(usize, usize)> {
+#[inline(always)]
+fn more_digits(input: &[u8], mut value: usize) -> Option<(usize, &[u8])> {
     for at in 4..=SHORT_DIGITS_MAX {
         value = value * 10 + digit(*input.get(at)?)?;
         if input.get(at + 1..at + 3)? == b"\r\n" {
-            return Some((value, at + 3));
+            return Some((value, &input[at + 3..]));
         }
     }
     None
@@ -144,7 +145,11 @@ mod tests {
         let line = format!("${text}\r\n");
         let short_expected = expected.filter(|n| *n >= 0 && text.len() <= SHORT_DIGITS_MAX);
         let padded = format!("{line}..");
-        assert_eq!(short(padded.as_bytes(), b'$'), short_expected.map(|n| (n as usize, line.len())), "{text:?}");
+        assert_eq!(
+            short(padded.as_bytes(), b'$'),
+            short_expected.map(|n| (n as usize, &padded.as_bytes()[line.len()..])),
+            "{text:?}"
+        );
         assert_eq!(short(padded.as_bytes(), b'*'), None, "{text:?}");
         let ended = expected.map_or(Progress::Broken, Progress::Number);
         for cut in 0..line.len() {

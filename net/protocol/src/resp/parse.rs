@@ -13,7 +13,7 @@ use crate::{Arg, LARGE_BULK_MIN};
 
 /// Parses the request at the start of `input` in place and pushes its arguments onto `args`. Measured by
 /// `benches/parse.rs`.
-#[inline]
+#[inline(always)]
 pub fn parse<'a>(input: &'a [u8], limits: &Limits, args: &mut Vec<Arg<'a>>) -> Parsed {
     match input.first() {
         Some(b'*') => {
@@ -33,27 +33,26 @@ pub fn parse<'a>(input: &'a [u8], limits: &Limits, args: &mut Vec<Arg<'a>>) -> P
 
 /// Pushes the elements of the array at the start of `input` and returns the bytes it takes; on `None` some may be
 /// pushed already.
-#[inline]
+#[inline(always)]
 fn array<'a>(input: &'a [u8], limits: &Limits, args: &mut Vec<Arg<'a>>) -> Option<usize> {
-    let (argc, header_bytes) = header::short(input, b'*')?;
+    let (argc, mut rest) = header::short(input, b'*')?;
     let args_max = if limits.authenticated { limits.args_max } else { UNAUTHENTICATED_ARGS_MAX };
     if argc == 0 || argc > args_max {
         return None;
     }
     // The size limit for unauthenticated clients needs no check here: every argument below `LARGE_BULK_MIN` meets it.
     let bulk_bytes_max = limits.bulk_bytes_max.min(LARGE_BULK_MIN - 1);
-    let mut rest = &input[header_bytes..];
     for _ in 0..argc {
-        let (len, header_bytes) = header::short(rest, b'$')?;
+        let (len, body) = header::short(rest, b'$')?;
         if len > bulk_bytes_max {
             return None;
         }
-        let (bulk, after) = rest.split_at_checked(header_bytes + len)?;
-        let (trailer, after) = after.split_first_chunk()?;
+        let (framed, after) = body.split_at_checked(len + 2)?;
+        let (bulk, trailer) = framed.split_last_chunk()?;
         if trailer != b"\r\n" {
             return None;
         }
-        args.push(Arg::new(&bulk[header_bytes..]));
+        args.push(Arg::new(bulk));
         rest = after;
     }
     Some(input.len() - rest.len())

@@ -95,12 +95,16 @@ impl EpollRing {
         self.files.worker()
     }
 
-    #[inline]
+    #[inline(always)]
     fn socket_state(&mut self, socket: Socket) -> &mut SocketState {
+        let index = socket.0 as usize;
+        if index < self.sockets.len() { &mut self.sockets[index] } else { self.new_socket_state(socket) }
+    }
+
+    #[cold]
+    fn new_socket_state(&mut self, socket: Socket) -> &mut SocketState {
         let index = usize::try_from(socket.0).expect("an open descriptor is not negative");
-        if index >= self.sockets.len() {
-            self.sockets.resize_with((index + 1).next_power_of_two(), SocketState::default);
-        }
+        self.sockets.resize_with((index + 1).next_power_of_two(), SocketState::default);
         &mut self.sockets[index]
     }
 
@@ -112,11 +116,13 @@ impl EpollRing {
         }
     }
 
+    #[inline(always)]
     fn end(&mut self, token: Token, event: Event) {
         self.done.push_back(Completion { token, event });
     }
 
     /// Collects the ready sockets, sleeping up to `longest` if there are none.
+    #[inline]
     fn poll(&mut self, longest: Duration) -> io::Result<()> {
         self.calls += 1;
         let count = self.poller.wait(longest)?;
@@ -172,13 +178,18 @@ impl EpollRing {
     }
 
     /// Sends as much as fits, or waits until the socket is writable if nothing does.
+    #[inline(always)]
     fn send(&mut self, token: Token, socket: Socket, mut out: Outgoing) {
         self.calls += 1;
         let result = socket::send(socket, &mut out, &mut self.scatter);
-        if result != Err(Errno::AGAIN) {
-            self.end(token, Event::Sent { out, result });
-            return;
+        match result {
+            Err(Errno::AGAIN) => self.send_when_writable(token, socket, out),
+            Ok(_) | Err(_) => self.end(token, Event::Sent { out, result }),
         }
+    }
+
+    #[cold]
+    fn send_when_writable(&mut self, token: Token, socket: Socket, out: Outgoing) {
         let socket_state = self.socket_state(socket);
         assert!(socket_state.sending.is_none(), "one send in flight per token");
         socket_state.sending = Some(Box::new((token, out)));
@@ -310,7 +321,7 @@ impl EpollRing {
 }
 
 impl Ring for EpollRing {
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, token: Token, op: Op) {
         let token = Token { generation: token.generation & GENERATION_MASK, ..token };
         match op {
@@ -331,7 +342,7 @@ impl Ring for EpollRing {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn enter(&mut self, wait: Wait) -> io::Result<()> {
         let is_ready = self.is_ready();
         if is_ready && std::mem::take(&mut self.has_polled) {
@@ -347,8 +358,11 @@ impl Ring for EpollRing {
     #[inline]
     fn reap(&mut self, completions: &mut Vec<Completion>, limit: usize) {
         let end = completions.len().saturating_add(limit);
-        let count = self.done.len().min(limit);
-        completions.extend(self.done.drain(..count));
+        while completions.len() < end
+            && let Some(completion) = self.done.pop_front()
+        {
+            completions.push(completion);
+        }
         // Visit each socket at most once per call: those that are requeued meanwhile wait for the next one.
         for _ in 0..self.ready.len() {
             if completions.len() >= end || self.buffer_pool.is_empty() {
@@ -385,6 +399,7 @@ impl Ring for EpollRing {
         }
     }
 
+    #[inline(always)]
     fn chunk(&self, chunk: &Chunk) -> &[u8] {
         self.buffer_pool.bytes(chunk)
     }

@@ -109,6 +109,7 @@ impl Poller {
     }
 
     /// Waits up to `longest` for events and returns their number. A signal interrupts the wait.
+    #[inline]
     pub(super) fn wait(&mut self, longest: Duration) -> io::Result<usize> {
         let longest = longest.min(WAIT_MAX);
         let count = if self.has_pwait2 && !longest.is_zero() { self.wait_ns(longest) } else { self.wait_ms(longest) };
@@ -127,6 +128,7 @@ impl Poller {
         }
     }
 
+    #[inline]
     fn wait_ns(&mut self, longest: Duration) -> i64 {
         let limit =
             libc::timespec { tv_sec: longest.as_secs() as libc::time_t, tv_nsec: longest.subsec_nanos().into() };
@@ -147,8 +149,9 @@ impl Poller {
     }
 
     /// Waits with `epoll_wait`. The timeout is rounded up to milliseconds, since rounding down would spin.
+    #[inline]
     fn wait_ms(&mut self, longest: Duration) -> i64 {
-        let limit_ms = longest.as_micros().div_ceil(1000) as i32;
+        let limit_ms = (longest.as_secs() as u32 * 1000 + longest.subsec_micros().div_ceil(1000)) as i32;
         let (events, count) = (self.events.as_mut_ptr(), self.events.len());
         // SAFETY: the kernel writes at most `count` events to memory that has room for them.
         i64::from(unsafe { libc::epoll_wait(self.epoll.as_raw_fd(), events, count as libc::c_int, limit_ms) })

@@ -117,7 +117,7 @@ pub(crate) enum Interpretation {
 }
 
 /// Starts an operation. `None` if it has nothing to do.
-#[inline]
+#[inline(always)]
 pub(crate) fn start(in_flight: &mut InFlight, token: Token, op: Op) -> Option<Prepared> {
     match op {
         Op::Accept { listener } => Some(accept::start(in_flight, token, listener)),

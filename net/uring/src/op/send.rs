@@ -28,7 +28,7 @@ pub(crate) const SEND_BYTES_MAX: usize = 256 * 1024;
 
 pub(crate) const FLAGS: i32 = libc::MSG_WAITALL | libc::MSG_NOSIGNAL;
 
-#[inline]
+#[inline(always)]
 pub(super) fn start(in_flight: &mut InFlight, token: Token, socket: Socket, out: Outgoing) -> Prepared {
     if !out.splices.is_empty() {
         return start_scattered(in_flight, token, socket, out);

@@ -122,6 +122,12 @@ impl Ghost {
         self.parts[number].find(fingerprint_of(hash), self.window).is_some()
     }
 
+    /// Prefetches the line of `hash`.
+    pub(crate) fn prefetch(&self, hash: u64) {
+        let part = &self.parts[self.part_of(hash)];
+        crate::raw::prefetch(&part.lines, part.line_of(fingerprint_of(hash)));
+    }
+
     /// Advances the epoch clock by the bytes of one eviction.
     fn pass(&mut self, bytes: u64) {
         if self.present_bytes >= self.size_bytes / SIZE_EPOCHS {
@@ -160,13 +166,15 @@ impl Part {
     fn insert(&mut self, fingerprint: u32, window: Window) {
         let line = self.line_of(fingerprint);
         let places = &mut self.lines[line].0;
-        let oldest_first = |entry: &u32| u32::MAX - age(*entry, window).unwrap_or(u32::MAX);
-        let place = places.iter_mut().min_by_key(|entry| oldest_first(entry)).expect("a line has entries");
-        *place = (fingerprint << STAMP_BITS) | window.present;
-        self.len_bound += 1;
-        for entry in places.iter_mut().filter(|entry| age(**entry, window).is_none()) {
-            *entry = 0;
+        // The first free place, or else the first of the oldest. The loop has no branch, so it is vectorized.
+        let mut best = 0;
+        for (at, entry) in places.iter_mut().enumerate() {
+            let age = age(*entry, window);
+            *entry = if age.is_some() { *entry } else { 0 };
+            best = best.max(age.unwrap_or(STAMPS) * PLACES as u32 + (PLACES - 1 - at) as u32);
         }
+        places[PLACES - 1 - best as usize % PLACES] = (fingerprint << STAMP_BITS) | window.present;
+        self.len_bound += 1;
     }
 
     /// Removes an entry and returns its stamp.
@@ -187,34 +195,26 @@ impl Part {
     /// Counts the unexpired entries, and grows by a sixth if there are still too many.
     #[cold]
     fn recount_or_grow(&mut self, window: Window) {
-        let valid = |lines: &[Line]| {
-            lines.iter().flat_map(|line| line.0).filter(|entry| age(*entry, window).is_some()).collect::<Vec<u32>>()
-        };
-        let entries = valid(&self.lines);
-        let fits = entries.len() * 10 < self.lines.len() * PLACES * 7;
-        if !fits {
+        let is_valid = |entry: &u32| age(*entry, window).is_some();
+        self.len_bound = self.lines.iter().map(|line| line.0.into_iter().filter(is_valid).count()).sum();
+        if self.len_bound * 10 >= self.lines.len() * PLACES * 7 {
             let count = self.lines.len() + self.lines.len() / 6 + 1;
-            self.lines = Vec::with_capacity(count);
-            self.lines.resize(count, Line([0; PLACES]));
-            for entry in &entries {
+            let old = std::mem::replace(&mut self.lines, vec![Line([0; PLACES]); count]);
+            for entry in old.iter().flat_map(|line| line.0).filter(is_valid) {
                 let line = self.line_of(entry >> STAMP_BITS);
                 if let Some(place) = self.lines[line].0.iter_mut().find(|place| **place == 0) {
-                    *place = *entry;
+                    *place = entry;
                 }
             }
         }
-        self.len_bound = entries.len();
     }
 }
 
 /// Epochs since the entry was made, or `None` if it is free or forgotten.
 fn age(entry: u32, window: Window) -> Option<u32> {
     let made = entry & STAMP_MASK;
-    if made == 0 {
-        return None;
-    }
-    let age = (window.present + STAMPS - made) % STAMPS;
-    (age <= window.len).then_some(age)
+    let age = window.present + if made > window.present { STAMPS } else { 0 } - made;
+    ((made != 0) & (age <= window.len)).then_some(age)
 }
 
 fn fingerprint_of(hash: u64) -> u32 {

@@ -19,7 +19,6 @@ use crate::raw::Line;
 /// Entries in one bucket.
 pub(crate) const LANES: usize = 7;
 
-const TAG_MASK: u64 = 0x00FF_FFFF_FFFF_FFFF;
 const LOW: u64 = 0x0001_0101_0101_0101;
 const LOW_SEVEN: u64 = 0x007F_7F7F_7F7F_7F7F;
 const HIGH: u64 = 0x0080_8080_8080_8080;
@@ -133,7 +132,6 @@ impl Bucket {
 /// matches, because adding 0x7F to a byte's low seven bits never carries into the next byte.
 #[inline]
 fn zero_bytes(tags: u64) -> Lanes {
-    let tags = tags & TAG_MASK;
     let nonzero = ((tags & LOW_SEVEN) + LOW_SEVEN) | tags;
     Lanes(!nonzero & HIGH)
 }

@@ -17,8 +17,9 @@ mod lines;
 mod slot;
 mod table;
 
+pub(crate) use bucket::{Bucket, tag_of};
 pub(crate) use entry::{Entry, SEGMENT_BYTES_MAX, SEGMENT_COUNT_MAX};
 pub(crate) use keyspace::KeyspaceIndex;
 pub(crate) use lines::Lines;
 pub(crate) use slot::SlotIndex;
-pub(crate) use table::Position;
+pub(crate) use table::{Position, Table};

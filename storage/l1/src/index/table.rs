@@ -71,6 +71,16 @@ const fn run_order(buckets: usize) -> usize {
     }
 }
 
+/// `run_order` for each bucket count. A lookup has no branch to mispredict.
+static RUN_ORDERS: [u8; 256] = {
+    let (mut orders, mut buckets) = ([0; 256], 0);
+    while buckets < orders.len() {
+        orders[buckets] = run_order(buckets) as u8;
+        buckets += 1;
+    }
+    orders
+};
+
 /// The number of free `Lines` blocks that is always enough to allocate this many buckets.
 const fn blocks_for(buckets: usize) -> usize {
     buckets.div_ceil(BLOCK_LINES) + 1
@@ -82,8 +92,20 @@ pub(crate) const SPLIT_BLOCKS: usize = 2 * blocks_for(BUCKETS_MAX);
 /// The position of an entry. Valid until the table changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Position {
-    bucket: u32,
+    line: LineNumber,
     lane: u32,
+}
+
+impl Position {
+    #[inline]
+    pub(crate) fn entry(self, lines: &Lines) -> Entry {
+        Entry::from_bits(lines.line(self.line).entry(self.lane as usize))
+    }
+
+    #[inline]
+    pub(crate) fn replace(self, lines: &mut Lines, entry: Entry) {
+        lines.line_mut(self.line).replace(self.lane as usize, entry.bits());
+    }
 }
 
 /// A set of entries, found by hash.
@@ -123,6 +145,22 @@ impl Table {
         lines.prefetch(self.line_of(self.home(hash_high)));
     }
 
+    /// The first bucket that a search for this hash reads, unless the table has none.
+    #[inline(always)]
+    pub(crate) fn home_bucket<'l>(&self, lines: &'l Lines, hash_high: u32) -> Option<&'l Bucket> {
+        self.has_runs().then(|| lines.line(self.line_of(self.home(hash_high))))
+    }
+
+    /// The first entry with this hash's tag, if that is in its home bucket. It is usually the one that `find` ends at.
+    #[inline(always)]
+    pub(crate) fn first_candidate(&self, lines: &Lines, hash_high: u32) -> Option<(Position, Entry)> {
+        let line = self.has_runs().then(|| self.line_of(self.home(hash_high)))?;
+        let bucket = lines.line(line);
+        let lane = bucket.matching(tag_of(hash_high)).next()?;
+        item::work::count(item::work::KEY);
+        Some((Position { line, lane: lane as u32 }, Entry::from_bits(bucket.entry(lane))))
+    }
+
     /// Finds the first entry that has this hash's tag and for which `matches` returns true.
     #[inline]
     pub(crate) fn find(
@@ -131,16 +169,28 @@ impl Table {
         hash_high: u32,
         mut matches: impl FnMut(Entry) -> bool,
     ) -> Option<Position> {
+        self.find_map(lines, hash_high, |position, entry| matches(entry).then_some(position))
+    }
+
+    /// The first result of `read` for the entries that have this hash's tag.
+    #[inline(always)]
+    pub(crate) fn find_map<T>(
+        &self,
+        lines: &Lines,
+        hash_high: u32,
+        mut read: impl FnMut(Position, Entry) -> Option<T>,
+    ) -> Option<T> {
         item::work::count(item::work::KEY);
         let tag = tag_of(hash_high);
         let mut at = self.home(hash_high);
         // Probe each bucket at most once: if all overflow counters (`passed`) are saturated, nothing else ends the
         // search.
         for _ in 0..self.buckets {
-            let bucket = lines.line(self.line_of(at));
+            let line = self.line_of(at);
+            let bucket = lines.line(line);
             for lane in bucket.matching(tag) {
-                if matches(Entry::from_bits(bucket.entry(lane))) {
-                    return Some(Position { bucket: at as u32, lane: lane as u32 });
+                if let Some(found) = read(Position { line, lane: lane as u32 }, Entry::from_bits(bucket.entry(lane))) {
+                    return Some(found);
                 }
             }
             if !bucket.was_passed() {
@@ -149,16 +199,6 @@ impl Table {
             at = self.after(at);
         }
         None
-    }
-
-    #[inline]
-    pub(crate) fn entry(&self, lines: &Lines, position: Position) -> Entry {
-        Entry::from_bits(lines.line(self.line_of(position.bucket as usize)).entry(position.lane as usize))
-    }
-
-    #[inline]
-    pub(crate) fn replace(&self, lines: &mut Lines, position: Position, entry: Entry) {
-        lines.line_mut(self.line_of(position.bucket as usize)).replace(position.lane as usize, entry.bits());
     }
 
     /// Whether the table should grow or split before the next insert.
@@ -196,11 +236,11 @@ impl Table {
     /// Removes the entry at `position`, found with this hash.
     pub(crate) fn remove(&mut self, lines: &mut Lines, hash_high: u32, position: Position) {
         let mut at = self.home(hash_high);
-        while at != position.bucket as usize {
+        while self.line_of(at) != position.line {
             lines.line_mut(self.line_of(at)).remove_passed();
             at = self.after(at);
         }
-        lines.line_mut(self.line_of(at)).empty(position.lane as usize);
+        lines.line_mut(position.line).empty(position.lane as usize);
         self.len -= 1;
     }
 
@@ -255,6 +295,7 @@ impl Table {
     }
 
     /// Whether the table holds any lines.
+    #[inline]
     pub(crate) fn has_runs(&self) -> bool {
         self.buckets > 0
     }
@@ -335,7 +376,7 @@ impl Table {
 
     #[inline]
     fn line_of(&self, bucket: usize) -> LineNumber {
-        let order = run_order(self.buckets as usize);
+        let order = RUN_ORDERS[usize::from(self.buckets)];
         self.runs[bucket >> order] + (bucket & ((1 << order) - 1)) as LineNumber
     }
 

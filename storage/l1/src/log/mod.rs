@@ -60,7 +60,7 @@ impl Log {
     }
 
     /// The record at `location`, which came from the index.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn record(&self, location: Location) -> Option<Record<'_>> {
         let memory = self.memories.get(location.segment.index())?.as_ref()?;
         Record::parse(memory.get(location.offset()..)?).ok()

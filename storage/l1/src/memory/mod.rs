@@ -21,6 +21,7 @@
 
 mod account;
 mod admission;
+mod agenda;
 mod budget;
 mod defrag;
 mod excess;
@@ -202,6 +203,7 @@ pub struct Memory {
     /// Whether nothing was evicted since the memory was last empty.
     is_filling: bool,
     pub(crate) cursors: Cursors,
+    pub(crate) agenda: agenda::Agenda,
 }
 
 impl Memory {
@@ -245,6 +247,7 @@ impl Memory {
             misses: Misses::new(),
             is_filling: true,
             cursors: Cursors::default(),
+            agenda: agenda::Agenda::EMPTY,
         })
     }
 
@@ -365,7 +368,7 @@ impl Memory {
         self.orphans.referenced_bytes()
     }
 
-    /// Maintenance for a core without stores. `Store::maintain` includes it.
+    /// Sets the time, and frees some removed values and unused pages.
     pub fn maintain(&mut self, now_ms: u64) {
         self.set_now(now_ms);
         self.sweep_orphans();
@@ -618,16 +621,19 @@ impl Memory {
         self.pool.used() + self.reserve(allowed) + count > allowed
     }
 
+    #[inline]
     fn reserve(&self, allowed: u64) -> u64 {
         RESERVE_SEGMENTS.min(allowed / 8)
     }
 
+    #[inline]
     fn watermark(&self, allowed: u64) -> u64 {
         self.reserve(allowed) + HEADROOM_SEGMENTS_MIN.max(allowed / HEADROOM_DIVISOR).max(self.burst(allowed) + 1)
     }
 
     /// How many segments inserts may need in quick succession, since the stores fill theirs at the same rate. Small
     /// segments are freed quickly enough when they are needed.
+    #[inline]
     fn burst(&self, allowed: u64) -> u64 {
         if self.segment_bytes() > SEGMENT_BYTES_MIN { (allowed / 16).clamp(1, BURST_SEGMENTS_MAX) } else { 1 }
     }

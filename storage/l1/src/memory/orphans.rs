@@ -11,7 +11,7 @@ use crate::store::heap::{Heap, HeapValue};
 
 /// Values checked per step.
 const SWEEP_STEPS: usize = 256;
-/// Each sweep frees about this many of an object's allocations. A tick has one sweep per shard.
+/// Each sweep frees about this many of an object's allocations. Each may return a page to the kernel.
 const FREE_STEPS: usize = 64;
 
 /// Objects up to this size are freed at once. A sweep works on only one queued object, so it could not keep up with the

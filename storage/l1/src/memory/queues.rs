@@ -14,6 +14,14 @@ const GHOST_ITEM_BYTES: u64 = 128;
 const MAIN_DIVISOR_MIN: u64 = 4;
 
 impl Memory {
+    /// Prefetches what a miss, an insert or the eviction of a key reads in the ghost table.
+    #[inline]
+    pub fn prefetch_ghost(&self, keyspace: item::Keyspace, place: item::KeyPlace) {
+        if let Some(ghost) = &self.ghost {
+            ghost.prefetch(ghost_hash(keyspace.0, place.slot, place.hash_high()));
+        }
+    }
+
     pub(crate) fn promotion_threshold(&self) -> u8 {
         self.tuning.promotion_threshold
     }

@@ -61,6 +61,7 @@ pub fn transfer(store: &mut Store, from: &mut Memory, to: &mut Memory) {
     from.leave(&charges);
     to.enter(&charges, from.serial);
     Pool::hand_over(&mut from.pool, &mut to.pool, charges.segments, charges.index_segments);
+    to.agenda.add(store.next_maintenance_ms().unwrap_or(u64::MAX));
     from.note_cleared();
     from.pins.clear();
     if from.is_shared() {

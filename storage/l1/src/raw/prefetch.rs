@@ -1,10 +1,9 @@
 //! CPU prefetch hints.
 
-/// Prefetches the cache line of `slice[at]`. Does nothing if `at` is out of bounds or the CPU has no such hint.
+/// Prefetches the cache line of `slice[at]`. It is only a hint, so `at` may be out of bounds.
 #[inline(always)]
 pub fn prefetch<T>(slice: &[T], at: usize) {
-    let Some(element) = slice.get(at) else { return };
-    line(core::ptr::from_ref(element).cast::<u8>());
+    line(slice.as_ptr().wrapping_add(at).cast());
 }
 
 /// Prefetches all cache lines of a value, without following its pointers.

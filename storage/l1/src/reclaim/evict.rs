@@ -68,6 +68,7 @@ pub(super) fn step<S: AsMut<Store>>(
             }
             Find::Live(located, next) => {
                 let index = walk.store;
+                store.prefetch_victim(memory, walk.segment, next);
                 let has_left = apply_policy(memory, store, &located, &mut |removed| on_removed(index, removed));
                 // Misses only have the main queue examined. If its item is in use, the small queue evicts after all.
                 let is_examined = queue == Queue::Main && memory.misses.is_main_due();

@@ -59,7 +59,7 @@ impl Store {
         tail[..span.bytes()].copy_from_slice(&copy[..span.bytes()]);
         // The new record takes over any heap value. It is in the same chain, so the accounting does not change.
         self.log.kill(memory, old);
-        self.replace_entry(key, position, entry.moved(location, entry.frequency()));
+        position.replace(&mut self.lines, entry.moved(location, entry.frequency()));
         Ok(true)
     }
 }

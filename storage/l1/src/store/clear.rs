@@ -53,6 +53,7 @@ impl Store {
             let old = std::mem::replace(index, KeyspaceIndex { cleared_serial: serial, ..KeyspaceIndex::default() });
             let retired = RetiredIndex { slots: old.slots, next: 0, serial, bytes: old.bytes };
             self.retired.push(Retired::Index(retired));
+            memory.agenda.add(0);
             self.log.seal_all(memory);
         }
         if let Some(rescue) = &mut self.rescue {
@@ -117,6 +118,7 @@ impl Store {
             self.retired.push(Retired::Rest { heap: Heap::default(), wheel: Box::new(wheel) });
         }
         self.purge_at = 0;
+        memory.agenda.add(0);
         memory.note_cleared();
     }
 

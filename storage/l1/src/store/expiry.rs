@@ -48,7 +48,7 @@ const KEPT_RECHECK_MS: u64 = 1000;
 
 impl Store {
     /// Does bounded maintenance: removes expired items, cascades timers and frees flushed data. Returns true if more is
-    /// due.
+    /// due. Call `Memory::maintain` first, once for all stores.
     pub fn maintain(
         &mut self,
         memory: &mut Memory,
@@ -56,7 +56,6 @@ impl Store {
         budget: Budget,
         mut on_removed: impl FnMut(RemovedItem<'_>),
     ) -> bool {
-        memory.maintain(now_ms);
         // Keep pace with the timers that writes have set, whatever the budget.
         let armed = std::mem::take(&mut self.armed);
         let mut left = budget.entries.max(1) + VISITS_PER_TIMER * armed;
@@ -166,10 +165,10 @@ impl Store {
     /// Prefetches the items of these timers stage by stage, so that their cache misses overlap.
     fn prefetch_matched(&self, timers: &[Timer]) {
         let place = |timer: &Timer| KeyPlace { slot: timer.slot(), hash: u64::from(timer.hash_high()) << 32 };
-        let matched = || timers.iter().map(|timer| (Keyspace(timer.keyspace()), place(timer)));
-        matched().for_each(|(keyspace, place)| self.prefetch_slot(keyspace, place));
-        matched().for_each(|(keyspace, place)| self.prefetch_bucket(keyspace, place));
-        matched().for_each(|(keyspace, place)| self.prefetch_record(keyspace, place));
+        let probe = |timer| self.prefetch_slot(Keyspace(Timer::keyspace(timer)), place(&timer));
+        let mut probes: [_; TIMERS_PER_BATCH] = std::array::from_fn(|at| timers.get(at).copied().and_then(probe));
+        probes.iter_mut().flatten().for_each(super::Probe::prefetch_bucket);
+        probes.iter().flatten().for_each(|probe| _ = probe.prefetch_record());
     }
 
     fn nearest_matched(&self, timer: Timer) -> Option<Matched> {

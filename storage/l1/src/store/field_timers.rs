@@ -125,7 +125,8 @@ impl Store {
     }
 
     fn arm_field_timer(&mut self, memory: &mut Memory, timer: Timer, at_ms: u64) {
-        self.change_field_timers(memory, |wheel, now_ms| wheel.set(timer, at_ms, now_ms));
+        let due_ms = self.change_field_timers(memory, |wheel, now_ms| wheel.set(timer, at_ms, now_ms));
+        memory.agenda.add(due_ms);
     }
 
     /// Modifies the wheel and charges its allocations.

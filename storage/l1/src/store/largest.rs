@@ -105,7 +105,7 @@ impl Store {
         let position = table.find(&self.lines, hash_high, |found| {
             self.log.record(found.location()).is_some_and(|record| record.hash_high() == hash_high)
         })?;
-        self.log.record(table.entry(&self.lines, position).location())
+        self.log.record(position.entry(&self.lines).location())
     }
 
     fn value_bytes(&self, record: Record<'_>) -> usize {

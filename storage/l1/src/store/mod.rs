@@ -29,6 +29,7 @@ mod lag;
 mod largest;
 mod moves;
 mod object;
+mod prefetch;
 mod rescue;
 mod scan;
 mod write;
@@ -38,7 +39,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use item::{Fields, Key, KeyPlace, Keyspace, Record};
 
-use crate::index::{Entry, KeyspaceIndex, Lines, Position};
+use crate::index::{Entry, KeyspaceIndex, Lines, Position, SlotIndex, Table};
 use crate::log::{ChainId, Location, Log};
 use crate::memory::Memory;
 use crate::wheel::Wheel;
@@ -54,6 +55,7 @@ pub use field_timers::Due;
 pub use lag::LagHistogram;
 pub(crate) use moves::{Find, Located};
 pub use object::{Object, ObjectCell};
+pub use prefetch::Probe;
 pub use scan::cursor_of;
 
 /// The size of the value in a stub (a record whose real value is on the heap): just the heap value's number.
@@ -249,87 +251,24 @@ impl Store {
         }
     }
 
-    /// First stage of a batched lookup: prefetches the descriptor of the slot's table.
-    #[inline]
-    pub fn prefetch_slot(&self, keyspace: Keyspace, place: KeyPlace) {
-        if let Some(keyspace) = self.keyspaces.get(usize::from(keyspace.0)) {
-            crate::raw::prefetch(&keyspace.slots, usize::from(place.slot.wrapping_sub(self.slots.start)));
-        }
-    }
-
-    /// Second stage: prefetches the key's home bucket.
-    #[inline]
-    pub fn prefetch_bucket(&self, keyspace: Keyspace, place: KeyPlace) {
-        if let Some(slot) = self.slot(keyspace, place) {
-            slot.table(place.hash_high()).prefetch(&self.lines, place.hash_high());
-        }
-    }
-
-    /// Third stage: prefetches the record of the first index entry whose one-byte hash tag matches.
-    #[inline]
-    pub fn prefetch_record(&self, keyspace: Keyspace, place: KeyPlace) {
-        if let Some(slot) = self.slot(keyspace, place) {
-            // Stop at the first tag match: it belongs to another key in only one lookup of forty.
-            slot.table(place.hash_high()).find(&self.lines, place.hash_high(), |entry| {
-                self.log.prefetch(entry.location());
-                true
-            });
-        }
-    }
-
-    /// Fourth stage, for values that may be on the heap: prefetches the heap entry and returns its number.
-    #[inline]
-    pub fn prefetch_heap_entry(&self, keyspace: Keyspace, place: KeyPlace) -> Option<u32> {
-        let slot = self.slot(keyspace, place)?;
-        let mut record = None;
-        slot.table(place.hash_high()).find(&self.lines, place.hash_high(), |entry| {
-            record = self.log.record(entry.location());
-            true
-        });
-        let number = Self::heap_number(record.filter(|record| record.kind().is_stub())?);
-        self.heap.prefetch(number);
-        Some(number)
-    }
-
-    /// Last stage: prefetches the heap value with this number if it is an object.
-    #[inline]
-    pub fn prefetch_object(&self, number: u32) {
-        if let Some(object) = self.heap.get(number).as_object() {
-            crate::raw::prefetch_value(object);
-        }
-    }
-
     /// Returns the key's item and counts an access.
-    #[inline]
+    #[inline(always)]
     pub fn get(&mut self, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
-        let hash_high = key.place.hash_high();
-        let slot = usize::from(key.place.slot.wrapping_sub(self.slots.start));
-        let table = self.keyspaces.get(usize::from(key.keyspace.0))?.slots.get(slot)?.table(hash_high);
-        let (log, mut found) = (&self.log, None);
-        let position = table.find(&self.lines, hash_high, |entry| {
-            found = log.record(entry.location()).filter(|record| record.key() == key.bytes);
-            found.is_some()
-        })?;
-        let record = found?;
-        let expires_at_ms = record.expires_at_ms();
-        if is_past(expires_at_ms, now_ms) {
+        let (position, old, record) = find_in(self.slot(key.keyspace, key.place)?, &self.lines, &self.log, key)?;
+        if is_past(record.expires_at_ms(), now_ms) {
             return None;
         }
-        let old = table.entry(&self.lines, position);
         let entry = old.used();
         if entry != old {
-            table.replace(&mut self.lines, position, entry);
+            position.replace(&mut self.lines, entry);
         }
-        let value = stored(&self.heap, record);
-        Some(Item { value, record, frequency: entry.frequency() })
+        Some(Item { value: stored(&self.heap, record), record, frequency: entry.frequency() })
     }
 
     /// Returns the key's item without counting an access.
-    #[inline]
     pub fn peek(&self, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
-        let (_, entry) = self.find(key)?;
-        let item = self.item(entry)?;
-        if is_past(item.record.expires_at_ms(), now_ms) { None } else { Some(item) }
+        let (_, entry, record) = self.find_record(key).filter(|(.., it)| !is_past(it.expires_at_ms(), now_ms))?;
+        Some(Item { value: stored(&self.heap, record), record, frequency: entry.frequency() })
     }
 
     /// The number of items in a keyspace, including expired ones not yet removed.
@@ -366,27 +305,20 @@ impl Store {
     }
 
     #[inline]
-    fn slot(&self, keyspace: Keyspace, place: KeyPlace) -> Option<&crate::index::SlotIndex> {
+    fn slot(&self, keyspace: Keyspace, place: KeyPlace) -> Option<&SlotIndex> {
         let slot = usize::from(place.slot.wrapping_sub(self.slots.start));
         self.keyspaces.get(usize::from(keyspace.0))?.slots.get(slot)
     }
 
-    /// Replaces the key's entry at `position`.
-    #[inline]
-    fn replace_entry(&mut self, key: &Key<'_>, position: Position, entry: Entry) {
-        let slot = usize::from(key.place.slot.wrapping_sub(self.slots.start));
-        let slot = &self.keyspaces[usize::from(key.keyspace.0)].slots[slot];
-        slot.table(key.place.hash_high()).replace(&mut self.lines, position, entry);
+    /// The entry of this key, expired or not.
+    fn find(&self, key: &Key<'_>) -> Option<(Position, Entry)> {
+        self.find_record(key).map(|(position, entry, _)| (position, entry))
     }
 
-    /// The entry of this key, expired or not.
-    #[inline]
-    fn find(&self, key: &Key<'_>) -> Option<(Position, Entry)> {
-        let table = self.slot(key.keyspace, key.place)?.table(key.place.hash_high());
-        let position = table.find(&self.lines, key.place.hash_high(), |entry| {
-            self.log.record(entry.location()).is_some_and(|record| record.key() == key.bytes)
-        })?;
-        Some((position, table.entry(&self.lines, position)))
+    /// Like `find`, with the record.
+    #[inline(always)]
+    fn find_record(&self, key: &Key<'_>) -> Option<(Position, Entry, Record<'_>)> {
+        find_in(self.slot(key.keyspace, key.place)?, &self.lines, &self.log, key)
     }
 
     fn item(&self, entry: Entry) -> Option<Item<'_>> {
@@ -422,6 +354,40 @@ impl Store {
             Some(_) | None => 0,
         }
     }
+}
+
+#[inline(always)]
+fn find_in<'a>(slot: &SlotIndex, lines: &Lines, log: &'a Log, key: &Key<'_>) -> Option<(Position, Entry, Record<'a>)> {
+    let table = slot.table(key.place.hash_high());
+    // Without the loops of a full search, everything stays in registers.
+    if let Some((position, entry)) = table.first_candidate(lines, key.place.hash_high())
+        && let Some(record) = log.record(entry.location())
+        && is_same_key(record.key(), key.bytes)
+    {
+        return Some((position, entry, record));
+    }
+    let position = search(table, lines, log, key)?;
+    let entry = position.entry(lines);
+    Some((position, entry, log.record(entry.location())?))
+}
+
+#[cold]
+#[inline(never)]
+fn search(table: &Table, lines: &Lines, log: &Log, key: &Key<'_>) -> Option<Position> {
+    table.find(lines, key.place.hash_high(), |entry| {
+        log.record(entry.location()).is_some_and(|it| it.key() == key.bytes)
+    })
+}
+
+/// Compares keys eight bytes at a time. A call of `memcmp` would make the search save all its registers.
+#[inline(always)]
+fn is_same_key(a: &[u8], b: &[u8]) -> bool {
+    let (words, others) = (a.as_chunks::<8>().0, b.as_chunks::<8>().0);
+    a.len() == b.len()
+        && match a.last_chunk::<8>() {
+            Some(last) => b.last_chunk() == Some(last) && words.iter().zip(others).all(|(a, b)| a == b),
+            None => a.iter().zip(b).all(|(a, b)| a == b),
+        }
 }
 
 #[inline]

@@ -61,6 +61,18 @@ impl Store {
         Find::Live(self.locate(record, chain, location), next)
     }
 
+    /// Prefetches what the eviction of the record at `unit` is going to read.
+    pub(crate) fn prefetch_victim(&self, memory: &Memory, segment: SegmentNumber, unit: u32) {
+        if unit * 8 < self.log.segment(segment).write_offset
+            && let Some(record) = self.log.record(Location { segment, unit }).filter(|it| !it.header().is_dead())
+        {
+            let place =
+                item::KeyPlace { slot: (self.slot_of)(record.key()), hash: u64::from(record.hash_high()) << 32 };
+            self.prefetch_slot(record.keyspace(), place).iter_mut().for_each(super::Probe::prefetch_bucket);
+            memory.prefetch_ghost(record.keyspace(), place);
+        }
+    }
+
     /// Copies a record to another segment and updates its entry. Returns false if no segment is available.
     pub(crate) fn relocate(
         &mut self,
@@ -79,10 +91,8 @@ impl Store {
             self.add_heap(memory, chain, heap);
         }
         self.log.kill(memory, located.location);
-        let local = usize::from(located.slot - self.slots.start);
-        let table = self.keyspaces[usize::from(located.keyspace)].slots[local].table(located.hash_high);
-        let entry = table.entry(&self.lines, located.position).moved(to, frequency);
-        table.replace(&mut self.lines, located.position, entry);
+        let entry = located.position.entry(&self.lines).moved(to, frequency);
+        located.position.replace(&mut self.lines, entry);
         true
     }
 
@@ -126,7 +136,7 @@ impl Store {
             keyspace: keyspace.0,
             slot,
             hash_high,
-            frequency: table.entry(&self.lines, position).frequency(),
+            frequency: position.entry(&self.lines).frequency(),
             chain,
             weight: (record.span().bytes() + self.heap_charge(location)) as u64,
             location,

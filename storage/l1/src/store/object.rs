@@ -163,7 +163,7 @@ impl Store {
             self.largest.note(key, after);
             memory.large_values.note(key.place, after);
         }
-        self.replace_entry(key, position, entry.used());
+        position.replace(&mut self.lines, entry.used());
         Ok(result)
     }
 }

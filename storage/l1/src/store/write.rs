@@ -23,6 +23,30 @@ impl Store {
     #[inline]
     pub fn put(&mut self, memory: &mut Memory, key: &Key<'_>, put: &Put<'_>) -> Result<(), NoRoom> {
         debug_assert!(self.slots.contains(&key.place.slot), "the key was routed to the store that owns its slot");
+        let found = self.find_record(key);
+        if let (Some((position, entry, old)), Value::Inline(value)) = (found, &put.value)
+            && old.is_plain_string_of(value.len())
+            && put.fields == item::Fields::STRING
+        {
+            let start = old.value_start();
+            position.replace(&mut self.lines, entry.used());
+            self.largest.note(key, value.len());
+            let tail = self.log.tail_mut(entry.location()).expect("index entries point to records");
+            tail[start..start + value.len()].copy_from_slice(value);
+            return Ok(());
+        }
+        self.put_record(memory, key, put, found.map(|(position, entry, _)| (position, entry)))
+    }
+
+    /// Writes the whole record. `found` is the key's entry.
+    #[inline(never)]
+    fn put_record(
+        &mut self,
+        memory: &mut Memory,
+        key: &Key<'_>,
+        put: &Put<'_>,
+        found: Option<(Position, Entry)>,
+    ) -> Result<(), NoRoom> {
         if key.bytes.len() > KEY_BYTES_MAX {
             return Err(NoRoom);
         }
@@ -37,7 +61,7 @@ impl Store {
             && matches!(&put.value, Value::Large(bytes) if bytes.len() >= crate::GROWING_BYTES_MIN);
         let is_inline = put.value.len() <= memory.inline_value_bytes_max() && fits && !may_grow;
         if is_inline {
-            self.put_inline(memory, &draft)
+            self.put_inline(memory, &draft, found)
         } else {
             let value = match &put.value {
                 Value::Inline(bytes) => Bytes::copy_from_slice(bytes),
@@ -93,7 +117,7 @@ impl Store {
             tail[start + at..start + end].copy_from_slice(bytes);
         }
         Record::mark_edited(self.log.tail_mut(location).expect("index entries point to records"));
-        self.replace_entry(key, position, entry.used());
+        position.replace(&mut self.lines, entry.used());
         Ok(true)
     }
 
@@ -132,10 +156,10 @@ impl Store {
             (Some(_), Some(expiry)) => {
                 let tail = self.log.tail_mut(location).expect("index entries point to records");
                 Record::set_expiry(tail, expiry);
-                self.replace_entry(key, position, entry.used());
+                position.replace(&mut self.lines, entry.used());
             }
             (None, Some(_)) | (Some(_), None) => {
-                self.change_lifetime(memory, key, position, entry, expires_at_ms)?;
+                self.change_lifetime(memory, position, entry, expires_at_ms)?;
             }
         }
         self.change_expiry(memory, key, old_expiry, expires_at_ms);
@@ -143,9 +167,14 @@ impl Store {
     }
 
     #[inline]
-    fn put_inline(&mut self, memory: &mut Memory, draft: &Draft<'_>) -> Result<(), NoRoom> {
+    fn put_inline(
+        &mut self,
+        memory: &mut Memory,
+        draft: &Draft<'_>,
+        found: Option<(Position, Entry)>,
+    ) -> Result<(), NoRoom> {
         let key = &draft.key;
-        let Some((position, entry)) = self.find(key) else {
+        let Some((position, entry)) = found else {
             return self.put_new(memory, draft, &mut None);
         };
         let tail = self.log.tail_mut(entry.location()).expect("index entries point to records");
@@ -153,7 +182,7 @@ impl Store {
         let old_expiry = old.expires_at_ms();
         if old.fits(draft) {
             draft.encode(tail).expect("equal spans fit");
-            self.replace_entry(key, position, entry.used());
+            position.replace(&mut self.lines, entry.used());
         } else {
             self.put_replacing(memory, draft, position, entry, &mut None)?;
         }
@@ -194,7 +223,7 @@ impl Store {
             memory.orphan(self.heap.replace(number, value));
             let tail = self.log.tail_mut(entry.location()).expect("index entries point to records");
             Draft { value: &number.to_le_bytes(), ..*stub }.encode(tail).expect("equal spans fit");
-            self.replace_entry(key, position, entry.used());
+            position.replace(&mut self.lines, entry.used());
         } else {
             self.put_replacing(memory, stub, position, entry, value)?;
         }
@@ -230,7 +259,6 @@ impl Store {
         entry: Entry,
         value: &mut Option<HeapValue>,
     ) -> Result<(), NoRoom> {
-        let key = &draft.key;
         let old = self.log.record(entry.location()).expect("index entries point to records");
         let (old_span, old_charge) = (old.span().bytes(), self.heap_charge(entry.location()));
         let freed = old_span + memory.freed_by_replacing(old_charge);
@@ -240,7 +268,7 @@ impl Store {
         let location = self.write(memory, chain.queue, draft, value)?;
         self.free_record(memory, entry.location());
         let frequency = entry.used().frequency();
-        self.replace_entry(key, position, entry.moved(location, frequency));
+        position.replace(&mut self.lines, entry.moved(location, frequency));
         Ok(())
     }
 
@@ -248,7 +276,6 @@ impl Store {
     fn change_lifetime(
         &mut self,
         memory: &mut Memory,
-        key: &Key<'_>,
         position: Position,
         entry: Entry,
         expires_at_ms: Option<u64>,
@@ -268,7 +295,7 @@ impl Store {
         self.remove_heap(memory, old_chain, heap_charge);
         self.add_heap(memory, chain, heap_charge);
         self.log.kill(memory, entry.location());
-        self.replace_entry(key, position, entry.moved(location, entry.used().frequency()));
+        position.replace(&mut self.lines, entry.moved(location, entry.used().frequency()));
         Ok(())
     }
 
@@ -350,6 +377,7 @@ impl Store {
         let freed = before - slot.allocated_bytes();
         index.bytes -= freed;
         index.len -= 1;
+        memory.agenda.note_change();
         index.count_expiry(expiry, None);
         memory.account.index_bytes -= freed as u64;
         // Mark the record dead only after the index update: a shrinking table may read the hash of any of its records.
@@ -370,7 +398,8 @@ impl Store {
     }
 
     pub(super) fn set_timer(&mut self, memory: &mut Memory, timer: Timer, expiry_ms: u64) {
-        self.change_wheel(memory, |wheel, now_ms| wheel.set(timer, expiry_ms, now_ms));
+        let due_ms = self.change_wheel(memory, |wheel, now_ms| wheel.set(timer, expiry_ms, now_ms));
+        memory.agenda.add(due_ms);
     }
 
     /// Makes room in the index for one more item. The keyspace's first item also allocates the index itself.

@@ -140,8 +140,10 @@ impl Rig {
         let expected = self.oracle.get(&(keyspace, bytes.to_vec())).cloned();
         let expected = expected.filter(|known| known.expires_at_ms.is_none_or(|expiry| expiry > now_ms));
         let (_, store) = self.store_of(&key);
-        store.prefetch_bucket(key.keyspace, key.place);
-        store.prefetch_record(key.keyspace, key.place);
+        if let Some(mut probe) = store.prefetch_slot(key.keyspace, key.place) {
+            probe.prefetch_bucket();
+            probe.prefetch_record();
+        }
         let item = if peek { store.peek(&key, now_ms) } else { store.get(&key, now_ms) };
         let found = item.map(|item| Expected {
             value: item.value.bytes().to_vec(),
@@ -194,6 +196,7 @@ impl Rig {
                     assert_eq!(removed.cause, Cause::Expired);
                     remove_matched(oracle, *now_ms, removed);
                 };
+                memory.maintain(*now_ms);
                 more |= store.maintain(memory, *now_ms, Budget { entries }, remove_matched);
             }
         }

@@ -116,12 +116,14 @@ impl Wheel {
     }
 
     /// Sets a timer that fires at `expiry_ms` or slightly later. An empty wheel starts at `now_ms`.
-    pub(crate) fn set(&mut self, timer: Timer, expiry_ms: u64, now_ms: u64) {
+    /// Returns when the wheel first has to handle the timer, in Unix milliseconds.
+    pub(crate) fn set(&mut self, timer: Timer, expiry_ms: u64, now_ms: u64) -> u64 {
         if self.len() == 0 {
             self.current = now_ms / TICK_MS;
         }
         let list_id = self.list_of(expiry_ms);
         self.push(list_id, timer);
+        self.due_ms(list_id, expiry_ms.div_ceil(TICK_MS).max(self.current))
     }
 
     /// Takes a timer that is due at `now_ms` or must cascade before time can advance.
@@ -193,12 +195,20 @@ impl Wheel {
         if self.has_cascade() {
             return Some(self.current * TICK_MS);
         }
-        self.nearest().map(|(list_id, start)| match list_id {
-            ListId::Near(_) => start * TICK_MS,
-            // An upper list must start cascading one list interval before its own start time.
-            ListId::Upper(level, _) => start.saturating_sub(1 << upper_shift(level)).max(self.current) * TICK_MS,
-            ListId::Beyond => (((self.current >> BEYOND_SHIFT) + 1) << BEYOND_SHIFT) * TICK_MS,
-        })
+        self.nearest().map(|(list_id, start)| self.due_ms(list_id, start))
+    }
+
+    /// When the list that covers `tick` has to be handled.
+    fn due_ms(&self, list_id: ListId, tick: u64) -> u64 {
+        TICK_MS
+            * match list_id {
+                ListId::Near(_) => tick,
+                // An upper list must start cascading one list interval before its own start time.
+                ListId::Upper(level, _) => {
+                    ((tick >> upper_shift(level)).saturating_sub(1) << upper_shift(level)).max(self.current)
+                }
+                ListId::Beyond => ((self.current >> BEYOND_SHIFT) + 1) << BEYOND_SHIFT,
+            }
     }
 
     /// The start tick of the earliest non-empty list.

@@ -151,17 +151,18 @@ impl Tier {
     fn read_item(&mut self, read: ReadId, of: ItemRead) {
         let (at, bytes) = self.extent_of(of.slot);
         self.pins[self.geometry.region_of(at).0 as usize] += 1;
+        self.hits.note(self.geometry.region_of(of.slot.file_offset()));
         self.joinable.insert(of.id, read);
         self.reads.insert(read, Read::Item(of));
         self.ops.push_back(DiskOp::Read { id: read, at, bytes });
     }
 
-    /// The offset and length of the blocks that contain the frame of an index slot.
+    /// The offset and length of the sectors that contain the frame of an index slot. Its end is known to a block.
     pub(super) fn extent_of(&self, slot: Slot) -> (u64, usize) {
-        let at = slot.file_offset() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
+        let at = slot.file_offset() / self.sector_bytes * self.sector_bytes;
         // Clamp the read: a corrupt index slot may have a length that extends past its region.
         let end = self.geometry.file_offset(self.geometry.region_of(at).0 + 1, 0);
-        (at, slot.read_bytes().min((end - at) as usize))
+        (at, (slot.read_bytes() - at as usize % BLOCK_BYTES).min((end - at) as usize))
     }
 
     /// The item of a key whose write has not completed, if it is still valid.
@@ -282,7 +283,7 @@ impl Tier {
 
     /// The verified frame of an index slot, from the blocks that `extent_of` names.
     pub(super) fn frame_of<'a>(&self, slot: Slot, generation: u64, blocks: &'a mut [u8]) -> Option<Frame<'a>> {
-        let bytes = blocks.get_mut((slot.file_offset() % BLOCK_BYTES as u64) as usize..)?;
+        let bytes = blocks.get_mut((slot.file_offset() % self.sector_bytes) as usize..)?;
         let is_valid = self.verify_and_decrypt(bytes, self.address(generation, slot.file_offset()));
         frame::parse(bytes, self.tag_bytes).filter(|_| is_valid)
     }

@@ -12,6 +12,9 @@ use crate::shared::{KEYSPACES_MAX, Shared};
 use crate::slot::Slot;
 use crate::stream::{Buffered, Kind, WriteId};
 
+/// The most write buffers that a tier keeps for reuse.
+const SPARES_MAX: usize = 2;
+
 impl Tier {
     /// Admits an evicted item if it is worth a write.
     ///
@@ -110,10 +113,11 @@ impl Tier {
             }
             let region = self.clean.pop_front()?;
             let generation = self.shared.begin_generation(region, self.salt);
+            self.hits.clear(region);
             self.streams[kind as usize].open(region, generation);
         }
         let write = WriteId(self.name());
-        self.streams[kind as usize].begin(self.geometry, write, bytes);
+        self.streams[kind as usize].begin(self.geometry, write, bytes, &mut self.spares);
         Some(())
     }
 
@@ -128,8 +132,9 @@ impl Tier {
         self.ops.push_back(DiskOp::Write(PieceWrite { piece, sealed }));
     }
 
-    /// Queues writes for all buffered frames, before shutdown or when idle.
+    /// Queues writes for all buffered frames, before shutdown or when idle. Frees the spare buffers.
     pub fn flush_buffers(&mut self) {
+        self.spares.clear();
         Kind::ALL.into_iter().for_each(|kind| self.send(kind));
     }
 
@@ -161,6 +166,10 @@ impl Tier {
                     self.unpin(old.file_offset());
                 }
             }
+        }
+        // A piece that was flushed half empty shows that writes are rare.
+        if self.spares.len() < SPARES_MAX && piece.filled > crate::PIECE_BYTES / 2 {
+            self.spares.extend(Arc::into_inner(piece));
         }
     }
 }

@@ -474,3 +474,33 @@ fn a_dropped_slot_is_empty_when_it_returns() {
     rig.write_all();
     assert!(rig.get(&gone).is_some(), "what is stored since then counts");
 }
+
+#[test]
+fn reclaim_reads_only_the_parts_with_hits_and_sweeps_the_other_items() {
+    let geometry = l2::Geometry { region_bytes: 1 << 20, region_count: 6 };
+    let (mut rig, mut read_count) = (Rig::new(l2::TierOptions { geometry, ..small() }), 0);
+    for number in 0..800 {
+        rig.offer(&name(number), &[7; 10_000], None, 1).unwrap();
+        read_count += rig.settle().len();
+        if number == 200 {
+            assert!(rig.get(&name(60)).is_some());
+        }
+        if number == 550 {
+            assert_eq!((rig.tier.stats().reinserted, rig.get(&name(59)), rig.get(&name(61))), (1, None, None));
+        }
+    }
+    rig.write_all();
+    let stats = rig.tier.stats();
+    assert_eq!((read_count, stats.evicted + stats.displaced + rig.tier.len() as u64), (1, 800));
+}
+
+#[test]
+fn a_read_begins_at_the_sector_of_its_item() {
+    let mut rig = Rig::new(small());
+    rig.tier.set_sector_bytes(512);
+    (0..9).for_each(|number| rig.offer(&name(number), &[number as u8; 1000], None, 1).unwrap());
+    rig.write_all();
+    rig.begin(&name(2));
+    assert!(matches!(rig.under_way[..], [DiskOp::Read { bytes: 2048, .. }]), "{:?}", rig.under_way);
+    (0..9).for_each(|number| assert_eq!(rig.get(&name(number)), Some(vec![number as u8; 1000])));
+}

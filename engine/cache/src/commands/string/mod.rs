@@ -215,7 +215,6 @@ pub(crate) fn for_each_key<'a>(
         let places = &mut places[..args.len().div_ceil(step)];
         for (place, arg) in places.iter_mut().zip(args.iter().step_by(step)) {
             *place = cache.shards.place(arg.bytes());
-            cache.shards.prefetch_slot(keyspace, *place);
         }
         cache.shards.prefetch_all(keyspace, places);
         let first = 1 + batch * KEYS_PER_BATCH * step;

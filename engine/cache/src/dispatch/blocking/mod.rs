@@ -134,6 +134,11 @@ impl BlockedClients {
     /// The earliest timeout or recheck, in monotonic microseconds.
     #[inline]
     pub fn next_deadline_us(&self) -> Option<u64> {
+        if self.deadlines.is_empty() && self.rechecks.is_empty() { None } else { self.first_deadline_us() }
+    }
+
+    #[inline(never)]
+    fn first_deadline_us(&self) -> Option<u64> {
         self.deadlines.first().into_iter().chain(self.rechecks.first()).map(|(us, _)| *us).min()
     }
 

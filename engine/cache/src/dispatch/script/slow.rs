@@ -98,6 +98,7 @@ pub(in crate::dispatch) struct Suspension {
 
 impl Cache {
     /// True if the slow script can be resumed.
+    #[inline]
     pub fn is_script_due(&self) -> bool {
         self.scripts.slow.as_ref().is_some_and(|slow| slow.due_us <= self.now.mono_us)
     }

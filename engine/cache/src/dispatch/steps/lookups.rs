@@ -176,7 +176,6 @@ impl State {
             Queued::Stored { name, .. } => Some(cache.shards.place(&text[name.clone()])),
         };
         let places: Vec<_> = self.queue.iter().take(count).filter_map(place_of).collect();
-        places.iter().for_each(|place| cache.shards.prefetch_slot(keyspace, *place));
         cache.shards.prefetch_all(keyspace, &places);
         let (mut places, hashes) = (places.into_iter(), self.hashes.last_mut().expect("`read` has added an index"));
         for queued in self.queue.drain(..count) {

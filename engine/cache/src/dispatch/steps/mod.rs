@@ -44,7 +44,7 @@ pub(crate) use self::strings::Strings;
 /// An object up to this size is freed at once.
 const FREED_AT_ONCE_BYTES_MAX: usize = 64 * 1024;
 /// One call of `LongWork::clean_up` frees this many parts of an object, or this many objects that are smaller.
-const FREED_PARTS: usize = 256;
+const FREED_PARTS: usize = 64;
 const FREED_OBJECTS: usize = 16;
 
 /// A core's state for commands that run in steps.

@@ -162,7 +162,6 @@ impl Reading {
             let numbers = self.strings.values.len()..self.count.min(self.strings.values.len() + PREFETCHED_KEYS);
             places.clear();
             places.extend(numbers.clone().map(|number| cache.shards.place(name_of(number))));
-            places.iter().for_each(|place| cache.shards.prefetch_slot(self.keyspace, *place));
             cache.shards.prefetch_all(self.keyspace, &places);
             for (number, &place) in numbers.zip(&places) {
                 let key = Key { keyspace: self.keyspace, place, bytes: name_of(number) };

@@ -64,6 +64,7 @@ pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, in
 }
 
 /// Gives the waiting connections a turn each, as far as each class's part of the budget lasts.
+#[inline(never)]
 pub fn serve_run_list(core: &mut Core, storage: &mut BatchStorage) {
     // A connection that is queued again during this loop waits for the next tick.
     for (class, count) in Class::ALL.map(|class| (class, core.run_list.len_of(class))) {
@@ -153,6 +154,7 @@ pub fn serve_some(core: &mut Core, storage: &mut BatchStorage, index: u32, count
     }
 }
 
+#[inline(never)]
 fn defer(core: &mut Core, index: u32, rest: &[u8]) {
     let has_priority = core.has_priority(index);
     let Some(connection) = core.connections.at(index) else { return };
@@ -209,7 +211,9 @@ fn serve_as<'t, P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'t>, index
         let is_alone = core.budget.is_spent() || !P::is_authenticated(&limits);
         let count_max = if is_alone { 1 } else { places.clamp(1, connection.commands_left as usize) };
         let bytes_max = connection.bytes_left as usize;
-        let added = add_requests::<P>(core, batch, index, &input[at..], &limits, [count_max, bytes_max]);
+        let Some(client) = connection.client else { return input.len() };
+        let sender = (index, client, connection.in_flight.has_script);
+        let added = add_requests::<P>(core, batch, sender, &input[at..], &limits, [count_max, bytes_max]);
         at += added.bytes;
         places = places.saturating_sub(added.count);
         let Some(connection) = core.connections.at(index) else { return at };
@@ -254,7 +258,7 @@ struct Added {
 fn add_requests<'t, P: ClientProtocol>(
     core: &mut Core,
     batch: &mut Batch<'t>,
-    index: u32,
+    (index, client, follows_script): (u32, cache::ClientIndex, bool),
     input: &'t [u8],
     limits: &P::Limits,
     [count_max, bytes_max]: [usize; 2],
@@ -269,7 +273,8 @@ fn add_requests<'t, P: ClientProtocol>(
                 if consumed >= core.cache.large_request_bytes() {
                     P::log_if_large(core, index, Request::new(&batch.args[args_from..]));
                 }
-                batch.push(core, index, args_from, P::prepare);
+                let prepared = P::prepare(&core.cache, client, Request::new(&batch.args[args_from..]));
+                batch.push(index, args_from, prepared, follows_script);
                 batch.add_bytes(consumed);
                 if count_left == 0 || rest.len() <= rest_bytes_min || batch.is_full() {
                     break false;
@@ -313,6 +318,7 @@ fn must_yield(core: &mut Core, index: u32) -> bool {
 
 /// Feeds the connection's assembler, and executes the request if it is complete. Returns `None` if no more
 /// of the input is for this protocol.
+#[inline(never)]
 fn assemble<P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'_>, index: u32, input: &[u8]) -> Option<usize> {
     if input[0] == ::tls::FIRST_BYTE && tls::begin_upgrade(core, index, input) {
         return None;

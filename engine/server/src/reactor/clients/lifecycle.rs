@@ -70,6 +70,7 @@ pub fn on_received<R: Ring>(
 }
 
 /// Handles the completion of a single receive into a buffer of our own (`Receiving::Direct` or `Receiving::Head`).
+#[inline(never)]
 pub fn on_filled<R: Ring>(
     core: &mut Core,
     ring: &mut R,
@@ -124,11 +125,18 @@ fn on_no_data<R: Ring>(core: &mut Core, ring: &mut R, index: u32, reason: NoData
     core.mark_dirty(index);
 }
 
-/// Handles a send completion.
-#[inline]
-pub fn on_sent<R: Ring>(core: &mut Core, ring: &mut R, token: Token, out: Outgoing, result: Result<usize, Errno>) {
+/// Handles a send completion. Returns false if it has changed nothing that a tick would act on.
+#[inline(always)]
+pub fn on_sent<R: Ring>(
+    core: &mut Core,
+    ring: &mut R,
+    token: Token,
+    out: Outgoing,
+    result: Result<usize, Errno>,
+) -> bool {
     let Some(connection) = core.connections.get(token) else {
-        return forward::on_sent(core, ring, token, out, result);
+        forward::on_sent(core, ring, token, out, result);
+        return true;
     };
     if let Ok(count) = result {
         core.counters.sent_bytes += count as u64;
@@ -141,7 +149,9 @@ pub fn on_sent<R: Ring>(core: &mut Core, ring: &mut R, token: Token, out: Outgoi
         Sent::Done(out) => {
             connection.replies.recycle(out);
             let (is_crowded, had_messages) = (core.buffers.is_crowded(), connection.has_messages);
-            if is_crowded | had_messages | (connection.unread_bytes + connection.referenced_bytes > RECOUNTED_BYTES) {
+            let is_large = connection.unread_bytes + connection.referenced_bytes > RECOUNTED_BYTES;
+            let is_recounted = is_crowded | had_messages | is_large;
+            if is_recounted {
                 if is_crowded || had_messages && core.cache.accounts.is_full(Account::Messages) {
                     // Thousands of other clients may keep such buffers too.
                     connection.replies.shrink();
@@ -154,16 +164,54 @@ pub fn on_sent<R: Ring>(core: &mut Core, ring: &mut R, token: Token, out: Outgoi
                 (connection.output_extensions, connection.backlog_extensions) = (0, 0);
                 if connection.state == State::Open && !connection.paused {
                     // The connection just waits for its next request, so `settle` would have nothing to do.
-                    return;
+                    return is_recounted;
                 }
             }
         }
     }
     core.mark_dirty(token.slot);
+    true
 }
 
 /// Starts the send and the receive that are due on a connection, or closes it.
+#[inline(always)]
 pub fn settle<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
+    let has_room = !core.buffers.is_crowded() && !core.is_output_full() && core.cache.transaction_bytes() == 0;
+    let bytes_max = core.limits.unsent_pause_bytes.min(core.limits.reply_bytes_max());
+    let Some(connection) = core.connections.at(index) else { return };
+    match connection.replies.plain_bytes() {
+        Some(bytes) if has_room && bytes <= bytes_max && needs_only_send(connection) => {
+            core.buffers.recharge_if_grown(connection, bytes);
+            if connection.is_awaiting {
+                core.buffers.set_awaiting(connection, false);
+            }
+            (connection.dirty, connection.corked_until_us) = (false, None);
+            start_send(ring, connection, &mut core.unsynced, core.now.mono_us);
+        }
+        Some(_) | None => settle_fully(core, ring, index),
+    }
+}
+
+/// True for the usual client: all its input is served, its last send has ended, and its receive stays as it is.
+#[inline(always)]
+fn needs_only_send(connection: &Connection) -> bool {
+    connection.state == State::Open
+        && !(connection.paused | connection.close_asap | connection.is_parked | connection.is_subscriber)
+        && !connection.transport.is_sending()
+        && connection.grant == Grant::Unneeded
+        && connection.backlog.is_empty()
+        && connection.assembler.is_idle()
+        && connection.transport.receiving() == Receiving::Stream
+        && !(connection.peer_ended || connection.handover.is_some() || wants_single_receives(connection))
+}
+
+#[inline]
+fn wants_single_receives(connection: &Connection) -> bool {
+    connection.heads_left > 0 || connection.is_throttled || connection.lane == Lane::Admin
+}
+
+#[inline(never)]
+fn settle_fully<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     enforce_output_limits(core, ring, index);
     let (now_us, is_output_full, backlog_bytes) = (core.now.mono_us, core.is_output_full(), core.limits.backlog_bytes);
     let Some(connection) = core.connections.at(index) else { return };
@@ -269,6 +317,7 @@ fn linger<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
 }
 
 /// Closes the lingering connections that have timed out or that the client has closed.
+#[inline(never)]
 pub fn end_lingering<R: Ring>(core: &mut Core, ring: &mut R) {
     let now_us = core.now.mono_us;
     let mut lingering = std::mem::take(&mut core.lingering);
@@ -301,7 +350,7 @@ fn may_detach(connection: &Connection) -> bool {
     connection.state == State::Open && is_flushed(connection) && !connection.transport.in_flight()
 }
 
-#[inline]
+#[inline(always)]
 fn start_send<R: Ring>(ring: &mut R, connection: &mut Connection, unsynced: &mut UnsyncedReplies, now_us: u64) {
     if !connection.transport.is_sending() && connection.replies.is_ready() {
         let out = connection.replies.take();
@@ -353,7 +402,7 @@ fn wanted_receive(connection: &Connection, is_full: bool) -> Receiving {
         State::Draining | State::Lingering => return Receiving::Stream,
         State::Closing => return Receiving::Off,
     }
-    let is_single = connection.heads_left > 0 || connection.is_throttled || connection.lane == Lane::Admin;
+    let is_single = wants_single_receives(connection);
     match connection.assembler.filling() {
         None if !is_single => Receiving::Stream,
         // A direct receive would put ciphertext into a value.

@@ -50,7 +50,11 @@ enum Accept {
 
 /// The listeners of one core.
 #[derive(Debug)]
-pub struct Listeners(Vec<(Listener, Accept)>);
+pub struct Listeners {
+    all: Vec<(Listener, Accept)>,
+    /// Some accept may be `Off`.
+    must_start: bool,
+}
 
 impl Listeners {
     /// Takes a core's listeners, shared ones first.
@@ -61,18 +65,26 @@ impl Listeners {
             Scope::Shared if !is_first_core => (listener, Accept::OtherCore),
             Scope::Shared | Scope::Own | Scope::Admin => (listener, Accept::Off),
         };
-        Listeners(listeners.into_iter().map(with_state).collect())
+        Listeners { all: listeners.into_iter().map(with_state).collect(), must_start: true }
     }
 
     /// The listener at `index`.
     pub fn get(&self, index: usize) -> &Listener {
-        &self.0[index].0
+        &self.all[index].0
     }
 
     /// Starts an accept on each listener that needs one.
     #[inline]
     pub fn start_accepts(&mut self, ring: &mut impl Ring) {
-        for (index, (listener, accept)) in self.0.iter_mut().enumerate() {
+        if self.must_start {
+            self.start_all(ring);
+        }
+    }
+
+    #[cold]
+    fn start_all(&mut self, ring: &mut impl Ring) {
+        self.must_start = false;
+        for (index, (listener, accept)) in self.all.iter_mut().enumerate() {
             if *accept == Accept::Off {
                 *accept = Accept::InFlight;
                 ring.push(token(index), Op::Accept { listener: listener.socket });
@@ -91,7 +103,7 @@ impl Listeners {
     }
 
     fn cancel(&self, ring: &mut impl Ring, is_chosen: fn(&Listener) -> bool) {
-        for (index, (listener, accept)) in self.0.iter().enumerate() {
+        for (index, (listener, accept)) in self.all.iter().enumerate() {
             if *accept == Accept::InFlight && is_chosen(listener) {
                 ring.push(token(index), Op::Cancel);
             }
@@ -102,15 +114,16 @@ impl Listeners {
     pub fn on_accepted(&mut self, token: Token, is_ok: bool, more: bool) -> usize {
         let index = (token.slot - SLOT_BASE) as usize;
         if !more {
-            self.0[index].1 = if is_ok { Accept::Off } else { Accept::Failed };
+            self.must_start = true;
+            self.all[index].1 = if is_ok { Accept::Off } else { Accept::Failed };
         }
         index
     }
 
     /// Lets the next tick restart the accepts that have failed.
     pub fn retry_failed(&mut self) {
-        for (_, accept) in self.0.iter_mut().filter(|(_, accept)| *accept == Accept::Failed) {
-            *accept = Accept::Off;
+        for (_, accept) in self.all.iter_mut().filter(|(_, accept)| *accept == Accept::Failed) {
+            (*accept, self.must_start) = (Accept::Off, true);
         }
     }
 }

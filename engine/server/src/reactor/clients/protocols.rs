@@ -90,12 +90,12 @@ impl ClientProtocol for Resp {
         limits.authenticated
     }
 
-    #[inline]
+    #[inline(always)]
     fn parse<'t>(input: &'t [u8], limits: &resp::Limits, args: &mut Vec<Arg<'t>>) -> Parsed {
         resp::parse(input, limits, args)
     }
 
-    #[inline]
+    #[inline(always)]
     fn prepare(cache: &Cache, client: ClientIndex, request: Request<'_>) -> Prepared {
         cache.prepare(client, request)
     }

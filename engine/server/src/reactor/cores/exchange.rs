@@ -29,6 +29,7 @@ const CLOCK_LEAD_MS_MAX: u64 = 50;
 
 /// Runs every request up to the horizon, and handles the messages that precede them. Stops early at a loan's ticket,
 /// and then returns the horizon.
+#[inline(never)]
 fn drain<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, horizon: Option<u64>) -> Option<u64> {
     let (horizon, spare_bytes) = (core.mesh.begin_drain(horizon, core.now.unix_ms), core.buffers.room.spare_bytes);
     while !core.mesh.is_halted
@@ -52,14 +53,14 @@ fn drain<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, horizon:
 }
 
 /// Puts the next commands of this core after the batch with `ticket`.
-#[inline]
+#[inline(always)]
 fn pass(core: &mut Core, ticket: u64) {
     use_time_of(core, ticket);
     core.reach(SerialPosition::after(ticket), false);
 }
 
 /// Makes the next commands see the time of `ticket`, unless the clock has been set back since.
-#[inline]
+#[inline(always)]
 fn use_time_of(core: &mut Core, ticket: u64) {
     let (time_ms, now_ms) = (TicketCounter::time_ms_of(ticket), core.now.unix_ms);
     let time_ms = if time_ms <= now_ms + CLOCK_LEAD_MS_MAX { time_ms } else { now_ms };
@@ -94,6 +95,7 @@ pub fn receive_own<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners
 }
 
 /// Handles loan messages and holds the rest, while this core waits for its own shards or for those of lenders.
+#[inline(never)]
 pub fn receive_loan_messages(core: &mut Core) {
     for from in core.mesh.senders().iter() {
         while let Some(received) = core.mesh.receive(from) {
@@ -155,6 +157,7 @@ fn on_returned(core: &mut Core, from: CoreId, mut envelope: Box<Envelope>) {
     core.mesh.recycle(from, envelope);
 }
 
+#[inline(never)]
 fn handle_control<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, from: CoreId, message: MeshMessage) {
     match message {
         MeshMessage::Envelope(_) => unreachable!("an envelope is not a control message"),
@@ -232,9 +235,9 @@ fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId) {
     let (reply_bytes_max, scarce_bytes) = reply_limits(core, is_round);
     for batch in entries.chunks(BATCH_MAX) {
         let cache = &mut *core.cache;
-        batch.iter().for_each(|entry| cache.prefetch_slot(&entry.prepared));
-        batch.iter().for_each(|entry| cache.prefetch_bucket(&entry.prepared));
-        batch.iter().for_each(|entry| cache.prefetch_record(&entry.prepared));
+        if batch.len() > 1 {
+            cache.prefetch_items(batch, |entry| &entry.prepared);
+        }
         cache.begin_batch();
         let began_ns = cache.last_reading_ns();
         for entry in batch {

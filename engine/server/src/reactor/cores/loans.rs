@@ -163,9 +163,10 @@ impl Loans {
     }
 
     /// True if the next loan can start without waiting for a message.
+    #[inline(always)]
     pub fn is_due(&self) -> bool {
         match self.stage {
-            Stage::None => self.next_request().is_some(),
+            Stage::None => self.has_requests() && self.next_request().is_some(),
             Stage::Withdrawing(busy) => busy.is_empty(),
             Stage::Kept(cores) => self.may_continue(cores),
             Stage::Due(_) => true,

@@ -318,7 +318,7 @@ impl Mesh {
 
     /// Adds a request to the open batch, for `core`, which may be this one. Returns false if that core is congested.
     /// `is_alone`: it is a whole command, and its connection has nothing else in flight.
-    #[inline]
+    #[inline(always)]
     pub fn forward(
         &mut self,
         cache: &Cache,
@@ -480,6 +480,13 @@ impl Mesh {
     #[inline]
     pub fn flush(&mut self) {
         self.seal();
+        if self.is_backlogged() {
+            self.flush_backlog();
+        }
+    }
+
+    #[inline(never)]
+    fn flush_backlog(&mut self) {
         for core in self.unsent_cores.iter() {
             self.outbox[core.index()].extend(self.late[core.index()].take().map(MeshMessage::LateReplies));
             self.flush_outbox(core);
@@ -582,6 +589,7 @@ impl Mesh {
     }
 
     /// Queues a wake-up on `ring` for each sleeping core that was sent a message. Returns true if it queued any.
+    #[inline(never)]
     pub fn publish<R: Ring>(&mut self, ring: &mut R) -> bool {
         let Some(port) = &mut self.port else { return false };
         let mut wakes = false;

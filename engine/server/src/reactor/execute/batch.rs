@@ -8,7 +8,7 @@
 //! - A request that executes outside the batch never overtakes batched requests of its connection: the batch runs
 //!   first.
 
-use cache::{Cache, ClientIndex, CoreId, Job, Outcome, Prepared};
+use cache::{Cache, CoreId, Job, Outcome, Prepared};
 use cluster::NodeId;
 use protocol::{Arg, ArgBuffer, Reply, Request};
 
@@ -56,11 +56,13 @@ struct Entry {
 
 impl BatchStorage {
     /// Creates an empty batch from these allocations.
+    #[inline]
     pub fn lend<'t>(&mut self) -> Batch<'t> {
         Batch { args: self.args.lend(), entries: std::mem::take(&mut self.entries), has_object: false, weight: 0 }
     }
 
     /// Takes back the allocations of an executed batch.
+    #[inline]
     pub fn reclaim(&mut self, batch: Batch<'_>) {
         assert!(batch.entries.is_empty(), "a batch is executed before its buffers are recycled");
         self.args.reclaim(batch.args);
@@ -69,24 +71,10 @@ impl BatchStorage {
 }
 
 impl Batch<'_> {
-    /// Adds the request whose arguments start at `args_from`, and issues the first of its prefetches.
-    #[inline]
-    pub fn push(
-        &mut self,
-        core: &mut Core,
-        connection: u32,
-        args_from: usize,
-        prepare: impl FnOnce(&Cache, ClientIndex, Request<'_>) -> Prepared,
-    ) {
+    /// Adds the request whose arguments start at `args_from`. One that follows a script may have to wait for it.
+    #[inline(always)]
+    pub fn push(&mut self, connection: u32, args_from: usize, prepared: Prepared, follows_script: bool) {
         let args_to = self.args.len();
-        let request = Request::new(&self.args[args_from..args_to]);
-        let Some(&mut Connection { client: Some(client), ref in_flight, .. }) = core.connections.at(connection) else {
-            return;
-        };
-        // Each request after a script may have to wait for it.
-        let follows_script = in_flight.has_script;
-        let prepared = prepare(&core.cache, client, request);
-        core.cache.prefetch_slot(&prepared);
         let is_last = prepared.is_barrier() | prepared.is_expensive() | follows_script;
         self.weight += if is_last { BATCH_MAX } else { 1 + usize::from(prepared.is_timed()) * (TIMED_WEIGHT - 1) };
         self.has_object |= prepared.has_object();
@@ -118,12 +106,7 @@ impl Batch<'_> {
             return;
         }
         if self.entries.len() > 1 {
-            for entry in &self.entries {
-                core.cache.prefetch_bucket(&entry.prepared);
-            }
-            for entry in &self.entries {
-                core.cache.prefetch_record(&entry.prepared);
-            }
+            core.cache.prefetch_items(&self.entries, |entry| &entry.prepared);
             if self.has_object {
                 self.prefetch_objects(&core.cache);
             }
@@ -160,33 +143,46 @@ impl Batch<'_> {
 /// Executes a single request outside any batch, and applies its effects.
 pub fn execute_alone(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>) {
     core.in_batch(|core| execute(core, index, prepared, request));
+    core.mark_dirty(index);
     effects::apply(core);
 }
 
 /// Executes one request of an open connection. If it cannot complete here and now, reserves a position for its reply,
 /// and forwards or queues it.
-#[inline]
+#[inline(always)]
 fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>) {
-    let Some(connection) = core.connections.at(index) else { return };
+    let Some(mut connection) = core.connections.at(index) else { return };
     if connection.state != State::Open {
         return;
     }
-    if prepared.is_barrier() | connection.in_flight.has_script | connection.replies.is_blocked() | connection.paused
-        && !prepare_in_order(core, index, prepared, request)
-    {
-        return;
+    if prepared.is_barrier() | connection.in_flight.has_script | connection.replies.is_blocked() | connection.paused {
+        let is_ready = prepare_in_order(core, index, prepared, request);
+        let Some(again) = core.connections.at(index).filter(|_| is_ready) else { return };
+        connection = again;
     }
-    let reply_bytes_max = core.reply_bytes_max();
-    let Some(connection) = core.connections.at(index) else { return };
+    let reply_bytes_max = core.buffers.room.reply_bytes_max(&core.limits);
     // A request for this core's keys cannot run before an earlier one has its place in the order of all cores.
     core.cache.forwards_all = connection.in_flight.round == core.mesh.round() && prepared.may_join_batch();
     let outcome = execute_on(&mut core.cache, connection, reply_bytes_max, prepared, request);
     core.cache.forwards_all = false;
     match outcome {
-        Outcome::Done if connection.replies.tail().bytes.len() > core.buffers.room.checked_bytes => {
-            pause_if_unread(core, index)
+        Outcome::Done if connection.replies.tail().bytes.len() <= core.buffers.room.checked_bytes => {
+            if !std::mem::replace(&mut connection.dirty, true) {
+                core.dirty.push(index);
+            }
         }
-        Outcome::Done => {}
+        // The connection is settled when the reply arrives.
+        Outcome::OtherCore { core: to, is_silent } => forward_to_core(core, index, prepared, request, to, is_silent),
+        outcome => follow_up(core, index, prepared, request, outcome),
+    }
+}
+
+/// Handles the less common outcomes of a request, and a large reply.
+#[inline(never)]
+fn follow_up(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>, outcome: Outcome) {
+    let Some(connection) = core.connections.at(index) else { return };
+    match outcome {
+        Outcome::Done => pause_if_unread(core, index),
         Outcome::Close => connection.state = State::Draining,
         Outcome::Job(job) => {
             connection.replies.push_job(job);
@@ -243,7 +239,7 @@ pub fn forward_to_core(
 ) {
     let mut prepared = prepared.for_owner();
     if !is_silent && core.cache.is_hot_read(&prepared) && read_copy(core, index, &mut prepared, request.arg(1)) {
-        return;
+        return core.mark_dirty(index);
     }
     let Some(target) = core.reserve_reply(index, Some(to), is_silent) else { return };
     if prepared.needs_attachment() {
@@ -292,7 +288,7 @@ pub fn forward_to_node(
     forward::send(core, to, Recipient::Client(target), &request);
 }
 
-#[inline]
+#[inline(always)]
 fn execute_on(
     cache: &mut Cache,
     connection: &mut Connection,

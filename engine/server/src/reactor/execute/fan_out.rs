@@ -114,9 +114,7 @@ fn prepare<'a>(
     if cache.is_strictly_ordered() {
         return;
     }
-    parts.iter().for_each(|(_, prepared)| cache.prefetch_slot(prepared));
-    parts.iter().for_each(|(_, prepared)| cache.prefetch_bucket(prepared));
-    parts.iter().for_each(|(_, prepared)| cache.prefetch_record(prepared));
+    cache.prefetch_items(parts, |(_, prepared)| prepared);
 }
 
 /// Sends a part to the core that owns its key, unless this core has a copy.

@@ -19,6 +19,7 @@ const PIPELINE_LOAN_CORES_MAX: usize = 4;
 
 /// Runs one step of each runnable job, until their part of the budget is spent. No job runs once a shutdown's final
 /// snapshot has started: either the server exits without them, or they continue after the shutdown is cancelled.
+#[inline(never)]
 pub fn run(core: &mut Core) {
     if core.mesh.is_frozen && !core.stopping {
         return;

@@ -222,6 +222,7 @@ impl Disk {
     }
 
     /// Passes a write's completion to its tier.
+    #[inline(never)]
     pub(in crate::reactor) fn on_written(&mut self, cache: &mut Cache, token: Token, result: Result<usize, Errno>) {
         let Some(InFlight::Write { shard, write, bytes }) = self.end(token) else { return };
         self.writing -= 1;
@@ -257,9 +258,10 @@ impl Disk {
         {
             return buffer;
         }
-        let mut buffer = BytesMut::zeroed(bytes.max(KEPT_BUFFER_BYTES) + BLOCK_BYTES);
-        buffer.advance(buffer.as_ptr().align_offset(BLOCK_BYTES));
-        buffer.clear();
+        // Unlike a zeroed allocation, this one can reuse a spare block of the heap.
+        let mut buffer = BytesMut::with_capacity(bytes.max(KEPT_BUFFER_BYTES) + BLOCK_BYTES);
+        buffer.resize(buffer.as_ptr().align_offset(BLOCK_BYTES), 0);
+        buffer.advance(buffer.len());
         buffer
     }
 

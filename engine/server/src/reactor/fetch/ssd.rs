@@ -9,10 +9,8 @@ use crate::reactor::fetch::disk::{self, Read};
 use crate::reactor::fetch::resume;
 
 /// Submits the tiers' operations, up to the limits on operations in flight. Returns true if it added any to the ring.
+#[inline(never)]
 pub fn submit<R: Ring>(core: &mut Core, ring: &mut R) -> bool {
-    if !core.cache.has_tiers() {
-        return false;
-    }
     let now_us = core.now.mono_us;
     let next: fn(&mut Cache) -> _ = if core.loans.is_quiesced() {
         // Shards are about to move, so only the reads that other cores are waiting for may start.
@@ -33,6 +31,7 @@ pub fn submit<R: Ring>(core: &mut Core, ring: &mut R) -> bool {
 }
 
 /// Handles a read's completion, and runs the requests that were waiting for it.
+#[inline(never)]
 pub fn on_read(core: &mut Core, token: Token, mut into: BytesMut, result: Result<usize, Errno>) {
     let Some(Read { shard, bytes, readers, .. }) = core.disk.on_read(token, core.now.mono_us) else { return };
     let is_whole = result == Ok(bytes);

@@ -1,0 +1,63 @@
+//! Whether a core may sleep after a tick, and for how long.
+
+use crate::reactor::core::Core;
+
+/// The longest sleep, which bounds the cost of a lost wake-up.
+const SLEEP_US_MAX: u64 = 100_000;
+/// The longest sleep of the first core in a cluster, if it has no doorbell and so has to poll for new views.
+const VIEW_POLL_US: u64 = 5_000;
+/// The longest sleep while another thread reads or writes a snapshot, connects to a node, or holds the script lock.
+const THREAD_POLL_US: u64 = 200;
+/// The longest sleep while replies wait for an fsync.
+const FSYNC_POLL_US: u64 = 50;
+/// The longest sleep while an account is filling up, or something waits for one.
+const PRESSURE_POLL_US: u64 = 1_000;
+
+/// True if the next tick has work without any event.
+#[inline(always)]
+pub fn has_work(core: &Core) -> bool {
+    !core.run_list.is_empty()
+        || core.has_long_work()
+        // A job may have woken others that ran earlier in this tick.
+        || core.wakes_seen != core.cache.wakes()
+        || core.mesh.holds_messages()
+        || core.mesh.is_backlogged()
+        || core.loans.is_due()
+        || core.cache.is_script_due() && !core.loans.is_borrowing()
+        || core.has_script_backlog
+        // Clients that disconnected in this tick leave these.
+        || core.cache.has_effects()
+        || core.cache.pubsub.must_sweep()
+        || !core.unsettled.is_empty()
+}
+
+/// The time from the start of the tick to the next deadline, in microseconds.
+#[inline(always)]
+pub fn us_max(core: &Core) -> u64 {
+    let (mut sleep_us, now) = (poll_us(core), core.now);
+    let mut limit = |us: Option<u64>| sleep_us = us.map_or(sleep_us, |us| us.min(sleep_us));
+    limit(core.cache.next_deadline_ms().map(|at_ms| at_ms.saturating_sub(now.unix_ms).saturating_mul(1000)));
+    limit(core.cache.wake_at_us().map(|at_us| at_us.saturating_sub(now.mono_us)));
+    limit(core.corks.next_due_us().map(|at_us| at_us.saturating_sub(now.mono_us)));
+    limit(core.loans.sleep_us_max());
+    if core.flight_waiters.needs_polling(&core.cache) {
+        limit(core.flight_waiters.sleep_us_max(&core.cache));
+    }
+    sleep_us
+}
+
+/// How soon the core has to look for something that does not wake it.
+#[inline(always)]
+fn poll_us(core: &Core) -> u64 {
+    if !core.unsynced.is_empty() {
+        FSYNC_POLL_US
+    } else if core.has_snapshot_work() || core.peers.is_connecting() || core.cache.scripts.awaits_lock() {
+        THREAD_POLL_US
+    } else if core.pressure.needs_polling || !core.grants.is_idle() {
+        PRESSURE_POLL_US
+    } else if core.receives_views() && core.doorbell.is_none() {
+        VIEW_POLL_US
+    } else {
+        SLEEP_US_MAX
+    }
+}
