@@ -18,32 +18,18 @@ use crate::dispatch::{Cache, Context};
 use crate::modes::cache_mode;
 use crate::spec::Command;
 
-/// The prefix and the suffix of keys that a command may read.
-pub(super) type HeldPattern = [Box<[u8]>; 2];
-
 /// The keys of one command, on one core.
 #[derive(Clone)]
 pub(super) struct Hold {
     /// The hold ends with its command.
     command: Weak<()>,
     names: Arc<HashSet<Box<[u8]>>>,
-    patterns: Arc<[HeldPattern]>,
     is_active: bool,
 }
 
 impl Hold {
-    pub fn new<'n>(command: &Arc<()>, names: impl Iterator<Item = &'n [u8]>, patterns: Vec<HeldPattern>) -> Hold {
-        Hold {
-            command: Arc::downgrade(command),
-            names: Arc::new(names.map(Box::from).collect()),
-            patterns: patterns.into(),
-            is_active: false,
-        }
-    }
-
-    fn covers(&self, name: &[u8]) -> bool {
-        let matches = |[prefix, suffix]: &HeldPattern| name.starts_with(prefix) && name.ends_with(suffix);
-        self.is_active && (self.names.contains(name) || self.patterns.iter().any(matches))
+    pub fn new<'n>(command: &Arc<()>, names: impl Iterator<Item = &'n [u8]>) -> Hold {
+        Hold { command: Arc::downgrade(command), names: Arc::new(names.map(Box::from).collect()), is_active: false }
     }
 
     pub fn add_to(&self, cache: &mut Cache) {
@@ -57,7 +43,7 @@ impl Hold {
 pub(in crate::dispatch) fn is_held(cache: &Cache, cx: Context<'_>) -> bool {
     let names_held_key = |request: Request<'_>| {
         let mut args = request.args().iter().skip(1).map(|arg| arg.bytes()).filter(|arg| arg.len() <= KEY_BYTES_MAX);
-        args.any(|arg| cache.long.holds.iter().any(|hold| hold.covers(arg)))
+        args.any(|arg| cache.long.holds.iter().any(|hold| hold.is_active && hold.names.contains(arg)))
     };
     match cx.prepared.is(Command::Exec) {
         true => cache.clients.get(cx.client).queued().iter().any(|queued| queued.with(names_held_key)),
