@@ -8,7 +8,7 @@ use std::time::Duration;
 const YIELD_SLEEP: Duration = Duration::from_micros(20);
 
 thread_local! {
-    static SLEEPS_TO_YIELD: Cell<bool> = const { Cell::new(false) };
+    static SLEEP: Cell<Option<fn(Duration)>> = const { Cell::new(None) };
 }
 
 /// Counters of the calling thread.
@@ -64,20 +64,20 @@ pub fn set_idle_priority() -> io::Result<()> {
     set_policy(0, libc::SCHED_IDLE, 0)
 }
 
-/// Makes the calling thread sleep briefly whenever any library yields on it.
+/// Makes the calling thread `sleep` briefly whenever any library yields on it.
 ///
 /// Channels and allocators yield in a loop while another thread finishes an update. A thread with real-time priority
 /// yields only to its equals, so it would never let a thread that it has preempted finish. Without that priority, a
 /// yield can cost a whole time slice.
-pub fn sleep_instead_of_yielding() {
-    SLEEPS_TO_YIELD.set(true);
+pub fn sleep_instead_of_yielding(sleep: fn(Duration)) {
+    SLEEP.set(Some(sleep));
 }
 
 // SAFETY: this replaces the C library's function, and has its signature. POSIX allows it to return at any later time.
 #[unsafe(no_mangle)]
 extern "C" fn sched_yield() -> libc::c_int {
-    if SLEEPS_TO_YIELD.get() {
-        std::thread::sleep(YIELD_SLEEP);
+    if let Some(sleep) = SLEEP.get() {
+        sleep(YIELD_SLEEP);
     } else {
         // SAFETY: the call has no arguments, and cannot fail.
         unsafe { libc::syscall(libc::SYS_sched_yield) };
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_yield_of_the_standard_library_gives_up_the_cpu() {
         let yield_often = || {
-            sleep_instead_of_yielding();
+            sleep_instead_of_yielding(std::thread::sleep);
             (0..200).for_each(|_| std::thread::yield_now());
             thread_usage().voluntary_switches
         };

@@ -284,7 +284,7 @@ impl Tier {
         }
     }
 
-    /// Lets the read of an item begin at a multiple of `bytes`, if that divides the block size. Call it before any read.
+    /// Lets the read of an item begin at a multiple of `bytes`, if that divides the block size. Call it before reads.
     pub fn set_sector_bytes(&mut self, bytes: usize) {
         if crate::BLOCK_BYTES.is_multiple_of(bytes) {
             self.sector_bytes = bytes as u64;

@@ -291,7 +291,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if self.core.mesh.is_single_core() && !self.core.mesh.is_halted { Ok(progress) } else { self.publish(progress) }
     }
 
-    /// Ends the tick of one of several cores: lends its shards if a loan is due, and wakes the cores that have messages.
+    /// Ends the tick of one of several cores: lends its shards if a loan is due, and wakes cores that have messages.
     #[inline(never)]
     fn publish(&mut self, progress: Progress) -> io::Result<Progress> {
         self.core.ticks.record_awaited(self.core.mesh.batches.oldest_ticket());

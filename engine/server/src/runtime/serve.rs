@@ -33,7 +33,7 @@ const LENT_SLEEP: Duration = Duration::from_micros(20);
 /// A one-line message that says why the core had to stop.
 pub fn run<R: Ring>(worker: Worker, mut ring: R) -> Result<(), String> {
     let Worker { mut core, clock, listening: Listening { listeners, sockets, unix }, maintenance, .. } = worker;
-    uring::scheduler::sleep_instead_of_yielding();
+    uring::scheduler::sleep_instead_of_yielding(std::thread::sleep);
     core.disk.prepare(&mut ring);
     let mut reactor = Reactor::new(ring, clock, core, listeners);
     let (storage, saves) = (maintenance.storage(), reactor.core().cache.saves.clone());
