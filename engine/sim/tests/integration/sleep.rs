@@ -7,7 +7,7 @@ use server::reactor::Progress;
 use uring::Wait;
 
 fn tick(core: &mut PromptCore) -> Progress {
-    core.tick(Wait::No).unwrap()
+    core.tick(Wait::No).expect("the tick succeeds")
 }
 
 /// A core that has run these requests within one millisecond, and whose replies have just been sent.
