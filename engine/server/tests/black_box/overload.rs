@@ -105,7 +105,9 @@ fn only_expensive_commands_are_rejected_and_they_do_not_run() {
 
 #[test]
 fn overload_is_logged_and_slows_accepts_without_losing_any() {
-    let (mut server, admin_port) = start(&["--overload-timeout", "0"]);
+    // The kernel delivers about 20 accepts per tick. With another core's scripts in each, a slow host would not reach
+    // the limit on accepts.
+    let (mut server, admin_port) = start(&["--overload-timeout", "0", "--threads", "1"]);
     let (mut admin, port) = (connect(admin_port).unwrap(), server.port);
     with_flood(&server, || {
         wait_until("a pause of accepts", || {

@@ -1,5 +1,6 @@
 //! What a replaced server loads by itself: a backup that is known to be current, or its hot keys from their origin.
 
+use std::collections::HashSet;
 use std::fs;
 
 use redis::{Commands, Connection};
@@ -122,10 +123,13 @@ fn a_replaced_server_reads_the_hot_keys_from_their_origin() {
     let flags =
         ["--backup-hot-keys", "50", "--backup-hot-keys-interval", "1", "--save-key-file", &keys, path_text(&settings)];
     let (mut old, mut client) = share.server("a", &flags);
-    let (list, mut cold) = (share.path("a/hot-keys/server"), 100..300);
-    wait_until("the list is stored", || {
-        (1..=50).chain(cold.next()).for_each(|id| _ = query::<String>(&mut client, &format!("GET item:{id}")));
-        list.exists()
+    let (list, mut cold, mut lists) = (share.path("a/hot-keys/server"), 100..300, HashSet::new());
+    // On a slow host, the first lists are stored before every key has been read. Encryption makes each one different.
+    wait_until("three lists are stored", || {
+        let ids = (1..=50).chain(cold.next().filter(|_| lists.is_empty()));
+        ids.for_each(|id| _ = query::<String>(&mut client, &format!("GET item:{id}")));
+        lists.extend(fs::read(&list));
+        lists.len() == 3
     });
     back_up(&old);
     old.kill();
