@@ -6,6 +6,7 @@
 //! Absent on purpose: clocks. Steps are counted, so they are the same in the simulator.
 
 use std::cell::Cell;
+use std::cmp::Ordering;
 
 /// The work between two pauses.
 const STEP_WORK: isize = 1024;
@@ -70,6 +71,18 @@ impl<'a> Stepper<'a> {
         self.pause.inspect(|pause| pause());
     }
 
+    /// An unstable sort. `compare` has to count its own work.
+    pub fn sort<T>(&self, items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
+        if !items.is_sorted_by(|a, b| compare(a, b).is_gt()) {
+            return items.sort_unstable_by(compare);
+        }
+        // The standard sort would reverse these without a pause.
+        for at in 0..items.len() / 2 {
+            self.spend(1);
+            items.swap(at, items.len() - 1 - at);
+        }
+    }
+
     /// Splits bytes into parts of one step each.
     pub fn parts<'b>(&self, bytes: &'b [u8]) -> impl Iterator<Item = &'b [u8]> {
         bytes.chunks(STEP_BYTES).inspect(|part| self.visit(part.len()))
@@ -89,6 +102,14 @@ impl<'a> Stepper<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sort_pauses_while_it_reverses() {
+        let pauses = Cell::new(0);
+        let (pause, mut items) = (|| pauses.set(pauses.get() + 1), Vec::from_iter((0..7 * STEP_WORK + 1).rev()));
+        Stepper::new(&pause).sort(&mut items, Ord::cmp);
+        assert!(items.is_sorted() && pauses.get() == 3);
+    }
 
     #[test]
     fn a_long_copy_pauses_once_per_step() {

@@ -113,7 +113,7 @@ impl Elements<'_> {
 
 /// Sorts distinct members in the order of a sorted set.
 pub fn sort_members(members: &mut [(&[u8], f64)], stepper: &Stepper<'_>) {
-    members.sort_unstable_by(|a, b| {
+    stepper.sort(members, |a, b| {
         stepper.spend(1);
         compare((a.1, a.0), (b.1, b.0))
     });

@@ -184,6 +184,10 @@ impl Removal {
     fn pending_in(&self, stream: &Stream, group: &ConsumerGroup, stepper: &Stepper<'_>) -> Vec<StreamId> {
         let mut ids = Vec::from_iter(self.scattered.iter().copied().filter(|id| group.pending(*id).is_some()));
         if let Some(last_id) = self.below.and_then(StreamId::previous) {
+            if !stepper.is_at_once() {
+                // Growing would copy the list in one step.
+                ids.reserve(group.pending_len());
+            }
             stream.each(StreamId::MIN, last_id, |entry| {
                 stepper.spend(LOOKUP_WORK);
                 ids.extend(group.pending(entry.id).map(|_| entry.id));

@@ -138,8 +138,12 @@ impl Table {
                 rest
             }
             EditOp::Splice { at, removed, .. } => self.changed(|rest| {
-                for done in (0..removed).step_by(REMOVED_PER_STEP) {
-                    rest.splice(at, REMOVED_PER_STEP.min(removed - done), &[]);
+                let mut done = 0;
+                while done < removed {
+                    // At first, most removals find their page of leaves shared, and copy it.
+                    let count = if done < self.leaves.count() / 16 { REMOVED_PER_STEP / 8 } else { REMOVED_PER_STEP };
+                    rest.splice(at, count.min(removed - done), &[]);
+                    done += count;
                     stepper.pause();
                 }
             }),
