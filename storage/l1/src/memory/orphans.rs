@@ -12,7 +12,7 @@ use crate::store::heap::{Heap, HeapValue};
 /// Values checked per step.
 const SWEEP_STEPS: usize = 256;
 /// Each sweep frees about this many of an object's allocations. Each may return a page to the kernel.
-const FREE_STEPS: usize = 64;
+const FREE_STEPS: usize = 32;
 
 /// Objects up to this size are freed at once. A sweep works on only one queued object, so it could not keep up with the
 /// hundreds of small ones that eviction may drop per tick.
