@@ -302,6 +302,11 @@ impl LocalNode {
         if self.membership.as_ref().is_none_or(|it| it.is_leased) { Ok(()) } else { Err(SlotError::Refused(NO_LEASE)) }
     }
 
+    /// Like `is_importer`, for any slot.
+    pub fn is_migration_link(&self, client: u64) -> bool {
+        self.membership.iter().flat_map(|it| &it.cluster_state.expected).any(|expected| expected.client == client)
+    }
+
     /// True if the client with this ID sends the keys of a slot that is migrating here.
     pub(crate) fn is_importer(&self, client: u64, slot: u16) -> bool {
         let expected = self.membership.as_ref().and_then(|membership| membership.cluster_state.expected(slot));

@@ -340,6 +340,10 @@ impl Table {
         self.take_runs(lines, buckets);
         self.len = old.len;
         let deep = self.depth() > ENTRY_DEPTH_MAX;
+        if deep {
+            // In a loop of their own, the CPU cache misses of the records overlap.
+            old.for_each_entry(lines, &mut |entry| _ = std::hint::black_box(full_hash(entry)));
+        }
         for at in 0..old.buckets as usize {
             let bucket = *lines.line(old.line_of(at));
             for lane in bucket.occupied() {

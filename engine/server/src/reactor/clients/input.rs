@@ -37,6 +37,8 @@ const THROTTLE_ALONE_AFTER_BYTES: usize = 128 * 1024;
 const THROTTLE_ALL_WAITING: usize = 256;
 /// For that purpose, a client is active if it has connected or sent something within this time.
 const ACTIVE_US: u64 = 10_000_000;
+/// The requests of a migration that a tick serves even if its budget is spent.
+const IMPORTS_PER_TICK_MIN: u32 = 64;
 
 /// Serves newly received bytes. Whatever cannot be served now goes to the connection's backlog.
 pub fn serve_received<'t>(core: &mut Core, batch: &mut Batch<'t>, index: u32, input: &'t [u8]) {
@@ -313,7 +315,15 @@ fn renew_window(core: &mut Core, index: u32) -> (usize, usize) {
 fn must_yield(core: &mut Core, index: u32) -> bool {
     let (tick, is_authenticated) = (core.tick, core.is_authenticated(index));
     let is_exempt = |it: &Connection| it.assembler.filling().is_some() || !is_authenticated && !it.was_served_in(tick);
-    !core.has_priority(index) && !core.connections.at(index).is_some_and(|it| is_exempt(it))
+    (!core.has_priority(index) || has_imported_enough(core, index))
+        && !core.connections.at(index).is_some_and(|it| is_exempt(it))
+}
+
+/// A migration has priority, but its whole quota would take a millisecond per tick.
+fn has_imported_enough(core: &mut Core, index: u32) -> bool {
+    let Some(connection) = core.connections.at(index) else { return false };
+    connection.commands_left <= COMMANDS_PER_TICK_MAX - IMPORTS_PER_TICK_MIN
+        && connection.client.is_some_and(|it| core.cache.cluster.is_migration_link(core.cache.session(it).id()))
 }
 
 /// Feeds the connection's assembler, and executes the request if it is complete. Returns `None` if no more
