@@ -93,7 +93,7 @@ pub use self::saves::PreviousPause;
 pub use self::script::slow::{SCRIPT_QUEUE, ScriptState};
 
 pub use self::steps::LongReply;
-pub(crate) use self::steps::{Cost, Output, Steps, reply_in_steps};
+pub(crate) use self::steps::{Cost, Lookups, Output, Steps, Strings, Wanted, reply_in_steps};
 pub(crate) use self::strings::{Found, Text, source_of};
 pub use self::transaction::ClientResources;
 pub(crate) use crate::error::CommandError;

@@ -5,8 +5,8 @@ use protocol::Arg;
 /// A pattern, split at the `*` that stands for the element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SortPattern<'a> {
-    before: &'a [u8],
-    after: &'a [u8],
+    pub before: &'a [u8],
+    pub after: &'a [u8],
     /// The hash field to read, or `None` to read a string.
     pub field: Option<&'a [u8]>,
 }

@@ -86,6 +86,56 @@ fn a_long_write_uses_one_state_of_its_sources() {
 }
 
 #[test]
+fn a_long_sort_reads_one_state_of_other_keys() {
+    let server = Server::start(&[]);
+    let mut client = server.client();
+    fill(&mut client, "RPUSH list", "#");
+    fill(&mut client, "MSET", "weight:# -# name:# 0");
+    let check = |client: &mut Connection| {
+        let names: Vec<usize> = query(client, "SORT_RO list BY weight:* GET name:* GET #");
+        assert_eq!([names[0], names[1], names[2 * COUNT - 1]], [names[2 * COUNT - 2], COUNT - 1, 0]);
+    };
+    race(&server, |client, it| _ = run(client, &format!("MSET name:0 {it} name:19999 {it}")), check);
+    // A script's undeclared keys are not held back.
+    let script = "EVAL return(redis.call('MSET','name:0',ARGV[1],'name:19999',ARGV[1])) 0";
+    race(&server, |client, it| _ = run(client, &format!("{script} {it}")), check);
+}
+
+#[test]
+fn a_long_sort_has_the_result_of_one_in_a_transaction() {
+    let server = Server::start(&[]);
+    let mut client = server.client();
+    fill(&mut client, "SADD set", "#");
+    fill(&mut client, "ZADD ranks", "-# #");
+    fill(&mut client, "MSET", "weight:1# -#");
+    run(&mut client, &format!("HSET user:7 name {}", "n".repeat(40_000)));
+    for options in [
+        "set BY weight:*",
+        "ranks BY weight:* ALPHA DESC LIMIT 5 9000 GET # GET weight:* GET none",
+        "ranks BY nosort GET user:*->name",
+        "set BY nosort GET weight:* STORE result",
+        "set BY user:*->name ALPHA STORE result",
+    ] {
+        let commands = [format!("SORT {options}"), "LRANGE result 0 -1".to_owned(), "DEL result".to_owned()];
+        let in_steps = commands.each_ref().map(|command| query::<Value>(&mut client, command));
+        run(&mut client, "MULTI");
+        commands.iter().for_each(|command| _ = run(&mut client, command));
+        assert!(query::<Vec<Value>>(&mut client, "EXEC") == in_steps, "{options}");
+    }
+}
+
+#[test]
+fn a_long_sort_evicts_nothing_for_copies_of_its_weights() {
+    let server = Server::start(&["--maxmemory", "64mb"]);
+    let mut client = server.client();
+    fill(&mut client, "RPUSH list", "1");
+    fill(&mut client, "MSET", "# 0");
+    run(&mut client, &format!("SET weight:1 {}", "w".repeat(10_000)));
+    assert_eq!(query::<Vec<String>>(&mut client, "SORT list BY weight:* ALPHA LIMIT 0 1").len(), 1);
+    assert_eq!(query::<usize>(&mut client, "DBSIZE"), COUNT + 2);
+}
+
+#[test]
 fn a_write_to_the_key_of_a_long_removal_is_not_lost() {
     let server = Server::start(&[]);
     let (mut client, mut other) = (server.client(), server.client());
@@ -166,7 +216,9 @@ fn clients_that_leave_during_long_commands_hold_neither_keys_nor_memory() {
     let used = |client: &mut Connection| info_field(client, "used_memory").parse::<u64>().unwrap();
     let empty_bytes = used(&mut client);
     fill(&mut client, "SADD set", &format!("{}#", "m".repeat(200)));
-    for request in ["SMEMBERS set", "SUNIONSTORE copy set set", "SORT set ALPHA", "DUMP set"].repeat(3) {
+    for request in
+        ["SMEMBERS set", "SUNIONSTORE copy set set", "SORT set ALPHA", "SORT set BY s*", "DUMP set"].repeat(3)
+    {
         let mut leaver = server.connect();
         exchange(&mut leaver, format!("PING\r\n{request}\r\n").as_bytes(), b"+PONG\r\n");
     }

@@ -1,19 +1,17 @@
 //! SORT and SORT_RO, which sort a list, set or sorted set by its elements or by the values of other keys.
 //!
 //! With LIMIT, they keep only the elements that can still be in the result.
-//!
-//! Absent on purpose: steps for a sort whose BY or GET reads other keys. Those cannot be shared in advance.
 
+use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use item::Key;
-use keyspace::{Builder, Built, Elements, EventNames, Source, Stepper, Type};
-use protocol::{Arg, Reply};
+use keyspace::{Builder, Built, Elements, EventNames, LOOKUP_WORK, Source, Stepper, Type};
+use protocol::{Arg, Reply, Request};
 
 use crate::commands::collection::continue_if;
 use crate::commands::set::REPLY_TOO_LARGE;
-use crate::dispatch::{Cache, Call, CommandError, Cost, Found, Output, reply_in_steps};
+use crate::dispatch::{Cache, Call, CommandError, Cost, Lookups, Output, Strings, Wanted, reply_in_steps};
 use crate::spec::sort_pattern::{SortPattern, patterns};
 use crate::spec::{ACCESS_READ, Keys, Spec, category, flag};
 use crate::text::number;
@@ -25,6 +23,8 @@ const NOT_A_NUMBER: CommandError = CommandError::text("ERR One or more scores ca
 
 /// The work of parsing and sorting an element.
 const SORT_WORK: usize = 4;
+/// The least memory that a lookup takes in a sort that runs in steps.
+const LOOKUP_BYTES: u64 = 40;
 
 /// Reads the key that a BY or GET pattern names for an element.
 type Keyed<'k, 'c> = &'k dyn Fn(SortPattern<'_>, &[u8]) -> Option<&'c [u8]>;
@@ -68,6 +68,13 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
+    /// A stored result, or one that a script sees, must not depend on the internal order of a set.
+    fn made_deterministic(self, source: Source<'_>, is_in_script: bool) -> Query<'a> {
+        let is_set = source.as_elements().is_some_and(|elements| elements.kind() == Type::Set);
+        let is_needed = self.by == Some(None) && is_set && (self.target.is_some() || is_in_script);
+        if is_needed { Query { by: None, is_alpha: true, ..self } } else { self }
+    }
+
     /// The range that LIMIT selects from `len` elements.
     fn limit_range(&self, len: usize) -> Range<usize> {
         let (offset, count) = self.limit;
@@ -78,8 +85,9 @@ impl<'a> Query<'a> {
     /// The query without its target, if it reads no other keys.
     fn without_patterns(&self) -> Option<Query<'static>> {
         let Query { is_descending, is_alpha, limit, .. } = *self;
-        let (by, gets) = (self.by.map(|_| None), vec![ELEMENT; self.gets.len()]);
-        let is_plain = self.by.flatten().is_none() && self.gets == gets;
+        let gets = self.gets.iter().map(|get| if *get == ELEMENT { ELEMENT } else { &[] }).collect();
+        let by = self.by.map(|_| None);
+        let is_plain = self.by.flatten().is_none() && self.gets.iter().all(|get| SortPattern::parse(get).is_none());
         is_plain.then_some(Query { by, is_descending, is_alpha, limit, gets, target: None })
     }
 
@@ -129,11 +137,19 @@ impl<'a> Query<'a> {
     }
 
     /// What an element adds to the result: itself, or one value for each GET.
-    fn results<'c>(&self, element: &'c [u8], keys: Keyed<'_, 'c>) -> impl Iterator<Item = Option<&'c [u8]>> {
+    fn wanted<'w>(&'w self, element: &'w [u8]) -> impl Iterator<Item = Wanted<'w>> {
         let patterns = if self.gets.is_empty() { &[ELEMENT] } else { &self.gets[..] };
         patterns.iter().map(move |pattern| match *pattern {
-            ELEMENT => Some(element),
-            pattern => keys(SortPattern::parse(pattern)?, element),
+            ELEMENT => Wanted::Known(Some(element)),
+            pattern => SortPattern::parse(pattern).map_or(Wanted::Known(None), |it| Wanted::Stored(it, element)),
+        })
+    }
+
+    /// The values of `wanted`.
+    fn results<'w, 'c: 'w>(&'w self, element: &'w [u8], keys: Keyed<'w, 'c>) -> impl Iterator<Item = Option<&'w [u8]>> {
+        self.wanted(element).map(move |wanted| match wanted {
+            Wanted::Known(value) => value,
+            Wanted::Stored(pattern, element) => keys(pattern, element),
         })
     }
 
@@ -150,23 +166,51 @@ impl<'a> Query<'a> {
         })
     }
 
-    /// Builds the result in `list`. GET can make it any multiple of the stored data, so it has a limit.
     fn build<'c>(
         &self,
         source: Source<'c>,
         keys: Keyed<'_, 'c>,
-        (mut list, bytes_max): (Builder, u64),
+        list: (Builder, u64),
         stepper: &Stepper<'_>,
     ) -> Result<Built, CommandError> {
-        for value in self.select(source, keys, stepper)?.iter().flat_map(|element| self.results(element, keys)) {
-            stepper.look_up(value.unwrap_or_default());
-            list.push(value.unwrap_or_default(), &[]);
-            if !self.gets.is_empty() && list.held_bytes() as u64 > bytes_max {
-                return Err(CommandError::NO_ROOM);
-            }
-        }
-        Ok(list.build())
+        let selected = self.select(source, keys, stepper)?;
+        build_list(selected.iter().flat_map(|element| self.results(element, keys)), list, stepper)
     }
+}
+
+/// Builds a list of at most `bytes_max`.
+fn build_list<'v>(
+    values: impl Iterator<Item = Option<&'v [u8]>>,
+    (mut list, bytes_max): (Builder, u64),
+    stepper: &Stepper<'_>,
+) -> Result<Built, CommandError> {
+    for value in values.map(Option::unwrap_or_default) {
+        stepper.look_up(value);
+        list.push(value, &[]);
+        if list.held_bytes() as u64 > bytes_max {
+            return Err(CommandError::NO_ROOM);
+        }
+    }
+    Ok(list.build())
+}
+
+/// The result of a sort that reads other keys, in steps.
+fn sort_with_lookups(
+    request: Request<'_>,
+    source: Source<'_>,
+    lookups: &Lookups,
+    stepper: &Stepper<'_>,
+) -> Result<Strings, CommandError> {
+    let query = Query::parse(&request.args()[2..], true)?.made_deterministic(source, false);
+    let weights = query.by.flatten().zip(source.as_elements()).map_or_else(Strings::default, |(by, elements)| {
+        let all = unsorted(elements, 0..elements.len(0), false, stepper);
+        lookups.read(all.len(), all.iter().map(|element| Wanted::Stored(by, element)), stepper)
+    });
+    // `select` asks for the weights in the stored order.
+    let weights = RefCell::new(weights.iter());
+    let selected = query.select(source, &|_, _| weights.borrow_mut().next().flatten(), stepper)?;
+    let wanted = selected.iter().flat_map(|element| query.wanted(element));
+    Ok(lookups.read(selected.len() * query.gets.len().max(1), wanted, stepper))
 }
 
 /// The elements at these positions of the stored order. Only a list or sorted set can be reversed.
@@ -231,7 +275,7 @@ fn sorted<'c, K>(
     };
     flow.continue_value()?;
     discard(&mut keyed);
-    keyed.sort_unstable_by(&compare);
+    stepper.sort(&mut keyed, &compare);
     Some(keyed.iter().skip(wanted.start).inspect(|_| stepper.spend(1)).map(|(_, element)| *element).collect())
 }
 
@@ -239,17 +283,7 @@ fn sorted<'c, K>(
 /// shard that the key could be in.
 fn look_up<'c>(cache: &'c Cache, call: &Call<'_>, sort_pattern: SortPattern<'_>, element: &[u8]) -> Option<&'c [u8]> {
     let name = sort_pattern.key(element);
-    if name.len() > item::KEY_BYTES_MAX {
-        return None;
-    }
-    let key = Key { keyspace: call.keyspace, place: cache.shards.place(&name), bytes: &name };
-    match sort_pattern.field {
-        Some(field) => {
-            let fields = cache.peek_elements(&key, Type::Hash)?;
-            fields.get(field, cache.now.unix_ms).map(|field| field.value)
-        }
-        None => cache.shards.peek(&key).string().ok()?.map(|text| text.bytes),
-    }
+    cache.peek_value(&cache.shards.key_of(call.keyspace, &name), sort_pattern.field).map(|value| value.bytes)
 }
 
 pub(crate) const SORT: Spec = Spec {
@@ -288,7 +322,7 @@ pub(crate) fn sort_ro(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
 
 fn run(cache: &mut Cache, call: &Call<'_>, may_store: bool, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const SORTABLE: [Type; 3] = [Type::List, Type::Set, Type::SortedSet];
-    let mut query = Query::parse(call.args_from(2), may_store)?;
+    let query = Query::parse(call.args_from(2), may_store)?;
     if cache.is_clustered() {
         let slot = Some(keyspace::slot(call.arg(1)));
         let mut elsewhere = patterns(call.request.args()).filter(|sort_pattern| sort_pattern.slot() != slot);
@@ -302,26 +336,39 @@ fn run(cache: &mut Cache, call: &Call<'_>, may_store: bool, reply: &mut Reply<'_
     let target = query.target.map(|target| cache.key_of(call, target)).transpose()?;
     let source = cache.collections(call, &call.args_from(1)[..1], &SORTABLE)?[0];
     let kind = source.as_elements().map(Elements::kind);
-    if query.by == Some(None) && kind == Some(Type::Set) && (target.is_some() || cache.scripts.is_calling) {
-        // A stored result, or one that a script sees, must not depend on the set's internal order.
-        (query.by, query.is_alpha) = (None, true);
-    }
     let source = kind.and_then(|kind| cache.peek_elements(&call.key(), kind)).map_or(Source::Missing, Source::Elements);
+    let query = query.made_deterministic(source, cache.scripts.is_calling);
     let (keys, cost) =
         (|pattern: SortPattern<'_>, element: &[u8]| look_up(cache, call, pattern, element), query.cost(source));
+    let lookup_count = query.by.flatten().map_or(0, |_| source.size().0).saturating_add(cost.returned);
+    // Without the memory for its lookups, it runs at once.
+    let fits = lookup_count as u64 <= cache.lookup_bytes_max() / LOOKUP_BYTES;
+    let (read, work) =
+        ((source, patterns(call.request.args())), if fits { cost.work + lookup_count * LOOKUP_WORK } else { 0 });
     let Some(target) = target else {
-        return match query.without_patterns() {
-            Some(query) => reply_in_steps(reply, &[source], cost, move |it, out| query.write(it[0], &|_, _| None, out)),
+        if let Some(query) = query.without_patterns() {
+            return reply_in_steps(reply, &[source], cost, move |it, out| query.write(it[0], &|_, _| None, out));
+        }
+        return match cache.compute_with_lookups(call, read, work, sort_with_lookups)? {
+            Some(values) => values?.reply(0, reply),
             None => query.write(source, &keys, &mut Output::at_once(reply, &Stepper::at_once())),
         };
     };
-    let list = (cache.builder(Type::List), cache.shards.memory().limit());
+    // GET can make the result any multiple of the stored data.
+    let bytes_max = if query.gets.is_empty() { u64::MAX } else { cache.shards.memory().limit() };
+    let list = (cache.builder(Type::List), bytes_max);
     let built = match query.without_patterns() {
         Some(query) => {
             let build = move |it: &[Source<'_>], stepper: &Stepper<'_>| query.build(it[0], &|_, _| None, list, stepper);
             cache.steps(call).compute(&[source], cost.work, build)??
         }
-        None => query.build(source, &keys, list, &Stepper::at_once())?,
+        None => cache
+            .compute_with_lookups(call, read, work, move |request, source, lookups, stepper| {
+                build_list(sort_with_lookups(request, source, lookups, stepper)?.iter(), list, stepper)
+            })?
+            .unwrap_or_else(|| {
+                query.build(source, &keys, (cache.builder(Type::List), bytes_max), &Stepper::at_once())
+            })?,
     };
     reply.integer(cache.store_built(&target, built)? as i64);
     Ok(())

@@ -17,7 +17,7 @@ use l1::{Put, Value};
 use protocol::{Arg, Reply};
 
 use crate::dispatch::steps::AT_ONCE_WORK_MAX;
-use crate::dispatch::{Cache, Call, CommandError, Cost, Found, Text, reply_in_steps};
+use crate::dispatch::{Cache, Call, CommandError, Found, Text};
 use crate::spec::{
     ACCESS_INSERT, ACCESS_METADATA, ACCESS_OVERWRITE, ACCESS_READ, Command, Keys, Parts, Spec, category, flag,
 };
@@ -64,14 +64,7 @@ pub(crate) const MGET: Spec = Spec {
 pub(crate) fn mget(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     call.check_keys(1)?;
     if let Some(strings) = cache.read_strings(call, reply)? {
-        let (count, now_ms) = (call.len() - 1, cache.now.unix_ms);
-        return reply_in_steps(reply, &[], Cost { own_bytes: strings.bytes(), ..Cost::of(count) }, move |_, out| {
-            out.array(count);
-            (0..count).try_for_each(|at| {
-                strings.write(at, now_ms, out);
-                out.check(CommandError::REPLY_TOO_LARGE)
-            })
-        });
+        return strings.reply(cache.now.unix_ms, reply);
     }
     reply.array(call.len() - 1);
     for_each_key(cache, call, 1, |cache, key, _| {

@@ -16,18 +16,20 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keyspace::{Built, Shared, Source, Stepper};
+use keyspace::{Built, KeyLog, Shared, Source, Stepper};
 use l1::Object;
 use protocol::{Reply, Request};
 
 use super::Garbage;
-use super::holds::{self, Hold};
+use super::holds::{self, HeldPattern, Hold};
+use super::lookups::Lookups;
 use super::routine::{Routine, Routines};
 use super::strings::{AT_ONCE_KEYS_MAX, Reading, Strings};
 use crate::dispatch::{Cache, Call, FILE_POLL_US, Gather, Job, Outcome};
 use crate::error::CommandError;
 use crate::modes::read_mode;
 use crate::session::{ClientIndex, OwnedRequest};
+use crate::spec::sort_pattern::SortPattern;
 use crate::spec::{Command, flag, keys};
 
 /// A computation with up to this much work runs at once. It takes about as long as the job would add.
@@ -45,6 +47,7 @@ pub(crate) trait Computed: Any {
     }
 }
 
+impl Computed for Strings {}
 impl Computed for u64 {}
 impl Computed for Option<u64> {}
 impl<T: Any> Computed for Vec<T> {}
@@ -77,6 +80,8 @@ pub(super) struct Attempts {
     current: RefCell<Option<Box<LongCommand>>>,
     /// The read that the first run of a handler has asked for.
     wanted: Cell<Option<Reading>>,
+    /// The patterns of the keys that it is going to look up.
+    patterns: Cell<Vec<HeldPattern>>,
 }
 
 /// A handler's permission to compute in steps, if it has any.
@@ -111,6 +116,37 @@ impl Cache {
         };
         Ok(long.reading.take().and_then(|reading| reading.finish(self, |number| call.arg(1 + number))))
     }
+
+    /// Like `Steps::compute`, for a closure that also reads keys of these patterns. `None` if the handler has to do the
+    /// work at once. The shards of all cores must be here.
+    pub(crate) fn compute_with_lookups<'p, T: Computed>(
+        &self,
+        call: &Call<'_>,
+        (source, patterns): (Source<'_>, impl Iterator<Item = SortPattern<'p>>),
+        work: usize,
+        compute: impl FnOnce(Request<'_>, Source<'_>, &Lookups, &Stepper<'_>) -> T + 'static,
+    ) -> Result<Option<T>, CommandError> {
+        let Some(attempts) = self.steps(call).0.filter(|_| work > AT_ONCE_WORK_MAX && !self.is_trying_read) else {
+            return Ok(None);
+        };
+        let Some(long) = &mut *attempts.current.borrow_mut() else {
+            attempts.patterns.set(patterns.map(|it| [it.before.into(), it.after.into()]).collect());
+            return Err(IN_STEPS);
+        };
+        long.restart_if_stale(self.now.unix_ms);
+        let result = long.take_result(&[source]);
+        long.lookups = None;
+        if result.is_some() || long.restarts >= RESTARTS_MAX {
+            return Ok(result.map(downcast));
+        }
+        let (lookups, request) = (Rc::new(Lookups::new(call.keyspace)), OwnedRequest::new(call.request));
+        long.lookups = Some(ActiveLookups(Rc::clone(&lookups), Rc::clone(&attempts.routines)));
+        let compute: Box<Compute> = Box::new(move |sources, stepper| {
+            Box::new(request.with(|request| compute(request, sources[0], &lookups, stepper)))
+        });
+        attempts.start(long, &[source], compute);
+        Err(IN_STEPS)
+    }
 }
 
 impl Steps {
@@ -137,9 +173,12 @@ impl Steps {
         let Some(attempts) = self.0.as_ref().filter(|_| work > AT_ONCE_WORK_MAX) else {
             return Ok(compute(sources, &Stepper::at_once()));
         };
-        let result = attempts.compute(sources, Box::new(|sources, stepper| Box::new(compute(sources, stepper))))?;
-        Ok(*(result as Box<dyn Any>).downcast().expect("a request computes the same type in each run"))
+        attempts.compute(sources, Box::new(|sources, stepper| Box::new(compute(sources, stepper)))).map(downcast)
     }
+}
+
+fn downcast<T: Computed>(result: Box<dyn Computed>) -> T {
+    *(result as Box<dyn Any>).downcast().expect("a request computes the same type in each run")
 }
 
 type Compute = dyn FnOnce(&[Source<'_>], &Stepper<'_>) -> Box<dyn Computed>;
@@ -149,19 +188,17 @@ impl Attempts {
     fn compute(&self, sources: &[Source<'_>], compute: Box<Compute>) -> Result<Box<dyn Computed>, CommandError> {
         let mut current = self.current.borrow_mut();
         let command = current.as_mut().ok_or(IN_STEPS)?;
-        if let Some((_, earlier)) = command.computation.take() {
-            let is_same = |(shared, source): (&Shared, &Source<'_>)| shared.is_same(*source);
-            if earlier.sources.len() == sources.len()
-                && earlier.sources.iter().zip(sources).all(is_same)
-                && let Some(result) = earlier.result.take()
-            {
-                return Ok(result);
-            }
-            command.restarts += 1;
+        if let Some(result) = command.take_result(sources) {
+            return Ok(result);
         }
         if command.restarts >= RESTARTS_MAX {
             return Ok(compute(sources, &Stepper::at_once()));
         }
+        self.start(command, sources, compute);
+        Err(IN_STEPS)
+    }
+
+    fn start(&self, command: &mut LongCommand, sources: &[Source<'_>], compute: Box<Compute>) {
         let sources = sources.iter().map(|source| source.share()).collect();
         let state = Rc::new(Computation { sources, result: Cell::new(None), garbage: Arc::clone(&self.garbage) });
         let own = Rc::clone(&state);
@@ -170,7 +207,16 @@ impl Attempts {
             own.result.set(Some(compute(&sources, stepper)));
         });
         command.computation = Some((routine, state));
-        Err(IN_STEPS)
+    }
+}
+
+/// The lookups of a command's current computation. Their index is freed in the background.
+struct ActiveLookups(Rc<Lookups>, Rc<Routines>);
+
+impl Drop for ActiveLookups {
+    fn drop(&mut self) {
+        let free = self.0.abandon();
+        Routine::new(&self.1, |stepper, _| free(stepper)).step();
     }
 }
 
@@ -191,11 +237,15 @@ impl Drop for Computation {
 pub(crate) struct LongCommand {
     /// Its holds last as long as this.
     token: Arc<()>,
-    is_write: bool,
+    /// It builds a large value in memory.
+    is_builder: bool,
     /// Adds its hold, or the log of its read, on every core.
     pub holding: Gather,
     computation: Option<(Routine, Rc<Computation>)>,
     reading: Option<Reading>,
+    lookups: Option<ActiveLookups>,
+    /// The keys that have changed, if it has lookups.
+    log: Arc<KeyLog>,
     restarts: u32,
     /// The time of its runs and steps so far.
     pub spent_ns: u64,
@@ -224,7 +274,7 @@ impl std::fmt::Debug for LongCommand {
 impl LongCommand {
     /// Runs one step.
     pub fn advance(&mut self, cache: &mut Cache) -> LongState {
-        if !self.holding.is_sent() && self.is_write {
+        if !self.holding.is_sent() && self.is_builder {
             if cache.long.builder.upgrade().is_some_and(|builder| !Arc::ptr_eq(&builder, &self.token)) {
                 cache.wake_at(cache.now.mono_us + FILE_POLL_US);
                 return LongState::Waiting;
@@ -234,7 +284,8 @@ impl LongCommand {
         if !self.holding.is_complete() {
             return LongState::Holding;
         }
-        if self.reading.as_ref().is_some_and(|reading| !reading.has_ended()) {
+        self.restart_if_stale(cache.now.unix_ms);
+        if self.reading.as_ref().is_some_and(|reading| !reading.has_ended()) || self.waits_for_lookups() {
             return LongState::Reading;
         }
         if self.computation.as_mut().is_none_or(|(routine, _)| routine.step()) {
@@ -246,6 +297,11 @@ impl LongCommand {
 
     /// Reads more of the keys of `request`.
     pub fn read_slice(&mut self, cache: &mut Cache, client: ClientIndex, request: &OwnedRequest) {
+        if self.lookups.take_if(|lookups| lookups.0.held_bytes() as u64 > cache.lookup_bytes_max()).is_some() {
+            // At once, it copies no values.
+            (self.computation, self.restarts) = (None, RESTARTS_MAX);
+        }
+        self.lookups.iter().for_each(|lookups| lookups.0.read_slice(cache));
         cache.read_modes.set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch());
         self.reading.iter_mut().for_each(|reading| reading.read_slice(cache, |number| request.arg(1 + number)));
         cache.read_modes.set(read_mode::NO_TOUCH, false);
@@ -253,12 +309,33 @@ impl LongCommand {
 
     /// The memory of the values that it has read, in bytes.
     pub fn held_bytes(&self) -> usize {
-        self.reading.as_ref().map_or(0, Reading::held_bytes)
+        self.reading.as_ref().map_or(0, Reading::held_bytes) + self.lookups.as_ref().map_or(0, |it| it.0.held_bytes())
     }
 
     /// True if its next step is one of its closure.
     pub fn is_computing(&self) -> bool {
-        self.computation.is_some()
+        self.computation.is_some() && !self.waits_for_lookups()
+    }
+
+    fn waits_for_lookups(&self) -> bool {
+        self.lookups.as_ref().is_some_and(|lookups| lookups.0.is_waiting())
+    }
+
+    /// Drops a computation if a key that it has looked up has changed.
+    fn restart_if_stale(&mut self, now_ms: u64) {
+        if self.lookups.take_if(|lookups| !lookups.0.is_current(&self.log, now_ms)).is_some() {
+            (self.computation, self.restarts) = (None, self.restarts + 1);
+        }
+    }
+
+    /// Ends the computation. Returns its result if that was made from these sources.
+    fn take_result(&mut self, sources: &[Source<'_>]) -> Option<Box<dyn Computed>> {
+        let (_, earlier) = self.computation.take()?;
+        let is_same = |(shared, source): (&Shared, &Source<'_>)| shared.is_same(*source);
+        let is_valid = earlier.sources.len() == sources.len() && earlier.sources.iter().zip(sources).all(is_same);
+        let result = is_valid.then(|| earlier.result.take()).flatten();
+        self.restarts += u32::from(result.is_none());
+        result
     }
 }
 
@@ -267,14 +344,27 @@ impl LongCommand {
 pub(in crate::dispatch) fn start_job(cache: &mut Cache, call: &Call<'_>) -> Outcome {
     let long = cache.long.attempts.current.take().unwrap_or_else(|| {
         let (token, reading, cores) = (Arc::new(()), cache.long.attempts.wanted.take(), cache.shards.all_cores());
-        let holding = if let Some(log) = reading.as_ref().map(|reading| Arc::clone(&reading.log)) {
-            Gather::new(None, cores, move |cache| cache.shards.observers.add_key_log(&log))
-        } else {
-            let hold = Hold::new(&token, keys_of(call.command, call.request));
-            Gather::new(None, cores, move |cache| hold.add_to(cache))
-        };
-        let is_write = call.command.spec().flags & flag::WRITE != 0;
-        Box::new(LongCommand { token, is_write, holding, computation: None, reading, restarts: 0, spent_ns: 0 })
+        let patterns = cache.long.attempts.patterns.take();
+        let is_builder = call.command.spec().flags & flag::WRITE != 0 || !patterns.is_empty();
+        let log = reading.as_ref().map_or_else(Arc::default, |reading| Arc::clone(&reading.log));
+        let added_log = (reading.is_some() || !patterns.is_empty()).then(|| Arc::clone(&log));
+        let hold = reading.is_none().then(|| Hold::new(&token, keys_of(call.command, call.request), patterns));
+        let holding = Gather::new(None, cores, move |cache| {
+            added_log.iter().for_each(|log| cache.shards.observers.add_key_log(log));
+            hold.iter().for_each(|hold| hold.add_to(cache));
+        });
+        let (computation, lookups) = (None, None);
+        Box::new(LongCommand {
+            token,
+            is_builder,
+            holding,
+            computation,
+            reading,
+            lookups,
+            log,
+            restarts: 0,
+            spent_ns: 0,
+        })
     });
     let mut prepared = cache.prepare(call.client, call.request);
     if !std::mem::replace(&mut prepared.is_timed, true) && !long.holding.is_sent() {

@@ -5,9 +5,10 @@
 //! much, it runs on a coroutine and on copy-on-write clones, and pauses after each step.
 //!
 //! ```text
-//! reply_in_steps   the command takes effect now; the reply is written when the connection can send it
-//! Steps::compute   writes to the command's keys wait; then the handler runs again, and installs the result at once
-//! read_strings     the keys are read in slices, and those that change meanwhile are read again
+//! reply_in_steps         the command takes effect now; the reply is written when the connection can send it
+//! Steps::compute         writes to the command's keys wait; then the handler runs again, and installs the result
+//! compute_with_lookups   the same, for a closure that also reads keys which it names as it goes
+//! read_strings           the keys are read in slices, and those that change meanwhile are read again
 //! ```
 //!
 //! Invariant: the command stays atomic. A reply describes its sources at one instant, and a computed result is used
@@ -18,6 +19,7 @@
 mod compute;
 mod holds;
 mod index;
+mod lookups;
 mod reply;
 mod routine;
 mod strings;
@@ -33,21 +35,23 @@ pub(crate) use self::compute::{AT_ONCE_WORK_MAX, IN_STEPS, LongCommand, LongStat
 pub(super) use self::compute::{may_be_long, note_sizes, run_again, start_job};
 pub(super) use self::holds::{is_held, refresh_holds};
 pub(crate) use self::index::SplitIndex;
+pub(crate) use self::lookups::{Lookups, Wanted};
 pub use self::reply::LongReply;
 pub(super) use self::reply::describe_deferred;
 pub(crate) use self::reply::{Cost, Output, count_at_once, reply_in_steps};
+pub(crate) use self::strings::Strings;
 
 /// An object up to this size is freed at once.
 const FREED_AT_ONCE_BYTES_MAX: usize = 64 * 1024;
 /// One call of `LongWork::clean_up` frees this many parts of an object, or this many objects that are smaller.
-const FREED_PARTS: usize = 64;
+const FREED_PARTS: usize = 32;
 const FREED_OBJECTS: usize = 16;
 
 /// A core's state for commands that run in steps.
 #[derive(Default)]
 pub(crate) struct LongWork {
     attempts: Rc<compute::Attempts>,
-    holds: Vec<holds::Hold>,
+    holds: holds::Holds,
     /// The command that is building a value. Others wait, so that a core has only one such value at a time.
     builder: Weak<()>,
     /// The time that the running command has spent in its earlier steps.

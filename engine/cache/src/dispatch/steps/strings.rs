@@ -11,17 +11,19 @@ use item::{Key, Keyspace};
 use keyspace::{KeyLog, Stepper};
 use protocol::Reply;
 
-use super::SplitIndex;
+use super::{Cost, SplitIndex, reply_in_steps};
 use crate::dispatch::routing::FAN_OUT_KEYS_MAX;
-use crate::dispatch::{Cache, Found, Text};
+use crate::dispatch::{Cache, CommandError, Found, Text};
 
 /// Up to this many keys are read at once, which takes up to about 250 us.
 pub(super) const AT_ONCE_KEYS_MAX: usize = FAN_OUT_KEYS_MAX;
-/// A slice reads so many keys, or copies one chunk.
-const SLICE_KEYS: usize = 512;
-const CHUNK_BYTES: usize = 128 * 1024;
+/// A slice reads so many keys, or copies so many bytes.
+pub(super) const SLICE_KEYS: usize = 512;
+pub(super) const SLICE_BYTES: usize = 128 * 1024;
+/// Chunks double in size up to this, so they are few, and the allocator frees each in steps.
+const CHUNK_BYTES_MAX: usize = 1 << 30;
 /// The keys whose cache misses overlap.
-const PREFETCHED_KEYS: usize = 32;
+pub(super) const PREFETCHED_KEYS: usize = 32;
 
 /// The strings that a command has read.
 #[derive(Default)]
@@ -32,6 +34,8 @@ pub(crate) struct Strings {
     large: Vec<Bytes>,
     /// The size of all values, including those that were read again.
     bytes: usize,
+    /// The part of that in `chunks`.
+    pub(super) copied_bytes: usize,
 }
 
 #[derive(Clone)]
@@ -43,13 +47,44 @@ enum Value {
 }
 
 impl Strings {
-    /// The size of the values, in bytes.
-    pub fn bytes(&self) -> usize {
-        self.bytes
+    /// Room for `count` values.
+    pub(super) fn with_capacity(count: usize) -> Strings {
+        Strings { values: Vec::with_capacity(count), ..Strings::default() }
     }
 
-    /// Writes one value as it is at `now_ms`.
-    pub fn write(&self, at: usize, now_ms: u64, reply: &mut Reply<'_>) {
+    /// The values in order, whether or not they have expired.
+    pub fn iter(&self) -> impl Iterator<Item = Option<&[u8]>> {
+        self.values.iter().map(|(value, _)| match value {
+            Value::Missing => None,
+            Value::Copied(chunk, part) => Some(&self.chunks[*chunk as usize][part.start as usize..part.end as usize]),
+            Value::Large(number) => Some(&self.large[*number as usize][..]),
+        })
+    }
+
+    /// Replies with the values as they are at `now_ms`.
+    pub fn reply(self, now_ms: u64, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+        let count = self.values.len();
+        reply_in_steps(reply, &[], Cost { own_bytes: self.bytes, ..Cost::of(count) }, move |_, out| {
+            out.array(count);
+            (0..count).try_for_each(|at| {
+                self.write(at, now_ms, out);
+                out.check(CommandError::REPLY_TOO_LARGE)
+            })
+        })
+    }
+
+    /// Appends a value that does not expire. `large` is its own allocation, if it has one.
+    pub(super) fn push(&mut self, bytes: Option<&[u8]>, large: Option<&Bytes>) {
+        let value = bytes.map_or(Value::Missing, |bytes| self.store(bytes, large));
+        self.values.push((value, u64::MAX));
+    }
+
+    /// The memory in use, in bytes.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.copied_bytes + size_of_val(&self.values[..]) + size_of_val(&self.large[..])
+    }
+
+    fn write(&self, at: usize, now_ms: u64, reply: &mut Reply<'_>) {
         match &self.values[at] {
             (Value::Copied(chunk, part), until_ms) if now_ms < *until_ms => {
                 reply.bulk(&self.chunks[*chunk as usize][part.start as usize..part.end as usize]);
@@ -61,19 +96,23 @@ impl Strings {
 
     fn keep(&mut self, text: Option<Text<'_>>) -> (Value, u64) {
         let Some(Text { bytes, large, record }) = text else { return (Value::Missing, 0) };
+        (self.store(bytes, large), record.expires_at_ms().unwrap_or(u64::MAX))
+    }
+
+    fn store(&mut self, bytes: &[u8], large: Option<&Bytes>) -> Value {
         self.bytes += bytes.len();
-        let until_ms = record.expires_at_ms().unwrap_or(u64::MAX);
         if let Some(large) = large {
             self.large.push(large.clone());
-            return (Value::Large(self.large.len() as u32 - 1), until_ms);
+            return Value::Large(self.large.len() as u32 - 1);
         }
-        if self.chunks.last().is_none_or(|chunk| chunk.len() + bytes.len() > CHUNK_BYTES) {
-            self.chunks.push(Vec::with_capacity(CHUNK_BYTES));
+        self.copied_bytes += bytes.len();
+        if self.chunks.last().is_none_or(|chunk| chunk.len() + bytes.len() > chunk.capacity()) {
+            self.chunks.push(Vec::with_capacity(self.copied_bytes.clamp(SLICE_BYTES, CHUNK_BYTES_MAX)));
         }
         let number = self.chunks.len() - 1;
         let chunk = &mut self.chunks[number];
         chunk.extend_from_slice(bytes);
-        (Value::Copied(number as u32, (chunk.len() - bytes.len()) as u32..chunk.len() as u32), until_ms)
+        Value::Copied(number as u32, (chunk.len() - bytes.len()) as u32..chunk.len() as u32)
     }
 }
 
@@ -95,7 +134,7 @@ pub(super) struct Reading {
 
 impl Reading {
     pub fn new(keyspace: Keyspace, count: usize, room_bytes: usize) -> Reading {
-        let strings = Strings { values: Vec::with_capacity(count), ..Strings::default() };
+        let strings = Strings::with_capacity(count);
         let (numbers, earlier) = (SplitIndex::new(count, &Stepper::at_once()), Vec::with_capacity(count));
         Reading { log: Arc::default(), keyspace, count, room_bytes, strings, numbers, earlier, has_failed: false }
     }
@@ -107,18 +146,18 @@ impl Reading {
 
     /// The memory of the copied values, in bytes.
     pub fn held_bytes(&self) -> usize {
-        self.strings.chunks.len() * CHUNK_BYTES
+        self.strings.held_bytes()
     }
 
     /// Reads the next keys. The shards of all cores must be here.
     pub fn read_slice<'r>(&mut self, cache: &mut Cache, name_of: impl Fn(usize) -> &'r [u8]) {
         self.has_failed |= cache.has_busy_data() || cache.lacks_reply_memory;
         self.catch_up(cache, &name_of);
-        let (first, chunks_max) = (self.strings.values.len(), self.strings.chunks.len().max(1));
+        let (first, bytes_max) = (self.strings.values.len(), self.strings.copied_bytes + SLICE_BYTES);
         let mut places = Vec::with_capacity(PREFETCHED_KEYS);
         while !self.has_ended()
             && self.strings.values.len() < first + SLICE_KEYS
-            && self.strings.chunks.len() <= chunks_max
+            && self.strings.copied_bytes < bytes_max
         {
             let numbers = self.strings.values.len()..self.count.min(self.strings.values.len() + PREFETCHED_KEYS);
             places.clear();
