@@ -56,7 +56,9 @@ impl<'a> Query<'a> {
                 }
                 (b"store", [target, rest @ ..]) if may_store => (query.target, options) = (Some(target), rest),
                 (b"by", [pattern, rest @ ..]) => {
-                    (query.by, options) = (Some(SortPattern::parse(pattern.bytes())), rest);
+                    // As in Redis, a later BY cannot turn sorting on again.
+                    let pattern = SortPattern::parse(pattern.bytes()).filter(|_| query.by != Some(None));
+                    (query.by, options) = (Some(pattern), rest);
                 }
                 (b"get", [pattern, rest @ ..]) => {
                     query.gets.push(pattern.bytes());
@@ -206,6 +208,9 @@ fn sort_with_lookups(
         let all = unsorted(elements, 0..elements.len(0), false, stepper);
         lookups.read(all.len(), all.iter().map(|element| Wanted::Stored(by, element)), stepper)
     });
+    if lookups.is_abandoned() {
+        return Ok(Strings::default());
+    }
     // `select` asks for the weights in the stored order.
     let weights = RefCell::new(weights.iter());
     let selected = query.select(source, &|_, _| weights.borrow_mut().next().flatten(), stepper)?;
@@ -386,6 +391,7 @@ mod tests {
             ("SORT l DESC LIMIT 1 2", "['3' '2']"),
             ("SORT l ALPHA", "['1' '10' '2' '3']"),
             ("SORT l BY nosort", "['3' '1' '10' '2']"),
+            ("SORT l BY nosort BY absent*", "['3' '1' '10' '2']"),
             ("SORT l BY nosort DESC LIMIT 0 1", "['2']"),
             ("MSET w1 9 w2 8 w3 7", "+OK"),
             ("SORT l BY w*", "['10' '3' '2' '1']"),

@@ -21,7 +21,7 @@ use l1::Object;
 use protocol::{Reply, Request};
 
 use super::Garbage;
-use super::holds::{self, HeldPattern, Hold};
+use super::holds::{self, HeldPattern, Hold, Holder};
 use super::lookups::Lookups;
 use super::routine::{Routine, Routines};
 use super::strings::{AT_ONCE_KEYS_MAX, Reading, Strings};
@@ -235,8 +235,7 @@ impl Drop for Computation {
 
 /// The state of a command between the runs of its handler.
 pub(crate) struct LongCommand {
-    /// Its holds last as long as this.
-    token: Arc<()>,
+    token: Arc<Holder>,
     /// It builds a large value in memory.
     is_builder: bool,
     /// Adds its hold, or the log of its read, on every core.
@@ -280,9 +279,17 @@ impl LongCommand {
                 return LongState::Waiting;
             }
             cache.long.builder = Arc::downgrade(&self.token);
+            // Abandoned computations keep their memory until they end, so they must not pile up.
+            if cache.long.attempts.routines.finish_some() {
+                return LongState::Computing;
+            }
         }
         if !self.holding.is_complete() {
             return LongState::Holding;
+        }
+        if self.token.must_wait() {
+            cache.wake_at(cache.now.mono_us + FILE_POLL_US);
+            return LongState::Waiting;
         }
         self.restart_if_stale(cache.now.unix_ms);
         if self.reading.as_ref().is_some_and(|reading| !reading.has_ended()) || self.waits_for_lookups() {
@@ -343,12 +350,14 @@ impl LongCommand {
 #[cold]
 pub(in crate::dispatch) fn start_job(cache: &mut Cache, call: &Call<'_>) -> Outcome {
     let long = cache.long.attempts.current.take().unwrap_or_else(|| {
-        let (token, reading, cores) = (Arc::new(()), cache.long.attempts.wanted.take(), cache.shards.all_cores());
+        let (token, reading, cores) = (Arc::default(), cache.long.attempts.wanted.take(), cache.shards.all_cores());
         let patterns = cache.long.attempts.patterns.take();
         let is_builder = call.command.spec().flags & flag::WRITE != 0 || !patterns.is_empty();
         let log = reading.as_ref().map_or_else(Arc::default, |reading| Arc::clone(&reading.log));
         let added_log = (reading.is_some() || !patterns.is_empty()).then(|| Arc::clone(&log));
-        let hold = reading.is_none().then(|| Hold::new(&token, keys_of(call.command, call.request), patterns));
+        let hold = reading
+            .is_none()
+            .then(|| Hold::new(&token, cache.now.mono_us, keys_of(call.command, call.request), patterns));
         let holding = Gather::new(None, cores, move |cache| {
             added_log.iter().for_each(|log| cache.shards.observers.add_key_log(log));
             hold.iter().for_each(|hold| hold.add_to(cache));
@@ -414,7 +423,7 @@ pub(in crate::dispatch) fn note_sizes(cache: &Cache, client: ClientIndex, comman
     }
 }
 
-fn keys_of<'a>(command: Command, request: Request<'a>) -> impl Iterator<Item = &'a [u8]> {
+pub(super) fn keys_of<'a>(command: Command, request: Request<'a>) -> impl Iterator<Item = &'a [u8]> {
     let positions = keys::indexes(command.spec().keys, request.args()).into_iter().flatten();
     positions.map(move |at| request.arg(at)).filter(|name| name.len() <= item::KEY_BYTES_MAX)
 }

@@ -2,8 +2,10 @@
 //!
 //! A write waits on its client's core, before it has a place in the order of all cores, as it does for CLIENT PAUSE.
 //!
-//! Invariant: a write waits only for the holds that it has found active. A later hold on the same keys takes effect
-//! once those have ended and the write has had a tick to run. So overlapping commands cannot starve it.
+//! Invariants
+//! - Overlapping commands cannot starve writes. Once a hold has kept a write waiting, new holds on its keys take effect
+//!   only after it has ended and the writes have had a *turn*.
+//! - A command waits for its hold only if older commands delay it, so no two wait for each other.
 //!
 //! Absent on purpose: completeness. Expiry, a flush or a script's undeclared key can still change a source. The command
 //! notices that, and starts again.
@@ -15,44 +17,67 @@ use hashbrown::HashSet;
 use item::KEY_BYTES_MAX;
 use protocol::Request;
 
+use super::compute::keys_of;
+use crate::dispatch::prepared::Lookup;
 use crate::dispatch::{Cache, Context};
 use crate::modes::cache_mode;
 use crate::spec::Command;
 
+/// A turn lasts for this fraction of the time that the writes have waited: at least a tick, and at most `TURN_US_MAX`.
+const TURN_DIVISOR: u64 = 4;
+const TURN_US_MAX: u64 = 50_000;
+
 /// The prefix and the suffix of keys that a command may read.
 pub(super) type HeldPattern = [Box<[u8]>; 2];
+
+/// A command's holds last as long as this.
+#[derive(Default)]
+pub(super) struct Holder {
+    /// Each core on which an older command delays the hold has a clone.
+    delay: Arc<()>,
+}
+
+impl Holder {
+    /// True if writes would invalidate what the command computes now.
+    pub fn must_wait(&self) -> bool {
+        Arc::strong_count(&self.delay) > 1
+    }
+}
 
 /// The keys of one command.
 #[derive(Clone)]
 pub(super) struct Hold {
-    /// The hold ends with its command.
-    command: Weak<()>,
+    holder: Weak<Holder>,
+    began_us: u64,
     names: Arc<HashSet<Box<[u8]>>>,
     patterns: Arc<[HeldPattern]>,
 }
 
-/// The holds of one core.
-#[derive(Default)]
-pub(super) struct Holds {
-    /// Each with whether it has kept a write waiting.
-    active: Vec<(Hold, Cell<bool>)>,
-    added: Vec<Hold>,
-    /// Holds whose writes run in the next tick.
-    ended: Vec<Hold>,
-}
-
 impl Hold {
-    pub fn new<'n>(command: &Arc<()>, names: impl Iterator<Item = &'n [u8]>, patterns: Vec<HeldPattern>) -> Hold {
-        Hold {
-            command: Arc::downgrade(command),
-            names: Arc::new(names.map(Box::from).collect()),
-            patterns: patterns.into(),
-        }
+    pub fn new<'n>(
+        holder: &Arc<Holder>,
+        began_us: u64,
+        names: impl Iterator<Item = &'n [u8]>,
+        patterns: Vec<HeldPattern>,
+    ) -> Hold {
+        let names = Arc::new(names.map(Box::from).collect());
+        Hold { holder: Arc::downgrade(holder), began_us, names, patterns: patterns.into() }
     }
 
-    fn covers(&self, name: &[u8]) -> bool {
-        let matches = |[prefix, suffix]: &HeldPattern| name.starts_with(prefix) && name.ends_with(suffix);
-        self.names.contains(name) || self.patterns.iter().any(matches)
+    pub fn add_to(&self, cache: &mut Cache) {
+        cache.long.holds.add(self.clone());
+        cache.modes.set(cache_mode::HOLDS_KEYS, true);
+    }
+
+    /// For a name, any argument counts, since a script may take its keys from those. So it does for a pattern if the
+    /// command is not known.
+    fn covers(&self, command: Option<Command>, request: Request<'_>) -> bool {
+        let args = || request.args().iter().skip(1).map(|arg| arg.bytes()).filter(|arg| arg.len() <= KEY_BYTES_MAX);
+        let matches =
+            |key: &[u8]| self.patterns.iter().any(|[start, end]| key.starts_with(start) && key.ends_with(end));
+        args().any(|arg| self.names.contains(arg))
+            || !self.patterns.is_empty()
+                && command.map_or_else(|| args().any(matches), |command| keys_of(command, request).any(matches))
     }
 
     fn may_overlap(&self, other: &Hold) -> bool {
@@ -60,57 +85,76 @@ impl Hold {
     }
 
     fn has_ended(&self) -> bool {
-        self.command.strong_count() == 0
+        self.holder.strong_count() == 0
     }
+}
 
-    pub fn add_to(&self, cache: &mut Cache) {
-        cache.long.holds.added.push(self.clone());
-        cache.modes.set(cache_mode::HOLDS_KEYS, true);
-    }
+/// The holds of one core. Times are in monotonic microseconds.
+#[derive(Default)]
+pub(super) struct Holds {
+    /// Those that have not taken effect, with `Holder::delay` if their command has to wait.
+    added: Vec<(Hold, Option<Arc<()>>)>,
+    /// Each with the time since which a write has waited for it.
+    active: Vec<(Hold, Cell<Option<u64>>)>,
+    /// Ended holds, with the end of their writes' turn.
+    turns: Vec<(Hold, u64)>,
 }
 
 impl Holds {
-    fn holds_back(&self, name: &[u8]) -> bool {
-        let covering = self.active.iter().filter(|(hold, _)| hold.covers(name));
-        covering.inspect(|(_, has_waiters)| has_waiters.set(true)).count() > 0
+    /// The holds that keep `hold` from taking effect.
+    fn delaying(&self, hold: &Hold) -> impl Iterator<Item = &Hold> {
+        let awaited = self.active.iter().filter_map(|(hold, since_us)| since_us.get().map(|_| hold));
+        awaited.chain(self.turns.iter().map(|(hold, _)| hold)).filter(move |other| other.may_overlap(hold))
+    }
+
+    fn add(&mut self, hold: Hold) {
+        let must_wait = self.delaying(&hold).any(|other| other.began_us < hold.began_us);
+        let delay = hold.holder.upgrade().filter(|_| must_wait).map(|holder| Arc::clone(&holder.delay));
+        self.added.push((hold, delay));
+    }
+
+    fn holds_back(&self, command: Option<Command>, request: Request<'_>, now_us: u64) -> bool {
+        let covering = self.active.iter().filter(|(hold, _)| hold.covers(command, request));
+        covering.inspect(|(_, since_us)| since_us.set(since_us.get().or(Some(now_us)))).count() > 0
     }
 
     /// Returns true if a hold has ended.
-    fn remove_ended(&mut self) -> bool {
+    fn remove_ended(&mut self, now_us: u64) -> bool {
         let before = self.active.len() + self.added.len();
-        let ended = self.active.extract_if(.., |(hold, _)| hold.has_ended());
-        self.ended.extend(ended.filter_map(|(hold, has_waiters)| has_waiters.get().then_some(hold)));
-        self.added.retain(|hold| !hold.has_ended());
+        for (hold, since_us) in self.active.extract_if(.., |(hold, _)| hold.has_ended()) {
+            let turn_us = since_us.get().map(|us| TURN_US_MAX.min(now_us.saturating_sub(us) / TURN_DIVISOR));
+            self.turns.extend(turn_us.map(|turn_us| (hold, now_us + turn_us)));
+        }
+        self.added.retain(|(hold, _)| !hold.has_ended());
         self.active.len() + self.added.len() < before
     }
 
-    fn activate(&mut self) {
-        for hold in std::mem::take(&mut self.added) {
-            let awaited = self.active.iter().filter_map(|(hold, has_waiters)| has_waiters.get().then_some(hold));
-            if awaited.chain(&self.ended).any(|earlier| earlier.may_overlap(&hold)) {
-                self.added.push(hold);
+    fn activate(&mut self, now_us: u64) {
+        for (hold, _delay) in std::mem::take(&mut self.added) {
+            if self.delaying(&hold).next().is_some() {
+                self.add(hold);
             } else {
-                self.active.push((hold, Cell::new(false)));
+                self.active.push((hold, Cell::new(None)));
             }
         }
-        self.ended.clear();
+        self.turns.retain(|(_, until_us)| now_us < *until_us);
     }
 
     fn is_empty(&self) -> bool {
-        self.active.is_empty() && self.added.is_empty() && self.ended.is_empty()
+        self.active.is_empty() && self.added.is_empty() && self.turns.is_empty()
     }
 }
 
-/// True if a write names a held key. Any argument counts, so this needs to know neither the command nor its protocol.
+/// True if a write names a held key.
 #[cold]
 pub(in crate::dispatch) fn is_held(cache: &Cache, cx: Context<'_>) -> bool {
-    let names_held_key = |request: Request<'_>| {
-        let mut args = request.args().iter().skip(1).map(|arg| arg.bytes()).filter(|arg| arg.len() <= KEY_BYTES_MAX);
-        args.any(|arg| cache.long.holds.holds_back(arg))
-    };
-    match cx.prepared.is(Command::Exec) {
-        true => cache.clients.get(cx.client).queued().iter().any(|queued| queued.with(names_held_key)),
-        false => names_held_key(cx.request),
+    let holds_back = |command, request: Request<'_>| cache.long.holds.holds_back(command, request, cache.now.mono_us);
+    match cx.prepared.lookup {
+        Lookup::Command(Command::Exec) => {
+            cache.clients.get(cx.client).queued().iter().any(|queued| queued.with(|request| holds_back(None, request)))
+        }
+        Lookup::Command(command) => holds_back(Some(command), cx.request),
+        Lookup::Memcache(_) | Lookup::Invalid(_) => holds_back(None, cx.request),
     }
 }
 
@@ -118,33 +162,56 @@ pub(in crate::dispatch) fn is_held(cache: &Cache, cx: Context<'_>) -> bool {
 #[cold]
 pub(in crate::dispatch) fn refresh_holds(cache: &mut Cache) {
     release_ended(cache);
-    cache.long.holds.activate();
+    cache.long.holds.activate(cache.now.mono_us);
 }
 
 /// Removes the holds of the commands that have ended, and wakes what waits for them.
 pub(super) fn release_ended(cache: &mut Cache) {
-    cache.wakes += u64::from(cache.long.holds.remove_ended());
+    cache.wakes += u64::from(cache.long.holds.remove_ended(cache.now.mono_us));
     cache.modes.set(cache_mode::HOLDS_KEYS, !cache.long.holds.is_empty());
+    if let Some(until_us) = cache.long.holds.turns.iter().map(|(_, until_us)| *until_us).min() {
+        cache.wake_at(until_us);
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::Arg;
+
     use super::*;
 
+    fn hold(holder: &Arc<Holder>, began_us: u64, name: &str) -> Hold {
+        Hold::new(holder, began_us, [name.as_bytes()].into_iter(), Vec::new())
+    }
+
+    /// Begins a tick, and returns whether SET waits with the key `a`, and with the key `b`.
+    fn tick(holds: &mut Holds, now_us: u64) -> [bool; 2] {
+        holds.remove_ended(now_us);
+        holds.activate(now_us);
+        ["a", "b"].map(|key| {
+            let args = ["SET", key, "a value"].map(|word| Arg::new(word.as_bytes()));
+            holds.holds_back(Some(Command::Set), Request::new(&args), now_us)
+        })
+    }
+
     #[test]
-    fn a_waiting_write_runs_between_overlapping_holds() {
-        let (mut holds, [first, second, unrelated]) = (Holds::default(), [(); 3].map(Arc::new));
-        let hold = |command, name: &str| Hold::new(command, [name.as_bytes()].into_iter(), Vec::new());
-        let next_tick = |holds: &mut Holds| {
-            holds.remove_ended();
-            holds.activate();
-            [b"a", b"b"].map(|name| holds.holds_back(name))
-        };
-        holds.added.push(hold(&first, "a"));
-        assert_eq!(next_tick(&mut holds), [true, false]);
-        holds.added.extend([hold(&second, "a"), hold(&unrelated, "b")]);
-        assert_eq!(next_tick(&mut holds), [true, true]);
+    fn waiting_writes_have_a_turn_between_overlapping_holds() {
+        let (mut holds, [first, older, newer, unrelated]) = <(Holds, [Arc<Holder>; 4])>::default();
+        holds.add(hold(&first, 5, "a"));
+        assert_eq!(tick(&mut holds, 1000), [true, false]);
+        [hold(&older, 4, "a"), hold(&newer, 6, "a"), hold(&unrelated, 7, "b")].into_iter().for_each(|it| holds.add(it));
+        assert_eq!(tick(&mut holds, 2000), [true, true]);
         drop(first);
-        assert_eq!([next_tick(&mut holds), next_tick(&mut holds)], [[false, true], [true, true]]);
+        assert_eq!([5000, 5001, 6000].map(|us| tick(&mut holds, us)), [[false, true]; 3]);
+        assert_eq!([&older, &newer, &unrelated].map(|it| it.must_wait()), [false, true, false]);
+        assert_eq!(tick(&mut holds, 6001), [true, true]);
+        assert!(!newer.must_wait());
+    }
+
+    #[test]
+    fn a_pattern_holds_keys_and_not_values() {
+        let (mut holds, holder) = <(Holds, Arc<Holder>)>::default();
+        holds.add(Hold::new(&holder, 0, std::iter::empty(), vec![[b"a"[..].into(), Box::default()]]));
+        assert_eq!(tick(&mut holds, 0), [true, false]);
     }
 }

@@ -116,6 +116,11 @@ impl Lookups {
         std::mem::take(&mut state.values)
     }
 
+    /// For the closure: true if its result will not be used.
+    pub fn is_abandoned(&self) -> bool {
+        self.0.borrow().is_stale
+    }
+
     /// True if the closure waits for `read_slice`.
     pub(super) fn is_waiting(&self) -> bool {
         !self.0.borrow().queue.is_empty()

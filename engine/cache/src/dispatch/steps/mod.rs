@@ -53,7 +53,7 @@ pub(crate) struct LongWork {
     attempts: Rc<compute::Attempts>,
     holds: holds::Holds,
     /// The command that is building a value. Others wait, so that a core has only one such value at a time.
-    builder: Weak<()>,
+    builder: Weak<holds::Holder>,
     /// The time that the running command has spent in its earlier steps.
     pub(super) earlier_ns: u64,
 }
