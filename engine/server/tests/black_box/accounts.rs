@@ -473,10 +473,16 @@ fn a_pipeline_that_is_written_before_it_is_read_finishes_on_a_full_server() {
     exchange(&mut stream, &requests, replies.as_bytes());
 }
 
-/// Stores a list of 2 MB, and has 60 clients send `request` at once.
-fn herd(flags: &[&str], request: &str) -> (Server, [UnixStream; 60]) {
+/// A server with a list of 2 MB.
+fn start_with_list(flags: &[&str]) -> Server {
     let server = Server::start(&[&["--maxmemory", "80mb"], flags].concat());
     send(&mut server.client(), 2000, |_| encode(&["RPUSH", "list", &"v".repeat(VALUE_BYTES)]));
+    server
+}
+
+/// Has 60 clients of such a server send `request` at once.
+fn herd(flags: &[&str], request: &str) -> (Server, [UnixStream; 60]) {
+    let server = start_with_list(flags);
     let readers = [(); 60].map(|()| flood(&server, request.into()));
     (server, readers)
 }
@@ -509,9 +515,17 @@ fn long_replies_that_need_memory_to_begin_wait_for_each_other() {
 
 #[test]
 fn large_replies_that_cannot_wait_are_refused_before_they_double_the_memory() {
-    let request = format!("MULTI\r\n{}EXEC\r\n", "SORT list BY weight:* ALPHA\r\n".repeat(4));
-    let (server, _readers) = herd(&[], &request);
-    wait_until("some are refused", || query::<String>(&mut server.client(), "INFO errorstats").contains("TRYAGAIN"));
+    let request = format!("MULTI\r\n{}", "SORT list BY weight:* ALPHA\r\n".repeat(4));
+    let (server, queued) = (start_with_list(&[]), format!("+OK\r\n{}", "+QUEUED\r\n".repeat(4)));
+    // Only those that begin in the same tick cannot wait, and a busy host can end a tick after a few.
+    wait_until("some are refused", || {
+        let mut readers = [(); 120].map(|()| UnixStream::connect(server.unix_path()).unwrap());
+        readers.iter_mut().for_each(|reader| exchange(reader, request.as_bytes(), queued.as_bytes()));
+        server.freeze();
+        readers.iter_mut().for_each(|reader| reader.write_all(b"EXEC\r\n").unwrap());
+        server.signal("-CONT");
+        (0..20).any(|_| query::<String>(&mut server.client(), "INFO errorstats").contains("TRYAGAIN"))
+    });
 }
 
 #[test]

@@ -127,7 +127,7 @@ fn overload_is_logged_and_slows_accepts_without_losing_any() {
 
 #[test]
 fn a_pipeline_behind_auth_is_not_held_against_the_client_during_overload() {
-    let (server, admin_port) = start(&["--overload-timeout", "0", "--maxmemory", "32mb"]);
+    let (server, admin_port) = start(&["--overload-timeout", "0", "--maxmemory", "32mb", "--threads", "1"]);
     let (mut admin, port) = (connect(admin_port).unwrap(), server.port);
     let request = ["AUTH secret\r\n", &"PING\r\n".repeat(2500)].concat();
     let replies = ["+OK\r\n", &"+PONG\r\n".repeat(2500)].concat();
