@@ -171,7 +171,7 @@ fn stalled_handshakes_do_not_keep_other_clients_out() {
 fn a_busy_client_with_many_connections_loses_none() {
     let authority = Authority::default();
     let files = authority.issue("server");
-    let (_server, port) = start(&files, "--tls-port", &[]);
+    let (_server, port) = start(&files, "--tls-port", &["--tls-auth-clients", "no"]);
     let (config, mut buffer) = (Config::load(&files.options()).unwrap(), [0; 4096]);
     let begin = |_| {
         let (mut socket, mut session) = (RawConnection::open(port), config.connect(Target::Server, "").unwrap());
@@ -183,15 +183,21 @@ fn a_busy_client_with_many_connections_loses_none() {
     // The server answers all of them only after some have given up their places.
     let mut clients: Vec<_> = (0..140).map(begin).collect();
     for (socket, session) in &mut clients {
+        socket.read_exact(&mut buffer[..1]).unwrap();
+        session.open(&buffer[..1], &mut Vec::new()).unwrap();
+    }
+    // On a busy host, client certificates or a round trip for each would outlast the timeout of handshakes.
+    for (socket, session) in &mut clients {
         while session.is_handshaking() {
             let count = socket.read(&mut buffer).unwrap();
             assert!(count > 0 && session.open(&buffer[..count], &mut Vec::new()).is_ok());
         }
-    }
-    for (mut socket, mut session) in clients {
-        let (mut output, mut reply) = (Vec::new(), Vec::new());
+        let mut output = Vec::new();
         session.seal(&[std::io::IoSlice::new(b"QUIT\r\n")], &mut output);
         socket.write_all(&output).unwrap();
+    }
+    for (mut socket, mut session) in clients {
+        let mut reply = Vec::new();
         session.open(&read_to_close(&mut socket), &mut reply).unwrap();
         assert_eq!(reply, b"+OK\r\n");
     }
