@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use cluster::{Change, Node, NodeId};
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::sleep;
 use tonic::{Code, Status};
 
 use super::{Member, lock};
@@ -103,7 +102,7 @@ impl Member {
                     }
                 }
             }
-            sleep(DESCRIBE_EVERY).await;
+            self.next_round(DESCRIBE_EVERY).await;
         }
     }
 

@@ -21,7 +21,6 @@ const SNAPSHOT_EVERY: u64 = 1000;
 const STRETCHED_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// How often a node with stretched timeouts measures its disk again.
 const MEASURE_EVERY: Duration = Duration::from_secs(30);
-const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 impl Member {
     /// How long a voter refuses to vote for another node after it has heard from the leader. Voters start an election
@@ -81,7 +80,7 @@ impl Member {
         // The last member ID and term in which there was a leader, or the timeouts changed.
         let (mut calm, mut measured_at) = ((0, 0), Instant::now());
         loop {
-            sleep(CHECK_EVERY).await;
+            self.next_round(self.0.plan.timing.report_every()).await;
             let Some(current) = self.current() else { continue };
             let (metrics, stretch) = (current.raft.metrics().borrow_watched().clone(), *lock(&self.0.stretch));
             if metrics.current_leader.is_some() || calm.0 != current.id {

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use cluster::Health;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{Member, lock};
 use crate::report_codec;
@@ -31,11 +31,11 @@ impl Member {
             if std::mem::replace(&mut last_state, state) != state {
                 quick_rounds = QUICK_ROUNDS;
             }
-            if quick_rounds > 0 || exchanged_at.elapsed() >= round {
+            if quick_rounds > 0 || exchanged_at.elapsed() >= round - round / QUICK_PER_ROUND / 2 {
                 (quick_rounds, exchanged_at) = (quick_rounds.saturating_sub(1), Instant::now());
                 self.exchange_health(own, round).await;
             }
-            sleep(round / QUICK_PER_ROUND).await;
+            self.next_round(round / QUICK_PER_ROUND).await;
         }
     }
 

@@ -139,7 +139,8 @@ impl Member {
     /// The leader's loop, which proposes failovers and adjusts the voters.
     pub(super) async fn run_leader(self) {
         loop {
-            sleep(self.0.plan.timing.report_every() / 2).await;
+            let checks_per_report = if lock(&self.0.supervisor).is_some() { 2 } else { 1 };
+            self.next_round(self.0.plan.timing.report_every() / checks_per_report).await;
             let Some(current) = self.current() else { continue };
             if current.raft.metrics().borrow_watched().state != ServerState::Leader {
                 *lock(&self.0.supervisor) = None;

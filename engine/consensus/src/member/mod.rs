@@ -339,6 +339,13 @@ impl Member {
         }
     }
 
+    /// Sleeps until the next multiple of `period`, so that periodic tasks share their wake-ups.
+    pub async fn next_round(&self, period: Duration) {
+        let (period_us, elapsed_us) = (period.as_micros() as u64, self.0.began.elapsed().as_micros() as u64);
+        let due = self.0.began + Duration::from_micros((elapsed_us + 1).next_multiple_of(period_us));
+        tokio::time::sleep_until(due.into()).await;
+    }
+
     fn current(&self) -> Option<Current> {
         lock(&self.0.current).clone()
     }

@@ -143,7 +143,7 @@ impl Member {
                 lock(&self.0.standing).has_surveyed = true;
             }
             drop(lifecycle);
-            sleep(SURVEY_EVERY).await;
+            self.next_round(SURVEY_EVERY).await;
         }
         Ok(())
     }

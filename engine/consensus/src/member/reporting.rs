@@ -80,8 +80,11 @@ impl Member {
             let is_calm = grant.is_some_and(|grant| !grant.lease.is_zero() && grant.settled.min(report.epoch) >= epoch);
             if !is_calm || !self.are_users_settled() {
                 sleep(RETRY_AFTER.min(every)).await;
-            } else if timeout(every.saturating_sub(elapsed), current.await_change()).await.is_ok() {
-                sleep(VIEW_APPLIED_AFTER).await;
+            } else if elapsed < every {
+                tokio::select! {
+                    () = self.next_round(every) => {}
+                    () = current.await_change() => sleep(VIEW_APPLIED_AFTER).await,
+                }
             }
         }
     }

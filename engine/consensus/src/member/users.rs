@@ -135,7 +135,7 @@ impl Member {
     /// Follows changes of this node's password, creates the secret, and repeats the table for nodes that lack it.
     pub(super) async fn run_user_keeper(self) {
         loop {
-            sleep(self.0.plan.timing.report_every() / 2).await;
+            self.next_round(self.0.plan.timing.report_every()).await;
             if !self.keeps_password() {
                 self.read_credentials();
             }

@@ -2,20 +2,18 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use advisor::{Advisor, Setup};
 use cache::sample::SampleReceiver;
 use cache::{Clustering, PublishedStatus};
 use cluster::HitCurve;
 use status::advice::{Advice, CurvePoint, Tuning, merge_curves};
-use tokio::time;
+use tokio::sync::Notify;
 
 use crate::admin::process::Process;
 use crate::admin::status::Samples;
 use crate::pace::clock::Clock;
 
-const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Advice visits the whole sample.
 const POLLS_PER_ADVICE: u64 = 10;
 
@@ -34,8 +32,8 @@ pub struct AdvisorTask {
 }
 
 impl AdvisorTask {
-    /// Runs until the thread ends.
-    pub async fn run(mut self) {
+    /// Takes the cores' samples whenever `rounds` is notified, which is ten times per second.
+    pub async fn run(mut self, rounds: Rc<Notify>) {
         let mut advisor = None::<Advisor>;
         for poll in 0_u64.. {
             let (now, is_due) = (self.process.clock.now(), poll % POLLS_PER_ADVICE == 0);
@@ -57,7 +55,7 @@ impl AdvisorTask {
                 }
             };
             advice.into_iter().for_each(|advice| self.publish(advice, now.mono_us));
-            time::sleep(POLL_EVERY).await;
+            rounds.notified().await;
         }
     }
 

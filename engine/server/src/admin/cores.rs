@@ -5,23 +5,21 @@
 //! ```
 //!
 //! Invariants
-//! - A core never renders, blocks or locks for a report. It copies its stats, and drops them if the channel is full.
+//! - A core never renders or blocks for a report. It copies its stats, and drops them if the channel is full.
 //! - A request waits a bounded time.
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::Duration;
 
 use cache::{KeyReport, Report};
 use tokio::sync::Mutex;
+use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::{self, Instant};
 
 /// How long a request waits for the cores' reports.
 pub const REPORT_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How often it polls for them.
-const REPORT_POLL: Duration = Duration::from_millis(20);
 /// A core that has not ticked for this long is stalled. Its longest sleep is 0.1 s.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
@@ -30,7 +28,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 pub struct ReportSender<T> {
     is_wanted: Arc<AtomicBool>,
     /// Holds one report; a second one is dropped.
-    sender: SyncSender<Box<T>>,
+    sender: Sender<Box<T>>,
 }
 
 impl<T> ReportSender<T> {
@@ -70,7 +68,7 @@ struct ReportReceiver<T> {
 
 impl<T> Reports<T> {
     fn add_core(&mut self) -> ReportSender<T> {
-        let (is_wanted, (sender, receiver)) = (Arc::<AtomicBool>::default(), mpsc::sync_channel(1));
+        let (is_wanted, (sender, receiver)) = (Arc::<AtomicBool>::default(), mpsc::channel(1));
         self.0.get_mut().push(ReportReceiver { is_wanted: Arc::clone(&is_wanted), receiver });
         ReportSender { is_wanted, sender }
     }
@@ -80,19 +78,16 @@ impl<T> Reports<T> {
     /// # Errors
     /// A core has not answered in time. The error is the body of a 503 response.
     pub async fn collect(&self) -> Result<Vec<T>, String> {
-        let cores = self.0.lock().await;
-        for core in cores.iter() {
+        let mut cores = self.0.lock().await;
+        for core in cores.iter_mut() {
             // Discard a stale report that an earlier request gave up on.
             while core.receiver.try_recv().is_ok() {}
             core.is_wanted.store(true, Ordering::Relaxed);
         }
         let (mut reports, deadline) = (Vec::with_capacity(cores.len()), Instant::now() + REPORT_WAIT_MAX);
-        while let Some(core) = cores.get(reports.len()) {
-            match core.receiver.try_recv() {
-                Ok(report) => reports.push(*report),
-                Err(_) if Instant::now() >= deadline => return Err("a core did not report within one second\n".into()),
-                Err(_) => time::sleep(REPORT_POLL).await,
-            }
+        for core in cores.iter_mut() {
+            let report = time::timeout_at(deadline, core.receiver.recv()).await.ok().flatten();
+            reports.push(*report.ok_or("a core did not report within one second\n")?);
         }
         Ok(reports)
     }

@@ -19,7 +19,6 @@ use cache::Clustering;
 use cache::config::Config;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::sleep;
 
 pub use crate::cluster::host::HostParts;
 use crate::cluster::host::ServerHost;
@@ -30,7 +29,7 @@ use crate::settings::{REQUIREPASS_IGNORED, Requirement, Settings};
 use crate::ssd;
 
 /// How often the thread checks whether the server has stopped, and whether the layout needs a repair.
-const POLL_EVERY: Duration = Duration::from_millis(50);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// The listen backlog of the cluster port.
 pub const LISTEN_BACKLOG: u32 = 128;
 
@@ -100,14 +99,14 @@ impl Consensus {
         };
         let has_ended = async {
             while !(self.has_ended)() {
-                sleep(POLL_EVERY).await;
+                self.member.next_round(POLL_EVERY).await;
                 self.repairer.poll();
             }
         };
         runtime.block_on(async {
             tokio::select! {
                 () = has_ended => {}
-                ended = self.member.run(self.orders) => if let Err(error) = ended {
+                ended = self.member.clone().run(self.orders) => if let Err(error) = ended {
                     tracing::error!("consensus stopped, so this node no longer participates in the cluster: {error}");
                 },
             }

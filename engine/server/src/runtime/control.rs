@@ -18,6 +18,7 @@ use cache::{Prefault, ScriptCache};
 use rustix::param::page_size;
 use tls::SharedConfig;
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Notify;
 use tokio::task::LocalSet;
 use tokio::time;
 
@@ -159,13 +160,13 @@ impl Control {
     pub fn run(self, stats: &HostStats, mut event_log: EventLog<'_>, has_ended: impl Fn() -> bool) {
         yield_to_core();
         let Control { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over } = self;
-        let tasks = LocalSet::new();
+        let (tasks, rounds) = (LocalSet::new(), Rc::new(Notify::new()));
         tasks.spawn_local(sampler.run());
-        tasks.spawn_local(advisor.run());
+        tasks.spawn_local(advisor.run(Rc::clone(&rounds)));
         if let Some(listener) = listener {
             tasks.spawn_local(http::serve(listener, tls, endpoints));
         }
-        tasks.block_on(&runtime, watch(stats, &cores, &handed_over, &mut event_log, has_ended));
+        tasks.block_on(&runtime, watch(stats, &cores, &handed_over, &rounds, &mut event_log, has_ended));
         event_log.finish();
     }
 }
@@ -174,6 +175,7 @@ async fn watch(
     stats: &HostStats,
     cores: &Cores,
     handed_over: &Receiver<Prefault>,
+    rounds: &Notify,
     event_log: &mut EventLog<'_>,
     has_ended: impl Fn() -> bool,
 ) {
@@ -184,6 +186,7 @@ async fn watch(
         if until_refresh.is_zero() {
             reader.refresh(stats);
             cores.observe();
+            rounds.notify_one();
             survey.advance(stats.resident_bytes.load(Ordering::Relaxed), stats.cores.iter().map(|core| &core.memory));
             event_log.advance(monotonic_ns() / 1000);
             until_refresh = REFRESH_EVERY;
