@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster::{NodeId, View};
+use environment::Environment;
 use hyper_util::rt::TokioIo;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -19,6 +20,7 @@ use crate::credentials::Credentials;
 use crate::member::lock;
 use crate::raft::Member;
 use crate::tls::{Failure, Tls};
+use crate::transport::Transport;
 
 /// How long a node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -87,6 +89,7 @@ pub type NodeChannel = InterceptedService<Channel, Secret>;
 // Arc, mutexes: shared by all tasks.
 #[derive(Clone)]
 pub struct Channels {
+    environment: Environment,
     secret: Secret,
     open: Arc<Mutex<HashMap<NodeId, (Member, NodeChannel)>>>,
     /// For nodes that restarted elsewhere while there was no leader to update the view: their old and new addresses.
@@ -95,8 +98,8 @@ pub struct Channels {
 
 impl Channels {
     /// No channel is open yet.
-    pub fn new(secret: Secret) -> Channels {
-        Channels { secret, open: Arc::default(), moved: Arc::default() }
+    pub fn new(environment: Environment, secret: Secret) -> Channels {
+        Channels { environment, secret, open: Arc::default(), moved: Arc::default() }
     }
 
     /// The credentials.
@@ -152,18 +155,21 @@ impl Channels {
             .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .tcp_nodelay(true);
+        let (environment, host) = (self.environment, host.to_owned());
         let channel = match self.secret.tls.clone() {
-            None => endpoint.connect_lazy(),
-            Some(tls) => {
-                let host = host.to_owned();
-                endpoint.connect_with_connector_lazy(service_fn(move |_| {
-                    let (tls, host, on_failure) = (tls.clone(), host.clone(), on_failure.clone());
-                    async move {
-                        let connected = tls.connect(&host, port).await;
-                        connected.map(TokioIo::new).inspect_err(|failure| on_failure(&tls, failure))
-                    }
-                }))
-            }
+            // Tonic's own connector races the IPv6 and IPv4 addresses of a name.
+            None if host.parse::<std::net::IpAddr>().is_err() => endpoint.connect_lazy(),
+            None => endpoint.connect_with_connector_lazy(service_fn(move |_| {
+                let host = host.clone();
+                async move { environment.connect_async(&host, port).await.map(|it| TokioIo::new(Transport::new(it))) }
+            })),
+            Some(tls) => endpoint.connect_with_connector_lazy(service_fn(move |_| {
+                let (tls, host, on_failure) = (tls.clone(), host.clone(), on_failure.clone());
+                async move {
+                    let connected = tls.connect(environment, &host, port).await;
+                    connected.map(TokioIo::new).inspect_err(|failure| on_failure(&tls, failure))
+                }
+            })),
         };
         Ok(InterceptedService::new(channel, self.secret.clone()))
     }

@@ -16,7 +16,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use environment::Listener;
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
@@ -41,12 +42,16 @@ pub struct Greeter {
 }
 
 /// Accepts connections, and yields those that are ready for the gRPC server.
-pub fn accept(listener: TcpListener, greeter: Greeter) -> ReceiverStream<io::Result<Transport>> {
+pub fn accept(listener: Listener, greeter: Greeter) -> ReceiverStream<io::Result<Transport>> {
     let (let_in, incoming) = mpsc::channel(1);
     let (greeter, mut visitors) = (Arc::new(greeter), Visitors::default());
     tokio::spawn(async move {
-        while !let_in.is_closed() {
-            let Ok((stream, from)) = listener.accept().await else {
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                () = let_in.closed() => return,
+            };
+            let Ok((stream, from)) = accepted else {
                 sleep(RETRY_AFTER).await;
                 continue;
             };
@@ -55,7 +60,7 @@ pub fn accept(listener: TcpListener, greeter: Greeter) -> ReceiverStream<io::Res
             let (visitor, greeter, let_in) = (visitors.add(), Arc::clone(&greeter), let_in.clone());
             tokio::spawn(async move {
                 let greeted = tokio::select! {
-                    greeted = greeter.greet(stream, from.ip().to_canonical(), &visitor) => greeted,
+                    greeted = greeter.greet(stream, from, &visitor) => greeted,
                     () = visitor.dismissed() => None,
                 };
                 if let Some(transport) = greeted {

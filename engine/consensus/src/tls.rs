@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
+use environment::Environment;
 use tls::{Config, Service, SharedConfig, Target};
 use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpStream;
@@ -33,11 +34,8 @@ impl Tls {
     }
 
     /// Connects to a node.
-    pub(crate) async fn connect(&self, host: &str, port: u16) -> Result<Transport, Failure> {
-        let open = async || {
-            let stream = TcpStream::connect((host, port)).await?;
-            stream.set_nodelay(true).map(|()| stream)
-        };
+    pub(crate) async fn connect(&self, environment: Environment, host: &str, port: u16) -> Result<Transport, Failure> {
+        let open = || environment.connect_async(host, port);
         let handshake = async {
             let connector = TlsConnector::from(self.current()?.for_outgoing(Target::ClusterBus));
             let mut stream = connector.connect(Config::server_name(host), open().await?).await?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cache::Clustering;
 use client::Stream;
+use environment::Environment;
 use tls::{Config, Failure, LINK_TLS_PROTOCOL, Target};
 
 use crate::settings::{BUS_PORT_OFFSET, LiveSettings, Requirement};
@@ -21,16 +22,16 @@ pub fn open_link(
     clustering: Option<&Clustering>,
 ) -> io::Result<Stream> {
     let requirement = live.settings().node_tls();
-    let stream = Stream::connect(address, timeout)?;
+    let stream = live.environment().connect(address, timeout)?;
     if requirement == Requirement::No {
         return Ok(stream);
     }
     let config = current_config(live)?;
     match stream.with_tls(config.connect(Target::Server, "")?) {
         Err(error) if lacks_tls(&error) => {
-            let is_older = || is_older_version(bus_address(address, clustering), timeout, &config);
+            let is_older = || is_older_version(live.environment(), bus_address(address, clustering), timeout, &config);
             if requirement == Requirement::Optional || is_older() {
-                return Stream::connect(address, timeout);
+                return live.environment().connect(address, timeout);
             }
             Err(io::Error::other("it ended the TLS handshake; if this repeats, set tls-cluster on all nodes"))
         }
@@ -56,8 +57,8 @@ fn bus_address(address: SocketAddr, clustering: Option<&Clustering>) -> SocketAd
     SocketAddr::new(address.ip(), known.map_or(address.port().saturating_add(BUS_PORT_OFFSET), |node| node.bus_port))
 }
 
-fn is_older_version(bus: SocketAddr, timeout: Duration, config: &Config) -> bool {
-    let probe = || Stream::connect(bus, timeout)?.with_tls(config.connect(Target::LinkProbe, "")?);
+fn is_older_version(environment: Environment, bus: SocketAddr, timeout: Duration, config: &Config) -> bool {
+    let probe = || environment.connect(bus, timeout)?.with_tls(config.connect(Target::LinkProbe, "")?);
     // Requiring a protocol rules out a TLS port for clients, which selects none.
     probe().is_ok_and(|stream| stream.tls().and_then(|it| it.protocol()).is_some_and(|it| it != LINK_TLS_PROTOCOL))
 }

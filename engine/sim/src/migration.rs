@@ -17,7 +17,7 @@ use cache::Clustering;
 use client::{Connection, Error};
 use cluster::{Change, Node, View};
 use rand::RngExt;
-use server::cluster::migration::handover::{Batch, Environment, Handover};
+use server::cluster::migration::handover::{Batch, Handover, SourceNode};
 use server::reactor::message::CoreMessage;
 
 use crate::dialer::{self, LISTENER};
@@ -171,7 +171,7 @@ impl<'w> Source<'w> {
     }
 }
 
-impl<'w> Environment for Source<'w> {
+impl<'w> SourceNode for Source<'w> {
     type Stream = SimStream<'w>;
 
     fn clustering(&self) -> &Clustering {
@@ -255,7 +255,7 @@ fn play(world: &RefCell<World>) -> Result<Summary, String> {
         let slots: Vec<u16> = (slot - 127..slot + 128).collect();
         let (session, timeout) = (attempt + 1, Duration::from_secs(1));
         let batch = Batch { target, slots: &slots, session, has_functions: attempt == 0, timeout };
-        match (Handover { environment: &source, local: None }).migrate(&batch) {
+        match (Handover { source: &source, local: None }).migrate(&batch) {
             Ok(_) => summary.moved += 1,
             Err(error) if world.borrow().reset_rate == 0.0 => return Err(format!("without a fault: {error}")),
             Err(_) => summary.failed += 1,

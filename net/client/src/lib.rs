@@ -35,7 +35,7 @@ pub use protocol::resp::reply::{ReplyError, Scanner, Value};
 pub use reader::Reader;
 pub use request::{RawCommand, encode, request};
 pub use slots::{SLOT_COUNT, SlotMap, key_slot};
-pub use stream::{ShutdownHandle, Stream, try_each};
+pub use stream::{ShutdownHandle, SimulatedNetwork, Stream, try_each};
 pub use sync::{parse_classes, sync_interval_ns};
 pub use url::{Address, Url};
 

@@ -14,10 +14,20 @@ use tls::Session;
 
 use crate::encryption::Encryption;
 
+/// A simulator's network, in which unix sockets stand in for TCP connections.
+pub trait SimulatedNetwork: std::fmt::Debug + Sync + std::panic::RefUnwindSafe {
+    /// Reads as the socket's mode and timeout say, in simulated time.
+    fn receive(&self, socket: &UnixStream, out: &mut [u8]) -> io::Result<usize>;
+    /// Writes as the socket's mode and timeout say, in simulated time.
+    fn send(&self, socket: &UnixStream, bytes: &[u8]) -> io::Result<usize>;
+    /// The local address, and the peer's.
+    fn addresses(&self, socket: BorrowedFd<'_>) -> io::Result<(SocketAddr, SocketAddr)>;
+}
+
 #[derive(Debug)]
 enum Socket {
     Tcp(TcpStream),
-    Unix(UnixStream),
+    Unix(UnixStream, Option<&'static dyn SimulatedNetwork>),
 }
 
 /// Evaluates an expression that is the same for both kinds of socket.
@@ -25,19 +35,25 @@ macro_rules! with_socket {
     ($socket:expr, $name:pat => $body:expr) => {
         match &*$socket {
             Socket::Tcp($name) => $body,
-            Socket::Unix($name) => $body,
+            Socket::Unix($name, _) => $body,
         }
     };
 }
 
 impl Read for &Socket {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if let Socket::Unix(socket, Some(network)) = self {
+            return network.receive(socket, out);
+        }
         with_socket!(*self, socket => Read::read(&mut &*socket, out))
     }
 }
 
 impl Write for &Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Socket::Unix(socket, Some(network)) = self {
+            return network.send(socket, bytes);
+        }
         with_socket!(*self, socket => Write::write(&mut &*socket, bytes))
     }
 
@@ -75,7 +91,7 @@ impl Stream {
 
     /// Connects to a unix socket. `timeout` bounds every read and write.
     pub fn connect_unix(path: impl AsRef<Path>, timeout: Duration) -> io::Result<Stream> {
-        Stream::with_timeout(Socket::Unix(UnixStream::connect(path)?), timeout)
+        Stream::with_timeout(Socket::Unix(UnixStream::connect(path)?, None), timeout)
     }
 
     /// Creates two streams that are connected to each other, for links inside of a process.
@@ -143,12 +159,22 @@ impl Stream {
 
     /// The local address. An error for a unix socket.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.tcp()?.local_addr()
+        match &*self.socket {
+            Socket::Tcp(socket) => socket.local_addr(),
+            Socket::Unix(socket, network) => {
+                Ok(network.ok_or(io::ErrorKind::Unsupported)?.addresses(socket.as_fd())?.0)
+            }
+        }
     }
 
     /// The peer's address. An error for a unix socket.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
-        self.tcp()?.peer_addr()
+        match &*self.socket {
+            Socket::Tcp(socket) => socket.peer_addr(),
+            Socket::Unix(socket, network) => {
+                Ok(network.ok_or(io::ErrorKind::Unsupported)?.addresses(socket.as_fd())?.1)
+            }
+        }
     }
 
     /// Gives up the descriptor and the TLS session, for an event loop that submits its own reads and writes. `None` if
@@ -156,7 +182,7 @@ impl Stream {
     pub fn into_parts(self) -> Option<(OwnedFd, Option<Session>)> {
         let descriptor = match Arc::into_inner(self.socket)? {
             Socket::Tcp(socket) => socket.into(),
-            Socket::Unix(socket) => socket.into(),
+            Socket::Unix(socket, _) => socket.into(),
         };
         match self.encryption {
             Some(encryption) => encryption.is_idle().then(|| (descriptor, Some(encryption.session))),
@@ -164,11 +190,12 @@ impl Stream {
         }
     }
 
-    fn tcp(&self) -> io::Result<&TcpStream> {
-        match &*self.socket {
-            Socket::Tcp(socket) => Ok(socket),
-            Socket::Unix(_) => Err(io::ErrorKind::Unsupported.into()),
+    /// Moves a new unix socket into a simulation.
+    pub fn on_network(mut self, network: &'static dyn SimulatedNetwork) -> Stream {
+        if let Some(Socket::Unix(_, own)) = Arc::get_mut(&mut self.socket) {
+            *own = Some(network);
         }
+        self
     }
 }
 
@@ -183,7 +210,7 @@ impl ShutdownHandle {
 
 impl From<UnixStream> for Stream {
     fn from(socket: UnixStream) -> Stream {
-        Stream::new(Socket::Unix(socket))
+        Stream::new(Socket::Unix(socket, None))
     }
 }
 

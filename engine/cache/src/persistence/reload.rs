@@ -38,6 +38,7 @@ impl SaveState {
     pub(crate) fn reload(&self) -> Option<Reload> {
         let reload = Reload::default();
         self.lock_reloads().as_ref()?.send(reload.clone()).ok()?;
+        self.notify();
         Some(reload)
     }
 }

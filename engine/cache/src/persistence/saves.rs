@@ -13,7 +13,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::task::Waker;
 
 use keyspace::{CORES_MAX, Shards};
 
@@ -111,6 +112,7 @@ struct Shared {
     changes: [AtomicU64; CORES_MAX],
     /// The channel to the thread that reloads the AOF.
     reloads: Mutex<Option<Sender<Reload>>>,
+    watcher: OnceLock<Waker>,
     aof: Mutex<AofMailbox>,
     backups: Mutex<Backups>,
     shutdown: ShutdownGate,
@@ -132,6 +134,7 @@ impl Default for SaveState {
             stats: Mutex::default(),
             changes: std::array::from_fn(|_| AtomicU64::new(0)),
             reloads: Mutex::default(),
+            watcher: OnceLock::new(),
             aof: Mutex::default(),
             backups: Mutex::default(),
             shutdown: ShutdownGate::default(),
@@ -140,6 +143,15 @@ impl Default for SaveState {
 }
 
 impl SaveState {
+    /// Has `watcher` woken when a snapshot or a load ends, and when a reload or a backup job is requested.
+    pub fn watch(&self, watcher: Waker) {
+        self.0.watcher.get_or_init(|| watcher);
+    }
+
+    pub(crate) fn notify(&self) {
+        self.0.watcher.get().into_iter().for_each(Waker::wake_by_ref);
+    }
+
     fn lock(&self) -> MutexGuard<'_, SaveStats> {
         self.0.stats.lock().expect("the lock is not poisoned")
     }
@@ -207,7 +219,8 @@ impl SaveState {
         }
         stats.ended = number;
         if self.is_for_replicas() || stats.backup_of(number).is_some_and(|backup| backup.is_temporary) {
-            return self.0.current.store(0, Ordering::Release);
+            self.0.current.store(0, Ordering::Release);
+            return self.notify();
         }
         stats.ended_for_file = number;
         stats.took_s = Some(now_s.saturating_sub(stats.began_ms / 1000));
@@ -221,6 +234,7 @@ impl SaveState {
         }
         // Stored last, so that a thread that sees no snapshot in progress also sees the outcome.
         self.0.current.store(0, Ordering::Release);
+        self.notify();
     }
 
     /// Counts bytes of a snapshot that its file or its replicas have taken.
@@ -271,6 +285,7 @@ impl SaveState {
             self.lock().changes_saved = changes;
         }
         self.0.is_loading.store(is_loading, Ordering::Release);
+        self.notify();
     }
 
     /// Updates the progress of loading.

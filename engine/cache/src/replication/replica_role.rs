@@ -15,8 +15,8 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::task::Waker;
 
 use crate::persistence::StreamPosition;
 
@@ -92,7 +92,7 @@ type Interrupt = Box<dyn Fn() + Send>;
 struct Shared {
     stats: Mutex<ReplicaLinkStats>,
     target: Mutex<(LinkTarget, Option<Interrupt>)>,
-    changed: Condvar,
+    watcher: OnceLock<Waker>,
     /// The runtime supports the replica role.
     is_enabled: AtomicBool,
     /// The link must stay down for now.
@@ -123,10 +123,11 @@ impl fmt::Debug for ReplicaRole {
 impl ReplicaRole {
     /// Records that a core's SSD tier has fallen behind, or has caught up again.
     pub(crate) fn count_slow_ssd(&self, is_behind: bool) {
-        match is_behind {
-            true => self.0.slow_ssds.fetch_add(1, Ordering::Relaxed),
-            false => self.0.slow_ssds.fetch_sub(1, Ordering::Relaxed),
-        };
+        if is_behind {
+            self.0.slow_ssds.fetch_add(1, Ordering::Relaxed);
+        } else if self.0.slow_ssds.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.notify();
+        }
     }
 
     /// True while items wait in memory for the SSD. Whoever sends more of them in bulk should pause.
@@ -251,7 +252,7 @@ impl ReplicaRole {
         if let Some(interrupt) = interrupt.take() {
             interrupt();
         }
-        self.0.changed.notify_all();
+        self.notify();
     }
 
     /// Calls `interrupt` when the target changes from `revision`, or immediately if it already has.
@@ -277,7 +278,7 @@ impl ReplicaRole {
         if let Some(interrupt) = interrupt {
             interrupt();
         }
-        self.0.changed.notify_all();
+        self.notify();
     }
 
     /// True if the link must stay down for now.
@@ -295,15 +296,18 @@ impl ReplicaRole {
         self.lock_target().0.revision == revision
     }
 
-    /// Waits until the target changes from `revision`, the link must halt, or the timeout passes. Returns the target.
-    pub fn wait_for_target(&self, revision: u64, timeout: Duration) -> LinkTarget {
-        let must_stop = || self.must_halt() && !self.lock().has_halted;
-        let is_old = |target: &mut (LinkTarget, _)| {
-            target.0.revision == revision && !(target.0.primary.is_some() && must_stop())
-        };
-        let waited = self.0.changed.wait_timeout_while(self.lock_target(), timeout, is_old);
-        let (target, _) = waited.expect("the lock is not poisoned");
-        target.0.clone()
+    /// The primary that this server should replicate.
+    pub fn target(&self) -> LinkTarget {
+        self.lock_target().0.clone()
+    }
+
+    /// Has `watcher` woken when the target changes, replication halts or resumes, or an SSD catches up.
+    pub fn watch(&self, watcher: Waker) {
+        self.0.watcher.get_or_init(|| watcher);
+    }
+
+    fn notify(&self) {
+        self.0.watcher.get().into_iter().for_each(Waker::wake_by_ref);
     }
 
     /// True if the runtime supports the replica role.

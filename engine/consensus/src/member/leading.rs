@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use cluster::{
     Change, FILES_OF_UNKNOWN_AGE, Healths, NodeId, Parameters, Supervisor, View, choose_voters, leaving_as_down,
@@ -155,7 +155,7 @@ impl Member {
             match decision {
                 Some(mut change) => {
                     if let Change::Failover { loss, .. } = &mut change {
-                        loss.at_ms = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
+                        loss.at_ms = self.0.plan.environment.unix_ms();
                     }
                     tracing::info!("proposing a cluster change: {change}");
                     match self.write(change).await {

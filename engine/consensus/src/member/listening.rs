@@ -3,6 +3,7 @@
 //! Invariant: the Raft and cluster services read a request's body only after its credentials have been checked.
 
 use std::net::TcpListener;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tonic::service::InterceptorLayer;
@@ -28,9 +29,8 @@ const STREAMS_MAX: u32 = 256;
 const PING_EVERY: Duration = Duration::from_secs(10);
 
 impl Member {
-    pub(super) fn listen(&self, listener: TcpListener) -> Result<(), String> {
-        listener.set_nonblocking(true).map_err(line)?;
-        let listener = tokio::net::TcpListener::from_std(listener).map_err(line)?;
+    pub(super) fn listen(&self, listener: TcpListener) -> Result<impl Future<Output = ()> + use<>, String> {
+        let listener = self.0.plan.environment.listen_async(listener).map_err(line)?;
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(wire::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -55,18 +55,21 @@ impl Member {
             is_protected: Box::new(move || member.0.host.is_protected_mode() && member.0.host.admits(b"", b"")),
             warnings: self.0.warnings.clone(),
         };
-        tokio::spawn(async move {
+        let incoming = incoming::accept(listener, greeter);
+        Ok(async move {
             health.set_serving::<RaftServer<Service>>().await;
             health.set_serving::<ClusterServer<Service>>().await;
-            if let Err(error) = server.serve_with_incoming(incoming::accept(listener, greeter)).await {
+            if let Err(error) = server.serve_with_incoming(incoming).await {
                 tracing::error!("the cluster port has stopped serving: {error}");
             }
-        });
-        Ok(())
+        })
     }
 
     /// Refuses a request without valid credentials, or of a newer protocol.
     fn authenticate(&self, request: &Request<()>) -> Result<(), Status> {
+        if self.0.has_stopped.load(Ordering::Relaxed) {
+            return Err(Status::unavailable("that node no longer participates in the cluster"));
+        }
         let refusal =
             "wrong password: a node joins with the same masterauth or requirepass, or as an unrestricted masteruser";
         if !self.admits(request) {

@@ -19,15 +19,16 @@ mod users;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use cluster::{
     Change, Health, Healths, Node, NodeId, Parameters, Report, SharedUser, Supervisor, Timing, UserTable, View,
 };
+use environment::Environment;
 use openraft::Raft;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -122,6 +123,8 @@ pub struct RaftStatus {
 
 /// The configuration of a member.
 pub struct Plan {
+    /// The environment of its node.
+    pub environment: Environment,
     /// Its Raft log.
     pub store: Store,
     /// The path of the log, for messages.
@@ -141,7 +144,7 @@ pub struct Plan {
     pub timing: Timing,
 }
 
-/// A request to the consensus thread.
+/// A request to the member.
 #[derive(Debug)]
 pub enum Order {
     /// Proposes a change of the view.
@@ -192,6 +195,9 @@ struct Current {
 
 struct Inner {
     plan: Plan,
+    /// The listeners of the plan, until the member runs.
+    listeners: Mutex<Vec<TcpListener>>,
+    has_stopped: AtomicBool,
     host: Box<dyn Host>,
     channels: Channels,
     began: Instant,
@@ -215,6 +221,8 @@ struct Inner {
     standing: Mutex<recovery::Standing>,
     healths: Mutex<Healths>,
     users: Mutex<users::UserState>,
+    /// The leader has answered a report.
+    reported: Notify,
     warnings: RateLimitedLog,
     instances: Mutex<address::Instances>,
     /// The term in which this node stopped granting leases in order to transfer leadership.
@@ -250,11 +258,13 @@ impl Member {
     ///
     /// # Errors
     /// A one-line message if the log cannot be read.
-    pub fn open(plan: Plan, host: Box<dyn Host>) -> Result<Member, String> {
+    pub fn open(mut plan: Plan, host: Box<dyn Host>) -> Result<Member, String> {
         let member = Member(Arc::new(Inner {
-            channels: Channels::new(Secret::new(plan.tls.clone())),
+            channels: Channels::new(plan.environment, Secret::new(plan.tls.clone())),
             known_view: Mutex::new(Arc::clone(&plan.view)),
             suspension: Mutex::new(leading::Suspension::new(host.now())),
+            listeners: Mutex::new(std::mem::take(&mut plan.listeners)),
+            has_stopped: AtomicBool::new(false),
             plan,
             host,
             began: Instant::now(),
@@ -268,6 +278,7 @@ impl Member {
             standing: Mutex::default(),
             healths: Mutex::default(),
             users: Mutex::default(),
+            reported: Notify::new(),
             warnings: RateLimitedLog::default(),
             instances: Mutex::default(),
             resigned_term: AtomicU64::new(0),
@@ -284,8 +295,16 @@ impl Member {
     /// # Errors
     /// A one-line message after a fatal disk or network error.
     pub async fn run(self, orders: mpsc::UnboundedReceiver<Order>) -> Result<(), String> {
-        for listener in &self.0.plan.listeners {
-            self.listen(listener.try_clone().map_err(line)?)?;
+        let ended = self.participate(orders).await;
+        self.0.has_stopped.store(true, Ordering::Relaxed);
+        self.stop_raft().await;
+        ended
+    }
+
+    async fn participate(&self, orders: mpsc::UnboundedReceiver<Order>) -> Result<(), String> {
+        let mut loops = JoinSet::new();
+        for listener in lock(&self.0.listeners).drain(..) {
+            loops.spawn(self.listen(listener)?);
         }
         match self.store().joining().map_err(line)? {
             // This node was stopped while joining a cluster, and may have been admitted, so it has to finish the join.
@@ -293,20 +312,16 @@ impl Member {
             None if self.was_in_cluster() && self.store().log().map_err(line)?.is_none() => self.note_lost_log(),
             None => self.begin().await?,
         }
-        let mut loops = JoinSet::new();
         loops.spawn(self.clone().run_leader());
         loops.spawn(self.clone().run_health_exchange());
         loops.spawn(self.clone().run_describer());
         loops.spawn(self.clone().run_user_keeper());
-        let ended = tokio::select! {
+        tokio::select! {
             () = self.take_orders(orders) => Ok(()),
             why = self.run_reporter() => Err(why),
             ended = self.run_surveys() => ended,
             ended = self.run_election_tuner() => ended,
-        };
-        drop(loops);
-        self.stop_raft().await;
-        ended
+        }
     }
 
     async fn take_orders(&self, mut orders: mpsc::UnboundedReceiver<Order>) {

@@ -11,21 +11,19 @@
 //! - Until there is a secret, the members of a cluster keep the password that they had, as older versions do.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster::{Change, SharedUser, UserTable};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::timeout;
 use tonic::Request;
 
-use super::{CHANGE_TIMEOUT, Current, Member, RETRY_AFTER, lock, random};
+use super::{CHANGE_TIMEOUT, Current, Member, lock, random};
 use crate::credentials::Credentials;
 use crate::{codec, wire};
 
 /// How long a change waits for nodes that have just started or joined to report that they support the table.
 const SUPPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a change checks whether it is confirmed.
-const POLL_EVERY: Duration = Duration::from_millis(2);
 
 /// What this node knows about the table.
 #[derive(Default)]
@@ -119,6 +117,7 @@ impl Member {
         let mut state = lock(&self.0.users);
         state.must_repeat |= standing.is_some_and(|standing| standing.version < sent.stored_version);
         state.standing = standing;
+        self.0.reported.notify_waiters();
     }
 
     /// Notes that a node has applied the whole log, and still has an older table.
@@ -184,13 +183,11 @@ impl Member {
     }
 
     async fn await_users(&self, within: Duration, is_done: impl Fn(&UserState) -> bool) -> bool {
-        let began = Instant::now();
-        while !is_done(&lock(&self.0.users)) {
-            if began.elapsed() > within {
-                return false;
+        let done = async {
+            while !is_done(&lock(&self.0.users)) {
+                self.0.reported.notified().await;
             }
-            sleep(if began.elapsed() < RETRY_AFTER * 5 { POLL_EVERY } else { RETRY_AFTER }).await;
-        }
-        true
+        };
+        timeout(within, done).await.is_ok()
     }
 }

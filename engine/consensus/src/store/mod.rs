@@ -25,6 +25,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster::{NodeId, UserTable};
+use environment::Environment;
 use prost::Message;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 
@@ -83,6 +84,7 @@ impl From<io::Error> for StoreError {
 pub struct Store(Arc<Shared>);
 
 struct Shared {
+    environment: Environment,
     database: Database,
     queue: Mutex<writer::Queue>,
     /// Encoded entries, by index, that have been appended and are not on disk yet.
@@ -99,13 +101,13 @@ impl Store {
     ///
     /// # Panics
     /// redb panics on some kinds of damage.
-    pub fn open(path: &Path) -> Result<Store, StoreError> {
+    pub fn open(environment: Environment, path: &Path) -> Result<Store, StoreError> {
         let mut database = Database::create(path).map_err(failed)?;
         if !database.check_integrity().map_err(failed)? {
             return Err(StoreError::Damaged("a checksum does not match".to_owned()));
         }
         let (queue, unsynced, vote) = Default::default();
-        let store = Store(Arc::new(Shared { database, queue, unsynced, vote }));
+        let store = Store(Arc::new(Shared { environment, database, queue, unsynced, vote }));
         store.write(Durability::Immediate, |write| {
             check_format(write)?;
             write.open_table(LOG).map_err(failed)?;
@@ -237,7 +239,7 @@ mod tests {
     impl StoreBuilder<Types, Store, Machine, TempDir> for Builder {
         async fn build(&self) -> Result<(TempDir, Store, Machine), StorageError<Types>> {
             let directory = tempfile::tempdir().expect("there is room");
-            let store = Store::open(&directory.path().join("log")).expect("it is new");
+            let store = Store::open(Environment::default(), &directory.path().join("log")).expect("it is new");
             let machine = Machine::open(store.clone()).expect("it is empty");
             Ok((directory, store, machine))
         }
@@ -252,14 +254,14 @@ mod tests {
     fn a_file_of_a_newer_version_is_refused_by_name() {
         let directory = tempfile::tempdir().expect("there is room");
         let path = directory.path().join("log");
-        let store = Store::open(&path).expect("it is new");
+        let store = Store::open(Environment::default(), &path).expect("it is new");
         let raise = |write: &WriteTransaction| {
             write.open_table(FORMAT).map_err(failed)?.insert(VERSION, 2).map_err(failed).map(drop)
         };
         store.write(Durability::Immediate, raise).expect("there is room");
         drop(store);
         for _ in 0..2 {
-            let error = Store::open(&path).map(drop).expect_err("it is newer");
+            let error = Store::open(Environment::default(), &path).map(drop).expect_err("it is newer");
             assert!(matches!(&error, StoreError::Unusable(why) if why.contains("format version 2")), "{error:?}");
         }
     }
@@ -276,13 +278,13 @@ mod tests {
     async fn acknowledged_state_survives_a_crash() {
         let directory = tempfile::tempdir().expect("there is room");
         let path = directory.path().join("log");
-        let mut store = Store::open(&path).expect("it is new");
+        let mut store = Store::open(Environment::default(), &path).expect("it is new");
         let vote = codec::read_vote(Some(wire::Vote { term: 3, member: 7, committed: true })).expect("a valid value");
         store.save_vote(&vote).await.expect("there is room");
         // Copy the file while it is still open, to get what a crash would leave.
         let copy = directory.path().join("copy");
         std::fs::copy(&path, &copy).expect("there is room");
-        let mut left = Store::open(&copy).expect("it is whole");
+        let mut left = Store::open(Environment::default(), &copy).expect("it is whole");
         assert_eq!(left.read_vote().await.expect("it is whole"), Some(vote));
     }
 }

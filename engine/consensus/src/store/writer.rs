@@ -71,7 +71,7 @@ impl Store {
         queue.waiting.extend(on_synced);
         if !std::mem::replace(&mut queue.is_running, true) {
             let store = self.clone();
-            tokio::task::spawn_blocking(move || while store.write_batch() {});
+            self.0.environment.start_job(move || while store.write_batch() {});
         }
     }
 
@@ -87,8 +87,8 @@ impl Store {
         drop(queue);
         let failure = earlier_failure.or_else(|| {
             let durability = if waiting.is_empty() { Durability::None } else { Durability::Immediate };
-            let written = self.write(durability, |transaction| writes.into_iter().try_for_each(|it| it(transaction)));
-            written.err().map(|error| error.to_string())
+            let write = || self.write(durability, |transaction| writes.into_iter().try_for_each(|it| it(transaction)));
+            self.0.environment.write_with(write).err().map(|error| error.to_string())
         });
         let mut queue = lock(&self.0.queue);
         queue.failure.clone_from(&failure);

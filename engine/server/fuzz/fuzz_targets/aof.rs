@@ -19,7 +19,9 @@ fuzz_target!(|input: &[u8]| {
         let (files, (post, _), (replica_role, primary_role)) =
             (vec![(path.clone(), 0)], mpsc::channel(), Default::default());
         let (may_be_truncated, may_be_damaged) = (may_repair, may_repair);
-        Replay { files, post, replica_role, primary_role, may_be_truncated, may_be_damaged }.write(std::io::sink())
+        let environment = Default::default();
+        Replay { environment, files, post, replica_role, primary_role, may_be_truncated, may_be_damaged }
+            .write(std::io::sink())
     };
     match (replay(false), replay(true)) {
         (Ok(strict), repaired) => assert_eq!(repaired, Ok(strict)),

@@ -1,4 +1,4 @@
-//! Runs the advisor on the control thread, and publishes its advice for PINION ADVISE, HTTP and other nodes.
+//! Runs the advisor on the admin thread, and publishes its advice for PINION ADVISE, HTTP and other nodes.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
-//! How the control thread learns the state of the cores: heartbeats, and reports on request.
+//! How the admin thread learns the state of the cores: heartbeats, and reports on request.
 //!
 //! ```text
-//! control thread --sets a flag--> each core sends a report within 100 ms --> the reports, in core order
+//! admin thread --sets a flag--> each core sends a report within 100 ms --> the reports, in core order
 //! ```
 //!
 //! Invariants
@@ -58,7 +58,7 @@ impl Reporter {
     }
 }
 
-/// The control thread's ends of all cores' channels for one kind of report.
+/// The admin thread's ends of all cores' channels for one kind of report.
 pub struct Reports<T>(Mutex<Vec<ReportReceiver<T>>>);
 
 struct ReportReceiver<T> {
@@ -93,14 +93,14 @@ impl<T> Reports<T> {
     }
 }
 
-/// The last heartbeat that the control thread saw from a core.
+/// The last heartbeat that the admin thread saw from a core.
 struct Heartbeat {
     beats: Arc<AtomicU64>,
     beats_seen: Cell<u64>,
     beat_at: Cell<Instant>,
 }
 
-/// The control thread's view of the cores.
+/// The admin thread's view of the cores.
 pub struct Cores {
     heartbeats: Vec<Heartbeat>,
     /// Their counters.

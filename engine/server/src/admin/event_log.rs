@@ -1,4 +1,4 @@
-//! Logs signals and incidents (events such as a wrong password or a refused client), on the control thread.
+//! Logs signals and incidents (events such as a wrong password or a refused client), on the admin thread.
 //!
 //! ```text
 //! cores count incidents --- 10 times per second ---> queue ---> throttle ---> one line per kind per 10 seconds
@@ -25,8 +25,8 @@ const QUIET_US: u64 = 10_000_000;
 
 const KINDS: usize = Incident::ALL.len();
 
-/// Incidents that the cores have handed to the control thread.
-// The lock is taken by the control thread, and at most ten times per second by a core that has incidents.
+/// Incidents that the cores have handed to the admin thread.
+// The lock is taken by the admin thread, and at most ten times per second by a core that has incidents.
 #[derive(Clone, Debug, Default)]
 pub struct IncidentQueue(Arc<Mutex<[IncidentSummary; KINDS]>>);
 

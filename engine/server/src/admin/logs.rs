@@ -1,7 +1,7 @@
 //! Logging as text or JSON, to standard error or a file, with a level that can change at run time.
 //!
 //! ```text
-//! core, control thread --- line (dropped if full) ---> queue ---> writer's thread ---> standard error or file
+//! core, admin thread --- line (dropped if full) ---> queue ---> writer's thread ---> standard error or file
 //! ```
 //!
 //! Invariants

@@ -7,7 +7,7 @@
 //! | USR1, USR2 | ignored, with a log line |
 //! | XFSZ | ignored, so a log that reaches `ulimit -f` fails as on a full disk |
 //!
-//! Rust's runtime ignores SIGPIPE from the start. A handler only sets a flag, which the control thread polls ten times
+//! Rust's runtime ignores SIGPIPE from the start. A handler only sets a flag, which the admin thread polls ten times
 //! per second.
 //!
 //! Absent on purpose: SIGTSTP and SIGCONT, which a shell uses to suspend and resume a job.

@@ -12,7 +12,6 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use super::Context;
 use super::manifest::{Manifest, checksum, parts_in_flight};
 use super::store::{Store, block_on};
-use crate::threads::start_thread;
 
 /// How often a part is requested if its transfer fails or its content is wrong.
 const ATTEMPTS: u32 = 3;
@@ -36,6 +35,7 @@ impl<'d> Download<'d> {
         let (store, in_flight) = (Store::open(&settings)?, parts_in_flight(settings.maxmemory));
         let (context, shared, (sender, parts)) = (context.clone(), Arc::new(manifest.clone()), mpsc::channel(1));
         let (used, buffers) = sync_mpsc::channel();
+        let environment = context.live.environment();
         let fetch = async move {
             tokio::select! {
                 () = fetch_all(&store, &shared, in_flight, buffers, &sender) => {}
@@ -44,7 +44,7 @@ impl<'d> Download<'d> {
             }
             Ok(())
         };
-        start_thread("pinion-fetch", move || block_on(fetch))?;
+        environment.spawn_job(move || block_on(fetch))?;
         Ok(Download { parts, used, part: Cursor::default(), parts_left: manifest.part_count(), on_part })
     }
 }

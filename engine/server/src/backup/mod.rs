@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   pinion-backup    snapshot file --parts, then the manifest--> bucket; retention; listings; the list of hot keys
-//!   pinion-restore   bucket --pinion-fetch: verified parts--> parser --> cores
+//!   a restore's job  bucket --verified parts--> parser --> cores
 //!
 //!   NAME/data/ID/000000 ...    the snapshot, cut into parts
 //!   NAME/manifests/ID.json     written last, and never overwritten
@@ -32,22 +32,18 @@ mod worker;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
-use std::thread::JoinHandle;
-use std::time::Duration;
 
 use cache::{BackupJob, Clustering, Origins, PrimaryRole, ReplicaRole, Routing, SaveState};
 use cluster::{NodeId, View};
+use environment::{FOREVER, Thread};
 
 pub use self::handover::Handover;
 use self::store::Store;
+use crate::control::Control;
 use crate::pace::clock::{Clock, HostClock};
 use crate::persistence::data_files::DataFiles;
 use crate::reactor::message::CoreMessage;
 use crate::settings::LiveSettings;
-use crate::threads::start_thread;
-
-/// How often the threads look for work.
-const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// What the backup threads share with the rest of the server.
 #[derive(Clone)]
@@ -82,7 +78,7 @@ pub struct BackupThreads {
     /// This process has had a replica or a primary.
     has_replicated: Arc<AtomicBool>,
     /// Only a thread that uploads a final backup is joined. Any other may hang on a dead file system.
-    joined: Option<JoinHandle<Result<(), String>>>,
+    joined: Option<Thread<Result<(), String>>>,
 }
 
 impl BackupThreads {
@@ -90,16 +86,19 @@ impl BackupThreads {
     ///
     /// # Errors
     /// There are no credentials, the directory does not exist, or a thread cannot be started.
-    pub fn start(context: Context, start_number: Option<u64>) -> Result<BackupThreads, String> {
+    pub fn start(context: Context, control: &Control, start_number: Option<u64>) -> Result<BackupThreads, String> {
         let store = Store::open(&context.live.settings()).map_err(|why| format!("backup-url: {why}"))?;
         if context.live.settings().save_key_file.is_none() {
             tracing::warn!("backups in {} are not encrypted; set save-key-file", store.url());
         }
         context.saves.backups().stats.is_on = true;
         let (restorer, own, has_replicated) = (context.clone(), context.clone(), Arc::new(AtomicBool::new(false)));
-        start_thread("pinion-restore", move || restore::serve(&restorer))?;
+        control.spawn(restore::serve(restorer));
         let seen = Arc::clone(&has_replicated);
-        let worker = start_thread("pinion-backup", move || worker::run(&own, &store, start_number, &seen))?;
+        let worker = context
+            .live
+            .environment()
+            .spawn("pinion-backup", move || worker::run(&own, &store, start_number, &seen))?;
         Ok(BackupThreads { context, has_replicated, joined: start_number.map(|_| worker) })
     }
 
@@ -107,6 +106,7 @@ impl BackupThreads {
     pub fn end(&self) {
         self.has_replicated.fetch_or(handover::is_replicating(&self.context), Ordering::Relaxed);
         self.context.has_ended.store(true, Ordering::Release);
+        self.context.live.environment().notify();
     }
 
     /// Waits for the final backup, if one is wanted.
@@ -114,7 +114,7 @@ impl BackupThreads {
     /// # Errors
     /// It has failed.
     pub fn join(self) -> Result<(), String> {
-        self.joined.map_or(Ok(()), |thread| thread.join().map_err(|_| "a thread has panicked".to_owned())?)
+        self.joined.map_or(Ok(()), Thread::join)
     }
 }
 
@@ -141,9 +141,12 @@ impl Context {
     }
 
     async fn ended(&self) {
-        while !self.has_ended() {
-            tokio::time::sleep(POLL_EVERY).await;
-        }
+        self.live.environment().until(|| self.has_ended()).await;
+    }
+
+    /// Blocks until a condition holds, or the cores have stopped.
+    fn wait_until(&self, mut holds: impl FnMut() -> bool) {
+        self.live.environment().wait_until(FOREVER, || self.has_ended() || holds());
     }
 
     fn view(&self) -> Option<(Arc<View>, NodeId)> {

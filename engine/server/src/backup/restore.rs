@@ -13,25 +13,24 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
-use std::thread::sleep;
 use std::time::Duration;
 
 use cache::rdb::{FileEntry, FileParser};
 use cache::{BackupRequest, DATABASE_COUNT, PrimaryStats, SLOT_COUNT};
+use environment::FOREVER;
 use status::backups::{Backup, OwnedSlots, Restored, newest_by_slot};
 
 use super::download::Download;
 use super::manifest::{Manifest, owned_slots};
 use super::store::{Store, block_on};
 use super::upload::NOT_PRIMARY;
-use super::{Context, POLL_EVERY, Progress, catalog};
+use super::{Context, Progress, catalog};
 use crate::persistence::distributor::Distributor;
 use crate::persistence::{key_file, sealed};
 use crate::reactor::message::CoreMessage;
 
-const CORES_POLL_EVERY: Duration = Duration::from_millis(1);
 /// How long the replicas may take to connect again.
-const RECONNECT_MS: u64 = 15_000;
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const STOPPING: &str = "the server is shutting down";
 const HAS_CHANGED: &str = "this server's slots or role changed during the restore";
 const HAS_DATA: &str = "this server has data; nothing was changed. To replace the data, give --replace";
@@ -44,22 +43,24 @@ pub struct Source {
     pub slots: Option<Vec<bool>>,
 }
 
-/// Runs restores, one at a time, until the cores have stopped.
-pub fn serve(context: &Context) {
-    while !context.has_ended() {
-        let request = context.saves.backups().take(|request| matches!(request, BackupRequest::Restore { .. }));
-        let Some((number, BackupRequest::Restore { name, ids, replaces })) = request else {
-            sleep(POLL_EVERY);
-            continue;
-        };
-        let progress = Progress { context, jobs: vec![number] };
-        context.saves.backups().restored_ms = u64::MAX;
-        let outcome = restore(context, &name, &ids, replaces, &progress);
-        let now_ms = context.now_ms();
-        context.saves.backups().restored_ms = now_ms;
-        outcome.as_ref().err().into_iter().for_each(|why| tracing::error!("restore failed: {why}"));
-        progress.end(outcome);
+/// Runs restores, one at a time.
+pub async fn serve(context: Context) {
+    let next = || context.saves.backups().take(|request| matches!(request, BackupRequest::Restore { .. }));
+    let environment = context.live.environment();
+    while let (number, BackupRequest::Restore { name, ids, replaces }) = environment.until_some(next).await {
+        let context = context.clone();
+        environment.run_job(move || run(&context, number, &name, &ids, replaces)).await;
     }
+}
+
+fn run(context: &Context, number: u64, name: &str, ids: &[String], replaces: bool) {
+    let progress = Progress { context, jobs: vec![number] };
+    context.saves.backups().restored_ms = u64::MAX;
+    let outcome = restore(context, name, ids, replaces, &progress);
+    let now_ms = context.now_ms();
+    context.saves.backups().restored_ms = now_ms;
+    outcome.as_ref().err().into_iter().for_each(|why| tracing::error!("restore failed: {why}"));
+    progress.end(outcome);
 }
 
 fn restore(
@@ -209,9 +210,7 @@ fn read(
 
 /// Starts the loading state with empty cores. `None` if there is data and `may_remove` is false.
 fn begin(context: &Context, revision: u64, may_remove: bool) -> Result<Option<Distributor>, String> {
-    while context.saves.current().is_some() && !context.has_ended() {
-        sleep(POLL_EVERY);
-    }
+    context.wait_until(|| context.saves.current().is_none());
     if context.saves.is_loading() {
         return Err("this server is still loading its data".to_owned());
     }
@@ -231,7 +230,9 @@ fn clear(context: &Context, revision: u64) -> Option<Distributor> {
     let (reply, owners) = mpsc::channel();
     context.inboxes[0].send(CoreMessage::ClearForFullSync(reply, revision)).ok()?;
     // Without a timeout, because even a late request removes the data.
-    let (distributor, inputs) = Distributor::for_owners(context.inboxes.len(), context.routing, owners.recv().ok()?);
+    let owners = context.live.environment().receive(&owners, FOREVER).ok()?;
+    let (distributor, inputs) =
+        Distributor::for_owners(context.live.environment(), context.inboxes.len(), context.routing, owners);
     for (inbox, input) in context.inboxes.iter().zip(inputs) {
         let _ = inbox.send(CoreMessage::Load(Box::new(input)));
     }
@@ -239,11 +240,7 @@ fn clear(context: &Context, revision: u64) -> Option<Distributor> {
 }
 
 fn await_cores(context: &Context, distributor: &mut Distributor) -> Result<(), String> {
-    distributor.finish();
-    while !distributor.is_done() && !context.has_ended() {
-        sleep(CORES_POLL_EVERY);
-    }
-    distributor.is_done().then_some(()).ok_or_else(|| STOPPING.to_owned())
+    distributor.finish(|| context.has_ended()).then_some(()).ok_or_else(|| STOPPING.to_owned())
 }
 
 /// Removes a partial load, and serves clients again.
@@ -253,16 +250,14 @@ fn discard(context: &Context) {
             Some(mut distributor) => {
                 return await_cores(context, &mut distributor).map_or((), |()| end_loading(context));
             }
-            None => sleep(POLL_EVERY),
+            None => context.wait_until(|| !context.replica_role.is_stopping()),
         }
     }
 }
 
 /// Serves clients again, but not during a shutdown: that has decided to keep the old files.
 fn end_loading(context: &Context) {
-    while !context.has_ended() && !context.replica_role.unless_stopping(|| context.saves.set_loading(false)) {
-        sleep(POLL_EVERY);
-    }
+    context.wait_until(|| context.replica_role.unless_stopping(|| context.saves.set_loading(false)));
 }
 
 /// Waits until a restart would load the new data instead of the old.
@@ -270,33 +265,35 @@ fn persist(context: &Context, before: &PrimaryStats, progress: &Progress<'_>) ->
     progress.step("saving", 0);
     let has_save_points = !context.live.settings().save.is_empty();
     let saved_after = has_save_points.then(|| context.saves.schedule(false));
-    while !context.has_ended() {
+    let mut outcome = Err(STOPPING.to_owned());
+    context.wait_until(|| {
         let (saves, aof) = (context.saves.stats(), context.primary_role.stats().aof);
         let is_saved = saved_after.is_none_or(|number| saves.ended_for_file > number);
         let has_rewritten = aof.rewrites.count > before.aof.rewrites.count && !aof.is_rewriting;
-        if let Some(why) = saves.failure.filter(|_| has_save_points && is_saved) {
-            return Err(format!("no snapshot of it is saved: {why}"));
+        outcome = if let Some(why) = saves.failure.filter(|_| has_save_points && is_saved) {
+            Err(format!("no snapshot of it is saved: {why}"))
         } else if aof.is_on && aof.rewrites.consecutive_failures > before.aof.rewrites.consecutive_failures {
-            return Err("the rewrite of the append-only file has failed; see the log".to_owned());
+            Err("the rewrite of the append-only file has failed; see the log".to_owned())
         } else if is_saved && (!aof.is_on || has_rewritten && !aof.needs_rewrite) {
-            return Ok(());
-        }
-        sleep(POLL_EVERY);
-    }
-    Err(STOPPING.to_owned())
+            Ok(())
+        } else {
+            return false;
+        };
+        true
+    });
+    outcome
 }
 
 /// Waits for the full syncs of the replicas that were connected `before`. Returns how many did not come back.
 fn await_replicas(context: &Context, before: &PrimaryStats, progress: &Progress<'_>) -> u64 {
     progress.step("syncing the replicas", 0);
-    let until_ms = context.now_ms() + RECONNECT_MS;
-    loop {
+    // The missing replicas, and whether any is syncing.
+    let state = || {
         let stats = context.primary_role.stats();
         let synced = stats.replicas.iter().filter(|replica| stats.id != before.id && replica.has_acknowledged).count();
-        let (missing, is_syncing) = (before.replicas.len().saturating_sub(synced), stats.replicas.len() > synced);
-        if missing == 0 || context.has_ended() || !is_syncing && context.now_ms() > until_ms {
-            return missing as u64;
-        }
-        sleep(POLL_EVERY);
-    }
+        (before.replicas.len().saturating_sub(synced), stats.replicas.len() > synced)
+    };
+    context.live.environment().wait_until(RECONNECT_TIMEOUT, || context.has_ended() || state().0 == 0);
+    context.wait_until(|| matches!(state(), (0, _) | (_, false)));
+    state().0 as u64
 }

@@ -28,7 +28,8 @@ pub struct Store {
 /// Runs `work` on a runtime of its own.
 pub fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_all().max_blocking_threads(FILE_THREADS_MAX).thread_name("pinion-bucket").build();
+    let runtime =
+        builder.enable_all().max_blocking_threads(FILE_THREADS_MAX).thread_name(environment::JOB_THREAD).build();
     let runtime = runtime.map_err(|error| format!("{error}; raise the limit of open files (ulimit -n)"))?;
     let outcome = runtime.block_on(work);
     // A file operation that has timed out may never return.

@@ -12,7 +12,7 @@ use status::backups::Backup;
 use super::catalog::{self, Catalog};
 use super::manifest::{Manifest, checksum, data_directory, manifest_name, owned_slots, parts_in_flight};
 use super::store::Store;
-use super::{Context, POLL_EVERY, Progress};
+use super::{Context, Progress};
 use crate::persistence::data_files::FinishedSnapshot;
 use crate::persistence::sealed;
 use crate::settings::human_bytes;
@@ -93,16 +93,13 @@ pub fn read_part(file: &File, offset: u64, length: u64) -> Result<Vec<u8>, Strin
 }
 
 async fn snapshot(context: &Context) -> Result<(BackupSnapshot, FinishedSnapshot), String> {
-    context.saves.request_backup_snapshot();
+    let finished = || context.saves.stats().backup.filter(|snapshot| context.saves.current() != Some(snapshot.number));
+    // The snapshot for a flush or a shutdown can replace it.
     loop {
-        tokio::time::sleep(POLL_EVERY).await;
-        let Some(snapshot) = context.saves.stats().backup else { continue };
-        if context.saves.current() != Some(snapshot.number) {
-            match context.files.take_for_backup(snapshot.number) {
-                Some(file) => return Ok((snapshot, file?)),
-                // The snapshot for a flush or a shutdown has replaced it.
-                None => context.saves.request_backup_snapshot(),
-            }
+        context.saves.request_backup_snapshot();
+        let snapshot = context.live.environment().until_some(finished).await;
+        if let Some(file) = context.files.take_for_backup(snapshot.number) {
+            return Ok((snapshot, file?));
         }
     }
 }

@@ -11,10 +11,10 @@ use std::time::Duration;
 use cache::Origins;
 use tokio::time::sleep;
 
+use super::Context;
 use super::hot_keys::{Capacity, HotKeys, decode, split};
 use super::manifest::owned_slots;
 use super::store::Store;
-use super::{Context, POLL_EVERY};
 use crate::persistence::key_file;
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
@@ -45,7 +45,7 @@ pub async fn run(context: &Context, store: &Store) {
         // The number of restores when the keys were last warmed. A restore removes them.
         let (mut warmed_at, mut stored_ms, mut has_failed) = (None, 0, false);
         loop {
-            sleep(POLL_EVERY).await;
+            sleep(SAMPLE_EVERY).await;
             let restores = Some(context.saves.backups().stats.restores);
             let interval_ms = context.live.settings().backup_hot_keys_interval.as_millis() as u64;
             let outcome = if !is_on() || !may_store(context) {

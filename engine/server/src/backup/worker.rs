@@ -2,19 +2,22 @@
 //! neither of the other two.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use cache::BackupRequest;
 use status::backups::{Backup, BackupList};
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use super::catalog::{self, Catalog};
 use super::manifest::owned_slots;
 use super::schedule::Schedule;
 use super::store::{Store, block_on};
-use super::{Context, POLL_EVERY, Progress, handover, upload, warm};
+use super::{Context, Progress, handover, upload, warm};
 
 /// The thread's nice value: a lower priority than the cores, but higher than idle work.
 const NICE: i32 = 10;
+/// How often the schedule is checked.
+const SCHEDULE_EVERY: Duration = Duration::from_millis(100);
 /// The pause before a bucket that could not be read at startup is tried again.
 const SURVEY_RETRY_MS: u64 = 10_000;
 
@@ -26,17 +29,12 @@ pub fn run(
     has_replicated: &AtomicBool,
 ) -> Result<(), String> {
     let _ = rustix::process::setpriority_process(None, NICE);
-    let watch = async {
-        loop {
-            let is_replicating = handover::is_replicating(context);
-            // Stopping the replication threads looks like a change of role.
-            if context.has_ended() {
-                break;
-            }
-            has_replicated.fetch_or(is_replicating, Ordering::Relaxed);
-            sleep(POLL_EVERY).await;
-        }
-    };
+    let watch = context.live.environment().until(|| {
+        let (is_replicating, has_ended) = (handover::is_replicating(context), context.has_ended());
+        // Stopping the replication threads looks like a change of role.
+        has_replicated.fetch_or(is_replicating && !has_ended, Ordering::Relaxed);
+        has_ended
+    });
     let tasks = async {
         let marks = handover::invalidate_earlier(context, store, start_number);
         tokio::join!(take_backups(context, store), list_backups(context, store), warm::run(context, store), marks)
@@ -60,11 +58,12 @@ pub fn run(
 async fn take_backups(context: &Context, store: &Store) {
     let (mut schedule, mut survey_at_ms) = (Schedule::new(context.now_ms()), Some(0));
     loop {
-        sleep(POLL_EVERY).await;
+        let next = || context.saves.backups().take(|request| *request == BackupRequest::Backup);
+        let first = timeout(SCHEDULE_EVERY, context.live.environment().until_some(next)).await;
+        let jobs = first.into_iter().chain(std::iter::from_fn(next)).map(|(number, _)| number).collect();
         let (now_ms, owns_data) = (context.now_ms(), context.owns_data());
         let interval_ms = context.live.settings().backup_interval.as_millis() as u64;
-        let next = || context.saves.backups().take(|request| *request == BackupRequest::Backup);
-        let progress = Progress { context, jobs: std::iter::from_fn(next).map(|(number, _)| number).collect() };
+        let progress = Progress { context, jobs };
         schedule.note_restore(context.saves.backups().restored_ms.min(now_ms));
         context.saves.backups().stats.due_ms = schedule.due_ms(interval_ms).filter(|_| owns_data);
         if !owns_data {
@@ -125,11 +124,8 @@ async fn survey(context: &Context, store: &Store, schedule: &mut Schedule) -> bo
 
 async fn list_backups(context: &Context, store: &Store) {
     loop {
-        let request = context.saves.backups().take(|request| *request == BackupRequest::List);
-        let Some((number, _)) = request else {
-            sleep(POLL_EVERY).await;
-            continue;
-        };
+        let next = || context.saves.backups().take(|request| *request == BackupRequest::List);
+        let (number, _) = context.live.environment().until_some(next).await;
         let progress = Progress { context, jobs: vec![number] };
         progress.step("listing", 0);
         let (url, name) = (store.url().to_string(), context.own_identity().name);

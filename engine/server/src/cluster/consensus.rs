@@ -1,46 +1,33 @@
-//! Runs the Raft member on its own thread, and connects it to the rest of the server.
+//! Runs the Raft member on the control loop, and connects it to the rest of the server.
 //!
 //! ```text
-//!   PINION, CLUSTER commands --Order--> pinion-cluster --view--> first core, which applies it to all
+//!   PINION, CLUSTER commands --Order--> pinion-control --view--> first core, which applies it to all
 //!                                              |-----lease, settled epoch--> every core, once per tick
 //!                                              +-----halt--> the replica thread
 //! ```
 //!
-//! No client request waits for this thread.
+//! No client request waits for it.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ::cluster::Timing;
 use ::consensus::{Member, Order, Plan, Tls};
-use cache::Clustering;
 use cache::config::Config;
-use tokio::runtime::Builder;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 pub use crate::cluster::host::HostParts;
 use crate::cluster::host::ServerHost;
 use crate::cluster::nodes_file::NodeFiles;
 use crate::cluster::raft_log;
 use crate::cluster::repairs::Repairer;
+use crate::control::Control;
 use crate::settings::{REQUIREPASS_IGNORED, Requirement, Settings};
 use crate::ssd;
 
-/// How often the thread checks whether the server has stopped, and whether the layout needs a repair.
-const POLL_EVERY: Duration = Duration::from_millis(100);
 /// The listen backlog of the cluster port.
 pub const LISTEN_BACKLOG: u32 = 128;
-
-/// The state of the consensus thread.
-pub struct Consensus {
-    member: Member,
-    clustering: Clustering,
-    repairer: Repairer,
-    orders: UnboundedReceiver<Order>,
-    has_ended: Box<dyn Fn() -> bool + Send>,
-}
 
 /// A hash that identifies this process's network endpoint. No two live processes share a kernel boot, network
 /// namespace, address and port.
@@ -50,16 +37,16 @@ fn endpoint_hash(settings: &Settings) -> u64 {
     xxhash_rust::xxh3::xxh3_64(endpoint.as_bytes())
 }
 
-/// Creates the Raft member, and opens the cluster port by calling `listen` for each bind address.
+/// Starts the Raft member and the repairs, and opens the cluster port by calling `listen` for each bind address.
 ///
 /// # Errors
 /// The port cannot be used.
-pub fn open(
+pub fn start(
     parts: HostParts,
-    NodeFiles { store, age }: NodeFiles,
-    has_ended: Box<dyn Fn() -> bool + Send>,
+    NodeFiles { store, age, writer }: NodeFiles,
+    control: &Control,
     listen: impl Fn(SocketAddr) -> Result<OwnedFd, String>,
-) -> Result<(Consensus, UnboundedSender<Order>), String> {
+) -> Result<UnboundedSender<Order>, String> {
     let (settings, clustering) = (&parts.live.settings().clone(), parts.clustering.clone());
     let mut listeners = Vec::new();
     for bind in &settings.bind {
@@ -71,6 +58,7 @@ pub fn open(
     }
     let is_optional = settings.tls_cluster == Requirement::Optional;
     let plan = Plan {
+        environment: control.environment,
         store,
         path: raft_log::path(settings),
         own: clustering.cluster_state().own,
@@ -87,32 +75,16 @@ pub fn open(
     }
     let (order, orders) = unbounded_channel();
     let repairer = Repairer::new(clustering.clone(), order.clone());
-    Ok((Consensus { member, clustering, repairer, orders, has_ended }, order))
-}
-
-impl Consensus {
-    /// Runs the member until the cores have stopped.
-    pub fn run(mut self) {
-        let runtime = match Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => runtime,
-            Err(error) => return tracing::error!("cannot start the consensus thread: {error}"),
-        };
-        let has_ended = async {
-            while !(self.has_ended)() {
-                self.member.next_round(POLL_EVERY).await;
-                self.repairer.poll();
-            }
-        };
-        runtime.block_on(async {
-            tokio::select! {
-                () = has_ended => {}
-                ended = self.member.clone().run(self.orders) => if let Err(error) = ended {
-                    tracing::error!("consensus stopped, so this node no longer participates in the cluster: {error}");
-                },
-            }
-        });
-        self.clustering.stats().is_ready = false;
-        // Pending tasks can be dropped: everything that was acknowledged is on disk.
-        runtime.shutdown_background();
-    }
+    let environment = control.environment;
+    control.spawn(writer.run());
+    control.spawn(async move {
+        tokio::select! {
+            () = repairer.run(environment, member.clone()) => {}
+            ended = member.run(orders) => if let Err(error) = ended {
+                tracing::error!("consensus stopped, so this node no longer participates in the cluster: {error}");
+            },
+        }
+        clustering.stats().is_ready = false;
+    });
+    Ok(order)
 }

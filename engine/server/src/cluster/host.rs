@@ -9,7 +9,7 @@ use cluster::{Health, Healths, Node, Promotion, Report, Status, UserTable, View}
 use consensus::{Host, RaftStatus};
 
 use crate::cluster::files_age::FilesAge;
-use crate::pace::clock::{Clock, HostClock, monotonic_ns};
+use crate::pace::clock::{Clock, HostClock};
 use crate::persistence::demoted;
 use crate::random::random_secret;
 use crate::reactor::message::{CoreMessage, WakingSender};
@@ -71,7 +71,7 @@ impl ServerHost {
     /// Updates the readiness that load balancers poll.
     fn update_readiness(&self, link: &ReplicaLinkStats) {
         let HostParts { clustering, clock, .. } = &self.parts;
-        let is_leased = clustering.leased_until_us() > clock.clone().now().mono_us;
+        let is_leased = clustering.leased_until_us() > clock.mono_us();
         let state = clustering.cluster_state();
         let is_drained = state.myself().weight == 0 && state.myself().slots.is_empty();
         let is_in_sync = link.is_connected && !link.is_receiving_ssd_items;
@@ -115,7 +115,7 @@ impl ServerHost {
 
 impl Host for ServerHost {
     fn now(&self) -> Duration {
-        Duration::from_nanos(monotonic_ns())
+        self.parts.live.environment().now()
     }
 
     fn describe(&self) -> Node {
@@ -194,6 +194,7 @@ impl Host for ServerHost {
     fn apply_users(&self, table: Arc<UserTable>) {
         self.parts.live.acl().apply_table(table);
         self.parts.first_core.wake();
+        self.parts.live.environment().notify();
     }
 
     fn has_applied_users(&self) -> bool {

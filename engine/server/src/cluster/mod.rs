@@ -10,6 +10,6 @@ pub(crate) mod nodes_file;
 pub(crate) mod peers;
 mod raft_log;
 mod repairs;
-mod seed_watch;
+pub(crate) mod seed_watch;
 pub(crate) mod seeds;
 mod users;

@@ -9,24 +9,24 @@ use std::io::{self, Write};
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::Duration;
 
 use cache::{ClusterState, Clustering, ViewStore};
 use cluster::{Change, Node, NodeId, Parsed, View};
 use consensus::Store;
+use environment::Environment;
 
 use crate::cluster::files_age::FilesAge;
 use crate::cluster::raft_log;
 use crate::persistence::keep::sync_parent;
 use crate::random::random_name;
 use crate::settings::Settings;
-use crate::threads::start_thread;
 
 /// How long a write is delayed, so that several views in quick succession cause only one write.
 const WRITE_DELAY: Duration = Duration::from_millis(100);
 
 struct NodesFile {
+    environment: Environment,
     path: PathBuf,
     /// The client port, by which this server finds its own line.
     port: u16,
@@ -39,20 +39,22 @@ pub struct NodeFiles {
     pub store: Store,
     /// How recent the data files are.
     pub age: FilesAge,
+    /// The task that writes later views.
+    pub writer: Writer,
 }
 
 /// Reads the file, or creates it for a node that knows no other; `None` outside of cluster mode.
 ///
 /// # Errors
 /// The file or the Raft log cannot be read or written. The message suggests a fix.
-pub fn open(settings: &Settings) -> Result<Option<(Clustering, NodeFiles)>, String> {
+pub fn open(environment: Environment, settings: &Settings) -> Result<Option<(Clustering, NodeFiles)>, String> {
     if !settings.cluster_enabled {
         return Ok(None);
     }
     let path = settings.dir.join(&settings.cluster_config_file);
-    let file = NodesFile { path, port: settings.client_port(), announced: settings.cluster_announce_ip };
+    let file = NodesFile { environment, path, port: settings.client_port(), announced: settings.cluster_announce_ip };
     let saved = file.read()?;
-    let (store, logged_id) = raft_log::open(settings)?;
+    let (store, logged_id) = raft_log::open(environment, settings)?;
     // Raft delivers the view again, so only the node's ID has to be restored.
     let mut state = saved.unwrap_or_else(|| file.alone(logged_id));
     if state.view.nodes().len() > 1 && logged_id.is_none() && !state.view.is_from_raft() {
@@ -61,10 +63,11 @@ pub fn open(settings: &Settings) -> Result<Option<(Clustering, NodeFiles)>, Stri
     state.view = Arc::new(with_current_address(&state, settings)?);
     let hint = "set dir to a directory that this process can write to";
     file.write(&state).map_err(|error| format!("cannot write {}: {error}; {hint}", file.path.display()))?;
-    let writer = Writer { file: Arc::new(Mutex::new(file)), pending: Arc::default(), has_aof: settings.appendonly };
-    let (age, clustering) = (FilesAge::measure(settings), Clustering::new(Box::new(writer), state));
+    let writer =
+        Writer { environment, file: Arc::new(Mutex::new(file)), pending: Arc::default(), has_aof: settings.appendonly };
+    let (age, clustering) = (FilesAge::measure(settings), Clustering::new(Box::new(writer.clone()), state));
     clustering.set_has_copy(age.until_ms() > 0);
-    Ok(Some((clustering, NodeFiles { store, age })))
+    Ok(Some((clustering, NodeFiles { store, age, writer })))
 }
 
 /// Reduces a view that Redis or an operator wrote to this node and its slots. The other nodes share no Raft log with
@@ -144,7 +147,7 @@ impl NodesFile {
 
     fn write(&self, state: &ClusterState) -> io::Result<()> {
         let temporary = self.path.with_extension("temp");
-        let mut file = File::create(&temporary)?;
+        let mut file = self.environment.file(File::create(&temporary)?);
         file.write_all((state.view.versioned_file(state.own) + &state.import_lines()).as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, &self.path)?;
@@ -152,10 +155,11 @@ impl NodesFile {
     }
 }
 
-/// Writes the file on a background thread, because all cores are stopped while a view is applied.
+/// Writes the file in the background, because all cores are stopped while a view is applied.
 #[derive(Clone)]
-struct Writer {
-    // Arc and mutexes: shared with the background thread. Whichever thread holds `file` writes the pending view.
+pub struct Writer {
+    environment: Environment,
+    // Arc and mutexes: shared with the control loop. Whichever thread holds `file` writes the pending view.
     file: Arc<Mutex<NodesFile>>,
     pending: Arc<Mutex<Option<Arc<ClusterState>>>>,
     /// The AOF is enabled, so a view in which this node gains or imports slots is written synchronously. After a
@@ -163,21 +167,29 @@ struct Writer {
     has_aof: bool,
 }
 
+impl Writer {
+    /// Writes each view shortly after it was saved.
+    pub async fn run(self) {
+        loop {
+            self.environment.until(|| self.pending.lock().is_ok_and(|pending| pending.is_some())).await;
+            tokio::time::sleep(WRITE_DELAY).await;
+            let writer = self.clone();
+            self.environment.run_job(move || writer.finish()).await;
+        }
+    }
+}
+
 impl ViewStore for Writer {
     fn save(&self, state: Arc<ClusterState>, is_urgent: bool) {
-        let is_scheduled = self.pending.lock().expect("the lock is not poisoned").replace(state).is_some();
-        let writer = self.clone();
-        let later = move || {
-            thread::sleep(WRITE_DELAY);
-            writer.finish();
-        };
-        if is_urgent && self.has_aof || !is_scheduled && start_thread("pinion-nodes", later).is_err() {
+        *self.pending.lock().expect("the lock is not poisoned") = Some(state);
+        self.environment.notify();
+        if is_urgent && self.has_aof {
             self.finish();
         }
     }
 
     fn finish(&self) -> bool {
-        let file = self.file.lock().expect("the lock is not poisoned");
+        let file = self.environment.lock(&self.file);
         let state = self.pending.lock().expect("the lock is not poisoned").take();
         let Some(Err(error)) = state.map(|state| file.write(&state)) else { return true };
         tracing::error!("cannot write {}: {error}; check the free space and permissions of dir", file.path.display());
@@ -211,7 +223,7 @@ mod tests {
     }
 
     fn open_state(directory: &Path, port: u16) -> Result<ClusterState, String> {
-        open(&settings(directory, port))
+        open(Environment::default(), &settings(directory, port))
             .map(|clustering| (*clustering.expect("cluster mode is on").0.cluster_state()).clone())
     }
 
@@ -221,7 +233,7 @@ mod tests {
         let first = open_state(directory.path(), 7000).unwrap();
         let again = open_state(directory.path(), 7001).unwrap();
         assert_eq!((again.own, again.myself().port), (first.own, 7001));
-        assert!(open(&Settings::default()).unwrap().is_none());
+        assert!(open(Environment::default(), &Settings::default()).unwrap().is_none());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Does the blocking cluster work of a core on short-lived threads: it opens connections to other nodes, and carries
+//! Does the blocking cluster work of a core in jobs: it opens connections to other nodes, and carries
 //! out the changes that cluster commands propose.
 
 use std::io;
@@ -11,23 +11,23 @@ use cache::{ClusterState, Clustering};
 use client::Error;
 use cluster::{Change, Move, View};
 use consensus::{Applied, Order};
+use environment::{Environment, FOREVER};
 use tokio::sync::mpsc::UnboundedSender;
 use uring::Socket;
 
 use crate::cluster::dial::{Dialer, connect, connect_as_peer, fetch_view, slots_command};
 use crate::cluster::users;
+use crate::control::Control;
 use crate::reactor::cluster::connect::{Connect, ConnectRequest, PeerSocket, Proposal};
 use crate::reactor::message::CoreMessage;
 use crate::replication::node_id::fetch_node_id;
-use crate::threads::start_thread;
 
 /// The most attempts to commit a planned slot layout, and the delay between them, in which the cores can apply the
 /// competing view that was committed first.
 const PLAN_ATTEMPTS_MAX: u32 = 20;
 const PLAN_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a CLUSTER MEET waits for the join that an earlier one has started.
-const JOIN_POLLS_MAX: u32 = 500;
-const JOIN_POLL_EVERY: Duration = Duration::from_millis(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Work for the migration thread.
 #[derive(Debug)]
@@ -45,6 +45,8 @@ pub enum MigrationTask {
 
 /// A core's implementation of [`Connect`].
 pub struct PeerDialer {
+    /// Starts the jobs.
+    pub control: Control,
     /// The core's inbox.
     pub inbox: Sender<CoreMessage>,
     /// Opens the connections.
@@ -52,7 +54,7 @@ pub struct PeerDialer {
     /// The queue of the consensus thread.
     pub orders: Option<UnboundedSender<Order>>,
     /// The queue of the migration thread.
-    pub tasks: Sender<MigrationTask>,
+    pub tasks: UnboundedSender<MigrationTask>,
     /// Shared by all cores, and locked while a CLUSTER MEET waits for this node to join another.
     pub joining: Arc<Mutex<()>>,
 }
@@ -61,9 +63,7 @@ impl Connect for PeerDialer {
     fn connect(&mut self, request: ConnectRequest) {
         let (inbox, dialer, token) = (self.inbox.clone(), self.dialer.clone(), request.token);
         let open = move || _ = inbox.send(CoreMessage::PeerConnected(token, open_for_core(&request, &dialer)));
-        if let Err(message) = start_thread("pinion-peer", open) {
-            let _ = self.inbox.send(CoreMessage::PeerConnected(token, Err(io::Error::other(message))));
-        }
+        self.control.start_job(open);
     }
 
     fn propose(&mut self, proposal: Proposal) {
@@ -72,7 +72,10 @@ impl Connect for PeerDialer {
         // Proposals that need no reply from another node are queued right here, which keeps them in order.
         match proposal {
             Proposal::Change(change) => _ = orders.send(Order::Change(change)),
-            Proposal::Users(change) => users::start(&change, orders),
+            Proposal::Users(change) => {
+                let environment = self.control.environment;
+                self.control.start_job(move || change.finish(users::commit(environment, &change, &orders)));
+            }
             Proposal::Reset => _ = orders.send(Order::Reset),
             Proposal::Recover => _ = orders.send(Order::Recover),
             Proposal::CancelMigrations => {
@@ -94,7 +97,7 @@ impl Connect for PeerDialer {
                 let cancel_count = clustering.stats().cancel_count;
                 self.spawn(move |dialer| {
                     if let Some(change) = change {
-                        commit_plan(&orders, &clustering, &state.view, &change)?;
+                        commit_plan(dialer.live.environment(), &orders, &clustering, &state.view, &change)?;
                     }
                     let is_cancelled = || clustering.stats().cancel_count != cancel_count;
                     // Ask every primary, even if an earlier one does not respond.
@@ -121,19 +124,23 @@ impl Connect for PeerDialer {
 }
 
 impl PeerDialer {
-    /// Runs `work` on a new thread, and logs its error.
+    /// Runs `work` as a job, and logs its error.
     fn spawn(&self, work: impl FnOnce(&Dialer) -> Result<(), String> + Send + 'static) {
         let dialer = self.dialer.clone();
         let log = |error: String| tracing::warn!("cluster change failed: {error}");
-        start_thread("pinion-propose", move || work(&dialer).unwrap_or_else(log)).map(drop).unwrap_or_else(log);
+        self.control.start_job(move || work(&dialer).unwrap_or_else(log));
     }
 }
 
 /// Proposes a change and waits for the outcome; `None` if the consensus thread has stopped.
-pub fn propose_and_wait(orders: &UnboundedSender<Order>, change: Change) -> Option<Result<Applied, String>> {
+pub fn propose_and_wait(
+    environment: Environment,
+    orders: &UnboundedSender<Order>,
+    change: Change,
+) -> Option<Result<Applied, String>> {
     let (reply, outcome) = channel();
     orders.send(Order::ChangeWithReply(change, reply)).ok()?;
-    outcome.recv().ok()
+    environment.receive(&outcome, FOREVER).ok()
 }
 
 /// Carries out CLUSTER MEET. A node can join only one other, so if it is told to meet several at once, the later ones
@@ -148,11 +155,11 @@ fn meet_in_turn(
     let is_alone = || clustering.cluster_state().view.nodes().len() == 1;
     let state = clustering.cluster_state();
     let Some(order) = meet(&state, host, port, dialer)? else { return Ok(()) };
-    let _turn = joining.lock();
+    let _turn = dialer.live.environment().lock(joining);
     let has_joined = state.view.nodes().len() == 1 && !is_alone();
     let order = if has_joined { meet(&clustering.cluster_state(), host, port, dialer)? } else { Some(order) };
     order.into_iter().for_each(|order| _ = orders.send(order));
-    (0..JOIN_POLLS_MAX).take_while(|_| is_alone()).for_each(|_| std::thread::sleep(JOIN_POLL_EVERY));
+    dialer.live.environment().wait_until(JOIN_TIMEOUT, || !is_alone());
     Ok(())
 }
 
@@ -200,6 +207,7 @@ fn open_for_core(request: &ConnectRequest, dialer: &Dialer) -> io::Result<PeerSo
 /// Commits a change of the slot layout that was planned against `view`. The client that requested it already has its
 /// reply, so if another change is committed first, the plan is rebased on the newer view and proposed again.
 fn commit_plan(
+    environment: Environment,
     orders: &UnboundedSender<Order>,
     clustering: &Clustering,
     view: &View,
@@ -207,11 +215,12 @@ fn commit_plan(
 ) -> Result<(), String> {
     let (mut change, mut attempts_left) = (plan.clone(), PLAN_ATTEMPTS_MAX);
     loop {
-        let outcome = propose_and_wait(orders, change).ok_or("the consensus thread has stopped")??;
+        let revision = clustering.revision();
+        let outcome = propose_and_wait(environment, orders, change).ok_or("the consensus thread has stopped")??;
         let Err(rejection) = outcome else { return Ok(()) };
         attempts_left -= 1;
         let (Change::Arrange { nodes, .. }, 1..) = (plan, attempts_left) else { return Err(rejection) };
-        std::thread::sleep(PLAN_RETRY_DELAY);
+        environment.wait_until(PLAN_RETRY_DELAY, || clustering.revision() != revision);
         change = clustering.cluster_state().view.rebase(view, nodes).ok_or(rejection)?;
     }
 }

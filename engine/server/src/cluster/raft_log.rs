@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster::NodeId;
 use consensus::{Store, StoreError};
+use environment::Environment;
 
 use crate::settings::Settings;
 
@@ -21,13 +22,13 @@ pub fn path(settings: &Settings) -> PathBuf {
 ///
 /// # Errors
 /// The file is damaged or cannot be used.
-pub fn open(settings: &Settings) -> Result<(Store, Option<NodeId>), String> {
+pub fn open(environment: Environment, settings: &Settings) -> Result<(Store, Option<NodeId>), String> {
     let path = path(settings);
     let name = path.display().to_string();
     let damaged = |why: &str| {
         format!("{name} is damaged ({why}); move it away and restart, and the node asks its cluster to admit it again")
     };
-    let read = || Store::open(&path).and_then(|store| store.node_id().map(|id| (store, id)));
+    let read = || Store::open(environment, &path).and_then(|store| store.node_id().map(|id| (store, id)));
     let opened = exit_on_panic(damaged("its structure is inconsistent"), read).map_err(|error| match error {
         StoreError::Damaged(why) => damaged(&why),
         StoreError::Unusable(why) => format!("cannot use {name}: {why}"),

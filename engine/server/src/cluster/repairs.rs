@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use cache::Clustering;
 use cluster::{Change, Node, NodeId, Repair, Status, View, are_shards_synced, is_role_change_due, next_repair};
-use consensus::Order;
+use consensus::{Member, Order};
+use environment::Environment;
 use tokio::sync::mpsc::UnboundedSender;
-
-use crate::pace::clock::monotonic_ns;
 
 /// The pause between two checks, and after a proposal.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -23,7 +22,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// A primary that is down, and still has its slots after this long, is reported.
 const UNSERVED_AFTER: Duration = Duration::from_secs(5);
 
-/// The state of the repairs. Times are on the clock of `monotonic_ns`.
+/// The state of the repairs. Times are on the clock of `Environment::now`.
 pub struct Repairer {
     clustering: Clustering,
     orders: UnboundedSender<Order>,
@@ -42,9 +41,20 @@ impl Repairer {
         Repairer { clustering, orders, epoch: (u64::MAX, Duration::ZERO), down_since, unserved, next_check_at }
     }
 
-    /// Proposes the next repair if one is due. Call it often.
-    pub fn poll(&mut self) {
-        let (state, now) = (self.clustering.cluster_state(), Duration::from_nanos(monotonic_ns()));
+    /// Checks the layout at intervals, and after each new view.
+    pub async fn run(mut self, environment: Environment, member: Member) {
+        loop {
+            self.check(environment.now());
+            tokio::select! {
+                () = member.next_round(CHECK_EVERY) => {}
+                () = environment.until(|| self.clustering.cluster_state().view.epoch() != self.epoch.0) => {}
+            }
+        }
+    }
+
+    /// Proposes the next repair if one is due.
+    fn check(&mut self, now: Duration) {
+        let state = self.clustering.cluster_state();
         if self.epoch.0 != state.view.epoch() {
             (self.epoch, self.next_check_at) = ((state.view.epoch(), now), now);
             let down = state.view.nodes().iter().filter(|node| node.is_down);
@@ -53,7 +63,6 @@ impl Repairer {
         if now < self.next_check_at {
             return;
         }
-        self.next_check_at = now + CHECK_EVERY;
         let (stats, view) = (self.clustering.stats().clone(), &state.view);
         self.report_unserved(view, now);
         let is_moving = stats.healths.values().any(|health| health.usage.slots_to_move > 0);

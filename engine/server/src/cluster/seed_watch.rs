@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
-use std::thread;
 use std::time::Duration;
 
 use cache::ClusterState;
@@ -16,7 +15,6 @@ use consensus::Order;
 use crate::cluster::dial::{connect, fetch_bus_port};
 use crate::cluster::seeds::{SeedJoiner, resolve_seeds};
 use crate::replication::node_id::fetch_node_id;
-use crate::settings::Settings;
 
 const VISIT_EVERY: Duration = Duration::from_millis(400);
 /// Rounds between two resolutions of the seeds' names, on a node that visits them and on one that does not.
@@ -24,27 +22,32 @@ const RESOLVE_ROUNDS: [u64; 2] = [2, 25];
 /// The number of nodes that visit the seeds while the cluster is well.
 const WATCHER_COUNT: usize = 2;
 
-/// Runs until the server stops.
-pub(super) fn run(joiner: &SeedJoiner, settings: &Settings) {
+/// Joins the cluster, and then watches the seeds.
+pub async fn run(joiner: SeedJoiner) {
+    joiner.join().await;
+    let (environment, lease) = (joiner.dialer.live.environment(), joiner.dialer.live.settings().lease());
     let (mut leased_until_us, mut waited, mut is_visiting) = (0, Duration::ZERO, false);
     let (mut seeds, mut connections) = (BTreeSet::new(), HashMap::new());
-    for round in (0..).take_while(|_| !(joiner.has_ended)()) {
+    for round in 0.. {
         if round % RESOLVE_ROUNDS[usize::from(!is_visiting)] == 0 {
-            seeds = resolve_seeds(settings).0;
+            let settings = joiner.dialer.settings();
+            seeds = environment.run_job(move || resolve_seeds(&settings).0).await;
         }
         let before_us = std::mem::replace(&mut leased_until_us, joiner.clustering.leased_until_us());
         waited = if before_us == leased_until_us { waited + VISIT_EVERY } else { Duration::ZERO };
-        let (state, is_lost) = (joiner.clustering.cluster_state(), waited >= settings.lease());
+        let (state, is_lost) = (joiner.clustering.cluster_state(), waited >= lease);
         is_visiting = state.view.assigned_slots() > 0 && (is_lost || is_watcher(&state, &seeds));
         connections.retain(|address, _| is_visiting && seeds.contains(address));
-        for address in seeds.iter().take_while(|_| is_visiting && !(joiner.has_ended)()) {
-            let open = || connect(&address.ip().to_string(), address.port(), &joiner.dialer);
-            let Ok(mut seed) = connections.remove(address).map_or_else(open, Ok) else { continue };
-            if visit(&mut seed, joiner, &state, is_lost).is_ok() {
-                connections.insert(*address, seed);
-            }
+        if is_visiting {
+            let (joiner, seeds) = (joiner.clone(), seeds.clone());
+            let visit = move |address: SocketAddr| {
+                let open = || connect(&address.ip().to_string(), address.port(), &joiner.dialer);
+                let mut seed = connections.remove(&address).map_or_else(open, Ok).ok()?;
+                visit(&mut seed, &joiner, &state, is_lost).ok().map(|()| (address, seed))
+            };
+            connections = environment.run_job(|| seeds.into_iter().filter_map(visit).collect()).await;
         }
-        thread::sleep(VISIT_EVERY);
+        tokio::time::sleep(VISIT_EVERY).await;
     }
 }
 

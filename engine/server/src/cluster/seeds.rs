@@ -16,7 +16,6 @@
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::thread;
 use std::time::Duration;
 
 use cache::{ClusterState, ClusterStats, Clustering};
@@ -26,10 +25,9 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::cluster::dial::{Dialer, connect, fetch_view};
 use crate::cluster::peers::meet;
-use crate::cluster::seed_watch;
 use crate::settings::Settings;
 
-/// How often the cluster state is checked.
+/// How often the seeds are asked.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 /// How long a request to the consensus thread may take to show in the view.
 const REQUEST_DELAY: Duration = Duration::from_secs(1);
@@ -38,7 +36,8 @@ const INVITATION_WAIT: Duration = Duration::from_millis(2500);
 /// The fewest nodes that form a cluster. A smaller one would lose its quorum when one node fails.
 const NODES_MIN: usize = 3;
 
-/// The state of the thread that joins the cluster.
+/// The state of the task that joins the cluster.
+#[derive(Clone)]
 pub struct SeedJoiner {
     /// The shared cluster state.
     pub clustering: Clustering,
@@ -46,8 +45,6 @@ pub struct SeedJoiner {
     pub dialer: Dialer,
     /// The queue of the consensus thread.
     pub orders: UnboundedSender<Order>,
-    /// Returns true once all cores have stopped serving.
-    pub has_ended: Box<dyn Fn() -> bool + Send>,
 }
 
 /// The next step in joining.
@@ -65,15 +62,16 @@ enum Step {
 }
 
 impl SeedJoiner {
-    /// Joins the cluster, and then watches the seeds until the server stops.
-    pub fn run(self) {
-        let (settings, mut logged, mut complete_for) = (self.dialer.settings(), String::new(), Duration::ZERO);
-        while !(self.has_ended)() {
+    /// Completes once this node is in a cluster that has slots.
+    pub async fn join(&self) {
+        let (mut logged, mut complete_for) = (String::new(), Duration::ZERO);
+        loop {
+            let (state, dialer) = (self.clustering.cluster_state(), self.dialer.clone());
             let stats = self.clustering.stats().clone();
-            let step = next_step(&self.clustering.cluster_state(), &stats, &self.dialer);
+            let step = dialer.live.environment().run_job(move || next_step(&state, &stats, &dialer)).await;
             complete_for = if matches!(step, Step::Assign(_)) { complete_for + POLL_EVERY } else { Duration::ZERO };
             let pause = match step {
-                Step::Done => return seed_watch::run(&self, &settings),
+                Step::Done => return,
                 Step::Assign(_) if complete_for <= INVITATION_WAIT => POLL_EVERY,
                 Step::Assign(change) => self.request(Order::Change(change)),
                 Step::Request(order) => self.request(order),
@@ -92,7 +90,7 @@ impl SeedJoiner {
                     POLL_EVERY
                 }
             };
-            thread::sleep(pause);
+            tokio::time::sleep(pause).await;
         }
     }
 

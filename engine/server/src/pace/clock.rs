@@ -2,10 +2,9 @@
 //!
 //! The host's clock is here, and the simulator has a virtual one.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use cache::Now;
-use rustix::time::{ClockId, clock_gettime};
+use environment::Environment;
+pub use environment::monotonic_ns;
 
 /// A source of time.
 pub trait Clock {
@@ -22,6 +21,7 @@ pub trait Clock {
 /// clock, so that no rounding is needed: a client that sends a timestamp from its own clock must not find ours behind.
 #[derive(Clone, Debug)]
 pub struct HostClock {
+    environment: Environment,
     start_ns: u64,
     /// Wall time at the monotonic origin.
     unix_ms_at_start: u64,
@@ -32,36 +32,41 @@ const RESYNC_US: u64 = 10_000;
 
 impl HostClock {
     /// Creates a clock whose monotonic origin is at most a millisecond ago.
-    pub fn new() -> HostClock {
-        let now_ns = monotonic_ns();
-        let unix_us = unix_us();
+    pub fn new(environment: Environment) -> HostClock {
+        let now_ns = environment.now_ns();
+        let unix_us = environment.wall_time().as_micros() as u64;
         // One extra microsecond covers the nanoseconds that both readings truncate.
         let start_ns = now_ns - (unix_us % 1000 + 1) * 1000;
-        HostClock { start_ns, unix_ms_at_start: unix_us / 1000, synced_at_us: 0 }
+        HostClock { environment, start_ns, unix_ms_at_start: unix_us / 1000, synced_at_us: 0 }
     }
 
-    /// Converts a reading of [`monotonic_ns`] to this clock's `mono_us`.
+    /// Converts a reading of [`Environment::now_ns`] to this clock's `mono_us`.
     pub fn mono_us_at(&self, time_ns: u64) -> u64 {
         time_ns.saturating_sub(self.start_ns) / 1000
     }
 
+    /// The current `mono_us`.
+    pub fn mono_us(&self) -> u64 {
+        self.mono_us_at(self.environment.now_ns())
+    }
+
     #[cold]
     fn resync(&mut self, mono_us: u64) {
-        self.unix_ms_at_start = rounded_ms(unix_us().saturating_sub(mono_us));
+        self.unix_ms_at_start = rounded_ms((self.environment.wall_time().as_micros() as u64).saturating_sub(mono_us));
         self.synced_at_us = mono_us;
     }
 }
 
 impl Default for HostClock {
     fn default() -> Self {
-        HostClock::new()
+        HostClock::new(Environment::default())
     }
 }
 
 impl Clock for HostClock {
     #[inline(always)]
     fn now(&mut self) -> Now {
-        let mono_us = (monotonic_ns() - self.start_ns) / 1000;
+        let mono_us = (self.environment.now_ns() - self.start_ns) / 1000;
         if mono_us - self.synced_at_us >= RESYNC_US {
             self.resync(mono_us);
         }
@@ -73,21 +78,6 @@ fn rounded_ms(us: u64) -> u64 {
     us.saturating_add(500) / 1000
 }
 
-#[allow(clippy::disallowed_methods, reason = "this is the one place that reads the host's clocks")]
-fn unix_us() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// The time since the host booted, in nanoseconds. It includes time in which the host was suspended, so a cluster lease
-/// does not outlast a suspension.
-#[inline]
-pub fn monotonic_ns() -> u64 {
-    let now = clock_gettime(ClockId::Boottime);
-    // It counts from boot, so both parts are non-negative and the sum does not overflow for centuries.
-    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,8 +87,8 @@ mod tests {
     #[test]
     fn wall_time_is_not_behind_the_host() {
         for _ in 0..1000 {
-            let mut clock = HostClock::new();
-            let host_ms = unix_us() / 1000;
+            let mut clock = HostClock::new(Environment::default());
+            let host_ms = (Environment::default().wall_time().as_micros() as u64) / 1000;
             assert!(clock.now().unix_ms >= host_ms);
         }
     }

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use environment::Environment;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
@@ -53,6 +54,7 @@ pub struct DataFiles(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    environment: Environment,
     snapshot: PathBuf,
     /// The file that identifies the snapshot which the append-only file supersedes.
     superseded: PathBuf,
@@ -102,7 +104,7 @@ impl DataFiles {
     ///
     /// # Errors
     /// `dir` is missing, or another server holds a lock.
-    pub fn open(settings: &Settings) -> Result<DataFiles, String> {
+    pub fn open(environment: Environment, settings: &Settings) -> Result<DataFiles, String> {
         check_directory("--dir", &settings.dir)?;
         let snapshot = settings.dir.join(&settings.dbfilename);
         let superseded = aof::directory(settings).join(format!("{}.snapshot", settings.appendfilename));
@@ -118,7 +120,7 @@ impl DataFiles {
             let path = settings.dir.join(&settings.cluster_config_file);
             state.node_lock = lock(&path, "cluster-config-file", START_ATTEMPTS)?;
         }
-        Ok(DataFiles(Arc::new(Shared { snapshot, superseded, state: Mutex::new(state) })))
+        Ok(DataFiles(Arc::new(Shared { environment, snapshot, superseded, state: Mutex::new(state) })))
     }
 
     /// The path of the snapshot.
@@ -206,14 +208,14 @@ impl DataFiles {
         let mut state = self.state();
         // An error below must not leave a new lock behind.
         let new_lock = if state.aof_lock.is_none() { lock_aof(settings, 1)? } else { None };
-        aof::prepare_begin(settings, state.owns_aof)?;
+        aof::prepare_begin(self.0.environment, settings, state.owns_aof)?;
         state.aof_lock = state.aof_lock.take().or(new_lock);
         state.owns_aof = true;
         Ok(())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().expect("the lock is never poisoned")
+        self.0.environment.lock(&self.0.state)
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::mpsc::{self, SyncSender};
 
 use cache::rdb::{FileEntry, FileError, FileParser};
 use cache::{CoreId, Routing};
+use environment::{Environment, FOREVER};
 
 use crate::reactor::replication::SlotOwners;
 use crate::reactor::snapshot::load::{LoadReport, Loaded, SnapshotInput};
@@ -35,8 +36,8 @@ pub struct Distributor {
 
 impl Distributor {
     /// Creates a distributor and the receiving end for each core.
-    pub fn new(core_count: usize, core_of: CoreOf) -> (Distributor, Vec<SnapshotInput>) {
-        let report = Arc::new(LoadReport::default());
+    pub fn new(environment: Environment, core_count: usize, core_of: CoreOf) -> (Distributor, Vec<SnapshotInput>) {
+        let report = Arc::new(LoadReport { environment, ..LoadReport::default() });
         let (queues, intakes) = (0..core_count)
             .map(|_| {
                 let (queue, batches) = mpsc::sync_channel(BATCHES_MAX);
@@ -48,12 +49,17 @@ impl Distributor {
     }
 
     /// Like `new`, with the owners given by slot range.
-    pub fn for_owners(core_count: usize, routing: Routing, owners: SlotOwners) -> (Distributor, Vec<SnapshotInput>) {
+    pub fn for_owners(
+        environment: Environment,
+        core_count: usize,
+        routing: Routing,
+        owners: SlotOwners,
+    ) -> (Distributor, Vec<SnapshotInput>) {
         let core_of = move |key: &[u8]| {
             let slot = routing.place(key).slot;
             owners.iter().find(|(slots, _)| slots.contains(&slot)).map_or(CoreId(0), |(_, core)| *core)
         };
-        Distributor::new(core_count, Box::new(core_of))
+        Distributor::new(environment, core_count, Box::new(core_of))
     }
 
     /// Reads the next entry of a file. For a large value, all chunks but the last are sent to its core during the read;
@@ -108,23 +114,20 @@ impl Distributor {
             // An oversized batch is followed by empty ones, one queue entry per `BATCH_BYTES`, so that the queue's
             // capacity also bounds its size in bytes.
             for _ in 0..(std::mem::take(batch_bytes) / BATCH_BYTES).min(BATCHES_MAX + 1) {
-                // An error means that the core has stopped.
-                let _ = self.queues[core.index()].send(std::mem::take(batch));
+                self.report.environment.send(&self.queues[core.index()], std::mem::take(batch));
             }
         }
     }
 
-    /// Flushes all batches and closes the queues.
-    pub fn finish(&mut self) {
+    /// Flushes all batches, and waits until the cores have stored everything. False if the server stops first.
+    pub fn finish(&mut self, has_stopped: impl Fn() -> bool) -> bool {
         for ((batch, _), queue) in self.batches.iter_mut().zip(&self.queues) {
-            let _ = queue.send(std::mem::take(batch));
+            self.report.environment.send(queue, std::mem::take(batch));
         }
         self.queues.clear();
-    }
-
-    /// True once all cores have stored everything.
-    pub fn is_done(&self) -> bool {
-        self.report.done.load(std::sync::atomic::Ordering::Acquire) >= self.batches.len()
+        let is_done = || self.report.done.load(std::sync::atomic::Ordering::Acquire) >= self.batches.len();
+        self.report.environment.wait_until(FOREVER, || is_done() || has_stopped());
+        is_done()
     }
 
     /// An error message if the cores could not store everything.

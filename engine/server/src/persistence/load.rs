@@ -7,10 +7,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use cache::rdb::{FileEntry, FileParser};
 use cache::{CoreId, DATABASE_COUNT, ReplicaRole, Routing, SLOT_COUNT, SaveState, StreamPosition, initial_owner};
+use environment::Environment;
 
 use l2::DataKey;
 
@@ -32,8 +32,6 @@ const PROGRESS_EVERY_ENTRIES: u64 = 4096;
 /// If the load evicts more than 1 in this many keys, the snapshot file is preserved instead of being replaced by the
 /// next save.
 const EVICTED_SHARE_MAX: u64 = 10;
-/// The interval at which the loader checks whether the cores are done.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A distributor and the receiving end for each core.
 pub type Distribution = (Distributor, Vec<SnapshotInput>);
@@ -41,6 +39,8 @@ pub type Distribution = (Distributor, Vec<SnapshotInput>);
 /// The assignment of shards to cores at startup.
 #[derive(Clone, Copy, Debug)]
 pub struct Layout {
+    /// The environment of the node.
+    pub environment: Environment,
     /// Maps keys to slots.
     pub routing: Routing,
     /// The total number of shards.
@@ -52,7 +52,7 @@ pub struct Layout {
 impl Layout {
     /// Creates a distributor for this layout.
     pub fn distributor(self) -> Distribution {
-        Distributor::new(self.core_count, Box::new(move |key| self.core_of(key)))
+        Distributor::new(self.environment, self.core_count, Box::new(move |key| self.core_of(key)))
     }
 
     fn core_of(self, key: &[u8]) -> CoreId {
@@ -113,7 +113,8 @@ pub fn open(
         file => file,
     };
     let opened = key_file::save_keys(settings).and_then(|keys| {
-        let opened = file.and_then(|file| Ok((file.metadata()?.len(), sealed::open(file, &keys)?)));
+        let opened =
+            file.and_then(|file| Ok((file.metadata()?.len(), sealed::open(layout.environment.file(file), &keys)?)));
         opened.map_err(|error| unreadable(&path, &error))
     });
     let (bytes, source) = match opened {
@@ -146,7 +147,7 @@ pub fn open_base(
         let file = File::open(&path).map_err(failed)?;
         opened.bytes = file.metadata().map_err(failed)?.len();
         if aof::is_snapshot(&path).map_err(failed)? {
-            opened.source = Some(sealed::open(file, &keys).map_err(failed)?);
+            opened.source = Some(sealed::open(replay.environment.file(file), &keys).map_err(failed)?);
         } else {
             replay.files.insert(0, (path.clone(), 0));
         }
@@ -203,13 +204,10 @@ impl Loader {
     /// # Errors
     /// The file cannot be loaded. The server is told to stop.
     pub fn run(mut self) -> Result<(), String> {
-        let mut clock = HostClock::new();
+        let mut clock = HostClock::new(self.distributor.report.environment);
         let began_us = clock.now().mono_us;
         let result = self.read(&mut clock);
-        self.distributor.finish();
-        while !self.distributor.is_done() && !self.is_stopped() {
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        self.distributor.finish(|| self.stop.load(Ordering::Relaxed));
         if self.is_stopped() {
             return Ok(());
         }

@@ -9,10 +9,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread;
-use std::time::Duration;
 
 use cache::{PrimaryRole, Reload, ReplicaRole, Routing, SaveState};
+use environment::FOREVER;
 
 use crate::persistence::aof::Replay;
 use crate::persistence::distributor::Distributor;
@@ -24,9 +23,8 @@ use crate::settings::LiveSettings;
 
 /// How many times a reload checks whether the AOF is complete before it gives up. The cores answer ten times a second.
 const TRIES_MAX: u32 = 300;
-const TRY_AGAIN_AFTER: Duration = Duration::from_millis(10);
 
-/// Handles reload requests on the loader thread.
+/// Handles reload requests on the control loop.
 pub struct Reloader {
     orders: Receiver<Reload>,
     posts: Vec<Sender<CoreMessage>>,
@@ -38,7 +36,7 @@ pub struct Reloader {
 }
 
 impl Reloader {
-    /// Registers for reload requests. `run` returns once they are unregistered.
+    /// Registers for reload requests.
     pub fn new(
         (saves, stop): (&SaveState, &Arc<AtomicBool>),
         shared: (ReplicaRole, PrimaryRole),
@@ -51,17 +49,22 @@ impl Reloader {
         Reloader { orders, posts, live: live.clone(), routing, saves: saves.clone(), shared, stop: Arc::clone(stop) }
     }
 
-    /// Reloads the AOF on each request.
+    /// Reloads the AOF on each request, until the cores have stopped.
     ///
     /// # Errors
     /// The AOF cannot be loaded. The server is told to stop.
-    pub fn run(self) -> Result<(), String> {
-        while let Ok(reload) = self.orders.recv() {
-            let Some(emptied) = self.empty() else {
+    pub async fn run(mut self, has_ended: &dyn Fn() -> bool) -> Result<(), String> {
+        let environment = self.live.environment();
+        while let Some(reload) = environment
+            .until_some(|| if has_ended() { Some(None) } else { self.orders.try_recv().ok().map(Some) })
+            .await
+        {
+            let outcome;
+            (outcome, self) = environment.run_job(move || (self.empty().map(|emptied| self.read(emptied)), self)).await;
+            let Some(outcome) = outcome else {
                 reload.end(Err("the append-only file is not complete yet; see INFO persistence".to_owned()));
                 continue;
             };
-            let outcome = self.read(emptied);
             reload.end(outcome.clone());
             if outcome.is_err() {
                 self.stop.store(true, Ordering::Relaxed);
@@ -74,9 +77,9 @@ impl Reloader {
     fn read(&self, (owners, files): AofReload) -> Result<(), String> {
         // Clone, so that a long load does not hold the settings lock.
         let settings = self.live.settings().clone();
-        let distribution = Distributor::for_owners(self.posts.len(), self.routing, owners);
+        let distribution = Distributor::for_owners(self.live.environment(), self.posts.len(), self.routing, owners);
         let base = files.base.clone();
-        let replay = Replay::new(files, &settings, self.posts[0].clone(), self.shared.clone());
+        let replay = Replay::new(self.live.environment(), files, &settings, self.posts[0].clone(), self.shared.clone());
         let (loader, intakes) = load::open_base(&settings, distribution, (&self.saves, &self.stop), base, replay)?;
         for (post, intake) in self.posts.iter().zip(intakes) {
             let _ = post.send(CoreMessage::Load(Box::new(intake)));
@@ -90,9 +93,8 @@ impl Reloader {
             let (answer, emptied) = mpsc::channel();
             let _ = self.posts[0].send(CoreMessage::ClearForReload(answer));
             // Wait without a timeout: even a late request clears the data, so the reload must not give up on it.
-            match emptied.recv().ok()? {
-                Some(emptied) => return Some(emptied),
-                None => thread::sleep(TRY_AGAIN_AFTER),
+            if let Some(emptied) = self.live.environment().receive(&emptied, FOREVER).ok()? {
+                return Some(emptied);
             }
         }
         None

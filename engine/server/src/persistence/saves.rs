@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use cache::rdb::{self, Check, Encoder, FileParser, Piece};
 use cache::{REDIS_VERSION, SaveState, StreamPosition};
+use environment::{DataFile, FOREVER};
 use l2::DataKey;
 
 use crate::pace::clock::{Clock, HostClock};
@@ -33,7 +34,7 @@ use crate::persistence::sealed::{self, Encryptor};
 use crate::persistence::{key_file, replica_position};
 use crate::reactor::snapshot::save::SnapshotSink;
 
-use crate::settings::{LiveSettings, Settings, human_bytes};
+use crate::settings::{LiveSettings, human_bytes};
 
 /// Entries verified between two yields of the CPU.
 const PARTS_PER_TURN: u64 = 256;
@@ -94,7 +95,7 @@ struct Writing {
     number: u64,
     /// Taken out while `encode` runs.
     encoder: Option<Encoder>,
-    file: File,
+    file: DataFile,
     path: PathBuf,
     /// The file has no name, and `path` is only for messages.
     is_temporary: bool,
@@ -113,11 +114,13 @@ struct Writing {
 impl Writing {
     fn begin(
         number: u64,
-        settings: &Settings,
+        live: &LiveSettings,
         now_s: u64,
         position: Option<(StreamPosition, u64)>,
         is_temporary: bool,
     ) -> Result<Writing, String> {
+        // Cloned, so that a slow disk does not hold the settings lock.
+        let settings = &live.settings().clone();
         let keys = key_file::save_keys(settings)?;
         // Only the holder of the snapshot lock uses this name, so a file left by a killed server can be overwritten.
         let name = if is_temporary { "(backup)".to_owned() } else { format!("temp-pinion-{}", settings.dbfilename) };
@@ -126,7 +129,7 @@ impl Writing {
             true => tempfile::tempfile_in(&settings.dir),
             false => File::options().read(true).write(true).create(true).truncate(true).mode(FILE_MODE).open(&path),
         };
-        let file = file.map_err(|error| {
+        let file = file.map(|file| live.environment().file(file)).map_err(|error| {
             format!(
                 "cannot write {}: {error}; choose another directory with --dir, or make this one writable",
                 path.display()
@@ -216,9 +219,9 @@ impl Writing {
         let end = std::mem::take(&mut self.check).end();
         self.put_end(&end).map_err(|error| self.failed(&error))?;
         // Drop the page cache, so that verification reads the disk.
-        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
-        let keys = verify(&self.file, &self.path, &self.keys)?;
-        let finished = (FinishedSnapshot { file: self.file, keys }, self.bytes + end.len() as u64);
+        let _ = rustix::fs::fadvise(&self.file.inner, 0, None, rustix::fs::Advice::DontNeed);
+        let keys = verify(&self.file.inner, &self.path, &self.keys)?;
+        let finished = (FinishedSnapshot { file: self.file.inner, keys }, self.bytes + end.len() as u64);
         if self.is_temporary {
             return Ok(finished);
         }
@@ -299,7 +302,7 @@ pub fn outlets(
     };
     let (written, outlets) = (0..core_count).map(outlet).unzip();
 
-    let clock = HostClock::new();
+    let clock = HostClock::new(live.environment());
     let writer = Writer { queue, written, backlog, saves, live, files, core_count, clock, writing: None, transfer };
     (writer, outlets)
 }
@@ -307,7 +310,7 @@ pub fn outlets(
 impl Writer {
     /// Writes snapshots until all cores have stopped. Its thread has the cores' priority, since writes may wait for it.
     pub fn run(mut self) {
-        while let Ok(message) = self.queue.recv() {
+        while let Ok(message) = self.live.environment().receive(&self.queue, FOREVER) {
             match message {
                 Message::Part { core, number, pieces, is_last } => {
                     if self.saves.current() == Some(number)
@@ -353,7 +356,7 @@ impl Writer {
             if !is_temporary {
                 self.files.lock_snapshot()?;
             }
-            self.writing = Some(Writing::begin(number, &self.live.settings(), now_s, stats.position, is_temporary)?);
+            self.writing = Some(Writing::begin(number, &self.live, now_s, stats.position, is_temporary)?);
         }
         let Some(writing) = &mut self.writing else { return Ok(()) };
         pieces.iter().try_for_each(|piece| writing.encode(piece, &self.saves))?;

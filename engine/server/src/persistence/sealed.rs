@@ -214,7 +214,7 @@ impl<R: Read> Read for Opened<R> {
 }
 
 /// The plaintext of a snapshot file on disk.
-pub type SnapshotSource = Opened<File>;
+pub type SnapshotSource = Opened<environment::DataFile>;
 
 #[cfg(test)]
 mod tests {

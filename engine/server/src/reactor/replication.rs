@@ -19,6 +19,7 @@ use std::sync::mpsc::{self, Sender};
 
 use cache::{Cache, Chunk, CoreId, JournalEvent, PendingReplica, Primary};
 use client::Stream;
+use environment::{Environment, FOREVER};
 use mesh::TicketCell;
 
 use crate::reactor::cores::batches::Floor;
@@ -85,6 +86,8 @@ pub trait ReplicationSink: Send {
 /// A core's replication state. The fields after `sink` hold `CoreMessage`s that wait for a loan of all shards.
 #[derive(Default)]
 pub struct Replication {
+    /// Where it waits for the replication thread.
+    pub environment: Environment,
     /// The batches whose last writes are in the journal. They are complete once that is flushed.
     pub(super) unflushed_batches: Vec<Arc<TicketCell>>,
     /// The channel to the replication thread.
@@ -195,7 +198,7 @@ impl Replication {
         self.flush_journal(cache);
         let (reply, files) = mpsc::channel();
         self.sink.as_mut()?.send(ReplicationEvent::FlushAof(reply));
-        let files = files.recv().ok()??;
+        let files = self.environment.receive(&files, FOREVER).ok()??;
         cache.clear_for_replay();
         Some((cache.shards.slot_ranges(), files))
     }

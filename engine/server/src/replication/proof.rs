@@ -15,7 +15,7 @@ use std::time::Duration;
 use cache::Clustering;
 use client::request;
 
-use crate::pace::clock::{HostClock, monotonic_ns};
+use crate::pace::clock::HostClock;
 
 const MARK: &str = "sync:";
 /// A replica asks this many times per bound, so that a late answer does not end its proof.
@@ -60,12 +60,6 @@ pub struct TimedCluster {
     pub clock: HostClock,
 }
 
-impl TimedCluster {
-    fn now_us(&self) -> u64 {
-        self.clock.mono_us_at(monotonic_ns())
-    }
-}
-
 /// The primary's side.
 pub(super) struct Prover {
     cluster: TimedCluster,
@@ -80,7 +74,7 @@ impl Prover {
 
     /// The epoch with which the questions that have arrived may be answered, once the queue has been emptied again.
     pub fn vouch(&self) -> Option<u64> {
-        self.cluster.clustering.exclusive_epoch(self.cluster.now_us())
+        self.cluster.clustering.exclusive_epoch(self.cluster.clock.mono_us())
     }
 
     /// True if `epoch` is not older than one that the stream has.
@@ -118,12 +112,12 @@ impl Asker {
     }
 
     pub fn time_left(&self) -> Duration {
-        Duration::from_micros(self.due_us.saturating_sub(self.cluster.now_us()))
+        Duration::from_micros(self.due_us.saturating_sub(self.cluster.clock.mono_us()))
     }
 
     /// The request to send, if one is due.
     pub fn ask(&mut self) -> Option<Vec<u8>> {
-        let now_us = self.cluster.now_us();
+        let now_us = self.cluster.clock.mono_us();
         if now_us < self.due_us {
             return None;
         }

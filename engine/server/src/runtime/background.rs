@@ -1,15 +1,13 @@
 //! Starts and joins the background threads that move data to and from the cores.
 //!
 //! ```text
-//!   pinion-load    snapshot or AOF --> cores, at startup and on DEBUG LOADAOF
-//!   pinion-saves   cores --> snapshots, for files and for replicas
-//!   pinion-feed    cores --> replicas and the AOF
-//!   pinion-follow  the primary --> cores
-//!   pinion-cluster consensus with the other nodes
-//!   pinion-seeds   joins the nodes in cluster-seeds
-//!   pinion-moves   slot migration and planned failover
-//!   pinion-backup  snapshots --> the bucket; with pinion-restore, which loads them
-//!   pinion-tls     TLS handshakes --> cores
+//!   pinion-control  Raft, seeds, repairs, health, migrations, reloads and restores
+//!   pinion-io       their blocking jobs, and the load at startup
+//!   pinion-saves    cores --> snapshots, for files and for replicas
+//!   pinion-feed     cores --> replicas and the AOF
+//!   pinion-follow   the primary --> cores
+//!   pinion-backup   snapshots --> the bucket
+//!   pinion-tls      TLS handshakes --> cores
 //! ```
 
 use std::io;
@@ -18,16 +16,17 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread::JoinHandle;
 
 use ::consensus::Order;
-use tokio::sync::mpsc::UnboundedSender;
+use environment::{Environment, Thread};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::backup::{self, BackupThreads, Handover};
 use crate::cluster::dial::Dialer;
 use crate::cluster::nodes_file::NodeFiles;
 use crate::cluster::peers::{MigrationTask, PeerDialer};
-use crate::cluster::{consensus, migration, seeds};
+use crate::cluster::{consensus, migration, seed_watch, seeds};
+use crate::control::Control;
 use crate::handshakes::{HandshakeCounts, Handshaker, HandshakerParts, TlsListener};
 use crate::persistence::aof::{self, Manifest, Replay};
 use crate::persistence::data_files::DataFiles;
@@ -48,7 +47,6 @@ use crate::runtime::listen::{self, TcpOptions};
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::start::print_error;
 use crate::settings::{LiveSettings, Requirement, Runtime, Settings};
-use crate::threads::start_thread;
 
 /// One core's channels to the background threads.
 pub struct CoreChannels {
@@ -112,14 +110,13 @@ impl CoreChannels {
 
 /// The handles of the background threads.
 pub struct BackgroundThreads {
-    writer: JoinHandle<()>,
-    propagator: JoinHandle<()>,
-    replica_link: Option<JoinHandle<()>>,
-    loader: JoinHandle<Result<(), String>>,
-    consensus: Option<JoinHandle<()>>,
-    joiner: Option<JoinHandle<()>>,
-    migrator: Option<JoinHandle<()>>,
-    handshaker: Option<JoinHandle<()>>,
+    writer: Thread<()>,
+    propagator: Thread<()>,
+    replica_link: Option<Thread<()>>,
+    loader: Option<Thread<Result<(), String>>>,
+    control_loop: Thread<Result<(), String>>,
+    pub(crate) control: Control,
+    handshaker: Option<Thread<()>>,
     backups: Option<BackupThreads>,
 }
 
@@ -134,18 +131,20 @@ impl BackgroundThreads {
         files: &DataFiles,
         (plan, node_files): (LoadPlan, Option<NodeFiles>),
     ) -> Result<(BackgroundThreads, Vec<CoreChannels>), String> {
-        let core_count = common.cpus.len();
+        let (core_count, environment, event_loop) = (common.cpus.len(), common.environment, environment::event_loop()?);
+        let control = Control { environment, handle: event_loop.handle().clone() };
         let (senders, inboxes): (Vec<Sender<CoreMessage>>, Vec<_>) = (0..core_count).map(|_| mpsc::channel()).unzip();
-        let manifest = open_manifest(&live.settings(), files)?;
+        let manifest = open_manifest(environment, &live.settings(), files)?;
         let aof_start = AofStart::choose(manifest.as_ref(), common, &live.settings().clone());
-        let (backups, loader) = start_backups(common, live, files, &senders)?;
+        let (backups, loader) = start_backups(common, &control, live, files, &senders)?;
         let open_own = || open_files(live, common, files, plan, (manifest.as_ref(), aof_start), &senders[0]);
         let loader = loader.map_or_else(open_own, |loader| Ok(Some(loader)))?;
         let settings = live.settings().clone();
         let mut doorbell = None;
-        let open = |(clustering, files)| open_consensus(common, clustering, files, live, &senders[0], &mut doorbell);
-        let (consensus, orders) = common.clustering.clone().zip(node_files).map(open).transpose()?.unzip();
-        let log = manifest.map(|manifest| open_log(manifest, &settings)).transpose()?;
+        let open =
+            |(clustering, files)| open_consensus(common, &control, clustering, files, live, &senders[0], &mut doorbell);
+        let orders = common.clustering.clone().zip(node_files).map(open).transpose()?;
+        let log = manifest.map(|manifest| open_log(environment, manifest, &settings)).transpose()?;
         let (inbox, saves, has_ended) = (senders[0].clone(), common.saves.clone(), has_ended(common));
         let cluster = common.timed_cluster();
         let links = primary::PropagatorInputs { inbox, saves, log, cluster, report_fatal: print_error, has_ended };
@@ -158,15 +157,17 @@ impl BackgroundThreads {
             None => (None, (0..core_count).map(|_| None).collect::<Vec<_>>()),
         };
         let dialer = Dialer { live: live.clone(), clustering: common.clustering.clone() };
-        let (task, tasks) = mpsc::channel();
-        let start = |orders| start_cluster_threads(common, &dialer, orders, (control_sender, &senders[0]), tasks);
-        let [joiner, migrator] = orders.clone().map(start).transpose()?.unwrap_or_default();
+        let (task, tasks) = unbounded_channel();
+        if let Some(orders) = orders.clone() {
+            start_cluster_tasks(common, &control, &dialer, orders, (control_sender, &senders[0]), tasks);
+        }
         let ends = outlets.into_iter().zip(core_senders).zip(inboxes).zip(snapshot_inputs);
         let (is_possible, joining) = (can_adopt_sockets(&live.settings()), Arc::default());
         let channels =
             ends.zip(&senders).map(|((((snapshot_sink, replication_sink), receiver), snapshot_input), sender)| {
                 let (orders, tasks, dialer) = (orders.clone(), task.clone(), dialer.clone());
-                let dialer = PeerDialer { inbox: sender.clone(), dialer, orders, tasks, joining: Arc::clone(&joining) };
+                let (control, inbox, joining) = (control.clone(), sender.clone(), Arc::clone(&joining));
+                let dialer = PeerDialer { control, inbox, dialer, orders, tasks, joining };
                 let connect = is_possible.then(|| Box::new(dialer) as Box<dyn Connect>);
                 CoreChannels {
                     snapshot_sink,
@@ -183,17 +184,15 @@ impl BackgroundThreads {
         let channels = channels.collect();
         let roles = (common.replica_role.clone(), common.primary_role.clone());
         let reloader = Reloader::new((&common.saves, &common.stop), roles, common.routing, live, senders.clone());
-        let load = move || loader.map_or(Ok(()), |load| load()).and_then(|()| reloader.run());
         let background = BackgroundThreads {
-            writer: start_thread("pinion-saves", move || writer.run())?,
-            propagator: start_thread("pinion-feed", move || propagator.run())?,
+            writer: environment.spawn("pinion-saves", move || writer.run())?,
+            propagator: environment.spawn("pinion-feed", move || propagator.run())?,
             replica_link: start_replica_link(common, live, senders)?,
-            loader: start_thread("pinion-load", load)?,
-            joiner,
-            migrator,
+            loader: loader.map(|load| environment.spawn_job(load)).transpose()?,
+            control_loop: start_control_loop(common, event_loop, reloader)?,
+            control,
             handshaker: None,
             backups,
-            consensus: consensus.map(|it| start_thread("pinion-cluster", move || it.run())).transpose()?,
         };
         Ok((background, channels))
     }
@@ -231,28 +230,25 @@ impl BackgroundThreads {
         for channels in channels.iter_mut().filter(|_| takes_upgrades) {
             channels.upgrades = Some(Box::new(upgrades.clone()));
         }
-        self.handshaker = Some(start_thread("pinion-tls", move || handshaker.run())?);
+        self.handshaker = Some(common.environment.spawn("pinion-tls", move || handshaker.run())?);
         Ok(())
     }
 
     /// Joins the threads after the cores have stopped. Returns an error if loading failed or the AOF is incomplete.
     pub fn join(self, common: &SharedState) -> Result<(), String> {
         // Mark all cores as drained, which stops the threads. The glommio runtime does not do that itself.
-        common.drained.store(common.cpus.len(), Ordering::Release);
+        common.add_drained(common.cpus.len());
         common.saves.send_reloads(None);
         self.backups.iter().for_each(BackupThreads::end);
-        let loaded = self.loader.join();
-        let _ = self.writer.join();
-        let _ = self.propagator.join();
+        let loaded = self.loader.map_or(Ok(()), Thread::join).and(self.control_loop.join());
+        self.writer.join();
+        self.propagator.join();
         // Clear the replica thread's target first, since it may be blocked on its primary.
         common.replica_role.set_target(None);
-        let _ = self.replica_link.map(JoinHandle::join);
-        let _ = self.joiner.map(JoinHandle::join);
-        let _ = self.migrator.map(JoinHandle::join);
-        let _ = self.handshaker.map(JoinHandle::join);
-        let _ = self.consensus.map(JoinHandle::join);
+        let _ = self.replica_link.map(Thread::join);
+        let _ = self.handshaker.map(Thread::join);
         common.clustering.iter().for_each(|clustering| _ = clustering.view_store().finish());
-        loaded.map_err(|_| "a thread has panicked".to_owned())??;
+        loaded?;
         self.backups.map_or(Ok(()), BackupThreads::join)?;
         let Some(why) = common.saves.aof_mailbox().loss.take() else { return Ok(()) };
         let line = format!("the append-only file lacks acknowledged writes: {why}");
@@ -270,6 +266,7 @@ type StartLoad = (Box<dyn FnOnce() -> Result<(), String> + Send>, Vec<SnapshotIn
 /// Starts the backup threads, if `backup-url` is set. Also returns the load of a backup that is known to be current.
 fn start_backups(
     common: &SharedState,
+    control: &Control,
     live: &LiveSettings,
     files: &DataFiles,
     inboxes: &[Sender<CoreMessage>],
@@ -299,7 +296,7 @@ fn start_backups(
         has_ended,
     };
     let handover = hands_over.then(|| Handover::open(&context)).transpose()?;
-    let threads = BackupThreads::start(context.clone(), handover.as_ref().map(|handover| handover.number))?;
+    let threads = BackupThreads::start(context.clone(), control, handover.as_ref().map(|handover| handover.number))?;
     let load = handover.filter(Handover::has_backup).map(|handover| -> StartLoad {
         warn_of_unloaded_snapshot(&context.files, "a backup is known to be current");
         context.saves.set_loading(true);
@@ -310,7 +307,12 @@ fn start_backups(
 }
 
 fn layout(common: &SharedState) -> load::Layout {
-    load::Layout { routing: common.routing, shard_count: common.shard_count, core_count: common.cpus.len() }
+    load::Layout {
+        environment: common.environment,
+        routing: common.routing,
+        shard_count: common.shard_count,
+        core_count: common.cpus.len(),
+    }
 }
 
 /// Returns a function that is true once all cores have drained.
@@ -319,43 +321,52 @@ pub fn has_ended(common: &SharedState) -> Box<dyn Fn() -> bool + Send> {
     Box::new(move || drained.load(Ordering::Acquire) >= core_count)
 }
 
-/// Starts the thread that joins the seeds, if there are any, and the migration thread.
-fn start_cluster_threads(
+/// Runs the control loop until the cores have stopped. Its result is the error of a reload.
+fn start_control_loop(
     common: &SharedState,
+    event_loop: tokio::runtime::Runtime,
+    reloader: Reloader,
+) -> Result<Thread<Result<(), String>>, String> {
+    let (environment, has_ended) = (common.environment, has_ended(common));
+    let work = async move || tokio::join!(reloader.run(&has_ended), environment.until(&has_ended)).0;
+    Ok(environment.spawn("pinion-control", move || environment.run_loop(event_loop, work()))?)
+}
+
+/// Starts the task that joins the seeds, if there are any, and the migration task.
+fn start_cluster_tasks(
+    common: &SharedState,
+    control: &Control,
     dialer: &Dialer,
     orders: UnboundedSender<Order>,
     (propagator, first_core): (Box<dyn ReplicationSink>, &Sender<CoreMessage>),
-    tasks: Receiver<MigrationTask>,
-) -> Result<[Option<JoinHandle<()>>; 2], String> {
-    let (Some(clustering), live) = (common.clustering.clone(), dialer.live.clone()) else { return Ok([None, None]) };
-    let has_seeds = !live.settings().cluster_seeds.is_empty();
-    let joiner = seeds::SeedJoiner {
-        clustering: clustering.clone(),
-        dialer: dialer.clone(),
-        orders: orders.clone(),
-        has_ended: has_ended(common),
-    };
-    let joiner = has_seeds.then(|| start_thread("pinion-seeds", move || joiner.run())).transpose()?;
+    tasks: UnboundedReceiver<MigrationTask>,
+) {
+    let (Some(clustering), live) = (common.clustering.clone(), dialer.live.clone()) else { return };
+    if !live.settings().cluster_seeds.is_empty() {
+        let (clustering, dialer, orders) = (clustering.clone(), dialer.clone(), orders.clone());
+        control.spawn(seed_watch::run(seeds::SeedJoiner { clustering, dialer, orders }));
+    }
     let (primary_role, first_core, has_ended) = (common.primary_role.clone(), first_core.clone(), has_ended(common));
     let migrator = migration::Migrator { clustering, live, orders, primary_role, propagator, first_core, has_ended };
-    Ok([joiner, Some(start_thread("pinion-moves", move || migrator.run(&tasks))?)])
+    control.spawn(migrator.run(tasks));
 }
 
 fn open_consensus(
     common: &SharedState,
+    control: &Control,
     clustering: cache::Clustering,
     files: NodeFiles,
     live: &LiveSettings,
     first_inbox: &Sender<CoreMessage>,
     doorbell: &mut Option<(WakingSender, UnixStream)>,
-) -> Result<(consensus::Consensus, UnboundedSender<Order>), String> {
-    let failed = |error| format!("cannot start the cluster thread: {error}; raise the limit of open files (ulimit -n)");
+) -> Result<UnboundedSender<Order>, String> {
+    let failed = |error| format!("cannot start the control loop: {error}; raise the limit of open files (ulimit -n)");
     let first_core = doorbell.insert(WakingSender::new(first_inbox.clone()).map_err(failed)?).0.clone();
     let (replica_role, primary_role) = (common.replica_role.clone(), common.primary_role.clone());
     let (live, clock) = (live.clone(), common.clock.clone());
     let parts = consensus::HostParts { clustering, replica_role, primary_role, live, first_core, clock };
     let options = TcpOptions { backlog: consensus::LISTEN_BACKLOG, keepalive: None, flag: "--cluster-port" };
-    consensus::open(parts, files, has_ended(common), |address| listen::tcp(address, options))
+    consensus::start(parts, files, control, |address| listen::tcp(common.environment, address, options))
 }
 
 /// True if the runtime can adopt sockets that another thread has opened.
@@ -368,7 +379,7 @@ fn start_replica_link(
     common: &SharedState,
     live: &LiveSettings,
     senders: Vec<Sender<CoreMessage>>,
-) -> Result<Option<JoinHandle<()>>, String> {
+) -> Result<Option<Thread<()>>, String> {
     if !can_adopt_sockets(&live.settings()) {
         return Ok(None);
     }
@@ -378,11 +389,11 @@ fn start_replica_link(
     let links = (common.replica_role.clone(), common.primary_role.clone(), common.saves.clone());
     let replica_link =
         replica::ReplicaLink::new(links, common.timed_cluster(), live.clone(), common.routing, senders, has_ended);
-    start_thread("pinion-follow", move || replica_link.run()).map(Some)
+    Ok(Some(common.environment.spawn("pinion-follow", move || replica_link.run())?))
 }
 
 /// Opens the AOF's manifest, if `appendonly` is set.
-fn open_manifest(settings: &Settings, files: &DataFiles) -> Result<Option<Manifest>, String> {
+fn open_manifest(environment: Environment, settings: &Settings, files: &DataFiles) -> Result<Option<Manifest>, String> {
     if !settings.appendonly {
         let manifest = Manifest::new(aof::directory(settings), &settings.appendfilename);
         if manifest.path().exists() {
@@ -390,7 +401,7 @@ fn open_manifest(settings: &Settings, files: &DataFiles) -> Result<Option<Manife
         }
         return Ok(None);
     }
-    let (manifest, has_adopted_snapshot) = aof::open_or_adopt(settings)?;
+    let (manifest, has_adopted_snapshot) = aof::open(environment, settings)?;
     if has_adopted_snapshot {
         files.note_current_snapshot();
         files.note_superseded_snapshot();
@@ -398,8 +409,8 @@ fn open_manifest(settings: &Settings, files: &DataFiles) -> Result<Option<Manife
     Ok(Some(manifest))
 }
 
-fn open_log(manifest: Manifest, settings: &Settings) -> Result<aof::AofLog, String> {
-    aof::AofLog::open_with(manifest, true, aof::Encryption::of(settings)?).map_err(|error| {
+fn open_log(environment: Environment, manifest: Manifest, settings: &Settings) -> Result<aof::AofLog, String> {
+    aof::AofLog::open(environment, manifest, true, aof::Encryption::of(settings)?).map_err(|error| {
         format!("cannot write the append-only file, or a file that its manifest names is missing: {error}")
     })
 }
@@ -441,7 +452,7 @@ fn open_files(
         // They are empty now, but not at the end of the load.
         files.changes.clear();
     }
-    let replay = Replay::new(files, &settings, sender.clone(), shared);
+    let replay = Replay::new(common.environment, files, &settings, sender.clone(), shared);
     let (loader, snapshot_inputs) =
         load::open_base(&settings, layout.distributor(), (&common.saves, &common.stop), base, replay)?;
     Ok(Some(boxed((loader.at_start(load::Start { position, ..start }), snapshot_inputs))))

@@ -5,6 +5,7 @@
 
 use std::thread;
 
+use rustix::event::{PollFd, PollFlags};
 use uring::{EpollRing, FileWorker, Ring, Setup};
 
 use crate::runtime::serve;
@@ -25,9 +26,15 @@ const STACK_BYTES: usize = 256 * 1024;
 /// A one-line message that says why the core could not start or had to stop.
 pub fn run(start_args: CoreStart) -> Result<(), String> {
     start_args.pin_thread()?;
-    let ring = EpollRing::new(SETUP).map_err(|error| {
+    let mut ring = EpollRing::new(SETUP).map_err(|error| {
         format!("cannot create the core's epoll instance: {error}; raise the limit of open files (ulimit -n)")
     })?;
+    let environment = start_args.common.environment;
+    if environment.is_simulated() {
+        ring.sleep_with(Box::new(move |epoll, time| {
+            _ = environment.poll(&mut [PollFd::new(&epoll, PollFlags::IN)], time)
+        }));
+    }
     if start_args.common.storage.is_some() {
         for _ in 0..FILE_WORKERS {
             start(ring.file_worker())?;

@@ -14,7 +14,7 @@ use crate::cluster::health::waited_us;
 use crate::pace::late::{Counters, Evidence};
 use crate::pace::tick::Activity;
 use crate::reactor::core::Core;
-use crate::runtime::control::read_again;
+use crate::runtime::admin_thread::read_again;
 use crate::settings::cgroups;
 
 /// The CPU time between two readings of the thread's CPU clock.

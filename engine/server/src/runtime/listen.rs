@@ -10,9 +10,9 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::Duration;
 
+use environment::Environment;
 use socket2::{Domain, Protocol, SockAddr, Socket, TcpKeepalive, Type};
 
 /// A busy port is retried for a second: after SIGKILL, the kernel takes a moment to tear down the old process's ring
@@ -35,14 +35,14 @@ pub struct TcpOptions {
 ///
 /// # Errors
 /// A one-line message with the problem and its fix.
-pub fn tcp(address: SocketAddr, options: TcpOptions) -> Result<OwnedFd, String> {
+pub fn tcp(environment: Environment, address: SocketAddr, options: TcpOptions) -> Result<OwnedFd, String> {
     let mut retries = 0;
     loop {
-        match try_tcp(address, options) {
+        match environment.listen(address, || try_tcp(address, options)) {
             Ok(socket) => return Ok(socket),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && retries < BUSY_RETRIES => {
                 retries += 1;
-                thread::sleep(BUSY_RETRY_EVERY);
+                environment.sleep(BUSY_RETRY_EVERY);
             }
             Err(error) => return Err(tcp_failure(address, options.flag, &error)),
         }
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn an_address_of_another_host_is_reported_in_one_line() {
-        let error = tcp("192.0.2.1:0".parse().unwrap(), OPTIONS).unwrap_err();
+        let error = tcp(Environment::default(), "192.0.2.1:0".parse().unwrap(), OPTIONS).unwrap_err();
         assert!(error.contains("192.0.2.1") && error.contains("--bind") && !error.contains('\n'), "{error}");
     }
 

@@ -2,15 +2,16 @@
 //!
 //! This is the top of the crate. It wires the other directories together, and none of them imports it.
 
+pub mod admin_thread;
 pub mod background;
 pub mod barrier;
 pub mod check;
-pub mod control;
 pub mod epoll;
 #[cfg(feature = "glommio")]
 mod glommio;
 mod late_ticks;
 pub mod listen;
+pub mod node;
 pub mod numa;
 pub mod origins;
 mod placement;

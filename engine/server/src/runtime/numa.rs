@@ -80,7 +80,7 @@ impl NumaNodes {
     }
 }
 
-/// The location of a core's memory. The core sets its address range once, and the control thread updates the counts.
+/// The location of a core's memory. The core sets its address range once, and the admin thread updates the counts.
 #[derive(Debug, Default)]
 pub struct CoreMemory {
     location: OnceLock<(ArenaMappings, Option<usize>)>,

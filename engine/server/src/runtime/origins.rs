@@ -4,17 +4,16 @@
 //! Invariant: the query threads stop after the cores, so every request that waits for a query is answered.
 
 use std::sync::{Arc, OnceLock, Weak};
-use std::thread::JoinHandle;
 
 use cache::{
     Clustering, Database, Dump, Fetched, Origins, Query, Revision, Row, RowValue, SlowQuery, Source, Write, Writes,
 };
+use environment::{Environment, Thread};
 use origin::{Answer, Change, Client, Handle, HomeEvent, Options, Sink, Stats, Template, Value};
 
 use super::shared_state::SharedState;
 use crate::pace::clock::{HostClock, monotonic_ns};
 use crate::settings::Settings;
-use crate::threads::start_thread;
 
 /// A row may take this fraction of `maxmemory`. It is copied on its way from the socket to an item.
 const ROW_DIVISOR: u64 = 4;
@@ -29,7 +28,7 @@ pub struct OriginThread {
     options: Options,
     cluster: Cluster,
     /// Started with the first template.
-    running: Option<(Handle, [JoinHandle<()>; 3])>,
+    running: Option<(Handle, [Thread<()>; 3])>,
 }
 
 impl OriginThread {
@@ -68,9 +67,10 @@ impl OriginThread {
             None if templates.is_empty() => return Ok(None),
             None => {
                 let (handle, databases, [buckets, homes]) = origin::open(self.options.clone())?;
-                let databases = start_thread("pinion-origin", move || databases.run())?;
-                let buckets = start_thread("pinion-objects", move || buckets.run())?;
-                self.running.insert((handle, [databases, buckets, start_thread("pinion-edge", move || homes.run())?]))
+                let host = Environment::default();
+                let databases = host.spawn("pinion-origin", move || databases.run())?;
+                let buckets = host.spawn("pinion-objects", move || buckets.run())?;
+                self.running.insert((handle, [databases, buckets, host.spawn("pinion-edge", move || homes.run())?]))
             }
         };
         let (origins, before, mut new) = (&self.origins, self.origins.sources(), Vec::new());
@@ -99,7 +99,7 @@ impl OriginThread {
     pub fn stop(&mut self) {
         if let Some((handle, threads)) = self.running.take() {
             drop(handle);
-            threads.into_iter().for_each(|thread| drop(thread.join()));
+            threads.into_iter().for_each(Thread::join);
         }
     }
 }
@@ -313,8 +313,7 @@ impl Sink for Cores {
     }
 
     fn term(&self, key: Option<&[u8]>) -> Option<u64> {
-        let cluster =
-            self.cluster.get().and_then(|(it, clock)| it.as_ref().zip(Some(clock.mono_us_at(monotonic_ns()))));
+        let cluster = self.cluster.get().and_then(|(it, clock)| it.as_ref().zip(Some(clock.mono_us())));
         self.origins.tenure.term(cluster, key)
     }
 }

@@ -1,40 +1,25 @@
-//! The process's main function: loads the settings, opens logs and listeners, and starts a thread per core.
+//! The process's main function: loads the settings, opens the log, and starts the node.
 //!
-//! The main thread then becomes the control thread. The signal handler stops the cores through a flag that each checks
+//! The main thread then becomes the admin thread. The signal handler stops the cores through a flag that each checks
 //! once per tick. Their sleep is bounded, so they react within 100 ms.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
-use std::thread;
-
-use l2::Tier;
+use std::sync::atomic::AtomicBool;
 
 use crate::admin::event_log::EventLog;
 use crate::admin::log_writer::write_stream;
 use crate::admin::logs::{self, Logs};
 use crate::admin::signals::Signals;
-use crate::admin::{cores, http};
-use crate::cluster::{health, nodes_file};
-use crate::persistence::data_files::{self, DataFiles};
-use crate::persistence::load_plan::LoadPlan;
-use crate::runtime::background::{BackgroundThreads, has_ended};
-use crate::runtime::control::{Control, HostStats};
+use crate::persistence::data_files;
+use crate::runtime::node::{Node, glommio};
 use crate::runtime::numa::NumaNodes;
-use crate::runtime::realtime;
-use crate::runtime::shared_state::SharedState;
 use crate::runtime::start::print_error;
-use crate::runtime::worker::CoreStart;
-use crate::runtime::{check, epoll, origins, placement, start, uring};
-use crate::settings::{
-    self, Environment, Files, HostLimits, Imported, LiveSettings, Loaded, LogFormat, Runtime, Settings, Startup,
-    read_file,
-};
-use crate::ssd::{self, Storage};
-use crate::threads::start_thread;
+use crate::runtime::{check, placement, uring};
+use crate::settings::{self, Environment, Files, HostLimits, Imported, Loaded, LogFormat, Runtime, Startup, read_file};
+use crate::ssd;
 
 /// Why the server did not start, or had to stop.
 #[derive(Debug)]
@@ -95,102 +80,17 @@ pub fn main() -> Result<(), Failure> {
     ended
 }
 
-/// Starts the health sampler of a cluster node.
-fn start_health(
-    common: &SharedState,
-    live: &LiveSettings,
-    stats: &Arc<HostStats>,
-    memory_bytes: u64,
-) -> Result<(), String> {
-    let Some(clustering) = common.clustering.clone() else { return Ok(()) };
-    let (stats, replica_role, clock) = (Arc::clone(stats), common.replica_role.clone(), common.clock.clone());
-    let host = Arc::clone(&stats);
-    let overhead_bytes = Box::new(move || host.excess().unwrap_or(0).max(0).cast_unsigned());
-    let cores = Box::new(move || {
-        stats
-            .cores
-            .iter()
-            .map(|core| health::CoreUsage {
-                thread: core.thread.load(Ordering::Relaxed),
-                used_bytes: core.accounted_bytes.load(Ordering::Relaxed),
-                evicted: core.evicted.load(Ordering::Relaxed),
-            })
-            .collect()
-    });
-    health::start(
-        health::Sources { clustering, replica_role, live: live.clone(), clock, overhead_bytes, memory_bytes, cores },
-        has_ended(common),
-    )
-}
-
 /// Starts all threads, and returns when they have stopped.
 fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -> Result<(), String> {
     let stop = Arc::new(AtomicBool::new(false));
     signals.stop_with(&stop)?;
     prepare_process(&mut loaded)?;
-    let cpus = placement::choose(&loaded.settings, &placement::allowed_cpus())?;
-    configure_huge_pages(&loaded.settings, cpus.len())?;
-    let tls = loaded.settings.load_tls().map_err(|error| error.to_string())?;
-    let listenings = start::listen(&loaded.settings, cpus.len(), loaded.given.contains(&"memcached-port"))?;
-    let tls_listeners = start::listen_with_tls(&loaded.settings, cpus.len())?;
-    let pages_listener = http::listen(&loaded.settings)?;
-    // Arc: shared by all threads. A core reads it once every 100 ms, never per request.
-    let stats = Arc::new(HostStats::new(cpus.len()));
-    let _priority_thread = realtime::start(loaded.settings.realtime_priority, &stats)?;
-    let (hand_over, prefault) = mpsc::channel();
-    let (cores, reporters) = cores::Cores::new(cpus.len());
-    let files = DataFiles::open(&loaded.settings)?;
-    let (clustering, node_files) = nodes_file::open(&loaded.settings)?.unzip();
-    let mut origin_thread = origins::OriginThread::new(&loaded.settings, cpus.len());
-    origin_thread.configure(std::mem::take(&mut loaded.origins))?;
-    let origins = Some(Arc::clone(&origin_thread.origins));
-    let (run, uring_error) = runtime(&loaded.settings, cpus.len())?;
-    let (seed, storage, mut tiers) = open_storage(&loaded.settings, cpus.len())?;
-    let plan = LoadPlan::new(&loaded.settings, storage.as_ref().map(Storage::pairing), &tiers);
-    let common = SharedState::new(&cpus, stop, seed, storage.map(Arc::new), &loaded.settings);
-    let common = SharedState { script_cache: stats.scripts.clone(), uring_error, clustering, origins, ..common };
-    origin_thread.follow_cluster(&common);
-    let http_address = pages_listener.as_ref().and_then(|listener| listener.local_addr().ok());
-    let (sender, samples) = cache::sample::sample_queue();
-    let common = SharedState { http_address, samples: Some(sender), ..common };
-    let live = LiveSettings::new(loaded, facts);
-    live.tls().replace(tls);
-    let control = Control::new(cores, &common, &live, pages_listener, (prefault, samples))?;
-    let (mut background, mut channels) = BackgroundThreads::start(&common, &live, &files, (plan, node_files))?;
-    background.start_handshakes(tls_listeners, &mut channels, (&common, &live), &stats.handshakes)?;
-    live.guard_with(move |before, after| files.prepare_change(before, after));
-    start_health(&common, &live, &stats, facts.memory_bytes)?;
-    let set_origins = Box::new(|templates| origin_thread.configure(templates));
+    let (mut node, admin) = Node::start(environment::Environment::default(), loaded, facts, stop, Some(logs))?;
+    let set_origins = Box::new(|templates| node.origin_thread.configure(templates));
     let event_log =
-        EventLog::new(signals, logs.clone(), live.clone(), common.incidents.clone(), read_file, set_origins);
-    let ends = mesh::mesh(cpus.len()).into_iter().zip(reporters).zip(listenings).zip(channels);
-    let start_args = ends.enumerate().map(|(number, (((port, reporter), listening), channels))| CoreStart {
-        number,
-        port,
-        common: common.clone(),
-        cpu: cpus[number],
-        live: live.clone(),
-        logs: logs.clone(),
-        facts,
-        listening,
-        stats: Arc::clone(&stats),
-        reporter,
-        tiers: std::mem::take(&mut tiers[number]),
-        channels,
-        hand_over: hand_over.clone(),
-    });
-    let (threads, mut ended) = start_cores(start_args, run, &common);
-    drop(hand_over);
-    control.run(&stats, event_log, || threads.iter().all(thread::JoinHandle::is_finished));
-    for thread in threads {
-        ended = ended.and(thread.join().map_err(|_| "a thread has panicked".to_owned())?);
-    }
-    ended = ended.and(background.join(&common));
-    origin_thread.stop();
-    if ended.is_ok() {
-        tracing::info!("stopped");
-    }
-    ended
+        EventLog::new(signals, logs.clone(), node.live.clone(), node.common.incidents.clone(), read_file, set_origins);
+    admin.run(&node.stats, event_log, || node.cores.iter().all(environment::Thread::is_finished));
+    node.join()
 }
 
 /// Logs the warnings about the settings, and applies those that concern the whole process.
@@ -204,107 +104,6 @@ fn prepare_process(loaded: &mut Loaded) -> Result<(), String> {
     }
     check_host(loaded)
 }
-
-/// Starts a thread per core. If one cannot be started, the others are stopped.
-fn start_cores(
-    start_args: impl Iterator<Item = CoreStart>,
-    run: RunCore,
-    common: &SharedState,
-) -> (Vec<CoreThread>, Result<(), String>) {
-    let mut threads = Vec::new();
-    for start_args in start_args {
-        match start_core(start_args, run) {
-            Ok(thread) => threads.push(thread),
-            Err(line) => {
-                common.barrier.abort();
-                common.stop.store(true, Ordering::Relaxed);
-                return (threads, Err(line));
-            }
-        }
-    }
-    (threads, Ok(()))
-}
-
-/// The body of a core's thread.
-type RunCore = fn(CoreStart) -> Result<(), String>;
-
-/// Chooses the I/O runtime. If `auto` falls back to epoll, also returns why io_uring is unavailable.
-fn runtime(settings: &Settings, core_count: usize) -> Result<(RunCore, Option<Arc<str>>), String> {
-    Ok(match settings.runtime {
-        Runtime::Auto => match uring::check() {
-            Ok(()) => (uring::run, None),
-            Err(why) => (epoll::run, Some(why.to_string().into())),
-        },
-        Runtime::Uring => (uring::run, None),
-        Runtime::Epoll => (epoll::run, None),
-        Runtime::Glommio if core_count > 1 => {
-            return Err("--runtime glommio supports only one core; set --cores to a single CPU".to_owned());
-        }
-        Runtime::Glommio if !settings.l2_path.is_empty() => {
-            return Err("--runtime glommio has no SSD tier; leave out --l2-path, or use uring".to_owned());
-        }
-        Runtime::Glommio if settings.replicaof.is_some() => {
-            return Err("--runtime glommio cannot be a replica; leave out --replicaof, or use uring".to_owned());
-        }
-        Runtime::Glommio if settings.appendonly => {
-            return Err(
-                "--runtime glommio does not support the append-only file; leave out --appendonly, or use uring"
-                    .to_owned(),
-            );
-        }
-        Runtime::Glommio => (glommio().0, None),
-    })
-}
-
-/// Checks that a runtime can start on this host.
-type CheckRuntime = fn(&Settings) -> Result<(), String>;
-
-/// The entry points of the optional glommio runtime.
-fn glommio() -> (RunCore, CheckRuntime) {
-    #[cfg(feature = "glommio")]
-    return (super::glommio::run, super::glommio::check);
-    #[cfg(not(feature = "glommio"))]
-    unreachable!("the settings accept glommio only if it is built in")
-}
-
-/// The seed of the key hash, the SSD files, and the tiers by core.
-type OpenedStorage = (u64, Option<Storage>, Vec<Vec<Tier>>);
-
-/// Opens the SSD tiers, if `l2-path` is set.
-fn open_storage(settings: &Settings, core_count: usize) -> Result<OpenedStorage, String> {
-    let mut by_core: Vec<Vec<Tier>> = (0..core_count).map(|_| Vec::new()).collect();
-    let Some(opened) = ssd::open(settings, core_count)? else { return Ok((crate::random::random(), None, by_core)) };
-    for warning in &opened.warnings {
-        tracing::warn!("{warning}");
-    }
-    tracing::info!("SSD tier: {}", opened.summary);
-    let shard_count = opened.tiers.len();
-    for (shard, tier) in opened.tiers.into_iter().enumerate() {
-        by_core[cache::initial_owner(shard, shard_count, core_count).index()].push(tier);
-    }
-    Ok((opened.seed, Some(opened.storage), by_core))
-}
-
-/// Starts the thread of a core.
-fn start_core(start_args: CoreStart, run: RunCore) -> Result<CoreThread, String> {
-    let (barrier, stop) = (Arc::clone(&start_args.common.barrier), Arc::clone(&start_args.common.stop));
-    let (drained, core_count) = (Arc::clone(&start_args.common.drained), start_args.common.cpus.len());
-    let shutdown = Arc::clone(&start_args.common.shutdown);
-    let name = format!("pinion-core-{}", start_args.number);
-    let body = move || {
-        // If one core fails, the others must not start or continue.
-        run(start_args).inspect_err(|_| {
-            barrier.abort();
-            stop.store(true, Ordering::Relaxed);
-            shutdown.end_now();
-            // Count all cores as drained, so that none waits for this one.
-            drained.fetch_add(core_count, Ordering::AcqRel);
-        })
-    };
-    start_thread(&name, body)
-}
-
-type CoreThread = thread::JoinHandle<Result<(), String>>;
 
 /// Implements `--check-config`: reports whether the server would start, without listening.
 fn check(loaded: &Loaded, is_offline: bool) -> Result<(), String> {
@@ -334,19 +133,6 @@ fn check(loaded: &Loaded, is_offline: bool) -> Result<(), String> {
         None => show(&"settings ok\n"),
     }
     Ok(())
-}
-
-/// Disables transparent huge pages for the whole process, if `huge-pages` is off or the cores are too small for them.
-fn configure_huge_pages(settings: &Settings, core_count: usize) -> Result<(), String> {
-    if settings.huge_pages {
-        if settings.maxmemory / (core_count as u64) < cache::HUGE_LIMIT_BYTES_MIN {
-            // Where the kernel gives them unasked, partly used huge pages would exceed a small limit by over 30 MiB.
-            let _ = rustix::thread::disable_transparent_huge_pages(true);
-        }
-        return Ok(());
-    }
-    rustix::thread::disable_transparent_huge_pages(true)
-        .map_err(|error| format!("--huge-pages: cannot disable huge pages on this kernel: {error}; remove the option"))
 }
 
 /// Rejects a tuning plan (`--plan`) that was made for a host with other CPUs or NUMA nodes.

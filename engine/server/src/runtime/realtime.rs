@@ -12,7 +12,7 @@ use std::time::Duration;
 use uring::scheduler::{set_realtime_priority, thread_cpu_ns};
 
 use crate::pace::clock::monotonic_ns;
-use crate::runtime::control::HostStats;
+use crate::runtime::admin_thread::HostStats;
 
 const INTERVAL: Duration = Duration::from_millis(50);
 /// A core loses the priority above the first share of an interval, in percent, and gets it back below the second.

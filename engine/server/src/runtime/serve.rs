@@ -32,8 +32,11 @@ const LENT_SLEEP: Duration = Duration::from_micros(20);
 /// # Errors
 /// A one-line message that says why the core had to stop.
 pub fn run<R: Ring>(worker: Worker, mut ring: R) -> Result<(), String> {
-    let Worker { mut core, clock, listening: Listening { listeners, sockets, unix }, maintenance, .. } = worker;
-    uring::scheduler::sleep_instead_of_yielding(std::thread::sleep);
+    let Worker { mut core, clock, listening: Listening { listeners, sockets, unix, environment }, maintenance, .. } =
+        worker;
+    if !environment.is_simulated() {
+        uring::scheduler::sleep_instead_of_yielding(core.sleep);
+    }
     core.disk.prepare(&mut ring);
     let mut reactor = Reactor::new(ring, clock, core, listeners);
     let (storage, saves) = (maintenance.storage(), reactor.core().cache.saves.clone());
@@ -102,7 +105,7 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, mut maintenance: Maintena
                 Progress::Busy | Progress::Idle(_) | Progress::Drained => Wait::No,
             },
             Progress::Lent => {
-                wait_for_shards(&mut lender);
+                wait_for_shards(&mut lender, reactor.core().sleep);
                 continue;
             }
             Progress::Drained if maintenance.may_end() => return Ok(()),
@@ -133,9 +136,9 @@ fn ring_failed(error: io::Error) -> String {
 
 /// Waits for lent shards. If the loan takes long, the borrower may need our CPU. A short sleep gives it up and returns
 /// soon, whereas a yield could cost a whole time slice of several milliseconds.
-fn wait_for_shards(lender: &mut Lender) {
+fn wait_for_shards(lender: &mut Lender, sleep: fn(Duration)) {
     if lender.must_sleep() {
-        std::thread::sleep(LENT_SLEEP);
+        sleep(LENT_SLEEP);
     } else {
         std::hint::spin_loop();
     }

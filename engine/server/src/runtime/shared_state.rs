@@ -1,7 +1,7 @@
 //! The state that all cores and background threads share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use cache::sample::SampleSender;
 use cache::successors::Successors;
@@ -9,6 +9,7 @@ use cache::{
     Clustering, MemoryBudget, Origins, Primary, PrimaryRole, PublishedStatus, ReplicaRole, Routing, SaveState,
     ScriptCache,
 };
+use environment::Environment;
 
 use crate::admin::event_log::IncidentQueue;
 use crate::pace::clock::HostClock;
@@ -25,6 +26,8 @@ use crate::ssd::Storage;
 /// Handles to the shared state. Requests never touch it.
 #[derive(Clone)]
 pub struct SharedState {
+    /// The environment of the node.
+    pub environment: Environment,
     /// The cores wait here before they serve the first client.
     pub barrier: Arc<StartupBarrier>,
     /// The client load of each core.
@@ -84,6 +87,12 @@ pub struct SharedState {
 }
 
 impl SharedState {
+    /// Counts more cores as drained.
+    pub fn add_drained(&self, core_count: usize) {
+        self.drained.fetch_add(core_count, Ordering::AcqRel);
+        self.environment.notify();
+    }
+
     /// This node's cluster with the cores' clock, if it has one.
     pub fn timed_cluster(&self) -> Option<TimedCluster> {
         self.clustering.clone().map(|clustering| TimedCluster { clustering, clock: self.clock.clone() })
@@ -91,6 +100,7 @@ impl SharedState {
 
     /// Creates the shared state for cores on `cpus`.
     pub fn new(
+        environment: Environment,
         cpus: &[Option<usize>],
         stop: Arc<AtomicBool>,
         seed: u64,
@@ -100,15 +110,19 @@ impl SharedState {
         let shard_count = storage.as_ref().map_or_else(|| settings.shard_count(cpus.len()), |it| it.shard_count());
         let mut routing = Routing::with_seed(seed);
         routing.map = settings.slot_map(shard_count);
+        let (saves, replica_role) = (SaveState::default(), ReplicaRole::default());
+        saves.watch(environment.waker());
+        replica_role.watch(environment.waker());
         SharedState {
-            barrier: Arc::new(StartupBarrier::new(cpus.len())),
+            environment,
+            barrier: Arc::new(StartupBarrier::new(environment, cpus.len())),
             loads: Loads::new(cpus.len()),
             loan_table: LoanTable::default(),
             memory_budget: MemoryBudget::new(cpus.len()),
             routing,
             shard_count,
             storage,
-            clock: HostClock::new(),
+            clock: HostClock::new(environment),
             run_id: random_name().into(),
             shutdown: Arc::default(),
             stop,
@@ -118,8 +132,8 @@ impl SharedState {
             http_address: None,
             nodes: Arc::new(NumaNodes::read(&|path| std::fs::read_to_string(path).ok())),
             script_cache: ScriptCache::default(),
-            saves: SaveState::default(),
-            replica_role: ReplicaRole::default(),
+            saves,
+            replica_role,
             primary_role: PrimaryRole::default(),
             clustering: None,
             origins: None,

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use cache::CoreId;
+use environment::Environment;
 use uring::Socket;
 
 use crate::admin::log_writer::write_stream;
@@ -29,6 +30,8 @@ const NO_ADDRESS: &str = "none of the addresses in bind exists on this host; nam
 /// One core's listeners, and the resources that must live as long as they do.
 #[derive(Debug, Default)]
 pub struct Listening {
+    /// Where the sockets are opened.
+    pub environment: Environment,
     /// The shared listeners, followed by the core's own.
     pub listeners: Vec<Listener>,
     /// The descriptors that this core owns, in the order of `listeners`. The first core owns those of all its
@@ -43,9 +46,15 @@ pub struct Listening {
 ///
 /// # Errors
 /// A one-line message with the problem and its fix.
-pub fn listen(settings: &Settings, core_count: usize, needs_memcached: bool) -> Result<Vec<Listening>, String> {
-    let shared = listen_for_all(settings, needs_memcached)?;
-    let others = (1..core_count).map(|_| Listening { listeners: shared.listeners.clone(), ..Listening::default() });
+pub fn listen(
+    environment: Environment,
+    settings: &Settings,
+    core_count: usize,
+    needs_memcached: bool,
+) -> Result<Vec<Listening>, String> {
+    let shared = listen_for_all(environment, settings, needs_memcached)?;
+    let others =
+        (1..core_count).map(|_| Listening { listeners: shared.listeners.clone(), ..Listening::new(environment) });
     let mut listenings = others.collect::<Vec<_>>();
     listenings.insert(0, shared);
     for (core, listening) in listenings.iter_mut().enumerate() {
@@ -72,7 +81,11 @@ pub fn listen(settings: &Settings, core_count: usize, needs_memcached: bool) -> 
 ///
 /// # Errors
 /// A one-line message with the problem and its fix.
-pub(crate) fn listen_with_tls(settings: &Settings, core_count: usize) -> Result<Vec<TlsListener>, String> {
+pub(crate) fn listen_with_tls(
+    environment: Environment,
+    settings: &Settings,
+    core_count: usize,
+) -> Result<Vec<TlsListener>, String> {
     let shared = [
         (None, Protocol::Resp, settings.tls_port, "--tls-port"),
         (None, Protocol::Memcache, settings.tls_memcached_port, "--tls-memcached-port"),
@@ -82,7 +95,7 @@ pub(crate) fn listen_with_tls(settings: &Settings, core_count: usize) -> Result<
     });
     let mut listeners = Vec::new();
     for (core, protocol, port, flag) in shared.into_iter().filter(|(_, _, port, _)| *port != 0).chain(direct) {
-        let mut opened = Listening::default();
+        let mut opened = Listening::new(environment);
         opened.tcp(settings, if core.is_some() { Scope::Own } else { Scope::Shared }, protocol, port, flag)?;
         if opened.sockets.is_empty() {
             return Err(NO_ADDRESS.to_owned());
@@ -94,13 +107,13 @@ pub(crate) fn listen_with_tls(settings: &Settings, core_count: usize) -> Result<
 }
 
 /// Opens the sockets whose connections are distributed over all cores.
-fn listen_for_all(settings: &Settings, needs_memcached: bool) -> Result<Listening, String> {
-    let mut listening = Listening::default();
+fn listen_for_all(environment: Environment, settings: &Settings, needs_memcached: bool) -> Result<Listening, String> {
+    let mut listening = Listening::new(environment);
     if settings.port != 0 {
         listening.tcp(settings, Scope::Shared, Protocol::Resp, settings.port, "--port")?;
     }
     if settings.memcached_port != 0 {
-        let mut memcached = Listening::default();
+        let mut memcached = Listening::new(environment);
         match memcached.tcp(settings, Scope::Shared, Protocol::Memcache, settings.memcached_port, "--memcached-port") {
             Ok(()) => {
                 listening.listeners.extend(memcached.listeners);
@@ -122,6 +135,10 @@ fn listen_for_all(settings: &Settings, needs_memcached: bool) -> Result<Listenin
 }
 
 impl Listening {
+    fn new(environment: Environment) -> Listening {
+        Listening { environment, ..Listening::default() }
+    }
+
     fn tcp(
         &mut self,
         settings: &Settings,
@@ -134,7 +151,7 @@ impl Listening {
         let options = TcpOptions { backlog: settings.tcp_backlog, keepalive, flag };
         for bind in if scope == Scope::Admin { &settings.admin_bind } else { &settings.bind } {
             let address = SocketAddr::new(bind.ip, port);
-            match listen::tcp(address, options) {
+            match listen::tcp(self.environment, address, options) {
                 Ok(socket) => self.add(socket, address.to_string(), protocol, scope),
                 Err(_) if bind.optional => {}
                 Err(error) => return Err(error),
@@ -347,7 +364,11 @@ mod tests {
         let memcached_port = taken.local_addr().unwrap().port();
         // With a TLS port, the server is reachable without opening a port here.
         let settings = Settings { port: 0, tls_port: 1, memcached_port, ..Settings::default() };
-        assert!(listen(&settings, 1, false).unwrap()[0].listeners.is_empty());
-        assert!(listen(&Settings { tls_port: 0, ..settings }, 1, false).unwrap_err().contains("in use"));
+        assert!(listen(Environment::default(), &settings, 1, false).unwrap()[0].listeners.is_empty());
+        assert!(
+            listen(Environment::default(), &Settings { tls_port: 0, ..settings }, 1, false)
+                .unwrap_err()
+                .contains("in use")
+        );
     }
 }

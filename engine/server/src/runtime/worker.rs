@@ -26,15 +26,15 @@ use crate::admin::logs::Logs;
 use crate::handshakes::HandshakeCounts;
 use crate::heap;
 use crate::notify;
-use crate::pace::clock::{Clock, HostClock, monotonic_ns};
+use crate::pace::clock::{Clock, HostClock};
 use crate::pace::coalesce::{Coalescer, Sample};
 use crate::pace::late::Counters;
 use crate::pace::read_queue::BURST_US;
 use crate::reactor::core::Core;
 use crate::reactor::cores::mesh::{Mesh, MeshMessage};
 use crate::reactor::fetch::disk::{Disk, DiskLimits};
+use crate::runtime::admin_thread::{BackupSampler, HostReader, HostStats};
 use crate::runtime::background::CoreChannels;
-use crate::runtime::control::{BackupSampler, HostReader, HostStats};
 use crate::runtime::late_ticks::LateTicks;
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::shutdown::Participant;
@@ -65,20 +65,20 @@ pub struct CoreStart {
     /// The current settings.
     pub live: LiveSettings,
     /// The logger, whose level follows the settings.
-    pub logs: Logs,
+    pub logs: Option<Logs>,
     /// The host's limits.
     pub facts: HostLimits,
     /// Its listening sockets.
     pub listening: Listening,
-    /// Process and per-core stats, shared with the control thread.
+    /// Process and per-core stats, shared with the admin thread.
     pub stats: Arc<HostStats>,
-    /// Reports this core's state to the control thread.
+    /// Reports this core's state to the admin thread.
     pub reporter: Reporter,
     /// The SSD tiers of its shards, in shard order. Empty without an SSD.
     pub tiers: Vec<Tier>,
     /// Its channels to the background threads.
     pub channels: CoreChannels,
-    /// Hands the prefaulting of this core's memory to the control thread, which outlives the core's thread.
+    /// Hands the prefaulting of this core's memory to the admin thread, which outlives the core's thread.
     pub hand_over: mpsc::Sender<Prefault>,
 }
 
@@ -99,7 +99,7 @@ pub struct Worker {
 }
 
 impl CoreStart {
-    /// Pins this thread to its CPU, and publishes its thread ID for the control thread.
+    /// Pins this thread to its CPU, and publishes its thread ID for the admin thread.
     ///
     /// # Errors
     /// The process may no longer use that CPU.
@@ -148,26 +148,26 @@ impl Worker {
         bind_memory(&mut cache, numa_node, live.settings().numa)?;
         stats.cores[number].memory.begin(cache.shards.memory().mappings(), numa_node);
         if let Some(mut prefault) = cache.shards.memory().prefault() {
-            // Fault in the first pages now. The control thread, which outlives this one, does the rest.
+            // Fault in the first pages now. The admin thread, which outlives this one, does the rest.
             prefault.step();
             let _ = hand_over.send(prefault);
         }
         if common.storage.is_some() {
             // Start CAS values at the current time in microseconds. No process issues a million per second for long, so
             // they are above those that earlier runs stored on the SSD.
-            cache.set_tiers(tiers, TIMEOUT_US, HostClock::new().now().unix_ms * 1000);
+            cache.set_tiers(tiers, TIMEOUT_US, clock.now().unix_ms * 1000);
         }
         common.origins.iter().for_each(|origins| cache.set_origins(Arc::clone(origins)));
         if let Some(clustering) = &common.clustering {
             cache.join_cluster(clustering.clone());
         }
         let Some(handles) = common.barrier.wait(number, ring) else { return Ok(None) };
-        // Every core has its buffers now. Do not wait for the control thread: a small cache fills up in 100 ms.
-        HostReader::open().refresh_memory(&stats);
+        // Every core has its buffers now. Do not wait for the admin thread: a small cache fills up in 100 ms.
+        HostReader::open(common.environment).refresh_memory(&stats);
         stats.excess().into_iter().for_each(|excess_bytes| cache.shards.memory_mut().feedback(excess_bytes));
         let links = Mesh::new(port, handles, common.loads.clone(), common.loan_table.clone());
         let mut core = Core::new(cache, start::connection_limits(&live.settings()), links);
-        core.sleep = std::thread::sleep;
+        (core.sleep, core.replication.environment) = (common.environment.sleeper(), common.environment);
         channels.connect(&mut core, common.primary(&live.settings()).is_some());
         if let Some(storage) = &common.storage {
             let (queue, reads_max) = (live.settings().l2_queue_us, live.settings().l2_read_depth.into());
@@ -203,7 +203,7 @@ impl Worker {
             shards: self.maintenance.common.shard_count,
             listeners: &self.listening.listeners,
         };
-        self.maintenance.logs.show(block.to_string());
+        self.maintenance.logs.iter().for_each(|logs| logs.show(block.to_string()));
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!("Pinion {version} is listening on {} (pid {})", block.addresses(), process::id());
         if self.core.snapshot_input.is_none() {
@@ -217,7 +217,7 @@ impl Worker {
 pub struct Maintenance {
     number: usize,
     live: LiveSettings,
-    logs: Logs,
+    logs: Option<Logs>,
     stats: Arc<HostStats>,
     reporter: Reporter,
     common: SharedState,
@@ -240,12 +240,13 @@ impl Maintenance {
     fn new(
         number: usize,
         live: LiveSettings,
-        logs: Logs,
+        logs: Option<Logs>,
         stats: Arc<HostStats>,
         reporter: Reporter,
         common: SharedState,
     ) -> Maintenance {
         let (policy, revision) = (live.settings().maxmemory_policy, live.revision());
+        let backup_sampler = (number == 0).then(|| BackupSampler::open(common.environment));
         Maintenance {
             number,
             live,
@@ -263,7 +264,7 @@ impl Maintenance {
             preemptions: 0,
             coalescer: Coalescer::default(),
             late_ticks: LateTicks::open(),
-            backup_sampler: (number == 0).then(BackupSampler::open),
+            backup_sampler,
         }
     }
 
@@ -303,7 +304,7 @@ impl Maintenance {
     /// other cores may need its shards.
     pub fn may_end(&mut self) -> bool {
         if !std::mem::replace(&mut self.is_drained, true) {
-            self.common.drained.fetch_add(1, Ordering::AcqRel);
+            self.common.add_drained(1);
         }
         self.have_all_drained()
     }
@@ -332,7 +333,7 @@ impl Maintenance {
         if self.number > 0 {
             return;
         }
-        self.logs.apply_settings(&settings);
+        self.logs.iter_mut().for_each(|logs| logs.apply_settings(&settings));
         if settings.maxmemory_policy != self.policy {
             self.policy = settings.maxmemory_policy;
             log_approximation(&settings);
@@ -345,7 +346,7 @@ impl Maintenance {
         if heap::unreturned_bytes() > 0 { Wait::No } else { self.coalescer.wait(limit) }
     }
 
-    /// Exchanges stats with the control thread, every 100 ms. Returns true if the core was preempted in the last
+    /// Exchanges stats with the admin thread, every 100 ms. Returns true if the core was preempted in the last
     /// interval.
     #[inline(always)]
     pub fn housekeep(&mut self, core: &mut Core) -> bool {
@@ -445,7 +446,7 @@ fn new_cache(
         host_memory_bytes,
         memory_budget: common.memory_budget.clone(),
         config: Box::new(live.clone()),
-        stopwatch: monotonic_ns,
+        stopwatch: common.environment.stopwatch(),
         script_cache: common.script_cache.clone(),
         saves: common.saves.clone(),
         replica_role: common.replica_role.clone(),

@@ -18,6 +18,7 @@ use super::users::{self, USER, UserLines};
 use super::{InvalidValue, Settings, SettingsError, rewrite};
 use cache::config::{CacheSettings, Config, NO_ACL_FILE, set_failed};
 use cache::{Acl, Users};
+use environment::Environment;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
@@ -41,6 +42,7 @@ pub const REQUIREPASS_IGNORED: &str =
 #[derive(Clone, Debug)]
 pub struct LiveSettings {
     shared: Arc<Shared>,
+    environment: Environment,
 }
 
 #[derive(Debug)]
@@ -120,7 +122,18 @@ impl LiveSettings {
         let state = RwLock::new(State { settings, requested, redis_only: BTreeMap::new() });
         let (changing, revision, guard) = (Mutex::new(()), AtomicU64::new(0), OnceLock::new());
         let tls = SharedConfig::default();
-        LiveSettings { shared: Arc::new(Shared { state, changing, file, secrets, host, revision, guard, tls, acl }) }
+        let shared = Arc::new(Shared { state, changing, file, secrets, host, revision, guard, tls, acl });
+        LiveSettings { shared, environment: Environment::default() }
+    }
+
+    /// Sets the environment, which is otherwise the host.
+    pub fn in_environment(self, environment: Environment) -> LiveSettings {
+        LiveSettings { environment, ..self }
+    }
+
+    /// The environment of the node. It travels with the settings, since all background work needs both.
+    pub fn environment(&self) -> Environment {
+        self.environment
     }
 
     /// Installs `guard` as the last check of CONFIG SET, called with the old and the new settings. Only the first call
@@ -171,6 +184,7 @@ impl LiveSettings {
         state.requested.requirepass = password;
         drop(state);
         self.shared.revision.fetch_add(1, Ordering::Release);
+        self.environment.notify();
         Ok(true)
     }
 
@@ -250,6 +264,7 @@ impl Config for LiveSettings {
         state.redis_only.extend(redis_only);
         drop(state);
         self.shared.revision.fetch_add(1, Ordering::Release);
+        self.environment.notify();
         Ok(())
     }
 

@@ -176,7 +176,7 @@ impl Storage {
         let superblock = &mut superblocks[shard];
         superblock.sequence += 1;
         superblock.saved_words = Some(check);
-        superblock.written_ms = HostClock::new().now().unix_ms;
+        superblock.written_ms = HostClock::default().now().unix_ms;
         files::write_block(&self.files[shard], superblock.file_offset(), &superblock.encode()).map_err(failed)?;
         // Free the shared memory now that the index is saved.
         let _ = fs::remove_file(&self.indexes[shard]);

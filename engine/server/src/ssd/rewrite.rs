@@ -61,7 +61,7 @@ pub fn rewrite(dir: &Path, mut on_progress: impl FnMut(&Path, u64, u64)) -> Resu
 
 /// True if the next start may reuse a file's contents.
 fn is_reusable(path: &Path, superblock: &Superblock) -> bool {
-    let now_ms = HostClock::new().now().unix_ms;
+    let now_ms = HostClock::default().now().unix_ms;
     let file = fs::metadata(path).map(|file| (file.ino(), file.ctime().cast_unsigned() * 1000));
     file.is_ok_and(|file| !matches!(start_state_of(superblock, &boot_id(), file, now_ms), StartState::Empty(_)))
 }
@@ -85,7 +85,7 @@ fn replace_with_copy(
     // The superblock records the file's inode and change time, so update both.
     superblock.sequence += 1;
     superblock.inode = file.metadata()?.ino();
-    superblock.written_ms = HostClock::new().now().unix_ms;
+    superblock.written_ms = HostClock::default().now().unix_ms;
     files::write_block(&file, superblock.file_offset(), &superblock.encode())?;
     file.sync_all()?;
     fs::rename(new, path)?;

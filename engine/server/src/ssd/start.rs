@@ -103,7 +103,7 @@ impl Start<'_> {
             seed,
             stamp: random(),
             boot: boot_id(),
-            now_ms: HostClock::new().now().unix_ms,
+            now_ms: HostClock::default().now().unix_ms,
             openers,
             keyrings,
         })

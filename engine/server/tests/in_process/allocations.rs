@@ -64,7 +64,7 @@ impl<R: Ring> Fixture<R> {
         );
         let socket = Socket::from(std::os::fd::OwnedFd::from(listener));
         let listener = Listener { socket, address: String::new(), protocol, scope: Scope::Shared };
-        let reactor = Reactor::new(ring, HostClock::new(), node, vec![listener]);
+        let reactor = Reactor::new(ring, HostClock::default(), node, vec![listener]);
         let client = UnixStream::connect(&path).expect("the server reads");
         client.set_nonblocking(true).expect("a socket option");
         Fixture { reactor, client, reply: vec![0; 64 * 1024] }

@@ -352,7 +352,7 @@ impl Nodes {
         let now = self.now();
         let site = &mut self.sites[number];
         let Some(server) = &mut site.server else { return Ok(()) };
-        let next = server.core.cache.replica_role.wait_for_target(u64::MAX, std::time::Duration::ZERO);
+        let next = server.core.cache.replica_role.target();
         if next.revision == site.order.revision {
             return Ok(());
         }

@@ -128,12 +128,14 @@ impl Server {
         let mut core = Core::new(cache, SimSettings::generous().connection_limits(), Mesh::single_core());
         core.cache.begin_tick(now);
         let client = core.cache.connect(ClientOrigin::default(), now);
-        let manifest = if settings.appendonly { Some(aof::open(settings)?) } else { None };
+        let manifest = if settings.appendonly { Some(aof::open(Default::default(), settings)?.0) } else { None };
         if let Some(manifest) = &manifest {
             read_files(&mut core, manifest, &replica_role, &primary_role, now)?;
         }
-        let log =
-            manifest.map(|manifest| AofLog::open(manifest, true)).transpose().map_err(|error| error.to_string())?;
+        let log = manifest
+            .map(|manifest| AofLog::open(Default::default(), manifest, true, Default::default()))
+            .transpose()
+            .map_err(|error| error.to_string())?;
         let (sender, post) = mpsc::channel();
         let has_ended = Box::new(|| false);
         let links = server::replication::primary::PropagatorInputs {
@@ -371,6 +373,7 @@ fn read_files(
         load_snapshot(cache, BufReader::new(file))?;
     }
     let replay = Replay {
+        environment: Default::default(),
         files: manifest.changes.iter().map(|part| (manifest.path_of(part), 0)).collect(),
         post: mpsc::channel().0,
         replica_role: replica_role.clone(),

@@ -26,7 +26,7 @@ mod socket_state;
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use crate::op::accept::ACCEPTS_PER_TURN_MAX;
@@ -46,9 +46,13 @@ use socket_state::{Incoming, SocketState};
 /// Maximum receives per socket and `reap`. With the default sizes this is a connection's share of a tick.
 const PIECES_PER_TURN_MAX: usize = 4;
 
+/// Waits until a descriptor is readable, for at most the given time.
+type Sleep = dyn Fn(BorrowedFd<'_>, Duration);
+
 /// A `Ring` that performs its operations with epoll and non-blocking system calls.
 pub struct EpollRing {
     poller: Poller,
+    sleep: Option<Box<Sleep>>,
     /// Indexed by descriptor. The kernel assigns the lowest free number, so the table is dense.
     sockets: Vec<SocketState>,
     /// Sockets with work to attempt, without duplicates.
@@ -77,6 +81,7 @@ impl EpollRing {
         Ok(EpollRing {
             files: FileJobs::new(&poller)?,
             poller,
+            sleep: None,
             sockets: Vec::new(),
             ready: VecDeque::new(),
             sockets_by_slot: HashMap::new(),
@@ -88,6 +93,11 @@ impl EpollRing {
             wake_failures: 0,
             calls: 0,
         })
+    }
+
+    /// Makes the ring wait in `sleep` instead of in the kernel, for a simulation.
+    pub fn sleep_with(&mut self, sleep: Box<Sleep>) {
+        self.sleep = Some(sleep);
     }
 
     /// Returns a worker for the caller to run on a thread. Without one, `Op::Read` and `Op::Write` never complete.
@@ -123,7 +133,10 @@ impl EpollRing {
 
     /// Collects the ready sockets, sleeping up to `longest` if there are none.
     #[inline]
-    fn poll(&mut self, longest: Duration) -> io::Result<()> {
+    fn poll(&mut self, mut longest: Duration) -> io::Result<()> {
+        if let Some(sleep) = &self.sleep {
+            sleep(self.poller.epoll.as_fd(), std::mem::take(&mut longest));
+        }
         self.calls += 1;
         let count = self.poller.wait(longest)?;
         for number in 0..count {

@@ -49,7 +49,7 @@ const ARRIVALS: u32 = (libc::EPOLLIN | libc::EPOLLPRI | libc::EPOLLRDHUP | libc:
 
 /// An epoll instance and its wake-up eventfd.
 pub(super) struct Poller {
-    epoll: OwnedFd,
+    pub(super) epoll: OwnedFd,
     wake: RawFd,
     events: Vec<libc::epoll_event>,
     /// The kernel supports epoll_pwait2 (5.11), which has sub-millisecond timeouts.

@@ -105,11 +105,13 @@ const CRATES: &[Crate] = &[
         dependencies: Some(&[]),
         std_banned: &["fs", "io", "net", "os", "process", "thread", "time"],
     },
+    Crate { directory: "engine/environment", dependencies: Some(&["client", "rustix", "tokio"]), std_banned: &[] },
     Crate {
         directory: "engine/consensus",
         // Raft, its storage and its protocol, none of which the data path uses.
         dependencies: Some(&[
             "cluster",
+            "environment",
             "tls",
             "openraft",
             "redb",
@@ -182,6 +184,7 @@ const CRATES: &[Crate] = &[
     Crate { directory: "ctl", dependencies: None, std_banned: &[] },
     Crate { directory: "engine/server", dependencies: None, std_banned: &[] },
     Crate { directory: "engine/sim", dependencies: None, std_banned: &["thread"] },
+    Crate { directory: "engine/cluster-sim", dependencies: None, std_banned: &[] },
     Crate { directory: "bench", dependencies: None, std_banned: &[] },
     Crate {
         directory: "system-tests/harness",
@@ -213,8 +216,18 @@ const CRATES: &[Crate] = &[
 ];
 
 /// Top-level crates, which nothing may depend on.
-const NEVER_IMPORTED: &[&str] =
-    &["pinion-sim", "sim", "pinion-bench", "bench", "pinion-tune", "tuning", "pinion-tidy", "tidy", "testkit"];
+const NEVER_IMPORTED: &[&str] = &[
+    "pinion-sim",
+    "pinion-cluster-sim",
+    "sim",
+    "pinion-bench",
+    "bench",
+    "pinion-tune",
+    "tuning",
+    "pinion-tidy",
+    "tidy",
+    "testkit",
+];
 
 /// The crates of `pinion-bench`, and what they may not depend on: an edit to a command must not rebuild them.
 const BENCH_CRATES: &[&str] = &["bench", "system-tests/scenarios"];

@@ -13,6 +13,7 @@ const ALLOWED: &[&str] = &[
     "engine/origin/src/postgres/connect.rs",
     "engine/server/src/admin/http/mod.rs",
     "engine/consensus/",
+    "engine/environment/src/streams.rs",
     // Tests that control every byte and socket option.
     "system-tests/harness/src/proxy/link.rs",
     "testkit/src/servers/connection.rs",

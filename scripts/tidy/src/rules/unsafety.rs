@@ -14,6 +14,8 @@ const PLACES: &[&str] = &[
     "engine/lua/",
     // The allocator reads its settings from a symbol that the program exports.
     "engine/server/src/heap.rs",
+    // Switches stacks, and replaces functions of the C library.
+    "engine/cluster-sim/src/kernel/",
     // The baseline server: a bare io_uring loop.
     "bench/src/floor.rs",
     // The tests' counting allocator.
@@ -57,6 +59,8 @@ const ROOTS: &[(&str, Bound)] = &[
     ("ctl", Bound::Forbid),
     ("engine/server", Bound::Deny),
     ("engine/sim", Bound::Deny),
+    ("engine/cluster-sim", Bound::Deny),
+    ("engine/environment", Bound::Forbid),
     ("bench", Bound::Deny),
     ("system-tests/harness", Bound::Forbid),
     ("system-tests/scenarios", Bound::Forbid),

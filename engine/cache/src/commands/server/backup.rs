@@ -99,6 +99,7 @@ fn submit(cache: &Cache, request: BackupRequest, reply: &mut Reply<'_>) -> Resul
         return Err(CommandError::text("ERR backups are off; set backup-url and restart the server"));
     }
     let number = backups.submit(request).ok_or(CommandError::text("TRYAGAIN too many backup jobs are running"))?;
+    cache.saves.notify();
     reply.integer(number.cast_signed());
     Ok(())
 }

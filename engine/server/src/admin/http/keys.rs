@@ -37,7 +37,7 @@ pub(super) fn log_in(endpoints: &Endpoints, headers: &HeaderMap, peer: SocketAdd
         incidents.note(Incident::WrongPassword, || peer.to_string());
         endpoints.process.incidents.add(&mut incidents);
         endpoints.samples.borrow_mut().failed_logins += 1;
-        acl.log_failed_login(name, &peer.to_string(), HostClock::new().now().unix_ms, log_len_max);
+        acl.log_failed_login(name, &peer.to_string(), HostClock::default().now().unix_ms, log_len_max);
         return Err(unauthorized("wrong user name or password, or the user is disabled"));
     };
     if login.is_nopass() && !(is_open_locally && is_local(headers, peer)) {

@@ -1,4 +1,4 @@
-//! The HTTP server for the dashboard, /metrics and the health probes. It runs on the control thread.
+//! The HTTP server for the dashboard, /metrics and the health probes. It runs on the admin thread.
 //!
 //! Invariants
 //! - At most `HTTP_CONNECTIONS_MAX` connections are open. A new one displaces the oldest, so idle connections cannot

@@ -61,7 +61,7 @@ pub(super) const FAMILIES: &[Family] = &[
 ];
 
 pub(super) fn by_origin(origins: &Origins, names: &[&str]) -> Labeled<f64> {
-    let (now_ms, mut all) = (HostClock::new().now().unix_ms, Vec::new());
+    let (now_ms, mut all) = (HostClock::default().now().unix_ms, Vec::new());
     for source in origins.sources().iter() {
         for (name, value) in source.stats(now_ms).into_iter().filter(|(name, _)| names.contains(name)) {
             let per_second = [("_us", 1e6), ("_ms", 1e3)].iter().find(|(unit, _)| name.ends_with(unit));

@@ -1,4 +1,4 @@
-//! Samples the server's status once a second, on the control thread, whether or not anyone looks.
+//! Samples the server's status once a second, on the admin thread, whether or not anyone looks.
 //!
 //! ```text
 //! cores' reports, shared state --> Status --rules--> Sample --> /api/status, PINION STATUS, /metrics, other nodes
@@ -200,7 +200,7 @@ impl Sampler {
             is_aof_on,
             aof_bytes: if is_aof_on { aof.bytes } else { 0 },
             aof_error: aof.failure.or_else(|| has_rewrite_failed.then(|| "its last rewrite failed".to_owned())),
-            disk: dir.and_then(|dir| self.disk.measure(dir)),
+            disk: dir.and_then(|dir| self.disk.measure(self.process.live.environment(), dir)),
             backup: self.backup(),
         }
     }

@@ -4,26 +4,26 @@
 //!   kernel, disk, cores, lease --signals--> pinion-cluster's scores --> the log, and the other nodes
 //! ```
 //!
-//! The sampler has its own thread: the control thread has the lowest priority, and would stall exactly when CPU is
-//! scarce. The thread is not joined at shutdown.
+//! It runs on the control loop: the admin thread has the lowest priority, and would stall exactly when CPU is scarce.
 
 mod disk;
 mod host;
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, thread};
 
 use cache::{Clustering, Policy, ReplicaRole};
 use cluster::{Monitor, Signal, Usage, advise};
+use environment::Environment;
 use rustix::time::{ClockId, clock_gettime};
 
 use self::disk::Probe;
 pub use self::host::waited_us;
 use self::host::{Counters, Interval};
+use crate::control::Control;
 use crate::pace::clock::{Clock, HostClock};
 use crate::settings::LiveSettings;
-use crate::threads::start_thread;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
@@ -55,32 +55,24 @@ pub struct Sources {
     pub cores: Box<dyn Fn() -> Vec<CoreUsage> + Send>,
 }
 
-/// Starts the sampler and the disk probe. They stop after `has_ended` returns true.
-///
-/// # Errors
-/// A thread cannot be started.
-pub fn start(sources: Sources, has_ended: Box<dyn Fn() -> bool + Send>) -> Result<(), String> {
+/// Starts the sampler and the disk probe.
+pub fn start(sources: Sources, control: &Control) {
     let (probe, settings) = (Arc::new(Probe::default()), sources.live.settings().clone());
-    let weak_probe = Arc::downgrade(&probe);
+    let (environment, shared_probe) = (control.environment, Arc::clone(&probe));
     let (lease, monitor, last) = (settings.lease(), Monitor::default(), Totals::default());
     let mut sampler = Sampler { sources, probe, lease, monitor, last, linked_us: 0, logged_advice: None };
     sampler.sample();
-    start_thread("pinion-health", move || {
-        while !has_ended() {
-            thread::sleep(SAMPLE_EVERY);
-            sampler.sample();
-        }
-    })?;
+    control.spawn(repeat(environment, move || sampler.sample()));
     let (path, mut file) = (settings.dir.join(&settings.cluster_config_file).with_extension("probe"), None);
-    let run_probe = move || {
-        // The loop ends when the sampler thread exits, since that thread owns the probe.
-        while let Some(probe) = weak_probe.upgrade() {
-            thread::sleep(SAMPLE_EVERY);
-            // A failure is reported through the probe's signals.
-            let _ = probe.run(&path, &mut file);
-        }
-    };
-    start_thread("pinion-probe", run_probe).map(drop)
+    // A failure is reported through the probe's signals.
+    control.spawn(repeat(environment, move || _ = shared_probe.run(environment, &path, &mut file)));
+}
+
+async fn repeat(environment: Environment, mut job: impl FnMut() + Send + 'static) {
+    loop {
+        tokio::time::sleep(SAMPLE_EVERY).await;
+        ((), job) = environment.run_job(move || (job(), job)).await;
+    }
 }
 
 /// The cumulative counters of one sample.
@@ -124,7 +116,7 @@ impl Sampler {
         if policy == Policy::NoEviction {
             signals.push((Signal::Maxmemory, (now.used_bytes as f64 / usable_bytes.max(1) as f64).min(1.0)));
         }
-        signals.extend(self.probe.signals());
+        signals.extend(self.probe.signals(self.sources.live.environment()));
         signals.extend(self.link_signals(now.at_us));
         let evictions_per_s = now.evicted.saturating_sub(self.last.evicted) * 1_000_000 / interval.length_us;
         let slots_to_move = self.sources.clustering.stats().slots_to_move;
@@ -144,7 +136,9 @@ impl Sampler {
             cpu_us: (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1000) as u64,
             used_bytes: cores.iter().map(|core| core.used_bytes).sum(),
             evicted: cores.iter().map(|core| core.evicted).sum(),
-            host: Counters::read(threads, &|path| fs::read_to_string(path).ok()),
+            host: Counters::read(threads, &|path| {
+                io::read_to_string(self.sources.live.environment().kernel_file(path)?).ok()
+            }),
         }
     }
 

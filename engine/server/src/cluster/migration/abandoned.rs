@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Migrator;
-use super::handover::Environment;
+use super::handover::SourceNode;
 use crate::cluster::dial::slots_command;
 
 /// A source repeats its proposal until the cluster decides, so this long with a Raft leader is ample.
@@ -17,12 +17,17 @@ pub(super) struct AbandonedImports {
 }
 
 impl AbandonedImports {
-    /// Cancels the import once it is overdue. A failure is retried at the next call.
-    pub fn poll(&mut self, migrator: &Migrator) {
+    /// The import, once it is overdue.
+    pub fn overdue(&mut self, migrator: &Migrator) -> Option<u64> {
         let session = migrator.clustering.interrupted_import().filter(|_| migrator.clustering.stats().is_ready);
         self.waiting.take_if(|(waiting, _)| Some(*waiting) != session);
-        let (Some(session), now) = (session, migrator.now()) else { return };
-        if now - self.waiting.get_or_insert((session, now)).1 >= ABANDONED_AFTER {
+        let (session, now) = (session?, migrator.now());
+        (now - self.waiting.get_or_insert((session, now)).1 >= ABANDONED_AFTER).then_some(session)
+    }
+
+    /// Cancels an overdue import. A failure is retried at the next call.
+    pub fn cancel_overdue(&mut self, migrator: &Migrator) {
+        if let Some(session) = self.overdue(migrator) {
             let cancel = slots_command(&["EXPECT-SLOTS", &session.to_string()], &[]);
             if migrator.connect_local().and_then(|mut local| local.call(cancel)).is_ok() {
                 tracing::info!("removing the keys of a slot migration that its source has abandoned");

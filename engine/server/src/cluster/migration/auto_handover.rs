@@ -4,7 +4,7 @@ use client::Error;
 use cluster::{AutoHandover, HandoverStep, Node, NodeId};
 
 use super::Migrator;
-use super::handover::Environment;
+use super::handover::SourceNode;
 use crate::cluster::dial;
 
 /// The history of the nodes' health, and what has been logged about it.
@@ -16,17 +16,21 @@ pub(super) struct HealthWatch {
 }
 
 impl HealthWatch {
-    /// Follows the health reports, and takes the next step if this node is the leader. Call it often.
-    pub fn poll(&mut self, migrator: &Migrator) {
-        let (state, now) = (migrator.clustering.cluster_state(), migrator.now());
-        let (healths, leader) = {
-            let stats = migrator.clustering.stats();
-            (stats.healths.clone(), stats.leader)
-        };
-        self.history.observe(&state.view, &healths, now);
-        if leader != Some(state.own) || !migrator.live.settings().cluster_auto_handover {
+    /// Follows the health reports. Returns true if this node decides on handovers. Call it often.
+    pub fn observe(&mut self, migrator: &Migrator) -> bool {
+        let (state, is_on) = (migrator.clustering.cluster_state(), migrator.live.settings().cluster_auto_handover);
+        let stats = migrator.clustering.stats();
+        self.history.observe(&state.view, &stats.healths, migrator.now());
+        is_on && stats.leader == Some(state.own)
+    }
+
+    /// Takes the next step, if this node decides.
+    pub fn act(&mut self, migrator: &Migrator) {
+        if !self.observe(migrator) {
             return;
         }
+        let (state, now) = (migrator.clustering.cluster_state(), migrator.now());
+        let healths = migrator.clustering.stats().healths.clone();
         let node = |id| state.view.node(id).expect("steps name nodes of the view");
         let name = |id| format!("{}:{}", node(id).host(), node(id).port);
         match self.history.decide(&state.view, &healths, state.own, now) {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use cache::Clustering;
 use client::{Connection, Error, Value};
 
-use super::handover::Environment;
+use super::handover::SourceNode;
 use super::large::LargeValues;
 use crate::cluster::dial::slots_command;
 
@@ -125,7 +125,7 @@ impl<'a, S: Read + Write> SlotCopier<'a, S> {
     }
 
     /// Sends all keys, and then changed keys until their number stops falling.
-    pub fn start(&mut self, session: u64, timeout: Duration, clock: &impl Environment) -> Result<(), Error> {
+    pub fn start(&mut self, session: u64, timeout: Duration, clock: &impl SourceNode) -> Result<(), Error> {
         self.target.call(slots_command(&["EXPECT-SLOTS", &session.to_string()], &self.slots))?;
         let track = ["TRACK-SLOTS", "SSD"];
         self.local.send(slots_command(&track[..1 + usize::from(self.carries_ssd_items)], &self.slots));
@@ -151,7 +151,7 @@ impl<'a, S: Read + Write> SlotCopier<'a, S> {
     }
 
     /// Sends the items on the SSD, and meanwhile the keys that change.
-    fn copy_ssd_items(&mut self, clock: &impl Environment) -> Result<(), Error> {
+    fn copy_ssd_items(&mut self, clock: &impl SourceNode) -> Result<(), Error> {
         let mut logged_at = clock.now();
         loop {
             check_not_stopped(self.clustering)?;

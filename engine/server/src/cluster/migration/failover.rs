@@ -4,18 +4,17 @@
 //! paused.
 
 use std::sync::mpsc::channel;
-use std::thread;
 use std::time::Duration;
 
 use cache::ClusterState;
 use client::Error;
 use cluster::{Cause, Change, Loss, Node, SLOT_COUNT, Status};
 use consensus::Order;
+use environment::FOREVER;
 
 use super::Migrator;
-use super::handover::{Environment, Handover};
+use super::handover::{Handover, SourceNode};
 use crate::cluster::dial::slots_command;
-use crate::pace::clock::{Clock, HostClock};
 use crate::reactor::replication::ReplicationEvent;
 
 /// How long a replica may take to catch up before clients are paused.
@@ -59,7 +58,7 @@ impl Migrator {
         let takes_any = attempt == 0 && candidates.len() == replica_count;
         let successor = candidates.swap_remove(attempt % candidates.len());
         self.fail_over((!takes_any).then_some((successor.host, successor.port)));
-        thread::sleep(LINGER);
+        self.sleep(LINGER);
         true
     }
 
@@ -67,7 +66,7 @@ impl Migrator {
     pub(super) fn resign(&self) {
         let (done, resigned) = channel();
         let _ = self.orders.send(Order::Resign(done));
-        let _ = resigned.recv();
+        let _ = self.live.environment().receive(&resigned, FOREVER);
     }
 
     /// Promotes the replica at `target`, or the first replica that catches up.
@@ -92,12 +91,12 @@ impl Migrator {
         let paused_at = self.now();
         let result = local.call(slots_command(&["HOLD-SLOTS"], &(0..SLOT_COUNT).collect::<Vec<_>>())).and_then(|_| {
             self.await_successor(Some(address), settings.lease())?;
-            let at_ms = HostClock::new().now().unix_ms;
+            let at_ms = self.live.environment().unix_ms();
             let loss = Loss { cause: Cause::Planned, at_ms, whole_until_ms: at_ms };
             let change = Change::Failover { primary: state.own, replica: successor.id, is_down: false, loss };
-            Handover { environment: self, local: None }.switch_owner(&change, &mut local, &mut remote)
+            Handover { source: self, local: None }.switch_owner(&change, &mut local, &mut remote)
         });
-        Handover { environment: self, local: None }.resume_clients(local, Some(paused_at));
+        Handover { source: self, local: None }.resume_clients(local, Some(paused_at));
         result.map(|()| successor.clone())
     }
 
@@ -105,7 +104,10 @@ impl Migrator {
     fn await_successor(&mut self, target: Option<Address>, timeout: Duration) -> Result<Address, Error> {
         let (reply, successor) = channel();
         self.propagator.send(ReplicationEvent::AwaitReplica(target, reply));
-        successor.recv_timeout(timeout).map_err(|_| Error::Unexpected("no replica caught up in time".to_owned()))
+        self.live
+            .environment()
+            .receive(&successor, timeout)
+            .map_err(|_| Error::Unexpected("no replica caught up in time".to_owned()))
     }
 }
 

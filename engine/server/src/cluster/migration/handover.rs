@@ -1,4 +1,4 @@
-//! Hands one batch of slots to another primary. Connections, Raft and time come from an [`Environment`], so the
+//! Hands one batch of slots to another primary. Connections, Raft and time come from a [`SourceNode`], so the
 //! simulator runs the same code.
 //!
 //! ```text
@@ -30,7 +30,7 @@ const IMPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// What a handover needs from the node that it runs on.
-pub trait Environment {
+pub trait SourceNode {
     /// A blocking connection.
     type Stream: Read + Write;
 
@@ -77,37 +77,37 @@ pub struct Batch<'a> {
 }
 
 /// The source's side of migrations and planned failovers.
-pub struct Handover<'e, E: Environment> {
+pub struct Handover<'e, E: SourceNode> {
     /// The node.
-    pub environment: &'e E,
+    pub source: &'e E,
     /// A connection to the cores that can be used again: a core can take 100 ms to adopt a new one.
     pub local: Option<Connection<E::Stream>>,
 }
 
-impl<E: Environment> Handover<'_, E> {
+impl<E: SourceNode> Handover<'_, E> {
     /// Migrates a batch, and returns its numbers of slots and keys.
     ///
     /// # Errors
     /// Why the slots have stayed with this node.
     pub fn migrate(&mut self, batch: &Batch<'_>) -> Result<(usize, u64), Error> {
-        let (environment, state) = (self.environment, self.environment.clustering().cluster_state());
+        let (source, state) = (self.source, self.source.clustering().cluster_state());
         let replica_count = state.view.replicas_of(batch.target.id).filter(|replica| !replica.is_down).count() as u64;
-        let local = self.local.take().map_or_else(|| environment.connect_local(), Ok)?;
-        let target = environment.connect_to(batch.target)?;
-        environment.set_timeout(target.stream(), batch.timeout * 2 + IMPORT_TIMEOUT)?;
-        let mut copier = SlotCopier::new(local, target, batch.slots, replica_count, environment.clustering())?;
+        let local = self.local.take().map_or_else(|| source.connect_local(), Ok)?;
+        let target = source.connect_to(batch.target)?;
+        source.set_timeout(target.stream(), batch.timeout * 2 + IMPORT_TIMEOUT)?;
+        let mut copier = SlotCopier::new(local, target, batch.slots, replica_count, source.clustering())?;
         let mut paused_at = None;
         let prepared = if batch.has_functions { copier.copy_functions() } else { Ok(()) };
-        let copied = prepared.and_then(|()| copier.start(batch.session, batch.timeout, environment)).and_then(|()| {
-            paused_at = Some(environment.now());
+        let copied = prepared.and_then(|()| copier.start(batch.session, batch.timeout, source)).and_then(|()| {
+            paused_at = Some(source.now());
             copier.finish(batch.timeout)
         });
         if let Err(error) = copied {
             self.resume_clients(copier.local, paused_at);
-            environment.clustering().frozen().clear();
+            source.clustering().frozen().clear();
             // Nothing was proposed, so the target can drop the keys that it has imported.
             let cancel = slots_command(&["EXPECT-SLOTS", &batch.session.to_string()], &[]);
-            let _ = environment.connect_to(batch.target).and_then(|mut target| target.call(cancel));
+            let _ = source.connect_to(batch.target).and_then(|mut target| target.call(cancel));
             return Err(error);
         }
         let SlotCopier { mut local, mut target, slots, key_count, .. } = copier;
@@ -125,8 +125,8 @@ impl<E: Environment> Handover<'_, E> {
         local: &mut Connection<E::Stream>,
         target: &mut Connection<E::Stream>,
     ) -> Result<(), Error> {
-        let environment = self.environment;
-        let commit = |change: &Change| environment.commit(change).ok_or_else(|| self.stop_serving());
+        let source = self.source;
+        let commit = |change: &Change| source.commit(change).ok_or_else(|| self.stop_serving());
         let outcome = commit(change)?;
         let epoch = match outcome {
             Ok(epoch) => epoch,
@@ -140,18 +140,18 @@ impl<E: Environment> Handover<'_, E> {
         };
         // `PINION RELEASED` tells the target that this node no longer serves the slots. If that does not arrive in
         // time, the target waits for the Raft leader's confirmation instead.
-        let until = environment.now() + TARGET_VIEW_TIMEOUT;
-        let _ = environment.set_timeout(target.stream(), TARGET_VIEW_TIMEOUT);
-        while lags(target) && environment.now() < until {
-            environment.sleep(VIEW_POLL_EVERY);
+        let until = source.now() + TARGET_VIEW_TIMEOUT;
+        let _ = source.set_timeout(target.stream(), TARGET_VIEW_TIMEOUT);
+        while lags(target) && source.now() < until {
+            source.sleep(VIEW_POLL_EVERY);
         }
-        while environment.clustering().cluster_state().view.epoch() < epoch && !environment.has_ended() {
-            if environment.has_consensus_stopped() {
+        while source.clustering().cluster_state().view.epoch() < epoch && !source.has_ended() {
+            if source.has_consensus_stopped() {
                 return Err(self.stop_serving());
             }
             // The request that `lags` sends also wakes the local cores, so that they apply the view.
-            if lags(local) || environment.now() >= until {
-                environment.sleep(if environment.now() < until { VIEW_POLL_EVERY } else { TARGET_VIEW_TIMEOUT / 10 });
+            if lags(local) || source.now() >= until {
+                source.sleep(if source.now() < until { VIEW_POLL_EVERY } else { TARGET_VIEW_TIMEOUT / 10 });
             }
         }
         outcome.map(drop).map_err(Error::Unexpected)
@@ -159,27 +159,27 @@ impl<E: Environment> Handover<'_, E> {
 
     /// Revokes the lease: without the consensus thread the cores cannot learn whether they still own the slots.
     fn stop_serving(&self) -> Error {
-        self.environment.clustering().revoke();
+        self.source.clustering().revoke();
         Error::Unexpected("the consensus thread has stopped".to_owned())
     }
 
     /// Resumes the clients that were paused at `paused_at`, and ends change tracking. If `local` fails, this retries on
     /// new connections until the server stops.
     pub(super) fn resume_clients(&mut self, local: Connection<E::Stream>, paused_at: Option<Duration>) {
-        let (environment, mut local) = (self.environment, Some(local));
-        while self.local.is_none() && !environment.has_ended() {
+        let (source, mut local) = (self.source, Some(local));
+        while self.local.is_none() && !source.has_ended() {
             let is_new = local.is_none();
-            let resumed = local.take().map_or_else(|| environment.connect_local(), Ok).and_then(|mut local| {
+            let resumed = local.take().map_or_else(|| source.connect_local(), Ok).and_then(|mut local| {
                 local.call(slots_command(&["HOLD-SLOTS"], &[]))?;
-                let resumed_at = environment.now();
+                let resumed_at = source.now();
                 local.call(slots_command(&["TRACK-SLOTS"], &[])).map(|_| (local, resumed_at))
             });
             match resumed {
                 Ok((local, resumed_at)) => {
-                    paused_at.into_iter().for_each(|at| environment.clustering().stats().pauses.add(resumed_at - at));
+                    paused_at.into_iter().for_each(|at| source.clustering().stats().pauses.add(resumed_at - at));
                     self.local = Some(local);
                 }
-                Err(_) if is_new => environment.sleep(RECONNECT_DELAY),
+                Err(_) if is_new => source.sleep(RECONNECT_DELAY),
                 Err(_) => {}
             }
         }

@@ -1,6 +1,6 @@
-//! The migration thread. It moves slots with their keys to another primary in batches, and runs planned failovers.
+//! The migration task. It moves slots with their keys to another primary in batches, and runs planned failovers.
 //!
-//! The thread drives both nodes with `PINION` subcommands. It reaches its own cores over a socket pair.
+//! Its jobs drive both nodes with `PINION` subcommands, and reach this node's cores over a socket pair.
 //!
 //! Absent on purpose: a slot with two primaries. Clients see -MOVED, never -ASK.
 
@@ -14,24 +14,22 @@ mod queue;
 mod scaling;
 
 use std::os::unix::net::UnixStream;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
-use std::thread;
+use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use cache::{Clustering, PrimaryRole};
 use client::{Connection, Error, Stream};
-use cluster::{Change, MigrationState, Node, Status};
+use cluster::{Change, MigrationState, MigrationStatus, Node, Status};
 use consensus::{Applied, Order};
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use self::abandoned::AbandonedImports;
 use self::auto_handover::HealthWatch;
-use self::handover::{Batch, Environment, Handover};
+use self::handover::{Batch, Handover, SourceNode};
 use self::queue::{Migration, Queue};
 use self::scaling::Rebalancer;
 use crate::cluster::dial;
 use crate::cluster::peers::{MigrationTask, propose_and_wait};
-use crate::pace::clock::monotonic_ns;
 use crate::random::random;
 use crate::reactor::message::CoreMessage;
 use crate::reactor::replication::ReplicationSink;
@@ -40,12 +38,12 @@ use crate::settings::LiveSettings;
 
 /// How long a node may take for one reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The delay before a retry, and how often the idle thread checks whether the server has stopped.
+/// The delay before a retry, and between two looks at the health reports.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Attempts to migrate one batch.
 const ATTEMPTS_MAX: u32 = 25;
-/// How often progress is logged, in nanoseconds.
-const LOG_EVERY_NS: u64 = 5_000_000_000;
+/// How often progress is logged.
+const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// The state of the migration thread.
 pub(crate) struct Migrator {
@@ -65,51 +63,82 @@ pub(crate) struct Migrator {
     pub has_ended: Box<dyn Fn() -> bool + Send>,
 }
 
+/// What the task keeps between its steps.
+#[derive(Default)]
+struct Work {
+    queue: Queue,
+    /// On a replica: the migrations that its primary last reported.
+    of_primary: Vec<MigrationStatus>,
+    rebalancer: Rebalancer,
+    health_watch: HealthWatch,
+    abandoned: AbandonedImports,
+}
+
 impl Migrator {
-    /// Runs tasks until the server stops.
-    pub fn run(mut self, tasks: &Receiver<MigrationTask>) {
-        let (mut queue, mut of_primary, mut rebalancer) = (Queue::default(), Vec::new(), Rebalancer::default());
-        let (mut health_watch, mut abandoned) = (HealthWatch::default(), AbandonedImports::default());
-        while !(self.has_ended)() {
-            health_watch.poll(&self);
-            abandoned.poll(&self);
-            match self.clustering.cluster_state().myself().primary {
-                None => queue.inherit(std::mem::take(&mut of_primary)),
-                Some(primary) => {
-                    let stats = self.clustering.stats();
-                    let status = stats.healths.get(&primary).and_then(|health| health.status.as_ref());
-                    status.into_iter().for_each(|status| of_primary.clone_from(&status.migrations));
-                }
+    /// Runs one step at a time, each as a job.
+    pub async fn run(mut self, mut tasks: UnboundedReceiver<MigrationTask>) {
+        let (environment, mut work) = (self.live.environment(), Work::default());
+        loop {
+            let may_act = self.observe(&mut work);
+            let task = match work.queue.first().is_some_and(|migration| migration.failures == 0) {
+                true => tasks.try_recv().ok(),
+                false => match tokio::time::timeout(RETRY_DELAY, tasks.recv()).await {
+                    Ok(None) => return,
+                    task => task.ok().flatten(),
+                },
+            };
+            if may_act || task.is_some() {
+                ((), self, work) = environment.run_job(move || (self.step(&mut work, task), self, work)).await;
             }
-            if queue.first().is_none() {
-                rebalancer.poll(&self, &mut queue);
+        }
+    }
+
+    /// Follows the cluster's state without blocking. Returns true if `step` may have something to do.
+    fn observe(&self, Work { queue, of_primary, rebalancer, health_watch, abandoned }: &mut Work) -> bool {
+        match self.clustering.cluster_state().myself().primary {
+            None => queue.inherit(std::mem::take(of_primary)),
+            Some(primary) => {
+                let stats = self.clustering.stats();
+                let status = stats.healths.get(&primary).and_then(|health| health.status.as_ref());
+                status.into_iter().for_each(|status| of_primary.clone_from(&status.migrations));
             }
-            queue.publish(&mut self.clustering.stats());
-            let is_due = queue.first().is_some_and(|migration| migration.failures == 0);
-            match tasks.recv_timeout(if is_due { Duration::ZERO } else { RETRY_DELAY }) {
-                Ok(MigrationTask::Move(next)) => queue.add(next),
-                Ok(MigrationTask::Failover(successor)) => self.fail_over(successor),
-                Ok(MigrationTask::Cancel) => {
-                    self.clustering.stats().must_cancel_migrations = false;
-                    queue.cancel();
-                    rebalancer.back_off(self.now());
+        }
+        if queue.first().is_none() {
+            rebalancer.poll(self, queue);
+        }
+        queue.publish(&mut self.clustering.stats());
+        health_watch.observe(self) | abandoned.overdue(self).is_some() | queue.first().is_some()
+    }
+
+    fn step(
+        &mut self,
+        Work { queue, rebalancer, health_watch, abandoned, .. }: &mut Work,
+        task: Option<MigrationTask>,
+    ) {
+        health_watch.act(self);
+        abandoned.cancel_overdue(self);
+        match task {
+            Some(MigrationTask::Move(next)) => queue.add(next),
+            Some(MigrationTask::Failover(successor)) => self.fail_over(successor),
+            Some(MigrationTask::Cancel) => {
+                self.clustering.stats().must_cancel_migrations = false;
+                queue.cancel();
+                rebalancer.back_off(self.now());
+            }
+            Some(MigrationTask::Leave(timeout)) => {
+                queue.cancel();
+                if timeout.is_zero() || !self.leave_cluster(queue, timeout) {
+                    self.hand_over();
                 }
-                Ok(MigrationTask::Leave(timeout)) => {
-                    queue.cancel();
-                    if timeout.is_zero() || !self.leave_cluster(&mut queue, timeout) {
-                        self.hand_over();
+                self.clustering.stats().is_handing_over = false;
+            }
+            None => {
+                if let Some(state) = queue.first().and_then(|migration| self.advance(migration)) {
+                    queue.end_first(state);
+                    if state == MigrationState::Failed {
+                        rebalancer.back_off(self.now());
                     }
-                    self.clustering.stats().is_handing_over = false;
                 }
-                Err(RecvTimeoutError::Timeout) => {
-                    if let Some(state) = queue.first().and_then(|migration| self.advance(migration)) {
-                        queue.end_first(state);
-                        if state == MigrationState::Failed {
-                            rebalancer.back_off(self.now());
-                        }
-                    }
-                }
-                Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
@@ -132,10 +161,11 @@ impl Migrator {
             return Some(MigrationState::Cancelled);
         }
         let (name, left) = (format!("{}:{}", target.host(), target.port), migration.slots.len());
-        if migration.moved_slots > 0 && (left == 0 || monotonic_ns() - migration.logged_ns >= LOG_EVERY_NS) {
+        let logged_at = *migration.logged_at.get_or_insert(self.now());
+        if migration.moved_slots > 0 && (left == 0 || self.now() - logged_at >= LOG_EVERY) {
             let Migration { moved_slots, moved_keys, .. } = migration;
             tracing::info!("migrated {moved_slots} slots with {moved_keys} keys to {name}; {left} slots remain");
-            migration.logged_ns = monotonic_ns();
+            migration.logged_at = Some(self.now());
         }
         if left == 0 {
             return Some(MigrationState::Success);
@@ -152,7 +182,7 @@ impl Migrator {
     }
 
     fn migrate_batch(&self, target: &Node, migration: &mut Migration) -> Result<(), Error> {
-        let mut handover = Handover { environment: self, local: migration.local.take_if(|local| local.is_alive()) };
+        let mut handover = Handover { source: self, local: migration.local.take_if(|local| local.is_alive()) };
         let (has_functions, timeout) = (migration.moved_slots == 0, self.live.settings().lease());
         let moved = handover.migrate(&Batch {
             target,
@@ -171,7 +201,7 @@ impl Migrator {
     }
 }
 
-impl Environment for Migrator {
+impl SourceNode for Migrator {
     type Stream = Stream;
 
     fn clustering(&self) -> &Clustering {
@@ -182,7 +212,7 @@ impl Environment for Migrator {
     fn connect_local(&self) -> Result<Connection, Error> {
         let (ours, cores_end) = UnixStream::pair()?;
         let _ = self.first_core.send(CoreMessage::MigrationLink(cores_end));
-        let mut local = Connection::new(Stream::from(ours));
+        let mut local = Connection::new(self.live.environment().adopt(ours));
         local.stream().set_timeout(Some(dial::TIMEOUT))?;
         local.call(["PINION", "PEER"])?;
         local.stream().set_timeout(Some(REPLY_TIMEOUT))?;
@@ -201,7 +231,8 @@ impl Environment for Migrator {
     }
 
     fn commit(&self, change: &Change) -> Option<Applied> {
-        std::iter::from_fn(|| propose_and_wait(&self.orders, change.clone())).find_map(Result::ok)
+        std::iter::from_fn(|| propose_and_wait(self.live.environment(), &self.orders, change.clone()))
+            .find_map(Result::ok)
     }
 
     fn has_consensus_stopped(&self) -> bool {
@@ -213,10 +244,10 @@ impl Environment for Migrator {
     }
 
     fn now(&self) -> Duration {
-        Duration::from_nanos(monotonic_ns())
+        self.live.environment().now()
     }
 
     fn sleep(&self, time: Duration) {
-        thread::sleep(time);
+        self.live.environment().sleep(time);
     }
 }

@@ -1,12 +1,11 @@
 //! The migrations that a node has been asked for, and their status for operators.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use cache::ClusterStats;
 use client::Connection;
 use cluster::{MigrationState, MigrationStatus, Move, NodeId};
-
-use crate::pace::clock::monotonic_ns;
 
 /// The number of ended migrations that are still reported.
 const ENDED_MAX: usize = 8;
@@ -22,7 +21,8 @@ pub struct Migration {
     pub failures: u32,
     /// Why the last attempt failed.
     pub error: String,
-    pub logged_ns: u64,
+    /// When its progress was last logged, or its first batch began.
+    pub logged_at: Option<Duration>,
     /// The connection to the cores, kept between batches: a core can take 100 ms to adopt a new one.
     pub local: Option<Connection>,
 }
@@ -54,9 +54,9 @@ impl Queue {
     /// batches.
     pub fn add(&mut self, Move { to, slots, .. }: Move) {
         let at = self.running.iter().position(|migration| migration.to == to).unwrap_or_else(|| {
-            let (slots, error, logged_ns) = (Vec::new(), String::new(), monotonic_ns());
+            let (slots, error, logged_at) = (Vec::new(), String::new(), None);
             let new =
-                Migration { to, slots, moved_slots: 0, moved_keys: 0, failures: 0, error, logged_ns, local: None };
+                Migration { to, slots, moved_slots: 0, moved_keys: 0, failures: 0, error, logged_at, local: None };
             self.running.push_back(new);
             self.running.len() - 1
         });

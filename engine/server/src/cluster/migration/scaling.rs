@@ -7,12 +7,11 @@
 //! Invariant: only a node without a vote has itself forgotten. So any number of nodes can leave at once, and those that
 //! stay keep their majority.
 
-use std::thread;
 use std::time::Duration;
 
 use cluster::{Change, Departure, MigrationState, NodeId, Vote, extra_shard, next_departure, rebalancing_moves};
 
-use super::handover::Environment;
+use super::handover::SourceNode;
 use super::queue::Queue;
 use super::{Migrator, RETRY_DELAY};
 use crate::cluster::peers::propose_and_wait;
@@ -27,7 +26,7 @@ const ANNOUNCE_FOR: Duration = Duration::from_secs(1);
 /// How long a leaving node waits for a new lease, after which it assumes that the cluster has lost its majority.
 const LEASE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// The timers of `cluster-auto-rebalance`, on the clock of [`Environment::now`].
+/// The timers of `cluster-auto-rebalance`, on the clock of [`SourceNode::now`].
 #[derive(Default)]
 pub(super) struct Rebalancer {
     /// Each node's ID, its primary, and whether it is down.
@@ -87,7 +86,7 @@ impl Migrator {
     pub(super) fn leave_cluster(&mut self, queue: &mut Queue, timeout: Duration) -> bool {
         self.clustering.stats().must_cancel_migrations = false;
         queue.publish(&mut self.clustering.stats());
-        thread::sleep(ANNOUNCE_FOR);
+        self.sleep(ANNOUNCE_FOR);
         let (began, mut lease, mut attempt) = (self.now(), (0, self.now()), 0);
         let obstacle = loop {
             let (state, elapsed) = (self.clustering.cluster_state(), self.now() - began + ANNOUNCE_FOR);
@@ -119,13 +118,13 @@ impl Migrator {
                 Some(Departure::FailOver) => {
                     attempt += 1;
                     if !self.fail_over_to_any(attempt - 1) {
-                        thread::sleep(RETRY_DELAY);
+                        self.sleep(RETRY_DELAY);
                     }
                 }
                 Some(Departure::StopInPlace) => break "too few other nodes stay",
                 Some(Departure::Leave) if vote == Vote::Needed => break "no other node can take its Raft vote",
                 Some(Departure::Leave) if vote == Vote::None && self.be_forgotten(state.own) => return true,
-                Some(Departure::Leave | Departure::Wait) => thread::sleep(RETRY_DELAY),
+                Some(Departure::Leave | Departure::Wait) => self.sleep(RETRY_DELAY),
             }
         };
         queue.cancel();
@@ -140,20 +139,20 @@ impl Migrator {
         let Some(migration) = queue.first() else { return };
         let ended = self.advance(migration);
         if !migration.error.is_empty() {
-            thread::sleep(RETRY_DELAY);
+            self.sleep(RETRY_DELAY);
         }
         ended.into_iter().for_each(|state| queue.end_first(state));
         if ended == Some(MigrationState::Failed) && queue.first().is_none() {
             // Repairs wait while any migration runs, and the next attempt may depend on one.
             queue.publish(&mut self.clustering.stats());
-            thread::sleep(CALM_MIN);
+            self.sleep(CALM_MIN);
         }
     }
 
     /// Removes this node from the cluster. That is refused if it has just been given slots.
     fn be_forgotten(&self, own: NodeId) -> bool {
         self.resign();
-        let outcome = propose_and_wait(&self.orders, Change::Forget { node: own });
+        let outcome = propose_and_wait(self.live.environment(), &self.orders, Change::Forget { node: own });
         // A proposal is repeated after an error, and then no longer finds the node.
         let is_gone = |why: &String| why.starts_with("Unknown node");
         let is_forgotten = matches!(outcome, Some(Ok(applied)) if applied.as_ref().err().is_none_or(is_gone));

@@ -7,6 +7,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
+use environment::{DataFile, Environment};
+
 use crate::persistence::keep::FILE_MODE;
 use crate::persistence::key_file;
 use crate::persistence::sealed::Encryptor;
@@ -18,7 +20,7 @@ pub const UNSYNCED_BYTES: u64 = 4 << 20;
 
 /// An AOF base that is being written.
 pub struct BaseFile {
-    file: File,
+    file: DataFile,
     path: PathBuf,
     encryptor: Option<Encryptor>,
     /// Encrypted bytes that are not written yet.
@@ -32,12 +34,12 @@ impl BaseFile {
     ///
     /// # Errors
     /// The key file cannot be read, or the file cannot be created.
-    pub fn create(path: PathBuf, settings: &Settings) -> Result<BaseFile, String> {
+    pub fn create(environment: Environment, path: PathBuf, settings: &Settings) -> Result<BaseFile, String> {
         let mut sealed = Vec::new();
         let encryptor = key_file::save_keys(settings)?.first().map(|key| Encryptor::begin(key, &mut sealed));
         let file = File::options().write(true).create(true).truncate(true).mode(FILE_MODE).open(&path);
         let file = file.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
-        Ok(BaseFile { file, path, encryptor, sealed, unsynced_bytes: 0, is_finished: false })
+        Ok(BaseFile { file: environment.file(file), path, encryptor, sealed, unsynced_bytes: 0, is_finished: false })
     }
 
     /// Appends the next bytes of the snapshot.

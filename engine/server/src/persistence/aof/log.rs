@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cache::{AofFlush, AofStats, Commands, RewriteStats};
+use environment::{DataFile, Environment};
 use l2::DataKey;
 
 use super::encrypted::{self, RecordReader, RecordWriter};
 use super::manifest::{AofPart, Manifest};
 use super::syncer::Syncer;
-use crate::pace::clock::monotonic_ns;
 use crate::persistence::keep::FILE_MODE;
 use crate::persistence::key_file::{self, KeyFile};
 use crate::persistence::sealed;
@@ -87,7 +87,8 @@ impl Encryption {
 /// The writer of the AOF.
 pub struct AofLog {
     manifest: Manifest,
-    file: File,
+    environment: Environment,
+    file: DataFile,
     /// Encrypts the bytes written to `file`.
     records: Option<RecordWriter>,
     /// Encoded (and encrypted) bytes not yet written to the file.
@@ -137,15 +138,12 @@ impl AofLog {
     ///
     /// # Errors
     /// An I/O error.
-    pub fn open(manifest: Manifest, is_whole: bool) -> io::Result<AofLog> {
-        AofLog::open_with(manifest, is_whole, Encryption::default())
-    }
-
-    /// Like `open`, but encrypts the appended commands.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn open_with(mut manifest: Manifest, is_whole: bool, encryption: Encryption) -> io::Result<AofLog> {
+    pub fn open(
+        environment: Environment,
+        mut manifest: Manifest,
+        is_whole: bool,
+        encryption: Encryption,
+    ) -> io::Result<AofLog> {
         fs::create_dir_all(&manifest.dir)?;
         let is_key_stale = !manifest.parts().all(|part| encryption.covers(&manifest.path_of(part)));
         let file = match manifest.changes.last().map(|last| manifest.path_of(last)) {
@@ -156,7 +154,7 @@ impl AofLog {
                 let file = new_file(&manifest, &part, is_whole)?;
                 manifest.changes.push(part);
                 if is_whole {
-                    manifest.write()?;
+                    manifest.write(environment)?;
                 }
                 file
             }
@@ -167,12 +165,13 @@ impl AofLog {
         let (base_bytes, changes_bytes) = manifest.lengths();
         let synced = Arc::new(AtomicU64::new(0));
         Ok(AofLog {
-            file,
+            environment,
+            file: environment.file(file),
             records: encryption.key.as_ref().map(RecordWriter::new),
             pending: Vec::new(),
             database: None,
             written: 0,
-            syncer: Syncer::start(Arc::clone(&synced))?,
+            syncer: Syncer::start(environment, Arc::clone(&synced))?,
             synced,
             asked_us: 0,
             asked_bytes: 0,
@@ -386,16 +385,16 @@ impl AofLog {
         let older = self.manifest.changes.len();
         self.manifest.changes.push(part);
         if self.is_whole
-            && let Err(error) = self.manifest.write()
+            && let Err(error) = self.manifest.write(self.environment)
         {
             let part = self.manifest.changes.pop();
             part.iter().for_each(|part| _ = fs::remove_file(self.manifest.path_of(part)));
             return Err(error);
         }
-        (self.file, self.database) = (file, None);
+        (self.file, self.database) = (self.environment.file(file), None);
         self.records = encryption.key.as_ref().map(RecordWriter::new);
         let path = self.manifest.dir.join(format!("temp-{}", base.name));
-        let (began_ns, key_file) = (monotonic_ns(), encryption.key_file);
+        let (began_ns, key_file) = (self.environment.now_ns(), encryption.key_file);
         self.rewrite =
             Some(Rewrite { number, part: base, older, is_stale: false, began_ns, key_file, is_key_stale: false });
         Ok(path)
@@ -412,10 +411,13 @@ impl AofLog {
                 return Err("a change during the rewrite could not be propagated".to_owned());
             }
 
-            let put = next.vacate(&rewrite.part).and_then(|base| fs::rename(&path, base)).and_then(|()| next.write());
+            let put = next
+                .vacate(&rewrite.part)
+                .and_then(|base| fs::rename(&path, base))
+                .and_then(|()| next.write(self.environment));
             put.inspect_err(|_| _ = fs::remove_file(&path)).map_err(|error| error.to_string())
         });
-        self.rewrites.last_s = Some(seconds_since(rewrite.began_ns));
+        self.rewrites.last_s = Some(self.seconds_since(rewrite.began_ns));
         match result {
             Ok(()) => {
                 let old = std::mem::replace(&mut self.manifest, next);
@@ -465,14 +467,14 @@ impl AofLog {
             is_syncing: self.asked_bytes > self.synced(),
             delayed_syncs: self.delayed_syncs,
             rewrites: RewriteStats {
-                current_s: self.rewrite.as_ref().map(|rewrite| seconds_since(rewrite.began_ns)),
+                current_s: self.rewrite.as_ref().map(|rewrite| self.seconds_since(rewrite.began_ns)),
                 ..self.rewrites
             },
             ..AofStats::default()
         }
     }
-}
 
-fn seconds_since(began_ns: u64) -> u64 {
-    monotonic_ns().saturating_sub(began_ns) / 1_000_000_000
+    fn seconds_since(&self, began_ns: u64) -> u64 {
+        self.environment.now_ns().saturating_sub(began_ns) / 1_000_000_000
+    }
 }

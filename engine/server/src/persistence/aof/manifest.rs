@@ -11,6 +11,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use environment::Environment;
+
 use crate::persistence::keep;
 use crate::reactor::replication::AofFiles;
 
@@ -163,10 +165,10 @@ impl Manifest {
     ///
     /// # Errors
     /// An I/O error.
-    pub fn write(&self) -> io::Result<()> {
+    pub fn write(&self, environment: Environment) -> io::Result<()> {
         let path = self.path();
         let temporary = self.temporary_path();
-        let mut file = File::create(&temporary)?;
+        let mut file = environment.file(File::create(&temporary)?);
         let parts = self.base.iter().map(|part| ('b', part)).chain(self.changes.iter().map(|part| ('i', part)));
         for (kind, part) in parts {
             writeln!(file, "file {} seq {} type {kind}", quoted(&part.name), part.number)?;
@@ -239,7 +241,7 @@ mod tests {
         manifest.base = Some(manifest.next_base());
         manifest.changes.push(manifest.next_changes());
         manifest.changes.push(manifest.next_changes());
-        manifest.write().expect("the directory is writable");
+        manifest.write(Environment::default()).expect("the directory is writable");
         assert_eq!(manifest.changes[1].name, "a b.aof.2.incr.aof");
         assert_eq!(Manifest::read(dir.path(), "a b.aof"), Ok(Some(manifest)));
     }

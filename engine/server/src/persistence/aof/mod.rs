@@ -22,6 +22,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cache::rdb::FileParser;
+use environment::Environment;
 
 pub use self::base::{BaseFile, UNSYNCED_BYTES};
 pub use self::log::{AofLog, Encryption};
@@ -38,19 +39,11 @@ pub fn directory(settings: &Settings) -> PathBuf {
 }
 
 /// Reads the manifest at startup. If there is none, creates one whose base is the single-file AOF of Redis before
-/// version 7, or else the snapshot.
+/// version 7, or else the snapshot. The flag is true if the snapshot has just become the base.
 ///
 /// # Errors
 /// The files cannot be read or created.
-pub fn open(settings: &Settings) -> Result<Manifest, String> {
-    open_or_adopt(settings).map(|(manifest, _)| manifest)
-}
-
-/// Like `open`; the flag is true if the snapshot has just become the base.
-///
-/// # Errors
-/// The files cannot be read or created.
-pub fn open_or_adopt(settings: &Settings) -> Result<(Manifest, bool), String> {
+pub fn open(environment: Environment, settings: &Settings) -> Result<(Manifest, bool), String> {
     let mut manifest = read_manifest(settings)?;
     let shown = manifest.dir.display().to_string();
     let failed = |error: io::Error| format!("cannot write to {shown}: {error}; choose another directory with --dir");
@@ -81,7 +74,7 @@ pub fn open_or_adopt(settings: &Settings) -> Result<(Manifest, bool), String> {
         tracing::info!("the append-only file begins with {}", snapshot.display());
         manifest.base = Some(base);
     }
-    manifest.write().map_err(failed)?;
+    manifest.write(environment).map_err(failed)?;
     if old.is_file() {
         // The file is linked as the base now.
         let _ = fs::remove_file(&old);
@@ -94,7 +87,7 @@ pub fn open_or_adopt(settings: &Settings) -> Result<(Manifest, bool), String> {
 ///
 /// # Errors
 /// The manifest is damaged, or the files cannot be preserved.
-pub fn prepare_begin(settings: &Settings, owns: bool) -> Result<(), String> {
+pub fn prepare_begin(environment: Environment, settings: &Settings, owns: bool) -> Result<(), String> {
     let manifest = read_manifest(settings)?;
     if owns || manifest.lengths() == (0, 0) {
         return Ok(());
@@ -106,7 +99,7 @@ pub fn prepare_begin(settings: &Settings, owns: bool) -> Result<(), String> {
     for part in manifest.parts().filter(|part| manifest.path_of(part).exists()) {
         keep::link_or_copy(&manifest.path_of(part), &copy.path_of(part)).map_err(failed)?;
     }
-    copy.write().map_err(failed)?;
+    copy.write(environment).map_err(failed)?;
     tracing::warn!("the append-only file in {shown} was not loaded; it is kept in {}", copy.dir.display());
     Ok(())
 }
@@ -115,11 +108,11 @@ pub fn prepare_begin(settings: &Settings, owns: bool) -> Result<(), String> {
 ///
 /// # Errors
 /// The manifest is damaged, or the files cannot be created.
-pub fn begin(settings: &Settings) -> Result<AofLog, String> {
+pub fn begin(environment: Environment, settings: &Settings) -> Result<AofLog, String> {
     let manifest = read_manifest(settings)?;
     set_unlisted_aside(&manifest, true)?;
     // Continue the existing manifest, so that no sequence number is reused.
-    AofLog::open_with(manifest, false, Encryption::of(settings)?).map_err(|error| error.to_string())
+    AofLog::open(environment, manifest, false, Encryption::of(settings)?).map_err(|error| error.to_string())
 }
 
 /// True if the base at `path` is a snapshot, plain or encrypted, rather than commands. Anything that does not look like

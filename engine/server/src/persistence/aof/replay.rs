@@ -14,11 +14,11 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender};
-use std::thread;
 use std::time::Duration;
 
 use cache::{PrimaryRole, ReplicaRole};
-use client::{Decoder, RawCommand, Reader, request};
+use client::{Decoder, RawCommand, Reader, Stream, request};
+use environment::{Environment, FOREVER};
 use l2::DataKey;
 
 use super::encrypted::{self, RecordReader};
@@ -31,15 +31,18 @@ use crate::settings::Settings;
 
 /// Bytes of commands sent to the cores at once.
 const FORWARD_BYTES: usize = 64 * 1024;
-/// While the SSD tier is behind, the replay pauses this long, at most `SSD_POLLS_MAX` times in a row.
-const SSD_POLL: Duration = Duration::from_micros(500);
-const SSD_POLLS_MAX: u32 = 20_000;
+/// The longest pause of the replay while the SSD tier is behind.
+const SSD_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The cores report once per millisecond that their SSD is behind.
+const SSD_REPORT_DELAY: Duration = Duration::from_millis(2);
 
 /// A file, and the offset at which its commands start.
 pub type Commands = (PathBuf, u64);
 
 /// One replay of the AOF's commands.
 pub struct Replay {
+    /// The environment of the node.
+    pub environment: Environment,
     /// The files, in order.
     pub files: Vec<Commands>,
     /// Messages to the first core.
@@ -56,15 +59,14 @@ pub struct Replay {
 }
 
 /// The buffered stream of commands to the cores.
-struct CommandSink<W> {
+struct CommandSink<'r, W> {
     cores: W,
     bytes: Vec<u8>,
     /// A transaction is open. The cores queue its commands, so they are not held back here.
     is_open: bool,
     /// Commands sent or buffered so far.
     count: u64,
-    /// Says whether the SSD tier is behind.
-    replica_role: ReplicaRole,
+    replay: &'r Replay,
 }
 
 /// A file of commands that is being read.
@@ -92,14 +94,7 @@ fn send_error(error: io::Error) -> String {
     format!("cannot send commands to the cores: {error}")
 }
 
-fn wait_for_ssd(replica_role: &ReplicaRole) {
-    let mut polls = 0..SSD_POLLS_MAX;
-    while replica_role.is_ssd_behind() && polls.next().is_some() {
-        thread::sleep(SSD_POLL);
-    }
-}
-
-impl<W: Write> CommandSink<W> {
+impl<W: Write> CommandSink<'_, W> {
     fn add(&mut self, command: &RawCommand) -> io::Result<()> {
         self.is_open = command.is("multi") || self.is_open && !command.is("exec");
         self.count += 1;
@@ -109,7 +104,7 @@ impl<W: Write> CommandSink<W> {
             self.bytes.extend_from_slice(bytes);
             return Ok(());
         }
-        wait_for_ssd(&self.replica_role);
+        self.replay.wait_for_ssd();
         self.flush().and_then(|()| self.cores.write_all(bytes))
     }
 
@@ -131,12 +126,14 @@ impl<W: Write> CommandSink<W> {
 impl Replay {
     /// Prepares a replay of all incremental files.
     pub fn new(
+        environment: Environment,
         files: AofFiles,
         settings: &Settings,
         post: Sender<CoreMessage>,
         shared: (ReplicaRole, PrimaryRole),
     ) -> Replay {
         Replay {
+            environment,
             files: files.changes.into_iter().map(|path| (path, 0)).collect(),
             post,
             replica_role: shared.0,
@@ -156,30 +153,30 @@ impl Replay {
             return Ok(0);
         }
         let (ours, theirs) = UnixStream::pair().map_err(send_error)?;
-        let answers = ours.try_clone().map_err(send_error)?;
+        let [answers, mut ours] = [ours.try_clone().map_err(send_error)?, ours].map(|it| self.environment.adopt(it));
         let _ = self.post.send(CoreMessage::PrimaryLink(theirs, self.replica_role.revision()));
         let expected = AtomicU64::new(u64::MAX);
-        thread::scope(|scope| {
-            let counter = scope.spawn(|| first_error_reply(answers, &expected));
-            let sent = self.write_files(&ours, keys, base);
+        let count_replies = || first_error_reply(answers, &expected);
+        let (refused, sent) = self.environment.run_both(count_replies, || {
+            let sent = self.write_files(&mut ours, keys, base);
             // Send a final PING. Its reply wakes the thread that counts replies, so that thread can finish even if the
             // cores do not notice that this side of the socket is shut down.
 
             expected.store(sent.as_ref().map_or(u64::MAX, |count| count + 1), Ordering::Release);
-            let _ = (&ours).write_all(&request(["PING"]));
+            let _ = ours.write_all(&request(["PING"]));
             // After an error, do not wait for replies.
             let _ = ours.shutdown(if sent.is_ok() { Shutdown::Write } else { Shutdown::Both });
-            let refused = counter.join().unwrap_or(None);
-            let count = sent?;
-            match refused {
-                Some(refused) if !self.may_be_damaged => Err(format!(
-                    "the append-only file has a command that failed: {refused}; --load-damaged yes continues \
+            sent
+        });
+        let count = sent?;
+        match refused {
+            Some(refused) if !self.may_be_damaged => Err(format!(
+                "the append-only file has a command that failed: {refused}; --load-damaged yes continues \
                      without it"
-                )),
-                Some(refused) => self.keep_all(&refused).map(|()| count),
-                None => Ok(count),
-            }
-        })
+            )),
+            Some(refused) => self.keep_all(&refused).map(|()| count),
+            None => Ok(count),
+        }
     }
 
     /// Writes all commands of plain incremental files to `cores` and returns their number.
@@ -191,13 +188,12 @@ impl Replay {
     }
 
     fn write_files(&self, cores: impl Write, keys: &[DataKey], base: Option<&Path>) -> Result<u64, String> {
-        let replica_role = self.replica_role.clone();
-        let mut out = CommandSink { cores, bytes: Vec::new(), is_open: false, count: 0, replica_role };
+        let mut out = CommandSink { cores, bytes: Vec::new(), is_open: false, count: 0, replay: self };
         for (at, (path, from)) in self.files.iter().enumerate() {
             let is_empty = |(path, _): &Commands| fs::metadata(path).is_ok_and(|file| file.len() == 0);
             let is_last = self.files[at + 1..].iter().all(is_empty);
             let mut source = Source { path, is_base: base == Some(path), is_encrypted: false, key: None, is_last };
-            let reader = source.open(*from, keys).map_err(|error| source.unreadable(&error))?;
+            let reader = source.open(self.environment, *from, keys).map_err(|error| source.unreadable(&error))?;
             if let Some(cut) = source.send(reader, *from, &mut out)? {
                 out.discard();
                 self.cut(&source, &cut)?;
@@ -246,31 +242,34 @@ impl Replay {
         Ok(())
     }
 
+    fn wait_for_ssd(&self) {
+        self.environment.wait_until(SSD_WAIT_MAX, || !self.replica_role.is_ssd_behind());
+    }
+
     /// Ends the replay on all cores, so that further changes are written to the AOF.
     pub fn settle(&self) {
-        // A primary would evict what still waits for the SSD, which then refuses it. The cores report that they are
-        // behind once per millisecond.
-        thread::sleep(SSD_POLL * 4);
-        wait_for_ssd(&self.replica_role);
+        // A primary would evict what still waits for the SSD, which then refuses it.
+        self.environment.sleep(SSD_REPORT_DELAY);
+        self.wait_for_ssd();
         let (answer, settled) = mpsc::channel();
         let _ = self.post.send(CoreMessage::EndReplay(answer));
         // An error means that the cores have stopped.
-        let _ = settled.recv();
+        let _ = self.environment.receive(&settled, FOREVER);
     }
 }
 
 impl Source<'_> {
     /// The plaintext of the file from byte `from` on.
-    fn open(&mut self, from: u64, keys: &[DataKey]) -> io::Result<Box<dyn Read>> {
-        let mut file = File::open(self.path)?;
+    fn open(&mut self, environment: Environment, from: u64, keys: &[DataKey]) -> io::Result<Box<dyn Read>> {
+        let mut file = environment.file(File::open(self.path)?);
         self.is_encrypted = from == 0 && encrypted::is_encrypted(&encrypted::head_of(self.path)?);
         if self.is_encrypted {
             let reader = RecordReader::open(file, keys)?;
             self.key = reader.key().cloned();
             return Ok(Box::new(reader));
         }
-        let length = file.metadata()?.len().saturating_sub(from);
-        file.seek(SeekFrom::Start(from))?;
+        let length = file.inner.metadata()?.len().saturating_sub(from);
+        file.inner.seek(SeekFrom::Start(from))?;
         Ok(Box::new(file.take(length)))
     }
 
@@ -280,7 +279,7 @@ impl Source<'_> {
         &self,
         reader: impl Read,
         from: u64,
-        out: &mut CommandSink<impl Write>,
+        out: &mut CommandSink<'_, impl Write>,
     ) -> Result<Option<Truncation>, String> {
         let mut reader = Counted { source: BufReader::new(reader), bytes: from, has_ended: false };
         // A power failure may leave zeroes. Any other unexpected first byte indicates another format.
@@ -332,7 +331,7 @@ impl<R: Read> Read for Counted<R> {
 }
 
 /// Reads replies until `expected` have arrived or the cores close the socket. Returns the first error reply.
-fn first_error_reply(mut answers: UnixStream, expected: &AtomicU64) -> Option<String> {
+fn first_error_reply(mut answers: Stream, expected: &AtomicU64) -> Option<String> {
     let (mut replies, mut buffer, mut refused) = (Decoder::default(), vec![0; FORWARD_BYTES], None);
     let mut seen = 0;
     while seen < expected.load(Ordering::Acquire) {

@@ -1,20 +1,18 @@
 //! The thread that runs the AOF's background fsyncs, which may be slow.
 
-use std::fs::File;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
 
-use crate::threads::start_thread;
+use environment::{DataFile, Environment, FOREVER, Thread};
 
 /// The handle of the fsync thread. Dropping it waits for the requested fsyncs.
 pub struct Syncer {
-    queue: Option<SyncSender<(File, u64)>>,
+    queue: Option<SyncSender<(DataFile, u64)>>,
     /// The error of a failed fsync, until it is taken.
     failure: Arc<Mutex<Option<io::Error>>>,
-    thread: Option<JoinHandle<()>>,
+    thread: Option<Thread<()>>,
 }
 
 impl Syncer {
@@ -22,24 +20,24 @@ impl Syncer {
     ///
     /// # Errors
     /// The thread does not start.
-    pub fn start(synced: Arc<AtomicU64>) -> io::Result<Syncer> {
-        let (queue, jobs) = mpsc::sync_channel::<(File, u64)>(1);
+    pub fn start(environment: Environment, synced: Arc<AtomicU64>) -> io::Result<Syncer> {
+        let (queue, jobs) = mpsc::sync_channel::<(DataFile, u64)>(1);
         let failure = Arc::new(Mutex::new(None));
         let thread_failure = Arc::clone(&failure);
         let run = move || {
-            while let Ok((file, written)) = jobs.recv() {
+            while let Ok((file, written)) = environment.receive(&jobs, FOREVER) {
                 match file.sync_data() {
                     Ok(()) => _ = synced.fetch_max(written, Ordering::AcqRel),
                     Err(error) => *thread_failure.lock().expect("the lock is never poisoned") = Some(error),
                 }
             }
         };
-        let thread = start_thread("pinion-sync", run).map_err(io::Error::other)?;
+        let thread = environment.spawn("pinion-sync", run).map_err(io::Error::other)?;
         Ok(Syncer { queue: Some(queue), failure, thread: Some(thread) })
     }
 
     /// Requests an fsync that covers `written` bytes. Returns false if one is already queued.
-    pub fn request(&self, file: &File, written: u64) -> bool {
+    pub fn request(&self, file: &DataFile, written: u64) -> bool {
         let (Ok(file), Some(queue)) = (file.try_clone(), &self.queue) else { return false };
         queue.try_send((file, written)).is_ok()
     }
@@ -53,6 +51,6 @@ impl Syncer {
 impl Drop for Syncer {
     fn drop(&mut self) {
         self.queue = None;
-        let _ = self.thread.take().map(JoinHandle::join);
+        let _ = self.thread.take().map(Thread::join);
     }
 }

@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::sync::{Arc, Mutex};
 
 use cache::{Cache, LoadOutcome, LoadedItem, PartialValue};
+use environment::Environment;
 
 /// How long loading waits for an SSD that accepts no writes.
 const SSD_WAIT_US_MAX: u64 = 10_000_000;
@@ -36,6 +37,8 @@ pub enum Loaded {
 // Atomics and a Mutex: the cores write, and the loading thread reads at the end.
 #[derive(Debug, Default)]
 pub struct LoadReport {
+    /// Notified when a core has finished.
+    pub environment: Environment,
     /// Cores that have finished.
     pub done: AtomicUsize,
     /// Keys stored.
@@ -94,6 +97,7 @@ impl SnapshotInput {
                     let evicted = cache.shards.dropped_items().saturating_sub(dropped_before);
                     self.report.evicted.fetch_add(evicted, Ordering::Relaxed);
                     self.report.done.fetch_add(1, Ordering::AcqRel);
+                    self.report.environment.notify();
                     self.is_done = true;
                 }
             }

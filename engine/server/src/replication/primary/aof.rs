@@ -1,7 +1,6 @@
 //! Drives the AOF from the propagation thread: when it is opened, written, synced, rewritten and closed.
 
 use std::path::PathBuf;
-use std::process;
 use std::time::Duration;
 
 use cache::{AofStats, Commands, PrimaryRole, SaveState};
@@ -96,7 +95,7 @@ impl AofWriter {
                 "cannot write the append-only file: {error}. With appendfsync always no write can be acknowledged; \
                  free disk space and restart the server"
             ));
-            process::exit(1);
+            self.live.environment().fail();
         }
         if !self.has_gap {
             queue.barrier.mark_synced(event_count);
@@ -191,7 +190,7 @@ impl AofWriter {
     }
 
     fn enable(&mut self, settings: &Settings, waiters: &mut AckWaiters, now_us: u64) {
-        match aof::begin(settings) {
+        match aof::begin(self.live.environment(), settings) {
             Ok(log) => waiters.attach_aof(self.log.insert(log)),
             Err(error) => tracing::error!("cannot create the append-only file: {error}"),
         }

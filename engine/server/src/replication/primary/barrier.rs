@@ -7,8 +7,8 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex};
-use std::time::Duration;
+
+use environment::FOREVER;
 
 use crate::settings::{AppendSync, LiveSettings};
 
@@ -16,8 +16,6 @@ use crate::settings::{AppendSync, LiveSettings};
 /// propagation thread is blocked, and eviction could not keep up with a larger burst.
 const QUEUED_SHARE: u64 = 64;
 const QUEUED_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=64 << 20;
-/// How often a waiting core rechecks its condition without being notified.
-const RECHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The state shared by the cores and the propagation thread.
 pub struct WriteBarrier {
@@ -31,8 +29,7 @@ pub struct WriteBarrier {
     /// The number of events that have been sent or are about to be, and how many of the first ones are on disk.
     sent_count: AtomicU64,
     synced_count: AtomicU64,
-    is_closed: Mutex<bool>,
-    changed: Condvar,
+    is_closed: AtomicBool,
 }
 
 impl WriteBarrier {
@@ -46,15 +43,16 @@ impl WriteBarrier {
             queued_bytes_max: AtomicUsize::new(*QUEUED_BYTES.end() as usize),
             sent_count: AtomicU64::new(0),
             synced_count: AtomicU64::new(0),
-            is_closed: Mutex::new(false),
-            changed: Condvar::new(),
+            is_closed: AtomicBool::new(false),
         }
     }
 
     /// Derives the queue limit from `maxmemory`; `u64::MAX` stands for no memory limit.
     pub fn set_memory_limit(&self, limit_bytes: u64) {
         let bytes_max = (limit_bytes / QUEUED_SHARE).clamp(*QUEUED_BYTES.start(), *QUEUED_BYTES.end());
-        self.queued_bytes_max.store(bytes_max as usize, Ordering::Release);
+        if self.queued_bytes_max.swap(bytes_max as usize, Ordering::AcqRel) < bytes_max as usize {
+            self.live.environment().notify();
+        }
     }
 
     /// The queue limit.
@@ -112,18 +110,14 @@ impl WriteBarrier {
         let before = self.queued_bytes.fetch_sub(bytes, Ordering::AcqRel);
         let low_watermark = self.queued_bytes_max() / 2;
         if before > low_watermark && before - bytes <= low_watermark {
-            // Without the lock, a core that has just found the queue full could miss the notification.
-            drop(self.is_closed.lock());
-            self.changed.notify_all();
+            self.live.environment().notify();
         }
     }
 
     /// Blocks until the queue is half empty.
     pub fn wait(&self) {
-        let mut is_closed = self.is_closed.lock().expect("the lock is not poisoned");
-        while !*is_closed && self.queued_bytes.load(Ordering::Acquire) > self.queued_bytes_max() / 2 {
-            is_closed = self.changed.wait_timeout(is_closed, RECHECK_EVERY).expect("the lock is not poisoned").0;
-        }
+        let has_room = || self.queued_bytes.load(Ordering::Acquire) <= self.queued_bytes_max() / 2;
+        self.live.environment().wait_until(FOREVER, || has_room() || self.is_closed.load(Ordering::Acquire));
     }
 
     /// Records that the first `count` events are on disk.
@@ -133,7 +127,7 @@ impl WriteBarrier {
 
     /// Releases all cores for good, when the propagation thread exits.
     pub fn close(&self) {
-        *self.is_closed.lock().expect("the lock is not poisoned") = true;
-        self.changed.notify_all();
+        self.is_closed.store(true, Ordering::Release);
+        self.live.environment().notify();
     }
 }

@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use cache::{Commands, JournalEvent, Now, PrimaryRole, PrimaryStats, SaveState, StreamPosition};
 use client::request;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{PollFd, PollFlags};
 
 use self::aof::AofWriter;
 use self::checkpoint::Checkpoint;
@@ -156,7 +156,7 @@ pub fn create_propagator(
     let ((snapshot_jobs, jobs), (results, snapshot_results)) = (mpsc::channel(), mpsc::channel());
     let snapshot_channels =
         SnapshotChannels { jobs, results, primary_role: primary_role.clone(), saves: saves.clone() };
-    let (mut clock, mut flow) = (HostClock::new(), Flow::default());
+    let (mut clock, mut flow) = (HostClock::new(live.environment()), Flow::default());
     flow.apply_settings(&live.settings());
     let propagator = Propagator {
         merge: Merge::new(queue.floors.clone()),
@@ -321,6 +321,7 @@ impl Propagator {
             ReplicationEvent::Mark(JournalEvent::Demoted) => {
                 let (id, end) = (self.stream.id.clone(), self.stream.backlog.end());
                 self.primary_role.set_final_position(Some((id, end)).filter(|(id, _)| !id.is_empty()));
+                self.live.environment().notify();
                 // The new primary may be one of these replicas.
                 self.disconnect(|_| Some("this server is now a replica".to_owned()));
             }
@@ -328,7 +329,9 @@ impl Propagator {
                 self.ssd_sync.note_sent(round, count, of);
             }
             ReplicationEvent::FullSyncStarted(number) => self.start_full_sync(number),
-            ReplicationEvent::NewReplica(stream, handshake) => self.add_replica(stream, handshake),
+            ReplicationEvent::NewReplica(stream, handshake) => {
+                self.add_replica(self.live.environment().adopt(stream), handshake)
+            }
             ReplicationEvent::AwaitReplica(target, reply) => {
                 self.failovers.request_successor(target, reply, &self.replicas, &mut self.stream.backlog);
             }
@@ -517,14 +520,24 @@ impl Propagator {
             aof: self.aof.stats(),
             ..PrimaryStats::default()
         };
+        let is_news = milestones(&stats) != milestones(&self.primary_role.stats());
         self.primary_role.set_stats(stats, good_replicas.count());
+        if is_news {
+            self.live.environment().notify();
+        }
     }
 
     /// Waits for a wake from a core or an event on a replica's socket, for at most `timeout`.
     fn wait(&self, timeout: Duration) {
         let mut descriptors = vec![PollFd::new(&*self.queue.waker, PollFlags::IN)];
         descriptors.extend(self.replicas.iter().filter_map(Replica::poll_fd));
-        // A signal only ends the wait early.
-        let _ = poll(&mut descriptors, Some(&Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() }));
+        let _ = self.live.environment().poll(&mut descriptors, timeout);
     }
+}
+
+/// The parts of the stats that other threads wait for.
+fn milestones(PrimaryStats { id, replicas, aof, .. }: &PrimaryStats) -> impl PartialEq + use<> {
+    let synced = replicas.iter().filter(|replica| replica.has_acknowledged).count();
+    let rewrites = (aof.rewrites.count, aof.rewrites.consecutive_failures, aof.is_rewriting, aof.needs_rewrite);
+    (id.clone(), replicas.len(), synced, aof.is_on, rewrites)
 }

@@ -18,8 +18,8 @@ use std::time::Duration;
 use cache::rdb::{self, Check, Encoder, FieldTtls, Piece};
 use cache::{PrimaryRole, REDIS_VERSION, SaveState};
 use client::Stream;
+use environment::Environment;
 
-use crate::pace::clock::monotonic_ns;
 use crate::persistence::aof::BaseFile;
 use crate::random::random_name;
 use crate::settings::LiveSettings;
@@ -138,7 +138,7 @@ impl SnapshotSender {
 
     fn await_job(&self, number: u64) -> Result<SnapshotJob, String> {
         loop {
-            match self.channels.jobs.recv_timeout(JOB_TIMEOUT) {
+            match self.live.environment().receive(&self.channels.jobs, JOB_TIMEOUT) {
                 Ok(job) if job.number == number => return Ok(job),
                 // A job for an earlier snapshot, which was aborted before its first piece arrived.
                 Ok(job) => self.report_failure(job.number, job.base.is_some()),
@@ -155,6 +155,7 @@ impl SnapshotSender {
 
 /// A snapshot that is being sent.
 struct Transfer {
+    environment: Environment,
     number: u64,
     /// Replicas that get the bytes at once, followed by `eof_mark`.
     streamed: Vec<Recipient>,
@@ -200,13 +201,14 @@ impl Transfer {
             streamed,
             deferred,
             file,
-            base: job.base.map(|path| BaseFile::create(path, &settings)),
+            base: job.base.map(|path| BaseFile::create(live.environment(), path, &settings)),
             eof_mark: random_name(),
             checksum: Check::default(),
             cores_done: 0,
             timeout: settings.repl_timeout,
             primary_role,
-            keep_alive_ns: monotonic_ns(),
+            keep_alive_ns: live.environment().now_ns(),
+            environment: live.environment(),
         };
         transfer.send_to_streamed(format!("$EOF:{}\r\n", transfer.eof_mark).as_bytes());
         let encoder = Encoder::new(rdb::Options {
@@ -240,9 +242,9 @@ impl Transfer {
     fn send_to_all(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.send_to_streamed(bytes);
         // Keeps the deferred replicas from timing out while the temporary file is written.
-        if !self.deferred.is_empty() && monotonic_ns() - self.keep_alive_ns >= KEEP_ALIVE_EVERY_US * 1000 {
-            self.keep_alive_ns = monotonic_ns();
-            self.deferred.retain_mut(|(_, stream)| send(stream, b"\n", self.timeout).is_ok());
+        if !self.deferred.is_empty() && self.environment.now_ns() - self.keep_alive_ns >= KEEP_ALIVE_EVERY_US * 1000 {
+            self.keep_alive_ns = self.environment.now_ns();
+            self.deferred.retain_mut(|(_, stream)| send(self.environment, stream, b"\n", self.timeout).is_ok());
         }
         if let Some(file) = &mut self.file {
             file.write_all(bytes)
@@ -260,21 +262,21 @@ impl Transfer {
     }
 
     fn send_to_streamed(&mut self, bytes: &[u8]) {
-        self.streamed.retain_mut(|(_, stream)| send(stream, bytes, self.timeout).is_ok());
+        self.streamed.retain_mut(|(_, stream)| send(self.environment, stream, bytes, self.timeout).is_ok());
         self.primary_role.count_output((bytes.len() * self.streamed.len()) as u64);
     }
 }
 
 /// Sends all bytes within `timeout`. With only a timeout per write, a trickling replica would stall the others.
-fn send(stream: &mut Stream, mut bytes: &[u8], timeout: Duration) -> io::Result<()> {
-    let until_ns = monotonic_ns().saturating_add(timeout.as_nanos() as u64);
+fn send(environment: Environment, stream: &mut Stream, mut bytes: &[u8], timeout: Duration) -> io::Result<()> {
+    let until_ns = environment.now_ns().saturating_add(timeout.as_nanos() as u64);
     while !bytes.is_empty() {
         match stream.write(bytes) {
             Ok(count) => bytes = &bytes[count..],
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
-        if !bytes.is_empty() && monotonic_ns() > until_ns {
+        if !bytes.is_empty() && environment.now_ns() > until_ns {
             return Err(io::ErrorKind::TimedOut.into());
         }
     }

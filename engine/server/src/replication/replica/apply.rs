@@ -19,13 +19,14 @@ use std::time::Duration;
 
 use cache::{PrimaryRole, ReplicaRole};
 use client::{RawCommand, Reader, Stream, request};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use environment::Environment;
+use rustix::event::{PollFd, PollFlags};
 
 use super::progress::{Outbox, Progress};
 use super::socket::PrimarySocket;
 use super::split::Splitter;
 use super::{LinkError, ReplicaLink};
-use crate::pace::clock::{Clock, HostClock, monotonic_ns};
+use crate::pace::clock::{Clock, HostClock};
 use crate::reactor::message::CoreMessage;
 use crate::replication::proof::{Asker, TimedCluster};
 
@@ -57,6 +58,7 @@ impl ReplicaLink {
         let mut outbox =
             Outbox::new(&self.position).for_cores(self.inboxes.len()).for_link(asker.as_ref().map(|it| it.link));
         let mut applier = Applier {
+            environment: self.live.environment(),
             asker,
             primary: link,
             core: Some(Stream::from(ours)),
@@ -94,7 +96,7 @@ fn forward(
     mut outbox: Outbox,
     mut splitter: Option<Splitter>,
 ) -> io::Result<Infallible> {
-    let (mut command, mut clock) = (RawCommand::default(), HostClock::new());
+    let (mut command, mut clock) = (RawCommand::default(), HostClock::new(input.get_ref().environment));
     loop {
         if !outbox.is_empty() && (input.buffered().is_empty() || outbox.len() >= CHUNK_BYTES) {
             let may_pause = outbox.may_pause() && outbox.len() < CHUNK_BYTES / 2;
@@ -133,6 +135,7 @@ enum Interest {
 
 /// Owns all sockets. Reading from it yields the replication stream.
 struct Applier<'a> {
+    environment: Environment,
     primary: Reader<PrimarySocket>,
     /// The nonblocking socket to the first core; `None` once that has closed it.
     core: Option<Stream>,
@@ -157,7 +160,7 @@ impl Read for Applier<'_> {
         if !self.primary.buffered().is_empty() {
             return self.primary.read(out);
         }
-        let started_ns = monotonic_ns();
+        let started_ns = self.environment.now_ns();
         loop {
             let has_input = self.primary.get_ref().stream.has_input();
             let is_readable =
@@ -200,10 +203,11 @@ impl Applier<'_> {
     /// Leaves the stream unread while the SSD is behind, which makes the primary send its SSD items more slowly. During
     /// their transfer it also waits for this server's own replicas.
     fn wait_for_ssd(&mut self) -> io::Result<()> {
-        let (started_ns, replica_role, primary_role) = (monotonic_ns(), self.replica_role, self.primary_role);
+        let (started_ns, replica_role, primary_role) =
+            (self.environment.now_ns(), self.replica_role, self.primary_role);
         let is_relay_behind = || primary_role.is_stream_behind() && replica_role.stats().is_receiving_ssd_items;
         while (replica_role.is_ssd_behind() || is_relay_behind())
-            && Duration::from_nanos(monotonic_ns() - started_ns) < SSD_WAIT_MAX
+            && Duration::from_nanos(self.environment.now_ns() - started_ns) < SSD_WAIT_MAX
         {
             self.wait(Interest::RepliesOnly, HELD_POLL)?;
         }
@@ -212,8 +216,8 @@ impl Applier<'_> {
 
     /// Leaves the primary's socket unread for `BATCH_PAUSE`.
     fn pause(&mut self) -> io::Result<()> {
-        let started_ns = monotonic_ns();
-        while let Some(left) = BATCH_PAUSE.checked_sub(Duration::from_nanos(monotonic_ns() - started_ns)) {
+        let started_ns = self.environment.now_ns();
+        while let Some(left) = BATCH_PAUSE.checked_sub(Duration::from_nanos(self.environment.now_ns() - started_ns)) {
             self.wait(Interest::RepliesOnly, left)?;
         }
         Ok(())
@@ -246,7 +250,7 @@ impl Applier<'_> {
             // The next read reports a broken link.
             let _ = self.primary.get_mut().write_all(&question);
         }
-        let since_ack = Duration::from_nanos(monotonic_ns() - self.acked_ns);
+        let since_ack = Duration::from_nanos(self.environment.now_ns() - self.acked_ns);
         if is_ack_requested || since_ack >= POLL_EVERY {
             let fsynced = self.replica_role.stats().fsynced_offset;
             if is_ack_requested || since_ack >= ACK_EVERY || fsynced != self.acked_fsynced {
@@ -266,10 +270,7 @@ impl Applier<'_> {
         if interest == Interest::PrimaryReadable {
             sockets.push(PollFd::new(&self.primary.get_ref().stream, PollFlags::IN));
         }
-        match poll(&mut sockets, Some(&Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() })) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
+        self.environment.poll(&mut sockets, timeout)?;
         let is_readable = |socket: &PollFd<'_>| !(socket.revents() - PollFlags::OUT).is_empty();
         let has_input = interest == Interest::PrimaryReadable && sockets.last().is_some_and(is_readable);
         if self.core.is_none() || !has_ended && !is_readable(&sockets[0]) {
@@ -315,7 +316,7 @@ impl Applier<'_> {
 
     /// Acknowledges the applied offset, and the offset that is synced to the AOF unless that is 0.
     fn acknowledge(&mut self, fsynced: u64) {
-        (self.acked_ns, self.acked_fsynced) = (monotonic_ns(), fsynced);
+        (self.acked_ns, self.acked_fsynced) = (self.environment.now_ns(), fsynced);
         let (offset, on_disk) = (self.progress.offset().to_string(), fsynced.to_string());
         let args = ["REPLCONF", "ACK", &offset, "FACK", &on_disk];
         // The next read reports a broken link.

@@ -13,16 +13,16 @@ use std::io::{self, Read};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, MutexGuard};
-use std::thread;
 use std::time::Duration;
 
 use cache::rdb::{FileEntry, FileParser};
 use cache::{DATABASE_COUNT, Primary};
+use environment::Environment;
 
 use super::handshake::Position;
 use super::socket::PrimaryConnection;
 use super::spool::Spool;
-use super::{LinkError, POLL_EVERY, ReplicaLink};
+use super::{LinkError, ReplicaLink};
 use crate::pace::clock::Clock;
 use crate::persistence::distributor::Distributor;
 use crate::reactor::message::CoreMessage;
@@ -119,11 +119,11 @@ impl<R: Read> Read for Tee<'_, R> {
 
 /// The connection to the primary, shared with the keep-alive thread, which may use it between two reads.
 #[derive(Clone, Copy)]
-struct SharedLink<'a, 'link>(&'a Mutex<&'link mut PrimaryConnection>);
+struct SharedLink<'a, 'link>(&'a Mutex<&'link mut PrimaryConnection>, Environment);
 
 impl<'a, 'link> SharedLink<'a, 'link> {
     fn lock(self) -> MutexGuard<'a, &'link mut PrimaryConnection> {
-        self.0.lock().expect("the lock is not poisoned")
+        self.1.lock(self.0)
     }
 }
 
@@ -144,7 +144,8 @@ impl ReplicaLink {
         let framing = Framing::read(link)?;
         let began_us = self.clock.now().mono_us;
         tracing::info!("replica of {}:{}: full sync started", primary.host, primary.port);
-        let (keys, stream_database) = with_keep_alive(link, |link| self.replace_data(link, &framing, revision))?;
+        let (keys, stream_database) =
+            with_keep_alive(self.live.environment(), link, |link| self.replace_data(link, &framing, revision))?;
         let took_ms = (self.clock.now().mono_us - began_us) / 1000;
         tracing::info!("replica of {}:{}: full sync loaded {keys} keys in {took_ms} ms", primary.host, primary.port);
         Ok(stream_database)
@@ -191,7 +192,7 @@ impl ReplicaLink {
     /// Receives the whole snapshot, and checks its structure, its checksum and that its keys can be stored here.
     fn receive(&self, link: SharedLink<'_, '_>, framing: &Framing) -> Result<Spool, LinkError> {
         let settings = self.live.settings().clone();
-        let mut spool = Spool::create(&settings).map_err(LinkError::Persistent)?;
+        let mut spool = Spool::create(self.live.environment(), &settings).map_err(LinkError::Persistent)?;
         let mut tee = Tee { source: link.take(framing.bytes_max()), spool: &mut spool, failure: None };
         let checked = self.verify(&mut tee);
         if let Some(failure) = tee.failure {
@@ -267,7 +268,7 @@ impl ReplicaLink {
         self.replica_role.update_stats(revision, |stats| stats.applied = None);
         let (reply, slot_owners) = mpsc::channel();
         let _ = self.inboxes[0].send(CoreMessage::ClearForFullSync(reply, revision));
-        let slot_owners = slot_owners.recv_timeout(CLEAR_TIMEOUT);
+        let slot_owners = self.live.environment().receive(&slot_owners, CLEAR_TIMEOUT);
         if slot_owners == Err(RecvTimeoutError::Disconnected) {
             return Ok(None);
         }
@@ -277,7 +278,8 @@ impl ReplicaLink {
         self.replica_role.update_stats(revision, |stats| (stats.offset, stats.whole_until_ms) = (0, 0));
         let slot_owners = slot_owners
             .map_err(|_| LinkError::Transient("timed out waiting for the cores to remove the old data".to_owned()))?;
-        let (distributor, inputs) = Distributor::for_owners(self.inboxes.len(), self.routing, slot_owners);
+        let (distributor, inputs) =
+            Distributor::for_owners(self.live.environment(), self.inboxes.len(), self.routing, slot_owners);
         for (inbox, input) in self.inboxes.iter().zip(inputs) {
             let _ = inbox.send(CoreMessage::Load(Box::new(input)));
         }
@@ -286,11 +288,7 @@ impl ReplicaLink {
 
     /// Waits until the cores have stored everything that was distributed, and returns their first error.
     fn await_cores(&self, distributor: &mut Distributor) -> Option<String> {
-        distributor.finish();
-        while !distributor.is_done() && !(self.has_ended)() {
-            thread::sleep(POLL_EVERY);
-        }
-        if distributor.is_done() { distributor.take_error() } else { Some(STOPPING.to_owned()) }
+        if distributor.finish(&self.has_ended) { distributor.take_error() } else { Some(STOPPING.to_owned()) }
     }
 
     /// Lets the cores serve clients again.
@@ -317,16 +315,20 @@ impl ReplicaLink {
 
 /// Runs `work` while sending keep-alive newlines to the primary. Each read from the link sends one if it is due; a
 /// timer thread sends them while `work` is blocked on the disk or the cores.
-fn with_keep_alive<T>(link: &mut PrimaryConnection, work: impl FnOnce(SharedLink<'_, '_>) -> T) -> T {
+fn with_keep_alive<T>(
+    environment: Environment,
+    link: &mut PrimaryConnection,
+    work: impl FnOnce(SharedLink<'_, '_>) -> T,
+) -> T {
     link.reader().get_mut().set_keep_alive(true);
     let (mutex, (running, ended)) = (Mutex::new(link), mpsc::channel::<()>());
-    let link = SharedLink(&mutex);
-    let result = thread::scope(|scope| {
-        scope.spawn(move || {
-            while ended.recv_timeout(KEEP_ALIVE_CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
-                link.lock().reader().get_mut().keep_alive();
-            }
-        });
+    let link = SharedLink(&mutex, environment);
+    let keep_alive = move || {
+        while environment.receive(&ended, KEEP_ALIVE_CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
+            link.lock().reader().get_mut().keep_alive();
+        }
+    };
+    let ((), result) = environment.run_both(keep_alive, || {
         let result = work(link);
         drop(running);
         result

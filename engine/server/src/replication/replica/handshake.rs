@@ -78,9 +78,9 @@ pub fn connect(primary: &Primary, live: &LiveSettings, clustering: Option<&Clust
         client::try_each(address, |address| open_link(address, timeout, live, clustering))?
     } else if settings.tls_replication {
         let session = current_config(live)?.connect(Target::Server, &primary.host)?;
-        Stream::connect(address, timeout)?.with_tls(session).map_err(explain_tls_error)?
+        live.environment().connect(address, timeout)?.with_tls(session).map_err(explain_tls_error)?
     } else {
-        Stream::connect(address, timeout)?
+        live.environment().connect(address, timeout)?
     };
     stream.set_timeout(Some(repl_timeout(&settings))).map(|()| stream)
 }

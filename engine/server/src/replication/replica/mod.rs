@@ -21,12 +21,13 @@ mod split;
 mod spool;
 
 use std::convert::Infallible;
+use std::io;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
-use std::{io, thread};
 
 use cache::{Clustering, LinkTarget, Primary, PrimaryRole, ReplicaRole, Routing, SaveState};
 use client::{Backoff, Connection};
+use environment::FOREVER;
 
 pub use self::handshake::{Position, PsyncReply, parse_psync_reply};
 pub use self::progress::{Outbox, Progress};
@@ -49,15 +50,8 @@ const CLUSTER_SILENCE_MIN: Duration = Duration::from_secs(3);
 /// The delay after a [`LinkError::Persistent`].
 const PERSISTENT_ERROR_DELAY: Duration = Duration::from_secs(60);
 
-/// The polling interval for state that another thread changes promptly.
-const POLL_EVERY: Duration = Duration::from_millis(1);
-/// How many times a demoted primary polls for the final position of its own stream.
-const FINAL_POSITION_POLLS_MAX: u32 = 1000;
-/// The polling interval while data is loaded from disk.
-const LOAD_POLL_EVERY: Duration = Duration::from_millis(20);
-/// How often the idle thread checks whether the server has stopped.
-const IDLE_POLL_EVERY: Duration = Duration::from_millis(500);
-
+/// How long a demoted primary waits for the final position of its own stream.
+const FINAL_POSITION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longest reply during the handshake, in bytes.
 const HANDSHAKE_REPLY_BYTES_MAX: usize = 16 * 1024;
 
@@ -139,6 +133,7 @@ impl ReplicaLink {
             saves,
             demoted_files: DemotedFiles::new(clustering.as_ref().map_or(0, |it| it.cluster_state().view.epoch())),
             clustering,
+            clock: clock.unwrap_or_else(|| HostClock::new(live.environment())),
             live,
             routing,
             inboxes,
@@ -153,14 +148,13 @@ impl ReplicaLink {
             backoff: Backoff::new(delay, delay).starting_at_zero(),
             last_error: String::new(),
             link_count: 0,
-            clock: clock.unwrap_or_default(),
             has_ended,
         }
     }
 
     /// Replicates from whichever primary is configured, until the server stops.
     pub fn run(mut self) {
-        let mut target = self.replica_role.wait_for_target(0, IDLE_POLL_EVERY);
+        let mut target = self.replica_role.target();
         self.restore_position(&target);
         while !(self.has_ended)() {
             if target.primary.is_some() {
@@ -170,20 +164,23 @@ impl ReplicaLink {
                 // A primary has, by definition, every item that counts.
                 self.replica_role.set_lacks_ssd_items(false);
             }
+            let (must_halt, is_loading) = (self.replica_role.must_halt(), self.is_loading_files());
             let delay = match target.primary.clone() {
-                Some(_) if self.replica_role.must_halt() => {
+                Some(_) if must_halt => {
                     let offset = self.position.offset;
                     self.replica_role
                         .update_stats(target.revision, |stats| (stats.has_halted, stats.offset) = (true, offset));
-                    POLL_EVERY
+                    FOREVER
                 }
-                // A local file is still being loaded.
-                _ if self.saves.is_loading() && !self.has_started_load => LOAD_POLL_EVERY,
+                _ if is_loading => FOREVER,
                 Some(primary) => self.attempt(&primary, target.revision),
                 None if self.has_partial_data() && self.discard_partial_data(target.revision).is_err() => RETRY_DELAY,
-                None => IDLE_POLL_EVERY,
+                None => FOREVER,
             };
-            let next = self.replica_role.wait_for_target(target.revision, delay);
+            self.wait_until(target.revision, delay, || {
+                (self.replica_role.must_halt(), self.is_loading_files()) != (must_halt, is_loading)
+            });
+            let next = self.replica_role.target();
             self.position.retire_if_promoted(&target, &next, &self.primary_role);
             if next.primary.is_some() && self.position.id.is_empty() {
                 self.position = self.own_final_position();
@@ -196,6 +193,17 @@ impl ReplicaLink {
         }
     }
 
+    /// True during a load other than a full sync.
+    fn is_loading_files(&self) -> bool {
+        self.saves.is_loading() && !self.has_started_load
+    }
+
+    /// Waits for a condition, for a target newer than `revision`, or for the server to stop.
+    fn wait_until(&self, revision: u64, timeout: Duration, holds: impl Fn() -> bool) {
+        let is_over = || holds() || !self.replica_role.is_current(revision) || (self.has_ended)();
+        self.live.environment().wait_until(timeout, is_over);
+    }
+
     /// Waits for the files that are loaded at startup, and resumes from their position if this server has been a
     /// replica since it started.
     fn restore_position(&mut self, target: &LinkTarget) {
@@ -203,9 +211,7 @@ impl ReplicaLink {
         if target.primary.is_none() || target.promotions > 0 || self.clustering.is_some() {
             return;
         }
-        while self.saves.is_loading() && self.replica_role.is_current(target.revision) && !(self.has_ended)() {
-            thread::sleep(LOAD_POLL_EVERY);
-        }
+        self.wait_until(target.revision, FOREVER, || !self.saves.is_loading());
         if let Some(position) = self.replica_role.take_restored() {
             self.position = position.into();
             tracing::info!("the loaded data is at replication offset {}", self.position.offset);
@@ -215,15 +221,12 @@ impl ReplicaLink {
     /// The end of the stream that this server produced as a primary, if any. The new primary may be a former replica,
     /// which accepts a partial resync from there.
     fn own_final_position(&self) -> Position {
-        let mut polls = 0..FINAL_POSITION_POLLS_MAX;
-        let end = loop {
-            match self.primary_role.take_final_position() {
-                Some(end) => break end,
-                None if polls.next().is_some() => thread::sleep(POLL_EVERY),
-                None => break None,
-            }
-        };
-        end.map_or_else(Position::default, |(id, offset)| Position { id, offset, database: 0 })
+        let mut end = None;
+        self.live.environment().wait_until(FINAL_POSITION_TIMEOUT, || {
+            end = self.primary_role.take_final_position();
+            end.is_some()
+        });
+        end.flatten().map_or_else(Position::default, |(id, offset)| Position { id, offset, database: 0 })
     }
 
     fn reset_retries(&mut self) {

@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use cache::ReplicaRole;
 use client::{Connection, Stream};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{PollFd, PollFlags};
 
-use crate::pace::clock::{Clock, HostClock, monotonic_ns};
 use crate::settings::{LiveSettings, Settings};
 
 /// How often a waiting read checks the timeout, which CONFIG SET may change.
-const CHECK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The lower bound on `repl-timeout`. A socket would interpret a timeout of zero as no timeout.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// How often the time of the last read is published, in milliseconds. INFO shows whole seconds.
@@ -35,7 +34,6 @@ pub struct PrimarySocket {
     live: LiveSettings,
     replica_role: ReplicaRole,
     revision: u64,
-    clock: HostClock,
     published_ms: u64,
 }
 
@@ -47,18 +45,18 @@ pub fn repl_timeout(settings: &Settings) -> Duration {
 impl PrimarySocket {
     /// Wraps a stream to the primary. `revision` identifies the REPLICAOF change that selected this primary.
     pub fn new(stream: Stream, live: LiveSettings, replica_role: ReplicaRole, revision: u64) -> PrimarySocket {
-        let (timeout_max, clock) = (Duration::MAX, HostClock::new());
-        PrimarySocket { stream, timeout_max, keep_alive_ns: None, live, replica_role, revision, clock, published_ms: 0 }
+        let timeout_max = Duration::MAX;
+        PrimarySocket { stream, timeout_max, keep_alive_ns: None, live, replica_role, revision, published_ms: 0 }
     }
 
     /// Turns keep-alives on or off.
     pub fn set_keep_alive(&mut self, is_on: bool) {
-        self.keep_alive_ns = is_on.then(monotonic_ns);
+        self.keep_alive_ns = is_on.then(|| self.live.environment().now_ns());
     }
 
     /// Sends a keep-alive newline if one is due. A failed write turns keep-alives off.
     pub fn keep_alive(&mut self) {
-        if self.keep_alive_ns.is_some_and(|sent_ns| monotonic_ns() - sent_ns >= KEEP_ALIVE_EVERY_NS) {
+        if self.keep_alive_ns.is_some_and(|sent_ns| self.live.environment().now_ns() - sent_ns >= KEEP_ALIVE_EVERY_NS) {
             let is_sent = self.stream.write_all(b"\n").is_ok();
             self.set_keep_alive(is_sent);
         }
@@ -67,7 +65,7 @@ impl PrimarySocket {
     /// Fails with `TimedOut` if a read that started at `started_ns` has waited too long.
     pub fn check_timeout(&self, started_ns: u64) -> io::Result<()> {
         let timeout = repl_timeout(&self.live.settings()).min(self.timeout_max);
-        let is_expired = Duration::from_nanos(monotonic_ns() - started_ns) > timeout;
+        let is_expired = Duration::from_nanos(self.live.environment().now_ns() - started_ns) > timeout;
         if is_expired { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 
@@ -75,7 +73,7 @@ impl PrimarySocket {
     pub fn read_ready(&mut self, out: &mut [u8]) -> io::Result<Option<usize>> {
         let Some(count) = self.stream.read_once(out)? else { return Ok(None) };
         self.replica_role.count_input(count as u64);
-        let now_ms = self.clock.now().unix_ms;
+        let now_ms = self.live.environment().unix_ms();
         if count > 0 && now_ms.abs_diff(self.published_ms) >= PUBLISH_EVERY_MS {
             self.published_ms = now_ms;
             self.replica_role.update_stats(self.revision, |stats| stats.heard_ms = now_ms);
@@ -86,14 +84,11 @@ impl PrimarySocket {
 
 impl Read for PrimarySocket {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let started_ns = monotonic_ns();
+        let started_ns = self.live.environment().now_ns();
         loop {
             self.keep_alive();
             let is_ready = self.stream.has_input()
-                || match poll(&mut [PollFd::new(&self.stream, PollFlags::IN)], Some(&CHECK_EVERY)) {
-                    Ok(0) | Err(rustix::io::Errno::INTR) => false,
-                    polled => polled.map(|_| true)?,
-                };
+                || self.live.environment().poll(&mut [PollFd::new(&self.stream, PollFlags::IN)], CHECK_EVERY)?;
             match if is_ready { self.read_ready(out)? } else { None } {
                 Some(count) => return Ok(count),
                 None => self.check_timeout(started_ns)?,

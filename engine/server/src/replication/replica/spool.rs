@@ -5,10 +5,10 @@
 //!
 //! Invariant: with `save-key-file` no byte reaches the disk unencrypted.
 
-use std::fs::File;
 use std::io::{self, Cursor, Read, Seek, Write};
 use std::path::PathBuf;
 
+use environment::{DataFile, Environment};
 use l2::DataKey;
 
 use crate::persistence::key_file;
@@ -23,7 +23,7 @@ const MEMORY_BYTES_DEFAULT: u64 = 256 << 20;
 /// A snapshot that is being received.
 pub struct Spool {
     directory: PathBuf,
-    file: Option<File>,
+    file: Option<DataFile>,
     /// Bytes at the start of the snapshot that the file holds.
     file_bytes: u64,
     /// The error that stopped writes to the file.
@@ -40,17 +40,17 @@ impl Spool {
     ///
     /// # Errors
     /// The key file cannot be read.
-    pub fn create(settings: &Settings) -> Result<Spool, String> {
+    pub fn create(environment: Environment, settings: &Settings) -> Result<Spool, String> {
         let memory_bytes_max = match settings.maxmemory {
             0 => MEMORY_BYTES_DEFAULT,
             maxmemory => maxmemory / MEMORY_SHARE,
         };
-        Ok(Spool::new(settings.dir.clone(), key_file::save_keys(settings)?, memory_bytes_max))
+        Ok(Spool::new(environment, settings.dir.clone(), key_file::save_keys(settings)?, memory_bytes_max))
     }
 
-    fn new(directory: PathBuf, keys: Vec<DataKey>, memory_bytes_max: u64) -> Spool {
+    fn new(environment: Environment, directory: PathBuf, keys: Vec<DataKey>, memory_bytes_max: u64) -> Spool {
         let (file, disk_error) = match tempfile::tempfile_in(&directory) {
-            Ok(file) => (Some(file), None),
+            Ok(file) => (Some(environment.file(file)), None),
             Err(error) => (None, Some(error)),
         };
         let mut memory = Vec::new();
@@ -95,7 +95,7 @@ impl Spool {
         }
         let head: Box<dyn Read> = match self.file {
             Some(mut file) => {
-                file.rewind()?;
+                file.inner.rewind()?;
                 Box::new(file.take(self.file_bytes))
             }
             None => Box::new(io::empty()),
@@ -121,10 +121,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         for keys in [vec![], vec![DataKey([1; 32])]] {
             let is_plain = keys.is_empty();
-            let mut spool = Spool::new(directory.path().to_owned(), keys, 0);
+            let mut spool = Spool::new(Environment::default(), directory.path().to_owned(), keys, 0);
             (0..10_000).for_each(|_| spool.append(PIECE).unwrap());
             let (mut file, mut on_disk) = (spool.file.as_ref().unwrap(), Vec::new());
-            file.rewind().and_then(|()| file.read_to_end(&mut on_disk)).unwrap();
+            file.inner.rewind().and_then(|()| file.read_to_end(&mut on_disk)).unwrap();
             assert!(on_disk.len() > 100_000);
             assert_eq!(on_disk.windows(PIECE.len()).any(|bytes| bytes == PIECE), is_plain);
             assert!(read_all(spool) == PIECE.repeat(10_000));
@@ -134,13 +134,14 @@ mod tests {
     #[test]
     fn memory_takes_over_from_the_disk_up_to_its_bound() {
         let directory = tempfile::tempdir().unwrap();
-        let mut spool = Spool::new(directory.path().to_owned(), Vec::new(), PIECE.len() as u64);
+        let mut spool = Spool::new(Environment::default(), directory.path().to_owned(), Vec::new(), PIECE.len() as u64);
         spool.append(PIECE).unwrap();
         spool.disk_error = Some(io::ErrorKind::StorageFull.into());
         spool.append(PIECE).unwrap();
         assert_eq!(read_all(spool), PIECE.repeat(2));
 
-        let mut spool = Spool::new(directory.path().join("missing"), Vec::new(), PIECE.len() as u64);
+        let mut spool =
+            Spool::new(Environment::default(), directory.path().join("missing"), Vec::new(), PIECE.len() as u64);
         spool.append(PIECE).unwrap();
         assert!(spool.append(PIECE).unwrap_err().contains("--dir"));
     }

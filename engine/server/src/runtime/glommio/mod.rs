@@ -64,7 +64,7 @@ pub fn run(start_args: CoreStart) -> Result<(), String> {
     let Some(worker) = Worker::new(start_args, RingHandle(-1), &kernel, "io_uring")? else { return Ok(()) };
     worker.announce(&format_args!("glommio's io_uring on Linux {kernel}: ring depth {RING_DEPTH}"));
     executor.run(async move {
-        let Worker { core, clock, listening: Listening { listeners, sockets, unix }, mut maintenance, .. } = worker;
+        let Worker { core, clock, listening: Listening { listeners, sockets, unix, .. }, mut maintenance, .. } = worker;
         let events = Rc::new(Events::default());
         let ring = GlommioRing::new(Rc::clone(&events), sockets)?;
         let mut reactor = Reactor::new(ring, clock, core, listeners);

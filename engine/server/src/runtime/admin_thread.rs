@@ -1,4 +1,4 @@
-//! The control thread. It samples the process's stats in /proc for the cores, prefaults memory ahead of their growth,
+//! The admin thread. It samples the process's stats in /proc for the cores, prefaults memory ahead of their growth,
 //! samples the status, runs the advisor, serves HTTP, and logs events.
 //!
 //! A core never opens a file. It reads the atomics in `HostStats` once every 100 ms, so sharing their cache lines costs
@@ -15,9 +15,10 @@ use std::time::Duration;
 
 use cache::sample::SampleReceiver;
 use cache::{Prefault, ScriptCache};
+use environment::Environment;
 use rustix::param::page_size;
 use tls::SharedConfig;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 use tokio::time;
@@ -34,7 +35,7 @@ use crate::runtime::numa::{CoreMemory, PageSurvey};
 use crate::runtime::shared_state::SharedState;
 use crate::settings::LiveSettings;
 
-/// Process stats that the control thread writes and the cores read.
+/// Process stats that the admin thread writes and the cores read.
 #[derive(Debug, Default)]
 pub struct HostStats {
     /// Resident memory in bytes, or 0 before the first sample.
@@ -94,8 +95,8 @@ const REFRESH_EVERY: Duration = Duration::from_millis(100);
 /// The interval between prefault steps while a core's memory grows. It limits prefaulting to a gigabyte per second.
 const PREFAULT_EVERY: Duration = Duration::from_millis(4);
 
-/// The control thread's state.
-pub struct Control {
+/// The admin thread's state.
+pub struct AdminThread {
     runtime: Runtime,
     cores: Rc<Cores>,
     sampler: Sampler,
@@ -106,7 +107,7 @@ pub struct Control {
     handed_over: Receiver<Prefault>,
 }
 
-impl Control {
+impl AdminThread {
     /// Creates the thread's event loop. `listener` is the socket for HTTP requests.
     ///
     /// # Errors
@@ -117,11 +118,8 @@ impl Control {
         live: &LiveSettings,
         listener: Option<TcpListener>,
         (handed_over, queue): (Receiver<Prefault>, SampleReceiver),
-    ) -> Result<Control, String> {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| {
-            format!("cannot start the control thread's loop: {error}; raise the limit of open files (ulimit -n)")
-        })?;
+    ) -> Result<AdminThread, String> {
+        let runtime = environment::event_loop()?;
         let (cores, samples) = (Rc::new(cores), Rc::default());
         let SharedState {
             clock,
@@ -153,13 +151,13 @@ impl Control {
             AdvisorTask { queue, published, samples: Rc::clone(&samples), process: process.clone(), core_count };
         let endpoints = Rc::new(Endpoints::new(Rc::clone(&cores), samples, process));
         let tls = live.settings().tls_metrics.then(|| live.tls().clone());
-        Ok(Control { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over })
+        Ok(AdminThread { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over })
     }
 
     /// Runs until `has_ended` returns true.
     pub fn run(self, stats: &HostStats, mut event_log: EventLog<'_>, has_ended: impl Fn() -> bool) {
         yield_to_core();
-        let Control { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over } = self;
+        let AdminThread { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over } = self;
         let (tasks, rounds) = (LocalSet::new(), Rc::new(Notify::new()));
         tasks.spawn_local(sampler.run());
         tasks.spawn_local(advisor.run(Rc::clone(&rounds)));
@@ -179,7 +177,7 @@ async fn watch(
     event_log: &mut EventLog<'_>,
     has_ended: impl Fn() -> bool,
 ) {
-    let mut reader = HostReader::open();
+    let mut reader = HostReader::open(Environment::default());
     let mut prefaults: Vec<Prefault> = Vec::new();
     let (mut until_refresh, mut survey) = (Duration::ZERO, PageSurvey::default());
     while !has_ended() {
@@ -202,7 +200,7 @@ async fn watch(
     }
 }
 
-/// The lowest priority, which the control thread takes. If it shares a CPU with a core, clients come before
+/// The lowest priority, which the admin thread takes. If it shares a CPU with a core, clients come before
 /// prefaulting.
 const NICE_LOWEST: i32 = 19;
 
@@ -229,10 +227,10 @@ pub struct HostReader {
 
 impl HostReader {
     /// Opens this process's files in /proc. The stats of a file that cannot be opened stay zero.
-    pub fn open() -> HostReader {
+    pub fn open(environment: Environment) -> HostReader {
         HostReader {
-            statm: File::open("/proc/self/statm").ok(),
-            stat: File::open("/proc/self/stat").ok(),
+            statm: environment.kernel_file("/proc/self/statm"),
+            stat: environment.kernel_file("/proc/self/stat"),
             text: [0; 1024],
             script_bytes: 0,
         }
@@ -264,7 +262,7 @@ impl HostReader {
     }
 }
 
-/// Samples resident memory on a core while the control thread does not. With its low priority, that thread can wait for
+/// Samples resident memory on a core while the admin thread does not. With its low priority, that thread can wait for
 /// seconds when every CPU is busy, which is when the memory limit needs it most.
 pub struct BackupSampler {
     reader: HostReader,
@@ -274,8 +272,8 @@ pub struct BackupSampler {
 
 impl BackupSampler {
     /// Opens its files now, since a busy server may have no descriptor left.
-    pub fn open() -> BackupSampler {
-        BackupSampler { reader: HostReader::open(), seen_count: 0, missed_count: 0 }
+    pub fn open(environment: Environment) -> BackupSampler {
+        BackupSampler { reader: HostReader::open(environment), seen_count: 0, missed_count: 0 }
     }
 
     /// Call at the sampling interval.
@@ -330,7 +328,7 @@ mod tests {
         let stats = HostStats::new(2);
         assert_eq!(stats.excess(), None);
         stats.cores[1].accounted_bytes.store(1 << 40, Ordering::Relaxed);
-        HostReader::open().refresh(&stats);
+        HostReader::open(Environment::default()).refresh(&stats);
         let resident = stats.resident_bytes.load(Ordering::Relaxed).cast_signed();
         assert!(resident > 0);
         stats.cores[1].accounted_bytes.store(0, Ordering::Relaxed);
@@ -339,7 +337,8 @@ mod tests {
 
     #[test]
     fn a_core_samples_memory_only_while_the_control_thread_does_not() {
-        let (stats, mut backup, mut reader) = (HostStats::new(1), BackupSampler::open(), HostReader::open());
+        let (stats, mut backup, mut reader) =
+            (HostStats::new(1), BackupSampler::open(Environment::default()), HostReader::open(Environment::default()));
         let counts = [true, false, true, false, false, false, true].map(|has_run| {
             if has_run {
                 reader.refresh_memory(&stats);

@@ -1,0 +1,197 @@
+//! The properties that must hold in every episode. No check knows of a particular bug.
+
+use std::fs;
+
+use cluster::Failover;
+use redis::Value;
+
+use super::clients::{History, Write};
+use super::faults::{Fault, Kind};
+use super::nodes::{Cluster, Settings, Survey, TAGS};
+use crate::node::files;
+
+/// A failed primary is replaced within this many leases.
+const FAILOVER_LEASES: u32 = 5;
+/// A primary acknowledges writes for at most this many leases after its last write that reaches a healthy replica.
+const UNREPLICATED_LEASES: u32 = 3;
+
+/// What can be violated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Property {
+    /// No node acknowledges a write once the slot's next owner has.
+    OnePrimary,
+    /// No write is lost without a fault, or while a healthy replica has it after WAIT has confirmed it.
+    KeepsConfirmedWrites,
+    /// A confirmed write that any process or synced file still had is set aside or reported, if it is lost.
+    DeletesNoCopySilently,
+    /// A failover's report covers every write that it has lost.
+    ReportsLosses,
+    /// A primary does not go on acknowledging writes that its healthy replicas do not get.
+    KeepsReplicating,
+    /// A shard with a healthy replica serves again soon, if only its primary has faults.
+    ReplacesFailedPrimary,
+    /// The faults of one node cost other shards no request.
+    IsolatesFaults,
+    /// The cluster is healthy again soon after the faults have ended.
+    Recovers,
+}
+
+/// A violation, with its circumstances.
+#[derive(Debug)]
+pub struct Finding {
+    /// What was violated.
+    pub property: Property,
+    /// How it showed.
+    pub text: String,
+    /// The faults of the node that should have served or kept the data.
+    pub of_primary: Vec<Kind>,
+    /// The faults of the Raft leader.
+    pub of_leader: Vec<Kind>,
+    /// The settings of the cluster.
+    pub settings: Settings,
+}
+
+pub(super) struct Episode<'e> {
+    pub cluster: &'e Cluster,
+    pub faults: &'e [Fault],
+    pub before: Survey,
+    pub history: History,
+}
+
+impl Episode<'_> {
+    /// Returns the first violation of each property.
+    pub fn check(&self, recovered: Result<(), String>) -> Vec<Finding> {
+        let mut findings = Vec::from_iter(
+            recovered.clone().err().map(|why| self.finding(Property::Recovers, self.faults[0].node, why)),
+        );
+        for tag in 0..TAGS.len() {
+            let writes = Vec::from_iter(self.history.writes.iter().filter(|write| write.tag == tag));
+            findings.extend(self.check_owners(&writes));
+            findings.extend(self.check_service(tag, &writes));
+            findings.extend(self.check_replication(tag, &writes));
+            if recovered.is_ok() {
+                findings.extend(self.check_data(tag, &writes));
+            }
+        }
+        findings.sort_by_key(|finding| finding.property as u8);
+        findings.dedup_by_key(|finding| finding.property);
+        findings.iter().for_each(|finding| tracing::warn!("{:?}: {}", finding.property, finding.text));
+        findings
+    }
+
+    fn check_owners(&self, writes: &[&Write]) -> Option<Finding> {
+        let precedes = |new: &Write, old: &Write| {
+            new.id != old.id && new.times[1] < old.times[0] && new.epochs[0] >= old.epochs[1]
+        };
+        let stale = writes.iter().find(|old| writes.iter().any(|new| precedes(new, old)))?;
+        Some(self.about(Property::OnePrimary, stale, "was acknowledged after a write of the next owner"))
+    }
+
+    /// Applies if only one node has faults, so that the others are a healthy majority.
+    fn check_service(&self, tag: usize, writes: &[&Write]) -> Option<Finding> {
+        let (shard, failed) = (&self.before.shards[tag], self.faults.first()?.node);
+        if self.faults.iter().any(|fault| fault.node != failed || matches!(fault.kind, Kind::Migrate(_))) {
+            return None;
+        }
+        let refusal = self.history.refusals.iter().rfind(|it| (it.0, it.1) == (tag, shard[0])).map(|it| &it.2);
+        if !shard.contains(&failed) {
+            return Some(self.finding(
+                Property::IsolatesFaults,
+                shard[0],
+                format!("a healthy primary answered {}", refusal?),
+            ));
+        }
+        let times = Vec::from_iter(writes.iter().map(|write| write.times[1]).chain([self.history.ended]));
+        let outage = times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max()?;
+        let is_barred = |node: &usize| {
+            node + 1 == self.cluster.members.len() && self.cluster.settings.of_last.contains("priority=0")
+        };
+        let is_late = outage > self.cluster.settings.lease * FAILOVER_LEASES && !shard[1..].iter().all(is_barred);
+        let has_loaded = self.history.refusals.iter().any(|it| it.1 == shard[0] && it.2.contains("oading"));
+        let text = format!("no write for {outage:?}{}", if has_loaded { ", with a loading primary" } else { "" });
+        is_late.then(|| self.finding(Property::ReplacesFailedPrimary, shard[0], text))
+    }
+
+    fn check_data(&self, tag: usize, writes: &[&Write]) -> Vec<Finding> {
+        let owner = self.cluster.survey().shards[tag][0];
+        let commands = Vec::from_iter(writes.iter().map(|write| format!("EXISTS {}", write.key)));
+        let replies = self.cluster.server(owner).client().send(&Vec::from_iter(commands.iter().map(String::as_str)));
+        let is_served =
+            writes.last().is_some_and(|last| last.times[1] + self.cluster.settings.lease > self.history.ended);
+        if !is_served || replies.iter().filter(|reply| matches!(reply, Value::Int(_))).count() < writes.len() {
+            return vec![self.finding(Property::Recovers, owner, "a ready primary does not serve".to_owned())];
+        }
+        let lost = writes.iter().zip(replies).filter(|(_, reply)| *reply == Value::Int(0));
+        let view = &self.cluster.members[owner].cluster_state().expect("it has just answered").view;
+        let failovers = Vec::from_iter(view.failovers.recent.iter().filter(|it| it.epoch > self.before.epoch));
+        lost.filter_map(|(write, _)| self.check_loss(write, &failovers)).collect()
+    }
+
+    fn check_loss(&self, write: &Write, failovers: &[&Failover]) -> Option<Finding> {
+        let has_any = |is_meant: fn(Kind) -> bool| self.faults.iter().any(|fault| is_meant(fault.kind));
+        if !has_any(|kind| !matches!(kind, Kind::Command(_) | Kind::Migrate(_))) {
+            return Some(self.about(Property::KeepsConfirmedWrites, write, "is lost without a fault"));
+        }
+        // After a migration, the nodes that had a write are right to delete it.
+        if !self.cluster.survey().shards[write.tag].contains(&write.node) && has_any(Kind::ends_process) {
+            return None;
+        }
+        let mut running = write.holders.iter().filter(|(_, process)| process.is_alive());
+        if running.clone().any(|(node, _)| self.faults_of(*node).is_empty()) {
+            return Some(self.about(Property::KeepsConfirmedWrites, write, "is lost, and a healthy replica had it"));
+        }
+        let is_covered = |it: &&Failover| {
+            it.loss
+                .from_ms()
+                .is_some_and(|from_ms| from_ms <= write.unix_ms || has_any(|kind| matches!(kind, Kind::ClockJump(_))))
+        };
+        if failovers.iter().any(is_covered) {
+            return None;
+        }
+        let is_on_disk = self.cluster.settings.persistence.contains("always")
+            && !self.faults_of(write.node).iter().any(|kind| matches!(kind, Kind::DataLoss | Kind::Replacement));
+        if write.is_confirmed && (running.next().is_some() || is_on_disk) && !self.is_in_a_file(write) {
+            return Some(self.about(Property::DeletesNoCopySilently, write, "is gone from a node that had it"));
+        }
+        let is_understated = failovers.iter().any(|it| it.primary == write.id && it.epoch > write.epochs[0])
+            && !self.faults.iter().any(|fault| fault.node != write.node && fault.kind.ends_process());
+        is_understated.then(|| self.about(Property::ReportsLosses, write, "is lost before the reported window"))
+    }
+
+    /// Applies if only the primary has faults, and none of them concerns its network.
+    fn check_replication(&self, tag: usize, writes: &[&Write]) -> Option<Finding> {
+        let shard = &self.before.shards[tag];
+        let (lease, is_local) = (self.cluster.settings.lease, |kind| !matches!(kind, Kind::Network(_)));
+        let is_unconfirmed = |write: &Write| write.node == shard[0] && !write.is_confirmed;
+        let mut runs =
+            writes.chunk_by(|a, b| is_unconfirmed(a) && is_unconfirmed(b) && b.times[1] < a.times[1] + lease);
+        let run = runs.find(|run| run[run.len() - 1].times[1] - run[0].times[1] > lease * UNREPLICATED_LEASES)?;
+        (shard.len() > 1 && self.faults.iter().all(|fault| fault.node == shard[0] && is_local(fault.kind)))
+            .then(|| self.about(Property::KeepsReplicating, run[0], &format!("began {} without a replica", run.len())))
+    }
+
+    fn is_in_a_file(&self, write: &Write) -> bool {
+        let all = self.cluster.members.iter().flat_map(|member| files(&member.directory));
+        all.flat_map(fs::read).any(|bytes| String::from_utf8_lossy(&bytes).contains(&write.key))
+    }
+
+    fn faults_of(&self, node: usize) -> Vec<Kind> {
+        self.faults.iter().filter(|fault| fault.node == node).map(|fault| fault.kind).collect()
+    }
+
+    fn about(&self, property: Property, write: &Write, what: &str) -> Finding {
+        let host = self.cluster.members[write.node].host.0;
+        self.finding(property, write.node, format!("the write to host {host} at {:?} {what}", write.times[1]))
+    }
+
+    fn finding(&self, property: Property, primary: usize, text: String) -> Finding {
+        let of_leader = self.before.leader.map(|leader| self.faults_of(leader)).unwrap_or_default();
+        Finding {
+            property,
+            text,
+            of_primary: self.faults_of(primary),
+            of_leader,
+            settings: self.cluster.settings.clone(),
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The faults and operations, and how an episode combines them.
+
+use std::fs::{self, File};
+use std::time::{Duration, UNIX_EPOCH};
+
+use super::nodes::{Cluster, Member, TAGS};
+use crate::kernel::{self, LinkFault, chance, now, pick, random, sleep};
+use crate::node::files;
+
+/// The threads that can stall alone.
+const THREADS: [&str; 6] =
+    ["pinion-core-0", "pinion-control", "pinion-feed", "pinion-follow", "pinion-saves", "pinion-io"];
+/// How long a service manager waits for a shutdown.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What happens to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// The process is killed, and restarted.
+    Crash,
+    /// The same, with torn writes and a silent host.
+    PowerLoss,
+    /// It is killed, and restarted without its data files.
+    DataLoss,
+    /// It is killed, and restarted without any file.
+    Replacement,
+    /// It is shut down, and restarted.
+    Restart,
+    /// The threads whose names have this prefix stall.
+    Stall(&'static str),
+    /// The host is suspended.
+    Suspend,
+    /// Some or all of its links to other nodes are impaired, in one direction or both.
+    Network(LinkFault),
+    /// Its connections are reset.
+    Reset,
+    /// Its disk hangs.
+    HungDisk,
+    /// Each read and sync takes this long.
+    SlowDisk(Duration),
+    /// Its disk is full.
+    FullDisk,
+    /// Its wall clock jumps by this many milliseconds, and back.
+    ClockJump(i64),
+    /// Its files get the current time, as by a copy.
+    TouchFiles,
+    /// The operator sends it this command.
+    Command(&'static str),
+    /// The operator moves the slot of this tag from it to another primary.
+    Migrate(usize),
+}
+
+impl Kind {
+    /// True if it ends the process.
+    pub fn ends_process(self) -> bool {
+        matches!(
+            self,
+            Kind::Crash | Kind::PowerLoss | Kind::DataLoss | Kind::Replacement | Kind::Restart | Kind::FullDisk
+        )
+    }
+
+    fn random(lease: Duration) -> Kind {
+        match random(0..20) {
+            0..4 => Kind::Crash,
+            4..7 => pick(&[Kind::PowerLoss, Kind::DataLoss, Kind::Replacement, Kind::Restart]),
+            7..9 => pick(&[Kind::Stall(""), Kind::Stall(""), Kind::Suspend]),
+            9 => Kind::Stall(pick(&THREADS)),
+            10..12 => Kind::Network(LinkFault::Cut),
+            12 => pick(&[Kind::Network(LinkFault::Delay(lease / pick(&[1, 3, 10]))), Kind::Reset]),
+            13..16 => {
+                pick(&[Kind::HungDisk, Kind::SlowDisk(lease * pick(&[1, 4, 12]) / 8), Kind::HungDisk, Kind::FullDisk])
+            }
+            16 => pick(&[Kind::ClockJump(pick(&[-3_600_000, -2000, 2000, 3_600_000])), Kind::TouchFiles]),
+            17 => Kind::Command(pick(&["CLUSTER FAILOVER", "CLUSTER FAILOVER", "BGSAVE", "BGREWRITEAOF"])),
+            _ => Kind::Migrate(random(0..TAGS.len())),
+        }
+    }
+}
+
+/// One fault of an episode.
+#[derive(Clone, Copy, Debug)]
+pub struct Fault {
+    /// The index of its node.
+    pub node: usize,
+    /// What happens.
+    pub kind: Kind,
+    /// When it begins in the episode.
+    pub after: Duration,
+    /// When it is repaired after that.
+    pub lasts: Duration,
+}
+
+/// Chooses the faults of an episode. Most hit one shard or the leader, since faults matter where they meet.
+pub(super) fn plan(cluster: &Cluster) -> Vec<Fault> {
+    let (survey, lease, mut faults) = (cluster.survey(), cluster.settings.lease, Vec::<Fault>::new());
+    let shard = pick(&survey.shards);
+    for number in 0..pick(&[1, 2, 2, 3, 3]) {
+        let (kind, any) = (Kind::random(lease), random(0..cluster.members.len()));
+        let node = match kind {
+            Kind::Migrate(tag) => survey.shards[tag][0],
+            _ if chance(60) => shard[number % shard.len()],
+            _ => pick(&[shard[0], survey.leader.unwrap_or(any), any]),
+        };
+        // Two lost Raft logs can be a lost majority, which needs PINION RECOVER.
+        if kind != Kind::Replacement || faults.iter().all(|other| other.kind != kind) {
+            let longest = lease * pick(&[1, 8, 24, 100]) / 8;
+            faults.push(Fault {
+                node,
+                kind,
+                after: random(Duration::ZERO..lease * 2),
+                lasts: random(longest / 2..longest),
+            });
+        }
+    }
+    faults
+}
+
+impl Fault {
+    /// Waits, injects the fault, waits, and repairs it.
+    pub(super) fn inject(self, cluster: &Cluster) {
+        let (member, sync_time) = (&cluster.members[self.node], cluster.settings.sync_time);
+        sleep(self.after);
+        tracing::info!("host {}: {:?} for {:?}", member.host.0, self.kind, self.lasts);
+        self.begin(cluster, member);
+        sleep(self.lasts);
+        match self.kind {
+            Kind::Network(_) => kernel::heal_links(member.host),
+            Kind::SlowDisk(_) => member.host.with(|it| (it.read_time, it.sync_time) = (Duration::ZERO, sync_time)),
+            Kind::FullDisk => member.host.with(|host| host.is_full = false),
+            Kind::ClockJump(ms) => member.host.with(|host| host.wall_offset_ms -= ms),
+            kind if kind.ends_process() => member.start_if_stopped(),
+            _ => {}
+        }
+    }
+
+    fn begin(self, cluster: &Cluster, member: &Member) {
+        let (server, host, began) = (member.server(), member.host, now());
+        match self.kind {
+            Kind::Crash => server.kill(),
+            Kind::PowerLoss => {
+                server.kill();
+                host.with(|host| host.lose_power());
+            }
+            Kind::DataLoss | Kind::Replacement => {
+                server.kill();
+                let mut lost = files(&member.directory);
+                lost.retain(|file| self.kind == Kind::Replacement || file.file_stem().is_some_and(|it| it != "nodes"));
+                lost.iter().try_for_each(fs::remove_file).expect("the directory is writable");
+            }
+            Kind::Restart => {
+                server.terminate();
+                while server.process.is_alive() && now() - began < STOP_TIMEOUT {
+                    sleep(Duration::from_millis(10));
+                }
+                server.kill();
+            }
+            Kind::Stall(threads) => server.process.stall(threads, self.lasts),
+            Kind::Suspend => server.process.suspend_host(self.lasts),
+            Kind::Network(fault) => {
+                let percent = pick(&[100, 100, 50]);
+                let links = cluster.members.iter().flat_map(|other| [(host, other.host), (other.host, host)]);
+                links
+                    .filter(|(from, to)| from != to && chance(percent))
+                    .for_each(|(from, to)| kernel::set_link(from, to, fault));
+            }
+            Kind::Reset => kernel::reset_connections(server.process),
+            Kind::HungDisk => host.with(|host| host.hung_until = host.hung_until.max(began + self.lasts)),
+            Kind::SlowDisk(time) => host.with(|host| (host.read_time, host.sync_time) = (time, time)),
+            Kind::FullDisk => host.with(|host| host.is_full = true),
+            Kind::ClockJump(ms) => host.with(|host| host.wall_offset_ms += ms),
+            Kind::TouchFiles => {
+                let touch = |file| File::open(file)?.set_modified(UNIX_EPOCH + host.with(|host| host.wall_time()));
+                files(&member.directory).iter().try_for_each(touch).expect("the files are ours");
+            }
+            Kind::Command(command) => _ = server.client().send(&[command]),
+            Kind::Migrate(tag) => {
+                let (Some(state), slot) = (member.cluster_state(), cache::slot(TAGS[tag].as_bytes())) else { return };
+                if let Some(to) = state.view.nodes().iter().find(|it| it.id != state.own && !it.slots.is_empty()) {
+                    server.client().send(&[&format!("PINION MOVE-SLOTS {} {slot} {slot}", to.id)]);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! x
+use super::checks::Finding;
+/// x
+pub const KNOWN: [u8; 0] = [];
+/// x
+pub fn known_as(_: &Finding) -> Option<&'static str> {
+    None
+}

@@ -1,0 +1,49 @@
+//! Random faults and operations on a cluster whose settings the seed chooses.
+//!
+//! ```text
+//!   healthy --> clients write --> up to three faults overlap --> all are repaired --> healthy --> checks --> again
+//! ```
+
+mod checks;
+mod clients;
+mod faults;
+mod known;
+mod nodes;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+pub use self::checks::{Finding, Property};
+use self::clients::Clients;
+pub use self::faults::{Fault, Kind};
+pub use self::known::{KNOWN, known_as};
+pub use self::nodes::{Cluster, Settings};
+use crate::kernel::{sleep, spawn};
+
+/// Runs one episode on a healthy cluster, and returns what went wrong.
+pub fn episode(cluster: &Rc<Cluster>, faults: &[Fault]) -> Vec<Finding> {
+    let (before, clients, running) = (cluster.survey(), Clients::start(cluster), Rc::new(()));
+    sleep(Duration::from_millis(500));
+    for &fault in faults {
+        let (cluster, running) = (Rc::clone(cluster), Rc::clone(&running));
+        spawn(move || _ = (fault.inject(&cluster), running));
+    }
+    while Rc::strong_count(&running) > 1 {
+        sleep(Duration::from_millis(100));
+    }
+    let recovered = cluster.recover();
+    let history = clients.stop();
+    checks::Episode { cluster, faults, before, history }.check(recovered.and_then(|()| cluster.recover()))
+}
+
+/// Runs random episodes on a random cluster.
+pub fn run(episode_count: usize) -> Vec<Finding> {
+    let (cluster, mut findings) = (Cluster::form(Settings::random()), Vec::<Finding>::new());
+    for _ in 0..episode_count {
+        findings.extend(episode(&cluster, &faults::plan(&cluster)));
+        if findings.iter().any(|finding| finding.property == Property::Recovers) {
+            break;
+        }
+    }
+    findings
+}

@@ -1,0 +1,188 @@
+//! The cluster of a run, and what its operator sees and does.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cache::ClusterState;
+use cluster::{NodeId, SLOT_COUNT};
+
+use crate::kernel::{HostId, chance, now, pick, random, sleep};
+use crate::node::Server;
+use crate::run::directory;
+
+/// The hash tags that clients use. Their slots are far apart.
+pub const TAGS: [&str; 3] = ["b", "c", "a"];
+/// How soon after the last fault a cluster must be healthy. A replica waits a minute after an error of its disk.
+const RECOVERY_MAX: Duration = Duration::from_secs(90);
+const FIRST_PORT: u16 = 7001;
+
+/// What differs between clusters.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The number of nodes.
+    pub node_count: usize,
+    /// `cluster-replicas`.
+    pub replicas: usize,
+    /// `threads`.
+    pub threads: usize,
+    /// The longest `cluster-node-timeout`.
+    pub lease: Duration,
+    /// The flags for files.
+    pub persistence: &'static str,
+    /// Flags that only the last node has.
+    pub of_last: &'static str,
+    /// The time of a sync on a healthy disk.
+    pub sync_time: Duration,
+    /// The largest error in the rate of a clock.
+    pub drift: f64,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        let (lease, sync_time) = (Duration::from_secs(1), Duration::from_micros(300));
+        Settings { node_count: 5, replicas: 1, threads: 1, lease, persistence: "", of_last: "", sync_time, drift: 0.0 }
+    }
+}
+
+impl Settings {
+    pub(super) fn random() -> Settings {
+        let (node_count, replicas) = pick(&[(3, 2), (3, 2), (4, 1), (5, 1), (6, 2)]);
+        Settings {
+            node_count,
+            replicas,
+            threads: pick(&[1, 1, 1, 2, 4]),
+            lease: Duration::from_secs(pick(&[1, 1, 2])),
+            persistence: pick(&["", "--save=5,1", "--appendonly=yes", "--appendonly=yes --appendfsync=always"]),
+            of_last: pick(&["", "", "--replica-priority=0", "--cluster-node-timeout=1000", "--repl-backlog-size=16kb"]),
+            sync_time: Duration::from_micros(pick(&[300, 300, 3000, 60_000])),
+            drift: if chance(50) { 0.04 } else { 0.0 },
+        }
+    }
+}
+
+/// A host with its directory, and the server that last ran there.
+pub struct Member {
+    pub host: HostId,
+    pub directory: PathBuf,
+    flags: Vec<String>,
+    server: RefCell<Server>,
+}
+
+impl Member {
+    pub fn server(&self) -> Server {
+        self.server.borrow().clone()
+    }
+
+    pub fn cluster_state(&self) -> Option<Arc<ClusterState>> {
+        Some(self.server().state()?.clustering.as_ref()?.cluster_state())
+    }
+
+    pub fn start_if_stopped(&self) {
+        if !self.server().process.is_alive() {
+            self.host.with(|host| host.boot());
+            self.server.replace(Server::spawn(self.host, self.server().port, &self.directory, &self.flags));
+        }
+    }
+
+    /// Says why it is not a settled member in `epoch`.
+    fn check(&self, epoch: u64) -> Result<(), &'static str> {
+        let server = self.server();
+        let shared = server.state().ok_or("is not running")?;
+        let clustering = shared.clustering.as_ref().expect("it is a cluster node");
+        let (state, stats, link) = (clustering.cluster_state(), clustering.stats(), shared.replica_role.stats());
+        let problems = [
+            (state.view.epoch() != epoch, "has another view"),
+            (state.view.assigned_slots() < SLOT_COUNT.into(), "knows of unassigned slots"),
+            (state.view.nodes().iter().any(|node| node.is_down), "knows of a node that is down"),
+            (shared.saves.is_loading(), "is loading"),
+            (link.primary.is_some() && !link.is_connected, "has no link to its primary"),
+            (!stats.is_ready || !stats.has_settled || !stats.are_voters_settled, "is not ready"),
+            (stats.slots_to_move > 0, "is migrating slots"),
+        ];
+        problems.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, why)| Err(why))
+    }
+}
+
+/// The nodes of a run.
+pub struct Cluster {
+    /// How they were started.
+    pub settings: Settings,
+    pub(super) members: Vec<Member>,
+}
+
+/// The roles in a healthy cluster. Nodes are named by their index.
+pub struct Survey {
+    /// By tag: the primary, and then its replicas.
+    pub shards: [Vec<usize>; TAGS.len()],
+    /// The Raft leader.
+    pub leader: Option<usize>,
+    /// The epoch of the view.
+    pub epoch: u64,
+}
+
+impl Cluster {
+    /// Starts the nodes with each other as seeds, and waits until they are healthy.
+    pub fn form(settings: Settings) -> Rc<Cluster> {
+        tracing::info!("{settings:?}");
+        let Settings { node_count, replicas, threads, lease, persistence, of_last, sync_time, drift } = settings;
+        let ports = FIRST_PORT..FIRST_PORT + node_count as u16;
+        let seeds = Vec::from_iter(ports.clone().map(|port| format!("127.0.0.1:{port}"))).join(",");
+        let start = |port| {
+            let (host, directory, lease_ms) = (HostId::add(), directory(), lease.as_millis());
+            host.with(|host| (host.sync_time, host.drift) = (sync_time, random(-drift..=drift)));
+            let flags = format!(
+                "--cluster-enabled=yes --cluster-replicas={replicas} --cluster-node-timeout={lease_ms} \
+                 --threads={threads} --cluster-require-full-coverage=no --rdbcompression=no {persistence} {}",
+                if port + 1 == ports.end { of_last } else { "" }
+            );
+            let mut flags = Vec::from_iter(flags.split_whitespace().map(|flag| flag.replace(',', " ")));
+            flags.push(format!("--cluster-seeds={seeds}"));
+            Member { server: Server::spawn(host, port, &directory, &flags).into(), host, directory, flags }
+        };
+        let cluster = Rc::new(Cluster { members: ports.clone().map(start).collect(), settings });
+        cluster.recover().expect("the cluster forms");
+        cluster
+    }
+
+    /// The server that last ran on a node.
+    pub fn server(&self, node: usize) -> Server {
+        self.members[node].server()
+    }
+
+    /// The current roles, as the first node sees them.
+    pub fn survey(&self) -> Survey {
+        let server = self.server(0);
+        let clustering = server.state().and_then(|it| it.clustering.as_ref()).expect("the cluster is healthy");
+        let (view, leader) = (&clustering.cluster_state().view, clustering.stats().leader);
+        let index = |id: NodeId| view.node(id).map(|node| usize::from(node.port - FIRST_PORT));
+        let shard = |tag: &str| {
+            let primary = view.owner(cache::slot(tag.as_bytes())).expect("all slots are assigned").id;
+            [primary].into_iter().chain(view.replicas_of(primary).map(|node| node.id)).filter_map(index).collect()
+        };
+        Survey { shards: TAGS.map(shard), leader: leader.and_then(index), epoch: view.epoch() }
+    }
+
+    /// Restarts the nodes that have exited or ask for it, and waits until all have been healthy for a lease.
+    pub(super) fn recover(&self) -> Result<(), String> {
+        let (began, mut healthy_since) = (now(), now());
+        while now() - healthy_since < self.settings.lease {
+            sleep(Duration::from_millis(100));
+            let epoch = self.members[0].cluster_state().map_or(0, |state| state.view.epoch());
+            for member in &self.members {
+                if member.server().log().contains("then restart the node") {
+                    member.server().kill();
+                }
+                member.start_if_stopped();
+                match member.check(epoch) {
+                    Err(why) if now() - began > RECOVERY_MAX => return Err(format!("host {} {why}", member.host.0)),
+                    Err(_) => healthy_since = now(),
+                    Ok(()) => {}
+                }
+            }
+        }
+        Ok(())
+    }
+}

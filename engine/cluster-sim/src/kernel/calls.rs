@@ -1,0 +1,152 @@
+//! The calls that a node's environment makes.
+
+use std::fs::File;
+use std::future::poll_fn;
+use std::io::{self, Read};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use client::SimulatedNetwork;
+use environment::{FOREVER, Simulation};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use socket2::SockRef;
+use tokio::runtime::Runtime;
+
+use super::host::{Clocks, Host, now};
+use super::libraries::{CLOCKS, LOOP_EXIT, LOOP_SLEEP};
+use super::network;
+use super::threads::{self, ProcessId, sleep};
+
+/// The kernel of whichever process is running.
+#[derive(Debug)]
+pub struct Kernel;
+
+/// Ends a process without running any more of its code.
+pub fn kill(process: ProcessId) {
+    process.end();
+    network::reset_connections(process);
+}
+
+fn clocks() -> Clocks {
+    CLOCKS.get().expect("a simulated thread is running")
+}
+
+fn with_host<T>(use_host: impl FnOnce(&mut Host) -> T) -> T {
+    ProcessId::current().host().with(use_host)
+}
+
+fn wait_for_disk(time: fn(&mut Host) -> Duration) {
+    sleep(with_host(time));
+    while let Some(left) = with_host(|host| host.hung_until).checked_sub(now()) {
+        sleep(left);
+    }
+}
+
+/// Repeats a call that does not block, for as long as the socket's own call would.
+fn transfer(
+    socket: &UnixStream,
+    timeout: Option<Duration>,
+    mut call: impl FnMut() -> io::Result<usize>,
+) -> io::Result<usize> {
+    let would_block =
+        |result: &io::Result<usize>| result.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
+    let mut result = call();
+    if would_block(&result) && !SockRef::from(socket).nonblocking()? {
+        threads::wait(timeout.unwrap_or(FOREVER), &mut || {
+            result = call();
+            !would_block(&result)
+        });
+    }
+    result
+}
+
+impl SimulatedNetwork for Kernel {
+    fn receive(&self, socket: &UnixStream, out: &mut [u8]) -> io::Result<usize> {
+        transfer(socket, socket.read_timeout()?, || {
+            if is_readable(socket) { (&*socket).read(out) } else { Err(io::ErrorKind::WouldBlock.into()) }
+        })
+    }
+
+    fn send(&self, socket: &UnixStream, bytes: &[u8]) -> io::Result<usize> {
+        transfer(socket, socket.write_timeout()?, || SockRef::from(socket).send_with_flags(bytes, libc::MSG_DONTWAIT))
+    }
+
+    fn addresses(&self, socket: BorrowedFd<'_>) -> io::Result<(SocketAddr, SocketAddr)> {
+        network::addresses(socket).ok_or_else(|| io::ErrorKind::Unsupported.into())
+    }
+}
+
+impl Simulation for Kernel {
+    fn stopwatch(&self) -> fn() -> u64 {
+        || clocks().boot.as_nanos() as u64
+    }
+
+    fn wall_time(&self) -> Duration {
+        clocks().wall
+    }
+
+    fn sleeper(&self) -> fn(Duration) {
+        sleep
+    }
+
+    fn wait(&self, timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
+        threads::wait(timeout, is_ready);
+    }
+
+    fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) {
+        ProcessId::current().spawn(name, run);
+    }
+
+    fn run_both(&self, side: Box<dyn FnOnce() + Send + '_>, main: Box<dyn FnOnce() + '_>) {
+        threads::run_both(side, main);
+    }
+
+    fn run_loop(&self, runtime: &Runtime, mut work: Pin<&mut dyn Future<Output = ()>>) {
+        loop {
+            let sleep = runtime.block_on(poll_fn(|context| {
+                LOOP_EXIT.set(Some(context.waker().clone()));
+                LOOP_SLEEP.take().map_or_else(|| work.as_mut().poll(context).map(|()| None), |it| Poll::Ready(Some(it)))
+            }));
+            LOOP_EXIT.set(None);
+            let Some((epoll, timeout)) = sleep else { return };
+            threads::wait(timeout, &mut || is_readable(epoll));
+        }
+    }
+
+    fn fail(&self) -> ! {
+        kill(ProcessId::current());
+        sleep(FOREVER);
+        unreachable!("a killed process does not continue")
+    }
+
+    fn listen(&self, address: SocketAddr) -> io::Result<OwnedFd> {
+        network::listen(address)
+    }
+
+    fn connect(&self, address: SocketAddr) -> Option<io::Result<OwnedFd>> {
+        network::connect(address)
+    }
+
+    fn await_disk(&self, is_write: bool) -> io::Result<()> {
+        wait_for_disk(if is_write { |host| host.sync_time } else { |host| host.read_time });
+        if is_write && with_host(|host| host.is_full) { Err(rustix::io::Errno::NOSPC.into()) } else { Ok(()) }
+    }
+
+    fn write_file(&self, file: &File, bytes: &[u8]) -> io::Result<usize> {
+        wait_for_disk(|_| Duration::ZERO);
+        with_host(|host| host.write(file, bytes))
+    }
+
+    fn sync_file(&self, file: &File) -> io::Result<()> {
+        wait_for_disk(|host| host.sync_time);
+        with_host(|host| host.sync(file))
+    }
+}
+
+fn is_readable(descriptor: impl AsFd) -> bool {
+    poll(&mut [PollFd::new(&descriptor, PollFlags::IN)], Some(&Timespec::default())) != Ok(0)
+}

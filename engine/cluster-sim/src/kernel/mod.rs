@@ -1,0 +1,20 @@
+//! What stands in for the kernels of all hosts. Its state belongs to the one real thread of a run.
+
+mod calls;
+mod host;
+#[allow(unsafe_code)]
+mod libraries;
+mod network;
+mod random;
+mod scheduler;
+#[allow(unsafe_code)]
+mod threads;
+
+pub(crate) use self::calls::{Kernel, kill};
+pub use self::host::{Host, HostId, now};
+pub use self::network::{LinkFault, heal_links, reset_connections, set_link};
+pub(crate) use self::random::seed;
+pub use self::random::{chance, pick, random};
+pub(crate) use self::scheduler::run;
+pub(crate) use self::threads::add_to_digest;
+pub use self::threads::{ProcessId, digest, sleep, spawn};

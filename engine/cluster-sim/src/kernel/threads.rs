@@ -1,0 +1,237 @@
+//! Processes and their threads, which are coroutines. A thread runs, in no time, until it waits.
+//!
+//! Invariant: a waiting thread checks its condition again whenever another thread of its process has run, or a packet
+//! has arrived for that process.
+
+use std::cell::{Cell, RefCell};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::mem::ManuallyDrop;
+use std::ptr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use corosensei::stack::DefaultStack;
+use corosensei::{Coroutine, CoroutineResult, Yielder};
+use environment::FOREVER;
+
+use super::host::{HostId, now};
+use super::libraries::{CLOCKS, LOOP_EXIT};
+
+const STACK_BYTES: usize = 4 << 20;
+
+/// Names a process. Each start of a server is another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ProcessId(usize);
+
+struct Process {
+    host: HostId,
+    is_alive: bool,
+    /// The prefixes of the names of stalled threads, and when each continues.
+    stalls: Vec<(&'static str, Duration)>,
+}
+
+/// Why a thread has stopped running.
+#[derive(Clone, Copy, Default)]
+struct Pause {
+    until: Duration,
+    has_condition: bool,
+    /// It has done more than check its condition.
+    has_run: bool,
+}
+
+struct Thread {
+    process: ProcessId,
+    name: String,
+    /// `None` while it runs. It is never unwound: a killed process runs no destructors.
+    body: Option<ManuallyDrop<Coroutine<(), Pause, ()>>>,
+    pause: Pause,
+    stalled_until: Duration,
+    /// When it runs next.
+    due: Duration,
+}
+
+thread_local! {
+    static PROCESSES: RefCell<Vec<Process>> = const { RefCell::new(Vec::new()) };
+    static THREADS: RefCell<Vec<Thread>> = const { RefCell::new(Vec::new()) };
+    static STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
+    static CURRENT: Cell<ProcessId> = const { Cell::new(ProcessId(0)) };
+    static YIELDER: Cell<*const Yielder<(), Pause>> = const { Cell::new(ptr::null()) };
+    static DIGEST: RefCell<DefaultHasher> = RefCell::default();
+}
+
+impl ProcessId {
+    /// The process of the running thread.
+    pub fn current() -> ProcessId {
+        CURRENT.get()
+    }
+
+    pub(crate) fn start(host: HostId, main: impl FnOnce() + 'static) -> ProcessId {
+        let process = ProcessId(PROCESSES.with_borrow(Vec::len));
+        PROCESSES.with_borrow_mut(|all| all.push(Process { host, is_alive: true, stalls: Vec::new() }));
+        process.spawn("main", Box::new(main));
+        process
+    }
+
+    /// Where it runs.
+    pub fn host(self) -> HostId {
+        self.with(|process| process.host)
+    }
+
+    /// False once it has exited or was killed.
+    pub fn is_alive(self) -> bool {
+        self.with(|process| process.is_alive)
+    }
+
+    /// Keeps the threads whose names start with `prefix` from running for a time. Replaces an earlier such stall.
+    pub fn stall(self, prefix: &'static str, time: Duration) {
+        if !self.is_alive() {
+            return;
+        }
+        self.with(|process| {
+            process.stalls.retain(|(other, _)| *other != prefix);
+            process.stalls.push((prefix, now() + time));
+        });
+        self.each_thread(|thread| thread.stalled_until = self.stalled_until(&thread.name));
+        self.each_thread(|thread| thread.due = thread.pause.until.max(thread.stalled_until));
+        self.wake();
+    }
+
+    /// Stalls all threads, and stops the host's `CLOCK_MONOTONIC` meanwhile.
+    pub fn suspend_host(self, time: Duration) {
+        self.stall("", time);
+        self.host().with(|host| host.suspend(time));
+    }
+
+    pub(super) fn end(self) {
+        self.stall("", FOREVER);
+        self.with(|process| process.is_alive = false);
+    }
+
+    /// Makes its threads check their conditions.
+    pub(super) fn wake(self) {
+        self.each_thread(|thread| {
+            if thread.pause.has_condition {
+                thread.due = thread.stalled_until;
+            }
+        });
+    }
+
+    pub(super) fn spawn(self, name: &str, run: Box<dyn FnOnce()>) {
+        let stack = STACKS.with_borrow_mut(Vec::pop).map_or_else(|| DefaultStack::new(STACK_BYTES), Ok);
+        let body = Coroutine::with_stack(stack.expect("there is memory for a stack"), |yielder, ()| {
+            YIELDER.set(yielder);
+            run();
+        });
+        let (body, due, name) = (Some(ManuallyDrop::new(body)), self.stalled_until(name), name.to_owned());
+        THREADS.with_borrow_mut(|all| {
+            all.push(Thread { process: self, name, body, pause: Pause::default(), stalled_until: due, due })
+        });
+    }
+
+    fn stalled_until(self, name: &str) -> Duration {
+        let of_thread = |(prefix, until): &(&str, Duration)| name.starts_with(prefix).then_some(*until);
+        self.with(|process| process.stalls.iter().filter_map(of_thread).max()).unwrap_or_default()
+    }
+
+    fn with<T>(self, use_process: impl FnOnce(&mut Process) -> T) -> T {
+        PROCESSES.with_borrow_mut(|all| use_process(&mut all[self.0]))
+    }
+
+    fn each_thread(self, change: impl FnMut(&mut Thread)) {
+        THREADS.with_borrow_mut(|all| all.iter_mut().filter(|thread| thread.process == self).for_each(change));
+    }
+}
+
+/// Starts a client on the caller's host.
+pub fn spawn(run: impl FnOnce() + 'static) {
+    ProcessId::start(ProcessId::current().host(), run);
+}
+
+/// Lets simulated time pass.
+pub fn sleep(time: Duration) {
+    suspend(Pause { until: now() + time, has_condition: false, has_run: true });
+}
+
+/// Waits for a condition. A wait with a timeout always lets other threads run first, so that no loop stops the time.
+pub(super) fn wait(timeout: Duration, is_ready: &mut dyn FnMut() -> bool) {
+    let mut pause = Pause { until: now() + timeout, has_condition: true, has_run: true };
+    if timeout == FOREVER && is_ready() {
+        return;
+    }
+    loop {
+        suspend(pause);
+        if is_ready() || now() >= pause.until {
+            return;
+        }
+        pause.has_run = false;
+    }
+}
+
+pub(super) fn run_both(side: Box<dyn FnOnce() + '_>, main: Box<dyn FnOnce() + '_>) {
+    // SAFETY: only the lifetime changes. This returns after `side` has; a killed thread's stack is never freed, and a
+    // panic ends the program.
+    let side: Box<dyn FnOnce()> = unsafe { std::mem::transmute(side) };
+    let running = Rc::new(());
+    let watched = Rc::downgrade(&running);
+    ProcessId::current().spawn("side", Box::new(move || _ = (side(), running)));
+    main();
+    wait(FOREVER, &mut || watched.strong_count() == 0);
+}
+
+fn suspend(pause: Pause) {
+    assert!(LOOP_EXIT.with_borrow(Option::is_none), "a task blocks the control loop; make it a job");
+    let yielder = YIELDER.get();
+    // SAFETY: the pointer is null outside of `resume`. Within, it is that of the running coroutine, on whose stack the
+    // yielder lives.
+    unsafe { yielder.as_ref() }.expect("only a simulated thread can wait").suspend(pause);
+    YIELDER.set(yielder);
+}
+
+/// Lists the threads that can run now, and returns when the next one can.
+pub(super) fn find_due(due: &mut Vec<usize>) -> Duration {
+    let (now, mut next) = (now(), FOREVER);
+    THREADS.with_borrow(|all| {
+        for (index, thread) in all.iter().enumerate() {
+            next = next.min(thread.due);
+            if thread.due <= now {
+                due.push(index);
+            }
+        }
+    });
+    next
+}
+
+/// Runs a thread until it waits. Returns false if it has only checked its condition.
+pub(super) fn resume(index: usize) -> bool {
+    let (process, body) = THREADS.with_borrow_mut(|all| (all[index].process, all[index].body.take()));
+    let mut body = body.expect("one thread runs at a time");
+    CURRENT.set(process);
+    CLOCKS.set(Some(process.host().with(|host| host.clocks())));
+    let outcome = body.resume(());
+    CLOCKS.set(None);
+    YIELDER.set(ptr::null());
+    let has_run = THREADS.with_borrow_mut(|all| {
+        let CoroutineResult::Yield(pause) = outcome else {
+            STACKS.with_borrow_mut(|stacks| stacks.push(ManuallyDrop::into_inner(body).into_stack()));
+            all.retain(|thread| thread.body.is_some() && thread.process.is_alive());
+            return true;
+        };
+        let thread = &mut all[index];
+        (thread.body, thread.pause, thread.due) = (Some(body), pause, pause.until.max(thread.stalled_until));
+        pause.has_run
+    });
+    if has_run {
+        add_to_digest((now(), index));
+        process.wake();
+    }
+    has_run
+}
+
+pub fn add_to_digest(event: impl Hash) {
+    DIGEST.with_borrow_mut(|digest| event.hash(digest));
+}
+
+/// A hash of when each thread has run, and of the logs.
+pub fn digest() -> u64 {
+    DIGEST.with_borrow(Hasher::finish)
+}
