@@ -28,6 +28,7 @@
 
 mod allocation;
 mod eviction;
+mod heap;
 mod index;
 mod log;
 mod memory;
@@ -41,14 +42,15 @@ mod wheel;
 pub use allocation::{GROWING_BYTES_MIN, allocated_size, growth_capacity, reallocate_bytes, shares_pages};
 pub use eviction::s3fifo::Tuning;
 pub use eviction::{Balance, Decision, NewItem, Order, Policy};
+pub use heap::Object;
 pub use log::Queue;
 pub use memory::{
     Growth, HUGE_LIMIT_BYTES_MIN, LIMIT_BYTES_MIN, LargeValues, Memory, MemoryBudget, MemoryOptions, NoRoom,
-    Statistics, Usage, transfer,
+    Statistics, Usage,
 };
 pub use raw::{ArenaMappings, Prefault, prefetch};
 pub use reclaim::{defragment, evicting_at_most, maintain_room, make_room, make_room_to_retry, sweep};
 pub use store::{
-    Budget, Cause, Due, Footprint, Item, LagHistogram, Object, ObjectCell, Probe, Put, RemovedItem, Store,
-    StoreOptions, Stored, Value, cursor_of,
+    Budget, Cause, Due, Footprint, Item, LagHistogram, ObjectCell, Probe, Put, RemovedItem, Store, StoreOptions,
+    Stored, Value, cursor_of, transfer,
 };

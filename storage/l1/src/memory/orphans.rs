@@ -6,8 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::store::Object;
-use crate::store::heap::{Heap, HeapValue};
+use crate::heap::{Heap, HeapValue, Object};
 
 /// Values checked per step.
 const SWEEP_STEPS: usize = 256;

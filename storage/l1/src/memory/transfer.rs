@@ -26,7 +26,6 @@
 use super::Memory;
 use super::pool::Pool;
 use crate::log::ChainId;
-use crate::store::Store;
 
 /// A store's charged bytes and its segments.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -50,26 +49,21 @@ impl Charges {
     }
 }
 
-/// Moves the accounting of `store` from `from` to `to`. Both cores' lists of stores change, so their reclaim cursors
-/// are reset. Visits every segment of the store, at about ten nanoseconds each. Both memories must have the same
-/// segment size.
-///
-/// If `to` has too little room, its next `maintain_room` calls evict gradually, as after lowering the limit.
-pub fn transfer(store: &mut Store, from: &mut Memory, to: &mut Memory) {
-    assert!(from.segment_bytes() == to.segment_bytes(), "a pool has segments of one size");
-    let charges = store.charges();
-    from.leave(&charges);
-    to.enter(&charges, from.serial);
-    Pool::hand_over(&mut from.pool, &mut to.pool, charges.segments, charges.index_segments);
-    to.agenda.add(store.next_maintenance_ms().unwrap_or(u64::MAX));
-    from.note_cleared();
-    from.pins.clear();
-    if from.is_shared() {
-        from.give_quota(to, from.room_of(&charges));
-    }
-}
-
 impl Memory {
+    /// Passes on the charges of a store, and the time of its next maintenance.
+    pub(crate) fn hand_over(&mut self, to: &mut Memory, charges: &Charges, maintenance_ms: Option<u64>) {
+        assert!(self.segment_bytes() == to.segment_bytes(), "a pool has segments of one size");
+        self.leave(charges);
+        to.enter(charges, self.serial);
+        Pool::hand_over(&mut self.pool, &mut to.pool, charges.segments, charges.index_segments);
+        to.agenda.add(maintenance_ms.unwrap_or(u64::MAX));
+        self.note_cleared();
+        self.pins.clear();
+        if self.is_shared() {
+            self.give_quota(to, self.room_of(charges));
+        }
+    }
+
     fn leave(&mut self, charges: &Charges) {
         for (own, bytes) in self.account.chain_bytes.iter_mut().zip(charges.chain_bytes) {
             *own -= bytes;

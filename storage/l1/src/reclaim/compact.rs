@@ -8,9 +8,8 @@
 //!   time compaction frees more segments than writes take.
 //! - At least 1 / [`DEAD_DIVISOR`] of a victim is dead. If all segments are fuller, the memory is full.
 
-use super::{Victim, Walk};
 use crate::log::{ChainId, State, Stream};
-use crate::memory::Memory;
+use crate::memory::{Memory, Victim, Walk};
 use crate::store::{Find, Store};
 
 /// Segments compared in one search for a victim.

@@ -10,11 +10,10 @@
 //! ```
 //! After its last record, the segment has no live bytes and is freed automatically.
 
-use super::Walk;
 use crate::eviction::ghost::ghost_hash;
 use crate::eviction::{Decision, Order, Scope};
 use crate::log::{ChainId, Lifetime, Queue, Stream};
-use crate::memory::{Memory, Pin};
+use crate::memory::{Memory, Pin, Walk};
 use crate::store::{Cause, Find, Located, Nearest, RemovedItem, Store};
 
 /// Dead records skipped per step: a few cache lines.

@@ -24,8 +24,7 @@ mod defrag;
 mod evict;
 
 pub use self::defrag::defragment;
-use crate::log::{Queue, SegmentNumber};
-use crate::memory::{Demand, Memory};
+use crate::memory::{Demand, Memory, Walk};
 use crate::store::{RemovedItem, Store};
 
 /// The base number of eviction steps per call.
@@ -48,45 +47,6 @@ const MAINTENANCE_BYTES: usize = 1024;
 const WRITE_BYTES_MIN: usize = 256;
 /// The most free segments whose pages one maintenance call returns to the OS.
 const MAINTENANCE_TRIMS: usize = 2;
-
-/// A position in a segment being scanned.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Walk {
-    store: usize,
-    segment: SegmentNumber,
-    /// The segment's serial number, which reveals whether `segment` was freed and its number reused.
-    serial: u64,
-    unit: u32,
-}
-
-/// A segment that is being compacted.
-#[derive(Clone, Copy, Debug)]
-struct Victim {
-    walk: Walk,
-    /// Bytes to scan per byte written.
-    price: usize,
-}
-
-/// The state that reclaim keeps between calls.
-#[derive(Default)]
-pub(crate) struct Cursors {
-    /// The positions in the oldest segments of the small and main queues.
-    evict: [Option<Walk>; 2],
-    /// The queue that eviction stays with until it evicts something.
-    evicting: Option<Queue>,
-    /// Pinned records that eviction has passed since it last evicted something.
-    spared: usize,
-    /// The segment that is being compacted.
-    victim: Option<Victim>,
-    /// The bytes that compaction still has to scan on behalf of earlier writes.
-    compact_credit: usize,
-    /// The store and segment at which the search for a victim resumes.
-    search: (usize, usize),
-    /// How many more writes do not search for one.
-    skipped_searches: usize,
-    /// Eviction pauses once the charged bytes have fallen to this.
-    floor_bytes: u64,
-}
 
 /// Calls `reclaim`, in which eviction pauses after about `bytes`, unless a write needs a segment.
 pub fn evicting_at_most<T>(memory: &mut Memory, bytes: u64, reclaim: impl FnOnce(&mut Memory) -> T) -> T {
@@ -265,20 +225,6 @@ pub fn sweep<S: AsMut<Store>>(memory: &mut Memory, stores: &mut [S]) -> bool {
         store.sweep(memory, SWEEP_ENTRIES);
         true
     })
-}
-
-impl Cursors {
-    /// Resets all positions, which refer to stores by index, after the core's list of stores has changed. No work is
-    /// lost, except that eviction must skip the dead records of its segment again.
-    pub(crate) fn forget_stores(&mut self) {
-        let Cursors { evicting, compact_credit, .. } = *self;
-        *self = Cursors { evicting, compact_credit, ..Cursors::default() };
-    }
-
-    /// Whether eviction is scanning this segment, which will then be freed without copying.
-    fn is_evicting(&self, store: usize, segment: SegmentNumber) -> bool {
-        self.evict.iter().flatten().any(|walk| walk.store == store && walk.segment == segment)
-    }
 }
 
 impl Walk {

@@ -1,10 +1,10 @@
-//! Recounts the bytes charged for one store.
+//! Recounts the bytes charged for one store, and moves them to another core.
 //!
 //! `Memory` keeps the accounts of all stores of a core together. A single store's share is needed too rarely to track.
 
 use super::Store;
 use super::clear::Retired;
-use crate::memory::Charges;
+use crate::memory::{Charges, Memory};
 
 impl Store {
     /// The store's bytes that count against the limit. Visits every segment, at about ten nanoseconds each.
@@ -34,4 +34,13 @@ impl Store {
         }
         charges
     }
+}
+
+/// Moves the accounting of `store` from `from` to `to`. Both cores' lists of stores change, so their reclaim cursors
+/// are reset. Visits every segment of the store, at about ten nanoseconds each. Both memories must have the same
+/// segment size.
+///
+/// If `to` has too little room, its next `maintain_room` calls evict gradually, as after lowering the limit.
+pub fn transfer(store: &mut Store, from: &mut Memory, to: &mut Memory) {
+    from.hand_over(to, &store.charges(), store.next_maintenance_ms());
 }

@@ -16,7 +16,7 @@ use item::Keyspace;
 
 use super::Store;
 use super::field_timers::FieldTimers;
-use super::heap::{Heap, PAGE_VALUES};
+use crate::heap::{Heap, PAGE_VALUES};
 use crate::index::{KeyspaceIndex, SlotIndex};
 use crate::log::{ChainId, Location};
 use crate::memory::Memory;

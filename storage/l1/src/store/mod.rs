@@ -22,7 +22,6 @@ mod detail;
 mod edited;
 mod expiry;
 mod field_timers;
-pub(crate) mod heap;
 #[cfg(test)]
 mod inspect;
 mod lag;
@@ -39,22 +38,23 @@ use std::ops::Range;
 use bytes::Bytes;
 use item::{Fields, Key, KeyPlace, Keyspace, Record};
 
+use crate::heap::{Heap, HeapValue, Object};
 use crate::index::{Entry, KeyspaceIndex, Lines, Position, SlotIndex, Table};
 use crate::log::{ChainId, Location, Log};
 use crate::memory::Memory;
 use crate::wheel::Wheel;
 use clear::Retired;
 use field_timers::FieldTimers;
-use heap::{Heap, HeapValue};
 use largest::Largest;
 use rescue::Rescue;
 
+pub use charges::transfer;
 pub use detail::Footprint;
 pub(crate) use expiry::Nearest;
 pub use field_timers::Due;
 pub use lag::LagHistogram;
 pub(crate) use moves::{Find, Located};
-pub use object::{Object, ObjectCell};
+pub use object::ObjectCell;
 pub use prefetch::Probe;
 pub use scan::cursor_of;
 

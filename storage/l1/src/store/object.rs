@@ -6,36 +6,17 @@
 //!
 //! Absent on purpose: the object types, which the caller defines.
 
-use std::any::Any;
 use std::cell::Cell;
 use std::fmt;
 
 use bytes::Bytes;
 use item::{Class, Draft, Fields, Key};
 
-use super::heap::HeapValue;
 use super::largest::LARGE_BYTES_MIN;
 use super::{STUB_BYTES, Store, is_past};
+use crate::heap::{HeapValue, Object};
 use crate::log::Location;
 use crate::memory::{Growth, Memory, NoRoom};
-
-/// A structured value.
-pub trait Object: Any + Send + fmt::Debug {
-    /// The memory use in bytes. Called after every change, so it must be tracked, not recounted.
-    fn held_bytes(&self) -> usize;
-
-    /// Frees about `steps` allocations. Returns true while there are more.
-    fn free_some(&mut self, steps: usize) -> bool;
-
-    /// Moves the object itself to a new allocation.
-    fn rebox(self: Box<Self>) -> Box<dyn Object>;
-
-    /// Moves the small allocations of one part, of bounded size, and keeps `held_bytes` as it is. Parts are numbered
-    /// from 0. Returns the bytes that it has moved, or `None` after the last part.
-    fn reallocate(&mut self, _part: usize) -> Option<usize> {
-        None
-    }
-}
 
 /// Passes an object to a store, which takes it out only once the write cannot fail.
 #[derive(Default)]

@@ -15,8 +15,8 @@ use std::collections::VecDeque;
 use item::{Keyspace, Record};
 
 use super::clear::Retired;
-use super::heap::HeapValue;
 use super::{Store, Stored};
+use crate::heap::HeapValue;
 use crate::log::Location;
 use crate::memory::Memory;
 

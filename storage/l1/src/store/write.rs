@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use item::{Draft, KEY_BYTES_MAX, Key, RECORD_BYTES_MAX, Record};
 
-use super::heap::{Heap, HeapValue};
 use super::{Put, STUB_BYTES, Store, Value};
 use crate::eviction::ghost::ghost_hash;
+use crate::heap::{Heap, HeapValue};
 use crate::index::{Entry, KeyspaceIndex, Position};
 use crate::log::{ChainId, Lifetime, Location, Queue, Stream};
 use crate::memory::{Growth, Memory, NoRoom, Purpose};

@@ -4,10 +4,30 @@
 //! - A number identifies one value from `insert` to `remove`. A stub in the log holds the number.
 //! - Pages of 64 values are allocated separately, so no insert moves existing values.
 
+use std::any::Any;
+use std::fmt;
+
 use bytes::Bytes;
 
-use super::object::Object;
 use crate::allocation::{allocated_size, reallocate_bytes};
+
+/// A structured value.
+pub trait Object: Any + Send + fmt::Debug {
+    /// The memory use in bytes. Called after every change, so it must be tracked, not recounted.
+    fn held_bytes(&self) -> usize;
+
+    /// Frees about `steps` allocations. Returns true while there are more.
+    fn free_some(&mut self, steps: usize) -> bool;
+
+    /// Moves the object itself to a new allocation.
+    fn rebox(self: Box<Self>) -> Box<dyn Object>;
+
+    /// Moves the small allocations of one part, of bounded size, and keeps `held_bytes` as it is. Parts are numbered
+    /// from 0. Returns the bytes that it has moved, or `None` after the last part.
+    fn reallocate(&mut self, _part: usize) -> Option<usize> {
+        None
+    }
+}
 
 /// A value that is too long for a record, or is an object.
 pub(crate) enum HeapValue {
@@ -42,21 +62,21 @@ impl HeapValue {
         }
     }
 
-    pub(super) fn as_bytes(&self) -> Option<&Bytes> {
+    pub(crate) fn as_bytes(&self) -> Option<&Bytes> {
         match self {
             HeapValue::Bytes(bytes) => Some(bytes),
             HeapValue::Object(_) => None,
         }
     }
 
-    pub(super) fn as_object(&self) -> Option<&dyn Object> {
+    pub(crate) fn as_object(&self) -> Option<&dyn Object> {
         match self {
             HeapValue::Bytes(_) => None,
             HeapValue::Object(object) => Some(&**object),
         }
     }
 
-    pub(super) fn as_object_mut(&mut self) -> Option<&mut dyn Object> {
+    pub(crate) fn as_object_mut(&mut self) -> Option<&mut dyn Object> {
         match self {
             HeapValue::Bytes(_) => None,
             HeapValue::Object(object) => Some(&mut **object),
@@ -65,7 +85,7 @@ impl HeapValue {
 }
 
 /// Values per page.
-pub(super) const PAGE_VALUES: usize = 64;
+pub(crate) const PAGE_VALUES: usize = 64;
 type Page = Box<[HeapValue; PAGE_VALUES]>;
 
 /// A slab of heap values.
