@@ -18,8 +18,8 @@
 
 use super::envelope::{self, Ending, TRAILER_BYTES};
 use super::meter::Turn;
-use super::names::{PROBE, RESERVED};
 use super::store::{Cause, Error, Got, Put};
+use crate::template::names::{PROBE, RESERVED};
 use bytes::Bytes;
 use rustix::fd::OwnedFd;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat};

@@ -18,17 +18,16 @@ mod envelope;
 mod filter;
 mod listing;
 mod meter;
-mod names;
 mod operation;
 mod pool;
 mod s3;
 mod store;
 
-pub(crate) use names::Names;
 pub(crate) use pool::Pool;
 pub(crate) use store::Store;
 
 use crate::state::{Context, Shared};
+use crate::template::names;
 use crate::{BucketTemplate, Sink};
 use meter::{Meter, Turn};
 use std::sync::Arc;

@@ -8,12 +8,12 @@
 use super::Bucket;
 use super::listing::{self, SharedFilter};
 use super::meter::Turn;
-use super::names::PROBE;
 use super::operation::{self, Done};
 use super::store::{Cause, Error};
 use crate::Answer;
 use crate::queries::{Batch, Breaker, Input, Queue, Request};
 use crate::state::Running;
+use crate::template::names::PROBE;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

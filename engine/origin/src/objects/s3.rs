@@ -9,8 +9,8 @@
 
 use super::envelope::{self, TRAILER_BYTES};
 use super::meter::Turn;
-use super::names::PROBE;
 use super::store::{Before, Cause, Error, Got, Put};
+use crate::template::names::PROBE;
 use crate::{BucketTemplate, Stats};
 use bucket::object_store::path::Path;
 use bucket::object_store::{

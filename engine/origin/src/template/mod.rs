@@ -4,6 +4,7 @@ mod dsn;
 mod file;
 mod home;
 mod invalidate;
+pub(crate) mod names;
 mod objects;
 mod pattern;
 pub(crate) mod sql;

@@ -1,9 +1,9 @@
 //! The settings of a template whose keys are the objects of a bucket, or the files of a directory.
 
 use super::file::{Defaults, common};
+use super::names::Names;
 use super::table::{ParseError, Table, YEAR_S};
 use super::{Common, Pattern, Template};
-use crate::objects::Names;
 use bucket::{Access, Url};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};

@@ -17,9 +17,9 @@ use bucket::Url;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 /// The directory of everything that is not a plain name.
-pub(super) const RESERVED: &str = ".pinion";
+pub(crate) const RESERVED: &str = ".pinion";
 /// An object that belongs to no key.
-pub(super) const PROBE: &str = ".pinion/probe";
+pub(crate) const PROBE: &str = ".pinion/probe";
 /// The limit of S3, which includes the prefix.
 const NAME_BYTES_MAX: usize = 1024;
 /// The limit of file systems, and of the S3 servers that store objects in one.
