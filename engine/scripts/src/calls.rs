@@ -3,10 +3,10 @@
 use lua::{Error, Result, Value};
 use protocol::{Reply, Version};
 
+use crate::instruction::Step;
 use crate::interpreter::hex_of_sha1;
 use crate::natives::{self, Lua, MESSAGE_BYTES_MAX, Native, error_table, push_tagged};
 use crate::replies::Reader;
-use crate::vm::Step;
 use crate::words::Words;
 
 /// The functions of the `redis` table.

@@ -5,61 +5,19 @@ use std::ffi::CStr;
 
 use corosensei::Yielder;
 use lua::{Error, Host, Result, State};
-use protocol::Version;
 
+use crate::context::{RunState, ScriptContext, keep};
 use crate::exchange::Exchange;
+use crate::instruction::{Ending, Failure, Instruction, OUT_OF_MEMORY, Program, Scope, Step, VmOptions};
 use crate::libraries::json::Settings;
 use crate::libraries::random::Random;
 use crate::natives::Lua;
 use crate::registration::Registrations;
-use crate::vm::{Ending, Failure, Instruction, OUT_OF_MEMORY, Program, Scope, Step, VmOptions};
 use crate::{Registered, replies, sandbox};
 
 /// An operation that grows Lua's memory by this much, and by a quarter, is followed by a full collection. Smaller
 /// amounts of garbage are left to the incremental collector.
 const GARBAGE_BYTES_MAX: usize = 256 * 1024;
-
-/// The state shared by the native functions of a `Vm`.
-pub(crate) struct ScriptContext<'a> {
-    pub yielder: &'a Yielder<Instruction, Step>,
-    pub exchange: &'a Exchange,
-    /// What the running script can change for itself.
-    pub run: RunState,
-    /// The functions registered so far; `None` unless a library is being loaded.
-    pub registrations: RefCell<Option<Registrations>>,
-    /// The seeds of the scripts' random numbers.
-    seeds: Cell<u64>,
-    /// The lowest script number that was never used, and the numbers of forgotten scripts.
-    numbers: RefCell<(u32, Vec<u32>)>,
-}
-
-/// The state that every script starts afresh.
-#[derive(Default)]
-pub(crate) struct RunState {
-    /// True after `redis.setresp(3)`.
-    pub wants_resp3: Cell<bool>,
-    pub random: Cell<Random>,
-    pub json: Cell<Settings>,
-    /// The source and line of the error that ended the script.
-    pub place: Cell<Option<String>>,
-    /// The memory limit, including the reserve, that applies from the script's first write on. 0 once it applies.
-    pub limit_after_write_bytes: Cell<usize>,
-}
-
-impl ScriptContext<'_> {
-    /// The RESP version in which the script receives replies.
-    pub fn version(&self) -> Version {
-        if self.run.wants_resp3.get() { Version::Resp3 } else { Version::Resp2 }
-    }
-
-    /// Suspends the coroutine, unless the script was killed. Returns false if the script must abort.
-    pub fn suspend(&self, step: Step) -> bool {
-        if self.exchange.end.get().is_none() {
-            self.yielder.suspend(step);
-        }
-        self.exchange.end.get().is_none()
-    }
-}
 
 /// Executes instructions until `End`. Returns at once if there is no memory for Lua.
 pub(crate) fn interpreter(yielder: &Yielder<Instruction, Step>, exchange: &Exchange, options: VmOptions) {
@@ -104,17 +62,6 @@ pub(crate) fn interpreter(yielder: &Yielder<Instruction, Step>, exchange: &Excha
             state.shrink();
         }
     }
-}
-
-/// Pops a function and returns its script number.
-pub(crate) fn keep(lua: &mut Lua<'_, '_>) -> Result<u32> {
-    let (unused, free) = &mut *lua.host().numbers.borrow_mut();
-    let number = free.last().copied().unwrap_or(*unused);
-    lua.keep(number)?;
-    if free.pop().is_none() {
-        *unused += 1;
-    }
-    Ok(number)
 }
 
 fn forget(lua: &mut Lua<'_, '_>, script: u32) {

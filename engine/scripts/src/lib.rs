@@ -19,8 +19,10 @@
 #![forbid(unsafe_code)]
 
 mod calls;
+mod context;
 mod exchange;
 mod general;
+mod instruction;
 mod interpreter;
 mod libraries;
 mod natives;
@@ -31,8 +33,9 @@ mod vm;
 mod words;
 
 pub use exchange::{Flag, Flags, Registered};
+pub use instruction::{Ending, Failure, OUT_OF_MEMORY, Program, Scope, Step, VmOptions};
 pub use interpreter::hex_of_sha1;
 pub use lua::Account;
 pub use registration::is_name;
-pub use vm::{Ending, Failure, OUT_OF_MEMORY, Program, Scope, Step, Vm, VmOptions};
+pub use vm::Vm;
 pub use words::Words;

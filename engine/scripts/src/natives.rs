@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use lua::{Error, Frame, Result, Value};
 
+use crate::context::ScriptContext;
 use crate::general;
-use crate::interpreter::ScriptContext;
 use crate::words::KEPT_BYTES_MAX;
 
 /// The arguments and results of a native function.

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use lua::{Error, Result, Table, Value};
 
+use crate::context;
 use crate::exchange::{Flag, Flags, Registered};
-use crate::interpreter;
 use crate::natives::{Lua, error_table, text_of};
 
 /// The functions that a library has registered so far.
@@ -50,7 +50,7 @@ pub(crate) fn register(lua: &mut Lua<'_, '_>) -> Result<()> {
         Some(field) => lua.push_field_of_arg(0, &field)?,
         None => lua.push_arg(1)?,
     }
-    function.script = interpreter::keep(lua)?;
+    function.script = context::keep(lua)?;
     registrations.names.insert(function.name.clone());
     registrations.functions.push(function);
     Ok(())

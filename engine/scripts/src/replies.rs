@@ -9,8 +9,8 @@
 use lua::{Result, Table, Value};
 use protocol::{Reply, Version};
 
+use crate::instruction::{Ending, Failure};
 use crate::natives::{self, Lua, Output, push_tagged};
-use crate::vm::{Ending, Failure};
 
 /// Maximum nesting depth of a script's return value.
 const DEPTH_MAX: usize = 1000;

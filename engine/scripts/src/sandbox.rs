@@ -2,8 +2,8 @@
 
 use lua::Result;
 
+use crate::instruction::{Scope, VmOptions};
 use crate::natives::{self, Lua, Native, push_library};
-use crate::vm::{Scope, VmOptions};
 use crate::{calls, libraries, registration};
 
 /// The number under which the error handler of scripts is kept.
