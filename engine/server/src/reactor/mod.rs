@@ -26,6 +26,7 @@
 //!
 //! Absent on purpose: threads, files, signals and any particular ring. The simulator runs this code unchanged.
 
+mod accounts;
 pub mod clients;
 pub mod cluster;
 pub mod core;

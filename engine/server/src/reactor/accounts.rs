@@ -1,0 +1,222 @@
+//! Keeps a core's accounts current, and decides what has to wait for a full one.
+//!
+//! ```text
+//!   full account     who waits                              who is dropped, without progress
+//!   requests         large requests (`clients::grants`)     their clients (`clients::stalls`)
+//!   replies          each client, and all large reads       the largest clients
+//!   messages         publishers                             subscribers
+//!   removed values   writes and eviction                    readers, or the snapshot
+//!   snapshot         writes and eviction                    the snapshot (`snapshot::save`)
+//!   replication      writes                                 replicas (`replication::primary`)
+//!   pending, links   deep pipelines; for links, publishers  the link, by its timeout
+//! ```
+//!
+//! Invariant: while anything waits, every core reviews its accounts each millisecond, so none acts on old figures.
+
+use cache::{Account, AccountBytes, HeldCommands, Incident, LARGE_REPLY_BYTES, Session};
+
+use crate::connection::window::Window;
+use crate::connection::{Connection, SCARCE_BYTES};
+use crate::reactor::clients::buffers::Room;
+use crate::reactor::clients::limits::ConnectionLimits;
+use crate::reactor::clients::overdraft;
+use crate::reactor::core::Core;
+use crate::reactor::cores::loads::MemoryLoad;
+
+/// The accounts are reviewed before their time if the connections' buffers have changed by this much.
+const REVIEW_AFTER_BYTES: usize = 128 * 1024;
+/// The memory of an idle connection, with an allowance for its names and its places in tables.
+const CONNECTION_BYTES: usize = size_of::<Connection>() + size_of::<Session>() + 256;
+/// Input stays in the kernel once replies take `maxmemory` divided by this, or half their bound.
+const CROWDED_DIVISOR: u64 = 32;
+/// The windows of a core's connections together, while an account that they fill is full.
+const SCARCE_WINDOW_BYTES: usize = 256 * 1024;
+/// With this much unsent output, a client may be paused in the middle of a batch.
+const LARGE_OUTPUT_BYTES: usize = 128 * 1024;
+/// The least that a throttled client receives at once, however many there are.
+const RECEIVE_BYTES_MIN: usize = 2048;
+/// The size that is assumed for a connection's first replies, without and with origins.
+const UNKNOWN_REPLY_BYTES: [usize; 2] = [64 * 1024, 1 << 20];
+/// A wait of writes is logged once it has taken this part of an interval of the sweep, in microseconds.
+const LOGGED_WAIT_US: u64 = 50_000;
+/// The accounts whose producers may wait for another core to drain them.
+const DRAINED: [Account; 5] =
+    [Account::Requests, Account::Replies, Account::Messages, Account::Pending, Account::Links];
+
+impl Room {
+    /// The size at which a command gives up its reply.
+    #[inline]
+    pub fn reply_bytes_max(&self, limits: &ConnectionLimits) -> usize {
+        let bytes_max = limits.reply_bytes_max();
+        if self.spare_bytes > 0 { bytes_max } else { bytes_max.min(2 * LARGE_REPLY_BYTES) }
+    }
+}
+
+impl Core {
+    /// The resident memory that this core accounts for. It includes what is not charged, and no promises.
+    pub fn resident_bytes(&self) -> u64 {
+        let bytes = self.cache.shards.memory().accounted_bytes() + self.cache.accounts.overflow_bytes;
+        bytes.saturating_sub(self.pressure.promised_bytes)
+    }
+
+    /// The size at which a command gives up its reply.
+    #[inline]
+    pub fn reply_bytes_max(&self) -> usize {
+        self.buffers.room.reply_bytes_max(&self.limits)
+    }
+
+    /// Reviews the accounts if the buffers have changed much.
+    #[inline]
+    pub(super) fn review_if_changed(&mut self) {
+        if self.buffer_bytes().abs_diff(self.pressure.counted_bytes) >= REVIEW_AFTER_BYTES {
+            self.review_accounts();
+        }
+    }
+
+    /// Counts this core's accounts, and charges them against the limit.
+    pub(super) fn count_accounts(&mut self) {
+        self.buffers.shared_messages.sweep();
+        self.pressure.counted_bytes = self.buffer_bytes();
+        self.pressure.promised_bytes = self.buffers.promised_bytes as u64;
+        let (mut own, buffers) = (AccountBytes::default(), &self.buffers);
+        for (account, bytes) in [
+            (Account::Requests, buffers.request_bytes()),
+            (Account::Replies, buffers.unread_bytes),
+            (Account::Messages, buffers.message_bytes + buffers.shared_messages.held_bytes),
+            (
+                Account::Pending,
+                self.mesh.held_bytes() + self.disk_waiters.held_bytes() + self.flight_waiters.held_bytes(),
+            ),
+            (Account::Snapshot, self.saver.held_bytes() / self.mesh.core_count()),
+            (Account::Links, self.peers.held_bytes()),
+            (Account::Connections, self.cache.client_count() * CONNECTION_BYTES),
+        ] {
+            own[account] = bytes as u64;
+        }
+        self.cache.count_accounts(own);
+    }
+
+    /// Counts this core's accounts, and exchanges them with the other cores. Returns its own load, and theirs.
+    pub(super) fn share_accounts(&mut self) -> [MemoryLoad; 2] {
+        self.count_accounts();
+        let overdrawn_bytes = overdraft::review(self);
+        let pressure = &mut self.pressure;
+        pressure.largest_unread_bytes = pressure.largest_unread_bytes.min(self.buffers.unread_bytes);
+        let memory = self.cache.shards.memory();
+        let own = MemoryLoad {
+            accounts: self.cache.accounts.own,
+            charged_bytes: memory.charged_bytes() + self.cache.accounts.overflow_bytes,
+            referenced_bytes: self.buffers.referenced_bytes as u64,
+            largest_removed_bytes: memory.removed_bytes()[1],
+            waiting_bytes: (self.buffers.waiting_bytes as u64).max(self.grants.has_queue().into()),
+            overdrawn_bytes,
+            largest_unread_bytes: overdrawn_bytes.max(self.pressure.largest_unread_bytes as u64),
+            snapshots: self.cache.shards.snapshot().is_some().into(),
+        };
+        let others = self.mesh.loads.exchange(self.id(), own);
+        let connection_bytes_max = (self.limits.clients_max * CONNECTION_BYTES) as u64;
+        self.cache.bound_accounts(others.accounts, own.charged_bytes + others.charged_bytes, connection_bytes_max);
+        let (limit_bytes, bound) = (self.cache.memory_limit(), &mut self.cache.accounts.bounds[Account::Replies]);
+        *bound = overdraft::raised_bound(*bound, own.overdrawn_bytes + others.overdrawn_bytes, limit_bytes);
+        [own, others]
+    }
+
+    /// Shares the accounts, and decides what waits. Call every millisecond.
+    #[inline(never)]
+    pub(super) fn review_accounts(&mut self) {
+        let [own, others] = self.share_accounts();
+        let (accounts, has_snapshot) = (&self.cache.accounts, own.snapshots + others.snapshots > 0);
+        // One value of any size may exceed the bound. Values held by the SSD tier or a migration drain by themselves.
+        let largest_bytes = own.largest_removed_bytes.max(others.largest_removed_bytes / self.mesh.core_count() as u64);
+        let holders_bytes = if has_snapshot { u64::MAX } else { own.referenced_bytes + others.referenced_bytes };
+        let removed_bytes = accounts.total(Account::RemovedValues).min(holders_bytes).saturating_sub(largest_bytes);
+        let pressure = &mut self.pressure;
+        pressure.are_removed_values_full = removed_bytes >= accounts.bounds[Account::RemovedValues];
+        pressure.is_snapshot_full = has_snapshot && accounts.is_full(Account::Snapshot);
+        pressure.has_waiting_requests = own.waiting_bytes + others.waiting_bytes > 0;
+        pressure.others_waiting_bytes = others.waiting_bytes;
+        let largest_bytes = own.largest_unread_bytes + others.largest_unread_bytes;
+        let reply_bytes = accounts.total(Account::Replies).saturating_sub(largest_bytes);
+        // Thousands of small replies can fill the account for good, and must not starve large ones.
+        let overflows = reply_bytes >= accounts.bounds[Account::Replies] && largest_bytes >= LARGE_REPLY_BYTES as u64;
+        pressure.overflow_since_us = overflows.then(|| pressure.overflow_since_us.unwrap_or(self.now.mono_us));
+        self.cache.shards.is_eviction_held = pressure.is_snapshot_full || pressure.are_removed_values_full;
+        self.buffers.room = self.room(reply_bytes);
+        self.cache.lacks_reply_memory = self.buffers.room.spare_bytes == 0;
+        self.hold_producers();
+        let accounts = &self.cache.accounts;
+        let is_filling =
+            |account: &Account| accounts.own[*account] > 0 && accounts.total(*account) >= accounts.bounds[*account] / 2;
+        self.pressure.needs_polling = self.pressure.held.is_some()
+            || self.pressure.has_waiting_requests
+            || self.pressure.overflow_since_us.is_some()
+            || self.cache.lacks_reply_memory
+            || self.buffers.shared_messages.held_bytes > REVIEW_AFTER_BYTES
+            || DRAINED.iter().any(is_filling);
+    }
+
+    /// Reports a noticeable wait of writes for the log. Call every 100 ms.
+    pub(super) fn report_held_commands(&mut self) {
+        if let Some((account, LOGGED_WAIT_US..)) = self.pressure.recently_held.take() {
+            self.cache.incidents().note(Incident::WritesWait, || account.name().to_owned());
+        }
+    }
+
+    /// Holds the commands that fill a full account, and releases the others.
+    fn hold_producers(&mut self) {
+        let (cache, pressure, now_us) = (&mut self.cache, &mut self.pressure, self.now.mono_us);
+        let reasons = [
+            (Account::Links, cache.accounts.is_full(Account::Links), HeldCommands::Publishing),
+            (Account::Messages, cache.accounts.is_full(Account::Messages), cache.message_senders()),
+            (Account::RemovedValues, pressure.are_removed_values_full, HeldCommands::Writing),
+            (Account::Snapshot, pressure.is_snapshot_full, HeldCommands::Writing),
+            (Account::Replication, cache.primary_role.is_stream_full(), HeldCommands::Writing),
+        ];
+        let reason = reasons.into_iter().filter(|(_, is_full, _)| *is_full).max_by_key(|(.., held)| *held);
+        let waited_us = now_us.saturating_sub(std::mem::replace(&mut pressure.reviewed_us, now_us));
+        if let Some((account, _)) = pressure.held {
+            self.counters.write_wait_us += waited_us;
+            pressure.recently_held = Some((account, pressure.recently_held.map_or(0, |(_, us)| us) + waited_us));
+        }
+        pressure.held = reason.map(|(account, ..)| (account, pressure.held.map_or(now_us, |(_, since_us)| since_us)));
+        cache.hold_commands(reason.map_or(HeldCommands::None, |(.., held)| held), pressure.overflow_since_us.is_some());
+    }
+
+    /// What the accounts leave to this core's connections. `reply_bytes` omits each core's largest client.
+    fn room(&self, reply_bytes: u64) -> Room {
+        let accounts = &self.cache.accounts;
+        let (bound, others) = (accounts.bounds[Account::Replies], accounts.others[Account::Replies]);
+        let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        let is_scarce = [Account::Replies, Account::Pending, Account::Links].into_iter().any(|it| accounts.is_full(it));
+        let has_many_requests = accounts.total(Account::Requests) >= accounts.bounds[Account::Requests] / 2;
+        let crowded_bytes = (bound / 2).min(self.cache.memory_limit() / CROWDED_DIVISOR);
+        let client_count = accounts.total(Account::Connections) / CONNECTION_BYTES as u64;
+        Room {
+            unread_bytes: size(bound.saturating_sub(others)),
+            checked_bytes: if accounts.total(Account::Replies) >= crowded_bytes {
+                SCARCE_BYTES
+            } else {
+                LARGE_OUTPUT_BYTES
+            },
+            crowded_bytes: if has_many_requests && self.pressure.has_waiting_requests {
+                0
+            } else {
+                size(crowded_bytes.saturating_sub(others))
+            },
+            // Each client may hold its input, and the replies to as much.
+            receive_bytes: size(bound / (2 * client_count).max(1)).max(RECEIVE_BYTES_MIN),
+            spare_bytes: size(self.cache.unread_bytes_max().saturating_sub(reply_bytes)),
+            window: Window {
+                bytes: if is_scarce { SCARCE_WINDOW_BYTES } else { size(bound / 2) / self.mesh.core_count() },
+                // With two, one slow request does not hold up the next.
+                count_min: if accounts.total(Account::Replies) >= bound / 2 { 1 } else { 2 },
+                unknown_bytes: UNKNOWN_REPLY_BYTES[usize::from(self.cache.flights.has_sources())],
+            },
+        }
+    }
+
+    #[inline]
+    fn buffer_bytes(&self) -> usize {
+        self.buffers.charged_bytes + self.buffers.promised_bytes + self.buffers.shared_messages.held_bytes
+    }
+}
