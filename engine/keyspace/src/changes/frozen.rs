@@ -9,7 +9,7 @@ use l1::{Item, Object, Stored, Value};
 
 use super::journal::{Digits, Journal, is_full};
 use super::propagate::{add, deliver, id_text, set_expiry, with_ids};
-use crate::values::{self, Delivery, Elements, Stream, StreamId, Type, score_text};
+use crate::values::{Delivery, Elements, ObjectRef, Stream, StreamId, Type, score_text};
 
 /// A value with fewer bytes is sent in one piece.
 const LARGE_BYTES_MIN: usize = 128 << 10;
@@ -24,7 +24,7 @@ pub enum FrozenValue {
     /// A string.
     String(Bytes),
     /// A collection or stream.
-    Object(Type, Box<dyn Object>),
+    Object(Box<dyn Object>),
 }
 
 impl FrozenValue {
@@ -38,7 +38,7 @@ impl FrozenValue {
                 Some(FrozenValue::String(bytes.clone()))
             }
             Stored::Object(object) if object.held_bytes() >= LARGE_BYTES_MIN => {
-                Some(FrozenValue::Object(Type::of(item)?, values::freeze(object)))
+                Some(FrozenValue::Object(ObjectRef::of(object).freeze()))
             }
             Stored::Inline(_) | Stored::Large(_) | Stored::Object(_) => None,
         }
@@ -52,12 +52,9 @@ impl FrozenValue {
         let mut writer = Writer { journal: Journal::default(), key, sink, result: Ok(()) };
         match self {
             FrozenValue::String(bytes) => writer.string(bytes),
-            FrozenValue::Object(kind, object) => match Stream::of_object(&**object) {
-                Some(stream) => writer.stream(stream),
-                None => {
-                    let elements = Elements::of_value(&Stored::Object(&**object), *kind);
-                    writer.collection(elements.expect("an object is a stream or a collection"));
-                }
+            FrozenValue::Object(object) => match ObjectRef::of(&**object) {
+                ObjectRef::Table(table) => writer.collection(Elements::Table(table)),
+                ObjectRef::Stream(stream) => writer.stream(stream),
             },
         }
         writer.flush_above(0);

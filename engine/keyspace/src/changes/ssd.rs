@@ -13,7 +13,7 @@ use l2::{Offer, Rejection, Tier, Walk};
 use super::ssd_commands::{self, DEMOTION_MARK};
 use super::ssd_expiries::SsdExpiries;
 use super::{Event, Observers, id_of, packed};
-use crate::values;
+use crate::values::ObjectRef;
 
 /// A shard's progress in sending its SSD items to replicas that have had a full sync.
 #[derive(Debug, Default)]
@@ -98,7 +98,7 @@ pub(crate) fn offer(
         Stored::Inline(_) => None,
         Stored::Large(bytes) => Some(&bytes[..]),
         Stored::Object(object) => {
-            if !values::serialize(object, &mut written, tier.value_bytes_max()) {
+            if !ObjectRef::of(object).serialize(&mut written, tier.value_bytes_max()) {
                 return Err(tier.reject(Rejection::Size));
             }
             Some(&written[..])

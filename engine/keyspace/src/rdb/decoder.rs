@@ -16,7 +16,7 @@ use super::reader::Reader;
 use super::stream_decoder::StreamDecoder;
 use super::{kind, ziplist, zipmap};
 use crate::stepper::{BYTES_PER_WORK, LOOKUP_WORK, Stepper};
-use crate::values::{self, Builder, Built, EXPIRES_AT_MS_MAX, PackingLimits, Score, Type};
+use crate::values::{Builder, Built, EXPIRES_AT_MS_MAX, ObjectRef, PackingLimits, Score, Type};
 
 /// Container types of a list's nodes.
 const NODE_IS_PLAIN: u64 = 1;
@@ -81,7 +81,7 @@ impl Decoder {
             None => State::Damaged,
             Some(Type::String) => State::String(None),
             Some(Type::Stream) => State::Stream(Box::new(StreamDecoder::new(kind))),
-            Some(of) => {
+            Some(of @ (Type::Hash | Type::Set | Type::SortedSet | Type::List)) => {
                 let builder = Builder::new(of, (target.limits)(of), target.seed);
                 State::Collection(Collection { kind, builder, now_ms: target.now_ms, first_ms: 0, left: None })
             }
@@ -170,7 +170,7 @@ pub fn read(bytes: &[u8], now_ms: u64) -> Option<Loaded> {
         Built::Packed(bytes) => Some(Loaded::Packed(bytes)),
         Built::Object(object) => {
             let mut bytes = Vec::new();
-            values::serialize(&*object, &mut bytes, usize::MAX).then_some(Loaded::Packed(bytes))
+            ObjectRef::of(&*object).serialize(&mut bytes, usize::MAX).then_some(Loaded::Packed(bytes))
         }
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use item::Record;
 use l1::{Object, Stored};
 
-use crate::values;
+use crate::values::ObjectRef;
 
 /// The value is in the record.
 const INLINE: u8 = 0;
@@ -102,7 +102,8 @@ impl Piece {
                 self.shared.push(Shared::Bytes(bytes.clone()));
             }
             Stored::Object(object)
-                if object.held_bytes() < SHARED_BYTES_MIN && values::serialize(object, &mut packed, usize::MAX) =>
+                if object.held_bytes() < SHARED_BYTES_MIN
+                    && ObjectRef::of(object).serialize(&mut packed, usize::MAX) =>
             {
                 self.bytes[form_at] = COPIED;
                 self.push_counted(&packed);
@@ -111,7 +112,7 @@ impl Piece {
                 let bytes = object.held_bytes();
                 self.shared_weight += (bytes / SHARED_DIVISOR).min(SHARED_WEIGHT_MAX).max(bytes.min(dropped_bytes_max));
                 self.dropped_bytes += bytes.min(dropped_bytes_max);
-                self.shared.push(Shared::Object(values::freeze(object)));
+                self.shared.push(Shared::Object(ObjectRef::of(object).freeze()));
             }
         }
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use item::{Class, Draft, Fields, Key, Record};
 use l1::{Item, Object, Stored};
 
-use crate::values::{self, Type};
+use crate::values::{self, ObjectRef, Type};
 
 /// Values up to this length are stored inline in a copy's record.
 const COPIED_BYTES_MAX: usize = 4096;
@@ -28,7 +28,7 @@ impl ItemCopy {
         let large = match value {
             Stored::Object(object) => {
                 let mut written = Vec::new();
-                values::serialize(object, &mut written, usize::MAX);
+                ObjectRef::of(object).serialize(&mut written, usize::MAX);
                 Some(written.into())
             }
             _ if value.bytes().len() <= COPIED_BYTES_MAX && fields.class != Class::Object => None,
@@ -52,7 +52,8 @@ impl ItemCopy {
     fn object(&self, seed: u64) -> Option<Box<dyn Object>> {
         let item = self.item();
         let is_needed = item.record.kind().class() == Class::Object
-            && (Type::of(&item) == Some(Type::Stream) || item.value.bytes().len() > COUNTED_BYTES_MAX);
+            && (Type::of(&item).is_some_and(|kind| !kind.has_elements())
+                || item.value.bytes().len() > COUNTED_BYTES_MAX);
         is_needed.then(|| values::deserialize(item.value.bytes(), seed)?.take())?
     }
 }

@@ -12,8 +12,8 @@ use super::Shards;
 use super::shard::Shard;
 use crate::changes::{Change, Event, EventSource};
 use crate::values::{
-    self, Edit, EditOp, MutableCollection, Outcome, Packed, Packing, PackingLimits, Stream, StreamEdit, Table, Type,
-    next_expiry_ms,
+    self, Edit, EditOp, MutableCollection, ObjectRef, Outcome, Packed, Packing, PackingLimits, Stream, StreamEdit,
+    Table, Type, next_expiry_ms,
 };
 
 /// Field timers handled per shard and call: tens of microseconds.
@@ -166,8 +166,7 @@ impl Shard {
     pub(super) fn put_collection(&mut self, memory: &mut Memory, key: &Key<'_>, put: &Put<'_>) -> Result<(), NoRoom> {
         let next_ms = match &put.value {
             Value::Object(parcel) => {
-                let next_ms =
-                    parcel.with(|object| Table::of_object(object).and_then(MutableCollection::next_expiry_ms));
+                let next_ms = parcel.with(|object| ObjectRef::of(object).next_expiry_ms());
                 self.store.put(memory, key, put)?;
                 next_ms.flatten()
             }
@@ -248,7 +247,7 @@ impl Shards {
         let Change::Put { key, put: Put { value: Value::Object(_), fields } } = change else { return false };
         let (mut written, item) = (Vec::new(), self.shards[shard].store.peek(key, 0));
         if let Some(Stored::Object(object)) = item.map(|item| item.value) {
-            values::serialize(object, &mut written, usize::MAX);
+            ObjectRef::of(object).serialize(&mut written, usize::MAX);
         }
         let put = Put { value: Value::Inline(&written), fields: *fields };
         self.observers.note(shard, &Event::Changed(&Change::Put { key: *key, put }), source, self.now_ms);

@@ -8,7 +8,7 @@ use l1::{Item, NoRoom, Put, Stored, Value};
 
 use super::{RECORD_BYTES, Shards, written_bytes};
 use crate::changes::Change;
-use crate::values;
+use crate::values::ObjectRef;
 
 impl Shards {
     /// Moves the item of `from` to `to`, replacing any item there. All fields but the CAS number are kept, and a large
@@ -75,7 +75,7 @@ impl Shards {
     /// Copies a collection on the heap, and propagates that as COPY.
     fn copy_object(&mut self, from: &Key<'_>, to: &Key<'_>, scratch: &mut Vec<u8>) -> Result<bool, NoRoom> {
         let Some(item @ Item { value: Stored::Object(object), .. }) = self.peek(from) else { return Ok(false) };
-        let (parcel, fields) = (values::copy_of(object), fields_of(&item, scratch));
+        let (parcel, fields) = (ObjectRef::of(object).copy(), fields_of(&item, scratch));
         let put = Put { value: Value::Object(&parcel), fields };
         let (written_bytes, is_journaled) = (written_bytes(to, &put), self.observers.is_journaled());
         self.holder_mut(to.place.slot).memory.pin(to);

@@ -66,12 +66,12 @@ impl<'a> Elements<'a> {
 
     /// Views an item that is a collection of any type but stream.
     pub fn of_any(item: &Item<'a>) -> Option<Elements<'a>> {
-        Elements::of(item, Type::of(item).filter(|kind| *kind != Type::Stream)?)
+        Elements::of(item, Type::of(item).filter(|kind| kind.has_elements())?)
     }
 
     /// Views a packed collection from a store or an event. Returns `None` if the bytes are corrupt.
     pub fn of_bytes(bytes: &'a [u8]) -> Option<Elements<'a>> {
-        Elements::packed(bytes).filter(|(_, kind)| *kind != Type::Stream).map(|(elements, _)| elements)
+        Elements::packed(bytes).filter(|(_, kind)| kind.has_elements()).map(|(elements, _)| elements)
     }
 
     fn packed(bytes: &'a [u8]) -> Option<(Elements<'a>, Type)> {

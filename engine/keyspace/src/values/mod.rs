@@ -18,6 +18,7 @@ mod builder;
 mod derive;
 mod edit;
 mod elements;
+mod object;
 mod order;
 mod packed;
 mod ranks;
@@ -31,12 +32,13 @@ mod table;
 mod tests;
 
 use item::Class;
-use l1::{Item, Object, ObjectCell, Stored, Value};
+use l1::{Item, Stored, Value};
 
 pub use self::builder::{Builder, Built};
 pub use self::derive::sort_members;
 pub use self::edit::{Edit, EditOp, Lifetime, Outcome, PackingLimits};
 pub use self::elements::{Element, Elements};
+pub(crate) use self::object::{ObjectRef, deserialize};
 pub(crate) use self::packed::{Packed, Packing};
 pub use self::run::EXPIRES_AT_MS_MAX;
 pub use self::score::Score;
@@ -88,16 +90,25 @@ impl Type {
             (Class::Packed | Class::Object, Stored::Inline(_) | Stored::Large(_)) => {
                 Packed::parse(value.bytes()).map(|packed| packed.kind)
             }
-            (Class::Packed | Class::Object, Stored::Object(object)) => match Table::of_object(*object) {
-                Some(table) => Some(table.kind),
-                None => Stream::of_object(*object).map(|_| Type::Stream),
-            },
+            (Class::Packed | Class::Object, Stored::Object(object)) => Some(ObjectRef::of(*object).kind()),
         }
     }
 
     /// True for the types that job queues are made of.
     pub(crate) fn is_queue(self) -> bool {
-        matches!(self, Type::List | Type::Stream | Type::SortedSet)
+        match self {
+            Type::List | Type::Stream | Type::SortedSet => true,
+            Type::String | Type::Hash | Type::Set => false,
+        }
+    }
+
+    /// True for the types that `Elements` reads, packed or as a table.
+    #[inline]
+    pub(crate) fn has_elements(self) -> bool {
+        match self {
+            Type::Hash | Type::Set | Type::SortedSet | Type::List => true,
+            Type::String | Type::Stream => false,
+        }
     }
 
     fn code(self) -> u8 {
@@ -169,52 +180,17 @@ fn pack_in_order<'a>(kind: Type, elements: impl Iterator<Item = (&'a [u8], &'a [
 
 /// True if a serialized collection is corrupt or all its elements have expired.
 pub(crate) fn is_fully_expired(bytes: &[u8], now_ms: u64) -> bool {
-    let is_stream = Packed::parse(bytes).is_some_and(|packed| packed.kind == Type::Stream);
-    !is_stream && Elements::of_bytes(bytes).is_none_or(|elements| elements.len(now_ms) == 0)
+    let is_opaque = Packed::parse(bytes).is_some_and(|packed| !packed.kind.has_elements());
+    !is_opaque && Elements::of_bytes(bytes).is_none_or(|elements| elements.len(now_ms) == 0)
 }
 
 /// The earliest expiry time of an item's elements.
 pub(crate) fn next_expiry_ms(item: &Item<'_>) -> Option<u64> {
     match item.value {
         _ if item.record.kind().class() == Class::String => None,
-        Stored::Object(object) => Table::of_object(object)?.next_expiry_ms(),
+        Stored::Object(object) => ObjectRef::of(object).next_expiry_ms(),
         Stored::Inline(_) | Stored::Large(_) => Packed::parse(item.value.bytes())?.next_expiry_ms(),
     }
-}
-
-/// Clones an object.
-pub(crate) fn copy_of(object: &dyn Object) -> ObjectCell {
-    if let Some(stream) = Stream::of_object(object) {
-        return ObjectCell::new(Box::new(stream.clone()));
-    }
-    let table = Table::of_object(object).expect("all other objects are tables");
-    ObjectCell::new(Box::new(table.clone()))
-}
-
-/// A read-only clone of a table or stream for a snapshot. The two share their blocks, and the original copies a block
-/// before changing it. Cloning thus takes about one step per thousand elements.
-pub(crate) fn freeze(object: &dyn Object) -> Box<dyn Object> {
-    match Stream::of_object(object) {
-        Some(stream) => Box::new(stream.clone()),
-        None => Box::new(Table::of_object(object).expect("all other objects are tables").freeze()),
-    }
-}
-
-/// Serializes an object. Returns false if it needs more than `bytes_max`.
-pub(crate) fn serialize(object: &dyn Object, into: &mut Vec<u8>, bytes_max: usize) -> bool {
-    match Stream::of_object(object) {
-        Some(stream) => stream.serialize(into, bytes_max),
-        None => Table::of_object(object).is_some_and(|table| table.serialize(into, bytes_max)),
-    }
-}
-
-/// Deserializes an object. Returns `None` if the bytes are corrupt.
-pub(crate) fn deserialize(bytes: &[u8], seed: u64) -> Option<ObjectCell> {
-    let packed = Packed::parse(bytes)?;
-    Some(match packed.kind {
-        Type::Stream => ObjectCell::new(Box::new(Stream::read(bytes)?)),
-        _ => ObjectCell::new(Box::new(Table::of(packed, seed))),
-    })
 }
 
 /// A mutable collection, packed or a table.

@@ -10,7 +10,7 @@ use item::Class;
 use l1::{Item, Object, Stored};
 
 use super::packed::Packed;
-use super::{Elements, Stream, Table};
+use super::{Elements, ObjectRef, Stream, Table};
 
 /// A value that a command reads.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,10 @@ impl<'a> Source<'a> {
     pub fn of_large(item: &Item<'a>) -> Option<Source<'a>> {
         match item.value {
             Stored::Large(bytes) if item.record.kind().class() == Class::String => Some(Source::Large(bytes)),
-            Stored::Object(_) => Stream::of(item).map(Source::Stream).or(Elements::of_any(item).map(Source::Elements)),
+            Stored::Object(object) => Some(match ObjectRef::of(object) {
+                ObjectRef::Table(table) => Source::Elements(Elements::Table(table)),
+                ObjectRef::Stream(stream) => Source::Stream(stream),
+            }),
             Stored::Inline(_) | Stored::Large(_) => None,
         }
     }

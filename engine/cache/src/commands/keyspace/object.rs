@@ -115,10 +115,12 @@ pub(crate) fn refcount(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
 
 /// The encoding that Redis would report for this item.
 pub(crate) fn encoding_of(item: &Item<'_>, is_edited: bool, list_size: PackingLimits) -> &'static str {
-    if Type::of(item) == Some(Type::Stream) {
-        return "stream";
-    }
-    match Elements::of_any(item) {
+    let elements = match Type::of(item) {
+        Some(Type::Stream) => return "stream",
+        Some(kind @ (Type::Hash | Type::Set | Type::SortedSet | Type::List)) => Elements::of(item, kind),
+        Some(Type::String) | None => None,
+    };
+    match elements {
         Some(elements) => elements.encoding(list_size),
         None => encoding_of_string(item.value.bytes(), is_edited),
     }

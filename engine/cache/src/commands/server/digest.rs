@@ -9,11 +9,14 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 /// Digests an item's value and whether it has a TTL.
 pub(crate) fn digest_of(item: &Item<'_>, now_ms: u64) -> u128 {
-    let value = match (Elements::of_any(item), Stream::of(item)) {
-        (Some(elements), _) => of_elements(elements, now_ms),
-        (None, Some(stream)) => of_stream(stream),
-        (None, None) => xxh3_128(item.value.bytes()),
+    let value = match Type::of(item) {
+        Some(Type::Hash | Type::Set | Type::SortedSet | Type::List) => {
+            Elements::of_any(item).map(|elements| of_elements(elements, now_ms))
+        }
+        Some(Type::Stream) => Stream::of(item).map(of_stream),
+        Some(Type::String) | None => None,
     };
+    let value = value.unwrap_or_else(|| xxh3_128(item.value.bytes()));
     value ^ if item.record.expires_at_ms().is_some() { xxh3_128(b"deadline") } else { 0 }
 }
 
