@@ -11,9 +11,7 @@ use protocol::Reply;
 
 use crate::acl::Violation;
 use crate::cluster::SlotError;
-use crate::dispatch::{
-    Cache, Context, Lookup, Outcome, access, execute, proxy, role, round, slots, steps, transaction,
-};
+use crate::dispatch::{Cache, Context, Lookup, Outcome, access, pause, proxy, round, slots, steps, transaction};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::session::{ClientIndex, mode};
@@ -108,7 +106,7 @@ impl Flags {
 pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
     let Some(flags) = Flags::of(cache, cx) else { return Ok(()) };
     match cx.prepared.lookup {
-        // A script sent by this server's primary: its commands run with the clock set to 0 (`role::without_expiry`).
+        // A script sent by this server's primary: its commands run with the clock set to 0 (`apply::without_expiry`).
         Lookup::Command(_) if cx.client == ClientIndex::PROXY && cache.now.unix_ms == 0 => check_durable(cache, flags),
         Lookup::Command(command) if cx.client == ClientIndex::PROXY => {
             if cache.is_clustered() {
@@ -116,7 +114,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
             }
             if cache.modes.any(cache_mode::STALE) {
                 // The client's core has admitted the script, and this core may not have seen the link return.
-                role::refresh_staleness(cache);
+                refresh_staleness(cache);
             }
             check_fresh(cache, flags)?;
             check_writable(cache, flags)
@@ -154,7 +152,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
 #[cold]
 pub(super) fn deny(cache: &mut Cache, cx: Context<'_>, denial: Denial, reply: &mut Reply<'_>) -> Outcome {
     match (denial, cx.prepared.lookup) {
-        (Denial::Held | Denial::Slot(SlotError::Held), _) => execute::hold(cache, cx),
+        (Denial::Held | Denial::Slot(SlotError::Held), _) => pause::hold(cache, cx),
         (denial, Lookup::Command(command)) => deny_resp(cache, cx, command, denial, reply),
         (denial, Lookup::Memcache(verb)) => deny_memcache(cache, cx, verb, denial, reply),
         (_, Lookup::Invalid(_)) => unreachable!("invalid requests are admitted"),
@@ -242,6 +240,13 @@ impl Denial {
     }
 }
 
+/// Updates the `STALE` mode from the state of the link and `replica-serve-stale-data`.
+pub(super) fn refresh_staleness(cache: &mut Cache) {
+    let is_stale =
+        cache.is_replica() && !cache.settings.replica_serve_stale_data && !cache.replica_role.stats().is_connected;
+    cache.modes.set(cache_mode::STALE, is_stale);
+}
+
 fn deny_resp(cache: &mut Cache, cx: Context<'_>, command: Command, denial: Denial, reply: &mut Reply<'_>) -> Outcome {
     if let Denial::Slot(error) = &denial
         && let Some(outcome) = proxy::try_forward(cache, cx, command, error, reply)
@@ -320,7 +325,7 @@ fn check_loaded(cache: &mut Cache, flags: Flags) -> Result<(), Denial> {
         return Ok(());
     }
     // Loading may have finished, or the link to the primary may be back, since these modes were last updated.
-    role::refresh_staleness(cache);
+    refresh_staleness(cache);
     cache.set_loading(cache.saves.is_loading());
     match cache.modes.any(cache_mode::LOADING) {
         true if flags.all & flag::LOADING == 0 => Err(Denial::Loading),

@@ -10,17 +10,10 @@
 
 use protocol::{Reply, Request};
 
-use crate::dispatch::{Cache, Context, Outcome, execute, role};
+use crate::dispatch::{Cache, Outcome};
 
 /// Bytes of an argument that an error quotes.
 const QUOTED_BYTES_MAX: usize = 64;
-
-/// Runs a request of the primary's connection.
-pub(super) fn execute_for_primary(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Outcome {
-    role::without_expiry(cache, |cache| {
-        run(cache, cx.request, reply, |cache, reply| execute::execute_slow(cache, cx, reply))
-    })
-}
 
 /// Calls `run` for a command of the primary. If it fails, names the command in the error and stops replication.
 pub(super) fn run(
@@ -45,6 +38,17 @@ pub(super) fn stop_if_job_failed(cache: &mut Cache, reply_bytes: usize) {
     if cache.replication.apply_state.take_error(reply_bytes).is_some() {
         stop(cache);
     }
+}
+
+/// Runs the primary's commands at time 0, so that they see no key as expired.
+pub(super) fn without_expiry<T>(cache: &mut Cache, run: impl FnOnce(&mut Cache) -> T) -> T {
+    let now_ms = std::mem::take(&mut cache.now.unix_ms);
+    cache.replication.clock_ms_of_primary = now_ms;
+    cache.shards.set_time(0);
+    let result = run(cache);
+    cache.now.unix_ms = now_ms;
+    cache.shards.set_time(now_ms);
+    result
 }
 
 fn stop(cache: &mut Cache) {

@@ -5,7 +5,7 @@
 
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, Effect, JobState, RemoteReply};
+use crate::dispatch::{Cache, Call, Effect, JobState, RemoteReply, proxy};
 use crate::error::CommandError;
 use crate::session::ClientIndex;
 
@@ -28,7 +28,7 @@ pub(crate) struct ClusterWide {
 impl ClusterWide {
     /// Sends a command to the other primaries, which reply with the epoch of their view.
     pub fn begin(cache: &mut Cache, call: &Call<'_>) -> ClusterWide {
-        let words = call.request.args().iter().map(|arg| arg.bytes().to_vec()).collect();
+        let words = proxy::args_of(call.request);
         let mut it = ClusterWide { words, epoch: 0, replies: Vec::new(), began_us: cache.now.mono_us, retry_us: None };
         it.send(cache, call.client, false);
         it

@@ -13,12 +13,12 @@ use protocol::{Reply, Request};
 use crate::accounts::LARGE_REPLY_BYTES;
 use crate::dispatch::admission::Denial;
 use crate::dispatch::{
-    Cache, Call, Context, Job, JobState, Lookup, Outcome, Prepared, access, admission, apply, blocking, fetch, hotkeys,
-    invalid, monitor, role, room, round, routing, script, steps, timing, tracking, transaction,
+    Cache, Call, Context, JobState, Lookup, Outcome, Prepared, access, admission, apply, blocking, fetch, hotkeys,
+    invalid, monitor, owners, pause, role, room, round, routing, script, steps, timing, tracking, transaction,
 };
 use crate::error::CommandError;
 use crate::modes::{cache_mode, read_mode};
-use crate::session::{BlockedOn, Caching, ClientIndex, OwnedRequest, mode};
+use crate::session::{Caching, ClientIndex, OwnedRequest, mode};
 use crate::spec::{Command, flag, memcache};
 
 // `Cache::execute` ORs a client's modes with the cache's, and has shortcuts that skip admission checks when only
@@ -154,7 +154,7 @@ fn run(
             let core = cache.shards.owner(prepared.place.slot);
             if core != cache.shards.core() && !routing::is_borrowed(cache, core) || cache.forwards_all {
                 if command.shape().may_be_long && steps::may_be_long(cache, command, request) {
-                    return routing::borrow(cache, CoreSet::only(core), prepared, request);
+                    return owners::borrow(cache, CoreSet::only(core), prepared, request);
                 }
                 cache.clients.get_mut(client).begin(command, cache.now.mono_us);
                 return Outcome::OtherCore { core, is_silent: false };
@@ -199,10 +199,12 @@ pub(super) fn run_here(
 
 /// The slow path of `execute`, taken when any session mode or cache mode is set.
 #[cold]
-pub(super) fn execute_slow(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Outcome {
+fn execute_slow(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Outcome {
     let client = cx.client;
     if cache.replication.is_primary(client) && cache.now.unix_ms != 0 {
-        return apply::execute_for_primary(cache, cx, reply);
+        return apply::without_expiry(cache, |cache| {
+            apply::run(cache, cx.request, reply, |cache, reply| execute_slow(cache, cx, reply))
+        });
     }
     if role::is_detaching(cache, client)
         || cache.replication.apply_state.has_stopped && cache.replication.is_primary(client)
@@ -298,14 +300,7 @@ fn try_read(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Re
     }
     cache.is_trying_read = true;
     let outcome = run_observed(cache, cx, command, reply);
-    if std::mem::take(&mut cache.is_trying_read) { outcome } else { hold(cache, cx) }
-}
-
-/// Holds a request until it can be admitted.
-pub(super) fn hold(cache: &mut Cache, cx: Context<'_>) -> Outcome {
-    cache.timing.note_gap();
-    cache.clients.get_mut(cx.client).set_waiting(Some(BlockedOn::Pause));
-    Outcome::Job(Box::new(Job::postponed(*cx.prepared, cx.request)))
+    if std::mem::take(&mut cache.is_trying_read) { outcome } else { pause::hold(cache, cx) }
 }
 
 /// Runs a command with the extra work for MONITOR, HOTKEYS START, client tracking and CLIENT NO-TOUCH.

@@ -22,7 +22,7 @@ use protocol::{Reply, Request};
 
 use crate::dispatch::origin::gate;
 use crate::dispatch::{
-    Cache, Caller, Context, FAN_OUT_KEYS_MAX, Job, Lookup, Outcome, Prepared, predict, routing, ssd, transaction,
+    Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prepared, owners, predict, ssd, transaction,
 };
 use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest};
@@ -172,9 +172,9 @@ fn fetch_from_disk(cache: &mut Cache, cx: Context<'_>, command: Command, reply: 
         return None;
     }
     if is_fan_out && request.len() <= FAN_OUT_KEYS_MAX {
-        return Some(routing::fan_out(cache, client, command, reply, request));
+        return Some(owners::fan_out(cache, client, command, reply, request));
     }
-    Some(job(cache, prepared, request))
+    Some(owners::borrow(cache, CoreSet::default(), prepared, request))
 }
 
 /// Like `fetch_from_disk`, for memcached requests.
@@ -189,14 +189,9 @@ fn fetch_items_from_disk(cache: &mut Cache, cx: Context<'_>, verb: memcache::Ver
         return None;
     }
     if keys.len() > FAN_OUT_KEYS_MAX || !memcache::are_keys_valid(&request.args()[keys.clone()]) {
-        return Some(job(cache, prepared, request));
+        return Some(owners::borrow(cache, CoreSet::default(), prepared, request));
     }
-    Some(routing::fan_out_memcache(cache, client, keys.start))
-}
-
-pub(super) fn job(cache: &Cache, prepared: &Prepared, request: Request<'_>) -> Outcome {
-    let here = CoreSet::only(cache.shards.core());
-    Outcome::Job(Box::new(Job::loan(here, cache.shards.moves(), *prepared, request)))
+    Some(owners::fan_out_memcache(cache, client, keys.start))
 }
 
 /// Returns `OnDisk` if a single-key request must wait for its key, or for earlier requests that do.

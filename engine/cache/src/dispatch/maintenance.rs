@@ -110,12 +110,12 @@ impl Cache {
         self.copies.set_enabled(self.settings.uses_copies(), self.shards.core_count());
         notifications::update_interest(self);
         admission::refresh_write_error(self);
-        role::refresh_staleness(self);
+        admission::refresh_staleness(self);
         slots::refresh_open_slots(self);
         for kind in LogKind::ALL {
             self.command_logs[kind as usize].trim(kind.count_max(&self.settings));
         }
-        apply_memory_limit(self);
+        role::apply_memory_limit(self);
         ssd::apply_settings(self);
         let policy = role::eviction_policy(self);
         self.shards.memory_mut().set_policy(policy);
@@ -139,14 +139,4 @@ fn maintain_timed(cache: &mut Cache) -> bool {
 fn flush_all_notifications(cache: &mut Cache) {
     notifications::publish(cache);
     tracking::send_invalidations(cache);
-}
-
-/// Passes the memory limit of the process to this core's shards.
-pub(super) fn apply_memory_limit(cache: &mut Cache) {
-    let set_bytes = cache.settings.memory_limit(cache.host_memory_bytes);
-    // A replica must hold everything that its primary sends.
-    let bytes = if cache.is_replica() { set_bytes.max(cache.host_memory_bytes) } else { set_bytes };
-    cache.shards.set_limit(bytes);
-    let soft_bytes = cache.is_replica().then_some(set_bytes);
-    cache.shards.memory_mut().set_soft_limit(soft_bytes);
 }

@@ -6,7 +6,7 @@
 use keyspace::{CoreId, CoreSet, Shards};
 use protocol::Request;
 
-use crate::dispatch::{Cache, Context, Lookup, Prepared, routing, script};
+use crate::dispatch::{Cache, Context, Lookup, Prepared, owners};
 use crate::scripting::Reach;
 use crate::session::{ClientIndex, mode};
 use crate::spec::flag;
@@ -41,7 +41,7 @@ impl Cache {
         match prepared.lookup {
             _ if self.is_session_only(client, prepared) => false,
             Lookup::Command(command) if command.shape().is_routed => {
-                let cores = routing::cores_needed(self, Context::new(client, prepared, request), command);
+                let cores = owners::cores_needed(self, Context::new(client, prepared, request), command);
                 cores.is_none_or(|cores| self.shards.held_cores().contains_all(cores))
             }
             _ => true,
@@ -59,7 +59,7 @@ impl Cache {
     /// True if a request is a script that may access keys on any core.
     pub fn may_access_any_key(&mut self, prepared: &Prepared, request: Request<'_>) -> bool {
         matches!(prepared.lookup, Lookup::Command(command) if command.spec().flags & flag::RUNS_SCRIPT != 0
-            && script::reach(self, command, request) != Reach::Declared)
+            && owners::reach(self, command, request) != Reach::Declared)
     }
 
     /// True if a request must run after all earlier ones of its connection, whatever their keys.
@@ -81,7 +81,7 @@ impl Cache {
     ) -> bool {
         let Lookup::Command(command) = prepared.lookup else { return false };
         let cx = Context::new(client, prepared, request);
-        command.shape().is_routed && routing::cores_needed(self, cx, command) == Some(CoreSet::only(core))
+        command.shape().is_routed && owners::cores_needed(self, cx, command) == Some(CoreSet::only(core))
     }
 
     /// True if a request may run during a loan that was taken for an earlier one: it needs only keys, not the server.

@@ -5,8 +5,9 @@
 //! - During a pause there is no active expiry or background eviction, so the dataset does not change.
 //! - CLIENT UNPAUSE is never held.
 
-use crate::dispatch::Cache;
+use crate::dispatch::{Cache, Context, Job, Outcome};
 use crate::modes::cache_mode;
+use crate::session::BlockedOn;
 
 /// An active pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,4 +73,11 @@ pub(super) fn expire(cache: &mut Cache) {
         cache.wake_at_us = cache.pause.map(|pause| pause.until_us);
         cache.wakes += 1;
     }
+}
+
+/// Holds a request until it can be admitted.
+pub(super) fn hold(cache: &mut Cache, cx: Context<'_>) -> Outcome {
+    cache.timing.note_gap();
+    cache.clients.get_mut(cx.client).set_waiting(Some(BlockedOn::Pause));
+    Outcome::Job(Box::new(Job::postponed(*cx.prepared, cx.request)))
 }

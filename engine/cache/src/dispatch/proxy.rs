@@ -16,7 +16,7 @@ use protocol::{Arg, Reply, Request};
 
 use crate::acl::User;
 use crate::cluster::SlotError;
-use crate::dispatch::{Cache, Call, Context, Effect, FAN_OUT_KEYS_MAX, Job, Outcome, execute, job, routing, slots};
+use crate::dispatch::{Cache, Call, Context, Effect, FAN_OUT_KEYS_MAX, Job, Outcome, owners, pause, slots};
 use crate::error::CommandError;
 use crate::session::mode;
 use crate::spec::memcache::{self, Verb};
@@ -93,9 +93,9 @@ pub(super) fn try_forward(
         // The other node may run an older version, which would give the script all permissions.
         SlotError::Moved { .. } if names_user && cache.acl.table_version == 0 => None,
         SlotError::Moved { node, .. } if names_user => {
-            let (mut words, reply) = (job::args_of(request), RemoteReply::default());
+            let (mut words, reply) = (args_of(request), RemoteReply::default());
             words.push([USER_MARK, session.user().name().as_bytes()].concat());
-            routing::begin_remote(cache, client, command);
+            owners::begin_remote(cache, client, command);
             let job = Job::remote(reply.clone());
             cache.effects.push(Effect::Forward {
                 client,
@@ -108,7 +108,7 @@ pub(super) fn try_forward(
             Some(Outcome::Job(Box::new(job)))
         }
         SlotError::Moved { node, .. } => {
-            routing::begin_remote(cache, client, command);
+            owners::begin_remote(cache, client, command);
             Some(Outcome::OtherNode { node: *node, is_silent: false })
         }
         SlotError::CrossSlot if command.spec().parts != Parts::Whole && request.len() <= FAN_OUT_KEYS_MAX => {
@@ -116,7 +116,7 @@ pub(super) fn try_forward(
             let keys = request.args()[usize::from(command.shape().first_key)..].iter();
             for slot in keys.map(|key| keyspace::slot(key.bytes())) {
                 match cache.cluster.check_slot(&cache.settings, slot, false, writes, false) {
-                    Err(SlotError::Held) => return Some(execute::hold(cache, cx)),
+                    Err(SlotError::Held) => return Some(pause::hold(cache, cx)),
                     Err(SlotError::Refused(error)) => {
                         cache.reply_error(&error, reply);
                         return Some(Outcome::Done);
@@ -124,7 +124,7 @@ pub(super) fn try_forward(
                     Ok(()) | Err(SlotError::CrossSlot | SlotError::Moved { .. }) => {}
                 }
             }
-            Some(routing::fan_out(cache, client, command, reply, request))
+            Some(owners::fan_out(cache, client, command, reply, request))
         }
         SlotError::CrossSlot | SlotError::Refused(_) | SlotError::Held => None,
     }
@@ -148,6 +148,10 @@ pub(super) fn script_caller<'r>(
 /// The name in the last argument of a script, after the script and the number of keys.
 pub(super) fn named_user(request: Request<'_>) -> Option<&[u8]> {
     request.args().get(3..)?.last()?.bytes().strip_prefix(USER_MARK)
+}
+
+pub(super) fn args_of(request: Request<'_>) -> Vec<Vec<u8>> {
+    request.args().iter().map(|arg| arg.bytes().to_vec()).collect()
 }
 
 /// The keys by which a memcached request is routed to a node; `None` if it is always answered locally.
@@ -174,7 +178,7 @@ pub(crate) fn broadcast(cache: &mut Cache, call: &Call<'_>) {
     if is_own
         && cache.cluster.membership.as_ref().is_some_and(|membership| membership.cluster_state.view.nodes().len() > 1)
     {
-        let words = call.request.args().iter().map(|arg| arg.bytes().to_vec()).collect();
+        let words = args_of(call.request);
         cache.effects.push(Effect::Broadcast(words));
     }
 }
@@ -213,7 +217,7 @@ pub(super) fn forward_memcache(
         (SlotError::Moved { .. }, Some(keys)) if keys.len() > FAN_OUT_KEYS_MAX => {
             format!("SERVER_ERROR the keys are on several nodes: ask for {FAN_OUT_KEYS_MAX} at a time")
         }
-        (SlotError::Moved { .. }, Some(_)) => return routing::fan_out_memcache(cache, cx.client, verb.shape().0),
+        (SlotError::Moved { .. }, Some(_)) => return owners::fan_out_memcache(cache, cx.client, verb.shape().0),
         (slot_error, _) => {
             let error = slot_error.into_error(&cache.cluster, &cache.settings, false);
             format!("SERVER_ERROR {}", error.0.split_once(' ').map_or("", |(_, why)| why))

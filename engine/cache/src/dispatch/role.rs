@@ -1,6 +1,6 @@
 //! Replication steps that affect the whole core: attaching replicas and the primary, and changing roles.
 
-use crate::dispatch::{Cache, Call, Effect, admission, blocking, maintenance, saves};
+use crate::dispatch::{Cache, Call, Effect, admission, blocking};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::replication::{ApplyState, JournalEvent, Primary};
@@ -64,7 +64,7 @@ impl Cache {
             self.shards.set_replica(false);
             refresh(self);
         }
-        saves::record_replayed_keys(self);
+        record_replayed_keys(self);
     }
 
     /// Applies a failover's role change: replicate `primary`, or become a primary again if it is `None`. Requires all
@@ -150,7 +150,17 @@ pub(super) fn sample(cache: &mut Cache) {
         cache.unpause();
     }
     admission::refresh_write_error(cache);
-    refresh_staleness(cache);
+    admission::refresh_staleness(cache);
+}
+
+/// Passes the memory limit of the process to this core's shards.
+pub(super) fn apply_memory_limit(cache: &mut Cache) {
+    let set_bytes = cache.settings.memory_limit(cache.host_memory_bytes);
+    // A replica must hold everything that its primary sends.
+    let bytes = if cache.is_replica() { set_bytes.max(cache.host_memory_bytes) } else { set_bytes };
+    cache.shards.set_limit(bytes);
+    let soft_bytes = cache.is_replica().then_some(set_bytes);
+    cache.shards.memory_mut().set_soft_limit(soft_bytes);
 }
 
 fn change_primary(cache: &mut Cache, primary: Option<Primary>, takes_over: bool) -> Result<(), CommandError> {
@@ -182,7 +192,7 @@ fn change_primary(cache: &mut Cache, primary: Option<Primary>, takes_over: bool)
     }
     cache.replica_role.set_target_as(primary, takes_over);
     refresh(cache);
-    refresh_staleness(cache);
+    admission::refresh_staleness(cache);
     Ok(())
 }
 
@@ -194,10 +204,10 @@ pub(super) fn refresh(cache: &mut Cache) {
     }
     cache.modes.set(cache_mode::REPLICA, is_replica);
     cache.flights.note_role(is_replica);
-    refresh_staleness(cache);
+    admission::refresh_staleness(cache);
     let policy = eviction_policy(cache);
     cache.shards.memory_mut().set_policy(policy);
-    maintenance::apply_memory_limit(cache);
+    apply_memory_limit(cache);
     if is_replica {
         blocking::unblock_writers(cache);
     }
@@ -219,20 +229,13 @@ pub(super) fn eviction_policy(cache: &Cache) -> l1::Policy {
     if cache.is_replica() { l1::Policy::NoEviction } else { cache.settings.maxmemory_policy }
 }
 
-/// Runs the primary's commands at time 0, so that they see no key as expired.
-pub(super) fn without_expiry<T>(cache: &mut Cache, run: impl FnOnce(&mut Cache) -> T) -> T {
-    let now_ms = std::mem::take(&mut cache.now.unix_ms);
-    cache.replication.clock_ms_of_primary = now_ms;
-    cache.shards.set_time(0);
-    let result = run(cache);
-    cache.now.unix_ms = now_ms;
-    cache.shards.set_time(now_ms);
-    result
-}
-
-/// Updates the `STALE` mode from the state of the link and `replica-serve-stale-data`.
-pub(super) fn refresh_staleness(cache: &mut Cache) {
-    let is_stale =
-        cache.is_replica() && !cache.settings.replica_serve_stale_data && !cache.replica_role.stats().is_connected;
-    cache.modes.set(cache_mode::STALE, is_stale);
+/// Records the key count and any excess over `maxmemory` after the AOF was replayed. Requires all shards.
+fn record_replayed_keys(cache: &mut Cache) {
+    let evicts = eviction_policy(cache) != l1::Policy::NoEviction;
+    let held = cache.shards.held_cores();
+    let used = cache.shards.map_cores(held, |shards| shards.memory().charged_bytes());
+    let excess_bytes = used.iter().sum::<u64>().saturating_sub(cache.settings.memory_limit(cache.host_memory_bytes));
+    cache.saves.note_load(|load| load.excess_bytes = if evicts { excess_bytes } else { 0 });
+    let keys = cache.shards.map_cores(held, |shards| shards.key_count()).iter().sum();
+    cache.saves.note_load(|load| load.keys_after_replay = keys);
 }

@@ -128,17 +128,6 @@ fn note_backup_snapshot(cache: &Cache, number: u64, is_temporary: bool) {
     cache.saves.note_backup_snapshot(BackupSnapshot { number, is_temporary, began_ms, is_primary, view });
 }
 
-/// Records the key count and any excess over `maxmemory` after the AOF was replayed. Requires all shards.
-pub(super) fn record_replayed_keys(cache: &mut Cache) {
-    let evicts = role::eviction_policy(cache) != l1::Policy::NoEviction;
-    let held = cache.shards.held_cores();
-    let used = cache.shards.map_cores(held, |shards| shards.memory().charged_bytes());
-    let excess_bytes = used.iter().sum::<u64>().saturating_sub(cache.settings.memory_limit(cache.host_memory_bytes));
-    cache.saves.note_load(|load| load.excess_bytes = if evicts { excess_bytes } else { 0 });
-    let keys = cache.shards.map_cores(held, |shards| shards.key_count()).iter().sum();
-    cache.saves.note_load(|load| load.keys_after_replay = keys);
-}
-
 /// The pause that was active before a shutdown paused writes.
 #[derive(Clone, Copy, Debug)]
 pub struct PreviousPause(Option<Pause>);

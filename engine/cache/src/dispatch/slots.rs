@@ -2,8 +2,8 @@
 
 use protocol::Request;
 
-use crate::cluster::{ClusterMember, Clustering, SlotError};
-use crate::dispatch::{Cache, Lookup, blocking, pubsub};
+use crate::cluster::SlotError;
+use crate::dispatch::{Cache, Lookup};
 use crate::modes::cache_mode;
 use crate::session::ClientIndex;
 use crate::spec::{Command, flag, keys};
@@ -12,13 +12,6 @@ use crate::spec::{Command, flag, keys};
 const SETTLED_EVERY_US: u64 = 1000;
 
 impl Cache {
-    /// Enables cluster mode on this core.
-    pub fn join_cluster(&mut self, clustering: Clustering) {
-        self.cluster.membership = Some(Box::new(ClusterMember::new(clustering)));
-        self.modes.set(cache_mode::CLUSTERED, true);
-        refresh_view(self);
-    }
-
     /// True in cluster mode.
     #[inline]
     pub fn is_clustered(&self) -> bool {
@@ -37,16 +30,6 @@ pub(super) fn refresh_lease(cache: &mut Cache) {
     }
     if must_poll {
         cache.wake_at(cache.now.mono_us + SETTLED_EVERY_US);
-    }
-}
-
-/// Applies the shared cluster state to this core if it has changed.
-pub(super) fn refresh_view(cache: &mut Cache) {
-    let Some(membership) = &mut cache.cluster.membership else { return };
-    if membership.refresh_view() {
-        refresh_open_slots(cache);
-        blocking::unblock_moved(cache);
-        pubsub::end_moved_subscriptions(cache);
     }
 }
 

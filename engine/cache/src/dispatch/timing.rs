@@ -5,7 +5,7 @@
 
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, Job, JobState, Outcome, commandlog, role};
+use crate::dispatch::{Cache, Call, Job, JobState, Outcome, apply, commandlog};
 use crate::session::ClientIndex;
 use crate::spec::{Command, flag};
 use crate::stats::{
@@ -103,7 +103,7 @@ fn run_timed(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Outco
 /// Like `Cache::run_job`, inside a batch.
 pub(super) fn run_slice(cache: &mut Cache, client: ClientIndex, job: &mut Job, reply: &mut Reply<'_>) -> JobState {
     if cache.replication.is_primary(client) && cache.now.unix_ms != 0 {
-        return role::without_expiry(cache, |cache| run_slice(cache, client, job, reply));
+        return apply::without_expiry(cache, |cache| run_slice(cache, client, job, reply));
     }
     if job.asked.is_none() {
         // A request that has not run yet is timed when it does.

@@ -14,9 +14,10 @@ use cluster::{SLOT_COUNT, View};
 use keyspace::{Busy, Shards};
 use protocol::Reply;
 
-use crate::cluster::{ClusterState, IncomingSlots};
-use crate::dispatch::{Cache, JobState, slots};
+use crate::cluster::{ClusterMember, ClusterState, Clustering, IncomingSlots};
+use crate::dispatch::{Cache, JobState, blocking, pubsub, slots};
 use crate::error::CommandError;
+use crate::modes::cache_mode;
 use crate::session::ClientIndex;
 
 /// CAS values start at `epoch << CAS_BITS`, so each core can issue 2^40 of them under each view.
@@ -83,8 +84,15 @@ impl Cache {
             self.flights.note_gained_slots();
         }
         clustering.view_store().save(clustering.cluster_state(), !gained.is_empty());
-        slots::refresh_view(self);
+        refresh_view(self);
         Ok(())
+    }
+
+    /// Enables cluster mode on this core.
+    pub fn join_cluster(&mut self, clustering: Clustering) {
+        self.cluster.membership = Some(Box::new(ClusterMember::new(clustering)));
+        self.modes.set(cache_mode::CLUSTERED, true);
+        refresh_view(self);
     }
 }
 
@@ -100,6 +108,16 @@ pub(crate) fn count_unowned_keys(cache: &mut Cache) {
     let cores = may_have_unowned_keys(&state).then(|| cache.shards.all_cores());
     let count = cores.map_or(0, |cores| cache.shards.map_cores(cores, count).into_iter().sum());
     clustering.stats().unowned_keys = Some(count);
+}
+
+/// Applies the shared cluster state to this core if it has changed.
+pub(super) fn refresh_view(cache: &mut Cache) {
+    let Some(membership) = &mut cache.cluster.membership else { return };
+    if membership.refresh_view() {
+        slots::refresh_open_slots(cache);
+        blocking::unblock_moved(cache);
+        pubsub::end_moved_subscriptions(cache);
+    }
 }
 
 /// True if this node is alone and lacks some slots, whose keys it can still have loaded from files.
@@ -163,7 +181,7 @@ fn change_state(cache: &mut Cache, change: impl FnOnce(&mut ClusterState)) {
     let mut cluster_state = ClusterState::clone(&clustering.cluster_state());
     change(&mut cluster_state);
     clustering.replace(cluster_state);
-    slots::refresh_view(cache);
+    refresh_view(cache);
 }
 
 /// True if this node becomes the replica of a primary whose slots were not in this node's shard.

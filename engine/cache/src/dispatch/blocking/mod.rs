@@ -30,7 +30,7 @@ use protocol::{Piece, Reply, Request};
 use self::remote::Unserved;
 use crate::cluster::SlotError;
 use crate::dispatch::{
-    Cache, Call, Caller, Context, Effect, Job, JobState, Outcome, access, admission, fetch, routing, slots, tracking,
+    Cache, Call, Caller, Context, Effect, Job, JobState, Outcome, access, admission, fetch, owners, slots, tracking,
 };
 use crate::error::CommandError;
 use crate::session::{BlockedOn, ClientIndex, OwnedRequest, UnblockReason};
@@ -596,7 +596,7 @@ fn wake(cache: &mut Cache, blocked: &BlockedCommand) {
 }
 
 fn cores_needed(cache: &Cache, blocked: &BlockedCommand) -> CoreSet {
-    let cores = blocked.request.with(|request| routing::cores_of(cache, blocked.command, request));
+    let cores = blocked.request.with(|request| owners::cores_of(cache, blocked.command, request));
     cores.unwrap_or_default().with(cache.shards.core())
 }
 

@@ -15,7 +15,7 @@ use keyspace::{Busy, CoreId, CoreSet, Waiter};
 use protocol::{Piece, Reply, Request};
 
 use super::{BlockCondition, BlockedCommand, register, serve_ready, set_recheck, unblock_if_revoked};
-use crate::dispatch::{Cache, Caller, Gather, Job, Outcome, Prepared, routing};
+use crate::dispatch::{Cache, Caller, Gather, Job, Outcome, Prepared, owners};
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::Command;
 
@@ -65,12 +65,12 @@ pub(crate) fn finish(
         Attempt::NotRun => return None,
         Attempt::Unserved(unserved) => unserved,
         Attempt::Replied(piece) => {
-            routing::begin_remote(cache, client, command);
+            owners::begin_remote(cache, client, command);
             reply.put(piece);
             return Some(Outcome::Done);
         }
     };
-    routing::begin_remote(cache, client, command);
+    owners::begin_remote(cache, client, command);
     let blocked = register(cache, client, command, unserved.request, unserved.condition);
     unblock_if_revoked(cache, &blocked);
     unserved.recheck_in_ms.into_iter().for_each(|ms| set_recheck(cache, client, ms));

@@ -4,7 +4,7 @@ use protocol::Request;
 
 use super::{Job, JobState, Kind};
 use crate::dispatch::steps::{LongCommand, LongState};
-use crate::dispatch::{Cache, Context, Lookup, Prepared, admission, routing};
+use crate::dispatch::{Cache, Context, Lookup, Prepared, admission, owners};
 use crate::session::{ClientIndex, OwnedRequest};
 
 impl Job {
@@ -40,7 +40,7 @@ impl Job {
                 unreachable!("only RESP commands run in steps")
             };
             // The command takes effect only now, so a pause that has begun meanwhile applies to it.
-            (!admission::is_still_held(cache, cx)).then(|| routing::cores_needed(cache, cx, command))
+            (!admission::is_still_held(cache, cx)).then(|| owners::cores_needed(cache, cx, command))
         });
         let Some(cores) = cores else { return JobState::Parked };
         let cores = cores.unwrap_or_default().with(cache.shards.core());

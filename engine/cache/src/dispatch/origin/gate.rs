@@ -12,10 +12,11 @@ use std::sync::Arc;
 
 use hashbrown::HashSet;
 use item::Key;
+use keyspace::CoreSet;
 use protocol::{Reply, Request};
 
 use crate::dispatch::origin::prefetch;
-use crate::dispatch::{Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prefetch, Prepared, fetch, routing};
+use crate::dispatch::{Cache, Caller, Context, FAN_OUT_KEYS_MAX, Lookup, Outcome, Prefetch, Prepared, owners};
 use crate::error::CommandError;
 use crate::origins::{Count, DATABASE, Flight, Source, Write, Writes};
 use crate::session::ClientIndex;
@@ -259,16 +260,18 @@ fn check_many(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Resu
         && request.args().iter().all(|arg| arg.bytes().len() <= item::KEY_BYTES_MAX)
         && template_keys(cache, cx).iter().any(|(it, ..)| cache.flights.source(*it).template.writes == Writes::Objects)
     {
-        return Ok(Some(routing::fan_out(cache, client, command, reply, request)));
+        return Ok(Some(owners::fan_out(cache, client, command, reply, request)));
     }
     if !cache.fetches.is_done && !prefetch::missing_flights(cache, cx, &Prefetch::default()).is_empty() {
         let is_short = request.len() <= FAN_OUT_KEYS_MAX;
         return Ok(Some(match prepared.lookup {
             Lookup::Command(command) if is_short && !command.shape().may_wait && command.shape().has_more_keys => {
-                routing::fan_out(cache, client, command, reply, request)
+                owners::fan_out(cache, client, command, reply, request)
             }
-            Lookup::Memcache(verb) if is_short => routing::fan_out_memcache(cache, client, memcache::key_at(verb)),
-            Lookup::Command(_) | Lookup::Memcache(_) | Lookup::Invalid(_) => fetch::job(cache, prepared, request),
+            Lookup::Memcache(verb) if is_short => owners::fan_out_memcache(cache, client, memcache::key_at(verb)),
+            Lookup::Command(_) | Lookup::Memcache(_) | Lookup::Invalid(_) => {
+                owners::borrow(cache, CoreSet::default(), prepared, request)
+            }
         }));
     }
     if !runs_script(prepared) {

@@ -14,7 +14,7 @@ use crate::dispatch::fetch::Fetch;
 use crate::dispatch::script::slow::{self, Stop, YieldPolicy};
 use crate::dispatch::{
     Cache, Context, Job, Lookup, LookupError, Outcome, Prepared, access, admission, execute, fetch, monitor,
-    notifications, room, routing, tracking,
+    notifications, owners, room, tracking,
 };
 use crate::error::{CommandError, REPLY_EXCEEDS};
 use crate::modes::cache_mode;
@@ -195,7 +195,7 @@ fn run_command(
     session.set_version(state.version);
     cache.proxied_id = state.client_id;
     let prepared = cache.prepare(ClientIndex::PROXY, request);
-    let is_held = routing::holds_keys(cache, &prepared, request);
+    let is_held = owners::holds_keys(cache, &prepared, request);
     if !is_held && cache.scripts.holds_lock {
         return Some(Stop::NeedsAllCores);
     }

@@ -3,13 +3,12 @@
 pub(crate) mod calls;
 pub(crate) mod slow;
 
-use keyspace::CoreSet;
-use protocol::{Reply, Request};
+use protocol::Reply;
 use scripts::{Ending, Flag, Step};
 
 use self::slow::{Stop, YieldPolicy};
 use crate::dispatch::room::Verdict;
-use crate::dispatch::{Cache, Call, Context, Job, Outcome, execute, proxy, room, routing};
+use crate::dispatch::{Cache, Call, Context, Job, Outcome, execute, owners, proxy, room};
 use crate::error::CommandError;
 use crate::scripting::{Program, Reach, Running, key_count};
 use crate::session::{ClientIndex, OwnedRequest};
@@ -152,19 +151,6 @@ pub(crate) fn finish(cache: &mut Cache, running: Running, reply: &mut Reply<'_>)
     cache.scripts.put_vm(program.scope(), vm);
 }
 
-/// The keys that the script of a request may access.
-pub(super) fn reach(cache: &mut Cache, command: Command, request: Request<'_>) -> Reach {
-    if cache.settings.script_declared_keys { Reach::Declared } else { cache.scripts.reach(command, request) }
-}
-
-/// The cores whose shards a script needs to start. Without keys, it runs on its client's core.
-pub(super) fn cores_of(cache: &mut Cache, cx: Context<'_>, command: Command) -> CoreSet {
-    if cache.replication.is_primary(cx.client) || reach(cache, command, cx.request) == Reach::AllCores {
-        return cache.shards.all_cores();
-    }
-    routing::cores_of(cache, command, cx.request).unwrap_or_default()
-}
-
 /// Runs a request for a script whose declared keys are held. `None` if it needs the script lock, and that is taken.
 pub(super) fn run_locked(
     cache: &mut Cache,
@@ -173,7 +159,7 @@ pub(super) fn run_locked(
     reply: &mut Reply<'_>,
 ) -> Option<Outcome> {
     let Context { client, prepared, request } = cx;
-    if cache.shards.holds_all_cores() || reach(cache, command, request) == Reach::Declared {
+    if cache.shards.holds_all_cores() || owners::reach(cache, command, request) == Reach::Declared {
         return Some(execute::run_here(cache, client, command, prepared, request, reply));
     }
     if !cache.scripts.script_cache.lock.acquire() {
@@ -192,7 +178,6 @@ pub(super) fn run_locked(
 /// Like `run_locked`, for a client of this core. Without the lock, the script borrows all shards.
 pub(super) fn run_or_borrow(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Reply<'_>) -> Outcome {
     debug_assert!(cx.client != ClientIndex::PROXY, "only the client's core can run a job");
-    run_locked(cache, cx, command, reply).unwrap_or_else(|| {
-        Outcome::Job(Box::new(Job::loan(cache.shards.all_cores(), cache.shards.moves(), *cx.prepared, cx.request)))
-    })
+    run_locked(cache, cx, command, reply)
+        .unwrap_or_else(|| owners::borrow(cache, cache.shards.all_cores(), cx.prepared, cx.request))
 }

@@ -12,7 +12,7 @@ use keyspace::{KeyLog, Stepper};
 use protocol::Reply;
 
 use super::{Cost, SplitIndex, reply_in_steps};
-use crate::dispatch::routing::FAN_OUT_KEYS_MAX;
+use crate::dispatch::owners::FAN_OUT_KEYS_MAX;
 use crate::dispatch::{Cache, CommandError, Found, Text};
 
 /// Up to this many keys are read at once, which takes up to about 250 us.
