@@ -1,6 +1,7 @@
 //! The rules. A new one is one function with its tests, and one line in `RULES`.
 
 mod directories;
+mod file_cycles;
 mod header;
 mod imports;
 mod names;
@@ -25,6 +26,7 @@ pub const RULES: &[(&str, Rule)] = &[
     ("crates import what the table allows", imports::dependencies),
     ("crates avoid banned std modules", imports::std_modules),
     ("top-level modules have no import cycles", directories::cycles),
+    ("import cycles are small", file_cycles::sizes),
     ("connections use net/client", sockets::tcp_streams),
     ("unsafe stays in its place", unsafety::places),
     ("crate roots bound unsafe", unsafety::roots),

@@ -1,0 +1,120 @@
+//! Bounds the number of files in an import cycle.
+//!
+//! A file imports the deepest module that each of its `use` paths names.
+//!
+//! Absent on purpose: re-exports, and the imports of a file from the modules that contain it. Those are how the files
+//! of a directory share their main type.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use syn::{Item, UseTree, Visibility};
+
+use crate::{Finding, RustFile, Tree};
+
+const FILES_MAX: usize = 10;
+/// Directories with a higher bound.
+const EXCEPTIONS: &[(&str, usize)] = &[("net/uring/", 12)];
+
+/// The directory of a crate, followed by the path of a module in it.
+type Module = Vec<String>;
+
+/// Finds the cycles with too many files.
+pub fn sizes(tree: &Tree) -> Vec<Finding> {
+    let files: BTreeMap<_, _> = tree.rust.iter().filter_map(|file| Some((module_of(file)?, file))).collect();
+    let imports: BTreeMap<_, _> =
+        files.iter().map(|(module, file)| (&*file.path, imports_of(module, &files))).collect();
+    let reached_from = |path| {
+        let (mut seen, mut open) = (BTreeSet::new(), vec![path]);
+        while let Some(path) = open.pop() {
+            if seen.insert(path) {
+                open.extend(imports[path].iter().copied());
+            }
+        }
+        (path, seen)
+    };
+    let reached: BTreeMap<&str, BTreeSet<&str>> = imports.keys().copied().map(reached_from).collect();
+    let mut findings = Vec::new();
+    for (path, others) in &reached {
+        let cycle: Vec<&str> = others.iter().copied().filter(|other| reached[other].contains(path)).collect();
+        let files_max = EXCEPTIONS.iter().find(|(start, _)| path.starts_with(start)).map_or(FILES_MAX, |it| it.1);
+        if cycle.len() > files_max && cycle[0] == *path {
+            let what = format!("more than {files_max} files import each other: {}", cycle.join(", "));
+            findings.push(Finding::new(path, 1, what));
+        }
+    }
+    findings
+}
+
+fn module_of(file: &RustFile) -> Option<Module> {
+    let (directory, path) = file.path.strip_suffix(".rs")?.split_once("/src/").filter(|_| !file.is_test_file())?;
+    let names = path.split('/').filter(|name| !matches!(*name, "lib" | "mod"));
+    Some([directory].into_iter().chain(names).map(str::to_owned).collect())
+}
+
+/// The paths of the files that a module imports.
+fn imports_of<'t>(module: &Module, files: &BTreeMap<Module, &'t RustFile>) -> Vec<&'t str> {
+    let mut paths = Vec::new();
+    for item in &files[module].syntax.items {
+        match item {
+            Item::Use(item) if matches!(item.vis, Visibility::Inherited) => expand(&item.tree, module, &mut paths),
+            _ => {}
+        }
+    }
+    // A module needs no `use` for its children.
+    let tokens =
+        files[module].tokens.windows(3).filter(|it| it[2].text == "::" && !matches!(&*it[0].text, "::" | "use"));
+    paths.extend(tokens.map(|it| join(module, &it[1].text)));
+    let found =
+        paths.iter().filter_map(|path| (1..=path.len()).rev().find_map(|len| files.get_key_value(&path[..len])));
+    found.filter(|(other, _)| !module.starts_with(other)).map(|(_, file)| &*file.path).collect()
+}
+
+fn expand(tree: &UseTree, base: &Module, paths: &mut Vec<Module>) {
+    match tree {
+        UseTree::Path(path) => expand(&path.tree, &join(base, &path.ident.to_string()), paths),
+        UseTree::Name(name) => paths.push(join(base, &name.ident.to_string())),
+        UseTree::Rename(rename) => paths.push(join(base, &rename.ident.to_string())),
+        UseTree::Glob(_) => paths.push(base.clone()),
+        UseTree::Group(group) => group.items.iter().for_each(|tree| expand(tree, base, paths)),
+    }
+}
+
+fn join(base: &Module, name: &str) -> Module {
+    let mut path = base.clone();
+    match name {
+        "crate" => path.truncate(1),
+        "super" => _ = path.pop(),
+        "self" => {}
+        _ => path.push(name.to_owned()),
+    }
+    path
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks a ring of `count` files, in each of which `NEXT` stands for the next one.
+    fn check(count: usize, text: &str, expected: usize) {
+        let mut tree = Tree::default();
+        for index in 0..count {
+            let next = format!("f{}", (index + 1) % count);
+            tree.add(&format!("a/src/ring/f{index}.rs"), &text.replace("NEXT", &next));
+        }
+        assert_eq!(sizes(&tree).len(), expected, "{count} {text}");
+    }
+
+    #[test]
+    fn a_large_cycle_is_found_once() {
+        for text in ["use super::NEXT::A;", "use crate::ring::{A, NEXT};", "use super::NEXT::*;"] {
+            check(FILES_MAX, text, 0);
+            check(FILES_MAX + 1, text, 1);
+        }
+    }
+
+    #[test]
+    fn tests_and_other_crates_make_no_cycle() {
+        check(FILES_MAX + 1, "#[cfg(test)]\nmod tests { use crate::ring::NEXT; }", 0);
+        check(FILES_MAX + 1, "use other::ring::NEXT;", 0);
+    }
+}
