@@ -23,11 +23,6 @@ pub struct DiskFetches {
     pub(crate) awaited: hashbrown::HashSet<u64>,
     /// A job of this core is waiting for a key.
     pub(crate) has_jobs: bool,
-    /// Set while a command is about to run without waiting for its keys. `fetch_key` then starts no reads, and instead
-    /// discards the SSD version of any key that the command may change.
-    pub(crate) is_giving_up: bool,
-    /// Set while the keys of a whole request are checked. It must not overtake requests that are queued on any of them.
-    pub(crate) follows_queues: bool,
     /// Items wait in memory for the SSD, and the replica role has been told so.
     pub(crate) is_behind: bool,
     /// The items that the tiers had dropped for lack of room at the last sample.
@@ -38,6 +33,17 @@ pub struct DiskFetches {
     pub(crate) held_bytes_max: usize,
     /// How long a job waits for its keys before it runs without them, in microseconds.
     pub(crate) timeout_us: u64,
+}
+
+/// How the keys of a command are fetched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FetchMode {
+    /// For a whole request, which must not overtake requests that are queued on any of its keys.
+    Request,
+    /// For a command of a running script or transaction.
+    Nested,
+    /// The command runs without its keys: start no reads, and discard the SSD version of those that it may change.
+    GiveUp,
 }
 
 impl DiskFetches {
@@ -82,14 +88,15 @@ impl DiskFetches {
 
     /// Starts reading the keys of a command that are not in memory. True if it must wait.
     pub(crate) fn fetch_keys(
-        &mut self,
+        &self,
         shards: &mut Shards,
+        mode: FetchMode,
         database: usize,
         command: Command,
         request: Request<'_>,
     ) -> bool {
         let overwrites = (command.spec().overwrites)(request.args());
-        if command.spec().keys.is_empty() || overwrites && !self.follows_queues {
+        if command.spec().keys.is_empty() || overwrites && mode != FetchMode::Request {
             return false;
         }
         let Some(positions) = keys::positions(command.spec().keys, request.args()) else { return false };
@@ -99,19 +106,19 @@ impl DiskFetches {
             for at in &positions {
                 let (bytes, may_change) = (request.arg(*at), keys::may_change(command, *at, request.args()));
                 is_pending |= match overwrites {
-                    true => self.has_queue(shards, l2::id_of(keyspace.0, shards.place(bytes).hash)),
-                    false => self.fetch_key(shards, keyspace, bytes, may_change),
+                    true => self.has_queue(shards, mode, l2::id_of(keyspace.0, shards.place(bytes).hash)),
+                    false => self.fetch_key(shards, mode, keyspace, bytes, may_change),
                 };
             }
         }
         if matches!(command, Command::Sort | Command::SortRo) && !is_pending {
-            is_pending = self.fetch_references(shards, database, request);
+            is_pending = self.fetch_references(shards, mode, database, request);
         }
         is_pending
     }
 
     /// Fetches the BY and GET keys of SORT. The key to sort is already in memory, if it exists.
-    fn fetch_references(&mut self, shards: &mut Shards, database: usize, request: Request<'_>) -> bool {
+    fn fetch_references(&self, shards: &mut Shards, mode: FetchMode, database: usize, request: Request<'_>) -> bool {
         let references: Vec<_> = sort_pattern::patterns(request.args()).collect();
         let keyspace = shards.keyspace(database);
         let bytes = request.arg(1);
@@ -123,13 +130,14 @@ impl DiskFetches {
         if let Some(elements) = shards.peek(&key).and_then(|item| Elements::of_any(&item)) {
             elements.each(0, |element| names.extend(references.iter().map(|reference| reference.key(element.name))));
         }
-        names.iter().fold(false, |is_pending, name| self.fetch_key(shards, keyspace, name, false) | is_pending)
+        names.iter().fold(false, |is_pending, name| self.fetch_key(shards, mode, keyspace, name, false) | is_pending)
     }
 
     /// Starts reading one key, if it is local and not in memory. True if the request must wait.
     pub(crate) fn fetch_key(
-        &mut self,
+        &self,
         shards: &mut Shards,
+        mode: FetchMode,
         keyspace: Keyspace,
         bytes: &[u8],
         may_change: bool,
@@ -139,17 +147,17 @@ impl DiskFetches {
         if bytes.len() > item::KEY_BYTES_MAX || !shards.holds_slot(key.place.slot) {
             return false;
         }
-        if self.is_giving_up {
+        if mode == FetchMode::GiveUp {
             if may_change {
                 shards.invalidate_on_ssd(&key);
             }
             return false;
         }
-        self.has_queue(shards, id) || shards.fetch(&key, may_change)
+        self.has_queue(shards, mode, id) || shards.fetch(&key, may_change)
     }
 
-    fn has_queue(&self, shards: &Shards, id: u64) -> bool {
-        self.is_awaited(id) || self.follows_queues && shards.is_awaited_by_lender(id)
+    fn has_queue(&self, shards: &Shards, mode: FetchMode, id: u64) -> bool {
+        self.is_awaited(id) || mode == FetchMode::Request && shards.is_awaited_by_lender(id)
     }
 
     /// Records that a request is queued on a key, so that later requests queue after it.

@@ -27,6 +27,7 @@ use crate::dispatch::{
 use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::{Command, flag, keys, memcache};
+use crate::ssd::FetchMode;
 use crate::text::number;
 
 /// How often a job or script checks whether its keys have been fetched, in microseconds: about the time of one read.
@@ -168,7 +169,7 @@ fn fetch_from_disk(cache: &mut Cache, cx: Context<'_>, command: Command, reply: 
         return Some(cold);
     }
     let is_refused = is_fan_out && request.args().iter().any(|arg| arg.bytes().len() > item::KEY_BYTES_MAX);
-    if is_refused || !fetch_all(cache, cx) {
+    if is_refused || !fetch_all(cache, cx, FetchMode::Request) {
         return None;
     }
     if is_fan_out && request.len() <= FAN_OUT_KEYS_MAX {
@@ -185,7 +186,7 @@ fn fetch_items_from_disk(cache: &mut Cache, cx: Context<'_>, verb: memcache::Ver
         let key = Key { keyspace: cache.shards.keyspace(memcache::DATABASE), place: prepared.place, bytes };
         return fetch_one(cache, &key, verb.writes(), verb == memcache::Verb::Set);
     };
-    if !fetch_all(cache, cx) || !memcache::is_well_formed(verb, request) {
+    if !fetch_all(cache, cx, FetchMode::Request) || !memcache::is_well_formed(verb, request) {
         return None;
     }
     if keys.len() > FAN_OUT_KEYS_MAX || !memcache::are_keys_valid(&request.args()[keys.clone()]) {
@@ -202,19 +203,13 @@ fn fetch_one(cache: &mut Cache, key: &Key<'_>, may_change: bool, overwrites: boo
 }
 
 /// Starts reading all keys of a request that are not in memory. True if it must wait.
-fn fetch_all(cache: &mut Cache, cx: Context<'_>) -> bool {
-    cache.fetches.follows_queues = true;
-    let is_pending = fetch_each(cache, cx);
-    cache.fetches.follows_queues = false;
-    is_pending
-}
-
-fn fetch_each(cache: &mut Cache, cx: Context<'_>) -> bool {
+fn fetch_all(cache: &mut Cache, cx: Context<'_>, mode: FetchMode) -> bool {
     let Context { client, prepared, request } = cx;
     match prepared.lookup {
-        Lookup::Command(Command::Exec) => fetch_transaction(cache, client),
+        Lookup::Command(Command::Exec) => fetch_transaction(cache, client, mode),
         Lookup::Command(command) => {
-            cache.fetches.fetch_keys(&mut cache.shards, cache.clients.get(client).database(), command, request)
+            let database = cache.clients.get(client).database();
+            cache.fetches.fetch_keys(&mut cache.shards, mode, database, command, request)
         }
         Lookup::Memcache(verb) => {
             let keyspace = cache.shards.keyspace(memcache::DATABASE);
@@ -224,7 +219,7 @@ fn fetch_each(cache: &mut Cache, cx: Context<'_>) -> bool {
             for at in keys.filter(|_| prepared.has_key) {
                 let key = request.get(at);
                 is_pending |= key.is_some_and(|key| {
-                    cache.fetches.fetch_key(&mut cache.shards, keyspace, key.bytes(), verb.writes())
+                    cache.fetches.fetch_key(&mut cache.shards, mode, keyspace, key.bytes(), verb.writes())
                 });
             }
             is_pending
@@ -234,13 +229,13 @@ fn fetch_each(cache: &mut Cache, cx: Context<'_>) -> bool {
 }
 
 /// Fetches the keys that EXEC needs: those of the queued commands, and the watched ones.
-fn fetch_transaction(cache: &mut Cache, client: ClientIndex) -> bool {
+fn fetch_transaction(cache: &mut Cache, client: ClientIndex, mode: FetchMode) -> bool {
     let mut database = cache.clients.get(client).database();
     // After SWAPDB, a key may be in any of the databases that were swapped.
     let mut is_swapped = [false; DATABASE_COUNT];
     let mut is_pending = false;
     for (keyspace, key) in cache.clients.get(client).watched_keys() {
-        is_pending |= cache.fetches.fetch_key(&mut cache.shards, keyspace, &key, false);
+        is_pending |= cache.fetches.fetch_key(&mut cache.shards, mode, keyspace, &key, false);
     }
     let Some(transaction) = cache.clients.get_mut(client).transaction() else { return is_pending };
     let queued: Vec<OwnedRequest> = std::mem::take(&mut transaction.queued);
@@ -256,7 +251,7 @@ fn fetch_transaction(cache: &mut Cache, client: ClientIndex) -> bool {
             }
             Lookup::Command(command) => {
                 (0..DATABASE_COUNT).filter(|it| *it == database || is_swapped[*it]).fold(false, |is_pending, it| {
-                    cache.fetches.fetch_keys(&mut cache.shards, it, command, request) | is_pending
+                    cache.fetches.fetch_keys(&mut cache.shards, mode, it, command, request) | is_pending
                 })
             }
             Lookup::Memcache(_) | Lookup::Invalid(_) => false,
@@ -278,9 +273,8 @@ pub(super) fn discard_unfetched(cache: &mut Cache, client: ClientIndex, request:
     if cache.fetches.is_on
         && let Lookup::Command(command) = cache.prepare(client, request).lookup
     {
-        cache.fetches.is_giving_up = true;
-        cache.fetches.fetch_keys(&mut cache.shards, cache.clients.get(client).database(), command, request);
-        cache.fetches.is_giving_up = false;
+        let database = cache.clients.get(client).database();
+        cache.fetches.fetch_keys(&mut cache.shards, FetchMode::GiveUp, database, command, request);
     }
 }
 
@@ -288,7 +282,7 @@ pub(super) fn discard_unfetched(cache: &mut Cache, client: ClientIndex, request:
 pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64>) -> Fetch {
     let now_us = cache.now.mono_us;
     let since_us = *since_us.get_or_insert(now_us);
-    if !cache.fetches.is_on || !fetch_all(cache, cx) {
+    if !cache.fetches.is_on || !fetch_all(cache, cx, FetchMode::Request) {
         return Fetch::Ready;
     }
     if now_us - since_us > cache.fetches.timeout_us {
@@ -298,9 +292,7 @@ pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64
             return Fetch::TimedOut;
         }
         // The command runs without the keys and may change them, so their SSD versions must not reappear.
-        cache.fetches.is_giving_up = true;
-        fetch_all(cache, cx);
-        cache.fetches.is_giving_up = false;
+        fetch_all(cache, cx, FetchMode::GiveUp);
         return Fetch::Ready;
     }
     cache.fetches.has_jobs = true;
@@ -333,7 +325,7 @@ pub(super) fn poll_nested(
     since_us: &mut Option<u64>,
 ) -> Fetch {
     let Lookup::Command(command) = cache.prepare(ClientIndex::PROXY, request).lookup else { return Fetch::Ready };
-    if !cache.fetches.fetch_keys(&mut cache.shards, database, command, request) {
+    if !cache.fetches.fetch_keys(&mut cache.shards, FetchMode::Nested, database, command, request) {
         *since_us = None;
         return Fetch::Ready;
     }
