@@ -18,6 +18,7 @@ use protocol::{Reply, Request};
 use crate::acl::User;
 use crate::dispatch::{Cache, Caller, Context, Lookup, Outcome, Prepared, access, proxy, transaction};
 use crate::modes::cache_mode;
+use crate::scripting::ScriptCaller;
 use crate::session::{ClientIndex, Transaction, Watch, mode};
 use crate::spec::{Command, flag};
 
@@ -36,12 +37,6 @@ enum Content {
     Exec(Option<Transaction>, HashTable<Watch>),
     /// The watches that WATCH has added to the session, to be registered with their shards.
     Watch(Vec<Watch>),
-}
-
-/// The client of a script that another core has sent.
-pub(crate) struct ScriptCaller {
-    pub user: Option<Arc<User>>,
-    pub tracks_reads: bool,
 }
 
 impl Attachment {
@@ -94,9 +89,9 @@ impl Cache {
         }
         match &mut attachment.0 {
             Content::Script(user) => {
-                self.script_caller = Some(ScriptCaller { user: user.clone(), tracks_reads: caller.tracks_reads });
+                self.scripts.caller = Some(ScriptCaller { user: user.clone(), tracks_reads: caller.tracks_reads });
                 let outcome = self.execute_script_for(caller, prepared, request, reply);
-                self.script_caller = None;
+                self.scripts.caller = None;
                 outcome
             }
             Content::Watch(watches) => {

@@ -22,7 +22,6 @@ use crate::cluster::LocalNode;
 use crate::config::{CacheSettings, Config};
 use crate::copies::HotCopies;
 use crate::dispatch::HeldCommands;
-use crate::dispatch::attachment::ScriptCaller;
 use crate::dispatch::room::Verdict;
 use crate::dispatch::script::slow::Suspension;
 use crate::dispatch::steps::LongWork;
@@ -117,11 +116,6 @@ pub struct Cache {
     pub(super) is_trying_read: bool,
     /// Whether the running script or transaction may use memory.
     pub(crate) verdict: Verdict,
-    /// The id of the real client while `ClientIndex::PROXY` runs a command on its behalf, for example for a script or
-    /// another core.
-    pub(crate) proxied_id: u64,
-    /// The client of the script that is about to start, if it is on another core.
-    pub(super) script_caller: Option<ScriptCaller>,
     /// Requests are being served during a loan that was not taken for them.
     pub(super) is_sharing_loan: bool,
     /// The request is forwarded even if this core has its keys, because it has to follow an earlier one.
@@ -139,7 +133,7 @@ impl Cache {
     /// Starts a group of changes and attributes it to `client`, for notifications and client tracking.
     #[cold]
     pub(crate) fn begin_group(&mut self, client: ClientIndex, names: EventNames) {
-        let id = if client == ClientIndex::PROXY { self.proxied_id } else { self.clients.get(client).id() };
+        let id = self.clients.acting_id(client);
         self.shards.begin_group(id, names);
     }
 

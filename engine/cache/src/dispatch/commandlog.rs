@@ -58,7 +58,7 @@ pub(super) fn is_large_reply(cache: &Cache, bytes: usize) -> bool {
 
 /// Describes a request for the logs.
 pub(super) fn describe(cache: &Cache, command: Command, request: Request<'_>, client: ClientIndex) -> LoggedRequest {
-    let origin_id = (client == ClientIndex::PROXY).then_some(cache.proxied_id);
+    let origin_id = (client == ClientIndex::PROXY).then_some(cache.clients.proxied_id);
     LoggedRequest { origin_id, ..LoggedRequest::new(command, request, cache.clients.get(client)) }
 }
 

@@ -27,7 +27,7 @@ impl Cache {
                 apply::run(cache, request, reply, |cache, reply| cache.execute_for(caller, prepared, request, reply))
             });
         }
-        self.act_for(caller);
+        self.clients.act_for(caller.id, caller.database.into(), caller.version);
         let is_touch = matches!(prepared.lookup, Lookup::Command(command) if command.always_touches());
         self.read_modes.set(read_mode::NO_TOUCH, caller.is_no_touch && !is_touch);
         if caller.tracks_reads
@@ -64,7 +64,7 @@ impl Cache {
         let (Lookup::Command(command), false) = (prepared.lookup, self.modes.any(cache_mode::BUSY)) else {
             return self.execute_for(caller, prepared, request, reply);
         };
-        self.act_for(caller);
+        self.clients.act_for(caller.id, caller.database.into(), caller.version);
         self.read_modes.set(read_mode::NO_TOUCH, caller.is_no_touch);
         let outcome = script::run_locked(self, Context::new(ClientIndex::PROXY, prepared, request), command, reply);
         self.read_modes.set(read_mode::NO_TOUCH, false);
@@ -74,15 +74,6 @@ impl Cache {
             Some(Outcome::Job(_)) if !self.scripts.has_slow_script() => refuse_new_origin(self, reply),
             Some(outcome) => outcome,
         }
-    }
-
-    /// Gives the proxy session the state of `caller`.
-    #[inline]
-    fn act_for(&mut self, caller: &Caller) {
-        let session = self.clients.get_mut(ClientIndex::PROXY);
-        session.select(usize::from(caller.database));
-        session.set_version(caller.version);
-        self.proxied_id = caller.id;
     }
 }
 

@@ -128,8 +128,6 @@ impl Cache {
             holds_large_reads: false,
             is_trying_read: false,
             verdict: Verdict::None,
-            proxied_id: 0,
-            script_caller: None,
             is_sharing_loan: false,
             forwards_all: false,
             admitted_part_bytes: 0,

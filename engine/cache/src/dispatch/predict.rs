@@ -12,7 +12,6 @@ use keyspace::successors::Prediction;
 use crate::dispatch::origin::{gate, may_store};
 use crate::dispatch::{Cache, Context, Lookup, Outcome};
 use crate::origins::{DATABASE, OriginEvent};
-use crate::session::ClientIndex;
 use crate::spec::{flag, memcache};
 
 /// A core with this many events drops further predictions.
@@ -27,7 +26,7 @@ pub(super) fn note_request(cache: &mut Cache, cx: Context<'_>, outcome: Option<&
         Lookup::Memcache(verb) if !verb.writes() => memcache::DATABASE,
         Lookup::Command(_) | Lookup::Memcache(_) | Lookup::Invalid(_) => return,
     };
-    let client_id = if client == ClientIndex::PROXY { cache.proxied_id } else { session.id() };
+    let client_id = cache.clients.acting_id(client);
     let (Some(predictor), Some(bytes)) = (&mut cache.predictor, gate::only_key(prepared, request)) else { return };
     let key = Key { keyspace: cache.shards.keyspace(database), place: prepared.place, bytes };
     let was_prefetched = predictor.note_read(&key, cache.now.unix_ms);

@@ -212,8 +212,7 @@ fn note_run(cache: &mut Cache, command: Command, client: Option<ClientIndex>, ns
 fn note_long_run(cache: &mut Cache, command: Command, client: Option<ClientIndex>, us: u64) {
     let now_ns = cache.timing.since_ns;
     if cache.timing.long_run.is_none_or(|(longest, _, ended_ns)| us >= longest.us || now_ns - ended_ns > 2000 * us) {
-        let id_of =
-            |client| if client == ClientIndex::PROXY { cache.proxied_id } else { cache.clients.get(client).id() };
+        let id_of = |client| cache.clients.acting_id(client);
         let run = LateCommand { name: command.name(), client_id: client.map_or(0, id_of), us };
         cache.timing.long_run = Some((run, client.unwrap_or(ClientIndex::PROXY), now_ns));
     }

@@ -24,7 +24,7 @@ use keyspace::{Busy, CoreSet};
 use protocol::{Piece, resp};
 use scripts::{Flag, Flags, Scope, Step, Vm, VmOptions, hex_of_sha1};
 
-pub(crate) use self::program::{KillOutcome, Program, Running, SlowProgram, SlowScript, key_count};
+pub(crate) use self::program::{KillOutcome, Program, Running, ScriptCaller, SlowProgram, SlowScript, key_count};
 pub(crate) use self::reach::Reach;
 use self::reach::Reaches;
 pub use self::script_cache::ScriptCache;
@@ -53,6 +53,8 @@ pub struct Scripts {
     pub(crate) holds_lock: bool,
     /// A script from another core waits for the script lock, so later requests from other cores queue after it.
     pub(crate) awaits_lock: bool,
+    /// The client of the script that is about to start, if it is on another core.
+    pub(crate) caller: Option<ScriptCaller>,
     /// The script that has yielded, if any.
     pub(crate) slow: Option<Box<SlowScript>>,
     /// The reply of a finished slow script, until its client takes it.

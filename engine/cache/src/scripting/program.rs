@@ -1,5 +1,7 @@
 //! Compiled programs, and the state of a running script.
 
+use std::sync::Arc;
+
 use keyspace::{Busy, CoreSet, Group};
 use protocol::Request;
 use scripts::{Flag, Flags, Scope, Step, Vm};
@@ -157,6 +159,12 @@ impl SlowScript {
     pub fn name(&self) -> String {
         self.running.as_ref().map_or_else(|| "EXEC".to_owned(), |running| running.program.name())
     }
+}
+
+/// The client of a script that another core has sent.
+pub(crate) struct ScriptCaller {
+    pub user: Option<Arc<User>>,
+    pub tracks_reads: bool,
 }
 
 /// Parses `numkeys`: how many of the arguments from the fourth on are keys.

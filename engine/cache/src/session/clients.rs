@@ -525,6 +525,8 @@ pub(crate) struct Clients {
     last_id: u64,
     /// The distance between this core's ids. The ids in between belong to the other cores.
     id_step: u64,
+    /// The id of the client for which the proxy session acts.
+    pub proxied_id: u64,
 }
 
 /// An id that no client has.
@@ -533,8 +535,14 @@ const PROXY_ID: u64 = 0;
 impl Clients {
     /// An empty table for `core`.
     pub fn new(core: CoreId, core_count: usize, proxy_user: Arc<User>) -> Clients {
-        let mut clients =
-            Clients { sessions: Slab::new(), by_id: HashMap::new(), hidden: Vec::new(), last_id: PROXY_ID, id_step: 0 };
+        let mut clients = Clients {
+            sessions: Slab::new(),
+            by_id: HashMap::new(),
+            hidden: Vec::new(),
+            last_id: PROXY_ID,
+            id_step: 0,
+            proxied_id: 0,
+        };
         let proxy = clients.connect(ClientOrigin::default(), proxy_user, true, Now::default());
         assert_eq!(proxy, ClientIndex::PROXY, "the first session is the proxy's");
         // The first id is the core's index plus one.
@@ -586,6 +594,21 @@ impl Clients {
     /// The core that issued an id.
     pub fn core_of(&self, id: u64) -> CoreId {
         CoreId((id.saturating_sub(1) % self.id_step) as u16)
+    }
+
+    /// Makes the proxy session act for the client with this id.
+    #[inline]
+    pub fn act_for(&mut self, id: u64, database: usize, version: Version) {
+        let session = self.get_mut(ClientIndex::PROXY);
+        session.select(database);
+        session.set_version(version);
+        self.proxied_id = id;
+    }
+
+    /// The id of the client on whose behalf a session runs its command.
+    #[inline]
+    pub fn acting_id(&self, client: ClientIndex) -> u64 {
+        if client == ClientIndex::PROXY { self.proxied_id } else { self.get(client).id }
     }
 
     /// The client of this core with this id.

@@ -557,7 +557,7 @@ fn run_blocked(cache: &mut Cache, blocked: &BlockedCommand, call: &Call<'_>) -> 
     let mut reply = Reply::new(&mut bytes, &mut splices, blocked.caller.version());
     let start = reply.mark();
     if cache.shards.observers.is_recorded() {
-        cache.proxied_id = blocked.caller.id;
+        cache.clients.proxied_id = blocked.caller.id;
         cache.begin_group(ClientIndex::PROXY, call.command.spec().events);
     }
     if blocked.caller.tracks_reads {

@@ -190,10 +190,7 @@ fn run_command(
     answer: &mut Vec<u8>,
     splices: &mut Vec<Spliced>,
 ) -> Option<Stop> {
-    let session = cache.clients.get_mut(ClientIndex::PROXY);
-    session.select(state.database);
-    session.set_version(state.version);
-    cache.proxied_id = state.client_id;
+    cache.clients.act_for(state.client_id, state.database, state.version);
     let prepared = cache.prepare(ClientIndex::PROXY, request);
     let is_held = owners::holds_keys(cache, &prepared, request);
     if !is_held && cache.scripts.holds_lock {

@@ -53,8 +53,8 @@ pub(crate) fn run(
     let version = cache.clients.get(call.client).version();
     let step = vm.run(scripts::Program { script: program.number, key_count, version }, words);
     let session = cache.clients.get(call.client);
-    let (client_id, user, tracks_reads) = match cache.script_caller.take() {
-        Some(caller) => (cache.proxied_id, caller.user, caller.tracks_reads),
+    let (client_id, user, tracks_reads) = match cache.scripts.caller.take() {
+        Some(caller) => (cache.clients.proxied_id, caller.user, caller.tracks_reads),
         None => (session.id(), user, session.tracks_reads()),
     };
     let policy = cache.suspension.exec_policy.unwrap_or(YieldPolicy::WhenSlow);
