@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! commands, memcache     the commands of the two protocols
-//! dispatch               `Cache`: admission, routing, execution, jobs, and the steps that span subsystems
+//! dispatch               `Cache` and its `Dataset`: admission, routing, execution, jobs, and what spans subsystems
 //! cluster, origins, persistence, pubsub, replication, scripting, ssd     subsystems, which do not know `Cache`
 //! acl, session, stats, spec, config, error, modes, text, time            the foundation
 //! ```
@@ -56,9 +56,10 @@ pub use commands::load_functions;
 pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
 pub use dispatch::{
-    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Effect, FanOut, HeldCommands, Job, JobState,
-    LoadOutcome, LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, PreviousPause, RemoteReply,
-    ReplyMerge, Reroute, Round, RoundBuilder, RoundEntry, SCRIPT_QUEUE, ScriptState, TaskResult, shard_count,
+    Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Dataset, Effect, FanOut, HeldCommands, Job,
+    JobState, LoadOutcome, LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, PreviousPause,
+    RemoteReply, ReplyMerge, Reroute, Round, RoundBuilder, RoundEntry, SCRIPT_QUEUE, ScriptState, TaskResult,
+    shard_count,
 };
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{

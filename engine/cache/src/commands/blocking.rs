@@ -9,12 +9,12 @@ use protocol::{Arg, Reply};
 use crate::commands::collection::count_is_long;
 use crate::commands::list::{self, LMOVE, LMPOP, LPOP, RPOP, RPOPLPUSH, Side};
 use crate::commands::zset::{self, ZMPOP, ZPOPMAX, ZPOPMIN};
-use crate::dispatch::{BlockCondition, Cache, Call, CommandError, Outcome, blocking};
+use crate::dispatch::{BlockCondition, Cache, Call, CommandError, Dataset, Outcome, blocking};
 use crate::spec::{ACCESS_TAKE, Keys, Spec, flag};
 use crate::text::number;
 
 /// Converts a timeout in seconds to a deadline in monotonic microseconds. `None` means no timeout.
-fn until_us(cache: &Cache, seconds: &[u8]) -> Result<Option<u64>, CommandError> {
+fn until_us(dataset: &Dataset, seconds: &[u8]) -> Result<Option<u64>, CommandError> {
     const NOT_A_FLOAT: CommandError = CommandError::text("ERR timeout is not a float or out of range");
     const TOO_LONG: CommandError = CommandError::text("ERR timeout is out of range");
     let ms = (number::parse_float(seconds).ok_or(NOT_A_FLOAT)? * 1000.0).ceil();
@@ -26,10 +26,10 @@ fn until_us(cache: &Cache, seconds: &[u8]) -> Result<Option<u64>, CommandError> 
     }
     // `i64::MAX as f64` is 2^63, the smallest float that is out of range.
     let ms = if ms < i64::MAX as f64 { ms as u64 } else { return Err(TOO_LONG) };
-    if ms > i64::MAX as u64 - cache.now.unix_ms {
+    if ms > i64::MAX as u64 - dataset.now.unix_ms {
         return Err(TOO_LONG);
     }
-    Ok(Some(ms.saturating_mul(1000).saturating_add(cache.now.mono_us)))
+    Ok(Some(ms.saturating_mul(1000).saturating_add(dataset.now.mono_us)))
 }
 
 /// Blocks the client on `keys`. Inside a transaction it replies with null instead.
@@ -49,9 +49,9 @@ fn block_on_keys(
 }
 
 /// Splits the arguments into the keys and the trailing timeout.
-fn keys_and_timeout<'a>(cache: &Cache, call: &Call<'a>) -> Result<(&'a [Arg<'a>], Option<u64>), CommandError> {
+fn keys_and_timeout<'a>(dataset: &Dataset, call: &Call<'a>) -> Result<(&'a [Arg<'a>], Option<u64>), CommandError> {
     let (timeout, keys) = call.args_from(1).split_last().ok_or(CommandError::SYNTAX)?;
-    Ok((keys, until_us(cache, timeout.bytes())?))
+    Ok((keys, until_us(dataset, timeout.bytes())?))
 }
 
 /// Flags shared by the blocking commands. A client blocks on the core that it is connected to.

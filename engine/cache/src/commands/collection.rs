@@ -10,7 +10,7 @@ use protocol::{Arg, Reply, Request, Version};
 
 use crate::commands::keyspace::scan::{self, Options};
 use crate::dispatch::steps::SplitIndex;
-use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps, reply_value};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, Output, reply_in_steps, reply_value};
 use crate::spec::LONG_BUILD_BYTES;
 use crate::text::number;
 
@@ -232,15 +232,15 @@ pub(super) fn reply_sample(
 
 /// Implements HRANDFIELD and ZRANDMEMBER.
 pub(super) fn reply_random(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     kind: Type,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
     const OUT_OF_RANGE: CommandError = CommandError::text("ERR value is out of range");
-    let (now_ms, seed) = (cache.now.unix_ms, cache.shards.random_below(u64::MAX));
+    let (now_ms, seed) = (dataset.now.unix_ms, dataset.shards.random_below(u64::MAX));
     let Some(count) = call.request.get(2) else {
-        let (elements, mut random) = (cache.elements(&call.key(), kind)?, Random::new(seed));
+        let (elements, mut random) = (dataset.elements(&call.key(), kind)?, Random::new(seed));
         match elements.and_then(|elements| elements.random(now_ms, |bound| random.below(bound))) {
             Some(element) => reply.bulk(element.name),
             None => reply.null(),
@@ -260,7 +260,7 @@ pub(super) fn reply_random(
     if with_values && count.unsigned_abs() > i64::MAX as u64 / 2 {
         return Err(OUT_OF_RANGE);
     }
-    let Some(elements) = cache.elements(&call.key(), kind)? else {
+    let Some(elements) = dataset.elements(&call.key(), kind)? else {
         reply.array(0);
         return Ok(());
     };
@@ -269,7 +269,7 @@ pub(super) fn reply_random(
 
 /// Implements HSCAN, SSCAN and ZSCAN.
 pub(super) fn reply_scan(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     kind: Type,
     reply: &mut Reply<'_>,
@@ -280,8 +280,8 @@ pub(super) fn reply_scan(
         Type::SortedSet => "noscores",
         Type::Set | Type::List | Type::String | Type::Stream => "",
     };
-    let now_ms = cache.now.unix_ms;
-    let elements = cache.elements(&call.key(), kind)?;
+    let now_ms = dataset.now.unix_ms;
+    let elements = dataset.elements(&call.key(), kind)?;
     // The options of a scan of a missing key are not checked.
     let options = Options::parse(if elements.is_some() { call.args_from(3) } else { &[] }, Some(word))?;
     let has_values = kind != Type::Set && !options.has_keyword;

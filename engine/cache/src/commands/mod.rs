@@ -1,6 +1,7 @@
 //! Command implementations, grouped by data type or subject.
 //!
 //! To add a command, write its `Spec`, function and tests in the file of its group, and add one line to `spec::list`.
+//! The function takes a `&mut Dataset` if it touches only data, and otherwise the `&mut Cache`.
 
 use protocol::Reply;
 
@@ -51,6 +52,7 @@ impl Cache {
     /// Runs the handler of `call`'s command.
     #[inline]
     pub(crate) fn perform(&mut self, call: &Call<'_>, reply: &mut Reply<'_>) -> Outcome {
+        debug_assert!(call.command.spec().keys.is_empty() || self.is_replaying() == self.is_replicated(call));
         HANDLERS[call.command.index()](self, call, reply)
     }
 }

@@ -65,14 +65,17 @@ pub(crate) fn exec(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
             "EXECABORT Transaction discarded because of: a transaction cannot contain both a script and REPLICAOF",
         ));
     }
-    cache.as_one_operation(|cache| {
-        let verdict = room::admit_transaction(cache, call, &transaction).map_err(|_| exec::OUT_OF_MEMORY)?;
+    cache.shards.begin_operation();
+    let admitted = room::admit_transaction(cache, call, &transaction).map_err(|_| exec::OUT_OF_MEMORY);
+    let outcome = admitted.and_then(|verdict| {
         if !unchanged {
             reply.null_array();
             return Ok(Outcome::Done);
         }
         exec::run(cache, call.client, (transaction, verdict), is_batch, reply)
-    })
+    });
+    cache.shards.end_operation();
+    outcome
 }
 
 pub(crate) const DISCARD: Spec = Spec {

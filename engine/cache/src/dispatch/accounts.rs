@@ -58,7 +58,7 @@ impl Cache {
         // One reply or message can exceed its bound many times over, which must not empty the cache.
         accounts.overflow_bytes =
             [Account::Replies, Account::Messages, Account::Pending].map(|it| accounts.own_excess(it)).iter().sum();
-        self.shards.memory_mut().charge(held_bytes - accounts.overflow_bytes);
+        self.dataset.shards.memory_mut().charge(held_bytes - accounts.overflow_bytes);
     }
 
     /// Charges `bytes` against the limit in place of what the server holds, until the next count.
@@ -81,9 +81,9 @@ impl Cache {
         let bounds = &mut self.accounts.bounds;
         bounds[Account::Connections] = connection_bytes_max;
         bounds[Account::Metadata] = limit_bytes / METADATA_DIVISOR + prefetch_bytes;
-        bounds[Account::Ssd] = (self.fetches.held_bytes_max * self.shards.core_count()) as u64;
-        bounds[Account::Scripts] = self.settings.script_bytes_max(self.host_memory_bytes);
-        if self.shards.core().index() == 0 {
+        bounds[Account::Ssd] = (self.dataset.fetches.held_bytes_max * self.dataset.shards.core_count()) as u64;
+        bounds[Account::Scripts] = self.dataset.settings.script_bytes_max(self.host_memory_bytes);
+        if self.dataset.shards.core().index() == 0 {
             self.primary_role.set_stream_bytes_max(bounds[Account::Replication]);
         }
     }

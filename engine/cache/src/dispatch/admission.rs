@@ -107,7 +107,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
     let Some(flags) = Flags::of(cache, cx) else { return Ok(()) };
     match cx.prepared.lookup {
         // A script sent by this server's primary: its commands run with the clock set to 0 (`apply::without_expiry`).
-        Lookup::Command(_) if cx.client == ClientIndex::PROXY && cache.now.unix_ms == 0 => check_durable(cache, flags),
+        Lookup::Command(_) if cx.client == ClientIndex::PROXY && cache.is_replaying() => check_durable(cache, flags),
         Lookup::Command(command) if cx.client == ClientIndex::PROXY => {
             if cache.is_clustered() {
                 slots::check_script_call(cache, command, cx.request).map_err(Denial::Slot)?;

@@ -43,7 +43,7 @@ pub(super) fn stop_if_job_failed(cache: &mut Cache, reply_bytes: usize) {
 /// Runs the primary's commands at time 0, so that they see no key as expired.
 pub(super) fn without_expiry<T>(cache: &mut Cache, run: impl FnOnce(&mut Cache) -> T) -> T {
     let now_ms = std::mem::take(&mut cache.now.unix_ms);
-    cache.replication.clock_ms_of_primary = now_ms;
+    cache.clock_ms_of_primary = now_ms;
     cache.shards.set_time(0);
     let result = run(cache);
     cache.now.unix_ms = now_ms;

@@ -11,44 +11,38 @@
 //!
 //! The cache has no sockets, threads or clocks: the server passes the time to `begin_tick`.
 
-use item::Key;
-use keyspace::{Change, EventNames, Lendable};
-use l1::Item;
+use std::ops::{Deref, DerefMut};
+
+use keyspace::EventNames;
 use protocol::Reply;
 
 use crate::accounts::Accounts;
 use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
-use crate::config::{CacheSettings, Config};
+use crate::config::Config;
 use crate::copies::HotCopies;
-use crate::dispatch::HeldCommands;
-use crate::dispatch::room::Verdict;
 use crate::dispatch::script::slow::Suspension;
-use crate::dispatch::steps::LongWork;
 use crate::dispatch::tracking_sync::SyncRounds;
-use crate::dispatch::{BlockedClients, Effect, Effects, Pause, notifications};
+use crate::dispatch::{BlockedClients, Dataset, Effect, Effects, HeldCommands, Pause};
 use crate::error::CommandError;
-use crate::modes::{Modes, read_mode};
 use crate::origins::Flights;
 use crate::persistence::SaveState;
 use crate::pubsub::{Monitors, PubSub, TrackingState};
 use crate::replication::{PrimaryRole, ReplicaRole, Replication};
 use crate::scripting::Scripts;
 use crate::session::{ClientIndex, Clients, Session};
-use crate::ssd::DiskFetches;
 use crate::stats::{
-    CommandLog, HotKeys, Incident, Incidents, LatencyMonitor, LogKind, MemcacheState, PublishedStatus, Rates,
-    ServerInfo, Statistics, Timing,
+    CommandLog, HotKeys, Incident, Incidents, LatencyMonitor, LogKind, PublishedStatus, Rates, ServerInfo, Timing,
 };
-use crate::time::Now;
 
 /// The state of one core: its shards, clients and subsystems.
+// With `dataset` first, passing it to a handler takes no instruction.
+#[repr(C)]
 pub struct Cache {
-    /// This core's shards, and any that it has borrowed.
-    pub shards: Lendable,
+    /// The keys. `Cache` dereferences to it; name the field to borrow it together with another one.
+    pub dataset: Dataset,
     pub(crate) clients: Clients,
     pub(crate) acl: CoreAcl,
-    pub(crate) statistics: Statistics,
     pub(crate) timing: Timing,
     /// Indexed by `LogKind`. They have entries only on `LOG_CORE`.
     pub(crate) command_logs: [CommandLog; LogKind::ALL.len()],
@@ -60,17 +54,12 @@ pub struct Cache {
     pub(crate) rates: Rates,
     pub(crate) hot: HotKeys,
     pub(super) copies: HotCopies,
-    pub(crate) now: Now,
-    pub(crate) settings: CacheSettings,
     pub(crate) server_info: ServerInfo,
     /// A copy of `server_info` from the last CONFIG RESETSTAT. Counters are reported relative to it.
     pub(crate) server_info_at_reset: ServerInfo,
     /// Peak memory use over all samples, in bytes.
     pub(crate) used_bytes_max: u64,
     pub(crate) config: Box<dyn Config>,
-    pub(crate) memcache: MemcacheState,
-    /// Bits of `cache_mode`; usually none.
-    pub(crate) modes: Modes,
     pub(crate) pause: Option<Pause>,
     pub(crate) wakes: u64,
     pub(crate) wake_at_us: Option<u64>,
@@ -80,8 +69,6 @@ pub struct Cache {
     pub pubsub: PubSub,
     pub(crate) tracking: TrackingState,
     pub(super) sync_rounds: SyncRounds,
-    /// Requests that wait for the SSD.
-    pub fetches: DiskFetches,
     /// Predictive prefetch, if it is on.
     pub predictor: Option<keyspace::successors::Predictor>,
     /// Requests that wait for origins.
@@ -90,8 +77,6 @@ pub struct Cache {
     pub scripts: Scripts,
     /// What a slow script or a suspended transaction keeps outside `scripts`.
     pub(super) suspension: Suspension,
-    /// Commands that run in steps.
-    pub(crate) long: LongWork,
     /// Snapshot state, shared by all cores.
     pub saves: SaveState,
     /// The link to a primary, shared by all cores.
@@ -112,21 +97,29 @@ pub struct Cache {
     pub lacks_reply_memory: bool,
     /// Reads with large replies wait.
     pub(super) holds_large_reads: bool,
-    /// The running command is a read that waits if its reply turns out large. It clears this if so.
-    pub(super) is_trying_read: bool,
-    /// Whether the running script or transaction may use memory.
-    pub(crate) verdict: Verdict,
     /// Requests are being served during a loan that was not taken for them.
     pub(super) is_sharing_loan: bool,
     /// The request is forwarded even if this core has its keys, because it has to follow an earlier one.
     pub forwards_all: bool,
     /// The memory of the MSET parts that this core has admitted, and that may not have run. The server lowers it.
     pub admitted_part_bytes: u64,
-    /// Bits of `read_mode`; usually none.
-    pub(super) read_modes: Modes,
     pub(super) host_memory_bytes: u64,
-    /// A reusable buffer for building values; unused between commands.
-    pub(crate) scratch: Vec<u8>,
+}
+
+impl Deref for Cache {
+    type Target = Dataset;
+
+    #[inline(always)]
+    fn deref(&self) -> &Dataset {
+        &self.dataset
+    }
+}
+
+impl DerefMut for Cache {
+    #[inline(always)]
+    fn deref_mut(&mut self) -> &mut Dataset {
+        &mut self.dataset
+    }
 }
 
 impl Cache {
@@ -170,17 +163,6 @@ impl Cache {
         self.clients.get_mut(client)
     }
 
-    /// The longest string that a command may create, in bytes: `proto-max-bulk-len`. A replica also accepts anything
-    /// that fits in memory from its primary, whose commands are recognised by `now.unix_ms` being 0.
-    pub fn string_bytes_max(&self) -> usize {
-        let is_replicated = self.is_replica() && self.now.unix_ms == 0;
-        if is_replicated {
-            self.value_bytes_max().max(self.settings.proto_max_bulk_len as usize)
-        } else {
-            self.settings.proto_max_bulk_len as usize
-        }
-    }
-
     /// The process information that INFO prints, for the server to update.
     pub fn server_info_mut(&mut self) -> &mut ServerInfo {
         &mut self.server_info
@@ -192,64 +174,9 @@ impl Cache {
         self.now.unix_ms.saturating_sub(uptime_ms) / 1000
     }
 
-    /// Applies a change to an item.
-    #[inline]
-    pub(crate) fn commit(&mut self, change: Change<'_>) -> Result<bool, CommandError> {
-        let value_bytes = if let Change::Put { put, .. } = &change { put.value.len() } else { 0 };
-        self.shards.commit(change).map_err(|_| self.refusal_of(value_bytes))
-    }
-
-    /// The error for a value that was refused for lack of memory.
-    #[cold]
-    fn refusal_of(&self, value_bytes: usize) -> CommandError {
-        let bytes_max = self.value_bytes_max();
-        if value_bytes > bytes_max { CommandError::too_long(bytes_max) } else { CommandError::NO_ROOM }
-    }
-
     /// True if shards are to be moved between cores by load; see `Balance`.
     pub fn is_rebalancing(&self) -> bool {
         self.settings.rebalance
-    }
-
-    /// Looks a key up for a read command. Counts an access, and a hit or miss.
-    #[inline(always)]
-    pub(crate) fn read(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
-        if !self.read_modes.is_empty() || self.shards.is_expiry_stopped() {
-            return read_slow(self, key);
-        }
-        self.shards.sample_read(key);
-        let item = self.shards.get(key);
-        match item {
-            Some(_) => self.statistics.counters.keyspace_hits += 1,
-            None => self.statistics.counters.keyspace_misses += 1,
-        }
-        item
-    }
-
-    /// Counts an access to a key that a write command has looked at. A change counts by itself.
-    /// Returns whether the key exists.
-    pub(crate) fn touch(&mut self, key: &Key<'_>) -> bool {
-        match self.read_modes.any(read_mode::NO_TOUCH) {
-            true => self.shards.peek(key).is_some(),
-            false => self.shards.get(key).is_some(),
-        }
-    }
-
-    /// Looks a key up and counts a hit or miss, but no access.
-    pub(crate) fn peek(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
-        if self.shards.is_expiry_stopped() {
-            self.shards.expire_key(key);
-        }
-        if !self.read_modes.is_empty() {
-            notifications::notify_miss(self, key);
-        }
-        self.shards.sample_read(key);
-        let item = self.shards.peek(key);
-        match item {
-            Some(_) => self.statistics.counters.keyspace_hits += 1,
-            None => self.statistics.counters.keyspace_misses += 1,
-        }
-        item
     }
 
     /// Writes and counts an error reply.
@@ -259,7 +186,7 @@ impl Cache {
         let error = if lacks_memory { &CommandError::NO_ROOM_FOR_REPLY } else { error };
         self.timing.note_gap();
         self.statistics.error(&error.0);
-        if self.now.unix_ms == 0 && self.is_replica() {
+        if self.is_replaying() && self.is_replica() {
             self.replication.apply_state.note_error(&error.0);
         }
         reply.error(&error.0);
@@ -276,23 +203,4 @@ impl Cache {
         let clients = &self.clients;
         self.effects.incidents.note(incident, || clients.get(client).origin().address.clone());
     }
-}
-
-/// The slow path of `read`: CLIENT NO-TOUCH, key-miss notifications, or active expiry turned off.
-#[cold]
-fn read_slow<'c>(cache: &'c mut Cache, key: &Key<'_>) -> Option<Item<'c>> {
-    if cache.read_modes.any(read_mode::NO_TOUCH) {
-        return cache.peek(key);
-    }
-    if cache.shards.is_expiry_stopped() {
-        cache.shards.expire_key(key);
-    }
-    notifications::notify_miss(cache, key);
-    cache.shards.sample_read(key);
-    let item = cache.shards.get(key);
-    match item {
-        Some(_) => cache.statistics.counters.keyspace_hits += 1,
-        None => cache.statistics.counters.keyspace_misses += 1,
-    }
-    item
 }

@@ -7,7 +7,7 @@ use keyspace::{
 use l1::{Item, ObjectCell};
 use protocol::{Arg, Reply};
 
-use crate::dispatch::{Cache, Call, KEY_TOO_LONG, load};
+use crate::dispatch::{Call, Dataset, KEY_TOO_LONG, load};
 use crate::error::CommandError;
 
 /// The largest list, in bytes, that is packed into one byte string. Every push copies the whole string, so larger lists
@@ -17,7 +17,7 @@ const PACKED_LIST_BYTES_MAX: usize = 1024;
 /// Number of arguments that `with_names` handles without allocating.
 const FEW: usize = 8;
 
-impl Cache {
+impl Dataset {
     /// The elements of a collection, for a read command; `None` if the key does not exist.
     #[inline]
     pub(crate) fn elements(&mut self, key: &Key<'_>, kind: Type) -> Result<Option<Elements<'_>>, CommandError> {
@@ -87,10 +87,10 @@ impl Cache {
                 return Err(CommandError::WRONG_TYPE);
             }
         }
-        let cache = &*self;
-        let elements = |key: &Key<'_>| cache.shards.peek(key).and_then(|item| Elements::of_any(&item));
+        let dataset = &*self;
+        let elements = |key: &Key<'_>| dataset.shards.peek(key).and_then(|item| Elements::of_any(&item));
         keys.iter()
-            .map(|arg| Ok(elements(&cache.key_of(call, arg)?).map_or(Source::Missing, Source::Elements)))
+            .map(|arg| Ok(elements(&dataset.key_of(call, arg)?).map_or(Source::Missing, Source::Elements)))
             .collect()
     }
 
@@ -147,28 +147,28 @@ impl Cache {
 }
 
 /// True if the operations create a consumer.
-fn is_new_consumer(cache: &Cache, key: &Key<'_>, ops: &[StreamEdit<'_>]) -> bool {
+fn is_new_consumer(dataset: &Dataset, key: &Key<'_>, ops: &[StreamEdit<'_>]) -> bool {
     let seen = ops.iter().find_map(|op| match op {
         StreamEdit::TouchConsumer { group, consumer, .. } => Some((group, consumer)),
         _ => None,
     });
-    let stream = cache.peek_stream(key).ok().flatten();
+    let stream = dataset.peek_stream(key).ok().flatten();
     let Some(((group, consumer), stream)) = seen.zip(stream) else { return false };
     stream.group(group).is_some_and(|group| group.consumer(consumer).is_none())
 }
 
 /// The size limits of the packed encoding for a type, which OBJECT ENCODING reflects.
-pub(super) fn packing_limits(cache: &Cache, kind: Type) -> PackingLimits {
+pub(super) fn packing_limits(dataset: &Dataset, kind: Type) -> PackingLimits {
     match kind {
-        Type::Hash => cache.settings.hash_packing(),
-        Type::Set => cache.settings.set_packing(),
-        Type::SortedSet => cache.settings.sorted_set_packing(),
+        Type::Hash => dataset.settings.hash_packing(),
+        Type::Set => dataset.settings.set_packing(),
+        Type::SortedSet => dataset.settings.sorted_set_packing(),
         Type::List => {
-            let size = cache.settings.list_packing();
+            let size = dataset.settings.list_packing();
             PackingLimits { bytes: size.bytes.min(PACKED_LIST_BYTES_MAX), ..size }
         }
         // For streams the limits apply to each block.
-        Type::Stream => cache.settings.stream_packing(),
+        Type::Stream => dataset.settings.stream_packing(),
         Type::String => PackingLimits::NONE,
     }
 }

@@ -156,7 +156,7 @@ fn run(
                 if command.shape().may_be_long && steps::may_be_long(cache, command, request) {
                     return owners::borrow(cache, CoreSet::only(core), prepared, request);
                 }
-                cache.clients.get_mut(client).begin(command, cache.now.mono_us);
+                cache.clients.get_mut(client).begin(command, cache.dataset.now.mono_us);
                 return Outcome::OtherCore { core, is_silent: false };
             }
         } else if let Some(outcome) = routing::route(cache, Context::new(client, prepared, request), command, reply) {
@@ -183,8 +183,8 @@ pub(super) fn run_here(
         return outcome;
     }
     let session = cache.clients.get_mut(client);
-    session.begin(command, cache.now.mono_us);
-    let keyspace = cache.shards.keyspace(session.database());
+    session.begin(command, cache.dataset.now.mono_us);
+    let keyspace = cache.dataset.shards.keyspace(session.database());
     if cache.shards.observers.is_recorded() {
         cache.begin_group(client, command.spec().events);
     }
@@ -201,7 +201,7 @@ pub(super) fn run_here(
 #[cold]
 fn execute_slow(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Outcome {
     let client = cx.client;
-    if cache.replication.is_primary(client) && cache.now.unix_ms != 0 {
+    if cache.replication.is_primary(client) && !cache.is_replaying() {
         return apply::without_expiry(cache, |cache| {
             apply::run(cache, cx.request, reply, |cache, reply| execute_slow(cache, cx, reply))
         });
@@ -312,7 +312,10 @@ fn run_observed(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mu
     if is_shown && !is_shown_last {
         monitor::show(cache, client, command, request);
     }
-    cache.read_modes.set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch() && !command.always_touches());
+    cache
+        .dataset
+        .read_modes
+        .set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch() && !command.always_touches());
     tracking::record_own_reads(cache, client, command, request);
     let measurement = hotkeys::begin_command(cache, reply);
     let outcome = run(cache, client, command, prepared, request, reply);
@@ -340,6 +343,7 @@ fn run_on_loan(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Out
         Lookup::Command(_) if cache.shards.busy() != Busy::No => admission::deny(cache, cx, Denial::Busy, reply),
         Lookup::Command(command) => {
             cache
+                .dataset
                 .read_modes
                 .set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch() && !command.always_touches());
             tracking::record_own_reads(cache, client, command, request);
@@ -368,7 +372,7 @@ pub(super) fn retry(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -
     }
     cache.clients.get_mut(client).set_waiting(None);
     // If shards are borrowed, the loan was not planned for this request.
-    let was_sharing = std::mem::replace(&mut cache.is_sharing_loan, cache.shards.is_borrowing());
+    let was_sharing = std::mem::replace(&mut cache.is_sharing_loan, cache.dataset.shards.is_borrowing());
     let outcome = cache.execute(client, prepared, request, reply);
     cache.is_sharing_loan = was_sharing;
     Some(outcome)

@@ -65,16 +65,10 @@ impl Cache {
         self.fetches.sources |= 1;
     }
 
-    /// True if keys may be on an SSD.
-    #[inline]
-    pub fn has_tiers(&self) -> bool {
-        self.fetches.is_on
-    }
-
     /// The next read that a request is waiting for, and its shard.
     pub fn next_urgent_disk_op(&mut self) -> Option<(usize, l2::DiskOp)> {
-        let fetches = &self.fetches;
-        self.shards.next_urgent_read(|key| fetches.is_awaited(key))
+        let fetches = &self.dataset.fetches;
+        self.dataset.shards.next_urgent_read(|key| fetches.is_awaited(key))
     }
 
     /// Detaches the SSD tiers of this core's shards, and returns them with their shard numbers.
@@ -85,11 +79,11 @@ impl Cache {
 
     /// Completes a read; `bytes` is `None` if it failed. Returns the key if requests are queued on it.
     pub fn disk_read_done(&mut self, shard: usize, read: l2::ReadId, bytes: Option<&mut [u8]>) -> Option<FinishedRead> {
-        let fetches = &self.fetches;
+        let fetches = &self.dataset.fetches;
         // A read may yield just a temporary copy if only queued single-key requests wait for it. A waiting job needs
         // its keys stored in memory.
         let may_be_cold = |key| fetches.is_awaited(key) && !fetches.has_jobs;
-        let arrival = self.shards.read_done(shard, read, bytes, may_be_cold);
+        let arrival = self.dataset.shards.read_done(shard, read, bytes, may_be_cold);
         handle_arrival(self, arrival)
     }
 
@@ -165,7 +159,7 @@ fn fetch_from_disk(cache: &mut Cache, cx: Context<'_>, command: Command, reply: 
         let key = Key { keyspace, place: prepared.place, bytes };
         let may_change = keys::may_change(command, shape.first_key.into(), request.args());
         let cold = fetch_one(cache, &key, may_change, (command.spec().overwrites)(request.args()))?;
-        cache.clients.get_mut(client).begin(command, cache.now.mono_us);
+        cache.clients.get_mut(client).begin(command, cache.dataset.now.mono_us);
         return Some(cold);
     }
     let is_refused = is_fan_out && request.args().iter().any(|arg| arg.bytes().len() > item::KEY_BYTES_MAX);
@@ -209,7 +203,7 @@ fn fetch_all(cache: &mut Cache, cx: Context<'_>, mode: FetchMode) -> bool {
         Lookup::Command(Command::Exec) => fetch_transaction(cache, client, mode),
         Lookup::Command(command) => {
             let database = cache.clients.get(client).database();
-            cache.fetches.fetch_keys(&mut cache.shards, mode, database, command, request)
+            cache.dataset.fetches.fetch_keys(&mut cache.dataset.shards, mode, database, command, request)
         }
         Lookup::Memcache(verb) => {
             let keyspace = cache.shards.keyspace(memcache::DATABASE);
@@ -219,7 +213,13 @@ fn fetch_all(cache: &mut Cache, cx: Context<'_>, mode: FetchMode) -> bool {
             for at in keys.filter(|_| prepared.has_key) {
                 let key = request.get(at);
                 is_pending |= key.is_some_and(|key| {
-                    cache.fetches.fetch_key(&mut cache.shards, mode, keyspace, key.bytes(), verb.writes())
+                    cache.dataset.fetches.fetch_key(
+                        &mut cache.dataset.shards,
+                        mode,
+                        keyspace,
+                        key.bytes(),
+                        verb.writes(),
+                    )
                 });
             }
             is_pending
@@ -235,7 +235,7 @@ fn fetch_transaction(cache: &mut Cache, client: ClientIndex, mode: FetchMode) ->
     let mut is_swapped = [false; DATABASE_COUNT];
     let mut is_pending = false;
     for (keyspace, key) in cache.clients.get(client).watched_keys() {
-        is_pending |= cache.fetches.fetch_key(&mut cache.shards, mode, keyspace, &key, false);
+        is_pending |= cache.dataset.fetches.fetch_key(&mut cache.dataset.shards, mode, keyspace, &key, false);
     }
     let Some(transaction) = cache.clients.get_mut(client).transaction() else { return is_pending };
     let queued: Vec<OwnedRequest> = std::mem::take(&mut transaction.queued);
@@ -251,7 +251,7 @@ fn fetch_transaction(cache: &mut Cache, client: ClientIndex, mode: FetchMode) ->
             }
             Lookup::Command(command) => {
                 (0..DATABASE_COUNT).filter(|it| *it == database || is_swapped[*it]).fold(false, |is_pending, it| {
-                    cache.fetches.fetch_keys(&mut cache.shards, mode, it, command, request) | is_pending
+                    cache.dataset.fetches.fetch_keys(&mut cache.dataset.shards, mode, it, command, request) | is_pending
                 })
             }
             Lookup::Memcache(_) | Lookup::Invalid(_) => false,
@@ -274,7 +274,7 @@ pub(super) fn discard_unfetched(cache: &mut Cache, client: ClientIndex, request:
         && let Lookup::Command(command) = cache.prepare(client, request).lookup
     {
         let database = cache.clients.get(client).database();
-        cache.fetches.fetch_keys(&mut cache.shards, FetchMode::GiveUp, database, command, request);
+        cache.dataset.fetches.fetch_keys(&mut cache.dataset.shards, FetchMode::GiveUp, database, command, request);
     }
 }
 
@@ -325,7 +325,7 @@ pub(super) fn poll_nested(
     since_us: &mut Option<u64>,
 ) -> Fetch {
     let Lookup::Command(command) = cache.prepare(ClientIndex::PROXY, request).lookup else { return Fetch::Ready };
-    if !cache.fetches.fetch_keys(&mut cache.shards, FetchMode::Nested, database, command, request) {
+    if !cache.dataset.fetches.fetch_keys(&mut cache.dataset.shards, FetchMode::Nested, database, command, request) {
         *since_us = None;
         return Fetch::Ready;
     }

@@ -22,7 +22,7 @@ impl Cache {
         request: Request<'_>,
         reply: &mut Reply<'_>,
     ) -> Outcome {
-        if caller.is_primary && self.now.unix_ms != 0 {
+        if caller.is_primary && !self.is_replaying() {
             return apply::without_expiry(self, |cache| {
                 apply::run(cache, request, reply, |cache, reply| cache.execute_for(caller, prepared, request, reply))
             });

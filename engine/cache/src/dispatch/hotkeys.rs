@@ -182,7 +182,7 @@ fn record<'k>(
 ) {
     stop_if_overdue(cache);
     let cost = Cost { ns: cache.timing.read().saturating_sub(measurement.began_ns), bytes: bytes as u64 };
-    let shards = &cache.shards;
+    let shards = &cache.dataset.shards;
     if let Some(tracking) = cache.hot.tracking.as_mut().filter(|tracking| tracking.is_active()) {
         // Report the cluster slot, which is the one that clients know.
         let place = |key| KeyPlace { slot: keyspace::slot(key), ..shards.place(key) };
@@ -221,7 +221,7 @@ pub(crate) fn stop(cache: &mut Cache, number: u64) -> bool {
     let was_active = is_active_now(cache);
     let counters = counters(cache);
     if let Some(tracking) = cache.hot.tracking.as_mut() {
-        tracking.stop(cache.now.mono_us, counters);
+        tracking.stop(cache.dataset.now.mono_us, counters);
     }
     cache.modes.set(cache_mode::HOTKEYS, false);
     was_active

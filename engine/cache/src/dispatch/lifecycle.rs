@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use keyspace::{Busy, CoreId, Lendable, Routing, Shards};
+use keyspace::{Busy, CoreId, Routing, Shards};
 use l1::{MemoryBudget, MemoryOptions};
 
 use crate::accounts::Accounts;
@@ -11,26 +11,21 @@ use crate::acl::CoreAcl;
 use crate::cluster::LocalNode;
 use crate::config::{CacheSettings, Config};
 use crate::copies::HotCopies;
-use crate::dispatch::room::Verdict;
 use crate::dispatch::script::slow;
 use crate::dispatch::script::slow::Suspension;
-use crate::dispatch::steps::LongWork;
 use crate::dispatch::tracking_sync::SyncRounds;
 use crate::dispatch::{
-    BlockedClients, Cache, Effects, HeldCommands, access, admission, blocking, exec, hotkeys, monitor, notifications,
-    pause, role, slots, steps, transaction, views,
+    BlockedClients, Cache, Dataset, Effects, HeldCommands, access, admission, blocking, exec, hotkeys, monitor,
+    notifications, pause, role, slots, steps, transaction, views,
 };
-use crate::modes::{Modes, cache_mode};
+use crate::modes::cache_mode;
 use crate::origins::Flights;
 use crate::persistence::SaveState;
 use crate::pubsub::{Monitors, PubSub, TrackingState};
 use crate::replication::{PrimaryRole, ReplicaRole, Replication};
 use crate::scripting::{ScriptCache, Scripts};
 use crate::session::{ClientIndex, ClientOrigin, Clients};
-use crate::ssd::DiskFetches;
-use crate::stats::{
-    HotKeys, LatencyMonitor, MemcacheState, PublishedStatus, Rates, ServerInfo, Statistics, Stopwatch, Timing,
-};
+use crate::stats::{HotKeys, LatencyMonitor, PublishedStatus, Rates, ServerInfo, Stopwatch, Timing};
 use crate::time::Now;
 
 /// The arguments of [`Cache::new`].
@@ -80,11 +75,10 @@ impl Cache {
     pub fn new(options: CacheOptions) -> io::Result<Cache> {
         let settings = options.config.cache_settings();
         let acl = CoreAcl::new(options.config.acl(), options.core);
+        let shards = options.shards(&settings)?;
         let mut cache = Cache {
-            shards: Lendable::new(options.shards(&settings)?),
             clients: Clients::new(options.core, options.core_count, Arc::clone(&acl.node)),
             acl,
-            statistics: Statistics::default(),
             timing: Timing::new(options.stopwatch, &settings),
             command_logs: Default::default(),
             status: PublishedStatus::default(),
@@ -95,12 +89,8 @@ impl Cache {
             copies: HotCopies::default(),
             server_info_at_reset: ServerInfo::default(),
             used_bytes_max: 0,
-            now: Now::default(),
-            settings,
             server_info: ServerInfo::default(),
             config: options.config,
-            memcache: MemcacheState::default(),
-            modes: Modes::default(),
             pause: None,
             wakes: 0,
             wake_at_us: None,
@@ -109,12 +99,10 @@ impl Cache {
             pubsub: PubSub::default(),
             tracking: TrackingState::default(),
             sync_rounds: SyncRounds::default(),
-            fetches: DiskFetches::default(),
             predictor: None,
             flights: Flights::default(),
             scripts: Scripts::new(options.script_cache, options.routing.seed.wrapping_add(options.core.index() as u64)),
             suspension: Suspension::default(),
-            long: LongWork::default(),
             saves: options.saves,
             replica_role: options.replica_role,
             primary_role: options.primary_role,
@@ -126,14 +114,11 @@ impl Cache {
             held_commands: HeldCommands::None,
             lacks_reply_memory: false,
             holds_large_reads: false,
-            is_trying_read: false,
-            verdict: Verdict::None,
             is_sharing_loan: false,
             forwards_all: false,
             admitted_part_bytes: 0,
-            read_modes: Modes::default(),
-            scratch: Vec::new(),
             host_memory_bytes: options.host_memory_bytes,
+            dataset: Dataset::new(shards, settings),
         };
         cache.derive_first_state(options.core_count);
         Ok(cache)
@@ -167,7 +152,7 @@ impl Cache {
             steps::refresh_holds(self);
         }
         if self.monitors.is_muted() {
-            self.monitors.unmute(&mut self.modes, self.now, &self.statistics, &self.timing);
+            self.monitors.unmute(&mut self.dataset.modes, self.dataset.now, &self.dataset.statistics, &self.timing);
         }
     }
 

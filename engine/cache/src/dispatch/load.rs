@@ -11,7 +11,7 @@ use keyspace::rdb::{self, DecodeOptions, Decoder, FileEntry};
 use keyspace::{Built, Change, PackingLimits, Stepper, Type};
 use l1::{ObjectCell, Policy, Put, Value};
 
-use crate::dispatch::{Cache, collections};
+use crate::dispatch::{Cache, Dataset, collections};
 use crate::error::CommandError;
 
 /// A key read from an RDB file.
@@ -97,15 +97,15 @@ impl Cache {
         // Without a tier, a primary keeps the SSD's items as long as they displace no others.
         let is_for_ssd = notes.is_on_ssd
             && (self.has_tiers() || self.is_replica() || !self.shards.memory().has_room() || is_host_full);
-        let block = Marks::of_copy(&notes.marks).write(&mut self.scratch);
+        let block = Marks::of_copy(&notes.marks).write(&mut self.dataset.scratch);
         if is_for_ssd {
             let fields = Fields { flags: notes.flags, block, ..Fields::until(expires_at_ms) };
-            self.shards.load_on_ssd(database, key, &built, fields);
+            self.dataset.shards.load_on_ssd(database, key, &built, fields);
             return LoadOutcome::Stored;
         }
         let stored = with_value(built, |value, class| {
             let fields = Fields { class, flags: notes.flags, block, ..Fields::until(expires_at_ms) };
-            !is_host_full && self.shards.load(database, key, value, fields)
+            !is_host_full && self.dataset.shards.load(database, key, value, fields)
         });
         stored
             .map_or(LoadOutcome::Expired, |is_stored| if is_stored { LoadOutcome::Stored } else { LoadOutcome::NoRoom })
@@ -144,11 +144,11 @@ pub(crate) struct PayloadDecoder {
 }
 
 impl PayloadDecoder {
-    /// A decoder with the settings of `cache`, which drops the fields that have expired by `now_ms`.
-    pub fn new(cache: &Cache, now_ms: u64) -> PayloadDecoder {
+    /// A decoder with the settings of `dataset`, which drops the fields that have expired by `now_ms`.
+    pub fn new(dataset: &Dataset, now_ms: u64) -> PayloadDecoder {
         let kinds = [Type::Hash, Type::Set, Type::SortedSet, Type::List, Type::Stream];
-        let limits = kinds.map(|kind| (kind, collections::packing_limits(cache, kind)));
-        PayloadDecoder { now_ms, seed: cache.shards.seed(), limits }
+        let limits = kinds.map(|kind| (kind, collections::packing_limits(dataset, kind)));
+        PayloadDecoder { now_ms, seed: dataset.shards.seed(), limits }
     }
 
     /// Decodes a payload without its footer.
@@ -170,11 +170,11 @@ impl PayloadDecoder {
 
 /// The most memory that a client's new value for `key` may take. It is built before anything is evicted for it, so it
 /// gets the free memory, and as much again as the largest string if that can be evicted.
-pub(crate) fn decoded_bytes_max(cache: &Cache, key: &Key<'_>) -> usize {
+pub(crate) fn decoded_bytes_max(dataset: &Dataset, key: &Key<'_>) -> usize {
     /// Small values are always decoded, and admitted or refused when they are stored.
     const BYTES_MIN: u64 = 1 << 20;
-    let memory = cache.shards.memory();
-    let replaced_bytes = cache.shards.footprint(key).map_or(0, |footprint| footprint.heap_bytes);
+    let memory = dataset.shards.memory();
+    let replaced_bytes = dataset.shards.footprint(key).map_or(0, |footprint| footprint.heap_bytes);
     let (free_bytes, value_bytes) = (memory.free_bytes(), memory.value_bytes_max());
     let may_exceed = memory.is_in_operation() || memory.policy() != Policy::NoEviction;
     let bytes = free_bytes + replaced_bytes + if may_exceed { value_bytes } else { 0 };
@@ -183,17 +183,17 @@ pub(crate) fn decoded_bytes_max(cache: &Cache, key: &Key<'_>) -> usize {
 
 /// Stores a decoded value for a command, or removes the key if the value is empty or has expired.
 pub(crate) fn store_decoded(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     key: Key<'_>,
     built: Built,
     fields: Fields<'_>,
 ) -> Result<(), CommandError> {
-    let has_expired = fields.expires_at_ms.is_some_and(|at_ms| at_ms <= cache.now.unix_ms);
+    let has_expired = fields.expires_at_ms.is_some_and(|at_ms| at_ms <= dataset.now.unix_ms);
     let built = if has_expired { Built::Empty } else { built };
     let stored = with_value(built, |value, class| {
-        cache.commit(Change::Put { key, put: Put { value, fields: Fields { class, ..fields } } })
+        dataset.commit(Change::Put { key, put: Put { value, fields: Fields { class, ..fields } } })
     });
-    stored.unwrap_or_else(|| cache.commit(Change::Remove { key })).map(drop)
+    stored.unwrap_or_else(|| dataset.commit(Change::Remove { key })).map(drop)
 }
 
 fn feed(cache: &Cache, decoder: Option<Decoder>, chunk: &[u8], now_ms: u64) -> Decoder {

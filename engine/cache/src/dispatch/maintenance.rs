@@ -34,7 +34,10 @@ impl Cache {
         };
         let more = self.fetches.is_on && ssd::maintain(self) || more;
         self.wake_donors();
-        pubsub::sweep(self) | self.cluster.sweep_foreign_keys(&mut self.shards, &self.saves) | more | has_garbage
+        pubsub::sweep(self)
+            | self.cluster.sweep_foreign_keys(&mut self.dataset.shards, &self.saves)
+            | more
+            | has_garbage
     }
 
     /// Wakes the cores that must free memory because this one has taken part of their quota. They may be asleep.
@@ -80,7 +83,7 @@ impl Cache {
         }
         hotkeys::tick(self);
         self.copies.sweep();
-        self.shards.refresh_largest_keys((self.now.mono_us / SAMPLE_EVERY_US) as usize);
+        self.dataset.shards.refresh_largest_keys((self.dataset.now.mono_us / SAMPLE_EVERY_US) as usize);
         ssd::sample(self);
         self.saves.sample_changes(&self.shards);
         role::sample(self);
@@ -96,17 +99,12 @@ impl Cache {
         self.shards.memory().usage()
     }
 
-    /// The largest value that can ever be stored, in bytes. Larger values fail with OOM.
-    pub fn value_bytes_max(&self) -> usize {
-        usize::try_from(self.shards.memory().value_bytes_max()).unwrap_or(usize::MAX)
-    }
-
     /// Reloads the settings and applies them to this core.
     pub fn apply_settings(&mut self) {
         self.settings = self.config.cache_settings();
         access::refresh(self);
-        self.timing.apply_settings(&self.settings);
-        self.hot.apply_settings(&self.settings);
+        self.timing.apply_settings(&self.dataset.settings);
+        self.hot.apply_settings(&self.dataset.settings);
         self.copies.set_enabled(self.settings.uses_copies(), self.shards.core_count());
         notifications::update_interest(self);
         admission::refresh_write_error(self);

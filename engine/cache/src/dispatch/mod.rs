@@ -6,6 +6,10 @@
 //!
 //! The subsystems (`cluster`, `pubsub`, `replication`, ...) own their state and do not know `Cache`. Steps that span
 //! several of them, or several cores, are functions here. The commands are built on top of this module.
+//!
+//! The functions form layers. `lifecycle`, `maintenance`, `job::run` and `forwarded` call `execute`, which is recursive
+//! only with `routing`, `script` and `exec`. Below those are `admission`, `blocking` and `fetch`, then `owners`,
+//! `slots` and `steps`, and last `dataset`.
 
 pub(crate) mod access;
 mod accounts;
@@ -20,6 +24,7 @@ mod cluster_wide;
 mod collections;
 mod commandlog;
 mod copies;
+mod dataset;
 mod effect;
 pub(crate) mod exec;
 mod execute;
@@ -71,6 +76,7 @@ pub(crate) use self::call::{Call, KEY_TOO_LONG};
 pub(crate) use self::class_change::ClassChange;
 pub(crate) use self::cluster_wide::ClusterWide;
 pub(crate) use self::collections::{reply_value, with_names};
+pub use self::dataset::Dataset;
 pub use self::effect::Effect;
 pub(crate) use self::effect::Effects;
 pub(crate) use self::fetch::FETCH_POLL_US;

@@ -32,9 +32,11 @@ pub(crate) fn start(cache: &mut Cache, client: ClientIndex) {
     session.is_monitor = true;
     if cache.monitors.clients.is_empty() {
         let core = cache.shards.core();
-        cache.run_on_other_cores(move |cache| cache.monitors.add_remote(&mut cache.modes, cache.now, core));
+        cache.run_on_other_cores(move |cache| {
+            cache.monitors.add_remote(&mut cache.dataset.modes, cache.dataset.now, core)
+        });
     }
-    cache.monitors.activate(&mut cache.modes, cache.now);
+    cache.monitors.activate(&mut cache.dataset.modes, cache.dataset.now);
     cache.monitors.clients.push(client);
 }
 
@@ -49,9 +51,9 @@ pub(crate) fn stop(cache: &mut Cache, client: ClientIndex) {
     cache.effects.forget_sends(client);
     if cache.monitors.clients.is_empty() {
         let core = cache.shards.core();
-        cache.run_on_other_cores(move |cache| cache.monitors.remove_remote(&mut cache.modes, core));
+        cache.run_on_other_cores(move |cache| cache.monitors.remove_remote(&mut cache.dataset.modes, core));
     }
-    cache.monitors.deactivate_if_unused(&mut cache.modes);
+    cache.monitors.deactivate_if_unused(&mut cache.dataset.modes);
 }
 
 /// Sends a command that `client` is running to all monitors.
@@ -59,7 +61,14 @@ pub(super) fn show(cache: &mut Cache, client: ClientIndex, command: Command, req
     let spec = command.spec();
     // Script commands have `SKIP_MONITOR`, but are shown anyway, before the commands that they call.
     let is_hidden = spec.flags & (flag::SKIP_MONITOR | flag::ADMIN) != 0 && spec.flags & flag::RUNS_SCRIPT == 0;
-    if is_hidden || !cache.monitors.take_token(&mut cache.modes, cache.now, &cache.statistics, &cache.timing) {
+    if is_hidden
+        || !cache.monitors.take_token(
+            &mut cache.dataset.modes,
+            cache.dataset.now,
+            &cache.dataset.statistics,
+            &cache.timing,
+        )
+    {
         return;
     }
     if cache.effects.pending_bytes() >= PENDING_BYTES_MAX {

@@ -8,42 +8,14 @@
 //! core publishes.
 
 use bytes::Bytes;
-use item::Key;
-use keyspace::{Change, Interest, Notification};
+use keyspace::{Interest, Notification};
 
 use crate::dispatch::{Cache, pubsub};
-use crate::error::CommandError;
 use crate::modes::read_mode;
 use crate::session::SubscriptionKind;
 
 /// A running script publishes its pending keyspace events once there are more than this many.
 const NOTICES_MAX: usize = 1000;
-
-impl Cache {
-    /// Sets the event name for the further changes of the running command.
-    #[inline]
-    pub(crate) fn set_event_name(&mut self, name: &'static str) {
-        if self.shards.observers.is_recorded() {
-            self.shards.set_event_name(name);
-        }
-    }
-
-    /// Records an event in addition to, or instead of, those of the command's changes.
-    #[inline]
-    pub(crate) fn notify(&mut self, key: &Key<'_>, name: &'static str) {
-        if self.shards.observers.is_recorded() && self.shards.observers.interest().commands {
-            self.shards.notify(key, name);
-        }
-    }
-
-    /// Removes a key after a command has removed its last element.
-    pub(crate) fn remove_emptied(&mut self, key: &Key<'_>) -> Result<(), CommandError> {
-        if self.shards.observers.is_recorded() && self.shards.peek(key).is_some() {
-            self.notify(key, self.shards.event_name());
-        }
-        self.commit(Change::Remove { key: *key }).map(drop)
-    }
-}
 
 /// Tells the shards which events to record, from `notify-keyspace-events`, the subscribers and client tracking.
 pub(super) fn update_interest(cache: &mut Cache) {
@@ -68,13 +40,6 @@ pub(super) fn update_interest(cache: &mut Cache) {
         .observers
         .set_tracked_keys_max(own_part.map(|reads_max| usize::try_from(reads_max).unwrap_or(usize::MAX / 2)));
     cache.read_modes.set(read_mode::NOTIFY_MISSES, is_published && classes.has(b'm'));
-}
-
-/// Records a `keymiss` event if the key does not exist.
-pub(super) fn notify_miss(cache: &mut Cache, key: &Key<'_>) {
-    if cache.read_modes.any(read_mode::NOTIFY_MISSES) && cache.shards.peek(key).is_none() {
-        cache.shards.notify(key, "keymiss");
-    }
 }
 
 /// Publishes the pending events in the middle of a script, if there are many.

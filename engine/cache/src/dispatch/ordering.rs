@@ -32,7 +32,7 @@ impl Cache {
 
     /// Takes this core's shards for a borrower.
     pub fn lend_shards(&mut self) -> Box<Shards> {
-        self.shards.awaited_reads.clone_from(&self.fetches.awaited);
+        self.dataset.shards.awaited_reads.clone_from(&self.dataset.fetches.awaited);
         self.shards.lend()
     }
 

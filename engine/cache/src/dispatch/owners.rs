@@ -172,13 +172,13 @@ pub(super) fn fan_out(
 
 /// Splits a memcached retrieval whose first key is argument `first`.
 pub(super) fn fan_out_memcache(cache: &mut Cache, client: ClientIndex, first: usize) -> Outcome {
-    cache.clients.get_mut(client).note_request(cache.now.mono_us);
+    cache.clients.get_mut(client).note_request(cache.dataset.now.mono_us);
     cache.timing.note_memcache();
     Outcome::FanOut(FanOut { first, width: 1, merge: ReplyMerge::Concatenation(memcache::END), is_silent: false })
 }
 
 pub(super) fn begin_remote(cache: &mut Cache, client: ClientIndex, command: Command) {
-    cache.clients.get_mut(client).begin(command, cache.now.mono_us);
+    cache.clients.get_mut(client).begin(command, cache.dataset.now.mono_us);
 }
 
 /// The keys that the script of a request may access.

@@ -28,9 +28,9 @@ pub(super) fn note_request(cache: &mut Cache, cx: Context<'_>, outcome: Option<&
     };
     let client_id = cache.clients.acting_id(client);
     let (Some(predictor), Some(bytes)) = (&mut cache.predictor, gate::only_key(prepared, request)) else { return };
-    let key = Key { keyspace: cache.shards.keyspace(database), place: prepared.place, bytes };
-    let was_prefetched = predictor.note_read(&key, cache.now.unix_ms);
-    cache.statistics.counters.prefetch_hits += u64::from(was_prefetched);
+    let key = Key { keyspace: cache.dataset.shards.keyspace(database), place: prepared.place, bytes };
+    let was_prefetched = predictor.note_read(&key, cache.dataset.now.unix_ms);
+    cache.dataset.statistics.counters.prefetch_hits += u64::from(was_prefetched);
     if !was_prefetched && !matches!(outcome, Some(Outcome::OnDisk { .. } | Outcome::Deferred { .. })) {
         return;
     }
@@ -53,7 +53,7 @@ pub(super) fn fetch(cache: &mut Cache, Prediction { keyspace, bytes, is_confirme
     let template = cache.flights.find(bytes).filter(|_| !is_on_ssd && *keyspace == cache.shards.keyspace(DATABASE));
     let template = template.filter(|template| cache.fills().needs_query(*template, &key));
     let Some(predictor) = cache.predictor.as_mut().filter(|_| is_on_ssd || template.is_some()) else { return };
-    if predictor.admit(&key, *is_confirmed, cache.now.unix_ms) {
+    if predictor.admit(&key, *is_confirmed, cache.dataset.now.unix_ms) {
         cache.statistics.counters.prefetch_requests += 1;
         match template {
             Some(template) => drop(cache.fills().begin_query(template, &key, None)),

@@ -211,7 +211,7 @@ pub(super) fn forward_memcache(
             "SERVER_ERROR another node serves the key, try again".to_owned()
         }
         (SlotError::Moved { node, .. }, None) => {
-            cache.clients.get_mut(cx.client).note_request(cache.now.mono_us);
+            cache.clients.get_mut(cx.client).note_request(cache.dataset.now.mono_us);
             return Outcome::OtherNode { node, is_silent };
         }
         (SlotError::Moved { .. }, Some(keys)) if keys.len() > FAN_OUT_KEYS_MAX => {

@@ -10,8 +10,7 @@ impl Cache {
     /// True if the command comes from the primary or the AOF, also if another core has forwarded it here. Commands must
     /// ask this, and not whether their client is the primary's connection.
     pub(crate) fn is_replicated(&self, call: &Call<'_>) -> bool {
-        // The clock is 0 only inside `without_expiry`.
-        self.replication.is_primary(call.client) || call.client == ClientIndex::PROXY && self.now.unix_ms == 0
+        self.replication.is_primary(call.client) || call.client == ClientIndex::PROXY && self.is_replaying()
     }
 
     /// Completes the handshake and hands the client's connection to the replication source.
@@ -37,12 +36,6 @@ impl Cache {
     pub(crate) fn pause_for_failover(&mut self) {
         self.pause(u64::MAX, false);
         self.replication.is_paused_for_failover = true;
-    }
-
-    /// True if this server is a replica.
-    #[inline]
-    pub(crate) fn is_replica(&self) -> bool {
-        self.modes.any(cache_mode::REPLICA)
     }
 
     /// Sets or clears the primary. Requires all shards, and no request in flight.
@@ -127,13 +120,6 @@ impl Cache {
             self.clients.hide(client);
         }
         self.replication.primary = Some(client);
-    }
-
-    /// The wall-clock time in Unix milliseconds. Unlike `now.unix_ms`, which is set to 0 while the primary's commands
-    /// run, it is always valid.
-    #[inline]
-    pub fn clock_ms(&self) -> u64 {
-        if self.now.unix_ms == 0 { self.replication.clock_ms_of_primary } else { self.now.unix_ms }
     }
 }
 

@@ -8,7 +8,7 @@ use keyspace::DATABASE_COUNT;
 use l1::Growth;
 use protocol::{Arg, Request};
 
-use crate::dispatch::{Cache, Call, Lookup};
+use crate::dispatch::{Cache, Call, Dataset, Lookup};
 use crate::error::CommandError;
 use crate::session::{ClientIndex, Transaction};
 use crate::spec::{Command, flag, keys};
@@ -33,9 +33,34 @@ pub(crate) enum Verdict {
 }
 
 impl Cache {
+    /// True if strings can be stored under these keys on any cores, without a further check. Near the limit it is
+    /// false, and the command is checked under a loan instead.
+    pub(crate) fn admit_parts(&mut self, pairs: &[[Arg<'_>; 2]]) -> bool {
+        let (mut bytes, value_bytes_max) = (0, self.value_bytes_max());
+        for [key, value] in pairs.iter().map(|pair| pair.map(|arg| arg.bytes().len())) {
+            if key > KEY_BYTES_MAX || value > value_bytes_max {
+                return false;
+            }
+            bytes += self.shards.cost_of(key, value);
+        }
+        // Every other core may have admitted as much.
+        let growth = Growth::of((self.admitted_part_bytes + bytes) * self.shards.core_count() as u64);
+        let fits = bytes <= PART_BYTES_MAX && self.shards.memory().fits_after_eviction(growth, 0);
+        self.admitted_part_bytes += if fits { bytes } else { 0 };
+        fits
+    }
+
+    /// Fails with OOM if memory use exceeds `maxmemory` by more than eviction can free. For commands that hold a little
+    /// memory outside the keys, such as SUBSCRIBE, which must work on a full server.
+    pub(crate) fn check_room(&self) -> Result<(), CommandError> {
+        if self.shards.memory().is_exhausted() { Err(CommandError::NO_ROOM) } else { Ok(()) }
+    }
+}
+
+impl Dataset {
     /// Runs writes that must all succeed or all fail. They are not checked against the memory limit, so `writes` calls
     /// an `admit_` function first, unless it only moves data.
-    pub(crate) fn as_one_operation<T>(&mut self, writes: impl FnOnce(&mut Cache) -> T) -> T {
+    pub(crate) fn as_one_operation<T>(&mut self, writes: impl FnOnce(&mut Dataset) -> T) -> T {
         self.shards.begin_operation();
         let result = writes(self);
         self.shards.end_operation();
@@ -58,29 +83,6 @@ impl Cache {
             return Ok(());
         }
         Ok(self.shards.admit(bytes, &[])?)
-    }
-
-    /// True if strings can be stored under these keys on any cores, without a further check. Near the limit it is
-    /// false, and the command is checked under a loan instead.
-    pub(crate) fn admit_parts(&mut self, pairs: &[[Arg<'_>; 2]]) -> bool {
-        let (mut bytes, value_bytes_max) = (0, self.value_bytes_max());
-        for [key, value] in pairs.iter().map(|pair| pair.map(|arg| arg.bytes().len())) {
-            if key > KEY_BYTES_MAX || value > value_bytes_max {
-                return false;
-            }
-            bytes += self.shards.cost_of(key, value);
-        }
-        // Every other core may have admitted as much.
-        let growth = Growth::of((self.admitted_part_bytes + bytes) * self.shards.core_count() as u64);
-        let fits = bytes <= PART_BYTES_MAX && self.shards.memory().fits_after_eviction(growth, 0);
-        self.admitted_part_bytes += if fits { bytes } else { 0 };
-        fits
-    }
-
-    /// Fails with OOM if memory use exceeds `maxmemory` by more than eviction can free. For commands that hold a little
-    /// memory outside the keys, such as SUBSCRIBE, which must work on a full server.
-    pub(crate) fn check_room(&self) -> Result<(), CommandError> {
-        if self.shards.memory().is_exhausted() { Err(CommandError::NO_ROOM) } else { Ok(()) }
     }
 }
 

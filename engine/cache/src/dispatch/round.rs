@@ -153,7 +153,7 @@ pub(super) fn is_round(cache: &Cache, cx: Context<'_>) -> bool {
 /// Starts a round that has been admitted.
 pub(super) fn begin(cache: &mut Cache, cx: Context<'_>) -> Outcome {
     cache.timing.note_gap();
-    cache.clients.get_mut(cx.client).note_request(cache.now.mono_us);
+    cache.clients.get_mut(cx.client).note_request(cache.dataset.now.mono_us);
     if cache.modes.any(cache_mode::MONITORED) {
         show(cache, cx.client, Round::new(cx.request));
     }

@@ -152,7 +152,7 @@ pub(super) fn route_memcache(
         if owner == home && !cache.forwards_all || is_borrowed(cache, owner) {
             return None;
         }
-        cache.clients.get_mut(client).note_request(cache.now.mono_us);
+        cache.clients.get_mut(client).note_request(cache.dataset.now.mono_us);
         return Some(Outcome::OtherCore { core: owner, is_silent: false });
     };
     let mut cores = CoreSet::default();

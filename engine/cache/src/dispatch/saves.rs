@@ -102,7 +102,7 @@ impl Cache {
     /// Asks the replicas to acknowledge all writes so far, and returns counters of those that have. `None` while no
     /// replica receives writes.
     pub fn request_acks_for_shutdown(&mut self) -> Option<AckCounts> {
-        self.shards.observers.is_journaled().then(|| self.replication.request_acks(&self.shards))
+        self.shards.observers.is_journaled().then(|| self.replication.request_acks(&self.dataset.shards))
     }
 }
 

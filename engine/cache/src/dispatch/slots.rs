@@ -1,4 +1,4 @@
-//! Applies the cluster state to a core, and checks that this node serves a command's keys.
+//! Keeps a core's open slots current, and checks that this node serves a command's keys.
 
 use protocol::Request;
 
@@ -11,19 +11,11 @@ use crate::spec::{Command, flag, keys};
 /// How often a core checks whether newly gained slots have been released by their previous owner, in microseconds.
 const SETTLED_EVERY_US: u64 = 1000;
 
-impl Cache {
-    /// True in cluster mode.
-    #[inline]
-    pub fn is_clustered(&self) -> bool {
-        self.modes.any(cache_mode::CLUSTERED)
-    }
-}
-
 /// Rechecks this node's lease, and whether newly gained slots have been released by their previous owners. Called at
 /// the start of each tick.
 pub(super) fn refresh_lease(cache: &mut Cache) {
     let Some(membership) = &mut cache.cluster.membership else { return };
-    let has_changed = membership.refresh_lease(cache.now.mono_us);
+    let has_changed = membership.refresh_lease(cache.dataset.now.mono_us);
     let must_poll = membership.is_leased && membership.has_unsettled_slots();
     if has_changed {
         refresh_open_slots(cache);
@@ -36,8 +28,8 @@ pub(super) fn refresh_lease(cache: &mut Cache) {
 /// Recomputes which slots are open to all clients, after a change of the view, the lease or the settings.
 pub(super) fn refresh_open_slots(cache: &mut Cache) {
     let Some(membership) = &mut cache.cluster.membership else { return };
-    membership.refresh_open_slots(cache.shards.slot_map(), &cache.settings);
-    cache.modes.set(cache_mode::HOLDS_SLOTS, membership.holds_requests());
+    membership.refresh_open_slots(cache.dataset.shards.slot_map(), &cache.dataset.settings);
+    cache.dataset.modes.set(cache_mode::HOLDS_SLOTS, membership.holds_requests());
     // Held requests are checked again.
     cache.wakes += 1;
 }

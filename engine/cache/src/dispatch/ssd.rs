@@ -20,7 +20,7 @@ pub(super) fn maintain(cache: &mut Cache) -> bool {
         cache.replica_role.count_slow_ssd(is_behind);
     }
     let round = cache.primary_role.ssd_sync_round();
-    let more = cache.shards.resend_ssd_items(round, !cache.primary_role.is_stream_behind()) | more;
+    let more = cache.dataset.shards.resend_ssd_items(round, !cache.primary_role.is_stream_behind()) | more;
     let count = cache.shards.take_resent_shards();
     if count > 0 && cache.shards.observers.is_journaled() {
         cache.replication.journal_events.push(JournalEvent::SsdSent { round, count, of: cache.shards.total_count() });
@@ -31,7 +31,7 @@ pub(super) fn maintain(cache: &mut Cache) -> bool {
 /// Samples the tiers, and reports if they have dropped items during a transfer.
 pub(super) fn sample(cache: &mut Cache) {
     let dropped_before = cache.fetches.dropped_count;
-    cache.fetches.sample(&mut cache.shards);
+    cache.dataset.fetches.sample(&mut cache.dataset.shards);
     if cache.fetches.dropped_count <= dropped_before {
         return;
     }

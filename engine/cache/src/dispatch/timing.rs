@@ -102,7 +102,7 @@ fn run_timed(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Outco
 
 /// Like `Cache::run_job`, inside a batch.
 pub(super) fn run_slice(cache: &mut Cache, client: ClientIndex, job: &mut Job, reply: &mut Reply<'_>) -> JobState {
-    if cache.replication.is_primary(client) && cache.now.unix_ms != 0 {
+    if cache.replication.is_primary(client) && !cache.is_replaying() {
         return apply::without_expiry(cache, |cache| run_slice(cache, client, job, reply));
     }
     if job.asked.is_none() {
@@ -120,7 +120,7 @@ pub(super) fn run_slice(cache: &mut Cache, client: ClientIndex, job: &mut Job, r
     if matches!(state, JobState::Done | JobState::Close)
         && let Some((command, asked)) = job.asked.take()
     {
-        cache.statistics.ran(command, 1, job.spent_ns, 0, cache.settings.latency_tracking);
+        cache.dataset.statistics.ran(command, 1, job.spent_ns, 0, cache.dataset.settings.latency_tracking);
         log_finished(cache, command, asked, job.spent_ns, reply.bytes_since(start));
     }
     state
@@ -151,7 +151,7 @@ fn end_span(cache: &mut Cache, now_ns: u64) {
         return;
     }
     if others > 0 {
-        cache.statistics.ran_memcache(others, elapsed_ns / total);
+        cache.dataset.statistics.ran_memcache(others, elapsed_ns / total);
     }
     let mut left_ns = elapsed_ns % total;
     let mut all_fast = true;
@@ -159,7 +159,13 @@ fn end_span(cache: &mut Cache, now_ns: u64) {
         let calls = u64::from(std::mem::take(&mut timing.counts[command.index()]));
         // The first command gets the remainder, so that the sums are exact.
         let left_ns = std::mem::take(&mut left_ns);
-        cache.statistics.ran(command, calls, elapsed_ns / total, left_ns, cache.settings.latency_tracking);
+        cache.dataset.statistics.ran(
+            command,
+            calls,
+            elapsed_ns / total,
+            left_ns,
+            cache.dataset.settings.latency_tracking,
+        );
         all_fast &= command.spec().flags & flag::FAST != 0;
     }
     let (only, slow_ns) = (Some(timing.seen[0]).filter(|_| timing.seen_count == 1 && others == 0), timing.slow_ns);
@@ -193,7 +199,7 @@ fn end_timed(cache: &mut Cache, began_ns: u64, call: &Call<'_>, outcome: &mut Ou
         job.asked = Some((call.command, commandlog::describe(cache, call.command, call.request, call.client)));
         return;
     }
-    cache.statistics.ran(call.command, 1, spent_ns, 0, cache.settings.latency_tracking);
+    cache.dataset.statistics.ran(call.command, 1, spent_ns, 0, cache.dataset.settings.latency_tracking);
     if spent_ns >= cache.timing.slow_ns {
         let asked = commandlog::describe(cache, call.command, call.request, call.client);
         record_slow(cache, call.command, spent_ns, asked);

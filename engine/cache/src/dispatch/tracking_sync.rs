@@ -90,7 +90,7 @@ pub(super) fn end_tick(cache: &mut Cache) {
         end_round_if_answered(cache);
     });
     if rounds.begun == rounds.ended && !rounds.next.is_empty() {
-        let others = cache.shards.all_cores().without(own);
+        let others = cache.dataset.shards.all_cores().without(own);
         (rounds.begun, rounds.unanswered) = (rounds.begun + 1, others.len());
         std::mem::swap(&mut rounds.current, &mut rounds.next);
         cache.effects.run_on(others, move |cache| cache.sync_rounds.askers = cache.sync_rounds.askers.with(own));

@@ -8,19 +8,19 @@ use l1::{Put, Value};
 use protocol::Reply;
 
 use super::{Failure, MemcacheCall};
-use crate::dispatch::{Cache, Found};
+use crate::dispatch::{Dataset, Found};
 use crate::spec::memcache::{Verb, number};
 
 /// Digits of `u64::MAX`.
 const DIGITS_MAX: usize = 20;
 
-pub(super) fn change(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+pub(super) fn change(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
     let key = call.key()?;
     let delta = call.word(2).and_then(number::unsigned);
     let delta = delta.ok_or(Failure::new("CLIENT_ERROR invalid numeric delta argument"))?;
     let is_incr = call.verb == Verb::Incr;
-    let counters = &mut cache.memcache.counters;
-    let Ok(Some(item)) = cache.shards.get(&key).string() else {
+    let counters = &mut dataset.memcache.counters;
+    let Ok(Some(item)) = dataset.shards.get(&key).string() else {
         *(if is_incr { &mut counters.incr_misses } else { &mut counters.decr_misses }) += 1;
         reply.memcache_line(b"NOT_FOUND");
         return Ok(());
@@ -40,10 +40,10 @@ pub(super) fn change(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Rep
         padded[..digits.len()].copy_from_slice(digits);
         Value::Inline(&padded[..length])
     } else if length <= INLINE_VALUE_BYTES_MAX {
-        cache.scratch.clear();
-        cache.scratch.extend_from_slice(digits);
-        cache.scratch.resize(length, b' ');
-        Value::Inline(&cache.scratch)
+        dataset.scratch.clear();
+        dataset.scratch.extend_from_slice(digits);
+        dataset.scratch.resize(length, b' ');
+        Value::Inline(&dataset.scratch)
     } else {
         // Do not pad a large value in the scratch buffer, which never shrinks: a RESP client may have stored hundreds
         // of MiB under this key.
@@ -53,7 +53,7 @@ pub(super) fn change(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Rep
         Value::Large(Bytes::from(whole))
     };
     let put = Put { value, fields: Fields { flags, ..Fields::until(expires_at_ms) } };
-    let stored = cache.shards.rewrite(&key, put);
+    let stored = dataset.shards.rewrite(&key, put);
     stored.map_err(|_| Failure::new("SERVER_ERROR out of memory"))?;
     reply.memcache_number(new);
     Ok(())

@@ -26,7 +26,7 @@ use item::{Key, KeyPlace, Keyspace};
 use protocol::memcache::{Fault, KEY_BYTES_MAX, split_value};
 use protocol::{Arg, Mark, Reply, Request};
 
-use crate::dispatch::{Cache, Context, LONG_REQUEST_MIN, Outcome, Prepared, access, hotkeys};
+use crate::dispatch::{Cache, Context, Dataset, LONG_REQUEST_MIN, Outcome, Prepared, access, hotkeys};
 use crate::session::ClientIndex;
 use crate::spec::memcache::{BAD_LINE, DATABASE, DENIED, Meta, Verb, is_silent};
 use crate::stats::Incident;
@@ -125,7 +125,7 @@ impl Cache {
         reply: &mut Reply<'_>,
     ) -> bool {
         let mut is_stub = false;
-        self.clients.get_mut(client).note_request(self.now.mono_us);
+        self.clients.get_mut(client).note_request(self.dataset.now.mono_us);
         let verb = Verb::of(request);
         if self.shards.observers.is_recorded() {
             self.begin_group(client, verb.events());
@@ -183,7 +183,7 @@ impl Cache {
         reply: &mut Reply<'_>,
     ) -> Outcome {
         let place = prepared.has_key.then_some(prepared.place);
-        self.clients.get_mut(client).note_request(self.now.mono_us);
+        self.clients.get_mut(client).note_request(self.dataset.now.mono_us);
         let keyspace = self.shards.keyspace(DATABASE);
         let (words, value) = if verb == Verb::Get { (request.args(), None) } else { split_value(request) };
         let call = MemcacheCall { verb, keyspace, place, words, value, is_part: prepared.is_part };
@@ -204,20 +204,20 @@ impl Cache {
     #[cold]
     pub(crate) fn authenticate_memcache(&mut self, cx: Context<'_>, verb: Verb, reply: &mut Reply<'_>) -> Outcome {
         self.timing.note_memcache();
-        self.clients.get_mut(cx.client).note_request(self.now.mono_us);
+        self.clients.get_mut(cx.client).note_request(self.dataset.now.mono_us);
         auth::first_request(self, cx.client, verb, cx.request, reply)
     }
 }
 
 /// True if the request's key is in a shard that is here.
-fn is_local(cache: &Cache, call: &MemcacheCall<'_>) -> bool {
-    call.place.is_none_or(|place| cache.shards.holds_slot(place.slot))
+fn is_local(dataset: &Dataset, call: &MemcacheCall<'_>) -> bool {
+    call.place.is_none_or(|place| dataset.shards.holds_slot(place.slot))
 }
 
 /// The slot and hash of a key; `None` if it is too long.
 #[inline]
-fn place_of(cache: &Cache, key: &[u8]) -> Option<KeyPlace> {
-    (key.len() <= KEY_BYTES_MAX).then(|| cache.shards.place(key))
+fn place_of(dataset: &Dataset, key: &[u8]) -> Option<KeyPlace> {
+    (key.len() <= KEY_BYTES_MAX).then(|| dataset.shards.place(key))
 }
 
 #[cold]

@@ -10,7 +10,7 @@ use protocol::{Arg, Reply};
 
 use super::{Failure, MemcacheCall, is_local};
 use crate::commands::string::value_of;
-use crate::dispatch::{Cache, Found};
+use crate::dispatch::{Dataset, Found};
 use crate::spec::memcache::Verb;
 use crate::spec::memcache::number::{self, Expiry};
 use crate::stats::detail::Event;
@@ -51,17 +51,17 @@ impl<'a> Line<'a> {
 }
 
 #[inline]
-pub(super) fn set(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    let line = Line::read(call, cache.now.unix_ms)?;
-    put(cache, call, &line)?;
+pub(super) fn set(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let line = Line::read(call, dataset.now.unix_ms)?;
+    put(dataset, call, &line)?;
     reply.memcache_line(b"STORED");
     Ok(())
 }
 
-pub(super) fn store_if(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    let line = Line::read(call, cache.now.unix_ms)?;
+pub(super) fn store_if(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let line = Line::read(call, dataset.now.unix_ms)?;
     // As in memcached, a failed `add` counts as an access.
-    let found = cache.shards.get(&line.key).map(|item| item.record.cas());
+    let found = dataset.shards.get(&line.key).map(|item| item.record.cas());
     let answer: &[u8] = match (line.cas, found) {
         (Some(_), None) => b"NOT_FOUND",
         (Some(wanted), Some(cas)) if cas != Some(wanted) => b"EXISTS",
@@ -69,7 +69,7 @@ pub(super) fn store_if(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut R
         (None, found) if found.is_some() == (call.verb == Verb::Replace) => b"STORED",
         (None, _) => b"NOT_STORED",
     };
-    let counters = &mut cache.memcache.counters;
+    let counters = &mut dataset.memcache.counters;
     match (line.cas, answer) {
         (None, _) => {}
         (Some(_), b"NOT_FOUND") => counters.cas_misses += 1,
@@ -77,21 +77,21 @@ pub(super) fn store_if(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut R
         (Some(_), _) => counters.cas_hits += 1,
     }
     if answer == b"STORED" {
-        put(cache, call, &line)?;
+        put(dataset, call, &line)?;
     } else {
-        count(cache, &line.key);
+        count(dataset, &line.key);
     }
     reply.memcache_line(answer);
     Ok(())
 }
 
 /// append and prepend. The item keeps its flags and TTL.
-pub(super) fn extend(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    let line = Line::read(call, cache.now.unix_ms)?;
-    count(cache, &line.key);
+pub(super) fn extend(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let line = Line::read(call, dataset.now.unix_ms)?;
+    count(dataset, &line.key);
     let key = line.key;
     let added = value(call);
-    let Ok(Some(item)) = cache.shards.get(&key).string() else {
+    let Ok(Some(item)) = dataset.shards.get(&key).string() else {
         reply.memcache_line(b"NOT_STORED");
         return Ok(());
     };
@@ -99,7 +99,7 @@ pub(super) fn extend(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Rep
     let (old, new) = (item.bytes, added.bytes());
     let (head, tail) = if call.verb == Verb::Append { (old, new) } else { (new, old) };
     let length = head.len() + tail.len();
-    if key.bytes.len() + length > cache.settings.memcached_item_size_max as usize {
+    if key.bytes.len() + length > dataset.settings.memcached_item_size_max as usize {
         reply.memcache_line(b"NOT_STORED");
         return Ok(());
     }
@@ -109,46 +109,46 @@ pub(super) fn extend(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Rep
         whole.extend_from_slice(tail);
         Value::Large(Bytes::from(whole))
     } else {
-        cache.scratch.clear();
-        cache.scratch.extend_from_slice(head);
-        cache.scratch.extend_from_slice(tail);
-        Value::Inline(&cache.scratch)
+        dataset.scratch.clear();
+        dataset.scratch.extend_from_slice(head);
+        dataset.scratch.extend_from_slice(tail);
+        Value::Inline(&dataset.scratch)
     };
     let put = Put { value, fields: Fields { flags, ..Fields::until(expires_at_ms) } };
-    let stored = cache.shards.rewrite(&key, put);
+    let stored = dataset.shards.rewrite(&key, put);
     stored.map_err(|_| Failure::OOM_STORING)?;
-    cache.memcache.counters.items_stored += 1;
+    dataset.memcache.counters.items_stored += 1;
     reply.memcache_line(b"STORED");
     Ok(())
 }
 
 /// Handles a value that could not be stored. The value that a `set` would have replaced is stale, so it is removed.
 #[cold]
-pub(super) fn too_large(cache: &mut Cache, call: &MemcacheCall<'_>, line: &Line<'_>, failure: Failure) -> Failure {
-    let counters = &mut cache.memcache.counters;
+pub(super) fn too_large(dataset: &mut Dataset, call: &MemcacheCall<'_>, line: &Line<'_>, failure: Failure) -> Failure {
+    let counters = &mut dataset.memcache.counters;
     match failure.line == Failure::TOO_LARGE.line {
         true => counters.stores_too_large += 1,
         false => counters.stores_out_of_memory += 1,
     }
     // If the key is on another core, or earlier requests for it may be waiting for the SSD, the server queues the
     // removal after them instead.
-    if call.replaces() && is_local(cache, call) && !cache.has_tiers() {
+    if call.replaces() && is_local(dataset, call) && !dataset.has_tiers() {
         // A removal cannot fail.
-        let _ = cache.commit(Change::Remove { key: line.key });
+        let _ = dataset.commit(Change::Remove { key: line.key });
     }
     failure
 }
 
 /// Handles a data block that does not end in CRLF.
 #[cold]
-pub(super) fn bad_chunk(cache: &mut Cache, line: &Line<'_>) -> Failure {
-    count(cache, &line.key);
+pub(super) fn bad_chunk(dataset: &mut Dataset, line: &Line<'_>) -> Failure {
+    count(dataset, &line.key);
     Failure::new("CLIENT_ERROR bad data chunk")
 }
 
 /// Stores the request's value, or removes the key if the expiry time has passed.
 #[inline]
-fn put(cache: &mut Cache, call: &MemcacheCall<'_>, line: &Line<'_>) -> Result<(), Failure> {
+fn put(dataset: &mut Dataset, call: &MemcacheCall<'_>, line: &Line<'_>) -> Result<(), Failure> {
     let key = line.key;
     let put = |expires_at_ms| {
         let put =
@@ -160,19 +160,19 @@ fn put(cache: &mut Cache, call: &MemcacheCall<'_>, line: &Line<'_>) -> Result<()
         Expiry::AtMs(at_ms) => put(Some(at_ms)),
         Expiry::Past => Change::Remove { key },
     };
-    if cache.commit(change).is_err() {
-        return Err(too_large(cache, call, line, Failure::OOM_STORING));
+    if dataset.commit(change).is_err() {
+        return Err(too_large(dataset, call, line, Failure::OOM_STORING));
     }
-    cache.memcache.counters.items_stored += 1;
-    count(cache, &key);
+    dataset.memcache.counters.items_stored += 1;
+    count(dataset, &key);
     Ok(())
 }
 
 #[inline]
-pub(super) fn count(cache: &mut Cache, key: &Key<'_>) {
-    cache.memcache.counters.set_commands += 1;
-    if cache.memcache.is_detailed {
-        cache.memcache.detail.note(key.bytes, Event::Set);
+pub(super) fn count(dataset: &mut Dataset, key: &Key<'_>) {
+    dataset.memcache.counters.set_commands += 1;
+    if dataset.memcache.is_detailed {
+        dataset.memcache.detail.note(key.bytes, Event::Set);
     }
 }
 

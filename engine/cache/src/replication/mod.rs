@@ -30,8 +30,6 @@ pub struct Replication {
     pub(crate) primary: Option<ClientIndex>,
     /// The former primary's connection, from a promotion until it is closed.
     pub(crate) former_primary: Option<ClientIndex>,
-    /// The real time in Unix milliseconds, saved here while the primary's commands run with the clock set to 0.
-    pub(crate) clock_ms_of_primary: u64,
     pub(crate) apply_state: ApplyState,
 }
 

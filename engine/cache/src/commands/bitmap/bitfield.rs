@@ -11,7 +11,7 @@ use protocol::{Arg, Reply};
 
 use crate::commands::bitmap::bit_offset;
 use crate::commands::string::edit;
-use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::dispatch::{Call, CommandError, Dataset, Found};
 use crate::spec::{ACCESS_READ, ACCESS_VARIABLE, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -49,18 +49,18 @@ struct Operations<'a> {
 }
 
 impl Operations<'_> {
-    fn next(&mut self, cache: &Cache) -> Result<Option<(Field, Action)>, CommandError> {
+    fn next(&mut self, dataset: &Dataset) -> Result<Option<(Field, Action)>, CommandError> {
         loop {
             let [name, args @ ..] = self.rest else { return Ok(None) };
             let is = |word: &[u8]| name.bytes().eq_ignore_ascii_case(word);
             match args {
                 [kind, offset, rest @ ..] if is(b"get") => {
                     self.rest = rest;
-                    return Ok(Some((Field::parse(cache, kind.bytes(), offset.bytes())?, Action::Get)));
+                    return Ok(Some((Field::parse(dataset, kind.bytes(), offset.bytes())?, Action::Get)));
                 }
                 [kind, offset, number, rest @ ..] if is(b"set") || is(b"incrby") => {
                     self.rest = rest;
-                    let field = Field::parse(cache, kind.bytes(), offset.bytes())?;
+                    let field = Field::parse(dataset, kind.bytes(), offset.bytes())?;
                     let number = number::parse(number.bytes()).ok_or(CommandError::NOT_INTEGER)?;
                     let action = if is(b"set") { Action::Set } else { Action::Add };
                     return Ok(Some((field, action(number, self.overflow))));
@@ -92,7 +92,7 @@ const WINDOW_BYTES: usize = 9;
 const WINDOW_BITS: u32 = 8 * WINDOW_BYTES as u32;
 
 impl Field {
-    fn parse(cache: &Cache, kind: &[u8], offset: &[u8]) -> Result<Field, CommandError> {
+    fn parse(dataset: &Dataset, kind: &[u8], offset: &[u8]) -> Result<Field, CommandError> {
         const INVALID_TYPE: CommandError = CommandError::text(
             "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
         );
@@ -102,7 +102,7 @@ impl Field {
             _ => return Err(INVALID_TYPE),
         };
         let width = number::parse(digits).filter(|width| (1..=width_max).contains(width)).ok_or(INVALID_TYPE)? as u32;
-        Ok(Field { offset: bit_offset(cache, offset, Some(width))?, is_signed, width })
+        Ok(Field { offset: bit_offset(dataset, offset, Some(width))?, is_signed, width })
     }
 
     fn first_byte(self) -> usize {
@@ -191,12 +191,12 @@ pub(crate) const BITFIELD_RO: Spec = Spec {
     ..BITFIELD
 };
 
-pub(crate) fn bitfield(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn bitfield(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
     let operations = Operations { rest: call.args_from(2), overflow: Overflow::Wrap };
     let (mut count, mut last_byte) = (0, None);
     let mut checked = operations.clone();
-    while let Some((field, action)) = checked.next(cache)? {
+    while let Some((field, action)) = checked.next(dataset)? {
         count += 1;
         match action {
             Action::Get => {}
@@ -207,20 +207,20 @@ pub(crate) fn bitfield(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         if call.command.spec().flags & flag::WRITE == 0 {
             return Err(CommandError::text("ERR BITFIELD_RO only supports the GET subcommand"));
         }
-        let length = cache.shards.get(&key).string_bytes()?.len();
+        let length = dataset.shards.get(&key).string_bytes()?.len();
         if last_byte >= length {
-            edit::write_in_steps(cache, call, last_byte, &[0])?;
+            edit::write_in_steps(dataset, call, last_byte, &[0])?;
         } else {
-            edit::mark(cache, &key)?;
+            edit::mark(dataset, &key)?;
         }
     } else {
         // The command counts as one access, and one hit or miss, regardless of the number of fields.
-        cache.read(&key).string()?;
+        dataset.read(&key).string()?;
     }
     reply.array(count);
     let mut operations = operations;
-    while let Some((field, action)) = operations.next(cache)? {
-        match run(cache, &key, field, action)? {
+    while let Some((field, action)) = operations.next(dataset)? {
+        match run(dataset, &key, field, action)? {
             Some(number) => reply.integer(number),
             None => reply.null(),
         }
@@ -229,8 +229,8 @@ pub(crate) fn bitfield(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
 }
 
 /// Executes one operation and returns the value to reply with.
-fn run(cache: &mut Cache, key: &Key<'_>, field: Field, action: Action) -> Result<Option<i64>, CommandError> {
-    let bytes = cache.shards.peek(key).string_bytes()?;
+fn run(dataset: &mut Dataset, key: &Key<'_>, field: Field, action: Action) -> Result<Option<i64>, CommandError> {
+    let bytes = dataset.shards.peek(key).string_bytes()?;
     let old = field.read(bytes);
     let (new, result) = match action {
         Action::Get => return Ok(Some(old)),
@@ -249,7 +249,7 @@ fn run(cache: &mut Cache, key: &Key<'_>, field: Field, action: Action) -> Result
         let cleared = field.window(bytes) & !(field.mask() << field.shift());
         let window = cleared | (new as u128 & field.mask()) << field.shift();
         let touched = field.last_byte() - field.first_byte() + 1;
-        edit::write_at(cache, key, field.first_byte(), &window.to_be_bytes()[16 - WINDOW_BYTES..][..touched])?;
+        edit::write_at(dataset, key, field.first_byte(), &window.to_be_bytes()[16 - WINDOW_BYTES..][..touched])?;
     }
     Ok(Some(result))
 }

@@ -7,7 +7,7 @@ use l1::raw::vectorized;
 use l1::{Put, Value};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, CommandError, Found, KEY_TOO_LONG, Text};
+use crate::dispatch::{Call, CommandError, Dataset, Found, KEY_TOO_LONG, Text};
 use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_PASS_BYTES, Spec, category, flag};
 
 /// An operation on the source strings X, Y1, Y2, ...
@@ -73,38 +73,38 @@ pub(crate) const BITOP: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn bitop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn bitop(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let operation = Operation::parse(call.arg(1)).ok_or(CommandError::SYNTAX)?;
     let sources = call.args_from(3);
     operation.check_count(sources.len())?;
     if sources.iter().any(|key| key.bytes().len() > KEY_BYTES_MAX) {
         return Err(KEY_TOO_LONG);
     }
-    let source = |cache: &Cache, index: usize| {
+    let source = |dataset: &Dataset, index: usize| {
         let bytes = sources[index].bytes();
-        Key { keyspace: call.keyspace, place: cache.shards.place(bytes), bytes }
+        Key { keyspace: call.keyspace, place: dataset.shards.place(bytes), bytes }
     };
     let mut length = 0;
     for index in 0..sources.len() {
-        let key = source(cache, index);
-        length = length.max(cache.read(&key).string_bytes()?.len());
+        let key = source(dataset, index);
+        length = length.max(dataset.read(&key).string_bytes()?.len());
     }
     let destination = call.key_at(2);
     if length == 0 {
-        cache.commit(Change::Remove { key: destination })?;
+        dataset.commit(Change::Remove { key: destination })?;
         reply.integer(0);
         return Ok(());
     }
     let string_of =
-        |index| Ok(cache.shards.peek(&source(cache, index)).string()?.map_or(Source::Missing, Text::source));
+        |index| Ok(dataset.shards.peek(&source(dataset, index)).string()?.map_or(Source::Missing, Text::source));
     let strings = (0..sources.len()).map(string_of).collect::<Result<Vec<_>, CommandError>>()?;
     let read_bytes: usize = strings.iter().map(|string| string.bytes().len()).sum();
     let work = (length + read_bytes / READS_PER_COPY) / BYTES_PER_WORK;
-    let result = cache.steps(call).compute(&strings, work, move |strings, stepper| {
+    let result = dataset.steps(call).compute(&strings, work, move |strings, stepper| {
         combined(operation, strings.iter().map(|string| string.bytes()).collect(), length, stepper)
     })?;
     let value = Value::Large(Bytes::from(result));
-    cache.commit(Change::Put {
+    dataset.commit(Change::Put {
         key: destination,
         put: Put { value, fields: Fields { is_edited: true, ..Fields::STRING } },
     })?;

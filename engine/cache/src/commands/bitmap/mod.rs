@@ -9,7 +9,7 @@ use protocol::Reply;
 
 use crate::commands::string::range::{clamp_ordered_range, clamp_range};
 use crate::commands::string::{SCANNED_AT_ONCE_BYTES_MAX, edit, scan_work};
-use crate::dispatch::{Cache, Call, CommandError, Found, Text};
+use crate::dispatch::{Call, CommandError, Dataset, Found, Text};
 use crate::spec::{ACCESS_MODIFY, ACCESS_READ, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -30,19 +30,19 @@ pub(crate) const SETBIT: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn setbit(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn setbit(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const INVALID_BIT: CommandError = CommandError::text("ERR bit is not an integer or out of range");
-    let offset = bit_offset(cache, call.arg(2), None)?;
+    let offset = bit_offset(dataset, call.arg(2), None)?;
     let bit = number::parse(call.arg(3)).filter(|bit| (0..=1).contains(bit)).ok_or(INVALID_BIT)?;
     let key = call.key();
     let (at, mask) = ((offset / 8) as usize, 0x80 >> (offset % 8));
-    let old = cache.shards.get(&key).string_bytes()?.get(at).copied();
+    let old = dataset.shards.get(&key).string_bytes()?.get(at).copied();
     let byte = old.unwrap_or(0);
     let new = if bit == 1 { byte | mask } else { byte & !mask };
     if old != Some(new) {
-        edit::write_in_steps(cache, call, at, &[new])?;
+        edit::write_in_steps(dataset, call, at, &[new])?;
     } else {
-        edit::mark(cache, &key)?;
+        edit::mark(dataset, &key)?;
     }
     reply.integer(i64::from(byte & mask != 0));
     Ok(())
@@ -59,9 +59,9 @@ pub(crate) const GETBIT: Spec = Spec {
     ..SETBIT
 };
 
-pub(crate) fn getbit(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let offset = bit_offset(cache, call.arg(2), None)?;
-    let byte = cache.read(&call.key()).string_bytes()?.get((offset / 8) as usize).copied();
+pub(crate) fn getbit(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let offset = bit_offset(dataset, call.arg(2), None)?;
+    let byte = dataset.read(&call.key()).string_bytes()?.get((offset / 8) as usize).copied();
     reply.integer(i64::from(byte.unwrap_or(0) & 0x80 >> (offset % 8) != 0));
     Ok(())
 }
@@ -79,10 +79,10 @@ pub(crate) const BITCOUNT: Spec = Spec {
     ..SETBIT
 };
 
-pub(crate) fn bitcount(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn bitcount(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let range = Range::parse(call, 2)?;
-    let steps = cache.steps(call);
-    let value = cache.read(&call.key()).string()?.map_or(Source::Missing, Text::source);
+    let steps = dataset.steps(call);
+    let value = dataset.read(&call.key()).string()?.map_or(Source::Missing, Text::source);
     let Some((first, last)) = range.bits_of(value.bytes(), clamp_ordered_range) else {
         reply.integer(0);
         return Ok(());
@@ -103,7 +103,7 @@ pub(crate) const BITPOS: Spec = Spec {
     ..BITCOUNT
 };
 
-pub(crate) fn bitpos(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn bitpos(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let bit = match number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)? {
         0 => false,
         1 => true,
@@ -111,8 +111,8 @@ pub(crate) fn bitpos(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     };
     let range = Range::parse(call, 3)?;
     const NOT_FOUND: i64 = -1;
-    let steps = cache.steps(call);
-    let Some(text) = cache.read(&call.key()).string()? else {
+    let steps = dataset.steps(call);
+    let Some(text) = dataset.read(&call.key()).string()? else {
         // A missing key behaves as an infinite run of zeros.
         reply.integer(if bit { NOT_FOUND } else { 0 });
         return Ok(());
@@ -153,7 +153,7 @@ fn in_steps(first: u64, last: u64, stepper: &Stepper<'_>) -> impl Iterator<Item 
 }
 
 /// Parses a bit offset, which must be within the maximum string length. Given a `width`, `#n` means `n * width`.
-pub(crate) fn bit_offset(cache: &Cache, text: &[u8], width: Option<u32>) -> Result<u64, CommandError> {
+pub(crate) fn bit_offset(dataset: &Dataset, text: &[u8], width: Option<u32>) -> Result<u64, CommandError> {
     const INVALID_OFFSET: CommandError = CommandError::text("ERR bit offset is not an integer or out of range");
     let (digits, unit) = match (text, width) {
         ([b'#', digits @ ..], Some(width)) => (digits, i64::from(width)),
@@ -161,7 +161,7 @@ pub(crate) fn bit_offset(cache: &Cache, text: &[u8], width: Option<u32>) -> Resu
     };
     let offset = number::parse(digits).and_then(|number| number.checked_mul(unit)).ok_or(INVALID_OFFSET)?;
     let offset = u64::try_from(offset).map_err(|_| INVALID_OFFSET)?;
-    if offset / 8 < cache.string_bytes_max() as u64 { Ok(offset) } else { Err(INVALID_OFFSET) }
+    if offset / 8 < dataset.string_bytes_max() as u64 { Ok(offset) } else { Err(INVALID_OFFSET) }
 }
 
 /// The range argument of BITCOUNT and BITPOS.

@@ -24,7 +24,7 @@ use protocol::{Arg, Reply};
 
 use crate::commands::cluster::topology::{CHANGE, cluster_state, slot};
 use crate::commands::server::pinion::{EXCLUSIVE_FLAGS, SUBCOMMAND};
-use crate::dispatch::{Cache, Call, CommandError, Effect, Job, Outcome, load, proxy, views};
+use crate::dispatch::{Cache, Call, CommandError, Dataset, Effect, Job, Outcome, load, proxy, views};
 use crate::spec::{ACCESS_METADATA, ACCESS_OVERWRITE, ACCESS_UPDATE, Keys, Spec, flag};
 use crate::text::number;
 
@@ -126,22 +126,22 @@ pub(crate) const PINION_IMPORT: Spec = Spec {
     ..SUBCOMMAND
 };
 
-pub(crate) fn import(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn import(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let mut block = Vec::new();
-    let (built, fields) = decode_import(cache, call, &mut block)?;
-    load::store_decoded(cache, call.key_at(2), built, fields)?;
+    let (built, fields) = decode_import(dataset, call, &mut block)?;
+    load::store_decoded(dataset, call.key_at(2), built, fields)?;
     reply.ok();
     Ok(())
 }
 
 /// Decodes the arguments of PINION IMPORT. The marks are written to `bytes`.
 pub(crate) fn decode_import<'a>(
-    cache: &Cache,
+    dataset: &Dataset,
     call: &Call<'_>,
     bytes: &'a mut Vec<u8>,
 ) -> Result<(Built, Fields<'a>), CommandError> {
     const BAD_DATA: CommandError = CommandError::text("ERR Bad data format");
-    let now_ms = cache.now.unix_ms;
+    let now_ms = dataset.now.unix_ms;
     let (expires_at_ms, flags) = (parse_u64(call.arg(3))?, parse_u64(call.arg(4))?);
     let expires_at_ms = (expires_at_ms > 0).then_some(expires_at_ms);
     let flags = u32::try_from(flags).map_err(|_| CommandError::NOT_INTEGER)?;
@@ -149,7 +149,7 @@ pub(crate) fn decode_import<'a>(
         [] => Built::Empty,
         payload => {
             let value = rdb::strip_footer(payload).ok_or(BAD_DATA)?;
-            load::PayloadDecoder::new(cache, now_ms).decode(value, usize::MAX, &keyspace::Stepper::at_once())?
+            load::PayloadDecoder::new(dataset, now_ms).decode(value, usize::MAX, &keyspace::Stepper::at_once())?
         }
     };
     let block = marks(call.request.get(6).map_or(b"", |arg| arg.bytes()))?.write(bytes);
@@ -175,8 +175,8 @@ pub(crate) const PINION_MARK: Spec = Spec {
 };
 
 pub(crate) fn mark(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let block = marks(call.arg(3))?.write(&mut cache.scratch);
-    cache.shards.commit(Change::Mark { key: call.key_at(2), block })?;
+    let block = marks(call.arg(3))?.write(&mut cache.dataset.scratch);
+    cache.dataset.shards.commit(Change::Mark { key: call.key_at(2), block })?;
     reply.ok();
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::commands::geo::geohash::{Point, Shape, Window};
 use crate::commands::geo::polygon::Polygon;
 use crate::commands::set::REPLY_TOO_LARGE;
 use crate::commands::zset::{NOT_A_FLOAT, ZaddOptions, put_with_options};
-use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, Output, reply_in_steps};
 use crate::spec::{
     ACCESS_OVERWRITE, ACCESS_READ, ACCESS_UPDATE, Command, Keys, LONG_BUILD_BYTES, Spec, category, flag,
 };
@@ -93,7 +93,7 @@ pub(crate) const GEOADD: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn geoadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn geoadd(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (mut rules, mut args) = (ZaddOptions::default(), call.args_from(2));
     while let [word, rest @ ..] = args
         && [&b"nx"[..], b"xx", b"ch"].iter().any(|name| word.bytes().eq_ignore_ascii_case(name))
@@ -109,7 +109,7 @@ pub(crate) fn geoadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     for [longitude, latitude, name] in members {
         scores.push((name.bytes(), point(longitude, latitude)?.to_score()));
     }
-    let outcome = put_with_options(cache, call, rules, &scores)?.0;
+    let outcome = put_with_options(dataset, call, rules, &scores)?.0;
     reply.integer(if rules.counts_changes { outcome.changed } else { outcome.added } as i64);
     Ok(())
 }
@@ -117,8 +117,8 @@ pub(crate) fn geoadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
 pub(crate) const GEOPOS: Spec =
     Spec { name: "geopos", summary: "Returns the longitude and latitude of members.", ..READ };
 
-pub(crate) fn geopos(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let members = cache.elements(&call.key(), Type::SortedSet)?;
+pub(crate) fn geopos(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let members = dataset.elements(&call.key(), Type::SortedSet)?;
     let names = call.args_from(2);
     reply.array(names.len());
     for name in names {
@@ -132,8 +132,8 @@ pub(crate) fn geopos(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
 
 pub(crate) const GEOHASH: Spec = Spec { name: "geohash", summary: "Returns the geohash strings of members.", ..READ };
 
-pub(crate) fn geohash(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let members = cache.elements(&call.key(), Type::SortedSet)?;
+pub(crate) fn geohash(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let members = dataset.elements(&call.key(), Type::SortedSet)?;
     let names = call.args_from(2);
     reply.array(names.len());
     for name in names {
@@ -154,13 +154,13 @@ pub(crate) const GEODIST: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn geodist(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn geodist(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let unit_m = match call.args_from(4) {
         [] => 1.0,
         [unit] => unit_m(unit)?,
         _ => return Err(CommandError::SYNTAX),
     };
-    let members = cache.elements(&call.key(), Type::SortedSet)?;
+    let members = dataset.elements(&call.key(), Type::SortedSet)?;
     match (position_of(members, call.arg(2)), position_of(members, call.arg(3))) {
         (Some(from), Some(to)) => reply_distance(reply, from.distance_m(to) / unit_m),
         _ => reply.null(),
@@ -529,21 +529,21 @@ impl<'a> Query<'a> {
 }
 
 /// As in Redis, a source of the wrong type takes precedence over an error in the arguments.
-fn wrong_type_or(cache: &mut Cache, source: &Key<'_>, error: CommandError) -> CommandError {
-    cache.elements(source, Type::SortedSet).err().unwrap_or(error)
+fn wrong_type_or(dataset: &mut Dataset, source: &Key<'_>, error: CommandError) -> CommandError {
+    dataset.elements(source, Type::SortedSet).err().unwrap_or(error)
 }
 
 fn search(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     (source, target): (&Key<'_>, Option<&Key<'_>>),
     query: Query<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let (builder, steps) = (cache.builder(Type::SortedSet), cache.steps(call));
-    let Some(members) = cache.elements(source, Type::SortedSet)? else {
+    let (builder, steps) = (dataset.builder(Type::SortedSet), dataset.steps(call));
+    let Some(members) = dataset.elements(source, Type::SortedSet)? else {
         match target {
-            Some(target) => reply.integer(cache.store_built(target, Built::Empty)? as i64),
+            Some(target) => reply.integer(dataset.store_built(target, Built::Empty)? as i64),
             None => reply.array(0),
         }
         return Ok(());
@@ -566,7 +566,7 @@ fn search(
             query.build(&query.find_all(sources[0].elements(), count, stepper), builder, stepper)
         })?,
     };
-    let count = target.map_or(Ok(0), |target| cache.store_built(target, built))?;
+    let count = target.map_or(Ok(0), |target| dataset.store_built(target, built))?;
     reply.integer(count as i64);
     Ok(())
 }
@@ -585,10 +585,10 @@ pub(crate) const GEOSEARCH: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn geosearch(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn geosearch(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let query = Query::parse(call, call.args_from(2), Variant::Search, false);
-    let query = query.map_err(|error| wrong_type_or(cache, &call.key(), error))?;
-    search(cache, call, (&call.key(), None), query, reply)
+    let query = query.map_err(|error| wrong_type_or(dataset, &call.key(), error))?;
+    search(dataset, call, (&call.key(), None), query, reply)
 }
 
 pub(crate) const GEOSEARCHSTORE: Spec = Spec {
@@ -607,11 +607,15 @@ pub(crate) const GEOSEARCHSTORE: Spec = Spec {
     ..GEOSEARCH
 };
 
-pub(crate) fn geosearchstore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let source = cache.key_of(call, &call.args_from(2)[0])?;
+pub(crate) fn geosearchstore(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let source = dataset.key_of(call, &call.args_from(2)[0])?;
     let query = Query::parse(call, call.args_from(3), Variant::Search, true);
-    let query = query.map_err(|error| wrong_type_or(cache, &source, error))?;
-    search(cache, call, (&source, Some(&call.key())), query, reply)
+    let query = query.map_err(|error| wrong_type_or(dataset, &source, error))?;
+    search(dataset, call, (&source, Some(&call.key())), query, reply)
 }
 
 pub(crate) const GEORADIUS: Spec = Spec {
@@ -627,8 +631,8 @@ pub(crate) const GEORADIUS: Spec = Spec {
     ..GEOSEARCH
 };
 
-pub(crate) fn georadius(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    search_radius(cache, call, Variant::Radius, true, reply)
+pub(crate) fn georadius(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    search_radius(dataset, call, Variant::Radius, true, reply)
 }
 
 pub(crate) const GEORADIUS_RO: Spec = Spec {
@@ -642,8 +646,8 @@ pub(crate) const GEORADIUS_RO: Spec = Spec {
     ..GEORADIUS
 };
 
-pub(crate) fn georadius_ro(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    search_radius(cache, call, Variant::Radius, false, reply)
+pub(crate) fn georadius_ro(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    search_radius(dataset, call, Variant::Radius, false, reply)
 }
 
 pub(crate) const GEORADIUSBYMEMBER: Spec = Spec {
@@ -655,8 +659,12 @@ pub(crate) const GEORADIUSBYMEMBER: Spec = Spec {
     ..GEORADIUS
 };
 
-pub(crate) fn georadiusbymember(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    search_radius(cache, call, Variant::RadiusOfMember, true, reply)
+pub(crate) fn georadiusbymember(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    search_radius(dataset, call, Variant::RadiusOfMember, true, reply)
 }
 
 pub(crate) const GEORADIUSBYMEMBER_RO: Spec = Spec {
@@ -669,24 +677,24 @@ pub(crate) const GEORADIUSBYMEMBER_RO: Spec = Spec {
 };
 
 pub(crate) fn georadiusbymember_ro(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    search_radius(cache, call, Variant::RadiusOfMember, false, reply)
+    search_radius(dataset, call, Variant::RadiusOfMember, false, reply)
 }
 
 fn search_radius(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     variant: Variant,
     may_store: bool,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
     let query = Query::parse(call, call.args_from(2), variant, may_store);
-    let query = query.map_err(|error| wrong_type_or(cache, &call.key(), error))?;
-    let target = query.target.map(|target| cache.key_of(call, target)).transpose()?;
-    search(cache, call, (&call.key(), target.as_ref()), query, reply)
+    let query = query.map_err(|error| wrong_type_or(dataset, &call.key(), error))?;
+    let target = query.target.map(|target| dataset.key_of(call, target)).transpose()?;
+    search(dataset, call, (&call.key(), target.as_ref()), query, reply)
 }
 
 #[cfg(test)]

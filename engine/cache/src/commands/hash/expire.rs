@@ -12,7 +12,7 @@ use protocol::{Arg, Reply};
 
 use crate::commands::hash::{self, READ, WRITE};
 use crate::commands::keyspace::expire::Conditions;
-use crate::dispatch::{Cache, Call, CommandError, with_names};
+use crate::dispatch::{Call, CommandError, Dataset, with_names};
 use crate::spec::{ACCESS_MODIFY, ACCESS_TAKE, Keys, Spec, flag};
 use crate::text::number;
 use crate::time::Unit;
@@ -61,13 +61,13 @@ fn invalid_expire_time(call: &Call<'_>) -> CommandError {
 }
 
 /// Parses an expiry time of at most `EXPIRY_MS_MAX`. Valkey accepts later times, so those from a primary are clamped.
-fn expiry_ms(cache: &Cache, call: &Call<'_>, text: &[u8], unit: Unit) -> Result<u64, CommandError> {
+fn expiry_ms(dataset: &Dataset, call: &Call<'_>, text: &[u8], unit: Unit) -> Result<u64, CommandError> {
     let number = number::parse(text).ok_or(CommandError::NOT_INTEGER)?;
     if number < 0 {
         return Err(CommandError::text("ERR invalid expire time, must be >= 0"));
     }
-    let at_ms = unit.expiry_ms(number, cache.now.unix_ms);
-    let at_ms = if cache.is_replicated(call) { at_ms.map(|at_ms| at_ms.min(EXPIRY_MS_MAX)) } else { at_ms };
+    let at_ms = unit.expiry_ms(number, dataset.now.unix_ms);
+    let at_ms = if dataset.is_replaying() { at_ms.map(|at_ms| at_ms.min(EXPIRY_MS_MAX)) } else { at_ms };
     let at_ms = at_ms.filter(|at_ms| *at_ms <= EXPIRY_MS_MAX).ok_or_else(|| invalid_expire_time(call))?;
     u64::try_from(at_ms).map_err(|_| invalid_expire_time(call))
 }
@@ -83,8 +83,8 @@ pub(crate) const HEXPIRE: Spec = Spec {
     ..WRITE
 };
 
-pub(crate) fn hexpire(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_expiry(cache, call, Unit::Seconds, reply)
+pub(crate) fn hexpire(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_expiry(dataset, call, Unit::Seconds, reply)
 }
 
 pub(crate) const HPEXPIRE: Spec = Spec {
@@ -94,8 +94,8 @@ pub(crate) const HPEXPIRE: Spec = Spec {
     ..HEXPIRE
 };
 
-pub(crate) fn hpexpire(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_expiry(cache, call, Unit::Milliseconds, reply)
+pub(crate) fn hpexpire(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_expiry(dataset, call, Unit::Milliseconds, reply)
 }
 
 pub(crate) const HEXPIREAT: Spec = Spec {
@@ -105,8 +105,8 @@ pub(crate) const HEXPIREAT: Spec = Spec {
     ..HEXPIRE
 };
 
-pub(crate) fn hexpireat(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_expiry(cache, call, Unit::UnixSeconds, reply)
+pub(crate) fn hexpireat(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_expiry(dataset, call, Unit::UnixSeconds, reply)
 }
 
 pub(crate) const HPEXPIREAT: Spec = Spec {
@@ -116,22 +116,22 @@ pub(crate) const HPEXPIREAT: Spec = Spec {
     ..HEXPIRE
 };
 
-pub(crate) fn hpexpireat(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_expiry(cache, call, Unit::UnixMilliseconds, reply)
+pub(crate) fn hpexpireat(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_expiry(dataset, call, Unit::UnixMilliseconds, reply)
 }
 
-fn set_expiry(cache: &mut Cache, call: &Call<'_>, unit: Unit, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn set_expiry(dataset: &mut Dataset, call: &Call<'_>, unit: Unit, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const CHANGED: i64 = 1;
     const REMOVED: i64 = 2;
-    let now_ms = cache.now.unix_ms;
-    cache.elements_to_change(&call.key(), Type::Hash)?;
-    let at_ms = expiry_ms(cache, call, call.arg(2), unit)?;
+    let now_ms = dataset.now.unix_ms;
+    dataset.elements_to_change(&call.key(), Type::Hash)?;
+    let at_ms = expiry_ms(dataset, call, call.arg(2), unit)?;
     let args = options_first(call.args_from(3), 1);
     // Skip repetitions of the same condition, as in `NX NX`, which are allowed.
     let repeats = args.windows(2).take_while(|pair| pair[0].bytes().eq_ignore_ascii_case(pair[1].bytes())).count();
     let (conditions, rest) = Conditions::first_of(&args[repeats..]);
     let names = fields(rest, 1, CommandError::text("ERR Parameter `numFields` should be greater than 0"))?;
-    let hash = cache.peek_elements(&call.key(), Type::Hash);
+    let hash = dataset.peek_elements(&call.key(), Type::Hash);
     let (mut changed, mut results, mut seen) = (Vec::new(), Vec::with_capacity(names.len()), HashSet::new());
     let is_past = at_ms <= now_ms;
     for name in names {
@@ -152,26 +152,26 @@ fn set_expiry(cache: &mut Cache, call: &Call<'_>, unit: Unit, reply: &mut Reply<
             None => NO_FIELD,
         });
     }
-    expire(cache, call, &changed, Some(at_ms))?;
+    expire(dataset, call, &changed, Some(at_ms))?;
     reply.array(results.len());
     results.into_iter().for_each(|result| reply.integer(result));
     Ok(())
 }
 
 /// Sets or clears the expiry time of fields, which must all exist.
-fn expire(cache: &mut Cache, call: &Call<'_>, names: &[&[u8]], at_ms: Option<u64>) -> Result<(), CommandError> {
+fn expire(dataset: &mut Dataset, call: &Call<'_>, names: &[&[u8]], at_ms: Option<u64>) -> Result<(), CommandError> {
     if names.is_empty() {
-        cache.touch(&call.key());
+        dataset.touch(&call.key());
         return Ok(());
     }
-    let is_past = at_ms.is_some_and(|at_ms| at_ms <= cache.now.unix_ms);
-    cache.set_event_name(match at_ms {
+    let is_past = at_ms.is_some_and(|at_ms| at_ms <= dataset.now.unix_ms);
+    dataset.set_event_name(match at_ms {
         Some(_) if is_past => "hexpired",
         Some(_) => "hexpire",
         None => "hpersist",
     });
     let change = if is_past { EditOp::Remove(names) } else { EditOp::Expire { names, at_ms } };
-    cache.edit(&call.key(), Type::Hash, change)?;
+    dataset.edit(&call.key(), Type::Hash, change)?;
     Ok(())
 }
 
@@ -186,15 +186,15 @@ pub(crate) const HTTL: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn httl(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_expiry_times(cache, call, reply, |at_ms, now_ms| (at_ms - now_ms).div_ceil(1000))
+pub(crate) fn httl(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_expiry_times(dataset, call, reply, |at_ms, now_ms| (at_ms - now_ms).div_ceil(1000))
 }
 
 pub(crate) const HPTTL: Spec =
     Spec { name: "hpttl", summary: "Returns the remaining TTL of hash fields in milliseconds.", ..HTTL };
 
-pub(crate) fn hpttl(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_expiry_times(cache, call, reply, |at_ms, now_ms| at_ms - now_ms)
+pub(crate) fn hpttl(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_expiry_times(dataset, call, reply, |at_ms, now_ms| at_ms - now_ms)
 }
 
 pub(crate) const HEXPIRETIME: Spec = Spec {
@@ -204,8 +204,8 @@ pub(crate) const HEXPIRETIME: Spec = Spec {
     ..HTTL
 };
 
-pub(crate) fn hexpiretime(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_expiry_times(cache, call, reply, |at_ms, _| at_ms.div_ceil(1000))
+pub(crate) fn hexpiretime(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_expiry_times(dataset, call, reply, |at_ms, _| at_ms.div_ceil(1000))
 }
 
 pub(crate) const HPEXPIRETIME: Spec = Spec {
@@ -214,19 +214,19 @@ pub(crate) const HPEXPIRETIME: Spec = Spec {
     ..HEXPIRETIME
 };
 
-pub(crate) fn hpexpiretime(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_expiry_times(cache, call, reply, |at_ms, _| at_ms)
+pub(crate) fn hpexpiretime(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_expiry_times(dataset, call, reply, |at_ms, _| at_ms)
 }
 
 /// Replies with `in_unit(expiry, now)` for each field. Both arguments are in Unix milliseconds.
 fn reply_expiry_times(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     reply: &mut Reply<'_>,
     in_unit: impl Fn(u64, u64) -> u64,
 ) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let hash = cache.elements(&call.key(), Type::Hash)?;
+    let now_ms = dataset.now.unix_ms;
+    let hash = dataset.elements(&call.key(), Type::Hash)?;
     let names = fields(call.args_from(2), 1, NOT_POSITIVE)?;
     reply.array(names.len());
     for name in names {
@@ -249,9 +249,9 @@ pub(crate) const HPERSIST: Spec = Spec {
     ..HEXPIRE
 };
 
-pub(crate) fn hpersist(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let hash = cache.elements_to_change(&call.key(), Type::Hash)?;
+pub(crate) fn hpersist(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let now_ms = dataset.now.unix_ms;
+    let hash = dataset.elements_to_change(&call.key(), Type::Hash)?;
     let names = fields(call.args_from(2), 1, NOT_POSITIVE)?;
     let (mut persisted, mut seen) = (Vec::new(), HashSet::new());
     reply.array(names.len());
@@ -265,7 +265,7 @@ pub(crate) fn hpersist(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
             Some(_) => NO_TTL,
         });
     }
-    expire(cache, call, &persisted, None)
+    expire(dataset, call, &persisted, None)
 }
 
 /// A TTL option: EX, PX, EXAT or PXAT with its value, or a bare keyword (PERSIST or KEEPTTL).
@@ -309,8 +309,8 @@ impl<'a> TtlOption<'a> {
         Ok((ttl, args))
     }
 
-    fn resolve(self, cache: &Cache, call: &Call<'_>) -> Result<Option<u64>, CommandError> {
-        self.given.map(|(unit, text)| expiry_ms(cache, call, text, unit)).transpose()
+    fn resolve(self, dataset: &Dataset, call: &Call<'_>) -> Result<Option<u64>, CommandError> {
+        self.given.map(|(unit, text)| expiry_ms(dataset, call, text, unit)).transpose()
     }
 }
 
@@ -326,18 +326,18 @@ pub(crate) const HGETEX: Spec = Spec {
     ..HEXPIRE
 };
 
-pub(crate) fn hgetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
+pub(crate) fn hgetex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let now_ms = dataset.now.unix_ms;
     let args = options_first(call.args_from(2), 1);
     let (ttl, rest) = TtlOption::take(&args, "PERSIST", |_| Ok(false))?;
     let names = fields(rest, 1, NOT_POSITIVE)?;
-    let at_ms = ttl.resolve(cache, call)?;
-    hash::reply_fields(cache, call, names, at_ms.is_some_and(|at_ms| at_ms <= now_ms), reply)?;
-    let Some(hash) = cache.peek_elements(&call.key(), Type::Hash) else { return Ok(()) };
+    let at_ms = ttl.resolve(dataset, call)?;
+    hash::reply_fields(dataset, call, names, at_ms.is_some_and(|at_ms| at_ms <= now_ms), reply)?;
+    let Some(hash) = dataset.peek_elements(&call.key(), Type::Hash) else { return Ok(()) };
     let has_reason = |expires_at_ms: Option<u64>| at_ms.is_some() || ttl.has_keyword && expires_at_ms.is_some();
     let is_due = |name: &&[u8]| hash.get(name, now_ms).is_some_and(|field| has_reason(field.expires_at_ms));
     let due: Vec<&[u8]> = names.iter().map(|name| name.bytes()).filter(is_due).collect();
-    expire(cache, call, &due, at_ms)
+    expire(dataset, call, &due, at_ms)
 }
 
 pub(crate) const HSETEX: Spec = Spec {
@@ -352,8 +352,8 @@ pub(crate) const HSETEX: Spec = Spec {
     ..HEXPIRE
 };
 
-pub(crate) fn hsetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
+pub(crate) fn hsetex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let now_ms = dataset.now.unix_ms;
     // Whether all fields must exist (FXX) or none may (FNX).
     let mut condition = None;
     // Whether the key must exist (XX) or must not (NX).
@@ -373,25 +373,25 @@ pub(crate) fn hsetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
         Ok(true)
     })?;
     let pairs = fields(rest, 2, NOT_POSITIVE)?;
-    let at_ms = ttl.resolve(cache, call)?;
-    let hash = cache.elements_to_change(&call.key(), Type::Hash)?;
+    let at_ms = ttl.resolve(dataset, call)?;
+    let hash = dataset.elements_to_change(&call.key(), Type::Hash)?;
     let exists = |pair: &[Arg<'_>]| hash.is_some_and(|hash| hash.get(pair[0].bytes(), now_ms).is_some());
     let key_fails = key_condition.is_some_and(|wanted| hash.is_some_and(|hash| hash.len(now_ms) > 0) != wanted);
     if key_fails || condition.is_some_and(|wanted| pairs.chunks(2).any(|pair| exists(pair) != wanted)) {
-        cache.touch(&call.key());
+        dataset.touch(&call.key());
         reply.integer(0);
         return Ok(());
     }
     if at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
         // The fields would expire immediately, so delete them instead of setting them.
         let names: Vec<&[u8]> = pairs.chunks(2).filter(|pair| exists(pair)).map(|pair| pair[0].bytes()).collect();
-        expire(cache, call, &names, at_ms)?;
+        expire(dataset, call, &names, at_ms)?;
     } else {
         let kept = if ttl.has_keyword { Lifetime::Kept } else { Lifetime::Forever };
         let lifetime = at_ms.map_or(kept, Lifetime::Until);
-        hash::with_pairs(pairs, |elements| cache.edit(&call.key(), Type::Hash, EditOp::Put { elements, lifetime }))?;
+        hash::with_pairs(pairs, |elements| dataset.edit(&call.key(), Type::Hash, EditOp::Put { elements, lifetime }))?;
         if at_ms.is_some() {
-            cache.notify(&call.key(), "hexpire");
+            dataset.notify(&call.key(), "hexpire");
         }
     }
     reply.integer(1);
@@ -410,10 +410,10 @@ pub(crate) const HGETDEL: Spec = Spec {
     ..HEXPIRE
 };
 
-pub(crate) fn hgetdel(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn hgetdel(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let names = fields(call.args_from(2), 1, NOT_POSITIVE)?;
-    hash::reply_fields(cache, call, names, true, reply)?;
-    with_names(names, |names| cache.edit(&call.key(), Type::Hash, EditOp::Remove(names)))?;
+    hash::reply_fields(dataset, call, names, true, reply)?;
+    with_names(names, |names| dataset.edit(&call.key(), Type::Hash, EditOp::Remove(names)))?;
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use protocol::Reply;
 
 use crate::commands::collection::{continue_if, reply_random, reply_scan};
 use crate::commands::hash::READ;
-use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps, reply_value};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, reply_in_steps, reply_value};
 use crate::spec::{Spec, flag};
 
 /// Which part of each field the reply contains.
@@ -27,25 +27,30 @@ pub(crate) const HGETALL: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn hgetall(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_all(cache, call, FieldPart::Both, reply)
+pub(crate) fn hgetall(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_all(dataset, call, FieldPart::Both, reply)
 }
 
 pub(crate) const HKEYS: Spec = Spec { name: "hkeys", summary: "Returns all field names of a hash.", ..HGETALL };
 
-pub(crate) fn hkeys(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_all(cache, call, FieldPart::Names, reply)
+pub(crate) fn hkeys(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_all(dataset, call, FieldPart::Names, reply)
 }
 
 pub(crate) const HVALS: Spec = Spec { name: "hvals", summary: "Returns all values of a hash.", ..HGETALL };
 
-pub(crate) fn hvals(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_all(cache, call, FieldPart::Values, reply)
+pub(crate) fn hvals(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_all(dataset, call, FieldPart::Values, reply)
 }
 
-fn reply_all(cache: &mut Cache, call: &Call<'_>, part: FieldPart, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let fields = cache.elements(&call.key(), Type::Hash)?;
+fn reply_all(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    part: FieldPart,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let now_ms = dataset.now.unix_ms;
+    let fields = dataset.elements(&call.key(), Type::Hash)?;
     let count = fields.map_or(0, |fields| fields.len(now_ms));
     let sources = [fields.map_or(Source::Missing, Source::Elements)];
     reply_in_steps(reply, &sources, Cost::of(count), move |sources, out| {
@@ -87,8 +92,8 @@ pub(crate) const HSCAN: Spec = Spec {
     ..HGETALL
 };
 
-pub(crate) fn hscan(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_scan(cache, call, Type::Hash, reply)
+pub(crate) fn hscan(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_scan(dataset, call, Type::Hash, reply)
 }
 
 pub(crate) const HRANDFIELD: Spec = Spec {
@@ -102,8 +107,8 @@ pub(crate) const HRANDFIELD: Spec = Spec {
     ..HGETALL
 };
 
-pub(crate) fn hrandfield(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_random(cache, call, Type::Hash, reply)
+pub(crate) fn hrandfield(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_random(dataset, call, Type::Hash, reply)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use l1::Value;
 use protocol::{Arg, Reply};
 
 use crate::commands::string::value_of;
-use crate::dispatch::{Cache, Call, CommandError, reply_value, with_names};
+use crate::dispatch::{Call, CommandError, Dataset, reply_value, with_names};
 use crate::spec::{
     ACCESS_DELETE, ACCESS_METADATA, ACCESS_MODIFY, ACCESS_READ, ACCESS_UPDATE, Keys, Spec, category, flag,
 };
@@ -45,27 +45,27 @@ pub(crate) const HSET: Spec = Spec {
     ..WRITE
 };
 
-pub(crate) fn hset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let added = set_fields(cache, call)?;
+pub(crate) fn hset(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let added = set_fields(dataset, call)?;
     reply.integer(added as i64);
     Ok(())
 }
 
 pub(crate) const HMSET: Spec = Spec { name: "hmset", summary: "Sets fields of a hash.", ..HSET };
 
-pub(crate) fn hmset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_fields(cache, call)?;
+pub(crate) fn hmset(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_fields(dataset, call)?;
     reply.ok();
     Ok(())
 }
 
-fn set_fields(cache: &mut Cache, call: &Call<'_>) -> Result<usize, CommandError> {
+fn set_fields(dataset: &mut Dataset, call: &Call<'_>) -> Result<usize, CommandError> {
     if !call.len().is_multiple_of(2) {
         return Err(CommandError::arity(call.command));
     }
     with_pairs(call.args_from(2), |elements| {
         let put = EditOp::Put { elements, lifetime: Lifetime::Forever };
-        cache.edit(&call.key(), Type::Hash, put).map(|outcome| outcome.added)
+        dataset.edit(&call.key(), Type::Hash, put).map(|outcome| outcome.added)
     })
 }
 
@@ -90,14 +90,14 @@ pub(crate) const HSETNX: Spec = Spec {
     ..WRITE
 };
 
-pub(crate) fn hsetnx(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    cache.touch(&call.key());
-    let now_ms = cache.now.unix_ms;
-    let fields = cache.elements_to_change(&call.key(), Type::Hash)?;
+pub(crate) fn hsetnx(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    dataset.touch(&call.key());
+    let now_ms = dataset.now.unix_ms;
+    let fields = dataset.elements_to_change(&call.key(), Type::Hash)?;
     let is_missing = fields.is_none_or(|fields| fields.get(call.arg(2), now_ms).is_none());
     if is_missing {
         with_pairs(call.args_from(2), |elements| {
-            cache.edit(&call.key(), Type::Hash, EditOp::Put { elements, lifetime: Lifetime::Forever })
+            dataset.edit(&call.key(), Type::Hash, EditOp::Put { elements, lifetime: Lifetime::Forever })
         })?;
     }
     reply.integer(i64::from(is_missing));
@@ -107,9 +107,9 @@ pub(crate) fn hsetnx(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
 pub(crate) const HGET: Spec = Spec { name: "hget", summary: "Returns the value of a hash field.", ..READ };
 
 #[inline]
-pub(crate) fn hget(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    match cache.elements(&call.key(), Type::Hash)?.and_then(|fields| fields.get(call.arg(2), now_ms)) {
+pub(crate) fn hget(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let now_ms = dataset.now.unix_ms;
+    match dataset.elements(&call.key(), Type::Hash)?.and_then(|fields| fields.get(call.arg(2), now_ms)) {
         Some(field) => reply_value(reply, &field),
         None => reply.null(),
     }
@@ -125,21 +125,21 @@ pub(crate) const HMGET: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn hmget(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_fields(cache, call, call.args_from(2), false, reply)
+pub(crate) fn hmget(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_fields(dataset, call, call.args_from(2), false, reply)
 }
 
 /// Replies with the values of `names`, with null for each missing field. If the command `deletes` the fields, a name
 /// that is repeated finds none.
 pub(crate) fn reply_fields(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     names: &[Arg<'_>],
     deletes: bool,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let fields = cache.elements(&call.key(), Type::Hash)?;
+    let now_ms = dataset.now.unix_ms;
+    let fields = dataset.elements(&call.key(), Type::Hash)?;
     reply.array(names.len());
     let mut deleted = (deletes && names.len() > 1).then(HashSet::new);
     for name in names {
@@ -167,8 +167,8 @@ pub(crate) const HDEL: Spec = Spec {
     ..WRITE
 };
 
-pub(crate) fn hdel(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let outcome = with_names(call.args_from(2), |names| cache.edit(&call.key(), Type::Hash, EditOp::Remove(names)))?;
+pub(crate) fn hdel(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let outcome = with_names(call.args_from(2), |names| dataset.edit(&call.key(), Type::Hash, EditOp::Remove(names)))?;
     reply.integer(outcome.removed as i64);
     Ok(())
 }
@@ -176,9 +176,9 @@ pub(crate) fn hdel(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
 pub(crate) const HEXISTS: Spec =
     Spec { name: "hexists", keys: Keys::one(ACCESS_METADATA), summary: "Returns whether a hash field exists.", ..READ };
 
-pub(crate) fn hexists(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let fields = cache.elements(&call.key(), Type::Hash)?;
+pub(crate) fn hexists(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let now_ms = dataset.now.unix_ms;
+    let fields = dataset.elements(&call.key(), Type::Hash)?;
     reply.integer(i64::from(fields.is_some_and(|fields| fields.get(call.arg(2), now_ms).is_some())));
     Ok(())
 }
@@ -192,9 +192,9 @@ pub(crate) const HLEN: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn hlen(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let fields = cache.elements(&call.key(), Type::Hash)?;
+pub(crate) fn hlen(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let now_ms = dataset.now.unix_ms;
+    let fields = dataset.elements(&call.key(), Type::Hash)?;
     reply.integer(fields.map_or(0, |fields| fields.len(now_ms)) as i64);
     Ok(())
 }
@@ -207,9 +207,9 @@ pub(crate) const HSTRLEN: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn hstrlen(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let field = cache.elements(&call.key(), Type::Hash)?.and_then(|fields| fields.get(call.arg(2), now_ms));
+pub(crate) fn hstrlen(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let now_ms = dataset.now.unix_ms;
+    let field = dataset.elements(&call.key(), Type::Hash)?.and_then(|fields| fields.get(call.arg(2), now_ms));
     reply.integer(field.map_or(0, |field| field.value.len()) as i64);
     Ok(())
 }
@@ -224,14 +224,14 @@ pub(crate) const HINCRBY: Spec = Spec {
     ..WRITE
 };
 
-pub(crate) fn hincrby(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn hincrby(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let amount = number::parse(call.arg(3)).ok_or(CommandError::NOT_INTEGER)?;
-    let old = old_value(cache, call, |value| match value {
+    let old = old_value(dataset, call, |value| match value {
         None => Ok(0),
         Some(value) => number::parse(value).ok_or(CommandError::text("ERR hash value is not an integer")),
     })?;
     let new = old.checked_add(amount).ok_or(CommandError::text("ERR increment or decrement would overflow"))?;
-    replace(cache, call, itoa::Buffer::new().format(new).as_bytes())?;
+    replace(dataset, call, itoa::Buffer::new().format(new).as_bytes())?;
     reply.integer(new);
     Ok(())
 }
@@ -245,34 +245,34 @@ pub(crate) const HINCRBYFLOAT: Spec = Spec {
     ..HINCRBY
 };
 
-pub(crate) fn hincrbyfloat(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn hincrbyfloat(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let amount = Extended::parse(call.arg(3)).ok_or(CommandError::text("ERR value is not a valid float"))?;
     let Parsed::Finite(amount) = amount else { return Err(CommandError::text("ERR value is NaN or Infinity")) };
-    let old = old_value(cache, call, |value| {
+    let old = old_value(dataset, call, |value| {
         Extended::parse(value.unwrap_or(b"0")).ok_or(CommandError::text("ERR hash value is not a float"))
     })?;
     let sum = if let Parsed::Finite(old) = old { old.sum(amount) } else { None };
     let text = sum.ok_or(CommandError::text("ERR increment would produce NaN or Infinity"))?.text();
-    replace(cache, call, text.as_bytes())?;
+    replace(dataset, call, text.as_bytes())?;
     reply.bulk(text.as_bytes());
     Ok(())
 }
 
 /// Passes the current value of the command's field to `read`.
 fn old_value<T>(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     read: impl FnOnce(Option<&[u8]>) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
-    let now_ms = cache.now.unix_ms;
-    let fields = cache.elements_to_change(&call.key(), Type::Hash)?;
+    let now_ms = dataset.now.unix_ms;
+    let fields = dataset.elements_to_change(&call.key(), Type::Hash)?;
     read(fields.and_then(|fields| fields.get(call.arg(2), now_ms)).map(|field| field.value))
 }
 
 /// Replaces the value of the command's field and keeps its TTL.
-fn replace(cache: &mut Cache, call: &Call<'_>, value: &[u8]) -> Result<(), CommandError> {
+fn replace(dataset: &mut Dataset, call: &Call<'_>, value: &[u8]) -> Result<(), CommandError> {
     let elements = &[(call.arg(2), Value::Inline(value))];
-    cache.edit(&call.key(), Type::Hash, EditOp::Put { elements, lifetime: Lifetime::Kept })?;
+    dataset.edit(&call.key(), Type::Hash, EditOp::Put { elements, lifetime: Lifetime::Kept })?;
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use protocol::{Arg, Reply};
 
 use crate::commands::hyperloglog::registers::{COUNT, Corrupted, STALE, STALE_AT};
 use crate::commands::string::edit;
-use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::dispatch::{Call, CommandError, Dataset, Found};
 use crate::spec::{ACCESS_CONSULT, ACCESS_INSERT, ACCESS_MERGE, ACCESS_READ, Keys, Spec, category, flag};
 
 const NOT_HLL: CommandError = CommandError::text("WRONGTYPE Key is not a valid HyperLogLog string value.");
@@ -22,16 +22,16 @@ impl From<Corrupted> for CommandError {
 }
 
 /// Returns the key's HyperLogLog, `None` if the key is missing, or an error if it holds anything else.
-fn value_of<'c>(cache: &'c mut Cache, key: &Key<'_>) -> Result<Option<&'c [u8]>, CommandError> {
-    let Some(text) = cache.read(key).string()? else { return Ok(None) };
+fn value_of<'c>(dataset: &'c mut Dataset, key: &Key<'_>) -> Result<Option<&'c [u8]>, CommandError> {
+    let Some(text) = dataset.read(key).string()? else { return Ok(None) };
     if registers::has_valid_header(text.bytes) { Ok(Some(text.bytes)) } else { Err(NOT_HLL) }
 }
 
-fn store(cache: &mut Cache, key: &Key<'_>, bytes: &[u8]) -> Result<(), CommandError> {
-    let old = cache.shards.peek(key).string()?;
+fn store(dataset: &mut Dataset, key: &Key<'_>, bytes: &[u8]) -> Result<(), CommandError> {
+    let old = dataset.shards.peek(key).string()?;
     let (expires_at_ms, flags) = old.map_or((None, 0), |text| (text.record.expires_at_ms(), text.record.flags()));
     let fields = Fields { flags, is_edited: true, ..Fields::until(expires_at_ms) };
-    cache.shards.rewrite(key, Put { value: Value::Inline(bytes), fields })?;
+    dataset.shards.rewrite(key, Put { value: Value::Inline(bytes), fields })?;
     Ok(())
 }
 
@@ -50,15 +50,15 @@ pub(crate) const PFADD: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn pfadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn pfadd(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, elements) = (call.key(), call.args_from(2));
-    let old = value_of(cache, &key)?;
+    let old = value_of(dataset, &key)?;
     let has_changed = match old {
-        Some(bytes) if registers::is_dense(bytes) => add_in_place(cache, &key, elements)?,
+        Some(bytes) if registers::is_dense(bytes) => add_in_place(dataset, &key, elements)?,
         _ => {
             let is_new = old.is_none();
             let mut bytes = old.map_or_else(registers::empty, <[u8]>::to_vec);
-            let bytes_max = cache.settings.hll_sparse_max_bytes as usize;
+            let bytes_max = dataset.settings.hll_sparse_max_bytes as usize;
             let mut has_changed = is_new;
             for element in elements {
                 let (index, value) = registers::index_and_rank(element.bytes());
@@ -66,7 +66,7 @@ pub(crate) fn pfadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
             }
             if has_changed {
                 bytes[STALE_AT] |= STALE;
-                store(cache, &key, &bytes)?;
+                store(dataset, &key, &bytes)?;
             }
             has_changed
         }
@@ -76,19 +76,19 @@ pub(crate) fn pfadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
 }
 
 /// Adds elements to a dense HyperLogLog in place. Each one changes at most two bytes of its 12 KiB.
-fn add_in_place(cache: &mut Cache, key: &Key<'_>, elements: &[Arg<'_>]) -> Result<bool, CommandError> {
+fn add_in_place(dataset: &mut Dataset, key: &Key<'_>, elements: &[Arg<'_>]) -> Result<bool, CommandError> {
     let mut has_changed = false;
     for element in elements {
         let (index, value) = registers::index_and_rank(element.bytes());
-        let Some(bytes) = cache.shards.peek(key).string()?.map(|text| text.bytes) else { return Ok(has_changed) };
+        let Some(bytes) = dataset.shards.peek(key).string()?.map(|text| text.bytes) else { return Ok(has_changed) };
         if registers::dense_register(bytes, index) >= value {
             continue;
         }
         let (at, pair) = registers::dense_change(bytes, index, value);
         let (count, stale) = (pair.len().min(bytes.len() - at), bytes[STALE_AT]);
-        edit::write_at(cache, key, at, &pair[..count])?;
+        edit::write_at(dataset, key, at, &pair[..count])?;
         if stale & STALE == 0 {
-            edit::write_at(cache, key, STALE_AT, &[stale | STALE])?;
+            edit::write_at(dataset, key, STALE_AT, &[stale | STALE])?;
         }
         has_changed = true;
     }
@@ -107,15 +107,15 @@ pub(crate) const PFCOUNT: Spec = Spec {
     ..PFADD
 };
 
-pub(crate) fn pfcount(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn pfcount(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let keys = call.args_from(1);
     if let [_, _, ..] = keys {
-        let (union, _) = union_of(cache, call, keys)?;
+        let (union, _) = union_of(dataset, call, keys)?;
         reply.integer(registers::estimate(&registers::histogram(&union)?) as i64);
         return Ok(());
     }
     let key = call.key();
-    let Some(bytes) = value_of(cache, &key)? else {
+    let Some(bytes) = value_of(dataset, &key)? else {
         reply.integer(0);
         return Ok(());
     };
@@ -123,7 +123,7 @@ pub(crate) fn pfcount(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
         Some(estimate) => estimate,
         None => {
             let estimate = registers::estimate(&registers::histogram(bytes)?);
-            edit::write_at(cache, &key, registers::ESTIMATE_AT, &estimate.to_le_bytes())?;
+            edit::write_at(dataset, &key, registers::ESTIMATE_AT, &estimate.to_le_bytes())?;
             estimate
         }
     };
@@ -132,11 +132,11 @@ pub(crate) fn pfcount(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
 }
 
 /// Returns the union of `keys` in the dense encoding, with the first key's header, and whether any of them is dense.
-fn union_of(cache: &mut Cache, call: &Call<'_>, keys: &[Arg<'_>]) -> Result<(Vec<u8>, bool), CommandError> {
+fn union_of(dataset: &mut Dataset, call: &Call<'_>, keys: &[Arg<'_>]) -> Result<(Vec<u8>, bool), CommandError> {
     let (mut union, mut is_dense) = (Vec::new(), false);
     for name in keys {
-        let key = cache.key_of(call, name)?;
-        let bytes = value_of(cache, &key)?;
+        let key = dataset.key_of(call, name)?;
+        let bytes = value_of(dataset, &key)?;
         is_dense |= bytes.is_some_and(registers::is_dense);
         match bytes {
             Some(bytes) if union.is_empty() => union = registers::to_dense(bytes)?,
@@ -158,18 +158,18 @@ pub(crate) const PFMERGE: Spec = Spec {
     ..PFADD
 };
 
-pub(crate) fn pfmerge(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn pfmerge(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
-    let (mut bytes, is_dense) = union_of(cache, call, call.args_from(1))?;
+    let (mut bytes, is_dense) = union_of(dataset, call, call.args_from(1))?;
     if !is_dense {
-        let old = value_of(cache, &key)?.map_or_else(registers::empty, <[u8]>::to_vec);
+        let old = value_of(dataset, &key)?.map_or_else(registers::empty, <[u8]>::to_vec);
         let union = std::mem::replace(&mut bytes, old);
         for (index, value) in registers::non_zero(&union) {
-            registers::raise(&mut bytes, index, value, cache.settings.hll_sparse_max_bytes as usize)?;
+            registers::raise(&mut bytes, index, value, dataset.settings.hll_sparse_max_bytes as usize)?;
         }
     }
     bytes[STALE_AT] |= STALE;
-    store(cache, &key, &bytes)?;
+    store(dataset, &key, &bytes)?;
     reply.ok();
     Ok(())
 }
@@ -185,16 +185,16 @@ pub(crate) const PFDEBUG: Spec = Spec {
     ..PFADD
 };
 
-pub(crate) fn pfdebug(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn pfdebug(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key_at(2);
-    let bytes = value_of(cache, &key)?.ok_or(CommandError::text("ERR The specified key does not exist"))?;
+    let bytes = value_of(dataset, &key)?.ok_or(CommandError::text("ERR The specified key does not exist"))?;
     match call.arg(1).to_ascii_lowercase().as_slice() {
         b"getreg" => {
             let dense = registers::to_dense(bytes)?;
             reply.array(COUNT);
             (0..COUNT).for_each(|index| reply.integer(registers::dense_register(&dense, index).into()));
             if !registers::is_dense(bytes) {
-                store(cache, &key, &dense)?;
+                store(dataset, &key, &dense)?;
             }
         }
         b"decode" if registers::is_dense(bytes) => {
@@ -205,7 +205,7 @@ pub(crate) fn pfdebug(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
         b"todense" => {
             let dense = (!registers::is_dense(bytes)).then(|| registers::to_dense(bytes)).transpose()?;
             if let Some(dense) = &dense {
-                store(cache, &key, dense)?;
+                store(dataset, &key, dense)?;
             }
             reply.integer(i64::from(dense.is_some()));
         }
@@ -229,7 +229,7 @@ pub(crate) const PFSELFTEST: Spec = Spec {
 };
 
 /// Adds 3,000 numbers to both encodings and checks that they agree and are accurate. Takes about a millisecond.
-pub(crate) fn pfselftest(_: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn pfselftest(_: &mut Dataset, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const ELEMENTS: u64 = 3_000;
     const SPARSE_BYTES_MAX: usize = 3_000;
     /// Six times the standard error.

@@ -4,7 +4,7 @@ use item::Fields;
 use keyspace::{BYTES_PER_WORK, EventNames, Source, rdb};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, CommandError, Cost, load, reply_in_steps, source_of};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, load, reply_in_steps, source_of};
 use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_BUILD_BYTES, Spec, category, flag};
 use crate::text::number;
 use crate::time::Unit;
@@ -29,9 +29,9 @@ pub(crate) const DUMP: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn dump(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (now_ms, mut payload) = (cache.now.unix_ms, Vec::new());
-    let item = cache.read(&call.key());
+pub(crate) fn dump(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (now_ms, mut payload) = (dataset.now.unix_ms, Vec::new());
+    let item = dataset.read(&call.key());
     if let Some(value) = item.as_ref().and_then(Source::of_large).filter(|value| value.size().1 >= LARGE_BYTES_MIN) {
         return dump_large(value, now_ms, reply);
     }
@@ -128,10 +128,10 @@ pub(crate) const RESTORE_ASKING: Spec = Spec {
     ..RESTORE
 };
 
-pub(crate) fn restore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn restore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let options = Options::parse(call)?;
-    let (key, now_ms) = (call.key(), cache.now.unix_ms);
-    if !options.replaces && cache.shards.peek(&key).is_some() {
+    let (key, now_ms) = (call.key(), dataset.now.unix_ms);
+    if !options.replaces && dataset.shards.peek(&key).is_some() {
         return Err(CommandError::text("BUSYKEY Target key name already exists."));
     }
     let ttl = number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
@@ -141,15 +141,15 @@ pub(crate) fn restore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
     let unit = if options.is_absolute { Unit::UnixMilliseconds } else { Unit::Milliseconds };
     let at_ms = unit.expiry_ms(ttl, now_ms).ok_or(CommandError::text("ERR Invalid TTL value, must be >= 0"))?;
     let expires_at_ms = (ttl > 0).then(|| at_ms.unsigned_abs());
-    let is_from_client = !cache.is_replicated(call);
-    let bytes_max = if is_from_client { load::decoded_bytes_max(cache, &key) } else { usize::MAX };
-    let (payload, decoder) = (source_of(&call.args_from(3)[0]), load::PayloadDecoder::new(cache, now_ms));
+    let is_from_client = !dataset.is_replaying();
+    let bytes_max = if is_from_client { load::decoded_bytes_max(dataset, &key) } else { usize::MAX };
+    let (payload, decoder) = (source_of(&call.args_from(3)[0]), load::PayloadDecoder::new(dataset, now_ms));
     let work = payload.bytes().len() / DECODED_BYTES_PER_WORK;
-    let built = cache.steps(call).compute(&[payload], work, move |sources, stepper| {
+    let built = dataset.steps(call).compute(&[payload], work, move |sources, stepper| {
         const CORRUPT: CommandError = CommandError::text("ERR DUMP payload version or checksum are wrong");
         decoder.decode(rdb::strip_footer_in_steps(sources[0].bytes(), stepper).ok_or(CORRUPT)?, bytes_max, stepper)
     })??;
-    load::store_decoded(cache, key, built, Fields { flags: options.flags, ..Fields::until(expires_at_ms) })?;
+    load::store_decoded(dataset, key, built, Fields { flags: options.flags, ..Fields::until(expires_at_ms) })?;
     reply.ok();
     Ok(())
 }

@@ -7,7 +7,7 @@ use protocol::Reply;
 
 use crate::commands::server::pinion::SUBCOMMAND;
 use crate::commands::string::value_of;
-use crate::dispatch::{Cache, Call, CommandError};
+use crate::dispatch::{Call, CommandError, Dataset};
 use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -24,9 +24,9 @@ pub(crate) const PINION_FETCH: Spec = Spec {
     ..SUBCOMMAND
 };
 
-pub(crate) fn fetch(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (bytes_max, now_ms, mut payload) = (unsigned::<usize>(call.arg(3))?, cache.now.unix_ms, Vec::new());
-    let item = cache.read(&call.key_at(2));
+pub(crate) fn fetch(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (bytes_max, now_ms, mut payload) = (unsigned::<usize>(call.arg(3))?, dataset.now.unix_ms, Vec::new());
+    let item = dataset.read(&call.key_at(2));
     let Some((record, version)) = item.and_then(|it| Some((it.record, rdb::write(&it, now_ms, &mut payload)?))) else {
         reply.null();
         return Ok(());
@@ -60,11 +60,11 @@ pub(crate) const PINION_STORE: Spec = Spec {
     ..SUBCOMMAND
 };
 
-pub(crate) fn store(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn store(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (flags, ttl_ms) = (unsigned(call.arg(3))?, unsigned::<u64>(call.arg(4))?);
-    let expires_at_ms = (ttl_ms > 0).then(|| (cache.now.unix_ms + ttl_ms).min(i64::MAX as u64));
+    let expires_at_ms = (ttl_ms > 0).then(|| (dataset.now.unix_ms + ttl_ms).min(i64::MAX as u64));
     let put = Put { value: value_of(call.request.args()[5]), fields: Fields { flags, ..Fields::until(expires_at_ms) } };
-    cache.commit(Change::Put { key: call.key_at(2), put })?;
+    dataset.commit(Change::Put { key: call.key_at(2), put })?;
     reply.ok();
     Ok(())
 }

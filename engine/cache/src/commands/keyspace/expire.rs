@@ -7,7 +7,7 @@
 use keyspace::Change;
 use protocol::{Arg, Reply};
 
-use crate::dispatch::{Cache, Call, CommandError};
+use crate::dispatch::{Call, CommandError, Dataset};
 use crate::spec::{ACCESS_READ, ACCESS_UPDATE, Keys, Spec, category, flag};
 use crate::text::number;
 use crate::time::Unit;
@@ -28,8 +28,8 @@ pub(crate) const EXPIRE: Spec = Spec {
     ..EXPIRE_BASE
 };
 
-pub(crate) fn expire(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_expiry(cache, call, Unit::Seconds, reply)
+pub(crate) fn expire(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_expiry(dataset, call, Unit::Seconds, reply)
 }
 
 pub(crate) const PEXPIRE: Spec = Spec {
@@ -40,8 +40,8 @@ pub(crate) const PEXPIRE: Spec = Spec {
     ..EXPIRE_BASE
 };
 
-pub(crate) fn pexpire(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_expiry(cache, call, Unit::Milliseconds, reply)
+pub(crate) fn pexpire(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_expiry(dataset, call, Unit::Milliseconds, reply)
 }
 
 pub(crate) const EXPIREAT: Spec = Spec {
@@ -52,8 +52,8 @@ pub(crate) const EXPIREAT: Spec = Spec {
     ..EXPIRE_BASE
 };
 
-pub(crate) fn expireat(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_expiry(cache, call, Unit::UnixSeconds, reply)
+pub(crate) fn expireat(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_expiry(dataset, call, Unit::UnixSeconds, reply)
 }
 
 pub(crate) const PEXPIREAT: Spec = Spec {
@@ -64,8 +64,8 @@ pub(crate) const PEXPIREAT: Spec = Spec {
     ..EXPIRE_BASE
 };
 
-pub(crate) fn pexpireat(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_expiry(cache, call, Unit::UnixMilliseconds, reply)
+pub(crate) fn pexpireat(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_expiry(dataset, call, Unit::UnixMilliseconds, reply)
 }
 
 pub(crate) const PERSIST: Spec = Spec {
@@ -77,14 +77,14 @@ pub(crate) const PERSIST: Spec = Spec {
     ..EXPIRE_BASE
 };
 
-pub(crate) fn persist(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn persist(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
-    let volatile = cache.shards.peek(&key).is_some_and(|item| item.record.expires_at_ms().is_some());
+    let volatile = dataset.shards.peek(&key).is_some_and(|item| item.record.expires_at_ms().is_some());
     if !volatile {
-        cache.touch(&key);
+        dataset.touch(&key);
     }
     // Making room for the update may evict this key, in which case nothing is persisted.
-    let persisted = volatile && cache.commit(Change::Expire { key, at_ms: None })?;
+    let persisted = volatile && dataset.commit(Change::Expire { key, at_ms: None })?;
     reply.integer(i64::from(persisted));
     Ok(())
 }
@@ -103,8 +103,8 @@ pub(crate) const TTL: Spec = Spec {
     ..EXPIRE_BASE
 };
 
-pub(crate) fn ttl(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
-    reply_expiry(cache, call, reply, |at_ms, now_ms| (at_ms - now_ms + HALF_SECOND_MS) / 1000);
+pub(crate) fn ttl(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) {
+    reply_expiry(dataset, call, reply, |at_ms, now_ms| (at_ms - now_ms + HALF_SECOND_MS) / 1000);
 }
 
 pub(crate) const PTTL: Spec = Spec {
@@ -114,8 +114,8 @@ pub(crate) const PTTL: Spec = Spec {
     ..TTL
 };
 
-pub(crate) fn pttl(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
-    reply_expiry(cache, call, reply, |at_ms, now_ms| at_ms - now_ms);
+pub(crate) fn pttl(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) {
+    reply_expiry(dataset, call, reply, |at_ms, now_ms| at_ms - now_ms);
 }
 
 pub(crate) const EXPIRETIME: Spec = Spec {
@@ -126,8 +126,8 @@ pub(crate) const EXPIRETIME: Spec = Spec {
     ..TTL
 };
 
-pub(crate) fn expiretime(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
-    reply_expiry(cache, call, reply, |at_ms, _| at_ms / 1000 + i64::from(at_ms % 1000 >= HALF_SECOND_MS));
+pub(crate) fn expiretime(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) {
+    reply_expiry(dataset, call, reply, |at_ms, _| at_ms / 1000 + i64::from(at_ms % 1000 >= HALF_SECOND_MS));
 }
 
 pub(crate) const PEXPIRETIME: Spec = Spec {
@@ -136,15 +136,15 @@ pub(crate) const PEXPIRETIME: Spec = Spec {
     ..EXPIRETIME
 };
 
-pub(crate) fn pexpiretime(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
-    reply_expiry(cache, call, reply, |at_ms, _| at_ms);
+pub(crate) fn pexpiretime(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) {
+    reply_expiry(dataset, call, reply, |at_ms, _| at_ms);
 }
 
 /// Replies with `in_unit(expiry, now)`. Both arguments are in Unix milliseconds.
-fn reply_expiry(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>, in_unit: impl FnOnce(i64, i64) -> i64) {
+fn reply_expiry(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>, in_unit: impl FnOnce(i64, i64) -> i64) {
     let signed = |ms: u64| i64::try_from(ms).expect("expiry times and the clock fit in i64");
-    let now_ms = cache.now.unix_ms;
-    reply.integer(match cache.shards.peek(&call.key()).map(|item| item.record.expires_at_ms()) {
+    let now_ms = dataset.now.unix_ms;
+    reply.integer(match dataset.shards.peek(&call.key()).map(|item| item.record.expires_at_ms()) {
         None => -2,
         Some(None) => -1,
         Some(Some(at_ms)) => in_unit(signed(at_ms), signed(now_ms)),
@@ -210,17 +210,17 @@ impl Conditions {
     }
 }
 
-fn set_expiry(cache: &mut Cache, call: &Call<'_>, unit: Unit, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn set_expiry(dataset: &mut Dataset, call: &Call<'_>, unit: Unit, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let conditions = Conditions::parse(call)?;
     let number = number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
-    let now_ms = cache.now.unix_ms;
+    let now_ms = dataset.now.unix_ms;
     let Some(at_ms) = unit.expiry_ms(number, now_ms) else {
         return Err(CommandError::new(format!("ERR invalid expire time in '{}' command", call.command.name())));
     };
     let key = call.key();
-    let old = cache.shards.peek(&key).map(|item| item.record.expires_at_ms());
+    let old = dataset.shards.peek(&key).map(|item| item.record.expires_at_ms());
     let Some(old_expiry) = old.filter(|old| conditions.allow(*old, at_ms)) else {
-        cache.touch(&key);
+        dataset.touch(&key);
         reply.integer(0);
         return Ok(());
     };
@@ -229,7 +229,7 @@ fn set_expiry(cache: &mut Cache, call: &Call<'_>, unit: Unit, reply: &mut Reply<
         Ok(_) | Err(_) => Change::Remove { key },
     };
     debug_assert!(old_expiry.is_none_or(|at_ms| at_ms > now_ms), "an expired item was found");
-    let changed = cache.commit(change)?;
+    let changed = dataset.commit(change)?;
     reply.integer(i64::from(changed));
     Ok(())
 }

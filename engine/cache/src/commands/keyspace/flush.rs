@@ -48,7 +48,7 @@ pub(crate) const FLUSHDB: Spec = Spec {
 
 pub(crate) fn flushdb(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     check_mode(call)?;
-    cache.shards.clear(cache.clients.get(call.client).database());
+    cache.dataset.shards.clear(cache.clients.get(call.client).database());
     views::count_unowned_keys(cache);
     reply.ok();
     Ok(())

@@ -14,7 +14,7 @@ use keyspace::{Change, Type};
 use protocol::Reply;
 
 use crate::commands::string::for_each_key;
-use crate::dispatch::{Cache, Call, CommandError};
+use crate::dispatch::{Call, CommandError, Dataset};
 use crate::spec::{ACCESS_DELETE, ACCESS_METADATA, Keys, Parts, Spec, category, flag};
 
 pub(crate) const DEL: Spec = Spec {
@@ -35,13 +35,13 @@ pub(crate) const DEL: Spec = Spec {
 /// An alias of DEL, which is already cheap for values of any size.
 pub(crate) const UNLINK: Spec = Spec { name: "unlink", flags: flag::WRITE | flag::FAST, since: "4.0.0", ..DEL };
 
-pub(crate) fn del(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn del(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     call.check_keys(1)?;
     let mut removed = 0;
-    for_each_key(cache, call, 1, |cache, key, _| {
+    for_each_key(dataset, call, 1, |dataset, key, _| {
         // An expired key is deleted too, but not counted.
-        removed += i64::from(cache.shards.peek(key).is_some());
-        cache.commit(Change::Remove { key: *key }).map(|_| ())
+        removed += i64::from(dataset.shards.peek(key).is_some());
+        dataset.commit(Change::Remove { key: *key }).map(|_| ())
     })?;
     reply.integer(removed);
     Ok(())
@@ -63,11 +63,11 @@ pub(crate) const EXISTS: Spec = Spec {
 };
 
 /// EXISTS updates the hit and miss counters but is not an access for eviction, so it does not keep a key in the cache.
-pub(crate) fn exists(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn exists(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     call.check_keys(1)?;
     let mut found = 0;
-    for_each_key(cache, call, 1, |cache, key, _| {
-        found += i64::from(cache.peek(key).is_some());
+    for_each_key(dataset, call, 1, |dataset, key, _| {
+        found += i64::from(dataset.peek(key).is_some());
         Ok(())
     })?;
     reply.integer(found);
@@ -83,11 +83,11 @@ pub(crate) const TOUCH: Spec = Spec {
     ..EXISTS
 };
 
-pub(crate) fn touch(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn touch(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     call.check_keys(1)?;
     let mut found = 0;
-    for_each_key(cache, call, 1, |cache, key, _| {
-        found += i64::from(cache.read(key).is_some());
+    for_each_key(dataset, call, 1, |dataset, key, _| {
+        found += i64::from(dataset.read(key).is_some());
         Ok(())
     })?;
     reply.integer(found);
@@ -106,8 +106,8 @@ pub(crate) const TYPE: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn type_of(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
-    let kind = cache.shards.peek(&call.key()).and_then(|item| Type::of(&item));
+pub(crate) fn type_of(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) {
+    let kind = dataset.shards.peek(&call.key()).and_then(|item| Type::of(&item));
     reply.simple(kind.map_or("none", Type::name));
 }
 

@@ -13,7 +13,7 @@ use l1::{Item, Policy};
 use protocol::Reply;
 
 pub(crate) use crate::commands::server::command::{container, help};
-use crate::dispatch::{Cache, Call, CommandError};
+use crate::dispatch::{Cache, Call, CommandError, Dataset};
 use crate::spec::{ACCESS_METADATA, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -51,10 +51,10 @@ pub(crate) const OBJECT_ENCODING: Spec = Spec {
     ..SUBCOMMAND
 };
 
-pub(crate) fn encoding(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
+pub(crate) fn encoding(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) {
     let key = call.key_at(2);
-    let (is_edited, list_size) = (cache.shards.is_edited(&key), cache.settings.list_packing());
-    match cache.shards.peek(&key) {
+    let (is_edited, list_size) = (dataset.shards.is_edited(&key), dataset.settings.list_packing());
+    match dataset.shards.peek(&key) {
         Some(item) => reply.bulk(encoding_of(&item, is_edited, list_size).as_bytes()),
         None => reply.null(),
     }
@@ -86,12 +86,12 @@ pub(crate) fn freq(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
 pub(crate) const OBJECT_IDLETIME: Spec =
     Spec { name: "object|idletime", summary: "Returns the approximate idle time of a key in seconds.", ..SUBCOMMAND };
 
-pub(crate) fn idletime(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let is_tracked = match AccessMetric::by(cache.settings.maxmemory_policy) {
+pub(crate) fn idletime(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let is_tracked = match AccessMetric::by(dataset.settings.maxmemory_policy) {
         AccessMetric::Time | AccessMetric::Both => true,
         AccessMetric::Frequency => false,
     };
-    match cache.shards.idle_s(&call.key_at(2)) {
+    match dataset.shards.idle_s(&call.key_at(2)) {
         Some(_) if !is_tracked => return Err(NO_IDLE_TIME),
         Some(seconds) => reply.integer(seconds as i64),
         None => reply.null(),
@@ -106,8 +106,8 @@ pub(crate) const OBJECT_REFCOUNT: Spec = Spec {
 };
 
 /// Always 1, because keys never share a value.
-pub(crate) fn refcount(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
-    match cache.shards.peek(&call.key_at(2)) {
+pub(crate) fn refcount(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) {
+    match dataset.shards.peek(&call.key_at(2)) {
         Some(_) => reply.integer(1),
         None => reply.null(),
     }

@@ -11,7 +11,7 @@ use keyspace::{BYTES_PER_WORK, Source};
 use keyspace::{DATABASE_COUNT, EventNames};
 use protocol::{Arg, Reply};
 
-use crate::dispatch::{Cache, Call, CommandError, KEY_TOO_LONG};
+use crate::dispatch::{Call, CommandError, Dataset, KEY_TOO_LONG};
 use crate::spec::LONG_PASS_BYTES;
 use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, ACCESS_TAKE, Keys, Spec, category, flag};
 use crate::text::number;
@@ -36,9 +36,9 @@ pub(crate) const RENAME: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn rename(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (from, to) = (call.key(), second_key(cache, call)?);
-    let existed = if from.bytes == to.bytes { cache.touch(&from) } else { transfer(cache, &from, &to)? };
+pub(crate) fn rename(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (from, to) = (call.key(), second_key(dataset, call)?);
+    let existed = if from.bytes == to.bytes { dataset.touch(&from) } else { transfer(dataset, &from, &to)? };
     if !existed {
         return Err(NO_SUCH_KEY);
     }
@@ -55,13 +55,13 @@ pub(crate) const RENAMENX: Spec = Spec {
     ..RENAME
 };
 
-pub(crate) fn renamenx(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (from, to) = (call.key(), second_key(cache, call)?);
-    if !cache.touch(&from) {
+pub(crate) fn renamenx(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (from, to) = (call.key(), second_key(dataset, call)?);
+    if !dataset.touch(&from) {
         return Err(NO_SUCH_KEY);
     }
     // Renaming a key to itself fails, because the destination exists.
-    let is_renamed = !cache.touch(&to) && transfer(cache, &from, &to)?;
+    let is_renamed = !dataset.touch(&to) && transfer(dataset, &from, &to)?;
     reply.integer(i64::from(is_renamed));
     Ok(())
 }
@@ -86,8 +86,8 @@ pub(crate) const COPY: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn copy(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (from, mut to) = (call.key(), second_key(cache, call)?);
+pub(crate) fn copy(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (from, mut to) = (call.key(), second_key(dataset, call)?);
     let mut replaces = false;
     let mut options = call.args_from(3).iter();
     while let Some(option) = options.next() {
@@ -95,8 +95,8 @@ pub(crate) fn copy(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
             replaces = true;
         } else if option.bytes().eq_ignore_ascii_case(b"db") {
             let database = options.next().ok_or(CommandError::SYNTAX)?;
-            to.keyspace = cache.shards.keyspace(database_number(database.bytes())?);
-            if to.keyspace != from.keyspace && cache.is_clustered() {
+            to.keyspace = dataset.shards.keyspace(database_number(database.bytes())?);
+            if to.keyspace != from.keyspace && dataset.is_clustered() {
                 return Err(CommandError::text("ERR Copying to another database is not allowed in cluster mode"));
             }
         } else {
@@ -106,8 +106,8 @@ pub(crate) fn copy(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     if (from.keyspace, from.bytes) == (to.keyspace, to.bytes) {
         return Err(SAME_OBJECT);
     }
-    cache.touch(&from);
-    let is_copied = (replaces || !cache.touch(&to)) && duplicate(cache, call, &from, &to)?;
+    dataset.touch(&from);
+    let is_copied = (replaces || !dataset.touch(&to)) && duplicate(dataset, call, &from, &to)?;
     reply.integer(i64::from(is_copied));
     Ok(())
 }
@@ -126,16 +126,16 @@ pub(crate) const MOVE: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn move_key(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    if cache.is_clustered() {
+pub(crate) fn move_key(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    if dataset.is_clustered() {
         return Err(CommandError::text("ERR MOVE is not allowed in cluster mode"));
     }
     let from = call.key();
-    let to = Key { keyspace: cache.shards.keyspace(database_number(call.arg(2))?), ..from };
+    let to = Key { keyspace: dataset.shards.keyspace(database_number(call.arg(2))?), ..from };
     if from.keyspace == to.keyspace {
         return Err(SAME_OBJECT);
     }
-    let is_moved = !cache.touch(&to) && transfer(cache, &from, &to)?;
+    let is_moved = !dataset.touch(&to) && transfer(dataset, &from, &to)?;
     reply.integer(i64::from(is_moved));
     Ok(())
 }
@@ -148,32 +148,32 @@ fn database_number(text: &[u8]) -> Result<usize, CommandError> {
 }
 
 /// Returns argument 2 as a key in the client's database.
-fn second_key<'a>(cache: &Cache, call: &Call<'a>) -> Result<Key<'a>, CommandError> {
+fn second_key<'a>(dataset: &Dataset, call: &Call<'a>) -> Result<Key<'a>, CommandError> {
     let bytes = call.arg(2);
     if bytes.len() > KEY_BYTES_MAX {
         return Err(KEY_TOO_LONG);
     }
-    Ok(Key { keyspace: call.keyspace, place: cache.shards.place(bytes), bytes })
+    Ok(Key { keyspace: call.keyspace, place: dataset.shards.place(bytes), bytes })
 }
 
 /// Moves an item. Returns false if the source does not exist.
-fn transfer(cache: &mut Cache, from: &Key<'_>, to: &Key<'_>) -> Result<bool, CommandError> {
-    let Cache { shards, scratch, .. } = cache;
+fn transfer(dataset: &mut Dataset, from: &Key<'_>, to: &Key<'_>) -> Result<bool, CommandError> {
+    let Dataset { shards, scratch, .. } = dataset;
     Ok(shards.rename(from, to, scratch)?)
 }
 
 /// Copies an item. Returns false if the source does not exist.
-fn duplicate(cache: &mut Cache, call: &Call<'_>, from: &Key<'_>, to: &Key<'_>) -> Result<bool, CommandError> {
+fn duplicate(dataset: &mut Dataset, call: &Call<'_>, from: &Key<'_>, to: &Key<'_>) -> Result<bool, CommandError> {
     let mut copied = None;
-    if let Some(source @ Source::Large(value)) = cache.shards.peek(from).as_ref().and_then(Source::of_large) {
-        let copy = cache.steps(call).compute(&[source], value.len() / BYTES_PER_WORK, |sources, stepper| {
+    if let Some(source @ Source::Large(value)) = dataset.shards.peek(from).as_ref().and_then(Source::of_large) {
+        let copy = dataset.steps(call).compute(&[source], value.len() / BYTES_PER_WORK, |sources, stepper| {
             let mut copy = Vec::with_capacity(sources[0].bytes().len());
             stepper.extend(&mut copy, sources[0].bytes(), 0);
             copy
         })?;
         copied = Some(copy.into());
     }
-    let Cache { shards, scratch, .. } = cache;
+    let Dataset { shards, scratch, .. } = dataset;
     Ok(shards.copy(from, to, copied, scratch)?)
 }
 

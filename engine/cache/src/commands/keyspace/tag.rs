@@ -5,7 +5,7 @@ use item::{Ban, Marks, TAGS_MAX, Tag};
 use keyspace::{Change, tag_of};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, ClusterWide, CommandError, Job, Outcome};
+use crate::dispatch::{Cache, Call, ClusterWide, CommandError, Dataset, Job, Outcome};
 use crate::spec::{ACCESS_UPDATE, Keys, Spec, category, flag};
 
 /// The most tags or prefixes in one INVALIDATE. The limit exists because the command pauses all cores while it runs.
@@ -30,17 +30,17 @@ pub(crate) const TAG: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn tag(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn tag(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
-    let Some(marks) = cache.shards.get(&key).map(|item| item.record.marks()) else {
+    let Some(marks) = dataset.shards.get(&key).map(|item| item.record.marks()) else {
         reply.integer(0);
         return Ok(());
     };
     let mut tags = marks.tags.to_vec();
     call.args_from(2).iter().try_for_each(|name| add_tag(&mut tags, name.bytes()))?;
     let has_all = tags.len() == marks.tags.len();
-    let block = Marks { tags: &tags, ..marks }.write(&mut cache.scratch);
-    reply.integer(i64::from(has_all || cache.shards.commit(Change::Mark { key, block })?));
+    let block = Marks { tags: &tags, ..marks }.write(&mut dataset.scratch);
+    reply.integer(i64::from(has_all || dataset.shards.commit(Change::Mark { key, block })?));
     Ok(())
 }
 

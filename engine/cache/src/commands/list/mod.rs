@@ -9,7 +9,7 @@ use keyspace::{EditOp, Elements, EventNames, Source, Type};
 use protocol::{Arg, Reply};
 
 use crate::commands::collection::{continue_if, index_range, parse_count, parse_mpop};
-use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps, with_names};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, Output, reply_in_steps, with_names};
 use crate::spec::{
     ACCESS_DELETE, ACCESS_INSERT, ACCESS_METADATA, ACCESS_READ, ACCESS_TAKE, ACCESS_UPDATE, Keys, Spec, category, flag,
 };
@@ -75,8 +75,8 @@ pub(crate) const LPUSH: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn lpush(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    push(cache, call, Side::Left, false, reply)
+pub(crate) fn lpush(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    push(dataset, call, Side::Left, false, reply)
 }
 
 pub(crate) const RPUSH: Spec = Spec {
@@ -86,37 +86,37 @@ pub(crate) const RPUSH: Spec = Spec {
     ..LPUSH
 };
 
-pub(crate) fn rpush(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    push(cache, call, Side::Right, false, reply)
+pub(crate) fn rpush(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    push(dataset, call, Side::Right, false, reply)
 }
 
 pub(crate) const LPUSHX: Spec =
     Spec { name: "lpushx", since: "2.2.0", summary: "Prepends elements to a list only if it exists.", ..LPUSH };
 
-pub(crate) fn lpushx(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    push(cache, call, Side::Left, true, reply)
+pub(crate) fn lpushx(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    push(dataset, call, Side::Left, true, reply)
 }
 
 pub(crate) const RPUSHX: Spec =
     Spec { name: "rpushx", since: "2.2.0", summary: "Appends elements to a list only if it exists.", ..RPUSH };
 
-pub(crate) fn rpushx(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    push(cache, call, Side::Right, true, reply)
+pub(crate) fn rpushx(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    push(dataset, call, Side::Right, true, reply)
 }
 
 fn push(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     side: Side,
     only_existing: bool,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    if only_existing && cache.elements_to_change(&call.key(), Type::List)?.is_none() {
+    if only_existing && dataset.elements_to_change(&call.key(), Type::List)?.is_none() {
         reply.integer(0);
         return Ok(());
     }
     let mut add = |added: &[&[u8]]| {
-        cache.edit(&call.key(), Type::List, EditOp::Splice { at: side.insert_index(), removed: 0, added })
+        dataset.edit(&call.key(), Type::List, EditOp::Splice { at: side.insert_index(), removed: 0, added })
     };
     let outcome = with_names(call.args_from(2), |values| match values {
         // LPUSH inserts each element before the previous one.
@@ -139,8 +139,8 @@ pub(crate) const LPOP: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn lpop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_popped(cache, call, Side::Left, reply)
+pub(crate) fn lpop(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_popped(dataset, call, Side::Left, reply)
 }
 
 pub(crate) const RPOP: Spec = Spec {
@@ -150,11 +150,11 @@ pub(crate) const RPOP: Spec = Spec {
     ..LPOP
 };
 
-pub(crate) fn rpop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_popped(cache, call, Side::Right, reply)
+pub(crate) fn rpop(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_popped(dataset, call, Side::Right, reply)
 }
 
-fn reply_popped(cache: &mut Cache, call: &Call<'_>, side: Side, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn reply_popped(dataset: &mut Dataset, call: &Call<'_>, side: Side, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let count = match call.args_from(2) {
         [] => None,
         [count] => Some(parse_count(count)?),
@@ -165,7 +165,7 @@ fn reply_popped(cache: &mut Cache, call: &Call<'_>, side: Side, reply: &mut Repl
             reply.array(found);
         }
     };
-    if !pop(cache, &call.key(), side, count.unwrap_or(1), reply, begin)? {
+    if !pop(dataset, &call.key(), side, count.unwrap_or(1), reply, begin)? {
         if count.is_some() { reply.null_array() } else { reply.null() }
     }
     Ok(())
@@ -174,22 +174,22 @@ fn reply_popped(cache: &mut Cache, call: &Call<'_>, side: Side, reply: &mut Repl
 /// Pops up to `count` elements and writes them to `reply`. `begin` receives their number and writes the header. Returns
 /// false if the key does not exist.
 pub(super) fn pop(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     key: &Key<'_>,
     side: Side,
     count: usize,
     reply: &mut Reply<'_>,
     begin: impl FnOnce(&mut Reply<'_>, usize),
 ) -> Result<bool, CommandError> {
-    let Some(values) = cache.elements_to_change(key, Type::List)? else { return Ok(false) };
+    let Some(values) = dataset.elements_to_change(key, Type::List)? else { return Ok(false) };
     let (len, indexes) = (values.len(0), side.indexes(count, values.len(0)));
     begin(reply, indexes.len());
     let (popped, cost) = (indexes.clone(), Cost { removes: true, ..Cost::of(indexes.len()) });
     reply_in_steps(reply, &[Source::Ranks(values)], cost, move |sources, out| {
         write_values(sources[0].elements(), popped.clone(), side == Side::Right, out)
     })?;
-    cache.set_event_name(if side == Side::Left { "lpop" } else { "rpop" });
-    remove(cache, key, indexes, len)?;
+    dataset.set_event_name(if side == Side::Left { "lpop" } else { "rpop" });
+    remove(dataset, key, indexes, len)?;
     Ok(true)
 }
 
@@ -208,15 +208,15 @@ fn write_values(
 }
 
 /// Removes a range from a list of length `len`, and deletes the key if it becomes empty.
-fn remove(cache: &mut Cache, key: &Key<'_>, indexes: Range<usize>, len: usize) -> Result<(), CommandError> {
+fn remove(dataset: &mut Dataset, key: &Key<'_>, indexes: Range<usize>, len: usize) -> Result<(), CommandError> {
     if indexes.len() == len {
-        cache.remove_emptied(key)?;
+        dataset.remove_emptied(key)?;
     } else if !indexes.is_empty() {
         if indexes.len() >= FREED_LATER_MIN {
-            cache.peek_elements(key, Type::List).inspect(|values| cache.long.free_later(Source::Ranks(*values)));
+            dataset.peek_elements(key, Type::List).inspect(|values| dataset.long.free_later(Source::Ranks(*values)));
         }
         let change = EditOp::Splice { at: indexes.start, removed: indexes.len(), added: &[] };
-        cache.edit(key, Type::List, change)?;
+        dataset.edit(key, Type::List, change)?;
     }
     Ok(())
 }
@@ -233,8 +233,8 @@ pub(crate) const LMPOP: Spec = Spec {
     ..LPOP
 };
 
-pub(crate) fn lmpop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    if !pop_first(cache, call, 1, reply)?.1 {
+pub(crate) fn lmpop(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    if !pop_first(dataset, call, 1, reply)?.1 {
         reply.null_array();
     }
     Ok(())
@@ -242,15 +242,15 @@ pub(crate) fn lmpop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
 
 /// Implements LMPOP on the arguments from `from` on. Returns the keys and whether anything was popped.
 pub(super) fn pop_first<'a>(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'a>,
     from: usize,
     reply: &mut Reply<'_>,
 ) -> Result<(&'a [Arg<'a>], bool), CommandError> {
     let (keys, side, count) = parse_mpop(call, from, Side::parse)?;
     for name in keys {
-        let key = cache.key_of(call, name)?;
-        if !cache.shards.holds_slot(key.place.slot) {
+        let key = dataset.key_of(call, name)?;
+        if !dataset.shards.holds_slot(key.place.slot) {
             continue;
         }
         let begin = |reply: &mut Reply<'_>, found: usize| {
@@ -258,7 +258,7 @@ pub(super) fn pop_first<'a>(
             reply.bulk(name.bytes());
             reply.array(found);
         };
-        if pop(cache, &key, side, count, reply, begin)? {
+        if pop(dataset, &key, side, count, reply, begin)? {
             return Ok((keys, true));
         }
     }
@@ -276,8 +276,8 @@ pub(crate) const LLEN: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn llen(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let values = cache.elements(&call.key(), Type::List)?;
+pub(crate) fn llen(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let values = dataset.elements(&call.key(), Type::List)?;
     reply.integer(values.map_or(0, |values| values.len(0)) as i64);
     Ok(())
 }
@@ -290,9 +290,9 @@ pub(crate) const LRANGE: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn lrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lrange(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let [first, last] = bounds(call)?;
-    let Some(values) = cache.elements(&call.key(), Type::List)? else {
+    let Some(values) = dataset.elements(&call.key(), Type::List)? else {
         reply.array(0);
         return Ok(());
     };
@@ -316,8 +316,8 @@ fn resolve_index(index: i64, len: usize) -> Option<usize> {
 
 pub(crate) const LINDEX: Spec = Spec { name: "lindex", summary: "Returns the element at an index.", ..READ };
 
-pub(crate) fn lindex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let Some(values) = cache.elements(&call.key(), Type::List)? else {
+pub(crate) fn lindex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let Some(values) = dataset.elements(&call.key(), Type::List)? else {
         reply.null();
         return Ok(());
     };
@@ -340,11 +340,11 @@ pub(crate) const LSET: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn lset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let values = cache.elements_to_change(&call.key(), Type::List)?.ok_or(CommandError::text("ERR no such key"))?;
+pub(crate) fn lset(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let values = dataset.elements_to_change(&call.key(), Type::List)?.ok_or(CommandError::text("ERR no such key"))?;
     let index = number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
     let at = resolve_index(index, values.len(0)).ok_or(CommandError::text("ERR index out of range"))?;
-    cache.edit(&call.key(), Type::List, EditOp::Splice { at, removed: 1, added: &[call.arg(3)] })?;
+    dataset.edit(&call.key(), Type::List, EditOp::Splice { at, removed: 1, added: &[call.arg(3)] })?;
     reply.ok();
     Ok(())
 }
@@ -361,19 +361,19 @@ pub(crate) const LTRIM: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn ltrim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn ltrim(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let ([first, last], key) = (bounds(call)?, call.key());
-    if let Some(values) = cache.elements_to_change(&key, Type::List)? {
+    if let Some(values) = dataset.elements_to_change(&key, Type::List)? {
         let len = values.len(0);
         let kept = index_range(first, last, len);
         if kept.is_empty() {
-            remove(cache, &key, 0..len, len)?;
+            remove(dataset, &key, 0..len, len)?;
         } else {
             // Send one notification even if both ends are trimmed.
-            cache.notify(&key, "ltrim");
-            cache.set_event_name("");
-            remove(cache, &key, kept.end..len, len)?;
-            remove(cache, &key, 0..kept.start, kept.end)?;
+            dataset.notify(&key, "ltrim");
+            dataset.set_event_name("");
+            remove(dataset, &key, kept.end..len, len)?;
+            remove(dataset, &key, 0..kept.start, kept.end)?;
         }
     }
     reply.ok();
@@ -393,9 +393,9 @@ pub(crate) const LMOVE: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn lmove(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lmove(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (from, to) = (Side::parse(call.arg(3))?, Side::parse(call.arg(4))?);
-    reply_moved(cache, call, from, to, reply)
+    reply_moved(dataset, call, from, to, reply)
 }
 
 pub(crate) const RPOPLPUSH: Spec = Spec {
@@ -407,18 +407,18 @@ pub(crate) const RPOPLPUSH: Spec = Spec {
     ..LMOVE
 };
 
-pub(crate) fn rpoplpush(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_moved(cache, call, Side::Right, Side::Left, reply)
+pub(crate) fn rpoplpush(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_moved(dataset, call, Side::Right, Side::Left, reply)
 }
 
 fn reply_moved(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     from: Side,
     to: Side,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    if !move_one(cache, call, from, to, reply)? {
+    if !move_one(dataset, call, from, to, reply)? {
         reply.null();
     }
     Ok(())
@@ -426,29 +426,29 @@ fn reply_moved(
 
 /// Moves one element and writes it to `reply`. Returns false if the source does not exist.
 pub(super) fn move_one(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     from: Side,
     to: Side,
     reply: &mut Reply<'_>,
 ) -> Result<bool, CommandError> {
-    let (source, target) = (call.key(), cache.key_of(call, &call.args_from(2)[0])?);
-    let Some(values) = cache.elements_to_change(&call.key(), Type::List)? else { return Ok(false) };
+    let (source, target) = (call.key(), dataset.key_of(call, &call.args_from(2)[0])?);
+    let Some(values) = dataset.elements_to_change(&call.key(), Type::List)? else { return Ok(false) };
     let (len, mut value) = (values.len(0), Vec::new());
     values.ranked(from.indexes(1, len), false, |found, _| value.extend_from_slice(found));
     let is_same = source.bytes == target.bytes;
-    if cache.shards.peek(&target).is_some_and(|item| Type::of(&item) != Some(Type::List)) {
+    if dataset.shards.peek(&target).is_some_and(|item| Type::of(&item) != Some(Type::List)) {
         return Err(CommandError::WRONG_TYPE);
     }
-    cache.as_one_operation(|cache| {
-        cache.shards.pin(&source);
+    dataset.as_one_operation(|dataset| {
+        dataset.shards.pin(&source);
         // Push before popping, so that an error leaves both lists unchanged.
-        cache.set_event_name(if to == Side::Left { "lpush" } else { "rpush" });
-        cache.edit(&target, Type::List, EditOp::Splice { at: to.insert_index(), removed: 0, added: &[&value] })?;
+        dataset.set_event_name(if to == Side::Left { "lpush" } else { "rpush" });
+        dataset.edit(&target, Type::List, EditOp::Splice { at: to.insert_index(), removed: 0, added: &[&value] })?;
         let len = if is_same { len + 1 } else { len };
         // Within one list, the element at that end is now either the original or its copy.
-        cache.set_event_name(if from == Side::Left { "lpop" } else { "rpop" });
-        remove(cache, &source, from.indexes(1, len), len)
+        dataset.set_event_name(if from == Side::Left { "lpop" } else { "rpop" });
+        remove(dataset, &source, from.indexes(1, len), len)
     })?;
     reply.bulk(&value);
     Ok(true)

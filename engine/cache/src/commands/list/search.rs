@@ -10,7 +10,7 @@ use protocol::Reply;
 
 use crate::commands::collection::{continue_if, parse_count};
 use crate::commands::list::{LSET, READ};
-use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps, source_of};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, Output, reply_in_steps, source_of};
 use crate::spec::{ACCESS_DELETE, ACCESS_INSERT, Keys, LONG_PASS_BYTES, Spec, flag};
 use crate::text::number;
 
@@ -31,13 +31,13 @@ pub(crate) const LINSERT: Spec = Spec {
     ..LSET
 };
 
-pub(crate) fn linsert(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn linsert(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let offset = match call.arg(2).to_ascii_lowercase().as_slice() {
         b"before" => 0,
         b"after" => 1,
         _ => return Err(CommandError::SYNTAX),
     };
-    let Some(values) = cache.elements_to_change(&call.key(), Type::List)? else {
+    let Some(values) = dataset.elements_to_change(&call.key(), Type::List)? else {
         reply.integer(0);
         return Ok(());
     };
@@ -46,7 +46,9 @@ pub(crate) fn linsert(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
         Some(found) => found,
         None => {
             let sources = [Source::Ranks(values), source_of(&call.args_from(3)[0])];
-            cache.steps(call).compute(&sources, values.len(0), move |sources, stepper| search.run(sources, stepper))?
+            dataset
+                .steps(call)
+                .compute(&sources, values.len(0), move |sources, stepper| search.run(sources, stepper))?
         }
     };
     let Some(&at) = found.first() else {
@@ -54,7 +56,7 @@ pub(crate) fn linsert(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
         return Ok(());
     };
     let change = EditOp::Splice { at: at + offset, removed: 0, added: &[call.arg(4)] };
-    reply.integer(cache.edit(&call.key(), Type::List, change)?.len as i64);
+    reply.integer(dataset.edit(&call.key(), Type::List, change)?.len as i64);
     Ok(())
 }
 
@@ -126,14 +128,14 @@ pub(crate) const LREM: Spec = Spec {
     ..LSET
 };
 
-pub(crate) fn lrem(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lrem(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let count = match number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)? {
         i64::MIN => return Err(CommandError::COUNT_OUT_OF_RANGE),
         count => count,
     };
     let count_max = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
     let key = call.key();
-    let Some(values) = cache.elements_to_change(&key, Type::List)? else {
+    let Some(values) = dataset.elements_to_change(&key, Type::List)? else {
         reply.integer(0);
         return Ok(());
     };
@@ -142,7 +144,7 @@ pub(crate) fn lrem(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         indexes.sort_unstable();
         (indexes, Built::Empty)
     } else {
-        let (steps, work) = (cache.steps(call), values.len(0));
+        let (steps, work) = (dataset.steps(call), values.len(0));
         let (sources, is_at_once) = ([Source::Ranks(values), source_of(&call.args_from(3)[0])], steps.is_at_once(work));
         steps.compute(&sources, work, move |sources, stepper| {
             let mut indexes = search.run(sources, stepper);
@@ -156,7 +158,7 @@ pub(crate) fn lrem(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         })?
     };
     if !indexes.is_empty() {
-        cache.edit_prepared(&key, Type::List, EditOp::Cut(&indexes), rest)?;
+        dataset.edit_prepared(&key, Type::List, EditOp::Cut(&indexes), rest)?;
     }
     reply.integer(indexes.len() as i64);
     Ok(())
@@ -171,7 +173,7 @@ pub(crate) const LPOS: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn lpos(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lpos(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const ZERO_RANK: CommandError = CommandError::text(
         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start \
          from the end of the list",
@@ -203,7 +205,7 @@ pub(crate) fn lpos(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     let (matches, tested_max) =
         (skipped..wanted.saturating_add(skipped), if max_len == 0 { usize::MAX } else { max_len });
     let search = Search { is_reversed: rank < 0, matches, tested_max };
-    let values = cache.elements(&call.key(), Type::List)?;
+    let values = dataset.elements(&call.key(), Type::List)?;
     if let Some(indexes) = values.map_or(Some(Vec::new()), |values| search.nearby(values, call.arg(2))) {
         let cost = Cost::of(indexes.len());
         return reply_in_steps(reply, &[], cost, move |_, out| write_indexes(&indexes, count.is_some(), out));

@@ -287,7 +287,7 @@ mod tests {
         let script = "redis.call([[incr]], [[a]]) for i = 1, 1e6 do end return redis.call([[incr]], [[b]])";
         let mut blocked = rig.begin(&format!("EVAL '{script}' 0"));
         rig.cache().settings.min_replicas_to_write = 1;
-        rig.cache().modes.set(crate::modes::cache_mode::WRITES_REFUSED, true);
+        rig.cache().modes_mut().set(crate::modes::cache_mode::WRITES_REFUSED, true);
         assert_eq!(rig.resume(&mut blocked).as_deref(), Some(":1"));
         rig.check(&[("INCR b", "-NOREPLICAS Not enough good replicas to write.")]);
     }

@@ -5,7 +5,7 @@ use protocol::Reply;
 
 use crate::commands::collection::{Operation, is_in_all, is_in_none, reply_common_count, split_smallest};
 use crate::commands::set::{READ, write_members};
-use crate::dispatch::{Cache, Call, CommandError, reply_in_steps};
+use crate::dispatch::{Call, CommandError, Dataset, reply_in_steps};
 use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_BUILD_BYTES, Spec, flag};
 use crate::text::number;
 
@@ -21,8 +21,8 @@ pub(crate) const SINTER: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn sinter(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_combined(cache, call, Operation::Intersection, reply)
+pub(crate) fn sinter(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_combined(dataset, call, Operation::Intersection, reply)
 }
 
 pub(crate) const SUNION: Spec = Spec {
@@ -32,8 +32,8 @@ pub(crate) const SUNION: Spec = Spec {
     ..SINTER
 };
 
-pub(crate) fn sunion(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_combined(cache, call, Operation::Union, reply)
+pub(crate) fn sunion(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_combined(dataset, call, Operation::Union, reply)
 }
 
 pub(crate) const SDIFF: Spec = Spec {
@@ -43,8 +43,8 @@ pub(crate) const SDIFF: Spec = Spec {
     ..SINTER
 };
 
-pub(crate) fn sdiff(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_combined(cache, call, Operation::Difference, reply)
+pub(crate) fn sdiff(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_combined(dataset, call, Operation::Difference, reply)
 }
 
 pub(crate) const SINTERSTORE: Spec = Spec {
@@ -60,8 +60,8 @@ pub(crate) const SINTERSTORE: Spec = Spec {
     ..SINTER
 };
 
-pub(crate) fn sinterstore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    store(cache, call, Operation::Intersection, reply)
+pub(crate) fn sinterstore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    store(dataset, call, Operation::Intersection, reply)
 }
 
 pub(crate) const SUNIONSTORE: Spec = Spec {
@@ -72,8 +72,8 @@ pub(crate) const SUNIONSTORE: Spec = Spec {
     ..SINTERSTORE
 };
 
-pub(crate) fn sunionstore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    store(cache, call, Operation::Union, reply)
+pub(crate) fn sunionstore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    store(dataset, call, Operation::Union, reply)
 }
 
 pub(crate) const SDIFFSTORE: Spec = Spec {
@@ -84,8 +84,8 @@ pub(crate) const SDIFFSTORE: Spec = Spec {
     ..SINTERSTORE
 };
 
-pub(crate) fn sdiffstore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    store(cache, call, Operation::Difference, reply)
+pub(crate) fn sdiffstore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    store(dataset, call, Operation::Difference, reply)
 }
 
 pub(crate) const SINTERCARD: Spec = Spec {
@@ -100,7 +100,7 @@ pub(crate) const SINTERCARD: Spec = Spec {
     ..SINTER
 };
 
-pub(crate) fn sintercard(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn sintercard(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let count = number::parse(call.arg(1)).and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
     let count = count.ok_or(CommandError::text("ERR numkeys should be greater than 0"))?;
     let rest = call.args_from(2);
@@ -118,7 +118,7 @@ pub(crate) fn sintercard(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
             .and_then(|limit| usize::try_from(limit).ok())
             .ok_or(CommandError::text("ERR LIMIT can't be negative"))?;
     }
-    reply_common_count(&cache.collections(call, keys, &[Type::Set])?, limit, reply)
+    reply_common_count(&dataset.collections(call, keys, &[Type::Set])?, limit, reply)
 }
 
 /// Applies `operation`. A missing set is empty.
@@ -137,13 +137,13 @@ fn combined(builder: Builder, sets: &[Source<'_>], operation: Operation, stepper
 }
 
 fn reply_combined(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     operation: Operation,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let new_builder = cache.builders(Type::Set);
-    let sets = cache.collections(call, call.args_from(1), &[Type::Set])?;
+    let new_builder = dataset.builders(Type::Set);
+    let sets = dataset.collections(call, call.args_from(1), &[Type::Set])?;
     reply_in_steps(reply, &sets, operation.cost(&sets), move |sets, out| {
         let built = combined(new_builder(), sets, operation, out.stepper);
         let result = write_members(built.elements(), out);
@@ -152,12 +152,17 @@ fn reply_combined(
     })
 }
 
-fn store(cache: &mut Cache, call: &Call<'_>, operation: Operation, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (builder, steps) = (cache.builder(Type::Set), cache.steps(call));
-    let sets = cache.collections(call, call.args_from(2), &[Type::Set])?;
+fn store(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    operation: Operation,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let (builder, steps) = (dataset.builder(Type::Set), dataset.steps(call));
+    let sets = dataset.collections(call, call.args_from(2), &[Type::Set])?;
     let work = operation.cost(&sets).work;
     let built = steps.compute(&sets, work, move |sets, stepper| combined(builder, sets, operation, stepper))?;
-    reply.integer(cache.store_built(&call.key(), built)? as i64);
+    reply.integer(dataset.store_built(&call.key(), built)? as i64);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use l1::Value;
 use protocol::{Arg, Reply};
 
 use crate::commands::collection::{PICK_WORK, continue_if, count_is_long, parse_count, pick, reply_sample, reply_scan};
-use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps, with_names};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, Output, reply_in_steps, with_names};
 use crate::spec::{
     ACCESS_DELETE, ACCESS_INSERT, ACCESS_METADATA, ACCESS_READ, ACCESS_TAKE, Keys, Spec, category, flag,
 };
@@ -49,9 +49,9 @@ pub(crate) const SADD: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn sadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn sadd(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let outcome = with_members(call.args_from(2), |elements| {
-        cache.edit(&call.key(), Type::Set, EditOp::Put { elements, lifetime: Lifetime::Forever })
+        dataset.edit(&call.key(), Type::Set, EditOp::Put { elements, lifetime: Lifetime::Forever })
     })?;
     reply.integer(outcome.added as i64);
     Ok(())
@@ -66,8 +66,8 @@ pub(crate) const SREM: Spec = Spec {
     ..SADD
 };
 
-pub(crate) fn srem(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let outcome = with_names(call.args_from(2), |names| cache.edit(&call.key(), Type::Set, EditOp::Remove(names)))?;
+pub(crate) fn srem(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let outcome = with_names(call.args_from(2), |names| dataset.edit(&call.key(), Type::Set, EditOp::Remove(names)))?;
     reply.integer(outcome.removed as i64);
     Ok(())
 }
@@ -79,8 +79,8 @@ pub(crate) const SISMEMBER: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn sismember(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let members = cache.elements(&call.key(), Type::Set)?;
+pub(crate) fn sismember(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let members = dataset.elements(&call.key(), Type::Set)?;
     reply.integer(i64::from(members.is_some_and(|members| members.get(call.arg(2), 0).is_some())));
     Ok(())
 }
@@ -95,8 +95,8 @@ pub(crate) const SMISMEMBER: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn smismember(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let members = cache.elements(&call.key(), Type::Set)?;
+pub(crate) fn smismember(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let members = dataset.elements(&call.key(), Type::Set)?;
     let names = call.args_from(2);
     reply.array(names.len());
     for name in names {
@@ -114,8 +114,8 @@ pub(crate) const SCARD: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn scard(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let members = cache.elements(&call.key(), Type::Set)?;
+pub(crate) fn scard(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let members = dataset.elements(&call.key(), Type::Set)?;
     reply.integer(members.map_or(0, |members| members.len(0)) as i64);
     Ok(())
 }
@@ -131,8 +131,8 @@ pub(crate) const SMEMBERS: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn smembers(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_members(cache.elements(&call.key(), Type::Set)?, false, reply)
+pub(crate) fn smembers(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_members(dataset.elements(&call.key(), Type::Set)?, false, reply)
 }
 
 /// Replies with all members of a set, which may be missing. `removes` is as in `Cost`.
@@ -167,8 +167,8 @@ pub(crate) const SSCAN: Spec = Spec {
     ..SMEMBERS
 };
 
-pub(crate) fn sscan(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_scan(cache, call, Type::Set, reply)
+pub(crate) fn sscan(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_scan(dataset, call, Type::Set, reply)
 }
 
 pub(crate) const SPOP: Spec = Spec {
@@ -184,14 +184,14 @@ pub(crate) const SPOP: Spec = Spec {
     ..SREM
 };
 
-pub(crate) fn spop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn spop(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let count = match call.args_from(2) {
         [] => None,
         [count] => Some(parse_count(count)?),
         _ => return Err(CommandError::SYNTAX),
     };
-    let seed = cache.shards.random_below(u64::MAX);
-    let Some(members) = cache.elements_to_change(&call.key(), Type::Set)? else {
+    let seed = dataset.shards.random_below(u64::MAX);
+    let Some(members) = dataset.elements_to_change(&call.key(), Type::Set)? else {
         if count.is_some() {
             reply.set(0)
         } else {
@@ -203,27 +203,27 @@ pub(crate) fn spop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         let mut random = Random::new(seed);
         let name = members.random(0, |bound| random.below(bound)).map_or(Vec::new(), |member| member.name.to_vec());
         reply.bulk(&name);
-        cache.edit(&call.key(), Type::Set, EditOp::Remove(&[&name]))?;
+        dataset.edit(&call.key(), Type::Set, EditOp::Remove(&[&name]))?;
         return Ok(());
     };
     if count >= members.len(0) {
         reply_members(Some(members), true, reply)?;
-        cache.remove_emptied(&call.key())?;
+        dataset.remove_emptied(&call.key())?;
         return Ok(());
     }
-    pop_some(cache, call, (count, seed), reply)
+    pop_some(dataset, call, (count, seed), reply)
 }
 
 /// Pops fewer members than the set has.
 fn pop_some(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     (count, seed): (usize, u64),
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let (key, steps, work) = (call.key(), cache.steps(call), count * PICK_WORK);
-    let (mut list, is_at_once) = (cache.builder(Type::List), steps.is_at_once(work));
-    let sources = [cache.peek_elements(&key, Type::Set).map_or(Source::Missing, Source::Elements)];
+    let (key, steps, work) = (call.key(), dataset.steps(call), count * PICK_WORK);
+    let (mut list, is_at_once) = (dataset.builder(Type::List), steps.is_at_once(work));
+    let sources = [dataset.peek_elements(&key, Type::Set).map_or(Source::Missing, Source::Elements)];
     let (popped, rest) = steps.compute(&sources, work, move |sources, stepper| {
         let members = sources[0].elements();
         let picked = pick(members, [members.len(0), count], (0, seed), stepper);
@@ -238,10 +238,10 @@ fn pop_some(
     let Some(popped) = popped.elements() else { return Ok(()) };
     let mut names = Vec::new();
     // With the rest at hand, only replicas and migrations need the names.
-    if matches!(rest, Built::Empty) || cache.shards.observers.is_recorded() {
+    if matches!(rest, Built::Empty) || dataset.shards.observers.is_recorded() {
         popped.each(0, |member| names.push(member.name));
     }
-    cache.edit_prepared(&key, Type::Set, EditOp::Remove(&names), rest)
+    dataset.edit_prepared(&key, Type::Set, EditOp::Remove(&names), rest)
 }
 
 pub(crate) const SRANDMEMBER: Spec = Spec {
@@ -254,8 +254,8 @@ pub(crate) const SRANDMEMBER: Spec = Spec {
     ..SMEMBERS
 };
 
-pub(crate) fn srandmember(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let seed = cache.shards.random_below(u64::MAX);
+pub(crate) fn srandmember(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let seed = dataset.shards.random_below(u64::MAX);
     let count = match call.args_from(2) {
         [] => None,
         [count] => match number::parse(count.bytes()).ok_or(CommandError::NOT_INTEGER)? {
@@ -264,7 +264,7 @@ pub(crate) fn srandmember(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<
         },
         _ => return Err(CommandError::SYNTAX),
     };
-    let members = cache.elements(&call.key(), Type::Set)?;
+    let members = dataset.elements(&call.key(), Type::Set)?;
     let (Some(count), Some(members)) = (count, members) else {
         let mut random = Random::new(seed);
         match members.and_then(|members| members.random(0, |bound| random.below(bound))) {
@@ -289,27 +289,27 @@ pub(crate) const SMOVE: Spec = Spec {
     ..SADD
 };
 
-pub(crate) fn smove(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (to, name) = (cache.key_of(call, &call.args_from(2)[0])?, call.arg(3));
-    let Some(members) = cache.elements_to_change(&call.key(), Type::Set)? else {
+pub(crate) fn smove(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (to, name) = (dataset.key_of(call, &call.args_from(2)[0])?, call.arg(3));
+    let Some(members) = dataset.elements_to_change(&call.key(), Type::Set)? else {
         reply.integer(0);
         return Ok(());
     };
     let is_member = members.get(name, 0).is_some();
-    let is_set = cache.shards.peek(&to).is_none_or(|item| Type::of(&item) == Some(Type::Set));
+    let is_set = dataset.shards.peek(&to).is_none_or(|item| Type::of(&item) == Some(Type::Set));
     if !is_set {
         return Err(CommandError::WRONG_TYPE);
     }
     if is_member && to.bytes != call.arg(1) {
         let elements = &[(name, Value::Inline(&[]))];
-        let outcome = cache.as_one_operation(|cache| {
-            cache.shards.pin(&call.key());
-            let outcome = cache.edit(&to, Type::Set, EditOp::Put { elements, lifetime: Lifetime::Forever })?;
-            cache.notify(&call.key(), "srem");
-            cache.edit(&call.key(), Type::Set, EditOp::Remove(&[name])).map(|_| outcome)
+        let outcome = dataset.as_one_operation(|dataset| {
+            dataset.shards.pin(&call.key());
+            let outcome = dataset.edit(&to, Type::Set, EditOp::Put { elements, lifetime: Lifetime::Forever })?;
+            dataset.notify(&call.key(), "srem");
+            dataset.edit(&call.key(), Type::Set, EditOp::Remove(&[name])).map(|_| outcome)
         })?;
         if outcome.added > 0 {
-            cache.notify(&to, "sadd");
+            dataset.notify(&to, "sadd");
         }
     }
     reply.integer(i64::from(is_member));

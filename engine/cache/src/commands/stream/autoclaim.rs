@@ -11,7 +11,7 @@ use crate::commands::stream::edited;
 use crate::commands::stream::group::{XCLAIM, idle_ms};
 use crate::commands::stream::id::{self, parse_start, reply_entry};
 use crate::commands::stream::read::no_group;
-use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, Output, reply_in_steps};
 use crate::spec::{ACCESS_DELETE, Keys, Spec};
 use crate::text::number;
 
@@ -30,7 +30,7 @@ pub(crate) const XAUTOCLAIM: Spec = Spec {
     ..XCLAIM
 };
 
-pub(crate) fn xautoclaim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xautoclaim(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const COUNT_DEFAULT: usize = 100;
     /// The same limit as in Redis.
     const COUNT_MAX: i64 = i64::MAX / 16;
@@ -49,18 +49,18 @@ pub(crate) fn xautoclaim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
             _ => return Err(CommandError::SYNTAX),
         }
     }
-    let now_ms = cache.clock_ms();
-    let stream = cache.peek_stream(&key)?;
+    let now_ms = dataset.clock_ms();
+    let stream = dataset.peek_stream(&key)?;
     let own = stream.and_then(|stream| Some((stream, stream.group(group)?)));
     let (stream, own) = own.ok_or_else(|| no_group(key.bytes, group, ""))?;
-    let (search, steps) = (Search { from, count, min_idle_ms, only_ids, now_ms }, cache.steps(call));
+    let (search, steps) = (Search { from, count, min_idle_ms, only_ids, now_ms }, dataset.steps(call));
     let work = count.min(own.pending_len()) * ENTRY_EDIT_WORK;
     if steps.is_at_once(work) {
         let found = search.run(stream, group, &Stepper::at_once());
         found.write(stream, &mut Output::at_once(reply, &Stepper::at_once()))?;
-        return cache.edit_stream(&key, &found.edits(group, consumer));
+        return dataset.edit_stream(&key, &found.edits(group, consumer));
     }
-    let (names, limits) = ([group, consumer].map(<[u8]>::to_vec), cache.settings.stream_packing());
+    let (names, limits) = ([group, consumer].map(<[u8]>::to_vec), dataset.settings.stream_packing());
     let (found, changed): (_, Built) = steps.compute(&[Source::Stream(stream)], work, move |sources, stepper| {
         let found = search.run(sources[0].stream(), &names[0], stepper);
         let changed = edited(sources[0].stream(), &found.edits(&names[0], &names[1]), limits, stepper);
@@ -71,7 +71,7 @@ pub(crate) fn xautoclaim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
     reply_in_steps(reply, &[Source::Stream(stream)], cost, move |sources, out| {
         written.write(sources[0].stream(), out)
     })?;
-    cache.edit_stream_prepared(&key, &found.edits(group, consumer), changed)
+    dataset.edit_stream_prepared(&key, &found.edits(group, consumer), changed)
 }
 
 #[derive(Clone, Copy)]

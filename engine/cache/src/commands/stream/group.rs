@@ -14,7 +14,7 @@ use crate::commands::stream::edited;
 use crate::commands::stream::id::{self, parse, parse_end, parse_start, reply_entry};
 use crate::commands::stream::read::no_group;
 use crate::commands::stream::{DELETED, DeletePolicy, NO_ENTRY, READ, STILL_NEEDED, ids};
-use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, reply_in_steps};
 use crate::spec::LONG_BUILD_BYTES;
 use crate::spec::{ACCESS_DELETE, ACCESS_INSERT, ACCESS_UPDATE, Keys, Spec, flag};
 use crate::text::number;
@@ -93,10 +93,10 @@ pub(crate) const XGROUP_CREATE: Spec = Spec {
     ..XGROUP
 };
 
-pub(crate) fn create(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn create(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, group) = (call.key_at(2), call.arg(3));
     let Options { makes_stream, read } = Options::parse(call, true)?;
-    let stream = cache.peek_stream(&key)?;
+    let stream = dataset.peek_stream(&key)?;
     if stream.is_none() && !makes_stream {
         return Err(NO_KEY);
     }
@@ -107,19 +107,19 @@ pub(crate) fn create(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     if stream.is_some_and(|stream| stream.group(group).is_some()) {
         return Err(CommandError::text("BUSYGROUP Consumer Group name already exists"));
     }
-    cache.edit_stream(&key, &[StreamEdit::SetGroup { group, last_id, read }])?;
+    dataset.edit_stream(&key, &[StreamEdit::SetGroup { group, last_id, read }])?;
     reply.ok();
     Ok(())
 }
 
 /// Returns the stream that an XGROUP subcommand modifies, or an error if it is missing.
-fn stream_of<'c>(cache: &'c Cache, key: &Key<'_>) -> Result<&'c Stream, CommandError> {
-    cache.peek_stream(key)?.ok_or(NO_KEY)
+fn stream_of<'c>(dataset: &'c Dataset, key: &Key<'_>) -> Result<&'c Stream, CommandError> {
+    dataset.peek_stream(key)?.ok_or(NO_KEY)
 }
 
 /// Returns the group that an XGROUP subcommand modifies, or an error if it is missing.
-fn group_of<'c>(cache: &'c Cache, key: &Key<'_>, name: &[u8]) -> Result<&'c ConsumerGroup, CommandError> {
-    stream_of(cache, key)?.group(name).ok_or_else(|| no_such_group(key.bytes, name))
+fn group_of<'c>(dataset: &'c Dataset, key: &Key<'_>, name: &[u8]) -> Result<&'c ConsumerGroup, CommandError> {
+    stream_of(dataset, key)?.group(name).ok_or_else(|| no_such_group(key.bytes, name))
 }
 
 pub(crate) const XGROUP_SETID: Spec = Spec {
@@ -132,17 +132,17 @@ pub(crate) const XGROUP_SETID: Spec = Spec {
     ..XGROUP_CREATE
 };
 
-pub(crate) fn setid(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn setid(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, group) = (call.key_at(2), call.arg(3));
     let Options { read, .. } = Options::parse(call, false)?;
-    group_of(cache, &key, group)?;
+    group_of(dataset, &key, group)?;
     let last_id = match call.arg(4) {
-        b"$" => stream_of(cache, &key)?.last_id,
+        b"$" => stream_of(dataset, &key)?.last_id,
         b"-" => StreamId::MIN,
         b"+" => StreamId::MAX,
         id => parse(id, 0)?,
     };
-    cache.edit_stream(&key, &[StreamEdit::SetGroup { group, last_id, read }])?;
+    dataset.edit_stream(&key, &[StreamEdit::SetGroup { group, last_id, read }])?;
     reply.ok();
     Ok(())
 }
@@ -159,13 +159,13 @@ pub(crate) const XGROUP_DESTROY: Spec = Spec {
     ..XGROUP_CREATE
 };
 
-pub(crate) fn destroy(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn destroy(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, group) = (call.key_at(2), call.arg(3));
-    let stream = stream_of(cache, &key)?;
+    let stream = stream_of(dataset, &key)?;
     let exists = stream.group(group).is_some();
     if exists {
-        cache.long.free_later(Source::Stream(stream));
-        cache.edit_stream(&key, &[StreamEdit::RemoveGroup(group)])?;
+        dataset.long.free_later(Source::Stream(stream));
+        dataset.edit_stream(&key, &[StreamEdit::RemoveGroup(group)])?;
     }
     reply.integer(i64::from(exists));
     Ok(())
@@ -181,12 +181,16 @@ pub(crate) const XGROUP_CREATECONSUMER: Spec = Spec {
     ..XGROUP_CREATE
 };
 
-pub(crate) fn createconsumer(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn createconsumer(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
     let (key, group, consumer) = (call.key_at(2), call.arg(3), call.arg(4));
-    let is_new = group_of(cache, &key, group)?.consumer(consumer).is_none();
+    let is_new = group_of(dataset, &key, group)?.consumer(consumer).is_none();
     if is_new {
-        let seen_ms = cache.clock_ms();
-        cache.edit_stream(&key, &[StreamEdit::TouchConsumer { group, consumer, seen_ms, is_active: false }])?;
+        let seen_ms = dataset.clock_ms();
+        dataset.edit_stream(&key, &[StreamEdit::TouchConsumer { group, consumer, seen_ms, is_active: false }])?;
     }
     reply.integer(i64::from(is_new));
     Ok(())
@@ -202,20 +206,20 @@ pub(crate) const XGROUP_DELCONSUMER: Spec = Spec {
     ..XGROUP_DESTROY
 };
 
-pub(crate) fn delconsumer(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn delconsumer(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, group, consumer) = (call.key_at(2), call.arg(3), call.arg(4));
-    cache.touch(&key);
-    let pending = group_of(cache, &key, group)?.consumer(consumer).map(|consumer| consumer.pending_len());
+    dataset.touch(&key);
+    let pending = group_of(dataset, &key, group)?.consumer(consumer).map(|consumer| consumer.pending_len());
     if let Some(count) = pending {
-        let (steps, work, mut rest) = (cache.steps(call), count * ENTRY_EDIT_WORK, Built::Empty);
+        let (steps, work, mut rest) = (dataset.steps(call), count * ENTRY_EDIT_WORK, Built::Empty);
         if !steps.is_at_once(work) {
-            let (names, limits) = ([group, consumer].map(<[u8]>::to_vec), cache.settings.stream_packing());
-            rest = steps.compute(&[Source::Stream(stream_of(cache, &key)?)], work, move |sources, stepper| {
+            let (names, limits) = ([group, consumer].map(<[u8]>::to_vec), dataset.settings.stream_packing());
+            rest = steps.compute(&[Source::Stream(stream_of(dataset, &key)?)], work, move |sources, stepper| {
                 let remove = StreamEdit::RemoveConsumer { group: &names[0], consumer: &names[1] };
                 edited(sources[0].stream(), &[remove], limits, stepper)
             })?;
         }
-        cache.edit_stream_prepared(&key, &[StreamEdit::RemoveConsumer { group, consumer }], rest)?;
+        dataset.edit_stream_prepared(&key, &[StreamEdit::RemoveConsumer { group, consumer }], rest)?;
     }
     reply.integer(pending.unwrap_or(0) as i64);
     Ok(())
@@ -233,18 +237,18 @@ pub(crate) const XACK: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn xack(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xack(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, group) = (call.key(), call.arg(2));
-    let pending = |cache: &Cache| -> Result<Option<usize>, CommandError> {
-        Ok(cache.peek_stream(&key)?.and_then(|stream| stream.group(group)).map(ConsumerGroup::pending_len))
+    let pending = |dataset: &Dataset| -> Result<Option<usize>, CommandError> {
+        Ok(dataset.peek_stream(&key)?.and_then(|stream| stream.group(group)).map(ConsumerGroup::pending_len))
     };
-    let Some(before) = pending(cache)? else {
+    let Some(before) = pending(dataset)? else {
         reply.integer(0);
         return Ok(());
     };
     let ids = ids(call.args_from(3))?;
-    cache.edit_stream(&key, &[StreamEdit::Acknowledge { group, ids: &ids }])?;
-    reply.integer((before - pending(cache)?.unwrap_or(0)) as i64);
+    dataset.edit_stream(&key, &[StreamEdit::Acknowledge { group, ids: &ids }])?;
+    reply.integer((before - pending(dataset)?.unwrap_or(0)) as i64);
     Ok(())
 }
 
@@ -258,18 +262,18 @@ pub(crate) const XACKDEL: Spec = Spec {
     ..XACK
 };
 
-pub(crate) fn xackdel(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xackdel(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, group, (references, ids)) = (call.key(), call.arg(2), DeletePolicy::parse(call, 3)?);
-    cache.stream(&key)?;
+    dataset.stream(&key)?;
     reply.array(ids.len());
     for id in ids {
-        let own = cache.peek_stream(&key)?.and_then(|stream| stream.group(group));
+        let own = dataset.peek_stream(&key)?.and_then(|stream| stream.group(group));
         if own.is_none_or(|own| own.pending(id).is_none()) {
             reply.integer(NO_ENTRY);
             continue;
         }
-        cache.edit_stream(&key, &[StreamEdit::Acknowledge { group, ids: &[id] }])?;
-        let is_deleted = references.delete(cache, &key, id)?;
+        dataset.edit_stream(&key, &[StreamEdit::Acknowledge { group, ids: &[id] }])?;
+        let is_deleted = references.delete(dataset, &key, id)?;
         reply.integer(if is_deleted { DELETED } else { STILL_NEEDED });
     }
     Ok(())
@@ -291,12 +295,12 @@ pub(crate) const XPENDING: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn xpending(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xpending(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, name) = (call.key(), call.arg(2));
     /// IDLE with its time, the range, the count and the consumer.
     const ARGS_MAX: usize = 6;
     let (idle_ms, args) = match call.args_from(3) {
-        [] => return reply_summary(cache, &key, name, reply),
+        [] => return reply_summary(dataset, &key, name, reply),
         args if !(3..=ARGS_MAX).contains(&args.len()) => return Err(CommandError::SYNTAX),
         [word, ms, rest @ ..] if word.bytes().eq_ignore_ascii_case(b"idle") => {
             let ms = number::parse(ms.bytes()).ok_or(CommandError::NOT_INTEGER)?;
@@ -310,8 +314,8 @@ pub(crate) fn xpending(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     let count = number::parse(count.bytes()).ok_or(CommandError::NOT_INTEGER)?;
     let count = usize::try_from(count).unwrap_or(0);
     let (from, to) = (parse_start(from.bytes())?, parse_end(to.bytes())?);
-    let now_ms = cache.clock_ms();
-    let found = cache.stream(&key)?.and_then(|stream| Some((stream, stream.group(name)?.pending_len())));
+    let now_ms = dataset.clock_ms();
+    let found = dataset.stream(&key)?.and_then(|stream| Some((stream, stream.group(name)?.pending_len())));
     let (stream, pending_len) = found.ok_or_else(|| no_group(key.bytes, name, ""))?;
     let count = count.min(pending_len);
     let cost = Cost { work: if idle_ms > 0 { pending_len / 4 } else { 0 } + 4 * count, kept: count, ..Cost::of(count) };
@@ -343,8 +347,8 @@ pub(crate) fn xpending(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
 }
 
 /// The summary form of XPENDING: the pending count, the lowest and highest ID, and the count per consumer.
-fn reply_summary(cache: &mut Cache, key: &Key<'_>, name: &[u8], reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let group = cache.stream(key)?.and_then(|stream| stream.group(name));
+fn reply_summary(dataset: &mut Dataset, key: &Key<'_>, name: &[u8], reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let group = dataset.stream(key)?.and_then(|stream| stream.group(name));
     let group = group.ok_or_else(|| no_group(key.bytes, name, ""))?;
     reply.array(4);
     reply.integer(group.pending_len() as i64);
@@ -428,11 +432,11 @@ pub(crate) const XCLAIM: Spec = Spec {
     ..XACK
 };
 
-pub(crate) fn xclaim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xclaim(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, group, consumer) = (call.key(), call.arg(2), call.arg(3));
-    let now_ms = cache.clock_ms();
+    let now_ms = dataset.clock_ms();
     let args = call.args_from(5);
-    let stream = cache.peek_stream(&key)?;
+    let stream = dataset.peek_stream(&key)?;
     let own = stream.and_then(|stream| Some((stream, stream.group(group)?)));
     let (stream, own) = own.ok_or_else(|| no_group(key.bytes, group, ""))?;
     let min_idle_ms = idle_ms(call.arg(4), "XCLAIM")?;
@@ -464,7 +468,7 @@ pub(crate) fn xclaim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let see = StreamEdit::TouchConsumer { group, consumer, seen_ms: now_ms, is_active: !claimed.is_empty() };
     let set = StreamEdit::SetGroup { group, last_id: own.last_id.max(claim.last_id), read: own.read };
     let forget = StreamEdit::Acknowledge { group, ids: &deleted };
-    cache.edit_stream(&key, &[set, see, forget, StreamEdit::Deliver { group, consumer, entries: &claimed }])
+    dataset.edit_stream(&key, &[set, see, forget, StreamEdit::Deliver { group, consumer, entries: &claimed }])
 }
 
 fn reply_claimed(

@@ -18,7 +18,7 @@ use crate::commands::set::REPLY_TOO_LARGE;
 use crate::commands::stream::id::{NewId, parse, parse_end, parse_start, reply_entry};
 use crate::commands::stream::trim::Options;
 use crate::dispatch::steps::count_at_once;
-use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps, with_names};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, Output, reply_in_steps, with_names};
 use crate::spec::LONG_BUILD_BYTES;
 use crate::spec::{ACCESS_DELETE, ACCESS_METADATA, ACCESS_READ, ACCESS_UPDATE, Keys, Spec, category, flag};
 use crate::text::number;
@@ -50,8 +50,8 @@ pub(crate) const XADD: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn xadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let options = Options::parse(cache, call, true)?;
+pub(crate) fn xadd(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let options = Options::parse(dataset, call, true)?;
     let [id, fields @ ..] = options.rest else { return Err(CommandError::arity(call.command)) };
     let new_id = NewId::parse(id.bytes())?;
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
@@ -61,7 +61,7 @@ pub(crate) fn xadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         return Err(CommandError::text("ERR The ID specified in XADD must be greater than 0-0"));
     }
     let key = call.key();
-    let stream = cache.peek_stream(&key)?;
+    let stream = dataset.peek_stream(&key)?;
     stream.inspect(|stream| stream.prefetch_end());
     let last_id = stream.map(|stream| stream.last_id);
     if last_id.is_none() && options.only_existing {
@@ -72,14 +72,14 @@ pub(crate) fn xadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     if last_id == StreamId::MAX {
         return Err(CommandError::text("ERR The stream has exhausted the last possible ID, unable to add more items"));
     }
-    let id = new_id.resolve(last_id, cache.now.unix_ms).ok_or(CommandError::text(
+    let id = new_id.resolve(last_id, dataset.now.unix_ms).ok_or(CommandError::text(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
-    let planned = options.trim.map(|trim| trim.plan_if_long(cache, call, Some((id, fields)))).transpose()?.flatten();
+    let planned = options.trim.map(|trim| trim.plan_if_long(dataset, call, Some((id, fields)))).transpose()?.flatten();
     let id = planned.as_ref().and_then(|(planned, _)| planned.added).unwrap_or(id);
-    with_names(fields, |fields| cache.edit_stream(&key, &[StreamEdit::Add { id, fields }]))?;
+    with_names(fields, |fields| dataset.edit_stream(&key, &[StreamEdit::Add { id, fields }]))?;
     if let Some(trim) = options.trim {
-        trim.run(cache, &key, planned)?;
+        trim.run(dataset, &key, planned)?;
     }
     id::reply_id(reply, id);
     Ok(())
@@ -96,8 +96,8 @@ pub(crate) const XLEN: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn xlen(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply.integer(cache.stream(&call.key())?.map_or(0, Stream::len) as i64);
+pub(crate) fn xlen(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply.integer(dataset.stream(&call.key())?.map_or(0, Stream::len) as i64);
     Ok(())
 }
 
@@ -115,19 +115,19 @@ pub(crate) const XTRIM: Spec = Spec {
     ..XDEL
 };
 
-pub(crate) fn xtrim(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    cache.touch(&call.key());
-    let options = Options::parse(cache, call, false)?;
-    let planned = options.trim.map(|trim| trim.plan_if_long(cache, call, None)).transpose()?.flatten();
-    let trimmed = options.trim.map_or(Ok(0), |trim| trim.run(cache, &call.key(), planned))?;
+pub(crate) fn xtrim(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    dataset.touch(&call.key());
+    let options = Options::parse(dataset, call, false)?;
+    let planned = options.trim.map(|trim| trim.plan_if_long(dataset, call, None)).transpose()?.flatten();
+    let trimmed = options.trim.map_or(Ok(0), |trim| trim.run(dataset, &call.key(), planned))?;
     reply.integer(trimmed as i64);
     Ok(())
 }
 
 pub(crate) const XRANGE: Spec = Spec { name: "xrange", summary: "Returns the entries in a range of IDs.", ..READ };
 
-pub(crate) fn xrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_range(cache, call, [call.arg(2), call.arg(3)], false, reply)
+pub(crate) fn xrange(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_range(dataset, call, [call.arg(2), call.arg(3)], false, reply)
 }
 
 pub(crate) const XREVRANGE: Spec = Spec {
@@ -137,12 +137,12 @@ pub(crate) const XREVRANGE: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn xrevrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_range(cache, call, [call.arg(3), call.arg(2)], true, reply)
+pub(crate) fn xrevrange(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_range(dataset, call, [call.arg(3), call.arg(2)], true, reply)
 }
 
 fn reply_range(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     [from, to]: [&[u8]; 2],
     is_reversed: bool,
@@ -157,7 +157,7 @@ fn reply_range(
         }
         count = Some(number::parse(number.bytes()).ok_or(CommandError::NOT_INTEGER)?);
     }
-    let Some(stream) = cache.stream(&call.key())? else {
+    let Some(stream) = dataset.stream(&call.key())? else {
         reply.array(0);
         return Ok(());
     };
@@ -257,7 +257,7 @@ pub(crate) fn reply_entries(entries: &[Entry<'_>], reply: &mut Reply<'_>) -> Res
     Ok(())
 }
 
-/// A stream as it is after `ops`, for `Cache::edit_stream_prepared`.
+/// A stream as it is after `ops`, for `Dataset::edit_stream_prepared`.
 fn edited(stream: &Stream, ops: &[StreamEdit<'_>], limits: PackingLimits, stepper: &Stepper<'_>) -> Built {
     Built::Object(Box::new(stream.edited(ops, limits, stepper)))
 }
@@ -279,14 +279,14 @@ pub(crate) const XDEL: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn xdel(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xdel(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
-    let Some(before) = cache.peek_stream(&key)?.map(Stream::len) else {
+    let Some(before) = dataset.peek_stream(&key)?.map(Stream::len) else {
         reply.integer(0);
         return Ok(());
     };
-    cache.edit_stream(&key, &[StreamEdit::Delete(&ids(call.args_from(2))?)])?;
-    reply.integer((before - cache.peek_stream(&key)?.map_or(0, Stream::len)) as i64);
+    dataset.edit_stream(&key, &[StreamEdit::Delete(&ids(call.args_from(2))?)])?;
+    reply.integer((before - dataset.peek_stream(&key)?.map_or(0, Stream::len)) as i64);
     Ok(())
 }
 
@@ -329,8 +329,8 @@ impl DeletePolicy {
     }
 
     /// Deletes an entry under this policy. Returns false if a group still needs it.
-    pub fn delete(self, cache: &mut Cache, key: &Key<'_>, id: StreamId) -> Result<bool, CommandError> {
-        let Some(stream) = cache.peek_stream(key)? else { return Ok(true) };
+    pub fn delete(self, dataset: &mut Dataset, key: &Key<'_>, id: StreamId) -> Result<bool, CommandError> {
+        let Some(stream) = dataset.peek_stream(key)? else { return Ok(true) };
         let needs = |(_, group): (&[u8], &keyspace::ConsumerGroup)| group.last_id < id || group.pending(id).is_some();
         if self == DeletePolicy::OnlyAcked && stream.groups().any(needs) {
             return Ok(false);
@@ -344,7 +344,7 @@ impl DeletePolicy {
         let acknowledge = |group| StreamEdit::Acknowledge { group, ids: &ids };
         let mut edits: Vec<StreamEdit<'_>> = groups.iter().map(|group| acknowledge(group)).collect();
         edits.push(StreamEdit::Delete(&ids));
-        cache.edit_stream(key, &edits)?;
+        dataset.edit_stream(key, &edits)?;
         Ok(true)
     }
 }
@@ -363,14 +363,14 @@ pub(crate) const XDELEX: Spec = Spec {
     ..XDEL
 };
 
-pub(crate) fn xdelex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xdelex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, (references, ids)) = (call.key(), DeletePolicy::parse(call, 2)?);
-    cache.stream(&key)?;
+    dataset.stream(&key)?;
     reply.array(ids.len());
     for id in ids {
-        let exists = cache.peek_stream(&key)?.is_some_and(|stream| stream.has(id));
+        let exists = dataset.peek_stream(&key)?.is_some_and(|stream| stream.has(id));
         // DELREF also clears the pending references to an entry that is already deleted.
-        let is_deleted = references.delete(cache, &key, id)?;
+        let is_deleted = references.delete(dataset, &key, id)?;
         reply.integer(match (exists, is_deleted) {
             (false, _) => NO_ENTRY,
             (true, true) => DELETED,
@@ -392,7 +392,7 @@ pub(crate) const XSETID: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn xsetid(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xsetid(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let last_id = parse(call.arg(2), 0)?;
     let (mut added, mut deleted_id) = (None, None);
     for pair in call.args_from(3).chunks(2) {
@@ -415,7 +415,7 @@ pub(crate) fn xsetid(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
         }
     }
     let key = call.key();
-    let stream = cache.peek_stream(&key)?.ok_or(CommandError::text("ERR no such key"))?;
+    let stream = dataset.peek_stream(&key)?.ok_or(CommandError::text("ERR no such key"))?;
     if last_id < stream.deleted_id {
         return Err(CommandError::text("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"));
     }
@@ -427,7 +427,7 @@ pub(crate) fn xsetid(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
         ));
     }
-    cache.edit_stream(&key, &[StreamEdit::Set { last_id, added, deleted_id }])?;
+    dataset.edit_stream(&key, &[StreamEdit::Set { last_id, added, deleted_id }])?;
     reply.ok();
     Ok(())
 }

@@ -13,7 +13,9 @@ use crate::commands::stream::claim::Claim;
 use crate::commands::stream::deliver::{Read, Selection, Start, may_deliver_many};
 use crate::commands::stream::id::{format_id, parse};
 use crate::commands::stream::{READ, Span, edited, reply_entries, reply_entries_of};
-use crate::dispatch::{BlockCondition, Cache, Call, CommandError, Cost, Outcome, Output, blocking, reply_in_steps};
+use crate::dispatch::{
+    BlockCondition, Cache, Call, CommandError, Cost, Dataset, Outcome, Output, blocking, reply_in_steps,
+};
 use crate::session::OwnedRequest;
 use crate::spec::{ACCESS_CONSULT, ACCESS_READ, Keys, Spec, flag};
 use crate::text::number;
@@ -89,9 +91,9 @@ impl<'a> Query<'a> {
         }
     }
 
-    fn check_timeout(&self, cache: &Cache) -> Result<(), CommandError> {
+    fn check_timeout(&self, dataset: &Dataset) -> Result<(), CommandError> {
         match self.block_ms {
-            Some(ms) if ms > i64::MAX as u64 - cache.now.unix_ms => {
+            Some(ms) if ms > i64::MAX as u64 - dataset.now.unix_ms => {
                 Err(CommandError::text("ERR timeout is out of range"))
             }
             _ => Ok(()),
@@ -125,22 +127,22 @@ impl<'a> Query<'a> {
         }
     }
 
-    fn claim(&self, cache: &Cache) -> Option<Claim> {
-        self.min_idle_ms.map(|min_idle_ms| Claim { min_idle_ms, now_ms: cache.clock_ms() })
+    fn claim(&self, dataset: &Dataset) -> Option<Claim> {
+        self.min_idle_ms.map(|min_idle_ms| Claim { min_idle_ms, now_ms: dataset.clock_ms() })
     }
 
     /// Whether `>` finds anything: new entries, or with CLAIM idle ones.
-    fn finds_entries(&self, cache: &Cache, stream: &Stream, group: &ConsumerGroup) -> bool {
+    fn finds_entries(&self, dataset: &Dataset, stream: &Stream, group: &ConsumerGroup) -> bool {
         stream.top_id().is_some_and(|top_id| top_id > group.last_id)
-            || self.claim(cache).is_some_and(|claim| claim.finds_any(stream, group))
+            || self.claim(dataset).is_some_and(|claim| claim.finds_any(stream, group))
     }
 
     /// The keys that this core holds, each with its ID argument.
-    fn local_keys(&self, cache: &Cache, call: &Call<'_>) -> Result<Vec<(Key<'a>, &'a Arg<'a>)>, CommandError> {
+    fn local_keys(&self, dataset: &Dataset, call: &Call<'_>) -> Result<Vec<(Key<'a>, &'a Arg<'a>)>, CommandError> {
         let mut local_keys = Vec::with_capacity(self.keys.len());
         for (name, id) in self.keys.iter().zip(self.ids) {
-            let key = cache.key_of(call, name)?;
-            if cache.shards.holds_slot(key.place.slot) {
+            let key = dataset.key_of(call, name)?;
+            if dataset.shards.holds_slot(key.place.slot) {
                 local_keys.push((key, id));
             }
         }
@@ -152,7 +154,7 @@ impl<'a> Query<'a> {
         &self,
         cache: &mut Cache,
         call: &Call<'_>,
-        is_ready: fn(&Cache, &Call<'_>, &BlockCondition) -> bool,
+        is_ready: fn(&Dataset, &Call<'_>, &BlockCondition) -> bool,
         reply: &mut Reply<'_>,
     ) -> Result<Outcome, CommandError> {
         let Some(ms) = self.block_ms.filter(|_| cache.may_block()) else {
@@ -248,11 +250,11 @@ pub(crate) fn xread(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
 }
 
 /// Whether a stream on this core has entries for a blocked XREAD.
-fn has_new_entries(cache: &Cache, call: &Call<'_>, _: &BlockCondition) -> bool {
+fn has_new_entries(dataset: &Dataset, call: &Call<'_>, _: &BlockCondition) -> bool {
     let Ok(query) = Query::parse(call, call.args_from(1), false) else { return true };
-    let Ok(local_keys) = query.local_keys(cache, call) else { return true };
+    let Ok(local_keys) = query.local_keys(dataset, call) else { return true };
     local_keys.iter().any(|(key, id)| {
-        let Ok(Some(stream)) = cache.peek_stream(key) else { return false };
+        let Ok(Some(stream)) = dataset.peek_stream(key) else { return false };
         let after = |from| matches!(from, Start::After(id) if stream.top_id().is_some_and(|top_id| top_id > id));
         query.from(id, Some(stream)).is_ok_and(after)
     })
@@ -329,20 +331,20 @@ type Planned = (Arc<Selection>, Built);
 
 /// Computes the reads in steps if they take long, and no stream is read twice. Otherwise returns nothing.
 fn plan_if_long<'k>(
-    cache: &Cache,
+    dataset: &Dataset,
     call: &Call<'_>,
     names: [&[u8]; 2],
     wanted: impl Iterator<Item = (Key<'k>, Read)> + Clone,
 ) -> Result<Vec<Planned>, CommandError> {
-    let streams = wanted.clone().filter_map(|(key, read)| Some((cache.peek_stream(&key).ok()??, read)));
+    let streams = wanted.clone().filter_map(|(key, read)| Some((dataset.peek_stream(&key).ok()??, read)));
     let work_of = |(stream, read): (&Stream, Read)| Some(read.work(stream, stream.group(names[0])?, names[1]));
-    let (work, steps) = (streams.clone().filter_map(work_of).sum(), cache.steps(call));
+    let (work, steps) = (streams.clone().filter_map(work_of).sum(), dataset.steps(call));
     if steps.is_at_once(work) || wanted.clone().map(|(key, _)| key.bytes).collect::<HashSet<_>>().len() < wanted.count()
     {
         return Ok(Vec::new());
     }
     let (sources, reads): (Vec<_>, Vec<_>) = streams.map(|(stream, read)| (Source::Stream(stream), read)).unzip();
-    let (names, limits) = (names.map(<[u8]>::to_vec), cache.settings.stream_packing());
+    let (names, limits) = (names.map(<[u8]>::to_vec), dataset.settings.stream_packing());
     steps.compute(&sources, work, move |sources, stepper| {
         let plan = |(source, read): (&Source<'_>, Read)| {
             let names = [&names[0][..], &names[1]];
@@ -356,26 +358,26 @@ fn plan_if_long<'k>(
 
 /// Writes the entries that a read delivers from one stream, and records their delivery.
 fn deliver(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     key: &Key<'_>,
     names: [&[u8]; 2],
     (read, planned): (Read, Option<Planned>),
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let Some(stream) = cache.peek_stream(key)?.filter(|stream| stream.group(names[0]).is_some()) else {
+    let Some(stream) = dataset.peek_stream(key)?.filter(|stream| stream.group(names[0]).is_some()) else {
         return reply_entries(&[], reply);
     };
     let Some((selection, changed)) = planned else {
         let selection = read.select(stream, names, &Stepper::at_once());
         selection.write(stream, &mut Output::at_once(reply, &Stepper::at_once()))?;
-        return selection.with_edits(names, |edits| cache.edit_stream(key, edits));
+        return selection.with_edits(names, |edits| dataset.edit_stream(key, edits));
     };
     let cost = Cost { work: selection.len() * ENTRY_EDIT_WORK, removes: true, ..Cost::of(selection.len()) };
     let written = Arc::clone(&selection);
     reply_in_steps(reply, &[Source::Stream(stream)], cost, move |sources, out| {
         written.write(sources[0].stream(), out)
     })?;
-    selection.with_edits(names, |edits| cache.edit_stream_prepared(key, edits, changed))
+    selection.with_edits(names, |edits| dataset.edit_stream_prepared(key, edits, changed))
 }
 
 /// Whether a stream has more than `count` entries that the group has not read.
@@ -397,25 +399,25 @@ pub(crate) fn no_group(key: &[u8], group: &[u8], rest: &str) -> CommandError {
 }
 
 /// Whether a blocked XREADGROUP should wake: it has entries to read, or its group was deleted.
-fn is_group_ready(cache: &Cache, call: &Call<'_>, _: &BlockCondition) -> bool {
+fn is_group_ready(dataset: &Dataset, call: &Call<'_>, _: &BlockCondition) -> bool {
     let Ok(query) = Query::parse(call, call.args_from(1), true) else { return true };
-    let (Ok(local_keys), Some((group, _))) = (query.local_keys(cache, call), query.reader) else { return true };
+    let (Ok(local_keys), Some((group, _))) = (query.local_keys(dataset, call), query.reader) else { return true };
     local_keys.iter().any(|(key, _)| {
-        let Ok(Some(stream)) = cache.peek_stream(key) else { return true };
-        stream.group(group).is_none_or(|group| query.finds_entries(cache, stream, group))
+        let Ok(Some(stream)) = dataset.peek_stream(key) else { return true };
+        stream.group(group).is_none_or(|group| query.finds_entries(dataset, stream, group))
     })
 }
 
 /// Milliseconds until a blocked XREADGROUP CLAIM may find an idle entry although no key has changed.
-fn next_claim_in_ms(cache: &Cache, call: &Call<'_>) -> u64 {
+fn next_claim_in_ms(dataset: &Dataset, call: &Call<'_>) -> u64 {
     /// The longest wait between checks, because XCLAIM with IDLE or TIME can make an entry idle earlier than computed
     /// here.
     const RECHECK_MS_MAX: u64 = 1000;
     let earliest = || {
         let query = Query::parse(call, call.args_from(1), true).ok()?;
-        let (claim, (name, _)) = (query.claim(cache)?, query.reader?);
-        let local_keys = query.local_keys(cache, call).ok()?;
-        let groups = local_keys.iter().filter_map(|(key, _)| cache.peek_stream(key).ok()??.group(name));
+        let (claim, (name, _)) = (query.claim(dataset)?, query.reader?);
+        let local_keys = query.local_keys(dataset, call).ok()?;
+        let groups = local_keys.iter().filter_map(|(key, _)| dataset.peek_stream(key).ok()??.group(name));
         groups.filter_map(|group| claim.next_idle_in_ms(group)).min()
     };
     earliest().map_or(RECHECK_MS_MAX, |ms| ms.min(RECHECK_MS_MAX))

@@ -10,7 +10,7 @@ use protocol::Arg;
 use crate::commands::stream::id::parse;
 use crate::commands::stream::{DeletePolicy, edited};
 use crate::dispatch::steps::AT_ONCE_WORK_MAX;
-use crate::dispatch::{Cache, Call, CommandError};
+use crate::dispatch::{Call, CommandError, Dataset};
 use crate::text::number;
 
 /// The most IDs in one propagated XACK or XDEL.
@@ -58,18 +58,18 @@ impl Trim {
     /// Computes the trim in steps if it may remove much. `added` is the entry that XADD is about to add.
     pub fn plan_if_long(
         self,
-        cache: &Cache,
+        dataset: &Dataset,
         call: &Call<'_>,
         added: Option<(StreamId, &[Arg<'_>])>,
     ) -> Result<Option<(Removal, Built)>, CommandError> {
-        let Some(stream) = cache.peek_stream(&call.key())? else { return Ok(None) };
+        let Some(stream) = dataset.peek_stream(&call.key())? else { return Ok(None) };
         let work = self.work(stream);
-        if work <= AT_ONCE_WORK_MAX || cache.steps(call).is_at_once(work) {
+        if work <= AT_ONCE_WORK_MAX || dataset.steps(call).is_at_once(work) {
             return Ok(None);
         }
         let owned = |fields: &[Arg<'_>]| Vec::from_iter(fields.iter().map(|field| field.bytes().to_vec()));
-        let (added, limits) = (added.map(|(id, fields)| (id, owned(fields))), cache.settings.stream_packing());
-        let planned = cache.steps(call).compute(&[Source::Stream(stream)], work, move |sources, stepper| {
+        let (added, limits) = (added.map(|(id, fields)| (id, owned(fields))), dataset.settings.stream_packing());
+        let planned = dataset.steps(call).compute(&[Source::Stream(stream)], work, move |sources, stepper| {
             let fields: Vec<&[u8]> = added.iter().flat_map(|(_, fields)| fields).map(Vec::as_slice).collect();
             let add = added.as_ref().map(|(id, _)| StreamEdit::Add { id: *id, fields: &fields });
             let stream = sources[0].stream().edited(add.as_slice(), limits, stepper);
@@ -84,22 +84,22 @@ impl Trim {
     /// Trims the stream, as planned or else at once. Returns the number of entries removed.
     pub fn run(
         self,
-        cache: &mut Cache,
+        dataset: &mut Dataset,
         key: &Key<'_>,
         planned: Option<(Removal, Built)>,
     ) -> Result<usize, CommandError> {
-        let Some(stream) = cache.peek_stream(key)? else { return Ok(0) };
+        let Some(stream) = dataset.peek_stream(key)? else { return Ok(0) };
         let before = stream.len();
         let (removal, trimmed) = planned.unwrap_or_else(|| (self.select(stream, &Stepper::at_once()), Built::Empty));
         if removal.below.is_none() && removal.scattered.is_empty() {
             return Ok(0);
         }
-        cache.set_event_name("xtrim");
+        dataset.set_event_name("xtrim");
         match (removal.below, &removal.scattered[..], &removal.pending[..]) {
-            (Some(below), [], []) => cache.edit_stream_prepared(key, &[StreamEdit::Trim(below)], trimmed)?,
-            _ => cache.edit_stream_prepared(key, &removal.edits(), trimmed)?,
+            (Some(below), [], []) => dataset.edit_stream_prepared(key, &[StreamEdit::Trim(below)], trimmed)?,
+            _ => dataset.edit_stream_prepared(key, &removal.edits(), trimmed)?,
         }
-        Ok(before - cache.peek_stream(key)?.map_or(0, Stream::len))
+        Ok(before - dataset.peek_stream(key)?.map_or(0, Stream::len))
     }
 
     /// An estimate of the trim's work. Without DELREF and ACKED, that is per block and not per entry.
@@ -217,7 +217,7 @@ pub(crate) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    pub fn parse(cache: &Cache, call: &Call<'a>, adds: bool) -> Result<Options<'a>, CommandError> {
+    pub fn parse(dataset: &Dataset, call: &Call<'a>, adds: bool) -> Result<Options<'a>, CommandError> {
         let mut args = call.args_from(2);
         let (mut bound, mut is_approximate, mut limit, mut only_existing) = (None, false, None, false);
         let mut references = None;
@@ -265,10 +265,10 @@ impl<'a> Options<'a> {
         }
         // Accept LIMIT without `~` from the primary: Redis propagates an approximate trim as an exact one, but leaves
         // the client's LIMIT in the command.
-        if limit.is_some() && !is_approximate && !cache.is_replicated(call) {
+        if limit.is_some() && !is_approximate && !dataset.is_replaying() {
             return Err(CommandError::text("ERR syntax error, LIMIT cannot be used without the special ~ option"));
         }
-        let default = default_limit(cache.settings.stream_packing().count);
+        let default = default_limit(dataset.settings.stream_packing().count);
         let limit = if is_approximate { limit.unwrap_or(default) } else { 0 };
         let references = references.unwrap_or_default();
         Ok(Options {

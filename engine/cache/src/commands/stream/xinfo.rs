@@ -9,7 +9,7 @@ use crate::commands::set::REPLY_TOO_LARGE;
 use crate::commands::stream::group::{no_such_group, subcommand_syntax};
 use crate::commands::stream::id::{self, reply_entry};
 use crate::commands::stream::{READ, Span, entries};
-use crate::dispatch::{Cache, Call, CommandError, Cost, Output, reply_in_steps};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, Output, reply_in_steps};
 use crate::spec::{ACCESS_READ, Keys, Spec, flag};
 use crate::text::number;
 
@@ -33,8 +33,8 @@ fn id_field(reply: &mut Reply<'_>, name: &str, id: StreamId) {
     id::reply_id(reply, id);
 }
 
-fn stream_of<'c>(cache: &'c mut Cache, key: &Key<'_>) -> Result<&'c Stream, CommandError> {
-    cache.stream(key)?.ok_or(CommandError::text("ERR no such key"))
+fn stream_of<'c>(dataset: &'c mut Dataset, key: &Key<'_>) -> Result<&'c Stream, CommandError> {
+    dataset.stream(key)?.ok_or(CommandError::text("ERR no such key"))
 }
 
 pub(crate) const XINFO: Spec = Spec {
@@ -58,10 +58,10 @@ pub(crate) const XINFO_STREAM: Spec = Spec {
     ..XINFO
 };
 
-pub(crate) fn stream(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn stream(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const COUNT_DEFAULT: usize = 10;
     let is_word = |at: usize, word: &str| call.arg(at).eq_ignore_ascii_case(word.as_bytes());
-    let stream = stream_of(cache, &call.key_at(2))?;
+    let stream = stream_of(dataset, &call.key_at(2))?;
     let count = match call.len() {
         3 => None,
         4 if is_word(3, "full") => Some(COUNT_DEFAULT),
@@ -172,8 +172,8 @@ pub(crate) const XINFO_GROUPS: Spec = Spec {
     ..XINFO_STREAM
 };
 
-pub(crate) fn groups(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let stream = stream_of(cache, &call.key_at(2))?;
+pub(crate) fn groups(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let stream = stream_of(dataset, &call.key_at(2))?;
     reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
         reply.map(6);
@@ -197,9 +197,9 @@ pub(crate) const XINFO_CONSUMERS: Spec = Spec {
     ..XINFO_STREAM
 };
 
-pub(crate) fn consumers(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (key, name, now_ms) = (call.key_at(2), call.arg(3), cache.clock_ms());
-    let group = stream_of(cache, &key)?.group(name).ok_or_else(|| no_such_group(key.bytes, name))?;
+pub(crate) fn consumers(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (key, name, now_ms) = (call.key_at(2), call.arg(3), dataset.clock_ms());
+    let group = stream_of(dataset, &key)?.group(name).ok_or_else(|| no_such_group(key.bytes, name))?;
     reply.array(group.consumers().len());
     for (name, consumer) in group.consumers() {
         reply.map(4);

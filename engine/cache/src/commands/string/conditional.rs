@@ -7,7 +7,7 @@ use protocol::Reply;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use crate::commands::string::{SCANNED_AT_ONCE_BYTES_MAX, scan_work};
-use crate::dispatch::{Cache, Call, CommandError, Found, Steps, Text};
+use crate::dispatch::{Call, CommandError, Dataset, Found, Steps, Text};
 use crate::spec::{ACCESS_DELETE, ACCESS_READ, Keys, Spec, category, flag};
 
 /// A condition that a key must meet before it is modified.
@@ -97,14 +97,14 @@ pub(crate) const DELEX: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn delex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn delex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let condition = match call.args_from(2) {
         [] => Condition::Always,
         [option, operand] => Condition::of_option(option.bytes(), &mut std::iter::once(operand.bytes()))?
             .ok_or(CommandError::text("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?,
         _ => return Err(CommandError::arity(call.command)),
     };
-    remove_if(cache, call, condition, reply)
+    remove_if(dataset, call, condition, reply)
 }
 
 pub(crate) const DELIFEQ: Spec = Spec {
@@ -117,22 +117,22 @@ pub(crate) const DELIFEQ: Spec = Spec {
     ..DELEX
 };
 
-pub(crate) fn delifeq(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    remove_if(cache, call, Condition::IfEqual(call.arg(2)), reply)
+pub(crate) fn delifeq(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    remove_if(dataset, call, Condition::IfEqual(call.arg(2)), reply)
 }
 
 fn remove_if(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     condition: Condition<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
     let key = call.key();
-    cache.touch(&key);
-    let value = cache.shards.peek(&key).string()?.map(Text::source);
+    dataset.touch(&key);
+    let value = dataset.shards.peek(&key).string()?.map(Text::source);
     // A missing key satisfies some conditions, but does not count as deleted.
     let removed =
-        value.is_some() && condition.holds(value, &cache.steps(call))? && cache.commit(Change::Remove { key })?;
+        value.is_some() && condition.holds(value, &dataset.steps(call))? && dataset.commit(Change::Remove { key })?;
     reply.integer(i64::from(removed));
     Ok(())
 }
@@ -149,9 +149,9 @@ pub(crate) const DIGEST: Spec = Spec {
     ..DELEX
 };
 
-pub(crate) fn digest(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let steps = cache.steps(call);
-    let Some(text) = cache.read(&call.key()).string()? else {
+pub(crate) fn digest(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let steps = dataset.steps(call);
+    let Some(text) = dataset.read(&call.key()).string()? else {
         reply.null();
         return Ok(());
     };

@@ -11,7 +11,7 @@ use item::{Fields, INLINE_VALUE_BYTES_MAX, Key};
 use keyspace::{BYTES_PER_WORK, Change, Source, Stepper};
 use l1::{GROWING_BYTES_MIN, Put, Value};
 
-use crate::dispatch::{Cache, Call, CommandError, Found, Steps, Text};
+use crate::dispatch::{Call, CommandError, Dataset, Found, Steps, Text};
 
 /// For `Spec::may_be_long`: whether a write at a byte offset may have to copy a long string, in order to extend it.
 /// `known_bytes` is at least half of its length.
@@ -21,71 +21,71 @@ pub(crate) fn may_extend_long(at: usize, known_bytes: usize) -> bool {
 
 /// Writes `bytes` at offset `at` and returns the string's new length. A short or missing string is padded with zeros.
 /// The caller must check `at + bytes.len()` against the maximum string length.
-pub(crate) fn write_at(cache: &mut Cache, key: &Key<'_>, at: usize, bytes: &[u8]) -> Result<usize, CommandError> {
-    write(cache, None, key, at, bytes)
+pub(crate) fn write_at(dataset: &mut Dataset, key: &Key<'_>, at: usize, bytes: &[u8]) -> Result<usize, CommandError> {
+    write(dataset, None, key, at, bytes)
 }
 
 /// Like `write_at` for the first key of a command that has changed nothing yet. A long string is copied in steps.
 pub(crate) fn write_in_steps(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     at: usize,
     bytes: &[u8],
 ) -> Result<usize, CommandError> {
-    write(cache, Some(call), &call.key(), at, bytes)
+    write(dataset, Some(call), &call.key(), at, bytes)
 }
 
 fn write(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: Option<&Call<'_>>,
     key: &Key<'_>,
     at: usize,
     bytes: &[u8],
 ) -> Result<usize, CommandError> {
     let end = at + bytes.len();
-    let Some(old) = cache.shards.get(key).string()? else {
-        rewrite_with(cache, call, key, [end, at], bytes)?;
+    let Some(old) = dataset.shards.get(key).string()? else {
+        rewrite_with(dataset, call, key, [end, at], bytes)?;
         return Ok(end);
     };
     let (old_length, is_large) = (old.bytes.len(), old.large.is_some());
     let length = old_length.max(end);
     let may_fit = is_large || length == old_length;
-    if may_fit && cache.commit(Change::Write { key: *key, at, bytes })? {
+    if may_fit && dataset.commit(Change::Write { key: *key, at, bytes })? {
         if length > old_length {
-            cache.shards.make_room_at(key.place.slot, length - old_length);
+            dataset.shards.make_room_at(key.place.slot, length - old_length);
         }
     } else {
-        rewrite_with(cache, call, key, [length, at], bytes)?;
+        rewrite_with(dataset, call, key, [length, at], bytes)?;
     }
     Ok(length)
 }
 
 /// Stores a copy of the string, resized to `length`, with the edit applied.
 fn rewrite_with(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: Option<&Call<'_>>,
     key: &Key<'_>,
     [length, at]: [usize; 2],
     bytes: &[u8],
 ) -> Result<(), CommandError> {
-    if length > cache.value_bytes_max() {
-        return Err(CommandError::too_long(cache.value_bytes_max()));
+    if length > dataset.value_bytes_max() {
+        return Err(CommandError::too_long(dataset.value_bytes_max()));
     }
-    let old = cache.shards.peek(key).string()?;
+    let old = dataset.shards.peek(key).string()?;
     let (expires_at_ms, flags) = old.map_or((None, 0), |text| (text.record.expires_at_ms(), text.record.flags()));
     let source = old.map_or(Source::Missing, Text::source);
     let old = source.bytes();
     let is_growing = length >= GROWING_BYTES_MIN && (1..length).contains(&old.len());
     let value = if length > INLINE_VALUE_BYTES_MAX || is_growing {
         let (steps, work) =
-            (call.map_or(Steps::NONE, |call| cache.steps(call)), if old.is_empty() { 0 } else { length });
+            (call.map_or(Steps::NONE, |call| dataset.steps(call)), if old.is_empty() { 0 } else { length });
         let mut copy = steps.compute(&[source], work / BYTES_PER_WORK, move |sources, stepper| {
             copy_with_capacity(sources[0].bytes(), length, stepper)
         })?;
         copy[at..at + bytes.len()].copy_from_slice(bytes);
         Value::Large(Bytes::from(copy))
     } else {
-        let copy = &mut cache.scratch;
+        let copy = &mut dataset.scratch;
         copy.clear();
         copy.extend_from_slice(old);
         copy.resize(length, 0);
@@ -93,13 +93,13 @@ fn rewrite_with(
         Value::Inline(copy)
     };
     let put = Put { value, fields: Fields { flags, is_edited: true, ..Fields::until(expires_at_ms) } };
-    cache.shards.rewrite(key, put)?;
+    dataset.shards.rewrite(key, put)?;
     Ok(())
 }
 
 /// Marks the string as edited, if it exists. This is the only effect of an edit that changes no bytes.
-pub(crate) fn mark(cache: &mut Cache, key: &Key<'_>) -> Result<(), CommandError> {
-    cache.commit(Change::MarkEdited { key: *key })?;
+pub(crate) fn mark(dataset: &mut Dataset, key: &Key<'_>) -> Result<(), CommandError> {
+    dataset.commit(Change::MarkEdited { key: *key })?;
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use protocol::Reply;
 
 use crate::commands::string::set::ExpiryOption;
 use crate::commands::string::{reply_text, value_of};
-use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::dispatch::{Call, CommandError, Dataset, Found};
 use crate::spec::{ACCESS_MODIFY, ACCESS_TAKE, Keys, Spec, category, flag};
 
 pub(crate) const GETSET: Spec = Spec {
@@ -22,11 +22,11 @@ pub(crate) const GETSET: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn getset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn getset(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
-    reply_current(cache, call, reply)?;
+    reply_current(dataset, call, reply)?;
     let put = Put { value: value_of(call.request.args()[2]), fields: Fields::STRING };
-    cache.commit(Change::Put { key, put })?;
+    dataset.commit(Change::Put { key, put })?;
     Ok(())
 }
 
@@ -41,9 +41,9 @@ pub(crate) const GETDEL: Spec = Spec {
     ..GETSET
 };
 
-pub(crate) fn getdel(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    if reply_current(cache, call, reply)?.is_some() {
-        cache.commit(Change::Remove { key: call.key() })?;
+pub(crate) fn getdel(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    if reply_current(dataset, call, reply)?.is_some() {
+        dataset.commit(Change::Remove { key: call.key() })?;
     }
     Ok(())
 }
@@ -62,7 +62,7 @@ pub(crate) const GETEX: Spec = Spec {
     ..GETSET
 };
 
-pub(crate) fn getex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn getex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let mut expiry = ExpiryOption::default();
     let mut rest = call.args_from(2).iter().map(|arg| arg.bytes());
     while let Some(option) = rest.next() {
@@ -70,13 +70,13 @@ pub(crate) fn getex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
             return Err(CommandError::SYNTAX);
         }
     }
-    let (key, now_ms) = (call.key(), cache.now.unix_ms);
-    let Some(old_expiry_ms) = reply_current(cache, call, reply)? else { return Ok(()) };
+    let (key, now_ms) = (call.key(), dataset.now.unix_ms);
+    let Some(old_expiry_ms) = reply_current(dataset, call, reply)? else { return Ok(()) };
     let new_expiry_ms = expiry.resolve(call, now_ms)?;
     match new_expiry_ms {
-        Some(at_ms) if at_ms <= now_ms => cache.commit(Change::Remove { key })?,
-        Some(at_ms) => cache.commit(Change::Expire { key, at_ms: Some(at_ms) })?,
-        None if expiry.has_keyword && old_expiry_ms.is_some() => cache.commit(Change::Expire { key, at_ms: None })?,
+        Some(at_ms) if at_ms <= now_ms => dataset.commit(Change::Remove { key })?,
+        Some(at_ms) => dataset.commit(Change::Expire { key, at_ms: Some(at_ms) })?,
+        None if expiry.has_keyword && old_expiry_ms.is_some() => dataset.commit(Change::Expire { key, at_ms: None })?,
         None => false,
     };
     Ok(())
@@ -84,11 +84,11 @@ pub(crate) fn getex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
 
 /// Replies with the value. Returns the key's expiry time, or `None` if the key is missing.
 fn reply_current(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Option<Option<u64>>, CommandError> {
-    let text = cache.read(&call.key()).string()?;
+    let text = dataset.read(&call.key()).string()?;
     match &text {
         Some(text) => reply_text(reply, text),
         None => reply.null(),

@@ -5,7 +5,7 @@ use keyspace::EventNames;
 use l1::{Put, Value};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::dispatch::{Call, CommandError, Dataset, Found};
 use crate::spec::{ACCESS_MODIFY, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -27,8 +27,8 @@ pub(crate) const INCR: Spec = Spec {
 };
 
 #[inline]
-pub(crate) fn incr(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    add(cache, call, 1, reply)
+pub(crate) fn incr(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    add(dataset, call, 1, reply)
 }
 
 pub(crate) const DECR: Spec = Spec {
@@ -38,8 +38,8 @@ pub(crate) const DECR: Spec = Spec {
     ..COUNTER
 };
 
-pub(crate) fn decr(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    add(cache, call, -1, reply)
+pub(crate) fn decr(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    add(dataset, call, -1, reply)
 }
 
 pub(crate) const INCRBY: Spec = Spec {
@@ -50,9 +50,9 @@ pub(crate) const INCRBY: Spec = Spec {
     ..COUNTER
 };
 
-pub(crate) fn incrby(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn incrby(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let amount = number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
-    add(cache, call, amount, reply)
+    add(dataset, call, amount, reply)
 }
 
 pub(crate) const DECRBY: Spec = Spec {
@@ -63,17 +63,17 @@ pub(crate) const DECRBY: Spec = Spec {
     ..COUNTER
 };
 
-pub(crate) fn decrby(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn decrby(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let amount = number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
     let negated = amount.checked_neg().ok_or(CommandError::text("ERR decrement would overflow"))?;
-    add(cache, call, negated, reply)
+    add(dataset, call, negated, reply)
 }
 
 #[inline]
-fn add(cache: &mut Cache, call: &Call<'_>, amount: i64, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn add(dataset: &mut Dataset, call: &Call<'_>, amount: i64, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const OVERFLOW: CommandError = CommandError::text("ERR increment or decrement would overflow");
     let key = call.key();
-    let (old, expires_at_ms, flags) = match cache.shards.get(&key).string()? {
+    let (old, expires_at_ms, flags) = match dataset.shards.get(&key).string()? {
         None => (0, None, 0),
         Some(item) => {
             let old = number::parse(item.bytes).ok_or(CommandError::NOT_INTEGER)?;
@@ -86,7 +86,7 @@ fn add(cache: &mut Cache, call: &Call<'_>, amount: i64, reply: &mut Reply<'_>) -
         value: Value::Inline(digits.format(new).as_bytes()),
         fields: Fields { flags, ..Fields::until(expires_at_ms) },
     };
-    cache.shards.rewrite(&key, put)?;
+    dataset.shards.rewrite(&key, put)?;
     reply.integer(new);
     Ok(())
 }

@@ -5,7 +5,7 @@ use keyspace::EventNames;
 use l1::{Put, Value};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::dispatch::{Call, CommandError, Dataset, Found};
 use crate::spec::{ACCESS_MODIFY, Keys, Spec, category, flag};
 use crate::text::extended::{Extended, Parsed};
 
@@ -23,18 +23,18 @@ pub(crate) const INCRBYFLOAT: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn incrbyfloat(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn incrbyfloat(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const NOT_FINITE: CommandError = CommandError::text("ERR increment would produce NaN or Infinity");
     let parse = |text: &[u8]| Extended::parse(text).ok_or(CommandError::text("ERR value is not a valid float"));
     let key = call.key();
-    let (old, expires_at_ms, flags) = match cache.shards.get(&key).string()? {
+    let (old, expires_at_ms, flags) = match dataset.shards.get(&key).string()? {
         None => (parse(b"0")?, None, 0),
         Some(item) => (parse(item.bytes)?, item.record.expires_at_ms(), item.record.flags()),
     };
     let (Parsed::Finite(old), Parsed::Finite(amount)) = (old, parse(call.arg(2))?) else { return Err(NOT_FINITE) };
     let text = old.sum(amount).ok_or(NOT_FINITE)?.text();
     let put = Put { value: Value::Inline(text.as_bytes()), fields: Fields { flags, ..Fields::until(expires_at_ms) } };
-    cache.shards.rewrite(&key, put)?;
+    dataset.shards.rewrite(&key, put)?;
     reply.bulk(text.as_bytes());
     Ok(())
 }

@@ -12,7 +12,7 @@ use item::{KEY_BYTES_MAX, Key};
 use keyspace::{Source, Stepper};
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, CommandError, Cost, Found, KEY_TOO_LONG, Text, reply_in_steps};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, Found, KEY_TOO_LONG, Text, reply_in_steps};
 use crate::spec::{ACCESS_READ, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -68,21 +68,21 @@ pub(crate) const LCS: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn lcs(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lcs(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     if call.arg(2).len() > KEY_BYTES_MAX {
         return Err(KEY_TOO_LONG);
     }
-    let key_b = Key { keyspace: call.keyspace, place: cache.shards.place(call.arg(2)), bytes: call.arg(2) };
+    let key_b = Key { keyspace: call.keyspace, place: dataset.shards.place(call.arg(2)), bytes: call.arg(2) };
     // Record an access to each key first, then borrow both values at once.
-    cache.read(&call.key());
-    cache.read(&key_b);
-    let (Ok(a), Ok(b)) = (cache.shards.peek(&call.key()).string(), cache.shards.peek(&key_b).string()) else {
+    dataset.read(&call.key());
+    dataset.read(&key_b);
+    let (Ok(a), Ok(b)) = (dataset.shards.peek(&call.key()).string(), dataset.shards.peek(&key_b).string()) else {
         return Err(CommandError::text("ERR The specified keys must contain string values"));
     };
     let (options, sources) = (Options::parse(call)?, [a, b].map(|text| text.map_or(Source::Missing, Text::source)));
     let [a, b] = sources.map(Source::bytes);
     let cells = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
-    if cells.saturating_mul(CELL_BYTES) > cache.settings.proto_max_bulk_len {
+    if cells.saturating_mul(CELL_BYTES) > dataset.settings.proto_max_bulk_len {
         const TOO_LARGE: &str = "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
         return Err(CommandError::text(TOO_LARGE));
     }

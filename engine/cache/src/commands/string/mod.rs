@@ -17,7 +17,7 @@ use l1::{Put, Value};
 use protocol::{Arg, Reply};
 
 use crate::dispatch::steps::AT_ONCE_WORK_MAX;
-use crate::dispatch::{Cache, Call, CommandError, Found, Text};
+use crate::dispatch::{Call, CommandError, Dataset, Found, Text};
 use crate::spec::{
     ACCESS_INSERT, ACCESS_METADATA, ACCESS_OVERWRITE, ACCESS_READ, Command, Keys, Parts, Spec, category, flag,
 };
@@ -35,8 +35,8 @@ pub(crate) const GET: Spec = Spec {
 };
 
 #[inline]
-pub(crate) fn get(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    match cache.read(&call.key()).string() {
+pub(crate) fn get(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    match dataset.read(&call.key()).string() {
         Ok(Some(text)) => reply_text(reply, &text),
         Ok(None) => reply.null(),
         // As part of an MGET, a key of another type yields null.
@@ -61,14 +61,14 @@ pub(crate) const MGET: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn mget(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn mget(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     call.check_keys(1)?;
-    if let Some(strings) = cache.read_strings(call, reply)? {
-        return strings.reply(cache.now.unix_ms, reply);
+    if let Some(strings) = dataset.read_strings(call, reply)? {
+        return strings.reply(dataset.now.unix_ms, reply);
     }
     reply.array(call.len() - 1);
-    for_each_key(cache, call, 1, |cache, key, _| {
-        match cache.read(key).string() {
+    for_each_key(dataset, call, 1, |dataset, key, _| {
+        match dataset.read(key).string() {
             Ok(Some(text)) => reply_text(reply, &text),
             // A key of another type yields null.
             Ok(None) | Err(_) => reply.null(),
@@ -93,19 +93,19 @@ pub(crate) const MSET: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn mset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn mset(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     if call.len().is_multiple_of(2) {
         return Err(CommandError::arity(call.command));
     }
     call.check_keys(2)?;
-    cache.as_one_operation(|cache| {
+    dataset.as_one_operation(|dataset| {
         // A part was admitted on its client's core.
         if !call.is_part {
-            cache.admit_strings(call.args_from(1).chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1])))?;
+            dataset.admit_strings(call.args_from(1).chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1])))?;
         }
-        for_each_key(cache, call, 2, |cache, key, index| {
+        for_each_key(dataset, call, 2, |dataset, key, index| {
             let put = Put { value: value_of(call.request.args()[index + 1]), fields: Fields::STRING };
-            cache.commit(Change::Put { key: *key, put }).map(|_| ())
+            dataset.commit(Change::Put { key: *key, put }).map(|_| ())
         })
     })?;
     reply.ok();
@@ -128,22 +128,22 @@ pub(crate) const APPEND: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn append(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn append(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
     let tail = call.request.args()[2];
-    let Some(head) = cache.shards.get(&key).string()? else {
+    let Some(head) = dataset.shards.get(&key).string()? else {
         let put = Put { value: value_of(tail), fields: Fields::STRING };
-        cache.commit(Change::Put { key, put })?;
+        dataset.commit(Change::Put { key, put })?;
         reply.integer(tail.bytes().len() as i64);
         return Ok(());
     };
     let head_length = head.bytes.len();
     let length = head_length + tail.bytes().len();
-    if length > cache.string_bytes_max() {
+    if length > dataset.string_bytes_max() {
         return Err(CommandError::TOO_LARGE);
     }
     // As in Redis, appending an empty string still counts as a modification.
-    edit::write_in_steps(cache, call, head_length, tail.bytes())?;
+    edit::write_in_steps(dataset, call, head_length, tail.bytes())?;
     reply.integer(length as i64);
     Ok(())
 }
@@ -161,8 +161,8 @@ pub(crate) const STRLEN: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn strlen(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let length = cache.read(&call.key()).string_bytes()?.len();
+pub(crate) fn strlen(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let length = dataset.read(&call.key()).string_bytes()?.len();
     reply.integer(length as i64);
     Ok(())
 }
@@ -199,27 +199,27 @@ const KEYS_PER_BATCH: usize = 16;
 /// Calls `each` with every `step`th argument, starting at 1, as a key and with its index. The keys are prefetched in
 /// batches so that their cache misses overlap.
 pub(crate) fn for_each_key<'a>(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'a>,
     step: usize,
-    mut each: impl FnMut(&mut Cache, &Key<'a>, usize) -> Result<(), CommandError>,
+    mut each: impl FnMut(&mut Dataset, &Key<'a>, usize) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
     if call.len() == 2 {
         // Do not prefetch a single key. That was done with its batch of requests, or the command is reading a temporary
         // copy of an item whose shard may be on another core.
-        return each(cache, &call.key(), 1);
+        return each(dataset, &call.key(), 1);
     }
     let keyspace = call.keyspace;
     let mut places = [call.place; KEYS_PER_BATCH];
     for (batch, args) in call.args_from(1).chunks(KEYS_PER_BATCH * step).enumerate() {
         let places = &mut places[..args.len().div_ceil(step)];
         for (place, arg) in places.iter_mut().zip(args.iter().step_by(step)) {
-            *place = cache.shards.place(arg.bytes());
+            *place = dataset.shards.place(arg.bytes());
         }
-        cache.shards.prefetch_all(keyspace, places);
+        dataset.shards.prefetch_all(keyspace, places);
         let first = 1 + batch * KEYS_PER_BATCH * step;
         for (i, (place, arg)) in places.iter().zip(args.iter().step_by(step)).enumerate() {
-            each(cache, &Key { keyspace, place: *place, bytes: arg.bytes() }, first + i * step)?;
+            each(dataset, &Key { keyspace, place: *place, bytes: arg.bytes() }, first + i * step)?;
         }
     }
     Ok(())

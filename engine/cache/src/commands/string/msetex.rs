@@ -9,8 +9,8 @@ use protocol::{Arg, Reply};
 use crate::commands::string::conditional::Condition;
 use crate::commands::string::set::{Expiry, ExpiryOption, existence};
 use crate::commands::string::value_of;
-use crate::dispatch::Steps;
-use crate::dispatch::{Cache, Call, CommandError, KEY_TOO_LONG};
+use crate::dispatch::{Call, CommandError, KEY_TOO_LONG};
+use crate::dispatch::{Dataset, Steps};
 use crate::spec::{ACCESS_OVERWRITE, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -28,11 +28,11 @@ pub(crate) const MSETNX: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn msetnx(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn msetnx(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     if call.len().is_multiple_of(2) {
         return Err(CommandError::arity(call.command));
     }
-    let are_set = set_all(cache, call, call.args_from(1), Condition::IfMissing, Expiry::Never)?;
+    let are_set = set_all(dataset, call, call.args_from(1), Condition::IfMissing, Expiry::Never)?;
     reply.integer(i64::from(are_set));
     Ok(())
 }
@@ -50,7 +50,7 @@ pub(crate) const MSETEX: Spec = Spec {
     ..MSETNX
 };
 
-pub(crate) fn msetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn msetex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     const BAD_COUNT: CommandError = CommandError::text("ERR invalid numkeys value or out of range");
     // A count above `i32::MAX` exceeds any request, so it is invalid too.
     let count = number::parse(call.arg(1)).and_then(|count| i32::try_from(count).ok()).filter(|count| *count > 0);
@@ -69,42 +69,42 @@ pub(crate) fn msetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
         }
     }
     let has_keyword = expiry.has_keyword;
-    let expiry = match expiry.resolve(call, cache.now.unix_ms)? {
+    let expiry = match expiry.resolve(call, dataset.now.unix_ms)? {
         Some(at_ms) => Expiry::AtMs(at_ms),
         None if has_keyword => Expiry::Keep,
         None => Expiry::Never,
     };
-    let are_set = set_all(cache, call, pairs, condition, expiry)?;
+    let are_set = set_all(dataset, call, pairs, condition, expiry)?;
     reply.integer(i64::from(are_set));
     Ok(())
 }
 
 /// Sets all `pairs` if `condition` holds for every key. Returns whether they were set.
 fn set_all(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     pairs: &[Arg<'_>],
     condition: Condition<'_>,
     expiry: Expiry,
 ) -> Result<bool, CommandError> {
-    let now_ms = cache.now.unix_ms;
+    let now_ms = dataset.now.unix_ms;
     let pairs = || pairs.chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1]));
     if pairs().any(|(key, _)| key.len() > KEY_BYTES_MAX) {
         return Err(KEY_TOO_LONG);
     }
     for (key, _) in pairs() {
-        let key = Key { keyspace: call.keyspace, place: cache.shards.place(key), bytes: key };
+        let key = Key { keyspace: call.keyspace, place: dataset.shards.place(key), bytes: key };
         // NX and XX test only for existence, so any value will do.
-        if !condition.holds(cache.shards.peek(&key).map(|_| Source::Bytes(&[])), &Steps::NONE)? {
-            cache.touch(&key);
+        if !condition.holds(dataset.shards.peek(&key).map(|_| Source::Bytes(&[])), &Steps::NONE)? {
+            dataset.touch(&key);
             return Ok(false);
         }
     }
-    let store = |cache: &mut Cache, (key, value)| -> Result<(), CommandError> {
-        let key = Key { keyspace: call.keyspace, place: cache.shards.place(key), bytes: key };
+    let store = |dataset: &mut Dataset, (key, value)| -> Result<(), CommandError> {
+        let key = Key { keyspace: call.keyspace, place: dataset.shards.place(key), bytes: key };
         let expires_at_ms = match expiry {
             Expiry::Never => None,
-            Expiry::Keep => cache.shards.peek(&key).and_then(|item| item.record.expires_at_ms()),
+            Expiry::Keep => dataset.shards.peek(&key).and_then(|item| item.record.expires_at_ms()),
             Expiry::AtMs(at_ms) => Some(at_ms),
         };
         let change = match expires_at_ms {
@@ -113,15 +113,15 @@ fn set_all(
                 Change::Put { key, put: Put { value: value_of(value), fields: Fields::until(expires_at_ms) } }
             }
         };
-        cache.commit(change)?;
+        dataset.commit(change)?;
         if matches!(expiry, Expiry::AtMs(at_ms) if at_ms > now_ms) {
-            cache.notify(&key, "expire");
+            dataset.notify(&key, "expire");
         }
         Ok(())
     };
-    cache.as_one_operation(|cache| {
-        cache.admit_strings(pairs())?;
-        pairs().try_for_each(|pair| store(cache, pair))
+    dataset.as_one_operation(|dataset| {
+        dataset.admit_strings(pairs())?;
+        pairs().try_for_each(|pair| store(dataset, pair))
     })?;
     Ok(true)
 }

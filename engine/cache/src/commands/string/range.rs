@@ -4,7 +4,7 @@ use keyspace::EventNames;
 use protocol::{LARGE_BULK_MIN, Reply};
 
 use crate::commands::string::edit;
-use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::dispatch::{Call, CommandError, Dataset, Found};
 use crate::spec::{ACCESS_READ, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -27,19 +27,19 @@ pub(crate) const SETRANGE: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn setrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn setrange(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let offset = number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
     let at = usize::try_from(offset).map_err(|_| CommandError::text("ERR offset is out of range"))?;
     let (key, bytes) = (call.key(), call.arg(3));
     if bytes.is_empty() {
-        let length = cache.shards.peek(&key).string_bytes()?.len();
+        let length = dataset.shards.peek(&key).string_bytes()?.len();
         reply.integer(length as i64);
         return Ok(());
     }
-    if at.saturating_add(bytes.len()) > cache.string_bytes_max() {
+    if at.saturating_add(bytes.len()) > dataset.string_bytes_max() {
         return Err(CommandError::TOO_LARGE);
     }
-    let length = edit::write_in_steps(cache, call, at, bytes)?;
+    let length = edit::write_in_steps(dataset, call, at, bytes)?;
     reply.integer(length as i64);
     Ok(())
 }
@@ -61,10 +61,10 @@ pub(crate) const GETRANGE: Spec = Spec {
 pub(crate) const SUBSTR: Spec =
     Spec { name: "substr", since: "1.0.0", summary: "The former name of GETRANGE.", ..GETRANGE };
 
-pub(crate) fn getrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn getrange(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let start = number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
     let end = number::parse(call.arg(3)).ok_or(CommandError::NOT_INTEGER)?;
-    let Some(text) = cache.read(&call.key()).string()? else {
+    let Some(text) = dataset.read(&call.key()).string()? else {
         reply.bulk(b"");
         return Ok(());
     };

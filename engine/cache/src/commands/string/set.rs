@@ -9,7 +9,7 @@ use protocol::{Arg, Reply};
 use crate::commands::keyspace::tag::add_tag;
 use crate::commands::string::conditional::Condition;
 use crate::commands::string::{reply_text, value_of};
-use crate::dispatch::{Cache, Call, CommandError, Found};
+use crate::dispatch::{Call, CommandError, Dataset, Found};
 use crate::dispatch::{Steps, Text};
 use crate::spec::{ACCESS_INSERT, ACCESS_OVERWRITE, ACCESS_VARIABLE, Keys, Spec, category, flag};
 use crate::text::number;
@@ -52,12 +52,12 @@ pub(crate) const SET: Spec = Spec {
 };
 
 #[inline]
-pub(crate) fn set(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn set(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     if call.len() > 3 {
-        return set_with_options(cache, call, reply);
+        return set_with_options(dataset, call, reply);
     }
     let put = Put { value: value_of(call.request.args()[2]), fields: Fields::STRING };
-    cache.commit(Change::Put { key: call.key(), put })?;
+    dataset.commit(Change::Put { key: call.key(), put })?;
     reply.ok();
     Ok(())
 }
@@ -73,12 +73,12 @@ pub(crate) const SETNX: Spec = Spec {
     ..SET
 };
 
-pub(crate) fn setnx(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn setnx(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
-    let is_missing = cache.shards.get(&key).is_none();
+    let is_missing = dataset.shards.get(&key).is_none();
     if is_missing {
         let put = Put { value: value_of(call.request.args()[2]), fields: Fields::STRING };
-        cache.commit(Change::Put { key, put })?;
+        dataset.commit(Change::Put { key, put })?;
     }
     reply.integer(i64::from(is_missing));
     Ok(())
@@ -95,8 +95,8 @@ pub(crate) const SETEX: Spec = Spec {
     ..SET
 };
 
-pub(crate) fn setex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_with_ttl(cache, call, Unit::Seconds, reply)
+pub(crate) fn setex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_with_ttl(dataset, call, Unit::Seconds, reply)
 }
 
 pub(crate) const PSETEX: Spec = Spec {
@@ -107,25 +107,25 @@ pub(crate) const PSETEX: Spec = Spec {
     ..SETEX
 };
 
-pub(crate) fn psetex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    set_with_ttl(cache, call, Unit::Milliseconds, reply)
+pub(crate) fn psetex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    set_with_ttl(dataset, call, Unit::Milliseconds, reply)
 }
 
-fn set_with_ttl(cache: &mut Cache, call: &Call<'_>, unit: Unit, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn set_with_ttl(dataset: &mut Dataset, call: &Call<'_>, unit: Unit, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let number = number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)?;
-    let at_ms = positive_expiry_ms(number, unit, cache.now.unix_ms).ok_or_else(|| invalid_expire_time(call))?;
+    let at_ms = positive_expiry_ms(number, unit, dataset.now.unix_ms).ok_or_else(|| invalid_expire_time(call))?;
     let put = Put { value: value_of(call.request.args()[3]), fields: Fields::until(Some(at_ms)) };
-    cache.commit(Change::Put { key: call.key(), put })?;
-    cache.notify(&call.key(), "expire");
+    dataset.commit(Change::Put { key: call.key(), put })?;
+    dataset.notify(&call.key(), "expire");
     reply.ok();
     Ok(())
 }
 
-fn set_with_options(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let now_ms = cache.now.unix_ms;
+fn set_with_options(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let now_ms = dataset.now.unix_ms;
     let options = Options::parse(call, now_ms)?;
-    let (key, steps) = (call.key(), if options.condition.compares() { cache.steps(call) } else { Steps::NONE });
-    let old = if options.returns_old { cache.read(&key) } else { cache.shards.peek(&key) };
+    let (key, steps) = (call.key(), if options.condition.compares() { dataset.steps(call) } else { Steps::NONE });
+    let old = if options.returns_old { dataset.read(&key) } else { dataset.shards.peek(&key) };
     let needs_string = options.returns_old || options.condition.compares();
     let old_expiry = old.as_ref().and_then(|item| item.record.expires_at_ms());
     let exists = old.is_some();
@@ -138,7 +138,7 @@ fn set_with_options(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
         }
     }
     if !wanted && !options.returns_old {
-        cache.touch(&key);
+        dataset.touch(&key);
     }
     if wanted {
         let expires_at_ms = match options.expiry {
@@ -148,7 +148,7 @@ fn set_with_options(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
         };
         let block = match &options.tags[..] {
             [] => Block::EMPTY,
-            tags => Marks { tags, ..Marks::default() }.write(&mut cache.scratch),
+            tags => Marks { tags, ..Marks::default() }.write(&mut dataset.scratch),
         };
         let change = match expires_at_ms {
             Some(at_ms) if at_ms <= now_ms => Change::Remove { key },
@@ -160,9 +160,9 @@ fn set_with_options(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
                 },
             },
         };
-        cache.shards.commit(change)?;
+        dataset.shards.commit(change)?;
         if matches!(options.expiry, Expiry::AtMs(at_ms) if at_ms > now_ms) {
-            cache.notify(&key, "expire");
+            dataset.notify(&key, "expire");
         }
     }
     match (options.returns_old, wanted) {

@@ -13,7 +13,7 @@ use protocol::Reply;
 use crate::commands::keyspace::tag::add_tag;
 use crate::commands::string::set::ExpiryOption;
 use crate::commands::string::{GET, reply_text, value_of};
-use crate::dispatch::{Cache, Call, CommandError, Found, Outcome, Text};
+use crate::dispatch::{Cache, Call, CommandError, Dataset, Found, Outcome, Text};
 use crate::origins::LeaseHolder;
 use crate::spec::{ACCESS_DELETE, ACCESS_UPDATE, Keys, Spec, flag};
 use crate::text::number;
@@ -80,14 +80,14 @@ pub(crate) fn vget(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     Ok(Outcome::Done)
 }
 
-fn grant(cache: &mut Cache, key: &Key<'_>, until_ms: u64) -> Result<u64, CommandError> {
-    if cache.is_replica() {
+fn grant(dataset: &mut Dataset, key: &Key<'_>, until_ms: u64) -> Result<u64, CommandError> {
+    if dataset.is_replica() {
         return Err(CommandError::text("READONLY a replica cannot grant leases; use its primary"));
     }
-    if cache.shards.has_many_leases(key) {
+    if dataset.shards.has_many_leases(key) {
         return Err(CommandError::text("TRYAGAIN too many outstanding leases; fill their keys or use shorter leases"));
     }
-    Ok(cache.shards.grant_lease(key, until_ms, Box::new(LeaseHolder::client(key))))
+    Ok(dataset.shards.grant_lease(key, until_ms, Box::new(LeaseHolder::client(key))))
 }
 
 pub(crate) const VSET: Spec = Spec {
@@ -102,8 +102,8 @@ pub(crate) const VSET: Spec = Spec {
     ..GET
 };
 
-pub(crate) fn vset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (key, now_ms) = (call.key(), cache.now.unix_ms);
+pub(crate) fn vset(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (key, now_ms) = (call.key(), dataset.now.unix_ms);
     let (mut version, mut token, mut tags, mut expiry) = (None, None, Vec::new(), ExpiryOption::default());
     let mut rest = call.args_from(3).iter().map(|arg| arg.bytes());
     while let Some(option) = rest.next() {
@@ -119,20 +119,20 @@ pub(crate) fn vset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     }
     version.or(token).ok_or(CommandError::text("ERR VSET needs VER, LEASE or both"))?;
     let expires_at_ms = expiry.resolve(call, now_ms)?;
-    let is_revoked = token.is_some() && cache.shards.lease(&key, &tags).map(|lease| lease.token) != token;
-    let is_old = version.is_some_and(|version| version < cache.shards.version_min(&key, token.is_some()));
+    let is_revoked = token.is_some() && dataset.shards.lease(&key, &tags).map(|lease| lease.token) != token;
+    let is_old = version.is_some_and(|version| version < dataset.shards.version_min(&key, token.is_some()));
     if is_old || is_revoked {
         // Wake the clients that wait on this lease, so that they retry.
-        cache.shards.end_lease_if(&key, |lease| Some(lease.token) == token);
+        dataset.shards.end_lease_if(&key, |lease| Some(lease.token) == token);
         reply.null();
         return Ok(());
     }
-    let lease = cache.shards.end_lease_if(&key, |_| true);
-    let block = Marks { version, tags: &tags, ..Marks::default() }.write(&mut cache.scratch);
+    let lease = dataset.shards.end_lease_if(&key, |_| true);
+    let block = Marks { version, tags: &tags, ..Marks::default() }.write(&mut dataset.scratch);
     let put = Put { value: value_of(call.request.args()[2]), fields: Fields { block, ..Fields::until(expires_at_ms) } };
-    cache.shards.commit(Change::Put { key, put })?;
+    dataset.shards.commit(Change::Put { key, put })?;
     if let Some(holder) = lease.as_ref().and_then(|lease| lease.holder.downcast_ref::<LeaseHolder>()) {
-        holder.deliver(|| cache.shards.peek(&key).map(|item| ItemCopy::new(&key, item.value, item.record.fields())));
+        holder.deliver(|| dataset.shards.peek(&key).map(|item| ItemCopy::new(&key, item.value, item.record.fields())));
     }
     reply.ok();
     Ok(())
@@ -148,15 +148,15 @@ pub(crate) const VDEL: Spec = Spec {
     ..GET
 };
 
-pub(crate) fn vdel(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn vdel(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let is = |at: usize, word: &[u8]| call.arg(at).eq_ignore_ascii_case(word);
     let stale_ms = match call.len() {
         4 if is(2, b"ver") => 0,
         6 if is(2, b"ver") && is(4, b"stale") => parse_u64(Some(call.arg(5)))?,
         _ => return Err(CommandError::SYNTAX),
     };
-    let (key, version, now_ms) = (call.key(), parse_u64(Some(call.arg(3)))?, cache.now.unix_ms);
-    let old = cache.shards.peek(&key).map(|item| item.record);
+    let (key, version, now_ms) = (call.key(), parse_u64(Some(call.arg(3)))?, dataset.now.unix_ms);
+    let old = dataset.shards.peek(&key).map(|item| item.record);
     let (exists, marks) = (old.is_some(), old.map(item::Record::marks).unwrap_or_default());
     if marks.version > Some(version) {
         reply.integer(0);
@@ -165,24 +165,24 @@ pub(crate) fn vdel(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     if exists && stale_ms > 0 {
         let stale_until_ms = now_ms + stale_ms.min(TOMBSTONE_MS);
         let at_ms = old.and_then(item::Record::expires_at_ms).map_or(stale_until_ms, |at_ms| at_ms.min(stale_until_ms));
-        let block = Marks { is_stale: true, is_claimed: false, ..marks }.write(&mut cache.scratch);
-        cache.shards.commit(Change::Mark { key, block })?;
+        let block = Marks { is_stale: true, is_claimed: false, ..marks }.write(&mut dataset.scratch);
+        dataset.shards.commit(Change::Mark { key, block })?;
         // Assign a new CAS value. memcached clients use it as their lease, so this rejects any fill that started
         // earlier.
-        let cas = cache.shards.next_cas(key.place.slot);
-        cache.commit(Change::SetCas { key, cas })?;
+        let cas = dataset.shards.next_cas(key.place.slot);
+        dataset.commit(Change::SetCas { key, cas })?;
         // Skip the expiry time on a replica, where commands from the primary run with `now_ms` 0. The primary
         // propagates it separately.
         if now_ms > 0 {
-            cache.commit(Change::Expire { key, at_ms: Some(at_ms) })?;
+            dataset.commit(Change::Expire { key, at_ms: Some(at_ms) })?;
         }
     } else {
-        cache.commit(Change::Remove { key })?;
+        dataset.commit(Change::Remove { key })?;
     }
-    cache.shards.add_tombstone(&key, version);
-    if cache.shards.observers.is_journaled() {
+    dataset.shards.add_tombstone(&key, version);
+    if dataset.shards.observers.is_journaled() {
         let words: Vec<&[u8]> = call.request.args().iter().map(|arg| arg.bytes()).collect();
-        cache.shards.propagate_pinion_command(key.keyspace, &words);
+        dataset.shards.propagate_pinion_command(key.keyspace, &words);
     }
     reply.integer(exists.into());
     Ok(())

@@ -14,7 +14,7 @@ use crate::commands::collection::{Operation, begin_pairs, is_in_none, parse_coun
 use crate::commands::set::REPLY_TOO_LARGE;
 use crate::commands::zset::READ;
 use crate::dispatch::steps::SplitIndex;
-use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, reply_in_steps};
 use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_BUILD_BYTES, Spec, flag};
 use crate::text::number;
 
@@ -76,7 +76,7 @@ impl Query {
     /// Parses `args`, which start with `numkeys`, and reads the keys. As in Redis, a key of the wrong type is reported
     /// before an invalid option.
     fn parse<'c>(
-        cache: &'c mut Cache,
+        dataset: &'c mut Dataset,
         call: &Call<'_>,
         args: &[Arg<'_>],
         operation: Operation,
@@ -91,7 +91,7 @@ impl Query {
         let (keys, options) = rest.split_at_checked(count).ok_or(CommandError::SYNTAX)?;
         let mut query =
             Query { operation, weights: vec![1.0; count], aggregate: Aggregate::Sum, with_scores: false, limit: 0 };
-        let sets = cache.collections(call, keys, &INPUT_TYPES)?;
+        let sets = dataset.collections(call, keys, &INPUT_TYPES)?;
         query.parse_options(options, purpose)?;
         Ok((query, sets))
     }
@@ -252,8 +252,8 @@ pub(crate) const ZUNION: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn zunion(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_combined(cache, call, Operation::Union, reply)
+pub(crate) fn zunion(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_combined(dataset, call, Operation::Union, reply)
 }
 
 pub(crate) const ZINTER: Spec = Spec {
@@ -263,8 +263,8 @@ pub(crate) const ZINTER: Spec = Spec {
     ..ZUNION
 };
 
-pub(crate) fn zinter(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_combined(cache, call, Operation::Intersection, reply)
+pub(crate) fn zinter(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_combined(dataset, call, Operation::Intersection, reply)
 }
 
 pub(crate) const ZDIFF: Spec = Spec {
@@ -275,17 +275,17 @@ pub(crate) const ZDIFF: Spec = Spec {
     ..ZUNION
 };
 
-pub(crate) fn zdiff(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_combined(cache, call, Operation::Difference, reply)
+pub(crate) fn zdiff(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_combined(dataset, call, Operation::Difference, reply)
 }
 
 fn reply_combined(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     operation: Operation,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let (query, sets) = Query::parse(cache, call, call.args_from(1), operation, Purpose::Return)?;
+    let (query, sets) = Query::parse(dataset, call, call.args_from(1), operation, Purpose::Return)?;
     reply_in_steps(reply, &sets, query.cost(&sets), move |sets, out| {
         let mut members = query.members(sets, out.stepper);
         sort_members(&mut members, out.stepper);
@@ -312,8 +312,8 @@ pub(crate) const ZUNIONSTORE: Spec = Spec {
     ..ZUNION
 };
 
-pub(crate) fn zunionstore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    store(cache, call, Operation::Union, reply)
+pub(crate) fn zunionstore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    store(dataset, call, Operation::Union, reply)
 }
 
 pub(crate) const ZINTERSTORE: Spec = Spec {
@@ -324,8 +324,8 @@ pub(crate) const ZINTERSTORE: Spec = Spec {
     ..ZUNIONSTORE
 };
 
-pub(crate) fn zinterstore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    store(cache, call, Operation::Intersection, reply)
+pub(crate) fn zinterstore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    store(dataset, call, Operation::Intersection, reply)
 }
 
 pub(crate) const ZDIFFSTORE: Spec = Spec {
@@ -338,17 +338,22 @@ pub(crate) const ZDIFFSTORE: Spec = Spec {
     ..ZUNIONSTORE
 };
 
-pub(crate) fn zdiffstore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    store(cache, call, Operation::Difference, reply)
+pub(crate) fn zdiffstore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    store(dataset, call, Operation::Difference, reply)
 }
 
-fn store(cache: &mut Cache, call: &Call<'_>, operation: Operation, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (builder, steps) = (cache.builder(Type::SortedSet), cache.steps(call));
-    let (query, sets) = Query::parse(cache, call, call.args_from(2), operation, Purpose::Store)?;
+fn store(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    operation: Operation,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let (builder, steps) = (dataset.builder(Type::SortedSet), dataset.steps(call));
+    let (query, sets) = Query::parse(dataset, call, call.args_from(2), operation, Purpose::Store)?;
     let work = query.cost(&sets).work;
     let built =
         steps.compute(&sets, work, move |sets, stepper| builder.sorted(query.members(sets, stepper), stepper))?;
-    reply.integer(cache.store_built(&call.key(), built)? as i64);
+    reply.integer(dataset.store_built(&call.key(), built)? as i64);
     Ok(())
 }
 
@@ -361,8 +366,8 @@ pub(crate) const ZINTERCARD: Spec = Spec {
     ..ZUNION
 };
 
-pub(crate) fn zintercard(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (query, sets) = Query::parse(cache, call, call.args_from(1), Operation::Intersection, Purpose::Count)?;
+pub(crate) fn zintercard(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let (query, sets) = Query::parse(dataset, call, call.args_from(1), Operation::Intersection, Purpose::Count)?;
     reply_common_count(&sets, query.limit, reply)
 }
 

@@ -12,7 +12,7 @@ use l1::Value;
 use protocol::{Arg, Reply, Version};
 
 use crate::commands::collection::{count_is_long, parse_count, parse_mpop, reply_random, reply_scan};
-use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps, with_names};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, reply_in_steps, with_names};
 use crate::spec::{
     ACCESS_DELETE, ACCESS_METADATA, ACCESS_MODIFY, ACCESS_READ, ACCESS_TAKE, ACCESS_UPDATE, Keys, Spec, category, flag,
 };
@@ -105,7 +105,7 @@ pub(crate) const ZADD: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn zadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn zadd(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (mut options, mut args) = (ZaddOptions::default(), call.args_from(2));
     while let [word, rest @ ..] = args
         && options.take(word.bytes())
@@ -118,15 +118,15 @@ pub(crate) fn zadd(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     }
     options.check(pairs.len())?;
     if options.increments {
-        cache.set_event_name("zincr");
-        return add(cache, call, options, &pairs[0], reply);
+        dataset.set_event_name("zincr");
+        return add(dataset, call, options, &pairs[0], reply);
     }
     let outcome = if options == (ZaddOptions { counts_changes: options.counts_changes, ..ZaddOptions::default() }) {
-        with_scores(pairs, |scores| put(cache, call, scores))??
+        with_scores(pairs, |scores| put(dataset, call, scores))??
     } else {
         let scores: Result<Vec<_>, CommandError> =
             pairs.iter().map(|pair| Ok((pair[1].bytes(), score_of(&pair[0])?))).collect();
-        put_with_options(cache, call, options, &scores?)?.0
+        put_with_options(dataset, call, options, &scores?)?.0
     };
     reply.integer(if options.counts_changes { outcome.changed } else { outcome.added } as i64);
     Ok(())
@@ -143,19 +143,19 @@ pub(crate) const ZINCRBY: Spec = Spec {
     ..ZADD
 };
 
-pub(crate) fn zincrby(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn zincrby(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (pairs, _) = call.args_from(2).as_chunks::<2>();
-    add(cache, call, ZaddOptions { increments: true, ..ZaddOptions::default() }, &pairs[0], reply)
+    add(dataset, call, ZaddOptions { increments: true, ..ZaddOptions::default() }, &pairs[0], reply)
 }
 
 fn add(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     options: ZaddOptions,
     [amount, name]: &[Arg<'_>; 2],
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    match put_one(cache, call, options, name.bytes(), score_of(amount)?)?.1 {
+    match put_one(dataset, call, options, name.bytes(), score_of(amount)?)?.1 {
         Some(score) => reply.double(score),
         None => reply.null(),
     }
@@ -176,9 +176,9 @@ fn with_scores<T>(pairs: &[[Arg<'_>; 2]], then: impl FnOnce(&[(&[u8], Score)]) -
     Ok(then(&scores?))
 }
 
-fn put(cache: &mut Cache, call: &Call<'_>, scores: &[(&[u8], Score)]) -> Result<Outcome, CommandError> {
+fn put(dataset: &mut Dataset, call: &Call<'_>, scores: &[(&[u8], Score)]) -> Result<Outcome, CommandError> {
     let mut edit = |elements: &[(&[u8], Value<'_>)]| {
-        cache.edit(&call.key(), Type::SortedSet, EditOp::Put { elements, lifetime: Lifetime::Forever })
+        dataset.edit(&call.key(), Type::SortedSet, EditOp::Put { elements, lifetime: Lifetime::Forever })
     };
     match scores {
         [(name, score)] => edit(&[(name, Value::Inline(score.as_bytes()))]),
@@ -188,15 +188,15 @@ fn put(cache: &mut Cache, call: &Call<'_>, scores: &[(&[u8], Score)]) -> Result<
 
 /// Applies the updates that `options` allow. Returns the counts and the last pair's new score.
 pub(crate) fn put_with_options(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     options: ZaddOptions,
     scores: &[(&[u8], f64)],
 ) -> Result<(Outcome, Option<f64>), CommandError> {
     if let [(name, score)] = scores {
-        return put_one(cache, call, options, name, *score);
+        return put_one(dataset, call, options, name, *score);
     }
-    let members = cache.elements_to_change(&call.key(), Type::SortedSet)?;
+    let members = dataset.elements_to_change(&call.key(), Type::SortedSet)?;
     let (mut outcome, mut last) = (Outcome::default(), None);
     let (mut changed, mut puts) = (HashMap::new(), Vec::new());
     for (name, score) in scores {
@@ -213,28 +213,28 @@ pub(crate) fn put_with_options(
         }
     }
     if puts.is_empty() {
-        cache.touch(&call.key());
+        dataset.touch(&call.key());
     } else {
-        put(cache, call, &puts)?;
+        put(dataset, call, &puts)?;
     }
     Ok((outcome, last))
 }
 
 /// Like `put_with_options` for one member, without allocating.
 fn put_one(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     options: ZaddOptions,
     name: &[u8],
     score: f64,
 ) -> Result<(Outcome, Option<f64>), CommandError> {
-    let members = cache.elements_to_change(&call.key(), Type::SortedSet)?;
+    let members = dataset.elements_to_change(&call.key(), Type::SortedSet)?;
     let old = members.and_then(|members| members.get(name, 0)).map(|member| member.score());
     let new = options.score(old, score)?;
     match new {
-        Some(score) if old != new => Ok((put(cache, call, &[(name, Score::new(score))])?, new)),
+        Some(score) if old != new => Ok((put(dataset, call, &[(name, Score::new(score))])?, new)),
         Some(_) | None => {
-            cache.touch(&call.key());
+            dataset.touch(&call.key());
             Ok((Outcome::default(), new))
         }
     }
@@ -251,9 +251,9 @@ pub(crate) const ZREM: Spec = Spec {
     ..ZADD
 };
 
-pub(crate) fn zrem(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn zrem(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let outcome =
-        with_names(call.args_from(2), |names| cache.edit(&call.key(), Type::SortedSet, EditOp::Remove(names)))?;
+        with_names(call.args_from(2), |names| dataset.edit(&call.key(), Type::SortedSet, EditOp::Remove(names)))?;
     reply.integer(outcome.removed as i64);
     Ok(())
 }
@@ -267,16 +267,16 @@ pub(crate) const ZCARD: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn zcard(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let members = cache.elements(&call.key(), Type::SortedSet)?;
+pub(crate) fn zcard(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let members = dataset.elements(&call.key(), Type::SortedSet)?;
     reply.integer(members.map_or(0, |members| members.len(0)) as i64);
     Ok(())
 }
 
 pub(crate) const ZSCORE: Spec = Spec { name: "zscore", summary: "Returns the score of a member.", ..READ };
 
-pub(crate) fn zscore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    match cache.elements(&call.key(), Type::SortedSet)?.and_then(|members| members.get(call.arg(2), 0)) {
+pub(crate) fn zscore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    match dataset.elements(&call.key(), Type::SortedSet)?.and_then(|members| members.get(call.arg(2), 0)) {
         Some(member) => reply.double(member.score()),
         None => reply.null(),
     }
@@ -293,8 +293,8 @@ pub(crate) const ZMSCORE: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn zmscore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let members = cache.elements(&call.key(), Type::SortedSet)?;
+pub(crate) fn zmscore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let members = dataset.elements(&call.key(), Type::SortedSet)?;
     let names = call.args_from(2);
     reply.array(names.len());
     for name in names {
@@ -316,19 +316,19 @@ pub(crate) const ZRANK: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn zrank(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_rank(cache, call, false, reply)
+pub(crate) fn zrank(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_rank(dataset, call, false, reply)
 }
 
 pub(crate) const ZREVRANK: Spec =
     Spec { name: "zrevrank", summary: "Returns the rank of a member, by descending score.", ..ZRANK };
 
-pub(crate) fn zrevrank(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_rank(cache, call, true, reply)
+pub(crate) fn zrevrank(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_rank(dataset, call, true, reply)
 }
 
 fn reply_rank(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     is_reversed: bool,
     reply: &mut Reply<'_>,
@@ -340,7 +340,7 @@ fn reply_rank(
         _ => return Err(CommandError::arity(call.command)),
     };
     let name = call.arg(2);
-    let members = cache.elements(&call.key(), Type::SortedSet)?;
+    let members = dataset.elements(&call.key(), Type::SortedSet)?;
     let found = members.and_then(|members| Some((members, members.get(name, 0)?.score())));
     let Some((members, score)) = found else {
         if with_score {
@@ -373,8 +373,8 @@ pub(crate) const ZSCAN: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn zscan(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_scan(cache, call, Type::SortedSet, reply)
+pub(crate) fn zscan(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_scan(dataset, call, Type::SortedSet, reply)
 }
 
 pub(crate) const ZRANDMEMBER: Spec = Spec {
@@ -387,8 +387,8 @@ pub(crate) const ZRANDMEMBER: Spec = Spec {
     ..ZSCAN
 };
 
-pub(crate) fn zrandmember(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_random(cache, call, Type::SortedSet, reply)
+pub(crate) fn zrandmember(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_random(dataset, call, Type::SortedSet, reply)
 }
 
 pub(crate) const ZPOPMIN: Spec = Spec {
@@ -403,8 +403,8 @@ pub(crate) const ZPOPMIN: Spec = Spec {
     ..ZREM
 };
 
-pub(crate) fn zpopmin(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_popped(cache, call, false, reply)
+pub(crate) fn zpopmin(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_popped(dataset, call, false, reply)
 }
 
 pub(crate) const ZPOPMAX: Spec = Spec {
@@ -414,11 +414,16 @@ pub(crate) const ZPOPMAX: Spec = Spec {
     ..ZPOPMIN
 };
 
-pub(crate) fn zpopmax(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_popped(cache, call, true, reply)
+pub(crate) fn zpopmax(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_popped(dataset, call, true, reply)
 }
 
-fn reply_popped(cache: &mut Cache, call: &Call<'_>, is_max: bool, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn reply_popped(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    is_max: bool,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
     let count = match call.args_from(2) {
         [] => None,
         [count] => Some(parse_count(count)?),
@@ -427,7 +432,7 @@ fn reply_popped(cache: &mut Cache, call: &Call<'_>, is_max: bool, reply: &mut Re
     // Without a count, the reply is flat even in RESP3.
     let is_nested = count.is_some() && reply.version() == Version::Resp3;
     let begin = |reply: &mut Reply<'_>, found: usize| reply.array(if is_nested { found } else { found * 2 });
-    if !pop(cache, call, &call.key(), Pop { count: count.unwrap_or(1), is_max, is_nested }, reply, begin)? {
+    if !pop(dataset, call, &call.key(), Pop { count: count.unwrap_or(1), is_max, is_nested }, reply, begin)? {
         reply.array(0);
     }
     Ok(())
@@ -446,17 +451,17 @@ pub(crate) struct Pop {
 /// Pops members and writes them to `reply`. `begin` receives their number and writes the header. Returns false if the
 /// key does not exist.
 pub(crate) fn pop(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     key: &Key<'_>,
     Pop { count, is_max, is_nested }: Pop,
     reply: &mut Reply<'_>,
     begin: impl FnOnce(&mut Reply<'_>, usize),
 ) -> Result<bool, CommandError> {
-    let Some(members) = cache.elements_to_change(key, Type::SortedSet)? else { return Ok(false) };
+    let Some(members) = dataset.elements_to_change(key, Type::SortedSet)? else { return Ok(false) };
     let (len, count) = (members.len(0), count.min(members.len(0)));
     let (start, end) = if is_max { (len - count, len) } else { (0, count) };
-    let rest = prepare_removal(cache, call, members, start..end)?;
+    let rest = prepare_removal(dataset, call, members, start..end)?;
     begin(reply, count);
     let cost = Cost { work: 2 * count, removes: true, ..Cost::of(count) };
     reply_in_steps(reply, &[Source::Ranks(members)], cost, move |sources, out| {
@@ -471,19 +476,19 @@ pub(crate) fn pop(
         });
         Ok(())
     })?;
-    cache.set_event_name(if is_max { "zpopmax" } else { "zpopmin" });
-    remove_ranks(cache, key, start..end, len, rest)?;
+    dataset.set_event_name(if is_max { "zpopmax" } else { "zpopmin" });
+    remove_ranks(dataset, key, start..end, len, rest)?;
     Ok(true)
 }
 
 /// What removing a range leaves of a sorted set, for `remove_ranks`. `Built::Empty` if the removal is quick.
 fn prepare_removal(
-    cache: &Cache,
+    dataset: &Dataset,
     call: &Call<'_>,
     members: Elements<'_>,
     ranks: Range<usize>,
 ) -> Result<Built, CommandError> {
-    let (steps, work) = (cache.steps(call), ranks.len() * LOOKUP_WORK);
+    let (steps, work) = (dataset.steps(call), ranks.len() * LOOKUP_WORK);
     if steps.is_at_once(work) || ranks.len() == members.len(0) {
         return Ok(Built::Empty);
     }
@@ -494,17 +499,17 @@ fn prepare_removal(
 
 /// Removes a range from a sorted set of length `len`, and deletes the key if it becomes empty.
 fn remove_ranks(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     key: &Key<'_>,
     ranks: Range<usize>,
     len: usize,
     rest: Built,
 ) -> Result<(), CommandError> {
     if ranks.len() == len {
-        cache.remove_emptied(key)?;
+        dataset.remove_emptied(key)?;
     } else if !ranks.is_empty() {
         let change = EditOp::Splice { at: ranks.start, removed: ranks.len(), added: &[] };
-        cache.edit_prepared(key, Type::SortedSet, change, rest)?;
+        dataset.edit_prepared(key, Type::SortedSet, change, rest)?;
     }
     Ok(())
 }
@@ -523,8 +528,8 @@ pub(crate) const ZMPOP: Spec = Spec {
     ..ZPOPMIN
 };
 
-pub(crate) fn zmpop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    if !pop_first(cache, call, 1, reply)?.1 {
+pub(crate) fn zmpop(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    if !pop_first(dataset, call, 1, reply)?.1 {
         reply.null_array();
     }
     Ok(())
@@ -532,7 +537,7 @@ pub(crate) fn zmpop(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
 
 /// Implements ZMPOP on the arguments from `from` on. Returns the keys and whether anything was popped.
 pub(crate) fn pop_first<'a>(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'a>,
     from: usize,
     reply: &mut Reply<'_>,
@@ -543,8 +548,8 @@ pub(crate) fn pop_first<'a>(
         _ => Err(CommandError::SYNTAX),
     })?;
     for name in keys {
-        let key = cache.key_of(call, name)?;
-        if !cache.shards.holds_slot(key.place.slot) {
+        let key = dataset.key_of(call, name)?;
+        if !dataset.shards.holds_slot(key.place.slot) {
             continue;
         }
         let begin = |reply: &mut Reply<'_>, found: usize| {
@@ -552,7 +557,7 @@ pub(crate) fn pop_first<'a>(
             reply.bulk(name.bytes());
             reply.array(found);
         };
-        if pop(cache, call, &key, Pop { count, is_max, is_nested: true }, reply, begin)? {
+        if pop(dataset, call, &key, Pop { count, is_max, is_nested: true }, reply, begin)? {
             return Ok((keys, true));
         }
     }

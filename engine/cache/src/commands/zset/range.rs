@@ -9,7 +9,7 @@ use protocol::{Arg, Reply};
 
 use crate::commands::collection::{begin_pairs, continue_if, index_range, reply_scored};
 use crate::commands::zset::{READ, prepare_removal, remove_ranks};
-use crate::dispatch::{Cache, Call, CommandError, Cost, reply_in_steps};
+use crate::dispatch::{Call, CommandError, Cost, Dataset, reply_in_steps};
 use crate::spec::{ACCESS_DELETE, ACCESS_OVERWRITE, ACCESS_READ, Keys, LONG_BUILD_BYTES, LONG_PASS_BYTES, Spec, flag};
 use crate::text::number;
 
@@ -195,8 +195,8 @@ pub(crate) const ZRANGE: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn zrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_range(cache, call, None, None, reply)
+pub(crate) fn zrange(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_range(dataset, call, None, None, reply)
 }
 
 pub(crate) const ZREVRANGE: Spec = Spec {
@@ -206,8 +206,8 @@ pub(crate) const ZREVRANGE: Spec = Spec {
     ..ZRANGE
 };
 
-pub(crate) fn zrevrange(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_range(cache, call, Some(By::Rank), Some(true), reply)
+pub(crate) fn zrevrange(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_range(dataset, call, Some(By::Rank), Some(true), reply)
 }
 
 pub(crate) const ZRANGEBYSCORE: Spec = Spec {
@@ -218,8 +218,8 @@ pub(crate) const ZRANGEBYSCORE: Spec = Spec {
     ..ZRANGE
 };
 
-pub(crate) fn zrangebyscore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_range(cache, call, Some(By::Score), Some(false), reply)
+pub(crate) fn zrangebyscore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_range(dataset, call, Some(By::Score), Some(false), reply)
 }
 
 pub(crate) const ZREVRANGEBYSCORE: Spec = Spec {
@@ -230,8 +230,12 @@ pub(crate) const ZREVRANGEBYSCORE: Spec = Spec {
     ..ZRANGE
 };
 
-pub(crate) fn zrevrangebyscore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_range(cache, call, Some(By::Score), Some(true), reply)
+pub(crate) fn zrevrangebyscore(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    reply_range(dataset, call, Some(By::Score), Some(true), reply)
 }
 
 pub(crate) const ZRANGEBYLEX: Spec = Spec {
@@ -242,8 +246,8 @@ pub(crate) const ZRANGEBYLEX: Spec = Spec {
     ..ZRANGE
 };
 
-pub(crate) fn zrangebylex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_range(cache, call, Some(By::Name), Some(false), reply)
+pub(crate) fn zrangebylex(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_range(dataset, call, Some(By::Name), Some(false), reply)
 }
 
 pub(crate) const ZREVRANGEBYLEX: Spec = Spec {
@@ -253,19 +257,23 @@ pub(crate) const ZREVRANGEBYLEX: Spec = Spec {
     ..ZRANGEBYLEX
 };
 
-pub(crate) fn zrevrangebylex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_range(cache, call, Some(By::Name), Some(true), reply)
+pub(crate) fn zrevrangebylex(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    reply_range(dataset, call, Some(By::Name), Some(true), reply)
 }
 
 fn reply_range(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     call: &Call<'_>,
     by: Option<By>,
     is_reversed: Option<bool>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
     let query = Query::parse(call.args_from(2), by, is_reversed, false)?;
-    let Some(members) = cache.elements(&call.key(), Type::SortedSet)? else {
+    let Some(members) = dataset.elements(&call.key(), Type::SortedSet)? else {
         reply.array(0);
         return Ok(());
     };
@@ -294,18 +302,18 @@ pub(crate) const ZRANGESTORE: Spec = Spec {
     ..ZRANGE
 };
 
-pub(crate) fn zrangestore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn zrangestore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let query = Query::parse(call.args_from(3), None, None, true)?;
-    let source = cache.key_of(call, &call.args_from(2)[0])?;
-    let (builder, steps) = (cache.builder(Type::SortedSet), cache.steps(call));
-    let built = match cache.elements(&source, Type::SortedSet)?.map(|members| (members, query.ranks(members))) {
+    let source = dataset.key_of(call, &call.args_from(2)[0])?;
+    let (builder, steps) = (dataset.builder(Type::SortedSet), dataset.steps(call));
+    let built = match dataset.elements(&source, Type::SortedSet)?.map(|members| (members, query.ranks(members))) {
         None => Built::Empty,
         Some((members, ranks)) => {
             let (sources, work) = ([Source::Elements(members)], ranks.len() * LOOKUP_WORK);
             steps.compute(&sources, work, |sources, stepper| builder.sliced(sources[0].elements(), ranks, stepper))?
         }
     };
-    reply.integer(cache.store_built(&call.key(), built)? as i64);
+    reply.integer(dataset.store_built(&call.key(), built)? as i64);
     Ok(())
 }
 
@@ -319,8 +327,8 @@ pub(crate) const ZCOUNT: Spec = Spec {
     ..READ
 };
 
-pub(crate) fn zcount(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_count(cache, call, By::Score, reply)
+pub(crate) fn zcount(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_count(dataset, call, By::Score, reply)
 }
 
 pub(crate) const ZLEXCOUNT: Spec = Spec {
@@ -330,13 +338,13 @@ pub(crate) const ZLEXCOUNT: Spec = Spec {
     ..ZCOUNT
 };
 
-pub(crate) fn zlexcount(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    reply_count(cache, call, By::Name, reply)
+pub(crate) fn zlexcount(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply_count(dataset, call, By::Name, reply)
 }
 
-fn reply_count(cache: &mut Cache, call: &Call<'_>, by: By, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn reply_count(dataset: &mut Dataset, call: &Call<'_>, by: By, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let span = Span::parse(by, call.arg(2), call.arg(3))?;
-    let members = cache.elements(&call.key(), Type::SortedSet)?;
+    let members = dataset.elements(&call.key(), Type::SortedSet)?;
     reply.integer(members.map_or(0, |members| span.ranks(members, false).len()) as i64);
     Ok(())
 }
@@ -354,8 +362,12 @@ pub(crate) const ZREMRANGEBYRANK: Spec = Spec {
     ..ZRANGE
 };
 
-pub(crate) fn zremrangebyrank(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    remove(cache, call, By::Rank, reply)
+pub(crate) fn zremrangebyrank(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    remove(dataset, call, By::Rank, reply)
 }
 
 pub(crate) const ZREMRANGEBYSCORE: Spec = Spec {
@@ -367,8 +379,12 @@ pub(crate) const ZREMRANGEBYSCORE: Spec = Spec {
     ..ZREMRANGEBYRANK
 };
 
-pub(crate) fn zremrangebyscore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    remove(cache, call, By::Score, reply)
+pub(crate) fn zremrangebyscore(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    remove(dataset, call, By::Score, reply)
 }
 
 pub(crate) const ZREMRANGEBYLEX: Spec = Spec {
@@ -379,19 +395,23 @@ pub(crate) const ZREMRANGEBYLEX: Spec = Spec {
     ..ZREMRANGEBYSCORE
 };
 
-pub(crate) fn zremrangebylex(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    remove(cache, call, By::Name, reply)
+pub(crate) fn zremrangebylex(
+    dataset: &mut Dataset,
+    call: &Call<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    remove(dataset, call, By::Name, reply)
 }
 
-fn remove(cache: &mut Cache, call: &Call<'_>, by: By, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn remove(dataset: &mut Dataset, call: &Call<'_>, by: By, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (span, key) = (Span::parse(by, call.arg(2), call.arg(3))?, call.key());
-    let Some(members) = cache.elements_to_change(&key, Type::SortedSet)? else {
+    let Some(members) = dataset.elements_to_change(&key, Type::SortedSet)? else {
         reply.integer(0);
         return Ok(());
     };
     let (ranks, len) = (span.ranks(members, false), members.len(0));
-    let rest = prepare_removal(cache, call, members, ranks.clone())?;
-    remove_ranks(cache, &key, ranks.clone(), len, rest)?;
+    let rest = prepare_removal(dataset, call, members, ranks.clone())?;
+    remove_ranks(dataset, &key, ranks.clone(), len, rest)?;
     reply.integer(ranks.len() as i64);
     Ok(())
 }

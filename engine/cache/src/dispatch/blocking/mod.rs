@@ -30,7 +30,8 @@ use protocol::{Piece, Reply, Request};
 use self::remote::Unserved;
 use crate::cluster::SlotError;
 use crate::dispatch::{
-    Cache, Call, Caller, Context, Effect, Job, JobState, Outcome, access, admission, fetch, owners, slots, tracking,
+    Cache, Call, Caller, Context, Dataset, Effect, Job, JobState, Outcome, access, admission, fetch, owners, slots,
+    tracking,
 };
 use crate::error::CommandError;
 use crate::session::{BlockedOn, ClientIndex, OwnedRequest, UnblockReason};
@@ -43,22 +44,22 @@ pub(crate) struct BlockCondition {
     /// The type that the key must have.
     pub kind: Type,
     /// Checks whether the command can be served from the local keys.
-    pub is_ready: fn(&Cache, &Call<'_>, &BlockCondition) -> bool,
+    pub is_ready: fn(&Dataset, &Call<'_>, &BlockCondition) -> bool,
     /// The timeout, in monotonic microseconds; `None`: no timeout.
     pub until_us: Option<u64>,
     /// For a command that can become ready with time alone: in how many milliseconds to check it again.
-    pub recheck_in_ms: Option<fn(&Cache, &Call<'_>) -> u64>,
+    pub recheck_in_ms: Option<fn(&Dataset, &Call<'_>) -> u64>,
 }
 
 impl BlockCondition {
     /// Waits until any of these keys exists with type `kind`.
     pub fn any<'a>(names: impl Iterator<Item = &'a [u8]>, kind: Type, until_us: Option<u64>) -> BlockCondition {
-        let is_ready = |cache: &Cache, call: &Call<'_>, condition: &BlockCondition| {
+        let is_ready = |dataset: &Dataset, call: &Call<'_>, condition: &BlockCondition| {
             let is_there = |key: Key<'_>| {
-                let item = cache.shards.holds_slot(key.place.slot).then(|| cache.shards.peek(&key)).flatten();
+                let item = dataset.shards.holds_slot(key.place.slot).then(|| dataset.shards.peek(&key)).flatten();
                 item.and_then(|item| Type::of(&item)) == Some(condition.kind)
             };
-            condition.names.iter().any(|name| is_there(cache.shards.key_of(call.keyspace, name)))
+            condition.names.iter().any(|name| is_there(dataset.shards.key_of(call.keyspace, name)))
         };
         BlockCondition { names: names.map(Box::from).collect(), kind, is_ready, until_us, recheck_in_ms: None }
     }
@@ -115,7 +116,7 @@ pub(crate) struct BlockedClients {
     rechecks: BTreeSet<(u64, ClientIndex)>,
     recheck_us: HashMap<ClientIndex, u64>,
     /// A blocked command is being served, and must not block again.
-    pub(super) is_serving: bool,
+    is_serving: bool,
     /// A command of another core's client is running. Instead of blocking, it leaves its condition in `unserved`.
     is_attempting: bool,
     unserved: Option<Unserved>,

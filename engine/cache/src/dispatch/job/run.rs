@@ -74,7 +74,7 @@ impl Job {
                 if !acknowledged.is_awaited() && cache.shards.observers.is_journaled() {
                     // Acknowledgements are requested here, not when WAIT is dispatched, because until the job runs the
                     // client's earlier writes may still be on their way to other cores.
-                    *acknowledged = cache.replication.request_acks(&cache.shards);
+                    *acknowledged = cache.replication.request_acks(&cache.dataset.shards);
                 }
                 poll_acks(cache, client, (*wanted, acknowledged), *until_us, reply)
             }

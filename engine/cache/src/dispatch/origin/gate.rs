@@ -99,8 +99,8 @@ impl Cache {
 /// Checks the origin keys of a request; `None` if it can run now.
 pub(crate) fn check(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Option<Outcome> {
     let Context { client, prepared, request } = cx;
-    // Commands replicated from the primary bypass origins. They are recognised by the clock being set to 0.
-    if cache.flights.sources.is_empty() || cache.now.unix_ms == 0 {
+    // Commands replicated from the primary bypass origins.
+    if cache.flights.sources.is_empty() || cache.is_replaying() {
         return None;
     }
     let passed = match only_key(prepared, request) {

@@ -52,7 +52,7 @@ impl Cache {
     /// requests with `answer_deferred`.
     pub fn poll_origins(&mut self, mut completed: impl FnMut(Arc<Flight>)) {
         while let Some((_, flight)) =
-            self.flights.client_flights.pop_front_if(|(end_us, _)| *end_us <= self.now.mono_us)
+            self.flights.client_flights.pop_front_if(|(end_us, _)| *end_us <= self.dataset.now.mono_us)
         {
             flight.upgrade().into_iter().for_each(|flight| LeaseHolder(flight).deliver(|| None));
         }
@@ -85,7 +85,7 @@ impl Cache {
     /// The fill logic of origins, over this core's shards.
     pub(crate) fn fills(&mut self) -> Fills<'_> {
         let is_replica = self.is_replica();
-        Fills { flights: &mut self.flights, shards: &mut self.shards, now: self.now, is_replica }
+        Fills { flights: &mut self.flights, shards: &mut self.dataset.shards, now: self.dataset.now, is_replica }
     }
 }
 

@@ -32,7 +32,7 @@ impl Prefetch {
 /// `Shards::end_stand_ins` to drop the temporary copies of results that could not be cached. This core must hold the
 /// shards of the job's keys.
 pub(crate) fn must_wait(cache: &mut Cache, cx: Context<'_>, prefetch: &mut Prefetch) -> bool {
-    if cache.flights.sources.is_empty() || cache.now.unix_ms == 0 || only_key(cx.prepared, cx.request).is_some() {
+    if cache.flights.sources.is_empty() || cache.is_replaying() || only_key(cx.prepared, cx.request).is_some() {
         return false;
     }
     // Store the results now: the cores that own the keys may not have handled the completed flights yet.

@@ -25,7 +25,7 @@ use super::holds::{self, HeldPattern, Hold, Holder};
 use super::lookups::Lookups;
 use super::routine::{Routine, Routines};
 use super::strings::{AT_ONCE_KEYS_MAX, Reading, Strings};
-use crate::dispatch::{Cache, Call, FILE_POLL_US, Gather, Job, Outcome};
+use crate::dispatch::{Cache, Call, Dataset, FILE_POLL_US, Gather, Job, Outcome};
 use crate::error::CommandError;
 use crate::modes::read_mode;
 use crate::session::{ClientIndex, OwnedRequest};
@@ -88,35 +88,6 @@ pub(super) struct Attempts {
 pub(crate) struct Steps(Option<Rc<Attempts>>);
 
 impl Cache {
-    /// Lets the handler of `call` compute in steps, if it can run again later.
-    #[inline]
-    pub(crate) fn steps(&self, call: &Call<'_>) -> Steps {
-        let may_wait = call.client != ClientIndex::PROXY
-            && !self.shards.is_group_held()
-            && !self.replication.is_primary(call.client)
-            && !self.blocked.is_serving;
-        Steps(may_wait.then(|| Rc::clone(&self.long.attempts)))
-    }
-
-    /// The strings at the keys that are the arguments of `call`, or `None` if the handler has to read them at once.
-    ///
-    /// # Errors
-    /// `IN_STEPS`, which the handler must return.
-    #[inline]
-    pub(crate) fn read_strings(&self, call: &Call<'_>, reply: &Reply<'_>) -> Result<Option<Strings>, CommandError> {
-        if call.len() <= 1 + AT_ONCE_KEYS_MAX {
-            return Ok(None);
-        }
-        // A key from the SSD or an origin is in memory only for the moment.
-        let attempts = self.steps(call).0.filter(|_| self.fetches.sources == 0 && !self.is_trying_read);
-        let Some(attempts) = attempts else { return Ok(None) };
-        let Some(long) = &mut *attempts.current.borrow_mut() else {
-            attempts.wanted.set(Some(Reading::new(call.keyspace, call.len() - 1, reply.room_bytes())));
-            return Err(IN_STEPS);
-        };
-        Ok(long.reading.take().and_then(|reading| reading.finish(self, |number| call.arg(1 + number))))
-    }
-
     /// Like `Steps::compute`, for a closure that also reads keys of these patterns. `None` if the handler has to do the
     /// work at once. The shards of all cores must be here.
     pub(crate) fn compute_with_lookups<'p, T: Computed>(
@@ -174,6 +145,34 @@ impl Steps {
             return Ok(compute(sources, &Stepper::at_once()));
         };
         attempts.compute(sources, Box::new(|sources, stepper| Box::new(compute(sources, stepper)))).map(downcast)
+    }
+}
+
+impl Dataset {
+    /// Lets the handler of `call` compute in steps, if it can run again later.
+    #[inline]
+    pub(crate) fn steps(&self, call: &Call<'_>) -> Steps {
+        let may_wait = call.client != ClientIndex::PROXY && !self.shards.is_group_held() && !self.is_replaying();
+        Steps(may_wait.then(|| Rc::clone(&self.long.attempts)))
+    }
+
+    /// The strings at the keys that are the arguments of `call`, or `None` if the handler has to read them at once.
+    ///
+    /// # Errors
+    /// `IN_STEPS`, which the handler must return.
+    #[inline]
+    pub(crate) fn read_strings(&self, call: &Call<'_>, reply: &Reply<'_>) -> Result<Option<Strings>, CommandError> {
+        if call.len() <= 1 + AT_ONCE_KEYS_MAX {
+            return Ok(None);
+        }
+        // A key from the SSD or an origin is in memory only for the moment.
+        let attempts = self.steps(call).0.filter(|_| self.fetches.sources == 0 && !self.is_trying_read);
+        let Some(attempts) = attempts else { return Ok(None) };
+        let Some(long) = &mut *attempts.current.borrow_mut() else {
+            attempts.wanted.set(Some(Reading::new(call.keyspace, call.len() - 1, reply.room_bytes())));
+            return Err(IN_STEPS);
+        };
+        Ok(long.reading.take().and_then(|reading| reading.finish(self, |number| call.arg(1 + number))))
     }
 }
 
@@ -309,7 +308,7 @@ impl LongCommand {
             (self.computation, self.restarts) = (None, RESTARTS_MAX);
         }
         self.lookups.iter().for_each(|lookups| lookups.0.read_slice(cache));
-        cache.read_modes.set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch());
+        cache.dataset.read_modes.set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch());
         self.reading.iter_mut().for_each(|reading| reading.read_slice(cache, |number| request.arg(1 + number)));
         cache.read_modes.set(read_mode::NO_TOUCH, false);
     }

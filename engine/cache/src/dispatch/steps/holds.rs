@@ -162,13 +162,13 @@ pub(in crate::dispatch) fn is_held(cache: &Cache, cx: Context<'_>) -> bool {
 #[cold]
 pub(in crate::dispatch) fn refresh_holds(cache: &mut Cache) {
     release_ended(cache);
-    cache.long.holds.activate(cache.now.mono_us);
+    cache.dataset.long.holds.activate(cache.dataset.now.mono_us);
 }
 
 /// Removes the holds of the commands that have ended, and wakes what waits for them.
 pub(super) fn release_ended(cache: &mut Cache) {
-    cache.wakes += u64::from(cache.long.holds.remove_ended(cache.now.mono_us));
-    cache.modes.set(cache_mode::HOLDS_KEYS, !cache.long.holds.is_empty());
+    cache.wakes += u64::from(cache.dataset.long.holds.remove_ended(cache.dataset.now.mono_us));
+    cache.dataset.modes.set(cache_mode::HOLDS_KEYS, !cache.dataset.long.holds.is_empty());
     if let Some(until_us) = cache.long.holds.turns.iter().map(|(_, until_us)| *until_us).min() {
         cache.wake_at(until_us);
     }

@@ -13,7 +13,7 @@ use protocol::Reply;
 
 use super::{Cost, SplitIndex, reply_in_steps};
 use crate::dispatch::owners::FAN_OUT_KEYS_MAX;
-use crate::dispatch::{Cache, CommandError, Found, Text};
+use crate::dispatch::{Cache, CommandError, Dataset, Found, Text};
 
 /// Up to this many keys are read at once, which takes up to about 250 us.
 pub(super) const AT_ONCE_KEYS_MAX: usize = FAN_OUT_KEYS_MAX;
@@ -175,20 +175,20 @@ impl Reading {
     }
 
     /// The values as they are now, unless the read has failed. The shards of all its keys must be here.
-    pub fn finish<'r>(mut self, cache: &Cache, name_of: impl Fn(usize) -> &'r [u8]) -> Option<Strings> {
-        self.catch_up(cache, &name_of);
+    pub fn finish<'r>(mut self, dataset: &Dataset, name_of: impl Fn(usize) -> &'r [u8]) -> Option<Strings> {
+        self.catch_up(dataset, &name_of);
         (!self.has_failed).then_some(self.strings)
     }
 
     /// Reads the keys again that have changed.
-    fn catch_up<'r>(&mut self, cache: &Cache, name_of: impl Fn(usize) -> &'r [u8]) {
+    fn catch_up<'r>(&mut self, dataset: &Dataset, name_of: impl Fn(usize) -> &'r [u8]) {
         let Some(mut hashes) = self.log.take().filter(|_| !self.has_failed) else { return self.has_failed = true };
         hashes.sort_unstable();
         hashes.dedup();
         for hash in hashes {
             let last = self.numbers.part(hash).find(hash, |it| it.0 == hash).map(|it| it.1);
             for number in std::iter::successors(last, |&number| Some(self.earlier[number]).filter(|it| *it < number)) {
-                let item = cache.shards.peek(&cache.shards.key_of(self.keyspace, name_of(number)));
+                let item = dataset.shards.peek(&dataset.shards.key_of(self.keyspace, name_of(number)));
                 self.strings.values[number] = self.strings.keep(item.string().unwrap_or_default());
             }
         }

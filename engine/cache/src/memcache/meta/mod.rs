@@ -20,7 +20,7 @@ use protocol::Reply;
 
 use self::flags::Flags;
 use super::{Failure, MemcacheCall};
-use crate::dispatch::Cache;
+use crate::dispatch::{Cache, Dataset};
 use crate::spec::memcache::Meta;
 
 pub(super) fn run(
@@ -47,14 +47,14 @@ pub(super) fn run(
 }
 
 /// Sets an item's CAS value to `cas`, or to a new one.
-fn number(cache: &mut Cache, key: &Key<'_>, cas: Option<u64>) -> Result<(), Failure> {
-    let cas = cas.unwrap_or_else(|| cache.shards.next_cas(key.place.slot));
-    cache.commit(Change::SetCas { key: *key, cas }).map(drop).map_err(|_| Failure::OOM_STORING)
+fn number(dataset: &mut Dataset, key: &Key<'_>, cas: Option<u64>) -> Result<(), Failure> {
+    let cas = cas.unwrap_or_else(|| dataset.shards.next_cas(key.place.slot));
+    dataset.commit(Change::SetCas { key: *key, cas }).map(drop).map_err(|_| Failure::OOM_STORING)
 }
 
 /// Sets an item's stale and claimed marks.
-fn set_state(cache: &mut Cache, key: &Key<'_>, [is_stale, is_claimed]: [bool; 2]) -> Result<(), Failure> {
-    let Some(item) = cache.shards.peek(key) else { return Ok(()) };
-    let block = Marks { is_stale, is_claimed, ..item.record.marks() }.write(&mut cache.scratch);
-    cache.shards.commit(Change::Mark { key: *key, block }).map(drop).map_err(|_| Failure::OOM_STORING)
+fn set_state(dataset: &mut Dataset, key: &Key<'_>, [is_stale, is_claimed]: [bool; 2]) -> Result<(), Failure> {
+    let Some(item) = dataset.shards.peek(key) else { return Ok(()) };
+    let block = Marks { is_stale, is_claimed, ..item.record.marks() }.write(&mut dataset.scratch);
+    dataset.shards.commit(Change::Mark { key: *key, block }).map(drop).map_err(|_| Failure::OOM_STORING)
 }

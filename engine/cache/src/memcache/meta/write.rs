@@ -8,25 +8,30 @@ use protocol::{Arg, Reply};
 use super::answer::{self, Facts};
 use super::{Flags, number, set_state};
 use crate::commands::string::value_of;
-use crate::dispatch::Cache;
+use crate::dispatch::Dataset;
 use crate::memcache::retrieve::string;
 use crate::memcache::{Failure, store};
 use crate::spec::memcache::number::stored;
 
-pub(super) fn set(cache: &mut Cache, flags: &Flags<'_>, value: Arg<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+pub(super) fn set(
+    dataset: &mut Dataset,
+    flags: &Flags<'_>,
+    value: Arg<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), Failure> {
     let mut facts = Facts { letters: b"cs", value_bytes: value.bytes().len(), ..Facts::default() };
-    let cas = next_cas(cache, flags);
+    let cas = next_cas(dataset, flags);
     let fields = Fields { flags: flags.client_flags(), cas, ..Fields::until(flags.deadline_ms(b'T').flatten()) };
     let put = Put { value: value_of(value), fields };
     let code = match flags.token(b'M').unwrap_or(b"S") {
-        [mode @ (b'S' | b'E' | b'R')] => replace(cache, flags, *mode, put)?,
-        [mode @ (b'A' | b'P')] => extend(cache, flags, *mode == b'A', put, &mut facts.value_bytes)?,
+        [mode @ (b'S' | b'E' | b'R')] => replace(dataset, flags, *mode, put)?,
+        [mode @ (b'A' | b'P')] => extend(dataset, flags, *mode == b'A', put, &mut facts.value_bytes)?,
         _ => return Err(Failure::new("CLIENT_ERROR invalid mode for ms M token")),
     };
-    store::count(cache, &flags.key);
+    store::count(dataset, &flags.key);
     if code == b"HD" {
         facts.cas = cas.unwrap_or(0);
-        cache.memcache.counters.items_stored += 1;
+        dataset.memcache.counters.items_stored += 1;
     }
     if code != b"HD" || !flags.has(b'q') {
         answer::begin(code, flags, facts, reply);
@@ -36,10 +41,10 @@ pub(super) fn set(cache: &mut Cache, flags: &Flags<'_>, value: Arg<'_>, reply: &
 }
 
 /// The set, add and replace modes.
-fn replace(cache: &mut Cache, flags: &Flags<'_>, mode: u8, mut put: Put<'_>) -> Result<&'static [u8], Failure> {
+fn replace(dataset: &mut Dataset, flags: &Flags<'_>, mode: u8, mut put: Put<'_>) -> Result<&'static [u8], Failure> {
     let (key, wanted, mut stale) = (flags.key, flags.number(b'C').filter(|_| mode != b'E'), None);
-    let old = (mode != b'S' || wanted.is_some()).then(|| cache.shards.peek(&key)).flatten().map(|item| item.record);
-    let counters = &mut cache.memcache.counters;
+    let old = (mode != b'S' || wanted.is_some()).then(|| dataset.shards.peek(&key)).flatten().map(|item| item.record);
+    let counters = &mut dataset.memcache.counters;
     match (wanted, old) {
         (None, old) if mode != b'S' && old.is_some() == (mode == b'E') => return Ok(b"NS"),
         (None, _) => {}
@@ -58,30 +63,30 @@ fn replace(cache: &mut Cache, flags: &Flags<'_>, mode: u8, mut put: Put<'_>) -> 
             return Ok(b"EX");
         }
     }
-    if cache.commit(Change::Put { key, put }).is_err() {
+    if dataset.commit(Change::Put { key, put }).is_err() {
         // The write has failed, so remove the old value, which is now outdated. A removal cannot fail.
-        let _ = cache.commit(Change::Remove { key });
+        let _ = dataset.commit(Change::Remove { key });
         return Err(Failure::OOM_STORING);
     }
-    stale.map_or(Ok(()), |state| set_state(cache, &key, state))?;
+    stale.map_or(Ok(()), |state| set_state(dataset, &key, state))?;
     Ok(b"HD")
 }
 
 /// The append and prepend modes.
 fn extend(
-    cache: &mut Cache,
+    dataset: &mut Dataset,
     flags: &Flags<'_>,
     appends: bool,
     mut put: Put<'_>,
     bytes: &mut usize,
 ) -> Result<&'static [u8], Failure> {
-    let (key, found) = (&flags.key, cache.shards.get(&flags.key));
+    let (key, found) = (&flags.key, dataset.shards.get(&flags.key));
     match (string(found), flags.deadline_ms(b'N')) {
         (None, Some(expires_at_ms)) if found.is_none() => put.fields.expires_at_ms = expires_at_ms,
         (None, _) => return Ok(b"NS"),
         (Some(old), _) if has_cas_mismatch(flags, old.record.cas()) => return Ok(b"EX"),
         (Some(old), _)
-            if key.bytes.len() + old.bytes.len() + *bytes > cache.settings.memcached_item_size_max as usize =>
+            if key.bytes.len() + old.bytes.len() + *bytes > dataset.settings.memcached_item_size_max as usize =>
         {
             return Ok(b"NS");
         }
@@ -91,17 +96,17 @@ fn extend(
             (*bytes, put.value) = (whole.len(), Value::Large(whole.into()));
         }
     }
-    cache.shards.rewrite(key, put).map_err(|_| Failure::OOM_STORING)?;
+    dataset.shards.rewrite(key, put).map_err(|_| Failure::OOM_STORING)?;
     Ok(b"HD")
 }
 
-pub(super) fn delete(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    let (key, found) = (flags.key, cache.shards.peek(&flags.key).map(|item| item.record.cas()));
+pub(super) fn delete(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let (key, found) = (flags.key, dataset.shards.peek(&flags.key).map(|item| item.record.cas()));
     if found.is_some_and(|cas| has_cas_mismatch(flags, cas)) {
         answer::bare(b"EX", flags, reply);
         return Ok(());
     }
-    let (deadline_ms, counters) = (flags.deadline_ms(b'T'), &mut cache.memcache.counters);
+    let (deadline_ms, counters) = (flags.deadline_ms(b'T'), &mut dataset.memcache.counters);
     *(if found.is_some() { &mut counters.delete_hits } else { &mut counters.delete_misses }) += 1;
     let change = match found {
         Some(cas) if flags.has(b'x') => {
@@ -114,15 +119,15 @@ pub(super) fn delete(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>
         }
         Some(_) if flags.has(b'I') => {
             // Committed even if the TTL is unchanged, so that tracking clients are invalidated.
-            let at_ms = deadline_ms.unwrap_or_else(|| cache.shards.peek(&key)?.record.expires_at_ms());
+            let at_ms = deadline_ms.unwrap_or_else(|| dataset.shards.peek(&key)?.record.expires_at_ms());
             Change::Expire { key, at_ms }
         }
         Some(_) | None => Change::Remove { key },
     };
-    cache.commit(change).map_err(|_| Failure::OOM_STORING)?;
+    dataset.commit(change).map_err(|_| Failure::OOM_STORING)?;
     if flags.has(b'I') {
-        set_state(cache, &key, [true, false])?;
-        number(cache, &key, flags.number(b'E'))?;
+        set_state(dataset, &key, [true, false])?;
+        number(dataset, &key, flags.number(b'E'))?;
     }
     if found.is_none() || !flags.has(b'q') {
         answer::bare(if found.is_some() { b"HD" } else { b"NF" }, flags, reply);
@@ -130,10 +135,10 @@ pub(super) fn delete(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>
     Ok(())
 }
 
-pub(super) fn count(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+pub(super) fn count(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
     const NO_NUMBER: Failure = Failure::new("CLIENT_ERROR cannot increment or decrement non-numeric value");
-    let (cas, delta) = (next_cas(cache, flags), flags.number(b'D').unwrap_or(1));
-    let (found, counters) = (cache.shards.get(&flags.key), &mut cache.memcache.counters);
+    let (cas, delta) = (next_cas(dataset, flags), flags.number(b'D').unwrap_or(1));
+    let (found, counters) = (dataset.shards.get(&flags.key), &mut dataset.memcache.counters);
     let (change, hits, misses): (fn(u64, u64) -> u64, _, _) = match flags.token(b'M').unwrap_or(b"I") {
         b"I" | b"+" => (u64::wrapping_add, &mut counters.incr_hits, &mut counters.incr_misses),
         b"D" | b"-" => (u64::saturating_sub, &mut counters.decr_hits, &mut counters.decr_misses),
@@ -154,7 +159,10 @@ pub(super) fn count(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>)
     let mut digits = itoa::Buffer::new();
     let value = digits.format(new).as_bytes();
     let fields = Fields { flags: client_flags, cas, ..Fields::until(flags.deadline_ms(b'T').unwrap_or(expires_at_ms)) };
-    cache.shards.rewrite(&flags.key, Put { value: Value::Inline(value), fields }).map_err(|_| Failure::OOM_STORING)?;
+    dataset
+        .shards
+        .rewrite(&flags.key, Put { value: Value::Inline(value), fields })
+        .map_err(|_| Failure::OOM_STORING)?;
     if !flags.has(b'q') {
         let facts = Facts {
             letters: b"ct",
@@ -173,8 +181,8 @@ pub(super) fn count(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>)
 }
 
 /// The CAS value to store; `None` unless the client supplies or requests one.
-fn next_cas(cache: &mut Cache, flags: &Flags<'_>) -> Option<u64> {
-    flags.number(b'E').or_else(|| flags.has(b'c').then(|| cache.shards.next_cas(flags.key.place.slot)))
+fn next_cas(dataset: &mut Dataset, flags: &Flags<'_>) -> Option<u64> {
+    flags.number(b'E').or_else(|| flags.has(b'c').then(|| dataset.shards.next_cas(flags.key.place.slot)))
 }
 
 /// True if the request's `C` flag does not match `cas`.
