@@ -133,7 +133,7 @@ impl Saver {
         let half_bytes = cache.accounts.bounds[Account::Snapshot] / 2;
         let may_scan = backlog_bytes < BACKLOG_BYTES && (backlog_bytes.max(sink.held_bytes()) as u64) < half_bytes;
         let progress = match may_scan && cache.shards.advance_snapshot(self.items_per_tick) {
-            true => cache.shards.advance_snapshot_of_ssd(cache.saves.is_last()),
+            true => cache.dataset.shards.advance_snapshot_of_ssd(cache.saves.is_last()),
             false if may_scan => Progress::Ready,
             false => Progress::Throttled,
         };
