@@ -152,3 +152,34 @@ fn a_queue_loses_no_job_while_its_workers_keep_timing_out() {
     let left: usize = redis::cmd("EXISTS").arg(&["jobs", "running"]).query(&mut client).expect("a number");
     assert_eq!(left, 0);
 }
+
+/// The waking commands run under a loan, for which only their own keys are read from the SSD.
+#[test]
+fn a_woken_move_appends_to_a_destination_on_the_ssd() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = testkit::path_text(directory.path());
+    let tier = ["--l2-path", path, "--l2-index-path", path, "--l2-size", "256mb"];
+    let server = Server::start(&[&tier[..], &["--threads", "4", "--maxmemory", "64mb"]].concat());
+    let (mut client, value) = (server.client(), "x".repeat(300));
+    let mut run = |command: &str| testkit::run(&mut client, command);
+    let movers = ["eval", "move"].map(|tag| {
+        assert_eq!(run(&format!("RPUSH {{{tag}}}to {value} {value}")), "int(2)");
+        let mut mover = server.connect();
+        exchange(
+            &mut mover,
+            format!("BLMOVE {{{tag}}}from {{{tag}}}to LEFT RIGHT 0\r\nLLEN {{{tag}}}to\r\n").as_bytes(),
+            b"",
+        );
+        mover
+    });
+    testkit::wait_for_field(&mut server.client(), "blocked_clients", "2");
+    let (mut fillers, value) = (0..15_000, value.repeat(40));
+    while run("KEYS *to") != "array([])" {
+        (0..500).for_each(|_| _ = run(&format!("SET {} {value}", fillers.next().expect("the lists are evicted"))));
+    }
+    for command in ["EVAL redis.call('RPUSH',KEYS[1],1) 3 {eval}from a b", "RPUSH a 1", "LMOVE a {move}from LEFT LEFT"]
+    {
+        run(command);
+    }
+    movers.into_iter().for_each(|mut mover| exchange(&mut mover, b"", b"$1\r\n1\r\n:3\r\n"));
+}

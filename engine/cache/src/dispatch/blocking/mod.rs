@@ -448,6 +448,11 @@ fn dequeue(cache: &mut Cache, blocked: &Arc<BlockedCommand>) {
 /// Serves the clients that are blocked on changed keys.
 #[cold]
 pub(super) fn serve_ready(cache: &mut Cache) {
+    serve_queues(cache, None);
+}
+
+/// Only `fetched` has had its keys read from the SSD. What the waking command has read says nothing about the others.
+fn serve_queues(cache: &mut Cache, fetched: Option<&Arc<BlockedCommand>>) {
     let is_inside = cache.blocked.is_serving || cache.shards.has_overlay();
     let is_paused = cache.pause.is_some() || cache.saves.is_loading();
     if is_inside || is_paused || cache.shards.busy() != Busy::No || !cache.may_block() {
@@ -459,7 +464,7 @@ pub(super) fn serve_ready(cache: &mut Cache) {
             for kind in [Type::List, Type::SortedSet] {
                 while let Some(waiter) = cache.shards.waiter(&key, kind, 0)
                     && let Ok(blocked) = waiter.downcast::<BlockedCommand>()
-                    && matches!(serve(cache, &blocked), Served::Dequeued)
+                    && matches!(serve(cache, &blocked, fetched), Served::Dequeued)
                 {}
             }
             // Stream reads are independent, so a client that is not ready does not block those after it.
@@ -467,7 +472,7 @@ pub(super) fn serve_ready(cache: &mut Cache) {
             while let Some(waiter) = cache.shards.waiter(&key, Type::Stream, place)
                 && let Ok(blocked) = waiter.downcast::<BlockedCommand>()
             {
-                place += usize::from(!matches!(serve(cache, &blocked), Served::Dequeued));
+                place += usize::from(!matches!(serve(cache, &blocked, fetched), Served::Dequeued));
             }
         }
     }
@@ -484,12 +489,12 @@ fn serve_recalled(cache: &mut Cache, blocked: &Arc<BlockedCommand>) {
         cache.shards.signal_key_ready(&key);
     }
     let has_fetched = std::mem::replace(&mut cache.fetches.is_done, true);
-    serve_ready(cache);
+    serve_queues(cache, Some(blocked));
     cache.fetches.is_done = has_fetched;
 }
 
 /// Runs the next command in a queue, if it is ready.
-fn serve(cache: &mut Cache, blocked: &Arc<BlockedCommand>) -> Served {
+fn serve(cache: &mut Cache, blocked: &Arc<BlockedCommand>, fetched: Option<&Arc<BlockedCommand>>) -> Served {
     if blocked.is_claimed.load(Ordering::Acquire) {
         dequeue(cache, blocked);
         return Served::Dequeued;
@@ -503,7 +508,8 @@ fn serve(cache: &mut Cache, blocked: &Arc<BlockedCommand>) -> Served {
         if may_be_on_disk && !is_on_disk && !is_ready(cache) {
             return Served::NotYet;
         }
-        if is_on_disk || lacks_key(cache, blocked, &call) {
+        let must_fetch = cache.fetches.is_on && !fetched.is_some_and(|it| Arc::ptr_eq(it, blocked));
+        if is_on_disk || lacks_key(cache, blocked, &call, must_fetch) {
             if !blocked.is_recalled.swap(true, Ordering::AcqRel) {
                 wake(cache, blocked);
             }
@@ -542,13 +548,13 @@ fn has_key_on_disk(cache: &mut Cache, blocked: &BlockedCommand, keyspace: Keyspa
 
 /// True if the command needs another key, such as a destination, that is on another core or on the SSD.
 /// XREAD needs all its keys: it must not return an entry without the earlier ones of its other streams.
-fn lacks_key(cache: &mut Cache, blocked: &BlockedCommand, call: &Call<'_>) -> bool {
+fn lacks_key(cache: &mut Cache, blocked: &BlockedCommand, call: &Call<'_>, must_fetch: bool) -> bool {
     let positions = keys::positions(blocked.command.spec().keys, call.request.args()).unwrap_or_default();
     let writes = blocked.command != Command::Xread;
     let is_other = |name: &&[u8]| !writes || blocked.condition.names.iter().all(|condition| **condition != **name);
     positions.iter().map(|&at| call.arg(at)).filter(is_other).any(|name| {
         let key = cache.shards.key_of(call.keyspace, name);
-        !cache.shards.holds_slot(key.place.slot) || cache.fetches.is_due() && cache.shards.fetch(&key, writes)
+        !cache.shards.holds_slot(key.place.slot) || must_fetch && cache.shards.fetch(&key, writes)
     })
 }
 
