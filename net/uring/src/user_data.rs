@@ -11,8 +11,38 @@
 //! - `decode(encode(code, token))` gives the code back, and the token with its generation cut to 24 bits.
 //! - No operation has code 0 or 255, so neither 0 nor `u64::MAX` ever names one.
 
-use crate::op::Code;
 use crate::ring::Token;
+
+/// The kind of operation, stored in the top byte of `user_data`. Never 0 or 255, so that 0 and `u64::MAX` are invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Code {
+    Accept = 1,
+    Recv = 2,
+    RecvInto = 3,
+    Send = 4,
+    Cancel = 5,
+    Wake = 6,
+    Read = 7,
+    Write = 8,
+}
+
+impl Code {
+    #[inline]
+    pub(crate) fn from_byte(byte: u8) -> Option<Code> {
+        match byte {
+            1 => Some(Code::Accept),
+            2 => Some(Code::Recv),
+            3 => Some(Code::RecvInto),
+            4 => Some(Code::Send),
+            5 => Some(Code::Cancel),
+            6 => Some(Code::Wake),
+            7 => Some(Code::Read),
+            8 => Some(Code::Write),
+            0 | 9.. => None,
+        }
+    }
+}
 
 /// The bits of a token's generation that fit in `user_data`.
 pub(crate) const GENERATION_MASK: u32 = 0x00FF_FFFF;

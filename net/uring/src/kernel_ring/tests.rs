@@ -13,8 +13,8 @@ use io_uring::{opcode, types};
 
 use super::*;
 use crate::buffers::GROUP;
-use crate::op::Code;
 use crate::ring::{Outgoing, Splice};
+use crate::user_data::Code;
 
 /// Submits `entry` with `user_data` and checks that its completion is ignored.
 fn check_ignored(ring: &mut KernelRing, entry: Entry, user_data: u64) {

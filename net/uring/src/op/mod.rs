@@ -18,38 +18,7 @@ use io_uring::types::CancelBuilder;
 use crate::buffers::Buffers;
 use crate::in_flight::InFlight;
 use crate::ring::{Errno, Event, Op, Token};
-use crate::user_data;
-
-/// The kind of operation, stored in the top byte of `user_data`. Never 0 or 255, so that 0 and `u64::MAX` are invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Code {
-    Accept = 1,
-    Recv = 2,
-    RecvInto = 3,
-    Send = 4,
-    Cancel = 5,
-    Wake = 6,
-    Read = 7,
-    Write = 8,
-}
-
-impl Code {
-    #[inline]
-    pub(crate) fn from_byte(byte: u8) -> Option<Code> {
-        match byte {
-            1 => Some(Code::Accept),
-            2 => Some(Code::Recv),
-            3 => Some(Code::RecvInto),
-            4 => Some(Code::Send),
-            5 => Some(Code::Cancel),
-            6 => Some(Code::Wake),
-            7 => Some(Code::Read),
-            8 => Some(Code::Write),
-            0 | 9.. => None,
-        }
-    }
-}
+use crate::user_data::{self, Code};
 
 /// A submission whose addresses are known to stay valid until its final completion.
 pub(crate) struct Prepared(Entry);

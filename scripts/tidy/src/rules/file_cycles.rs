@@ -12,8 +12,6 @@ use syn::{Item, UseTree, Visibility};
 use crate::{Finding, RustFile, Tree};
 
 const FILES_MAX: usize = 10;
-/// Directories with a higher bound.
-const EXCEPTIONS: &[(&str, usize)] = &[("net/uring/", 12)];
 
 /// The directory of a crate, followed by the path of a module in it.
 type Module = Vec<String>;
@@ -36,9 +34,8 @@ pub fn sizes(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (path, others) in &reached {
         let cycle: Vec<&str> = others.iter().copied().filter(|other| reached[other].contains(path)).collect();
-        let files_max = EXCEPTIONS.iter().find(|(start, _)| path.starts_with(start)).map_or(FILES_MAX, |it| it.1);
-        if cycle.len() > files_max && cycle[0] == *path {
-            let what = format!("more than {files_max} files import each other: {}", cycle.join(", "));
+        if cycle.len() > FILES_MAX && cycle[0] == *path {
+            let what = format!("more than {FILES_MAX} files import each other: {}", cycle.join(", "));
             findings.push(Finding::new(path, 1, what));
         }
     }
