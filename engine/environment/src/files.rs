@@ -3,6 +3,9 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
+use std::sync::Arc;
+
+use object_store::ObjectStore;
 
 use crate::handle::Environment;
 use crate::simulation::Simulation;
@@ -24,6 +27,11 @@ impl Environment {
     /// Runs a write of a library that does its own file I/O.
     pub fn write_with<T>(self, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         self.simulation.map_or(Ok(()), |simulation| simulation.await_disk(true)).and_then(|()| write())
+    }
+
+    /// The bucket that a simulation has in place of any other.
+    pub fn simulated_bucket(self) -> Option<Arc<dyn ObjectStore>> {
+        self.simulation.map(Simulation::bucket)
     }
 
     /// Opens a file of /proc or /sys. A simulated host has none.

@@ -5,9 +5,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::SimulatedNetwork;
+use object_store::ObjectStore;
 use tokio::runtime::Runtime;
 
 /// A simulated host. Its sockets and files are real descriptors, whose other ends and timing it controls.
@@ -32,6 +34,8 @@ pub trait Simulation: SimulatedNetwork {
     fn listen(&self, address: SocketAddr) -> io::Result<OwnedFd>;
     /// Connects without waiting. `None` if no answer will come.
     fn connect(&self, address: SocketAddr) -> Option<io::Result<OwnedFd>>;
+    /// The bucket that all nodes share.
+    fn bucket(&self) -> Arc<dyn ObjectStore>;
     /// Waits for one access to the disk.
     fn await_disk(&self, is_write: bool) -> io::Result<()>;
     /// Writes some of `bytes`.

@@ -82,6 +82,14 @@ impl Environment {
         received
     }
 
+    /// Blocks until a task's message arrives; `None` if the sender is gone.
+    pub fn receive_from_task<T>(self, receiver: &mut tokio::sync::mpsc::Receiver<T>) -> Option<T> {
+        if let Some(simulation) = self.simulation {
+            simulation.wait(FOREVER, &mut || !receiver.is_empty() || receiver.is_closed());
+        }
+        receiver.blocking_recv()
+    }
+
     /// Blocks until a bounded channel takes a message. The message is dropped if the receiver is gone.
     pub fn send<T>(self, sender: &SyncSender<T>, message: T) {
         let Some(simulation) = self.simulation else { return drop(sender.send(message)) };

@@ -277,5 +277,9 @@ pub(crate) fn resolve(templates: &[Template], access: &Access) -> Result<Vec<Res
 }
 
 pub(crate) fn runtime() -> Result<Runtime, String> {
-    Builder::new_current_thread().enable_all().build().map_err(|error| format!("origins cannot start: {error}"))
+    Builder::new_current_thread()
+        .enable_all()
+        .thread_name("pinion-io")
+        .build()
+        .map_err(|error| format!("origins cannot start: {error}"))
 }

@@ -1,7 +1,7 @@
 //! Grows one core from 0 to 20 million keys. Reports latency, the most index entries that one insert moved, and bytes
 //! per item.
 //!
-//! Another thread prefaults pages ahead of the inserts, as the server's control thread does. The argument `alone` turns
+//! Another thread prefaults pages ahead of the inserts, as the server's admin thread does. The argument `alone` turns
 //! that off, so the results include the kernel's zeroing of huge pages.
 //!
 //! `cargo bench -p pinion-l1 --bench growth [-- ITEMS] [alone]`

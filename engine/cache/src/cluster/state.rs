@@ -146,7 +146,7 @@ pub struct ClusterStats {
     pub slots_to_move: u64,
     /// This node's outgoing migrations: those in progress, then the latest that have ended.
     pub migrations: Vec<MigrationStatus>,
-    /// An operator has cancelled them, and the migration thread has yet to notice.
+    /// An operator has cancelled them, and the migration task has yet to notice.
     pub must_cancel_migrations: bool,
     /// How often migrations were cancelled.
     pub cancel_count: u64,
@@ -264,7 +264,7 @@ impl Clustering {
         lock(&self.0.disconnected_imports)
     }
 
-    /// Locks the large values, by key, that the cores have exported and the migration thread has yet to take.
+    /// Locks the large values, by key, that the cores have exported and the migration task has yet to take.
     pub fn frozen(&self) -> MutexGuard<'_, HashMap<Box<[u8]>, FrozenValue>> {
         lock(&self.0.frozen)
     }

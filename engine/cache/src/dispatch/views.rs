@@ -5,7 +5,7 @@
 //! - A replica removes no keys on its own; its primary propagates removals. A primary that has failed over therefore
 //!   keeps its data as a replica.
 //! - A node that is alone and has keys outside its own slots neither joins nor admits another node, since those keys
-//!   would be removed as soon as their slots got an owner. `ClusterStats::unowned_keys` tells the consensus thread.
+//!   would be removed as soon as their slots got an owner. `ClusterStats::unowned_keys` tells the Raft member.
 //! - Keys of lost slots are never served, and are removed a few per tick. Tracking clients drop their caches at once.
 
 use std::sync::Arc;
@@ -160,7 +160,7 @@ pub(crate) fn expect_slots(cache: &mut Cache, client: ClientIndex, session: u64,
 /// requested at `began_us`.
 pub(super) fn poll_drained(cache: &mut Cache, began_us: u64, reply: &mut Reply<'_>) -> JobState {
     const FAILED: CommandError = CommandError::text("ERR the slots did not move; see CLUSTER GETSLOTMIGRATIONS");
-    /// How long the migration thread may take to notice a request.
+    /// How long the migration task may take to notice a request.
     const NOTICED_AFTER_US: u64 = 1_000_000;
     let membership = cache.cluster.membership.as_ref().filter(|it| !it.cluster_state.myself().slots.is_empty());
     let Some(clustering) = membership.map(|membership| &membership.clustering) else {

@@ -7,11 +7,14 @@ use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use client::SimulatedNetwork;
 use environment::{FOREVER, Simulation};
+use object_store::ObjectStore;
+use object_store::memory::InMemory;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 use tokio::runtime::Runtime;
@@ -129,6 +132,11 @@ impl Simulation for Kernel {
 
     fn connect(&self, address: SocketAddr) -> Option<io::Result<OwnedFd>> {
         network::connect(address)
+    }
+
+    fn bucket(&self) -> Arc<dyn ObjectStore> {
+        thread_local!(static BUCKET: Arc<InMemory> = Arc::default());
+        BUCKET.with(Arc::clone)
     }
 
     fn await_disk(&self, is_write: bool) -> io::Result<()> {

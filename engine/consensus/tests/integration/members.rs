@@ -135,7 +135,8 @@ impl TestNode {
         let own = Node { ip: "127.0.0.1".to_owned(), bus_port, ..Node::new(id, number) };
         let path = directory.path().join("cluster.log");
         let plan = Plan {
-            store: Store::open(&path).unwrap(),
+            environment: Default::default(),
+            store: Store::open(Default::default(), &path).unwrap(),
             path,
             own: id,
             view: Arc::new(View::new(0, vec![own.clone()]).unwrap()),

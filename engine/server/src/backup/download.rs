@@ -6,6 +6,7 @@ use std::io::{self, Cursor, Read};
 use std::sync::Arc;
 use std::sync::mpsc as sync_mpsc;
 
+use environment::Environment;
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
@@ -20,6 +21,7 @@ type Part = Result<Vec<u8>, String>;
 
 /// The snapshot of one backup. Dropping it stops the thread.
 pub struct Download<'d> {
+    environment: Environment,
     parts: Receiver<Part>,
     /// Returns buffers to the thread.
     used: sync_mpsc::Sender<Vec<u8>>,
@@ -32,7 +34,7 @@ impl<'d> Download<'d> {
     /// `on_part` gets the length of each part that has arrived.
     pub fn start(context: &Context, manifest: &Manifest, on_part: &'d dyn Fn(u64)) -> Result<Download<'d>, String> {
         let settings = context.live.settings().clone();
-        let (store, in_flight) = (Store::open(&settings)?, parts_in_flight(settings.maxmemory));
+        let (store, in_flight) = (Store::open(&context.live)?, parts_in_flight(settings.maxmemory));
         let (context, shared, (sender, parts)) = (context.clone(), Arc::new(manifest.clone()), mpsc::channel(1));
         let (used, buffers) = sync_mpsc::channel();
         let environment = context.live.environment();
@@ -44,8 +46,8 @@ impl<'d> Download<'d> {
             }
             Ok(())
         };
-        environment.spawn_job(move || block_on(fetch))?;
-        Ok(Download { parts, used, part: Cursor::default(), parts_left: manifest.part_count(), on_part })
+        environment.spawn_job(move || block_on(environment, fetch))?;
+        Ok(Download { environment, parts, used, part: Cursor::default(), parts_left: manifest.part_count(), on_part })
     }
 }
 
@@ -53,7 +55,10 @@ impl Read for Download<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.part.position() == self.part.get_ref().len() as u64 && self.parts_left > 0 {
             let _ = self.used.send(std::mem::take(&mut self.part).into_inner());
-            let next = self.parts.blocking_recv().unwrap_or_else(|| Err("the download was stopped".to_owned()));
+            let next = self
+                .environment
+                .receive_from_task(&mut self.parts)
+                .unwrap_or_else(|| Err("the download was stopped".to_owned()));
             self.part = Cursor::new(next.map_err(io::Error::other)?);
             self.parts_left -= 1;
             (self.on_part)(self.part.get_ref().len() as u64);

@@ -47,9 +47,9 @@ impl Handover {
     /// # Errors
     /// The bucket cannot be read or written.
     pub fn open(context: &Context) -> Result<Handover, String> {
-        let (settings, name) = (context.live.settings().clone(), context.own_identity().name);
+        let name = context.own_identity().name;
         let search = async {
-            let store = Store::open(&settings)?;
+            let store = Store::open(&context.live)?;
             let number = last_start(&store, &name).await? + 1;
             let current = final_backup(&store, &name, number - 1).await?;
             if current.is_none() {
@@ -61,7 +61,7 @@ impl Handover {
             }
             Ok(Handover { number, current })
         };
-        block_on(search).map_err(refusal)
+        block_on(context.live.environment(), search).map_err(refusal)
     }
 
     /// True if `load` must be called, in place of loading the snapshot file.
@@ -79,8 +79,12 @@ impl Handover {
         if stop.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let (settings, name) = (context.live.settings().clone(), context.own_identity().name);
-        let record = |_| block_on(async { record_start(&Store::open(&settings)?, &name, self.number).await });
+        let name = context.own_identity().name;
+        let record = |_| {
+            block_on(context.live.environment(), async {
+                record_start(&Store::open(&context.live)?, &name, self.number).await
+            })
+        };
         loaded.and_then(record).map_err(refusal).inspect_err(|_| stop.store(true, Ordering::Relaxed))?;
         if context.replica_role.unless_stopping(|| context.saves.set_loading(false)) {
             // After a crash, the snapshot file is all there is.

@@ -87,7 +87,7 @@ impl BackupThreads {
     /// # Errors
     /// There are no credentials, the directory does not exist, or a thread cannot be started.
     pub fn start(context: Context, control: &Control, start_number: Option<u64>) -> Result<BackupThreads, String> {
-        let store = Store::open(&context.live.settings()).map_err(|why| format!("backup-url: {why}"))?;
+        let store = Store::open(&context.live).map_err(|why| format!("backup-url: {why}"))?;
         if context.live.settings().save_key_file.is_none() {
             tracing::warn!("backups in {} are not encrypted; set save-key-file", store.url());
         }

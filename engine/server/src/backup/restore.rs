@@ -140,8 +140,8 @@ pub fn load(
 
 /// The backups that are the newest for some of the `owned` slots, oldest first, so that newer functions win.
 fn sources(context: &Context, name: &str, ids: &[String], owned: &[OwnedSlots]) -> Result<Vec<Source>, String> {
-    let store = Store::open(&context.live.settings().clone())?;
-    let mut manifests = block_on(async {
+    let store = Store::open(&context.live)?;
+    let mut manifests = block_on(context.live.environment(), async {
         let mut manifests = Vec::new();
         for id in ids {
             let found = catalog::read_manifest(&store, name, id).await?;

@@ -7,9 +7,10 @@ use bucket::object_store::path::Path;
 use bucket::object_store::{self, GetResult, GetResultPayload, ObjectMeta, ObjectStoreExt, PutMode};
 use bucket::{Bucket, Failure, FailureKind, Limits, Url};
 use bytes::Bytes;
+use environment::Environment;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::settings::Settings;
+use crate::settings::LiveSettings;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRIES: usize = 5;
@@ -21,20 +22,18 @@ const FILE_THREADS_MAX: usize = 16;
 /// The bucket of `backup-url`. Its connections belong to the runtime that first uses it.
 #[derive(Clone)]
 pub struct Store {
+    pub environment: Environment,
     bucket: Bucket,
     timeout: Duration,
 }
 
 /// Runs `work` on a runtime of its own.
-pub fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub fn block_on<T>(environment: Environment, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime =
         builder.enable_all().max_blocking_threads(FILE_THREADS_MAX).thread_name(environment::JOB_THREAD).build();
     let runtime = runtime.map_err(|error| format!("{error}; raise the limit of open files (ulimit -n)"))?;
-    let outcome = runtime.block_on(work);
-    // A file operation that has timed out may never return.
-    runtime.shutdown_background();
-    outcome
+    environment.run_loop(runtime, work)
 }
 
 async fn read_into(mut buffer: Vec<u8>, found: GetResult) -> object_store::Result<Vec<u8>> {
@@ -55,11 +54,14 @@ async fn read_into(mut buffer: Vec<u8>, found: GetResult) -> object_store::Resul
 }
 
 impl Store {
-    pub fn open(settings: &Settings) -> Result<Store, String> {
+    pub fn open(live: &LiveSettings) -> Result<Store, String> {
+        let (settings, environment) = (live.settings().clone(), live.environment());
         let (url, timeout) = (settings.backup_url.as_ref().ok_or("not set")?, settings.backup_timeout);
         let limits =
             Limits { connect_timeout: CONNECT_TIMEOUT.min(timeout), request_timeout: timeout, retries: RETRIES };
-        Ok(Store { bucket: bucket::open(url, &settings.bucket_access(), limits)?, timeout })
+        let mut bucket = bucket::open(url, &settings.bucket_access(), limits)?;
+        bucket.store = environment.simulated_bucket().unwrap_or(bucket.store);
+        Ok(Store { environment, bucket, timeout })
     }
 
     pub fn url(&self) -> &Url {
@@ -133,7 +135,9 @@ impl Store {
 
     /// Deletes everything below `directory`.
     pub async fn delete_all(&self, directory: &str) -> Result<(), String> {
-        if let Url::File(root) = self.url() {
+        if let Url::File(root) = self.url()
+            && !self.environment.is_simulated()
+        {
             // A listing omits the temporary file of an interrupted write.
             let path = root.join(self.bucket.path(directory)?.as_ref());
             let removal = async { Ok(tokio::task::spawn_blocking(|| std::fs::remove_dir_all(path)).await?) };

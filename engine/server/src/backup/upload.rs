@@ -115,7 +115,7 @@ async fn put_parts(
     let put = async |index: u64| {
         let (file, offset, length) = (Arc::clone(&file), index * manifest.part_bytes, manifest.part_length(index));
         let read = move || read_part(&file, offset, length).map(|part| (checksum(&part), Bytes::from(part)));
-        let (checksum, part) = tokio::task::spawn_blocking(read).await.map_err(unreadable)??;
+        let (checksum, part) = store.environment.run_job(read).await?;
         store.put(&manifest.part_name(index), part).await?;
         progress.add(length);
         Ok(checksum)

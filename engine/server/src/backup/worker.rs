@@ -28,7 +28,9 @@ pub fn run(
     start_number: Option<u64>,
     has_replicated: &AtomicBool,
 ) -> Result<(), String> {
-    let _ = rustix::process::setpriority_process(None, NICE);
+    if !store.environment.is_simulated() {
+        let _ = rustix::process::setpriority_process(None, NICE);
+    }
     let watch = context.live.environment().until(|| {
         let (is_replicating, has_ended) = (handover::is_replicating(context), context.has_ended());
         // Stopping the replication threads looks like a change of role.
@@ -39,7 +41,7 @@ pub fn run(
         let marks = handover::invalidate_earlier(context, store, start_number);
         tokio::join!(take_backups(context, store), list_backups(context, store), warm::run(context, store), marks)
     };
-    let outcome = block_on(async {
+    let outcome = block_on(context.live.environment(), async {
         tokio::select! {
             () = watch => {}
             _ = tasks => {}

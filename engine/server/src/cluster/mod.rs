@@ -1,4 +1,4 @@
-//! Cluster membership: the consensus thread, joining, links to other nodes, slot migration and health.
+//! Cluster membership: the Raft member, joining, links to other nodes, slot migration and health.
 
 pub(crate) mod consensus;
 pub(crate) mod dial;

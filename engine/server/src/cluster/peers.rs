@@ -29,7 +29,7 @@ const PLAN_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a CLUSTER MEET waits for the join that an earlier one has started.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Work for the migration thread.
+/// Work for the migration task.
 #[derive(Debug)]
 pub enum MigrationTask {
     /// Migrate slots to another primary.
@@ -51,9 +51,9 @@ pub struct PeerDialer {
     pub inbox: Sender<CoreMessage>,
     /// Opens the connections.
     pub dialer: Dialer,
-    /// The queue of the consensus thread.
+    /// The queue of the Raft member.
     pub orders: Option<UnboundedSender<Order>>,
-    /// The queue of the migration thread.
+    /// The queue of the migration task.
     pub tasks: UnboundedSender<MigrationTask>,
     /// Shared by all cores, and locked while a CLUSTER MEET waits for this node to join another.
     pub joining: Arc<Mutex<()>>,
@@ -132,7 +132,7 @@ impl PeerDialer {
     }
 }
 
-/// Proposes a change and waits for the outcome; `None` if the consensus thread has stopped.
+/// Proposes a change and waits for the outcome; `None` if the Raft member has stopped.
 pub fn propose_and_wait(
     environment: Environment,
     orders: &UnboundedSender<Order>,
@@ -164,7 +164,7 @@ fn meet_in_turn(
 }
 
 /// Brings another node and this one into one cluster: the node that is alone, or whose cluster has no slots yet, joins
-/// the other. Returns the request for the consensus thread if this node has to join.
+/// the other. Returns the request for the Raft member if this node has to join.
 pub fn meet(state: &ClusterState, host: &str, port: u16, dialer: &Dialer) -> Result<Option<Order>, Error> {
     let (mut node, settings) = (connect(host, port, dialer)?, dialer.settings());
     let own_ip = node.stream().local_addr()?.ip().to_canonical();

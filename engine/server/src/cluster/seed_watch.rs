@@ -60,7 +60,7 @@ fn is_watcher(state: &ClusterState, seeds: &BTreeSet<SocketAddr>) -> bool {
     ids.into_iter().take(WATCHER_COUNT).any(|id| id == state.own)
 }
 
-/// Invites a seed that is not in the cluster. Without a lease, reports a member's address to the consensus thread.
+/// Invites a seed that is not in the cluster. Without a lease, reports a member's address to the Raft member.
 fn visit(seed: &mut Connection, joiner: &SeedJoiner, state: &ClusterState, is_lost: bool) -> Result<(), Error> {
     let id = fetch_node_id(seed)?;
     if state.view.node(id).is_none() {

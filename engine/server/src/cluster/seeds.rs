@@ -29,7 +29,7 @@ use crate::settings::Settings;
 
 /// How often the seeds are asked.
 const POLL_EVERY: Duration = Duration::from_millis(200);
-/// How long a request to the consensus thread may take to show in the view.
+/// How long a request to the Raft member may take to show in the view.
 const REQUEST_DELAY: Duration = Duration::from_secs(1);
 /// How long a complete group waits to be invited by an existing cluster.
 const INVITATION_WAIT: Duration = Duration::from_millis(2500);
@@ -43,7 +43,7 @@ pub struct SeedJoiner {
     pub clustering: Clustering,
     /// Opens the connections. Its settings name the seeds.
     pub dialer: Dialer,
-    /// The queue of the consensus thread.
+    /// The queue of the Raft member.
     pub orders: UnboundedSender<Order>,
 }
 
@@ -51,7 +51,7 @@ pub struct SeedJoiner {
 enum Step {
     /// This node is in a cluster that has slots.
     Done,
-    /// Send this request to the consensus thread.
+    /// Send this request to the Raft member.
     Request(Order),
     /// Assign the slots with this change.
     Assign(Change),
@@ -94,7 +94,7 @@ impl SeedJoiner {
         }
     }
 
-    /// Sends a request to the consensus thread, and returns how long to wait for its effect.
+    /// Sends a request to the Raft member, and returns how long to wait for its effect.
     fn request(&self, order: Order) -> Duration {
         let _ = self.orders.send(order);
         REQUEST_DELAY

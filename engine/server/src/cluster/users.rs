@@ -1,4 +1,4 @@
-//! Carries a change of the users from an ACL command to the consensus thread.
+//! Carries a change of the users from an ACL command to the Raft member.
 
 use std::sync::mpsc::channel;
 use std::time::Duration;

@@ -72,7 +72,7 @@ pub enum Lane {
     Client,
     /// A client of the admin port. It receives into its own memory, since the ring's buffers run out under load.
     Admin,
-    /// The primary's stream, or the slot migration thread.
+    /// The primary's stream, or the slot migration task.
     Internal,
 }
 

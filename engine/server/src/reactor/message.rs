@@ -22,7 +22,7 @@ use crate::reactor::snapshot::load::SnapshotInput;
 pub enum CoreMessage {
     /// A socket that carries the commands of the primary or of the AOF, and the revision that it belongs to.
     PrimaryLink(UnixStream, u64),
-    /// A socket that carries the commands of the slot migration thread.
+    /// A socket that carries the commands of the slot migration task.
     MigrationLink(UnixStream),
     /// Replicate this primary, or stop replicating.
     SetPrimary(Option<Primary>),

@@ -57,7 +57,7 @@ pub struct CoreChannels {
     /// Messages from the background threads to the core.
     inbox: Receiver<CoreMessage>,
     inbox_sender: Sender<CoreMessage>,
-    /// The socket on which the handshake and cluster threads wake the core, with their end.
+    /// The socket on which the handshake thread and the control loop wake the core, with their end.
     doorbell: Option<(WakingSender, UnixStream)>,
     /// Takes connections from other nodes that begin TLS on a plain port.
     upgrades: Option<Box<dyn UpgradeSink>>,

@@ -7,7 +7,7 @@
 
 use super::{HostLimits, InvalidValue, Requirement, Settings};
 
-/// Descriptors that every server needs: the standard streams and the log, files in /proc, the control thread's event
+/// Descriptors that every server needs: the standard streams and the log, files in /proc, the admin thread's event
 /// loop, and 80 that HTTP connections share with those that are being rejected or wait for the peer to close.
 pub const DESCRIPTORS_RESERVED: u32 = 4 + 6 + 6 + 80;
 /// Connections to the HTTP port. A browser opens up to six.

@@ -105,7 +105,11 @@ const CRATES: &[Crate] = &[
         dependencies: Some(&[]),
         std_banned: &["fs", "io", "net", "os", "process", "thread", "time"],
     },
-    Crate { directory: "engine/environment", dependencies: Some(&["client", "rustix", "tokio"]), std_banned: &[] },
+    Crate {
+        directory: "engine/environment",
+        dependencies: Some(&["client", "object_store", "rustix", "tokio"]),
+        std_banned: &[],
+    },
     Crate {
         directory: "engine/consensus",
         // Raft, its storage and its protocol, none of which the data path uses.

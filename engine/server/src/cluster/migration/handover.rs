@@ -157,7 +157,7 @@ impl<E: SourceNode> Handover<'_, E> {
         outcome.map(drop).map_err(Error::Unexpected)
     }
 
-    /// Revokes the lease: without the consensus thread the cores cannot learn whether they still own the slots.
+    /// Revokes the lease: without the Raft member the cores cannot learn whether they still own the slots.
     fn stop_serving(&self) -> Error {
         self.source.clustering().revoke();
         Error::Unexpected("the consensus thread has stopped".to_owned())

@@ -45,13 +45,13 @@ const ATTEMPTS_MAX: u32 = 25;
 /// How often progress is logged.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
-/// The state of the migration thread.
+/// The state of the migration task.
 pub(crate) struct Migrator {
     /// The shared cluster state.
     pub clustering: Clustering,
     /// The current settings.
     pub live: LiveSettings,
-    /// The queue of the consensus thread.
+    /// The queue of the Raft member.
     pub orders: UnboundedSender<Order>,
     /// The shared state of this node's replicas.
     pub primary_role: PrimaryRole,

@@ -112,7 +112,7 @@ pub fn admit_primary<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket) {
     set_lane(core, client, Lane::Internal);
 }
 
-/// Admits the connection of the slot migration thread as an ordinary client that needs no password.
+/// Admits the connection of the slot migration task as an ordinary client that needs no password.
 pub fn admit_migration<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket) {
     let others = core.mesh.loads.add(core.id());
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
