@@ -16,7 +16,7 @@ pub fn connect(port: u16) -> RedisResult<Connection> {
 }
 
 /// Runs a command whose arguments are separated by single spaces. Returns the reply's `Debug` text, or the error.
-pub fn run(client: &mut Connection, command: &str) -> String {
+pub fn run(client: &mut impl redis::ConnectionLike, command: &str) -> String {
     let arguments: Vec<&str> = command.split(' ').collect();
     match redis::cmd(arguments[0]).arg(&arguments[1..]).query::<redis::Value>(client) {
         Ok(value) => format!("{value:?}"),
@@ -25,7 +25,7 @@ pub fn run(client: &mut Connection, command: &str) -> String {
 }
 
 /// Like `run`, but converts the reply to `T` and fails the test on an error.
-pub fn query<T: redis::FromRedisValue>(client: &mut Connection, command: &str) -> T {
+pub fn query<T: redis::FromRedisValue>(client: &mut dyn redis::ConnectionLike, command: &str) -> T {
     let arguments: Vec<&str> = command.split(' ').collect();
     redis::cmd(arguments[0]).arg(&arguments[1..]).query(client).unwrap_or_else(|error| panic!("{command}: {error}"))
 }

@@ -6,8 +6,7 @@ use redis::cluster::ClusterClient;
 use redis::{Commands, ConnectionLike};
 use tempfile::TempDir;
 use testkit::{
-    Server, StartFailure, connect, exchange, free_port, path_text, run, wait_for_reply, wait_for_text, wait_until,
-    wait_until_loaded,
+    Server, StartFailure, connect, exchange, free_port, path_text, run, wait_for_text, wait_until, wait_until_loaded,
 };
 
 /// A cluster node and its data directory.
@@ -385,29 +384,6 @@ fn nodes_find_each_other_by_their_seeds() {
     });
     for client in &mut clients {
         assert!(run(client, "CLUSTER INFO").contains("cluster_slots_assigned:16384"));
-    }
-}
-
-/// Nodes that start simultaneously may form two groups at first; these must not wait for each other forever.
-#[test]
-fn seeds_that_see_each_other_in_pairs_become_one_cluster() {
-    let nodes =
-        [(); 4].map(|()| (free_port(), free_port().to_string(), tempfile::tempdir().expect("a temporary directory")));
-    let seeds = nodes.each_ref().map(|(port, ..)| format!("127.0.0.1:{port}")).join(",");
-    let start = |at: usize| {
-        let (port, cluster_port, directory) = &nodes[at];
-        let flags = [&flags(directory, cluster_port)[..], &["--cluster-seeds", &seeds]].concat();
-        Server::try_start(*port, &flags).unwrap()
-    };
-    let start_apart = |pair: [usize; 2]| {
-        let mut servers = pair.map(start);
-        servers.iter_mut().for_each(|server| _ = server.log_line("no answer from"));
-        servers
-    };
-    drop(start_apart([0, 1]));
-    let (second, first) = (start_apart([2, 3]), [0, 1].map(start));
-    for mut client in first.iter().chain(&second).map(Server::client) {
-        wait_for_reply(&mut client, "CLUSTER INFO", |info| info.contains("cluster_slots_assigned:16384"));
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use redis::{Commands, Value};
 use testkit::{exchange, run};
 
-use crate::cluster::{Member, client, join, primaries, replicate, three_primaries, wait_for_voters};
+use crate::cluster::{Member, client, join, primaries, replicate};
 
 /// The slot of `k2`.
 pub const SLOT: u16 = 449;
@@ -209,52 +209,6 @@ fn other_nodes_report_a_node_that_is_out_of_memory() {
     members[1].wait_for_reply("CLUSTER HEALTH", |health| {
         health.contains("degraded") && health.contains("\"maxmemory\"'), bulk-string('\"1")
     });
-}
-
-#[test]
-fn a_node_started_from_copied_files_serves_nothing() {
-    let members = primaries([0..=8191, 8192..=16383]);
-    members[0].wait_for_reply("CLUSTER INFO", |_| {
-        std::fs::read_to_string(members[1].directory.path().join("nodes.conf"))
-            .is_ok_and(|text| text.contains("0-8191"))
-    });
-    // Migrate a slot, so that the Raft log is synced with the previous view before the files are copied.
-    move_slot(&members[0], &members[1]);
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    for name in ["nodes.conf", "nodes.log"] {
-        std::fs::copy(members[1].directory.path().join(name), directory.path().join(name)).expect("the write succeeds");
-    }
-    let mut duplicate = Member::start_in(directory, &[]);
-    assert!(duplicate.server.log_line("another process is node").contains(&members[1].id()));
-    assert!(duplicate.ask("SET k1 1").contains("The cluster is down"));
-    assert!(members[0].ask("GET k1").contains(&format!("127.0.0.1:{}", members[1].server.port)));
-}
-
-#[test]
-fn an_empty_node_at_a_primary_s_address_does_not_wipe_its_replica() {
-    let [first, second] = primaries([0..=8191, 8192..=16383]);
-    let mut members = [first, second, Member::start()];
-    join(&members);
-    replicate(&members);
-    wait_for_voters(&members);
-    members[0].server.kill();
-    members[0].directory = tempfile::tempdir().expect("a temporary directory");
-    members[0].restart();
-    members[2].wait_for_reply("EXISTS {k2}first", |answer| answer.starts_with("int"));
-    assert_eq!(members[2].ask("EXISTS {k2}first"), "int(1)");
-}
-
-#[test]
-fn slots_of_a_permanently_failed_primary_can_be_reassigned() {
-    let mut members = three_primaries();
-    wait_for_voters(&members);
-    let id = members[0].id();
-    members[0].server.kill();
-    members[1].wait_for_reply("GET k2", |answer| answer.contains("its master is down"));
-    assert!(members[1].ask("PINION REBALANCE").contains("has no recent health report"));
-    members[1].wait_for_reply(&format!("PINION DRAIN {id}"), |count| count == "int(5461)");
-    members[1].wait_for_reply(&format!("CLUSTER FORGET {id}"), |answer| answer == "ok");
-    assert_eq!(client(&members[1]).incr::<_, _, i32>("k2", 1).expect("INCR"), 1);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use redis::{Commands, Connection, Value};
 use testkit::{Server, exchange, query, run, wait_until};
 
-use crate::cluster::{Member, client, join, three_primaries, wait_for_voters};
+use crate::cluster::{Member, client, three_primaries, wait_for_voters};
 use crate::cluster_changes::{SLOT, StopOnDrop, move_slot, pair};
 
 /// Builds a large value of each type. The stream has pending entries that were trimmed and deleted.
@@ -128,28 +128,6 @@ fn a_large_hash_moves_while_its_fields_expire() {
 }
 
 #[test]
-fn a_target_that_restarts_before_the_commit_keeps_the_keys() {
-    let mut members = [(); 5].map(|()| Member::start_with(&["--appendonly", "yes", "--cluster-node-timeout", "6000"]));
-    assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
-    join(&members);
-    members[0].wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_voters:5"));
-    let [source, target, others @ ..] = &mut members;
-    let start = format!("PINION MOVE-SLOTS {} {SLOT} {SLOT}", target.id());
-    assert_eq!(source.ask("SET k2 v"), "ok");
-    // Without a majority, the source copies the keys, and then waits for its commit.
-    others.iter().for_each(|member| member.server.freeze());
-    assert_eq!(source.ask(&start), "ok");
-    target.wait_for_reply("DBSIZE", |count| count == "int(1)");
-    source.wait_for_reply("INFO commandstats", |stats| stats.contains("hold-slots"));
-    assert_eq!(target.ask("SAVE"), "ok");
-    target.server.kill();
-    target.start_again().unwrap();
-    others.iter().for_each(|member| member.server.signal("-CONT"));
-    target.wait_for_reply("EXISTS k2", |answer| answer.starts_with("int"));
-    assert_eq!(target.ask("EXISTS k2"), "int(1)");
-}
-
-#[test]
 fn a_drain_that_is_cancelled_at_once_leaves_slots_behind() {
     let members = three_primaries();
     let requests = format!("PINION DRAIN {}\r\nCLUSTER CANCELSLOTMIGRATIONS\r\n", members[1].id());
@@ -200,25 +178,6 @@ fn every_node_sees_why_a_migration_fails_and_can_cancel_it() {
     members[2].wait_for_reply("CLUSTER GETSLOTMIGRATIONS", |list| list.contains("cancelled"));
     assert_eq!(members[0].ask("STRLEN k2"), format!("int({})", 30 << 20));
     members[1].wait_for_reply("DBSIZE", |count| count == "int(0)");
-}
-
-#[test]
-fn no_plan_gives_slots_to_a_node_that_is_down() {
-    let mut members = three_primaries();
-    wait_for_voters(&members);
-    let dead = members[2].id();
-    members[2].server.kill();
-    members[0].wait_for_reply("CLUSTER NODES", |nodes| nodes.contains("fail"));
-    assert!(members[0].ask(&format!("PINION MOVE-SLOTS {dead} 0 0")).contains("is down"));
-    let nodes: String = query(&mut members[0].server.client(), "PINION NODES");
-    let heavy = |line: &str| {
-        if line.starts_with(&dead) { line.replacen(" master", ",,weight=9 master", 1) } else { line.into() }
-    };
-    let nodes: Vec<String> = nodes.lines().map(heavy).collect();
-    let plan: String =
-        redis::cmd("PINION").arg("PLAN-NODES").arg(nodes.join("\n")).query(&mut members[0].server.client()).unwrap();
-    let line = plan.lines().find(|line| line.starts_with(&dead)).unwrap();
-    assert!(line.contains("weight=9") && line.ends_with(" 10923-16383"), "{line}");
 }
 
 #[test]

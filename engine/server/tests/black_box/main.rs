@@ -27,9 +27,7 @@ mod cluster_migration;
 #[cfg(not(feature = "glommio"))]
 mod cluster_recovery;
 #[cfg(not(feature = "glommio"))]
-mod cluster_scaling;
 #[cfg(not(feature = "glommio"))]
-mod cluster_seeds;
 #[cfg(not(feature = "glommio"))]
 mod cluster_tls;
 #[cfg(not(feature = "glommio"))]

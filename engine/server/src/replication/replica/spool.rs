@@ -123,8 +123,8 @@ mod tests {
             let is_plain = keys.is_empty();
             let mut spool = Spool::new(Environment::default(), directory.path().to_owned(), keys, 0);
             (0..10_000).for_each(|_| spool.append(PIECE).unwrap());
-            let (mut file, mut on_disk) = (spool.file.as_ref().unwrap(), Vec::new());
-            file.inner.rewind().and_then(|()| file.read_to_end(&mut on_disk)).unwrap();
+            let (mut file, mut on_disk) = (spool.file.as_ref().map(|file| &file.inner).unwrap(), Vec::new());
+            file.rewind().and_then(|()| file.read_to_end(&mut on_disk)).unwrap();
             assert!(on_disk.len() > 100_000);
             assert_eq!(on_disk.windows(PIECE.len()).any(|bytes| bytes == PIECE), is_plain);
             assert!(read_all(spool) == PIECE.repeat(10_000));

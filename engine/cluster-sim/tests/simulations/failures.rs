@@ -1,0 +1,110 @@
+//! Slots and their keys while nodes are down, duplicated or replaced.
+
+use std::fs;
+
+use cluster_sim::directory;
+use testkit::query;
+
+use crate::members::{
+    Member, SLOT, ask_owner, join, move_slot, primaries, replicate, simulated, three_primaries, wait_for_voters,
+};
+
+#[test]
+fn a_node_started_from_copied_files_serves_nothing() {
+    simulated(|| {
+        let members = primaries([0..=8191, 8192..=16383]);
+        members[0].wait_for_reply("CLUSTER INFO", |_| {
+            fs::read_to_string(members[1].directory.join("nodes.conf")).is_ok_and(|text| text.contains("0-8191"))
+        });
+        // Migrate a slot, so that the Raft log is synced with the previous view before the files are copied.
+        move_slot(&members[0], &members[1]);
+        let directory = directory();
+        for name in ["nodes.conf", "nodes.log"] {
+            fs::copy(members[1].directory.join(name), directory.join(name)).expect("the write succeeds");
+        }
+        let duplicate = Member::start_in(directory, &[]);
+        assert!(duplicate.server.log_line("another process is node").contains(&members[1].id()));
+        assert!(duplicate.ask("SET k1 1").contains("The cluster is down"));
+        assert!(members[0].ask("GET k1").contains(&format!("127.0.0.1:{}", members[1].server.port)));
+    });
+}
+
+#[test]
+fn an_empty_node_at_a_primary_s_address_does_not_wipe_its_replica() {
+    simulated(|| {
+        let [first, second] = primaries([0..=8191, 8192..=16383]);
+        let mut members = [first, second, Member::start()];
+        join(&members);
+        replicate(&members);
+        wait_for_voters(&members);
+        members[0].server.kill();
+        members[0].directory = directory();
+        members[0].restart();
+        members[2].wait_for_reply("EXISTS {k2}first", |answer| answer.starts_with("int"));
+        assert_eq!(members[2].ask("EXISTS {k2}first"), "int(1)");
+    });
+}
+
+#[test]
+fn slots_of_a_permanently_failed_primary_can_be_reassigned() {
+    simulated(|| {
+        let members = three_primaries();
+        wait_for_voters(&members);
+        let id = members[0].id();
+        members[0].server.kill();
+        members[1].wait_for_reply("GET k2", |answer| answer.contains("its master is down"));
+        assert!(members[1].ask("PINION REBALANCE").contains("has no recent health report"));
+        members[1].wait_for_reply(&format!("PINION DRAIN {id}"), |count| count == "int(5461)");
+        members[1].wait_for_reply(&format!("CLUSTER FORGET {id}"), |answer| answer == "ok");
+        assert_eq!(ask_owner(&members, "INCR k2"), redis::Value::Int(1));
+    });
+}
+
+#[test]
+fn a_target_that_restarts_before_the_commit_keeps_the_keys() {
+    simulated(|| {
+        let mut members =
+            [(); 5].map(|()| Member::start_with(&["--appendonly", "yes", "--cluster-node-timeout", "6000"]));
+        assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+        join(&members);
+        members[0].wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_voters:5"));
+        let [source, target, others @ ..] = &mut members;
+        let start = format!("PINION MOVE-SLOTS {} {SLOT} {SLOT}", target.id());
+        assert_eq!(source.ask("SET k2 v"), "ok");
+        // Without a majority, the source copies the keys, and then waits for its commit.
+        others.iter().for_each(|member| member.server.freeze());
+        assert_eq!(source.ask(&start), "ok");
+        target.wait_for_reply("DBSIZE", |count| count == "int(1)");
+        source.wait_for_reply("INFO commandstats", |stats| stats.contains("hold-slots"));
+        assert_eq!(target.ask("SAVE"), "ok");
+        target.server.kill();
+        target.start_again();
+        others.iter().for_each(|member| member.server.resume());
+        target.wait_for_reply("EXISTS k2", |answer| answer.starts_with("int"));
+        assert_eq!(target.ask("EXISTS k2"), "int(1)");
+    });
+}
+
+#[test]
+fn no_plan_gives_slots_to_a_node_that_is_down() {
+    simulated(|| {
+        let members = three_primaries();
+        wait_for_voters(&members);
+        let dead = members[2].id();
+        members[2].server.kill();
+        members[0].wait_for_reply("CLUSTER NODES", |nodes| nodes.contains("fail"));
+        assert!(members[0].ask(&format!("PINION MOVE-SLOTS {dead} 0 0")).contains("is down"));
+        let nodes: String = query(&mut members[0].server.client(), "PINION NODES");
+        let heavy = |line: &str| {
+            if line.starts_with(&dead) { line.replacen(" master", ",,weight=9 master", 1) } else { line.into() }
+        };
+        let nodes: Vec<String> = nodes.lines().map(heavy).collect();
+        let plan: String = redis::cmd("PINION")
+            .arg("PLAN-NODES")
+            .arg(nodes.join("\n"))
+            .query(&mut members[0].server.client())
+            .unwrap();
+        let line = plan.lines().find(|line| line.starts_with(&dead)).unwrap();
+        assert!(line.contains("weight=9") && line.ends_with(" 10923-16383"), "{line}");
+    });
+}

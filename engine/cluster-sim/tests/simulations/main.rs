@@ -1,0 +1,11 @@
+//! Tests of whole nodes on simulated time. PINION_SEEDS, such as 0..20, repeats each with other schedules.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may unwrap")]
+
+mod backups;
+mod failures;
+mod members;
+mod recovery;
+mod scaling;
+mod seeds;
+mod users;
