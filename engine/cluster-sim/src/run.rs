@@ -48,8 +48,8 @@ impl Write for Log {
 pub fn simulate<T: Send + 'static>(seed: u64, prints_log: bool, main: impl FnOnce() -> T + Send + 'static) -> T {
     // Files in memory make the syncs that reach the kernel free.
     let has_room = |path: &&Path| rustix::fs::statvfs(*path).is_ok_and(|it| it.f_bavail * it.f_frsize > 1 << 30);
-    let root = Some(Path::new("/dev/shm")).filter(has_room).map_or_else(tempfile::tempdir, tempfile::tempdir_in);
-    let root = root.expect("a temporary directory");
+    let parent = Some(Path::new("/dev/shm")).filter(has_room).map_or_else(std::env::temp_dir, Path::to_owned);
+    let root = tempfile::TempDir::with_prefix_in("pinion-cluster-sim-", parent).expect("a temporary directory");
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     let (path, print) = (root.path().to_owned(), panic::take_hook());

@@ -18,7 +18,7 @@ const UNREPLICATED_LEASES: u32 = 3;
 /// What can be violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Property {
-    /// No node acknowledges a write once the slot's next owner has.
+    /// No node acknowledges a write once the slot's next owner has, and none is replaced during its lease.
     OnePrimary,
     /// No write is lost without a fault, or while a healthy replica has it after WAIT has confirmed it.
     KeepsConfirmedWrites,
@@ -64,6 +64,13 @@ impl Episode<'_> {
         let mut findings = Vec::from_iter(
             recovered.clone().err().map(|why| self.finding(Property::Recovers, self.faults[0].node, why)),
         );
+        if let Some((node, at)) = self.history.early_failover {
+            findings.push(self.finding(
+                Property::OnePrimary,
+                node,
+                format!("a replaced primary has a lease at {at:?}"),
+            ));
+        }
         for tag in 0..TAGS.len() {
             let writes = Vec::from_iter(self.history.writes.iter().filter(|write| write.tag == tag));
             findings.extend(self.check_owners(&writes));
@@ -161,7 +168,7 @@ impl Episode<'_> {
     /// Applies if only the primary has faults, and none of them concerns its network.
     fn check_replication(&self, tag: usize, writes: &[&Write]) -> Option<Finding> {
         let shard = &self.before.shards[tag];
-        let (lease, is_local) = (self.cluster.settings.lease, |kind| !matches!(kind, Kind::Network(_)));
+        let (lease, is_local) = (self.cluster.settings.lease, |kind| !matches!(kind, Kind::Network(..)));
         let is_unconfirmed = |write: &Write| write.node == shard[0] && !write.is_confirmed;
         let mut runs =
             writes.chunk_by(|a, b| is_unconfirmed(a) && is_unconfirmed(b) && b.times[1] < a.times[1] + lease);

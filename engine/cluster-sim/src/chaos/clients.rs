@@ -12,6 +12,7 @@ use crate::connection::Connection;
 use crate::kernel::{ProcessId, now, random, sleep, spawn};
 
 const PAUSE_MS: std::ops::Range<u64> = 20..100;
+const WATCH_EVERY: Duration = Duration::from_millis(5);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An acknowledged write of a new key.
@@ -39,6 +40,8 @@ pub struct History {
     pub writes: Vec<Write>,
     /// The tag, node and text of each error reply but redirections.
     pub refusals: Vec<(usize, usize, String)>,
+    /// A primary that was replaced while its lease was valid, and when.
+    pub early_failover: Option<(usize, Duration)>,
     pub ended: Duration,
 }
 
@@ -65,6 +68,15 @@ impl Clients {
                 }
             });
         }
+        let (watcher, cluster) = (Rc::clone(&clients), Rc::clone(cluster));
+        spawn(move || {
+            while !watcher.must_stop.get() {
+                if let Some(node) = cluster.replaced_with_lease() {
+                    watcher.history.borrow_mut().early_failover.get_or_insert((node, now()));
+                }
+                sleep(WATCH_EVERY);
+            }
+        });
         clients
     }
 

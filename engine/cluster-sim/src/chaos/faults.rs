@@ -30,14 +30,16 @@ pub enum Kind {
     Stall(&'static str),
     /// The host is suspended.
     Suspend,
-    /// Some or all of its links to other nodes are impaired, in one direction or both.
-    Network(LinkFault),
+    /// This percentage of its links to and from other nodes is impaired.
+    Network(LinkFault, u32),
     /// Its connections are reset.
     Reset,
     /// Its disk hangs.
     HungDisk,
-    /// Each read and sync takes this long.
-    SlowDisk(Duration),
+    /// Each read takes this long.
+    SlowReads(Duration),
+    /// Each sync takes this long.
+    SlowSyncs(Duration),
     /// Its disk is full.
     FullDisk,
     /// Its wall clock jumps by this many milliseconds, and back.
@@ -59,19 +61,29 @@ impl Kind {
         )
     }
 
+    fn random_end() -> Kind {
+        pick(&[
+            Kind::Crash,
+            Kind::Crash,
+            Kind::Crash,
+            Kind::PowerLoss,
+            Kind::DataLoss,
+            Kind::Replacement,
+            Kind::Restart,
+        ])
+    }
+
     fn random(lease: Duration) -> Kind {
-        match random(0..20) {
-            0..4 => Kind::Crash,
-            4..7 => pick(&[Kind::PowerLoss, Kind::DataLoss, Kind::Replacement, Kind::Restart]),
-            7..9 => pick(&[Kind::Stall(""), Kind::Stall(""), Kind::Suspend]),
-            9 => Kind::Stall(pick(&THREADS)),
-            10..12 => Kind::Network(LinkFault::Cut),
-            12 => pick(&[Kind::Network(LinkFault::Delay(lease / pick(&[1, 3, 10]))), Kind::Reset]),
-            13..16 => {
-                pick(&[Kind::HungDisk, Kind::SlowDisk(lease * pick(&[1, 4, 12]) / 8), Kind::HungDisk, Kind::FullDisk])
-            }
-            16 => pick(&[Kind::ClockJump(pick(&[-3_600_000, -2000, 2000, 3_600_000])), Kind::TouchFiles]),
-            17 => Kind::Command(pick(&["CLUSTER FAILOVER", "CLUSTER FAILOVER", "BGSAVE", "BGREWRITEAOF"])),
+        let (time, percent) = (lease * pick(&[1, 4, 12]) / 8, pick(&[100, 100, 50]));
+        match random(0..16) {
+            0 => Kind::random_end(),
+            1..4 => pick(&[Kind::Stall(""), Kind::Suspend, Kind::Stall(pick(&THREADS))]),
+            4..7 => Kind::Network(LinkFault::Cut, percent),
+            7 => pick(&[Kind::Network(LinkFault::Delay(time), percent), Kind::Reset]),
+            8..10 => Kind::HungDisk,
+            10..13 => pick(&[Kind::SlowReads(time * 4), Kind::SlowSyncs(time), Kind::FullDisk]),
+            13 => pick(&[Kind::ClockJump(pick(&[-3_600_000, -2000, 2000, 3_600_000])), Kind::TouchFiles]),
+            14 => Kind::Command(pick(&["CLUSTER FAILOVER", "CLUSTER FAILOVER", "BGSAVE", "BGREWRITEAOF"])),
             _ => Kind::Migrate(random(0..TAGS.len())),
         }
     }
@@ -90,27 +102,25 @@ pub struct Fault {
     pub lasts: Duration,
 }
 
-/// Chooses the faults of an episode. Most hit one shard or the leader, since faults matter where they meet.
+/// Chooses the faults of an episode: one or two that last, and often the end of a process meanwhile. Most hit one shard
+/// or the leader, since faults matter where they meet.
 pub(super) fn plan(cluster: &Cluster) -> Vec<Fault> {
     let (survey, lease, mut faults) = (cluster.survey(), cluster.settings.lease, Vec::<Fault>::new());
-    let shard = pick(&survey.shards);
-    for number in 0..pick(&[1, 2, 2, 3, 3]) {
-        let (kind, any) = (Kind::random(lease), random(0..cluster.members.len()));
-        let node = match kind {
-            Kind::Migrate(tag) => survey.shards[tag][0],
-            _ if chance(60) => shard[number % shard.len()],
-            _ => pick(&[shard[0], survey.leader.unwrap_or(any), any]),
-        };
+    let (shard, any) = (pick(&survey.shards), random(0..cluster.members.len()));
+    let (main, hits_one_node) = (pick(&[shard[0], shard[0], shard[0], survey.leader.unwrap_or(any)]), chance(45));
+    let mut add = |node, kind, after, longest: Duration| {
+        let node = if let Kind::Migrate(tag) = kind { survey.shards[tag][0] } else { node };
         // Two lost Raft logs can be a lost majority, which needs PINION RECOVER.
         if kind != Kind::Replacement || faults.iter().all(|other| other.kind != kind) {
-            let longest = lease * pick(&[1, 8, 24, 100]) / 8;
-            faults.push(Fault {
-                node,
-                kind,
-                after: random(Duration::ZERO..lease * 2),
-                lasts: random(longest / 2..longest),
-            });
+            faults.push(Fault { node, kind, after, lasts: random(longest * 2 / 3..longest) });
         }
+    };
+    for _ in 0..random(1..=2) {
+        let node = if hits_one_node { main } else { pick(&[pick(&shard), shard[shard.len() - 1], any]) };
+        add(node, Kind::random(lease), random(Duration::ZERO..lease), lease * pick(&[1, 3, 9, 9]));
+    }
+    if chance(if hits_one_node { 40 } else { 80 }) {
+        add(main, Kind::random_end(), random(Duration::ZERO..lease * 2), lease * pick(&[1, 1, 8, 24]) / 8);
     }
     faults
 }
@@ -124,8 +134,9 @@ impl Fault {
         self.begin(cluster, member);
         sleep(self.lasts);
         match self.kind {
-            Kind::Network(_) => kernel::heal_links(member.host),
-            Kind::SlowDisk(_) => member.host.with(|it| (it.read_time, it.sync_time) = (Duration::ZERO, sync_time)),
+            Kind::Network(..) => kernel::heal_links(member.host),
+            Kind::SlowReads(_) => member.host.with(|host| host.read_time = Duration::ZERO),
+            Kind::SlowSyncs(_) => member.host.with(|host| host.sync_time = sync_time),
             Kind::FullDisk => member.host.with(|host| host.is_full = false),
             Kind::ClockJump(ms) => member.host.with(|host| host.wall_offset_ms -= ms),
             kind if kind.ends_process() => member.start_if_stopped(),
@@ -156,8 +167,7 @@ impl Fault {
             }
             Kind::Stall(threads) => server.process.stall(threads, self.lasts),
             Kind::Suspend => server.process.suspend_host(self.lasts),
-            Kind::Network(fault) => {
-                let percent = pick(&[100, 100, 50]);
+            Kind::Network(fault, percent) => {
                 let links = cluster.members.iter().flat_map(|other| [(host, other.host), (other.host, host)]);
                 links
                     .filter(|(from, to)| from != to && chance(percent))
@@ -165,7 +175,8 @@ impl Fault {
             }
             Kind::Reset => kernel::reset_connections(server.process),
             Kind::HungDisk => host.with(|host| host.hung_until = host.hung_until.max(began + self.lasts)),
-            Kind::SlowDisk(time) => host.with(|host| (host.read_time, host.sync_time) = (time, time)),
+            Kind::SlowReads(time) => host.with(|host| host.read_time = time),
+            Kind::SlowSyncs(time) => host.with(|host| host.sync_time = time),
             Kind::FullDisk => host.with(|host| host.is_full = true),
             Kind::ClockJump(ms) => host.with(|host| host.wall_offset_ms += ms),
             Kind::TouchFiles => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cache::ClusterState;
-use cluster::{NodeId, SLOT_COUNT};
+use cluster::{Cause, NodeId, SLOT_COUNT};
 
 use crate::kernel::{HostId, chance, now, pick, random, sleep};
 use crate::node::Server;
@@ -49,14 +49,17 @@ impl Default for Settings {
 
 impl Settings {
     pub(super) fn random() -> Settings {
-        let (node_count, replicas) = pick(&[(3, 2), (3, 2), (4, 1), (5, 1), (6, 2)]);
+        let (node_count, replicas) = pick(&[(3, 2), (3, 2), (3, 2), (3, 2), (4, 1), (5, 1), (5, 1), (6, 2)]);
         Settings {
             node_count,
             replicas,
             threads: pick(&[1, 1, 1, 2, 4]),
-            lease: Duration::from_secs(pick(&[1, 1, 2])),
-            persistence: pick(&["", "--save=5,1", "--appendonly=yes", "--appendonly=yes --appendfsync=always"]),
-            of_last: pick(&["", "", "--replica-priority=0", "--cluster-node-timeout=1000", "--repl-backlog-size=16kb"]),
+            lease: Duration::from_secs(pick(&[1, 1, 1, 2])),
+            persistence: match chance(65) {
+                true => pick(&["--appendonly=yes", "--appendonly=yes --appendfsync=always"]),
+                false => pick(&["", "--save=5,1"]),
+            },
+            of_last: pick(&["", "--replica-priority=0", "--cluster-node-timeout=1000", "--repl-backlog-size=16kb"]),
             sync_time: Duration::from_micros(pick(&[300, 300, 3000, 60_000])),
             drift: if chance(50) { 0.04 } else { 0.0 },
         }
@@ -67,7 +70,7 @@ impl Settings {
 pub struct Member {
     pub host: HostId,
     pub directory: PathBuf,
-    flags: Vec<String>,
+    flags: RefCell<Vec<String>>,
     server: RefCell<Server>,
 }
 
@@ -83,7 +86,7 @@ impl Member {
     pub fn start_if_stopped(&self) {
         if !self.server().process.is_alive() {
             self.host.with(|host| host.boot());
-            self.server.replace(Server::spawn(self.host, self.server().port, &self.directory, &self.flags));
+            self.server.replace(Server::spawn(self.host, self.server().port, &self.directory, &self.flags.borrow()));
         }
     }
 
@@ -132,7 +135,8 @@ impl Cluster {
         let seeds = Vec::from_iter(ports.clone().map(|port| format!("127.0.0.1:{port}"))).join(",");
         let start = |port| {
             let (host, directory, lease_ms) = (HostId::add(), directory(), lease.as_millis());
-            host.with(|host| (host.sync_time, host.drift) = (sync_time, random(-drift..=drift)));
+            host.with(|host| host.sync_time = sync_time);
+            host.with(|host| host.set_drift(random(-drift..=drift)));
             let flags = format!(
                 "--cluster-enabled=yes --cluster-replicas={replicas} --cluster-node-timeout={lease_ms} \
                  --threads={threads} --cluster-require-full-coverage=no --rdbcompression=no {persistence} {}",
@@ -140,7 +144,12 @@ impl Cluster {
             );
             let mut flags = Vec::from_iter(flags.split_whitespace().map(|flag| flag.replace(',', " ")));
             flags.push(format!("--cluster-seeds={seeds}"));
-            Member { server: Server::spawn(host, port, &directory, &flags).into(), host, directory, flags }
+            Member {
+                server: Server::spawn(host, port, &directory, &flags).into(),
+                host,
+                directory,
+                flags: flags.into(),
+            }
         };
         let cluster = Rc::new(Cluster { members: ports.clone().map(start).collect(), settings });
         cluster.recover().expect("the cluster forms");
@@ -152,9 +161,14 @@ impl Cluster {
         self.members[node].server()
     }
 
-    /// The current roles, as the first node sees them.
+    /// Adds a flag for a node's next start.
+    pub fn add_flag(&self, node: usize, flag: &str) {
+        self.members[node].flags.borrow_mut().push(flag.to_owned());
+    }
+
+    /// The current roles, as the first running node sees them.
     pub fn survey(&self) -> Survey {
-        let server = self.server(0);
+        let server = self.members.iter().map(Member::server).find(|it| it.state().is_some()).expect("a node runs");
         let clustering = server.state().and_then(|it| it.clustering.as_ref()).expect("the cluster is healthy");
         let (view, leader) = (&clustering.cluster_state().view, clustering.stats().leader);
         let index = |id: NodeId| view.node(id).map(|node| usize::from(node.port - FIRST_PORT));
@@ -163,6 +177,19 @@ impl Cluster {
             [primary].into_iter().chain(view.replicas_of(primary).map(|node| node.id)).filter_map(index).collect()
         };
         Survey { shards: TAGS.map(shard), leader: leader.and_then(index), epoch: view.epoch() }
+    }
+
+    /// A node whose lease is valid on its own clock, although another node has applied its automatic failover.
+    pub(super) fn replaced_with_lease(&self) -> Option<usize> {
+        let newest = self.members.iter().filter_map(Member::cluster_state).max_by_key(|state| state.view.epoch())?;
+        let is_replaced = |member: &Member| {
+            let (server, state) = (member.server(), member.cluster_state()?);
+            let mut unseen = newest.view.failovers.recent.iter().filter(|it| it.epoch > state.view.epoch());
+            unseen.find(|it| it.primary == state.own && !matches!(it.loss.cause, Cause::Planned | Cause::Forced))?;
+            let now_us = server.state()?.clock.mono_us_at(member.host.with(|host| host.uptime()).as_nanos() as u64);
+            Some(!state.myself().slots.is_empty() && server.state()?.clustering.as_ref()?.leased_until_us() > now_us)
+        };
+        self.members.iter().position(|member| is_replaced(member) == Some(true))
     }
 
     /// Restarts the nodes that have exited or ask for it, and waits until all have been healthy for a lease.

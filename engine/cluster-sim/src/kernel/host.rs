@@ -30,8 +30,9 @@ pub struct HostId(pub usize);
 /// A machine, which outlives its processes.
 #[derive(Default)]
 pub struct Host {
-    /// How much faster than true time its monotonic clocks run; -0.01 is 1 % slower. Set it before the first process.
-    pub drift: f64,
+    /// How much faster than true time its monotonic clocks run, and what earlier rates have added.
+    drift: f64,
+    gained_ns: f64,
     /// The error of its wall clock.
     pub wall_offset_ms: i64,
     /// The time that `CLOCK_MONOTONIC` has missed by the end of the last suspension, and that end.
@@ -74,6 +75,11 @@ impl HostId {
 }
 
 impl Host {
+    /// Its `CLOCK_BOOTTIME`.
+    pub fn uptime(&self) -> Duration {
+        self.clocks().boot
+    }
+
     /// Its wall clock.
     pub fn wall_time(&self) -> Duration {
         let (time, offset) = (START_SINCE_EPOCH + now(), Duration::from_millis(self.wall_offset_ms.unsigned_abs()));
@@ -99,6 +105,12 @@ impl Host {
         }
     }
 
+    /// Changes the rate of its monotonic clocks; -0.01 is 1 % slower than true time.
+    pub fn set_drift(&mut self, drift: f64) {
+        self.gained_ns += now().as_nanos() as f64 * (self.drift - drift);
+        self.drift = drift;
+    }
+
     /// Turns it on.
     pub fn boot(&mut self) {
         self.is_off = false;
@@ -107,7 +119,8 @@ impl Host {
 
     pub(super) fn clocks(&self) -> Clocks {
         let scaled = |time: Duration| {
-            START_SINCE_BOOT + Duration::from_nanos((time.as_nanos() as f64 * (1.0 + self.drift)) as u64)
+            START_SINCE_BOOT
+                + Duration::from_nanos((time.as_nanos() as f64 * (1.0 + self.drift) + self.gained_ns) as u64)
         };
         Clocks {
             boot: scaled(now()),

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may unwrap")]
 
 mod backups;
+mod episodes;
 mod failures;
 mod members;
 mod recovery;

@@ -27,8 +27,6 @@ mod cluster_migration;
 #[cfg(not(feature = "glommio"))]
 mod cluster_recovery;
 #[cfg(not(feature = "glommio"))]
-#[cfg(not(feature = "glommio"))]
-#[cfg(not(feature = "glommio"))]
 mod cluster_tls;
 #[cfg(not(feature = "glommio"))]
 mod cluster_users;

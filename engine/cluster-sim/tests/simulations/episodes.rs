@@ -1,0 +1,137 @@
+//! Chosen faults, with the clients and checks of the random runs.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use cluster_sim::chaos::{Cluster, Fault, Finding, Kind, Property, Settings, episode, known_as};
+use cluster_sim::kernel::{self, LinkFault, set_link, sleep, spawn};
+
+use crate::members::simulated;
+
+fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+/// One primary with two replicas.
+fn one_shard(settings: Settings) -> Rc<Cluster> {
+    Cluster::form(Settings { node_count: 3, replicas: 2, ..settings })
+}
+
+/// Runs faults, each given as its node, its kind, and its start and length in milliseconds.
+fn run(cluster: &Rc<Cluster>, faults: &[(usize, Kind, u64, u64)]) -> Vec<Finding> {
+    let fault = |&(node, kind, after, lasts)| Fault { node, kind, after: ms(after), lasts: ms(lasts) };
+    episode(cluster, &Vec::from_iter(faults.iter().map(fault)))
+}
+
+#[track_caller]
+fn pass(cluster: &Rc<Cluster>, faults: &[(usize, Kind, u64, u64)]) {
+    let findings = run(cluster, faults);
+    assert!(
+        findings.iter().all(|finding| known_as(finding) == Some("failed-leader-stops-other-shards")),
+        "{findings:?}"
+    );
+}
+
+/// Fails over until the primary is the Raft leader, or until it is not. Returns the primary.
+fn primary(cluster: &Rc<Cluster>, is_leader: bool) -> usize {
+    let survey = cluster.survey();
+    let node = *survey.shards[0].iter().find(|node| (Some(**node) == survey.leader) == is_leader).unwrap();
+    if node != survey.shards[0][0] {
+        pass(cluster, &[(node, Kind::Command("CLUSTER FAILOVER"), 0, 500)]);
+    }
+    assert_eq!(cluster.survey().shards[0][0], node);
+    node
+}
+
+/// Impairs the links between a node and the others in one direction, from `after_ms` after the start of the clients.
+fn impair(cluster: &Rc<Cluster>, node: usize, is_incoming: bool, fault: LinkFault, after_ms: u64) {
+    let hosts = Vec::from_iter((0..cluster.settings.node_count).map(|node| cluster.server(node).process.host()));
+    spawn(move || {
+        sleep(ms(after_ms));
+        for &other in hosts.iter().filter(|other| **other != hosts[node]) {
+            if is_incoming { set_link(other, hosts[node], fault) } else { set_link(hosts[node], other, fault) }
+        }
+    });
+}
+
+const CUT: Kind = Kind::Network(LinkFault::Cut, 100);
+
+#[test]
+fn five_nodes_repeat_a_failover_a_full_sync_a_migration_and_a_restart_exactly() {
+    let test = || {
+        let cluster = Cluster::form(Settings { threads: 4, persistence: "--appendonly=yes", ..Settings::default() });
+        let old = cluster.survey().shards[0][0];
+        pass(&cluster, &[(old, Kind::PowerLoss, 0, 3000)]);
+        let new = cluster.survey().shards[0][0];
+        assert_ne!(old, new);
+        cluster.server(old).log_line("full sync loaded");
+        pass(&cluster, &[(new, Kind::Migrate(0), 0, 500), (old, Kind::Restart, 500, 100)]);
+        cluster.server(new).log_line("migrated 1 slots");
+        println!("digest {}", kernel::digest());
+    };
+    assert_eq!(simulated(test), simulated(test));
+}
+
+#[test]
+fn a_leader_that_is_cut_off_or_suspended_grants_itself_no_lease() {
+    simulated(|| {
+        let cluster = one_shard(Settings { drift: 0.04, ..Settings::default() });
+        for kind in [CUT, Kind::Suspend] {
+            pass(&cluster, &[(primary(&cluster, true), kind, 0, 3000)]);
+        }
+    });
+}
+
+#[test]
+fn a_lease_that_arrives_late_ends_no_later() {
+    simulated(|| {
+        let cluster = one_shard(Settings::default());
+        let node = primary(&cluster, false);
+        impair(&cluster, node, true, LinkFault::Delay(ms(380)), 0);
+        impair(&cluster, node, false, LinkFault::Cut, 1500);
+        pass(&cluster, &[(node, CUT, 2000, 2000)]);
+    });
+}
+
+#[test]
+fn a_new_leader_waits_for_the_longer_leases_of_the_old_one() {
+    simulated(|| {
+        let cluster = one_shard(Settings { lease: ms(5000), ..Settings::default() });
+        let leader = primary(&cluster, true);
+        for node in (0..3).filter(|node| *node != leader) {
+            cluster.add_flag(node, "--cluster-node-timeout=1500");
+            pass(&cluster, &[(node, Kind::Crash, 0, 10)]);
+        }
+        assert_eq!(cluster.survey().leader, Some(leader));
+        pass(&cluster, &[(leader, CUT, 0, 9000)]);
+    });
+}
+
+#[test]
+fn a_failover_reports_the_writes_that_were_on_their_way() {
+    simulated(|| {
+        let cluster = one_shard(Settings { lease: ms(2000), ..Settings::default() });
+        let node = primary(&cluster, false);
+        impair(&cluster, node, false, LinkFault::Delay(ms(700)), 0);
+        pass(&cluster, &[(node, CUT, 2000, 4000)]);
+    });
+}
+
+#[test]
+fn a_forced_successor_waits_for_a_primary_that_is_cut_off() {
+    simulated(|| {
+        let cluster = one_shard(Settings { lease: ms(2000), ..Settings::default() });
+        let (node, leader) = (primary(&cluster, false), cluster.survey().leader.unwrap());
+        pass(&cluster, &[(node, CUT, 0, 4000), (leader, Kind::Command("CLUSTER FAILOVER TAKEOVER"), 50, 0)]);
+    });
+}
+
+#[test]
+fn the_checks_notice_a_clock_that_is_too_slow_for_leases() {
+    simulated(|| {
+        let cluster = one_shard(Settings::default());
+        let node = primary(&cluster, false);
+        cluster.server(node).process.host().with(|host| host.set_drift(-0.6));
+        assert!(run(&cluster, &[(node, CUT, 0, 4000)]).iter().any(|it| it.property == Property::OnePrimary));
+    });
+}
