@@ -568,6 +568,24 @@ mod tests {
         Some(Change::Failover { primary: id(1), replica: id(replica), is_down, loss })
     }
 
+    /// How far it was behind the deposed primary says nothing about the successor's writes.
+    #[test]
+    fn a_replica_that_has_missed_a_failover_understates_no_loss() {
+        let (mut scene, stale) = (Scene::new(), Report { whole_until_ms: 5000, ..at(50, Some(0)) });
+        assert_eq!(scene.pass(12, &[1, 2, 3, 4].map(|number| (number, stale))), None);
+        let loss = Loss { cause: Cause::Forced, at_ms: 0, whole_until_ms: 0 };
+        scene.view =
+            scene.view.apply(&Change::Failover { primary: id(1), replica: id(2), is_down: true, loss }).unwrap();
+        let loss = (0..3).find_map(|_| match scene.pass(100, &[(3, stale), (4, stale)])? {
+            Change::Failover { loss, .. } => Some(loss),
+            change => {
+                scene.view = scene.view.apply(&change).unwrap();
+                None
+            }
+        });
+        assert_eq!(loss.map(|loss| loss.whole_until_ms), Some(0));
+    }
+
     #[test]
     fn a_new_node_is_given_time_to_report() {
         let mut scene = Scene::new();

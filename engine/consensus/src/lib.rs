@@ -15,6 +15,7 @@
 mod channels;
 mod codec;
 mod credentials;
+mod error;
 mod incoming;
 mod links;
 mod member;
@@ -30,6 +31,7 @@ mod warnings;
 mod wire;
 
 pub use self::tls::Tls;
+pub use error::Error;
 pub use member::{Host, Member, Order, Plan, RaftStatus};
 pub use raft::Applied;
 pub use store::{Store, StoreError};

@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::pin::pin;
 use std::sync::mpsc::{self, Receiver};
-use std::{fmt, io, thread};
+use std::{io, thread};
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
@@ -15,28 +15,15 @@ use crate::waiting::FOREVER;
 pub const JOB_THREAD: &str = "pinion-io";
 
 /// The process has reached one of its limits.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A thread cannot be started.
+    #[error("cannot start a thread: {0}; raise the limit of processes (ulimit -u)")]
     Thread(io::Error),
     /// An event loop cannot be created.
+    #[error("cannot start an event loop: {0}; raise the limit of open files (ulimit -n)")]
     EventLoop(io::Error),
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StartError::Thread(error) => {
-                write!(f, "cannot start a thread: {error}; raise the limit of processes (ulimit -u)")
-            }
-            StartError::EventLoop(error) => {
-                write!(f, "cannot start an event loop: {error}; raise the limit of open files (ulimit -n)")
-            }
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 impl From<StartError> for String {
     fn from(error: StartError) -> String {

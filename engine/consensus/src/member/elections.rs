@@ -11,7 +11,8 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::{Member, line, lock};
+use super::{Member, lock};
+use crate::error::Error;
 use crate::raft::Types;
 use crate::store::Machine;
 
@@ -34,7 +35,7 @@ impl Member {
         self.0.plan.timing.lease * 15 / 100
     }
 
-    pub(super) fn config(&self) -> Result<Config, String> {
+    pub(super) fn config(&self) -> Result<Config, Error> {
         let (lease, stretch) = (self.0.plan.timing.lease, *lock(&self.0.stretch));
         let stretched_ms = |time: Duration| (time * stretch).as_millis() as u64;
         let config = Config {
@@ -55,7 +56,7 @@ impl Member {
             allow_log_reversion: Some(true),
             ..Config::default()
         };
-        config.validate().map_err(line)
+        config.validate().map_err(Error::library)
     }
 
     /// Refuses to vote shortly after a start. A leader may still rely on this node's promise, made before the restart,
@@ -76,7 +77,7 @@ impl Member {
     }
 
     /// Adapts the timeouts. Returns only after a disk error.
-    pub(super) async fn run_election_tuner(&self) -> Result<(), String> {
+    pub(super) async fn run_election_tuner(&self) -> Result<(), Error> {
         // The last member ID and term in which there was a leader, or the timeouts changed.
         let (mut calm, mut measured_at) = ((0, 0), Instant::now());
         loop {
@@ -115,7 +116,7 @@ impl Member {
         (STRETCHED_TIMEOUT_MAX.div_duration_f64(self.election_timeout()) as u32).max(1)
     }
 
-    async fn restart_raft(&self, member: u64, stretch: u32) -> Result<(), String> {
+    async fn restart_raft(&self, member: u64, stretch: u32) -> Result<(), Error> {
         let _lifecycle = self.0.lifecycle.lock().await;
         let Some(current) = self.current().filter(|current| current.id == member) else { return Ok(()) };
         let (sync_ms, timeout_ms) =
@@ -130,7 +131,11 @@ impl Member {
         // It stays the current instance until its successor runs, so that this node does not look like a new one.
         let _ = current.raft.shutdown().await;
         self.store().sync().await.map_err(|error| self.disk_failure(&error))?;
-        let log = self.store().log().map_err(line)?.ok_or("the Raft log is missing")?;
+        let log = self
+            .store()
+            .log()
+            .map_err(|error| self.unreadable(error))?
+            .ok_or(Error::Malformed("the Raft log is missing"))?;
         self.start_raft(&log).await.map(drop)
     }
 }

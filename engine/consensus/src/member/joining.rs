@@ -17,7 +17,8 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use super::recovery::{ADMISSION_DELAY, Standing};
-use super::{CHANGE_TIMEOUT, Member, RETRY_AFTER, line, lock, random};
+use super::{CHANGE_TIMEOUT, Member, RETRY_AFTER, lock, random};
+use crate::error::Error;
 use crate::wire::cluster_client::ClusterClient;
 use crate::{codec, raft, wire};
 
@@ -90,19 +91,19 @@ impl Member {
     }
 
     /// Joins another cluster, bringing this node's slots.
-    pub(super) async fn join(&self, host: String, port: u16, own: String, may_leave: bool) -> Result<(), String> {
+    pub(super) async fn join(&self, host: String, port: u16, own: String, may_leave: bool) -> Result<(), Error> {
         if may_leave && self.is_in_forming_group() {
             self.reset().await?;
         }
         let _lifecycle = self.0.lifecycle.lock().await;
-        let current = self.current().ok_or("this node is joining a cluster")?;
+        let current = self.require_current()?;
         let view = Arc::clone(&current.views.borrow());
         if view.nodes().len() > 1 {
-            return Err(format!("this node is in a cluster of {} nodes already", view.nodes().len()));
+            return Err(Error::InCluster(view.nodes().len()));
         }
         if view.node(self.0.plan.own).is_none() {
             // This node was admitted to a cluster, but has not received the log entry that adds it to the view yet.
-            return Err("this node is waiting for the cluster that admitted it; CLUSTER RESET cancels that".to_owned());
+            return Err(Error::AwaitsCluster);
         }
         self.check_keys().await?;
         let mut nodes: Vec<Node> = view.nodes().to_vec();
@@ -111,17 +112,14 @@ impl Member {
         let joining = wire::Joining { request: Some(request), host, port: u32::from(port) };
         // No other node knows this one, so its cores may keep serving until it is admitted.
         self.stop_raft().await;
-        self.store().set_joining(Some(joining.clone())).await.map_err(line)?;
+        self.store().set_joining(Some(joining.clone())).await.map_err(|error| self.disk_failure(&error))?;
         self.finish_joining(&joining).await?
     }
 
     /// Fails if this node would lose keys by joining. After a start, the cache needs a moment to count them.
-    async fn check_keys(&self) -> Result<(), String> {
-        let began = Instant::now();
-        while self.0.host.may_join().is_none() && began.elapsed() < CHANGE_TIMEOUT {
-            sleep(RETRY_AFTER).await;
-        }
-        self.0.host.may_join().ok_or("this node is still loading its data")?
+    async fn check_keys(&self) -> Result<(), Error> {
+        let counted = self.0.plan.environment.until_some(|| self.0.host.may_join());
+        timeout(CHANGE_TIMEOUT, counted).await.map_err(|_| Error::Loading)?.map_err(Error::Refused)
     }
 
     /// True if this node has joined other nodes, and knows of no slots among them.
@@ -136,7 +134,7 @@ impl Member {
     }
 
     /// Asks a node of this node's cluster to admit it again, with a new log. False if it did not.
-    pub(super) async fn rejoin(&self, sponsor: &raft::Member) -> Result<bool, String> {
+    pub(super) async fn rejoin(&self, sponsor: &raft::Member) -> Result<bool, Error> {
         let known = self.known_view();
         let saved = known.node(self.0.plan.own).expect("the known view includes this node");
         let own = Node { ip: saved.ip.clone(), ..self.empty_node() }.described_as(&self.0.host.describe());
@@ -154,7 +152,7 @@ impl Member {
     }
 
     /// Leaves the cluster and forms a new one alone.
-    pub(super) async fn reset(&self) -> Result<(), String> {
+    pub(super) async fn reset(&self) -> Result<(), Error> {
         let (_lifecycle, own) = (self.0.lifecycle.lock().await, self.0.plan.own);
         let view = self.current().map(|current| Arc::clone(&current.views.borrow()));
         if view.is_some_and(|view| view.nodes().len() > 1 && view.node(own).is_some()) {
@@ -163,7 +161,7 @@ impl Member {
         }
         self.stop_raft().await;
         *lock(&self.0.standing) = Standing::after_reset();
-        self.store().begin(Some(self.new_log())).await.map_err(line)?;
+        self.store().begin(Some(self.new_log())).await.map_err(|error| self.disk_failure(&error))?;
         self.begin().await
     }
 
@@ -180,7 +178,7 @@ impl Member {
         }
     }
 
-    async fn begin_as_follower(&self, request: &wire::JoinRequest, reply: &wire::JoinReply) -> Result<(), String> {
+    async fn begin_as_follower(&self, request: &wire::JoinRequest, reply: &wire::JoinReply) -> Result<(), Error> {
         let member = request.member.as_ref().map_or(0, |member| member.id);
         let (generation, users) = (reply.generation, reply.users.clone());
         if users.as_ref().is_some_and(|table| table.has_users) {
@@ -193,8 +191,8 @@ impl Member {
     }
 
     /// Repeats a stored join request until it is answered. The inner error is the cluster's refusal.
-    pub(super) async fn finish_joining(&self, joining: &wire::Joining) -> Result<Result<(), String>, String> {
-        let request = joining.request.clone().ok_or("the stored join request is missing")?;
+    pub(super) async fn finish_joining(&self, joining: &wire::Joining) -> Result<Result<(), Error>, Error> {
+        let request = joining.request.clone().ok_or(Error::Malformed("the stored join request is missing"))?;
         // If the other node is itself joining, give up after a random time. Two nodes that try to join each other would
         // otherwise wait forever.
         let (mut warnings, mut is_unheard, timeout) = (String::new(), true, Duration::from_millis(random() % 500));
@@ -219,8 +217,8 @@ impl Member {
                 }
             };
             if let Some(refusal) = refusal {
-                self.store().set_joining(None).await.map_err(line)?;
-                return self.begin().await.map(|()| Err(refusal));
+                self.store().set_joining(None).await.map_err(|error| self.disk_failure(&error))?;
+                return self.begin().await.map(|()| Err(Error::Refused(refusal)));
             }
             sleep(RETRY_AFTER).await;
         }

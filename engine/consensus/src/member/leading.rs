@@ -13,7 +13,8 @@ use openraft::{ChangeMembers, ServerState};
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::{Current, Member, line, lock, random};
+use super::{Current, Member, lock, random};
+use crate::error::Error;
 use crate::raft::Membership;
 use crate::{report_codec, wire};
 
@@ -165,7 +166,7 @@ impl Member {
                     }
                 }
                 None => {
-                    if let Err(why) = self.appoint_voters(&current, &view).await {
+                    if let Err(why) = self.appoint_voters(&current, &view).await.map_err(|error| error.to_string()) {
                         // What follows is a dump of log IDs.
                         let why = why.split(" at log ").next().unwrap_or_default();
                         tracing::warn!("cannot change the voters: {why}");
@@ -177,7 +178,7 @@ impl Member {
     }
 
     /// Transfers leadership to another voter, which avoids waiting for an election timeout.
-    pub(super) async fn resign(&self) -> Result<(), String> {
+    pub(super) async fn resign(&self) -> Result<(), Error> {
         let Some(current) = self.current() else { return Ok(()) };
         let (metrics, view) = (current.raft.metrics().borrow_watched().clone(), Arc::clone(&current.views.borrow()));
         let members = metrics.membership_config.membership();
@@ -189,13 +190,13 @@ impl Member {
         let Some(successor) = successor.filter(|_| metrics.state == ServerState::Leader) else { return Ok(()) };
         // Stop granting leases first: the next leader assumes that this one grants none after the election.
         self.0.resigned_term.store(metrics.current_term, Ordering::Relaxed);
-        current.raft.trigger().transfer_leader(successor).await.map_err(line)?;
+        current.raft.trigger().transfer_leader(successor).await.map_err(Error::library)?;
         let wait = current.raft.wait(Some(self.0.plan.timing.lease));
         let waited = wait.metrics(|now| now.current_leader.is_some_and(|id| id != current.id), "a successor").await;
-        waited.map(drop).map_err(|_| "no other node became leader".to_owned())
+        waited.map(drop).map_err(|_| Error::NoSuccessor)
     }
 
-    async fn appoint_voters(&self, current: &Current, view: &View) -> Result<(), String> {
+    async fn appoint_voters(&self, current: &Current, view: &View) -> Result<(), Error> {
         let membership = current.raft.metrics().borrow_watched().membership_config.membership().clone();
         let gone = membership.nodes().filter(|(_, member)| view.node(member.node).is_none()).map(|(id, _)| *id);
         let gone: BTreeSet<u64> = gone.filter(|id| *id != current.id).collect();
@@ -203,10 +204,10 @@ impl Member {
         if let Some(ids) = wanted {
             tracing::info!("the cluster now has {} voters", ids.len());
             let change = ChangeMembers::ReplaceAllVoters(ids);
-            current.raft.change_membership(change, true).await.map_err(line)?;
+            current.raft.change_membership(change, true).await.map_err(Error::library)?;
         } else if !gone.is_empty() {
             let change = ChangeMembers::RemoveNodes(gone);
-            current.raft.change_membership(change, true).await.map_err(line)?;
+            current.raft.change_membership(change, true).await.map_err(Error::library)?;
         }
         Ok(())
     }

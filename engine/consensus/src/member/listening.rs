@@ -10,8 +10,9 @@ use tonic::service::InterceptorLayer;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
-use super::{Member, line};
+use super::Member;
 use crate::channels;
+use crate::error::Error;
 use crate::incoming::{self, Greeter};
 use crate::service::Service;
 use crate::visitors::Visitor;
@@ -29,13 +30,13 @@ const STREAMS_MAX: u32 = 256;
 const PING_EVERY: Duration = Duration::from_secs(10);
 
 impl Member {
-    pub(super) fn listen(&self, listener: TcpListener) -> Result<impl Future<Output = ()> + use<>, String> {
-        let listener = self.0.plan.environment.listen_async(listener).map_err(line)?;
+    pub(super) fn listen(&self, listener: TcpListener) -> Result<impl Future<Output = ()> + use<>, Error> {
+        let listener = self.0.plan.environment.listen_async(listener).map_err(Error::library)?;
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(wire::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
             .build_v1()
-            .map_err(line)?;
+            .map_err(Error::library)?;
         let (health, health_service) = tonic_health::server::health_reporter();
         let (service, member) = (Service(self.clone()), self.clone());
         let authenticate = move |request| member.authenticate(&request).map(|()| request);

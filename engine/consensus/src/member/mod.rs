@@ -33,6 +33,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use crate::channels::{Channels, Secret};
+use crate::error::Error;
 use crate::links::Links;
 use crate::raft::{self, Applied, Types};
 use crate::route::Route;
@@ -150,7 +151,7 @@ pub enum Order {
     /// Proposes a change of the view.
     Change(Change),
     /// Proposes a change and sends back the outcome: `Ok` if it was committed or rejected, `Err` if unknown.
-    ChangeWithReply(Change, std::sync::mpsc::Sender<Result<Applied, String>>),
+    ChangeWithReply(Change, std::sync::mpsc::Sender<Result<Applied, Error>>),
     /// Replaces the users.
     Users {
         /// The version that the new users are based on.
@@ -238,10 +239,6 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("the lock is not poisoned")
 }
 
-fn line(error: impl ToString) -> String {
-    error.to_string()
-}
-
 fn random() -> u64 {
     use std::hash::{BuildHasher, RandomState};
     // Each `RandomState` has different keys, seeded by the OS, so the hash is a random number.
@@ -249,8 +246,8 @@ fn random() -> u64 {
 }
 
 /// The voters of an instance whose metrics may not have been published yet.
-async fn voters_at_start(raft: &Raft<Types, Machine>) -> Result<Vec<u64>, String> {
-    raft.with_raft_state(|state| state.membership_state.effective().voter_ids().collect()).await.map_err(line)
+async fn voters_at_start(raft: &Raft<Types, Machine>) -> Result<Vec<u64>, Error> {
+    raft.with_raft_state(|state| state.membership_state.effective().voter_ids().collect()).await.map_err(Error::library)
 }
 
 impl Member {
@@ -258,7 +255,7 @@ impl Member {
     ///
     /// # Errors
     /// A one-line message if the log cannot be read.
-    pub fn open(mut plan: Plan, host: Box<dyn Host>) -> Result<Member, String> {
+    pub fn open(mut plan: Plan, host: Box<dyn Host>) -> Result<Member, Error> {
         let member = Member(Arc::new(Inner {
             channels: Channels::new(plan.environment, Secret::new(plan.tls.clone())),
             known_view: Mutex::new(Arc::clone(&plan.view)),
@@ -283,9 +280,7 @@ impl Member {
             instances: Mutex::default(),
             resigned_term: AtomicU64::new(0),
         }));
-        let users =
-            member.store().users().map_err(|error| format!("cannot read {}: {error}", member.0.plan.path.display()));
-        member.open_users(users?);
+        member.open_users(member.store().users().map_err(|error| member.unreadable(error))?);
         member.read_credentials();
         Ok(member)
     }
@@ -294,22 +289,24 @@ impl Member {
     ///
     /// # Errors
     /// A one-line message after a fatal disk or network error.
-    pub async fn run(self, orders: mpsc::UnboundedReceiver<Order>) -> Result<(), String> {
+    pub async fn run(self, orders: mpsc::UnboundedReceiver<Order>) -> Result<(), Error> {
         let ended = self.participate(orders).await;
         self.0.has_stopped.store(true, Ordering::Relaxed);
         self.stop_raft().await;
         ended
     }
 
-    async fn participate(&self, orders: mpsc::UnboundedReceiver<Order>) -> Result<(), String> {
+    async fn participate(&self, orders: mpsc::UnboundedReceiver<Order>) -> Result<(), Error> {
         let mut loops = JoinSet::new();
         for listener in lock(&self.0.listeners).drain(..) {
             loops.spawn(self.listen(listener)?);
         }
-        match self.store().joining().map_err(line)? {
+        match self.store().joining().map_err(|error| self.unreadable(error))? {
             // This node was stopped while joining a cluster, and may have been admitted, so it has to finish the join.
             Some(joining) => self.finish_joining(&joining).await?.unwrap_or_else(|why| tracing::warn!("{why}")),
-            None if self.was_in_cluster() && self.store().log().map_err(line)?.is_none() => self.note_lost_log(),
+            None if self.was_in_cluster() && self.store().log().map_err(|error| self.unreadable(error))?.is_none() => {
+                self.note_lost_log()
+            }
             None => self.begin().await?,
         }
         loops.spawn(self.clone().run_leader());
@@ -327,7 +324,7 @@ impl Member {
     async fn take_orders(&self, mut orders: mpsc::UnboundedReceiver<Order>) {
         while let Some(order) = orders.recv().await {
             let outcome = match order {
-                Order::Change(change) => self.propose(change).await.and_then(|applied| applied.map(|_| ())),
+                Order::Change(change) => self.commit(change).await,
                 Order::ChangeWithReply(change, answer) => {
                     // The requester may be gone.
                     let _ = answer.send(self.propose(change).await);
@@ -405,12 +402,12 @@ impl Member {
     }
 
     /// Starts or resumes Raft from the log file. A node that is in no cluster forms one alone.
-    async fn begin(&self) -> Result<(), String> {
-        let log = match self.store().log().map_err(line)? {
+    async fn begin(&self) -> Result<(), Error> {
+        let log = match self.store().log().map_err(|error| self.unreadable(error))? {
             Some(log) => log,
             None => {
                 let log = self.new_log();
-                self.store().begin(Some(log.clone())).await.map_err(line)?;
+                self.store().begin(Some(log.clone())).await.map_err(|error| self.disk_failure(&error))?;
                 log
             }
         };
@@ -418,10 +415,14 @@ impl Member {
         if log.awaits_leader || !current.views.borrow().nodes().is_empty() {
             return Ok(());
         }
-        if !current.raft.is_initialized().await.map_err(line)? {
+        if !current.raft.is_initialized().await.map_err(Error::library)? {
             let own = self.0.host.describe();
             let own = raft::Member { node: own.id, host: own.host().to_owned(), port: own.bus_port };
-            current.raft.initialize(std::collections::BTreeMap::from([(log.member, own)])).await.map_err(line)?;
+            current
+                .raft
+                .initialize(std::collections::BTreeMap::from([(log.member, own)]))
+                .await
+                .map_err(Error::library)?;
         } else if voters_at_start(&current.raft).await? != [log.member] {
             // The log has the view, but it was not applied before the restart.
             return Ok(());
@@ -430,19 +431,19 @@ impl Member {
     }
 
     /// Commits the first view of a new log, as its only voter.
-    async fn found(&self, restore: Option<wire::State>) -> Result<(), String> {
-        let current = self.require_current().map_err(|status| status.message().to_owned())?;
+    async fn found(&self, restore: Option<wire::State>) -> Result<(), Error> {
+        let current = self.require_current()?;
         let applied = current.raft.wait(Some(CHANGE_TIMEOUT));
         let is_leading = |it: &openraft::RaftMetrics<Types>| {
             it.state.is_leader() && it.last_applied.is_some_and(|last| last.leader_id.term == it.current_term)
         };
-        applied.metrics(is_leading, "the log is applied").await.map_err(line)?;
+        applied.metrics(is_leading, "the log is applied").await.map_err(Error::library)?;
         if !current.views.borrow().nodes().is_empty() {
             return Ok(());
         }
         if let Some(state) = restore {
-            let view = Box::new(codec::read_state(state).map_err(|malformed| malformed.0)?.2);
-            return self.propose(Change::Restore { view }).await?.map(drop);
+            let view = Box::new(codec::read_state(state).map_err(|malformed| Error::Malformed(malformed.0))?.2);
+            return self.commit(Change::Restore { view }).await;
         }
         let known = self.known_view();
         let saved = known.node(self.0.plan.own).expect("the known view includes this node");
@@ -450,18 +451,18 @@ impl Member {
         let is_leaving = self.was_in_cluster() || lock(&self.0.standing).has_been_reset;
         let own = if is_leaving { self.empty_node() } else { Node { primary: None, is_down: false, ..saved.clone() } };
         let parameters = Parameters { cluster_id: random(), lease_ms: self.0.plan.timing.lease.as_millis() as u64 };
-        self.propose(Change::Join { nodes: vec![own], epoch: known.epoch() }).await??;
-        self.propose(Change::Record { parameters, shards: Vec::new() }).await?.map(drop)
+        self.commit(Change::Join { nodes: vec![own], epoch: known.epoch() }).await?;
+        self.commit(Change::Record { parameters, shards: Vec::new() }).await
     }
 
     /// Starts a Raft instance on the log, and makes it the current one.
-    async fn start_raft(&self, log: &wire::Log) -> Result<Current, String> {
-        let machine = Machine::open(self.store().clone()).map_err(line)?;
+    async fn start_raft(&self, log: &wire::Log) -> Result<Current, Error> {
+        let machine = Machine::open(self.store().clone()).map_err(|error| self.unreadable(error))?;
         let (views, mut tables) = (machine.views(), machine.tables());
         self.open_users(Arc::clone(&tables.borrow_and_update()));
         let links = Links { own: self.0.plan.own, channels: self.0.channels.clone(), views: views.clone() };
         let config = Arc::new(self.config()?);
-        let raft = Raft::new(log.member, config, links, self.store().clone(), machine).await.map_err(line)?;
+        let raft = Raft::new(log.member, config, links, self.store().clone(), machine).await.map_err(Error::library)?;
         if voters_at_start(&raft).await?.len() > 1 {
             self.delay_elections(&raft);
         }

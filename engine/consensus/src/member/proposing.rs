@@ -10,6 +10,7 @@ use tonic::Status;
 
 use super::{CHANGE_TIMEOUT, Current, Member, RETRY_AFTER, lock};
 use crate::channels::NodeChannel;
+use crate::error::Error;
 use crate::raft::{self, Applied};
 use crate::wire::cluster_client::ClusterClient;
 use crate::wire::raft_client::RaftClient;
@@ -59,7 +60,7 @@ impl Member {
     }
 
     /// Proposes a change and returns whether it was applied or rejected. On `Err` the outcome is unknown.
-    pub(super) async fn propose(&self, change: Change) -> Result<Applied, String> {
+    pub(super) async fn propose(&self, change: Change) -> Result<Applied, Error> {
         let began = Instant::now();
         loop {
             match self.propose_once(&change).await {
@@ -70,10 +71,15 @@ impl Member {
                     }
                     return Ok(applied);
                 }
-                Err(status) if began.elapsed() >= CHANGE_TIMEOUT => return Err(status.message().to_owned()),
+                Err(status) if began.elapsed() >= CHANGE_TIMEOUT => return Err(status.into()),
                 Err(_) => sleep(RETRY_AFTER).await,
             }
         }
+    }
+
+    /// Like `propose`, but a rejection is an error.
+    pub(super) async fn commit(&self, change: Change) -> Result<(), Error> {
+        self.propose(change).await?.map(drop).map_err(Error::Refused)
     }
 
     pub(super) async fn propose_once(&self, change: &Change) -> Result<Applied, Status> {

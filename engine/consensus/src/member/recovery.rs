@@ -19,7 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
-use super::{Current, Member, line, lock, random};
+use super::{Current, Member, lock, random};
+use crate::error::Error;
 use crate::{codec, raft, wire};
 
 /// The pause between the surveys of a node without a lease.
@@ -127,7 +128,7 @@ impl Member {
     }
 
     /// Surveys the other nodes whenever this one may have lost its place. Returns only after a disk error.
-    pub(super) async fn run_surveys(&self) -> Result<(), String> {
+    pub(super) async fn run_surveys(&self) -> Result<(), Error> {
         for round in 0_usize.. {
             let (known, member) = (self.known_view(), self.current().map(|current| current.id));
             // With a lease, only the leader asks, and only the nodes that are down: they may have recovered without it.
@@ -148,7 +149,7 @@ impl Member {
         Ok(())
     }
 
-    async fn act_on_survey(&self, responses: &Responses) -> Result<(), String> {
+    async fn act_on_survey(&self, responses: &Responses) -> Result<(), Error> {
         let replies = || responses.iter().filter_map(|(member, reply)| Some((member, reply.as_ref().ok()?)));
         if let Some(why) = replies().find_map(|(_, reply)| self.reason_to_rejoin(reply)) {
             tracing::warn!("{why}; this node discards its Raft log and joins again");
@@ -210,7 +211,7 @@ impl Member {
 
     /// Starts a new log from the newest view of the reachable nodes, with this node as its only voter. The other nodes
     /// find it in their surveys, and the usual rules then replace the lost primaries.
-    pub(super) async fn recover(&self) -> Result<(), String> {
+    pub(super) async fn recover(&self) -> Result<(), Error> {
         let (_lifecycle, known) = (self.0.lifecycle.lock().await, self.known_view());
         let others = known.nodes().iter().filter(|node| node.id != self.0.plan.own);
         // The last leases of the lost majority end at slightly different times.
@@ -229,26 +230,27 @@ impl Member {
         for (member, reply) in responses {
             match reply {
                 Ok(reply) if reply.is_leased || reply.generation > self.generation() && self.current().is_some() => {
-                    return Err(format!("PINION RECOVER is not needed: {member} is in a cluster with a majority"));
+                    return Err(Error::OtherHasMajority(member.to_string()));
                 }
                 Ok(reply) => {
                     tables
                         .extend(reply.view.as_ref().and_then(|state| state.users.clone()).filter(|_| reply.knows_node));
-                    let view = codec::read_state(reply.view.unwrap_or_default()).map_err(|malformed| malformed.0)?.2;
+                    let view = codec::read_state(reply.view.unwrap_or_default())
+                        .map_err(|malformed| Error::Malformed(malformed.0))?
+                        .2;
                     generation = generation.max(reply.generation);
                     if view.epoch() > newest.epoch() && reply.knows_node {
                         newest = view;
                     }
                 }
                 Err(status) if matches!(status.code(), Code::Unimplemented | Code::Unauthenticated) => {
-                    let hint = "stop it, or give it this node's version and password";
-                    return Err(format!("PINION RECOVER cannot tell whether {member} is serving; {hint}"));
+                    return Err(Error::CannotSurvey(member.to_string()));
                 }
                 Err(_) => {}
             }
         }
         if self.is_leased() {
-            return Err("PINION RECOVER is not needed: the cluster has a majority again".to_owned());
+            return Err(Error::HasMajority);
         }
         // The random half decides between recoveries that were started on several nodes at once.
         let generation = ((generation >> 32) + 1) << 32 | random() >> 32;
@@ -260,7 +262,7 @@ impl Member {
         self.store()
             .begin(Some(wire::Log { member: random(), awaits_leader: false, generation, restore, users }))
             .await
-            .map_err(line)?;
+            .map_err(|error| self.disk_failure(&error))?;
         *lock(&self.0.standing) = Standing::default();
         self.begin().await
     }

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::leading::{chosen_voters, wanted_voters};
 use super::proposing::await_other_leader;
 use super::{Current, Member, RETRY_AFTER, RaftStatus, lock};
+use crate::error::Error;
 use crate::{report_codec, wire};
 
 /// Time allowed for the cores to apply a new view before the next report.
@@ -42,7 +43,7 @@ impl Current {
 
 impl Member {
     /// Reports to the leader and passes its grants to the cache. Returns the fatal error that stops it.
-    pub(super) async fn run_reporter(&self) -> String {
+    pub(super) async fn run_reporter(&self) -> Error {
         let (mut timing, mut late_count) = (self.0.plan.timing, 0);
         loop {
             if let Some(why) = self.find_fault() {
@@ -93,23 +94,22 @@ impl Member {
         self.known_view().replicas_of(self.0.plan.own).next().is_some()
     }
 
-    /// Returns the message of a fatal condition, if there is one. This node must then stop requesting leases.
-    fn find_fault(&self) -> Option<String> {
+    /// Returns a fatal condition, if there is one. This node must then stop requesting leases.
+    fn find_fault(&self) -> Option<Error> {
         if self.is_duplicate() {
-            let (id, path) = (self.0.plan.own, self.0.plan.path.display());
-            return Some(format!(
-                "another process is node {id}, and {path} is a copy; start this one with an empty dir"
-            ));
+            return Some(Error::Duplicate(self.0.plan.own, self.0.plan.path.clone()));
         }
         let error = self.current()?.raft.metrics().borrow_watched().running_state.clone().err()?;
         (error != Fatal::Stopped).then(|| self.disk_failure(&error))
     }
 
-    pub(super) fn disk_failure(&self, error: &dyn ToString) -> String {
-        let (path, error) = (self.0.plan.path.display(), error.to_string());
+    pub(super) fn disk_failure(&self, error: &dyn ToString) -> Error {
         // The last part of the message is the system's error.
-        let error = error.rsplit(": ").next().unwrap_or_default();
-        format!("cannot write {path}: {error}; free space on its disk or repair it, then restart the node")
+        Error::Write(self.0.plan.path.clone(), error.to_string().rsplit(": ").next().unwrap_or_default().to_owned())
+    }
+
+    pub(super) fn unreadable(&self, error: std::io::Error) -> Error {
+        Error::Read(self.0.plan.path.clone(), error)
     }
 
     fn note_raft(&self, current: &Current) {

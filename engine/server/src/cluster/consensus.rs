@@ -69,7 +69,7 @@ pub fn start(
         timing: Timing { lease: settings.lease() },
     };
     let acl = parts.live.acl();
-    let member = Member::open(plan, Box::new(ServerHost::new(parts, age)))?;
+    let member = Member::open(plan, Box::new(ServerHost::new(parts, age))).map_err(|error| error.to_string())?;
     if acl.ignores_requirepass() && settings.requirepass.expose().is_some_and(|it| !acl.users().accepts_default(it)) {
         tracing::warn!("{REQUIREPASS_IGNORED}");
     }

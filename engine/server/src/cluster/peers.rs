@@ -29,6 +29,21 @@ const PLAN_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a CLUSTER MEET waits for the join that an earlier one has started.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Why a cluster command has had no effect.
+#[derive(Debug, thiserror::Error)]
+enum ChangeError {
+    #[error("CLUSTER MEET with {0}:{1} failed: {2}")]
+    Meet(String, u16, Error),
+    #[error("{0}:{1} did not start the failover: {2}")]
+    Failover(String, u16, Error),
+    #[error("{0}:{1} did not start the slot migration: {2}")]
+    Migration(String, u16, Error),
+    #[error("this node no longer participates in the cluster")]
+    Stopped,
+    #[error(transparent)]
+    Consensus(#[from] consensus::Error),
+}
+
 /// Work for the migration task.
 #[derive(Debug)]
 pub enum MigrationTask {
@@ -111,13 +126,13 @@ impl Connect for PeerDialer {
                 let joining = Arc::clone(&self.joining);
                 self.spawn(move |dialer| {
                     meet_in_turn(&orders, &clustering, &joining, (&host, port), dialer)
-                        .map_err(|error| format!("CLUSTER MEET with {host}:{port} failed: {error}"))
+                        .map_err(|error| ChangeError::Meet(host, port, error))
                 });
             }
             Proposal::TakeOver => self.spawn(move |dialer| {
                 let Some(primary) = state.primary() else { return Ok(()) };
                 request_failover(&primary.host, primary.port, dialer)
-                    .map_err(|error| format!("{}:{} did not start the failover: {error}", primary.host, primary.port))
+                    .map_err(|error| ChangeError::Failover(primary.host, primary.port, error))
             }),
         }
     }
@@ -125,9 +140,9 @@ impl Connect for PeerDialer {
 
 impl PeerDialer {
     /// Runs `work` as a job, and logs its error.
-    fn spawn(&self, work: impl FnOnce(&Dialer) -> Result<(), String> + Send + 'static) {
+    fn spawn(&self, work: impl FnOnce(&Dialer) -> Result<(), ChangeError> + Send + 'static) {
         let dialer = self.dialer.clone();
-        let log = |error: String| tracing::warn!("cluster change failed: {error}");
+        let log = |error: ChangeError| tracing::warn!("cluster change failed: {error}");
         self.control.start_job(move || work(&dialer).unwrap_or_else(log));
     }
 }
@@ -137,7 +152,7 @@ pub fn propose_and_wait(
     environment: Environment,
     orders: &UnboundedSender<Order>,
     change: Change,
-) -> Option<Result<Applied, String>> {
+) -> Option<Result<Applied, consensus::Error>> {
     let (reply, outcome) = channel();
     orders.send(Order::ChangeWithReply(change, reply)).ok()?;
     environment.receive(&outcome, FOREVER).ok()
@@ -212,12 +227,12 @@ fn commit_plan(
     clustering: &Clustering,
     view: &View,
     plan: &Change,
-) -> Result<(), String> {
+) -> Result<(), ChangeError> {
     let (mut change, mut attempts_left) = (plan.clone(), PLAN_ATTEMPTS_MAX);
     loop {
         let revision = clustering.revision();
-        let outcome = propose_and_wait(environment, orders, change).ok_or("the consensus thread has stopped")??;
-        let Err(rejection) = outcome else { return Ok(()) };
+        let outcome = propose_and_wait(environment, orders, change).ok_or(ChangeError::Stopped)??;
+        let Err(rejection) = outcome.map_err(|why| consensus::Error::Refused(why).into()) else { return Ok(()) };
         attempts_left -= 1;
         let (Change::Arrange { nodes, .. }, 1..) = (plan, attempts_left) else { return Err(rejection) };
         environment.wait_until(PLAN_RETRY_DELAY, || clustering.revision() != revision);
@@ -231,13 +246,13 @@ fn request_move(
     Move { from, to, slots }: &Move,
     dialer: &Dialer,
     is_cancelled: impl Fn() -> bool,
-) -> Result<(), String> {
+) -> Result<(), ChangeError> {
     let Some((host, port)) = view.node(*from).map(|from| (from.host(), from.port)) else { return Ok(()) };
     let requested = connect(host, port, dialer).and_then(|mut node| {
         node.call(slots_command(&["MOVE-SLOTS", &to.to_string()], slots))?;
         is_cancelled().then(|| node.call(["CLUSTER", "CANCELSLOTMIGRATIONS"])).transpose()
     });
-    requested.map(drop).map_err(|error| format!("{host}:{port} did not start the slot migration: {error}"))
+    requested.map(drop).map_err(|error| ChangeError::Migration(host.to_owned(), port, error))
 }
 
 /// Asks a primary to fail over to this node.

@@ -107,7 +107,7 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         directory: "engine/environment",
-        dependencies: Some(&["client", "object_store", "rustix", "tokio"]),
+        dependencies: Some(&["client", "object_store", "rustix", "thiserror", "tokio"]),
         std_banned: &[],
     },
     Crate {
@@ -119,6 +119,7 @@ const CRATES: &[Crate] = &[
             "tls",
             "openraft",
             "redb",
+            "thiserror",
             "tokio",
             "tokio-stream",
             "tokio-rustls",
