@@ -1,4 +1,4 @@
-//! The clocks.
+//! The monotonic clock, the wall clock, and sleeping.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -14,6 +14,9 @@ use crate::waiting::FOREVER;
 /// The name of the threads that run jobs. They exist only while there are jobs.
 pub const JOB_THREAD: &str = "pinion-io";
 
+/// Jobs do not queue, since some wait for seconds. Their number is bounded by the clients and the other nodes.
+const JOBS_MAX: usize = 1 << 16;
+
 /// The process has reached one of its limits.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -53,7 +56,12 @@ impl<T> Thread<T> {
 
 /// Creates an event loop for [`Environment::run_loop`].
 pub fn event_loop() -> Result<Runtime, StartError> {
-    Builder::new_current_thread().enable_all().thread_name(JOB_THREAD).build().map_err(StartError::EventLoop)
+    Builder::new_current_thread()
+        .enable_all()
+        .thread_name(JOB_THREAD)
+        .max_blocking_threads(JOBS_MAX)
+        .build()
+        .map_err(StartError::EventLoop)
 }
 
 impl Environment {
@@ -72,7 +80,7 @@ impl Environment {
         Ok(Thread { environment: self, receiver, outcome: OnceCell::new() })
     }
 
-    /// Starts a job that may block, outside of an event loop.
+    /// Starts a job that may block, on a new thread.
     pub fn spawn_job<T: Send + 'static>(
         self,
         job: impl FnOnce() -> T + Send + 'static,

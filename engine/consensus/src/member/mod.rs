@@ -28,7 +28,7 @@ use cluster::{
 };
 use environment::Environment;
 use openraft::Raft;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -159,7 +159,7 @@ pub enum Order {
         /// All users.
         users: Vec<SharedUser>,
         /// Gets true once no node serves with the old users, false if another change came first, or an error reply.
-        reply: std::sync::mpsc::Sender<Result<bool, String>>,
+        reply: oneshot::Sender<Result<bool, String>>,
     },
     /// Joins the cluster of another node.
     Join {

@@ -70,8 +70,12 @@ impl Store {
         queue.count += 1;
         queue.waiting.extend(on_synced);
         if !std::mem::replace(&mut queue.is_running, true) {
+            drop(queue);
             let store = self.clone();
-            self.0.environment.start_job(move || while store.write_batch() {});
+            // Other jobs wait for commits, so this one must not wait for their threads.
+            if self.0.environment.spawn_job(move || while store.write_batch() {}).is_err() {
+                while self.write_batch() {}
+            }
         }
     }
 

@@ -89,7 +89,7 @@ impl Connect for PeerDialer {
             Proposal::Change(change) => _ = orders.send(Order::Change(change)),
             Proposal::Users(change) => {
                 let environment = self.control.environment;
-                self.control.start_job(move || change.finish(users::commit(environment, &change, &orders)));
+                self.control.spawn(async move { change.finish(users::commit(environment, &change, &orders).await) });
             }
             Proposal::Reset => _ = orders.send(Order::Reset),
             Proposal::Recover => _ = orders.send(Order::Recover),

@@ -152,35 +152,32 @@ impl BackgroundThreads {
             primary::create_propagator(core_count, common.primary_role.clone(), live.clone(), links)?;
         let transfer = Box::new(primary::SnapshotSender::new(snapshot_channels, live.clone(), core_count));
         let (writer, outlets) = saves::outlets(core_count, common.saves.clone(), live.clone(), files.clone(), transfer);
-        let (loader, snapshot_inputs) = match loader {
-            Some((loader, snapshot_inputs)) => (Some(loader), snapshot_inputs.into_iter().map(Some).collect()),
-            None => (None, (0..core_count).map(|_| None).collect::<Vec<_>>()),
-        };
+        let (loader, snapshot_inputs) = loader.unzip();
+        let mut snapshot_inputs = snapshot_inputs.into_iter().flatten();
         let dialer = Dialer { live: live.clone(), clustering: common.clustering.clone() };
         let (task, tasks) = unbounded_channel();
         if let Some(orders) = orders.clone() {
             start_cluster_tasks(common, &control, &dialer, orders, (control_sender, &senders[0]), tasks);
         }
-        let ends = outlets.into_iter().zip(core_senders).zip(inboxes).zip(snapshot_inputs);
+        let ends = outlets.into_iter().zip(core_senders).zip(inboxes);
         let (is_possible, joining) = (can_adopt_sockets(&live.settings()), Arc::default());
-        let channels =
-            ends.zip(&senders).map(|((((snapshot_sink, replication_sink), receiver), snapshot_input), sender)| {
-                let (orders, tasks, dialer) = (orders.clone(), task.clone(), dialer.clone());
-                let (control, inbox, joining) = (control.clone(), sender.clone(), Arc::clone(&joining));
-                let dialer = PeerDialer { control, inbox, dialer, orders, tasks, joining };
-                let connect = is_possible.then(|| Box::new(dialer) as Box<dyn Connect>);
-                CoreChannels {
-                    snapshot_sink,
-                    replication_sink,
-                    inbox: receiver,
-                    inbox_sender: sender.clone(),
-                    doorbell: doorbell.take().filter(|_| is_possible),
-                    upgrades: None,
-                    connect,
-                    snapshot_input,
-                    aof_start,
-                }
-            });
+        let channels = ends.zip(&senders).map(|(((snapshot_sink, replication_sink), receiver), sender)| {
+            let (orders, tasks, dialer) = (orders.clone(), task.clone(), dialer.clone());
+            let (control, inbox, joining) = (control.clone(), sender.clone(), Arc::clone(&joining));
+            let dialer = PeerDialer { control, inbox, dialer, orders, tasks, joining };
+            let connect = is_possible.then(|| Box::new(dialer) as Box<dyn Connect>);
+            CoreChannels {
+                snapshot_sink,
+                replication_sink,
+                inbox: receiver,
+                inbox_sender: sender.clone(),
+                doorbell: doorbell.take().filter(|_| is_possible),
+                upgrades: None,
+                connect,
+                snapshot_input: snapshot_inputs.next(),
+                aof_start,
+            }
+        });
         let channels = channels.collect();
         let roles = (common.replica_role.clone(), common.primary_role.clone());
         let reloader = Reloader::new((&common.saves, &common.stop), roles, common.routing, live, senders.clone());
