@@ -274,11 +274,16 @@ impl ReplicaRole {
         if reason.swap(must_halt, Ordering::AcqRel) == must_halt {
             return;
         }
-        let interrupt = if must_halt { self.lock_target().1.take() } else { None };
-        if let Some(interrupt) = interrupt {
-            interrupt();
+        if must_halt {
+            self.interrupt();
         }
         self.notify();
+    }
+
+    /// Closes the link to the primary.
+    pub(crate) fn interrupt(&self) {
+        let interrupt = self.lock_target().1.take();
+        interrupt.into_iter().for_each(|interrupt| interrupt());
     }
 
     /// True if the link must stay down for now.

@@ -3,10 +3,11 @@
 use std::fs;
 
 use cluster_sim::directory;
-use testkit::query;
+use testkit::{query, run};
 
 use crate::members::{
-    Member, SLOT, ask_owner, join, move_slot, primaries, replicate, simulated, three_primaries, wait_for_voters,
+    Member, SLOT, ask_owner, join, move_slot, primaries, replicate, simulated, standalone, three_primaries,
+    wait_for_reply, wait_for_voters,
 };
 
 #[test]
@@ -106,5 +107,24 @@ fn no_plan_gives_slots_to_a_node_that_is_down() {
             .unwrap();
         let line = plan.lines().find(|line| line.starts_with(&dead)).unwrap();
         assert!(line.contains("weight=9") && line.ends_with(" 10923-16383"), "{line}");
+    });
+}
+
+#[test]
+fn a_forced_failover_to_a_frozen_replica_can_be_aborted() {
+    simulated(|| {
+        let [(primary, mut client), (replica, mut other)] = [(); 2].map(|()| standalone(&directory(), &[]));
+        assert_eq!(run(&mut other, &format!("REPLICAOF 127.0.0.1 {}", primary.port)), "ok");
+        wait_for_reply(&mut other, "INFO replication", |info| info.contains("master_link_status:up"));
+        replica.freeze();
+        assert_eq!(run(&mut client, "INCR count"), "int(1)");
+        assert_eq!(run(&mut client, &format!("FAILOVER TO 127.0.0.1 {} TIMEOUT 200 FORCE", replica.port)), "ok");
+        wait_for_reply(&mut client, "INFO replication", |info| info.contains("failover-in-progress"));
+        let began = cluster_sim::kernel::now();
+        assert_eq!(run(&mut client, "FAILOVER ABORT"), "ok");
+        wait_for_reply(&mut client, "INCR count", |count| count == "int(2)");
+        assert_eq!((cluster_sim::kernel::now() - began).as_secs(), 0);
+        replica.resume();
+        wait_for_reply(&mut other, "GET count", |count| count.contains('2'));
     });
 }

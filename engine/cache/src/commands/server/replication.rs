@@ -305,10 +305,12 @@ pub(crate) fn failover(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         if call.len() > 2 {
             return Err(CommandError::SYNTAX);
         }
-        if !cache.primary_role.is_failing_over() || cache.is_replica() {
+        if !cache.primary_role.is_failing_over() || cache.is_replica() && cache.is_clustered() {
             return Err(CommandError::text("ERR No failover in progress."));
         }
         cache.primary_role.set_failing_over(false);
+        // If this server is a replica by now, its link fails and undoes that.
+        cache.replica_role.interrupt();
         reply.ok();
         return Ok(Outcome::Done);
     }

@@ -238,8 +238,8 @@ impl ReplicaLink {
     fn attempt(&mut self, primary: &Primary, revision: u64) -> Duration {
         let Err(error) = self.replicate(primary, revision);
         // Undo a failed failover, unless the target may have received PSYNC FAILOVER: it may then already be the
-        // primary, so the failover is retried instead.
-        if self.failover_revision == Some(revision) && !self.may_be_promoted {
+        // primary, so the failover is retried until FAILOVER ABORT.
+        if self.failover_revision == Some(revision) && !(self.may_be_promoted && self.primary_role.is_failing_over()) {
             tracing::warn!("failover to {}:{} failed: this server remains the primary", primary.host, primary.port);
             self.failover_revision = None;
             let _ = self.inboxes[0].send(CoreMessage::SetPrimary(None));
@@ -335,6 +335,9 @@ impl ReplicaLink {
         let stream = handshake::connect(primary, &self.live, self.clustering.as_ref())?;
         let handle = stream.shutdown_handle();
         self.replica_role.interrupt_with(revision, Box::new(move || handle.shutdown()));
+        if self.failover_revision == Some(revision) && !self.primary_role.is_failing_over() {
+            return Err(LinkError::Transient("FAILOVER was aborted".to_owned()));
+        }
         let ip = stream.peer_addr().map_or(String::new(), |address| address.ip().to_canonical().to_string());
         self.replica_role.update_stats(revision, |stats| (stats.ip, stats.has_halted) = (ip, false));
         let mut link =
