@@ -7,7 +7,7 @@ use redis::Value;
 
 use super::clients::{History, Write};
 use super::faults::{Fault, Kind};
-use super::nodes::{Cluster, Settings, Survey, TAGS};
+use super::nodes::{Cluster, Survey, TAGS};
 use crate::node::files;
 
 /// A failed primary is replaced within this many leases.
@@ -47,8 +47,10 @@ pub struct Finding {
     pub of_primary: Vec<Kind>,
     /// The faults of the Raft leader.
     pub of_leader: Vec<Kind>,
-    /// The settings of the cluster.
-    pub settings: Settings,
+    /// A replica of that node has `replica-priority 0`.
+    pub has_barred_replica: bool,
+    /// The faults of that node's replicas.
+    pub of_replicas: Vec<Kind>,
 }
 
 pub(super) struct Episode<'e> {
@@ -110,9 +112,7 @@ impl Episode<'_> {
         }
         let times = Vec::from_iter(writes.iter().map(|write| write.times[1]).chain([self.history.ended]));
         let outage = times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max()?;
-        let is_barred = |node: &usize| {
-            node + 1 == self.cluster.members.len() && self.cluster.settings.of_last.contains("priority=0")
-        };
+        let is_barred = |node: &usize| self.cluster.is_barred(*node);
         let is_late = outage > self.cluster.settings.lease * FAILOVER_LEASES && !shard[1..].iter().all(is_barred);
         let has_loaded = self.history.refusals.iter().any(|it| it.1 == shard[0] && it.2.contains("oading"));
         let text = format!("no write for {outage:?}{}", if has_loaded { ", with a loading primary" } else { "" });
@@ -192,13 +192,16 @@ impl Episode<'_> {
     }
 
     fn finding(&self, property: Property, primary: usize, text: String) -> Finding {
+        let shard = self.before.shards.iter().find(|shard| shard.contains(&primary));
+        let replicas = shard.into_iter().flatten().filter(|node| **node != primary);
         let of_leader = self.before.leader.map(|leader| self.faults_of(leader)).unwrap_or_default();
         Finding {
             property,
             text,
             of_primary: self.faults_of(primary),
             of_leader,
-            settings: self.cluster.settings.clone(),
+            has_barred_replica: replicas.clone().any(|node| self.cluster.is_barred(*node)),
+            of_replicas: replicas.flat_map(|node| self.faults_of(*node)).collect(),
         }
     }
 }

@@ -161,6 +161,11 @@ impl Cluster {
         self.members[node].server()
     }
 
+    /// True if a node may not be promoted.
+    pub(super) fn is_barred(&self, node: usize) -> bool {
+        self.members[node].flags.borrow().iter().any(|flag| flag == "--replica-priority=0")
+    }
+
     /// Adds a flag for a node's next start.
     pub fn add_flag(&self, node: usize, flag: &str) {
         self.members[node].flags.borrow_mut().push(flag.to_owned());

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use cluster_sim::chaos::{Cluster, Fault, Finding, Kind, Property, Settings, episode, known_as};
-use cluster_sim::kernel::{self, LinkFault, set_link, sleep, spawn};
+use cluster_sim::kernel::{self, LinkFault, set_link, spawn};
 
 use crate::members::simulated;
 
@@ -27,7 +27,7 @@ fn run(cluster: &Rc<Cluster>, faults: &[(usize, Kind, u64, u64)]) -> Vec<Finding
 fn pass(cluster: &Rc<Cluster>, faults: &[(usize, Kind, u64, u64)]) {
     let findings = run(cluster, faults);
     assert!(
-        findings.iter().all(|finding| known_as(finding) == Some("failed-leader-stops-other-shards")),
+        findings.iter().all(|finding| known_as(finding) == Some("paused-leader-stops-other-shards")),
         "{findings:?}"
     );
 }
@@ -46,8 +46,9 @@ fn primary(cluster: &Rc<Cluster>, is_leader: bool) -> usize {
 /// Impairs the links between a node and the others in one direction, from `after_ms` after the start of the clients.
 fn impair(cluster: &Rc<Cluster>, node: usize, is_incoming: bool, fault: LinkFault, after_ms: u64) {
     let hosts = Vec::from_iter((0..cluster.settings.node_count).map(|node| cluster.server(node).process.host()));
+    let due = kernel::now() + ms(after_ms);
     spawn(move || {
-        sleep(ms(after_ms));
+        cluster_sim::wait_until("the fault is due", || kernel::now() >= due);
         for &other in hosts.iter().filter(|other| **other != hosts[node]) {
             if is_incoming { set_link(other, hosts[node], fault) } else { set_link(hosts[node], other, fault) }
         }
@@ -134,4 +135,82 @@ fn the_checks_notice_a_clock_that_is_too_slow_for_leases() {
         cluster.server(node).process.host().with(|host| host.set_drift(-0.6));
         assert!(run(&cluster, &[(node, CUT, 0, 4000)]).iter().any(|it| it.property == Property::OnePrimary));
     });
+}
+
+#[test]
+fn a_random_seed_finds_only_known_faults() {
+    simulated(|| {
+        let findings = cluster_sim::chaos::run(3);
+        assert!(findings.iter().all(|finding| known_as(finding).is_some()), "{findings:?}");
+    });
+}
+
+/// Expected failures: one for each name in `known_as`.
+mod known {
+    use super::*;
+
+    const EVERY_SECOND: &str = "--appendonly=yes";
+    const ALWAYS: &str = "--appendonly=yes --appendfsync=always";
+
+    #[track_caller]
+    fn fail(name: &str, cluster: &Rc<Cluster>, faults: &[(usize, Kind, u64, u64)]) {
+        let findings = run(cluster, faults);
+        assert!(findings.iter().any(|finding| known_as(finding) == Some(name)), "is {name} fixed? {findings:?}");
+    }
+
+    fn with_files(persistence: &'static str) -> (Rc<Cluster>, usize) {
+        let cluster = one_shard(Settings { persistence, ..Settings::default() });
+        (Rc::clone(&cluster), primary(&cluster, false))
+    }
+
+    #[test]
+    fn a_primary_goes_on_although_its_aof_is_hung_or_full() {
+        simulated(|| {
+            let (cluster, node) = with_files(EVERY_SECOND);
+            fail("hung-aof-stops-replication", &cluster, &[(node, Kind::HungDisk, 0, 5000)]);
+            fail("full-primary-keeps-its-slots", &cluster, &[(node, Kind::FullDisk, 0, 7000)]);
+        });
+    }
+
+    #[test]
+    fn a_primary_that_hangs_or_loads_is_not_replaced() {
+        simulated(|| {
+            let (cluster, node) = with_files(ALWAYS);
+            fail("hung-primary-keeps-its-slots", &cluster, &[(node, Kind::HungDisk, 0, 7000)]);
+            let faults = [(node, Kind::Crash, 0, 10), (node, Kind::SlowReads(ms(4000)), 14, 8000)];
+            fail("loading-primary-blocks-failover", &cluster, &faults);
+        });
+    }
+
+    #[test]
+    fn a_paused_leader_stops_other_shards() {
+        simulated(|| {
+            let cluster =
+                Cluster::form(Settings { node_count: 3, replicas: 0, sync_time: ms(100), ..Settings::default() });
+            let leader = cluster.survey().leader.unwrap();
+            fail("paused-leader-stops-other-shards", &cluster, &[(leader, Kind::Stall(""), 0, 2000)]);
+        });
+    }
+
+    #[test]
+    fn a_confirmed_write_is_lost_beside_a_replica_that_may_not_be_promoted() {
+        simulated(|| {
+            let cluster = one_shard(Settings::default());
+            let [node, barred, late] = cluster.survey().shards[0][..].try_into().unwrap();
+            cluster.add_flag(barred, "--replica-priority=0");
+            pass(&cluster, &[(barred, Kind::Restart, 0, 10)]);
+            let faults = [(late, CUT, 0, 500), (node, Kind::PowerLoss, 400, 5000)];
+            fail("waited-write-lost-beside-its-replica", &cluster, &faults);
+        });
+    }
+
+    #[test]
+    fn an_empty_primary_wipes_a_late_replica() {
+        simulated(|| {
+            let cluster = Cluster::form(Settings::default());
+            let pair = cluster.survey().shards.into_iter().find(|shard| shard.len() == 2).unwrap();
+            let faults = [(pair[0], Kind::Crash, 0, 100), (pair[1], Kind::Stall(""), 0, 5000)];
+            fail("empty-primary-wipes-late-replica", &cluster, &faults);
+        });
+    }
 }

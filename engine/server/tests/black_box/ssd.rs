@@ -208,8 +208,12 @@ fn transactions_that_compete_for_memory_find_all_their_keys() {
     let directory = directory();
     let server = start(directory.path(), &[]);
     fill(&server);
+    // After a restart, no key is only in memory, from where a busy disk could drop it.
+    stop(server, "-TERM");
+    let server = start(directory.path(), &[]);
     let missing = missing_keys(&server);
     let present: Vec<u32> = (0..KEYS / 2).filter(|key| !missing.contains(key)).collect();
+    assert!(present.len() as u32 > KEYS / 10 * 4, "{} keys", present.len());
     std::thread::scope(|threads| {
         for keys in present.chunks(100) {
             let mut client = server.client();
