@@ -576,12 +576,12 @@ mod tests {
         let loss = Loss { cause: Cause::Forced, at_ms: 0, whole_until_ms: 0 };
         scene.view =
             scene.view.apply(&Change::Failover { primary: id(1), replica: id(2), is_down: true, loss }).unwrap();
-        let loss = (0..3).find_map(|_| match scene.pass(100, &[(3, stale), (4, stale)])? {
-            Change::Failover { loss, .. } => Some(loss),
-            change => {
-                scene.view = scene.view.apply(&change).unwrap();
-                None
-            }
+        let loss = (0..100).find_map(|_| {
+            scene.now += TENTH;
+            [3, 4].into_iter().for_each(|number| _ = scene.on_report(number, Report { has_halted: true, ..stale }));
+            let change = scene.rules.decide(&scene.view, scene.now)?;
+            scene.view = scene.view.apply(&change).unwrap();
+            if let Change::Failover { loss, .. } = change { Some(loss) } else { None }
         });
         assert_eq!(loss.map(|loss| loss.whole_until_ms), Some(0));
     }

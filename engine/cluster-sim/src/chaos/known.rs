@@ -1,4 +1,4 @@
-//! The faults of the server that random seeds find, and that are not fixed yet. A test reproduces each, and fails once
+//! The faults of the server that the checks report, and that are not fixed yet. A test reproduces each, and fails once
 //! it is fixed: then remove it here.
 
 use super::checks::{Finding, Property};

@@ -177,7 +177,12 @@ mod known {
         simulated(|| {
             let (cluster, node) = with_files(ALWAYS);
             fail("hung-primary-keeps-its-slots", &cluster, &[(node, Kind::HungDisk, 0, 7000)]);
-            let faults = [(node, Kind::Crash, 0, 10), (node, Kind::SlowReads(ms(4000)), 14, 8000)];
+            // The reads that open the files come before Raft starts.
+            let faults = [
+                (node, Kind::SlowReads(ms(50)), 0, 8000),
+                (node, Kind::Crash, 0, 10),
+                (node, Kind::SlowReads(ms(8000)), 130, 8000),
+            ];
             fail("loading-primary-blocks-failover", &cluster, &faults);
         });
     }
