@@ -6,12 +6,11 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::Parser;
-use cluster_sim::chaos::{self, Cluster, Fault, Kind, Settings, known_as};
+use cluster_sim::chaos::{self, Cluster, Fault, Kind, Settings};
 use cluster_sim::{kernel, simulate};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Runs clusters of whole Pinion nodes on simulated time, with random faults. Exits with 1 after a violation that is
-/// not a known fault.
+/// Runs clusters of whole Pinion nodes on simulated time, with random faults. Exits with 1 after a violation.
 #[derive(Parser)]
 struct Options {
     /// One seed, or a range such as 0..50, which excludes its end.
@@ -51,17 +50,12 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(has_failed))
 }
 
-/// Returns true after a new violation.
+/// Returns true after a violation.
 fn run_seed(seed: u64, episodes: usize) -> bool {
     let findings = chaos::run(episodes);
-    for finding in &findings {
-        match known_as(finding) {
-            Some(name) => println!("seed {seed}: known fault {name}: {}", finding.text),
-            None => println!("VIOLATION in seed {seed}: {finding:?}"),
-        }
-    }
+    findings.iter().for_each(|finding| println!("VIOLATION in seed {seed}: {finding:?}"));
     println!("seed {seed}: {} simulated seconds, digest {:016x}", kernel::now().as_secs(), kernel::digest());
-    findings.iter().any(|finding| known_as(finding).is_none())
+    !findings.is_empty()
 }
 
 fn measure_speed() -> ExitCode {

@@ -22,8 +22,10 @@ pub enum Cause {
     Forced,
     /// The primary was unreachable.
     Silent,
-    /// The primary restarted without its data.
+    /// The primary restarted with less data than a replica, or was still loading it.
     Restarted,
+    /// The primary was reachable, but a thread or its disk made no progress.
+    Stalled,
 }
 
 impl Cause {
@@ -35,6 +37,7 @@ impl Cause {
             Cause::Forced => "forced",
             Cause::Silent => "silent",
             Cause::Restarted => "restarted",
+            Cause::Stalled => "stalled",
         }
     }
 }

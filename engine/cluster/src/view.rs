@@ -174,7 +174,7 @@ impl View {
     }
 
     /// The replicas of a primary.
-    pub fn replicas_of(&self, primary: NodeId) -> impl Iterator<Item = &Node> {
+    pub fn replicas_of(&self, primary: NodeId) -> impl Iterator<Item = &Node> + Clone {
         self.nodes.iter().filter(move |node| node.primary == Some(primary))
     }
 

@@ -287,6 +287,9 @@ pub struct Loss {
     /// The new primary has every write that the old one acknowledged before this Unix time; 0 if unknown.
     #[prost(uint64, tag = "3")]
     pub whole_until_ms: u64,
+    /// Sent with SILENT, since older versions reject a cause that they do not know.
+    #[prost(bool, tag = "4")]
+    pub is_stalled: bool,
 }
 /// Nested message and enum types in `Loss`.
 pub mod loss {
@@ -529,7 +532,7 @@ pub struct ReportRequest {
     pub checksum: ::core::option::Option<u64>,
     #[prost(uint64, tag = "12")]
     pub checksum_epoch: u64,
-    /// For a restarted node: the files that it loaded have the writes up to this Unix time; 1 if that is unknown.
+    /// For leaders that do not know `copy`: not 0 if a restarted node has loaded files.
     #[prost(uint64, tag = "13")]
     pub files_until_ms: u64,
     /// For a replica: the conditions of its promotion.
@@ -555,8 +558,40 @@ pub struct ReportRequest {
     /// For a replica: it has not yet received all items from its primary's SSD.
     #[prost(bool, tag = "22")]
     pub lacks_ssd_items: bool,
+    /// Absent if the node does not know positions.
+    #[prost(message, optional, tag = "23")]
+    pub copy: ::core::option::Option<CopyReport>,
+    /// The node cannot write its append-only file or its Raft log.
+    #[prost(bool, tag = "24")]
+    pub is_disk_stalled: bool,
+    /// For how long one of its threads has been stuck.
+    #[prost(uint64, optional, tag = "25")]
+    pub stalled_for_ms: ::core::option::Option<u64>,
+}
+/// A point in a shard's history of writes. Term 0 with offset 0 stands for no data, and with offset 1 for unknown data.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Position {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyReport {
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<Position>,
+    #[prost(bool, tag = "2")]
+    pub is_loading: bool,
+    /// The node is fetching writes from the donor that the leader has named.
+    #[prost(bool, tag = "3")]
+    pub is_fetching: bool,
+    /// For a primary: how long its shard waits for a replica that may have newer data. Absent for no limit.
+    #[prost(uint64, optional, tag = "4")]
+    pub replica_wait_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportReply {
     #[prost(uint64, tag = "1")]
     pub lease_ms: u64,
@@ -572,6 +607,12 @@ pub struct ReportReply {
     pub has_diverged: bool,
     #[prost(message, optional, tag = "6")]
     pub users: ::core::option::Option<UsersStanding>,
+    /// The id of the replica for whose data the node's shard waits; empty for none.
+    #[prost(string, tag = "7")]
+    pub awaited: ::prost::alloc::string::String,
+    /// Set if the node must fetch that replica's writes, up to this position.
+    #[prost(message, optional, tag = "8")]
+    pub fetch_until: ::core::option::Option<Position>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Healths {

@@ -285,14 +285,15 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
 }
 
 fn loss(Loss { cause, at_ms, whole_until_ms }: Loss) -> wire::Loss {
+    let is_stalled = cause == Cause::Stalled;
     let cause = match cause {
         Cause::Unknown => wire::loss::Cause::Unknown,
         Cause::Planned => wire::loss::Cause::Planned,
         Cause::Forced => wire::loss::Cause::Forced,
-        Cause::Silent => wire::loss::Cause::Silent,
+        Cause::Silent | Cause::Stalled => wire::loss::Cause::Silent,
         Cause::Restarted => wire::loss::Cause::Restarted,
     };
-    wire::Loss { cause: cause.into(), at_ms, whole_until_ms }
+    wire::Loss { cause: cause.into(), at_ms, whole_until_ms, is_stalled }
 }
 
 fn read_loss(loss: Option<wire::Loss>) -> Result<Loss, Malformed> {
@@ -303,6 +304,7 @@ fn read_loss(loss: Option<wire::Loss>) -> Result<Loss, Malformed> {
         wire::loss::Cause::Unknown => Cause::Unknown,
         wire::loss::Cause::Planned => Cause::Planned,
         wire::loss::Cause::Forced => Cause::Forced,
+        wire::loss::Cause::Silent if loss.is_stalled => Cause::Stalled,
         wire::loss::Cause::Silent => Cause::Silent,
         wire::loss::Cause::Restarted => Cause::Restarted,
     };

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cluster::{
-    Grant, Health, HitCurve, MigrationState, MigrationStatus, NodeId, NodeProblem, Promotion, Reading, Report, Status,
-    Usage,
+    Grant, Health, HitCurve, MigrationState, MigrationStatus, NodeId, NodeProblem, Position, Promotion, Reading,
+    Report, Stall, Status, Usage,
 };
 
 use crate::codec::{Malformed, read_id};
@@ -23,7 +23,15 @@ pub fn report(node: NodeId, report: &Report) -> wire::ReportRequest {
         stale_for_ms: report.stale_for.map(millis),
         has_halted: report.has_halted,
         whole_until_ms: report.whole_until_ms,
-        files_until_ms: report.files_until_ms,
+        files_until_ms: (report.offset == 0 && (report.is_loading || report.position != Position::default())).into(),
+        copy: report.is_fetching.map(|is_fetching| wire::CopyReport {
+            position: Some(position(report.position)),
+            is_loading: report.is_loading,
+            is_fetching,
+            replica_wait_ms: report.replica_wait.map(millis),
+        }),
+        is_disk_stalled: report.stall == Some(Stall::Disk),
+        stalled_for_ms: if let Some(Stall::Thread(time)) = report.stall { Some(millis(time)) } else { None },
         is_failover_disabled: report.promotion.is_disabled,
         priority: report.promotion.priority,
         lag_max_ms: report.promotion.lag_max.map(millis),
@@ -34,7 +42,7 @@ pub fn report(node: NodeId, report: &Report) -> wire::ReportRequest {
 }
 
 pub fn read_report(request: &wire::ReportRequest) -> Result<(NodeId, Report), Malformed> {
-    let wire::ReportRequest { epoch, offset, has_halted, whole_until_ms, files_until_ms, priority, .. } = *request;
+    let wire::ReportRequest { epoch, offset, has_halted, whole_until_ms, copy, priority, .. } = *request;
     let promotion = Promotion {
         is_disabled: request.is_failover_disabled,
         priority,
@@ -42,27 +50,56 @@ pub fn read_report(request: &wire::ReportRequest) -> Result<(NodeId, Report), Ma
         lacks_ssd_items: request.lacks_ssd_items,
         missed: Duration::from_millis(request.missed_ms),
     };
-    let users_version = request.users.map(|users| users.applied_version);
-    let stale_for = request.stale_for_ms.map(Duration::from_millis);
-    let report =
-        Report { epoch, offset, stale_for, has_halted, whole_until_ms, files_until_ms, promotion, users_version };
+    // The oldest version sends no checksum, and does not tell whether it has loaded any files.
+    let has_data = offset > 0 || request.files_until_ms > 0 || request.checksum.is_none();
+    let stuck_thread = request.stalled_for_ms.map(|ms| Stall::Thread(Duration::from_millis(ms)));
+    let report = Report {
+        epoch,
+        offset,
+        has_halted,
+        whole_until_ms,
+        promotion,
+        stale_for: request.stale_for_ms.map(Duration::from_millis),
+        position: copy
+            .and_then(|it| it.position)
+            .map(read_position)
+            .or(has_data.then_some(Position::UNKNOWN))
+            .unwrap_or_default(),
+        is_loading: copy.is_some_and(|it| it.is_loading),
+        is_fetching: copy.map(|it| it.is_fetching),
+        stall: stuck_thread.or(request.is_disk_stalled.then_some(Stall::Disk)),
+        replica_wait: copy.map_or(Some(0), |it| it.replica_wait_ms).map(Duration::from_millis),
+        users_version: request.users.map(|users| users.applied_version),
+    };
     Ok((read_id(&request.node)?, report))
 }
 
-pub fn grant(Grant { lease, timeout, settled, must_halt }: Grant) -> wire::ReportReply {
+fn position(Position { shard, term, offset }: Position) -> wire::Position {
+    wire::Position { shard, term, offset }
+}
+
+fn read_position(wire::Position { shard, term, offset }: wire::Position) -> Position {
+    Position { shard, term, offset }
+}
+
+pub fn grant(Grant { lease, timeout, settled, must_halt, donor, awaited }: Grant) -> wire::ReportReply {
     wire::ReportReply {
         lease_ms: millis(lease),
         timeout_ms: millis(timeout),
         settled,
         must_halt,
+        awaited: awaited.map(|id| id.to_string()).unwrap_or_default(),
+        fetch_until: donor.map(|(_, until)| position(until)),
         ..wire::ReportReply::default()
     }
 }
 
-pub fn read_grant(wire::ReportReply { lease_ms, timeout_ms, settled, must_halt, .. }: wire::ReportReply) -> Grant {
+pub fn read_grant(reply: &wire::ReportReply) -> Grant {
+    let wire::ReportReply { lease_ms, timeout_ms, settled, must_halt, fetch_until, .. } = *reply;
     // An older leader sends no timeout, and grants leases of the full length.
     let [lease, timeout] = [lease_ms, timeout_ms.max(lease_ms)].map(Duration::from_millis);
-    Grant { lease, timeout, settled, must_halt }
+    let awaited = NodeId::parse(&reply.awaited);
+    Grant { lease, timeout, settled, must_halt, donor: awaited.zip(fetch_until.map(read_position)), awaited }
 }
 
 /// Encodes a health report. `now` is on the clock of `Health::sent_at`.

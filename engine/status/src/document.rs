@@ -422,6 +422,10 @@ pub struct Cluster {
     pub voters: u64,
     /// This node has heard from a leader with a majority within `cluster-node-timeout`.
     pub has_lease: bool,
+    /// The ID of the replica for whose data this node's shard waits.
+    pub awaited: Option<String>,
+    /// The name of a directory in which this node has set data aside.
+    pub set_aside: Option<String>,
     /// The version of the view.
     pub epoch: u64,
     /// Slots without an owner.

@@ -7,7 +7,8 @@
 //! Invariants
 //! - The view changes while one core holds all shards, so no key is served under two views.
 //! - Keys are served only while this node has a lease, because another node may own their slots once it has expired.
-//!   Reads of READONLY clients are exempt, unless their keys have a consistency class.
+//!   Reads of READONLY clients are exempt, unless their keys have a consistency class. So are all such reads with
+//!   `cluster-allow-reads-when-down`.
 //! - A request that has waited for a loan is checked again before it runs.
 //! - A slot taken over from another node is served only after that node has released it or lost its lease.
 //!
@@ -90,6 +91,8 @@ pub(crate) struct ClusterMember {
     revision: u64,
     /// This node had a valid lease at the start of the tick.
     pub is_leased: bool,
+    /// Its lease had just expired, and requests wait for the next one.
+    pub awaits_lease: bool,
     /// Epochs in which this node gained slots that their previous owner may still serve.
     unsettled: Vec<u64>,
     /// Slots that `sweep_foreign_keys` still has to check.
@@ -109,6 +112,7 @@ impl ClusterMember {
             clustering,
             revision: 0,
             is_leased: false,
+            awaits_lease: false,
             unsettled: Vec::new(),
             slots_to_sweep: (0..SLOT_COUNT).collect(),
             forwards: 0,
@@ -119,11 +123,16 @@ impl ClusterMember {
 
     /// Rechecks the lease, and forgets the epochs whose slots have been released by their previous owners. True if that
     /// changes which slots are served.
-    pub fn refresh_lease(&mut self, now_us: u64) -> bool {
-        let is_leased = self.clustering.leased_until_us() > now_us;
+    pub fn refresh_lease(&mut self, now_us: u64, settings: &CacheSettings) -> bool {
+        let until_us = self.clustering.leased_until_us();
+        let is_leased = until_us > now_us;
+        let awaits_lease =
+            !is_leased && until_us > 0 && now_us < until_us + u64::from(settings.cluster_lease_wait) * 1000;
+        let has_changed = (self.is_leased, self.awaits_lease) != (is_leased, awaits_lease);
+        (self.is_leased, self.awaits_lease) = (is_leased, awaits_lease);
         let unsettled_before = self.unsettled.len();
         self.unsettled.retain(|epoch| !self.clustering.is_settled(*epoch));
-        std::mem::replace(&mut self.is_leased, is_leased) != is_leased || self.unsettled.len() < unsettled_before
+        has_changed || self.unsettled.len() < unsettled_before
     }
 
     /// Rereads the shared state; true if it has changed.
@@ -167,7 +176,10 @@ impl ClusterMember {
 
     /// True while requests for some slots may have to wait.
     pub fn holds_requests(&self) -> bool {
-        !self.cluster_state.held.is_empty() || self.has_unsettled_slots() || self.older_forwards > 0
+        !self.cluster_state.held.is_empty()
+            || self.has_unsettled_slots()
+            || self.older_forwards > 0
+            || self.awaits_lease
     }
 
     /// Number of this node's slots that their previous owner may still serve.
@@ -175,10 +187,10 @@ impl ClusterMember {
         self.cluster_state.slots().filter(|slot| self.is_closed(*slot)).count()
     }
 
-    /// The error for a request whose slot is being handed over: normally it waits. If this node has no lease the wait
-    /// could be long, so the request fails instead.
+    /// The error for a request that cannot run yet: normally it waits. If this node has had no lease for a while, the
+    /// wait could be long, so the request fails instead.
     fn hold(&self) -> SlotError {
-        if self.is_leased { SlotError::Held } else { SlotError::Refused(NO_LEASE) }
+        if self.is_leased || self.awaits_lease { SlotError::Held } else { SlotError::Refused(NO_LEASE) }
     }
 
     /// True if the previous owner may still serve this slot.
@@ -297,9 +309,27 @@ impl LocalNode {
         }
     }
 
+    /// True while requests wait for the next lease.
+    pub fn awaits_lease(&self) -> bool {
+        self.membership.as_ref().is_some_and(|membership| membership.awaits_lease)
+    }
+
+    /// True if this node is a primary that has lost its lease, and is set to serve reads anyway.
+    pub(crate) fn reads_when_down(&self, settings: &CacheSettings) -> bool {
+        let is_down = |it: &ClusterMember| {
+            !it.is_leased && it.clustering.leased_until_us() > 0 && it.cluster_state.myself().primary.is_none()
+        };
+        settings.cluster_allow_reads_when_down && self.membership.as_deref().is_some_and(is_down)
+    }
+
     /// Refuses a request while this node has no lease.
     pub(crate) fn check_leased(&self) -> Result<(), SlotError> {
-        if self.membership.as_ref().is_none_or(|it| it.is_leased) { Ok(()) } else { Err(SlotError::Refused(NO_LEASE)) }
+        if self.is_leased() { Ok(()) } else { Err(SlotError::Refused(NO_LEASE)) }
+    }
+
+    /// True if this node had a lease at the start of the tick, or needs none.
+    pub fn is_leased(&self) -> bool {
+        self.membership.as_ref().is_none_or(|membership| membership.is_leased)
     }
 
     /// Like `is_importer`, for any slot.
@@ -374,13 +404,8 @@ impl LocalNode {
             }
         }
         let may_read = (reads_replicas || is_message) && !writes;
-        if owner.id == *own && !may_read {
-            if !membership.is_leased {
-                return Err(SlotError::Refused(NO_LEASE));
-            }
-            if membership.is_closed(slot) {
-                return Err(SlotError::Held);
-            }
+        if owner.id == *own && !may_read && (!membership.is_leased || membership.is_closed(slot)) {
+            return Err(membership.hold());
         }
         if held.binary_search(&slot).is_ok() {
             return Err(membership.hold());

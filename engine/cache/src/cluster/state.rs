@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cluster::{Health, Healths, MigrationStatus, Node, NodeId, NodeProblem, View, Vote};
+use cluster::{Health, Healths, MigrationStatus, Node, NodeId, NodeProblem, ShardCopy, View, Vote};
 use keyspace::FrozenValue;
 
 use crate::cluster::{IncomingSlots, ReplicaProof};
@@ -55,8 +56,11 @@ impl ClusterState {
 
     /// The address of the primary that this node replicates.
     pub fn primary(&self) -> Option<Primary> {
-        let primary = self.view.node(self.myself().primary?)?;
-        Some(Primary { host: primary.host().to_owned(), port: primary.port })
+        self.address_of(self.myself().primary?)
+    }
+
+    pub(crate) fn address_of(&self, id: NodeId) -> Option<Primary> {
+        self.view.node(id).map(|node| Primary { host: node.host().to_owned(), port: node.port })
     }
 
     /// True if this node owns `slot`.
@@ -155,6 +159,10 @@ pub struct ClusterStats {
     /// While this node is alone, the number of its keys in slots that it does not own. `None` until it has loaded its
     /// files and applied a view.
     pub unowned_keys: Option<u64>,
+    /// The replica for whose data this node's shard waits.
+    pub awaited: Option<NodeId>,
+    /// The directory in which this process has last set data aside.
+    pub set_aside: Option<PathBuf>,
 }
 
 impl ClusterStats {
@@ -191,6 +199,7 @@ struct Shared {
     disconnected_imports: Mutex<BTreeSet<u64>>,
     frozen: Mutex<HashMap<Box<[u8]>, FrozenValue>>,
     has_copy: AtomicBool,
+    copy: Mutex<ShardCopy>,
     proof: ReplicaProof,
 }
 
@@ -223,6 +232,7 @@ impl Clustering {
             disconnected_imports: Mutex::default(),
             frozen: Mutex::default(),
             has_copy: AtomicBool::new(true),
+            copy: Mutex::default(),
             proof: ReplicaProof::default(),
         }))
     }
@@ -278,6 +288,11 @@ impl Clustering {
     /// Sets the result of `has_copy`.
     pub fn set_has_copy(&self, has_copy: bool) {
         self.0.has_copy.store(has_copy, Ordering::Release);
+    }
+
+    /// Locks the position of this node's data. Take no other lock while holding the guard.
+    pub fn copy(&self) -> MutexGuard<'_, ShardCopy> {
+        lock(&self.0.copy)
     }
 
     /// How current this node is as a replica.

@@ -156,8 +156,11 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// Stops serving keys while any slot is unassigned, and reports cluster_state:fail while any is not served.
         cluster_require_full_coverage: bool = "yes" in YesNo, AnyTime;
 
-        /// Serves reads even while the cluster is down.
+        /// Serves reads even while a slot is unassigned, or this primary cannot reach a majority. They may be stale.
         cluster_allow_reads_when_down: bool = "no" in YesNo, AnyTime;
+
+        /// Milliseconds that requests wait for a new lease, as during an election, before they get -CLUSTERDOWN.
+        cluster_lease_wait: u32 = "2000" in Unsigned::<u32>(0..=3_600_000), AnyTime;
 
         /// IP address to announce to clients, for example behind NAT. Empty announces the address that the client
         /// connected to.

@@ -349,7 +349,7 @@ fn check_slots(cache: &Cache, cx: Context<'_>) -> Result<(), SlotError> {
         && let Err(no_lease) = cache.cluster.check_leased()
         && needs_current_users(cache, cx, &checked)
     {
-        return Err(no_lease);
+        return Err(if cache.cluster.awaits_lease() { SlotError::Held } else { no_lease });
     }
     checked
 }
@@ -362,8 +362,9 @@ fn needs_current_users(cache: &Cache, cx: Context<'_>, checked: &Result<(), Slot
     let (session, flags) = (cache.clients.get(cx.client), Flags::of(cache, cx).map_or(0, |flags| flags.any));
     match (cx.prepared.lookup, checked) {
         _ if session.user().is_node() || cache.needs_auth(cx.client) => false,
-        (Lookup::Memcache(_), _) => cx.prepared.has_key || flags & WRITES != 0,
         (Lookup::Command(Command::AclSetuser | Command::AclDeluser | Command::AclLoad), _) => true,
+        (_, Ok(())) if flags & WRITES == 0 && cache.cluster.reads_when_down(&cache.settings) => false,
+        (Lookup::Memcache(_), _) => cx.prepared.has_key || flags & WRITES != 0,
         (_, Err(_)) => cache.settings.cluster_proxy || session.is_peer,
         (_, Ok(())) => flags & WRITES != 0 || flags & flag::READONLY != 0 && !cache.is_replica(),
     }

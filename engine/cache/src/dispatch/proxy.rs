@@ -189,7 +189,10 @@ pub(super) fn check_memcache(cache: &Cache, cx: Context<'_>, verb: Verb) -> Resu
     cache.cluster.check_keyless(!cx.prepared.has_key && verb.writes())?;
     let mut result = Ok(());
     for key in memcache_keys(cache, cx, verb).unwrap_or_default() {
-        match cache.cluster.check_slot(&cache.settings, keyspace::slot(key.bytes()), false, verb.writes(), false) {
+        let may_be_stale = cache.cluster.reads_when_down(&cache.settings)
+            && cache.cluster.classes().is_none_or(|classes| classes.bound_ms(key.bytes()).is_none());
+        match cache.cluster.check_slot(&cache.settings, keyspace::slot(key.bytes()), false, verb.writes(), may_be_stale)
+        {
             Err(moved @ SlotError::Moved { .. }) if cache.clients.get(cx.client).may_forward() => result = Err(moved),
             checked => checked?,
         }

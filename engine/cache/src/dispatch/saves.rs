@@ -45,6 +45,10 @@ impl Cache {
             let number = start(self, false);
             if before.wants_backup {
                 note_backup_snapshot(self, number, self.settings.save.is_empty() && !before.is_scheduled);
+            } else if !before.is_scheduled
+                && let Some(aside) = before.aside.filter(|aside| aside.number.is_none())
+            {
+                self.saves.note_aside_snapshot(aside, number);
             }
         }
         is_due
@@ -111,6 +115,7 @@ fn start(cache: &mut Cache, is_for_replicas: bool) -> u64 {
     let all = cache.shards.held_cores();
     let sums = cache.shards.map_cores(all, |shards| [shards.changes(), shards.key_count()]);
     let number = cache.saves.start(is_for_replicas, &sums, cache.replica_role.stats().applied, cache.now.unix_ms);
+    cache.saves.note_shard_position(cache.cluster.clustering().map(|it| it.copy().position).filter(|it| it.term > 0));
     let mut libraries = Vec::new();
     cache.scripts.script_cache.libraries().iter().for_each(|library| rdb::write_library(&library.code, &mut libraries));
     let has_ssd_items = cache.has_tiers()

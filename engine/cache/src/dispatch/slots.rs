@@ -2,21 +2,21 @@
 
 use protocol::Request;
 
-use crate::cluster::SlotError;
+use crate::cluster::{ClusterMember, SlotError};
 use crate::dispatch::{Cache, Lookup};
 use crate::modes::cache_mode;
 use crate::session::ClientIndex;
 use crate::spec::{Command, flag, keys};
 
-/// How often a core checks whether newly gained slots have been released by their previous owner, in microseconds.
+/// How often a core checks for a new lease, or for the release of newly gained slots, in microseconds.
 const SETTLED_EVERY_US: u64 = 1000;
 
 /// Rechecks this node's lease, and whether newly gained slots have been released by their previous owners. Called at
 /// the start of each tick.
 pub(super) fn refresh_lease(cache: &mut Cache) {
     let Some(membership) = &mut cache.cluster.membership else { return };
-    let has_changed = membership.refresh_lease(cache.dataset.now.mono_us);
-    let must_poll = membership.is_leased && membership.has_unsettled_slots();
+    let has_changed = membership.refresh_lease(cache.dataset.now.mono_us, &cache.dataset.settings);
+    let must_poll = membership.is_leased && membership.has_unsettled_slots() || membership.awaits_lease;
     if has_changed {
         refresh_open_slots(cache);
     }
@@ -62,6 +62,9 @@ pub(super) fn check_command(
     }
     let session = cache.clients.get(client);
     let flags = session.flags_of(command);
+    if flags & flag::RUNS_SCRIPT != 0 && cache.cluster.awaits_lease() && !cache.is_replica() {
+        return Err(SlotError::Held);
+    }
     let Some(slot) = named.slot else {
         return cache.cluster.check_keyless(flags & (flag::WRITE | flag::RUNS_SCRIPT) != 0);
     };
@@ -76,7 +79,7 @@ pub(super) fn check_command(
         slot,
         is_message,
         writes,
-        session.reads_replicas && named.allow_copy(cache),
+        (session.reads_replicas || cache.cluster.reads_when_down(&cache.settings)) && named.allow_copy(cache),
     )
 }
 
@@ -86,6 +89,13 @@ pub(super) fn check_script_call(cache: &Cache, command: Command, request: Reques
     named.add(cache, command, request)?;
     let Some(slot) = named.slot else { return Ok(()) };
     let writes = command.spec().flags & flag::WRITE != 0;
+    // The script began under the lease, and its reply waits for the next one.
+    let may_finish = |it: &ClusterMember| {
+        it.awaits_lease && it.cluster_state.owns(slot) && !it.is_closed(slot) && it.cluster_state.held.is_empty()
+    };
+    if cache.cluster.membership.as_deref().is_some_and(may_finish) {
+        return Ok(());
+    }
     cache.cluster.check_slot(&cache.settings, slot, false, writes, named.allow_copy(cache))
 }
 

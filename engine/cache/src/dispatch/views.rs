@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use cluster::{SLOT_COUNT, View};
+use cluster::{Cause, Position, SLOT_COUNT, View};
 use keyspace::{Busy, Shards};
 use protocol::Reply;
 
@@ -39,7 +39,10 @@ impl Cache {
             return Err("a script holds the shards".to_owned());
         }
         let mut next = ClusterState { view, expected: Vec::new(), ..ClusterState::clone(&before) };
-        let (primary, current_primary) = (next.primary(), self.replica_role.stats().primary);
+        // A new role ends a fetch from another replica.
+        clustering.copy().donor.take_if(|_| before.myself().primary != next.myself().primary);
+        let donor = clustering.copy().donor.and_then(|(id, _)| next.address_of(id));
+        let (primary, current_primary) = (donor.or_else(|| next.primary()), self.replica_role.stats().primary);
         // A slot that this node owns in both views still counts as gained if its `owned_since` differs: it may have had
         // another owner in a view that this node missed. That is impossible if this was the only node.
         let has_missed =
@@ -68,6 +71,7 @@ impl Cache {
             // This node has left its cluster. Its keys must not reappear in the next one.
             self.shards.remove_slots(&(0..SLOT_COUNT).collect::<Vec<_>>());
         }
+        note_role(&clustering, &before, &next);
         clustering.departing().retain(|slot| next.owns(*slot));
         if !gained.is_empty() {
             self.shards.end_leases();
@@ -93,6 +97,23 @@ impl Cache {
         self.cluster.membership = Some(Box::new(ClusterMember::new(clustering)));
         self.modes.set(cache_mode::CLUSTERED, true);
         refresh_view(self);
+    }
+}
+
+/// Begins a term if this node has been promoted. If it has restarted since the leader chose it, it may have lost the
+/// data that it was chosen for, so it has to ask for a lease like any primary after a restart.
+fn note_role(clustering: &Clustering, before: &ClusterState, next: &ClusterState) {
+    let myself = next.myself();
+    if myself.primary.is_some() {
+        clustering.copy().is_writer = false;
+    } else if before.myself().primary.is_some() && !myself.slots.is_empty() {
+        let promotion = next.view.failovers.recent.iter().rfind(|it| it.successor == myself.id);
+        let is_forced = promotion.is_some_and(|it| it.loss.cause == Cause::Forced);
+        if clustering.leased_until_us() > 0 && (is_forced || clustering.has_copy() && clustering.copy().is_loaded) {
+            clustering.copy().begin_term(Position::shard_of(myself.shard_id()), next.view.epoch());
+        } else {
+            clustering.revoke();
+        }
     }
 }
 

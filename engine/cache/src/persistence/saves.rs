@@ -11,6 +11,7 @@
 //!
 //! The server owns the files, and reports the outcome here.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -66,9 +67,29 @@ pub struct SaveStats {
     pub wants_backup: bool,
     /// The snapshot that was started for the last such request.
     pub backup: Option<BackupSnapshot>,
+    /// In a cluster, the position of the last snapshot in its shard's history.
+    pub shard_position: Option<cluster::Position>,
+    /// The last request to set the data aside.
+    pub aside: Option<AsideSnapshot>,
+}
+
+/// A snapshot of data that is about to be replaced. It goes to a file of its own.
+#[derive(Clone, Debug)]
+pub struct AsideSnapshot {
+    /// The file.
+    pub path: PathBuf,
+    /// Its number, once it has started.
+    pub number: Option<u64>,
+    /// Its outcome, once it has ended.
+    pub outcome: Option<Result<(), String>>,
 }
 
 impl SaveStats {
+    /// True if a snapshot to set aside has yet to start.
+    pub(crate) fn wants_aside(&self) -> bool {
+        self.aside.as_ref().is_some_and(|aside| aside.number.is_none())
+    }
+
     /// The backup that snapshot `number` was started for, if any.
     pub fn backup_of(&self, number: u64) -> Option<&BackupSnapshot> {
         self.backup.as_ref().filter(|backup| backup.number == number)
@@ -176,6 +197,24 @@ impl SaveState {
         (stats.wants_backup, stats.backup) = (true, None);
     }
 
+    /// Requests a snapshot into the file `path`, or withdraws the request.
+    pub fn request_aside(&self, path: Option<PathBuf>) {
+        let mut stats = self.lock();
+        if path.is_some() || stats.wants_aside() {
+            stats.aside = path.map(|path| AsideSnapshot { path, number: None, outcome: None });
+        }
+    }
+
+    /// Assigns a snapshot that has just started to that request.
+    pub(crate) fn note_aside_snapshot(&self, aside: AsideSnapshot, number: u64) {
+        self.lock().aside = Some(AsideSnapshot { number: Some(number), ..aside });
+    }
+
+    /// Sets the position of the snapshot that has just started.
+    pub(crate) fn note_shard_position(&self, position: Option<cluster::Position>) {
+        self.lock().shard_position = position;
+    }
+
     /// Assigns a snapshot that has just started to the backup that waits for one.
     pub(crate) fn note_backup_snapshot(&self, snapshot: BackupSnapshot) {
         let mut stats = self.lock();
@@ -218,7 +257,9 @@ impl SaveState {
             return;
         }
         stats.ended = number;
-        if self.is_for_replicas() || stats.backup_of(number).is_some_and(|backup| backup.is_temporary) {
+        let aside = stats.aside.as_mut().filter(|aside| aside.number == Some(number));
+        let is_aside = aside.map(|aside| aside.outcome = Some(result.clone())).is_some();
+        if is_aside || self.is_for_replicas() || stats.backup_of(number).is_some_and(|backup| backup.is_temporary) {
             self.0.current.store(0, Ordering::Release);
             return self.notify();
         }
@@ -308,7 +349,7 @@ impl SaveState {
         if self.current().is_some() {
             return is_flushed && !self.is_for_replicas();
         }
-        if is_flushed || stats.is_scheduled || stats.wants_backup {
+        if is_flushed || stats.is_scheduled || stats.wants_backup || stats.wants_aside() {
             return true;
         }
         if points.is_empty() {

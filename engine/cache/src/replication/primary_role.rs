@@ -42,6 +42,10 @@ pub struct PendingReplica {
     pub has_ssd_tier: bool,
     /// It wants those items after a partial resync too.
     pub lacks_ssd_items: bool,
+    /// The node of this cluster that it is.
+    pub node: Option<cluster::NodeId>,
+    /// It is about to serve the shard, and asks this halted replica for the writes that it lacks.
+    pub is_fetching: bool,
 }
 
 /// The status of a connected replica.

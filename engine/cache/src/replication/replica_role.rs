@@ -97,8 +97,7 @@ struct Shared {
     is_enabled: AtomicBool,
     /// The link must stay down for now.
     must_halt: AtomicBool,
-    /// The link has been in sync at least once since startup.
-    has_synced_once: AtomicBool,
+
     /// The server is shutting down, and applies no more of the stream.
     is_stopping: AtomicBool,
     /// The number of cores on which items wait in memory for the SSD.
@@ -215,15 +214,8 @@ impl ReplicaRole {
     pub fn update_stats(&self, revision: u64, note: impl FnOnce(&mut ReplicaLinkStats)) {
         let target = self.lock_target();
         if target.0.revision == revision {
-            let mut stats = self.lock();
-            note(&mut stats);
-            self.0.has_synced_once.fetch_or(stats.is_connected, Ordering::Release);
+            note(&mut self.lock());
         }
-    }
-
-    /// True if the link has been in sync at least once since startup.
-    pub fn has_synced_once(&self) -> bool {
-        self.0.has_synced_once.load(Ordering::Acquire)
     }
 
     /// Declares that the runtime supports the replica role.

@@ -22,8 +22,10 @@ pub enum Property {
     OnePrimary,
     /// No write is lost without a fault, or while a healthy replica has it after WAIT has confirmed it.
     KeepsConfirmedWrites,
-    /// A confirmed write that any process or synced file still had is set aside or reported, if it is lost.
+    /// A confirmed write that any process or synced file still had is set aside, if it is lost.
     DeletesNoCopySilently,
+    /// A primary that restarts never overwrites a confirmed write that a running replica has.
+    KeepsBestCopy,
     /// A failover's report covers every write that it has lost.
     ReportsLosses,
     /// A primary does not go on acknowledging writes that its healthy replicas do not get.
@@ -143,7 +145,7 @@ impl Episode<'_> {
         if !self.cluster.survey().shards[write.tag].contains(&write.node) && has_any(Kind::ends_process) {
             return None;
         }
-        let mut running = write.holders.iter().filter(|(_, process)| process.is_alive());
+        let running = write.holders.iter().filter(|(_, process)| process.is_alive());
         if running.clone().any(|(node, _)| self.faults_of(*node).is_empty()) {
             return Some(self.about(Property::KeepsConfirmedWrites, write, "is lost, and a healthy replica had it"));
         }
@@ -152,13 +154,25 @@ impl Episode<'_> {
                 .from_ms()
                 .is_some_and(|from_ms| from_ms <= write.unix_ms || has_any(|kind| matches!(kind, Kind::ClockJump(_))))
         };
+
+        // A node without persistence gives its data up if its disk is full.
+        let is_in_memory = running.clone().any(|(node, _)| {
+            !self.cluster.settings.persistence.is_empty() || !self.faults_of(*node).contains(&Kind::FullDisk)
+        });
+        let is_on_disk = self.cluster.settings.persistence.contains("always")
+            && !self.faults_of(write.node).iter().any(|kind| matches!(kind, Kind::DataLoss | Kind::Replacement));
+        if write.is_confirmed && (is_in_memory || is_on_disk) && !self.is_in_a_file(write) {
+            return Some(self.about(Property::DeletesNoCopySilently, write, "is gone from a node that had it"));
+        }
         if failovers.iter().any(is_covered) {
             return None;
         }
-        let is_on_disk = self.cluster.settings.persistence.contains("always")
-            && !self.faults_of(write.node).iter().any(|kind| matches!(kind, Kind::DataLoss | Kind::Replacement));
-        if write.is_confirmed && (running.next().is_some() || is_on_disk) && !self.is_in_a_file(write) {
-            return Some(self.about(Property::DeletesNoCopySilently, write, "is gone from a node that had it"));
+        if running.count() > 0 {
+            return Some(self.about(
+                Property::KeepsBestCopy,
+                write,
+                "is lost without a failover, and a replica had it",
+            ));
         }
         let is_understated = failovers.iter().any(|it| it.primary == write.id && it.epoch > write.epochs[0])
             && !self.faults.iter().any(|fault| fault.node != write.node && fault.kind.ends_process());

@@ -8,8 +8,8 @@ use crate::kernel::{self, LinkFault, chance, now, pick, random, sleep};
 use crate::node::files;
 
 /// The threads that can stall alone.
-const THREADS: [&str; 6] =
-    ["pinion-core-0", "pinion-control", "pinion-feed", "pinion-follow", "pinion-saves", "pinion-io"];
+const THREADS: [&str; 7] =
+    ["pinion-core-0", "pinion-control", "pinion-feed", "pinion-aof", "pinion-follow", "pinion-saves", "pinion-io"];
 /// How long a service manager waits for a shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -7,7 +7,7 @@
 mod checks;
 mod clients;
 mod faults;
-mod known;
+
 mod nodes;
 
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use std::time::Duration;
 pub use self::checks::{Finding, Property};
 use self::clients::Clients;
 pub use self::faults::{Fault, Kind};
-pub use self::known::known_as;
+
 pub use self::nodes::{Cluster, Settings};
 use crate::kernel::{sleep, spawn};
 

@@ -3,17 +3,17 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use cluster_sim::chaos::{Cluster, Fault, Finding, Kind, Property, Settings, episode, known_as};
+use cluster_sim::chaos::{Cluster, Fault, Finding, Kind, Property, Settings, episode};
 use cluster_sim::kernel::{self, LinkFault, set_link, spawn};
 
 use crate::members::simulated;
 
-fn ms(count: u64) -> Duration {
+pub fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
 /// One primary with two replicas.
-fn one_shard(settings: Settings) -> Rc<Cluster> {
+pub fn one_shard(settings: Settings) -> Rc<Cluster> {
     Cluster::form(Settings { node_count: 3, replicas: 2, ..settings })
 }
 
@@ -24,16 +24,13 @@ fn run(cluster: &Rc<Cluster>, faults: &[(usize, Kind, u64, u64)]) -> Vec<Finding
 }
 
 #[track_caller]
-fn pass(cluster: &Rc<Cluster>, faults: &[(usize, Kind, u64, u64)]) {
+pub fn pass(cluster: &Rc<Cluster>, faults: &[(usize, Kind, u64, u64)]) {
     let findings = run(cluster, faults);
-    assert!(
-        findings.iter().all(|finding| known_as(finding) == Some("paused-leader-stops-other-shards")),
-        "{findings:?}"
-    );
+    assert!(findings.is_empty(), "{findings:?}");
 }
 
 /// Fails over until the primary is the Raft leader, or until it is not. Returns the primary.
-fn primary(cluster: &Rc<Cluster>, is_leader: bool) -> usize {
+pub fn primary(cluster: &Rc<Cluster>, is_leader: bool) -> usize {
     let survey = cluster.survey();
     let node = *survey.shards[0].iter().find(|node| (Some(**node) == survey.leader) == is_leader).unwrap();
     if node != survey.shards[0][0] {
@@ -55,7 +52,7 @@ fn impair(cluster: &Rc<Cluster>, node: usize, is_incoming: bool, fault: LinkFaul
     });
 }
 
-const CUT: Kind = Kind::Network(LinkFault::Cut, 100);
+pub const CUT: Kind = Kind::Network(LinkFault::Cut, 100);
 
 #[test]
 fn five_nodes_repeat_a_failover_a_full_sync_a_migration_and_a_restart_exactly() {
@@ -138,84 +135,9 @@ fn the_checks_notice_a_clock_that_is_too_slow_for_leases() {
 }
 
 #[test]
-fn a_random_seed_finds_only_known_faults() {
+fn a_random_seed_finds_no_violation() {
     simulated(|| {
         let findings = cluster_sim::chaos::run(3);
-        assert!(findings.iter().all(|finding| known_as(finding).is_some()), "{findings:?}");
+        assert!(findings.is_empty(), "{findings:?}");
     });
-}
-
-/// Expected failures: one for each name in `known_as`.
-mod known {
-    use super::*;
-
-    const EVERY_SECOND: &str = "--appendonly=yes";
-    const ALWAYS: &str = "--appendonly=yes --appendfsync=always";
-
-    #[track_caller]
-    fn fail(name: &str, cluster: &Rc<Cluster>, faults: &[(usize, Kind, u64, u64)]) {
-        let findings = run(cluster, faults);
-        assert!(findings.iter().any(|finding| known_as(finding) == Some(name)), "is {name} fixed? {findings:?}");
-    }
-
-    fn with_files(persistence: &'static str) -> (Rc<Cluster>, usize) {
-        let cluster = one_shard(Settings { persistence, ..Settings::default() });
-        (Rc::clone(&cluster), primary(&cluster, false))
-    }
-
-    #[test]
-    fn a_primary_goes_on_although_its_aof_is_hung_or_full() {
-        simulated(|| {
-            let (cluster, node) = with_files(EVERY_SECOND);
-            fail("hung-aof-stops-replication", &cluster, &[(node, Kind::HungDisk, 0, 5000)]);
-            fail("full-primary-keeps-its-slots", &cluster, &[(node, Kind::FullDisk, 0, 7000)]);
-        });
-    }
-
-    #[test]
-    fn a_primary_that_hangs_or_loads_is_not_replaced() {
-        simulated(|| {
-            let (cluster, node) = with_files(ALWAYS);
-            fail("hung-primary-keeps-its-slots", &cluster, &[(node, Kind::HungDisk, 0, 7000)]);
-            // The reads that open the files come before Raft starts.
-            let faults = [
-                (node, Kind::SlowReads(ms(50)), 0, 8000),
-                (node, Kind::Crash, 0, 10),
-                (node, Kind::SlowReads(ms(8000)), 130, 8000),
-            ];
-            fail("loading-primary-blocks-failover", &cluster, &faults);
-        });
-    }
-
-    #[test]
-    fn a_paused_leader_stops_other_shards() {
-        simulated(|| {
-            let cluster =
-                Cluster::form(Settings { node_count: 3, replicas: 0, sync_time: ms(100), ..Settings::default() });
-            let leader = cluster.survey().leader.unwrap();
-            fail("paused-leader-stops-other-shards", &cluster, &[(leader, Kind::Stall(""), 0, 2000)]);
-        });
-    }
-
-    #[test]
-    fn a_confirmed_write_is_lost_beside_a_replica_that_may_not_be_promoted() {
-        simulated(|| {
-            let cluster = one_shard(Settings::default());
-            let [node, barred, late] = cluster.survey().shards[0][..].try_into().unwrap();
-            cluster.add_flag(barred, "--replica-priority=0");
-            pass(&cluster, &[(barred, Kind::Restart, 0, 10)]);
-            let faults = [(late, CUT, 0, 500), (node, Kind::PowerLoss, 400, 5000)];
-            fail("waited-write-lost-beside-its-replica", &cluster, &faults);
-        });
-    }
-
-    #[test]
-    fn an_empty_primary_wipes_a_late_replica() {
-        simulated(|| {
-            let cluster = Cluster::form(Settings::default());
-            let pair = cluster.survey().shards.into_iter().find(|shard| shard.len() == 2).unwrap();
-            let faults = [(pair[0], Kind::Crash, 0, 100), (pair[1], Kind::Stall(""), 0, 5000)];
-            fail("empty-primary-wipes-late-replica", &cluster, &faults);
-        });
-    }
 }

@@ -3,10 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may unwrap")]
 
 mod backups;
+mod copies;
 mod episodes;
 mod failures;
 mod members;
 mod recovery;
 mod scaling;
 mod seeds;
+mod stalls;
 mod users;

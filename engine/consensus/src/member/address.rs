@@ -43,7 +43,7 @@ impl Member {
         }
         heard.insert(plan.own, (plan.place, Instant::now(), 0));
         let latest = match heard.get(&id) {
-            Some((other, at, _)) if *other != place && at.elapsed() < plan.timing.over_after() => {
+            Some((other, at, _)) if *other != place && at.elapsed() < self.timing().over_after() => {
                 return Err(Status::already_exists("another process has this node's id"));
             }
             Some((other, _, latest)) if *other == place => *latest,
@@ -61,14 +61,14 @@ impl Member {
         if status.code() == Code::AlreadyExists {
             let (refused, now) = (&mut lock(&self.0.instances).refused, Instant::now());
             // Refusals that are far apart come from different restarts of the leader or of this node.
-            let earlier = refused.filter(|(_, last)| now - *last < self.0.plan.timing.lease * LEASES_REFUSED_MAX);
+            let earlier = refused.filter(|(_, last)| now - *last < self.timing().lease * LEASES_REFUSED_MAX);
             *refused = Some((earlier.map_or(now, |(first, _)| first), now));
         }
     }
 
     /// True if another process keeps reporting under this node's ID.
     pub(super) fn is_duplicate(&self) -> bool {
-        let timeout = self.0.plan.timing.lease * LEASES_REFUSED_MAX;
+        let timeout = self.timing().lease * LEASES_REFUSED_MAX;
         lock(&self.0.instances).refused.is_some_and(|(first, last)| last - first > timeout)
     }
 

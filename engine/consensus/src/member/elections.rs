@@ -27,16 +27,16 @@ impl Member {
     /// How long a voter refuses to vote for another node after it has heard from the leader. Voters start an election
     /// within twice this time, so a new leader exists before the leases granted by the old one expire.
     fn election_lease(&self) -> Duration {
-        self.0.plan.timing.lease * 4 / 10
+        self.timing().lease * 4 / 10
     }
 
     /// The shortest time that an election may take before the next one starts.
     fn election_timeout(&self) -> Duration {
-        self.0.plan.timing.lease * 15 / 100
+        self.timing().lease * 15 / 100
     }
 
     pub(super) fn config(&self) -> Result<Config, Error> {
-        let (lease, stretch) = (self.0.plan.timing.lease, *lock(&self.0.stretch));
+        let (lease, stretch) = (self.timing().lease, *lock(&self.0.stretch));
         let stretched_ms = |time: Duration| (time * stretch).as_millis() as u64;
         let config = Config {
             cluster_name: "pinion".to_owned(),
@@ -81,7 +81,7 @@ impl Member {
         // The last member ID and term in which there was a leader, or the timeouts changed.
         let (mut calm, mut measured_at) = ((0, 0), Instant::now());
         loop {
-            self.next_round(self.0.plan.timing.report_every()).await;
+            self.next_round(self.timing().report_every()).await;
             let Some(current) = self.current() else { continue };
             let (metrics, stretch) = (current.raft.metrics().borrow_watched().clone(), *lock(&self.0.stretch));
             if metrics.current_leader.is_some() || calm.0 != current.id {
@@ -99,11 +99,27 @@ impl Member {
             } else {
                 stretch
             };
-            if next != stretch {
+            if self.adopt_timing() || next != stretch {
                 self.restart_raft(current.id, next).await?;
                 (calm.1, measured_at) = (metrics.current_term, Instant::now());
             }
         }
+    }
+
+    pub(super) fn note_granted(&self, timeout: Duration) {
+        let mut granted = lock(&self.0.granted);
+        if granted.0 != timeout {
+            *granted = (timeout, Instant::now());
+        }
+    }
+
+    /// Takes over a changed setting once the leader uses it too. All nodes then hold leases of the longer length, which
+    /// outlast the restart of Raft. Returns true if that restart is due.
+    fn adopt_timing(&self) -> bool {
+        let (wanted, (granted, since), mut timing) =
+            (self.0.host.timing(), *lock(&self.0.granted), lock(&self.0.timing));
+        let is_due = wanted.lease == granted && since.elapsed() >= granted.min(timing.lease);
+        is_due && std::mem::replace(&mut *timing, wanted) != wanted
     }
 
     /// The stretch with which an election has time for three syncs of this node's disk.
@@ -122,7 +138,7 @@ impl Member {
         let (sync_ms, timeout_ms) =
             (self.store().sync_time().as_millis(), (self.election_timeout() * stretch).as_millis());
         match stretch {
-            1 => tracing::info!("the election timeout is back to {timeout_ms} ms"),
+            1 => tracing::info!("the election timeout is now {timeout_ms} ms"),
             _ => tracing::warn!(
                 "elections time out, so they now get {timeout_ms} ms; a disk sync takes {sync_ms} ms here"
             ),

@@ -157,7 +157,7 @@ impl Member {
         let view = self.current().map(|current| Arc::clone(&current.views.borrow()));
         if view.is_some_and(|view| view.nodes().len() > 1 && view.node(own).is_some()) {
             // Ignore a failure: the other nodes may have forgotten this one already.
-            let _ = timeout(self.0.plan.timing.lease * 2, self.propose(Change::Forget { node: own })).await;
+            let _ = timeout(self.timing().lease * 2, self.propose(Change::Forget { node: own })).await;
         }
         self.stop_raft().await;
         *lock(&self.0.standing) = Standing::after_reset();

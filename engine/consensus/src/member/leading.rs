@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use cluster::{
-    Change, FILES_OF_UNKNOWN_AGE, Healths, NodeId, Parameters, Supervisor, View, choose_voters, leaving_as_down,
-};
+use cluster::{Change, Healths, NodeId, Parameters, Supervisor, View, choose_voters, leaving_as_down};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::sleep;
@@ -63,7 +61,7 @@ pub(super) fn wanted_voters(membership: &Membership, view: &View, healths: &Heal
 impl Member {
     /// Handles a report, as the leader.
     pub(crate) fn answer_report(&self, request: &wire::ReportRequest) -> Result<wire::ReportReply, Status> {
-        let (current, (id, mut report)) = (self.require_current()?, report_codec::read_report(request)?);
+        let (current, (id, report)) = (self.require_current()?, report_codec::read_report(request)?);
         let metrics = current.raft.metrics().borrow_watched().clone();
         if metrics.state != ServerState::Leader || metrics.current_term == self.0.resigned_term.load(Ordering::Relaxed)
         {
@@ -95,10 +93,6 @@ impl Member {
         {
             return Ok(wire::ReportReply { has_diverged: true, ..wire::ReportReply::default() });
         }
-        if request.checksum.is_none() && view.node(id).is_some_and(|node| node.primary.is_none()) {
-            // An older version does not tell whether it has loaded any files.
-            report.files_until_ms = FILES_OF_UNKNOWN_AGE;
-        }
         if request.checksum_epoch == view.epoch() && request.checksum.is_some_and(|it| it != view.parameters_checksum())
         {
             self.0.must_record.store(true, Ordering::Relaxed);
@@ -106,8 +100,9 @@ impl Member {
         let mut supervisor = lock(&self.0.supervisor);
         supervisor.take_if(|(term, _)| *term != metrics.current_term);
         let (_, rules) =
-            supervisor.get_or_insert_with(|| (metrics.current_term, Supervisor::new(self.0.plan.timing, now)));
+            supervisor.get_or_insert_with(|| (metrics.current_term, Supervisor::new(self.0.host.timing(), now)));
         let table = Arc::clone(&current.tables.borrow());
+        rules.set_timing(self.0.host.timing(), now);
         rules.require_users(table.required_version());
         let grant = report_codec::grant(rules.on_report(id, report, &view, acked_ago, now));
         let (settled_version, has_older_nodes) =
@@ -141,7 +136,7 @@ impl Member {
     pub(super) async fn run_leader(self) {
         loop {
             let checks_per_report = if lock(&self.0.supervisor).is_some() { 2 } else { 1 };
-            self.next_round(self.0.plan.timing.report_every() / checks_per_report).await;
+            self.next_round(self.timing().report_every() / checks_per_report).await;
             let Some(current) = self.current() else { continue };
             if current.raft.metrics().borrow_watched().state != ServerState::Leader {
                 *lock(&self.0.supervisor) = None;
@@ -170,7 +165,7 @@ impl Member {
                         // What follows is a dump of log IDs.
                         let why = why.split(" at log ").next().unwrap_or_default();
                         tracing::warn!("cannot change the voters: {why}");
-                        sleep(self.0.plan.timing.lease).await;
+                        sleep(self.timing().lease).await;
                     }
                 }
             }
@@ -191,7 +186,7 @@ impl Member {
         // Stop granting leases first: the next leader assumes that this one grants none after the election.
         self.0.resigned_term.store(metrics.current_term, Ordering::Relaxed);
         current.raft.trigger().transfer_leader(successor).await.map_err(Error::library)?;
-        let wait = current.raft.wait(Some(self.0.plan.timing.lease));
+        let wait = current.raft.wait(Some(self.timing().lease));
         let waited = wait.metrics(|now| now.current_leader.is_some_and(|id| id != current.id), "a successor").await;
         waited.map(drop).map_err(|_| Error::NoSuccessor)
     }

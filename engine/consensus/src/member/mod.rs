@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use cluster::{
-    Change, Health, Healths, Node, NodeId, Parameters, Report, SharedUser, Supervisor, Timing, UserTable, View,
+    Change, Grant, Health, Healths, Node, NodeId, Parameters, Report, SharedUser, Supervisor, Timing, UserTable, View,
 };
 use environment::Environment;
 use openraft::Raft;
@@ -69,8 +69,11 @@ pub trait Host: Send + Sync + 'static {
     /// Ends the lease at once.
     fn revoke(&self);
 
-    /// Halts or resumes replication from a silent primary.
-    fn halt(&self, must_halt: bool);
+    /// Halts, resumes or redirects replication, as the leader's answer says.
+    fn follow(&self, grant: &Grant);
+
+    /// The timing of elections, and of leases while this node leads. It can change at any time.
+    fn timing(&self) -> Timing;
 
     /// Applies a new view.
     fn apply_view(&self, view: Arc<View>);
@@ -141,8 +144,6 @@ pub struct Plan {
     pub listeners: Vec<TcpListener>,
     /// The TLS configuration; `None` for plain TCP.
     pub tls: Option<Tls>,
-    /// The timing of elections, and of leases while this node leads.
-    pub timing: Timing,
 }
 
 /// A request to the member.
@@ -219,6 +220,10 @@ struct Inner {
     leased_until: Mutex<Duration>,
     /// The factor by which election timeouts are lengthened for slow disks.
     stretch: Mutex<u32>,
+    /// The timing of the Raft instance.
+    timing: Mutex<Timing>,
+    /// The length of the leases that the leader grants, and since when.
+    granted: Mutex<(Duration, Instant)>,
     standing: Mutex<recovery::Standing>,
     healths: Mutex<Healths>,
     users: Mutex<users::UserState>,
@@ -262,6 +267,8 @@ impl Member {
             suspension: Mutex::new(leading::Suspension::new(host.now())),
             listeners: Mutex::new(std::mem::take(&mut plan.listeners)),
             has_stopped: AtomicBool::new(false),
+            timing: Mutex::new(host.timing()),
+            granted: Mutex::new((Duration::ZERO, Instant::now())),
             plan,
             host,
             began: Instant::now(),
@@ -358,6 +365,10 @@ impl Member {
         tokio::time::sleep_until(due.into()).await;
     }
 
+    fn timing(&self) -> Timing {
+        *lock(&self.0.timing)
+    }
+
     fn current(&self) -> Option<Current> {
         lock(&self.0.current).clone()
     }
@@ -450,7 +461,7 @@ impl Member {
         // The slots of a node that has left a cluster belong to other nodes, or to none.
         let is_leaving = self.was_in_cluster() || lock(&self.0.standing).has_been_reset;
         let own = if is_leaving { self.empty_node() } else { Node { primary: None, is_down: false, ..saved.clone() } };
-        let parameters = Parameters { cluster_id: random(), lease_ms: self.0.plan.timing.lease.as_millis() as u64 };
+        let parameters = Parameters { cluster_id: random(), lease_ms: self.timing().lease.as_millis() as u64 };
         self.commit(Change::Join { nodes: vec![own], epoch: known.epoch() }).await?;
         self.commit(Change::Record { parameters, shards: Vec::new() }).await
     }

@@ -76,7 +76,7 @@ impl Member {
         lock(&self.0.standing).rejoining_since = Some(Instant::now());
     }
 
-    fn is_leased(&self) -> bool {
+    pub(super) fn is_leased(&self) -> bool {
         *lock(&self.0.leased_until) > self.0.host.now()
     }
 
@@ -215,8 +215,7 @@ impl Member {
         let (_lifecycle, known) = (self.0.lifecycle.lock().await, self.known_view());
         let others = known.nodes().iter().filter(|node| node.id != self.0.plan.own);
         // The last leases of the lost majority end at slightly different times.
-        let leases_end =
-            Instant::now() + Duration::from_millis(known.parameters.lease_ms).max(self.0.plan.timing.lease);
+        let leases_end = Instant::now() + Duration::from_millis(known.parameters.lease_ms).max(self.timing().lease);
         let responses = loop {
             let responses = self.survey(others.clone().collect(), true, RECOVERY_SURVEY_TIMEOUT).await;
             let is_any_leased = responses.iter().any(|(_, reply)| reply.as_ref().is_ok_and(|reply| reply.is_leased));

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use cluster::{Grant, Report, Status, Timing, Vote};
+use cluster::{Grant, Report, Stall, Status, Timing, Vote};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use tokio::time::{sleep, timeout};
@@ -44,7 +44,7 @@ impl Current {
 impl Member {
     /// Reports to the leader and passes its grants to the cache. Returns the fatal error that stops it.
     pub(super) async fn run_reporter(&self) -> Error {
-        let (mut timing, mut late_count) = (self.0.plan.timing, 0);
+        let (mut timing, mut late_count) = (self.timing(), 0);
         loop {
             if let Some(why) = self.find_fault() {
                 return why;
@@ -57,7 +57,10 @@ impl Member {
             self.note_raft(&current);
             let epoch = current.views.borrow_and_update().epoch();
             current.tables.mark_unchanged();
-            let (sent, report) = (self.0.host.now(), self.0.host.report());
+            let (sent, mut report) = (self.0.host.now(), self.0.host.report());
+            // A node that cannot store the log falls behind the view, and gets no lease.
+            let is_log_stuck = !self.is_leased() && self.store().busy_for() > timing.lease;
+            report.stall = report.stall.or(is_log_stuck.then_some(Stall::Disk));
             let answer = self.report(&current, &report, sent, timing).await;
             late_count = if answer == Err(Unanswered::Late) { late_count + 1 } else { 0 };
             if late_count % LATE_PER_PAUSE == LATE_MAX && self.can_be_replaced() {
@@ -73,7 +76,8 @@ impl Member {
                     *lock(&self.0.leased_until) = sent + grant.lease;
                     self.0.host.allow(sent + grant.lease, grant.settled);
                 }
-                self.0.host.halt(grant.must_halt);
+                self.0.host.follow(&grant);
+                self.note_granted(grant.timeout);
             }
             let (every, elapsed) = (timing.report_every(), self.0.host.now() - sent);
             // Report again sooner if this node has no lease, or if it or another node has not applied the latest view
@@ -160,7 +164,7 @@ impl Member {
         if matches!(leader, Ok(None)) {
             let reply = self.answer_report(&request).map_err(|_| Unanswered::Failed)?;
             self.note_users_standing(current, users, reply.users);
-            return Ok(report_codec::read_grant(reply));
+            return Ok(report_codec::read_grant(&reply));
         }
         let leader = leader.ok().flatten();
         let relay = lock(&self.0.route).0.begin(&known, own, leader.as_ref().map(|leader| leader.node));
@@ -185,6 +189,6 @@ impl Member {
         }
         drop(route);
         self.note_users_standing(current, users, reply.get_ref().users);
-        Ok(report_codec::read_grant(reply.into_inner()))
+        Ok(report_codec::read_grant(reply.get_ref()))
     }
 }

@@ -134,7 +134,7 @@ impl Member {
     /// Follows changes of this node's password, creates the secret, and repeats the table for nodes that lack it.
     pub(super) async fn run_user_keeper(self) {
         loop {
-            self.next_round(self.0.plan.timing.report_every()).await;
+            self.next_round(self.timing().report_every()).await;
             if !self.keeps_password() {
                 self.read_credentials();
             }
@@ -172,7 +172,7 @@ impl Member {
         if self.propose(Change::Users { table }).await.map_err(unknown)?.is_err() {
             return Ok(false);
         }
-        let lease = Duration::from_millis(self.known_view().parameters.lease_ms).max(self.0.plan.timing.lease);
+        let lease = Duration::from_millis(self.known_view().parameters.lease_ms).max(self.timing().lease);
         let is_settled = |state: &UserState| {
             state.applied_version > base && state.standing.is_some_and(|it| it.settled_version > base)
         };

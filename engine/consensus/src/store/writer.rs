@@ -29,9 +29,16 @@ pub(super) struct Queue {
     failure: Option<String>,
     /// How long the latest sync took.
     pub sync_time: Duration,
+    /// When the transaction in progress began.
+    began: Option<Instant>,
 }
 
 impl Store {
+    /// For how long a write has been waiting for the disk.
+    pub(crate) fn busy_for(&self) -> Duration {
+        lock(&self.0.queue).began.map_or(Duration::ZERO, |began| began.elapsed())
+    }
+
     /// Queues a write that is synced with the next one, or after a moment. A node that has lost its configuration file
     /// depends on the applied state being recent.
     ///
@@ -88,6 +95,7 @@ impl Store {
             return false;
         }
         let (earlier_failure, began) = (queue.failure.clone(), Instant::now());
+        queue.began = Some(began);
         drop(queue);
         let failure = earlier_failure.or_else(|| {
             let durability = if waiting.is_empty() { Durability::None } else { Durability::Immediate };
@@ -96,6 +104,7 @@ impl Store {
         });
         let mut queue = lock(&self.0.queue);
         queue.failure.clone_from(&failure);
+        queue.began = None;
         if !waiting.is_empty() {
             queue.sync_time = began.elapsed();
         }

@@ -75,7 +75,11 @@ impl Host for FakeHost {
         (data.served_until, data.settled) = (Some(until), settled);
     }
 
-    fn halt(&self, must_halt: bool) {
+    fn timing(&self) -> Timing {
+        Timing { lease: LEASE }
+    }
+
+    fn follow(&self, &cluster::Grant { must_halt, .. }: &cluster::Grant) {
         self.0.lock().unwrap().has_halted = must_halt;
     }
 
@@ -143,7 +147,6 @@ impl TestNode {
             place: bus_port.into(),
             listeners: vec![listener],
             tls,
-            timing: Timing { lease: LEASE },
         };
         let cores = FakeHost::default();
         cores.0.lock().unwrap().own = Some(own);

@@ -12,7 +12,6 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use ::cluster::Timing;
 use ::consensus::{Member, Order, Plan, Tls};
 use cache::config::Config;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -43,7 +42,7 @@ fn endpoint_hash(settings: &Settings) -> u64 {
 /// The port cannot be used.
 pub fn start(
     parts: HostParts,
-    NodeFiles { store, age, writer }: NodeFiles,
+    NodeFiles { store, writer }: NodeFiles,
     control: &Control,
     listen: impl Fn(SocketAddr) -> Result<OwnedFd, String>,
 ) -> Result<UnboundedSender<Order>, String> {
@@ -66,10 +65,9 @@ pub fn start(
         place: endpoint_hash(settings),
         listeners,
         tls: (settings.tls_cluster != Requirement::No).then(|| Tls::new(parts.live.tls().clone(), is_optional)),
-        timing: Timing { lease: settings.lease() },
     };
     let acl = parts.live.acl();
-    let member = Member::open(plan, Box::new(ServerHost::new(parts, age))).map_err(|error| error.to_string())?;
+    let member = Member::open(plan, Box::new(ServerHost::new(parts))).map_err(|error| error.to_string())?;
     if acl.ignores_requirepass() && settings.requirepass.expose().is_some_and(|it| !acl.users().accepts_default(it)) {
         tracing::warn!("{REQUIREPASS_IGNORED}");
     }

@@ -4,13 +4,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cache::config::Config;
-use cache::{Clustering, PrimaryRole, ReplicaLinkStats, ReplicaRole};
-use cluster::{Health, Healths, Node, Promotion, Report, Status, UserTable, View};
+use cache::{Clustering, PrimaryRole, ReplicaLinkStats, ReplicaRole, SaveState};
+use cluster::{Grant, Health, Healths, Node, Position, Promotion, Report, Status, Timing, UserTable, View};
 use consensus::{Host, RaftStatus};
 
-use crate::cluster::files_age::FilesAge;
+use crate::cluster::watchdog::Watchdog;
 use crate::pace::clock::{Clock, HostClock};
-use crate::persistence::demoted;
+use crate::pace::pulse::Pulses;
+use crate::persistence::aside;
 use crate::random::random_secret;
 use crate::reactor::message::{CoreMessage, WakingSender};
 use crate::settings::LiveSettings;
@@ -32,6 +33,10 @@ pub struct HostParts {
     pub first_core: WakingSender,
     /// The clock of the cores.
     pub clock: HostClock,
+    /// The state of loads.
+    pub saves: SaveState,
+    /// The signs of life of the other threads.
+    pub pulses: Arc<Pulses>,
 }
 
 /// The server's implementation of [`Host`].
@@ -41,11 +46,34 @@ pub struct ServerHost {
     described: Node,
     first_epoch: u64,
     state: Mutex<State>,
+    views: Arc<Mutex<Views>>,
+}
+
+/// The views on their way to the cores.
+#[derive(Default)]
+struct Views {
+    newest: Option<Arc<View>>,
+    /// A job is setting files aside, and the cores must keep their keys until it has.
+    is_held: bool,
+}
+
+impl Views {
+    fn send(&self, first_core: &WakingSender, clustering: &Clustering) {
+        if let Some(view) = self.newest.clone().filter(|_| !self.is_held) {
+            first_core.send(CoreMessage::View(view));
+            clustering.announce();
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("the lock is not poisoned")
 }
 
 struct State {
-    files_age: FilesAge,
-    /// This node has held a lease as a primary since it started. Until then a replica may have more of its keys.
+    watchdog: Watchdog,
+    is_stalled: bool,
+    /// This node has held a lease as a primary since it started.
     has_served: bool,
     has_reported_as_primary: bool,
     has_kept_files: bool,
@@ -56,16 +84,25 @@ struct State {
 }
 
 impl ServerHost {
-    pub fn new(parts: HostParts, files_age: FilesAge) -> ServerHost {
+    pub fn new(parts: HostParts) -> ServerHost {
         let first = parts.clustering.cluster_state();
         let (has_served, has_reported_as_primary, has_kept_files, missed, answered_at) = Default::default();
-        let state = State { files_age, has_served, has_reported_as_primary, has_kept_files, missed, answered_at };
+        let watchdog = Watchdog::new(parts.live.environment(), Arc::clone(&parts.pulses));
+        let state = State {
+            watchdog,
+            is_stalled: false,
+            has_served,
+            has_reported_as_primary,
+            has_kept_files,
+            missed,
+            answered_at,
+        };
         let (described, first_epoch) = (first.myself().clone(), first.view.epoch());
-        ServerHost { parts, described, first_epoch, state: Mutex::new(state) }
+        ServerHost { parts, described, first_epoch, state: Mutex::new(state), views: Arc::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the lock is not poisoned")
+        lock(&self.state)
     }
 
     /// Updates the readiness that load balancers poll.
@@ -92,10 +129,56 @@ impl ServerHost {
         let (own, mut state) = (self.described.id, self.state());
         let has_failed_over = view.failovers.recent.iter().any(|it| it.primary == own && it.epoch > self.first_epoch);
         let has_lost = !self.described.slots.is_empty() && view.node(own).is_some_and(|node| node.slots.is_empty());
-        let has_files = !state.has_served && state.files_age.until_ms() > 0;
+        let has_files = !state.has_served && self.parts.clustering.has_copy();
         if has_lost && has_files && !has_failed_over && !std::mem::replace(&mut state.has_kept_files, true) {
-            let settings = self.parts.live.settings().clone();
-            demoted::copy_aside(view.epoch(), &settings).unwrap_or_else(|why| tracing::error!("{why}"));
+            let (live, clustering, first_core) =
+                (self.parts.live.clone(), self.parts.clustering.clone(), self.parts.first_core.clone());
+            let (views, epoch) = (Arc::clone(&self.views), view.epoch());
+            lock(&views).is_held = true;
+            live.environment().start_job(move || {
+                let settings = live.settings().clone();
+                aside::keep(epoch, &settings, &clustering, |to| aside::copy_files(&settings, to))
+                    .unwrap_or_else(|why| tracing::error!("{why}"));
+                let mut views = lock(&views);
+                views.is_held = false;
+                views.send(&first_core, &clustering);
+            });
+        }
+    }
+
+    fn is_loading_files(&self) -> bool {
+        self.parts.saves.is_loading() && !self.parts.clustering.copy().is_loaded
+    }
+
+    /// Makes this primary the writer of its shard: the leader grants it a lease only if no replica has more data.
+    fn begin_term_if_new(&self) {
+        let (clustering, newest) = (&self.parts.clustering, lock(&self.views).newest.clone());
+        let own = newest.as_ref().and_then(|view| view.node(self.described.id)).filter(|own| own.primary.is_none());
+        let Some((view, own)) = newest.as_ref().zip(own).filter(|_| !self.is_loading_files()) else { return };
+        let (shard, mut copy) = (Position::shard_of(own.shard_id()), clustering.copy());
+        if !copy.is_writer || copy.position.shard != shard {
+            copy.begin_term(shard, view.epoch());
+        }
+        clustering.set_has_copy(true);
+    }
+
+    /// Starts or ends a fetch from another replica, and logs for whom the shard waits.
+    fn follow_succession(&self, grant: &Grant) {
+        let HostParts { clustering, first_core, .. } = &self.parts;
+        let before = std::mem::replace(&mut clustering.copy().donor, grant.donor);
+        if before != grant.donor {
+            lock(&self.views).send(first_core, clustering);
+        }
+        let is_news = std::mem::replace(&mut clustering.stats().awaited, grant.awaited) != grant.awaited;
+        let state = clustering.cluster_state();
+        if let Some(node) = grant.awaited.filter(|id| is_news && *id != state.own).and_then(|id| state.view.node(id)) {
+            tracing::warn!(
+                "this shard is not served until it has the data of the replica {}:{}, which may be newer; if that node \
+                 is lost, run CLUSTER FORGET {}",
+                node.host(),
+                node.port,
+                node.id
+            );
         }
     }
 
@@ -140,28 +223,48 @@ impl Host for ServerHost {
         self.update_readiness(&link);
         let epoch = cluster_state.view.epoch();
         state.has_reported_as_primary = cluster_state.myself().primary.is_none();
-        let is_current = state.has_served || replica_role.has_synced_once();
-        if is_current {
-            state.files_age.note_current();
+        let (timeout, wait) = {
+            let settings = self.parts.live.settings();
+            (settings.stall_timeout(), settings.cluster_replica_wait)
+        };
+        let timing = Timing { lease: Duration::from_millis(cluster_state.view.parameters.lease_ms) };
+        let stall = state.watchdog.check(timing.report_every(), timeout);
+        state.is_stalled = stall.is_some();
+        if state.watchdog.is_feed_stuck(timeout) {
+            // Writes wait until that thread runs again.
+            primary_role.set_stream_usage(primary_role.held_bytes(), true);
         }
-        let files_until_ms = if is_current || !clustering.has_copy() { 0 } else { state.files_age.until_ms() };
+        let (is_loading_files, copy) = (self.is_loading_files(), clustering.copy().clone());
+        let common = Report {
+            epoch,
+            stall,
+            position: if clustering.has_copy() { copy.position } else { Position::default() },
+            is_loading: is_loading_files || link.is_syncing && copy.donor.is_none(),
+            is_fetching: Some(copy.donor.is_some()),
+            replica_wait: if copy.is_complete { Some(Duration::ZERO) } else { (!wait.is_zero()).then_some(wait) },
+            ..Report::default()
+        };
         if state.has_reported_as_primary {
-            let (offset, stale_for) = (primary_role.stats().offset, is_current.then_some(Duration::ZERO));
-            return Report { epoch, offset, stale_for, files_until_ms, ..Report::default() };
+            let (offset, stale_for) = (primary_role.stats().offset, copy.is_writer.then_some(Duration::ZERO));
+            return Report { offset, stale_for, ..common };
         }
         let ReplicaLinkStats { has_halted, whole_until_ms, .. } = link;
         // A replica that has moved to another shard still has the offset of its old one.
         let (offset, stale_for) = if clustering.has_copy() { (link.offset, self.lag(&link)) } else { (0, None) };
         let promotion = self.promotion(state.missed, link.is_receiving_ssd_items);
-        Report { epoch, offset, stale_for, has_halted, whole_until_ms, files_until_ms, promotion, ..Report::default() }
+        Report { offset, stale_for, has_halted, whole_until_ms, promotion, ..common }
     }
 
     fn allow(&self, until: Duration, settled: u64) {
         let mut state = self.state();
-        // This primary now counts as having its data: the leader grants it a lease only if no replica has more.
-        if state.has_reported_as_primary && !std::mem::replace(&mut state.has_served, true) {
-            let myself = self.parts.clustering.cluster_state().myself().clone();
-            self.parts.clustering.set_has_copy(myself.primary.is_none());
+        if self.parts.clustering.cluster_state().myself().primary.is_none() {
+            if state.has_reported_as_primary && self.parts.replica_role.stats().primary.is_none() {
+                state.has_served = true;
+                self.begin_term_if_new();
+            } else if !self.parts.clustering.copy().is_writer {
+                // The lease was meant for a replica, or the cores still fetch from one.
+                return;
+            }
         }
         self.parts.clustering.extend_lease(self.parts.clock.mono_us_at(until.as_nanos() as u64), settled);
     }
@@ -172,7 +275,18 @@ impl Host for ServerHost {
         (stats.is_ready, stats.has_settled) = (false, false);
     }
 
-    fn halt(&self, must_halt: bool) {
+    fn timing(&self) -> Timing {
+        Timing { lease: self.parts.live.settings().lease() }
+    }
+
+    fn follow(&self, grant: &Grant) {
+        let HostParts { clustering, clock, .. } = &self.parts;
+        if self.state().is_stalled && clustering.leased_until_us() < clock.mono_us() {
+            // Requests need not wait for a lease: this node is being replaced.
+            clustering.revoke();
+        }
+        self.follow_succession(grant);
+        let must_halt = grant.must_halt;
         self.parts.replica_role.halt(must_halt);
         let (link, now, mut state) = (self.parts.replica_role.stats(), self.now(), self.state());
         // A long gap between two answers says nothing about the primary.
@@ -187,8 +301,9 @@ impl Host for ServerHost {
 
     fn apply_view(&self, view: Arc<View>) {
         self.keep_files_of_lost_slots(&view);
-        self.parts.first_core.send(CoreMessage::View(view));
-        self.parts.clustering.announce();
+        let mut views = lock(&self.views);
+        views.newest = Some(view);
+        views.send(&self.parts.first_core, &self.parts.clustering);
     }
 
     fn apply_users(&self, table: Arc<UserTable>) {

@@ -2,7 +2,7 @@
 
 pub(crate) mod consensus;
 pub(crate) mod dial;
-pub(crate) mod files_age;
+
 pub(crate) mod health;
 mod host;
 pub mod migration;
@@ -13,3 +13,4 @@ mod repairs;
 pub(crate) mod seed_watch;
 pub(crate) mod seeds;
 mod users;
+mod watchdog;

@@ -16,7 +16,6 @@ use cluster::{Change, Node, NodeId, Parsed, View};
 use consensus::Store;
 use environment::Environment;
 
-use crate::cluster::files_age::FilesAge;
 use crate::cluster::raft_log;
 use crate::persistence::keep::sync_parent;
 use crate::random::random_name;
@@ -37,8 +36,7 @@ struct NodesFile {
 pub struct NodeFiles {
     /// The Raft log.
     pub store: Store,
-    /// How recent the data files are.
-    pub age: FilesAge,
+
     /// The task that writes later views.
     pub writer: Writer,
 }
@@ -65,9 +63,8 @@ pub fn open(environment: Environment, settings: &Settings) -> Result<Option<(Clu
     file.write(&state).map_err(|error| format!("cannot write {}: {error}; {hint}", file.path.display()))?;
     let writer =
         Writer { environment, file: Arc::new(Mutex::new(file)), pending: Arc::default(), has_aof: settings.appendonly };
-    let (age, clustering) = (FilesAge::measure(settings), Clustering::new(Box::new(writer.clone()), state));
-    clustering.set_has_copy(age.until_ms() > 0);
-    Ok(Some((clustering, NodeFiles { store, age, writer })))
+    let clustering = Clustering::new(Box::new(writer.clone()), state);
+    Ok(Some((clustering, NodeFiles { store, writer })))
 }
 
 /// Reduces a view that Redis or an operator wrote to this node and its slots. The other nodes share no Raft log with

@@ -131,7 +131,7 @@ impl Connect for PeerDialer {
             }
             Proposal::TakeOver => self.spawn(move |dialer| {
                 let Some(primary) = state.primary() else { return Ok(()) };
-                request_failover(&primary.host, primary.port, dialer)
+                request_failover(&primary.host, primary.port, state.myself().host(), dialer)
                     .map_err(|error| ChangeError::Failover(primary.host, primary.port, error))
             }),
         }
@@ -256,9 +256,11 @@ fn request_move(
 }
 
 /// Asks a primary to fail over to this node.
-fn request_failover(host: &str, port: u16, dialer: &Dialer) -> Result<(), Error> {
+fn request_failover(host: &str, port: u16, own_host: &str, dialer: &Dialer) -> Result<(), Error> {
     let mut primary = connect(host, port, dialer)?;
     let own_ip = primary.stream().local_addr()?.ip().to_canonical().to_string();
     let own_port = dialer.settings().announced_port().to_string();
-    primary.call(["FAILOVER", "TO", &own_ip, &own_port, "TIMEOUT", "3000"]).map(drop)
+    let mut request = |host| primary.call(["FAILOVER", "TO", host, &own_port, "TIMEOUT", "3000"]).map(drop);
+    // An older version knows its replicas by the source addresses of their connections.
+    request(own_host).or_else(|_| request(&own_ip))
 }

@@ -9,5 +9,6 @@ pub mod idle;
 pub mod late;
 pub mod lender;
 pub mod overload;
+pub mod pulse;
 pub mod read_queue;
 pub mod tick;

@@ -9,7 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cache::rdb::{FileEntry, FileParser};
-use cache::{CoreId, DATABASE_COUNT, ReplicaRole, Routing, SLOT_COUNT, SaveState, StreamPosition, initial_owner};
+use cache::{
+    Clustering, CoreId, DATABASE_COUNT, ReplicaRole, Routing, SLOT_COUNT, SaveState, StreamPosition, initial_owner,
+};
+use cluster::Position;
 use environment::Environment;
 
 use l2::DataKey;
@@ -21,6 +24,7 @@ use crate::persistence::data_files::DataFiles;
 use crate::persistence::distributor::Distributor;
 use crate::persistence::load_plan::LoadPlan;
 use crate::persistence::sealed::{self, SnapshotSource};
+use crate::persistence::shard_position::{self, Mark};
 use crate::persistence::{keep, key_file, replica_position};
 use crate::reactor::snapshot::load::SnapshotInput;
 
@@ -78,6 +82,8 @@ pub struct Loader {
     keys: Vec<DataKey>,
     /// State for the load at startup; `None` for DEBUG LOADAOF.
     start: Option<Start>,
+    /// The last position that the files have named.
+    mark: Option<Mark>,
 }
 
 /// State that only the load at startup needs.
@@ -86,6 +92,8 @@ pub struct Start {
     pub files: DataFiles,
     /// Receives the data's position in the primary's stream.
     pub replica_role: ReplicaRole,
+    /// Receives the data's position in its shard's history.
+    pub clustering: Option<Clustering>,
     /// Which parts of a snapshot to load.
     pub plan: LoadPlan,
     /// The loaded data's position in the primary's stream, and the database selected there; `None` if they are unknown,
@@ -189,6 +197,7 @@ fn loader(
         replay,
         keys: Vec::new(),
         start: None,
+        mark: None,
     };
     (loader, intakes)
 }
@@ -216,12 +225,14 @@ impl Loader {
         // AOF replay below may skip commands, so assume that it does.
         let is_exact =
             result.is_ok() && self.skipped + self.evicted() == 0 && !(self.replay.is_some() && self.load_damaged);
+        let is_whole = result.is_ok() && !self.skips_keys();
         let finished = self.keep_if_incomplete(result).and_then(|()| self.replay());
         if self.is_stopped() {
             return Ok(());
         }
         let finished = finished.and_then(|commands| self.finish_start(is_exact).map(|()| commands));
         let commands = finished.inspect_err(|_| self.stop.store(true, Ordering::Relaxed))?;
+        self.publish_position(is_whole, commands.unwrap_or(0));
         self.report(commands, (clock.now().mono_us - began_us) / 1000);
         self.saves.set_loading(false);
         notify::send_state(notify::READY);
@@ -229,9 +240,10 @@ impl Loader {
     }
 
     /// Replays an AOF's commands after its base and returns their number; `None` for a plain snapshot.
-    fn replay(&self) -> Result<Option<u64>, String> {
+    fn replay(&mut self) -> Result<Option<u64>, String> {
         let Some(replay) = &self.replay else { return Ok(None) };
-        let commands = replay.run(&self.keys, Some(&self.path))?;
+        let (commands, mark) = replay.run(&self.keys, Some(&self.path))?;
+        self.mark = mark.or(self.mark);
         replay.settle();
         Ok(Some(commands))
     }
@@ -243,6 +255,19 @@ impl Loader {
             start.replica_role.set_restored(start.position.clone());
         }
         start.plan.finish()
+    }
+
+    /// Tells a cluster node how far its data goes.
+    fn publish_position(&self, is_whole: bool, commands: u64) {
+        let Some(clustering) = self.start.as_ref().and_then(|start| start.clustering.as_ref()) else { return };
+        let has_data = self.bytes + commands > 0 || self.mark.is_some();
+        let unknown =
+            Mark { position: if has_data { Position::UNKNOWN } else { Position::default() }, is_complete: false };
+        let Mark { position, is_complete } = self.mark.filter(|_| is_whole).unwrap_or(unknown);
+        clustering.copy().note_loaded(position, is_complete);
+        if !has_data {
+            clustering.set_has_copy(false);
+        }
     }
 
     /// Keys that were evicted during the load.
@@ -329,6 +354,8 @@ impl Loader {
                         start.position =
                             replica_position::snapshot_position(|name| parts.aux_field(name).map(<[u8]>::to_vec));
                     }
+                    let position = parts.aux_field(shard_position::AUX_FIELD).and_then(Position::parse);
+                    self.mark = position.map(|position| Mark { position, is_complete: false });
                     if is_plain {
                         self.find_commands(parts.position());
                     }

@@ -1,8 +1,8 @@
 //! Persistence: snapshots, the append-only file, their encryption, and loading them.
 
 pub mod aof;
+pub(crate) mod aside;
 pub mod data_files;
-pub(crate) mod demoted;
 pub mod distributor;
 pub(crate) mod keep;
 pub(crate) mod key_file;
@@ -13,4 +13,5 @@ pub(crate) mod reload;
 pub(crate) mod replica_position;
 pub mod saves;
 pub(crate) mod sealed;
+pub(crate) mod shard_position;
 pub(crate) mod ssd_commands;

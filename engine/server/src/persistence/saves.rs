@@ -22,7 +22,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use cache::rdb::{self, Check, Encoder, FileParser, Piece};
-use cache::{REDIS_VERSION, SaveState, StreamPosition};
+use cache::{REDIS_VERSION, SaveState, SaveStats};
 use environment::{DataFile, FOREVER};
 use l2::DataKey;
 
@@ -31,7 +31,7 @@ use crate::persistence::aof::UNSYNCED_BYTES;
 use crate::persistence::data_files::{DataFiles, FinishedSnapshot};
 use crate::persistence::keep::{self, FILE_MODE};
 use crate::persistence::sealed::{self, Encryptor};
-use crate::persistence::{key_file, replica_position};
+use crate::persistence::{key_file, replica_position, shard_position};
 use crate::reactor::snapshot::save::SnapshotSink;
 
 use crate::settings::{LiveSettings, human_bytes};
@@ -97,7 +97,7 @@ struct Writing {
     encoder: Option<Encoder>,
     file: DataFile,
     path: PathBuf,
-    /// The file has no name, and `path` is only for messages.
+    /// The file replaces no other. That of a backup has no name, and `path` is only for messages.
     is_temporary: bool,
     check: Check,
     bytes: u64,
@@ -116,7 +116,7 @@ impl Writing {
         number: u64,
         live: &LiveSettings,
         now_s: u64,
-        position: Option<(StreamPosition, u64)>,
+        stats: SaveStats,
         is_temporary: bool,
     ) -> Result<Writing, String> {
         // Cloned, so that a slow disk does not hold the settings lock.
@@ -124,8 +124,9 @@ impl Writing {
         let keys = key_file::save_keys(settings)?;
         // Only the holder of the snapshot lock uses this name, so a file left by a killed server can be overwritten.
         let name = if is_temporary { "(backup)".to_owned() } else { format!("temp-pinion-{}", settings.dbfilename) };
-        let path = settings.dir.join(name);
-        let file = match is_temporary {
+        let aside = stats.aside.filter(|aside| aside.number == Some(number));
+        let path = aside.as_ref().map_or_else(|| settings.dir.join(name), |aside| aside.path.clone());
+        let file = match is_temporary && aside.is_none() {
             true => tempfile::tempfile_in(&settings.dir),
             false => File::options().read(true).write(true).create(true).truncate(true).mode(FILE_MODE).open(&path),
         };
@@ -140,7 +141,8 @@ impl Writing {
         let encryptor = keys.first().map(|key| Encryptor::begin(key, &mut sealed));
         let (bytes, unsynced_bytes, complete) = (0, 0, 0);
         let encoder = Encoder::new(rdb::Options { compresses: settings.rdbcompression, ..rdb::Options::default() });
-        let (created, position) = (now_s.to_string(), replica_position::position_aux_fields(position));
+        let (created, mut position) = (now_s.to_string(), replica_position::position_aux_fields(stats.position));
+        position.extend(stats.shard_position.map(|it| (shard_position::AUX_FIELD, it.to_string())));
         let mut notes = vec![("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &created)];
         notes.extend(position.iter().map(|(name, value)| (*name, value.as_str())));
         let head = encoder.head(&notes);
@@ -352,11 +354,12 @@ impl Writer {
         if self.writing.as_ref().is_none_or(|writing| writing.number != number) {
             self.drop_writing();
             let (now_s, stats) = (self.now_s(), self.saves.stats());
-            let is_temporary = stats.backup_of(number).is_some_and(|backup| backup.is_temporary);
+            let is_temporary = stats.backup_of(number).is_some_and(|backup| backup.is_temporary)
+                || stats.aside.as_ref().is_some_and(|aside| aside.number == Some(number));
             if !is_temporary {
                 self.files.lock_snapshot()?;
             }
-            self.writing = Some(Writing::begin(number, &self.live, now_s, stats.position, is_temporary)?);
+            self.writing = Some(Writing::begin(number, &self.live, now_s, stats, is_temporary)?);
         }
         let Some(writing) = &mut self.writing else { return Ok(()) };
         pieces.iter().try_for_each(|piece| writing.encode(piece, &self.saves))?;

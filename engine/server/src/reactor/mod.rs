@@ -256,7 +256,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         let lost_lease = self.core.cache.cluster.has_lost_lease(self.core.now.mono_us);
         self.core.cache.begin_tick(self.core.now);
         if lost_lease {
-            lifecycle::close_after_lost_lease(&mut self.core);
+            unsynced::hold_for_lease(&mut self.core);
         }
         let buffers_used = self.serve();
         borrow::report_if_quiescent(&mut self.core);
@@ -282,7 +282,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             self.core.mesh.batches.release_admitted(&mut self.core.cache.admitted_part_bytes);
         }
         if self.core.cache.is_clustered() && self.core.cache.cluster.has_lost_lease(self.clock.now().mono_us) {
-            lifecycle::close_after_lost_lease(&mut self.core);
+            unsynced::hold_for_lease(&mut self.core);
         }
         self.settle();
         self.has_submissions |= has_disk_ops | self.core.peers.flush(&mut self.ring);
@@ -508,8 +508,8 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if self.core.cache.flights.is_active() {
             self.core.cache.flights.send_queries();
         }
-        let had_unsynced = !self.core.unsynced.is_empty() | self.core.unsynced.awaited.is_some();
-        if had_unsynced | self.core.cache.shards.observers.is_journaled() {
+        let had_unsynced = !self.core.unsynced.is_empty();
+        if had_unsynced | self.core.unsynced.awaited.is_some() | self.core.cache.shards.observers.is_journaled() {
             unsynced::release(&mut self.core, &mut self.ring);
         }
         if self.core.dirty.len() > bursts::SETTLED_PER_TICK || !self.core.unsettled.is_empty() {

@@ -5,3 +5,4 @@ pub(crate) mod node_id;
 pub mod primary;
 pub mod proof;
 pub mod replica;
+pub mod tail;

@@ -10,12 +10,15 @@
 //!
 //! Invariant: an answer follows every write that was acknowledged before its question was sent. No clocks are compared.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cache::Clustering;
 use client::request;
 
 use crate::pace::clock::HostClock;
+use crate::pace::pulse::Pulses;
+use crate::replication::tail::SharedTail;
 
 const MARK: &str = "sync:";
 /// A replica asks this many times per bound, so that a late answer does not end its proof.
@@ -58,11 +61,15 @@ pub struct TimedCluster {
     pub clustering: Clustering,
     /// The clock of its lease and its proof.
     pub clock: HostClock,
+    /// The signs of life that its lease depends on.
+    pub pulses: Arc<Pulses>,
+    /// What it has kept of its primary's stream.
+    pub tail: SharedTail,
 }
 
 /// The primary's side.
 pub(super) struct Prover {
-    cluster: TimedCluster,
+    pub cluster: TimedCluster,
     revision: u64,
     epoch: u64,
 }

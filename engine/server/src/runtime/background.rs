@@ -4,7 +4,7 @@
 //!   pinion-control  Raft, seeds, repairs, health, migrations, reloads and restores
 //!   pinion-io       their blocking jobs, and the load at startup
 //!   pinion-saves    cores --> snapshots, for files and for replicas
-//!   pinion-feed     cores --> replicas and the AOF
+//!   pinion-feed     cores --> replicas, and pinion-aof, which writes the AOF
 //!   pinion-follow   the primary --> cores
 //!   pinion-backup   snapshots --> the bucket
 //!   pinion-tls      TLS handshakes --> cores
@@ -140,6 +140,7 @@ impl BackgroundThreads {
         let open_own = || open_files(live, common, files, plan, (manifest.as_ref(), aof_start), &senders[0]);
         let loader = loader.map_or_else(open_own, |loader| Ok(Some(loader)))?;
         let settings = live.settings().clone();
+        common.clustering.iter().for_each(|clustering| clustering.set_has_copy(loader.is_some()));
         let mut doorbell = None;
         let open =
             |(clustering, files)| open_consensus(common, &control, clustering, files, live, &senders[0], &mut doorbell);
@@ -360,8 +361,9 @@ fn open_consensus(
     let failed = |error| format!("cannot start the control loop: {error}; raise the limit of open files (ulimit -n)");
     let first_core = doorbell.insert(WakingSender::new(first_inbox.clone()).map_err(failed)?).0.clone();
     let (replica_role, primary_role) = (common.replica_role.clone(), common.primary_role.clone());
-    let (live, clock) = (live.clone(), common.clock.clone());
-    let parts = consensus::HostParts { clustering, replica_role, primary_role, live, first_core, clock };
+    let (live, clock, saves, pulses) =
+        (live.clone(), common.clock.clone(), common.saves.clone(), Arc::clone(&common.pulses));
+    let parts = consensus::HostParts { clustering, replica_role, primary_role, live, first_core, clock, saves, pulses };
     let options = TcpOptions { backlog: consensus::LISTEN_BACKLOG, keepalive: None, flag: "--cluster-port" };
     consensus::start(parts, files, control, |address| listen::tcp(common.environment, address, options))
 }
@@ -439,7 +441,13 @@ fn open_files(
     }
     let layout = layout(common);
     let boxed = |(loader, inputs): (load::Loader, _)| -> StartLoad { (Box::new(|| loader.run()), inputs) };
-    let start = load::Start { files: files.clone(), replica_role: common.replica_role.clone(), plan, position: None };
+    let start = load::Start {
+        files: files.clone(),
+        replica_role: common.replica_role.clone(),
+        clustering: common.clustering.clone(),
+        plan,
+        position: None,
+    };
     let Some(manifest) = manifest else {
         return Ok(load::open(&settings, layout, &common.saves, &common.stop, start)?.map(boxed));
     };

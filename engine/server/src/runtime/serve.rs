@@ -105,6 +105,7 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, mut maintenance: Maintena
                 Progress::Busy | Progress::Idle(_) | Progress::Drained => Wait::No,
             },
             Progress::Lent => {
+                maintenance.beat();
                 wait_for_shards(&mut lender, reactor.core().sleep);
                 continue;
             }

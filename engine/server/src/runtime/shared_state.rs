@@ -13,10 +13,12 @@ use environment::Environment;
 
 use crate::admin::event_log::IncidentQueue;
 use crate::pace::clock::HostClock;
+use crate::pace::pulse::{Pulse, Pulses};
 use crate::random::random_name;
 use crate::reactor::cores::loads::Loads;
 use crate::reactor::cores::loan_table::LoanTable;
 use crate::replication::proof::TimedCluster;
+use crate::replication::tail::SharedTail;
 use crate::runtime::barrier::StartupBarrier;
 use crate::runtime::numa::NumaNodes;
 use crate::runtime::shutdown::Shutdown;
@@ -72,6 +74,10 @@ pub struct SharedState {
     pub primary_role: PrimaryRole,
     /// The cluster state, if this server is a cluster node.
     pub clustering: Option<Clustering>,
+    /// The signs of life of the threads.
+    pub pulses: Arc<Pulses>,
+    /// What a replica has kept for its primary's successor.
+    pub tail: SharedTail,
     /// The read-through origins.
     pub origins: Option<Arc<Origins>>,
     /// The last status sample.
@@ -95,7 +101,8 @@ impl SharedState {
 
     /// This node's cluster with the cores' clock, if it has one.
     pub fn timed_cluster(&self) -> Option<TimedCluster> {
-        self.clustering.clone().map(|clustering| TimedCluster { clustering, clock: self.clock.clone() })
+        let (clock, pulses, tail) = (self.clock.clone(), Arc::clone(&self.pulses), self.tail.clone());
+        self.clustering.clone().map(|clustering| TimedCluster { clustering, clock, pulses, tail })
     }
 
     /// Creates the shared state for cores on `cpus`.
@@ -136,6 +143,8 @@ impl SharedState {
             replica_role,
             primary_role: PrimaryRole::default(),
             clustering: None,
+            pulses: Arc::new(Pulses { cores: cpus.iter().map(|_| Pulse::default()).collect(), ..Pulses::default() }),
+            tail: SharedTail::default(),
             origins: None,
             status: PublishedStatus::default(),
             advice: Default::default(),

@@ -273,6 +273,12 @@ impl Maintenance {
         self.common.storage.clone()
     }
 
+    /// Shows that this core is not stuck.
+    #[inline]
+    pub fn beat(&self) {
+        self.common.pulses.cores[self.number].beat();
+    }
+
     /// A copy of the current settings.
     pub fn settings(&self) -> Settings {
         self.live.settings().clone()
@@ -387,6 +393,7 @@ impl Maintenance {
         publish_tls(core, &self.live, &self.stats.handshakes);
         self.common.incidents.add(core.cache.incidents());
         self.reporter.beat();
+        self.beat();
         self.reporter.stats.answer(|| {
             let cpu = clock_gettime(ClockId::ThreadCPUTime);
             core.cache.server_info_mut().thread_cpu_us = (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1000) as u64;

@@ -22,6 +22,8 @@ pub const BUS_PORT_OFFSET: u16 = 10_000;
 
 /// The minimum `cluster-node-timeout`. A tenth of it is about the scheduling delay of a thread on a busy host.
 const TIMEOUT_MS_MIN: u64 = 100;
+/// An idle thread shows a sign of life only every 200 ms.
+const STALL_TIMEOUT_MS_MIN: u64 = 500;
 
 /// A zone name, or empty. It must fit in one word of a nodes.conf line.
 pub(super) struct ZoneName;
@@ -167,6 +169,17 @@ impl Settings {
     /// How long a primary may serve without contact to the cluster's Raft leader.
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.cluster_node_timeout.max(TIMEOUT_MS_MIN))
+    }
+
+    /// The size of the replication backlog: `repl-backlog-size`, but at most a sixteenth of `maxmemory`.
+    pub fn backlog_bytes(&self) -> u64 {
+        self.repl_backlog_size.min(if self.maxmemory == 0 { u64::MAX } else { self.maxmemory } / 16)
+    }
+
+    /// How long a thread or the AOF may be stuck before the node reports it.
+    pub fn stall_timeout(&self) -> Duration {
+        let ms = if self.cluster_stall_timeout == 0 { self.cluster_node_timeout } else { self.cluster_stall_timeout };
+        Duration::from_millis(ms.max(STALL_TIMEOUT_MS_MIN))
     }
 
     /// Rejects settings that conflict with `cluster-enabled`.

@@ -586,8 +586,16 @@ with_cache_settings! { define_settings {
         cluster_announce_tls_port: u16 = "0" in Unsigned::<u16>(0..=65535), AnyTime;
 
         /// Milliseconds that a primary may keep serving without contact with the cluster, after which a replica
-        /// takes over. At least 100. The Raft leader's value applies. A change takes effect at the next restart.
+        /// takes over. At least 100. The Raft leader's value applies, so set it on all nodes.
         cluster_node_timeout: u64 = "1000" in Unsigned::<u64>(0..=LONG_MAX), AnyTime;
+
+        /// Milliseconds that a primary's cores, replication or AOF may be stuck before its lease is no longer renewed,
+        /// if a replica can take over. At least 500. 0 stands for cluster-node-timeout.
+        cluster_stall_timeout: u64 = "0" in Unsigned::<u64>(0..=LONG_MAX), AnyTime;
+
+        /// Seconds that this primary's shard waits for a replica that may have newer data, after a restart or in a
+        /// failover. It then serves without that data. 0 waits without limit.
+        cluster_replica_wait: Duration = "0" in Seconds::ANY, AnyTime;
     }
 
     FIXED_VALUE {

@@ -263,7 +263,7 @@ impl Server {
 
     /// True if its AOF contains all its data.
     pub fn is_written(&self) -> bool {
-        self.propagator.log().is_some_and(|log| !log.lacks_base())
+        self.propagator.has_whole_aof()
     }
 
     /// Evicts every key that can be evicted.

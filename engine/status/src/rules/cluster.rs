@@ -53,11 +53,35 @@ fn current(status: &Status) -> Option<&Cluster> {
 }
 
 pub(super) fn no_majority(status: &Status) -> Option<Problem> {
-    status.cluster.as_ref().filter(|cluster| !cluster.has_lease && cluster.slots_unassigned < SLOT_COUNT)?;
+    let cluster =
+        status.cluster.as_ref().filter(|cluster| !cluster.has_lease && cluster.slots_unassigned < SLOT_COUNT)?;
+    if cluster.leader.is_some() && (cluster.awaited.is_some() || status.server.loading_percent.is_some()) {
+        // The leader withholds the lease until it knows which node has the newest data.
+        return None;
+    }
     found(
         Critical,
         "This node cannot reach a majority of the cluster, and serves no slots",
         "Start the stopped nodes, or repair the network. If most are lost for good, run `pinion-ctl cluster recover`.",
+    )
+}
+
+pub(super) fn awaiting_replica(status: &Status) -> Option<Problem> {
+    let cluster = status.cluster.as_ref().filter(|cluster| cluster.leader.is_some())?;
+    let id = cluster.awaited.as_ref().filter(|id| **id != cluster.myself)?;
+    found(
+        Critical,
+        format!("This shard is not served: it waits for the replica {}, which may have newer data", cluster.name(id)),
+        format!("Start that replica, or let it finish. To go on without its data, run `CLUSTER FORGET {id}`."),
+    )
+}
+
+pub(super) fn data_set_aside(status: &Status) -> Option<Problem> {
+    let name = status.cluster.as_ref()?.set_aside.as_ref()?;
+    found(
+        Warning,
+        format!("This node may have had writes that the cluster has lost; its data is set aside in {name}"),
+        "To look for them, start a standalone server on a copy of that directory. Then delete the directory.",
     )
 }
 

@@ -40,6 +40,7 @@ const fn rule(id: &'static str, scope: Scope, after_s: u64, check: fn(&Status) -
 pub(crate) const RULES: &[Rule] = &[
     rule("stalled", Scope::Server, 0, server::stalled),
     rule("busy-script", Scope::Server, 0, server::busy_script),
+    rule("awaiting-replica", Scope::Node, 3, cluster::awaiting_replica),
     rule("no-majority", Scope::Cluster, 3, cluster::no_majority),
     rule("slots-unserved", Scope::Cluster, 0, cluster::slots_unserved),
     rule("node-down", Scope::Cluster, 0, cluster::node_down),
@@ -70,6 +71,7 @@ pub(crate) const RULES: &[Rule] = &[
     rule("failed-logins", Scope::Server, 0, server::failed_logins),
     rule("access-denied", Scope::Server, 0, server::access_denied),
     rule("node-degraded", Scope::Node, 0, cluster::node_degraded),
+    rule("data-set-aside", Scope::Node, 0, cluster::data_set_aside),
     rule("recent-failover", Scope::Cluster, 0, cluster::recent_failover),
 ];
 

@@ -32,7 +32,7 @@ pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     if pairs.len() % 2 == 1 {
         return Err(CommandError::SYNTAX);
     }
-    let mut answer = "OK";
+    let (mut answer, mut history) = ("OK", String::new());
     for pair in pairs.chunks_exact(2) {
         let (name, value) = (pair[0].bytes().to_ascii_lowercase(), pair[1].bytes());
         match &name[..] {
@@ -64,6 +64,10 @@ pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
             b"capa" if value.eq_ignore_ascii_case(REDIS_8_CAPABILITY) => {
                 cache.replication.pending_replica(call.client).is_redis_8 = true
             }
+            b"capa" if value.eq_ignore_ascii_case(b"fetch") => {
+                cache.replication.pending_replica(call.client).is_fetching = true
+            }
+            b"node-id" => history = identify_node(cache, call.client, value)?,
             b"version" => {
                 let major = value.split(|byte| *byte == b'.').next().and_then(number::parse);
                 cache.replication.pending_replica(call.client).valkey_major =
@@ -81,7 +85,7 @@ pub(crate) fn replconf(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
             }
         }
     }
-    reply.simple(answer);
+    reply.simple(&(answer.to_owned() + &history));
     Ok(())
 }
 
@@ -131,6 +135,18 @@ pub(crate) fn sync(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Res
     cache.become_replica(call.client)
 }
 
+/// Gives a node of the cluster the address that it has there, since its connection may come through a proxy or NAT.
+/// Returns the history of this node's data, each position after a space.
+fn identify_node(cache: &mut Cache, client: ClientIndex, id: &[u8]) -> Result<String, CommandError> {
+    let clustering = cache.cluster.clustering().ok_or(CommandError::NO_CLUSTER)?;
+    let (state, history) = (clustering.cluster_state(), clustering.copy().history());
+    let node = cluster::NodeId::parse(&String::from_utf8_lossy(id)).and_then(|id| state.view.node(id));
+    let node = node.ok_or(CommandError::text("NOMASTERLINK that node is not a member of this cluster"))?;
+    let replica = cache.replication.pending_replica(client);
+    (replica.node, replica.host, replica.port) = (Some(node.id), node.host().to_owned(), node.port);
+    Ok(history.iter().flat_map(|end| [" ".to_owned(), end.to_string()]).collect())
+}
+
 /// Refuses to serve a sync from data that may be stale, or to this server's own primary: two servers that replicate
 /// each other would both end up empty.
 ///
@@ -141,6 +157,9 @@ fn check_can_sync(cache: &mut Cache, client: ClientIndex) -> Result<(), CommandE
         return Err(CommandError::text("NOMASTERLINK Can't SYNC while this node is not serving in a cluster"));
     }
     let stats = cache.replica_role.stats();
+    if cache.replication.pending_replica(client).is_fetching && cache.is_clustered() && stats.has_halted {
+        return Ok(());
+    }
     let address = &cache.session(client).origin().address;
     let is_its_host = address.rsplit_once(':').is_some_and(|(host, _)| host.trim_matches(['[', ']']) == stats.ip);
     let port = cache.replication.pending_replica(client).port;

@@ -11,9 +11,16 @@ const FAILOVERS_MAX: usize = 10;
 
 pub(super) fn describe(clustering: &Clustering, wanted_replicas: u16, now: Now) -> Cluster {
     let state = clustering.cluster_state();
-    let (leader, voters, healths, own_migrations) = {
+    let (leader, voters, healths, own_migrations, awaited, set_aside) = {
         let stats = clustering.stats();
-        (stats.leader, stats.voter_count, stats.healths.clone(), stats.migrations.clone())
+        (
+            stats.leader,
+            stats.voter_count,
+            stats.healths.clone(),
+            stats.migrations.clone(),
+            stats.awaited,
+            stats.set_aside.clone(),
+        )
     };
     let advice = advise(&state.view, &healths);
     let mut nodes: Vec<Node> =
@@ -37,6 +44,10 @@ pub(super) fn describe(clustering: &Clustering, wanted_replicas: u16, now: Now) 
         leader: leader.map(|id| id.to_string()),
         voters: voters as u64,
         has_lease: clustering.leased_until_us() > now.mono_us,
+        awaited: awaited.map(|id| id.to_string()),
+        set_aside: set_aside
+            .filter(|path| path.exists())
+            .and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned())),
         epoch: state.view.epoch(),
         slots_unassigned: (usize::from(SLOT_COUNT) - state.view.assigned_slots()) as u64,
         slots_down: nodes.iter().filter(|node| node.state == "down").map(|node| node.slots).sum(),

@@ -59,8 +59,8 @@ pub struct Sources {
 pub fn start(sources: Sources, control: &Control) {
     let (probe, settings) = (Arc::new(Probe::default()), sources.live.settings().clone());
     let (environment, shared_probe) = (control.environment, Arc::clone(&probe));
-    let (lease, monitor, last) = (settings.lease(), Monitor::default(), Totals::default());
-    let mut sampler = Sampler { sources, probe, lease, monitor, last, linked_us: 0, logged_advice: None };
+    let (monitor, last) = (Monitor::default(), Totals::default());
+    let mut sampler = Sampler { sources, probe, monitor, last, linked_us: 0, logged_advice: None };
     sampler.sample();
     control.spawn(repeat(environment, move || sampler.sample()));
     let (path, mut file) = (settings.dir.join(&settings.cluster_config_file).with_extension("probe"), None);
@@ -88,7 +88,7 @@ struct Totals {
 struct Sampler {
     sources: Sources,
     probe: Arc<Probe>,
-    lease: Duration,
+
     monitor: Monitor,
     last: Totals,
     /// When the link to the primary was last up or not needed; 0 before the first sample.
@@ -149,7 +149,9 @@ impl Sampler {
             self.linked_us = now_us;
         }
         let left_us = self.sources.clustering.leased_until_us().saturating_sub(now_us);
-        let mut signals = vec![(Signal::Lease, (1.0 - left_us as f64 / self.lease.as_micros() as f64).max(0.0))];
+        let lease_us = self.sources.clustering.cluster_state().view.parameters.lease_ms.max(1) * 1000;
+        let lease_us = lease_us.min(self.sources.live.settings().lease().as_micros() as u64);
+        let mut signals = vec![(Signal::Lease, (1.0 - left_us as f64 / lease_us as f64).max(0.0))];
         signals.extend(link.primary.map(|_| (Signal::PrimaryLink, (now_us - self.linked_us) as f64 / 1e6)));
         signals
     }

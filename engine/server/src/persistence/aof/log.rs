@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cache::{AofFlush, AofStats, Commands, RewriteStats};
+use cache::{AofFlush, AofStats, RewriteStats};
 use environment::{DataFile, Environment};
 use l2::DataKey;
 
@@ -93,10 +93,11 @@ pub struct AofLog {
     records: Option<RecordWriter>,
     /// Encoded (and encrypted) bytes not yet written to the file.
     pending: Vec<u8>,
-    database: Option<usize>,
-    /// Total bytes written, across all files.
+    /// The count of the last `push`.
+    pushed: u64,
+    /// The last such count up to which everything is written.
     written: u64,
-    /// How many of those bytes have been fsynced.
+    /// The last such count up to which everything is fsynced.
     synced: Arc<AtomicU64>,
     syncer: Syncer,
     asked_us: u64,
@@ -169,7 +170,7 @@ impl AofLog {
             file: environment.file(file),
             records: encryption.key.as_ref().map(RecordWriter::new),
             pending: Vec::new(),
-            database: None,
+            pushed: 0,
             written: 0,
             syncer: Syncer::start(environment, Arc::clone(&synced))?,
             synced,
@@ -189,16 +190,18 @@ impl AofLog {
         })
     }
 
-    /// Buffers a chunk of commands. While the files are incomplete and no usable rewrite is running, the chunk is
-    /// dropped instead, because the next base will include its changes.
-    pub fn push(&mut self, commands: Commands<'_>) {
-        if !self.is_whole && self.rewrite.as_ref().is_none_or(|rewrite| rewrite.is_stale) {
+    /// Buffers commands, which raise the caller's count of bytes to `count`. While the files are incomplete and no usable
+    /// rewrite is running, they are dropped instead, because the next base will include their changes.
+    pub fn push(&mut self, bytes: Vec<u8>, count: u64) {
+        self.pushed = count;
+        if bytes.is_empty() || !self.is_whole && self.rewrite.as_ref().is_none_or(|rewrite| rewrite.is_stale) {
             return;
         }
-        commands.write(&mut self.database, |bytes| match &mut self.records {
-            Some(records) => records.add(bytes, &mut self.pending),
-            None => self.pending.extend_from_slice(bytes),
-        });
+        match &mut self.records {
+            Some(records) => records.add(&bytes, &mut self.pending),
+            None if self.pending.is_empty() => self.pending = bytes,
+            None => self.pending.extend_from_slice(&bytes),
+        }
     }
 
     /// Records that a change could not be propagated. The files are incomplete until the next rewrite.
@@ -268,24 +271,15 @@ impl AofLog {
         self.rewrite.is_some()
     }
 
-    /// Total bytes pushed so far.
-    pub fn pushed_bytes(&self) -> u64 {
-        self.written + self.pending.len() as u64
-    }
-
-    /// Total bytes fsynced so far.
+    /// The count of the last `push` that is fsynced.
     pub fn synced(&self) -> u64 {
         self.synced.load(Ordering::Acquire)
-    }
-
-    /// Bytes not yet written to the file.
-    pub fn pending_bytes(&self) -> usize {
-        self.pending.len()
     }
 
     /// Writes as many pending bytes as the file accepts.
     pub fn write(&mut self) {
         if self.pending.is_empty() {
+            self.written = self.pushed;
             if self.failure.is_some() {
                 let result = self.file.sync_data();
                 self.note(result);
@@ -303,10 +297,11 @@ impl AofLog {
                 break Ok(());
             }
         };
-        self.written += taken as u64;
+
         self.changes_bytes += taken as u64;
         self.pending.drain(..taken);
         if self.pending.is_empty() {
+            self.written = self.pushed;
             self.pending.shrink_to(SPARE_BYTES_MAX);
         }
         self.note(result);
@@ -367,11 +362,16 @@ impl AofLog {
         self.rewrite.is_none() && has_grown && self.changes_bytes >= self.base_bytes.max(1) * percent / 100
     }
 
-    /// Starts a rewrite: later commands go to a new incremental file. Returns the temporary path for the snapshot.
+    /// The temporary path for the snapshot of the next rewrite.
+    pub fn next_base_path(&self) -> PathBuf {
+        self.manifest.dir.join(format!("temp-{}", self.manifest.next_base().name))
+    }
+
+    /// Starts a rewrite: later commands go to a new incremental file.
     ///
     /// # Errors
     /// An I/O error. The current files stay in use.
-    pub fn begin_rewrite(&mut self, number: u64, encryption: Encryption) -> io::Result<PathBuf> {
+    pub fn begin_rewrite(&mut self, number: u64, encryption: Encryption) -> io::Result<()> {
         self.rewrites.count += 1;
         self.sync();
         if !self.is_whole {
@@ -391,13 +391,13 @@ impl AofLog {
             part.iter().for_each(|part| _ = fs::remove_file(self.manifest.path_of(part)));
             return Err(error);
         }
-        (self.file, self.database) = (self.environment.file(file), None);
+        self.file = self.environment.file(file);
         self.records = encryption.key.as_ref().map(RecordWriter::new);
-        let path = self.manifest.dir.join(format!("temp-{}", base.name));
+
         let (began_ns, key_file) = (self.environment.now_ns(), encryption.key_file);
         self.rewrite =
             Some(Rewrite { number, part: base, older, is_stale: false, began_ns, key_file, is_key_stale: false });
-        Ok(path)
+        Ok(())
     }
 
     /// Ends a rewrite. On success the snapshot at that path replaces the older files; on failure all files stay.

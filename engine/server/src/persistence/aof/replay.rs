@@ -24,6 +24,7 @@ use l2::DataKey;
 use super::encrypted::{self, RecordReader};
 use super::repair;
 use crate::persistence::keep;
+use crate::persistence::shard_position::Mark;
 use crate::persistence::ssd_commands;
 use crate::reactor::message::CoreMessage;
 use crate::reactor::replication::AofFiles;
@@ -66,6 +67,8 @@ struct CommandSink<'r, W> {
     is_open: bool,
     /// Commands sent or buffered so far.
     count: u64,
+    /// The last position in the files so far.
+    mark: Option<Mark>,
     replay: &'r Replay,
 }
 
@@ -96,6 +99,10 @@ fn send_error(error: io::Error) -> String {
 
 impl<W: Write> CommandSink<'_, W> {
     fn add(&mut self, command: &RawCommand) -> io::Result<()> {
+        if let Some(mark) = Mark::parse(command) {
+            self.mark = if self.is_open { self.mark } else { Some(mark) };
+            return Ok(());
+        }
         self.is_open = command.is("multi") || self.is_open && !command.is("exec");
         self.count += 1;
         let unwrapped = ssd_commands::unwrapped(command);
@@ -143,14 +150,14 @@ impl Replay {
         }
     }
 
-    /// Runs all commands and returns their number. `keys` decrypt encrypted files. `base` is the path of the base,
-    /// which may be among the files.
+    /// Runs all commands, and returns their number and their last position. `keys` decrypt encrypted files. `base` is
+    /// the path of the base, which may be among the files.
     ///
     /// # Errors
     /// A file cannot be read, or a command failed.
-    pub fn run(&self, keys: &[DataKey], base: Option<&Path>) -> Result<u64, String> {
+    pub fn run(&self, keys: &[DataKey], base: Option<&Path>) -> Result<(u64, Option<Mark>), String> {
         if self.files.is_empty() {
-            return Ok(0);
+            return Ok((0, None));
         }
         let (ours, theirs) = UnixStream::pair().map_err(send_error)?;
         let [answers, mut ours] = [ours.try_clone().map_err(send_error)?, ours].map(|it| self.environment.adopt(it));
@@ -162,20 +169,20 @@ impl Replay {
             // Send a final PING. Its reply wakes the thread that counts replies, so that thread can finish even if the
             // cores do not notice that this side of the socket is shut down.
 
-            expected.store(sent.as_ref().map_or(u64::MAX, |count| count + 1), Ordering::Release);
+            expected.store(sent.as_ref().map_or(u64::MAX, |(count, _)| count + 1), Ordering::Release);
             let _ = ours.write_all(&request(["PING"]));
             // After an error, do not wait for replies.
             let _ = ours.shutdown(if sent.is_ok() { Shutdown::Write } else { Shutdown::Both });
             sent
         });
-        let count = sent?;
+        let (count, mark) = sent?;
         match refused {
             Some(refused) if !self.may_be_damaged => Err(format!(
                 "the append-only file has a command that failed: {refused}; --load-damaged yes continues \
                      without it"
             )),
-            Some(refused) => self.keep_all(&refused).map(|()| count),
-            None => Ok(count),
+            Some(refused) => self.keep_all(&refused).map(|()| (count, None)),
+            None => Ok((count, mark)),
         }
     }
 
@@ -184,11 +191,17 @@ impl Replay {
     /// # Errors
     /// A file cannot be read.
     pub fn write(&self, cores: impl Write) -> Result<u64, String> {
-        self.write_files(cores, &[], None)
+        self.write_files(cores, &[], None).map(|(count, _)| count)
     }
 
-    fn write_files(&self, cores: impl Write, keys: &[DataKey], base: Option<&Path>) -> Result<u64, String> {
-        let mut out = CommandSink { cores, bytes: Vec::new(), is_open: false, count: 0, replay: self };
+    fn write_files(
+        &self,
+        cores: impl Write,
+        keys: &[DataKey],
+        base: Option<&Path>,
+    ) -> Result<(u64, Option<Mark>), String> {
+        let mut out = CommandSink { cores, bytes: Vec::new(), is_open: false, count: 0, mark: None, replay: self };
+        let mut before_cut = None;
         for (at, (path, from)) in self.files.iter().enumerate() {
             let is_empty = |(path, _): &Commands| fs::metadata(path).is_ok_and(|file| file.len() == 0);
             let is_last = self.files[at + 1..].iter().all(is_empty);
@@ -197,10 +210,11 @@ impl Replay {
             if let Some(cut) = source.send(reader, *from, &mut out)? {
                 out.discard();
                 self.cut(&source, &cut)?;
+                before_cut.get_or_insert(out.mark.map(|mark| Mark { is_complete: false, ..mark }));
             }
         }
         out.flush().map_err(send_error)?;
-        Ok(out.count)
+        Ok((out.count, before_cut.unwrap_or(out.mark)))
     }
 
     /// Repairs a file that is torn or damaged, if the settings allow that.

@@ -11,7 +11,7 @@ use crate::connection::Grant;
 use crate::connection::transport::{NoData, Receiving, Sent};
 use crate::connection::{CloseReason, Connection, Handover, Lane, State};
 use crate::reactor::clients::tls::{self, Decrypted};
-use crate::reactor::clients::unsynced::{self, UnsyncedReplies};
+use crate::reactor::clients::unsynced::UnsyncedReplies;
 use crate::reactor::clients::{grants, input};
 use crate::reactor::cluster::forward;
 use crate::reactor::core::Core;
@@ -276,26 +276,6 @@ fn economize(core: &mut Core, index: u32) {
     if connection.paused || connection.replies.is_blocked() {
         connection.replies.shrink();
         core.buffers.recharge(connection);
-    }
-}
-
-/// Closes every connection with outstanding replies after this node has lost its cluster lease. Another node may have
-/// served the same keys since, so those replies could be stale.
-#[cold]
-pub fn close_after_lost_lease(core: &mut Core) {
-    unsynced::close_all(core);
-    for index in core.connections.slots() {
-        let Some(connection) = core.connections.at(index) else { continue };
-        // A change of the users reads no keys, and often outlasts the lease: it waits for the next leader.
-        let is_changing_users = connection.client.is_some_and(|client| core.cache.session(client).is_changing_users());
-        if is_changing_users && connection.replies.is_one_job() {
-            continue;
-        }
-        if connection.replies.is_ready() || connection.replies.is_waiting() {
-            connection.close_asap = true;
-            connection.set_close_reason(CloseReason::LeaseLost);
-            core.mark_dirty(index);
-        }
     }
 }
 

@@ -1,13 +1,13 @@
-//! Drives the AOF from the propagation thread: when it is opened, written, synced, rewritten and closed.
+//! Decides when the AOF is opened, written, synced, rewritten and closed. Any of these may wait for the disk.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use cache::{AofStats, Commands, PrimaryRole, SaveState};
+use cache::{AofStats, PrimaryRole, SaveState};
 use client::Backoff;
 
-use super::queue::EventQueue;
-use super::waiters::AckWaiters;
+use super::barrier::WriteBarrier;
 use crate::persistence::aof::{self, AofLog, Encryption};
 use crate::settings::{LiveSettings, Settings};
 
@@ -19,6 +19,14 @@ pub struct AofWriter {
     log: Option<AofLog>,
     /// The next snapshot will become the new base file.
     wants_rewrite: bool,
+    /// The propagation thread has been told so.
+    has_asked: bool,
+    /// The number of that snapshot, once the rewrite has started.
+    snapshot: Option<u64>,
+    /// The bytes, and the events of the cores, that have been appended.
+    pub byte_count: u64,
+    event_count: u64,
+    barrier: Arc<WriteBarrier>,
     /// The file lacks a change until the next rewrite ends. With `appendfsync always`, replies wait for that.
     has_gap: bool,
     backoff: Backoff,
@@ -34,6 +42,7 @@ impl AofWriter {
     /// Takes over the AOF that was opened at startup, if any.
     pub fn new(
         log: Option<AofLog>,
+        barrier: Arc<WriteBarrier>,
         primary_role: PrimaryRole,
         saves: SaveState,
         live: LiveSettings,
@@ -42,6 +51,11 @@ impl AofWriter {
         AofWriter {
             log,
             wants_rewrite: false,
+            has_asked: false,
+            snapshot: None,
+            byte_count: 0,
+            event_count: 0,
+            barrier,
             has_gap: false,
             backoff: RETRY_BACKOFF,
             retry_at_us: 0,
@@ -57,14 +71,18 @@ impl AofWriter {
         self.log.as_ref()
     }
 
-    /// True while a rewrite waits for a snapshot to start.
-    pub fn wants_rewrite(&self) -> bool {
-        self.wants_rewrite
+    /// Once for each rewrite that is due, the path for its snapshot.
+    pub fn take_rewrite_request(&mut self) -> Option<PathBuf> {
+        let log = self.log.as_ref().filter(|log| self.wants_rewrite && !log.is_rewriting())?;
+        (!std::mem::replace(&mut self.has_asked, true)).then(|| log.next_base_path())
     }
 
-    /// Buffers commands.
-    pub fn append(&mut self, commands: Commands<'_>) {
-        self.log.iter_mut().for_each(|log| log.push(commands));
+    /// Buffers commands, which complete these counts.
+    pub fn append(&mut self, bytes: Vec<u8>, byte_count: u64, event_count: u64) {
+        (self.byte_count, self.event_count) = (byte_count, event_count);
+        if let Some(log) = &mut self.log {
+            log.push(bytes, byte_count);
+        }
     }
 
     /// Notes that a change could not be expressed as commands.
@@ -79,12 +97,11 @@ impl AofWriter {
         log.note_gap();
     }
 
-    /// Writes the buffered commands. With `appendfsync always` it also syncs them, and releases the replies that wait
-    /// for the first `event_count` events.
-    pub fn flush(&mut self, queue: &EventQueue, event_count: u64) {
+    /// Writes the buffered commands. With `appendfsync always` it also syncs them, and releases their replies.
+    pub fn flush(&mut self) {
         let Some(log) = &mut self.log else { return };
         self.has_gap &= log.lacks_base();
-        if !queue.barrier.waits_for_fsync() {
+        if !self.barrier.waits_for_fsync() {
             log.write();
             return;
         }
@@ -98,7 +115,7 @@ impl AofWriter {
             self.live.environment().fail();
         }
         if !self.has_gap {
-            queue.barrier.mark_synced(event_count);
+            self.barrier.mark_synced(self.event_count);
         }
     }
 
@@ -123,7 +140,7 @@ impl AofWriter {
     }
 
     /// Opens or closes the file as `appendonly` says, and starts a sync or a rewrite if one is due.
-    pub fn maintain(&mut self, settings: &Settings, queue: &EventQueue, waiters: &mut AckWaiters, now_us: u64) {
+    pub fn maintain(&mut self, settings: &Settings, now_us: u64) {
         let mut mailbox = self.saves.aof_mailbox();
         let is_requested = mailbox.rewrite_requests > mailbox.requests_seen;
         mailbox.requests_seen = mailbox.rewrite_requests;
@@ -136,76 +153,66 @@ impl AofWriter {
         }
         let may_retry = now_us >= self.retry_at_us;
         match (&self.log, settings.appendonly) {
-            (None, true) if may_retry => self.enable(settings, waiters, now_us),
-            (Some(_), false) => self.disable(waiters),
+            (None, true) if may_retry => self.enable(settings, now_us),
+            (Some(_), false) => self.disable(),
             _ => {}
         }
         let is_requested = self.primary_role.take_rewrite() || is_requested;
         let Some(log) = &mut self.log else {
             flush.into_iter().for_each(|flush| flush.end(Err("it cannot be started".to_owned())));
             self.has_gap = false;
-            queue.barrier.set_has_aof(false);
+            self.barrier.set_has_aof(false);
             return;
         };
         log.apply_key_file(settings.save_key_file.as_deref());
         flush.into_iter().for_each(|flush| log.begin_flush(flush));
         log.answer_flush();
-        queue.barrier.set_has_aof(!log.lacks_base() || self.has_gap);
+        self.barrier.set_has_aof(!log.lacks_base() || self.has_gap);
         log.sync_by_time(settings.appendfsync, now_us);
         if is_requested || may_retry && !log.is_rewriting() && (log.needs_rewrite() || log.is_rewrite_due(settings)) {
             self.wants_rewrite = true;
-            self.primary_role.set_wants_full_sync(true);
         }
     }
 
-    /// Called when snapshot `number` starts. Returns the path of the new base file if a rewrite uses the snapshot.
-    pub fn start_rewrite(&mut self, number: u64, is_shared_with_replicas: bool, now_us: u64) -> Option<PathBuf> {
-        if !std::mem::take(&mut self.wants_rewrite) {
-            return None;
-        }
-        let log = self.log.as_mut()?;
-        if log.is_rewriting() {
-            // The previous rewrite's result is still in the queue, so ask again for a later snapshot.
-            self.primary_role.request_rewrite();
-            return None;
-        }
+    /// Starts the requested rewrite, whose base will be snapshot `number`.
+    pub fn start_rewrite(&mut self, number: u64, now_us: u64) {
+        let Some(log) = self.log.as_mut().filter(|_| self.has_asked) else { return };
+        (self.wants_rewrite, self.has_asked) = (false, false);
         let encryption = Encryption::of(&self.live.settings().clone());
-        let started = encryption.and_then(|it| log.begin_rewrite(number, it).map_err(|error| error.to_string()));
-        if let Err(error) = &started {
-            log.note_failed_rewrite(error);
-            self.update_backoff(now_us);
+        match encryption.and_then(|it| log.begin_rewrite(number, it).map_err(|error| error.to_string())) {
+            Ok(()) => self.snapshot = Some(number),
+            Err(error) => {
+                log.note_failed_rewrite(&error);
+                self.update_backoff(now_us);
+            }
         }
-        if !is_shared_with_replicas {
-            self.saves.aof_mailbox().rewrite_snapshot = Some(number);
-        }
-        started.ok()
     }
 
     /// Ends the rewrite that used snapshot `number`, with its base file or its error.
     pub fn finish_rewrite(&mut self, number: u64, base: Result<PathBuf, String>, now_us: u64) {
-        if let Some(log) = &mut self.log {
+        if let Some(log) = self.log.as_mut().filter(|_| self.snapshot == Some(number)) {
             log.end_rewrite(number, base);
             self.update_backoff(now_us);
+        } else if let Ok(unused) = base {
+            let _ = std::fs::remove_file(unused);
         }
     }
 
-    fn enable(&mut self, settings: &Settings, waiters: &mut AckWaiters, now_us: u64) {
+    fn enable(&mut self, settings: &Settings, now_us: u64) {
         match aof::begin(self.live.environment(), settings) {
-            Ok(log) => waiters.attach_aof(self.log.insert(log)),
+            Ok(log) => self.log.insert(log).push(Vec::new(), self.byte_count),
             Err(error) => tracing::error!("cannot create the append-only file: {error}"),
         }
         self.update_backoff(now_us);
     }
 
-    fn disable(&mut self, waiters: &mut AckWaiters) {
+    fn disable(&mut self) {
         match self.log.take().map(|mut log| log.complete()) {
             Some(Err(error)) => tracing::warn!("the append-only file is disabled, and is incomplete: {error}"),
             _ => tracing::info!("the append-only file is disabled"),
         }
-        self.wants_rewrite = false;
+        (self.wants_rewrite, self.has_asked, self.snapshot) = (false, false, None);
         self.reset_backoff();
-        // No more writes will reach the AOF, so clients in WAITAOF would otherwise wait in vain.
-        waiters.release_all();
     }
 
     /// Delays the next attempt if the last one failed.

@@ -6,6 +6,7 @@ use client::request;
 
 use super::replica::Replica;
 use super::{MAINTENANCE_EVERY_US, Propagator};
+use crate::persistence::shard_position::Mark;
 use crate::replication::proof::{Prover, Question};
 
 /// A moment, and what was true at it.
@@ -15,6 +16,8 @@ pub struct Checkpoint {
     now: Now,
     /// On a replica, the applied offset.
     link: Option<ReplicaLinkStats>,
+    /// On a replica in a cluster, its position.
+    mark: Option<Mark>,
     /// The questions that had arrived, and the epoch with which they may be answered.
     vouched: Option<(Vec<Question>, u64)>,
 }
@@ -27,25 +30,29 @@ impl Propagator {
         }
         let is_link_due = self.now.mono_us - self.last_link_us >= MAINTENANCE_EVERY_US;
         let link = self.primary_role.upstream().filter(|_| is_link_due).map(ReplicaRole::stats);
+        let mark = self.replica_mark();
         let questions: Vec<Question> = self.replicas.iter().filter_map(|replica| replica.question).collect();
         let epoch = self.prover.as_ref().filter(|_| !questions.is_empty()).and_then(Prover::vouch);
         let (event_count, vouched) = (self.queue.barrier.sent_count(), epoch.map(|epoch| (questions, epoch)));
-        self.checkpoint = Some(Checkpoint { event_count, now: self.now, link, vouched });
+        self.checkpoint = Some(Checkpoint { event_count, now: self.now, link, mark, vouched });
     }
 
     /// Acts on the checkpoint, once the stream has everything that precedes it.
     pub(super) fn pass_checkpoint(&mut self) {
         let released_count = self.merge.released_count();
-        let Some(Checkpoint { now, link, vouched, .. }) =
+        let Some(Checkpoint { now, link, mark, vouched, .. }) =
             self.checkpoint.take_if(|it| it.event_count <= released_count)
         else {
             return;
         };
+        // A full sync may have replaced the data meanwhile.
+        let is_current = |mark: &Mark| self.replica_mark().is_some_and(|now| now.position.term == mark.position.term);
+        mark.filter(is_current).into_iter().for_each(|mark| self.aof.mark(mark));
         if let (Some(replica_role), Some(link)) = (self.primary_role.upstream(), link) {
             self.last_link_us = now.mono_us;
-            self.fsynced.report(replica_role, &link, self.aof.log());
+            self.fsynced.report(replica_role, &link, &self.aof);
         }
-        if self.prover.is_some() && !self.primary_role.is_failing_over() {
+        if self.stream.term > 0 && !self.primary_role.is_failing_over() {
             self.send_timestamp(now);
             vouched.into_iter().for_each(|(questions, epoch)| self.answer(&questions, epoch));
         }

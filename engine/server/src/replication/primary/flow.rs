@@ -8,8 +8,6 @@ use super::lag::{LagLimits, Verdict};
 use super::replica::Stage;
 use crate::settings::Settings;
 
-/// The backlog holds at most `maxmemory` divided by this.
-const BACKLOG_SHARE: u64 = 16;
 /// The memory of the stream is published in steps of this size, so that it seldom changes.
 const PUBLISHED_STEP_BYTES: usize = 64 * 1024;
 /// With an AOF, writes wait once the merge has been stalled for this long, since a crash would lose them.
@@ -38,7 +36,7 @@ impl Flow {
         self.directory.clone_from(&settings.dir);
         self.memory_bytes = if settings.maxmemory == 0 { u64::MAX } else { settings.maxmemory };
         self.output_limits = settings.client_output_buffer_limit.for_replicas();
-        self.backlog_bytes = settings.repl_backlog_size.min(self.memory_bytes / BACKLOG_SHARE);
+        self.backlog_bytes = settings.backlog_bytes();
     }
 
     /// `maxmemory`; `u64::MAX` stands for no limit.
@@ -68,7 +66,7 @@ impl Propagator {
         let snapshot_bytes = written - std::mem::replace(&mut self.flow.snapshot_bytes, written);
         let room_bytes = self.stream.backlog.failure().map(|_| self.backlog_bytes_max());
         let limits = LagLimits { memory_bytes: self.flow.memory_bytes, output: self.flow.output_limits, room_bytes };
-        let (mut is_full, mut dropped) = (self.is_merge_full(), Vec::new());
+        let (mut is_full, mut dropped) = (self.is_merge_full() || self.is_aof_full(), Vec::new());
         for replica in self.replicas.iter_mut().filter(|replica| replica.needs_stream()) {
             if matches!(replica.stage, Stage::Syncing(_)) {
                 replica.lag.note_snapshot(snapshot_bytes, now_us);
@@ -88,10 +86,20 @@ impl Propagator {
             self.disconnect(|replica| dropped.iter().find(|it| it.0 == replica.number).map(|it| it.1.clone()));
         }
         self.stream.backlog.drop_before(self.oldest_needed_offset().min(end.saturating_sub(self.flow.backlog_bytes)));
-        let aof_bytes = self.aof.log().map_or(0, |log| log.pending_bytes());
-        let held_bytes =
-            self.stream.backlog.held_bytes() + aof_bytes + self.queue.held_bytes() + self.merge.held_bytes();
+        let tail_bytes = self.prover.as_ref().map_or(0, |prover| prover.cluster.tail.held_bytes());
+        let held_bytes = self.stream.backlog.held_bytes()
+            + tail_bytes
+            + self.aof.pending_bytes()
+            + self.queue.held_bytes()
+            + self.merge.held_bytes();
         self.primary_role.set_stream_usage(held_bytes / PUBLISHED_STEP_BYTES * PUBLISHED_STEP_BYTES, is_full);
+    }
+
+    /// True if writes must wait for the AOF's disk. A replica goes on for as long as memory allows.
+    pub(super) fn is_aof_full(&self) -> bool {
+        let is_primary = || self.primary_role.upstream().is_none_or(|link| link.target().primary.is_none());
+        self.aof.queued_bytes() > self.queue.barrier.queued_bytes_max()
+            || self.aof.is_overdue(self.now.mono_us) && is_primary()
     }
 
     /// True if writes must wait for the merge, where they pile up while a core with incomplete batches is stalled.
@@ -101,7 +109,7 @@ impl Propagator {
             self.flow.merge_progress = (released_count, self.now.mono_us);
         }
         let is_stalled = self.now.mono_us - self.flow.merge_progress.1 > MERGE_STALL_US_MAX;
-        held_bytes > self.queue.merged_bytes_max() || is_stalled && self.aof.log().is_some()
+        held_bytes > self.queue.merged_bytes_max() || is_stalled && self.aof.is_on()
     }
 
     /// Logs that the disk cannot take the stream. Once memory has room again, the next overflow retries it.

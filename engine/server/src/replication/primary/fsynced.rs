@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 
 use cache::{ReplicaLinkStats, ReplicaRole};
 
+use super::aof_queue::AofQueue;
 use crate::persistence::aof::AofLog;
 use crate::persistence::replica_position::save_aof_position;
 
@@ -27,15 +28,15 @@ pub struct FsyncTracker {
 
 impl FsyncTracker {
     /// Reports how much of the primary's stream is on disk. The AOF must have all writes up to `link`'s offset.
-    pub fn report(&mut self, replica_role: &ReplicaRole, link: &ReplicaLinkStats, aof: Option<&AofLog>) {
-        let aof = aof.filter(|aof| link.is_connected && !aof.lacks_base());
-        if aof.is_none() || self.link_number != link.link_number {
+    pub fn report(&mut self, replica_role: &ReplicaRole, link: &ReplicaLinkStats, aof: &AofQueue) {
+        let synced = aof.synced().filter(|_| link.is_connected);
+        if synced.is_none() || self.link_number != link.link_number {
             *self = FsyncTracker { link_number: link.link_number, ..FsyncTracker::default() };
             replica_role.note_fsynced(link.link_number, 0);
         }
-        let Some(aof) = aof else { return };
-        self.sample(link.offset, aof.pushed_bytes());
-        if let Some(offset) = self.take_synced(aof.synced()) {
+        let Some(synced) = synced else { return };
+        self.sample(link.offset, aof.appended());
+        if let Some(offset) = self.take_synced(synced) {
             replica_role.note_fsynced(link.link_number, offset);
         }
     }
@@ -57,8 +58,7 @@ impl FsyncTracker {
 
 /// Stores the replication position next to the AOF. Call this after the final sync.
 pub fn save_position(replica_role: &ReplicaRole, aof: &AofLog) {
-    if aof.synced() >= aof.pushed_bytes()
-        && let (Some(files), Some(position)) = (aof.files(), replica_role.stats().applied)
+    if let (Some(files), Some(position)) = (aof.files(), replica_role.stats().applied)
         && let Err(error) = save_aof_position(&files, position)
     {
         tracing::warn!("cannot store the replication offset: {error}; the next start needs a full sync");

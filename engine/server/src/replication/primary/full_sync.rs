@@ -10,7 +10,6 @@ use client::Stream;
 use super::Propagator;
 use super::replica::{Replica, Stage};
 use super::snapshot::{SnapshotJob, SnapshotResult};
-use super::stream::ReplicationStream;
 
 /// The first major version of Valkey with hash field TTLs.
 const VALKEY_WITH_FIELD_TTLS: u32 = 9;
@@ -19,6 +18,9 @@ impl Propagator {
     /// Adds a replica that has sent PSYNC or SYNC.
     pub(super) fn add_replica(&mut self, stream: Stream, handshake: PendingReplica) {
         self.replica_count += 1;
+        if handshake.is_fetching {
+            self.start_donation();
+        }
         let Ok(replica) = Replica::new(self.replica_count, stream, handshake, self.now.mono_us) else { return };
         self.last_needed_us = self.now.mono_us;
         self.replicas.push(replica);
@@ -60,8 +62,9 @@ impl Propagator {
         }
         self.primary_role.set_wants_full_sync(false);
         self.last_needed_us = self.now.mono_us;
+        self.publish_position();
         if self.stream.id.is_empty() {
-            self.stream = ReplicationStream::start();
+            self.stream = self.new_stream();
         }
         // Force a SELECT before the next command: a replica that starts from this snapshot has no database selected.
         self.stream.database = None;
@@ -80,8 +83,12 @@ impl Propagator {
             }
         }
         self.publish_waiting();
-        let base =
-            may_be_base.then(|| self.aof.start_rewrite(number, !replicas.is_empty(), self.now.mono_us)).flatten();
+        let base = may_be_base.then(|| self.aof.start_rewrite(number, self.now.mono_us)).flatten();
+        if !replicas.is_empty() {
+            self.align_positions();
+        } else if base.is_some() {
+            self.saves.aof_mailbox().rewrite_snapshot = Some(number);
+        }
         if self.aof.wants_rewrite() {
             self.primary_role.set_wants_full_sync(true);
         }
@@ -100,7 +107,8 @@ impl Propagator {
     /// Puts the replicas that received a snapshot online, and disconnects its other recipients.
     pub(super) fn finish_full_sync(&mut self, SnapshotResult { number, replicas, base }: SnapshotResult) {
         if let Some(base) = base {
-            self.aof.finish_rewrite(number, base, self.now.mono_us);
+            let now_us = self.now.mono_us;
+            self.aof.run(move |writer| writer.finish_rewrite(number, base, now_us));
         }
         for (replica_number, stream) in replicas {
             if let Some(replica) = self.replicas.iter_mut().find(|replica| replica.number == replica_number)

@@ -13,6 +13,7 @@
 //! - When this thread is idle the cores wake it. Under load it polls the queue every `BATCH_DELAY` instead.
 
 mod aof;
+mod aof_queue;
 mod backlog;
 mod barrier;
 mod checkpoint;
@@ -24,6 +25,7 @@ mod lag;
 pub mod merge;
 mod queue;
 mod replica;
+mod shard;
 mod snapshot;
 mod spill;
 mod ssd_sync;
@@ -31,6 +33,7 @@ mod stream;
 mod waiters;
 mod waker;
 
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
@@ -39,6 +42,7 @@ use client::request;
 use rustix::event::{PollFd, PollFlags};
 
 use self::aof::AofWriter;
+use self::aof_queue::AofQueue;
 use self::checkpoint::Checkpoint;
 use self::failover::Failovers;
 use self::flow::Flow;
@@ -85,10 +89,12 @@ pub struct Propagator {
     flow: Flow,
     /// Replicas that have connected since startup.
     replica_count: u64,
+    /// The revision of the cluster's state, and that count, when the replicas were last compared with the view.
+    checked_members: (u64, u64),
     waiters: AckWaiters,
     failovers: Failovers,
     ssd_sync: SsdSync,
-    aof: AofWriter,
+    aof: AofQueue,
     fsynced: FsyncTracker,
     snapshot_jobs: Sender<SnapshotJob>,
     snapshot_results: Receiver<SnapshotResult>,
@@ -158,7 +164,16 @@ pub fn create_propagator(
         SnapshotChannels { jobs, results, primary_role: primary_role.clone(), saves: saves.clone() };
     let (mut clock, mut flow) = (HostClock::new(live.environment()), Flow::default());
     flow.apply_settings(&live.settings());
+    let writer = AofWriter::new(
+        log,
+        Arc::clone(&queue.barrier),
+        primary_role.clone(),
+        saves.clone(),
+        live.clone(),
+        report_fatal,
+    );
     let propagator = Propagator {
+        aof: AofQueue::new(writer, &queue),
         merge: Merge::new(queue.floors.clone()),
         checkpoint: None,
         queue,
@@ -166,10 +181,11 @@ pub fn create_propagator(
         replicas: Vec::new(),
         flow,
         replica_count: 0,
+        checked_members: (0, 0),
         waiters: AckWaiters::default(),
         failovers: Failovers::new(primary_role.clone(), inbox),
         ssd_sync: SsdSync::default(),
-        aof: AofWriter::new(log, primary_role.clone(), saves.clone(), live.clone(), report_fatal),
+
         fsynced: FsyncTracker::default(),
         snapshot_jobs,
         snapshot_results,
@@ -194,6 +210,7 @@ impl Propagator {
     /// Propagates writes until the server stops.
     pub fn run(mut self) {
         let mut last_busy_us = 0;
+        self.aof.environment = Some(self.live.environment());
         while !(self.has_ended)() {
             let now = self.clock.now();
             if self.turn(now) {
@@ -214,10 +231,15 @@ impl Propagator {
         self.serve_replicas();
         // This also unblocks the snapshot writer if it is sending to a replica.
         self.disconnect(|_| Some("this server is shutting down".to_owned()));
-        self.aof.close();
-        if let (Some(replica_role), Some(aof)) = (self.primary_role.upstream(), self.aof.log()) {
-            save_position(replica_role, aof);
-        }
+        self.replica_mark().into_iter().for_each(|mark| self.aof.mark(mark));
+        self.flush_aof();
+        self.aof.run(move |writer| {
+            writer.close();
+            if let (Some(replica_role), Some(aof)) = (self.primary_role.upstream(), writer.log()) {
+                save_position(replica_role, aof);
+            }
+        });
+        self.aof.join();
         self.queue.barrier.close();
     }
 
@@ -230,6 +252,7 @@ impl Propagator {
         let event_count = self.handle_events();
         self.flush_aof();
         self.pass_checkpoint();
+        self.follow_cluster();
         while let Ok(result) = self.snapshot_results.try_recv() {
             self.finish_full_sync(result);
         }
@@ -244,14 +267,15 @@ impl Propagator {
         self.failovers.advance(&self.replicas, &self.stream.backlog, now.mono_us);
         if is_maintenance_due {
             self.maintain();
+            self.flush_aof();
         }
         self.failovers.report_successor(&self.replicas);
         event_count > 0 || has_progressed || !is_asked && self.replicas.iter().any(|it| it.question.is_some())
     }
 
-    /// The open AOF.
-    pub fn log(&self) -> Option<&AofLog> {
-        self.aof.log()
+    /// True if there is an AOF that a restart could load.
+    pub fn has_whole_aof(&self) -> bool {
+        self.aof.synced().is_some()
     }
 
     /// How long to wait while writes are arriving.
@@ -261,8 +285,24 @@ impl Propagator {
         if is_urgent && self.merge.held_bytes() > 0 { MERGE_POLL } else { BATCH_DELAY }
     }
 
+    /// Passes the writes so far to the AOF, and acts on what its writer has done.
     fn flush_aof(&mut self) {
-        self.aof.flush(&self.queue, self.merge.released_count());
+        let was_on = self.aof.is_on();
+        self.publish_position();
+        // Before new work is queued, so that the writer is seen to have been idle.
+        self.aof.refresh(self.now.mono_us);
+        self.aof.flush(self.merge.released_count());
+        self.aof.refresh(self.now.mono_us);
+        if was_on && !self.aof.is_on() {
+            // No more writes will reach the AOF, so clients in WAITAOF would wait in vain.
+            self.waiters.release_all();
+        }
+        if self.aof.wants_rewrite() {
+            self.primary_role.set_wants_full_sync(true);
+        }
+        if self.aof.take_news() {
+            self.publish_stats(&self.live.settings().clone());
+        }
     }
 
     /// Takes queued events, handles those that are due, and returns how many it has taken.
@@ -309,7 +349,7 @@ impl Propagator {
                 }
             }
             ReplicationEvent::Mark(JournalEvent::AckRequest(counts)) => {
-                self.waiters.add(counts, self.stream.backlog.end(), self.aof.log());
+                self.waiters.add(counts, self.stream.backlog.end(), self.aof.appended());
                 if self.replicas.iter().any(|replica| replica.stage == Stage::Online) {
                     self.stream.backlog.push(GET_ACK);
                 }
@@ -319,6 +359,8 @@ impl Propagator {
             }
             ReplicationEvent::Mark(JournalEvent::Promoted) => self.start_stream_after_promotion(),
             ReplicationEvent::Mark(JournalEvent::Demoted) => {
+                self.publish_position();
+                self.stream.term = 0;
                 let (id, end) = (self.stream.id.clone(), self.stream.backlog.end());
                 self.primary_role.set_final_position(Some((id, end)).filter(|(id, _)| !id.is_empty()));
                 self.live.environment().notify();
@@ -335,10 +377,10 @@ impl Propagator {
             ReplicationEvent::AwaitReplica(target, reply) => {
                 self.failovers.request_successor(target, reply, &self.replicas, &mut self.stream.backlog);
             }
-            ReplicationEvent::FlushAof(reply) => {
-                self.aof.flush(&self.queue, 0);
-                let _ = reply.send(self.aof.log().and_then(AofLog::files));
-            }
+            ReplicationEvent::FlushAof(reply) => self.aof.run(move |writer| {
+                writer.flush();
+                let _ = reply.send(writer.log().and_then(AofLog::files));
+            }),
         }
     }
 
@@ -356,7 +398,7 @@ impl Propagator {
     fn start_stream_after_promotion(&mut self) {
         self.end_stream("this server was promoted and has a new replication ID");
         let pending_until_us = Some(self.now.mono_us + PREVIOUS_STREAM_TIMEOUT_US);
-        self.stream = ReplicationStream { pending_until_us, ..ReplicationStream::start() };
+        self.stream = ReplicationStream { pending_until_us, ..self.new_stream() };
         self.last_needed_us = self.now.mono_us;
     }
 
@@ -375,6 +417,7 @@ impl Propagator {
         self.stream.pending_until_us = None;
         if let Some(previous) = previous {
             self.stream.backlog.shift(previous.1);
+            self.stream.written += if self.stream.written > 0 { previous.1 } else { 0 };
             self.waiters.map_offsets(|offset| offset + previous.1);
             self.stream.previous = Some(previous);
         }
@@ -388,7 +431,7 @@ impl Propagator {
     /// Discards the stream. Every replica that reads it is disconnected and needs a full sync.
     fn end_stream(&mut self, reason: &str) {
         if !self.stream.id.is_empty() {
-            self.stream = ReplicationStream::default();
+            self.drop_stream();
             self.failovers.cancel_request();
             // Clients in WAIT now need only offset 0 of the next stream, because its snapshot includes their writes.
             self.waiters.map_offsets(|_| 0);
@@ -422,7 +465,7 @@ impl Propagator {
         if !failed.is_empty() {
             self.disconnect(|replica| failed.iter().find(|it| it.0 == replica.number).map(|it| it.1.to_string()));
         }
-        self.waiters.update(&self.replicas, self.aof.log());
+        self.waiters.update(&self.replicas, self.aof.synced());
         has_progressed
     }
 
@@ -442,15 +485,15 @@ impl Propagator {
 
     /// Enforces timeouts, follows the settings, and publishes stats.
     fn maintain(&mut self) {
-        let (now_us, settings) = (self.now.mono_us, self.live.settings().clone());
+        let (now_us, settings) = (self.now.mono_us, Arc::new(self.live.settings().clone()));
         self.last_maintenance_us = now_us;
-        self.aof.maintain(&settings, &self.queue, &mut self.waiters, now_us);
+        self.aof.maintain(Arc::clone(&settings), now_us);
         if !self.replicas.is_empty() {
             self.last_needed_us = now_us;
         } else if !self.stream.id.is_empty() && self.has_elapsed(self.last_needed_us, settings.repl_backlog_ttl) {
             tracing::info!("replication backlog freed: no replica has connected within repl-backlog-ttl");
-            self.primary_role.set_journaling(self.aof.log().is_some());
-            self.stream = ReplicationStream::default();
+            self.primary_role.set_journaling(self.aof.is_on());
+            self.drop_stream();
         }
         self.send_heartbeats(settings.repl_ping_replica_period);
         self.disconnect(|replica| {

@@ -17,6 +17,10 @@ pub struct ReplicationStream {
     pub backlog: Backlog,
     /// The selected database; `None` makes the next chunk start with SELECT.
     pub database: Option<usize>,
+    /// The term of the shard's history that it carries; 0 unless this server is a primary in a cluster.
+    pub term: u64,
+    /// The offset after the last write.
+    pub written: u64,
     /// The previous replication ID, and the offset up to which that stream and this one are identical.
     pub previous: Option<StreamPosition>,
     /// After a promotion, the deadline for learning `previous`, in monotonic microseconds. No replica is served until
@@ -41,6 +45,7 @@ impl ReplicationStream {
     /// Appends commands.
     pub fn push(&mut self, commands: Commands<'_>, room: &Room<'_>) {
         commands.write(&mut self.database, |bytes| self.backlog.push_within(bytes, room));
+        self.written = self.backlog.end();
     }
 }
 

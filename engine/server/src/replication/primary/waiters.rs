@@ -3,13 +3,12 @@
 use cache::AckCounts;
 
 use super::replica::{Replica, Stage};
-use crate::persistence::aof::AofLog;
 
 struct Waiter {
     /// The end of the replication stream when the client blocked.
     offset: u64,
-    /// The length of the AOF at that time; `None` while there is no AOF.
-    aof_bytes: Option<u64>,
+    /// The length of the AOF at that time.
+    aof_bytes: u64,
     counts: AckCounts,
 }
 
@@ -19,18 +18,13 @@ pub struct AckWaiters(Vec<Waiter>);
 
 impl AckWaiters {
     /// Adds a client that waits for the stream up to `offset`, and for everything appended to the AOF so far.
-    pub fn add(&mut self, counts: AckCounts, offset: u64, aof: Option<&AofLog>) {
-        self.0.push(Waiter { offset, aof_bytes: aof.map(AofLog::pushed_bytes), counts });
+    pub fn add(&mut self, counts: AckCounts, offset: u64, aof_bytes: u64) {
+        self.0.push(Waiter { offset, aof_bytes, counts });
     }
 
     /// Translates the awaited offsets when the stream's offsets change.
     pub fn map_offsets(&mut self, translate: impl Fn(u64) -> u64) {
         self.0.iter_mut().for_each(|waiter| waiter.offset = translate(waiter.offset));
-    }
-
-    /// Makes all clients wait for an AOF that has just been opened.
-    pub fn attach_aof(&mut self, aof: &AofLog) {
-        self.0.iter_mut().for_each(|waiter| waiter.aof_bytes = Some(aof.pushed_bytes()));
     }
 
     /// Unblocks all clients with their current counts.
@@ -39,7 +33,7 @@ impl AckWaiters {
     }
 
     /// Updates the counts of every client, and forgets clients that are no longer blocked.
-    pub fn update(&mut self, replicas: &[Replica], aof: Option<&AofLog>) {
+    pub fn update(&mut self, replicas: &[Replica], synced_bytes: Option<u64>) {
         let online = replicas.iter().filter(|replica| replica.stage == Stage::Online);
         let acks = online.filter_map(|replica| Some((replica.acked_offset?, replica.fsynced_offset)));
         self.0.retain(|Waiter { offset, aof_bytes, counts }| {
@@ -47,7 +41,7 @@ impl AckWaiters {
             // A replica without an AOF reports an fsynced offset of 0, which must not count even if `offset` is 0.
             let fsynced = acks.clone().filter(|(_, fsynced)| *fsynced >= (*offset).max(1)).count();
             counts.set_replicas(applied, fsynced);
-            if aof.zip(*aof_bytes).is_some_and(|(aof, bytes)| !aof.lacks_base() && bytes <= aof.synced()) {
+            if synced_bytes >= Some(*aof_bytes) {
                 counts.set_on_disk();
             }
             counts.is_awaited()

@@ -23,12 +23,13 @@ use environment::Environment;
 use rustix::event::{PollFd, PollFlags};
 
 use super::progress::{Outbox, Progress};
+use super::shard::ShardLink;
 use super::socket::PrimarySocket;
 use super::split::Splitter;
 use super::{LinkError, ReplicaLink};
 use crate::pace::clock::{Clock, HostClock};
 use crate::reactor::message::CoreMessage;
-use crate::replication::proof::{Asker, TimedCluster};
+use crate::replication::proof::Asker;
 
 /// The interval between unrequested acknowledgements.
 const ACK_EVERY: Duration = Duration::from_secs(1);
@@ -53,7 +54,7 @@ impl ReplicaLink {
         let (ours, cores_end) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let _ = self.inboxes[0].send(CoreMessage::PrimaryLink(cores_end, revision));
-        let cluster = self.clustering.clone().map(|clustering| TimedCluster { clustering, clock: self.clock.clone() });
+        let cluster = self.shard.as_ref().map(|shard| shard.cluster.clone());
         let asker = cluster.filter(|_| self.is_primary_pinion).map(Asker::new);
         let mut outbox =
             Outbox::new(&self.position).for_cores(self.inboxes.len()).for_link(asker.as_ref().map(|it| it.link));
@@ -61,6 +62,7 @@ impl ReplicaLink {
             environment: self.live.environment(),
             asker,
             primary: link,
+            shard: self.shard.as_mut(),
             core: Some(Stream::from(ours)),
             is_closed: false,
             replies: vec![0; CHUNK_BYTES],
@@ -145,6 +147,7 @@ struct Applier<'a> {
     progress: Progress,
     /// `None` outside a cluster.
     asker: Option<Asker>,
+    shard: Option<&'a mut ShardLink>,
     /// When the last acknowledgement was sent, in monotonic nanoseconds, and the fsynced offset in it.
     acked_ns: u64,
     acked_fsynced: u64,
@@ -157,6 +160,14 @@ struct Applier<'a> {
 
 impl Read for Applier<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.receive(out)?;
+        self.shard.iter_mut().for_each(|shard| shard.note_received(&out[..count]));
+        Ok(count)
+    }
+}
+
+impl Applier<'_> {
+    fn receive(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if !self.primary.buffered().is_empty() {
             return self.primary.read(out);
         }
@@ -171,9 +182,7 @@ impl Read for Applier<'_> {
             }
         }
     }
-}
 
-impl Applier<'_> {
     /// Writes the whole outbox to the cores.
     fn send(&mut self, outbox: &mut Outbox) -> io::Result<()> {
         if outbox.has_ssd_items() {
@@ -301,6 +310,7 @@ impl Applier<'_> {
     /// Publishes how far the stream is applied.
     fn publish(&self) {
         let progress = &self.progress;
+        self.shard.iter().for_each(|shard| shard.note_applied(progress.written_offset()));
         if let Some((asker, (sent_us, epoch))) = self.asker.as_ref().zip(progress.confirmed()) {
             asker.proof().confirm(sent_us, epoch);
         }

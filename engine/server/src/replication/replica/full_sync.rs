@@ -274,7 +274,10 @@ impl ReplicaLink {
         }
         // Treat the old data as gone even after a timeout, since the cores may still handle the request later.
         (self.has_started_load, self.position) = (true, Position::default());
-        self.clustering.iter().for_each(|clustering| clustering.set_has_copy(false));
+        if let Some(clustering) = &self.clustering {
+            clustering.set_has_copy(false);
+            clustering.copy().clear();
+        }
         self.replica_role.update_stats(revision, |stats| (stats.offset, stats.whole_until_ms) = (0, 0));
         let slot_owners = slot_owners
             .map_err(|_| LinkError::Transient("timed out waiting for the cores to remove the old data".to_owned()))?;

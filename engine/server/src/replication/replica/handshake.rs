@@ -176,7 +176,7 @@ pub fn parse_psync_reply(reply: &str) -> Result<PsyncReply, Error> {
 }
 
 /// Sends a command and returns its one-line reply, which may be an error.
-fn call(link: &mut PrimaryConnection, args: &[&str]) -> Result<String, Error> {
+pub fn call(link: &mut PrimaryConnection, args: &[&str]) -> Result<String, Error> {
     link.send(args);
     link.receive_line()
 }

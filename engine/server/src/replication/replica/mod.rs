@@ -16,6 +16,7 @@ mod full_sync;
 mod handshake;
 mod in_place;
 mod progress;
+mod shard;
 mod socket;
 mod split;
 mod spool;
@@ -31,12 +32,12 @@ use environment::FOREVER;
 
 pub use self::handshake::{Position, PsyncReply, parse_psync_reply};
 pub use self::progress::{Outbox, Progress};
+use self::shard::ShardLink;
 use self::socket::{PrimaryConnection, PrimarySocket};
 pub use self::split::Splitter;
 use crate::pace::clock::{Clock, HostClock};
-use crate::persistence::demoted::DemotedFiles;
 use crate::reactor::message::CoreMessage;
-use crate::replication::node_id::check_node_id;
+
 use crate::replication::proof::TimedCluster;
 use crate::settings::LiveSettings;
 
@@ -84,7 +85,7 @@ pub struct ReplicaLink {
     primary_role: PrimaryRole,
     saves: SaveState,
     clustering: Option<Clustering>,
-    demoted_files: DemotedFiles,
+    shard: Option<ShardLink>,
     live: LiveSettings,
     routing: Routing,
     inboxes: Vec<Sender<CoreMessage>>,
@@ -123,6 +124,7 @@ impl ReplicaLink {
         inboxes: Vec<Sender<CoreMessage>>,
         has_ended: Box<dyn Fn() -> bool + Send>,
     ) -> ReplicaLink {
+        let shard = cluster.clone().map(|cluster| ShardLink::new(cluster, live.clone()));
         let (clustering, clock) = cluster.map(|it| (it.clustering, it.clock)).unzip();
         replica_role.enable();
         primary_role.set_upstream(replica_role.clone());
@@ -131,7 +133,7 @@ impl ReplicaLink {
             replica_role,
             primary_role,
             saves,
-            demoted_files: DemotedFiles::new(clustering.as_ref().map_or(0, |it| it.cluster_state().view.epoch())),
+            shard,
             clustering,
             clock: clock.unwrap_or_else(|| HostClock::new(live.environment())),
             live,
@@ -290,10 +292,7 @@ impl ReplicaLink {
                     // it to 1 (has data) or 0 (has none).
                     self.position = Position { offset: self.position.offset.min(1), ..Position::default() };
                 }
-                if let Some(state) = self.clustering.as_ref().map(Clustering::cluster_state) {
-                    let settings = self.live.settings().clone();
-                    self.demoted_files.set_aside(&state, &settings).map_err(LinkError::Persistent)?;
-                }
+                self.set_aside_if_diverged(&link, revision)?;
                 self.replica_role
                     .update_stats(revision, |stats| (stats.is_syncing, stats.offset) = (true, self.position.offset));
                 let database = self.full_sync(&mut link, primary, revision)?;
@@ -303,6 +302,9 @@ impl ReplicaLink {
         self.reset_retries();
         let is_receiving_ssd_items = self.expect_ssd_items(is_full_sync, revision);
         self.link_count += 1;
+        self.shard
+            .iter_mut()
+            .for_each(|shard| shard.note_synced(&self.position.id, self.position.offset, is_full_sync));
         let (position, now_ms) = (self.position.clone(), self.clock.now().unix_ms);
         self.replica_role.update_stats(revision, |stats| {
             (stats.is_connected, stats.is_syncing, stats.heard_ms) = (true, false, now_ms);
@@ -312,8 +314,7 @@ impl ReplicaLink {
             (stats.offset, stats.replication_id) = (position.offset, position.id);
             self.clustering.iter().for_each(|clustering| clustering.set_has_copy(true));
         });
-        if let Some(clustering) = &self.clustering {
-            self.demoted_files.note_synced(&clustering.cluster_state());
+        if self.clustering.is_some() {
             link.reader().get_mut().timeout_max = CLUSTER_SILENCE_MIN.max(self.live.settings().lease() * 2);
         }
         self.apply_stream(link.into_reader(), revision)
@@ -349,11 +350,7 @@ impl ReplicaLink {
             let asks = self.replica_role.lacks_ssd_items() && self.ssd_sync_revision != Some(revision);
             self.must_drop_ssd_items = !handshake::announce_ssd_tier(&mut link, asks)?;
         }
-        if let Some(clustering) = &self.clustering {
-            // An empty node may have taken over the primary's address, and a full sync from it would wipe the data.
-            let id = clustering.cluster_state().myself().primary;
-            check_node_id(&mut link, id.ok_or(LinkError::Transient("the cluster view is changing".to_owned()))?)?;
-        }
+        self.shard.iter_mut().try_for_each(|shard| shard.introduce(&mut link))?;
         Ok(link)
     }
 }

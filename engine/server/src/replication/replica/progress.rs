@@ -39,6 +39,8 @@ struct Checkpoint {
     database: u64,
     /// The primary's latest timestamp in the stream before this point; 0 if there was none on this connection.
     time_ms: u64,
+    /// The offset after the last write; 0 if there was none on this connection.
+    written: u64,
 }
 
 /// An entry in the queue of commands in flight.
@@ -81,7 +83,7 @@ pub struct Outbox {
 impl Outbox {
     /// Creates an outbox for the stream after `position`.
     pub fn new(position: &Position) -> Outbox {
-        let checkpoint = Checkpoint { offset: position.offset, database: position.database, time_ms: 0 };
+        let checkpoint = Checkpoint { offset: position.offset, database: position.database, time_ms: 0, written: 0 };
         Outbox {
             checkpoint,
             is_in_transaction: false,
@@ -183,6 +185,7 @@ impl Outbox {
         }
         self.close_batch();
         self.checkpoint.offset += len as u64;
+        self.checkpoint.written = self.checkpoint.offset;
         self.is_round_open = true;
     }
 
@@ -232,6 +235,9 @@ impl Outbox {
     /// Adds `command`, which is sent as `bytes`.
     fn push(&mut self, command: &RawCommand, bytes: &[u8]) {
         self.checkpoint.offset += command.bytes().len() as u64;
+        if !command.is("ping") && !command.is("replconf") || unwrapped(command).is_some() {
+            self.checkpoint.written = self.checkpoint.offset;
+        }
         if command.is("select") {
             self.checkpoint.database = number_at(command, 1).unwrap_or(0);
             self.database = self.checkpoint.database;
@@ -320,7 +326,7 @@ pub struct Progress {
 impl Progress {
     /// Starts tracking at `position`.
     pub fn new(position: &Position) -> Progress {
-        let applied = Checkpoint { offset: position.offset, database: position.database, time_ms: 0 };
+        let applied = Checkpoint { offset: position.offset, database: position.database, time_ms: 0, written: 0 };
         let (pending, error, answer, confirmed) = Default::default();
         Progress { pending, applied, replies: Decoder::default(), is_detached: false, error, answer, confirmed }
     }
@@ -333,6 +339,11 @@ impl Progress {
     /// The applied offset.
     pub fn offset(&self) -> u64 {
         self.applied.offset
+    }
+
+    /// The offset after the last applied write; 0 if there was none on this connection.
+    pub fn written_offset(&self) -> u64 {
+        self.applied.written
     }
 
     /// The offset and the selected database, if the data matches them exactly: nothing is in flight or has failed.

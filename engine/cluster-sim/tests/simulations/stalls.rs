@@ -1,0 +1,85 @@
+//! A node that hangs is replaced, and its trouble stays its own.
+
+use std::io::{Read, Write};
+
+use cluster_sim::chaos::{Cluster, Kind, Settings};
+use cluster_sim::wait_until;
+use redis::Value;
+
+use crate::episodes::{ms, one_shard, pass, primary};
+use crate::members::simulated;
+
+fn is_replaced(persistence: &'static str, kinds: &'static [(Kind, bool)]) {
+    simulated(move || {
+        let cluster = one_shard(Settings { persistence, threads: 2, ..Settings::default() });
+        for &(kind, is_leader) in kinds {
+            let node = primary(&cluster, is_leader);
+            pass(&cluster, &[(node, kind, 0, 6000)]);
+            assert_ne!(cluster.survey().shards[0][0], node, "{kind:?}");
+        }
+    });
+}
+
+#[test]
+fn a_primary_whose_aof_is_hung_or_full_replicates_until_it_is_replaced() {
+    is_replaced("--appendonly=yes", &[(Kind::HungDisk, false), (Kind::FullDisk, false)]);
+}
+
+#[test]
+fn a_primary_whose_syncs_hang_is_replaced_even_if_it_leads() {
+    is_replaced("--appendonly=yes --appendfsync=always", &[(Kind::HungDisk, true)]);
+}
+
+#[test]
+fn a_primary_with_a_stuck_thread_is_replaced() {
+    is_replaced("", &[(Kind::Stall("pinion-core-1"), true), (Kind::Stall("pinion-feed"), false)]);
+}
+
+#[test]
+fn a_paused_leader_costs_other_shards_no_request_and_no_blocked_client() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { node_count: 3, replicas: 0, sync_time: ms(100), ..Settings::default() });
+        let survey = cluster.survey();
+        let (tag, shard) =
+            ["b", "c"].into_iter().zip(&survey.shards).find(|it| Some(it.1[0]) != survey.leader).unwrap();
+        let (mut blocked, mut reply) = (cluster.server(shard[0]).connect(), [0; 2]);
+        blocked.write_all(format!("BLPOP {tag} 0\r\n").as_bytes()).unwrap();
+        pass(&cluster, &[(survey.leader.unwrap(), Kind::Stall(""), 0, 4000)]);
+        cluster.server(shard[0]).client().send(&[&format!("LPUSH {tag} 1")]);
+        blocked.read_exact(&mut reply).unwrap();
+        assert_eq!(&reply, b"*2");
+    });
+}
+
+#[test]
+fn the_node_timeout_changes_at_run_time() {
+    simulated(|| {
+        let cluster = one_shard(Settings { lease: ms(1500), ..Settings::default() });
+        for (command, is_replaced) in
+            [("CONFIG SET cluster-node-timeout 6000", false), ("CONFIG SET cluster-node-timeout 1000", true)]
+        {
+            let node = cluster.survey().shards[0][0];
+            pass(&cluster, &[0, 1, 2].map(|node| (node, Kind::Command(command), 100 * node as u64, 10_000)));
+            assert_eq!(cluster.survey().shards[0][0], node);
+            let node = primary(&cluster, true);
+            pass(&cluster, &[(node, Kind::Stall(""), 0, 3000)]);
+            assert_eq!(cluster.survey().shards[0][0] != node, is_replaced, "{command}");
+        }
+    });
+}
+
+#[test]
+fn a_primary_without_a_majority_serves_reads_if_it_is_set_to() {
+    simulated(|| {
+        let cluster = one_shard(Settings::default());
+        let shard = &cluster.survey().shards[0];
+        let ask = |command| cluster.server(shard[0]).client().send(&[command]);
+        let is_refused = |command| matches!(&ask(command)[..], [Value::ServerError(it)] if it.code() == "CLUSTERDOWN");
+        ask("SET key 1");
+        shard[1..].iter().for_each(|node| cluster.server(*node).kill());
+        wait_until("the lease has ended", || is_refused("EXISTS key"));
+        ask("CONFIG SET cluster-allow-reads-when-down yes");
+        assert_eq!(ask("EXISTS key"), [Value::Int(1)]);
+        assert!(is_refused("SET key 2"));
+    });
+}

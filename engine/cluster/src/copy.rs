@@ -1,0 +1,173 @@
+//! Positions in a shard's history of writes, by which its copies are compared.
+//!
+//! ```text
+//!   term 5  ----------+---x      the old primary's last writes, which no replica got
+//!   term 9            +------>   its successor
+//! ```
+//!
+//! Invariants
+//! - Only a primary that the leader has chosen begins a term, and that term is higher than the one it continues.
+//! - A copy has every write up to its position. Copies with the same writes have the same position, however long their
+//!   primary has been idle.
+//!
+//! Absent on purpose: clocks.
+
+use std::fmt;
+
+use crate::NodeId;
+
+/// A term starts with the view's epoch, shifted left by this. The rest counts the streams of one primary.
+const EPOCH_SHIFT: u32 = 16;
+/// The start of a replication ID that names its shard and term.
+const ID_PREFIX: &str = "70696e31";
+/// The number of earlier terms that a node remembers.
+const ENDS_MAX: usize = 32;
+
+/// A point in a shard's history. The default stands for no data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    /// A part of the shard's ID.
+    pub shard: u32,
+    /// Identifies a replication stream; 0 if that is unknown.
+    pub term: u64,
+    /// The offset after the last write in that stream.
+    pub offset: u64,
+}
+
+impl Position {
+    /// The position of data from Redis or an older version. It is better than none, and worse than any other.
+    pub const UNKNOWN: Position = Position { shard: 0, term: 0, offset: 1 };
+
+    /// The value of `shard` for a shard ID.
+    pub fn shard_of(id: NodeId) -> u32 {
+        id.parts()[0] as u32
+    }
+
+    /// Parses the text that `Display` writes.
+    pub fn parse(text: &[u8]) -> Option<Position> {
+        let (shard, rest) = str::from_utf8(text).ok()?.split_once(':')?;
+        let (term, offset) = rest.split_once(':')?;
+        Some(Position { shard: shard.parse().ok()?, term: term.parse().ok()?, offset: offset.parse().ok()? })
+    }
+
+    /// The epoch in which the term's primary began to serve.
+    pub fn epoch(self) -> u64 {
+        self.term >> EPOCH_SHIFT
+    }
+
+    /// Replaces the start of a random replication ID with the shard and the term, from which replicas read them.
+    pub fn stream_id(self, random_id: &str) -> String {
+        let start = format!("{ID_PREFIX}{:08x}{:012x}", self.shard, self.term);
+        format!("{start}{}", &random_id[start.len()..])
+    }
+
+    fn in_stream(id: &str, offset: u64) -> Option<Position> {
+        let number = |digits| u64::from_str_radix(id.strip_prefix(ID_PREFIX)?.get(digits)?, 16).ok();
+        Some(Position { shard: number(0..8)? as u32, term: number(8..20).filter(|term| *term > 0)?, offset })
+    }
+
+    /// True if a primary with this [`ShardCopy::history`] is known to have every write up to here.
+    pub fn is_in(self, history: &[Position]) -> bool {
+        history.iter().any(|end| end.term == self.term && end.offset >= self.offset)
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}:{}:{}", self.shard, self.term, self.offset)
+    }
+}
+
+/// What a node knows about its copy of its shard's data.
+#[derive(Clone, Debug, Default)]
+pub struct ShardCopy {
+    /// How far the data goes.
+    pub position: Position,
+    /// This node is the primary that writes the position's term.
+    pub is_writer: bool,
+    /// The position is known: the files are loaded, or other data has replaced them.
+    pub is_loaded: bool,
+    /// The loaded files are known to have every acknowledged write, so no replica can have more.
+    pub is_complete: bool,
+    /// The replica from which this node fetches newer writes before it serves, and its position.
+    pub donor: Option<(NodeId, Position)>,
+    /// Where the earlier terms of this copy ended.
+    ends: Vec<Position>,
+}
+
+impl ShardCopy {
+    /// Records the position that was stored with the files.
+    pub fn note_loaded(&mut self, position: Position, is_complete: bool) {
+        if !std::mem::replace(&mut self.is_loaded, true) {
+            (self.position, self.is_complete) = (position, is_complete);
+        }
+    }
+
+    /// Records that a full sync has removed the data.
+    pub fn clear(&mut self) {
+        if !self.is_writer {
+            *self = ShardCopy { is_loaded: true, donor: self.donor, ..ShardCopy::default() };
+        }
+    }
+
+    /// Makes this node the writer of a new term, as the primary of a shard in the view of `epoch`.
+    pub fn begin_term(&mut self, shard: u32, epoch: u64) {
+        let last = self.position;
+        self.ends.retain(|end| end.term < last.term);
+        self.ends.push(last);
+        self.ends.retain(|end| end.shard == shard && end.term > 0);
+        self.ends.drain(..self.ends.len().saturating_sub(ENDS_MAX));
+        let term = (epoch << EPOCH_SHIFT).max(self.ends.last().map_or(0, |end| end.term) + 1);
+        self.position = Position { shard, term, offset: 0 };
+        (self.is_writer, self.is_loaded, self.is_complete) = (true, true, false);
+    }
+
+    /// Records that this node has synced with the stream `id`, whose primary has `history`. `offset` is that of the
+    /// snapshot, or 0 after a partial resync.
+    pub fn follow(&mut self, id: &str, offset: u64, history: &[Position]) {
+        let start = Position::in_stream(id, 0).unwrap_or(Position::UNKNOWN);
+        if !self.is_writer && (start.term != self.position.term || start.term == 0) {
+            (self.position, self.ends) = (start, history.to_vec());
+        }
+        self.is_complete = false;
+        self.advance(start.term, offset);
+    }
+
+    /// Records that the data has the writes of `term` up to `offset`.
+    pub fn advance(&mut self, term: u64, offset: u64) {
+        if term == self.position.term && term > 0 {
+            self.position.offset = self.position.offset.max(offset);
+        }
+    }
+
+    /// The end of each term whose writes this node has. Empty unless it is the writer.
+    pub fn history(&self) -> Vec<Position> {
+        let open = Position { offset: u64::MAX, ..self.position };
+        self.ends.iter().copied().chain([open]).filter(|_| self.is_writer).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successor_has_the_writes_up_to_its_promotion_and_no_later_ones() {
+        let (mut old, mut new) = (ShardCopy::default(), ShardCopy::default());
+        old.begin_term(7, 5);
+        old.advance(old.position.term, 100);
+        new.follow(&old.position.stream_id(&"f".repeat(40)), 100, &old.history());
+        assert_eq!(Position::parse(new.position.to_string().as_bytes()), Some(old.position));
+        new.begin_term(7, 5);
+        assert!(new.position.term > old.position.term && old.position.is_in(&new.history()));
+        old.advance(old.position.term, 101);
+        assert!(!old.position.is_in(&new.history()));
+    }
+
+    #[test]
+    fn a_stream_of_redis_or_an_older_version_has_no_term() {
+        let mut copy = ShardCopy::default();
+        copy.follow(&"f".repeat(40), 100, &[]);
+        assert_eq!(copy.position, Position::UNKNOWN);
+    }
+}

@@ -1,0 +1,178 @@
+//! Chooses the node that serves a shard whose primary is silent, is stalled or has restarted.
+//!
+//! ```text
+//!   replicas halt --> the best position is known --+--> the restarted primary has it: it gets a lease
+//!                                                  +--> a replica that may be promoted has it: failover
+//!                                                  +--> only a donor has it: one of those fetches it first
+//! ```
+//!
+//! Invariants
+//! - A primary that has restarted serves only after every replica has reported, or one that was in sync until the end.
+//! - The node that serves next has the best position among the replicas that have halted.
+//! - A stalled primary loses its lease only if a replica that works can take over.
+//!
+//! Only `Report::replica_wait` and nodes of older versions limit the first two.
+
+use core::time::Duration;
+use std::cmp::Reverse;
+
+use super::{NodeState, Promotion, Report, Stall, Supervisor};
+use crate::{Cause, Node, NodeId, Position, View};
+
+/// What has to happen next in a shard. Its primary gets a lease only with `Keep`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// The primary stays.
+    Keep,
+    /// The replicas have yet to halt, or the primary to load its files.
+    Wait,
+    /// This replica may have newer data, and is down or loading.
+    Await(NodeId),
+    /// The next primary lacks writes that the donor has.
+    Fetch { node: NodeId, donor: NodeId },
+    /// This replica takes over, once the primary's lease has expired.
+    Promote { replica: NodeId, whole_until_ms: u64 },
+}
+
+/// Orders copies: a term and an offset.
+type Rank = (u64, u64);
+
+const NO_DATA: Rank = (0, 0);
+
+/// A replica whose position is known.
+struct Candidate {
+    id: NodeId,
+    report: Report,
+    rank: Rank,
+    /// It has halted or is fetching, so it gets no more writes from its primary.
+    is_final: bool,
+    /// It is not further behind than `cluster-replica-validity-factor` allows.
+    is_valid: bool,
+    /// It was in sync until its primary stopped serving.
+    is_fresh: bool,
+}
+
+impl Supervisor {
+    /// Why a primary may have to be replaced.
+    pub(super) fn trouble_of(&self, primary: NodeId, now: Duration) -> Option<Cause> {
+        if self.silence(primary, now) >= self.timing.suspect_after() {
+            return Some(Cause::Silent);
+        }
+        let report = &self.known.get(&primary)?.report;
+        if report.stale_for.is_none() { Some(Cause::Restarted) } else { report.stall.map(|_| Cause::Stalled) }
+    }
+
+    /// The replicas of a stalled primary keep receiving its writes for as long as it can acknowledge any.
+    pub(super) fn must_replicas_halt(&self, primary: NodeId, step: Step, now: Duration) -> bool {
+        match self.trouble_of(primary, now) {
+            Some(Cause::Stalled) => step != Step::Keep && self.has_lease_expired(primary, now),
+            trouble => trouble.is_some(),
+        }
+    }
+
+    pub(super) fn next_step(&self, view: &View, id: NodeId, now: Duration) -> Step {
+        let has_choice = |node: &&Node| !node.slots.is_empty() && view.replicas_of(id).next().is_some();
+        let Some(cause) = self.trouble_of(id, now) else { return Step::Keep };
+        let Some(primary) = view.node(id).filter(has_choice) else { return Step::Keep };
+        let known = self.known.get(&id).copied().unwrap_or_default();
+        let is_loading = cause == Cause::Restarted && known.report.is_loading;
+        let own = (cause == Cause::Restarted && !is_loading)
+            .then(|| rank_of_files(known.report.position, primary).unwrap_or((0, Position::UNKNOWN.offset)));
+        let is_patient = known.report.replica_wait.is_none_or(|wait| now < known.waiting_since.saturating_add(wait));
+        let (candidates, stay) =
+            (self.candidates(view, primary, now), if is_loading { Step::Wait } else { Step::Keep });
+        let is_replaced = |dead: &Node| view.nodes().iter().any(|node| node.replaces(dead));
+        if !candidates.iter().any(|it| it.is_fresh) {
+            if own.is_some() || is_replaced(primary) {
+                let mut missing = view
+                    .replicas_of(id)
+                    .filter(|node| !is_replaced(node) && candidates.iter().all(|it| it.id != node.id));
+                if let Some(node) = missing.find(|it| is_patient || self.silence(it.id, now) < self.timing.over_after())
+                {
+                    return Step::Await(node.id);
+                }
+            } else {
+                // Stale data is better than none, but not better than data that will soon be served again.
+                let is_gone = cause == Cause::Silent || matches!(known.report.stall, Some(Stall::Thread(_)));
+                let is_overdue = is_gone && now >= known.served_until.unwrap_or(self.elected_at) + self.timing.grace();
+                if !is_overdue || !candidates.iter().any(|it| it.is_valid && it.report.offset > 0) {
+                    return stay;
+                }
+            }
+        }
+        let successor = choose(&candidates).filter(|it| cause != Cause::Stalled || it.report.stall.is_none());
+        let Some(best) = candidates.iter().max_by_key(|it| (it.rank, it.id)) else { return stay };
+        if best.rank == NO_DATA || successor.is_none() && own.is_none() {
+            return stay;
+        }
+        if candidates.iter().any(|it| !it.is_final) {
+            return Step::Wait;
+        }
+        if own >= Some(best.rank) {
+            return Step::Keep;
+        }
+        let (node, report, rank) = successor.map_or((id, known.report, NO_DATA), |it| (it.id, it.report, it.rank));
+        if rank < best.rank && is_patient && report.is_fetching.is_some() && best.report.position.term > 0 {
+            return if self.has_lease_expired(id, now) { Step::Fetch { node, donor: best.id } } else { Step::Wait };
+        }
+        if rank <= own.unwrap_or(NO_DATA) {
+            return stay;
+        }
+        let covered = candidates.iter().filter(|it| it.rank <= rank).map(|it| it.report.whole_until_ms);
+        match report.has_halted && report.is_fetching != Some(true) {
+            true => Step::Promote { replica: node, whole_until_ms: covered.max().unwrap_or(0) },
+            false => Step::Wait,
+        }
+    }
+
+    /// The replicas that report, are not stuck or loading, and have halted or still have time to.
+    fn candidates(&self, view: &View, primary: &Node, now: Duration) -> Vec<Candidate> {
+        let alive = view.replicas_of(primary.id).filter_map(|replica| {
+            let known = self.known.get(&replica.id)?.relative_to(primary.id, view);
+            let works = !known.report.is_loading && !matches!(known.report.stall, Some(Stall::Thread(_)));
+            (works && self.silence(replica.id, now) < self.timing.suspect_after()).then_some((replica.id, known))
+        });
+        let has_older_version = alive.clone().any(|(_, it)| it.report.offset > 0 && it.report.position.term == 0);
+        let rank = |report: &Report| match report.offset {
+            0 => rank_of_files(report.position, primary).unwrap_or(NO_DATA),
+            // Offsets are comparable only among the replicas that have synced with this primary.
+            offset if has_older_version => (u64::MAX - u64::from(report.stale_for.is_none()), offset),
+            _ => (report.position.term, report.position.offset),
+        };
+        let best_halted = alive.clone().filter(|(_, it)| it.report.has_halted).map(|(_, it)| rank(&it.report)).max();
+        let candidate = |(id, known): (NodeId, NodeState)| {
+            let (report, rank, lag) = (known.report, rank(&known.report), self.lag(primary.id, &known));
+            let is_final = report.has_halted || report.is_fetching == Some(true);
+            let timeout = if Some(rank) > best_halted { self.timing.grace() } else { self.timing.timeout() };
+            let is_valid = report.promotion.lag_max.is_none_or(|lag_max| lag.max(report.promotion.missed) <= lag_max);
+            let is_fresh = is_valid && report.stale_for.is_some() && lag <= self.timing.over_after();
+            let has_time = is_final || known.halt_ordered_at.is_none_or(|ordered_at| now < ordered_at + timeout);
+            has_time.then_some(Candidate { id, report, rank, is_final, is_valid, is_fresh })
+        };
+        alive.filter_map(candidate).collect()
+    }
+
+    /// For how long a primary served after a replica had last heard from it.
+    fn lag(&self, primary: NodeId, replica: &NodeState) -> Duration {
+        // If the primary has not reported since the election, its time of death is unknown, so any lag is accepted.
+        let Some(known) = self.known.get(&primary) else { return Duration::ZERO };
+        match known.served_until.zip(replica.report.stale_for) {
+            Some((served_until, stale_for)) => (served_until + stale_for).saturating_sub(replica.reported_at),
+            // That includes the time that leaders took to notice the failure.
+            None => replica.report.promotion.missed.saturating_sub(self.timing.lease),
+        }
+    }
+}
+
+/// `None` if the files are from another shard.
+fn rank_of_files(Position { shard, term, offset }: Position, primary: &Node) -> Option<Rank> {
+    (term == 0 || shard == Position::shard_of(primary.shard_id())).then_some((term, offset))
+}
+
+/// The best of the replicas that may be promoted.
+fn choose(candidates: &[Candidate]) -> Option<&Candidate> {
+    candidates.iter().filter(|it| !it.report.promotion.is_disabled).max_by_key(|it| {
+        let Report { stall, is_fetching, promotion: Promotion { lacks_ssd_items, priority, .. }, .. } = it.report;
+        (stall.is_none(), is_fetching == Some(true), it.rank, it.is_valid, !lacks_ssd_items, Reverse(priority), it.id)
+    })
+}

@@ -1,0 +1,317 @@
+//! The leader's rules in chosen scenes.
+
+use super::*;
+use crate::Position;
+
+const TENTH: Duration = Duration::from_millis(100);
+
+fn id(number: u8) -> NodeId {
+    NodeId::parse(&format!("{number:040x}")).expect("a valid value")
+}
+
+/// A cluster of primary 1 with replicas 2 and 3, and primary 4.
+struct Scene {
+    rules: Supervisor,
+    view: View,
+    now: Duration,
+}
+
+impl Scene {
+    fn new() -> Scene {
+        let node = |number: u8| Node {
+            primary: matches!(number, 2 | 3).then(|| id(1)),
+            slots: if number == 1 { vec![0..=9] } else { Vec::new() },
+            ..Node::new(id(number), 1)
+        };
+        let view = View::new(7, (1..5).map(node).collect()).expect("a valid view");
+        let timing = Timing { lease: TENTH * 10 };
+        Scene { rules: Supervisor::new(timing, TENTH), view, now: TENTH }
+    }
+
+    fn on_report(&mut self, number: u8, report: Report) -> Grant {
+        self.rules.on_report(id(number), Report { epoch: 7, ..report }, &self.view, Some(Duration::ZERO), self.now)
+    }
+
+    /// Advances time while these nodes report ten times per lease, and replicas halt when told.
+    fn pass(&mut self, tenths: u32, reports: &[(u8, Report)]) -> Option<Change> {
+        let mut halted = [false; 5];
+        for _ in 0..tenths {
+            self.now += TENTH;
+            for (number, report) in reports {
+                let has_halted = halted[usize::from(*number)];
+                halted[usize::from(*number)] = self.on_report(*number, Report { has_halted, ..*report }).must_halt;
+            }
+            if let Some(change) = self.rules.decide(&self.view, self.now) {
+                return Some(change);
+            }
+        }
+        None
+    }
+}
+
+#[test]
+fn users_settle_once_every_node_has_them_or_has_lost_its_lease() {
+    let with = |version| Report { users_version: Some(version), ..at(0, Some(0)) };
+    let (mut scene, settled) = (Scene::new(), |scene: &Scene| scene.rules.settled_users(&scene.view, scene.now));
+    scene.pass(1, &[1, 2, 3].map(|number| (number, with(0))));
+    assert!(!scene.rules.all_await_users(&scene.view));
+    scene.pass(12, &[1, 2, 3, 4].map(|number| (number, with(0))));
+    assert!(scene.rules.all_await_users(&scene.view));
+    scene.rules.require_users(2);
+    // Node 4 keeps reporting the old users. It gets one more lease.
+    let reports = [(1, with(2)), (2, with(2)), (3, with(2)), (4, with(1))];
+    scene.pass(11, &reports);
+    assert_eq!(settled(&scene), 1);
+    scene.pass(1, &reports);
+    assert_eq!(settled(&scene), 2);
+    assert!(scene.on_report(4, with(1)).lease.is_zero() && scene.on_report(4, at(0, Some(0))).lease.is_zero());
+    assert!(!scene.on_report(4, with(2)).lease.is_zero());
+    // A new leader knows nothing about the leases of its predecessor.
+    scene.rules = Supervisor::new(Timing { lease: TENTH * 10 }, scene.now);
+    scene.rules.require_users(2);
+    scene.pass(10, &reports[..3]);
+    assert_eq!(settled(&scene), 0);
+    scene.pass(1, &reports[..3]);
+    assert_eq!(settled(&scene), 2);
+}
+
+fn at(offset: u64, stale_for: Option<u32>) -> Report {
+    Report { offset, stale_for: stale_for.map(|tenths| TENTH * tenths), ..Report::default() }
+}
+
+fn failover(replica: u8, is_down: bool) -> Option<Change> {
+    let loss = Loss { cause: if is_down { Cause::Silent } else { Cause::Restarted }, at_ms: 0, whole_until_ms: 0 };
+    Some(Change::Failover { primary: id(1), replica: id(replica), is_down, loss })
+}
+
+/// How far it was behind the deposed primary says nothing about the successor's writes.
+#[test]
+fn a_replica_that_has_missed_a_failover_understates_no_loss() {
+    let (mut scene, stale) = (Scene::new(), Report { whole_until_ms: 5000, ..at(50, Some(0)) });
+    assert_eq!(scene.pass(12, &[1, 2, 3, 4].map(|number| (number, stale))), None);
+    let loss = Loss { cause: Cause::Forced, at_ms: 0, whole_until_ms: 0 };
+    scene.view = scene.view.apply(&Change::Failover { primary: id(1), replica: id(2), is_down: true, loss }).unwrap();
+    let loss = (0..100).find_map(|_| {
+        scene.now += TENTH;
+        [3, 4].into_iter().for_each(|number| _ = scene.on_report(number, Report { has_halted: true, ..stale }));
+        let change = scene.rules.decide(&scene.view, scene.now)?;
+        scene.view = scene.view.apply(&change).unwrap();
+        if let Change::Failover { loss, .. } = change { Some(loss) } else { None }
+    });
+    assert_eq!(loss.map(|loss| loss.whole_until_ms), Some(0));
+}
+
+#[test]
+fn a_new_node_is_given_time_to_report() {
+    let mut scene = Scene::new();
+    let alive = [1, 2, 3].map(|number| (number, Report { stale_for: Some(Duration::ZERO), ..Report::default() }));
+    scene.now += TENTH * 20;
+    scene.on_report(1, alive[0].1);
+    scene.rules.welcome(id(4), scene.now);
+    assert_eq!(scene.pass(6, &alive), None);
+    assert_eq!(scene.pass(6, &alive), Some(Change::Health { node: id(4), is_down: true }));
+}
+
+#[test]
+fn the_most_advanced_replica_replaces_a_silent_primary() {
+    let others = [(2, at(50, Some(0))), (3, at(40, Some(0))), (4, at(0, Some(0)))];
+    let mut scene = Scene::new();
+    let all = [&[(1, at(50, Some(0)))], &others[..]].concat();
+    assert_eq!(scene.pass(50, &all), None);
+    assert_eq!(scene.pass(10, &others), None, "its lease is not over");
+    assert_eq!(scene.pass(3, &others), failover(2, true));
+    let late = scene.on_report(1, at(50, Some(0)));
+    assert_eq!(late.lease, Duration::ZERO, "its failover may be committed already");
+}
+
+#[test]
+fn replicas_of_a_primary_that_died_long_before_the_election_are_good_enough() {
+    let others = [(2, at(40, Some(90))), (3, at(50, Some(95))), (4, at(0, Some(0)))];
+    assert_eq!(Scene::new().pass(20, &others), failover(3, true));
+}
+
+#[test]
+fn a_primary_without_its_items_yields_to_a_replica_that_has_them() {
+    let others = |offset| [(1, at(0, None)), (2, at(offset, Some(1))), (3, at(0, None)), (4, at(0, Some(0)))];
+    assert_eq!(Scene::new().pass(20, &others(50)), failover(2, false));
+    let mut scene = Scene::new();
+    assert_eq!(scene.pass(20, &others(0)), None);
+    assert_eq!(scene.on_report(1, at(0, None)).lease, TENTH * 10, "no replica has the data");
+}
+
+/// A node that has restarted with files at this position.
+fn files(term: u64, offset: u64) -> Report {
+    let position = Position { shard: Position::shard_of(Node::new(id(1), 1).shard_id()), term, offset };
+    Report { position, is_fetching: Some(false), ..at(0, None) }
+}
+
+/// A node that is in sync at this offset of term 5.
+fn synced(offset: u64) -> Report {
+    Report { offset, stale_for: Some(Duration::ZERO), ..files(5, offset) }
+}
+
+fn shard(primary: Report, second: Report, third: Report) -> [(u8, Report); 4] {
+    [(1, primary), (4, at(0, Some(0))), (2, second), (3, third)]
+}
+
+#[test]
+fn the_best_position_wins_after_a_restart() {
+    let foreign = Report { position: Position { shard: 1, term: 9, offset: 0 }, ..files(0, 0) };
+    for (primary, replica, is_replaced) in [
+        (files(5, 50), synced(50), false),
+        (files(5, 49), synced(50), true),
+        (files(6, 0), synced(50), false),
+        (files(5, 90), files(6, 0), true),
+        (files(0, 0), files(0, 1), true),
+        (files(0, 1), files(0, 1), false),
+        (files(5, 50), foreign, false),
+        (files(5, 50), at(10, Some(0)), true),
+    ] {
+        let mut scene = Scene::new();
+        let change = scene.pass(20, &shard(primary, replica, files(0, 0)));
+        assert_eq!(change, failover(2, false).filter(|_| is_replaced), "{primary:?} {replica:?}");
+        assert_eq!(scene.on_report(1, primary).lease.is_zero(), is_replaced, "{primary:?} {replica:?}");
+    }
+}
+
+#[test]
+fn a_restarted_primary_waits_for_a_replica_that_is_down_unless_told_otherwise() {
+    let mut scene = Scene::new();
+    scene.view = scene.view.apply(&Change::Health { node: id(3), is_down: true }).unwrap().at_epoch(7);
+    assert_eq!(scene.pass(9000, &shard(files(0, 0), files(0, 0), files(0, 0))[..3]), None);
+    for (seconds, awaited) in [(None, Some(id(3))), (Some(901), Some(id(3))), (Some(899), None)] {
+        let grant = scene.on_report(1, Report { replica_wait: seconds.map(Duration::from_secs), ..files(0, 0) });
+        assert_eq!((grant.awaited, grant.lease.is_zero()), (awaited, awaited.is_some()));
+    }
+}
+
+#[test]
+fn a_loading_primary_yields_only_to_a_replica_that_was_in_sync() {
+    let loading = Report { is_loading: true, ..files(0, 0) };
+    let late = Report { promotion: Promotion { missed: TENTH * 30, ..Promotion::default() }, ..synced(50) };
+    assert_eq!(Scene::new().pass(20, &shard(loading, synced(50), files(0, 0))), failover(2, false));
+    assert_eq!(Scene::new().pass(200, &shard(loading, late, files(5, 40))), None);
+}
+
+#[test]
+fn a_stalled_primary_keeps_its_lease_unless_a_replica_works() {
+    let (mut scene, stalled) = (Scene::new(), Report { stall: Some(Stall::Disk), ..synced(50) });
+    assert_eq!(scene.pass(100, &shard(stalled, stalled, stalled)), None);
+    assert!(!scene.on_report(1, stalled).lease.is_zero());
+    let change = scene.pass(14, &shard(stalled, synced(50), stalled));
+    assert!(
+        matches!(change, Some(Change::Failover { replica, loss, .. }) if replica == id(2) && loss.cause == Cause::Stalled)
+    );
+}
+
+#[test]
+fn a_successor_fetches_the_writes_of_a_replica_that_may_not_be_promoted() {
+    let barred = Report { promotion: Promotion { is_disabled: true, ..Promotion::default() }, ..synced(50) };
+    let mut scene = Scene::new();
+    assert_eq!(scene.pass(20, &shard(files(0, 0), synced(40), barred)), None);
+    let grant = scene.on_report(2, Report { has_halted: true, ..synced(40) });
+    assert_eq!((grant.donor, grant.must_halt), (Some((id(3), barred.position)), false));
+    assert_eq!(scene.pass(2, &shard(files(0, 0), synced(50), barred)), failover(2, false));
+}
+
+#[test]
+fn settings_decide_which_replicas_are_promoted() {
+    let limited = Promotion { lag_max: Some(TENTH * 100), ..Promotion::default() };
+    let down = Some(Change::Health { node: id(1), is_down: true });
+    for (second, third, stale_for, expected) in [
+        (limited, limited, 0, failover(3, true)),
+        (limited, Promotion { priority: 1, ..limited }, 0, failover(2, true)),
+        (Promotion { priority: 1, ..limited }, Promotion { lacks_ssd_items: true, ..limited }, 0, failover(2, true)),
+        (limited, Promotion { is_disabled: true, ..limited }, 0, failover(2, true)),
+        (limited, Promotion { missed: TENTH * 101, ..limited }, 0, failover(2, true)),
+        (limited, limited, 500, down),
+    ] {
+        let replica = |promotion| Report { promotion, ..at(50, Some(stale_for)) };
+        let all = [(1, at(50, Some(0))), (2, replica(second)), (3, replica(third)), (4, at(0, Some(0)))];
+        let mut scene = Scene::new();
+        assert_eq!(scene.pass(20, &all), None);
+        assert_eq!(scene.pass(20, &all[1..]), expected, "{third:?}");
+        if let Some(change @ Change::Health { .. }) = expected {
+            scene.view = scene.view.apply(&change).expect("it was up").at_epoch(7);
+            assert_eq!(scene.pass(100, &all[1..]), None, "waiting does not make them eligible");
+        }
+    }
+}
+
+#[test]
+fn a_leader_with_a_shorter_timeout_waits_for_the_recorded_lease() {
+    let others = [(2, at(50, Some(0))), (3, at(40, Some(0))), (4, at(0, Some(0)))];
+    let mut scene = Scene::new();
+    scene.view.parameters.lease_ms = 15_000;
+    assert_eq!(scene.pass(160, &others), None);
+    assert_eq!(scene.rules.lease_to_record(&scene.view, scene.now), None);
+    assert_eq!(scene.pass(10, &others), failover(2, true));
+    assert_eq!(scene.rules.lease_to_record(&scene.view, scene.now), Some(1_000));
+}
+
+#[test]
+fn a_lease_is_limited_by_the_record_and_by_the_last_acknowledgement() {
+    let mut scene = Scene::new();
+    scene.view.parameters.lease_ms = 500;
+    for (acked_tenths_ago, tenths) in [(0, 5), (2, 3), (7, 0)] {
+        let report = Report { epoch: 7, ..at(0, Some(0)) };
+        let grant = scene.rules.on_report(id(4), report, &scene.view, Some(TENTH * acked_tenths_ago), scene.now);
+        assert_eq!(grant.lease, TENTH * tenths);
+    }
+    assert_eq!(scene.rules.lease_to_record(&scene.view, scene.now), Some(1_000));
+}
+
+#[test]
+fn a_new_leader_resumes_replicas_only_after_their_primary_reports() {
+    let mut scene = Scene::new();
+    let halted = Report { has_halted: true, ..at(50, Some(3)) };
+    assert!(scene.on_report(2, halted).must_halt);
+    scene.on_report(1, at(50, Some(0)));
+    assert!(!scene.on_report(2, halted).must_halt);
+}
+
+#[test]
+fn a_leader_that_was_paused_listens_before_it_decides() {
+    let all = [(1, at(50, Some(0))), (2, at(50, Some(0))), (3, at(50, Some(0))), (4, at(0, Some(0)))];
+    let mut scene = Scene::new();
+    assert_eq!(scene.pass(20, &all), None);
+    scene.now += TENTH * 20;
+    assert_eq!(scene.rules.decide(&scene.view, scene.now), None);
+    assert_eq!(scene.pass(1, &all[3..]), None, "the others are still to be read");
+    assert_eq!(scene.pass(20, &all), None);
+}
+
+#[test]
+fn a_removed_node_counts_until_its_lease_expires() {
+    let all = [(1, at(50, Some(0))), (2, at(50, Some(0))), (3, at(50, Some(0))), (4, at(0, Some(0)))];
+    let mut scene = Scene::new();
+    assert_eq!(scene.pass(20, &all), None);
+    scene.view = scene.view.apply(&Change::Forget { node: id(4) }).expect("it has no slots");
+    let report = Report { epoch: 8, ..at(50, Some(0)) };
+    let mut settled = |tenths| {
+        scene.now += TENTH * tenths;
+        let on_report =
+            |number| scene.rules.on_report(id(number), report, &scene.view, Some(Duration::ZERO), scene.now).settled;
+        [1, 2, 3].map(on_report)[2]
+    };
+    assert_eq!([settled(1), settled(5), settled(5)], [7, 7, 8]);
+}
+
+#[test]
+fn a_node_keeps_its_lease_while_it_lags_by_one_report() {
+    let mut scene = Scene::new();
+    for (tenths, newest, applied, is_granted) in [
+        (1, 8, 7, false),
+        (1, 8, 8, true),
+        (1, 12, 9, true),
+        (1, 15, 12, true),
+        (1, 15, 14, false),
+        (11, 16, 15, false),
+        (1, 16, 17, false),
+    ] {
+        scene.now += TENTH * tenths;
+        let (view, report) = (scene.view.clone().at_epoch(newest), Report { epoch: applied, ..at(0, Some(0)) });
+        let grant = scene.rules.on_report(id(4), report, &view, Some(Duration::ZERO), scene.now);
+        assert_eq!(!grant.lease.is_zero(), is_granted, "{applied} of {newest}");
+    }
+}

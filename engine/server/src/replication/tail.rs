@@ -1,0 +1,50 @@
+//! The end of the primary's stream, as a replica that may not be promoted keeps it. If that replica is ahead in a
+//! failover, the successor gets the missing writes from here, and needs no full sync.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+#[derive(Debug, Default)]
+struct Tail {
+    bytes: VecDeque<u8>,
+    /// The offset after the last byte.
+    end: u64,
+}
+
+/// Written by the replica thread, and read by the propagation thread once replication has halted.
+#[derive(Clone, Debug, Default)]
+pub struct SharedTail(Arc<Mutex<Tail>>);
+
+impl SharedTail {
+    /// Starts again at `offset`.
+    pub fn reset(&self, offset: u64) {
+        *self.lock() = Tail { bytes: VecDeque::new(), end: offset };
+    }
+
+    /// Adds the next bytes of the stream, and keeps the last `bytes_max`.
+    pub fn push(&self, next: &[u8], bytes_max: usize) {
+        let Tail { bytes, end } = &mut *self.lock();
+        *end += next.len() as u64;
+        let next = &next[next.len().saturating_sub(bytes_max)..];
+        bytes.drain(..(bytes.len() + next.len()).saturating_sub(bytes_max));
+        bytes.shrink_to(bytes_max);
+        bytes.reserve_exact(bytes_max - bytes.len());
+        bytes.extend(next);
+    }
+
+    /// Calls `read` with the kept bytes that end at `offset`.
+    pub fn read_until(&self, offset: u64, read: impl FnOnce(&[u8])) {
+        let Tail { bytes, end } = &mut *self.lock();
+        let len = end.checked_sub(offset).map_or(0, |later| bytes.len().saturating_sub(later as usize));
+        read(&bytes.make_contiguous()[..len]);
+    }
+
+    /// Its memory, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.lock().bytes.len()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Tail> {
+        self.0.lock().expect("the lock is not poisoned")
+    }
+}
