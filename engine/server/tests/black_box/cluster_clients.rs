@@ -102,3 +102,21 @@ fn announced_addresses_reach_all_nodes_and_survive_a_failover() {
     assert_eq!(query::<Value>(&mut members[0].server.client(), "CLUSTER SAVECONFIG"), Value::Okay);
     assert!(std::fs::read_to_string(members[0].directory.path().join("nodes.conf")).unwrap().contains("myself,slave"));
 }
+
+/// All clients of a core share its link, so a request that follows on the same connection stands for theirs.
+#[test]
+fn an_oversized_request_or_reply_does_not_break_the_link_to_another_node() {
+    let members = pair(|| Member::start_with(&["--cluster-proxy", "yes"]));
+    assert_eq!(members[0].ask("CONFIG SET proto-max-bulk-len 1mb"), "ok");
+    let (mut stream, value) = (BufReader::new(members[1].server.connect()), "x".repeat(2 << 20));
+    for (request, start) in [
+        (&["EVAL", "return {err = 'ERR ' .. string.rep('e', 70000)}", "1", "k"][..], "-ERR eee"),
+        (&["EVAL", "return {ok = string.rep('s', 700000)}", "1", "k"], "+sss"),
+        (&["SET", "k", &value], "-OOM "),
+    ] {
+        let requests = [client::request(request), client::request(["EXISTS", "k"])].concat();
+        stream.get_mut().write_all(&requests).unwrap();
+        let [reply, next] = [(); 2].map(|()| (&mut stream).lines().next().unwrap().unwrap());
+        assert!(reply.starts_with(start) && next == ":0", "{reply:.100}, {next}");
+    }
+}

@@ -1,7 +1,8 @@
 //! Reply parsing for clients: `parse_reply` builds a value; `Scanner` only finds where a reply ends.
 //!
 //! Invariants
-//! - Nesting depth and line length are bounded. Memory grows with the bytes received, not with announced lengths.
+//! - Nesting depth and line length are bounded, except in `Scanner::scan_unbounded`.
+//! - Memory grows with the bytes received, not with announced lengths.
 //! - Whenever `parse_reply` finds the end of a reply, `Scanner` finds the same end.
 //!
 //! Absent on purpose: RESP3's streamed strings and arrays, which no server sends.
@@ -119,7 +120,7 @@ impl std::error::Error for ReplyError {}
 /// # Errors
 /// `input` does not start with a reply.
 pub fn parse_reply(input: &[u8]) -> Result<Option<(Value, usize)>, ReplyError> {
-    let mut reader = Reader { input, at: 0 };
+    let mut reader = Reader { input, at: 0, is_bounded: true };
     match reader.value(0) {
         Ok(value) => Ok(Some((value, reader.at))),
         Err(Stop::Incomplete) => Ok(None),
@@ -151,8 +152,24 @@ impl Scanner {
     ///
     /// # Errors
     /// `input` does not start with a reply.
-    pub fn scan_with(&mut self, input: &[u8], mut on_error: impl FnMut(&[u8])) -> Result<Option<usize>, ReplyError> {
-        let mut reader = Reader { input, at: self.at };
+    pub fn scan_with(&mut self, input: &[u8], on_error: impl FnMut(&[u8])) -> Result<Option<usize>, ReplyError> {
+        self.advance(Reader { input, at: self.at, is_bounded: true }, on_error)
+    }
+
+    /// Like [`Scanner::scan`], for a trusted server: lines and strings may have any length. Each call searches an
+    /// incomplete line from its start.
+    ///
+    /// # Errors
+    /// `input` does not start with a reply.
+    pub fn scan_unbounded(&mut self, input: &[u8]) -> Result<Option<usize>, ReplyError> {
+        self.advance(Reader { input, at: self.at, is_bounded: false }, |_| {})
+    }
+
+    fn advance(
+        &mut self,
+        mut reader: Reader<'_>,
+        mut on_error: impl FnMut(&[u8]),
+    ) -> Result<Option<usize>, ReplyError> {
         // Each iteration consumes at least one byte, so the input length bounds the loop.
         loop {
             let children = match reader.skip_element(&mut on_error) {
@@ -185,6 +202,8 @@ impl From<ReplyError> for Stop {
 struct Reader<'i> {
     input: &'i [u8],
     at: usize,
+    /// `HEADER_BYTES_MAX` and `BULK_BYTES_MAX` apply.
+    is_bounded: bool,
 }
 
 impl<'i> Reader<'i> {
@@ -276,9 +295,10 @@ impl<'i> Reader<'i> {
     /// Reads up to the next CRLF.
     fn line(&mut self) -> Result<&'i [u8], Stop> {
         let rest = &self.input[self.at..];
-        let searched = &rest[..rest.len().min(HEADER_BYTES_MAX)];
+        let bytes_max = if self.is_bounded { HEADER_BYTES_MAX } else { usize::MAX };
+        let searched = &rest[..rest.len().min(bytes_max)];
         let Some(len) = memchr(b'\r', searched) else {
-            return Err(if searched.len() == HEADER_BYTES_MAX { ReplyError::Line.into() } else { Stop::Incomplete });
+            return Err(if searched.len() == bytes_max { ReplyError::Line.into() } else { Stop::Incomplete });
         };
         match rest.get(len + 1) {
             Some(b'\n') => {
@@ -305,7 +325,10 @@ impl<'i> Reader<'i> {
     /// Reads a length-prefixed string; `None` for a null.
     fn bulk(&mut self) -> Result<Option<&'i [u8]>, Stop> {
         let Some(len) = self.count()? else { return Ok(None) };
-        let len = usize::try_from(len).ok().filter(|len| *len <= BULK_BYTES_MAX).ok_or(ReplyError::Length)?;
+        let len = usize::try_from(len)
+            .ok()
+            .filter(|len| *len <= BULK_BYTES_MAX || !self.is_bounded)
+            .ok_or(ReplyError::Length)?;
         let rest = &self.input[self.at..];
         let (text, trailer) = rest.split_at_checked(len).ok_or(Stop::Incomplete)?;
         match trailer.first_chunk() {

@@ -333,7 +333,7 @@ fn assemble<P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'_>, index: u3
     if input[0] == ::tls::FIRST_BYTE && tls::begin_upgrade(core, index, input) {
         return None;
     }
-    let limits = P::limits(core, index);
+    let limits = P::assembly_limits(core, index);
     let connection = core.connections.at(index)?;
     let fed = match P::feed(&mut connection.assembler, input, &limits) {
         Ok(fed) => fed,

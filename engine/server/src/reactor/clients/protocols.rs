@@ -23,6 +23,11 @@ pub trait ClientProtocol {
     /// The limits for a connection's next request.
     fn limits(core: &mut Core, index: u32) -> Self::Limits;
 
+    /// The limits for a request that cannot be parsed in place.
+    fn assembly_limits(core: &mut Core, index: u32) -> Self::Limits {
+        Self::limits(core, index)
+    }
+
     /// True if the client has authenticated. Until then, any request may change the limits, so each request is executed
     /// before the next is parsed.
     fn is_authenticated(limits: &Self::Limits) -> bool;
@@ -83,6 +88,17 @@ impl ClientProtocol for Resp {
     #[inline]
     fn limits(core: &mut Core, index: u32) -> resp::Limits {
         core.resp_limits(index)
+    }
+
+    /// A protocol error would close another node's link for all its clients. That node may allow longer values, which
+    /// `large_bytes_max` then refuses with an ordinary error, and it adds an argument to some scripts.
+    fn assembly_limits(core: &mut Core, index: u32) -> resp::Limits {
+        let limits = core.resp_limits(index);
+        if !core.client(index).is_some_and(|client| core.cache.session(client).is_peer()) {
+            return limits;
+        }
+        let (bulk_bytes_max, args_max) = (resp::Limits::NONE.bulk_bytes_max, limits.args_max.saturating_add(1));
+        resp::Limits { bulk_bytes_max, args_max, ..limits }
     }
 
     #[inline]

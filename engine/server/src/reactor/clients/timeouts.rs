@@ -76,7 +76,8 @@ fn rearm_receive<R: Ring>(connection: &mut Connection, ring: &mut R, now_us: u64
     }
 }
 
-/// Closes a client that has been above the soft output limit for too long.
+/// Closes a client that has been above the soft output limit for too long. Another node's link is exempt: that node
+/// applies the limit to each of the clients that share it.
 fn enforce_soft_limit<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     let (limits, now_us) = (&core.limits, core.now.mono_us);
     let Some(connection) = core.connections.at(index) else { return };
@@ -84,7 +85,8 @@ fn enforce_soft_limit<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         true => (limits.subscribers.soft_bytes, limits.subscribers.soft_time),
         false => (limits.unsent_soft_bytes, limits.unsent_soft_time),
     };
-    if soft_bytes.is_none_or(|soft_bytes| connection.unsent_bytes() <= soft_bytes) {
+    let is_peer = connection.client.is_some_and(|client| core.cache.session(client).is_peer());
+    if is_peer || soft_bytes.is_none_or(|soft_bytes| connection.unsent_bytes() <= soft_bytes) {
         connection.over_soft_since_us = None;
         return;
     }

@@ -135,7 +135,7 @@ pub struct Malformed;
 #[derive(Debug, Default)]
 pub struct Framer {
     resp: Scanner,
-    /// The offset of the next unscanned memcached line.
+    /// The offset of the next unscanned memcached line, or of the RESP bytes that have not been seen.
     at: usize,
 }
 
@@ -143,7 +143,7 @@ impl Framer {
     /// Returns the length of the reply at the start of `input` once it is complete, and resets for the next one.
     pub fn advance(&mut self, format: ReplyFormat, input: &[u8]) -> Result<Option<usize>, Malformed> {
         let length = match format {
-            ReplyFormat::Resp | ReplyFormat::Element => self.resp.scan(input).map_err(|_| Malformed)?,
+            ReplyFormat::Resp | ReplyFormat::Element => self.advance_resp(input)?,
             ReplyFormat::Meta(_) if input.starts_with(b"VA ") => value_end(input, 1)?.filter(|end| *end <= input.len()),
             ReplyFormat::Line | ReplyFormat::Meta(_) => line_end(input),
             ReplyFormat::Values | ReplyFormat::Part => self.advance_values(input)?,
@@ -152,6 +152,16 @@ impl Framer {
             *self = Framer::default();
         }
         Ok(length)
+    }
+
+    /// Accepts any size, since a script can return it, and an error would fail the requests of all clients on the link.
+    fn advance_resp(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
+        let seen = std::mem::replace(&mut self.at, input.len());
+        // Only a line feed completes an element. Waiting for one keeps the search of a long line linear.
+        if seen > 0 && line_end(&input[seen..]).is_none() {
+            return Ok(None);
+        }
+        self.resp.scan_unbounded(input).map_err(|_| Malformed)
     }
 
     fn advance_values(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {

@@ -52,7 +52,7 @@ pub fn on_connected<R: Ring>(core: &mut Core, ring: &mut R, token: Token, result
 #[cold]
 pub fn on_sent<R: Ring>(core: &mut Core, ring: &mut R, token: Token, out: Outgoing, result: Result<usize, Errno>) {
     let Some(link) = core.peers.open_link(token) else { return };
-    match link.on_sent(ring, out, result) {
+    match link.on_sent(ring, out, result, core.now.mono_us) {
         Ok(()) => core.peers.needs_flush = true,
         Err(error) => fail(core, ring, token, error),
     }

@@ -31,7 +31,8 @@ use crate::reactor::cluster::connect::{Connect, ConnectRequest, PeerProtocol, Pe
 const SLOT_BASE: u32 = listeners::SLOT_END;
 /// The most links per core: enough for three protocols and two hops to each node of a large cluster.
 const LINKS_MAX: usize = 6144;
-/// Unsent bytes per link above which further requests fail.
+/// Unsent bytes per link above which further requests fail. The largest request is not counted, so that it cannot
+/// fail those of other clients.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// How long a node may take to reply. This is the default of Redis's `cluster-node-timeout`.
 const REPLY_TIMEOUT_US: u64 = 15_000_000;
@@ -107,11 +108,13 @@ pub(super) struct PeerLink {
     address: String,
     state: State,
     unsent: Vec<u8>,
+    /// The size of the largest request in `unsent`, unless that is empty.
+    largest_unsent_bytes: usize,
     pending: VecDeque<PendingRequest>,
     /// Received bytes, starting at the reply to the oldest pending request.
     pub received: Vec<u8>,
     framer: Framer,
-    /// When bytes last arrived, or when a request was added to an idle link.
+    /// When bytes last arrived, a long send advanced, or a request was added to an idle link.
     active_us: u64,
 }
 
@@ -157,10 +160,11 @@ impl PeerLink {
         ring: &mut impl Ring,
         out: Outgoing,
         result: Result<usize, Errno>,
+        now_us: u64,
     ) -> Result<(), LinkError> {
         let State::Open(transport) = &mut self.state else { unreachable!("`Peers::open_link` returned it") };
         match transport.on_sent(ring, out, result) {
-            Sent::Partial => {}
+            Sent::Partial => self.active_us = now_us,
             Sent::Done(mut out) if !transport.is_shut_down() => {
                 out.clear();
                 if self.unsent.is_empty() {
@@ -264,9 +268,11 @@ impl Peers {
         if link.pending.is_empty() {
             link.active_us = now_us;
         }
-        if link.unsent.len() > UNSENT_BYTES_MAX {
+        let largest_bytes = link.largest_unsent_bytes.min(link.unsent.len());
+        if link.unsent.len() - largest_bytes > UNSENT_BYTES_MAX {
             return Some(request);
         }
+        link.largest_unsent_bytes = largest_bytes.max(bytes.len());
         link.unsent.extend_from_slice(bytes);
         link.pending.push_back(request);
         self.needs_flush = true;
@@ -299,6 +305,7 @@ impl Peers {
             address: String::new(),
             state: State::Closed { retry_at_us: 0 },
             unsent: Vec::new(),
+            largest_unsent_bytes: 0,
             pending: VecDeque::new(),
             received: Vec::new(),
             framer: Framer::default(),
