@@ -11,7 +11,7 @@ use crate::session::ClientIndex;
 use crate::spec::{Command, Parts, flag, keys, memcache};
 
 /// Maximum number of keys in a fan-out (a request split into one request per key). This bounds the memory of the
-/// replies to its parts at 16 MiB.
+/// replies to its parts at 16 MiB. A request for several nodes cannot borrow shards instead, and may have more.
 pub(crate) const FAN_OUT_KEYS_MAX: usize = 1024;
 
 /// A multi-key request with more arguments than this is a barrier: the client's later requests wait until it has run.
@@ -160,6 +160,8 @@ pub(super) fn fan_out(
     let merge = match command.spec().parts {
         // Clients would take an error among the elements for a value.
         Parts::Elements(_) if cache.flights.may_name_origin(request.args()) => ReplyMerge::Array,
+        // Unlike a concatenation, an array has a bound on its size.
+        Parts::Elements(_) if request.len() > FAN_OUT_KEYS_MAX => ReplyMerge::Array,
         Parts::Elements(_) => {
             reply.array(request.len() - 1);
             ReplyMerge::Concatenation(b"")

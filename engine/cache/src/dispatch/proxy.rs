@@ -16,11 +16,14 @@ use protocol::{Arg, Reply, Request};
 
 use crate::acl::User;
 use crate::cluster::SlotError;
-use crate::dispatch::{Cache, Call, Context, Effect, FAN_OUT_KEYS_MAX, Job, Outcome, owners, pause, slots};
+use crate::dispatch::{Cache, Call, Context, Effect, Job, Outcome, owners, pause, slots};
 use crate::error::CommandError;
 use crate::session::mode;
 use crate::spec::memcache::{self, Verb};
 use crate::spec::{Command, Parts, flag};
+
+/// The most keys of a request that is split among nodes. Its core sends all parts in one tick.
+const SPLIT_KEYS_MAX: usize = 100_000;
 
 /// The start of the argument that names the user of a forwarded script.
 const USER_MARK: &[u8] = b"\0pinion-user\0";
@@ -111,9 +114,14 @@ pub(super) fn try_forward(
             owners::begin_remote(cache, client, command);
             Some(Outcome::OtherNode { node: *node, is_silent: false })
         }
-        SlotError::CrossSlot if command.spec().parts != Parts::Whole && request.len() <= FAN_OUT_KEYS_MAX => {
+        SlotError::CrossSlot if command.spec().parts != Parts::Whole => {
             let writes = command.spec().flags & flag::WRITE != 0;
             let keys = request.args()[usize::from(command.shape().first_key)..].iter();
+            if keys.len() > SPLIT_KEYS_MAX {
+                let why = format!("ERR a request across slots can have up to {SPLIT_KEYS_MAX} keys");
+                cache.reply_error(&CommandError::new(why), reply);
+                return Some(Outcome::Done);
+            }
             for slot in keys.map(|key| keyspace::slot(key.bytes())) {
                 match cache.cluster.check_slot(&cache.settings, slot, false, writes, false) {
                     Err(SlotError::Held) => return Some(pause::hold(cache, cx)),
@@ -217,8 +225,8 @@ pub(super) fn forward_memcache(
             cache.clients.get_mut(cx.client).note_request(cache.dataset.now.mono_us);
             return Outcome::OtherNode { node, is_silent };
         }
-        (SlotError::Moved { .. }, Some(keys)) if keys.len() > FAN_OUT_KEYS_MAX => {
-            format!("SERVER_ERROR the keys are on several nodes: ask for {FAN_OUT_KEYS_MAX} at a time")
+        (SlotError::Moved { .. }, Some(keys)) if keys.len() > SPLIT_KEYS_MAX => {
+            format!("SERVER_ERROR the keys are on several nodes: ask for {SPLIT_KEYS_MAX} at a time")
         }
         (SlotError::Moved { .. }, Some(_)) => return owners::fan_out_memcache(cache, cx.client, verb.shape().0),
         (slot_error, _) => {

@@ -120,3 +120,20 @@ fn an_oversized_request_or_reply_does_not_break_the_link_to_another_node() {
         assert!(reply.starts_with(start) && next == ":0", "{reply:.100}, {next}");
     }
 }
+
+#[test]
+fn a_request_across_nodes_can_have_thousands_of_keys() {
+    let members = primaries([0..=8191, 8192..=16383]);
+    let mut client = members[0].server.client();
+    for command in ["CONFIG SET cluster-proxy yes", "SET k1 1", "SET k2 2", "SET k2999 3"] {
+        assert_eq!(run(&mut client, command), "ok", "{command}");
+    }
+    let keys: String = (0..3000).map(|number| format!(" k{number}")).collect();
+    let mut values = vec![None; 3000];
+    (values[1], values[2], values[2999]) = (Some(1), Some(2), Some(3));
+    assert_eq!(query::<Vec<Option<u32>>>(&mut client, &format!("MGET{keys}")), values);
+    let items = b"VALUE k1 0 1\r\n1\r\nVALUE k2 0 1\r\n2\r\nVALUE k2999 0 1\r\n3\r\nEND\r\n";
+    exchange(&mut members[0].server.connect_memcached(), format!("get{keys}\r\n").as_bytes(), items);
+    assert!(run(&mut client, &format!("DEL k1{}", " k2".repeat(100_000))).contains("up to 100000 keys"));
+    assert_eq!(run(&mut client, &format!("DEL{keys}")), "int(3)");
+}
