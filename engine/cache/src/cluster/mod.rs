@@ -1,10 +1,12 @@
 //! Cluster state: the part that all cores share, and each core's own copy.
 
+mod hidden;
 mod imports;
 mod membership;
 mod proof;
 mod state;
 
+pub(crate) use self::hidden::HiddenKeys;
 pub(crate) use self::imports::IncomingSlots;
 pub use self::membership::LocalNode;
 pub(crate) use self::membership::{ClusterMember, SlotError};

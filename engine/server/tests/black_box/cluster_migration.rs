@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use redis::{Commands, Connection, Value};
 use testkit::{Server, exchange, query, run, wait_until};
 
-use crate::cluster::{Member, client, three_primaries, wait_for_voters};
+use crate::cluster::{Member, client, join, primaries, replicate, three_primaries, wait_for_voters};
 use crate::cluster_changes::{SLOT, StopOnDrop, move_slot, pair};
 
 /// Builds a large value of each type. The stream has pending entries that were trimmed and deleted.
@@ -162,6 +162,29 @@ fn functions_move_along_and_moved_keys_cause_no_events() {
     members[0].wait_for_reply("DBSIZE", |count| count == "int(0)");
     assert_eq!(members[1].ask("FCALL get 1 k2"), "bulk-string('\"v\"')");
     subscribers.iter_mut().for_each(|it| exchange(it, b"PING\r\n", b"*2\r\n$4\r\npong\r\n$0\r\n\r\n"));
+}
+
+#[test]
+fn keys_that_are_being_imported_are_not_listed() {
+    let [first, second] = primaries([0..=8191, 8192..=16383]);
+    let members = [first, second, Member::start()];
+    join(&members);
+    replicate(&members);
+    let mut importer = members[0].server.client();
+    let value: Vec<u8> = query(&mut importer, "DUMP {k2}first");
+    // k1 has slot 12706.
+    assert_eq!(run(&mut importer, "PINION EXPECT-SLOTS 1 12706 12706"), "ok");
+    for number in 0..100 {
+        let args = ("IMPORT", format!("{{k1}}{number}"), 0, 0, &value);
+        redis::cmd("PINION").arg(args).exec(&mut importer).unwrap();
+    }
+    for member in [&members[0], &members[2]] {
+        member.wait_for_reply("CLUSTER COUNTKEYSINSLOT 12706", |count| count == "int(100)");
+        for command in ["SCAN 0 COUNT 1000", "KEYS *", "RANDOMKEY"] {
+            let keys = member.ask(command);
+            assert!(keys.contains("{k2}first") && !keys.contains("{k1}"), "{command}: {keys}");
+        }
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use item::Keyspace;
 use keyspace::{CoreSet, SSD_CURSOR, Shards, SsdScan, Type};
 use protocol::{Arg, Reply, Version};
 
+use crate::cluster::HiddenKeys;
 use crate::dispatch::{Cache, Call, CommandError, Gather, Job, JobState, Outcome, SLICE_KEYS};
 use crate::spec::{Command, Keys, Spec, category, flag};
 use crate::text::glob::{self, Case};
@@ -119,8 +120,8 @@ pub(crate) const RANDOMKEY: Spec = Spec {
 };
 
 pub(crate) fn randomkey(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-    let keyspace = call.keyspace;
-    let pick = move |shards: &mut Shards| (shards.len(keyspace), shards.random_key(keyspace));
+    let (keyspace, hidden) = (call.keyspace, HiddenKeys::of(&cache.cluster));
+    let pick = move |shards: &mut Shards| (shards.len(keyspace), hidden.random_other_key(shards, keyspace));
     cache.gather_data(call.command, reply, pick, |cache, picks, reply| {
         let found: Vec<_> = picks.into_iter().filter_map(|(count, key)| Some((count, key?))).collect();
         let total = found.iter().map(|(count, _)| count).sum::<u64>();
@@ -148,9 +149,10 @@ impl ScanCall {
     fn advance(self, cache: &mut Cache, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
         let core = cache.shards.owner_of_cursor(self.visit.next).unwrap_or(cache.shards.core());
         let yields = self.visit.has_yielded && !cache.shards.is_group_held();
+        let hidden = HiddenKeys::of(&cache.cluster);
         let visit = move |shards: &mut Shards| {
             let mut step = self.clone();
-            step.visit(shards);
+            step.visit(shards, &hidden);
             step
         };
         let end = |cache: &mut Cache, mut steps: Vec<ScanCall>, reply: &mut Reply<'_>| {
@@ -178,7 +180,7 @@ impl ScanCall {
     }
 
     /// Scans the keys of one core.
-    fn visit(&mut self, shards: &Shards) {
+    fn visit(&mut self, shards: &Shards, hidden: &HiddenKeys) {
         let (options, visit, mut splices) = (&self.options, &mut self.visit, Vec::new());
         let left_before = visit.left;
         loop {
@@ -186,7 +188,7 @@ impl ScanCall {
             let mut elements = Reply::new(&mut visit.found, &mut splices, Version::Resp2);
             let next = shards.scan(self.keyspace, visit.next, step, |key, item| {
                 visited += 1;
-                if options.is_of_type(|| Type::of(item)) && options.matches(key) {
+                if options.is_of_type(|| Type::of(item)) && options.matches(key) && !hidden.contains(key) {
                     elements.bulk(key);
                     visit.found_count += 1;
                 }

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::ssd_scan::SsdKeyScan;
 use super::{JobState, SLICE_KEYS};
+use crate::cluster::HiddenKeys;
 use crate::dispatch::{Cache, Gather};
 use crate::spec::Command;
 use crate::text::glob::{self, Case};
@@ -98,9 +99,10 @@ impl Slice {
         let (mut found, mut found_count, mut splices) = (Vec::new(), 0, Vec::new());
         let mut keys = Reply::new(&mut found, &mut splices, Version::Resp2);
         let (matches_all, first) = (glob::matches_all(pattern), glob::first_literal(pattern));
+        let hidden = HiddenKeys::of(&cache.cluster);
         let next = cache.shards.scan(keyspace, cursor, SLICE_KEYS, |key, _| {
             let may_match = first.is_none() || key.first() == first;
-            if matches_all || may_match && glob::matches(pattern, key, Case::Sensitive) {
+            if (matches_all || may_match && glob::matches(pattern, key, Case::Sensitive)) && !hidden.contains(key) {
                 keys.bulk(key);
                 found_count += 1;
                 hashes.iter_mut().for_each(|hashes| hashes.push(xxh3_128(key)));

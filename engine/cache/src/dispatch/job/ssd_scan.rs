@@ -7,6 +7,7 @@ use keyspace::{CoreSet, SsdScan, SsdScanState, Type};
 use protocol::{Reply, Version};
 
 use super::JobState;
+use crate::cluster::HiddenKeys;
 use crate::dispatch::fetch::FETCH_POLL_US;
 use crate::dispatch::{Cache, Gather};
 use crate::error::CommandError;
@@ -34,8 +35,9 @@ impl Progress {
         let (Progress { keyspace, scan, filter, left, found, found_count }, mut splices) = (self, Vec::new());
         // Bulk strings are encoded identically in RESP2 and RESP3.
         let mut found = Reply::new(found, &mut splices, Version::Resp2);
+        let hidden = HiddenKeys::of(&cache.cluster);
         cache.shards.scan_ssd(*keyspace, scan, |key, kind| {
-            if filter(key, kind) {
+            if !hidden.contains(key) && filter(key, kind) {
                 found.bulk(key);
                 *found_count += 1;
             }
