@@ -5,6 +5,7 @@
 
 mod auto_handover;
 mod change;
+mod claim;
 mod consistency;
 mod copy;
 mod failover;

@@ -17,15 +17,8 @@ const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the '
                                   channels";
 
 /// Redis 7's commands that Pinion lacks. Rules may name them, so that ACL files written for Redis load.
-const ABSENT_COMMANDS: [&str; 7] = [
-    "migrate",
-    "restore-asking",
-    "cluster|bumpepoch",
-    "cluster|flushslots",
-    "module|load",
-    "module|loadex",
-    "module|unload",
-];
+const ABSENT_COMMANDS: [&str; 6] =
+    ["migrate", "restore-asking", "cluster|flushslots", "module|load", "module|loadex", "module|unload"];
 
 /// The permissions of a user, or of one of its parenthesized selectors.
 #[derive(Clone, Debug, PartialEq, Eq)]

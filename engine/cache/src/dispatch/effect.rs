@@ -82,6 +82,8 @@ pub enum Effect {
     ChangeUsers(UserChange),
     /// Migrate slots with their keys, after the cluster has committed the change, if there is one.
     MoveSlots(Option<Change>, Vec<Move>),
+    /// Take over those of these slots that no node can serve, without their keys.
+    ClaimSlots(Vec<u16>),
     /// Start a coordinated failover from this replica's primary to this node.
     TakeOver,
     /// Fail over from this primary to the replica at this host and port, or to any replica.

@@ -285,6 +285,7 @@ macro_rules! for_each_command {
             ClusterReset => cluster::{CLUSTER_RESET, reset};
             ClusterSaveconfig => cluster::topology::{CLUSTER_SAVECONFIG, saveconfig};
             ClusterSetConfigEpoch => cluster::topology::{CLUSTER_SET_CONFIG_EPOCH, set_config_epoch};
+            ClusterBumpepoch => cluster::topology::{CLUSTER_BUMPEPOCH, bumpepoch};
             ClusterSetslot => cluster::migration::{CLUSTER_SETSLOT, setslot};
             ClusterShards => cluster::{CLUSTER_SHARDS, shards};
             ClusterSlaves => cluster::{CLUSTER_SLAVES, replicas};

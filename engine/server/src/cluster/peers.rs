@@ -47,6 +47,8 @@ enum ChangeError {
 /// Work for the migration task.
 #[derive(Debug)]
 pub enum MigrationTask {
+    /// Take over those of these slots that no node can serve, without their keys.
+    Claim(Vec<u16>),
     /// Migrate slots to another primary.
     Move(Move),
     /// Fail over to the replica at this host and port, or to any replica.
@@ -91,6 +93,7 @@ impl Connect for PeerDialer {
                 let environment = self.control.environment;
                 self.control.spawn(async move { change.finish(users::commit(environment, &change, &orders).await) });
             }
+            Proposal::ClaimSlots(slots) => _ = tasks.send(MigrationTask::Claim(slots)),
             Proposal::Reset => _ = orders.send(Order::Reset),
             Proposal::Recover => _ = orders.send(Order::Recover),
             Proposal::CancelMigrations => {

@@ -229,3 +229,26 @@ fn redis_cli_creates_grows_and_shrinks_a_cluster() {
     let mut reader = client(&members[0]);
     (0..500).for_each(|number| assert_eq!(reader.get(number), Ok(number)));
 }
+
+#[test]
+#[ignore = "needs redis-cli on the PATH"]
+fn redis_cli_gives_away_the_slots_of_a_dead_primary_only() {
+    let mut members = [(); 3].map(|()| Member::start_with(&["--cluster-node-timeout", "5000"]));
+    for (member, slots) in members.iter().zip(["500 8191", "8192 16383", "0 499"]) {
+        assert_eq!(member.ask(&format!("CLUSTER ADDSLOTSRANGE {slots}")), "ok");
+    }
+    join(&members);
+    wait_for_voters(&members);
+    let claim = b"MULTI\r\nCLUSTER SETSLOT 0 STABLE\r\nCLUSTER ADDSLOTS 0\r\nEXEC\r\n";
+    let refusal = b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n-ERR Slot 0 is already busy";
+    exchange(&mut members[0].server.connect(), claim, refusal);
+    members[2].server.kill();
+    let wait_for =
+        |text| members[..2].iter().for_each(|it| it.wait_for_reply("CLUSTER INFO", |info| info.contains(text)));
+    wait_for("cluster_slots_fail:500");
+    let fix = "echo yes | redis-cli --cluster fix 127.0.0.1:$0 --cluster-fix-with-unreachable-masters";
+    let output = Command::new("sh").args(["-c", fix, &members[0].server.port.to_string()]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    wait_for("cluster_slots_ok:16384");
+    assert_eq!(run(&mut client(&members[0]), "SET k2 1"), "ok");
+}

@@ -269,7 +269,7 @@ pub const RARE: &[Row] = &[
     (1, "INVALIDATE TAG $tag", "ok", ""),
     // The server is not in a cluster, and has no backups.
     (1, "CLUSTER ((ADDSLOTS|DELSLOTS|SET-CONFIG-EPOCH) $number|(ADDSLOTSRANGE|DELSLOTSRANGE) 1 $number)", "", "ERR"),
-    (1, "CLUSTER (FAILOVERS|HEALTH|GETSLOTMIGRATIONS|CANCELSLOTMIGRATIONS|SAVECONFIG)", "", "ERR"),
+    (1, "CLUSTER (FAILOVERS|HEALTH|GETSLOTMIGRATIONS|CANCELSLOTMIGRATIONS|SAVECONFIG|BUMPEPOCH)", "", "ERR"),
     (1, "CLUSTER (FAILOVER [FORCE|TAKEOVER]|SETSLOT $number (STABLE|NODE $word))", "", "ERR"),
     (1, "CLUSTER ((FORGET|REPLICATE) $word|MEET $word $number)", "", "ERR"),
     (1, "CLUSTER SLOT-STATS (SLOTSRANGE 1 $number|ORDERBY key-count)", "array", "ERR"),

@@ -406,7 +406,7 @@ pub(crate) const CLUSTER_SETSLOT: Spec = Spec {
     name: "cluster|setslot",
     arity: -4,
     syntax: "slot/integer <subcommand: IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE>",
-    flags: flag::ADMIN | flag::STALE | flag::NO_MULTI,
+    flags: flag::ADMIN | flag::STALE,
     summary: "Migrates a slot and its keys (NODE). The other actions are accepted but not required.",
     complexity: "O(1)",
     ..CHANGE
@@ -421,6 +421,9 @@ pub(crate) fn setslot(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
     let (word, id) = (call.arg(3).to_ascii_lowercase(), call.args_from(4).first().map(|id| id.bytes().to_vec()));
     match (&word[..], id) {
         (b"stable", None) => _ = clustering.migrating().remove(&moving),
+        _ if cache.shards.is_group_held() => {
+            return Err(CommandError::text("ERR only CLUSTER SETSLOT STABLE is allowed inside a transaction"));
+        }
         (b"importing", Some(id)) => _ = node(cache, &id)?,
         (b"migrating", Some(id)) => {
             node(cache, &id)?;

@@ -41,6 +41,7 @@ pub(crate) const CLUSTER_ADDSLOTS: Spec = Spec {
     name: "cluster|addslots",
     arity: -3,
     syntax: "slot/integer [slot/integer ...]",
+    flags: CHANGE.flags & !flag::NO_MULTI,
     summary: "Assigns unassigned slots to this node.",
     ..CHANGE
 };
@@ -89,8 +90,28 @@ pub(crate) fn slots(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
         return Err(CommandError::new(format!("ERR Slot {} specified multiple times", twice[0])));
     }
     let is_new = matches!(call.command, Command::ClusterAddslots | Command::ClusterAddslotsrange);
+    if cache.shards.is_group_held() {
+        return claim(cache, slots, is_new, reply);
+    }
     let next = if is_new { Change::AddSlots { node: own, slots } } else { Change::RemoveSlots { node: own, slots } };
     change(cache, next, reply)
+}
+
+/// DELSLOTS and ADDSLOTS in a transaction, which is how `redis-cli --cluster fix` takes over a slot. DELSLOTS only
+/// checks the slots, so that they have an owner throughout.
+fn claim(cache: &mut Cache, slots: Vec<u16>, is_new: bool, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let state = cluster_state(cache)?;
+    if let Some(slot) = slots.iter().find(|slot| !state.view.is_abandoned(**slot)) {
+        return Err(CommandError::new(format!("ERR Slot {slot} is already busy: its primary or a replica is up")));
+    }
+    if state.myself().primary.is_some() || !is_leased(cache) {
+        return Err(CommandError::text("ERR only a primary that reaches a majority of the voters can take over slots"));
+    }
+    if is_new {
+        cache.effects.push(Effect::ClaimSlots(slots));
+    }
+    reply.ok();
+    Ok(())
 }
 
 pub(crate) const CLUSTER_REPLICATE: Spec = Spec {
@@ -288,6 +309,20 @@ pub(crate) fn set_config_epoch(cache: &mut Cache, call: &Call<'_>, reply: &mut R
         ));
     }
     reply.ok();
+    Ok(())
+}
+
+pub(crate) const CLUSTER_BUMPEPOCH: Spec = Spec {
+    name: "cluster|bumpepoch",
+    arity: 2,
+    flags: flag::ADMIN | flag::STALE,
+    tips: &["nondeterministic_output"],
+    summary: CLUSTER_SET_CONFIG_EPOCH.summary,
+    ..CLUSTER
+};
+
+pub(crate) fn bumpepoch(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply.simple(&format!("STILL {}", cluster_state(cache)?.myself().epoch));
     Ok(())
 }
 

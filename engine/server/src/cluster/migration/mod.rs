@@ -6,6 +6,7 @@
 
 mod abandoned;
 mod auto_handover;
+mod claims;
 mod copier;
 mod failover;
 pub mod handover;
@@ -25,6 +26,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use self::abandoned::AbandonedImports;
 use self::auto_handover::HealthWatch;
+use self::claims::Claims;
 use self::handover::{Batch, Handover, SourceNode};
 use self::queue::{Migration, Queue};
 use self::scaling::Rebalancer;
@@ -72,6 +74,7 @@ struct Work {
     rebalancer: Rebalancer,
     health_watch: HealthWatch,
     abandoned: AbandonedImports,
+    claims: Claims,
 }
 
 impl Migrator {
@@ -87,14 +90,15 @@ impl Migrator {
                     task => task.ok().flatten(),
                 },
             };
-            if may_act || task.is_some() {
+            let task = work.claims.collect(task, &mut tasks).await;
+            if may_act || task.is_some() || !work.claims.is_empty() {
                 ((), self, work) = environment.run_job(move || (self.step(&mut work, task), self, work)).await;
             }
         }
     }
 
     /// Follows the cluster's state without blocking. Returns true if `step` may have something to do.
-    fn observe(&self, Work { queue, of_primary, rebalancer, health_watch, abandoned }: &mut Work) -> bool {
+    fn observe(&self, Work { queue, of_primary, rebalancer, health_watch, abandoned, .. }: &mut Work) -> bool {
         match self.clustering.cluster_state().myself().primary {
             None => queue.inherit(std::mem::take(of_primary)),
             Some(primary) => {
@@ -112,12 +116,15 @@ impl Migrator {
 
     fn step(
         &mut self,
-        Work { queue, rebalancer, health_watch, abandoned, .. }: &mut Work,
+        Work { queue, rebalancer, health_watch, abandoned, claims, .. }: &mut Work,
         task: Option<MigrationTask>,
     ) {
         health_watch.act(self);
         abandoned.cancel_overdue(self);
+        let propose = |change| propose_and_wait(self.live.environment(), &self.orders, change);
+        claims.commit(&self.clustering.cluster_state(), |change| matches!(propose(change), Some(Ok(Ok(_)))));
         match task {
+            Some(MigrationTask::Claim(_)) => unreachable!("`Claims::collect` has taken it"),
             Some(MigrationTask::Move(next)) => queue.add(next),
             Some(MigrationTask::Failover(successor)) => self.fail_over(successor),
             Some(MigrationTask::Cancel) => {

@@ -59,6 +59,8 @@ pub enum Proposal {
     Users(UserChange),
     /// Migrate slots and their items between primaries. If a change is given, it is agreed on first.
     MoveSlots(Option<Change>, Vec<Move>),
+    /// Take over those of these slots that no node can serve, without their keys.
+    ClaimSlots(Vec<u16>),
     /// Promote this replica once it has caught up with its primary.
     TakeOver,
     /// Fail over from this primary to the replica at this host and port (with `None`, to any replica), once that

@@ -70,6 +70,7 @@ fn apply_all(core: &mut Core) {
             }
             Effect::Meet { host, port } => core.peers.propose(Proposal::Meet(host, port)),
             Effect::ChangeCluster(change) => core.peers.propose(Proposal::Change(change)),
+            Effect::ClaimSlots(slots) => core.peers.propose(Proposal::ClaimSlots(slots)),
             Effect::ChangeUsers(change) => core.peers.propose(Proposal::Users(change)),
             Effect::MoveSlots(change, moves) => core.peers.propose(Proposal::MoveSlots(change, moves)),
             Effect::HandOver(successor) => core.peers.propose(Proposal::HandOver(successor)),
