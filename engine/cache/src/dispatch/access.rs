@@ -32,6 +32,16 @@ impl Cache {
         self.clients.get_mut(client).log_in(Arc::clone(&self.acl.node));
     }
 
+    /// Makes a client's next request close its connection, unless it logs in as a node of the cluster.
+    pub fn put_in_reserve(&mut self, client: ClientIndex) {
+        self.clients.get_mut(client).set_mode(mode::IN_RESERVE, true);
+    }
+
+    /// True from `put_in_reserve` until the client has logged in as a node.
+    pub fn is_in_reserve(&self, client: ClientIndex) -> bool {
+        self.clients.get(client).modes() & mode::IN_RESERVE != 0
+    }
+
     /// True if new clients must authenticate, because the default user has a password or is off.
     #[inline]
     pub fn requires_auth(&self) -> bool {
@@ -66,6 +76,15 @@ pub(crate) fn authenticate(
     let session = cache.clients.get(client);
     add_to_log(cache, LogEntry::new("auth", context_of(session), command, name, session.line(cache.now)));
     Err(WRONG)
+}
+
+/// Takes a client out of the reserve if its request is a node's valid login. Returns false otherwise.
+#[cold]
+pub(super) fn leave_reserve(cache: &mut Cache, Context { client, prepared, request }: Context<'_>) -> bool {
+    let is_login = prepared.is(Command::Auth) && request.len() == 3 && request.arg(1) == NODE_USER.as_bytes();
+    let is_node = is_login && cache.acl.shared.is_secret(request.arg(2));
+    cache.clients.get_mut(client).set_mode(mode::IN_RESERVE, !is_node);
+    is_node
 }
 
 /// Returns a client to the state of a new connection.

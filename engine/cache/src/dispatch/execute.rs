@@ -208,6 +208,7 @@ fn execute_slow(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Ou
     }
     if role::is_detaching(cache, client)
         || cache.replication.apply_state.has_stopped && cache.replication.is_primary(client)
+        || cache.is_in_reserve(client) && !access::leave_reserve(cache, cx)
     {
         return Outcome::Close;
     }

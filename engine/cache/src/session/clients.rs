@@ -98,6 +98,8 @@ pub(crate) mod mode {
         TRACKING = 7;
         /// The client's user may not send every request.
         RESTRICTED = 8;
+        /// The client was admitted beyond `maxclients`, and may only log in as a node of the cluster.
+        IN_RESERVE = 9;
     }
 }
 

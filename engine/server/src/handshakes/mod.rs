@@ -11,7 +11,8 @@
 //!   clients are about to give up.
 //! - A peer that stalls delays no other for long: it gives up its place after `STALLED_US`, and is closed after
 //!   `TIMEOUT_US`. It may only be busy, so it is closed earlier only if such peers exceed `SLOW_BYTES_MAX`.
-//! - Connections here and on the cores together stay within `maxclients` plus `BEYOND_MAXCLIENTS`.
+//! - Connections here and on the cores together stay within `maxclients` plus `BEYOND_MAXCLIENTS`, and in a cluster
+//!   the reserve for other nodes.
 
 mod handshake;
 mod pending;
@@ -36,6 +37,7 @@ use self::pending::Pending;
 use crate::admin::event_log::IncidentQueue;
 use crate::pace::clock::monotonic_ns;
 use crate::reactor::Listener;
+use crate::reactor::clients::reserve::RESERVE;
 use crate::reactor::clients::tls::{Upgrade, UpgradeSink};
 use crate::reactor::cores::loads::Loads;
 use crate::reactor::message::{CoreMessage, WakingSender};
@@ -177,7 +179,8 @@ impl Handshaker {
 
     /// Accepts connections while there is room, and returns how long the thread may sleep.
     fn accept(&mut self) -> Timespec {
-        let (mut sleep, limit) = (SLEEP_MAX, self.parts.live.settings().maxclients as usize + BEYOND_MAXCLIENTS);
+        let beyond = BEYOND_MAXCLIENTS + if self.parts.live.settings().cluster_enabled { RESERVE } else { 0 };
+        let (mut sleep, limit) = (SLEEP_MAX, self.parts.live.settings().maxclients as usize + beyond);
         for index in 0..self.listeners.len() {
             for left in (0..ACCEPTS_MAX).rev() {
                 let is_full = self.pending.len() >= limit.saturating_sub(self.parts.loads.total()).max(1);

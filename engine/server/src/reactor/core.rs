@@ -142,6 +142,8 @@ pub struct Core {
     pub(super) unsynced: UnsyncedReplies,
     /// Connections waiting for the client to close its side.
     pub lingering: Vec<Token>,
+    /// The connections beyond `maxclients` that may have yet to log in as nodes, oldest first.
+    pub reserve: Vec<Token>,
     /// A SHUTDOWN command that the runtime has not picked up yet.
     pub shutdown_request: Option<ShutdownRequest>,
     /// Clients that sent SHUTDOWN. They get an error if it is cancelled.
@@ -201,6 +203,7 @@ impl Core {
             corks: Corks::default(),
             unsynced: UnsyncedReplies::default(),
             lingering: Vec::new(),
+            reserve: Vec::new(),
             shutdown_request: None,
             shutdown_clients: Vec::new(),
             stopping: false,

@@ -26,6 +26,8 @@ const HANDSHAKE_THREAD: u32 = 2;
 const DOORBELL: u32 = 2;
 /// The event loops, connections and files of a backup, a listing and a restore at the same time.
 const BACKUPS: u32 = 48;
+/// In a cluster: the connections that are accepted beyond `maxclients`, since they may come from other nodes.
+const NODE_LINKS: u32 = 256;
 
 impl Settings {
     /// Descriptors that these settings need, excluding clients.
@@ -43,8 +45,10 @@ impl Settings {
         let tls = if has_handshakes { HANDSHAKE_THREAD + self.core_count() as u32 * DOORBELL } else { 0 };
         let admin = if self.admin_port == 0 { 0 } else { self.admin_bind.len() + ADMIN_RESERVED };
         let backups = if self.backup_url.is_some() { BACKUPS } else { 0 };
+        let node_links = if self.cluster_enabled { NODE_LINKS } else { 0 };
         (listeners + admin) as u32
             + backups
+            + node_links
             + PRIMARY_STREAM
             + self.direct_listener_count()
             + self.core_count() as u32 * PER_CORE

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::time::Duration;
 
 use redis::Value;
-use testkit::{Gate, exchange, query, run, wait_until};
+use testkit::{Authority, Gate, exchange, query, read_to_close, run, wait_until};
 
 use crate::cluster::{Member, join, primaries, replicate, wait_for_voters};
 use crate::cluster_changes::pair;
@@ -29,10 +29,13 @@ fn a_blocked_client_is_redirected_by_a_failover_and_the_shard_keeps_its_id() {
 #[test]
 fn a_replica_is_offered_only_once_it_has_the_data_and_never_publishes() {
     let members = pair(Member::start);
-    let (moved, replica) = (format!("449 127.0.0.1:{}", members[0].server.port), members[1].id());
+    let gate = Gate::before(members[0].server.port);
+    let (moved, replica) = (format!("449 127.0.0.1:{}", gate.port), members[1].id());
     let (primary_id, mut primary) = (members[0].id(), members[0].server.client());
-    // The primary has no room for the replica's connection.
-    assert_eq!(run(&mut primary, "CONFIG SET maxclients 1"), "ok");
+    assert_eq!(run(&mut primary, &format!("CONFIG SET cluster-announce-port {}", gate.port)), "ok");
+    members[1].wait_for_reply("GET k2", |reply| reply.contains(&moved));
+    // The replica's requests do not reach the primary.
+    gate.hold([true, false]);
     assert_eq!(members[1].ask(&format!("CLUSTER REPLICATE {primary_id}")), "ok");
     testkit::wait_until("the replica is listed as loading", || {
         let shards = run(&mut primary, "CLUSTER SHARDS");
@@ -44,7 +47,7 @@ fn a_replica_is_offered_only_once_it_has_the_data_and_never_publishes() {
     let mut reader = members[1].server.client();
     assert_eq!(run(&mut reader, "READONLY"), "ok");
     assert!(run(&mut reader, "GET k2").contains(&moved));
-    assert_eq!(run(&mut primary, "CONFIG SET maxclients 100"), "ok");
+    gate.hold([false, false]);
     members[0].wait_for_reply("CLUSTER SLOTS", |slots| slots.contains(&replica));
     assert_eq!(run(&mut reader, "GET k2"), "nil");
     assert!(run(&mut reader, "SPUBLISH k2 hello").contains(&moved));
@@ -136,4 +139,38 @@ fn a_request_across_nodes_can_have_thousands_of_keys() {
     exchange(&mut members[0].server.connect_memcached(), format!("get{keys}\r\n").as_bytes(), items);
     assert!(run(&mut client, &format!("DEL k1{}", " k2".repeat(100_000))).contains("up to 100000 keys"));
     assert_eq!(run(&mut client, &format!("DEL{keys}")), "int(3)");
+}
+
+#[test]
+fn full_nodes_refuse_clients_but_still_forward_migrate_replicate_and_fail_over() {
+    const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
+    let authority = Authority::default();
+    let files = authority.issue("node");
+    for tls in [Vec::new(), [&files.flags()[..], &["--tls-cluster", "yes"]].concat()] {
+        // A node whose lease lapses on a busy host closes connections, and this test cannot open new ones.
+        let flags = [&tls[..], &["--cluster-proxy", "yes", "--cluster-node-timeout", "5000"]].concat();
+        let members = pair(|| Member::start_with(&flags));
+        // This succeeds once all nodes have the cluster's secret.
+        members[0].wait_for_reply("ACL SETUSER app", |reply| reply == "ok");
+        let (ids, mut clients) = (members.each_ref().map(Member::id), members.each_ref().map(|it| it.server.client()));
+        let mut ask = |node: usize, command: &str| run(&mut clients[node], command);
+        (0..2).for_each(|node| assert_eq!(ask(node, "CONFIG SET maxclients 1"), "ok"));
+        for request in ["PING\r\nPING\r\n", "AUTH (node) wrong\r\nPING\r\n"] {
+            let mut stream = members[0].server.connect();
+            stream.write_all(request.as_bytes()).unwrap();
+            assert_eq!(read_to_close(&mut stream), REFUSAL, "{request}");
+        }
+        let silent: Vec<_> = (0..150).map(|_| members[0].server.connect()).collect();
+        wait_until("a write is forwarded", || ask(1, "SET k2 1") == "ok");
+        for (from, to) in [(0, 1), (1, 0)] {
+            assert_eq!(ask(from, &format!("PINION MOVE-SLOTS {} 449 449", ids[to])), "ok");
+            wait_until("the slot has moved", || ask(from, "DBSIZE") == "int(0)" && ask(to, "KEYS *").contains("k2"));
+        }
+        assert_eq!(ask(1, &format!("CLUSTER REPLICATE {}", ids[0])), "ok");
+        wait_until("the replica is in sync", || ask(1, "INFO replication").contains("master_link_status:up"));
+        wait_until("the primary knows that", || ask(0, "INFO replication").contains("state=online"));
+        assert_eq!(ask(1, "CLUSTER FAILOVER"), "ok");
+        wait_until("the replica has taken over", || ask(1, "ROLE").contains("master"));
+        silent.into_iter().for_each(|mut stream| assert_eq!(read_to_close(&mut stream), REFUSAL));
+    }
 }

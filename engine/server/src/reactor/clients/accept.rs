@@ -11,6 +11,7 @@ use uring::{Peer, Ring, Socket};
 
 use crate::connection::{Lane, State};
 use crate::reactor::clients::listeners::{Listener, Listeners, Scope};
+use crate::reactor::clients::reserve::{self, RESERVE};
 use crate::reactor::clients::tls::TlsClient;
 use crate::reactor::core::Core;
 use crate::reactor::cores::mesh::MeshMessage;
@@ -70,6 +71,10 @@ pub fn admit<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket, listener: &
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
     let lane = if listener.scope == Scope::Admin { Lane::Admin } else { Lane::Client };
     match rejection(core, &peer, lane, others) {
+        Some(Rejection::TooMany) if may_be_node(core, listener, &peer) => {
+            let client = open_session(core, ring, socket, listener, &peer, false);
+            reserve::add(core, client);
+        }
         Some(rejection) => _ = reject(core, ring, socket, listener.protocol, &peer, rejection),
         None => {
             let client = open_session(core, ring, socket, listener, &peer, false);
@@ -84,6 +89,11 @@ pub fn admit_tls<R: Ring>(core: &mut Core, ring: &mut R, arrived: TlsClient, oth
     let socket = Socket(socket.into_raw_fd());
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
     let index = match rejection(core, &peer, Lane::Client, others) {
+        Some(Rejection::TooMany) if may_be_node(core, &listener, &peer) => {
+            let client = open_session(core, ring, socket, &listener, &peer, is_tls_port);
+            reserve::add(core, client);
+            Some(core.cache.session(client).connection)
+        }
         Some(rejection) => reject(core, ring, socket, listener.protocol, &peer, rejection),
         None => {
             let client = open_session(core, ring, socket, &listener, &peer, is_tls_port);
@@ -112,14 +122,10 @@ pub fn admit_primary<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket) {
     set_lane(core, client, Lane::Internal);
 }
 
-/// Admits the connection of the slot migration task as an ordinary client that needs no password.
+/// Admits the connection of the slot migration task. It needs no password, and `maxclients` does not apply to it.
 pub fn admit_migration<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket) {
-    let others = core.mesh.loads.add(core.id());
+    core.mesh.loads.add(core.id());
     let Some(peer) = peer_or_close(core, ring, socket) else { return };
-    if let Some(rejection) = rejection(core, &peer, Lane::Internal, others) {
-        reject(core, ring, socket, Protocol::Resp, &peer, rejection);
-        return;
-    }
     let listener = Listener { socket, address: "migration".to_owned(), protocol: Protocol::Resp, scope: Scope::Own };
     let client = open_session(core, ring, socket, &listener, &peer, false);
     core.cache.trust(client);
@@ -176,7 +182,8 @@ fn reject<R: Ring>(
 ) -> Option<u32> {
     core.cache.incidents().note(why.incident(), || address(peer));
     core.counters.connections_refused += 1;
-    if other_connections(core) >= core.limits.clients_max + REJECTED_MAX {
+    let reserved = if core.cache.is_clustered() { RESERVE } else { 0 };
+    if other_connections(core) >= core.limits.clients_max + reserved + REJECTED_MAX {
         close(core, ring, socket);
         return None;
     }
@@ -211,11 +218,21 @@ fn rejection(core: &mut Core, peer: &Peer, lane: Lane, others: usize) -> Option<
     if is_full && (lane != Lane::Admin || admin_connections(core) >= core.limits.admin_reserved) {
         return Some(Rejection::TooMany);
     }
+    is_protected_from(core, peer).then_some(Rejection::Protected)
+}
+
+/// True if a connection could be from another node of the cluster.
+fn may_be_node(core: &Core, listener: &Listener, peer: &Peer) -> bool {
+    let is_client_port = listener.protocol == Protocol::Resp && listener.scope != Scope::Admin;
+    core.cache.is_clustered() && is_client_port && matches!(peer, Peer::Inet(_)) && !is_protected_from(core, peer)
+}
+
+fn is_protected_from(core: &Core, peer: &Peer) -> bool {
     let is_local = match peer {
         Peer::Unix => true,
         Peer::Inet(address) => address.ip().to_canonical().is_loopback(),
     };
-    (!is_local && core.limits.protected_mode && !core.cache.requires_auth()).then_some(Rejection::Protected)
+    !is_local && core.limits.protected_mode && !core.cache.requires_auth()
 }
 
 /// The server's end of the connection. For a wildcard listener, this is the address that the client connected to.

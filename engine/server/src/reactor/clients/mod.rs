@@ -12,6 +12,7 @@ pub mod listeners;
 pub mod long_replies;
 pub mod overdraft;
 mod protocols;
+pub mod reserve;
 pub mod run_list;
 pub mod stalls;
 pub mod timeouts;

@@ -7,7 +7,7 @@ use uring::Ring;
 
 use crate::connection::transport::Receiving;
 use crate::connection::{CloseReason, Connection, Grant, State};
-use crate::reactor::clients::{lifecycle, long_replies, unauthenticated};
+use crate::reactor::clients::{lifecycle, long_replies, reserve, unauthenticated};
 use crate::reactor::core::Core;
 
 /// A client that is paused for unread replies and has read nothing for this long gets higher buffer limits, unless
@@ -22,6 +22,7 @@ pub(in crate::reactor) fn enforce<R: Ring>(core: &mut Core, ring: &mut R, index:
         return;
     }
     core.refresh_client_stats(index);
+    reserve::enforce_timeout(core, index);
     unauthenticated::enforce_timeout(core, index);
     let (now_us, is_output_full) = (core.now.mono_us, core.is_output_full());
     let Some(connection) = core.connections.at(index) else { return };

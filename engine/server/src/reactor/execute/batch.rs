@@ -14,6 +14,7 @@ use protocol::{Arg, ArgBuffer, Reply, Request};
 
 use crate::connection::{Connection, State};
 use crate::reactor::clients::limits::BATCH_MAX;
+use crate::reactor::clients::reserve;
 use crate::reactor::cluster::codec::ForwardedRequest;
 use crate::reactor::cluster::forward;
 use crate::reactor::cluster::peers::Recipient;
@@ -183,6 +184,9 @@ fn follow_up(core: &mut Core, index: u32, prepared: &Prepared, request: Request<
     let Some(connection) = core.connections.at(index) else { return };
     match outcome {
         Outcome::Done => pause_if_unread(core, index),
+        Outcome::Close if connection.client.is_some_and(|it| core.cache.is_in_reserve(it)) => {
+            reserve::refuse(core, index)
+        }
         Outcome::Close => connection.state = State::Draining,
         Outcome::Job(job) => {
             connection.replies.push_job(job);
