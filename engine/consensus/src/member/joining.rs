@@ -155,14 +155,33 @@ impl Member {
     pub(super) async fn reset(&self) -> Result<(), Error> {
         let (_lifecycle, own) = (self.0.lifecycle.lock().await, self.0.plan.own);
         let view = self.current().map(|current| Arc::clone(&current.views.borrow()));
-        if view.is_some_and(|view| view.nodes().len() > 1 && view.node(own).is_some()) {
+        if view.as_ref().is_some_and(|view| view.nodes().len() > 1 && view.node(own).is_some()) {
             // Ignore a failure: the other nodes may have forgotten this one already.
             let _ = timeout(self.timing().lease * 2, self.propose(Change::Forget { node: own })).await;
+        }
+        if view.is_some_and(|view| view.assigned_slots() > 0 && view.node(own).is_none_or(|it| it.slots.is_empty())) {
+            self.give_up_vote().await;
         }
         self.stop_raft().await;
         *lock(&self.0.standing) = Standing::after_reset();
         self.store().begin(Some(self.new_log())).await.map_err(|error| self.disk_failure(&error))?;
         self.begin().await
+    }
+
+    /// Waits until the cluster has replaced this forgotten node as a voter and as its leader. The other nodes may have
+    /// no majority without it until then.
+    async fn give_up_vote(&self) {
+        let Some(current) = self.current() else { return };
+        let is_replaced = |now: &openraft::RaftMetrics<raft::Types>| {
+            let is_committed = now.last_applied >= *now.membership_config.log_id();
+            let votes = now.membership_config.membership().voter_ids().any(|id| id == current.id);
+            !votes && (is_committed || !now.state.is_leader())
+        };
+        // A follower may be dropped before it hears the result, or have no majority.
+        let within = if matches!(self.leader(), Ok(None)) { CHANGE_TIMEOUT } else { self.timing().lease * 2 };
+        let _ = current.raft.wait(Some(within)).metrics(is_replaced, "other voters").await;
+        // If this fails, the voters elect a leader after their timeout.
+        let _ = self.resign().await;
     }
 
     /// Builds a request to join as `own`, under a new member ID. `epoch` is that of this node's current view.

@@ -232,3 +232,18 @@ fn a_new_node_meets_several_others_at_once() {
         member.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_known_nodes:4"));
     }
 }
+
+/// `redis-cli --cluster del-node` sends these two commands without a pause.
+#[test]
+fn a_cluster_outlives_the_removal_of_its_only_voter() {
+    let members = [Member::start(), Member::start()];
+    assert_eq!(members[1].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    members[1].wait_for_reply("SET k 1", |reply| reply == "ok");
+    join(&members);
+    let (id, mut removed) = (members[0].id(), members[0].server.client());
+    assert_eq!(members[1].ask(&format!("CLUSTER FORGET {id}")), "ok");
+    assert_eq!(run(&mut removed, "CLUSTER RESET SOFT"), "ok");
+    members.iter().for_each(|it| it.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_known_nodes:1")));
+    // Only a leader with a majority commits a change.
+    members[1].wait_for_reply("CLUSTER DELSLOTS 0", |reply| reply.contains("already unassigned"));
+}

@@ -128,7 +128,9 @@ pub(crate) fn replicate(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_
     let id = String::from_utf8_lossy(call.arg(2)).into_owned();
     let primary = NodeId::parse(&id).ok_or_else(|| CommandError::new(format!("ERR Unknown node {id}")))?;
     let cores = cache.shards.all_cores();
-    if !cache.is_replica() && cache.shards.map_cores(cores, |shards| shards.key_count()).into_iter().sum::<u64>() > 0 {
+    // If all slots have owners, a node without slots has only leftover keys, such as those of a forgotten primary.
+    let may_lose_keys = !cache.is_replica() && cluster_state(cache)?.view.assigned_slots() < usize::from(SLOT_COUNT);
+    if may_lose_keys && cache.shards.map_cores(cores, |shards| shards.key_count()).into_iter().sum::<u64>() > 0 {
         return Err(CommandError::text("ERR To set a master the node must be empty and without assigned slots."));
     }
     change(cache, Change::Replicate { node: own, primary }, reply)
@@ -138,7 +140,7 @@ pub(crate) const CLUSTER_FORGET: Spec = Spec {
     name: "cluster|forget",
     arity: 3,
     syntax: "node-id",
-    flags: flag::ADMIN | flag::STALE | flag::NO_MULTI,
+    flags: flag::ADMIN | flag::LOADING | flag::STALE | flag::NO_MULTI,
     summary: "Removes a node that owns no slots from the cluster.",
     complexity: "O(1)",
     ..CHANGE
