@@ -55,7 +55,7 @@ pub fn run(session: &mut Session<'_>, name: &str, is_forced: bool) -> Result<Out
     Ok(Outcome::Done(vec![format!("{replica} is the primary.{}", lost.unwrap_or_default())]))
 }
 
-/// Waits until a replica has everything that its primary had written when their link came up.
+/// Waits until a replica has everything that its primary had written when their link came up, and its SSD items.
 pub fn await_sync(session: &mut Session<'_>, id: NodeId, primary: NodeId, patience: Duration) -> Result<(), Failure> {
     let [replica_name, primary_name] = [address(session.layout.node(id)?), address(session.layout.node(primary)?)];
     let (mut replica_link, mut primary_link, mut goal) = (session.connect(id)?, session.connect(primary)?, None);
@@ -73,6 +73,12 @@ pub fn await_sync(session: &mut Session<'_>, id: NodeId, primary: NodeId, patien
         if !is_linked {
             let [used, expected] = numbers("used_memory").map(bytes);
             return Ok(Poll::Pending(format!("{replica_name} syncs with {primary_name}: {used} of about {expected}")));
+        }
+        if numbers("l2_sync_in_progress")[0] == 1 {
+            // The items travel in the stream, and may still be arriving after the primary has read the last one.
+            let ([_, unsent], [received, _]) = (numbers("l2_sync_left_bytes"), numbers("l2_admitted"));
+            let progress = format!("{} stored, {} to go", plural(received, "item"), bytes(unsent));
+            return Ok(Poll::Pending(format!("{replica_name} copies the SSD tier of {primary_name}: {progress}")));
         }
         let [offset, latest]: [u64; 2] = numbers("master_repl_offset");
         Ok(match goal.get_or_insert(latest).saturating_sub(offset) {

@@ -12,9 +12,13 @@ const KEYS: usize = 300;
 
 /// Two primaries with half of the slots each and `KEYS` keys between them, and other nodes without slots.
 fn cluster<const COUNT: usize>() -> [Member; COUNT] {
+    cluster_of(Member::start_with)
+}
+
+fn cluster_of<const COUNT: usize>(start: impl Fn(&[&str]) -> Member) -> [Member; COUNT] {
     // On a busy host, a longer lease avoids failovers that the test has not caused.
     let flags = [&QUIET[..], &["--cluster-node-timeout", "2500"]].concat();
-    let members = [(); COUNT].map(|()| Member::start_with(&flags));
+    let members = [(); COUNT].map(|()| start(&flags));
     assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 8191"), "ok");
     assert_eq!(members[1].ask("CLUSTER ADDSLOTSRANGE 8192 16383"), "ok");
     (2..=COUNT).for_each(|count| join(&members[..count]));
@@ -153,6 +157,25 @@ fn a_live_primary_is_replaced_with_its_keys() {
     assert!(members[1].ask("CLUSTER INFO").contains("cluster_known_nodes:3"));
     members[1..].iter().for_each(|it| it.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_state:ok")));
     assert_all_keys(&members[1]);
+}
+
+#[test]
+#[cfg(not(feature = "glommio"))]
+fn a_replacement_waits_for_the_items_on_the_ssd() {
+    let members = cluster_of::<3>(|flags| {
+        let directory = tempfile::tempdir().unwrap();
+        let path = path_text(directory.path()).to_owned();
+        let tier = ["--l2-path", &path, "--l2-index-path", &path, "--l2-size", "64mb", "--l2-transfer-rate", "1mb"];
+        Member::start_in(directory, &[flags, &tier].concat())
+    });
+    let (mut old, value) = (members[0].server.client(), "x".repeat(10_000));
+    let keys = (0..600).map(|number| format!("cold:{number}"));
+    let keys: Vec<String> = keys.filter(|key| old.set::<_, _, ()>(key, &value).is_ok()).collect();
+    keys.iter().for_each(|key| assert!(query::<bool>(&mut old, &format!("PINION DEMOTE {key}"))));
+    let replace = format!("replace {} {} --yes", address(&members[0]), address(&members[2]));
+    operate(&members[1], &replace).prints(0, "has replaced");
+    let mut new = client(&members[2]);
+    keys.iter().for_each(|key| assert_eq!(new.strlen(key), Ok(value.len()), "{key}"));
 }
 
 #[test]
