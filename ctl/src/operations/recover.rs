@@ -9,7 +9,7 @@ use cluster::{Node, NodeId};
 use status::text::plural;
 
 use super::Outcome;
-use super::layout::{address, label, short, slots};
+use super::layout::{Layout, address, label, short, slots};
 use super::plan::Plan;
 use super::session::{CHANGE_TIMEOUT, Poll, Session};
 use crate::failure::{Failure, Kind};
@@ -44,20 +44,24 @@ pub fn run(session: &mut Session<'_>) -> Result<Outcome, Failure> {
     }
     session.wait(PROMOTION_TIMEOUT, |session| {
         let is_pending =
-            |node: &&Node| !node.is_down || !node.slots.is_empty() && successor(session, node, &lost).is_some();
+            |node: &&Node| !node.is_down || !node.slots.is_empty() && successor(&session.layout, node, &lost).is_some();
         let pending = lost.iter().filter_map(|id| session.layout.view.node(*id)).find(is_pending);
         Ok(pending.map_or(Poll::Ready, |node| Poll::Pending(format!("Waiting until {} is replaced", address(node)))))
     })?;
-    let mut notes = vec!["the cluster has a majority again.".to_owned()];
-    for node in session.layout.view.nodes().iter().filter(|node| lost.contains(&node.id) && !node.slots.is_empty()) {
-        let remedy = match session.layout.live_replicas(node.id).next() {
+    let done = "the cluster has a majority again.".to_owned();
+    Ok(Outcome::Done([done].into_iter().chain(remedies(&session.layout, &lost)).collect()))
+}
+
+/// What to do about the slots of lost primaries. A lost replica may not be marked down yet.
+fn remedies(layout: &Layout, lost: &[NodeId]) -> Vec<String> {
+    let remedy = |node: &Node| {
+        let command = match successor(layout, node, lost) {
             Some(replica) => format!("failover {} --force", short(replica)),
             None => format!("replace {0} NEW, or pinion-ctl cluster drain {0} --forget", short(node)),
         };
-        let owned = plural(slots(node), "slot");
-        notes.push(format!("Not served: {owned} of {}. Run pinion-ctl cluster {remedy}", address(node)));
-    }
-    Ok(Outcome::Done(notes))
+        format!("Not served: {} of {}. Run pinion-ctl cluster {command}", plural(slots(node), "slot"), address(node))
+    };
+    layout.view.nodes().iter().filter(|node| lost.contains(&node.id) && !node.slots.is_empty()).map(remedy).collect()
 }
 
 /// The nodes by their answers.
@@ -103,7 +107,7 @@ fn plan(session: &mut Session<'_>) -> Result<Plan, Failure> {
     });
     for node in lost.into_iter().filter(|node| !node.slots.is_empty()) {
         let (name, owned) = (address(node), plural(slots(node), "slot"));
-        match successor(session, node, &silent) {
+        match successor(&session.layout, node, &silent) {
             Some(_) => plan.steps.push(format!("Wait until a replica takes over the {owned} of {name}.")),
             None => plan.warnings.push(format!("{name} has no replica left. Its {owned} stay unserved for now.")),
         }
@@ -112,6 +116,20 @@ fn plan(session: &mut Session<'_>) -> Result<Plan, Failure> {
 }
 
 /// A replica of a primary that is not lost.
-fn successor<'s>(session: &'s Session<'_>, primary: &Node, lost: &[NodeId]) -> Option<&'s Node> {
-    session.layout.view.replicas_of(primary.id).find(|replica| !lost.contains(&replica.id))
+fn successor<'s>(layout: &'s Layout, primary: &Node, lost: &[NodeId]) -> Option<&'s Node> {
+    layout.view.replicas_of(primary.id).find(|replica| !lost.contains(&replica.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::layout::tests::layout;
+    use super::*;
+
+    #[test]
+    fn a_lost_replica_is_not_proposed_for_promotion() {
+        let layout = layout(&["aaa a:1 master,fail - 0-9", "bbb b:1 slave aaa", "ccc c:1 slave aaa"]);
+        let ids = ["aaa", "bbb", "ccc"].map(|name| layout.find(name).unwrap().id);
+        assert!(remedies(&layout, &ids[..2])[0].ends_with("failover ccc00000 --force"));
+        assert!(remedies(&layout, &ids)[0].contains("replace aaa00000 NEW"));
+    }
 }
