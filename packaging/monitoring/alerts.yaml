@@ -174,6 +174,17 @@ groups:
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#missing-replicas
 
+  - alert: PinionShardInOneZone
+    expr: count by (job, namespace) (pinion_problem{problem="shard-in-one-zone"} >= 2)
+    for: 15m
+    labels: { severity: warning, problem: shard-in-one-zone }
+    annotations:
+      summary: All nodes of a shard of {{ $labels.job }} are in one zone
+      description: >-
+        Losing that zone loses the shard. `pinion-ctl doctor` names it. Give it a replica in another zone.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#shard-in-one-zone
+
   - alert: PinionNodeDegraded
     expr: |-
       min by (job, namespace, node) (pinion_cluster_node_score) <= 50

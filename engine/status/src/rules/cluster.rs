@@ -148,6 +148,22 @@ pub(super) fn missing_replicas(status: &Status) -> Option<Problem> {
     )
 }
 
+pub(super) fn shard_in_one_zone(status: &Status) -> Option<Problem> {
+    let cluster = current(status)?;
+    let is_confined = |primary: &&Node| {
+        let mut replicas = cluster.nodes.iter().filter(|node| node.primary.as_ref() == Some(&primary.id)).peekable();
+        let has_other_zone = cluster.nodes.iter().any(|node| !node.zone.is_empty() && node.zone != primary.zone);
+        has_other_zone && replicas.peek().is_some() && replicas.all(|replica| replica.zone == primary.zone)
+    };
+    let confined = || cluster.nodes.iter().filter(|node| node.slots > 0 && !node.zone.is_empty()).filter(is_confined);
+    let (primary, more) = (confined().next()?, and_more(confined().count()));
+    found(
+        Warning,
+        format!("The primary {} and all its replicas are in the zone {}{more}", primary.address, primary.zone),
+        format!("Run `CLUSTER REPLICATE {}` on a new or spare node in another zone.", primary.id),
+    )
+}
+
 pub(super) fn migration_failing(status: &Status) -> Option<Problem> {
     let cluster = current(status)?;
     let retried = cluster.migrations.iter().find(|it| it.state == "running" && it.has_error);

@@ -70,6 +70,7 @@ pub(crate) const RULES: &[Rule] = &[
     rule("certificate-expiring", Scope::Server, 0, server::certificate_expiring),
     rule("failed-logins", Scope::Server, 0, server::failed_logins),
     rule("access-denied", Scope::Server, 0, server::access_denied),
+    rule("shard-in-one-zone", Scope::Cluster, 5, cluster::shard_in_one_zone),
     rule("node-degraded", Scope::Node, 0, cluster::node_degraded),
     rule("data-set-aside", Scope::Node, 0, cluster::data_set_aside),
     rule("recent-failover", Scope::Cluster, 0, cluster::recent_failover),

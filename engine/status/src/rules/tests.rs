@@ -57,6 +57,10 @@ fn link(state: &str) -> Option<PrimaryLink> {
     Some(PrimaryLink { address: "p:1".into(), state: state.into(), down_s: 4 })
 }
 
+fn place(status: &mut Status, zones: [&str; 4]) {
+    cluster(status).nodes.iter_mut().zip(zones).for_each(|(node, zone)| node.zone = zone.into());
+}
+
 fn migration(state: &str) -> Migration {
     Migration {
         source: "a".into(),
@@ -86,6 +90,10 @@ const CASES: &[Case] = &[
         "5,461 slots are not served: the primary b:1 is down"),
     (|it| cluster(it).nodes[3].state = "down".into(), "node-down", "The replica d:1 is down"),
     (|it| cluster(it).nodes[3].has_data = Some(false), "missing-replicas", "b:1 has 0 of 1 replica"),
+    (|it| place(it, ["x", "y", "y", "y"]), "shard-in-one-zone", "b:1 and all its replicas are in the zone y"),
+    (|it| place(it, ["x", "y", "y", "x"]), "", ""),
+    (|it| place(it, ["x", "x", "x", "x"]), "", ""),
+    (|it| place(it, ["", "x", "", "y"]), "", ""),
     (|it| cluster(it).migrations = vec![migration("running")], "migration-failing", "warning"),
     (|it| cluster(it).migrations = vec![migration("failed")], "migration-failing", "notice"),
     (|it| cluster(it).migrations = vec![migration("success"), migration("failed")], "", ""),
