@@ -127,6 +127,11 @@ pub fn info_field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
+/// A numeric field of INFO; 0 if it is missing.
+pub fn info_number(info: &str, name: &str) -> u64 {
+    info_field(info, name).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
 /// The failure of a server that has been silent for the whole timeout.
 pub fn timed_out(target: &Target) -> Failure {
     Kind::Unreachable.because(format!("{} does not answer within {} s", target.address, target.timeout.as_secs_f32()))

@@ -6,6 +6,7 @@
 //! - The cluster does the work, so interrupting this program harms nothing.
 
 pub mod backups;
+mod evictions;
 mod failover;
 mod layout;
 mod migration;

@@ -6,6 +6,7 @@ use std::time::Instant;
 use cluster::{Node, NodeId};
 use status::text::plural;
 
+use super::evictions::Usage;
 use super::layout::{Layout, address, label, short, slots};
 use super::plan::{Plan, transfers};
 use super::session::{CHANGE_TIMEOUT, Poll, Session};
@@ -25,8 +26,9 @@ pub fn rebalance(session: &mut Session<'_>) -> Result<Outcome, Failure> {
         return Ok(Outcome::Unchanged("every primary has its share of the slots.".to_owned()));
     }
     let started = Instant::now();
-    let Some(plan) = apply(session, &["PINION", "REBALANCE"], make)? else { return Ok(Outcome::Planned) };
-    Ok(Outcome::Done(vec![format!("moved {} in {:.1} s.", slot_text(&plan), started.elapsed().as_secs_f64())]))
+    let Some((plan, evictions)) = apply(session, &["PINION", "REBALANCE"], make)? else { return Ok(Outcome::Planned) };
+    let done = format!("moved {} in {:.1} s.", slot_text(&plan), started.elapsed().as_secs_f64());
+    Ok(Outcome::Done([vec![done], evictions].concat()))
 }
 
 pub fn drain(session: &mut Session<'_>, name: &str, must_forget: bool) -> Result<Outcome, Failure> {
@@ -43,18 +45,19 @@ pub fn drain(session: &mut Session<'_>, name: &str, must_forget: bool) -> Result
     if node.primary.is_none() && node.slots.is_empty() && node.weight == 0 && !must_forget {
         return Ok(Outcome::Unchanged(format!("{} is drained. {}", address(&node), removal(&node))));
     }
-    if apply(session, &["PINION", "DRAIN", &id.to_string()], make)?.is_none() {
+    let Some((_, evictions)) = apply(session, &["PINION", "DRAIN", &id.to_string()], make)? else {
         return Ok(Outcome::Planned);
-    }
+    };
     let is_drained = |layout: &Layout| layout.view.node(id).is_none_or(|it| it.weight == 0 && it.slots.is_empty());
     session.await_change(&format!("{} is drained", address(&node)), is_drained)?;
     if !must_forget {
-        return Ok(Outcome::Done(vec![format!("{} has no slots.", address(&node)), removal(&node)]));
+        let done = format!("{} has no slots.", address(&node));
+        return Ok(Outcome::Done([vec![done], evictions, vec![removal(&node)]].concat()));
     }
     let shard = shard(&session.layout, id);
     session.forget(&shard)?;
     let mut notes = vec![format!("the shard of {} has left the cluster.", address(&node))];
-    notes.extend(stop_advice(&shard));
+    notes.extend(evictions.into_iter().chain(stop_advice(&shard)));
     Ok(Outcome::Done(notes))
 }
 
@@ -64,16 +67,17 @@ pub fn stop_advice(removed: &[Node]) -> Option<String> {
     Some(format!("Stop {live} now. A removed node joins again if it restarts."))
 }
 
-/// Has a plan confirmed, sends the command that applies it, and waits for its slots. `None` in a dry run.
+/// Has a plan confirmed, sends the command that applies it, and waits for its slots. Returns the plan with notes on
+/// evictions, or `None` in a dry run.
 fn apply(
     session: &mut Session<'_>,
     command: &[&str],
     make: impl Fn(&mut Session<'_>) -> Result<Plan, Failure>,
-) -> Result<Option<Plan>, Failure> {
+) -> Result<Option<(Plan, Vec<String>)>, Failure> {
     let agreed = RefCell::new(Plan::default());
     let remember = |session: &mut Session<'_>| make(session).inspect(|plan| _ = agreed.replace(plan.clone()));
     while session.agree(remember)? {
-        let mut refusal = None;
+        let (mut refusal, usage) = (None, Usage::read(session, &agreed.borrow().moves));
         // The server refuses for a moment after a node has joined. Its role may then change the plan.
         let has_ended = session.wait(CHANGE_TIMEOUT, |session| {
             if make(session)? != *agreed.borrow() {
@@ -87,7 +91,9 @@ fn apply(
         })?;
         if session.has_begun {
             let plan = agreed.take();
-            return migration::follow(session, &plan).map(|()| Some(plan));
+            migration::follow(session, &plan)?;
+            let evictions = usage.evictions_since(session, &plan.moves);
+            return Ok(Some((plan, evictions)));
         }
         if let Some(failure) = refusal.filter(|_| !has_ended) {
             return Err(failure);
@@ -111,7 +117,8 @@ fn await_roles(session: &mut Session<'_>) -> Result<(), Failure> {
 /// A plan with the moves that would balance a node list.
 fn plan_for(session: &mut Session<'_>, nodes: &str) -> Result<Plan, Failure> {
     let planned = Layout::parse(&session.read_text(&["PINION", "PLAN-NODES", nodes])?)?;
-    Ok(Plan { moves: transfers(&session.layout, &planned), ..Plan::default() })
+    let moves = transfers(&session.layout, &planned);
+    Ok(Plan { warnings: Usage::read(session, &moves).warnings(session, &moves), moves, ..Plan::default() })
 }
 
 fn refuse_dead_primaries(layout: &Layout) -> Result<(), Failure> {

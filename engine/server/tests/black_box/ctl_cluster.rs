@@ -127,6 +127,21 @@ fn a_drained_shard_is_removed_even_through_its_own_primary() {
 }
 
 #[test]
+fn a_drain_that_evicts_says_so_before_and_afterwards() {
+    let members = cluster::<3>();
+    let drain = format!("drain {} --yes", address(&members[0]));
+    assert!(!operate(&members[0], &format!("{drain} --dry-run")).stdout.contains("WARNING"));
+    assert_eq!(members[0].ask("CONFIG SET maxmemory 256mb"), "ok");
+    assert_eq!(members[2].ask("CONFIG SET maxmemory 32mb"), "ok");
+    let mut source = members[0].server.client();
+    // Half of these keys belong to the other primary, and are refused.
+    (0..800).for_each(|number| _ = source.setrange::<_, _, ()>(format!("large:{number}"), 100_000, "x"));
+    let (drained, small) = (operate(&members[0], &drain), address(&members[2]));
+    drained.prints(0, &format!("WARNING: {small} gets more data than fits"));
+    drained.prints(0, &format!("{small} has evicted"));
+}
+
+#[test]
 fn a_migration_that_cannot_finish_fails_the_command() {
     let members = cluster::<3>();
     assert_eq!(members[2].ask("CONFIG SET min-replicas-to-write 1"), "ok");
