@@ -174,6 +174,28 @@ groups:
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#missing-replicas
 
+  - alert: PinionAwaitingReplica
+    expr: pinion_problem{problem="awaiting-replica"} >= 2
+    for: 1m
+    labels: { severity: critical, problem: awaiting-replica }
+    annotations:
+      summary: The shard of {{ $labels.instance }} waits for a replica with newer data
+      description: >-
+        Its slots are not served. Start that replica, or give up its data with CLUSTER FORGET.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#awaiting-replica
+
+  - alert: PinionDataSetAside
+    expr: pinion_problem{problem="data-set-aside"} >= 2
+    for: 1m
+    labels: { severity: warning, problem: data-set-aside }
+    annotations:
+      summary: The node {{ $labels.instance }} has set data aside
+      description: >-
+        It may hold writes that a failover has lost. Inspect the directory `before-failover-*`, then delete it.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#data-set-aside
+
   - alert: PinionShardInOneZone
     expr: count by (job, namespace) (pinion_problem{problem="shard-in-one-zone"} >= 2)
     for: 15m

@@ -9,30 +9,28 @@ use redis::Value;
 use crate::episodes::{ms, one_shard, pass, primary};
 use crate::members::simulated;
 
-fn is_replaced(persistence: &'static str, kinds: &'static [(Kind, bool)]) {
-    simulated(move || {
-        let cluster = one_shard(Settings { persistence, threads: 2, ..Settings::default() });
-        for &(kind, is_leader) in kinds {
-            let node = primary(&cluster, is_leader);
-            pass(&cluster, &[(node, kind, 0, 6000)]);
-            assert_ne!(cluster.survey().shards[0][0], node, "{kind:?}");
-        }
-    });
+fn is_replaced(persistence: &'static str, kinds: &[(Kind, bool)]) {
+    let cluster = one_shard(Settings { persistence, threads: 2, ..Settings::default() });
+    for &(kind, is_leader) in kinds {
+        let node = primary(&cluster, is_leader);
+        pass(&cluster, &[(node, kind, 0, 6000)]);
+        assert_ne!(cluster.survey().shards[0][0], node, "{kind:?}");
+    }
 }
 
 #[test]
 fn a_primary_whose_aof_is_hung_or_full_replicates_until_it_is_replaced() {
-    is_replaced("--appendonly=yes", &[(Kind::HungDisk, false), (Kind::FullDisk, false)]);
+    simulated(|| is_replaced("--appendonly=yes", &[(Kind::HungDisk, false), (Kind::FullDisk, false)]));
 }
 
 #[test]
 fn a_primary_whose_syncs_hang_is_replaced_even_if_it_leads() {
-    is_replaced("--appendonly=yes --appendfsync=always", &[(Kind::HungDisk, true)]);
+    simulated(|| is_replaced("--appendonly=yes --appendfsync=always", &[(Kind::HungDisk, true)]));
 }
 
 #[test]
 fn a_primary_with_a_stuck_thread_is_replaced() {
-    is_replaced("", &[(Kind::Stall("pinion-core-1"), true), (Kind::Stall("pinion-feed"), false)]);
+    simulated(|| is_replaced("", &[(Kind::Stall("pinion-core-1"), true), (Kind::Stall("pinion-feed"), false)]));
 }
 
 #[test]

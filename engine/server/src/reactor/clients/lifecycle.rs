@@ -409,7 +409,9 @@ fn enforce_output_limits<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
     core.buffers.recharge_if_grown(connection, unsent);
     let hard = if connection.is_subscriber { limits.subscribers.hard_bytes } else { limits.unsent_hard_bytes };
     if hard.is_some_and(|hard| unsent > hard)
-        && !connection.client.is_some_and(|client| core.cache.replication.is_primary(client))
+        && !connection
+            .client
+            .is_some_and(|client| core.cache.replication.is_primary(client) || core.cache.session(client).is_peer())
     {
         return close_for_output_limit(core, ring, index);
     }
