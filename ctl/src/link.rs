@@ -14,6 +14,8 @@ use crate::target::{Target, with_option_names};
 
 /// How the failure for a Pinion that is too old ends.
 pub const IS_OLDER: &str = "runs an older Pinion without PINION STATUS; upgrade it, or use redis-cli";
+/// A plain INFO lacks the section of the SSD tier.
+pub const INFO_WITH_SSD: &[&str] = &["INFO", "default", "l2"];
 
 const REPLY_BYTES_MAX: usize = 32 << 20;
 /// The wait before a server that has just started is asked again.

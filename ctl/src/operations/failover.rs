@@ -10,7 +10,7 @@ use super::layout::{address, label, short, slots};
 use super::plan::Plan;
 use super::session::{CHANGE_TIMEOUT, Poll, Session};
 use crate::failure::{Failure, Kind};
-use crate::link::{info_field, info_number, number_field, text_field};
+use crate::link::{INFO_WITH_SSD, info_field, info_number, number_field, text_field};
 use crate::nodes::loss;
 
 /// How long a planned failover may take. A primary gives up after 3 s plus one lease, and only logs that.
@@ -64,7 +64,7 @@ pub fn await_sync(session: &mut Session<'_>, id: NodeId, primary: NodeId, patien
             let problem = format!("{replica_name} no longer replicates {primary_name}");
             return Err(Kind::Failed.because(format!("{problem}; run pinion-ctl cluster status")));
         }
-        let (ours, theirs) = (replica_link.text(&["INFO"])?, primary_link.text(&["INFO"])?);
+        let (ours, theirs) = (replica_link.text(INFO_WITH_SSD)?, primary_link.text(INFO_WITH_SSD)?);
         let numbers = |name| [&ours, &theirs].map(|info| info_number(info, name));
         // The replication ID tells the link to this primary from one to an earlier primary.
         let is_linked = info_field(&ours, "master_link_status") == Some("up")

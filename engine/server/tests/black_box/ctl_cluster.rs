@@ -175,7 +175,6 @@ fn a_live_primary_is_replaced_with_its_keys() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn a_replacement_waits_for_the_items_on_the_ssd() {
     let members = cluster_of::<3>(|flags| {
         let directory = tempfile::tempdir().unwrap();
