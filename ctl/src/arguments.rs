@@ -14,6 +14,8 @@ use crate::failure::{Failure, Kind};
 /// Two rounds of requests, to one node and then to all, stay within 3 s.
 const READING_TIMEOUT: Duration = Duration::from_millis(1400);
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// A server may have to encode a very large value.
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 const EPILOGUE: &str = "\
 Examples:
@@ -22,6 +24,7 @@ Examples:
   pinion-ctl -u rediss://admin@cache1:6380 --cacert ca.pem top
   pinion-ctl plan --rate 100k --data 200gb --hit-ratio 95 --zones 3
   pinion-ctl cluster drain cache3:6379 --forget --dry-run
+  pinion-ctl -h cache1 cluster import --from redis1:6379
 
 PINION_URL is the default for --url. Without a password in the arguments, PINION_PASSWORD or REDISCLI_AUTH is used.
 
@@ -86,7 +89,7 @@ pub struct Connection {
     /// The server name to send in the TLS handshake
     #[arg(long, global = true, value_name = "NAME")]
     pub sni: Option<String>,
-    /// How long a server may take to answer [default: 1.4, or 5 in an operation]
+    /// How long a server may take to answer [default: 1.4; 5 in an operation, 30 in an import]
     #[arg(short, long, global = true, value_name = "SECONDS", value_parser = parse_seconds)]
     pub timeout: Option<Duration>,
 }
@@ -238,6 +241,38 @@ pub enum Operation {
     },
     /// Form a new majority from the remaining nodes, after most are lost for good
     Recover(Consent),
+    /// Copy a running server or Redis Cluster into this cluster, compare the two, and stop the source's writes
+    Import(ImportOptions),
+}
+
+#[derive(Args)]
+pub struct ImportOptions {
+    /// The source, or any node of it: HOST:PORT, or a URL as for --url
+    #[arg(long, value_name = "SOURCE")]
+    pub from: String,
+    /// Read the source's password from this file [default: the variable PINION_SOURCE_PASSWORD]
+    #[arg(long, value_name = "FILE")]
+    pub from_password_file: Option<PathBuf>,
+    /// The CA certificates to trust for the source
+    #[arg(long, value_name = "FILE")]
+    pub from_cacert: Option<PathBuf>,
+    /// The client certificate for the source
+    #[arg(long, value_name = "FILE")]
+    pub from_cert: Option<PathBuf>,
+    /// Its private key [default: the file of --from-cert]
+    #[arg(long, value_name = "FILE")]
+    pub from_key: Option<PathBuf>,
+    /// Delete the cluster's keys first. Without this, it must be empty
+    #[arg(long)]
+    pub replace: bool,
+    /// Switch once this file exists [default: ask, or with --yes as soon as possible]
+    #[arg(long, value_name = "FILE")]
+    pub switch_file: Option<PathBuf>,
+    /// The longest pause of the source's writes
+    #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = parse_seconds)]
+    pub max_pause: Duration,
+    #[command(flatten)]
+    pub consent: Consent,
 }
 
 /// The options that all operations have.
@@ -273,7 +308,7 @@ impl Arguments {
             ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
                 let is_cluster = words.iter().any(|word| word == "cluster");
                 let choices = match is_cluster {
-                    true => "status, rebalance, drain, replace, failover or recover",
+                    true => "status, rebalance, drain, replace, failover, recover or import",
                     false => "status, doctor, advise, plan, top, cluster, backup, list or restore",
                 };
                 format!("name a command: {choices}")
@@ -285,6 +320,9 @@ impl Arguments {
 
     /// How long a server may take to answer.
     pub fn timeout(&self) -> Duration {
+        if matches!(self.command, Command::Cluster(ClusterCommand::Operation(Operation::Import(_)))) {
+            return self.connection.timeout.unwrap_or(IMPORT_TIMEOUT);
+        }
         let is_operation = matches!(
             self.command,
             Command::Cluster(ClusterCommand::Operation(_)) | Command::Backup | Command::List | Command::Restore(_)
@@ -346,6 +384,7 @@ impl Operation {
             Operation::Drain { consent, .. } => consent,
             Operation::Replace { consent, .. } => consent,
             Operation::Failover { consent, .. } => consent,
+            Operation::Import(options) => &options.consent,
         }
     }
 }
@@ -353,7 +392,7 @@ impl Operation {
 /// Lets a URL stand anywhere without `--url`.
 fn name_urls(words: &mut [OsString]) {
     for index in 1..words.len() {
-        let is_value = ["-u", "--url", "-h", "--host", "-a", "--pass", "--password"].map(OsString::from);
+        let is_value = ["-u", "--url", "-h", "--host", "-a", "--pass", "--password", "--from"].map(OsString::from);
         let url = words[index].to_str().filter(|word| word.contains("://") && !word.starts_with('-'));
         if let Some(url) = url.filter(|_| !is_value.contains(&words[index - 1])) {
             words[index] = format!("--url={url}").into();

@@ -76,6 +76,12 @@ impl Link {
         })
     }
 
+    /// The connection, without a limit on the size of replies.
+    pub fn into_connection(mut self) -> Connection {
+        self.connection.set_reply_bytes_max(usize::MAX);
+        self.connection
+    }
+
     fn log_in(&mut self) -> Result<(), Failure> {
         let Target { address, user, password, .. } = &self.target;
         let name = printable(user.as_deref().unwrap_or("default").as_bytes());
@@ -150,7 +156,8 @@ fn connect(target: &Target) -> io::Result<Stream> {
     stream.with_tls(tls.connect(tls::Target::Server, target.server_name.as_deref().unwrap_or(host))?)
 }
 
-fn explain(target: &Target, error: Error) -> Failure {
+/// Turns an error of a connection into a line for the operator.
+pub fn explain(target: &Target, error: Error) -> Failure {
     let address = &target.address;
     let closed = || {
         let hint = if target.tls.is_some() { "is this its TLS port?" } else { "if this is a TLS port, add --tls" };

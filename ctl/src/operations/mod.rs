@@ -3,11 +3,12 @@
 //! Invariants
 //! - Nothing changes before the plan is confirmed, and a plan that has changed since must be confirmed again.
 //! - An operation succeeds only once the cluster's view shows its result.
-//! - The cluster does the work, so interrupting this program harms nothing.
+//! - The cluster does the work, so interrupting this program harms nothing. Only an import has to start again.
 
 pub mod backups;
 mod evictions;
 mod failover;
+mod import;
 mod layout;
 mod migration;
 mod plan;
@@ -33,6 +34,8 @@ enum Outcome {
     Unchanged(String),
     /// With what has happened, and then what is left for the operator to do.
     Done(Vec<String>),
+    /// Like `Done`, but the notes name something that was left out.
+    Partial(Vec<String>),
 }
 
 pub fn run(target: &Target, operation: &Operation, output: &mut Output) -> Result<Exit, Failure> {
@@ -46,19 +49,22 @@ pub fn run(target: &Target, operation: &Operation, output: &mut Output) -> Resul
         Operation::Replace { old, new, .. } => replace::run(&mut session, old, new),
         Operation::Failover { node, force, .. } => failover::run(&mut session, node, *force),
         Operation::Recover(_) => recover::run(&mut session),
+        Operation::Import(options) => import::run(&mut session, options),
     };
     let has_begun = session.has_begun;
     let outcome = outcome.map_err(|failure| if has_begun { Kind::Failed.because(failure.message) } else { failure })?;
+    let exit = if matches!(outcome, Outcome::Partial(_)) { Exit::Warning } else { Exit::Healthy };
     let (result, title, notes) = match outcome {
         Outcome::Planned => ("planned", "Dry run:", vec!["nothing was changed.".to_owned()]),
         Outcome::Unchanged(why) => ("unchanged", "Nothing to do:", vec![why]),
-        Outcome::Done(notes) => ("done", "Done:", notes),
+        Outcome::Done(notes) | Outcome::Partial(notes) => ("done", "Done:", notes),
     };
-    if !session.consent.dry_run {
+    // An import changes no layout, and clients cannot write until it has ended.
+    if !session.consent.dry_run && !matches!(operation, Operation::Import(_)) {
         session.await_agreement();
     }
     let mut lines = notes.clone();
     lines[0] = format!("{} {}", Style::Bold.paint(title), notes[0]);
     output.result(&json!({ "plan": output.context["plan"], "result": result, "notes": notes }), &lines);
-    Ok(Exit::Healthy)
+    Ok(exit)
 }

@@ -93,10 +93,15 @@ impl<'s> Session<'s> {
 
     /// A new connection to a node.
     pub fn connect(&self, id: NodeId) -> Result<Link, Failure> {
+        Link::open(&self.target_of(id)?)
+    }
+
+    /// How to reach a node.
+    pub fn target_of(&self, id: NodeId) -> Result<Target, Failure> {
         let node = self.layout.node(id)?;
         // The entry may be reachable only in the way that the operator has named it.
         let other = (id != self.entry_id).then(|| self.entry.node(node.host(), node.port, node.tls_port));
-        Link::open(other.as_ref().unwrap_or(self.entry))
+        Ok(other.unwrap_or_else(|| self.entry.clone()))
     }
 
     pub fn refresh(&mut self) -> Result<(), Failure> {

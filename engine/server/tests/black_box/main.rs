@@ -38,6 +38,8 @@ mod ctl;
 #[cfg(not(feature = "glommio"))]
 mod ctl_cluster;
 #[cfg(not(feature = "glommio"))]
+mod ctl_import;
+#[cfg(not(feature = "glommio"))]
 mod data_files;
 #[cfg(not(feature = "glommio"))]
 mod direct_ports;
