@@ -561,10 +561,10 @@ pub struct ReportRequest {
     /// Absent if the node does not know positions.
     #[prost(message, optional, tag = "23")]
     pub copy: ::core::option::Option<CopyReport>,
-    /// The node cannot write its append-only file or its Raft log.
+    /// What is stuck is its append-only file or its Raft log, and not a thread.
     #[prost(bool, tag = "24")]
     pub is_disk_stalled: bool,
-    /// For how long one of its threads has been stuck.
+    /// For how long the node has been stuck; absent if it works.
     #[prost(uint64, optional, tag = "25")]
     pub stalled_for_ms: ::core::option::Option<u64>,
 }

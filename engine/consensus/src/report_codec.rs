@@ -30,8 +30,8 @@ pub fn report(node: NodeId, report: &Report) -> wire::ReportRequest {
             is_fetching,
             replica_wait_ms: report.replica_wait.map(millis),
         }),
-        is_disk_stalled: report.stall == Some(Stall::Disk),
-        stalled_for_ms: if let Some(Stall::Thread(time)) = report.stall { Some(millis(time)) } else { None },
+        is_disk_stalled: matches!(report.stall, Some(Stall::Disk(_))),
+        stalled_for_ms: report.stall.map(|(Stall::Disk(time) | Stall::Thread(time))| millis(time)),
         is_failover_disabled: report.promotion.is_disabled,
         priority: report.promotion.priority,
         lag_max_ms: report.promotion.lag_max.map(millis),
@@ -52,7 +52,7 @@ pub fn read_report(request: &wire::ReportRequest) -> Result<(NodeId, Report), Ma
     };
     // The oldest version sends no checksum, and does not tell whether it has loaded any files.
     let has_data = offset > 0 || request.files_until_ms > 0 || request.checksum.is_none();
-    let stuck_thread = request.stalled_for_ms.map(|ms| Stall::Thread(Duration::from_millis(ms)));
+    let stall = if request.is_disk_stalled { Stall::Disk } else { Stall::Thread };
     let report = Report {
         epoch,
         offset,
@@ -67,7 +67,7 @@ pub fn read_report(request: &wire::ReportRequest) -> Result<(NodeId, Report), Ma
             .unwrap_or_default(),
         is_loading: copy.is_some_and(|it| it.is_loading),
         is_fetching: copy.map(|it| it.is_fetching),
-        stall: stuck_thread.or(request.is_disk_stalled.then_some(Stall::Disk)),
+        stall: request.stalled_for_ms.map(Duration::from_millis).map(stall),
         replica_wait: copy.map_or(Some(0), |it| it.replica_wait_ms).map(Duration::from_millis),
         users_version: request.users.map(|users| users.applied_version),
     };

@@ -15,7 +15,7 @@ fn ask(cluster: &Cluster, node: usize, command: &str) -> Value {
 
 /// A cluster, and a primary with its only replica.
 fn pair(persistence: &'static str) -> (Rc<Cluster>, [usize; 2]) {
-    let cluster = Cluster::form(Settings { persistence, ..Settings::default() });
+    let cluster = Cluster::form(Settings { node_count: 4, persistence, ..Settings::default() });
     let pair = cluster.survey().shards.into_iter().find_map(|shard| shard.try_into().ok());
     (cluster, pair.unwrap())
 }
@@ -60,7 +60,7 @@ fn files_are_compared_by_position_whatever_the_clocks_say() {
         let faults = [
             (node, Kind::Command("SAVE"), 0, 0),
             (replica, Kind::Command("SAVE"), 500, 0),
-            (node, Kind::ClockJump(3_600_000), 600, 5000),
+            (node, Kind::ClockJump(600_000), 600, 5000),
             (node, Kind::TouchFiles, 700, 0),
             (node, Kind::Crash, 800, 100),
             (replica, Kind::Crash, 800, 3000),

@@ -81,7 +81,7 @@ fn a_demoted_primary_sets_its_files_aside() {
         kill_after_unreplicated_write(&mut members, "SET k2 unreplicated");
         members[2].wait_for_reply("GET k2", |reply| reply == "nil");
         members[0].start_again();
-        let line = members[0].server.log_line("its files from before that are in");
+        let line = members[0].server.log_line("its data is set aside in");
         write_replicated(&members[2], "SET k2 new");
         let (_server, mut client) = standalone(line.rsplit(' ').next().unwrap().as_ref(), &SYNCED);
         assert_eq!(client.get("k2"), Ok("unreplicated".to_owned()));
@@ -117,7 +117,7 @@ fn a_primary_whose_slots_were_given_away_sets_its_files_aside() {
         other.wait_for_reply(&format!("PINION DRAIN {id}"), |count| count == "int(16384)");
         other.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_state:ok"));
         old.start_again();
-        let line = old.server.log_line("its files from before that are in");
+        let line = old.server.log_line("its data is set aside in");
         old.wait_for_reply("DBSIZE", |count| count == "int(0)");
         let (_server, mut client) = standalone(line.rsplit(' ').next().unwrap().as_ref(), &SYNCED);
         assert_eq!(client.get("k2"), Ok("abandoned".to_owned()));

@@ -242,8 +242,8 @@ impl Supervisor {
             reported_at: now,
             served_until: match report.stall {
                 _ if report.stale_for.is_none() => before.served_until,
-                Some(Stall::Thread(time)) => Some(now.saturating_sub(time)),
-                Some(Stall::Disk) => before.granted_at,
+                Some(Stall::Disk(time) | Stall::Thread(time)) => Some(now.saturating_sub(time)),
+
                 None => Some(now),
             },
             waiting_since: waiting.map_or(now, |known| known.waiting_since),

@@ -37,12 +37,12 @@ pub struct Report {
     pub users_version: Option<u64>,
 }
 
-/// Why a node that reports does not work.
+/// Why a node that reports does not work, and for how long it has not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stall {
     /// It cannot write its AOF or its Raft log. It can still send its data.
-    Disk,
-    /// A core or the propagation thread has been stuck for this long.
+    Disk(Duration),
+    /// A core or the propagation thread is stuck.
     Thread(Duration),
 }
 

@@ -93,8 +93,8 @@ impl Supervisor {
                 }
             } else {
                 // Stale data is better than none, but not better than data that will soon be served again.
-                let is_gone = cause == Cause::Silent || matches!(known.report.stall, Some(Stall::Thread(_)));
-                let is_overdue = is_gone && now >= known.served_until.unwrap_or(self.elected_at) + self.timing.grace();
+                let is_overdue =
+                    !is_loading && now >= known.served_until.unwrap_or(self.elected_at) + self.timing.grace();
                 if !is_overdue || !candidates.iter().any(|it| it.is_valid && it.report.offset > 0) {
                     return stay;
                 }
@@ -132,9 +132,10 @@ impl Supervisor {
             let works = !known.report.is_loading && !matches!(known.report.stall, Some(Stall::Thread(_)));
             (works && self.silence(replica.id, now) < self.timing.suspect_after()).then_some((replica.id, known))
         });
-        let has_older_version = alive.clone().any(|(_, it)| it.report.offset > 0 && it.report.position.term == 0);
+        let has_synced = |report: &Report| report.offset > 0 || report.stale_for.is_some();
+        let has_older_version = alive.clone().any(|(_, it)| has_synced(&it.report) && it.report.position.term == 0);
         let rank = |report: &Report| match report.offset {
-            0 => rank_of_files(report.position, primary).unwrap_or(NO_DATA),
+            _ if !has_synced(report) => rank_of_files(report.position, primary).unwrap_or(NO_DATA),
             // Offsets are comparable only among the replicas that have synced with this primary.
             offset if has_older_version => (u64::MAX - u64::from(report.stale_for.is_none()), offset),
             _ => (report.position.term, report.position.offset),

@@ -195,13 +195,12 @@ fn a_loading_primary_yields_only_to_a_replica_that_was_in_sync() {
 
 #[test]
 fn a_stalled_primary_keeps_its_lease_unless_a_replica_works() {
-    let (mut scene, stalled) = (Scene::new(), Report { stall: Some(Stall::Disk), ..synced(50) });
+    let (mut scene, stalled) = (Scene::new(), Report { stall: Some(Stall::Disk(TENTH * 10)), ..synced(50) });
     assert_eq!(scene.pass(100, &shard(stalled, stalled, stalled)), None);
     assert!(!scene.on_report(1, stalled).lease.is_zero());
     let change = scene.pass(14, &shard(stalled, synced(50), stalled));
-    assert!(
-        matches!(change, Some(Change::Failover { replica, loss, .. }) if replica == id(2) && loss.cause == Cause::Stalled)
-    );
+    let Some(Change::Failover { replica, loss, .. }) = change else { panic!("{change:?}") };
+    assert_eq!((replica, loss.cause), (id(2), Cause::Stalled));
 }
 
 #[test]

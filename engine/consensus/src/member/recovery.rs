@@ -76,7 +76,7 @@ impl Member {
         lock(&self.0.standing).rejoining_since = Some(Instant::now());
     }
 
-    pub(super) fn is_leased(&self) -> bool {
+    fn is_leased(&self) -> bool {
         *lock(&self.0.leased_until) > self.0.host.now()
     }
 

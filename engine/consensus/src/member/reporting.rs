@@ -59,8 +59,10 @@ impl Member {
             current.tables.mark_unchanged();
             let (sent, mut report) = (self.0.host.now(), self.0.host.report());
             // A node that cannot store the log falls behind the view, and gets no lease.
-            let is_log_stuck = !self.is_leased() && self.store().busy_for() > timing.lease;
-            report.stall = report.stall.or(is_log_stuck.then_some(Stall::Disk));
+            let unleased_for = sent.saturating_sub(*lock(&self.0.leased_until));
+            let is_log_stuck = !unleased_for.is_zero() && self.store().busy_for() > timing.lease;
+            report.stall =
+                report.stall.or(is_log_stuck.then(|| Stall::Disk(unleased_for.min(self.store().busy_for()))));
             let answer = self.report(&current, &report, sent, timing).await;
             late_count = if answer == Err(Unanswered::Late) { late_count + 1 } else { 0 };
             if late_count % LATE_PER_PAUSE == LATE_MAX && self.can_be_replaced() {

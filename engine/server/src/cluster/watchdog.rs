@@ -67,7 +67,7 @@ impl Watchdog {
             _ => {}
         }
         let since = self.seen[1..].iter().map(|seen| seen.changed_at).min().unwrap_or(now);
-        stuck.map(|at| if at == 0 { Stall::Disk } else { Stall::Thread(now - since) })
+        stuck.map(|at| if at == 0 { Stall::Disk(now - self.seen[0].changed_at) } else { Stall::Thread(now - since) })
     }
 
     /// True if the last check found that writes reach neither the replicas nor the AOF.

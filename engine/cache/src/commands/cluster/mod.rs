@@ -928,6 +928,8 @@ pub(crate) mod tests {
         let has_lost = [until_us - 1, until_us].map(|now_us| rig.cache().cluster.has_lost_lease(now_us));
         assert_eq!(has_lost, [false, true], "a tick that outlasts the lease must not reply");
         rig.advance_ms(1);
+        assert!(rig.cache().cluster.awaits_lease() && !rig.cache().cluster.is_leased());
+        rig.advance_ms(2000);
         let down = "-CLUSTERDOWN The cluster is down: this node cannot reach a majority";
         rig.check(&[("GET bar", down), ("SET bar 2", down)]);
     }

@@ -190,8 +190,8 @@ impl AofLog {
         })
     }
 
-    /// Buffers commands, which raise the caller's count of bytes to `count`. While the files are incomplete and no usable
-    /// rewrite is running, they are dropped instead, because the next base will include their changes.
+    /// Buffers commands, which raise the caller's count of bytes to `count`. While the files are incomplete and no
+    /// usable rewrite is running, they are dropped instead, because the next base will include their changes.
     pub fn push(&mut self, bytes: Vec<u8>, count: u64) {
         self.pushed = count;
         if bytes.is_empty() || !self.is_whole && self.rewrite.as_ref().is_none_or(|rewrite| rewrite.is_stale) {
