@@ -22,6 +22,8 @@ const EPOCH_SHIFT: u32 = 16;
 const ID_PREFIX: &str = "70696e31";
 /// The number of earlier terms that a node remembers.
 const ENDS_MAX: usize = 32;
+/// The number of those that a snapshot stores.
+const STORED_ENDS_MAX: usize = 5;
 
 /// A point in a shard's history. The default stands for no data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,6 +52,11 @@ impl Position {
         Some(Position { shard: shard.parse().ok()?, term: term.parse().ok()?, offset: offset.parse().ok()? })
     }
 
+    /// Parses the positions among words that are separated by spaces.
+    pub fn parse_all(text: &[u8]) -> Vec<Position> {
+        text.split(|byte| *byte == b' ').filter_map(Position::parse).collect()
+    }
+
     /// The epoch in which the term's primary began to serve.
     pub fn epoch(self) -> u64 {
         self.term >> EPOCH_SHIFT
@@ -68,7 +75,7 @@ impl Position {
 
     /// True if a primary with this [`ShardCopy::history`] is known to have every write up to here.
     pub fn is_in(self, history: &[Position]) -> bool {
-        history.iter().any(|end| end.term == self.term && end.offset >= self.offset)
+        history.iter().any(|end| (end.shard, end.term) == (self.shard, self.term) && end.offset >= self.offset)
     }
 }
 
@@ -96,10 +103,10 @@ pub struct ShardCopy {
 }
 
 impl ShardCopy {
-    /// Records the position that was stored with the files.
-    pub fn note_loaded(&mut self, position: Position, is_complete: bool) {
+    /// Records the position and the ends of earlier terms that were stored with the files.
+    pub fn note_loaded(&mut self, position: Position, ends: &[Position], is_complete: bool) {
         if !std::mem::replace(&mut self.is_loaded, true) {
-            (self.position, self.is_complete) = (position, is_complete);
+            (self.position, self.ends, self.is_complete) = (position, ends.to_vec(), is_complete);
         }
     }
 
@@ -140,6 +147,15 @@ impl ShardCopy {
         }
     }
 
+    /// What a snapshot stores: the ends of the latest earlier terms, and then the position. `None` if that is unknown.
+    pub fn to_text(&self) -> Option<String> {
+        let ends = self.ends[self.ends.len().saturating_sub(STORED_ENDS_MAX)..]
+            .iter()
+            .filter(|end| end.term < self.position.term);
+        (self.position.term > 0)
+            .then(|| Vec::from_iter(ends.chain([&self.position]).map(Position::to_string)).join(" "))
+    }
+
     /// The end of each term whose writes this node has. Empty unless it is the writer.
     pub fn history(&self) -> Vec<Position> {
         let open = Position { offset: u64::MAX, ..self.position };
@@ -160,6 +176,7 @@ mod tests {
         assert_eq!(Position::parse(new.position.to_string().as_bytes()), Some(old.position));
         new.begin_term(7, 5);
         assert!(new.position.term > old.position.term && old.position.is_in(&new.history()));
+        assert_eq!(Position::parse_all(new.to_text().unwrap().as_bytes()), [old.position, new.position]);
         old.advance(old.position.term, 101);
         assert!(!old.position.is_in(&new.history()));
     }

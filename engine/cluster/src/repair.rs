@@ -23,6 +23,8 @@ use crate::{Change, Healths, Node, NodeId, Status, View};
 const MOVE_DELAY: Duration = Duration::from_secs(5);
 /// The wait before a dead node is forgotten, unless another has its address.
 const FORGET_DELAY: Duration = Duration::from_secs(15);
+/// A replica is in sync if it has heard from its primary this recently.
+const SYNCED_LAG_MAX: Duration = Duration::from_secs(1);
 /// Nodes are not forgotten below this count, at which the cluster would be left with a single voter.
 const NODES_MIN: usize = 3;
 
@@ -125,7 +127,8 @@ impl Layout<'_> {
         while let Some((node, primary)) = self.best_move(|it| self.is_free(it), |it| self.lacks_replicas(it, true)) {
             self.attach(node, primary);
         }
-        let mut empty: Vec<&Node> = self.nodes.iter().filter(|node| self.is_empty_primary(node)).collect();
+        let mut empty: Vec<&Node> =
+            self.nodes.iter().filter(|node| self.is_empty_primary(node) && !self.is_reserved(node)).collect();
         empty.sort_by_key(|node| (Reverse(self.live_replicas(node.id)), node.id));
         let counted = self.nodes.iter().filter(|it| self.primary_of(it).weight > 0 && !self.is_leaving(it)).count();
         let owners = self.nodes.iter().filter(|node| !node.slots.is_empty() && node.weight > 0).count();
@@ -159,7 +162,7 @@ impl Layout<'_> {
     fn forget_dead_node(&self) -> Option<Repair> {
         let is_idle = |node: &&Node| node.is_down && node.slots.is_empty() && self.replicas(node.id).next().is_none();
         let delay_of = |node: &Node| {
-            let has_copy = |replica: &&Node| Status::of(replica, self.healths).is_some_and(|status| status.has_copy);
+            let has_copy = |replica: &&Node| self.is_in_sync(replica);
             let primary = node.primary.map(|primary| self.node(primary));
             let is_complete = |it: &Node| !it.is_down && self.replicas(it.id).filter(has_copy).count() >= self.wanted;
             let is_surplus =
@@ -222,7 +225,7 @@ impl Layout<'_> {
     fn is_free(&self, node: &Node) -> bool {
         let primary = self.primary_of(node);
         let is_idle_replica = node.primary.is_some() && primary.slots.is_empty() && primary.weight > 0;
-        self.is_unused(node) || is_idle_replica && self.is_managed(node)
+        self.is_unused(node) && !self.is_reserved(node) || is_idle_replica && self.is_managed(node)
     }
 
     /// True if a replica may leave its primary, because at least `kept` others with the data stay behind.
@@ -231,12 +234,23 @@ impl Layout<'_> {
         let (Some(barrier), Some(primary)) = (barrier, node.primary.map(|primary| self.node(primary))) else {
             return false;
         };
-        let has_copy = |other: &&Node| other.id != node.id && self.stays(other) && !self.has_no_copy(other);
+        let has_copy = |other: &&Node| other.id != node.id && self.stays(other) && self.is_in_sync(other);
         self.stays(primary) && self.replicas(primary.id).filter(has_copy).count() >= kept.max(barrier as usize).max(1)
     }
 
     fn lacks_replicas(&self, primary: &Node, has_slots: bool) -> bool {
         primary.slots.is_empty() != has_slots && self.live_replicas(primary.id) < self.wanted
+    }
+
+    /// False also while a shard waits for its best copy, so that no replica is forgotten or moved meanwhile.
+    fn is_in_sync(&self, replica: &Node) -> bool {
+        Status::of(replica, self.healths)
+            .is_some_and(|it| it.has_copy && it.lag.is_some_and(|lag| lag < SYNCED_LAG_MAX))
+    }
+
+    /// True if a node has the address of a dead primary, whose slots it may yet have to take.
+    fn is_reserved(&self, node: &Node) -> bool {
+        self.nodes.iter().any(|dead| !dead.slots.is_empty() && node.replaces(dead))
     }
 
     /// True if a replica is known not to have its primary's data.
@@ -302,7 +316,8 @@ mod tests {
         for _ in 0..20 {
             let healths = view.nodes().iter().map(|node| {
                 let has_copy = node.primary.is_some();
-                let status = Status { wanted_replicas, has_copy, migration_barrier: Some(1), ..Status::default() };
+                let lag = has_copy.then_some(Duration::ZERO);
+                let status = Status { wanted_replicas, has_copy, lag, migration_barrier: Some(1), ..Status::default() };
                 (node.id, Health { status: Some(status), ..Health::default() })
             });
             let Some(repair) = next_repair(&view, &healths.collect()) else { return view };
@@ -378,7 +393,8 @@ mod tests {
         let view = repaired(vec![down(owner(1)), owner(2), owner(3), new.clone()], Some(0));
         assert_eq!((view.owner(1).map(|node| node.id), view.nodes().len()), (Some(id(9)), 3));
         for other in [replica(4, 1), down(replica(4, 1))] {
-            let view = repaired(vec![down(owner(1)), owner(2), owner(3), other, new.clone()], Some(0));
+            let view = repaired(vec![down(owner(1)), owner(2), owner(3), other, new.clone()], Some(1));
+            assert_eq!(view.node(id(9)), Some(&new), "it may yet have to take them");
             assert_eq!(view.owner(1).map(|node| node.id), Some(id(1)));
         }
     }

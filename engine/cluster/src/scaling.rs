@@ -151,6 +151,7 @@ mod tests {
             let health = |node: &Node| {
                 let status = Status {
                     has_copy: node.primary.is_some() || !node.slots.is_empty(),
+                    lag: node.primary.map(|_| core::time::Duration::ZERO),
                     wanted_replicas: Some(self.replicas),
                     migration_barrier: Some(1),
                     is_leaving: self.leaving.contains(&node.id),

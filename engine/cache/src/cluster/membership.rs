@@ -35,6 +35,8 @@ const SLOT_NOT_RELEASED: CommandError =
     CommandError::text("CLUSTERDOWN Hash slot not served until its previous owner releases it, try again");
 const NO_PRIMARY: CommandError = CommandError::text("CLUSTERDOWN Hash slot not served: its master is down");
 const NO_LEASE: CommandError = CommandError::text("CLUSTERDOWN The cluster is down: this node cannot reach a majority");
+const AWAITS_REPLICA: CommandError =
+    CommandError::text("CLUSTERDOWN Hash slot not served: its master waits for a replica that may have newer data");
 const DOWN: CommandError = CommandError::text("CLUSTERDOWN The cluster is down");
 const DOWN_FOR_WRITES: CommandError =
     CommandError::text("CLUSTERDOWN The cluster is down and only accepts read commands");
@@ -190,7 +192,10 @@ impl ClusterMember {
     /// The error for a request that cannot run yet: normally it waits. If this node has had no lease for a while, the
     /// wait could be long, so the request fails instead.
     fn hold(&self) -> SlotError {
-        if self.is_leased || self.awaits_lease { SlotError::Held } else { SlotError::Refused(NO_LEASE) }
+        if self.is_leased || self.awaits_lease {
+            return SlotError::Held;
+        }
+        SlotError::Refused(if self.clustering.stats().awaited.is_some() { AWAITS_REPLICA } else { NO_LEASE })
     }
 
     /// True if the previous owner may still serve this slot.

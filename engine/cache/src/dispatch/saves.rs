@@ -115,7 +115,7 @@ fn start(cache: &mut Cache, is_for_replicas: bool) -> u64 {
     let all = cache.shards.held_cores();
     let sums = cache.shards.map_cores(all, |shards| [shards.changes(), shards.key_count()]);
     let number = cache.saves.start(is_for_replicas, &sums, cache.replica_role.stats().applied, cache.now.unix_ms);
-    cache.saves.note_shard_position(cache.cluster.clustering().map(|it| it.copy().position).filter(|it| it.term > 0));
+    cache.saves.note_shard_position(cache.cluster.clustering().and_then(|it| it.copy().to_text()));
     let mut libraries = Vec::new();
     cache.scripts.script_cache.libraries().iter().for_each(|library| rdb::write_library(&library.code, &mut libraries));
     let has_ssd_items = cache.has_tiers()

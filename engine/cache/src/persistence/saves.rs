@@ -68,7 +68,7 @@ pub struct SaveStats {
     /// The snapshot that was started for the last such request.
     pub backup: Option<BackupSnapshot>,
     /// In a cluster, the position of the last snapshot in its shard's history.
-    pub shard_position: Option<cluster::Position>,
+    pub shard_position: Option<String>,
     /// The last request to set the data aside.
     pub aside: Option<AsideSnapshot>,
 }
@@ -211,7 +211,7 @@ impl SaveState {
     }
 
     /// Sets the position of the snapshot that has just started.
-    pub(crate) fn note_shard_position(&self, position: Option<cluster::Position>) {
+    pub(crate) fn note_shard_position(&self, position: Option<String>) {
         self.lock().shard_position = position;
     }
 

@@ -106,12 +106,38 @@ fn replicas_are_known_by_their_ids_and_count_only_while_they_are_members() {
         let cluster = one_shard(Settings::default());
         let [old, new, _] = cluster.survey().shards[0][..].try_into().unwrap();
         cluster.add_flag(new, "--replica-announce-ip=192.0.2.1");
-        pass(&cluster, &[(new, Kind::Restart, 0, 10)]);
+        pass(
+            &cluster,
+            &[
+                (new, Kind::Restart, 0, 10),
+                (new, Kind::Command("CONFIG SET cluster-announce-ip 127.0.0.2"), 3000, 2000),
+            ],
+        );
         pass(&cluster, &[(new, Kind::Command("CLUSTER FAILOVER"), 0, 500)]);
         let count = || cluster.server(new).client().send(&["SET key 1", "WAIT 2 300"]);
         assert_eq!(count(), [Value::Okay, Value::Int(2)]);
         let id: String = redis::from_redis_value(ask(&cluster, old, "CLUSTER MYID")).unwrap();
         ask(&cluster, new, &format!("CLUSTER FORGET {id}"));
         wait_until("the forgotten replica does not count", || count() == [Value::Okay, Value::Int(1)]);
+    });
+}
+
+#[test]
+fn an_awaited_replica_is_forgotten_only_by_an_operator_and_then_sets_its_data_aside() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { persistence: "--save=3600,1", ..Settings::default() });
+        let [node, old, best] = cluster.survey().shards.into_iter().find_map(|it| it.try_into().ok()).unwrap();
+        let id: String = redis::from_redis_value(ask(&cluster, best, "CLUSTER MYID")).unwrap();
+        let faults = [
+            (old, Kind::Command("SAVE"), 0, 0),
+            (best, Kind::Command("SAVE"), 500, 0),
+            (old, Kind::Crash, 600, 100),
+            (node, Kind::Crash, 600, 100),
+            (best, Kind::Crash, 600, 23_000),
+            (node, Kind::Command(format!("CLUSTER FORGET {id}").leak()), 21_000, 0),
+        ];
+        pass(&cluster, &faults);
+        assert!((0..5).all(|node| !cluster.server(node).log().contains("is forgotten")));
+        cluster.server(best).log_line("its data is set aside");
     });
 }

@@ -157,11 +157,11 @@ impl Supervisor {
     fn lag(&self, primary: NodeId, replica: &NodeState) -> Duration {
         // If the primary has not reported since the election, its time of death is unknown, so any lag is accepted.
         let Some(known) = self.known.get(&primary) else { return Duration::ZERO };
-        match known.served_until.zip(replica.report.stale_for) {
-            Some((served_until, stale_for)) => (served_until + stale_for).saturating_sub(replica.reported_at),
-            // That includes the time that leaders took to notice the failure.
-            None => replica.report.promotion.missed.saturating_sub(self.timing.lease),
-        }
+        // One that has restarted since may have been the last leader, whose replacement took up to a lease.
+        let stale_for = replica.report.stale_for.unwrap_or_default();
+        let (served_until, election) =
+            known.served_until.map_or((self.elected_at, self.timing.lease), |at| (at, Duration::ZERO));
+        (served_until + stale_for).saturating_sub(replica.reported_at + election)
     }
 }
 

@@ -188,7 +188,7 @@ fn a_restarted_primary_waits_for_a_replica_that_is_down_unless_told_otherwise() 
 #[test]
 fn a_loading_primary_yields_only_to_a_replica_that_was_in_sync() {
     let loading = Report { is_loading: true, ..files(0, 0) };
-    let late = Report { promotion: Promotion { missed: TENTH * 30, ..Promotion::default() }, ..synced(50) };
+    let late = Report { stale_for: Some(TENTH * 230), ..synced(50) };
     assert_eq!(Scene::new().pass(20, &shard(loading, synced(50), files(0, 0))), failover(2, false));
     assert_eq!(Scene::new().pass(200, &shard(loading, late, files(5, 40))), None);
 }

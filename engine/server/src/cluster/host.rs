@@ -1,5 +1,6 @@
 //! The server as its Raft member sees it: the state that the member reports, and the effects of the leader's answers.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -8,10 +9,11 @@ use cache::{Clustering, PrimaryRole, ReplicaLinkStats, ReplicaRole, SaveState};
 use cluster::{Grant, Health, Healths, Node, Position, Promotion, Report, Status, Timing, UserTable, View};
 use consensus::{Host, RaftStatus};
 
+use crate::cluster::dial::Dialer;
+use crate::cluster::lost_shard;
 use crate::cluster::watchdog::Watchdog;
 use crate::pace::clock::{Clock, HostClock};
 use crate::pace::pulse::Pulses;
-use crate::persistence::aside;
 use crate::random::random_secret;
 use crate::reactor::message::{CoreMessage, WakingSender};
 use crate::settings::LiveSettings;
@@ -20,6 +22,7 @@ use crate::settings::LiveSettings;
 const LINK_SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// The parts of the server that the member needs.
+#[derive(Clone)]
 pub struct HostParts {
     /// The shared cluster state.
     pub clustering: Clustering,
@@ -37,14 +40,16 @@ pub struct HostParts {
     pub saves: SaveState,
     /// The signs of life of the other threads.
     pub pulses: Arc<Pulses>,
+    /// The number of cores that have stopped.
+    pub drained: Arc<AtomicUsize>,
 }
 
 /// The server's implementation of [`Host`].
 pub struct ServerHost {
     parts: HostParts,
-    /// This node's description at startup, and the epoch then.
+    /// This node's description at startup.
     described: Node,
-    first_epoch: u64,
+
     state: Mutex<State>,
     views: Arc<Mutex<Views>>,
 }
@@ -53,7 +58,7 @@ pub struct ServerHost {
 #[derive(Default)]
 struct Views {
     newest: Option<Arc<View>>,
-    /// A job is setting files aside, and the cores must keep their keys until it has.
+    /// A job is setting the data aside, and the cores must keep their keys until it has.
     is_held: bool,
 }
 
@@ -73,32 +78,48 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 struct State {
     watchdog: Watchdog,
     is_stalled: bool,
-    /// This node has held a lease as a primary since it started.
-    has_served: bool,
+    /// When it last reported, and the last long gap between two reports.
+    reported_at: Duration,
+    pause: Option<(Duration, Duration)>,
     has_reported_as_primary: bool,
-    has_kept_files: bool,
+    /// The epoch of the last view in a shard that this node has lost.
+    lost_shard_in: Option<u64>,
     /// See [`Promotion::missed`].
     missed: Duration,
     /// When the leader last answered a report.
     answered_at: Duration,
 }
 
+impl State {
+    /// Returns the time since this process was paused, until its link has outlasted the pause. What it reads at first
+    /// has waited in its socket, and does not show that it is in sync.
+    fn note_report(&mut self, now: Duration, lease: Duration, is_connected: bool) -> Duration {
+        let before = std::mem::replace(&mut self.reported_at, now);
+        if !before.is_zero() && !lease.is_zero() && now - before > lease {
+            self.pause = Some((self.pause.map_or(before, |(began, _)| began), now));
+        }
+        self.pause.take_if(|(_, ended)| is_connected && now - *ended > LINK_SILENCE_MAX);
+        self.pause.map_or(Duration::ZERO, |(began, _)| now - began)
+    }
+}
+
 impl ServerHost {
     pub fn new(parts: HostParts) -> ServerHost {
         let first = parts.clustering.cluster_state();
-        let (has_served, has_reported_as_primary, has_kept_files, missed, answered_at) = Default::default();
+        let (reported_at, pause, has_reported_as_primary, lost_shard_in, missed, answered_at) = Default::default();
         let watchdog = Watchdog::new(parts.live.environment(), Arc::clone(&parts.pulses));
         let state = State {
             watchdog,
             is_stalled: false,
-            has_served,
+            reported_at,
+            pause,
             has_reported_as_primary,
-            has_kept_files,
+            lost_shard_in,
             missed,
             answered_at,
         };
-        let (described, first_epoch) = (first.myself().clone(), first.view.epoch());
-        ServerHost { parts, described, first_epoch, state: Mutex::new(state), views: Arc::default() }
+        let described = first.myself().clone();
+        ServerHost { parts, described, state: Mutex::new(state), views: Arc::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -123,27 +144,32 @@ impl ServerHost {
         has_synced.then(|| Duration::from_millis(self.parts.clock.clone().now().unix_ms.saturating_sub(heard_ms)))
     }
 
-    /// Sets the data files aside if this node's slots were given away while it was down. The cores are about to delete
-    /// their keys. After a failover, the full sync does that.
-    fn keep_files_of_lost_slots(&self, view: &View) {
-        let (own, mut state) = (self.described.id, self.state());
-        let has_failed_over = view.failovers.recent.iter().any(|it| it.primary == own && it.epoch > self.first_epoch);
-        let has_lost = !self.described.slots.is_empty() && view.node(own).is_some_and(|node| node.slots.is_empty());
-        let has_files = !state.has_served && self.parts.clustering.has_copy();
-        if has_lost && has_files && !has_failed_over && !std::mem::replace(&mut state.has_kept_files, true) {
-            let (live, clustering, first_core) =
-                (self.parts.live.clone(), self.parts.clustering.clone(), self.parts.first_core.clone());
-            let (views, epoch) = (Arc::clone(&self.views), view.epoch());
-            lock(&views).is_held = true;
-            live.environment().start_job(move || {
-                let settings = live.settings().clone();
-                aside::keep(epoch, &settings, &clustering, |to| aside::copy_files(&settings, to))
-                    .unwrap_or_else(|why| tracing::error!("{why}"));
-                let mut views = lock(&views);
-                views.is_held = false;
-                views.send(&first_core, &clustering);
-            });
+    /// Holds the views back while a job sets the data aside, if `view` would make the cores delete the only copy.
+    fn keep_data_of_lost_shard(&self, view: &View) {
+        let HostParts { clustering, replica_role, clock, .. } = &self.parts;
+        let (before, link) = (clustering.cluster_state(), replica_role.stats());
+        let is_current =
+            clustering.leased_until_us() > clock.mono_us() && (link.primary.is_none() || link.is_connected);
+        let Some(owner) = lost_shard::next_owner(&before, view).filter(|_| !is_current && clustering.has_copy()) else {
+            return;
+        };
+        if self.state().lost_shard_in.replace(before.view.epoch()) == Some(before.view.epoch())
+            || std::mem::replace(&mut lock(&self.views).is_held, true)
+        {
+            return;
         }
+        replica_role.halt(true);
+        let (parts, views, owner, epoch) = (self.parts.clone(), Arc::clone(&self.views), owner.clone(), view.epoch());
+        self.parts.live.environment().start_job(move || {
+            let HostParts { clustering, replica_role, live, first_core, saves, drained, .. } = parts;
+            let (dialer, has_ended) =
+                (Dialer { live, clustering: Some(clustering.clone()) }, || drained.load(Ordering::Acquire) > 0);
+            let kept = lost_shard::keep_data((&owner, epoch), &dialer, (&saves, &replica_role), has_ended);
+            kept.unwrap_or_else(|why| tracing::error!("{why}"));
+            let mut views = lock(&views);
+            views.is_held = false;
+            views.send(&first_core, &clustering);
+        });
     }
 
     fn is_loading_files(&self) -> bool {
@@ -234,6 +260,7 @@ impl Host for ServerHost {
             // Writes wait until that thread runs again.
             primary_role.set_stream_usage(primary_role.held_bytes(), true);
         }
+        let unsure_for = state.note_report(self.now(), timing.lease, link.is_connected);
         let (is_loading_files, copy) = (self.is_loading_files(), clustering.copy().clone());
         let common = Report {
             epoch,
@@ -250,16 +277,19 @@ impl Host for ServerHost {
         }
         let ReplicaLinkStats { has_halted, whole_until_ms, .. } = link;
         // A replica that has moved to another shard still has the offset of its old one.
-        let (offset, stale_for) = if clustering.has_copy() { (link.offset, self.lag(&link)) } else { (0, None) };
+        let (offset, stale_for) = if clustering.has_copy() {
+            (link.offset, self.lag(&link).map(|lag| lag.max(unsure_for)))
+        } else {
+            (0, None)
+        };
         let promotion = self.promotion(state.missed, link.is_receiving_ssd_items);
         Report { offset, stale_for, has_halted, whole_until_ms, promotion, ..common }
     }
 
     fn allow(&self, until: Duration, settled: u64) {
-        let mut state = self.state();
+        let state = self.state();
         if self.parts.clustering.cluster_state().myself().primary.is_none() {
             if state.has_reported_as_primary && self.parts.replica_role.stats().primary.is_none() {
-                state.has_served = true;
                 self.begin_term_if_new();
             } else if !self.parts.clustering.copy().is_writer {
                 // The lease was meant for a replica, or the cores still fetch from one.
@@ -286,7 +316,7 @@ impl Host for ServerHost {
             clustering.revoke();
         }
         self.follow_succession(grant);
-        let must_halt = grant.must_halt;
+        let must_halt = grant.must_halt || lock(&self.views).is_held;
         self.parts.replica_role.halt(must_halt);
         let (link, now, mut state) = (self.parts.replica_role.stats(), self.now(), self.state());
         // A long gap between two answers says nothing about the primary.
@@ -300,7 +330,7 @@ impl Host for ServerHost {
     }
 
     fn apply_view(&self, view: Arc<View>) {
-        self.keep_files_of_lost_slots(&view);
+        self.keep_data_of_lost_shard(&view);
         let mut views = lock(&self.views);
         views.newest = Some(view);
         views.send(&self.parts.first_core, &self.parts.clustering);

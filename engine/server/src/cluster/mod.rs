@@ -5,6 +5,7 @@ pub(crate) mod dial;
 
 pub(crate) mod health;
 mod host;
+mod lost_shard;
 pub mod migration;
 pub(crate) mod nodes_file;
 pub(crate) mod peers;

@@ -5,10 +5,11 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use cache::Clustering;
+use cache::{Clustering, SaveState};
+use environment::FOREVER;
 
 use crate::persistence::{aof, keep};
-use crate::settings::Settings;
+use crate::settings::{LiveSettings, Settings};
 
 const PREFIX: &str = "before-failover-";
 /// The number of such directories that are kept. Each can hold a whole dataset.
@@ -43,6 +44,25 @@ pub fn keep(
     clustering.stats().set_aside = Some(kept);
     remove_oldest(&settings.dir);
     Ok(())
+}
+
+/// True if the files are set aside as they are. Otherwise memory may have more, and a new snapshot is needed.
+pub fn is_in_files(settings: &Settings, saves: &SaveState, clustering: &Clustering) -> bool {
+    let is_in_aof = saves.aof_mailbox().is_complete;
+    is_in_aof || (settings.appendonly || !settings.save.is_empty()) && clustering.copy().position.term == 0
+}
+
+/// Saves a snapshot in `to`.
+pub fn save(live: &LiveSettings, saves: &SaveState, to: &Path, is_interrupted: impl Fn() -> bool) -> io::Result<()> {
+    let (settings, outcome) = (live.settings().clone(), || saves.stats().aside.and_then(|aside| aside.outcome));
+    if !settings.l2_path.is_empty() && !settings.l2_snapshots {
+        tracing::warn!("the items on the SSD are not set aside; set l2-snapshots or appendonly to include them");
+    }
+    let path = to.join(&settings.dbfilename);
+    saves.request_aside(Some(path.clone()));
+    live.environment().wait_until(FOREVER, || outcome().is_some() || is_interrupted());
+    saves.request_aside(None);
+    outcome().ok_or(io::ErrorKind::Interrupted)?.map_err(io::Error::other).and_then(|()| keep::sync_parent(&path))
 }
 
 /// Gives the data files second names in `to`. They must be replaced next, and not changed.

@@ -84,6 +84,8 @@ pub struct Loader {
     start: Option<Start>,
     /// The last position that the files have named.
     mark: Option<Mark>,
+    /// The ends of the earlier terms that the snapshot has named.
+    ends: Vec<Position>,
 }
 
 /// State that only the load at startup needs.
@@ -198,6 +200,7 @@ fn loader(
         keys: Vec::new(),
         start: None,
         mark: None,
+        ends: Vec::new(),
     };
     (loader, intakes)
 }
@@ -264,7 +267,7 @@ impl Loader {
         let unknown =
             Mark { position: if has_data { Position::UNKNOWN } else { Position::default() }, is_complete: false };
         let Mark { position, is_complete } = self.mark.filter(|_| is_whole).unwrap_or(unknown);
-        clustering.copy().note_loaded(position, is_complete);
+        clustering.copy().note_loaded(position, &self.ends, is_complete);
         if !has_data {
             clustering.set_has_copy(false);
         }
@@ -354,8 +357,8 @@ impl Loader {
                         start.position =
                             replica_position::snapshot_position(|name| parts.aux_field(name).map(<[u8]>::to_vec));
                     }
-                    let position = parts.aux_field(shard_position::AUX_FIELD).and_then(Position::parse);
-                    self.mark = position.map(|position| Mark { position, is_complete: false });
+                    self.ends = Position::parse_all(parts.aux_field(shard_position::AUX_FIELD).unwrap_or_default());
+                    self.mark = self.ends.pop().map(|position| Mark { position, is_complete: false });
                     if is_plain {
                         self.find_commands(parts.position());
                     }

@@ -142,7 +142,7 @@ impl Writing {
         let (bytes, unsynced_bytes, complete) = (0, 0, 0);
         let encoder = Encoder::new(rdb::Options { compresses: settings.rdbcompression, ..rdb::Options::default() });
         let (created, mut position) = (now_s.to_string(), replica_position::position_aux_fields(stats.position));
-        position.extend(stats.shard_position.map(|it| (shard_position::AUX_FIELD, it.to_string())));
+        position.extend(stats.shard_position.map(|it| (shard_position::AUX_FIELD, it)));
         let mut notes = vec![("redis-ver", REDIS_VERSION), ("redis-bits", "64"), ("ctime", &created)];
         notes.extend(position.iter().map(|(name, value)| (*name, value.as_str())));
         let head = encoder.head(&notes);

@@ -1,7 +1,7 @@
 //! Stores a cluster node's position in its shard's history with its data. Redis and older versions ignore it.
 //!
 //! ```text
-//!   snapshot   the AUX field pinion-position: <shard>:<term>:<offset>
+//!   snapshot   the AUX field pinion-position: <shard>:<term>:<offset>, after the ends of some earlier terms
 //!   AOF        after each batch of writes:    PING at:<shard>:<term>:<offset>[!]
 //! ```
 //!

@@ -363,7 +363,18 @@ fn open_consensus(
     let (replica_role, primary_role) = (common.replica_role.clone(), common.primary_role.clone());
     let (live, clock, saves, pulses) =
         (live.clone(), common.clock.clone(), common.saves.clone(), Arc::clone(&common.pulses));
-    let parts = consensus::HostParts { clustering, replica_role, primary_role, live, first_core, clock, saves, pulses };
+    let drained = Arc::clone(&common.drained);
+    let parts = consensus::HostParts {
+        clustering,
+        replica_role,
+        primary_role,
+        live,
+        first_core,
+        clock,
+        saves,
+        pulses,
+        drained,
+    };
     let options = TcpOptions { backlog: consensus::LISTEN_BACKLOG, keepalive: None, flag: "--cluster-port" };
     consensus::start(parts, files, control, |address| listen::tcp(common.environment, address, options))
 }

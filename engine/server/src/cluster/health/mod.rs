@@ -152,6 +152,8 @@ impl Sampler {
         let lease_us = self.sources.clustering.cluster_state().view.parameters.lease_ms.max(1) * 1000;
         let lease_us = lease_us.min(self.sources.live.settings().lease().as_micros() as u64);
         let mut signals = vec![(Signal::Lease, (1.0 - left_us as f64 / lease_us as f64).max(0.0))];
+        // The leader withholds the lease of a primary that waits for a replica.
+        signals.retain(|_| self.sources.clustering.stats().awaited.is_none());
         signals.extend(link.primary.map(|_| (Signal::PrimaryLink, (now_us - self.linked_us) as f64 / 1e6)));
         signals
     }

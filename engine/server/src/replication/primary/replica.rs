@@ -104,6 +104,11 @@ impl Replica {
         (self.host.clone(), self.handshake.port)
     }
 
+    /// Follows the address of its node in the cluster.
+    pub fn set_address(&mut self, host: &str, port: u16) {
+        (self.host, self.handshake.port) = (host.to_owned(), port);
+    }
+
     /// True if it listens on this host and port.
     pub fn is_at(&self, host: &str, port: u16) -> bool {
         self.host == host && self.handshake.port == port

@@ -78,8 +78,8 @@ impl Propagator {
         self.stream = ReplicationStream { id: position.stream_id(&stream.id), previous, ..stream };
     }
 
-    /// Shows that this thread runs, and disconnects the nodes that have left the cluster: they can never be promoted,
-    /// so WAIT must not count them.
+    /// Shows that this thread runs, and follows the replicas' addresses. Disconnects the nodes that have left the
+    /// cluster: they can never be promoted, so WAIT must not count them.
     pub(super) fn follow_cluster(&mut self) {
         let Some(cluster) = self.prover.as_ref().map(|prover| &prover.cluster) else { return };
         cluster.pulses.feed.beat();
@@ -89,6 +89,11 @@ impl Propagator {
         let revision = cluster.clustering.revision();
         if std::mem::replace(&mut self.checked_members, (revision, self.replica_count)) != self.checked_members {
             let state = cluster.clustering.cluster_state();
+            for replica in &mut self.replicas {
+                if let Some(node) = replica.handshake.node.and_then(|id| state.view.node(id)) {
+                    replica.set_address(node.host(), node.port);
+                }
+            }
             let has_left = |id: &_| state.view.node(*id).is_none();
             if self.replicas.iter().filter_map(|replica| replica.handshake.node.as_ref()).any(has_left) {
                 self.disconnect(|replica| {

@@ -172,6 +172,7 @@ impl ReplicaLink {
                     let offset = self.position.offset;
                     self.replica_role
                         .update_stats(target.revision, |stats| (stats.has_halted, stats.offset) = (true, offset));
+                    self.live.environment().notify();
                     FOREVER
                 }
                 _ if is_loading => FOREVER,

@@ -1,15 +1,11 @@
 //! What a replica does only in a cluster: it tracks its position in the shard's history, and sets its data aside before
 //! a full sync replaces writes that its primary lacks.
 
-use std::io;
-use std::path::Path;
-
 use cluster::{Cause, Position};
-use environment::FOREVER;
 
 use super::socket::PrimaryConnection;
 use super::{LinkError, ReplicaLink, handshake};
-use crate::persistence::{aside, keep};
+use crate::persistence::aside;
 use crate::replication::node_id::check_node_id;
 use crate::replication::proof::TimedCluster;
 use crate::settings::LiveSettings;
@@ -50,7 +46,7 @@ impl ShardLink {
         if answer.starts_with("-NOMASTERLINK") || answer == "+OK" && donor.is_none() {
             return Err(LinkError::Transient("it does not serve as this node's primary now".to_owned()));
         }
-        self.history = answer.split(' ').filter_map(|word| Position::parse(word.as_bytes())).collect();
+        self.history = Position::parse_all(answer.as_bytes());
         Ok(())
     }
 
@@ -104,13 +100,13 @@ impl ReplicaLink {
         };
         let (settings, clustering) = (self.live.settings().clone(), &shard.cluster.clustering);
         let has_files = settings.appendonly || !settings.save.is_empty();
-        let is_in_files = self.saves.aof_mailbox().is_complete || has_files && clustering.copy().position.term == 0;
+        let is_in_files = aside::is_in_files(&settings, &self.saves, clustering);
         let kept = aside::keep(epoch, &settings, clustering, |to| {
             if is_in_files {
                 return aside::link_files(&settings, to);
             }
             link.stream().stream.shutdown_handle().shutdown();
-            self.save_to(&to.join(&settings.dbfilename), revision)
+            aside::save(&self.live, &self.saves, to, || self.is_interrupted(revision))
         });
         match kept {
             Err(why) if self.is_interrupted(revision) => return Err(LinkError::Transient(why)),
@@ -121,14 +117,6 @@ impl ReplicaLink {
         }
         self.shard.iter_mut().for_each(|shard| shard.kept_epoch = Some(epoch));
         if is_in_files { Ok(()) } else { Err(LinkError::Transient("connecting again for the full sync".to_owned())) }
-    }
-
-    fn save_to(&self, path: &Path, revision: u64) -> io::Result<()> {
-        let outcome = || self.saves.stats().aside.and_then(|aside| aside.outcome);
-        self.saves.request_aside(Some(path.to_owned()));
-        self.wait_until(revision, FOREVER, || outcome().is_some() || self.is_interrupted(revision));
-        self.saves.request_aside(None);
-        outcome().ok_or(io::ErrorKind::Interrupted)?.map_err(io::Error::other).and_then(|()| keep::sync_parent(path))
     }
 
     fn is_interrupted(&self, revision: u64) -> bool {
