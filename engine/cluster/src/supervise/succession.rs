@@ -132,7 +132,9 @@ impl Supervisor {
             let works = !known.report.is_loading && !matches!(known.report.stall, Some(Stall::Thread(_)));
             (works && self.silence(replica.id, now) < self.timing.suspect_after()).then_some((replica.id, known))
         });
-        let has_synced = |report: &Report| report.offset > 0 || report.stale_for.is_some();
+        // An empty stream is enough to replace a primary that is gone, but not one that has restarted.
+        let is_gone = self.trouble_of(primary.id, now) != Some(Cause::Restarted);
+        let has_synced = |report: &Report| report.offset > 0 || is_gone && report.stale_for.is_some();
         let has_older_version = alive.clone().any(|(_, it)| has_synced(&it.report) && it.report.position.term == 0);
         let rank = |report: &Report| match report.offset {
             _ if !has_synced(report) => rank_of_files(report.position, primary).unwrap_or(NO_DATA),

@@ -38,10 +38,11 @@ pub fn keep_data(
     let (state, position) = (clustering.cluster_state(), clustering.copy().position);
     let answer = dial::connect(owner.host(), owner.port, dialer)
         .and_then(|mut owner| owner.call(["REPLCONF", "node-id", &state.own.to_string()]));
+    let history = Position::parse_all(answer.as_ref().ok().and_then(|it| it.as_bytes()).unwrap_or_default());
+    // The replica thread uses this epoch too, so the data is not set aside twice.
+    let epoch = history.last().filter(|it| it.shard == position.shard).map_or(epoch, |it| it.epoch());
     let is_redundant = match answer {
-        Ok(history) if position.term > 0 => {
-            position.is_in(&Position::parse_all(history.as_bytes().unwrap_or_default()))
-        }
+        Ok(_) if position.term > 0 => position.is_in(&history),
         // An older version has written the data, or serves the slots.
         Err(Error::Server(text)) if text.starts_with("ERR") => state.myself().primary.is_some(),
         Ok(_) | Err(_) => position.term == 0 && state.myself().primary.is_some(),
