@@ -128,8 +128,9 @@ impl ClusterMember {
     pub fn refresh_lease(&mut self, now_us: u64, settings: &CacheSettings) -> bool {
         let until_us = self.clustering.leased_until_us();
         let is_leased = until_us > now_us;
-        let awaits_lease =
-            !is_leased && until_us > 0 && now_us < until_us + u64::from(settings.cluster_lease_wait) * 1000;
+        let awaits_lease = !is_leased
+            && until_us > 0
+            && now_us < until_us + self.clustering.lease_wait_us(settings.cluster_lease_wait, now_us);
         let has_changed = (self.is_leased, self.awaits_lease) != (is_leased, awaits_lease);
         (self.is_leased, self.awaits_lease) = (is_leased, awaits_lease);
         let unsettled_before = self.unsettled.len();

@@ -186,6 +186,8 @@ struct Shared {
     revision: AtomicU64,
     /// The end of this node's lease, in monotonic microseconds.
     leased_until_us: AtomicU64,
+    /// Until when an election is known to be under way.
+    electing_until_us: AtomicU64,
     /// No other node still serves slots under an epoch older than this.
     settled: AtomicU64,
     /// Epochs newer than `settled` in which slots moved to this node, and whose previous owner has confirmed that it
@@ -224,6 +226,7 @@ impl Clustering {
             revision,
             leased_until_us,
             settled,
+            electing_until_us: AtomicU64::new(0),
             released: Mutex::default(),
             is_view_pending: AtomicBool::new(false),
             stats: Mutex::default(),
@@ -317,6 +320,19 @@ impl Clustering {
     pub fn extend_lease(&self, until_us: u64, settled: u64) {
         self.0.settled.fetch_max(settled, Ordering::AcqRel);
         self.0.leased_until_us.fetch_max(until_us, Ordering::AcqRel);
+    }
+
+    /// Records that an election is under way, and is likely to bring a new lease.
+    pub fn expect_lease(&self, until_us: u64) {
+        self.0.electing_until_us.store(until_us, Ordering::Release);
+    }
+
+    /// How long after the end of a lease requests wait for the next, in microseconds.
+    pub(crate) fn lease_wait_us(&self, wait_ms: u32, now_us: u64) -> u64 {
+        /// Slow disks lengthen elections.
+        const ELECTION_FACTOR: u64 = 5;
+        let is_electing = now_us < self.0.electing_until_us.load(Ordering::Acquire);
+        u64::from(wait_ms) * 1000 * if is_electing { ELECTION_FACTOR } else { 1 }
     }
 
     /// Revokes the lease.

@@ -159,7 +159,8 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// Serves reads even while a slot is unassigned, or this primary cannot reach a majority. They may be stale.
         cluster_allow_reads_when_down: bool = "no" in YesNo, AnyTime;
 
-        /// Milliseconds that requests wait for a new lease, as during an election, before they get -CLUSTERDOWN.
+        /// Milliseconds that requests wait for a new lease before they get -CLUSTERDOWN. They wait up to five times as
+        /// long during an election that has a majority.
         cluster_lease_wait: u32 = "2000" in Unsigned::<u32>(0..=3_600_000), AnyTime;
 
         /// IP address to announce to clients, for example behind NAT. Empty announces the address that the client

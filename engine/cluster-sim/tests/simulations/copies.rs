@@ -106,14 +106,10 @@ fn replicas_are_known_by_their_ids_and_count_only_while_they_are_members() {
         let cluster = one_shard(Settings::default());
         let [old, new, _] = cluster.survey().shards[0][..].try_into().unwrap();
         cluster.add_flag(new, "--replica-announce-ip=192.0.2.1");
-        cluster.add_flag(new, "--cluster-announce-ip=127.0.0.2");
+        cluster.add_flag(new, "--bind=127.0.0.1 127.0.0.2");
         pass(
             &cluster,
-            &[
-                (new, Kind::Crash, 0, 10),
-                (new, Kind::Command("CONFIG SET cluster-announce-ip 127.0.0.1"), 3000, 2000),
-                (new, Kind::Reset, 2000, 0),
-            ],
+            &[(new, Kind::Crash, 0, 10), (new, Kind::Command("CONFIG SET cluster-announce-ip 127.0.0.2"), 3000, 2000)],
         );
         pass(&cluster, &[(new, Kind::Command("CLUSTER FAILOVER"), 0, 500)]);
         let count = || cluster.server(new).client().send(&["SET key 1", "WAIT 2 300"]);

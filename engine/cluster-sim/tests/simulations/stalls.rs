@@ -36,13 +36,13 @@ fn a_primary_with_a_stuck_thread_is_replaced() {
 #[test]
 fn a_paused_leader_costs_other_shards_no_request_and_no_blocked_client() {
     simulated(|| {
-        let cluster = Cluster::form(Settings { node_count: 3, replicas: 0, sync_time: ms(100), ..Settings::default() });
+        let cluster = Cluster::form(Settings { node_count: 3, replicas: 0, sync_time: ms(300), ..Settings::default() });
         let survey = cluster.survey();
         let (tag, shard) =
             ["b", "c"].into_iter().zip(&survey.shards).find(|it| Some(it.1[0]) != survey.leader).unwrap();
         let (mut blocked, mut reply) = (cluster.server(shard[0]).connect(), [0; 2]);
         blocked.write_all(format!("BLPOP {tag} 0\r\n").as_bytes()).unwrap();
-        pass(&cluster, &[(survey.leader.unwrap(), Kind::Stall(""), 0, 4000)]);
+        pass(&cluster, &[(survey.leader.unwrap(), Kind::Stall(""), 0, 9000)]);
         cluster.server(shard[0]).client().send(&[&format!("LPUSH {tag} 1")]);
         blocked.read_exact(&mut reply).unwrap();
         assert_eq!(&reply, b"*2");

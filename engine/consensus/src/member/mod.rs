@@ -66,6 +66,9 @@ pub trait Host: Send + Sync + 'static {
     /// has applied a view whose epoch is at least `settled`.
     fn allow(&self, until: Duration, settled: u64);
 
+    /// Reports that this node has no lease, but reaches enough voters to elect a leader. That holds until `until`.
+    fn expect_lease(&self, until: Duration);
+
     /// Ends the lease at once.
     fn revoke(&self);
 

@@ -138,6 +138,9 @@ impl Member {
             let count = asked.clone().count();
             let asked = asked.cycle().skip(round * SURVEYED_MAX % count.max(1)).take(count.min(SURVEYED_MAX));
             let responses = self.survey(asked.collect(), false, SURVEY_TIMEOUT).await;
+            if is_lost && self.may_elect(&responses) {
+                self.0.host.expect_lease(self.0.host.now() + (SURVEY_EVERY + SURVEY_TIMEOUT) * 3);
+            }
             let lifecycle = self.0.lifecycle.lock().await;
             if member == self.current().map(|current| current.id) {
                 self.act_on_survey(&responses).await?;
@@ -147,6 +150,18 @@ impl Member {
             self.next_round(SURVEY_EVERY).await;
         }
         Ok(())
+    }
+
+    /// True if no node that has answered has a lease, and fewer than half of the voters are silent or have no log.
+    fn may_elect(&self, responses: &Responses) -> bool {
+        let Some(current) = self.current() else { return false };
+        let stored = Arc::clone(&current.raft.metrics().borrow_watched().membership_config);
+        let voters = Vec::from_iter(stored.voter_ids().filter_map(|id| Some(stored.membership().get_node(&id)?.node)));
+        let is_lost = |(member, reply): &&(raft::Member, Result<wire::SurveyReply, Status>)| {
+            voters.contains(&member.node) && !reply.as_ref().is_ok_and(|reply| reply.term > 0)
+        };
+        let is_any_leased = responses.iter().flat_map(|(_, reply)| reply).map(|reply| reply.is_leased).max();
+        is_any_leased == Some(false) && responses.iter().filter(is_lost).count() * 2 < voters.len()
     }
 
     async fn act_on_survey(&self, responses: &Responses) -> Result<(), Error> {

@@ -53,6 +53,8 @@ impl Host for FakeHost {
         self.0.lock().unwrap().own.clone().unwrap()
     }
 
+    fn expect_lease(&self, _: Duration) {}
+
     fn revoke(&self) {
         self.0.lock().unwrap().served_until = None;
     }

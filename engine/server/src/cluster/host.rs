@@ -299,6 +299,10 @@ impl Host for ServerHost {
         self.parts.clustering.extend_lease(self.parts.clock.mono_us_at(until.as_nanos() as u64), settled);
     }
 
+    fn expect_lease(&self, until: Duration) {
+        self.parts.clustering.expect_lease(self.parts.clock.mono_us_at(until.as_nanos() as u64));
+    }
+
     fn revoke(&self) {
         self.parts.clustering.revoke();
         let mut stats = self.parts.clustering.stats();
