@@ -98,6 +98,11 @@ impl Cache {
         self.shards.memory().even_usable_bytes() * self.shards.core_count() as u64
     }
 
+    /// The bound of an account on a full server, in bytes.
+    pub fn share_bytes(&self, account: Account) -> u64 {
+        account.bound([self.memory_limit(), self.usable_bytes()], u64::MAX).unwrap_or(0)
+    }
+
     /// The unread replies at which large ones are refused if they cannot wait, as in a transaction or on another core.
     /// Beyond their bound, they may take half of what the host has in addition to `maxmemory`.
     pub fn unread_bytes_max(&self) -> u64 {

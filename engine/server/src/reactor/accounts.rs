@@ -126,12 +126,13 @@ impl Core {
     pub(super) fn review_accounts(&mut self) {
         let [own, others] = self.share_accounts();
         let (accounts, has_snapshot) = (&self.cache.accounts, own.snapshots + others.snapshots > 0);
-        // One value of any size may exceed the bound. Values held by the SSD tier or a migration drain by themselves.
+        // One value of any size may exceed the share. Values held by the SSD tier or a migration drain by themselves.
         let largest_bytes = own.largest_removed_bytes.max(others.largest_removed_bytes / self.mesh.core_count() as u64);
         let holders_bytes = if has_snapshot { u64::MAX } else { own.referenced_bytes + others.referenced_bytes };
-        let removed_bytes = accounts.total(Account::RemovedValues).min(holders_bytes).saturating_sub(largest_bytes);
+        let removed_bytes = accounts.total(Account::RemovedValues).min(holders_bytes);
         let pressure = &mut self.pressure;
-        pressure.are_removed_values_full = removed_bytes >= accounts.bounds[Account::RemovedValues];
+        pressure.are_removed_values_full = removed_bytes >= accounts.bounds[Account::RemovedValues]
+            && removed_bytes.saturating_sub(largest_bytes) >= self.cache.share_bytes(Account::RemovedValues);
         pressure.is_snapshot_full = has_snapshot && accounts.is_full(Account::Snapshot);
         pressure.has_waiting_requests = own.waiting_bytes + others.waiting_bytes > 0;
         pressure.others_waiting_bytes = others.waiting_bytes;

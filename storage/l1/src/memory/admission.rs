@@ -27,6 +27,8 @@ const HEADROOM_DIVISOR_MIN: u64 = 8;
 /// script that writes in an endless loop before the kernel kills the process.
 const GROWTH_DIVISOR: u64 = 2;
 const GROWTH_BYTES_MIN: u64 = 16 << 20;
+/// Replaced values may take as much as this many of the largest size before replacing another counts as growth.
+const REPLACED_VALUES_MAX: u64 = 3;
 
 /// The memory that a write asks for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -130,10 +132,10 @@ impl Memory {
     }
 
     /// The bytes that replacing a heap value of `charge` can be expected to free: none while too many replaced values
-    /// are still held by unsent replies.
+    /// are still held by unsent replies. The server makes writes wait before that, except within one batch.
     #[inline]
     pub(crate) fn freed_by_replacing(&self, charge: usize) -> usize {
-        if self.orphans.bytes() > self.value_bytes_max { 0 } else { charge }
+        if self.orphans.bytes() > REPLACED_VALUES_MAX * self.value_bytes_max { 0 } else { charge }
     }
 
     /// Checks the write of a new item.
