@@ -35,16 +35,37 @@ maxmemoryPercent: 75
 
 auth:
   # A Secret with the password. Empty generates one, which upgrades keep.
+  # Each line is a valid password. Pods follow changes without a restart.
   existingSecret: ""
   # The password's key in the Secret.
   key: password
 
 tls:
   # A kubernetes.io/tls Secret. With one, the client ports and the links between nodes accept only TLS.
-  # A cluster and authClients also need the key ca.crt in it.
+  # A cluster and authClients also need the key ca.crt in it. Pods follow renewals without a restart.
   existingSecret: ""
   # Requires a certificate from clients.
   authClients: false
+
+service:
+  # "ClusterIP", "NodePort" or "LoadBalancer".
+  type: ClusterIP
+  annotations: {}
+
+serviceAccount:
+  create: false
+  # Empty names a created account like the service, and otherwise uses the namespace's default account.
+  name: ""
+  # For a created account, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+  # The server does not call the Kubernetes API, but an injected sidecar may.
+  automountServiceAccountToken: false
+
+# Fields of the pods' securityContext. On OpenShift, which assigns the IDs, set these three to null.
+podSecurityContext:
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
 
 memcached:
   # Serves the memcached text protocol on port 11211.
@@ -56,7 +77,7 @@ persistence:
   # "snapshot" or "aof".
   mode: snapshot
   size: 8Gi
-  # Empty uses the default class.
+  # Empty uses the default class. "-" binds only to volumes that have no class.
   storageClass: ""
 
 ssd:
@@ -65,9 +86,9 @@ ssd:
   # The tier's part of persistence.size. Leave room for two snapshots.
   size: 4Gi
 
-# Any other server settings, such as "maxmemory-policy: noeviction". They are stored in a ConfigMap.
+# Any other server settings, such as "maxmemory-policy: noeviction". They are stored in a Secret.
 settings: {}
-# [[origin]] tables for read-through caching, as TOML text. Pass their DSNs with dsn-env and extraEnv.
+# [[origin]] tables for read-through caching, as TOML text. They are stored in the same Secret.
 origins: ""
 
 # Time for a stopping pod to hand over its slots and save its data.

@@ -26,7 +26,7 @@ import quick  # noqa: E402
 import sandbox  # noqa: E402
 from common import Failure, check, progress, run, write  # noqa: E402
 
-SCENARIOS = "single single-tls scaling-0 scaling-1 scaling-2 crash tls volumes-0 volumes-1".split()
+SCENARIOS = "single single-tls any-user scaling-0 scaling-1 scaling-2 crash tls rotation volumes-0 volumes-1".split()
 QUICK_TOOLS = "unshare ip openssl etcd kube-apiserver kubectl helm".split()
 POD_TOOLS = "kube-controller-manager kube-scheduler kubelet kube-proxy coredns containerd ctr runc nft".split()
 SETUP_SECONDS_MAX = 300

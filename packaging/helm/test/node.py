@@ -82,6 +82,7 @@ def _start_kubelet(work: Path) -> None:
         "podLogsDir": str(work / "pod-logs"),
         "volumePluginDir": str(work / "volume-plugins"),
         "featureGates": {"KubeletInUserNamespace": True},
+        "syncFrequency": "5s",  # How soon a changed Secret reaches the pods.
         "oomScoreAdj": 0,
         "failSwapOn": False,
         "failCgroupV1": False,

@@ -45,6 +45,9 @@ class Release:
     def password(self, secret: str = "pinion", key: str = "password") -> str:
         return base64.b64decode(self.get(f"secret/{secret}")["data"][key]).decode()
 
+    def change_secret(self, name: str, files: dict[str, str]) -> None:
+        self.kubectl("patch", f"secret/{name}", f"--patch={json.dumps({'stringData': files})}")
+
     def pods(self) -> list[Pod]:
         pods = []
         for item in self.get("pods")["items"]:

@@ -13,6 +13,7 @@ import node
 from clients import ERRORS, Connector
 from common import Failure, check, progress, run, wait_until, write
 from control_plane import create
+from redis import AuthenticationError
 from release import Release
 from steps import Steps
 
@@ -69,6 +70,20 @@ def single(context: Context) -> None:
     release.uninstall()
 
 
+def any_user(context: Context) -> None:
+    """The server reads its Secrets and saves without any IDs, and with IDs like those that OpenShift assigns."""
+    release = context.release("any-user", "serviceAccount.create=true,settings.user={app on >word +@all}")
+    for user, group in [("null", "null"), ("1000680000", "0")]:
+        ids = {"runAsUser": user, "runAsGroup": group, "fsGroup": user}
+        release.apply(*(f"podSecurityContext.{name}={value}" for name, value in ids.items()))
+        release.wait_for_pods(1)
+        connector = Connector(release, "word", username="app")
+        _wait_for_service(connector)
+        with connector.server() as client:
+            check(client.save(), "the snapshot failed")
+    release.uninstall()
+
+
 def crash(context: Context) -> None:
     release = context.release("crash", CLUSTER, "cluster.nodes=6,cluster.shrinkDelaySeconds=300")
     release.apply()
@@ -121,6 +136,44 @@ def tls(context: Context) -> None:
     steps.end()
 
 
+def rotation(context: Context) -> None:
+    """A cluster under writes follows its Secrets to a new CA, certificate and password, without a restart."""
+    release = context.release("rotation", CLUSTER, "tls.existingSecret=certificate")
+    old, new = _create_certificates(context, release), _create_certificates(context, release, "renewed")
+    files = [f"--from-file={old / name}" for name in ["ca.crt", "tls.crt", "tls.key"]]
+    release.kubectl("create", "secret", "generic", "certificate", *files)
+    release.apply()
+    release.wait_for_pods(3)
+    pods, old_password = release.pods(), release.password()
+    both = write(new / "both.crt", (old / "ca.crt").read_text() + (new / "ca.crt").read_text())
+
+    def wait_for_logins(password: str, ca: Path, expected: bool) -> None:
+        connector = Connector(release, password, ssl=True, ssl_ca_certs=ca)
+
+        def attempt() -> None:
+            behind = [pod.name for pod in pods if _accepts_login(connector, pod.name) != expected]
+            check(not behind, f"{behind} use the old files")
+
+        wait_until("reload", 60, attempt)
+
+    release.change_secret("certificate", {"ca.crt": both.read_text()})
+    release.change_secret("pinion", {"password": f"{old_password}\nnew\n"})
+    wait_for_logins("new", both, True)
+    wait_for_logins(old_password, both, True)
+    steps = Steps(Connector(release, "new", ssl=True, ssl_ca_certs=both), 3, 1)
+    with steps.writer:
+        release.change_secret("certificate", {name: (new / name).read_text() for name in ["tls.crt", "tls.key"]})
+        wait_for_logins("new", new / "ca.crt", True)
+        release.change_secret("certificate", {"ca.crt": (new / "ca.crt").read_text()})
+        release.change_secret("pinion", {"password": "new"})
+        wait_for_logins(old_password, both, False)
+        errors = steps.writer.take_tally().errors
+        check(not errors, f"writes failed: {errors}")
+        check(release.pods() == pods, "a pod has restarted, or is not ready")
+        steps.scale(4)  # The new node has only the new files.
+    steps.end()
+
+
 def volumes(context: Context, replicas: int) -> None:
     """A cluster with SSD tiers keeps its data while it has no pods, and reuses the volumes of nodes that left."""
     release = context.release(f"volumes-{replicas}", CLUSTER, SSD, f"cluster.nodes=6,cluster.replicas={replicas}")
@@ -144,11 +197,13 @@ def volumes(context: Context, replicas: int) -> None:
 SCENARIOS: dict[str, Callable[[Context], None]] = {
     "single": single,
     "single-tls": single_tls,
+    "any-user": any_user,
     "scaling-0": lambda context: scaling(context, 0),
     "scaling-1": lambda context: scaling(context, 1),
     "scaling-2": lambda context: scaling(context, 2),
     "crash": crash,
     "tls": tls,
+    "rotation": rotation,
     "volumes-0": lambda context: volumes(context, 0),
     "volumes-1": lambda context: volumes(context, 1),
 }
@@ -163,6 +218,16 @@ def _wait_for_service(connector: Connector) -> None:
             raise Failure(repr(error)) from error
 
     wait_until("reply through the service", 30, ping)
+
+
+def _accepts_login(connector: Connector, pod: str) -> bool:
+    try:
+        with connector.server(pod) as client:
+            return bool(client.ping())
+    except AuthenticationError:
+        return False
+    except ERRORS as error:
+        raise Failure(f"{pod}: {error!r}") from error
 
 
 def _create_volumes(context: Context, release: Release, count: int) -> None:
@@ -182,12 +247,12 @@ def _create_volumes(context: Context, release: Release, count: int) -> None:
         create({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
 
 
-def _create_certificates(context: Context, release: Release) -> Path:
-    directory, names = context.work / release.namespace, f"DNS:{release.host},DNS:*.{release.nodes_domain}"
-    directory.mkdir()
+def _create_certificates(context: Context, release: Release, name: str = "first") -> Path:
+    directory, names = context.work / release.namespace / name, f"DNS:{release.host},DNS:*.{release.nodes_domain}"
+    directory.mkdir(parents=True)
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1".split()
     ca_key, ca = directory / "ca.key", directory / "ca.crt"
-    run(*request, "-subj", "/CN=test CA", "-addext", "keyUsage=keyCertSign", "-keyout", ca_key, "-out", ca)
+    run(*request, "-subj", f"/CN={name} CA", "-addext", "keyUsage=keyCertSign", "-keyout", ca_key, "-out", ca)
     extensions = ["-addext", "basicConstraints=critical,CA:FALSE", "-addext", f"subjectAltName={names}"]
     files = ["-keyout", str(directory / "tls.key"), "-out", str(directory / "tls.crt")]
     run(*request, "-subj", "/CN=pinion", "-CA", ca, "-CAkey", ca_key, *extensions, *files)

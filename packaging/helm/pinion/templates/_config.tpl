@@ -37,7 +37,7 @@ memcached-port: {{ $memcachedPort }}
 {{- end }}
 {{- if .Values.ssd.enabled }}
 l2-path: /data
-l2-size: {{ .Values.ssd.size }}
+l2-size: {{ include "pinion.bytes" .Values.ssd.size | quote }}
 {{- end }}
 {{- if .Values.cluster.enabled }}
 cluster-seeds: {{ include "pinion.nodesDomain" . }}:6379
@@ -72,10 +72,8 @@ tls-cluster: "yes"
 {{- define "pinion.validate" -}}
 {{- $fixed := include "pinion.fixedSettings" . | fromYaml -}}
 {{- range $name, $value := .Values.settings -}}
-{{- if has $name (list "requirepass" "masterauth" "primaryauth") -}}
-{{- fail (printf "settings.%s would put a password in a ConfigMap; use auth.existingSecret or extraEnv" $name) -}}
-{{- else if and (eq $name "user") (regexMatch "\\s>" (toString $value)) -}}
-{{- fail "settings.user would put a password in a ConfigMap; give its SHA-256 hash as #HASH" -}}
+{{- if eq $name "requirepass" -}}
+{{- fail "settings.requirepass conflicts with the chart's password file; use auth.existingSecret" -}}
 {{- else if and (eq $name "metrics-bind") (not (hasSuffix ":9121" (toString $value))) -}}
 {{- fail "settings.metrics-bind must keep port 9121, which the probes use" -}}
 {{- else if and (eq $name "tls-metrics") (has (toString $value) (list "true" "yes")) -}}
@@ -90,8 +88,16 @@ tls-cluster: "yes"
 {{- fail "ssd.enabled needs persistence.enabled" -}}
 {{- end -}}
 {{- $volumeBytes := include "pinion.bytes" .Values.persistence.size | float64 -}}
-{{- if and .Values.ssd.enabled $volumeBytes (ge (include "pinion.bytes" .Values.ssd.size | float64) $volumeBytes) -}}
+{{- $ssdBytes := include "pinion.bytes" .Values.ssd.size | float64 -}}
+{{- if and .Values.persistence.enabled (not $volumeBytes) -}}
+{{- fail "persistence.size must be greater than 0" -}}
+{{- else if and .Values.ssd.enabled (lt $ssdBytes (mulf 64 1024 1024)) -}}
+{{- fail "ssd.size must be at least 64Mi" -}}
+{{- else if and .Values.ssd.enabled (ge $ssdBytes $volumeBytes) -}}
 {{- fail "ssd.size must be less than persistence.size" -}}
+{{- end -}}
+{{- if and (.Values.serviceAccount).annotations (not (.Values.serviceAccount).create) -}}
+{{- fail "serviceAccount.annotations needs serviceAccount.create" -}}
 {{- end -}}
 {{- if and .Values.tls.authClients (not .Values.tls.existingSecret) -}}
 {{- fail "tls.authClients needs tls.existingSecret" -}}
@@ -104,8 +110,10 @@ tls-cluster: "yes"
 {{- end -}}
 {{- end -}}
 
-{{/* The bytes of a quantity such as 8Gi; 0 for other units. */}}
+{{/* The bytes of a Kubernetes quantity, such as 1.5Gi, 500M or 2e9, rounded up. */}}
 {{- define "pinion.bytes" -}}
-{{- $units := dict "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "M" 1e6 "G" 1e9 "T" 1e12 -}}
-{{- mulf (regexFind "^[0-9.]+" (toString .)) (get $units (regexFind "[A-Za-z]+$" (toString .)) | default 0) -}}
+{{- $decimal := dict "n" 1e-9 "u" 1e-6 "m" 1e-3 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 -}}
+{{- $binary := dict "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 -}}
+{{- $unit := regexFind "[A-Za-z]+$" (toString .) -}}
+{{- mulf (toString . | trimSuffix $unit) (get (merge $decimal $binary) $unit) | ceil | printf "%.0f" -}}
 {{- end -}}

@@ -1,4 +1,7 @@
 {{- $name := include "pinion.name" . }}
+{{- $security := include "pinion.podSecurityContext" . }}
+{{- /* Without an fsGroup, a Secret's files belong to root's group, which the server may not be in. */}}
+{{- $secretMode := hasKey (fromYaml $security) "fsGroup" | ternary 0440 0444 }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -19,24 +22,13 @@ spec:
         checksum/config: {{ include "pinion.config" . | sha256sum }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      automountServiceAccountToken: false
+      {{- /* Always set, because Kubernetes would restore a removed name from its alias serviceAccount. */}}
+      serviceAccountName: {{ include "pinion.serviceAccount" . | default "default" | quote }}
+      automountServiceAccountToken: {{ (.Values.serviceAccount).automountServiceAccountToken | default false }}
       # The variables for a service named pinion-* would look like settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # A chown of the SSD tier's files at each start would empty the tier.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          {{- if .Values.seccompProfile }}
-          type: Localhost
-          localhostProfile: {{ .Values.seccompProfile | quote }}
-          {{- else }}
-          type: RuntimeDefault
-          {{- end }}
+      securityContext: {{- nindent 8 $security }}
       containers:
         - name: pinion
           {{- $tag := printf ":%v" (.Values.image.tag | default .Chart.AppVersion) }}
@@ -97,6 +89,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
+          # No subPath, because the kubelet updates only whole volumes when a Secret changes.
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: config, mountPath: /etc/pinion/config, readOnly: true }
@@ -110,15 +103,19 @@ spec:
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
+          {{- with include "pinion.configSecret" . }}
+          secret: { secretName: {{ . }}, defaultMode: {{ $secretMode }} }
+          {{- else }}
           configMap: { name: {{ $name }} }
+          {{- end }}
         - name: auth
           secret:
             secretName: {{ include "pinion.passwordSecret" . | quote }}
-            defaultMode: 288 # 0440
+            defaultMode: {{ $secretMode }}
             items: [{ key: {{ .Values.auth.key | quote }}, path: password }]
         {{- with .Values.tls.existingSecret }}
         - name: tls
-          secret: { secretName: {{ quote . }}, defaultMode: 288 }
+          secret: { secretName: {{ quote . }}, defaultMode: {{ $secretMode }} }
         {{- end }}
         {{- if .Values.ssd.enabled }}
         - name: ssd-index
@@ -161,8 +158,8 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ quote . }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources:
-          requests: { storage: {{ .Values.persistence.size }} }
+          requests: { storage: {{ toJson .Values.persistence.size | trimAll "\"" | quote }} }
   {{- end }}
