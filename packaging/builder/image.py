@@ -38,7 +38,9 @@ def build(release: Release) -> Path:
         install(Path("/usr/share/doc", package, "copyright"), documents / package / "copyright")
     for directory in filter(Path.is_dir, root.rglob("*")):
         directory.chmod(0o755)
-    (context / "data").mkdir()
+    # The container may run as any user. No sticky bit, so that one user can replace the files of an earlier one.
+    (root / "data").mkdir()
+    (root / "data").chmod(0o777)
 
     tag, target = f"pinion:{release.version}", OUTPUT / f"{release.name}-image.tar"
     label = f"--label=org.opencontainers.image.version={release.version}"
