@@ -1,21 +1,23 @@
 //! Decides whether a user may send a request.
 //!
-//! A request is allowed if one selector allows its command, all its keys and all its channels. Some requests reach keys
+//! A request is allowed if one selector allows its command, databases, keys and channels. Some requests reach keys
 //! that are not among their arguments. They need a pattern that covers every key that they can reach.
 //!
 //! Invariant: a check does not allocate.
 
+use keyspace::DATABASE_COUNT;
 use protocol::Arg;
 
 use crate::acl::selector::{READ, READ_WRITE, Selector, WRITE};
 use crate::acl::user::User;
 use crate::error::CommandError;
 use crate::spec::memcache::{Meta, Verb, named_keys};
-use crate::spec::{Command, flag, keys, sort_pattern};
+use crate::spec::{Command, category, flag, keys, sort_pattern};
 
 /// Why a request is denied. If all selectors deny it, the greatest reason is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reason {
+    Database,
     Command,
     Key,
     /// The BY or GET pattern of SORT can name any key.
@@ -28,17 +30,17 @@ pub(crate) enum Reason {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Violation {
     pub reason: Reason,
-    /// The index of the key or channel among the arguments; 0 stands for all keys.
+    /// The index of the key, channel or database among the arguments; 0 stands for those that no argument names.
     at: usize,
     /// The command. For a memcached request, the RESP command whose permission it needs.
     pub command: Command,
 }
 
 impl Violation {
-    /// The command, key or channel that was denied.
+    /// The command, key, channel or database that was denied.
     pub fn object<'a>(&self, args: &[Arg<'a>]) -> &'a [u8] {
         match (self.reason, self.at) {
-            (Reason::Command, _) => self.command.name().as_bytes(),
+            (Reason::Command, _) | (Reason::Database, 0) => self.command.name().as_bytes(),
             (_, 0) => b"*",
             (_, at) => args[at].bytes(),
         }
@@ -50,6 +52,11 @@ impl Violation {
         match (self.reason, args) {
             (Reason::Command, _) => {
                 format!("User {name} has no permissions to run the '{}' command", self.command.name())
+            }
+            (Reason::Database, None) => "No permissions to access database".to_owned(),
+            (Reason::Database, Some(args)) => {
+                let object = String::from_utf8_lossy(args[self.at].bytes());
+                format!("User {name} has no permissions to access database {object}")
             }
             (Reason::SortBy, _) => "BY option of SORT denied due to insufficient ACL permissions.".to_owned(),
             (Reason::SortGet, _) => "GET option of SORT denied due to insufficient ACL permissions.".to_owned(),
@@ -84,7 +91,7 @@ impl Shortcut {
     pub fn of(root: &Selector, command: Command) -> Shortcut {
         let keys = command.spec().keys;
         let names_channels = !root.has_all_channels && channels_of(command).is_some();
-        if !root.has_command(command) || names_channels || command == Command::Vget {
+        if !root.has_command(command) || names_channels || root.databases.is_some() || command == Command::Vget {
             return Shortcut::None;
         }
         match (keys.first, keys.last, keys.count_at) {
@@ -99,22 +106,23 @@ impl Shortcut {
 }
 
 impl User {
-    /// Checks a request with a valid number of arguments.
+    /// Checks a request with a valid number of arguments, from a client that has selected `database`.
     #[inline]
-    pub fn check(&self, command: Command, args: &[Arg<'_>]) -> Result<(), Violation> {
+    pub fn check(&self, command: Command, args: &[Arg<'_>], database: usize) -> Result<(), Violation> {
         match self.shortcuts[command.index()] {
             Shortcut::OneKey { access } if args.get(1).is_some_and(|key| self.root.has_key(key.bytes(), access)) => {
                 Ok(())
             }
             Shortcut::Always => Ok(()),
-            Shortcut::OneKey { .. } | Shortcut::None => self.check_fully(command, args),
+            Shortcut::OneKey { .. } | Shortcut::None => self.check_fully(command, args, database),
         }
     }
 
-    /// Checks a memcached request.
+    /// Checks a memcached request. Those use database 0.
     pub fn check_memcache(&self, verb: Verb, words: &[Arg<'_>]) -> Result<(), Violation> {
         let Some((command, access)) = equivalent(verb, words) else { return Ok(()) };
         self.check_selectors(command, |selector| {
+            check_databases(selector, command, &[], 0)?;
             require(selector.has_command(command), Reason::Command, 0)?;
             if selector.has_all_keys {
                 return Ok(());
@@ -137,8 +145,9 @@ impl User {
     }
 
     #[inline(never)]
-    fn check_fully(&self, command: Command, args: &[Arg<'_>]) -> Result<(), Violation> {
+    fn check_fully(&self, command: Command, args: &[Arg<'_>], database: usize) -> Result<(), Violation> {
         self.check_selectors(command, |selector| {
+            check_databases(selector, command, args, database)?;
             let is_allowed = selector.has_command(command)
                 || command.spec().flags & flag::NO_AUTH != 0
                 || args.get(1).is_some_and(|arg| selector.has_first_arg(command, arg.bytes()));
@@ -160,7 +169,7 @@ impl User {
     }
 
     fn check_selectors(&self, command: Command, check: impl Fn(&Selector) -> Checked) -> Result<(), Violation> {
-        let mut furthest = (Reason::Command, 0);
+        let mut furthest = (Reason::Database, 0);
         for selector in self.all_selectors() {
             let Err(denied) = check(selector) else { return Ok(()) };
             furthest = furthest.max(denied);
@@ -174,6 +183,31 @@ type Checked = Result<(), (Reason, usize)>;
 
 fn require(is_allowed: bool, reason: Reason, at: usize) -> Checked {
     if is_allowed { Ok(()) } else { Err((reason, at)) }
+}
+
+fn check_databases(selector: &Selector, command: Command, args: &[Arg<'_>], selected: usize) -> Checked {
+    use Command as C;
+    let Some(allowed) = &selector.databases else { return Ok(()) };
+    let check = |database, at| require(allowed.contains(&database), Reason::Database, at);
+    // A request with an invalid number fails by itself.
+    let named = |at: usize| args.get(at).and_then(keys::named_database).map_or(Ok(()), |number| check(number, at));
+    let all = || (0..DATABASE_COUNT).try_for_each(|database| check(database, 0));
+    let spec = command.spec();
+    let uses_data = spec.all_categories() & (category::KEYSPACE | category::READ | category::WRITE) != 0
+        || !spec.keys.is_empty() && spec.flags & flag::PUBSUB == 0;
+    match command {
+        C::Select => named(1),
+        C::Swapdb => named(1).and(named(2)),
+        C::Move => check(selected, 0).and(named(2)),
+        C::Copy => {
+            let mut options = (3..args.len()).filter(|at| args[*at].bytes().eq_ignore_ascii_case(b"db"));
+            check(selected, 0).and(options.try_for_each(|at| named(at + 1)))
+        }
+        C::Flushall | C::ClusterCancelslotmigrations | C::PinionMoveSlots | C::PinionRestore => all(),
+        _ if matches!(Reach::of(command), Some(Reach::AllKeys(_))) => all(),
+        _ if uses_data => check(selected, 0),
+        _ => Ok(()),
+    }
 }
 
 fn check_keys(selector: &Selector, command: Command, args: &[Arg<'_>]) -> Checked {
@@ -343,8 +377,12 @@ mod tests {
         check_with(rules, table, |user, args| {
             let command = Command::find(args[0].bytes()).expect("a command");
             let command = args.get(1).and_then(|sub| command.subcommand(sub.bytes())).unwrap_or(command);
-            assert_eq!(user.check(command, args).is_ok(), user.check_fully(command, args).is_ok(), "the shortcut");
-            user.check(command, args)
+            assert_eq!(
+                user.check(command, args, 0).is_ok(),
+                user.check_fully(command, args, 0).is_ok(),
+                "the shortcut"
+            );
+            user.check(command, args, 0)
         });
     }
 
@@ -476,6 +514,18 @@ mod tests {
             ("version", ""),
         ];
         check_with("+@string -append -decrby +info +hotkeys %R~r %W~w ~b", &table, |user, args| {
+            user.check_memcache(Verb::of(protocol::Request::new(args)), args)
+        });
+    }
+
+    #[test]
+    fn a_request_needs_every_database_that_it_reaches() {
+        check("+@all ~* db=1", &[("MOVE k 1", "move"), ("COPY a b DB 1", "copy"), ("COPY a b", "copy"), ("PING", "")]);
+        check("+@all ~* db=0,1", &[("COPY db 2 DB 1", ""), ("COPY a b DB 1 DB 2", "2"), ("SWAPDB 0 2", "2")]);
+        check("+@all ~* db=0", &[("HOTKEYS TOP", "hotkeys|top"), ("FLUSHALL", "flushall"), ("FLUSHDB", "")]);
+        check("+@all ~* db=1 (+get ~* db=0)", &[("GET k", ""), ("SET k v", "set")]);
+        let table = [("get k", "get"), ("flush_all", "flushdb"), ("stats", "")];
+        check_with("+@all ~* db=1", &table, |user, args| {
             user.check_memcache(Verb::of(protocol::Request::new(args)), args)
         });
     }

@@ -11,7 +11,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// One kind of denial, and how often it happened.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogEntry {
-    /// `command`, `key`, `channel` or `auth`.
+    /// `command`, `key`, `channel`, `database` or `auth`.
     pub reason: &'static str,
     /// `toplevel`, `multi` or `lua`.
     pub context: &'static str,

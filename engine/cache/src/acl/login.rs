@@ -13,11 +13,10 @@ impl Login {
     /// The ACL rule that the user lacks to run a command without arguments; `None` if it may run it.
     pub fn missing_rule(&self, command: Command) -> Option<String> {
         let words: Vec<_> = command.name().split('|').map(|word| protocol::Arg::new(word.as_bytes())).collect();
-        let violation = self.0.check(command, &words).err()?;
-        Some(if matches!(violation.reason, Reason::Command) {
-            format!("+{}", command.name())
-        } else {
-            "%R~*".to_owned()
+        Some(match self.0.check(command, &words, 0).err()?.reason {
+            Reason::Database => "alldbs".to_owned(),
+            Reason::Command => format!("+{}", command.name()),
+            Reason::Key | Reason::SortBy | Reason::SortGet | Reason::Channel => "%R~*".to_owned(),
         })
     }
 

@@ -1,7 +1,9 @@
-//! A selector: one set of commands, key patterns and channel patterns. A request must fit a single selector.
+//! A selector: one set of commands, keys, channels and databases. A request must fit a single selector.
+
+use std::collections::BTreeSet;
 
 use crate::acl::pattern::Pattern;
-use crate::spec::{COMMAND_COUNT, Command, category};
+use crate::spec::{COMMAND_COUNT, Command, absent, category};
 
 /// Bits for how a key is accessed. A request with neither, such as EXISTS, needs any pattern that matches.
 pub(super) const READ: u8 = 1;
@@ -16,10 +18,6 @@ const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the '
                                   does not have any effect. Try 'resetchannels' to start with an empty list of \
                                   channels";
 
-/// Redis 7's commands that Pinion lacks. Rules may name them, so that ACL files written for Redis load.
-const ABSENT_COMMANDS: [&str; 6] =
-    ["migrate", "restore-asking", "cluster|flushslots", "module|load", "module|loadex", "module|unload"];
-
 /// The permissions of a user, or of one of its parenthesized selectors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Selector {
@@ -28,6 +26,8 @@ pub(crate) struct Selector {
     pub(super) keys: Vec<(u8, Pattern)>,
     pub(super) has_all_channels: bool,
     pub(super) channels: Vec<Pattern>,
+    /// `None` allows all. As in Valkey, it may have numbers beyond the last database.
+    pub(super) databases: Option<BTreeSet<usize>>,
     /// One bit per command and subcommand.
     commands: [u64; COMMAND_COUNT.div_ceil(64)],
     /// Commands that are allowed with a certain first argument, as by `+select|0`.
@@ -44,6 +44,7 @@ impl Selector {
             keys: Vec::new(),
             has_all_channels,
             channels: Vec::new(),
+            databases: None,
             commands: [0; COMMAND_COUNT.div_ceil(64)],
             first_args: Vec::new(),
             command_rules: vec!["-@all".to_owned()],
@@ -61,9 +62,12 @@ impl Selector {
             "resetkeys" => (self.has_all_keys, self.keys) = (false, Vec::new()),
             "allchannels" | "&*" => (self.has_all_channels, self.channels) = (true, Vec::new()),
             "resetchannels" => (self.has_all_channels, self.channels) = (false, Vec::new()),
+            "alldbs" => self.databases = None,
+            "resetdbs" => self.databases = Some(BTreeSet::new()),
             "allcommands" | "+@all" => self.reset_commands(true),
             "nocommands" | "-@all" => self.reset_commands(false),
             _ if rule.starts_with(['~', '%']) => self.add_key_pattern(rule)?,
+            _ if lower.starts_with("db=") => self.databases = Some(parse_databases(&lower[3..])?),
             _ if rule.starts_with('&') => self.add_channel_pattern(&rule[1..])?,
             _ if rule.starts_with(['+', '-']) => self.apply_command_rule(lower)?,
             _ => return Err(SYNTAX),
@@ -95,7 +99,10 @@ impl Selector {
 
     /// True if it allows every request.
     pub(super) fn is_unrestricted(&self) -> bool {
-        self.has_all_keys && self.has_all_channels && Command::all().iter().all(|command| self.has_command(*command))
+        self.has_all_keys
+            && self.has_all_channels
+            && self.databases.is_none()
+            && Command::all().iter().all(|command| self.has_command(*command))
     }
 
     /// Its command rules, as ACL GETUSER shows them.
@@ -119,10 +126,23 @@ impl Selector {
         if self.has_all_channels { "&*".to_owned() } else { rules.collect::<Vec<_>>().join(" ") }
     }
 
-    /// The rules that rebuild it.
+    /// Its databases, as ACL GETUSER shows them; `None` if it allows all.
+    pub fn databases_text(&self) -> Option<String> {
+        let numbers: Vec<_> = self.databases.as_ref()?.iter().map(usize::to_string).collect();
+        Some(if numbers.is_empty() { String::new() } else { format!("db={}", numbers.join(",")) })
+    }
+
+    /// The rules that rebuild it. `alldbs` is implied, because Redis and older nodes of a cluster cannot parse it.
     pub(super) fn text(&self) -> String {
         let reset = if self.has_all_channels { "" } else { "resetchannels" };
-        let parts = [self.keys_text(), reset.to_owned(), self.channels_text(), self.commands_text()];
+        let databases = self.databases_text().map(|text| if text.is_empty() { "resetdbs".to_owned() } else { text });
+        let parts = [
+            self.keys_text(),
+            reset.to_owned(),
+            self.channels_text(),
+            databases.unwrap_or_default(),
+            self.commands_text(),
+        ];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
@@ -171,13 +191,12 @@ impl Selector {
     /// Applies a lower-case rule that starts with `+` or `-`.
     fn apply_command_rule(&mut self, rule: String) -> Result<(), &'static str> {
         let (is_allowed, name) = (rule.starts_with('+'), &rule[1..]);
-        if name.starts_with('@') {
-            let (bit, _) = category::NAMES.iter().find(|(_, known)| *known == name).ok_or(UNKNOWN)?;
+        if let Some((bit, _)) = category::NAMES.iter().find(|(_, known)| *known == name) {
             let members = Command::all().iter().filter(|command| command.spec().all_categories() & bit != 0);
             members.for_each(|command| self.set_command(*command, is_allowed));
         } else if let Some(command) = Command::by_full_name(name.as_bytes()) {
             command.subcommands().chain([command]).for_each(|command| self.set_command(command, is_allowed));
-        } else if !ABSENT_COMMANDS.contains(&name) {
+        } else if !absent::is_command(name) && !absent::is_category(name) {
             self.add_first_arg(name, is_allowed)?;
         }
         // The rule overrides the earlier ones for the same name, and for its subcommands.
@@ -209,6 +228,14 @@ impl Selector {
         *word = if is_allowed { *word | bit } else { *word & !bit };
         self.first_args.retain(|(known, _)| *known != command);
     }
+}
+
+fn parse_databases(list: &str) -> Result<BTreeSet<usize>, &'static str> {
+    let parse = |text: &str| {
+        let number = i32::try_from(text.parse::<i64>().map_err(|_| SYNTAX)?).ok();
+        number.and_then(|number| usize::try_from(number).ok()).ok_or("The provided database ID is out of range")
+    };
+    list.split(',').map(parse).collect()
 }
 
 /// True if `text` stays one word on one line of an ACL file.

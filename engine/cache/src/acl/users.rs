@@ -243,6 +243,9 @@ mod tests {
             "( +get ~a ) ()",
             "off sanitize-payload resetchannels -@all (~a resetchannels -@all +get) (resetchannels -@all)",
         );
+        check("db=1 alldbs -vadd +@json", "off sanitize-payload resetchannels -@all -vadd +@json");
+        check("db=3 DB=2,01,2", "off sanitize-payload resetchannels db=1,2 -@all");
+        check("resetdbs", "off sanitize-payload resetchannels resetdbs -@all");
         check("on >foo ~a (+get) reset", "off sanitize-payload resetchannels -@all");
     }
 
@@ -259,6 +262,9 @@ mod tests {
         check("user b on (>hush)", "rule 2 of user b: Syntax error");
         check("user b (+get >hush", "rule 1 of user b: Unmatched parenthesis");
         check("user b +@raed", "rule 1 '+@raed' of user b: Unknown command or category name in ACL");
+        check("user b -flushal", "rule 1 '-flushal' of user b: Unknown command");
+        check("user b db=1,", "rule 1 of user b: Syntax error");
+        check("user b db=-1", "rule 1 of user b: The provided database ID is out of range");
         check("user b (~a))", "rule 1 of user b: Syntax error");
         check("usr b >hush", "the line should start with the keyword user");
         check("user a", "Duplicate user 'a' found");
@@ -280,6 +286,7 @@ mod tests {
 
     const RULE: &str = concat!(
         r"on|off|nopass|reset|resetkeys|resetchannels|[><][ab]|(~|%R~|%W~|&)[ab*()]{0,2}|\(|\)|",
+        r"alldbs|resetdbs|db=[01],[12]|",
         r"[+-](@all|@read|@slow|get|config|config\|get|select|select\|[01)])",
     );
 

@@ -97,9 +97,15 @@ pub(crate) fn log_out(cache: &mut Cache, client: ClientIndex) {
 /// Checks a request against its client's user. Invalid requests pass, since they have errors of their own.
 #[inline]
 pub(super) fn check(cache: &Cache, cx: Context<'_>) -> Result<(), Violation> {
+    check_in(cache, cx, cache.clients.get(cx.client).database())
+}
+
+/// Like `check`, for a request that will run in `database`.
+#[inline]
+pub(super) fn check_in(cache: &Cache, cx: Context<'_>, database: usize) -> Result<(), Violation> {
     let (user, args) = (cache.clients.get(cx.client).user(), cx.request.args());
     match cx.prepared.lookup {
-        Lookup::Command(command) => user.check(command, args),
+        Lookup::Command(command) => user.check(command, args, database),
         Lookup::Memcache(verb) => user.check_memcache(verb, args),
         Lookup::Invalid(_) => Ok(()),
     }
@@ -124,6 +130,7 @@ pub(super) fn deny_queued(cache: &mut Cache, cx: Context<'_>, violation: Violati
     record(cache, &user, ("multi", line), violation, cx.request.args());
     cache.statistics.rejected[violation.command.index()] += 1;
     let why = match violation.reason {
+        Reason::Database => "no permission",
         Reason::Command => "no permission to execute the command or subcommand",
         Reason::Key | Reason::SortBy | Reason::SortGet => "no permission to touch the specified keys",
         Reason::Channel => "no permission to access one of the channels used as arguments",
@@ -271,7 +278,7 @@ fn may_keep_receiving(cache: &Cache, session: &Session, user: &User) -> bool {
     has_channels
         && !is_demoted_node
         && broadcast.is_none_or(|tracking| tracking.prefixes.iter().all(|prefix| user.may_read_prefix(prefix)))
-        && (!session.is_monitor || user.check(Command::Monitor, &[]).is_ok())
+        && (!session.is_monitor || user.check(Command::Monitor, &[], session.database()).is_ok())
 }
 
 fn context_of(session: &Session) -> &'static str {
@@ -288,6 +295,7 @@ fn record(
 ) {
     let counters = &mut cache.statistics.counters;
     let (reason, counter) = match violation.reason {
+        Reason::Database => ("database", &mut counters.acl_denied_database),
         Reason::Command => ("command", &mut counters.acl_denied_command),
         Reason::Key | Reason::SortBy | Reason::SortGet => ("key", &mut counters.acl_denied_key),
         Reason::Channel => ("channel", &mut counters.acl_denied_channel),

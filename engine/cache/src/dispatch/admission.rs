@@ -317,7 +317,7 @@ fn check_permitted(cache: &Cache, cx: Context<'_>) -> Result<(), Denial> {
     if cache.clients.get(cx.client).modes() & mode::RESTRICTED == 0 || cache.needs_auth(cx.client) {
         return Ok(());
     }
-    access::check(cache, cx).map_err(Denial::Forbidden)
+    access::check_in(cache, cx, cache.clients.get(cx.client).database_after_queue()).map_err(Denial::Forbidden)
 }
 
 fn check_loaded(cache: &mut Cache, flags: Flags) -> Result<(), Denial> {

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashTable};
 use item::Keyspace;
 use keyspace::{CoreId, DATABASE_COUNT};
-use protocol::Version;
+use protocol::{Arg, Version};
 use slab::Slab;
 
 use crate::acl::User;
 use crate::session::{ClientTracking, OwnedRequest, Subscriptions, TrackingMode, Transaction, Watch};
-use crate::spec::{Command, StatsNeeded};
+use crate::spec::{Command, StatsNeeded, keys};
 use crate::time::Now;
 
 /// A session's index in the table of clients.
@@ -366,7 +366,15 @@ impl Session {
         transaction.flags |= flags;
         transaction.missing_flags |= !flags;
         transaction.shows = transaction.shows.or(StatsNeeded::by(command));
+        if command == Command::Select {
+            transaction.database = keys::named_database(&Arg::new(request.arg(1))).or(transaction.database);
+        }
         transaction.push(request);
+    }
+
+    /// The database that will be selected once the queued commands have run.
+    pub(crate) fn database_after_queue(&self) -> usize {
+        self.transaction.as_ref().and_then(|transaction| transaction.database).unwrap_or(self.database())
     }
 
     /// The flags that at least one queued command lacks.

@@ -29,6 +29,8 @@ pub(crate) struct Transaction {
     pub flags: u64,
     /// The flags that at least one queued command lacks.
     pub missing_flags: u64,
+    /// The database of the last valid SELECT among the queued commands.
+    pub database: Option<usize>,
     /// The server statistics that the queued commands need.
     pub shows: StatsNeeded,
     held_bytes: usize,

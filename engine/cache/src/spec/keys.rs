@@ -1,5 +1,6 @@
 //! Finds the keys among a command's arguments, and how each is accessed.
 
+use keyspace::DATABASE_COUNT;
 use protocol::Arg;
 
 use crate::spec::{ACCESS_MODIFY, ACCESS_OVERWRITE, ACCESS_READ, Command, Keys, flag};
@@ -102,6 +103,12 @@ pub(crate) fn may_change(command: Command, at: usize, args: &[Arg<'_>]) -> bool 
 pub(crate) fn access_at(keys: Keys, at: usize, args: &[Arg<'_>]) -> &'static [&'static str] {
     let is_first = at == keys.first as usize && !keys.access_first.is_empty();
     access(if is_first { keys.access_first } else { keys.access }, args)
+}
+
+/// The database that an argument names, if it is valid.
+pub(crate) fn named_database(arg: &Arg<'_>) -> Option<usize> {
+    let number = number::parse(arg.bytes()).and_then(|number| usize::try_from(number).ok());
+    number.filter(|database| *database < DATABASE_COUNT)
 }
 
 /// Resolves variable access: SET reads only with GET, and BITFIELD writes only with SET or INCRBY.

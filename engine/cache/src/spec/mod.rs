@@ -6,6 +6,7 @@
 //!
 //! This module has no access to data or clients.
 
+pub(crate) mod absent;
 pub(crate) mod keys;
 pub(crate) mod list;
 pub(crate) mod memcache;

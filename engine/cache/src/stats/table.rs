@@ -162,6 +162,9 @@ define_stats! {
         /// Requests denied because their user may not access a channel.
         acl_denied_channel: u64 = sum, info("stats", "acl_access_denied_channel"),
             metric("pinion_acl_denied_channels_total");
+        /// Requests denied because their user may not access a database.
+        acl_denied_database: u64 = sum, info("stats", "acl_access_denied_db"),
+            metric("pinion_acl_denied_databases_total");
         /// Requests over the memcached protocol.
         memcache_requests: u64 = sum, metric("pinion_memcached_requests_total");
         /// Execution time of memcached requests.

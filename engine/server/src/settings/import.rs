@@ -614,7 +614,7 @@ mod tests {
 
     #[test]
     fn invalid_users_become_a_placeholder() {
-        check_missing("user a on\nuser b +@json\nuser c", "user", "redis.conf:2: user: rule 1 '+@json' of user b");
+        check_missing("user a on\nuser b +@jsno\nuser c", "user", "redis.conf:2: user: rule 1 '+@jsno' of user b");
         check_missing("user a on \">x +@all\"\nuser c", "user", "a rule contains a space");
         check_missing("user default on nopass +@all #abc123 -flushall", "user", "rule 4");
         check_missing("usr default off", "user", "did you mean user?");

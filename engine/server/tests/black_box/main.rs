@@ -8,6 +8,7 @@
 #[cfg(not(feature = "glommio"))]
 mod accounts;
 mod acl;
+mod acl_peers;
 mod advisor;
 #[cfg(not(feature = "glommio"))]
 mod aof;

@@ -7,7 +7,7 @@ use crate::cluster::ClusterStats;
 use crate::commands::cluster::CLUSTER;
 use crate::commands::cluster::topology::cluster_state;
 use crate::dispatch::{Cache, Call, CommandError};
-use crate::spec::Spec;
+use crate::spec::{Spec, flag};
 
 fn text(name: &str, value: &str, reply: &mut Reply<'_>) {
     reply.bulk(name.as_bytes());
@@ -93,6 +93,7 @@ pub(crate) fn failovers(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) 
 
 pub(crate) const CLUSTER_GETSLOTMIGRATIONS: Spec = Spec {
     name: "cluster|getslotmigrations",
+    flags: CLUSTER_HEALTH.flags | flag::ADMIN,
     since: "9.0.0",
     summary: "Returns the running and recent slot migrations of all nodes, with their progress and errors.",
     ..CLUSTER_HEALTH

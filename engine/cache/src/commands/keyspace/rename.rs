@@ -9,10 +9,11 @@
 use item::{KEY_BYTES_MAX, Key};
 use keyspace::{BYTES_PER_WORK, Source};
 use keyspace::{DATABASE_COUNT, EventNames};
-use protocol::{Arg, Reply};
+use protocol::Reply;
 
 use crate::dispatch::{Call, CommandError, Dataset, KEY_TOO_LONG};
 use crate::spec::LONG_PASS_BYTES;
+use crate::spec::keys::named_database;
 use crate::spec::{ACCESS_OVERWRITE, ACCESS_READ, ACCESS_TAKE, Keys, Spec, category, flag};
 use crate::text::number;
 
@@ -175,12 +176,6 @@ fn duplicate(dataset: &mut Dataset, call: &Call<'_>, from: &Key<'_>, to: &Key<'_
     }
     let Dataset { shards, scratch, .. } = dataset;
     Ok(shards.copy(from, to, copied, scratch)?)
-}
-
-/// Parses a database index for routing, where an invalid one is not an error.
-fn named_database(arg: &Arg<'_>) -> Option<usize> {
-    let number = number::parse(arg.bytes()).and_then(|number| usize::try_from(number).ok());
-    number.filter(|database| *database < DATABASE_COUNT)
 }
 
 #[cfg(test)]

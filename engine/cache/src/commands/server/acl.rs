@@ -105,7 +105,9 @@ pub(crate) const ACL_GETUSER: Spec = Spec {
 
 pub(crate) fn getuser(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
     let Some(user) = cache.acl.users.get(call.arg(2)) else { return reply.null() };
-    reply.map(6);
+    // Other users get the reply of Redis, which lacks this field.
+    let has_databases = user.all_selectors().any(|selector| selector.databases_text().is_some());
+    reply.map(6 + usize::from(has_databases));
     reply.bulk(b"flags");
     reply.set(user.flags().len());
     user.flags().iter().for_each(|flag| reply.bulk(flag.as_bytes()));
@@ -113,10 +115,14 @@ pub(crate) fn getuser(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>)
     reply_texts(user.hashes().iter().map(String::as_str), reply);
     for (index, selector) in user.all_selectors().enumerate() {
         if index > 0 {
-            reply.map(3);
+            reply.map(3 + usize::from(has_databases));
         }
         let (commands, keys, channels) = (selector.commands_text(), selector.keys_text(), selector.channels_text());
         ["commands", &commands, "keys", &keys, "channels", &channels].iter().for_each(|it| reply.bulk(it.as_bytes()));
+        if has_databases {
+            reply.bulk(b"databases");
+            reply.bulk(selector.databases_text().as_deref().unwrap_or("alldbs").as_bytes());
+        }
         if index == 0 {
             reply.bulk(b"selectors");
             reply.array(user.all_selectors().count() - 1);
@@ -261,7 +267,7 @@ pub(crate) fn dryrun(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     if !command.shape().takes(args.len()) {
         return Err(CommandError::arity(command));
     }
-    match user.check(command, args) {
+    match user.check(command, args, cache.clients.get(call.client).database()) {
         Ok(()) => reply.ok(),
         Err(violation) => reply.bulk(violation.text(user, Some(args)).as_bytes()),
     }

@@ -16,7 +16,7 @@ use crate::commands::stream::read::no_group;
 use crate::commands::stream::{DELETED, DeletePolicy, NO_ENTRY, READ, STILL_NEEDED, ids};
 use crate::dispatch::{Call, CommandError, Cost, Dataset, reply_in_steps};
 use crate::spec::LONG_BUILD_BYTES;
-use crate::spec::{ACCESS_DELETE, ACCESS_INSERT, ACCESS_UPDATE, Keys, Spec, flag};
+use crate::spec::{ACCESS_DELETE, ACCESS_INSERT, ACCESS_UPDATE, Keys, Spec, category, flag};
 use crate::text::number;
 
 const NO_KEY: CommandError = CommandError::text(
@@ -76,6 +76,7 @@ pub(crate) const XGROUP: Spec = Spec {
     arity: -2,
     syntax: "",
     flags: 0,
+    categories: 0,
     keys: Keys::NONE,
     summary: "A container for consumer group commands.",
     complexity: "O(1)",
@@ -90,6 +91,7 @@ pub(crate) const XGROUP_CREATE: Spec = Spec {
     keys: Keys::at(2, ACCESS_INSERT),
     events: EventNames::stored("xgroup-create"),
     summary: "Creates a consumer group that reads the entries after an ID.",
+    categories: category::STREAM,
     ..XGROUP
 };
 
@@ -494,6 +496,7 @@ pub(crate) const XGROUP_HELP: Spec = Spec {
     arity: 2,
     flags: flag::LOADING | flag::STALE,
     summary: "Returns help text for the subcommands.",
+    categories: category::STREAM,
     ..XGROUP
 };
 

@@ -10,7 +10,7 @@ use crate::commands::stream::group::{no_such_group, subcommand_syntax};
 use crate::commands::stream::id::{self, reply_entry};
 use crate::commands::stream::{READ, Span, entries};
 use crate::dispatch::{Call, CommandError, Cost, Dataset, Output, reply_in_steps};
-use crate::spec::{ACCESS_READ, Keys, Spec, flag};
+use crate::spec::{ACCESS_READ, Keys, Spec, category, flag};
 use crate::text::number;
 
 /// Writes a named integer.
@@ -42,6 +42,7 @@ pub(crate) const XINFO: Spec = Spec {
     arity: -2,
     syntax: "",
     flags: 0,
+    categories: 0,
     keys: Keys::NONE,
     summary: "A container for stream introspection commands.",
     complexity: "O(1)",
@@ -55,6 +56,7 @@ pub(crate) const XINFO_STREAM: Spec = Spec {
     flags: flag::READONLY,
     keys: Keys::at(2, ACCESS_READ),
     summary: "Returns information about a stream.",
+    categories: category::STREAM,
     ..XINFO
 };
 
@@ -218,5 +220,6 @@ pub(crate) const XINFO_HELP: Spec = Spec {
     arity: 2,
     flags: flag::LOADING | flag::STALE,
     summary: "Returns help text for the subcommands.",
+    categories: category::STREAM,
     ..XINFO
 };

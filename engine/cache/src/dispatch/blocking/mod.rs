@@ -290,13 +290,7 @@ pub(super) fn resume(
             let error = redirect.unwrap_or(CommandError::UNBLOCKED);
             cache.reply_error(&error, reply);
         }
-        Some(UnblockReason::Denied) => blocked.request.with(|request| {
-            cache.statistics.rejected[blocked.command.index()] += 1;
-            // The permission may have been granted again since.
-            let violation = cache.clients.get(client).user().check(blocked.command, request.args()).err();
-            let error = violation.map_or(CommandError::UNBLOCKED, |it| access::deny(cache, client, it, request.args()));
-            cache.reply_error(&error, reply);
-        }),
+        Some(UnblockReason::Denied) => reply_denied(cache, client, blocked, reply),
         Some(UnblockReason::Timeout) | None => reply.null_array(),
     }
     JobState::Done
@@ -321,12 +315,23 @@ pub(super) fn unblock_writers(cache: &mut Cache) {
     clients.into_iter().for_each(|client| _ = unblock(cache, client, UnblockReason::Demoted));
 }
 
+fn reply_denied(cache: &mut Cache, client: ClientIndex, blocked: &BlockedCommand, reply: &mut Reply<'_>) {
+    blocked.request.with(|request| {
+        cache.statistics.rejected[blocked.command.index()] += 1;
+        // The permission may have been granted again since.
+        let violation =
+            cache.clients.get(client).user().check(blocked.command, request.args(), blocked.caller.database()).err();
+        let error = violation.map_or(CommandError::UNBLOCKED, |it| access::deny(cache, client, it, request.args()));
+        cache.reply_error(&error, reply);
+    });
+}
+
 /// Unblocks a client whose user may no longer run its command.
 pub(super) fn unblock_if_denied(cache: &mut Cache, client: ClientIndex) {
     let (Some(blocked), user) = (cache.blocked.by_client.get(&client), cache.clients.get(client).user()) else {
         return;
     };
-    if blocked.request.with(|request| user.check(blocked.command, request.args()).is_err()) {
+    if blocked.request.with(|request| user.check(blocked.command, request.args(), blocked.caller.database()).is_err()) {
         unblock(cache, client, UnblockReason::Denied);
     }
 }

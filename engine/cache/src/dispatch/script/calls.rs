@@ -50,7 +50,12 @@ pub(crate) fn advance(cache: &mut Cache, running: &mut Running, policy: YieldPol
             Step::Check => {
                 running.vm.answer(|words, answer| {
                     let args: Vec<Arg<'_>> = words.iter().map(Arg::new).collect();
-                    answer.extend_from_slice(check_permission(cache, running.user.as_deref(), Request::new(&args)));
+                    answer.extend_from_slice(check_permission(
+                        cache,
+                        running.user.as_deref(),
+                        running.database,
+                        Request::new(&args),
+                    ));
                 });
                 running.vm.go_on()
             }
@@ -67,9 +72,9 @@ pub(crate) fn advance(cache: &mut Cache, running: &mut Running, policy: YieldPol
 }
 
 /// The answer to `redis.acl_check_cmd`: 1, 0, or an error for an unknown command.
-fn check_permission(cache: &Cache, user: Option<&User>, request: Request<'_>) -> &'static [u8] {
+fn check_permission(cache: &Cache, user: Option<&User>, database: usize, request: Request<'_>) -> &'static [u8] {
     let is_allowed = match cache.prepare(ClientIndex::PROXY, request).lookup {
-        Lookup::Command(command) => user.is_none_or(|user| user.check(command, request.args()).is_ok()),
+        Lookup::Command(command) => user.is_none_or(|user| user.check(command, request.args(), database).is_ok()),
         Lookup::Invalid(LookupError::Arity(_) | LookupError::KeyTooLong(_)) => user.is_none(),
         Lookup::Invalid(LookupError::UnknownCommand | LookupError::UnknownSubcommand) | Lookup::Memcache(_) => {
             return b"-\r\n";
@@ -265,7 +270,7 @@ fn check_call(
         return Err(CommandError::text("ERR This Redis command is not allowed from script"));
     }
     if let Some(user) = state.user
-        && let Err(violation) = user.check(command, request.args())
+        && let Err(violation) = user.check(command, request.args(), state.database)
     {
         return Err(access::deny_in_script(cache, (user, state.client_id), violation, request));
     }

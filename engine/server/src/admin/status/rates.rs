@@ -82,7 +82,10 @@ impl Totals {
         for more in report.commands.iter().filter_map(|command| command.durations) {
             durations.iter_mut().zip(more).for_each(|(count, more)| *count += more);
         }
-        let denied = counters.acl_denied_command + counters.acl_denied_key + counters.acl_denied_channel;
+        let denied = counters.acl_denied_command
+            + counters.acl_denied_key
+            + counters.acl_denied_channel
+            + counters.acl_denied_database;
         Totals {
             at_us: report.uptime_us,
             cpu_us: info.thread_cpu_us,
