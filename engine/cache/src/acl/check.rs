@@ -327,7 +327,7 @@ fn is_stats(verb: Verb, words: &[Arg<'_>], kind: &[u8]) -> bool {
 }
 
 /// The RESP command whose permission a memcached request needs, and its access to its keys. `None` if it needs none.
-fn equivalent(verb: Verb, words: &[Arg<'_>]) -> Option<(Command, u8)> {
+pub(crate) fn equivalent(verb: Verb, words: &[Arg<'_>]) -> Option<(Command, u8)> {
     // The last word of `ms` is its value.
     let flags =
         words.get(2..words.len().saturating_sub(usize::from(verb == Verb::Meta(Meta::Set)))).unwrap_or_default();

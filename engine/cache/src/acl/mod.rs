@@ -22,7 +22,7 @@ mod user;
 mod users;
 
 pub use change::UserChange;
-pub(crate) use check::{Reason, Violation};
+pub(crate) use check::{Reason, Violation, equivalent};
 pub(crate) use log::LogEntry;
 pub use login::Login;
 pub(crate) use shared::CoreAcl;

@@ -5,6 +5,7 @@
 
 mod kind;
 mod memory;
+mod renames;
 mod table;
 mod values;
 
@@ -17,6 +18,8 @@ pub use kind::{
     Secret, SecretText, Unsigned, YesNo, parse_unsigned,
 };
 pub use memory::{GIB, KIB, MEMORY_BYTES_MAX, MIB, Memory, MemoryLimit, format_bytes, memory_share, parse_bytes};
+pub(crate) use renames::HIDDEN_MARK;
+pub use renames::{RenameList, Renames};
 pub use table::{CacheSettings, setting_name};
 pub use values::{
     AnnouncedIp, DebugAccess, EndpointType, EventClassList, HOST_NAME_BYTES_MAX, HostName, Percentiles, PubsubDefault,

@@ -10,8 +10,8 @@ use l1::Policy;
 
 use super::{
     AnnouncedIp, Choice, DebugAccess, EndpointType, EventClassList, GIB, HostName, INT_MAX, Integer, InvalidValue, KIB,
-    Kind, LONG_MAX, MEMORY_BYTES_MAX, MIB, Memory, MemoryLimit, Percentiles, PubsubDefault, SavePoint, SavePoints,
-    Secret, SecretText, Unsigned, YesNo,
+    Kind, LONG_MAX, MEMORY_BYTES_MAX, MIB, Memory, MemoryLimit, Percentiles, PubsubDefault, RenameList, Renames,
+    SavePoint, SavePoints, Secret, SecretText, Unsigned, YesNo,
 };
 use crate::text::classes::EventClasses;
 
@@ -36,6 +36,10 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
 
         /// Number of entries that ACL LOG keeps. An entry takes about 1 KiB.
         acllog_max_len: u64 = "128" in Unsigned::<u64>(0..=LONG_MAX), AnyTime;
+
+        /// Commands to rename, each followed by its new name, or by "" to disable it: a list of strings in the config
+        /// file, or one command per flag. CONFIG GET does not show it.
+        rename_command: Renames = "" in RenameList, AtStart;
 
         /// Which clients may run DEBUG, a command for testing: none, all, or local ones.
         enable_debug_command: DebugAccess = "no" in Choice::<DebugAccess>::new(), AtStart;

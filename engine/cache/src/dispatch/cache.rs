@@ -104,6 +104,7 @@ pub struct Cache {
     /// The memory of the MSET parts that this core has admitted, and that may not have run. The server lowers it.
     pub admitted_part_bytes: u64,
     pub(super) host_memory_bytes: u64,
+    pub(super) inspected_bytes_min: usize,
 }
 
 impl Deref for Cache {

@@ -11,9 +11,8 @@ use crate::spec::{Command, flag};
 use crate::stats::{LOG_CORE, LogKind, LoggedRequest};
 
 impl Cache {
-    /// The size in bytes from which the server must pass a RESP request to `log_if_large`.
-    #[inline]
-    pub fn large_request_bytes(&self) -> usize {
+    /// The size in bytes from which a request is logged as large.
+    pub(super) fn large_request_bytes(&self) -> usize {
         // The cast turns -1, which disables the log, into a size that no request has.
         self.settings.commandlog_request_larger_than as usize
     }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use protocol::{Reply, Request};
 
+use crate::config::HIDDEN_MARK;
 use crate::dispatch::{Cache, KEY_TOO_LONG, Outcome, transaction};
 use crate::error::CommandError;
 use crate::session::ClientIndex;
@@ -37,6 +38,12 @@ pub(super) fn reject(
     if HTTP_WORDS.iter().any(|word| request.name().eq_ignore_ascii_case(word)) {
         return Outcome::Close;
     }
+    let is_hidden = request.name() == HIDDEN_MARK && request.len() > 1;
+    if is_hidden && cache.clients.get(client).is_peer {
+        // The peer has logged in with a password. Original names work once it has reconnected as a node.
+        return Outcome::Close;
+    }
+    let request = if is_hidden { Request::new(&request.args()[1..]) } else { request };
     let error = match error {
         LookupError::UnknownCommand => CommandError::new(unknown_command(request)),
         LookupError::UnknownSubcommand => CommandError::new(unknown_subcommand(request)),

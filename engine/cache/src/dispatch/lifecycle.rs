@@ -118,6 +118,7 @@ impl Cache {
             forwards_all: false,
             admitted_part_bytes: 0,
             host_memory_bytes: options.host_memory_bytes,
+            inspected_bytes_min: 0,
             dataset: Dataset::new(shards, settings),
         };
         cache.derive_first_state(options.core_count);
@@ -126,6 +127,7 @@ impl Cache {
 
     /// Sets what follows from the settings that the cache starts with.
     fn derive_first_state(&mut self, core_count: usize) {
+        self.refresh_inspection();
         self.copies.set_enabled(self.settings.uses_copies(), core_count);
         notifications::update_interest(self);
         admission::refresh_write_error(self);

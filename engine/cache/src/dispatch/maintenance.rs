@@ -102,6 +102,7 @@ impl Cache {
     /// Reloads the settings and applies them to this core.
     pub fn apply_settings(&mut self) {
         self.settings = self.config.cache_settings();
+        self.refresh_inspection();
         access::refresh(self);
         self.timing.apply_settings(&self.dataset.settings);
         self.hot.apply_settings(&self.dataset.settings);

@@ -34,6 +34,7 @@ mod flush_save;
 mod forwarded;
 mod gather;
 pub(crate) mod hotkeys;
+mod inspect;
 mod invalid;
 mod job;
 mod lifecycle;

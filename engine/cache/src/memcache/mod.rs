@@ -26,8 +26,10 @@ use item::{Key, KeyPlace, Keyspace};
 use protocol::memcache::{Fault, KEY_BYTES_MAX, split_value};
 use protocol::{Arg, Mark, Reply, Request};
 
+use crate::acl::equivalent;
 use crate::dispatch::{Cache, Context, Dataset, LONG_REQUEST_MIN, Outcome, Prepared, access, hotkeys};
 use crate::session::ClientIndex;
+use crate::spec::Command;
 use crate::spec::memcache::{BAD_LINE, DATABASE, DENIED, Meta, Verb, is_silent};
 use crate::stats::Incident;
 
@@ -249,7 +251,12 @@ fn settle(call: &MemcacheCall<'_>, result: Result<(), Failure>, start: Mark, rep
 #[cold]
 fn run_keyless(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Outcome {
     let start = reply.mark();
+    // A renamed or disabled command must not be available under its memcached name.
+    let renames = &cache.settings.rename_command;
+    let is_hidden = equivalent(call.verb, call.words).is_some_and(|(command, _)| renames.hides(command))
+        || call.verb == Verb::FlushAll && renames.hides(Command::Flushall);
     let result = match call.verb {
+        _ if is_hidden => Err(Failure::new(DENIED)),
         Verb::Quit => return Outcome::Close,
         Verb::Unknown if is_http(call.words) => return Outcome::Close,
         Verb::Stats => stats::stats(cache, call, reply),

@@ -9,6 +9,7 @@
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
+use cache::Command;
 use cache::SlotMap;
 use cache::config::{HOST_NAME_BYTES_MAX, Kind};
 
@@ -195,6 +196,11 @@ impl Settings {
                 self.cluster_port == 0 && self.client_port() > u16::MAX - BUS_PORT_OFFSET,
                 "the default cluster bus port, port + 10000, exceeds 65535",
                 "set cluster-port, or a lower port",
+            ),
+            (
+                [Command::Auth, Command::Cluster, Command::Pinion].iter().any(|it| self.rename_command.hides(*it)),
+                "rename-command hides AUTH, CLUSTER or PINION, which a node needs to join",
+                "restrict them with ACL rules instead",
             ),
             (self.direct_ports != 0, "cannot be combined with direct-ports", "remove direct-ports"),
             (self.tls_direct_ports != 0, "cannot be combined with tls-direct-ports", "remove tls-direct-ports"),

@@ -6,7 +6,7 @@
 //! - An error is one line.
 
 use super::environment::variable_of;
-use super::table::{Change, Setting};
+use super::table::{Change, RENAME_COMMAND, Setting};
 use super::{InvalidValue, Settings, SettingsError, redis_only, sample};
 use cache::config::Form;
 use clap::builder::StyledStr;
@@ -198,6 +198,11 @@ fn joined(args: impl IntoIterator<Item = OsString>) -> (Vec<OsString>, Option<&'
         while let Some(word) = args.next_if(|word| setting.takes_words() && continues_value(setting, &value, word)) {
             value.push(" ");
             value.push(word);
+        }
+        let lacks_new_name = setting.name == RENAME_COMMAND && value.to_string_lossy().split_whitespace().count() == 1;
+        if let Some(name) = args.next_if(|name| lacks_new_name && !name.as_encoded_bytes().starts_with(b"--")) {
+            value.push(if name.is_empty() { " \"\"" } else { " " });
+            value.push(name);
         }
         joined.push(value);
         if args.peek().is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-")) {
@@ -434,9 +439,8 @@ mod tests {
             &["--rdbchecksum", "no"],
             "--rdbchecksum: snapshots are always checksummed and never block clients; remove it",
         );
-        let commands = "--rename-command: commands cannot be renamed; \
-                        remove it: deny it in the rules of the users";
-        check_error(&["--rename-command", "FLUSHALL", ""], commands);
+        let threads = "--bio_cpulist: Pinion has no such threads; remove it: use the cores setting to choose CPUs";
+        check_error(&["--bio_cpulist", "1"], threads);
         check_error(&["-x", "1"], "-x: there is no such setting; pinion --help lists them all");
         check_error(&["--port"], "--port: missing value; for example, --port 65535");
         check_error(&["--bind"], "--bind: missing value; for example, --bind \"* -::*\"");

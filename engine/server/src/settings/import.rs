@@ -16,7 +16,7 @@ use cache::config::{Kind, format_bytes};
 
 use super::included::{self, Files, Line};
 use super::redis_conf::Directive;
-use super::table::Setting;
+use super::table::{RENAME_COMMAND, Setting};
 use super::users::{self, USER, UserLines, UserList};
 use super::{
     FileText, HostLimits, InvalidValue, MEMORY_BYTES_MIN, Settings, SettingsError, file, load, redis_only, sample,
@@ -41,6 +41,7 @@ const SAFETY_LIMITS: &[&str] = &[
     "unixsocketperm",
     "requirepass",
     USER,
+    RENAME_COMMAND,
     "aclfile",
     "maxmemory",
     "tls-replication",
@@ -199,6 +200,7 @@ impl Importer {
         match (setting.name, args.as_slice()) {
             ("client-output-buffer-limit", _) => self.take_output_limits(setting, args),
             ("logfile", [path]) if path == "stdout" => self.put(setting, ""),
+            (RENAME_COMMAND, _) => self.add_rename(setting, args),
             (USER, [_, ..]) => self.take_user(args),
             ("replicaof", [no, one]) if no.eq_ignore_ascii_case("no") && one.eq_ignore_ascii_case("one") => {
                 self.unset(setting.name);
@@ -241,6 +243,18 @@ impl Importer {
         let before = self.text(setting.name).unwrap_or_default().to_owned();
         self.put(setting, text)?;
         self.put(setting, &format!("{before} {text}"))
+    }
+
+    fn add_rename(&mut self, setting: &'static Setting, args: &[String]) -> Result<(), InvalidValue> {
+        let [old, new] = args else { return Err(InvalidValue::new("wrong number of arguments", "")) };
+        if args.iter().any(|name| name.contains(char::is_whitespace)) {
+            return Err(InvalidValue::new("a name contains a space", "choose one without"));
+        }
+        if self.is_placeholder(setting.name) {
+            return Ok(());
+        }
+        let (before, new) = (self.text(setting.name).unwrap_or_default(), if new.is_empty() { "\"\"" } else { new });
+        self.put(setting, &format!("{before}\n{old} {new}"))
     }
 
     fn take_addresses(&mut self, setting: &'static Setting, text: &str) -> Result<(), InvalidValue> {
@@ -685,5 +699,16 @@ mod tests {
     fn a_line_that_cannot_be_split_is_refused() {
         let error = import_with("\nrequirepass \"x", "").unwrap_err();
         assert_eq!(error.to_string(), "redis.conf:2: Unbalanced quotes in configuration line; fix the quotes");
+    }
+
+    #[test]
+    fn renamed_commands_are_imported() {
+        check(
+            "rename-command keys ''\nrename-command CONFIG c1",
+            &["rename-command = [", "    'KEYS \"\"',", "    \"CONFIG c1\",", "]"],
+        );
+        check_missing("rename-command flushal ''\nrename-command keys ''", RENAME_COMMAND, "No such command");
+        check_missing("rename-comand keys ''", RENAME_COMMAND, "did you mean rename-command?");
+        check_missing("rename-command keys", RENAME_COMMAND, "wrong number of arguments");
     }
 }

@@ -13,7 +13,7 @@ use super::environment::EnvironmentSecrets;
 use super::host::HostLimits;
 use super::load::{self, Loaded, ReadFile};
 use super::redis_only;
-use super::table::{Change, Setting};
+use super::table::{Change, RENAME_COMMAND, Setting};
 use super::users::{self, USER, UserLines};
 use super::{InvalidValue, Settings, SettingsError, rewrite};
 use cache::config::{CacheSettings, Config, NO_ACL_FILE, set_failed};
@@ -28,9 +28,10 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGu
 use tls::{LoadError, SharedConfig};
 
 /// The names that CONFIG accepts: Pinion's settings, their aliases, and the Redis-only settings. Users are
-/// left to the ACL command.
-static NAMES: LazyLock<Vec<&'static str>> =
-    LazyLock::new(|| Settings::names().filter(|name| *name != USER).chain(redis_only::names()).collect());
+/// left to the ACL command. The new names of commands are secrets.
+static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
+    Settings::names().filter(|name| ![USER, RENAME_COMMAND].contains(name)).chain(redis_only::names()).collect()
+});
 
 /// The warning about a `requirepass` that the cluster's users override.
 pub const REQUIREPASS_IGNORED: &str =

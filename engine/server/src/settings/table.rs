@@ -68,6 +68,9 @@ const ALIASES: &[(&str, &str)] = &[
     ("zset-max-ziplist-value", "zset-max-listpack-value"),
 ];
 
+/// The name of the setting that renames and disables commands.
+pub(super) const RENAME_COMMAND: &str = "rename-command";
+
 /// Settings whose value may be several unquoted words, on the command line and in a redis.conf.
 const MULTI_WORD: [&str; 6] =
     ["bind", "client-output-buffer-limit", "cores", "latency-tracking-info-percentiles", "replicaof", "save"];

@@ -76,6 +76,8 @@ mod redis_conf;
 #[cfg(not(feature = "glommio"))]
 mod redis_interop;
 #[cfg(not(feature = "glommio"))]
+mod renamed_commands;
+#[cfg(not(feature = "glommio"))]
 mod replica;
 #[cfg(not(feature = "glommio"))]
 mod replica_link;

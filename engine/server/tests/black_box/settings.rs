@@ -92,18 +92,19 @@ fn a_redis_conf_becomes_a_file_that_loads() {
     let directory = tempfile::tempdir().unwrap();
     let (conf, toml) = (directory.path().join("redis.conf"), directory.path().join("pinion.toml"));
     let content = "# Redis\nbind 127.0.0.1\nport 7001\nmaxmemory 300mb\nmaxmemory-policy volatile-lru\n\
-                   requirepass \"a b\"\nsave 3600 1\nrename-command FLUSHALL \"\"\nmaxclients 100\n";
+                   requirepass \"a b\"\nsave 3600 1\nrename-command FLUSHALL \"\"\nmaxclients 100\nhz 20\n";
     fs::write(&conf, format!("{content}dir {}\n", directory.path().display())).unwrap();
     let output = run_pinion(&["--import-redis-conf", path_text(&conf)]);
     assert_eq!(output.status.code(), Some(0));
     let remarks = text(&output.stderr);
-    assert!(remarks.lines().count() == 1 && remarks.contains("redis.conf:8: rename-command: "), "{remarks}");
+    assert!(remarks.lines().count() == 1 && remarks.contains("redis.conf:10: hz: "), "{remarks}");
     fs::write(&toml, &output.stdout).unwrap();
     let check = run_pinion(&["--check-config", path_text(&toml)]);
     assert_eq!((check.status.code(), text(&check.stderr).as_str()), (Some(0), ""));
     let server = Server::start(&["--config", path_text(&toml)]);
     let mut stream = server.connect();
     exchange(&mut stream, b"AUTH \"a b\"\r\n", b"+OK\r\n");
+    exchange(&mut stream, b"FLUSHALL\r\n", b"-ERR unknown command 'FLUSHALL', with args beginning with: \r\n");
     exchange(&mut stream, b"CONFIG GET maxclients\r\n", b"*2\r\n$10\r\nmaxclients\r\n$3\r\n100\r\n");
     exchange(&mut stream, b"CONFIG GET save\r\n", b"*2\r\n$4\r\nsave\r\n$6\r\n3600 1\r\n");
 

@@ -258,8 +258,8 @@ pub(crate) fn dryrun(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let missing =
         |kind, at| CommandError::new(format!("ERR {kind} '{}' not found", String::from_utf8_lossy(call.arg(at))));
     let user = cache.acl.users.get(call.arg(2)).ok_or_else(|| missing("User", 2))?;
-    let args = call.args_from(3);
-    let command = Command::find(call.arg(3)).and_then(|command| match args.get(1) {
+    let args = &*cache.settings.rename_command.restored(call.args_from(3));
+    let command = Command::find(args[0].bytes()).and_then(|command| match args.get(1) {
         Some(sub) if command.shape().is_container => command.subcommand(sub.bytes()),
         Some(_) | None => Some(command),
     });

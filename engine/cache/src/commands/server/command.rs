@@ -19,9 +19,9 @@ const COMMAND_BASE: Spec = Spec {
 pub(crate) const COMMAND: Spec =
     Spec { name: "command", arity: -1, summary: "Returns details of all commands.", ..COMMAND_BASE };
 
-pub(crate) fn command(_: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) {
-    reply.array(top_level().count());
-    top_level().for_each(|command| reply_info(command, reply));
+pub(crate) fn command(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) {
+    reply.array(top_level(cache).count());
+    top_level(cache).for_each(|command| reply_info(command, reply));
 }
 
 pub(crate) const COMMAND_COUNT: Spec = Spec {
@@ -33,8 +33,8 @@ pub(crate) const COMMAND_COUNT: Spec = Spec {
     ..COMMAND_BASE
 };
 
-pub(crate) fn count(_: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) {
-    reply.integer(top_level().count() as i64);
+pub(crate) fn count(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) {
+    reply.integer(top_level(cache).count() as i64);
 }
 
 /// The most command names in one request. Describing a container takes about 0.1 ms, and a request could otherwise hold
@@ -56,16 +56,16 @@ pub(crate) const COMMAND_INFO: Spec = Spec {
     ..COMMAND_BASE
 };
 
-pub(crate) fn command_info(_: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn command_info(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let names = names(call)?;
     if names.is_empty() {
-        reply.array(top_level().count());
-        top_level().for_each(|command| reply_info(command, reply));
+        reply.array(top_level(cache).count());
+        top_level(cache).for_each(|command| reply_info(command, reply));
         return Ok(());
     }
     reply.array(names.len());
     for arg in names {
-        match Command::by_full_name(arg.bytes()) {
+        match cache.settings.rename_command.find(arg.bytes()) {
             Some(command) => reply_info(command, reply),
             None => reply.null(),
         }
@@ -82,10 +82,10 @@ pub(crate) const COMMAND_DOCS: Spec = Spec {
     ..COMMAND_BASE
 };
 
-pub(crate) fn docs(_: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn docs(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let named: Vec<Command> = match names(call)? {
-        [] => top_level().collect(),
-        names => names.iter().filter_map(|name| Command::by_full_name(name.bytes())).collect(),
+        [] => top_level(cache).collect(),
+        names => names.iter().filter_map(|name| cache.settings.rename_command.find(name.bytes())).collect(),
     };
     /// A command's syntax is parsed for its description.
     const COMMAND_WORK: usize = 128;
@@ -113,10 +113,12 @@ pub(crate) const COMMAND_LIST: Spec = Spec {
     ..COMMAND_BASE
 };
 
-pub(crate) fn list(_: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn list(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let names: Vec<&str> = match call.args_from(2) {
-        [] => Command::all().iter().map(|command| command.name()).collect(),
-        [by, kind, value] if by.bytes().eq_ignore_ascii_case(b"filterby") => filtered(kind.bytes(), value.bytes())?,
+        [] => cache.settings.rename_command.enabled().map(|command| command.name()).collect(),
+        [by, kind, value] if by.bytes().eq_ignore_ascii_case(b"filterby") => {
+            filtered(cache, kind.bytes(), value.bytes())?
+        }
         _ => return Err(CommandError::SYNTAX),
     };
     reply.array(names.len());
@@ -154,19 +156,19 @@ pub(crate) fn help(_: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) {
     lines.iter().for_each(|line| reply.simple(line));
 }
 
-fn top_level() -> impl Iterator<Item = Command> {
-    Command::all().iter().copied().filter(|command| command.spec().container().is_none())
+fn top_level(cache: &Cache) -> impl Iterator<Item = Command> {
+    cache.settings.rename_command.enabled().filter(|command| command.spec().container().is_none())
 }
 
-fn filtered(kind: &[u8], value: &[u8]) -> Result<Vec<&'static str>, CommandError> {
-    let all = Command::all().iter().copied();
+fn filtered(cache: &Cache, kind: &[u8], value: &[u8]) -> Result<Vec<&'static str>, CommandError> {
+    let all = cache.settings.rename_command.enabled();
     let names = all.map(Command::name);
     if kind.eq_ignore_ascii_case(b"pattern") {
         Ok(names.filter(|name| glob::matches(value, name.as_bytes(), Case::Ignored)).collect())
     } else if kind.eq_ignore_ascii_case(b"aclcat") {
         let bit = category::NAMES.iter().find(|(_, name)| name.as_bytes()[1..].eq_ignore_ascii_case(value));
         let bit = bit.map_or(0, |(bit, _)| *bit);
-        let all = Command::all().iter();
+        let all = cache.settings.rename_command.enabled();
         Ok(all.filter(|command| command.spec().all_categories() & bit != 0).map(|command| command.name()).collect())
     } else if kind.eq_ignore_ascii_case(b"module") {
         Ok(Vec::new())

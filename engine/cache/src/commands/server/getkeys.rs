@@ -17,8 +17,8 @@ pub(crate) const COMMAND_GETKEYS: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn getkeys(_: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let args = call.args_from(2);
+pub(crate) fn getkeys(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let args = &*cache.settings.rename_command.restored(call.args_from(2));
     let command = command_of(args)?;
     let mut positions = positions(command, args)?;
     positions.extend(keys::store_target(command, args));
@@ -34,8 +34,8 @@ pub(crate) const COMMAND_GETKEYSANDFLAGS: Spec = Spec {
     ..COMMAND_GETKEYS
 };
 
-pub(crate) fn getkeysandflags(_: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let args = call.args_from(2);
+pub(crate) fn getkeysandflags(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let args = &*cache.settings.rename_command.restored(call.args_from(2));
     let command = command_of(args)?;
     let (keys, target) = (command.spec().keys, keys::store_target(command, args));
     let mut positions = positions(command, args)?;

@@ -50,6 +50,7 @@ pub(crate) fn advance(cache: &mut Cache, running: &mut Running, policy: YieldPol
             Step::Check => {
                 running.vm.answer(|words, answer| {
                     let args: Vec<Arg<'_>> = words.iter().map(Arg::new).collect();
+                    let args = cache.settings.rename_command.restored(&args);
                     answer.extend_from_slice(check_permission(
                         cache,
                         running.user.as_deref(),
@@ -103,6 +104,7 @@ fn fetch_and_run_call(cache: &mut Cache, running: &mut Running, version: Version
     let fetch = {
         let words = vm.words();
         let args: Vec<Arg<'_>> = words.iter().map(Arg::new).collect();
+        let args = cache.settings.rename_command.restored(&args);
         fetch::poll_nested(cache, *database, Request::new(&args), *has_written || *is_queued, fetching_since_us)
     };
     match fetch {
@@ -195,6 +197,8 @@ fn run_command(
     answer: &mut Vec<u8>,
     splices: &mut Vec<Spliced>,
 ) -> Option<Stop> {
+    let args = cache.settings.rename_command.restored(request.args());
+    let request = Request::new(&args);
     cache.clients.act_for(state.client_id, state.database, state.version);
     let prepared = cache.prepare(ClientIndex::PROXY, request);
     let is_held = owners::holds_keys(cache, &prepared, request);

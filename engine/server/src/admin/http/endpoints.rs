@@ -107,7 +107,8 @@ impl Endpoints {
             "/api/keys" => {
                 let login = keys::log_in(self, &request.headers, peer)?;
                 let collect = async { self.cores.keys.collect().await.map(Rc::from) };
-                Ok(json(&keys::lists(&self.keys.get(KEYS_FRESH, collect).await?, &login)))
+                let renames = self.process.live.settings().rename_command.clone();
+                Ok(json(&keys::lists(&self.keys.get(KEYS_FRESH, collect).await?, &login, &renames)))
             }
             "/api/advice" => match keys::log_in(self, &request.headers, peer)?.missing_rule(Command::PinionAdvise) {
                 None => Ok(json(&*self.samples.borrow().advice)),

@@ -8,6 +8,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use cache::config::Renames;
 use cache::{Command, Config, Incident, Incidents, KeyReport, LargeKey, Login};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap};
@@ -48,7 +49,7 @@ pub(super) fn log_in(endpoints: &Endpoints, headers: &HeaderMap, peer: SocketAdd
 }
 
 /// Merges the cores' lists, as far as the user may see them.
-pub(super) fn lists(reports: &[KeyReport], login: &Login) -> KeyLists {
+pub(super) fn lists(reports: &[KeyReport], login: &Login, renames: &Renames) -> KeyLists {
     let mut hot: Vec<_> = reports.iter().flat_map(|report| &report.hot).collect();
     hot.sort_by_key(|key| std::cmp::Reverse(key.weight));
     let hot =
@@ -68,14 +69,15 @@ pub(super) fn lists(reports: &[KeyReport], login: &Login) -> KeyLists {
         client_name: shown(entry.request.client_name.as_bytes()),
     });
     KeyLists {
-        hot_keys: permitted(login, Command::HotkeysTop, hot),
-        largest_keys: permitted(login, Command::PinionBigkeys, largest),
-        slow_commands: permitted(login, Command::SlowlogGet, slow),
+        hot_keys: permitted(login, renames, Command::HotkeysTop, hot),
+        largest_keys: permitted(login, renames, Command::PinionBigkeys, largest),
+        slow_commands: permitted(login, renames, Command::SlowlogGet, slow),
     }
 }
 
-fn permitted<T>(login: &Login, command: Command, entries: impl Iterator<Item = T>) -> Permitted<T> {
+fn permitted<T>(login: &Login, renames: &Renames, command: Command, entries: impl Iterator<Item = T>) -> Permitted<T> {
     match login.missing_rule(command) {
+        None if renames.hides(command) => Permitted::Denied(format!("rename-command hides {}", command.name())),
         None => Permitted::Entries(entries.take(KEYS_MAX).collect()),
         Some(rule) => Permitted::Denied(format!("This user lacks the ACL rule {rule}")),
     }

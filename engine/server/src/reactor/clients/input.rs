@@ -272,8 +272,8 @@ fn add_requests<'t, P: ClientProtocol>(
         match P::parse(rest, limits, &mut batch.args) {
             Parsed::Request { consumed, .. } => {
                 (rest, count_left) = (&rest[consumed..], count_left - 1);
-                if consumed >= core.cache.large_request_bytes() {
-                    P::log_if_large(core, index, Request::new(&batch.args[args_from..]));
+                if consumed >= core.cache.inspected_bytes_min() {
+                    P::inspect(core, index, &mut batch.args, args_from);
                 }
                 let prepared = P::prepare(&core.cache, client, Request::new(&batch.args[args_from..]));
                 batch.push(index, args_from, prepared, follows_script);

@@ -38,8 +38,8 @@ pub trait ClientProtocol {
     /// Looks up a request's command and routes it.
     fn prepare(cache: &Cache, client: ClientIndex, request: Request<'_>) -> Prepared;
 
-    /// Passes a request to COMMANDLOG, which has RESP commands only.
-    fn log_if_large(_core: &mut Core, _index: u32, _request: Request<'_>) {}
+    /// Passes the request in `args[from..]` to COMMANDLOG and `rename-command`, which have RESP commands only.
+    fn inspect(_core: &mut Core, _index: u32, _args: &mut Vec<Arg<'_>>, _from: usize) {}
 
     /// Appends input to the request being assembled.
     fn feed(assembler: &mut Assembler, input: &[u8], limits: &Self::Limits) -> Result<Fed, Self::Error>;
@@ -117,9 +117,9 @@ impl ClientProtocol for Resp {
     }
 
     #[cold]
-    fn log_if_large(core: &mut Core, index: u32, request: Request<'_>) {
+    fn inspect(core: &mut Core, index: u32, args: &mut Vec<Arg<'_>>, from: usize) {
         if let Some(client) = core.client(index) {
-            core.cache.log_if_large(client, request);
+            core.cache.inspect(client, args, from);
         }
     }
 
@@ -136,7 +136,15 @@ impl ClientProtocol for Resp {
         }
         let mut args = std::mem::take(&mut core.assembled_args);
         assembler.with_request(&mut args, |request| {
-            core.cache.log_if_large(client, request);
+            let mut inspected;
+            let request = if core.cache.inspected_bytes_min() == 0 {
+                inspected = request.args().to_vec();
+                core.cache.inspect(client, &mut inspected, 0);
+                Request::new(&inspected)
+            } else {
+                core.cache.log_if_large(client, request);
+                request
+            };
             let prepared = Resp::prepare(&core.cache, client, request);
             execute_alone(core, index, &prepared, request);
         });
