@@ -3,7 +3,8 @@
 //! `PINION_DEFAULT_BIND` and the like replace only the default, so a config file overrides them. The image uses these.
 //!
 //! Invariants
-//! - Other programs set variables with our prefix too, so an unknown name is at most a warning.
+//! - Other programs set variables with our prefix too, so an unknown name is only a warning here. `access` refuses
+//!   the ignored variables that would leave the server unprotected.
 //! - An empty variable is ignored: templates produce them by accident, and one must not remove a password.
 
 use std::ffi::OsString;

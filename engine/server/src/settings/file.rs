@@ -56,7 +56,9 @@ pub(super) fn entries_of(name: &str, content: &str, section: Option<&str>) -> Re
         let location = format!("{}: {}", location(key.span().start), key.get_ref());
         let refuse = |invalid| SettingsError::new(&location, invalid);
         let setting = Setting::find(key.get_ref()).ok_or_else(|| match value.get_ref() {
-            DeValue::Table(_) => refuse(InvalidValue::new("sections are not supported", "write name = value")),
+            DeValue::Table(_) if content.get(value.span()) != Some("{}") => {
+                refuse(InvalidValue::new("sections are not supported", "write name = value"))
+            }
             _ => refuse(unknown(key.get_ref(), "")),
         })?;
         if entries.iter().any(|entry| entry.setting.name == setting.name) {

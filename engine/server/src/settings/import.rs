@@ -10,6 +10,7 @@
 //!
 //! The notes never quote a directive's value, since it may be a password.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use cache::config::{Kind, format_bytes};
@@ -19,7 +20,8 @@ use super::redis_conf::Directive;
 use super::table::{RENAME_COMMAND, Setting};
 use super::users::{self, USER, UserLines, UserList};
 use super::{
-    FileText, HostLimits, InvalidValue, MEMORY_BYTES_MIN, Settings, SettingsError, file, load, redis_only, sample,
+    FileText, HostLimits, InvalidValue, MEMORY_BYTES_MIN, Settings, SettingsError, access, file, load, redis_only,
+    sample,
 };
 
 /// The result of an import.
@@ -33,32 +35,18 @@ pub struct Imported {
     pub problem: Option<SettingsError>,
 }
 
-/// Settings that limit access, memory or data loss. If one cannot be converted it becomes a placeholder, since falling
-/// back to a default could allow more than the original does.
+/// Settings that limit memory or data loss. If one of these, or one that limits access, cannot be converted it becomes
+/// a placeholder, since falling back to a default could allow more than the original does.
 const SAFETY_LIMITS: &[&str] = &[
-    "port",
-    "bind",
-    "unixsocketperm",
-    "requirepass",
-    USER,
-    RENAME_COMMAND,
-    "aclfile",
     "maxmemory",
-    "tls-replication",
-    "tls-cluster",
-    "tls-protocols",
-    "tls-ciphers",
-    "tls-ciphersuites",
     "dir",
     "dbfilename",
     "save",
-    "save-key-file",
     "appendonly",
     "appendfsync",
     "appenddirname",
     "appendfilename",
     "replicaof",
-    "masterauth",
     "min-replicas-to-write",
     "cluster-enabled",
 ];
@@ -102,6 +90,9 @@ pub fn import(path: &Path, files: &Files<'_>, host: &HostLimits) -> Result<Impor
 /// As `import`, or a value cannot be converted safely.
 pub(super) fn entries(path: &Path, files: &Files<'_>) -> Result<(Vec<file::Entry>, Vec<String>), SettingsError> {
     let importer = Importer::read(path, files)?;
+    if let Some(error) = importer.refused.values().next() {
+        return Err(error.clone());
+    }
     let entry = |setting: &'static Setting, text: &str| file::Entry {
         setting,
         location: format!("{}: {}", path.display(), setting.name),
@@ -146,6 +137,8 @@ enum Value {
 struct Importer {
     values: Vec<(&'static str, Value)>,
     remarks: Vec<String>,
+    /// The directives that Pinion lacks and that may limit access, by name.
+    refused: BTreeMap<String, SettingsError>,
     /// The file, line and directive that the next note refers to.
     location: String,
     /// Set by `bind ""`, which disables TCP.
@@ -176,14 +169,23 @@ impl Importer {
 
     /// Converts a line, or adds a note on why it was dropped.
     fn take(&mut self, Line { location, directive }: Line) {
-        self.location = format!("{location}: {}", directive.name);
+        // In `requirepass=PASSWORD`, the value is part of the name.
+        let name =
+            directive.name.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c)).find(|it| !it.is_empty());
+        let name = name.unwrap_or_default();
+        self.location = format!("{location}: {name}");
         if directive.has_comment {
             self.remark(InvalidValue::new("Redis does not accept trailing comments", "the comment is dropped"));
         }
         if let Err(invalid) = self.take_directive(&directive) {
-            match safety_limit(&directive) {
-                Some(name) => self.set_placeholder(name, invalid),
-                None => self.remark(invalid),
+            match (safety_limit(&directive), access::remedy(&directive)) {
+                (Some(name), _) => self.set_placeholder(name, invalid),
+                (None, Some(remedy)) => {
+                    let invalid = InvalidValue::new("Pinion lacks this directive, which may limit access", remedy);
+                    self.refused.insert(name.to_owned(), SettingsError::new(&self.location, invalid.clone()));
+                    self.remark(invalid);
+                }
+                (None, None) => self.remark(invalid),
             }
         }
     }
@@ -401,6 +403,9 @@ impl Importer {
                 None => {}
             }
         }
+        for (name, remark) in &self.refused {
+            toml.push_str(&format!("\n# {remark}\n\"{name}\" = {{}}\n"));
+        }
         for (setting, text) in self.redis_defaults() {
             toml.push_str("\n# Not set in the original; this is Redis's default.\n");
             toml.push_str(&line(setting, text));
@@ -413,20 +418,21 @@ fn line(setting: &Setting, text: &str) -> String {
     format!("{} = {}\n", setting.name, sample::written((setting.form)(), text))
 }
 
-/// The entry of `SAFETY_LIMITS` that this directive sets, if any. Misspelt names count too, since Redis would not
-/// start with them.
+/// The limit that this directive sets, if any. Misspelt names count too, since Redis would not start with them.
 fn safety_limit(Directive { name, .. }: &Directive) -> Option<&'static str> {
     let setting = match Setting::find(name) {
         Some(setting) => setting.name,
-        None if redis_only::explain(name).is_some() || redis_only::find(name).is_some() => return None,
+        None if redis_only::find(name).is_some() => return None,
+        None if redis_only::explain(name).is_some() => access::mistyped_limit(name)?,
         None => Setting::nearest(name)?,
     };
-    SAFETY_LIMITS.contains(&setting).then_some(setting)
+    (SAFETY_LIMITS.contains(&setting) || access::is_limit(setting)).then_some(setting)
 }
 
 /// The note for a directive that Pinion lacks.
 fn unknown(name: &str) -> InvalidValue {
-    match (redis_only::explain(name), Setting::nearest(name)) {
+    let explanation = redis_only::explain(name).filter(|_| access::mistyped_limit(name).is_none());
+    match (explanation, Setting::nearest(name)) {
         (Some((reason, hint)), _) => InvalidValue::new(reason, hint),
         (None, Some(nearest)) => InvalidValue::new("Pinion has no such setting", format!("did you mean {nearest}?")),
         (None, None) => InvalidValue::new("Pinion has no such setting", ""),
@@ -710,5 +716,30 @@ mod tests {
         check_missing("rename-command flushal ''\nrename-command keys ''", RENAME_COMMAND, "No such command");
         check_missing("rename-comand keys ''", RENAME_COMMAND, "did you mean rename-command?");
         check_missing("rename-command keys", RENAME_COMMAND, "wrong number of arguments");
+    }
+
+    #[test]
+    fn no_directive_that_may_limit_access_is_dropped() {
+        check_missing("tls-replicaton yes", "tls-replication", "did you mean tls-replication?");
+        check_missing("masterauht hush", "masterauth", "did you mean masterauth?");
+        check_missing("protected-mode no\nprotected-mode yse", "protected-mode", "redis.conf:2: ");
+        for line in [
+            "unixsocketgroup web",
+            "socket-mark-id 7",
+            "bind-source-addr 127.0.0.2",
+            "loadmodule /search/ldap.so",
+            "password hush",
+            "requirepass=hush-hush-hush",
+            "tls-verify-everything yes",
+            "inclde hush.conf",
+        ] {
+            let Imported { toml, remarks, problem } = imported(line);
+            assert!(problem.is_some() && toml.contains("may limit access"), "{line}: {toml}");
+            assert!(!remarks.concat().contains("hush") && !toml.contains("hush"), "{toml}");
+            let files = Files { read: &|_| Ok(line.as_bytes().to_vec()), matching: &|_| Vec::new() };
+            assert!(entries(Path::new("redis.conf"), &files).is_err(), "{line}");
+        }
+        check("rdma-bind ::1\nmax-new-tls-connections-per-cycle 1\ncluster-announce-client-tls-port 1", &[]);
+        check("socket-mark-id 0\nloadmodule /lib/rejson.so\nenable-protected-configs no\ntls-dh-params-file d", &[]);
     }
 }

@@ -4,7 +4,7 @@
 use super::command_line::{CommandLine, Task};
 use super::environment::{Environment, EnvironmentSecrets};
 use super::host::HostLimits;
-use super::{Files, InvalidValue, Secret, Settings, SettingsError, file, import, plan, users};
+use super::{Files, InvalidValue, Secret, Settings, SettingsError, access, file, import, plan, users};
 use cache::Users;
 use cache::config::PASSWORD_BYTES_MAX;
 use std::ffi::OsString;
@@ -98,13 +98,7 @@ pub fn load(
     let path = path.or_else(|| environment.config_file());
     let (mut entries, mut origins, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
     if let Some(path) = &path {
-        let content = content(path, "config file", read_file).map_err(|mut error| {
-            if let Some(flag) = flag_before_file {
-                let also = format!(", or quote it together with the value of --{} if it is part of that", flag.name);
-                error.invalid.hint.push_str(&also);
-            }
-            error
-        })?;
+        let content = config_content(path, flag_before_file.map(|flag| flag.name), read_file)?;
         if file::is_redis_conf(path, &content) {
             let read = |path: &Path| read_file(path).map(|file| file.text.into_bytes());
             (entries, warnings) = import::entries(path, &Files { read: &read, matching: &environment.matching })?;
@@ -123,8 +117,7 @@ pub fn load(
         text,
     }));
     let planned_nodes = apply_plan(&mut entries, read_file)?;
-    let mut requested = Settings::default();
-    let mut locations = Vec::new();
+    let (mut requested, mut locations, default_count) = (Settings::default(), Vec::new(), defaults.len());
     for entry in defaults.into_iter().chain(entries) {
         put(&mut requested, entry, &mut locations)?;
     }
@@ -141,7 +134,12 @@ pub fn load(
     resolve(&mut settings, host).map_err(located)?;
     warnings.extend(settings.fit_clients(host).map_err(located)?);
     warnings.extend(settings.memory_warning(host).into_iter().chain(settings.threads_warning(host)));
-    let given = locations.iter().map(|(name, _)| *name).collect();
+    let given: Vec<_> = locations.iter().map(|(name, _)| *name).collect();
+    // A health check has the server's variables, but not its flags.
+    if task != Task::HealthCheck {
+        let is_open = !users.clone().with_default(settings.requirepass.expose()).requires_auth();
+        access::check_variables(environment, is_open, &given[default_count..])?;
+    }
     // This fails only if the working directory was removed; the path then stays relative.
     let file = path.map(|path| std::path::absolute(&path).unwrap_or(path));
     let loaded =
@@ -150,6 +148,17 @@ pub fn load(
         Task::Run => Startup::Run(loaded),
         Task::HealthCheck => Startup::HealthCheck(Box::new(loaded.settings)),
         Task::Check | Task::CheckOffline => Startup::Check { loaded, is_offline: task == Task::CheckOffline },
+    })
+}
+
+/// Reads the config file. `flag` precedes its name on the command line.
+fn config_content(path: &Path, flag: Option<&str>, read_file: ReadFile<'_>) -> Result<String, SettingsError> {
+    content(path, "config file", read_file).map_err(|mut error| {
+        if let Some(flag) = flag {
+            let also = format!(", or quote it together with the value of --{flag} if it is part of that");
+            error.invalid.hint.push_str(&also);
+        }
+        error
     })
 }
 

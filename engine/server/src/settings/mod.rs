@@ -11,6 +11,7 @@
 //!
 //! Absent on purpose: global state. Settings are passed to the code that needs them.
 
+mod access;
 mod buckets;
 mod cluster;
 mod command_line;

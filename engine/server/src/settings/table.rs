@@ -112,7 +112,7 @@ impl Setting {
 }
 
 /// The edit distance, counting insertions, deletions, substitutions and swaps of adjacent letters.
-fn distance(from: &str, to: &str) -> usize {
+pub(super) fn distance(from: &str, to: &str) -> usize {
     let (from, to) = (from.as_bytes(), to.as_bytes());
     let at = |i: usize, j: usize| i * (to.len() + 1) + j;
     let mut edits = Vec::with_capacity(at(from.len() + 1, 0));
