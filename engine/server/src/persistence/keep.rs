@@ -9,8 +9,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Data files are readable only by this user and its group.
-pub const FILE_MODE: u32 = 0o640;
+pub use crate::settings::FILE_MODE;
 
 /// The most preserved versions of one file. Beyond that the operator has to clean up.
 const VERSIONS_MAX: u32 = 100_000;

@@ -111,6 +111,9 @@ pub fn unix(
         socket.bind(&SockAddr::unix(path)?)?;
         if permissions != 0 {
             fs::set_permissions(path, fs::Permissions::from_mode(permissions))?;
+        } else if let Some(mode) = super::umask::socket_mode() {
+            // Some file systems cannot change the mode of a socket, which then stays narrower.
+            let _ = fs::set_permissions(path, fs::Permissions::from_mode(mode));
         }
         socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
         Ok(socket.into())

@@ -21,5 +21,6 @@ pub mod serve;
 pub mod shared_state;
 pub mod shutdown;
 pub mod start;
+mod umask;
 pub mod uring;
 pub(crate) mod worker;

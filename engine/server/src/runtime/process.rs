@@ -17,7 +17,7 @@ use crate::persistence::data_files;
 use crate::runtime::node::{Node, glommio};
 use crate::runtime::numa::NumaNodes;
 use crate::runtime::start::print_error;
-use crate::runtime::{check, placement, uring};
+use crate::runtime::{check, placement, umask, uring};
 use crate::settings::{self, Environment, Files, HostLimits, Imported, Loaded, LogFormat, Runtime, Startup, read_file};
 use crate::ssd;
 
@@ -41,6 +41,7 @@ impl From<String> for Failure {
 /// # Errors
 /// The server could not start, or had to stop.
 pub fn main() -> Result<(), Failure> {
+    umask::restrict();
     let signals = Signals::install()?;
     let args: Vec<_> = std::env::args_os().collect();
     // This needs nothing from the host, not even /proc.

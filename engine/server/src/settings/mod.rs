@@ -59,7 +59,7 @@ pub use load::{FILE_BYTES_MAX, FileText, Loaded, ReadFile, Startup, load, read_f
 pub use network::{BindAddress, OutputLimits};
 #[cfg(test)]
 pub(crate) use reference::check_generated;
-pub use rewrite::rewritten;
+pub use rewrite::{FILE_MODE, rewritten};
 pub use runtime::Runtime;
 pub use saves::{AppendSync, ModuleValues};
 pub use status::text::bytes as human_bytes;

@@ -45,6 +45,8 @@ mod data_files;
 #[cfg(not(feature = "glommio"))]
 mod direct_ports;
 #[cfg(not(feature = "glommio"))]
+mod file_modes;
+#[cfg(not(feature = "glommio"))]
 mod formats;
 #[cfg(not(feature = "glommio"))]
 mod host_plan;
