@@ -221,3 +221,12 @@ mod with_other_servers {
         assert_eq!(status.problems[0].id, "no-majority");
     }
 }
+
+#[test]
+fn a_name_with_a_colon_logs_in_and_gets_only_its_own_lists() {
+    let users = ["--user", "team on nopass", "--user", "team:ops on >pass:word ~* +@all db=0"];
+    let (_server, port) = start_with(&[&users[..], &["--rename-command", "SLOWLOG", ""]].concat());
+    let lists = keys(port, "team:ops:pass:word", "Host: cache.example");
+    assert!(lists.contains(r#""largest_keys":{"denied":"This user lacks the ACL rule alldbs"#), "{lists}");
+    assert!(lists.contains("rename-command hides slowlog|get"), "{lists}");
+}

@@ -22,6 +22,8 @@ use crate::pace::clock::{Clock, HostClock};
 pub const KEYS_MAX: usize = 10;
 /// Longer names are cut.
 const NAME_BYTES_MAX: usize = 256;
+/// The most colons in a user name. Each costs one more check of a password.
+const NAME_COLONS_MAX: usize = 16;
 /// Headers that show that a proxy has passed the request on.
 const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 
@@ -29,11 +31,16 @@ const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forw
 pub(super) fn log_in(endpoints: &Endpoints, headers: &HeaderMap, peer: SocketAddr) -> Result<Login, Refusal> {
     let unauthorized = |why: &str| (StatusCode::UNAUTHORIZED, format!("{why}\n"));
     let pair = credentials(headers).ok_or_else(|| unauthorized("log in with a user name and a password"))?;
-    let (name, password) = (if pair.0.is_empty() { b"default" } else { &pair.0[..] }, &pair.1);
+    // Both the name and the password may contain colons.
+    let colons = (0..pair.len()).filter(|at| pair[*at] == b':').take(NAME_COLONS_MAX + 1);
+    let splits: Vec<_> = colons.map(|at| (if at == 0 { b"default" } else { &pair[..at] }, &pair[at + 1..])).collect();
     let (acl, settings) = (endpoints.process.live.acl(), endpoints.process.live.settings());
     let (is_open_locally, log_len_max) = (settings.port != 0, settings.acllog_max_len as usize);
     drop(settings);
-    let Some(login) = acl.log_in(name, password) else {
+    let logins = splits.iter().rev().filter_map(|(name, password)| acl.log_in(name, password));
+    let Some(login) = logins.min_by_key(Login::is_nopass) else {
+        // Any longer name may include a part of the password.
+        let (name, _) = splits[0];
         let mut incidents = Incidents::default();
         incidents.note(Incident::WrongPassword, || peer.to_string());
         endpoints.process.incidents.add(&mut incidents);
@@ -90,12 +97,11 @@ fn shown(name: &[u8]) -> String {
     }
 }
 
-/// The user name and the password of HTTP's Basic scheme (RFC 7617).
-fn credentials(headers: &HeaderMap) -> Option<(Vec<u8>, Vec<u8>)> {
+/// The user name, a colon and the password, from HTTP's Basic scheme (RFC 7617).
+fn credentials(headers: &HeaderMap) -> Option<Vec<u8>> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let pair = BASE64_STANDARD.decode(token.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-    let colon = pair.iter().position(|byte| *byte == b':')?;
-    Some((pair[..colon].to_vec(), pair[colon + 1..].to_vec()))
+    pair.contains(&b':').then_some(pair)
 }
 
 fn is_local(headers: &HeaderMap, peer: SocketAddr) -> bool {
