@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, fmt, reload};
@@ -123,6 +124,18 @@ impl<'a> MakeWriter<'a> for Queue {
 
     fn make_writer(&'a self) -> &'a Queue {
         self
+    }
+}
+
+/// Text for standard output, which log collectors read too, in the format of the log.
+pub fn in_format(format: LogFormat, text: String) -> String {
+    match format {
+        LogFormat::Text => text,
+        LogFormat::Json => {
+            let (mut time, message) = (String::new(), serde_json::Value::from(text.trim_end()));
+            SystemTime.format_time(&mut fmt::format::Writer::new(&mut time)).expect("a string accepts any text");
+            format!("{{\"timestamp\":\"{time}\",\"level\":\"INFO\",\"message\":{message}}}\n")
+        }
     }
 }
 

@@ -22,7 +22,7 @@ use uring::{RingHandle, Wait};
 
 use crate::admin::cores::Reporter;
 use crate::admin::http::KEYS_MAX;
-use crate::admin::logs::Logs;
+use crate::admin::logs::{Logs, in_format};
 use crate::handshakes::HandshakeCounts;
 use crate::heap;
 use crate::notify;
@@ -203,7 +203,7 @@ impl Worker {
             shards: self.maintenance.common.shard_count,
             listeners: &self.listening.listeners,
         };
-        self.maintenance.logs.iter().for_each(|logs| logs.show(block.to_string()));
+        self.maintenance.logs.iter().for_each(|logs| logs.show(in_format(settings.log_format, block.to_string())));
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!("Pinion {version} is listening on {} (pid {})", block.addresses(), process::id());
         if self.core.snapshot_input.is_none() {

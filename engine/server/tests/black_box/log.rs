@@ -300,3 +300,10 @@ fn a_failed_accept_is_logged_and_retried() {
     drop(early);
     exchange(&mut late, b"PING\r\n", b"+PONG\r\n");
 }
+
+#[test]
+fn the_banner_is_json_if_the_log_is() {
+    let server = Server::start(&["--log-format", "json"]);
+    let banner: serde_json::Value = serde_json::from_str(&server.banner).unwrap();
+    assert!(banner["timestamp"].is_string() && banner["message"].as_str().unwrap().starts_with("Pinion "), "{banner}");
+}
