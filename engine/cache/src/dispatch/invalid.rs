@@ -19,13 +19,6 @@ pub(crate) enum LookupError {
     KeyTooLong(Command),
 }
 
-impl LookupError {
-    /// True if only the number of arguments is wrong.
-    pub fn is_arity(self) -> bool {
-        matches!(self, LookupError::Arity(_))
-    }
-}
-
 /// Replies to an invalid request.
 #[cold]
 pub(super) fn reject(

@@ -362,3 +362,12 @@ fn commands_on_other_cores_do_not_propagate_a_half_done_script() {
         server.signal("-TERM");
     });
 }
+
+#[test]
+fn a_long_key_gets_the_same_error_in_a_script() {
+    let server = Server::start(&[]);
+    let (mut client, key) = (server.client(), "k".repeat(100_000));
+    let direct = testkit::run(&mut client, &format!("GET {key}"));
+    assert!(direct.contains("key"), "{direct}");
+    assert_eq!(testkit::run(&mut client, &format!("EVAL return(redis.pcall('get',ARGV[1])) 0 {key}")), direct);
+}

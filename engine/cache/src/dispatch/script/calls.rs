@@ -13,8 +13,8 @@ use crate::dispatch::admission::Denial;
 use crate::dispatch::fetch::Fetch;
 use crate::dispatch::script::slow::{self, Stop, YieldPolicy};
 use crate::dispatch::{
-    Cache, Context, Job, Lookup, LookupError, Outcome, Prepared, access, admission, execute, fetch, monitor,
-    notifications, owners, room, tracking,
+    Cache, Context, Job, KEY_TOO_LONG, Lookup, LookupError, Outcome, Prepared, access, admission, execute, fetch,
+    monitor, notifications, owners, room, tracking,
 };
 use crate::error::{CommandError, REPLY_EXCEEDS};
 use crate::modes::cache_mode;
@@ -262,10 +262,11 @@ fn check_call(
 ) -> Result<Command, CommandError> {
     let command = match prepared.lookup {
         Lookup::Command(command) => command,
-        Lookup::Invalid(error) if error.is_arity() => {
+        Lookup::Invalid(LookupError::KeyTooLong(_)) => return Err(KEY_TOO_LONG),
+        Lookup::Invalid(LookupError::Arity(_)) => {
             return Err(CommandError::text("ERR Wrong number of args calling command from script"));
         }
-        Lookup::Invalid(_) | Lookup::Memcache(_) => {
+        Lookup::Invalid(LookupError::UnknownCommand | LookupError::UnknownSubcommand) | Lookup::Memcache(_) => {
             return Err(CommandError::text("ERR Unknown command called from script"));
         }
     };
