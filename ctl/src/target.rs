@@ -70,6 +70,7 @@ pub fn with_option_names(message: &str) -> String {
         ("tls-ca-cert-file", "--cacert"),
         ("tls-ca-cert-dir", "--cacertdir"),
         ("tls-client-cert-file", "--cert"),
+        ("set tls-client-key-file-pass, or ", ""),
         ("tls-client-key-file", "--key"),
     ];
     names.iter().fold(printable(message.as_bytes()), |message, (setting, option)| message.replace(setting, option))
@@ -112,7 +113,9 @@ fn load_tls(options: &Connection) -> Result<Arc<tls::Config>, Failure> {
     let client = match (options.cert.clone(), options.key.clone()) {
         (None, Some(_)) => return Err(Kind::Usage.because("--key needs --cert")),
         (None, None) => None,
-        (Some(certificate), key) => Some(tls::KeyPairFiles { key: key.unwrap_or(certificate.clone()), certificate }),
+        (Some(certificate), key) => {
+            Some(tls::KeyPairFiles { key: key.unwrap_or(certificate.clone()), certificate, passphrase: None })
+        }
     };
     let system = SYSTEM_AUTHORITIES.iter().map(Path::new).find(|path| path.exists());
     let ca_file = options.cacert.as_deref().or(system.filter(|_| options.cacertdir.is_none())).map(Path::to_path_buf);

@@ -69,7 +69,8 @@ impl TlsFiles {
 
     /// The options with which a test uses these files itself.
     pub fn options(&self) -> tls::Options {
-        let server = Some(tls::KeyPairFiles { certificate: self.certificate.clone(), key: self.key.clone() });
+        let server =
+            Some(tls::KeyPairFiles { certificate: self.certificate.clone(), key: self.key.clone(), passphrase: None });
         tls::Options { server, ca_file: Some(self.ca.clone()), ..tls::Options::default() }
     }
 }

@@ -219,7 +219,7 @@ impl ServerOptions {
             (true, None) => Err(io::Error::other("TLS needs --cacert: the CA's certificate, or the server's own")),
             (true, ca_file) => {
                 let files = self.cert.clone().zip(self.key.clone());
-                let client = files.map(|(certificate, key)| tls::KeyPairFiles { certificate, key });
+                let client = files.map(|(certificate, key)| tls::KeyPairFiles { certificate, key, passphrase: None });
                 let options = tls::Options { client, ca_file: ca_file.clone(), ..tls::Options::default() };
                 Ok(Target::Tls(address, tls::Config::load(&options).map_err(io::Error::other)?.into(), host.clone()))
             }

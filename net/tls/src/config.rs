@@ -10,7 +10,7 @@ use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, SignatureScheme};
 
-use crate::certificate::Certificate;
+use crate::certificate::{Side, Validity};
 use crate::files::{self, Identity};
 use crate::tickets::Tickets;
 use crate::trust::Trust;
@@ -47,7 +47,7 @@ pub enum Target {
 /// When the certificates expire, in Unix seconds; `None` where there is none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Expiries {
-    /// The certificate for incoming connections, or its issuer if that expires earlier.
+    /// The certificate for incoming connections, or an intermediate CA of it that expires earlier.
     pub server_s: Option<u64>,
     /// The certificate for outgoing connections.
     pub client_s: Option<u64>,
@@ -64,6 +64,7 @@ pub struct Config {
     outgoing: [Arc<ClientConfig>; 3],
     /// When its certificates expire.
     pub expiries: Expiries,
+    lifetimes: Expiries,
 }
 
 impl Config {
@@ -74,39 +75,47 @@ impl Config {
     pub fn load(options: &Options) -> Result<Config, LoadError> {
         let (provider, now) = (Arc::new(suites::provider(options)?), UnixTime::now());
         let versions = suites::versions(&options.protocols)?;
-        let read = |files, settings| Identity::read(files, settings, &provider, now);
+        let listed = files::authorities(options, now)?;
+        let read = |files, settings| Identity::read(files, settings, &listed, now);
         let server = options.server.as_ref().map(|files| read(files, ["tls-cert-file", "tls-key-file"])).transpose()?;
         server.iter().try_for_each(|it| suites::check_key(&provider, &versions, it.key.key.algorithm()))?;
         let client = options.client.as_ref().map(|files| read(files, ["tls-client-cert-file", "tls-client-key-file"]));
         let client = client.transpose()?.or_else(|| server.clone());
-        let authorities = files::authorities(options, now)?;
-        // A bundle often keeps CAs that have long expired, which matter only if it has no other.
-        let ca_expiries = authorities.iter().filter_map(|der| Some(Certificate::parse(der)?.expires_at_s()));
-        let expiries = Expiries {
-            server_s: server.as_ref().map(|identity| identity.expires_at_s),
-            client_s: client.as_ref().map(|identity| identity.expires_at_s),
-            ca_s: ca_expiries.min_by_key(|at_s| (*at_s < now.as_secs(), *at_s)),
+        // A bundle often keeps CAs that have long expired.
+        let ca =
+            listed.iter().map(|it| it.validity).filter(|it| it.until_s >= now.as_secs()).min_by_key(|it| it.until_s);
+        let each = |seconds: fn(Validity) -> u64| Expiries {
+            server_s: server.as_ref().map(|identity| seconds(identity.validity)),
+            client_s: client.as_ref().map(|identity| seconds(identity.validity)),
+            ca_s: ca.map(seconds),
         };
-        let trust = Trust::new(authorities, &provider, now);
+        let (expiries, lifetimes) = (each(|it| it.until_s), each(|it| it.until_s.saturating_sub(it.from_s)));
+        let parts = Parts { provider: &provider, trust: Trust::new(listed) };
+        let mut peers = parts.clone();
+        peers.trust.expected_names.clone_from(&options.expected_peer_names);
         if options.is_node {
-            server.iter().try_for_each(|it| it.require(trust.check_server(it.chain(), now)))?;
-            client.iter().try_for_each(|it| it.require(trust.check_client(it.chain(), now)))?;
+            server.iter().try_for_each(|it| it.check(&peers.trust, Side::Server, now))?;
+            client.iter().try_for_each(|it| it.check(&peers.trust, Side::Client, now))?;
         }
-        let parts = Parts { provider: &provider, trust: &trust };
         let [server, client] = [server, client].map(|identity| Arc::new(OwnKey(identity.map(|it| it.key))));
         let mut clients = parts.incoming(&server, &versions, options.client_auth);
         if let Some(tickets) = Tickets::new(options.session_timeout).filter(|_| !options.session_timeout.is_zero()) {
             (clients.ticketer, clients.send_tls13_tickets) = (Arc::new(tickets), 1);
         }
-        let mut nodes = parts.incoming(&server, &[&TLS13], ClientAuth::Required);
+        let mut nodes = peers.incoming(&server, &[&TLS13], ClientAuth::Required);
         nodes.alpn_protocols = vec![LINK_TLS_PROTOCOL.to_vec(), HTTP_2.to_vec()];
         let incoming = [clients, parts.incoming(&server, &versions, ClientAuth::No), nodes];
         let outgoing = [
-            parts.outgoing(&client, &[&versions[..], &[&TLS13]].concat(), &[]),
-            parts.outgoing(&client, &[&TLS13], &[HTTP_2]),
-            parts.outgoing(&client, &[&TLS13], &[LINK_TLS_PROTOCOL, HTTP_2]),
+            peers.outgoing(&client, &[&versions[..], &[&TLS13]].concat(), &[]),
+            peers.outgoing(&client, &[&TLS13], &[HTTP_2]),
+            peers.outgoing(&client, &[&TLS13], &[LINK_TLS_PROTOCOL, HTTP_2]),
         ];
-        Ok(Config { incoming: incoming.map(Arc::new), outgoing: outgoing.map(Arc::new), expiries })
+        Ok(Config { incoming: incoming.map(Arc::new), outgoing: outgoing.map(Arc::new), expiries, lifetimes })
+    }
+
+    /// For each of the `expiries`, the whole validity period of that certificate, in seconds.
+    pub fn lifetimes(&self) -> Expiries {
+        self.lifetimes
     }
 
     /// Begins the server's side of a session.
@@ -161,9 +170,10 @@ impl SharedConfig {
 type Versions<'a> = &'a [&'static rustls::SupportedProtocolVersion];
 
 /// What all of rustls's configurations share.
+#[derive(Clone)]
 struct Parts<'a> {
     provider: &'a Arc<CryptoProvider>,
-    trust: &'a Trust,
+    trust: Trust,
 }
 
 impl Parts<'_> {

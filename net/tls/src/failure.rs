@@ -1,8 +1,9 @@
 //! Why a handshake or a session has failed, in words for the log.
 
+use std::sync::Arc;
 use std::{fmt, io};
 
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, OtherError};
 
 /// A fatal error of a session. Its text is a sentence about the peer, which it calls "it".
 #[derive(Clone, Debug, PartialEq)]
@@ -24,13 +25,19 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use AlertDescription::{BadCertificate, CertificateExpired, CertificateRequired, UnknownCA};
+        use AlertDescription::{
+            BadCertificate, CertificateExpired, CertificateRequired, CertificateUnknown, UnknownCA,
+        };
         match &self.0 {
             _ if self.is_plaintext() => f.write_str("it does not use TLS"),
-            error @ Error::InvalidCertificate(_) => write!(f, "its certificate {}", certificate_fault(error)),
+            Error::InvalidCertificate(CertificateError::Other(fault)) => write!(f, "its certificate {fault}"),
+            Error::InvalidCertificate(error) => match WITH_OWN_ALERT.iter().find(|(_, it)| it == error) {
+                Some((fault, _)) => write!(f, "its certificate {fault}"),
+                None => write!(f, "its certificate cannot be used: {error}"),
+            },
             Error::NoCertificatesPresented => f.write_str("it presented no certificate"),
             Error::AlertReceived(CertificateRequired) => f.write_str("it requires a client certificate"),
-            Error::AlertReceived(alert @ (UnknownCA | BadCertificate | CertificateExpired)) => {
+            Error::AlertReceived(alert @ (UnknownCA | BadCertificate | CertificateExpired | CertificateUnknown)) => {
                 write!(f, "it does not accept our certificate ({alert:?})")
             }
             Error::AlertReceived(alert) => write!(f, "it ended the connection with the alert {alert:?}"),
@@ -50,26 +57,83 @@ impl From<Failure> for io::Error {
     }
 }
 
-/// Describes a certificate error, as a phrase that follows the certificate's name.
-pub(crate) fn certificate_fault(error: &Error) -> String {
-    let Error::InvalidCertificate(error) = error else { return format!("cannot be used: {error}") };
-    match error {
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is not signed by a valid CA of tls-ca-cert-file".to_owned()
-        }
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired; make a new one".to_owned(),
-        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "is not valid yet; compare the clocks of the hosts".to_owned()
-        }
-        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "is not valid for this side of a connection; create one with extendedKeyUsage=serverAuth,clientAuth"
-                .to_owned()
-        }
-        CertificateError::NotValidForName => "is for another host; connect by a name that it lists".to_owned(),
-        CertificateError::Other(cause) if cause.to_string().contains("CaUsedAsEndEntity") => {
-            "is marked as a CA and is not in tls-ca-cert-file; create one with basicConstraints=CA:FALSE".to_owned()
-        }
-        CertificateError::Other(cause) => format!("cannot be used: {cause}; see docs/operate/tls.md"),
-        other => format!("cannot be used: {other}; see docs/operate/tls.md"),
+/// Why a certificate is refused. Its text follows the certificate's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    UnknownIssuer,
+    Expired,
+    NotValidYet,
+    Usage,
+    OtherHost,
+    UnexpectedName,
+    NotItsKey,
+    Malformed,
+    Key,
+    Algorithm,
+    Extension,
+    IssuerValidity,
+    IssuerUsage,
+    NotAuthority,
+    PathLength,
+    NameConstraint,
+    TooComplex,
+}
+
+/// The faults that the peer learns of by a specific alert.
+static WITH_OWN_ALERT: [(Fault, CertificateError); 7] = [
+    (Fault::UnknownIssuer, CertificateError::UnknownIssuer),
+    (Fault::Expired, CertificateError::Expired),
+    (Fault::NotValidYet, CertificateError::NotValidYet),
+    (Fault::Usage, CertificateError::InvalidPurpose),
+    (Fault::OtherHost, CertificateError::NotValidForName),
+    (Fault::NotItsKey, CertificateError::BadSignature),
+    (Fault::Malformed, CertificateError::BadEncoding),
+];
+
+impl Fault {
+    pub fn unless(self, is_fine: bool) -> Result<(), Fault> {
+        if is_fine { Ok(()) } else { Err(self) }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Fault::UnknownIssuer => "is not signed by a valid CA of tls-ca-cert-file",
+            Fault::Expired => "has expired; make a new one",
+            Fault::NotValidYet => "is not valid yet; compare the clocks of the hosts",
+            Fault::Usage => {
+                "is not valid for this side of a connection; create one with \
+                 extendedKeyUsage=serverAuth,clientAuth and keyUsage=digitalSignature, and without nsCertType"
+            }
+            Fault::OtherHost => "is for another host; connect by a name that it lists",
+            Fault::UnexpectedName => "has none of the names in tls-expected-peer-name; add one to either",
+            Fault::NotItsKey => "does not belong to the key that signed the handshake",
+            Fault::Malformed => "is malformed; make a new one",
+            Fault::Key => {
+                "depends on an unsupported key; use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519"
+            }
+            Fault::Algorithm => "depends on an unsupported signature; sign with SHA-256, SHA-384 or SHA-512",
+            Fault::Extension => {
+                "depends on a malformed extension, or on an unknown critical one; remove that extension"
+            }
+            Fault::IssuerValidity => "depends on a CA that has expired or is not valid yet; renew that CA",
+            Fault::IssuerUsage => "depends on a CA that is not valid for this side of a connection; use another CA",
+            Fault::NotAuthority => {
+                "has an issuer that is not a CA; a CA needs basicConstraints=CA:TRUE and keyUsage=keyCertSign"
+            }
+            Fault::PathLength => "exceeds the path length that a CA allows; use fewer intermediate CAs",
+            Fault::NameConstraint => "has a name outside the name constraints of a CA; use other names or another CA",
+            Fault::TooComplex => "has too many issuers; remove those that it does not need",
+        })
+    }
+}
+
+impl std::error::Error for Fault {}
+
+impl From<Fault> for Error {
+    fn from(fault: Fault) -> Error {
+        let specific = WITH_OWN_ALERT.iter().find(|(it, _)| *it == fault).map(|(_, error)| error.clone());
+        specific.unwrap_or_else(|| CertificateError::Other(OtherError(Arc::new(fault)))).into()
     }
 }

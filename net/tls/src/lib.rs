@@ -8,18 +8,22 @@
 //! - A session does no I/O, so event loops and blocking streams share it.
 //! - Files that cannot work are rejected when they are loaded, with one line that names the setting.
 //!
-//! Absent on purpose: host name verification between cache servers, which Redis lacks too, and early data, which could
-//! replay a write.
+//! Absent on purpose: revocation lists, which Redis lacks too, and early data, which could replay a write.
 
 #![forbid(unsafe_code)]
 
 mod certificate;
 mod config;
 mod database;
+mod encoding;
 mod failure;
 mod files;
+mod keys;
+mod names;
 mod options;
+mod paths;
 mod session;
+mod signatures;
 mod suites;
 mod tickets;
 mod trust;

@@ -1,5 +1,6 @@
 //! The inputs of a TLS configuration. They correspond to Redis's `tls-*` settings.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,12 +17,23 @@ pub enum ClientAuth {
 }
 
 /// A certificate and its private key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct KeyPairFiles {
     /// The certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
     /// The key. It may be the same file.
     pub key: PathBuf,
+    /// Decrypts the key. It is ignored if the key is not encrypted.
+    pub passphrase: Option<String>,
+}
+
+impl fmt::Debug for KeyPairFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyPairFiles")
+            .field("certificate", &self.certificate)
+            .field("key", &self.key)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The files and choices of a configuration.
@@ -35,6 +47,8 @@ pub struct Options {
     pub ca_file: Option<PathBuf>,
     /// A directory of such files.
     pub ca_directory: Option<PathBuf>,
+    /// The certificate of a server or of another node must have one of these names or addresses. Empty allows all.
+    pub expected_peer_names: Vec<String>,
     /// Applies to [`crate::Service::Clients`].
     pub client_auth: ClientAuth,
     /// Protocol versions, separated by spaces. Empty allows TLS 1.2 and 1.3.

@@ -215,7 +215,7 @@ impl Config {
             return Err("sslnegotiation=direct needs TLS; set sslmode=require or stricter");
         }
         self.tls.client = match (lists.certificate, lists.key) {
-            (Some(certificate), Some(key)) => Some(tls::KeyPairFiles { certificate, key }),
+            (Some(certificate), Some(key)) => Some(tls::KeyPairFiles { certificate, key, passphrase: None }),
             (None, None) => None,
             _ => return Err("the dsn has only one of sslcert and sslkey; set both, or name a CA with sslrootcert"),
         };

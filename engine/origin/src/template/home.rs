@@ -47,7 +47,7 @@ pub(super) fn parse(table: &Table) -> Result<HomeTemplate, ParseError> {
     let no_citext = || table.error_at("key", "keys are case-sensitive; write text in place of citext");
     let path = |key| table.text(key).map(|text| text.map(PathBuf::from));
     let identity = match (path("cert-file")?, path("key-file")?) {
-        (Some(certificate), Some(key)) => Some(KeyPairFiles { certificate, key }),
+        (Some(certificate), Some(key)) => Some(KeyPairFiles { certificate, key, passphrase: None }),
         (None, None) => None,
         _ => return Err(table.error_at("cert-file", "`cert-file` and `key-file` belong together; set both")),
     };

@@ -8,6 +8,7 @@ use std::time::UNIX_EPOCH;
 use testkit::{Authority, wait_until};
 use tls::{Config, KeyPairFiles, Options, Service};
 
+use crate::matrix::Setup;
 use crate::sessions::handshake;
 
 fn openssl(directory: &Path, line: &str) {
@@ -17,7 +18,11 @@ fn openssl(directory: &Path, line: &str) {
 
 fn options_in(directory: &Path, names: [&str; 3]) -> Options {
     let [certificate, key, ca] = names.map(|name| directory.join(name));
-    Options { server: Some(KeyPairFiles { certificate, key }), ca_file: Some(ca), ..Options::default() }
+    Options {
+        server: Some(KeyPairFiles { certificate, key, passphrase: None }),
+        ca_file: Some(ca),
+        ..Options::default()
+    }
 }
 
 #[test]
@@ -44,11 +49,8 @@ fn unusable_files_are_rejected_with_their_setting() {
         check(&|| put(path, &"x".repeat(5 << 20)), setting, "larger than 4 MiB");
     }
     check(&|| _ = fs::copy(own.issue("other").key, &files.key), "tls-key-file", "is not the key of tls-cert-file");
-    check(&|| put(&files.key, "-----BEGIN ENCRYPTED PRIVATE KEY-----\n"), "tls-key-file", "needs a passphrase");
     check(&|| _ = own.issue_until("node", 2001), "tls-cert-file", "has expired");
     let expired = fs::read_to_string(own.issue_until("old", 2001).certificate).unwrap();
-    let append = |path: &Path| put(path, &(fs::read_to_string(path).unwrap() + &expired));
-    check(&|| append(&files.certificate), "tls-cert-file", "has expired");
     check(&|| put(&files.ca, &expired), "tls-ca-cert-file", "has expired");
     let (protocols, ciphers) = ("TLSv1.2".to_owned(), "ECDHE-RSA-AES128-GCM-SHA256".to_owned());
     let without_cipher = Config::load(&Options { protocols, ciphers, ..own.issue("node").options() });
@@ -68,7 +70,7 @@ fn one_file_from_windows_can_hold_everything_and_a_directory_can_hold_the_ca() {
     .unwrap();
     fs::write(directory.path().join("README"), "no certificate").unwrap();
     let server = Options {
-        server: Some(KeyPairFiles { certificate: combined.clone(), key: combined }),
+        server: Some(KeyPairFiles { certificate: combined.clone(), key: combined, passphrase: None }),
         ca_directory: Some(directory.path().to_owned()),
         ..Options::default()
     };
@@ -133,7 +135,7 @@ fn only_a_ca_that_has_not_expired_vouches_for_others() {
         create("ending", "TRUE", "-signkey ending.key -days 0"),
     ];
     fs::write(path.join("listed"), listed.concat()).unwrap();
-    let pinned = options_in(path, ["pinned.crt", "pinned.key", "listed"]);
+    let verifier = options_in(path, ["valid.crt", "valid.key", "listed"]);
     let now_s = || UNIX_EPOCH.elapsed().unwrap().as_secs();
     let made_s = now_s();
     wait_until("a CA has expired", || now_s() > made_s);
@@ -142,10 +144,73 @@ fn only_a_ca_that_has_not_expired_vouches_for_others() {
         create("peer", "FALSE", &signing);
         openssl(path, &format!("x509 -req -in peer.csr -out plain.crt {signing}"));
         for peer in ["peer.crt", "plain.crt"].map(|name| options_in(path, [name, "peer.key", "listed"])) {
-            assert_eq!(handshake(&pinned, Service::Clients, &peer).is_ok(), is_accepted, "{issuer}");
-            assert_eq!(handshake(&peer, Service::Clients, &pinned).is_ok(), is_accepted, "{issuer}");
+            // A peer that knew its issuer to be no CA would not start.
+            let peer = Options { ca_file: Some(path.join("valid.crt")), ..peer };
+            assert_eq!(handshake(&verifier, Service::Clients, &peer).is_ok(), is_accepted, "{issuer}");
+            assert_eq!(handshake(&peer, Service::Clients, &verifier).is_ok(), is_accepted, "{issuer}");
         }
     }
     let alone = options_in(path, ["pinned.crt", "pinned.key", "pinned.crt"]);
     assert_eq!(handshake(&alone, Service::Clients, &alone).err(), None);
+}
+
+#[test]
+fn a_file_that_ends_within_a_section_is_rejected() {
+    let (authority, directory) = (Authority::default(), tempfile::tempdir().unwrap());
+    let (files, in_directory) = (authority.issue("server"), directory.path().join("second.pem"));
+    let options = Options { ca_directory: Some(directory.path().to_owned()), ..files.options() };
+    fs::write(directory.path().join("first.pem"), authority.pem()).unwrap();
+    let [certificate, key, ca] = [&files.certificate, &files.key, &files.ca].map(|it| fs::read_to_string(it).unwrap());
+    for (path, complete, last) in [
+        (&files.certificate, &certificate[..], &ca),
+        (&files.ca, &ca, &ca),
+        (&files.key, "", &key),
+        (&in_directory, "", &ca),
+    ] {
+        for length in 1..=last.len() {
+            fs::write(path, [complete, &last[..length]].concat()).unwrap();
+            assert_eq!(Config::load(&options).is_ok(), length >= last.trim_end().len(), "{path:?} {length}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn errors_name_the_cause_and_never_the_passphrase() {
+    let directory = tempfile::tempdir().unwrap();
+    for (commands, passphrase, problem) in [
+        ("convert pkey -aes256", None, "needs a passphrase"),
+        ("convert ec -aes256", None, "needs a passphrase"),
+        ("convert pkey -aes256", Some("mistyped"), "correct tls-key-file-pass"),
+        ("mid '' $PAST", None, "depends on a CA that has expired"),
+        ("key mid ed448; mid; lists root mid", None, "\"mid\", which depends on an unsupported key"),
+    ] {
+        let mut options = Setup::make(directory.path(), commands).options();
+        options.server.as_mut().unwrap().passphrase = passphrase.map(str::to_owned);
+        let error = Config::load(&options).unwrap_err();
+        assert!(error.message.contains(problem) && !format!("{error} {options:?}").contains("mistyped"), "{error}");
+    }
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn the_expiry_and_the_lifetime_are_those_of_the_needed_certificate_that_ends_first() {
+    let directory = tempfile::tempdir().unwrap();
+    let short = "-startdate 19700102000000Z -enddate 21000101000000Z";
+    let long = "-startdate 19700103000000Z -enddate 21000202000000Z";
+    let three = format!("mid '' {short}; issue low mid \"$CA\" {long}; issue leaf low '' {long}");
+    for commands in [
+        format!("mid '' {short}; leaf '' {long}"),
+        format!("{three}; sends leaf mid low"),
+        format!("{three}; sends leaf; lists root mid low"),
+        format!(
+            "mid '' {long}; leaf '' {short}; issue old old \"$CA\"; issue root old \"$CA\"; sends leaf mid root; root"
+        ),
+    ] {
+        let config = Config::load(&Setup::make(directory.path(), &commands).options()).unwrap();
+        let (expiries, lifetimes) = (config.expiries, config.lifetimes());
+        assert_eq!([expiries.server_s, expiries.client_s], [Some(4_102_444_800); 2], "{commands}");
+        assert_eq!([lifetimes.server_s, lifetimes.client_s], [Some(4_102_444_800 - 86_400); 2], "{commands}");
+        assert_eq!(lifetimes.ca_s.map(|seconds| seconds / 86_400), Some(30));
+    }
 }

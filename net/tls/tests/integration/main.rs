@@ -3,4 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may unwrap")]
 
 mod files;
+mod matrix;
+mod peers;
 mod sessions;

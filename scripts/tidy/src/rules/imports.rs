@@ -28,7 +28,9 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         directory: "net/tls",
-        dependencies: Some(&["ring", "rustls", "x509-cert"]),
+        dependencies: Some(&[
+            "aes", "base64", "cbc", "der", "des", "md-5", "p256", "p384", "p521", "ring", "rsa", "rustls",
+        ]),
         std_banned: &["os", "process", "thread"],
     },
     Crate {
