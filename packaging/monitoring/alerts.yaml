@@ -1,8 +1,8 @@
 # Prometheus alert rules for Pinion; see docs/operate/grafana.md.
 #
 # - Each alert has the label `problem`: the ID that the dashboard and pinion-ctl show, and the heading of its runbook.
-# - A rule on pinion_problem follows the server's verdict (2 is a warning, 3 is critical). The others repeat the
-#   server's thresholds, which you can change here.
+# - A rule on pinion_problem follows the server's verdict (1 is a notice, 2 a warning, 3 critical). The others repeat
+#   the server's thresholds, which you can change here.
 # - Scrape each cluster as its own job, every 15 s or more often. Alerts about a cluster fire once per job.
 # - The external label `pinion_docs` replaces the address of the docs directory in the runbook links.
 groups:
@@ -433,19 +433,43 @@ groups:
     labels: { severity: critical, problem: certificate-expiring }
     annotations:
       summary: A TLS certificate of {{ $labels.instance }} has expired
-      description: New TLS connections fail. INFO tls shows which one. Replace its file, and send SIGHUP to the server.
+      description: New TLS connections fail. INFO tls shows which one. Replace its file; the server reloads it.
       runbook_url: >-
        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#certificate-expiring
 
   - alert: PinionCertificateExpiring
-    expr: 0 < min without (certificate) (pinion_tls_certificate_expires_in_seconds) < 14 * 86400
+    expr: |-
+      min without (certificate) (pinion_tls_certificate_expires_in_seconds) > 0
+      and on (job, instance) pinion_problem{problem="certificate-expiring"} >= 2
     for: 1m
     labels: { severity: warning, problem: certificate-expiring }
     annotations:
       summary: A TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-      description: INFO tls shows which one. Replace its file, and send SIGHUP to the server.
+      description: '`pinion-ctl doctor` names the one that is due. Replace its file; the server reloads it.'
       runbook_url: >-
        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#certificate-expiring
+
+  - alert: PinionReloadFailed
+    expr: pinion_problem{problem="reload-failed"} >= 2
+    for: 1m
+    labels: { severity: warning, problem: reload-failed }
+    annotations:
+      summary: A changed secret or certificate file of {{ $labels.instance }} is invalid
+      description: >-
+        The old contents stay in use, but a restart would fail. `pinion-ctl doctor` gives the error. Correct the file.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#reload-failed
+
+  - alert: PinionTlsPeerNameUnchecked
+    expr: count by (job, namespace) (pinion_problem{problem="tls-peer-name-unchecked"} > 0)
+    for: 15m
+    labels: { severity: info, problem: tls-peer-name-unchecked }
+    annotations:
+      summary: '{{ $value }} server(s) of {{ $labels.job }} do not verify the names of their TLS peers'
+      description: Outgoing links accept any certificate from the CA. `pinion-ctl doctor` names the setting to change.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" -}}
+        /operate/runbooks.md#tls-peer-name-unchecked
 
   - alert: PinionFailedLogins
     expr: increase(pinion_acl_denied_logins_total[1m]) + increase(pinion_dashboard_failed_logins_total[1m]) >= 5

@@ -45,7 +45,11 @@ tests:
       - { series: 'pinion_tls_certificate_expires_in_seconds{instance="a", certificate="client"}', values: 518400x8 }
       - { series: 'pinion_tls_certificate_expires_in_seconds{instance="b", certificate="server"}', values: 518400x8 }
       - { series: 'pinion_tls_certificate_expires_in_seconds{instance="b", certificate="ca"}', values: -5x8 }
-      - { series: 'pinion_tls_certificate_expires_in_seconds{instance="c", certificate="server"}', values: 1209600x8 }
+      - { series: 'pinion_problem{instance="a", problem="certificate-expiring"}', values: 2x8 }
+      - { series: 'pinion_problem{instance="b", problem="certificate-expiring"}', values: 3x8 }
+      # A new certificate with a lifetime of one day.
+      - { series: 'pinion_tls_certificate_expires_in_seconds{instance="c", certificate="server"}', values: 86400x8 }
+      - { series: 'pinion_problem{instance="c", problem="certificate-expiring"}', values: 0x8 }
     alert_rule_test:
       - alertname: PinionCertificateExpiring
         eval_time: 2m
@@ -53,14 +57,41 @@ tests:
           - exp_labels: { instance: a, severity: warning, problem: certificate-expiring }
             exp_annotations:
               summary: A TLS certificate of a expires in 6d 0h 0m 0s
-              description: INFO tls shows which one. Replace its file, and send SIGHUP to the server.
+              description: '`pinion-ctl doctor` names the one that is due. Replace its file; the server reloads it.'
               runbook_url: file:///usr/share/doc/pinion/docs/operate/runbooks.md#certificate-expiring
           - exp_labels: { instance: b, severity: critical, problem: certificate-expiring }
             exp_annotations:
               summary: A TLS certificate of b has expired
               description: >-
-                New TLS connections fail. INFO tls shows which one. Replace its file, and send SIGHUP to the server.
+                New TLS connections fail. INFO tls shows which one. Replace its file; the server reloads it.
               runbook_url: file:///usr/share/doc/pinion/docs/operate/runbooks.md#certificate-expiring
+
+  - name: an invalid file fires, but not a key that is replaced shortly after its certificate
+    interval: 15s
+    input_series:
+      - { series: 'pinion_problem{instance="invalid", problem="reload-failed"}', values: 2x4 }
+      - { series: 'pinion_problem{instance="brief", problem="reload-failed"}', values: 0 0 0 2 2 }
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{ labels: '{instance="invalid"}', value: 1 }]
+
+  - name: unchecked peer names fire once per cluster, as information
+    interval: 1m
+    input_series:
+      - { series: 'pinion_problem{job="cache", instance="a", problem="tls-peer-name-unchecked"}', values: 1x15 }
+      - { series: 'pinion_problem{job="cache", instance="b", problem="tls-peer-name-unchecked"}', values: 1x15 }
+      - { series: 'pinion_problem{job="other", instance="c", problem="tls-peer-name-unchecked"}', values: 0x15 }
+    alert_rule_test:
+      - alertname: PinionTlsPeerNameUnchecked
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: cache, severity: info, problem: tls-peer-name-unchecked }
+            exp_annotations:
+              summary: 2 server(s) of cache do not verify the names of their TLS peers
+              description: >-
+                Outgoing links accept any certificate from the CA. `pinion-ctl doctor` names the setting to change.
+              runbook_url: file:///usr/share/doc/pinion/docs/operate/runbooks.md#tls-peer-name-unchecked
 
   - name: only a recent failover that may have lost writes fires
     interval: 15s

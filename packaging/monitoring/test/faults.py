@@ -85,13 +85,9 @@ def slow_origin(sandbox: Sandbox) -> Deployment:
 
 
 def expiring_certificate(sandbox: Sandbox) -> Deployment:
-    server = Server(sandbox, *write_certificate(sandbox, days=90), f"--tls-port={free_port()}").wait_until_ready()
-
-    def replace() -> None:
-        write_certificate(sandbox, days=6)
-        server.process.send_signal(signal.SIGHUP)
-
-    return Deployment([server], replace)
+    flags = write_certificate(sandbox, days_left=90)
+    server = Server(sandbox, *flags, f"--tls-port={free_port()}").wait_until_ready()
+    return Deployment([server], lambda: write_certificate(sandbox, days_left=6))
 
 
 def wrong_passwords(sandbox: Sandbox) -> Deployment:

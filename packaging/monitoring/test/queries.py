@@ -47,7 +47,7 @@ def start_loaded_cluster(sandbox: Sandbox) -> list[Server]:
     """Two shards with a replica each. A node cannot have both an AOF and an SSD tier, so only one has the AOF."""
     database = Postgres(sandbox)
     # A certificate that is about to expire gives the panel of problems something to show.
-    shared = [str(database.origin_file), *write_certificate(sandbox, days=6), "--maxmemory=32mb"]
+    shared = [str(database.origin_file), *write_certificate(sandbox, days_left=6), "--maxmemory=32mb"]
     shared += ["--cluster-node-timeout=5000", "--cluster-proxy=yes", "--hotkeys-sample-ratio=1"]
     storage = [["--appendonly=yes", "--threads=2"], *(ssd_flags(sandbox) for _ in range(3))]
     tls_ports = [free_port() for _ in storage]

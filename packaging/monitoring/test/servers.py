@@ -8,6 +8,7 @@ import socket
 import ssl
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -123,12 +124,26 @@ def start_cluster(sandbox: Sandbox, replicas: int, flags_by_node: Sequence[Seque
     return [node.wait_until_ready() for node in nodes]
 
 
-def write_certificate(sandbox: Sandbox, days: int) -> list[str]:
-    """Writes or replaces server.crt, which is self-signed, and returns the flags that use it."""
-    certificate, key = sandbox.directory / "server.crt", sandbox.directory / "server.key"
+def write_certificate(sandbox: Sandbox, days_left: int) -> list[str]:
+    """Writes or replaces server.crt, which is self-signed for 90 days, and returns the flags that use it."""
+    certificate, key, request, index, config = (
+        sandbox.directory / f"server.{suffix}" for suffix in ["crt", "key", "csr", "index", "cnf"]
+    )
+    if not key.exists():
+        run(
+            "openssl", "req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+            "-subj", "/CN=server", "-addext", f"subjectAltName=IP:{HOST}", "-keyout", key, "-out", request,
+        )
+    # Before OpenSSL 3.4, only `openssl ca` can set a start date.
+    index.write_text("")
+    config.write_text(
+        f"[own]\ndatabase={index}\nrand_serial=yes\ncopy_extensions=copy\npolicy=names\n[names]\ncommonName=supplied\n"
+    )
+    start = datetime.now(UTC) - timedelta(days=90 - days_left)
     run(
-        "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", str(days),
-        "-subj", "/CN=server", "-addext", f"subjectAltName=IP:{HOST}", "-keyout", key, "-out", certificate,
+        "openssl", "ca", "-batch", "-selfsign", "-notext", "-md", "sha256", "-config", config,
+        "-name", "own", "-startdate", f"{start:%y%m%d%H%M%SZ}", "-days", str(days_left),
+        "-keyfile", key, "-in", request, "-outdir", sandbox.directory, "-out", certificate,
     )
     return [f"--tls-cert-file={certificate}", f"--tls-key-file={key}", "--tls-auth-clients=no"]
 

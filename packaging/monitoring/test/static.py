@@ -45,7 +45,7 @@ def metrics_are_in_the_reference() -> None:
 
 def alerts_and_runbooks_correspond() -> None:
     for alert in shipped.alerts():
-        problem = re.search(r"labels: { severity: (?:warning|critical), problem: ([\w-]+) }", alert)
+        problem = re.search(r"labels: { severity: (?:info|warning|critical), problem: ([\w-]+) }", alert)
         is_linked = problem and f"/operate/runbooks.md#{problem[1]}\n" in alert
         check(is_linked and "summary:" in alert and "description:" in alert, f"{alert.split()[0]} is incomplete")
     headings = set(re.findall(r"^## (.+)", (DOCS / "operate/runbooks.md").read_text(), re.MULTILINE))
