@@ -104,8 +104,9 @@ fn read_password(path: &Path) -> Result<String, Failure> {
     read.map_err(|error| refuse(&format!("cannot be read: {error}")))?;
     match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
         "" => Err(refuse("is empty; write the password into it")),
-        lines if lines.contains('\n') => Err(refuse("has several lines; it must contain only the password")),
-        password => Ok(password.to_owned()),
+        lines if lines.lines().count() > 2 => Err(refuse("has several lines; it must contain only the password")),
+        // The server's own file has two passwords during a rotation.
+        lines => Ok(lines.lines().find(|line| !line.is_empty()).unwrap_or_default().to_owned()),
     }
 }
 

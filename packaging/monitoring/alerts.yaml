@@ -456,9 +456,19 @@ groups:
     annotations:
       summary: A changed secret or certificate file of {{ $labels.instance }} is invalid
       description: >-
-        The old contents stay in use, but a restart would fail. `pinion-ctl doctor` gives the error. Correct the file.
+        The old contents stay in use, but a restart may fail. The log gives the error. Correct the file.
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#reload-failed
+
+  - alert: PinionOldSecretValid
+    expr: count by (job, namespace) (pinion_problem{problem="old-secret-valid"} > 0)
+    for: 5m
+    labels: { severity: warning, problem: old-secret-valid }
+    annotations:
+      summary: The cluster's old secret is still valid
+      description: Some node lacks the new one. Start the nodes that are down, or remove them with CLUSTER FORGET.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#old-secret-valid
 
   - alert: PinionTlsPeerNameUnchecked
     expr: count by (job, namespace) (pinion_problem{problem="tls-peer-name-unchecked"} > 0)

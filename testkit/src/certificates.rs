@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 
@@ -45,10 +46,21 @@ impl Authority {
 
     /// Like `issue`, for a certificate that expires at the start of `year`.
     pub fn issue_until(&self, name: &str, year: i32) -> TlsFiles {
+        self.issue_with(name, |params| params.not_after = rcgen::date_time_ymd(year, 1, 1))
+    }
+
+    /// Like `issue`, for a certificate that expires after `lifetime`.
+    #[allow(clippy::disallowed_methods, reason = "real servers check it against the host's clock")]
+    pub fn issue_for(&self, name: &str, lifetime: Duration) -> TlsFiles {
+        let since_epoch = UNIX_EPOCH.elapsed().unwrap() + lifetime;
+        self.issue_with(name, |params| params.not_after = rcgen::date_time_ymd(1970, 1, 1) + since_epoch)
+    }
+
+    fn issue_with(&self, name: &str, set_expiry: impl FnOnce(&mut CertificateParams)) -> TlsFiles {
         let mut params = CertificateParams::new([format!("{name}.example")]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.subject_alt_names.push(SanType::URI(format!("spiffe://test/{name}").try_into().unwrap()));
-        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        set_expiry(&mut params);
         let key = KeyPair::generate().unwrap();
         let write = |extension: &str, pem: String| {
             let path = self.directory.path().join(format!("{name}.{extension}"));

@@ -38,6 +38,6 @@ pub use scaling::{Departure, extra_shard, next_departure, rebalancing_moves};
 pub use status::{HitCurve, MigrationState, MigrationStatus, NodeProblem, Status};
 pub use supervise::{Grant, Promotion, Report, Stall, Supervisor, Timing};
 pub use text::Parsed;
-pub use users::{SharedUser, UserTable};
+pub use users::{Rotation, SharedUser, UserTable};
 pub use view::{Parameters, SLOT_COUNT, View};
 pub use voters::{Vote, choose_voters, leaving_as_down};

@@ -224,6 +224,14 @@ pub struct Users {
     pub has_users: bool,
     #[prost(message, repeated, tag = "4")]
     pub users: ::prost::alloc::vec::Vec<users::User>,
+    /// A new secret is wanted, and the epoch of the view in which one was last requested.
+    #[prost(bool, tag = "5")]
+    pub is_rotation_due: bool,
+    #[prost(uint64, tag = "6")]
+    pub rotation_epoch: u64,
+    /// Earlier secrets, which stay valid until every node has the new one.
+    #[prost(string, repeated, tag = "7")]
+    pub old_secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `Users`.
 pub mod users {
@@ -244,6 +252,8 @@ pub struct UsersReport {
     pub applied_version: u64,
     #[prost(uint64, tag = "2")]
     pub stored_version: u64,
+    #[prost(bool, tag = "3")]
+    pub supports_rotation: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsersStanding {
@@ -256,6 +266,9 @@ pub struct UsersStanding {
     /// Some node may not support users.
     #[prost(bool, tag = "3")]
     pub has_older_nodes: bool,
+    /// All nodes can replace the secret.
+    #[prost(bool, tag = "4")]
+    pub can_rotate: bool,
 }
 /// Values that apply to the whole cluster; 0 until a leader has recorded them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -756,6 +769,9 @@ pub struct JoinRequest {
     pub supports_users: bool,
     #[prost(bool, tag = "6")]
     pub supports_classes: bool,
+    /// Set by a node that has checked the credentials, and forwards the request with its own.
+    #[prost(bool, tag = "7")]
+    pub is_forwarded: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinReply {

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use cluster::{
-    Arrival, Cause, Change, Failover, Failovers, Loss, Node, NodeId, Parameters, SLOT_COUNT, SharedUser, UserTable,
-    View,
+    Arrival, Cause, Change, Failover, Failovers, Loss, Node, NodeId, Parameters, Rotation, SLOT_COUNT, SharedUser,
+    UserTable, View,
 };
 use openraft::EntryPayload;
 use openraft::vote::{RaftLeaderId, RaftVote};
@@ -227,15 +227,18 @@ pub fn change(change: &Change) -> wire::Change {
 pub fn users(table: &UserTable) -> wire::Users {
     let users = table.users.iter().flatten().map(|it| wire::users::User { serial: it.serial, line: it.line.clone() });
     let (version, secret, has_users) = (table.version, table.secret.clone(), table.users.is_some());
-    wire::Users { version, secret, has_users, users: users.collect() }
+    let Rotation { is_due: is_rotation_due, epoch: rotation_epoch, old_secrets } = table.rotation.clone();
+    wire::Users { version, secret, has_users, users: users.collect(), is_rotation_due, rotation_epoch, old_secrets }
 }
 
 /// The table with the highest version among these.
 pub fn read_users(tables: impl IntoIterator<Item = wire::Users>) -> Arc<UserTable> {
     let newest = tables.into_iter().max_by_key(|table| table.version);
-    let wire::Users { version, secret, has_users, users } = newest.unwrap_or_default();
+    let wire::Users { version, secret, has_users, users, is_rotation_due, rotation_epoch, old_secrets } =
+        newest.unwrap_or_default();
+    let rotation = Rotation { is_due: is_rotation_due, epoch: rotation_epoch, old_secrets };
     let users = users.into_iter().map(|wire::users::User { serial, line }| SharedUser { serial, line });
-    Arc::new(UserTable { version, secret, users: has_users.then(|| users.collect()) })
+    Arc::new(UserTable { version, secret, users: has_users.then(|| users.collect()), rotation })
 }
 
 fn parameters(Parameters { cluster_id, lease_ms }: Parameters) -> wire::Parameters {
@@ -383,7 +386,9 @@ mod tests {
     #[test]
     fn users_are_a_rejected_change_for_a_version_that_does_not_know_them() {
         let users = Some(vec![SharedUser { serial: 3, line: "user app on".to_owned() }]);
-        let users = Change::Users { table: Arc::new(UserTable { version: 4, secret: "secret".to_owned(), users }) };
+        let rotation = Rotation { is_due: true, epoch: 7, old_secrets: vec!["old".to_owned()] };
+        let users =
+            Change::Users { table: Arc::new(UserTable { version: 4, secret: "secret".to_owned(), users, rotation }) };
         assert_eq!(read_change(change(&users)).expect("it is valid"), users);
         let stripped = read_change(wire::Change { users: None, ..change(&users) }).expect("it is valid");
         assert!(View::new(0, Vec::new()).expect("it is empty").apply(&stripped).is_err());

@@ -70,6 +70,7 @@ pub fn read_report(request: &wire::ReportRequest) -> Result<(NodeId, Report), Ma
         stall: request.stalled_for_ms.map(Duration::from_millis).map(stall),
         replica_wait: copy.map_or(Some(0), |it| it.replica_wait_ms).map(Duration::from_millis),
         users_version: request.users.map(|users| users.applied_version),
+        supports_rotation: request.users.is_some_and(|users| users.supports_rotation),
     };
     Ok((read_id(&request.node)?, report))
 }

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use tonic::{Request, Response, Status};
 
 use crate::codec::{self, Malformed};
+use crate::credentials::REFUSAL;
 use crate::member::Member;
 use crate::raft::Types;
 use crate::wire::{self, append_reply};
@@ -131,6 +132,10 @@ impl wire::cluster_server::Cluster for Service {
     }
 
     async fn survey(&self, request: Request<wire::SurveyRequest>) -> Result<Response<wire::SurveyReply>, Status> {
+        // The view comes with the secrets.
+        if request.get_ref().wants_view && self.0.is_locked_out(codec::read_id(&request.get_ref().node)?, &request) {
+            return Err(Status::unauthenticated(REFUSAL));
+        }
         self.0.answer_survey(request.get_ref()).map(Response::new)
     }
 
@@ -152,11 +157,16 @@ impl wire::cluster_server::Cluster for Service {
     }
 
     async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<wire::JoinReply>, Status> {
+        let (id, member) =
+            codec::read_member(request.get_ref().member.clone().ok_or(Malformed("there is no member"))?)?;
+        if !request.get_ref().is_forwarded && self.0.is_locked_out(member.node, &request) {
+            return Err(Status::unauthenticated(REFUSAL));
+        }
         let request = request.into_inner();
         if let Some(reply) = self.0.forward_join(&request).await? {
             return Ok(Response::new(reply));
         }
-        let (id, member) = codec::read_member(request.member.ok_or(Malformed("there is no member"))?)?;
+
         let nodes = wire::Change { kind: request.nodes.map(wire::change::Kind::Join), ..wire::Change::default() };
         let change = codec::read_change(nodes)?;
         if !matches!(&change, Change::Join { nodes, .. } if nodes.iter().any(|node| node.id == member.node)) {

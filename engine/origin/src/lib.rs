@@ -27,6 +27,7 @@ mod queries;
 mod state;
 mod stats;
 mod template;
+mod tls_files;
 mod worker;
 
 pub use check::{check, check_offline};

@@ -8,7 +8,7 @@ use crate::objects::{self, Bucket, Store};
 use crate::queries::{Inbox, Pool, keep_warm};
 use crate::state::{Origin, Running, Shared};
 use crate::template::Servers;
-use crate::{BucketTemplate, HomeTemplate, PostgresTemplate, Query, Sink, SlowQuery, Stats, Template};
+use crate::{BucketTemplate, HomeTemplate, PostgresTemplate, Query, Sink, SlowQuery, Stats, Template, tls_files};
 use bucket::Access;
 use futures_util::future::BoxFuture;
 use std::path::PathBuf;
@@ -113,6 +113,24 @@ pub struct Handle {
 }
 
 impl Handle {
+    /// The files with the templates' credentials and certificates.
+    pub fn files(&self) -> Vec<PathBuf> {
+        let files = |(running, _): &(Running, Client)| match running {
+            Running::Postgres(it) => it.servers.files(&it.template),
+            Running::Bucket(it) if matches!(it.template.url, bucket::Url::File(_)) => Vec::new(),
+            Running::Bucket(it) => it.template.access(&self.options.access).files(),
+            Running::Home(it) => it
+                .target
+                .tls
+                .clone()
+                .into_iter()
+                .flat_map(tls_files::paths)
+                .chain(it.template.password_file.clone())
+                .collect(),
+        };
+        self.templates.iter().flat_map(files).collect()
+    }
+
     /// Replaces all templates, after reading their connection strings and credentials. Does not connect. For each one
     /// that is new or has changed, `attach` gets its fingerprint and its client, and returns its sink.
     ///

@@ -35,6 +35,8 @@ pub struct Status {
     pub origins: Vec<Origin>,
     /// The TLS certificates in use.
     pub certificates: Vec<Certificate>,
+    /// Secrets and their rotation.
+    pub security: Security,
     /// Recent failures of requests.
     pub errors: Errors,
     /// The late ticks of the last minute.
@@ -394,6 +396,20 @@ pub struct Certificate {
     pub role: String,
     /// Negative once it has expired.
     pub expires_in_s: i64,
+    /// The whole time for which it is valid.
+    pub lifetime_s: Option<u64>,
+}
+
+/// Secrets and their rotation.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Security {
+    /// The settings whose changed files cannot be used.
+    pub failed_reloads: Vec<String>,
+    /// The cluster's secret is being replaced, and the old one is still accepted.
+    pub is_old_secret_valid: bool,
+    /// Links to the primary or to other nodes use TLS, and accept a certificate for any name.
+    pub is_peer_name_unchecked: bool,
 }
 
 /// Recent failures of requests.

@@ -60,7 +60,16 @@ pub fn check_endpoint(text: &str) -> Result<(), String> {
     }
 }
 
+/// Looks up a variable of this process.
+pub(crate) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
 impl Access {
+    pub(crate) fn ca_file(&self, variables: Variables<'_>) -> Option<PathBuf> {
+        self.ca_file.clone().or_else(|| variables("AWS_CA_BUNDLE").map(PathBuf::from))
+    }
+
     pub(crate) fn endpoint(&self, variables: Variables<'_>) -> Result<Option<String>, String> {
         let inherited = || variables("AWS_ENDPOINT_URL_S3").or_else(|| variables("AWS_ENDPOINT_URL"));
         let endpoint = self.endpoint.clone().or_else(inherited);

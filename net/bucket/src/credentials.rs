@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::access::{Access, Hidden, Variables};
 
-const REREAD_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const REREAD_INTERVAL: Duration = Duration::from_secs(1);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const NONE_FOUND: &str = "no credentials for S3; set bucket-access-key-id and bucket-secret-key-file, or \
                           AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or bucket-instance-role to yes";

@@ -9,8 +9,8 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
-use crate::access::Variables;
-use crate::credentials::{Rotating, Signing};
+use crate::access::{Variables, variable};
+use crate::credentials::{Rotating, Signing, Source};
 use crate::responses::CheckingConnector;
 use crate::trust::read_cas;
 use crate::{Access, Failure, FailureKind, Url};
@@ -55,9 +55,8 @@ pub struct Bucket {
 pub fn open(url: &Url, access: &Access, limits: Limits) -> Result<Bucket, String> {
     let opened = match url {
         Url::S3 { bucket, prefix } => {
-            let variables = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
             let prefix = Path::parse(prefix).map_err(|_| "invalid prefix".to_owned());
-            prefix.and_then(|prefix| Ok((Arc::new(open_s3(bucket, access, limits, &variables)?) as _, prefix)))
+            prefix.and_then(|prefix| Ok((Arc::new(open_s3(bucket, access, limits, &variable)?) as _, prefix)))
         }
         Url::File(root) => check_directory(root).and_then(|()| {
             let files = LocalFileSystem::new_with_prefix(root).map_err(|error| error.to_string())?;
@@ -66,6 +65,28 @@ pub fn open(url: &Url, access: &Access, limits: Limits) -> Result<Bucket, String
     };
     let (store, prefix) = opened.map_err(|reason| format!("{url}: {reason}"))?;
     Ok(Bucket { store, prefix, url: url.clone() })
+}
+
+impl Access {
+    /// The files with its credentials and CAs.
+    pub fn files(&self) -> Vec<PathBuf> {
+        let key_file = match Signing::choose(self, &variable) {
+            Ok(Signing::Key(Source::SecretFile { path, .. } | Source::Profile { path, .. })) => Some(path),
+            _ => None,
+        };
+        key_file.into_iter().chain(self.ca_file(&variable)).collect()
+    }
+
+    /// Reads those files.
+    ///
+    /// # Errors
+    /// One line that says why a file cannot be used.
+    pub fn check_files(&self) -> Result<(), String> {
+        if let Signing::Key(source) = Signing::choose(self, &variable)? {
+            Rotating::new(source)?;
+        }
+        self.ca_file(&variable).as_deref().map(read_cas).transpose().map(drop)
+    }
 }
 
 impl Bucket {
@@ -114,7 +135,7 @@ fn open_s3(bucket: &str, access: &Access, limits: Limits, variables: Variables<'
     let _ = rustls::crypto::ring::default_provider().install_default();
     let endpoint = access.endpoint(variables)?;
     let is_plain = endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
-    let ca_file = access.ca_file.clone().or_else(|| variables("AWS_CA_BUNDLE").map(PathBuf::from));
+    let ca_file = access.ca_file(variables);
     let cas = ca_file.as_deref().map(read_cas).transpose()?.unwrap_or_default();
     let options = ClientOptions::new()
         .with_connect_timeout(limits.connect_timeout)

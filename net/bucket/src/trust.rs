@@ -1,12 +1,13 @@
-//! An HTTP client that trusts the CAs of a file, and reads the file again when a request fails.
+//! An HTTP client that trusts the CAs of a file, and follows its changes.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, ReqwestConnector};
 use object_store::{Certificate, ClientOptions};
+use tokio::time::Instant;
 
-use crate::credentials::read_text;
+use crate::credentials::{REREAD_INTERVAL, read_text};
 
 #[derive(Debug)]
 pub(crate) struct TrustingClient {
@@ -15,6 +16,7 @@ pub(crate) struct TrustingClient {
     ca_file: Option<PathBuf>,
     /// The client, and the file's text that it was made for.
     current: Mutex<(HttpClient, String)>,
+    read_at: Mutex<Instant>,
 }
 
 /// The text of a CA file that has certificates.
@@ -29,23 +31,31 @@ pub(crate) fn read_cas(path: &Path) -> Result<String, String> {
 impl TrustingClient {
     pub fn new(options: &ClientOptions, ca_file: Option<PathBuf>, cas: String) -> object_store::Result<Self> {
         let current = Mutex::new((connect(options, &cas)?, cas));
-        Ok(TrustingClient { options: options.clone(), ca_file, current })
+        Ok(TrustingClient { options: options.clone(), ca_file, current, read_at: Mutex::new(Instant::now()) })
     }
 
-    /// After an error, the next request has the file's present CAs.
+    /// Reads the file again if that is due, and after an error.
     pub async fn execute(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let current = || self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        let client = current().0.clone();
-        let result = client.execute(request).await;
-        if result.is_err()
-            && let Some(Ok(cas)) = self.ca_file.as_deref().map(read_cas)
-            && cas != current().1
+        if lock(&self.read_at).elapsed() >= REREAD_INTERVAL {
+            self.reread();
+        }
+        let client = lock(&self.current).0.clone();
+        client.execute(request).await.inspect_err(|_| self.reread())
+    }
+
+    fn reread(&self) {
+        *lock(&self.read_at) = Instant::now();
+        if let Some(Ok(cas)) = self.ca_file.as_deref().map(read_cas)
+            && cas != lock(&self.current).1
             && let Ok(client) = connect(&self.options, &cas)
         {
-            *current() = (client, cas);
+            *lock(&self.current) = (client, cas);
         }
-        result
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn connect(options: &ClientOptions, cas: &str) -> object_store::Result<HttpClient> {

@@ -29,6 +29,9 @@ impl Salt {
     }
 }
 
+/// The sequence number of a key that encrypts nothing, and only asks the next start for a new data key.
+const ROTATION_MARK: u64 = u64::MAX;
+
 /// The unwrapped data keys of one file.
 #[derive(Clone, Debug)]
 pub struct Keyring {
@@ -54,12 +57,21 @@ impl Keyring {
             is_current &= at == 0;
             keys.push((key.from_sequence, opened));
         }
+        is_current &= keys.pop_if(|(from, _)| *from == ROTATION_MARK).is_none();
         keys.first().is_some_and(|(from, _)| *from == 0).then_some((Keyring { keys }, is_current))
     }
 
     /// Encrypts the data keys with `opener`, the key from the key file, for storing in a superblock.
     pub fn wrap(&self, files: (u64, u32), opener: &DataKey) -> Vec<WrappedKey> {
         self.keys.iter().map(|(from_sequence, key)| seal(*from_sequence, key, files, opener)).collect()
+    }
+
+    /// Like `wrap`, for a new key in the key file of a running tier. `unwrap` then reports that a rotation is due.
+    pub fn rewrap(mut self, files: (u64, u32), opener: &DataKey) -> Vec<WrappedKey> {
+        if self.keys.len() < KEYS_MAX {
+            self.keys.push((ROTATION_MARK, DataKey(random())));
+        }
+        self.wrap(files, opener)
     }
 
     /// Drops the keys used only by generations before sequence number `oldest`, and adds a new key for the generations

@@ -12,21 +12,22 @@ pub struct UserChange(Arc<Shared>);
 
 struct Shared {
     acl: Acl,
-    edit: UserEdit,
+    /// `None` replaces the secret instead.
+    edit: Option<UserEdit>,
     outcome: OnceLock<Result<usize, String>>,
 }
 
 impl UserChange {
-    pub(crate) fn new(acl: Acl, edit: UserEdit) -> UserChange {
+    pub(crate) fn new(acl: Acl, edit: Option<UserEdit>) -> UserChange {
         UserChange(Arc::new(Shared { acl, edit, outcome: OnceLock::new() }))
     }
 
-    /// Applies the edit to the newest users that this node knows.
+    /// Applies the edit to the newest users that this node knows; `None` if the cluster's secret is to change.
     ///
     /// # Errors
     /// The error reply to an invalid edit.
-    pub fn propose(&self) -> Result<ProposedUsers, String> {
-        self.0.acl.propose(&self.0.edit)
+    pub fn propose(&self) -> Result<Option<ProposedUsers>, String> {
+        self.0.edit.as_ref().map(|edit| self.0.acl.propose(edit)).transpose()
     }
 
     /// Ends the change with the number of deleted users, or with an error reply. Only the first call counts.

@@ -27,7 +27,7 @@ pub(crate) use log::LogEntry;
 pub use login::Login;
 pub(crate) use shared::CoreAcl;
 pub use shared::{Acl, ProposedUsers};
-pub use user::NODE_USER;
 pub(crate) use user::{DEFAULT_USER, User, hex};
+pub use user::{NODE_NAME_PREFIX, NODE_USER};
 pub(crate) use users::UserEdit;
 pub use users::{LineError, Users};

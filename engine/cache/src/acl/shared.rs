@@ -39,7 +39,9 @@ struct State {
     users: Arc<Users>,
     local: Users,
     /// `requirepass`.
-    password: Option<Hash>,
+    passwords: Vec<Hash>,
+    /// `cluster-password-file`.
+    cluster_passwords: Vec<Hash>,
     table: Arc<UserTable>,
     /// The users of `table`.
     shared: Option<Users>,
@@ -60,11 +62,11 @@ pub struct ProposedUsers {
 }
 
 impl Acl {
-    /// Starts with `users`. `password` is `requirepass`; see [`Users::with_default`].
-    pub fn new(users: Users, password: Option<&str>) -> Acl {
-        let password = password.map(|password| Hash::of(password.as_bytes()));
-        let local = users.with_default_hash(password);
-        let state = Mutex::new(State { users: Arc::new(local.clone()), local, password, ..State::default() });
+    /// Starts with `users`. `passwords` are from `requirepass`; see [`Users::with_default`].
+    pub fn new<'p>(users: Users, passwords: impl IntoIterator<Item = &'p str>) -> Acl {
+        let passwords = Hash::of_all(passwords);
+        let local = users.with_default_hash(&passwords);
+        let state = Mutex::new(State { users: Arc::new(local.clone()), local, passwords, ..State::default() });
         Acl(Arc::new(Shared { revision: AtomicU64::new(0), state, log: Mutex::default() }))
     }
 
@@ -73,15 +75,46 @@ impl Acl {
         Arc::clone(&self.state().users)
     }
 
-    /// Makes a changed `requirepass` the only password of the default user. Without one, that user accepts any.
-    pub fn set_requirepass(&self, password: Option<&str>) {
-        let (password, mut state) = (password.map(|password| Hash::of(password.as_bytes())), self.state());
-        if std::mem::replace(&mut state.password, password) == password {
+    /// Gives the default user the passwords of a changed `requirepass`. Without any, that user accepts all.
+    pub fn set_requirepass<'p>(&self, passwords: impl IntoIterator<Item = &'p str>) {
+        let (passwords, mut state) = (Hash::of_all(passwords), self.state());
+        if std::mem::replace(&mut state.passwords, passwords.clone()) == passwords {
             return;
         }
-        let user = User::clone(&state.local.0[DEFAULT_USER]).with_password(password);
+        let user = User::clone(&state.local.0[DEFAULT_USER]).with_passwords(&passwords);
         state.local.insert(user);
         self.publish(&mut state);
+    }
+
+    /// Sets the passwords with which nodes join, in place of those of users.
+    pub fn set_cluster_passwords<'p>(&self, passwords: impl IntoIterator<Item = &'p str>) {
+        self.state().cluster_passwords = Hash::of_all(passwords);
+    }
+
+    /// Applies an ACL file that has changed from `before` to `now`. Returns false if its users are in effect already.
+    ///
+    /// # Errors
+    /// Why this takes an operator's ACL LOAD.
+    pub fn follow_file(&self, before: &Users, now: &Users) -> Result<bool, String> {
+        let (current, passwords) = (self.users(), self.state().passwords.clone());
+        let [old, new] = [before, now].map(|users| users.clone().with_default_hash(&passwords));
+        if before == now || current.lines() == new.lines() {
+            return Ok(false);
+        }
+        let is_edited = current.lines() != old.lines();
+        let mut state = self.state();
+        let obstacles = [
+            (now.0.is_empty(), "it has no users"),
+            (current.requires_auth() && !new.requires_auth(), "it would let clients in without a password"),
+            (state.shared.is_some(), "the cluster's users are in its Raft log"),
+            (is_edited || !Arc::ptr_eq(&current, &state.users), "users were changed with ACL commands"),
+        ];
+        if let Some((_, why)) = obstacles.iter().find(|(applies, _)| *applies) {
+            return Err(format!("{why}; ACL LOAD applies it anyway"));
+        }
+        state.local = state.local.edited(&UserEdit::Replace(new), self.revision() + 1)?.0;
+        self.publish(&mut state);
+        Ok(true)
     }
 
     /// True if the cluster's table has the passwords of the default user, so that `requirepass` has no effect.
@@ -119,9 +152,13 @@ impl Acl {
         self.state().applied.values().all(|revision| *revision == self.revision())
     }
 
-    /// True if a node that lacks the cluster's secret may join with these credentials: those of an unrestricted user
-    /// or, until the cluster has users, this node's `masterauth`. An empty name stands for the default user.
+    /// True if a node that lacks the cluster's secret may join with these credentials. Without a cluster password, they
+    /// are those of an unrestricted user or, until the cluster has users, this node's `masterauth`. An empty name
+    /// stands for the default user.
     pub fn admits_node(&self, name: &[u8], password: &[u8], masterauth: Option<&str>) -> bool {
+        if !self.state().cluster_passwords.is_empty() {
+            return self.is_cluster_password(&Hash::of(password));
+        }
         let is_masterauth = masterauth.is_some_and(|own| Hash::of(own.as_bytes()).matches(&Hash::of(password)));
         let (name, state) = (if name.is_empty() { DEFAULT_USER.as_bytes() } else { name }, self.state());
         match state.users.authenticate(name, password).filter(|user| !user.is_restricted()) {
@@ -130,10 +167,14 @@ impl Acl {
         }
     }
 
-    /// True if `password` is the cluster's secret.
+    /// True if `password` logs in a node: it is a secret of the cluster, or the cluster password.
     pub(crate) fn is_secret(&self, password: &[u8]) -> bool {
-        let table = self.table();
-        !table.secret.is_empty() && Hash::of(table.secret.as_bytes()).matches(&Hash::of(password))
+        let given = Hash::of(password);
+        self.table().secrets().any(|it| Hash::of(it.as_bytes()).matches(&given)) || self.is_cluster_password(&given)
+    }
+
+    fn is_cluster_password(&self, given: &Hash) -> bool {
+        self.state().cluster_passwords.iter().any(|known| known.matches(given))
     }
 
     /// Applies an edit on a standalone server, and returns how many users it has deleted. The error is an error reply.
@@ -151,16 +192,17 @@ impl Acl {
         if state.has_unknown_rules {
             return Err("ERR some users have rules that only newer nodes know; send the command to one of them".into());
         }
-        let (current, password, base_version) = (Arc::clone(&state.users), state.password, state.table.version);
+        let (current, passwords, base_version) =
+            (Arc::clone(&state.users), state.passwords.clone(), state.table.version);
         let has_default = state.shared.as_ref().is_some_and(|users| users.0.contains_key(DEFAULT_USER))
             || matches!(edit, UserEdit::Set { name, .. } if name == DEFAULT_USER.as_bytes());
         drop(state);
         let keeps_requirepass = !edit.sets_default_password() && !self.ignores_requirepass();
         let (mut users, deleted) = current.edited(edit, base_version + 1)?;
-        if !has_default && users.0[DEFAULT_USER] == Users::default().with_default_hash(password).0[DEFAULT_USER] {
+        if !has_default && users.0[DEFAULT_USER] == Users::default().with_default_hash(&passwords).0[DEFAULT_USER] {
             users.0.remove(DEFAULT_USER);
         } else if keeps_requirepass {
-            users = users.following_hash(password);
+            users = users.following_hash(&passwords);
         }
         let users = users.0.values().map(|user| SharedUser { serial: user.serial, line: user.line() }).collect();
         Ok(ProposedUsers { base_version, users, deleted })
@@ -183,7 +225,7 @@ impl Acl {
     fn publish(&self, state: &mut State) {
         state.users = Arc::new(match state.shared.clone() {
             None => state.local.clone(),
-            Some(users) if users.0.contains_key(DEFAULT_USER) => users.with_default_hash(state.password),
+            Some(users) if users.0.contains_key(DEFAULT_USER) => users.with_default_hash(&state.passwords),
             Some(mut users) => {
                 users.0.insert(DEFAULT_USER.to_owned(), Arc::clone(&state.local.0[DEFAULT_USER]));
                 users
@@ -200,8 +242,8 @@ pub(crate) struct CoreAcl {
     pub users: Arc<Users>,
     /// See [`Users::requires_auth`].
     pub requires_auth: bool,
-    /// The version of the cluster's table. Once it is above 0, all nodes support users.
-    pub table_version: u64,
+    /// The cluster's table. Once its version is above 0, all nodes support users.
+    pub table: Arc<UserTable>,
     /// The users are the cluster's, so a node without a lease may have missed a change.
     pub are_shared: bool,
     /// The user of the server's own connections, and of other nodes.
@@ -212,9 +254,9 @@ pub(crate) struct CoreAcl {
 
 impl CoreAcl {
     pub fn new(shared: Acl, core: CoreId) -> CoreAcl {
-        let (users, requires_auth, table_version, are_shared, revision) = Default::default();
+        let (users, requires_auth, table, are_shared, revision) = Default::default();
         let node = Arc::new(User::node());
-        let mut acl = CoreAcl { shared, users, requires_auth, table_version, are_shared, node, core, revision };
+        let mut acl = CoreAcl { shared, users, requires_auth, table, are_shared, node, core, revision };
         acl.refresh();
         acl.confirm();
         acl
@@ -230,7 +272,7 @@ impl CoreAcl {
     pub fn refresh(&mut self) {
         let state = self.shared.state();
         (self.users, self.revision) = (Arc::clone(&state.users), self.shared.revision());
-        (self.table_version, self.are_shared) = (state.table.version, state.shared.is_some());
+        (self.table, self.are_shared) = (Arc::clone(&state.table), state.shared.is_some());
         self.requires_auth = self.users.requires_auth();
     }
 
@@ -255,7 +297,12 @@ mod tests {
     /// Proposes an edit on the first node, and applies the result on all.
     fn commit(nodes: &[&Acl], edit: &UserEdit) {
         let ProposedUsers { base_version, users, .. } = nodes[0].propose(edit).expect("a valid edit");
-        let table = Arc::new(UserTable { version: base_version + 1, secret: "secret".into(), users: Some(users) });
+        let table = Arc::new(UserTable {
+            version: base_version + 1,
+            secret: "secret".into(),
+            users: Some(users),
+            ..UserTable::default()
+        });
         nodes.iter().for_each(|node| node.apply_table(Arc::clone(&table)));
     }
 
@@ -302,7 +349,7 @@ mod tests {
     fn a_user_with_rules_of_a_newer_version_may_do_nothing() {
         let acl = Acl::new(Users::default(), None);
         let users = Some(vec![SharedUser { serial: 0, line: "user default on nopass ~* +@all -@future".into() }]);
-        acl.apply_table(Arc::new(UserTable { version: 1, secret: "secret".into(), users }));
+        acl.apply_table(Arc::new(UserTable { version: 1, secret: "secret".into(), users, ..UserTable::default() }));
         assert!(acl.users().requires_auth() && acl.propose(&set("app", "on")).is_err());
     }
 

@@ -14,6 +14,9 @@ pub(crate) const DEFAULT_USER: &str = "default";
 /// The identity of the server's own connections, and of other nodes. No rule can name it.
 pub const NODE_USER: &str = "(node)";
 
+/// A node names its connections to other nodes with this, followed by its ID.
+pub const NODE_NAME_PREFIX: &str = "node-";
+
 /// The SHA-256 hash of a password.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hash([u8; 32]);
@@ -21,6 +24,10 @@ pub(crate) struct Hash([u8; 32]);
 impl Hash {
     pub fn of(password: &[u8]) -> Hash {
         Hash(digest(&SHA256, password).as_ref().try_into().expect("SHA-256 has 32 bytes"))
+    }
+
+    pub fn of_all<'p>(passwords: impl IntoIterator<Item = &'p str>) -> Vec<Hash> {
+        passwords.into_iter().map(|password| Hash::of(password.as_bytes())).collect()
     }
 
     /// Compares in constant time.
@@ -129,9 +136,9 @@ impl User {
         Ok(self.compiled())
     }
 
-    /// This user with `password` as its only password; with `None`, it accepts any.
-    pub(super) fn with_password(mut self, password: Option<Hash>) -> User {
-        (self.is_nopass, self.passwords) = (password.is_none(), password.into_iter().collect());
+    /// This user with only these passwords; without any, it accepts all.
+    pub(super) fn with_passwords(mut self, passwords: &[Hash]) -> User {
+        (self.is_nopass, self.passwords) = (passwords.is_empty(), passwords.to_vec());
         self.compiled()
     }
 

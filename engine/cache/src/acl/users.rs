@@ -78,17 +78,17 @@ impl Users {
     }
 
     /// These users with the default user that a server starts with. If they have none, it may do everything. If it
-    /// needs no password, it gets `password`, which is `requirepass`.
+    /// needs no password, it gets `passwords`, from `requirepass`.
     #[must_use]
-    pub fn with_default(self, password: Option<&str>) -> Users {
-        self.with_default_hash(password.map(|password| Hash::of(password.as_bytes())))
+    pub fn with_default<'p>(self, passwords: impl IntoIterator<Item = &'p str>) -> Users {
+        self.with_default_hash(&Hash::of_all(passwords))
     }
 
-    /// The reverse of `with_default`: if `password` is the only one of the default user, that user says `nopass`.
+    /// The reverse of `with_default`: if the default user has exactly these passwords, it says `nopass`.
     /// Stored like this, it keeps following `requirepass`.
     #[must_use]
-    pub fn following(&self, password: Option<&str>) -> Users {
-        self.clone().following_hash(password.map(|password| Hash::of(password.as_bytes())))
+    pub fn following<'p>(&self, passwords: impl IntoIterator<Item = &'p str>) -> Users {
+        self.clone().following_hash(&Hash::of_all(passwords))
     }
 
     /// The line of each user in an ACL file, in the order of their names.
@@ -106,6 +106,11 @@ impl Users {
     /// True if a client must authenticate before it can run commands.
     pub fn requires_auth(&self) -> bool {
         !self.get(DEFAULT_USER.as_bytes()).is_some_and(|user| user.is_on() && user.is_nopass())
+    }
+
+    /// True if the default user, once it exists, is on and may do everything.
+    pub fn has_unrestricted_default(&self) -> bool {
+        self.0.get(DEFAULT_USER).is_none_or(|user| user.is_on() && !user.is_restricted())
     }
 
     /// True if the default user can log in with `password`.
@@ -128,21 +133,21 @@ impl Users {
         self.get(name).filter(|user| user.accepts(&given))
     }
 
-    pub(super) fn with_default_hash(mut self, password: Option<Hash>) -> Users {
+    pub(super) fn with_default_hash(mut self, passwords: &[Hash]) -> Users {
         match self.0.get(DEFAULT_USER) {
-            None => self.insert(User::unrestricted(DEFAULT_USER).with_password(password)),
-            Some(user) if user.is_nopass() && password.is_some() => {
-                self.insert(User::clone(user).with_password(password))
+            None => self.insert(User::unrestricted(DEFAULT_USER).with_passwords(passwords)),
+            Some(user) if user.is_nopass() && !passwords.is_empty() => {
+                self.insert(User::clone(user).with_passwords(passwords))
             }
             Some(_) => {}
         }
         self
     }
 
-    pub(super) fn following_hash(mut self, password: Option<Hash>) -> Users {
+    pub(super) fn following_hash(mut self, passwords: &[Hash]) -> Users {
         let Some(user) = self.0.get(DEFAULT_USER).map(|user| User::clone(user)) else { return self };
-        if user.clone().with_password(password) == user {
-            self.insert(user.with_password(None));
+        if user.clone().with_passwords(passwords) == user {
+            self.insert(user.with_passwords(&[]));
         }
         self
     }

@@ -231,16 +231,29 @@ impl Named for Policy {
 }
 
 /// A string that `Debug` output hides.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret {
     text: String,
     from_file: bool,
+    /// A second password that is accepted during a rotation.
+    second: Option<String>,
 }
 
 impl Secret {
     /// A secret that was read from a separate file.
     pub fn from_file(text: String) -> Secret {
-        Secret { text, from_file: true }
+        Secret { text, from_file: true, second: None }
+    }
+
+    /// Adds a second password, which is accepted but never sent.
+    #[must_use]
+    pub fn with_second(self, second: Option<String>) -> Secret {
+        Secret { second, ..self }
+    }
+
+    /// The passwords that are accepted.
+    pub fn accepted(&self) -> impl Iterator<Item = &str> {
+        self.expose().into_iter().chain(self.second.as_deref())
     }
 
     /// The secret; `None` if it is empty.
@@ -272,7 +285,7 @@ impl Kind for SecretText {
 
     fn parse(&self, text: &str) -> Result<Secret, InvalidValue> {
         match text.len() <= PASSWORD_BYTES_MAX {
-            true => Ok(Secret { text: text.into(), from_file: false }),
+            true => Ok(Secret { text: text.into(), from_file: false, second: None }),
             false => Err(InvalidValue::new(format!("argument must be at most {PASSWORD_BYTES_MAX} bytes long"), "")),
         }
     }

@@ -9,10 +9,11 @@
 
 use std::sync::Arc;
 
+use cluster::NodeId;
 use keyspace::CoreSet;
 use protocol::{Arg, Reply, Request};
 
-use crate::acl::{LogEntry, NODE_USER, Reason, User, UserChange, Violation};
+use crate::acl::{LogEntry, NODE_NAME_PREFIX, NODE_USER, Reason, User, UserChange, Violation};
 use crate::dispatch::{Cache, Context, Effect, FILE_POLL_US, JobState, Lookup, blocking};
 use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest, Session, SubscriptionKind, TrackingMode, mode};
@@ -175,7 +176,11 @@ pub(crate) fn refresh(cache: &mut Cache) {
     if !cache.acl.is_stale() {
         return;
     }
+    let before = Arc::clone(&cache.acl.table);
     cache.acl.refresh();
+    if before.version > 0 && !before.secrets().eq(cache.acl.table.secrets()) {
+        close_former_nodes(cache);
+    }
     let may_be_late = cache.acl.are_shared && lacks_lease(cache);
     let current = |user: &User| cache.acl.users.get(user.name().as_bytes()).filter(|it| it.is_same(user)).cloned();
     let sessions = cache.clients.iter().filter(|(_, session)| !session.user().is_node());
@@ -201,11 +206,22 @@ pub(crate) fn refresh(cache: &mut Cache) {
     }
 }
 
+/// Closes the connections of nodes that are not members. A login must not outlast the secret that it used.
+fn close_former_nodes(cache: &mut Cache) {
+    let Some(state) = cache.cluster.clustering().map(|it| it.cluster_state()) else { return };
+    let node_of = |session: &Session| NodeId::parse(session.name().strip_prefix(NODE_NAME_PREFIX)?);
+    let is_former = |session| node_of(session).is_some_and(|id| state.view.node(id).is_none());
+    let former = cache.clients.iter().filter(|(_, session)| is_former(session)).map(|(client, _)| client);
+    for client in Vec::from_iter(former) {
+        close(cache, client);
+    }
+}
+
 /// True if a client's login may rest on other users than the cluster's: this node has missed a change, or may yet join
 /// another cluster. Other nodes are exempt once they have a secret to log in with.
 pub(crate) fn is_login_unconfirmed(cache: &Cache, client: ClientIndex) -> bool {
     let may_yet_join = cache.cluster.clustering().is_some_and(|it| it.cluster_state().view.assigned_slots() == 0);
-    !cache.clients.get(client).user().is_node() && (may_yet_join || cache.acl.table_version > 0 && lacks_lease(cache))
+    !cache.clients.get(client).user().is_node() && (may_yet_join || cache.acl.table.version > 0 && lacks_lease(cache))
 }
 
 /// True if this node's cluster may confirm a change of the users without it.

@@ -94,7 +94,7 @@ pub(super) fn try_forward(
         && (session.user().is_restricted() || !session.is_peer && named_user(request).is_some());
     match slot_error {
         // The other node may run an older version, which would give the script all permissions.
-        SlotError::Moved { .. } if names_user && cache.acl.table_version == 0 => None,
+        SlotError::Moved { .. } if names_user && cache.acl.table.version == 0 => None,
         SlotError::Moved { node, .. } if names_user => {
             let (mut words, reply) = (args_of(request), RemoteReply::default());
             words.push([USER_MARK, session.user().name().as_bytes()].concat());

@@ -429,6 +429,7 @@ macro_rules! for_each_command {
             PinionRebalance => server::pinion::{PINION_REBALANCE, rebalance};
             PinionInvite => cluster::topology::{PINION_INVITE, invite};
             PinionRecover => cluster::topology::{PINION_RECOVER, recover};
+            PinionRotateSecret => cluster::topology::{PINION_ROTATE_SECRET, rotate_secret};
             PinionReleased => cluster::migration::{PINION_RELEASED, released};
             PinionSetNodes => server::pinion::{PINION_SET_NODES, set_nodes};
             PinionSlowQueries => server::origin::{PINION_SLOW_QUERIES, slow_queries};

@@ -9,6 +9,7 @@ mod failures;
 mod members;
 mod recovery;
 mod scaling;
+mod secrets;
 mod seeds;
 mod stalls;
 mod users;

@@ -9,18 +9,18 @@ use testkit::{exchange, path_text, run};
 
 use crate::members::{Member, replicated, simulated, three_primaries, wait_for_reply, wait_for_voters};
 
-const ADMIN: &str = "admin pass";
+pub const ADMIN: &str = "admin pass";
 const JOINS_AS_ADMIN: [&str; 4] = ["--masteruser", "admin", "--masterauth", "pass"];
 
 /// A connection that has logged in with `credentials`: a user and a password.
-fn log_in(server: &Server, credentials: &str) -> Connection {
+pub fn log_in(server: &Server, credentials: &str) -> Connection {
     let mut client = server.client();
     assert_eq!(run(&mut client, &format!("AUTH {credentials}")), "ok", "{credentials}");
     client
 }
 
 /// Creates the user `admin`, and turns the default user off.
-fn lock_down(member: &Member) -> Connection {
+pub fn lock_down(member: &Member) -> Connection {
     assert_eq!(member.ask("ACL SETUSER admin on >pass ~* &* +@all"), "ok");
     let mut admin = log_in(&member.server, ADMIN);
     assert_eq!(run(&mut admin, "ACL SETUSER default off -@all resetkeys"), "ok");

@@ -287,9 +287,15 @@ impl Supervisor {
         serving.map(|(_, known)| known.report.users_version.unwrap_or(0)).fold(self.users_version, u64::min)
     }
 
-    /// True if every node has reported that it supports the table of users, and has none yet.
-    pub fn all_await_users(&self, view: &View) -> bool {
-        view.nodes().iter().all(|node| self.known.get(&node.id).is_some_and(|it| it.report.users_version == Some(0)))
+    /// True if every node has reported that it has this version of the table of users.
+    pub fn all_have_users(&self, view: &View, version: u64) -> bool {
+        let reported = |node: &Node| self.known.get(&node.id)?.report.users_version;
+        view.nodes().iter().all(|node| reported(node) == Some(version))
+    }
+
+    /// True if every node that is up has reported, and none runs a version that cannot replace the secret.
+    pub fn can_rotate(&self, view: &View) -> bool {
+        view.nodes().iter().all(|node| self.known.get(&node.id).map_or(node.is_down, |it| it.report.supports_rotation))
     }
 
     /// True if some node is new, or has reported without supporting the table of users.

@@ -35,6 +35,8 @@ pub struct Report {
     pub promotion: Promotion,
     /// The version of the users that the node's cores have applied; `None` if its version of Pinion has no users.
     pub users_version: Option<u64>,
+    /// Its version of Pinion can replace the cluster's secret.
+    pub supports_rotation: bool,
 }
 
 /// Why a node that reports does not work, and for how long it has not.

@@ -54,9 +54,9 @@ fn users_settle_once_every_node_has_them_or_has_lost_its_lease() {
     let with = |version| Report { users_version: Some(version), ..at(0, Some(0)) };
     let (mut scene, settled) = (Scene::new(), |scene: &Scene| scene.rules.settled_users(&scene.view, scene.now));
     scene.pass(1, &[1, 2, 3].map(|number| (number, with(0))));
-    assert!(!scene.rules.all_await_users(&scene.view));
+    assert!(!scene.rules.all_have_users(&scene.view, 0));
     scene.pass(12, &[1, 2, 3, 4].map(|number| (number, with(0))));
-    assert!(scene.rules.all_await_users(&scene.view));
+    assert!(scene.rules.all_have_users(&scene.view, 0));
     scene.rules.require_users(2);
     // Node 4 keeps reporting the old users. It gets one more lease.
     let reports = [(1, with(2)), (2, with(2)), (3, with(2)), (4, with(1))];

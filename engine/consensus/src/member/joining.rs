@@ -40,7 +40,7 @@ impl Member {
         let mut client = self.client_of(&leader)?;
         // Clear `reached`: it is the address at which the joining node reached this node, and the leader would take it
         // for its own.
-        let request = wire::JoinRequest { reached: String::new(), ..request.clone() };
+        let request = wire::JoinRequest { reached: String::new(), is_forwarded: true, ..request.clone() };
         client.join(request).await.map(|reply| Some(reply.into_inner()))
     }
 
@@ -194,6 +194,7 @@ impl Member {
             place: self.0.plan.place,
             supports_users: true,
             supports_classes: true,
+            is_forwarded: false,
         }
     }
 

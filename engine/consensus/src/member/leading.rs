@@ -107,12 +107,13 @@ impl Member {
         let grant = report_codec::grant(rules.on_report(id, report, &view, acked_ago, now));
         let (settled_version, has_older_nodes) =
             (rules.settled_users(&view, now), rules.has_nodes_without_users(&view));
+        let can_rotate = rules.can_rotate(&view);
         drop(supervisor);
         let is_caught_up = metrics.last_applied.is_some_and(|last| request.applied_index >= last.index);
         if is_caught_up && request.users.is_some_and(|users| users.stored_version < table.version) {
             self.repeat_users();
         }
-        let users = wire::UsersStanding { version: table.version, settled_version, has_older_nodes };
+        let users = wire::UsersStanding { version: table.version, settled_version, has_older_nodes, can_rotate };
         Ok(wire::ReportReply { users: Some(users), ..grant })
     }
 

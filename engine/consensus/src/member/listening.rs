@@ -12,6 +12,7 @@ use tonic::{Request, Status};
 
 use super::Member;
 use crate::channels;
+use crate::credentials::REFUSAL;
 use crate::error::Error;
 use crate::incoming::{self, Greeter};
 use crate::service::Service;
@@ -71,10 +72,8 @@ impl Member {
         if self.0.has_stopped.load(Ordering::Relaxed) {
             return Err(Status::unavailable("that node no longer participates in the cluster"));
         }
-        let refusal =
-            "wrong password: a node joins with the same masterauth or requirepass, or as an unrestricted masteruser";
         if !self.admits(request) {
-            return Err(Status::unauthenticated(refusal));
+            return Err(Status::unauthenticated(REFUSAL));
         }
         Visitor::of(request).into_iter().for_each(Visitor::authenticate);
         channels::check_version(request)

@@ -15,6 +15,7 @@ mod listening;
 mod proposing;
 mod recovery;
 mod reporting;
+mod rotation;
 mod users;
 
 use std::net::TcpListener;
@@ -165,6 +166,10 @@ pub enum Order {
         /// Gets true once no node serves with the old users, false if another change came first, or an error reply.
         reply: oneshot::Sender<Result<bool, String>>,
     },
+    /// Replaces the cluster's secret. The sender gets an error reply, or `Ok` once the old secret is invalid.
+    RotateSecret(oneshot::Sender<Result<(), String>>),
+    /// Forgets a node, and replaces the secret that it knows.
+    LockOut(NodeId),
     /// Joins the cluster of another node.
     Join {
         /// An address of that node.
@@ -347,6 +352,12 @@ impl Member {
                     Ok(())
                 }
                 Order::Join { host, port, own, may_leave } => self.join(host, port, own, may_leave).await,
+                Order::RotateSecret(reply) => {
+                    let member = self.clone();
+                    tokio::spawn(async move { reply.send(member.rotate_secret().await) });
+                    Ok(())
+                }
+                Order::LockOut(node) => self.lock_out(node).await,
                 Order::Reset => self.reset().await,
                 Order::Recover => self.recover().await,
                 Order::Resign(_done) => self.resign().await,

@@ -166,6 +166,10 @@ impl Member {
 
     async fn act_on_survey(&self, responses: &Responses) -> Result<(), Error> {
         let replies = || responses.iter().filter_map(|(member, reply)| Some((member, reply.as_ref().ok()?)));
+        let mut errors = responses.iter().filter_map(|(member, reply)| Some((member, reply.as_ref().err()?)));
+        if let Some((member, status)) = errors.find(|(_, status)| status.code() == Code::Unauthenticated) {
+            self.0.warnings.warn(format!("{member} refuses this node: {}", status.message()));
+        }
         if let Some(why) = replies().find_map(|(_, reply)| self.reason_to_rejoin(reply)) {
             tracing::warn!("{why}; this node discards its Raft log and joins again");
             self.stop_raft().await;
@@ -214,7 +218,7 @@ impl Member {
         standing.is_removed = !leased_until.is_zero() && self.0.host.now() < leased_until + REMOVED_WITHIN;
         if standing.is_removed {
             self.0.host.revoke();
-            tracing::warn!("this node has been removed from its cluster; it joins again if it is restarted");
+            tracing::warn!("this node has been removed from its cluster; it asks to join again if it is restarted");
         }
         (!standing.is_removed).then_some("the cluster has forgotten this node")
     }

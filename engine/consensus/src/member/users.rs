@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Change, SharedUser, UserTable};
+use cluster::{Change, Rotation, SharedUser, UserTable};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::Request;
@@ -29,11 +29,11 @@ const SUPPORT_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct UserState {
     /// The newest version, which the cache has been given.
-    table: Arc<UserTable>,
+    pub table: Arc<UserTable>,
     /// The newest version that all cores have applied.
     applied_version: u64,
     /// The leader's latest word; `None` if there has been none, or it runs an older version.
-    standing: Option<wire::UsersStanding>,
+    pub standing: Option<wire::UsersStanding>,
     /// Another node lacks this version, because an older Pinion has dropped it from that node's log.
     must_repeat: bool,
     /// The cluster port needed no credentials when this node last read its own.
@@ -62,20 +62,22 @@ impl Member {
 
     fn adopt_users(&self, table: Arc<UserTable>) {
         self.0.host.apply_users(Arc::clone(&table));
-        self.0.channels.secret().update(|credentials| credentials.secret.clone_from(&table.secret));
-        lock(&self.0.users).table = table;
+        self.0.channels.secret().update(|credentials| credentials.secrets = table.secrets().cloned().collect());
+        let before = std::mem::replace(&mut lock(&self.0.users).table, Arc::clone(&table));
+        if before.rotation.is_pending() && !table.rotation.is_pending() {
+            tracing::info!("the cluster's secret has been replaced");
+        }
     }
 
     /// The metadata of a log in which this node is alone. It keeps the users, but not the secret of a cluster it left.
     pub(super) fn new_log(&self) -> wire::Log {
-        let table = self.user_table();
-        let kept =
-            table.users.is_some().then(|| UserTable { secret: self.0.host.new_secret(), ..UserTable::clone(&table) });
+        let table = UserTable { rotation: Rotation::default(), ..UserTable::clone(&self.user_table()) };
+        let kept = table.users.is_some().then(|| UserTable { secret: self.0.host.new_secret(), ..table });
         wire::Log { member: random(), users: kept.as_ref().map(codec::users), ..wire::Log::default() }
     }
 
     /// True while this node may be in a cluster with older versions, which never change their password.
-    fn keeps_password(&self) -> bool {
+    pub(super) fn keeps_password(&self) -> bool {
         self.user_table().version == 0 && self.known_view().nodes().len() > 1
     }
 
@@ -89,7 +91,7 @@ impl Member {
     /// True if a request has the cluster's secret, or credentials that let a new node join.
     pub(super) fn admits<T>(&self, request: &Request<T>) -> bool {
         let (given, own) = (Credentials::of(request), self.0.channels.secret().credentials());
-        given.has_secret_of(&own)
+        own.secrets.iter().any(|secret| given.has_secret(secret))
             || self.keeps_password() && (given.has_password_of(&own) || lock(&self.0.users).was_open)
             || self.0.host.admits(&given.user, &given.password)
     }
@@ -100,7 +102,11 @@ impl Member {
         if self.0.host.has_applied_users() {
             state.applied_version = state.table.version;
         }
-        wire::UsersReport { applied_version: state.applied_version, stored_version: state.table.version }
+        wire::UsersReport {
+            applied_version: state.applied_version,
+            stored_version: state.table.version,
+            supports_rotation: true,
+        }
     }
 
     /// Takes in the leader's answer to a report with `sent`.
@@ -131,19 +137,17 @@ impl Member {
         state.standing.is_none_or(|standing| standing.settled_version >= state.table.required_version())
     }
 
-    /// Follows changes of this node's password, creates the secret, and repeats the table for nodes that lack it.
+    /// Follows changes of this node's password, keeps the secret, and repeats the table for nodes that lack it.
     pub(super) async fn run_user_keeper(self) {
         loop {
             self.next_round(self.timing().report_every()).await;
             if !self.keeps_password() {
                 self.read_credentials();
             }
-            let (view, table) = (self.known_view(), self.user_table());
-            let is_due = lock(&self.0.supervisor).as_ref().is_some_and(|(_, rules)| rules.all_await_users(&view));
-            let table = if is_due && self.keeps_password() {
-                Arc::new(UserTable { version: 1, secret: self.0.host.new_secret(), users: None })
+            let table = if let Some(table) = self.next_secret() {
+                Arc::new(table)
             } else if std::mem::take(&mut lock(&self.0.users).must_repeat) {
-                table
+                self.user_table()
             } else {
                 continue;
             };
@@ -167,7 +171,7 @@ impl Member {
             return Ok(false);
         }
         let secret = if known.secret.is_empty() { self.0.host.new_secret() } else { known.secret.clone() };
-        let table = Arc::new(UserTable { version: base + 1, secret, users: Some(users) });
+        let table = Arc::new(known.next(|next| (next.secret, next.users) = (secret, Some(users))));
         let unknown = |why| format!("CLUSTERDOWN the change may or may not take effect: {why}");
         if self.propose(Change::Users { table }).await.map_err(unknown)?.is_err() {
             return Ok(false);
@@ -182,7 +186,7 @@ impl Member {
         }
     }
 
-    async fn await_users(&self, within: Duration, is_done: impl Fn(&UserState) -> bool) -> bool {
+    pub(super) async fn await_users(&self, within: Duration, is_done: impl Fn(&UserState) -> bool) -> bool {
         let done = async {
             while !is_done(&lock(&self.0.users)) {
                 self.0.reported.notified().await;

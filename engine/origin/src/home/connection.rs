@@ -1,10 +1,8 @@
 //! Opens connections to a home, logs in, and reads replies of a bounded size.
-//!
-//! Certificate files are read for every connection, so replaced ones take effect without a reload.
 
 use super::commands::{Product, check, field, unexpected};
-use crate::HomeTemplate;
 use crate::postgres::system_ca_file;
+use crate::{HomeTemplate, tls_files};
 use bytes::{Buf, BytesMut};
 use client::{Address, Layout, RETAINED_BYTES_MAX, Scanner, Value};
 use protocol::resp::reply::parse_reply;
@@ -30,7 +28,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 pub(crate) struct Target {
     login: Option<[Vec<u8>; 2]>,
     database: u32,
-    tls: Option<tls::DatabaseOptions>,
+    pub tls: Option<tls::DatabaseOptions>,
     server_name: Option<String>,
     timeout: Duration,
 }
@@ -58,7 +56,8 @@ impl Target {
         if let Some(path) = &template.password_file {
             let unreadable = |error| format!("`password-file` cannot be read: {error}; check its path and permissions");
             let password = std::fs::read_to_string(path).map_err(unreadable)?;
-            let password = password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+            let password = password.trim_start_matches('\u{feff}').lines().find(|line| !line.is_empty());
+            let password = password.ok_or("`password-file` is empty; write the password into it")?;
             login.get_or_insert_with(|| ["default".into(), Vec::new()])[1] = password.into();
         }
         let tls = template.url.is_tls.then(|| tls::DatabaseOptions {
@@ -70,7 +69,7 @@ impl Target {
         if tls.as_ref().is_some_and(|tls| tls.ca_file.is_none()) {
             return Err("no CA is known to verify the home with; set `ca-file`".into());
         }
-        tls.as_ref().map(connector).transpose()?;
+        tls.as_ref().map(tls_files::load).transpose().map_err(with_own_names)?;
         let (database, server_name) = (template.url.database, template.server_name.clone());
         Ok(Target { login, database, tls, server_name, timeout: template.timeout.max(OPEN_TIMEOUT_MIN) })
     }
@@ -130,7 +129,8 @@ impl Target {
             Some(options) => {
                 let name = self.server_name.as_ref().unwrap_or(&address.host).clone();
                 let name = ServerName::try_from(name).map_err(|_| "its name is not valid in TLS; set `server-name`")?;
-                Box::new(connector(options)?.connect(name, plain).await.map_err(|error| describe(&error))?)
+                let connector = TlsConnector::from(Arc::new(tls_files::load_or_keep(options).map_err(with_own_names)?));
+                Box::new(connector.connect(name, plain).await.map_err(|error| describe(&error))?)
             }
             None => Box::new(plain),
         };
@@ -151,10 +151,9 @@ impl Target {
     }
 }
 
-fn connector(options: &tls::DatabaseOptions) -> Result<TlsConnector, String> {
+fn with_own_names(message: String) -> String {
     let names = [("sslrootcert", "ca-file"), ("sslcert", "cert-file"), ("sslkey", "key-file")];
-    let rename = |text| names.iter().fold(text, |text: String, (theirs, ours)| text.replace(theirs, ours));
-    options.load().map(|config| Arc::new(config).into()).map_err(|error| rename(error.message))
+    names.iter().fold(message, |text, (theirs, ours)| text.replace(theirs, ours))
 }
 
 fn describe(error: &std::io::Error) -> String {

@@ -3,6 +3,7 @@
 //! Absent on purpose: the `PG*` environment variables, other than `PGPASSWORD` and `PGPASSFILE`.
 
 use super::dsn::{self, Parameter};
+use crate::tls_files;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
@@ -135,11 +136,16 @@ impl Config {
         Config { target, ..self.clone() }
     }
 
-    /// Checks the certificate files that connections will read.
+    /// The certificate files that connections will read.
+    pub fn files(&self) -> impl Iterator<Item = PathBuf> {
+        self.tls_options().into_iter().flat_map(tls_files::paths)
+    }
+
+    /// Checks those files.
     pub fn check_files(&self) -> Result<(), String> {
         match self.ssl_mode {
             SslMode::Disable => Ok(()),
-            _ => self.tls_options()?.load().map(drop).map_err(|error| error.message),
+            _ => tls_files::load(&self.tls_options()?).map(drop),
         }
     }
 
@@ -245,7 +251,7 @@ impl Config {
             let content = fs::read_to_string(path.or_else(|| home(".pgpass"))?).ok()?;
             let name = if host.name.starts_with('/') { "localhost" } else { &host.name };
             let wanted = [name, &host.port.to_string(), &self.database, &self.user];
-            content.lines().find_map(|line| password_in(line, wanted))
+            content.trim_start_matches('\u{feff}').lines().find_map(|line| password_in(line, wanted))
         })
     }
 }

@@ -6,6 +6,7 @@ use super::authenticate::authenticate;
 use super::config::{Config, Host, SslMode, Target};
 use super::session::Socket;
 use super::{Failure, Session, within};
+use crate::tls_files;
 use bytes::BytesMut;
 use postgres_protocol::message::frontend;
 use socket2::{SockRef, TcpKeepalive};
@@ -132,7 +133,7 @@ async fn start(
 ) -> Result<Session, Failure> {
     let mut end_point = None;
     if has_tls {
-        let mut client = config.tls_options()?.load().map_err(|error| error.message)?;
+        let mut client = tls_files::load_or_keep(&config.tls_options()?)?;
         (client.alpn_protocols, client.enable_sni) = (vec![b"postgresql".to_vec()], !config.omits_sni);
         let handshake = TlsConnector::from(Arc::new(client)).connect(tls::Config::server_name(&host.name), socket);
         let stream = handshake.await.map_err(|error| handshake_failure(&error, host))?;

@@ -2,6 +2,7 @@
 
 use super::PostgresTemplate;
 use crate::postgres::{Config, Target};
+use std::path::PathBuf;
 use std::{env, fmt, fs};
 
 #[derive(Clone, PartialEq)]
@@ -22,7 +23,11 @@ impl Dsn {
             Dsn::File(path) => fs::read_to_string(path)
                 .map_err(|error| format!("`{key}-file` cannot be read: {error}; check its path and permissions"))?,
         };
-        Config::parse(&text).map_err(|what| what.replacen("the dsn", &format!("the {key}"), 1))
+        if matches!(self, Dsn::File(_)) && text.trim().is_empty() {
+            return Err(format!("`{key}-file` is empty; write the connection string into it"));
+        }
+        Config::parse(text.trim_start_matches('\u{feff}'))
+            .map_err(|what| what.replacen("the dsn", &format!("the {key}"), 1))
     }
 }
 
@@ -44,6 +49,13 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
+    /// The files that these were read from, and those that they name.
+    pub fn files(&self, template: &PostgresTemplate) -> Vec<PathBuf> {
+        let dsns = [&template.dsn].into_iter().chain(&template.direct_dsn).chain(&template.standby_dsn);
+        let read = dsns.filter_map(|dsn| if let Dsn::File(path) = dsn { Some(path.into()) } else { None });
+        read.chain([&self.queries, &self.direct].into_iter().chain(&self.standby).flat_map(Config::files)).collect()
+    }
+
     /// Reads the variables and files that the template names.
     pub fn of(template: &PostgresTemplate) -> Result<Servers, String> {
         let given = template.dsn.resolve("dsn")?;

@@ -9,8 +9,7 @@
 //!   a count, so during a flood each costs only a counter increment.
 //! - No line contains a password, a key or a value.
 
-use std::io;
-use std::path::Path;
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use cache::{Account, Incident, IncidentSummary, Incidents};
@@ -18,7 +17,7 @@ use cache::{Account, Incident, IncidentSummary, Incidents};
 use crate::admin::logs::Logs;
 
 use crate::admin::signals::Signals;
-use crate::settings::{FileText, LiveSettings, Settings, SettingsError, read_origins};
+use crate::settings::{LiveSettings, Settings};
 
 /// The minimum time between two lines for one kind of incident, in microseconds.
 const QUIET_US: u64 = 10_000_000;
@@ -78,11 +77,8 @@ impl Throttle {
     }
 }
 
-/// Replaces the origins, and returns what has changed.
-pub type SetOrigins<'a> = Box<dyn FnMut(Vec<origin::Template>) -> Result<Option<String>, String> + 'a>;
-
 /// Handles SIGHUP and logs signals and incidents.
-pub struct EventLog<'a> {
+pub struct EventLog {
     /// The pending signals.
     pub signals: Signals,
     /// The log.
@@ -91,21 +87,19 @@ pub struct EventLog<'a> {
     pub live: LiveSettings,
     queue: IncidentQueue,
     throttle: Throttle,
-    read_file: fn(&Path) -> io::Result<FileText>,
-    set_origins: SetOrigins<'a>,
+    reloads: Sender<()>,
 }
 
-impl<'a> EventLog<'a> {
-    /// Creates a logger for the incidents in `queue`. `read_file` rereads the password and config files on SIGHUP.
+impl EventLog {
+    /// Creates a logger for the incidents in `queue`. `reloads` gets a message for each SIGHUP.
     pub fn new(
         signals: Signals,
         logs: Logs,
         live: LiveSettings,
         queue: IncidentQueue,
-        read_file: fn(&Path) -> io::Result<FileText>,
-        set_origins: SetOrigins<'a>,
-    ) -> EventLog<'a> {
-        EventLog { signals, logs, live, queue, throttle: Throttle::default(), read_file, set_origins }
+        reloads: Sender<()>,
+    ) -> EventLog {
+        EventLog { signals, logs, live, queue, throttle: Throttle::default(), reloads }
     }
 
     /// Handles signals and logs the incidents that are due. Call it ten times per second.
@@ -133,34 +127,12 @@ impl<'a> EventLog<'a> {
         self.advance(0);
     }
 
-    /// Handles SIGHUP: reopens the log file, which may have been rotated, and rereads passwords, certificates and
-    /// origins.
+    /// Handles SIGHUP: reopens the log file, which may have been rotated, and has all other files read again.
     fn reload(&mut self) {
         self.logs.reopen();
         let log = if self.logs.is_in_file() { "reopened the log" } else { "logging to standard error" };
-        let mut warnings = Vec::new();
-        match self.live.reread_password(&self.read_file, &mut warnings) {
-            Ok(true) => tracing::info!("SIGHUP: {log}; loaded a new password from requirepass-file"),
-            Ok(false) => tracing::info!("SIGHUP: {log}"),
-            Err(SettingsError { location, invalid }) => {
-                tracing::warn!("SIGHUP: {log}; keeping the old password: {location}: {}", invalid.reason);
-            }
-        }
-        for warning in warnings {
-            tracing::warn!("{warning}");
-        }
-        match self.live.reload_tls() {
-            Ok(true) => tracing::info!("SIGHUP: reloaded the TLS certificates"),
-            Ok(false) => {}
-            Err(error) => tracing::warn!("SIGHUP: keeping the old TLS certificates: {error}"),
-        }
-        let Some(path) = self.live.file() else { return };
-        let templates = read_origins(path, &self.read_file).map_err(|error| error.to_string());
-        match templates.and_then(&mut self.set_origins) {
-            Ok(Some(changes)) => tracing::info!("SIGHUP: reloaded the origins: {changes}"),
-            Ok(None) => {}
-            Err(why) => tracing::warn!("SIGHUP: keeping the old origins: {why}"),
-        }
+        tracing::info!("SIGHUP: {log}");
+        let _ = self.reloads.send(());
     }
 }
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cache::{Clustering, SaveState};
+use environment::Environment;
+use tls::SharedConfig;
 
 use crate::admin::cores::Cores;
 
@@ -21,6 +23,8 @@ pub struct Probes {
     pub saves: SaveState,
     /// The cluster state, on a cluster node.
     pub clustering: Option<Clustering>,
+    /// The certificates.
+    pub tls: SharedConfig,
 }
 
 impl Probes {
@@ -53,7 +57,13 @@ impl Probes {
 
     /// `/readyz`: like `/healthz`, but a cluster node must also be allowed to serve, or be in sync with its primary.
     /// After a start it also waits for the cluster to settle, so that a rolling update may then stop the next node.
+    /// No server is ready while its own certificate has expired.
     pub fn readiness(&self) -> Result<String, Unavailable> {
+        let (expiries, now_s) =
+            (self.tls.current().map(|it| it.expiries).unwrap_or_default(), Environment::default().unix_ms() / 1000);
+        if [expiries.server_s, expiries.client_s].into_iter().flatten().any(|at_s| at_s < now_s) {
+            return Err("the TLS certificate has expired; replace its file\n".to_owned());
+        }
         match &self.clustering {
             Some(clustering) if !clustering.stats().is_ready => {
                 let why = "this node is drained, or has no contact with its cluster or its primary\n";
@@ -87,7 +97,13 @@ mod tests {
         run(async {
             let ((cores, reporters), stopping) = (Cores::new(1), Arc::<AtomicBool>::default());
             let (cores, saves) = (Rc::new(cores), SaveState::default());
-            let probes = Probes { cores, stopping: Arc::clone(&stopping), saves, clustering: None };
+            let probes = Probes {
+                cores,
+                stopping: Arc::clone(&stopping),
+                saves,
+                clustering: None,
+                tls: SharedConfig::default(),
+            };
             assert_eq!(probes.health().unwrap_err(), "starting: the core has not ticked yet\n");
             reporters[0].beat();
             probes.cores.observe();

@@ -3,7 +3,7 @@
 //! | signal | effect |
 //! |---|---|
 //! | TERM, INT, QUIT | sends pending replies and shuts down; during a shutdown, INT exits immediately |
-//! | HUP | reopens the log and rereads the password file and the TLS files; a closing terminal also sends it |
+//! | HUP | reopens the log and rereads the origins and all secrets; a closing terminal also sends it |
 //! | USR1, USR2 | ignored, with a log line |
 //! | XFSZ | ignored, so a log that reaches `ulimit -f` fails as on a full disk |
 //!

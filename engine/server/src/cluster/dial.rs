@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cache::Clustering;
+use cache::{Clustering, NODE_NAME_PREFIX};
 use client::{Connection, Error};
 use cluster::{NodeId, View};
 
@@ -51,6 +51,12 @@ pub fn connect_as_peer(
     Connection::connect_with(address, open, |node| {
         node.set_reply_bytes_max(REPLY_BYTES_MAX);
         log_in(node, &dialer.live)?;
+        if let Some(clustering) = &dialer.clustering {
+            match node.call(["CLIENT", "SETNAME", &format!("{NODE_NAME_PREFIX}{}", clustering.cluster_state().own)]) {
+                Ok(_) | Err(Error::Server(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
         if protocol == PeerProtocol::Resp3 {
             node.call(["HELLO", "3"])?;
         }

@@ -351,8 +351,7 @@ impl Host for ServerHost {
     }
 
     fn login(&self) -> (String, String) {
-        let settings = self.parts.live.settings();
-        (settings.masteruser.clone(), settings.join_password().unwrap_or_default().to_owned())
+        self.parts.live.login()
     }
 
     fn admits(&self, user: &[u8], password: &[u8]) -> bool {

@@ -88,6 +88,7 @@ impl Connect for PeerDialer {
         let (state, tasks) = (clustering.cluster_state(), self.tasks.clone());
         // Proposals that need no reply from another node are queued right here, which keeps them in order.
         match proposal {
+            Proposal::Change(Change::Forget { node }) => _ = orders.send(Order::LockOut(node)),
             Proposal::Change(change) => _ = orders.send(Order::Change(change)),
             Proposal::Users(change) => {
                 let environment = self.control.environment;

@@ -1,4 +1,4 @@
-//! Carries a change of the users from an ACL command to the Raft member.
+//! Carries a change of the users or of the cluster's secret from its command to the Raft member.
 
 use std::time::Duration;
 
@@ -22,13 +22,22 @@ pub async fn commit(
     orders: &UnboundedSender<Order>,
 ) -> Result<usize, String> {
     for _ in 0..ATTEMPTS_MAX {
-        let (ProposedUsers { base_version, users, deleted }, (reply, outcome)) = (change.propose()?, channel());
+        let Some(ProposedUsers { base_version, users, deleted }) = change.propose()? else {
+            return rotate_secret(orders).await.map(|()| 0);
+        };
+        let (reply, outcome) = channel();
         orders.send(Order::Users { base_version, users, reply }).map_err(|_| STOPPED)?;
         if outcome.await.map_err(|_| STOPPED)?? {
             return Ok(deleted);
         }
-        let has_arrived = || !change.propose().is_ok_and(|it| it.base_version == base_version);
+        let has_arrived = || !matches!(change.propose(), Ok(Some(it)) if it.base_version == base_version);
         let _ = timeout(RETRY_DELAY, environment.until(has_arrived)).await;
     }
     Err("TRYAGAIN other changes of the users kept coming first".to_owned())
+}
+
+async fn rotate_secret(orders: &UnboundedSender<Order>) -> Result<(), String> {
+    let (reply, outcome) = channel();
+    orders.send(Order::RotateSecret(reply)).map_err(|_| STOPPED)?;
+    outcome.await.map_err(|_| STOPPED)?
 }

@@ -137,7 +137,7 @@ impl DataFiles {
             self.lock_snapshot().map_err(|why| ("save", why))?;
         }
         if after.appendonly && (!before.appendonly || before.save_key_file != after.save_key_file) {
-            key_file::save_keys(after).map_err(|why| ("save-key-file", why))?;
+            key_file::reload_save_keys(after, &mut Vec::new()).map_err(|why| ("save-key-file", why))?;
         }
         if after.appendonly && !before.appendonly {
             self.take_aof(after).map_err(|why| ("appendonly", why))?;

@@ -8,9 +8,11 @@
 //!
 //! Invariant: no part of a key ever appears in a message.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 use l2::DataKey;
@@ -56,7 +58,9 @@ pub fn read(setting: &str, path: &Path, warnings: &mut Vec<String>) -> Result<Ve
         warnings.push(format!("the key file {shown} is world-readable; restrict it with chmod 600"));
     }
     let mut keys = Vec::new();
-    for (number, line) in text.lines().enumerate().map(|(at, line)| (at + 1, line.trim())) {
+    for (number, line) in
+        text.trim_start_matches('\u{feff}').lines().enumerate().map(|(at, line)| (at + 1, line.trim()))
+    {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -79,16 +83,30 @@ fn parse(line: &str) -> Option<DataKey> {
     (digits.len() == 2 * KEY_BYTES).then(|| bytes.try_into().ok().map(DataKey))?
 }
 
+/// The keys that each `save-key-file` had when it was last valid.
+static LAST_VALID: Mutex<BTreeMap<PathBuf, Vec<DataKey>>> = Mutex::new(BTreeMap::new());
+
 /// The keys that encrypt snapshots and the AOF, current one first. Empty if encryption is off.
 ///
 /// # Errors
-/// The key file cannot be read or is invalid.
+/// The key file cannot be read or is invalid, and has never been valid in this process.
 pub fn save_keys(settings: &Settings) -> Result<Vec<DataKey>, String> {
-    let Some(path) = &settings.save_key_file else { return Ok(Vec::new()) };
     let mut warnings = Vec::new();
-    let keys = read("save-key-file", path, &mut warnings);
+    let keys = reload_save_keys(settings, &mut warnings);
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    keys
+    let last = || LAST_VALID.lock().ok()?.get(settings.save_key_file.as_ref()?).cloned();
+    keys.or_else(|why| last().ok_or(why))
+}
+
+/// Like `save_keys`, but only from the file as it is now.
+///
+/// # Errors
+/// The key file cannot be read or is invalid.
+pub fn reload_save_keys(settings: &Settings, warnings: &mut Vec<String>) -> Result<Vec<DataKey>, String> {
+    let Some(path) = &settings.save_key_file else { return Ok(Vec::new()) };
+    let keys = read("save-key-file", path, warnings)?;
+    LAST_VALID.lock().unwrap_or_else(PoisonError::into_inner).insert(path.clone(), keys.clone());
+    Ok(keys)
 }
 
 #[cfg(test)]

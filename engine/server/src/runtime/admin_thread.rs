@@ -155,7 +155,7 @@ impl AdminThread {
     }
 
     /// Runs until `has_ended` returns true.
-    pub fn run(self, stats: &HostStats, mut event_log: EventLog<'_>, has_ended: impl Fn() -> bool) {
+    pub fn run(self, stats: &HostStats, mut event_log: EventLog, has_ended: impl Fn() -> bool) {
         yield_to_core();
         let AdminThread { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over } = self;
         let (tasks, rounds) = (LocalSet::new(), Rc::new(Notify::new()));
@@ -174,7 +174,7 @@ async fn watch(
     cores: &Cores,
     handed_over: &Receiver<Prefault>,
     rounds: &Notify,
-    event_log: &mut EventLog<'_>,
+    event_log: &mut EventLog,
     has_ended: impl Fn() -> bool,
 ) {
     let mut reader = HostReader::open(Environment::default());

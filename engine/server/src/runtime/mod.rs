@@ -17,6 +17,7 @@ pub mod origins;
 mod placement;
 pub mod process;
 mod realtime;
+mod reload;
 pub mod serve;
 pub mod shared_state;
 pub mod shutdown;

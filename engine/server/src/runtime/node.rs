@@ -2,9 +2,9 @@
 //!
 //! Absent on purpose: what a process has only once, such as signals and the log. A simulator runs many nodes.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
+use std::sync::{Arc, Mutex};
 
 use environment::{Environment, Thread};
 use l2::Tier;
@@ -30,7 +30,7 @@ pub struct Node {
     pub(super) live: LiveSettings,
     pub(super) stats: Arc<HostStats>,
     pub(super) cores: Vec<CoreThread>,
-    pub(super) origin_thread: origins::OriginThread,
+    pub(super) origin_thread: Arc<Mutex<origins::OriginThread>>,
     background: BackgroundThreads,
     /// Why not all cores have started.
     started: Result<(), String>,
@@ -99,6 +99,7 @@ impl Node {
             hand_over: hand_over.clone(),
         });
         let (cores, started) = start_cores(start_args, run, &common);
+        let origin_thread = Arc::new(Mutex::new(origin_thread));
         Ok((Node { common, live, stats, cores, origin_thread, background, started, _priority_thread }, admin))
     }
 
@@ -106,13 +107,13 @@ impl Node {
     ///
     /// # Errors
     /// Why the node had to stop, or what it could not save.
-    pub fn join(mut self) -> Result<(), String> {
+    pub fn join(self) -> Result<(), String> {
         let mut ended = self.started;
         for core in self.cores {
             ended = ended.and(core.join());
         }
         ended = ended.and(self.background.join(&self.common));
-        self.origin_thread.stop();
+        self.origin_thread.lock().expect("the lock is not poisoned").stop();
         ended.inspect(|()| tracing::info!("stopped"))
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! Invariant: the query threads stop after the cores, so every request that waits for a query is answered.
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
 use cache::{
@@ -27,6 +28,7 @@ pub struct OriginThread {
     pub origins: Arc<Origins>,
     options: Options,
     cluster: Cluster,
+    templates: Vec<Template>,
     /// Started with the first template.
     running: Option<(Handle, [Thread<()>; 3])>,
 }
@@ -47,6 +49,7 @@ impl OriginThread {
             origins: Arc::new(Origins::new(core_count)),
             options,
             cluster: Cluster::default(),
+            templates: Vec::new(),
             running: None,
         }
     }
@@ -75,7 +78,7 @@ impl OriginThread {
         };
         let (origins, before, mut new) = (&self.origins, self.origins.sources(), Vec::new());
         let names = Vec::from_iter(templates.iter().map(|template| template.name.clone()));
-        handle.configure(templates, |template, fingerprint, client| {
+        handle.configure(templates.clone(), |template, fingerprint, client| {
             let source =
                 origins.create(for_cores(template, fingerprint), Box::new(OriginClient::new(template, client)));
             let sink = Cores {
@@ -86,6 +89,7 @@ impl OriginThread {
             new.push(source);
             Box::new(sink)
         })?;
+        self.templates = templates;
         let find = |name: &String| new.iter().chain(&before[..]).find(|source| source.name() == name).cloned();
         origins.publish(names.iter().filter_map(find).collect());
         let state_of = |name| if before.iter().any(|old| old.name() == name) { "changed" } else { "added" };
@@ -93,6 +97,19 @@ impl OriginThread {
         let removed = before.iter().filter(|old| !names.iter().any(|name| name == old.name()));
         let changes = Vec::from_iter(changed.chain(removed.map(|old| format!("removed {}", old.name()))));
         Ok((!changes.is_empty()).then(|| changes.join(", ")))
+    }
+
+    /// The files with the templates' credentials and certificates.
+    pub fn files(&self) -> Vec<PathBuf> {
+        self.running.as_ref().map(|(handle, _)| handle.files()).unwrap_or_default()
+    }
+
+    /// Reads those files again.
+    ///
+    /// # Errors
+    /// As `configure`.
+    pub fn reload(&mut self) -> Result<Option<String>, String> {
+        self.configure(self.templates.clone())
     }
 
     /// Stops the threads. Call this after the cores have stopped.

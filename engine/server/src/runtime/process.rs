@@ -6,16 +6,17 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, mpsc};
 
 use crate::admin::event_log::EventLog;
 use crate::admin::log_writer::write_stream;
 use crate::admin::logs::{self, Logs};
 use crate::admin::signals::Signals;
-use crate::persistence::data_files;
+use crate::persistence::{data_files, key_file};
 use crate::runtime::node::{Node, glommio};
 use crate::runtime::numa::NumaNodes;
+use crate::runtime::reload::Reloader;
 use crate::runtime::start::print_error;
 use crate::runtime::{check, placement, umask, uring};
 use crate::settings::{self, Environment, Files, HostLimits, Imported, Loaded, LogFormat, Runtime, Startup, read_file};
@@ -42,7 +43,7 @@ impl From<String> for Failure {
 /// The server could not start, or had to stop.
 pub fn main() -> Result<(), Failure> {
     umask::restrict();
-    let signals = Signals::install()?;
+    let (signals, started_ms) = (Signals::install()?, environment::Environment::default().unix_ms());
     let args: Vec<_> = std::env::args_os().collect();
     // This needs nothing from the host, not even /proc.
     if let Some(text) = settings::help_or_version(&args).map_err(|error| error.to_string())? {
@@ -67,7 +68,7 @@ pub fn main() -> Result<(), Failure> {
     grow_descriptor_table(loaded.settings.maxclients.min(facts.clients_max));
     let logs = Logs::begin(&loaded.settings)?;
     let is_json = loaded.settings.log_format == LogFormat::Json;
-    let ended = serve(loaded, signals, &logs, facts).map_err(|line| {
+    let ended = serve(loaded, signals, &logs, facts, started_ms).map_err(|line| {
         if is_json || logs.is_in_file() {
             tracing::error!("{line}");
         }
@@ -82,14 +83,17 @@ pub fn main() -> Result<(), Failure> {
 }
 
 /// Starts all threads, and returns when they have stopped.
-fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits) -> Result<(), String> {
+fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits, started_ms: u64) -> Result<(), String> {
     let stop = Arc::new(AtomicBool::new(false));
     signals.stop_with(&stop)?;
     prepare_process(&mut loaded)?;
-    let (mut node, admin) = Node::start(environment::Environment::default(), loaded, facts, stop, Some(logs))?;
-    let set_origins = Box::new(|templates| node.origin_thread.configure(templates));
-    let event_log =
-        EventLog::new(signals, logs.clone(), node.live.clone(), node.common.incidents.clone(), read_file, set_origins);
+    let (node, admin) = Node::start(environment::Environment::default(), loaded, facts, stop, Some(logs))?;
+    let storage = node.common.storage.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let reloader = Reloader { live: node.live.clone(), origins: Arc::clone(&node.origin_thread), storage };
+    let (reloads, requests) = mpsc::channel();
+    // It is never joined, so a hung file system cannot delay the exit.
+    node.common.environment.spawn("pinion-reload", move || reloader.run(started_ms, &requests))?;
+    let event_log = EventLog::new(signals, logs.clone(), node.live.clone(), node.common.incidents.clone(), reloads);
     admin.run(&node.stats, event_log, || node.cores.iter().all(environment::Thread::is_finished));
     node.join()
 }
@@ -103,6 +107,8 @@ fn prepare_process(loaded: &mut Loaded) -> Result<(), String> {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
+    // These keys stay in use if their file breaks before the first save.
+    let _ = key_file::reload_save_keys(&loaded.settings, &mut Vec::new());
     check_host(loaded)
 }
 

@@ -25,6 +25,7 @@ const LIMITS: &[&str] = &[
     "enable-debug-command",
     "masteruser",
     "masterauth",
+    "cluster-password-file",
     "replica-read-only",
     "replica-serve-stale-data",
     "save-key-file",

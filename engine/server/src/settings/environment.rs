@@ -115,24 +115,43 @@ impl Environment {
     }
 }
 
-/// The passwords that variables have set, which CONFIG REWRITE must not copy into the file. Each comes with the text
-/// that it has replaced.
+/// The passwords that variables have set, which CONFIG REWRITE must not copy into the file.
 #[derive(Clone, Default)]
-pub struct EnvironmentSecrets(Vec<(&'static Setting, String, String)>);
+pub struct EnvironmentSecrets(pub(super) Vec<EnvironmentSecret>);
+
+#[derive(Clone)]
+pub(super) struct EnvironmentSecret {
+    pub setting: &'static Setting,
+    pub text: String,
+    /// The value in the config file.
+    replaced: String,
+    /// The variable and its value, if that is the path of a file.
+    pub file: Option<(String, PathBuf)>,
+}
 
 impl EnvironmentSecrets {
     /// Finds the passwords among the `entries` of variables, which override `earlier`.
-    pub(super) fn new<'e>(entries: impl Iterator<Item = &'e Entry>, earlier: &[Entry]) -> EnvironmentSecrets {
-        let secrets = entries.filter(|entry| entry.setting.is_secret()).map(|entry| {
-            let replaced = earlier.iter().rfind(|other| other.setting.name == entry.setting.name);
-            (entry.setting, entry.text.clone(), replaced.map(|other| other.text.clone()).unwrap_or_default())
+    pub(super) fn new<'e>(
+        environment: &Environment,
+        entries: impl Iterator<Item = &'e Entry>,
+        earlier: &[Entry],
+    ) -> EnvironmentSecrets {
+        let secrets = entries.filter(|entry| entry.setting.is_secret()).map(|Entry { setting, location, text }| {
+            let replaced = earlier.iter().rfind(|other| other.setting.name == setting.name);
+            let variable = environment.variables.iter().find(|(name, _)| *name == **location);
+            EnvironmentSecret {
+                setting,
+                text: text.clone(),
+                replaced: replaced.map(|other| other.text.clone()).unwrap_or_default(),
+                file: variable.filter(|_| location.ends_with("_FILE")).map(|(_, path)| (location.clone(), path.into())),
+            }
         });
         EnvironmentSecrets(secrets.collect())
     }
 
     /// Puts back what each password has replaced, unless it has been changed since.
     pub(super) fn remove_from(&self, settings: &mut Settings) {
-        for (setting, text, replaced) in &self.0 {
+        for EnvironmentSecret { setting, text, replaced, .. } in &self.0 {
             if (setting.show)(settings) == *text {
                 (setting.put)(settings, replaced).expect("the value was accepted at startup");
             }
@@ -152,7 +171,7 @@ pub(super) fn variable_of(name: &str) -> String {
 }
 
 /// The content of a file, without the line end that editors add.
-fn text_of_file(variable: &str, path: &Path, read_file: ReadFile<'_>) -> Result<String, SettingsError> {
+pub(super) fn text_of_file(variable: &str, path: &Path, read_file: ReadFile<'_>) -> Result<String, SettingsError> {
     let content = load::content(path, "file", read_file)
         .map_err(|error| SettingsError::new(format!("{variable}: {}", path.display()), error.invalid))?;
     match content.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {

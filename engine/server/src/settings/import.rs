@@ -210,7 +210,7 @@ impl Importer {
             }
             ("save", []) => self.put(setting, ""),
             ("save", words) if !words.iter().all(String::is_empty) => self.add_save_points(setting, &words.join(" ")),
-            ("tls-protocols", [_, ..]) => self.put(setting, &args.join(" ")),
+            ("tls-protocols" | "tls-expected-peer-name", [_, ..]) => self.put(setting, &args.join(" ")),
             ("bind", []) => self.take_addresses(setting, ""),
             ("bind", _) => self.take_addresses(setting, &args.join(" ")),
             (_, [_]) => self.put(setting, &args[0]),
@@ -654,7 +654,7 @@ mod tests {
     #[test]
     fn remarks_never_contain_values() {
         let content =
-            "masterauth hush hush\nuser bob on hush\ntls-key-file-pass hush\nmaxmemory 1gb\nrequirepass hush hush";
+            "masterauth hush hush\nuser bob on hush\ntls-key-file-pass hush hush\nmaxmemory 1gb\nrequirepass hush hush";
         let Imported { toml, remarks, .. } = imported(content);
         assert_eq!(remarks.len(), 4, "{remarks:?}");
         assert!(!remarks.concat().contains("hush") && !toml.contains("hush"), "{remarks:?}");

@@ -74,6 +74,8 @@ pub struct Loaded {
     pub origins: Vec<origin::Template>,
     /// The users of `user` or `aclfile`.
     pub users: Users,
+    /// The content of `cluster-password-file`.
+    pub cluster_password: Secret,
     /// The passwords from environment variables.
     pub from_variables: EnvironmentSecrets,
     /// The names of the settings that were given, in any way.
@@ -96,20 +98,11 @@ pub fn load(
         CommandLine::Start { task, file, flag_before_file, values } => (task, file, flag_before_file, values),
     };
     let path = path.or_else(|| environment.config_file());
-    let (mut entries, mut origins, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
-    if let Some(path) = &path {
-        let content = config_content(path, flag_before_file.map(|flag| flag.name), read_file)?;
-        if file::is_redis_conf(path, &content) {
-            let read = |path: &Path| read_file(path).map(|file| file.text.into_bytes());
-            (entries, warnings) = import::entries(path, &Files { read: &read, matching: &environment.matching })?;
-        } else {
-            entries = file::entries(&path.display().to_string(), &content)?;
-            origins = file::origins(&path.display().to_string(), &content)?;
-        }
-    }
+    let read = |path| config_file(path, flag_before_file.map(|flag| flag.name), environment, read_file);
+    let ConfigFile { mut entries, origins, mut warnings } = path.as_deref().map(read).transpose()?.unwrap_or_default();
     let variables = environment.entries(read_file, &mut warnings)?;
     let defaults = environment.defaults(read_file, &mut warnings)?;
-    let from_variables = EnvironmentSecrets::new(defaults.iter().chain(&variables), &entries);
+    let from_variables = EnvironmentSecrets::new(environment, defaults.iter().chain(&variables), &entries);
     entries.extend(variables);
     entries.extend(flags.into_iter().map(|(setting, text)| file::Entry {
         setting,
@@ -140,15 +133,51 @@ pub fn load(
         let is_open = !users.clone().with_default(settings.requirepass.expose()).requires_auth();
         access::check_variables(environment, is_open, &given[default_count..])?;
     }
+    let cluster_password = read_cluster_password(&settings, &users, read_file, &mut warnings)
+        .map_err(|invalid| located(("cluster-password-file", invalid)))?;
     // This fails only if the working directory was removed; the path then stays relative.
     let file = path.map(|path| std::path::absolute(&path).unwrap_or(path));
-    let loaded =
-        Box::new(Loaded { settings, requested, file, warnings, planned_nodes, origins, users, from_variables, given });
+    let loaded = Box::new(Loaded {
+        settings,
+        requested,
+        file,
+        warnings,
+        planned_nodes,
+        origins,
+        users,
+        cluster_password,
+        from_variables,
+        given,
+    });
     Ok(match task {
         Task::Run => Startup::Run(loaded),
         Task::HealthCheck => Startup::HealthCheck(Box::new(loaded.settings)),
         Task::Check | Task::CheckOffline => Startup::Check { loaded, is_offline: task == Task::CheckOffline },
     })
+}
+
+#[derive(Default)]
+struct ConfigFile {
+    entries: Vec<file::Entry>,
+    origins: Vec<origin::Template>,
+    warnings: Vec<String>,
+}
+
+/// Parses the config file, which is in TOML or in the format of redis.conf.
+fn config_file(
+    path: &Path,
+    flag: Option<&str>,
+    environment: &Environment,
+    read_file: ReadFile<'_>,
+) -> Result<ConfigFile, SettingsError> {
+    let (content, name) = (config_content(path, flag, read_file)?, path.display().to_string());
+    if file::is_redis_conf(path, &content) {
+        let read = |path: &Path| read_file(path).map(|file| file.text.into_bytes());
+        let (entries, warnings) = import::entries(path, &Files { read: &read, matching: &environment.matching })?;
+        return Ok(ConfigFile { entries, origins: Vec::new(), warnings });
+    }
+    let (entries, origins) = (file::entries(&name, &content)?, file::origins(&name, &content)?);
+    Ok(ConfigFile { entries, origins, warnings: Vec::new() })
 }
 
 /// Reads the config file. `flag` precedes its name on the command line.
@@ -224,12 +253,31 @@ fn read_password(
     if settings.requirepass.expose().is_some() {
         return Err(InvalidValue::new("requirepass is also set", "remove one of the two"));
     }
-    settings.requirepass = read_password_file(path, read_file, warnings)?;
+    settings.requirepass = read_password_file("requirepass-file", path, read_file, warnings)?;
     Ok(())
 }
 
-/// Reads and validates a password file.
+/// Reads `cluster-password-file`, and refuses a new node that could never join its seeds without one.
+fn read_cluster_password(
+    settings: &Settings,
+    users: &Users,
+    read_file: ReadFile<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Secret, InvalidValue> {
+    if let Err(invalid) = users::check_node_login(users, settings) {
+        let is_new = read_file(&settings.dir.join(&settings.cluster_config_file)).is_err();
+        if is_new && !settings.cluster_seeds.is_empty() {
+            return Err(invalid);
+        }
+        warnings.push(format!("{}; {}", invalid.reason, invalid.hint));
+    }
+    let Some(path) = &settings.cluster_password_file else { return Ok(Secret::default()) };
+    read_password_file("cluster-password-file", path, read_file, warnings)
+}
+
+/// Reads the password file of `setting`: a password, and during a rotation a second one.
 pub(super) fn read_password_file(
+    setting: &str,
     path: &Path,
     read_file: ReadFile<'_>,
     warnings: &mut Vec<String>,
@@ -240,22 +288,26 @@ pub(super) fn read_password_file(
         InvalidValue::new(format!("{shown} cannot be read: {reason}"), hint)
     };
     let FileText { text, mode } = read_file(path).map_err(|error| unreadable(describe(&error)))?;
-    let password = text.strip_suffix('\n').map_or(text.as_str(), |line| line.strip_suffix('\r').unwrap_or(line));
-    if password.is_empty() {
+    let mut passwords = Vec::from_iter(text.trim_start_matches('\u{feff}').lines().filter(|line| !line.is_empty()));
+    passwords.dedup();
+    let Some(password) = passwords.first() else {
         return Err(InvalidValue::new(format!("{shown} is empty"), "add a password to it, or remove the setting"));
+    };
+    // A comment or a stray space must not become a valid password.
+    let has_remarks = passwords.iter().any(|line| line.trim_start().starts_with('#') || line.trim().is_empty());
+    if passwords.len() > if has_remarks { 1 } else { 2 } {
+        let hint = "keep only the password in it, and during a rotation a second one";
+        return Err(InvalidValue::new(format!("{shown} has more than two lines, or a comment"), hint));
     }
-    if password.contains('\n') {
-        return Err(InvalidValue::new(format!("{shown} has more than one line"), "keep only the password in it"));
-    }
-    if password.len() > PASSWORD_BYTES_MAX {
+    if passwords.iter().any(|password| password.len() > PASSWORD_BYTES_MAX) {
         let reason = format!("{shown} holds a password of more than {PASSWORD_BYTES_MAX} bytes");
         return Err(InvalidValue::new(reason, "use a shorter one"));
     }
     if mode & MODE_OTHERS_RW != 0 {
         let mode = mode & 0o777;
-        warnings.push(format!("requirepass-file {shown} is accessible to all users (mode {mode:o}); chmod 600"));
+        warnings.push(format!("{setting} {shown} is accessible to all users (mode {mode:o}); chmod 600"));
     }
-    Ok(Secret::from_file(password.to_owned()))
+    Ok(Secret::from_file((*password).to_owned()).with_second(passwords.get(1).map(|it| (*it).to_owned())))
 }
 
 /// Reads a text file. `kind` names the kind of file in error messages.
@@ -303,7 +355,7 @@ mod tests {
             Some("closed") => Ok(FileText { text: "hunter2\r\n".into(), mode: 0o640 }),
             Some("bare") => Ok(FileText { text: "two words ".into(), mode: 0o600 }),
             Some("empty") => Ok(FileText { text: "\n".into(), mode: 0o600 }),
-            Some("lines") => Ok(FileText { text: "a\nb\n".into(), mode: 0o600 }),
+            Some("lines") => Ok(FileText { text: "# a\nb\n".into(), mode: 0o600 }),
             Some("long") => Ok(FileText { text: "a".repeat(513), mode: 0o600 }),
             _ => Err(io::ErrorKind::NotFound.into()),
         };
@@ -482,7 +534,8 @@ mod tests {
         check_error(&["--requirepass-file", "no"], "", unreadable);
         let empty = "f.toml:1: requirepass-file: empty is empty; add a password to it, or remove the setting";
         check_error(&["f.toml"], "requirepass-file = \"empty\"", empty);
-        let lines = "--requirepass-file: lines has more than one line; keep only the password in it";
+        let lines = "--requirepass-file: lines has more than two lines, or a comment; keep only the password in it, \
+                     and during a rotation a second one";
         check_error(&["--requirepass-file", "lines"], "", lines);
         let long = "--requirepass-file: long holds a password of more than 512 bytes; use a shorter one";
         check_error(&["--requirepass-file", "long"], "", long);

@@ -129,8 +129,6 @@ const GROUPS: &[&str] = &[
     NO_EFFECT,
 ];
 
-const REMOVE_PASSPHRASE: &str = "remove the passphrase with: openssl pkey -in OLD -out NEW";
-
 with_cache_settings! { define_settings {
     "Network" {
         /// TCP port for the Redis protocol. 0 disables it.
@@ -182,7 +180,8 @@ with_cache_settings! { define_settings {
         /// set operations get -TRYAGAIN instead of running. 0 never rejects them.
         overload_timeout: u64 = "1000" in Unsigned::<u64>(0..=3_600_000), AnyTime;
 
-        /// File that contains the password, as an alternative to requirepass. It is read at startup and on SIGHUP.
+        /// File that contains the password, as an alternative to requirepass. Changes apply within 2 s. During
+        /// a rotation, a second line can hold another valid password.
         requirepass_file: Option<PathBuf> = "" in Path::FILE, AtStart;
 
         /// Users, each as a name followed by ACL rules: a list of strings in the config file, or one quoted user per
@@ -226,12 +225,15 @@ with_cache_settings! { define_settings {
         /// "optional" also accepts nodes without TLS, so that a running cluster can switch node by node.
         tls_cluster: Requirement = "no" in Choice::<Requirement>::new(), AtStart;
 
-        /// This server's certificate, followed by any intermediate certificates, in PEM format. SIGHUP, and CONFIG SET
-        /// of any TLS setting, reload all TLS files.
+        /// This server's certificate, followed by any intermediate certificates, in PEM format. Changes of any TLS
+        /// file apply within 2 s.
         tls_cert_file: Option<PathBuf> = "" in Path::FILE, AnyTime;
 
-        /// This server's private key, in PEM format and without a passphrase.
+        /// This server's private key, in PEM format.
         tls_key_file: Option<PathBuf> = "" in Path::FILE, AnyTime;
+
+        /// Passphrase of tls-key-file, if that is encrypted.
+        tls_key_file_pass: Secret = "" in SecretText, AnyTime;
 
         /// Certificate for connections to the primary and to other nodes. Empty uses tls-cert-file.
         tls_client_cert_file: Option<PathBuf> = "" in Path::FILE, AnyTime;
@@ -239,12 +241,19 @@ with_cache_settings! { define_settings {
         /// Private key of tls-client-cert-file.
         tls_client_key_file: Option<PathBuf> = "" in Path::FILE, AnyTime;
 
+        /// Passphrase of tls-client-key-file.
+        tls_client_key_file_pass: Secret = "" in SecretText, AnyTime;
+
         /// Certificates of the CAs that sign the certificates of clients, the primary and other nodes, in PEM format.
         /// While rotating a CA, include both the old and the new one.
         tls_ca_cert_file: Option<PathBuf> = "" in Path::FILE, AnyTime;
 
         /// Directory with further such files.
         tls_ca_cert_dir: Option<PathBuf> = "" in Path::FILE, AnyTime;
+
+        /// Names, separated by spaces, of which the certificate of the primary and of other nodes must have one. Empty
+        /// accepts any certificate from a trusted CA.
+        tls_expected_peer_name: String = "" in Text { example: "cache.example.com" }, AnyTime;
 
         /// Whether clients on TLS ports need a certificate. "optional" verifies it only if a client presents one.
         tls_auth_clients: Requirement = "yes" in Choice::<Requirement>::new(), AnyTime;
@@ -540,6 +549,10 @@ with_cache_settings! { define_settings {
         /// and a host name may resolve to several addresses. Implies cluster-enabled.
         cluster_seeds: Vec<Seed> = "" in Seeds, AtStart;
 
+        /// File with the password that nodes need to join, in the format of requirepass-file. Empty lets them join as a
+        /// user that may do everything: with masteruser and masterauth, or with requirepass.
+        cluster_password_file: Option<PathBuf> = "" in Path::FILE, AtStart;
+
         /// Replicas per primary, which the nodes that have cluster-seeds maintain. The highest value of any node
         /// applies.
         cluster_replicas: u16 = "0" in Unsigned::<u16>(0..=100), AnyTime;
@@ -608,12 +621,6 @@ with_cache_settings! { define_settings {
 
         /// Number of I/O threads.
         io_threads: Fixed = "1" in Only { value: "1", hint: "use the cores setting instead" }, AtStart;
-
-        /// Passphrase of the TLS key.
-        tls_key_file_pass: Fixed = "" in Only { value: "", hint: REMOVE_PASSPHRASE }, AnyTime;
-
-        /// Passphrase of the TLS key for outgoing connections.
-        tls_client_key_file_pass: Fixed = "" in Only { value: "", hint: REMOVE_PASSPHRASE }, AnyTime;
 
         /// Total client memory above which clients are evicted.
         maxmemory_clients: Fixed = "0" in OnlyZero { hint: "the limit is derived from maxmemory" }, AnyTime;

@@ -65,6 +65,7 @@ pub(super) const TABLE: &[RedisOnly] = &[
     only("cluster-allow-pubsubshard-when-down", "yes", Accepts::YesNo),
     only("cluster-link-sendbuf-limit", "0", Accepts::Bytes(0)),
     // TLS.
+    only("tls-auto-reload-interval", "0", Accepts::Number(0, INT)),
     only("tls-dh-params-file", "", Accepts::Text),
     only("tls-prefer-server-ciphers", "no", Accepts::YesNo),
     only("tls-session-cache-size", "20480", Accepts::Number(0, INT)),

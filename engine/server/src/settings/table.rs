@@ -39,7 +39,7 @@ pub struct Setting {
     pub range: fn() -> String,
     /// A valid value that differs from the default where there is one.
     pub example: fn() -> String,
-    pub(super) put: fn(&mut Settings, &str) -> Result<(), InvalidValue>,
+    pub(crate) put: fn(&mut Settings, &str) -> Result<(), InvalidValue>,
     pub(super) show: fn(&Settings) -> String,
 }
 
@@ -194,7 +194,7 @@ impl Settings {
     }
 
     /// The names of all settings, followed by the aliases.
-    pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
         Settings::by_group().map(|setting| setting.name).chain(ALIASES.iter().map(|(alias, _)| *alias))
     }
 }

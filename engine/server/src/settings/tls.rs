@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cache::config::Named;
+use cache::config::{Named, Secret};
 use tls::{ClientAuth, KeyPairFiles, LoadError, NameField, Options};
 
 use super::{InvalidValue, Runtime, Settings};
@@ -73,12 +73,16 @@ impl Settings {
         if !(self.has_tls_ports() || self.tls_metrics || self.tls_replication || is_node) {
             return Ok(None);
         }
-        let pair = |certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
-            Some(KeyPairFiles { certificate: certificate.clone()?, key: key.clone()? })
+        let pair = |certificate: &Option<PathBuf>, key: &Option<PathBuf>, passphrase: &Secret| {
+            Some(KeyPairFiles {
+                certificate: certificate.clone()?,
+                key: key.clone()?,
+                passphrase: passphrase.expose().map(str::to_owned),
+            })
         };
         let options = Options {
-            server: pair(&self.tls_cert_file, &self.tls_key_file),
-            client: pair(&self.tls_client_cert_file, &self.tls_client_key_file),
+            server: pair(&self.tls_cert_file, &self.tls_key_file, &self.tls_key_file_pass),
+            client: pair(&self.tls_client_cert_file, &self.tls_client_key_file, &self.tls_client_key_file_pass),
             ca_file: self.tls_ca_cert_file.clone(),
             ca_directory: self.tls_ca_cert_dir.clone(),
             client_auth: match self.tls_auth_clients {
@@ -91,6 +95,7 @@ impl Settings {
             ciphersuites: self.tls_ciphersuites.clone(),
             session_timeout: if self.tls_session_caching { self.tls_session_cache_timeout } else { Duration::ZERO },
             is_node,
+            expected_peer_names: self.tls_expected_peer_name.split_whitespace().map(str::to_owned).collect(),
         };
         tls::Config::load(&options).map(Some)
     }

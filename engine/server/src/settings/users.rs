@@ -67,11 +67,14 @@ impl Kind for UserList {
     }
 }
 
-impl Settings {
-    /// The password with which a node logs in to another while they share no secret.
-    pub fn join_password(&self) -> Option<&str> {
-        self.masterauth.expose().or_else(|| self.requirepass.expose())
+/// Fails if other nodes with these settings could not log in to this one before they have the cluster's secret.
+pub(super) fn check_node_login(users: &Users, settings: &Settings) -> Result<(), InvalidValue> {
+    let has_own = settings.cluster_password_file.is_some() || settings.masterauth.expose().is_some();
+    if !settings.cluster_enabled || has_own || users.has_unrestricted_default() {
+        return Ok(());
     }
+    let reason = "new nodes cannot join as the default user, because it is off or restricted";
+    Err(InvalidValue::new(reason, "give all nodes the same cluster-password-file"))
 }
 
 /// Reads the users that a server starts with. `locate` adds the location of a setting to its error.

@@ -38,7 +38,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use l2::{Superblock, Tier};
+use l2::{DataKey, Keyring, Superblock, Tier};
 use uring::FileHandle;
 
 use crate::pace::clock::{Clock, HostClock};
@@ -73,6 +73,8 @@ pub struct Storage {
     indexes: Vec<PathBuf>,
     /// The latest superblock of each shard, from which the next is derived.
     superblocks: Mutex<Vec<Superblock>>,
+    /// The keys of the key file that the superblocks may be wrapped with: one, except after a failed change.
+    openers: Mutex<Vec<DataKey>>,
     /// The lock file of each directory.
     locks: Vec<File>,
     pairing: Pairing,
@@ -121,6 +123,7 @@ pub fn open(settings: &Settings, core_count: usize) -> Result<Option<Opened>, St
         files: Vec::new(),
         indexes: indexes.iter().map(|index| index.path.clone()).collect(),
         superblocks: Mutex::default(),
+        openers: Mutex::new(start.openers.iter().flatten().take(1).cloned().collect()),
         locks,
     };
     let (mut tiers, mut superblocks, mut states) = (Vec::new(), Vec::new(), Vec::new());
@@ -181,6 +184,36 @@ impl Storage {
         // Free the shared memory now that the index is saved.
         let _ = fs::remove_file(&self.indexes[shard]);
         Ok(())
+    }
+
+    /// Wraps the data keys with `key`, so that the files no longer open with the old one. False if they already do.
+    ///
+    /// # Errors
+    /// A superblock cannot be written. Its file then still needs the old key.
+    pub fn change_key(&self, key: &DataKey) -> Result<bool, String> {
+        let (Ok(mut openers), Ok(mut superblocks)) = (self.openers.lock(), self.superblocks.lock()) else {
+            return Ok(false);
+        };
+        if openers.iter().all(|known| known == key) {
+            return Ok(false);
+        }
+        openers.retain(|known| known != key);
+        openers.push(key.clone());
+        for (superblock, file) in superblocks.iter_mut().zip(&self.files) {
+            let place = (superblock.identity, superblock.shard);
+            let ring = superblock.keys.as_ref().and_then(|wrapped| Keyring::unwrap(wrapped, place, &openers));
+            superblock.keys = Some(ring.expect("this process has wrapped the keys").0.rewrap(place, key));
+            superblock.written_ms = HostClock::default().now().unix_ms;
+            // A file has two copies of its superblock. A failed write is repeated in the same place.
+            for _ in 0..2 {
+                let next = Superblock { sequence: superblock.sequence + 1, ..superblock.clone() };
+                files::write_block(file, next.file_offset(), &next.encode())
+                    .map_err(|error| format!("cannot write to the SSD tier in {}: {error}", self.directories))?;
+                *superblock = next;
+            }
+        }
+        *openers = vec![key.clone()];
+        Ok(true)
     }
 
     /// True if copy-on-write can be disabled on the file system of a shard's directory.

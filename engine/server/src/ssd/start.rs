@@ -36,7 +36,7 @@ pub struct Start<'a> {
     boot: [u8; 16],
     now_ms: u64,
     /// The keys in the key file.
-    openers: Option<Vec<DataKey>>,
+    pub openers: Option<Vec<DataKey>>,
     /// Each shard's keyring, if the existing files are reused.
     pub keyrings: Vec<(Keyring, bool)>,
 }

@@ -83,6 +83,7 @@ mod renamed_commands;
 mod replica;
 #[cfg(not(feature = "glommio"))]
 mod replica_link;
+mod rotation;
 mod scripts;
 mod sessions;
 mod settings;

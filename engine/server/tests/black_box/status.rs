@@ -10,7 +10,7 @@ use crate::observability::{get, raw, start_with, value};
 
 /// Waits for a status that satisfies `is_expected`, and returns it.
 #[track_caller]
-fn wait_for_status(server: &Server, what: &str, is_expected: impl Fn(&Status) -> bool) -> Status {
+pub fn wait_for_status(server: &Server, what: &str, is_expected: impl Fn(&Status) -> bool) -> Status {
     let mut status = Status::default();
     wait_until(what, || {
         // A node that loses its lease closes the connections that wait for a reply.

@@ -30,7 +30,7 @@ pub fn open(port: u16, files: &TlsFiles) -> Stream {
     try_open(port, &files.options()).unwrap()
 }
 
-fn ping(port: u16, options: &Options) -> Result<Value, client::Error> {
+pub fn ping(port: u16, options: &Options) -> Result<Value, client::Error> {
     Connection::new(try_open(port, options)?).call(["PING"])
 }
 

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod load;
+mod security;
 mod server;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -67,13 +68,16 @@ pub(crate) const RULES: &[Rule] = &[
     rule("late-ticks", Scope::Server, 5, load::late_ticks),
     rule("ssd-overloaded", Scope::Server, 3, load::ssd_overloaded),
     rule("too-many-clients", Scope::Server, 0, load::too_many_clients),
-    rule("certificate-expiring", Scope::Server, 0, server::certificate_expiring),
-    rule("failed-logins", Scope::Server, 0, server::failed_logins),
-    rule("access-denied", Scope::Server, 0, server::access_denied),
+    rule("reload-failed", Scope::Server, 0, security::reload_failed),
+    rule("certificate-expiring", Scope::Server, 0, security::certificate_expiring),
+    rule("old-secret-valid", Scope::Cluster, 5, security::old_secret_valid),
+    rule("failed-logins", Scope::Server, 0, security::failed_logins),
+    rule("access-denied", Scope::Server, 0, security::access_denied),
     rule("shard-in-one-zone", Scope::Cluster, 5, cluster::shard_in_one_zone),
     rule("node-degraded", Scope::Node, 0, cluster::node_degraded),
     rule("data-set-aside", Scope::Node, 0, cluster::data_set_aside),
     rule("recent-failover", Scope::Cluster, 0, cluster::recent_failover),
+    rule("tls-peer-name-unchecked", Scope::Server, 0, security::peer_name_unchecked),
 ];
 
 fn found(severity: Severity, summary: impl Into<String>, remedy: impl Into<String>) -> Option<Problem> {

@@ -1,4 +1,4 @@
-//! Rules about what a server depends on: disks, other servers, certificates and credentials.
+//! Rules about what a server depends on: disks and other servers.
 
 use super::{and_more, found};
 use crate::Severity::{Critical, Warning};
@@ -9,9 +9,6 @@ const DISK_FULL_SHARE: f64 = 0.97;
 /// With less space than this, the next write is about to fail.
 const DISK_AVAILABLE_BYTES_MIN: u64 = 1 << 20;
 const REPLICA_LAG_S_MAX: f64 = 5.0;
-const CERTIFICATE_WARNING_S: i64 = 14 * 86_400;
-const FAILED_LOGINS_MIN: u64 = 5;
-const DENIED_MIN: u64 = 10;
 /// A backup may take its whole interval, and at least this long.
 const BACKUP_GRACE_S: u64 = 600;
 
@@ -173,39 +170,5 @@ pub(super) fn origin_behind(status: &Status) -> Option<Problem> {
         Warning,
         format!("The change feed of the origin {} is behind{more}", origin.name),
         "Cached rows are read again meanwhile. Check the replication slot in PostgreSQL, and the server's log.",
-    )
-}
-
-pub(super) fn certificate_expiring(status: &Status) -> Option<Problem> {
-    let soonest = status.certificates.iter().min_by_key(|certificate| certificate.expires_in_s)?;
-    let (name, setting) = match soonest.role.as_str() {
-        "ca" => ("CA certificate", "tls-ca-cert-file"),
-        "client" => ("client certificate", "tls-client-cert-file"),
-        _ => ("certificate", "tls-cert-file"),
-    };
-    let time = duration(soonest.expires_in_s.unsigned_abs());
-    let remedy = format!("Replace the file of `{setting}`, and send SIGHUP to the server.");
-    match soonest.expires_in_s {
-        ..0 => found(Critical, format!("The {name} expired {time} ago"), remedy),
-        0..CERTIFICATE_WARNING_S => found(Warning, format!("The {name} expires in {time}"), remedy),
-        _ => None,
-    }
-}
-
-pub(super) fn failed_logins(status: &Status) -> Option<Problem> {
-    let failed = Some(status.errors.failed_logins).filter(|failed| *failed >= FAILED_LOGINS_MIN)?;
-    found(
-        Warning,
-        format!("{} logins with a wrong password in the last minute", count(failed)),
-        "`ACL LOG` shows the user and the client. Update its password, or block its address.",
-    )
-}
-
-pub(super) fn access_denied(status: &Status) -> Option<Problem> {
-    let denied = Some(status.errors.denied).filter(|denied| *denied >= DENIED_MIN)?;
-    found(
-        Warning,
-        format!("ACL rules denied {} requests in the last minute", count(denied)),
-        "`ACL LOG` shows the user and what it tried. Fix the client, or grant the right with `ACL SETUSER`.",
     )
 }

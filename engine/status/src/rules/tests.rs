@@ -29,7 +29,11 @@ pub(crate) fn healthy() -> Status {
             query_ms: Some(300.0),
             ..Origin::default()
         }],
-        certificates: vec![Certificate { role: "server".into(), expires_in_s: 15 * 86_400 }],
+        certificates: vec![Certificate {
+            role: "server".into(),
+            expires_in_s: 15 * 86_400,
+            lifetime_s: Some(365 * 86_400),
+        }],
         errors: Errors { failed_logins: 4, denied: 9, ..Errors::default() },
         ..Status::default()
     }
@@ -136,6 +140,12 @@ const CASES: &[Case] = &[
     (|it| it.clients.connected = 90, "too-many-clients", "90 of 100"),
     (|it| it.certificates[0].expires_in_s = 6 * 86_400 - 9, "certificate-expiring", "certificate expires in 6 days"),
     (|it| it.certificates[0].expires_in_s = -1, "certificate-expiring", "critical"),
+    (|it| (it.certificates[0].expires_in_s, it.certificates[0].lifetime_s) = (400, Some(3600)), "", ""),
+    (|it| (it.certificates[0].expires_in_s, it.certificates[0].lifetime_s) = (300, Some(3600)),
+        "certificate-expiring", "warning"),
+    (|it| it.security.failed_reloads.push("aclfile".into()), "reload-failed", "used: aclfile"),
+    (|it| it.security.is_old_secret_valid = true, "old-secret-valid", "warning"),
+    (|it| it.security.is_peer_name_unchecked = true, "tls-peer-name-unchecked", "notice"),
     (|it| it.errors.failed_logins = 5, "failed-logins", "5 logins"),
     (|it| it.errors.denied = 10, "access-denied", "10 requests"),
 ];

@@ -362,7 +362,7 @@ pub(crate) fn info(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         write!(text, "{name}:{value}\r\n").expect(INFALLIBLE);
     }
     if let Some(clustering) = cache.cluster.clustering() {
-        health::write_stats(&clustering.stats(), topology.own, cache.acl.table_version, &mut text);
+        health::write_stats(&clustering.stats(), topology.own, cache.acl.table.version, &mut text);
     }
     reply.verbatim("txt", &text);
     Ok(())

@@ -6,10 +6,11 @@
 use cluster::{Cause, Change, Loss, NodeId, SLOT_COUNT};
 use protocol::{Arg, Reply};
 
+use crate::acl::UserChange;
 use crate::cluster::ClusterState;
 use crate::commands::cluster::CLUSTER;
 use crate::commands::server::pinion::SUBCOMMAND;
-use crate::dispatch::{Cache, Call, CommandError, Effect};
+use crate::dispatch::{Cache, Call, CommandError, Effect, Job, Outcome};
 use crate::spec::{Command, Spec, flag};
 use crate::text::number;
 
@@ -141,7 +142,7 @@ pub(crate) const CLUSTER_FORGET: Spec = Spec {
     arity: 3,
     syntax: "node-id",
     flags: flag::ADMIN | flag::LOADING | flag::STALE | flag::NO_MULTI,
-    summary: "Removes a node that owns no slots from the cluster.",
+    summary: "Removes a node that owns no slots from the cluster, and replaces the secret that it knows.",
     complexity: "O(1)",
     ..CHANGE
 };
@@ -156,6 +157,8 @@ pub(crate) fn forget(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
         return Err(CommandError::text("ERR I tried hard but I can't forget myself..."));
     }
     if cluster_state.view.node(node).is_none() {
+        // It still knows the cluster's secret.
+        cache.effects.push(Effect::ChangeCluster(Change::Forget { node }));
         reply.ok();
         return Ok(());
     }
@@ -227,6 +230,21 @@ pub(crate) fn recover(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) ->
     cache.effects.push(Effect::RecoverCluster);
     reply.ok();
     Ok(())
+}
+
+pub(crate) const PINION_ROTATE_SECRET: Spec = Spec {
+    name: "pinion|rotate-secret",
+    flags: PINION_RECOVER.flags | flag::BARRIER | flag::QUERIES_CORES,
+    summary: "Replaces the secret with which the nodes of the cluster log in to each other.",
+    ..PINION_RECOVER
+};
+
+/// Replies once the old secret is invalid.
+pub(crate) fn rotate_secret(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Result<Outcome, CommandError> {
+    cluster_state(cache)?;
+    let change = UserChange::new(cache.acl.shared.clone(), None);
+    cache.effects.push(Effect::ChangeUsers(change.clone()));
+    Ok(Outcome::Job(Box::new(Job::user_change(call.command, change))))
 }
 
 pub(crate) const PINION_INVITE: Spec = Spec {

@@ -52,7 +52,7 @@ pub(crate) const ACL_LOAD: Spec =
 
 pub(crate) fn load(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     let users = cache.config.read_acl_file().map_err(CommandError::new)?;
-    change(cache, call, UserEdit::Replace(users.with_default(cache.settings.password())), reply)
+    change(cache, call, UserEdit::Replace(users.with_default(cache.settings.requirepass.accepted())), reply)
 }
 
 /// Applies an edit, and replies once every core has applied it to its connections; in a cluster, on every node.
@@ -62,7 +62,7 @@ fn change(cache: &mut Cache, call: &Call<'_>, edit: UserEdit, reply: &mut Reply<
         if !cache.may_block() {
             return Err(CommandError::text("ERR In a cluster, users cannot be changed inside a transaction"));
         }
-        let change = UserChange::new(cache.acl.shared.clone(), edit);
+        let change = UserChange::new(cache.acl.shared.clone(), Some(edit));
         access::begin_change(cache, client);
         cache.effects.push(Effect::ChangeUsers(change.clone()));
         return Ok(Outcome::Job(Box::new(Job::user_change(command, change))));

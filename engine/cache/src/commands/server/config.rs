@@ -81,8 +81,8 @@ pub(crate) fn set(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> 
         return Err(CommandError::new(set_failed("requirepass", reason)));
     }
     cache.config.set(&pairs).map_err(CommandError::new)?;
-    if let Some(password) = password {
-        cache.acl.shared.set_requirepass(password);
+    if password.is_some() {
+        cache.acl.shared.set_requirepass(cache.config.cache_settings().requirepass.accepted());
     }
     cache.gather_ok(call.command, reply, Cache::apply_settings)
 }

@@ -52,7 +52,7 @@ impl Endpoints {
     /// Creates the endpoints of a server whose cores are about to start.
     pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, process: Process) -> Endpoints {
         let Process { stopping, saves, clustering, .. } = process.clone();
-        let probes = Probes { cores: Rc::clone(&cores), stopping, saves, clustering };
+        let probes = Probes { cores: Rc::clone(&cores), stopping, saves, clustering, tls: process.live.tls().clone() };
         let (metrics, keys) = (Recent(Mutex::default()), Recent(Mutex::default()));
         Endpoints { cores, probes, process, samples, metrics, keys }
     }

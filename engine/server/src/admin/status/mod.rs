@@ -18,9 +18,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cache::config::Config;
 use cache::{INDEX_BYTES_PER_ITEM, PINION_VERSION, Report};
 use status::advice::Advice;
-use status::{Certificate, Clients, Doctor, Memory, Persistence, Server, Ssd, Stall, Status};
+use status::{Certificate, Clients, Doctor, Memory, Persistence, Security, Server, Ssd, Stall, Status};
 use tokio::time::{self, MissedTickBehavior};
 
 use self::disk::DiskWatch;
@@ -30,6 +31,7 @@ use self::rates::Rates;
 use crate::admin::cores::Cores;
 use crate::admin::process::Process;
 use crate::pace::clock::Clock;
+use crate::settings::Requirement;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 const SETTLED_US: u64 = 1_500_000;
@@ -132,7 +134,15 @@ impl Sampler {
         (point.time_ms, point.limit_bytes) = (now.unix_ms, limit_bytes);
         point.used_bytes = report.used_bytes + overhead_bytes;
         samples.history.add(&point, now.mono_us);
-        let certificate = |&(role, expires_in_s): &(&str, i64)| Certificate { role: role.to_owned(), expires_in_s };
+        let lifetimes = self.process.live.tls().current().map(|it| it.lifetimes()).unwrap_or_default();
+        let certificate = |&(role, expires_in_s): &(&str, i64)| {
+            let lifetime_s = match role {
+                "server" => lifetimes.server_s,
+                "client" => lifetimes.client_s,
+                _ => lifetimes.ca_s,
+            };
+            Certificate { role: role.to_owned(), expires_in_s, lifetime_s }
+        };
         let (read_us, is_overloaded) = (info.disk.read_us, info.disk.overloaded_cores > 0);
         Some(Status {
             server: Server {
@@ -173,6 +183,7 @@ impl Sampler {
         status.replication = self.links.replication(&self.process, now);
         status.origins = self.process.origins.as_ref().map(|it| self.links.origins(it, now)).unwrap_or_default();
         status.persistence = self.persistence();
+        status.security = self.security(status.replication.primary.is_some());
         status.cluster = self.process.clustering.as_ref().map(|it| cluster::describe(it, wanted_replicas, now));
         self.doctor.examine(&mut status, now.mono_us / 1000, &ignored);
         if let Some((clustering, cluster)) = self.process.clustering.as_ref().zip(status.cluster.as_ref()) {
@@ -184,6 +195,15 @@ impl Sampler {
         samples.is_replica = status.replication.primary.is_some();
         let (failed_logins, advice) = (samples.failed_logins, Rc::clone(&samples.advice));
         samples.last = Some(Rc::new(Sample { status, json, reads: self.rates.reads, failed_logins, advice }));
+    }
+
+    fn security(&self, is_replica: bool) -> Security {
+        let live = &self.process.live;
+        let (failed_reloads, is_old_secret_valid) = (live.failed_reloads(), live.acl().table().rotation.is_pending());
+        let settings = live.settings();
+        let has_tls_links = settings.tls_replication && is_replica || settings.node_tls() != Requirement::No;
+        let is_peer_name_unchecked = has_tls_links && settings.tls_expected_peer_name.trim().is_empty();
+        Security { failed_reloads, is_old_secret_valid, is_peer_name_unchecked }
     }
 
     fn persistence(&mut self) -> Persistence {

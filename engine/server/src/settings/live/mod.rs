@@ -9,22 +9,24 @@
 //! Absent on purpose: glob patterns, which the command handles, and applying a change, which each user of a setting
 //! does.
 
+mod files;
+
 use super::environment::EnvironmentSecrets;
 use super::host::HostLimits;
-use super::load::{self, Loaded, ReadFile};
+use super::load::{self, Loaded};
 use super::redis_only;
 use super::table::{Change, RENAME_COMMAND, Setting};
 use super::users::{self, USER, UserLines};
-use super::{InvalidValue, Settings, SettingsError, rewrite};
+use super::{InvalidValue, Secret, Settings, rewrite};
 use cache::config::{CacheSettings, Config, NO_ACL_FILE, set_failed};
-use cache::{Acl, Users};
+use cache::{Acl, NODE_USER, Users};
 use environment::Environment;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tls::{LoadError, SharedConfig};
 
 /// The names that CONFIG accepts: Pinion's settings, their aliases, and the Redis-only settings. Users are
@@ -52,7 +54,6 @@ struct Shared {
     /// Held across read, modify and write, so that CONFIG SET and SIGHUP cannot overwrite each other's changes.
     changing: Mutex<()>,
     file: Option<PathBuf>,
-    secrets: EnvironmentSecrets,
     host: HostLimits,
     revision: AtomicU64,
     guard: OnceLock<Guard>,
@@ -80,6 +81,13 @@ struct State {
     requested: Settings,
     /// The values of Redis-only settings that were set.
     redis_only: BTreeMap<&'static str, String>,
+    secrets: EnvironmentSecrets,
+    /// The content of `cluster-password-file`.
+    cluster_password: Secret,
+    /// The users that `aclfile` had when it was last applied.
+    file_users: Arc<Users>,
+    /// The settings whose changed files cannot be used.
+    failed_reloads: Vec<String>,
 }
 
 impl State {
@@ -118,12 +126,22 @@ impl Deref for SettingsGuard<'_> {
 impl LiveSettings {
     /// Starts with the `loaded` settings. Later changes are checked against the host's limits.
     pub fn new(loaded: Loaded, host: HostLimits) -> LiveSettings {
-        let Loaded { settings, requested, file, users, from_variables: secrets, .. } = loaded;
-        let acl = Acl::new(users, settings.requirepass.expose());
-        let state = RwLock::new(State { settings, requested, redis_only: BTreeMap::new() });
+        let Loaded { settings, requested, file, users, cluster_password, from_variables: secrets, .. } = loaded;
+        let acl = Acl::new(users.clone(), settings.requirepass.accepted());
+        acl.set_cluster_passwords(cluster_password.accepted());
+        let (file_users, (redis_only, failed_reloads)) = (Arc::new(users), Default::default());
+        let state = RwLock::new(State {
+            settings,
+            requested,
+            redis_only,
+            secrets,
+            cluster_password,
+            file_users,
+            failed_reloads,
+        });
         let (changing, revision, guard) = (Mutex::new(()), AtomicU64::new(0), OnceLock::new());
         let tls = SharedConfig::default();
-        let shared = Arc::new(Shared { state, changing, file, secrets, host, revision, guard, tls, acl });
+        let shared = Arc::new(Shared { state, changing, file, host, revision, guard, tls, acl });
         LiveSettings { shared, environment: Environment::default() }
     }
 
@@ -160,50 +178,29 @@ impl LiveSettings {
         self.shared.state.read().expect("no thread panics while holding the settings lock")
     }
 
+    fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
+        self.shared.state.write().expect("no thread panics while holding the settings lock")
+    }
+
+    /// The user and password with which this server logs in to another while they share no secret. Either may be empty.
+    pub fn login(&self) -> (String, String) {
+        let State { settings, cluster_password, .. } = &*self.state();
+        let in_cluster = |password: &Secret| password.expose().filter(|_| settings.cluster_enabled).map(str::to_owned);
+        if let Some(password) = in_cluster(cluster_password) {
+            return (NODE_USER.to_owned(), password);
+        }
+        let password = settings.masterauth.expose().map(str::to_owned).or_else(|| in_cluster(&settings.requirepass));
+        (settings.masteruser.clone(), password.unwrap_or_default())
+    }
+
     /// The absolute path of the config file.
     pub fn file(&self) -> Option<&std::path::Path> {
         self.shared.file.as_deref()
     }
 
-    /// Rereads `requirepass-file` if the password came from it. Connected clients stay authenticated. Returns whether
-    /// the password changed, and appends any warnings about the file to `warnings`.
-    ///
-    /// # Errors
-    /// The file contains no valid password. The current password is kept.
-    pub fn reread_password(&self, read_file: ReadFile<'_>, warnings: &mut Vec<String>) -> Result<bool, SettingsError> {
-        let _changing = self.begin_change();
-        let Some(path) = self.state().settings.requirepass_file.clone() else { return Ok(false) };
-        let password = load::read_password_file(&path, read_file, warnings)
-            .map_err(|invalid| SettingsError::new("requirepass-file", invalid))?;
-        if password == self.state().settings.requirepass {
-            return Ok(false);
-        }
-        let mut state = self.shared.state.write().expect("no thread panics while holding the settings lock");
-        self.shared.acl.set_requirepass(password.expose());
-        warnings.extend(self.shared.acl.ignores_requirepass().then(|| REQUIREPASS_IGNORED.to_owned()));
-        state.settings.requirepass = password.clone();
-        state.requested.requirepass = password;
-        drop(state);
-        self.shared.revision.fetch_add(1, Ordering::Release);
-        self.environment.notify();
-        Ok(true)
-    }
-
     /// The TLS configuration that follows from the settings. It is empty until the server has stored the first one.
     pub fn tls(&self) -> &SharedConfig {
         &self.shared.tls
-    }
-
-    /// Rereads the TLS files for new connections. Returns false if nothing uses TLS.
-    ///
-    /// # Errors
-    /// A file cannot be used. The current configuration is kept.
-    pub fn reload_tls(&self) -> Result<bool, LoadError> {
-        let _changing = self.begin_change();
-        let settings = self.settings().clone();
-        let Some(config) = settings.load_tls()? else { return Ok(false) };
-        self.tls().replace(Some(config));
-        Ok(true)
     }
 
     fn begin_change(&self) -> MutexGuard<'_, ()> {
@@ -260,7 +257,7 @@ impl Config for LiveSettings {
             tracing::warn!("{warning}");
         }
         tls.into_iter().for_each(|config| self.tls().replace(config));
-        let mut state = self.shared.state.write().expect("no thread panics while holding the settings lock");
+        let mut state = self.state_mut();
         (state.settings, state.requested) = (settings, requested);
         state.redis_only.extend(redis_only);
         drop(state);
@@ -272,7 +269,7 @@ impl Config for LiveSettings {
     fn note_primary(&mut self, address: &str) {
         let _changing = self.begin_change();
         let Some(setting) = Setting::find("replicaof") else { return };
-        let mut state = self.shared.state.write().expect("no thread panics while holding the settings lock");
+        let mut state = self.state_mut();
         // A host name that does not parse is not recorded, so it is forgotten on restart.
         let _ = (setting.put)(&mut state.settings, address);
         let _ = (setting.put)(&mut state.requested, address);
@@ -285,9 +282,9 @@ impl Config for LiveSettings {
         let mut requested = self.state().requested.clone();
         if requested.aclfile.is_none() {
             requested.user =
-                UserLines::of(&self.shared.acl.users().following(requested.requirepass.expose()).lines_beside(None));
+                UserLines::of(&self.shared.acl.users().following(requested.requirepass.accepted()).lines_beside(None));
         }
-        self.shared.secrets.remove_from(&mut requested);
+        self.state().secrets.remove_from(&mut requested);
         rewrite::rewrite(path, &requested).map_err(|error| {
             tracing::warn!("CONFIG REWRITE of {} failed: {error}", path.display());
             format!("ERR Rewriting config file: {error}")
@@ -326,7 +323,7 @@ impl Config for LiveSettings {
         // The password from `requirepass-file` is left out, so that the default user keeps following that file.
         let users = self.shared.acl.users();
         let lines = if requirepass.is_from_file() {
-            users.following(requirepass.expose()).lines_beside(None)
+            users.following(requirepass.accepted()).lines_beside(None)
         } else {
             users.lines()
         };
@@ -440,7 +437,7 @@ mod tests {
     #[test]
     fn redis_config_dump_can_be_written_back() {
         let mut refused = Vec::new();
-        for line in include_str!("../../tests/redis-7.0.config").lines() {
+        for line in include_str!("../../../tests/redis-7.0.config").lines() {
             let (name, value) = line.split_once(' ').unwrap_or((line, ""));
             let mut live = live();
             assert!(live.names().contains(&name) && live.get(name).is_some(), "{name}");
