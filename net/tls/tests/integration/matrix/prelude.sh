@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2119,SC2120
 # The functions of setups.txt. They work in the current directory, and share keys through its parent.
 
 CA='basicConstraints=critical,CA:TRUE keyUsage=keyCertSign'
