@@ -83,7 +83,7 @@ pub(crate) struct Extensions {
     /// How many more CAs may be below this one.
     pub path_length: Option<u32>,
     pub constraints: Option<Constraints>,
-    is_ca: Option<bool>,
+    pub is_ca: Option<bool>,
     key_usage: Option<u8>,
     netscape_type: Option<u8>,
     /// Indexed by [`Side`].

@@ -78,9 +78,11 @@ impl Source<'_> {
     pub fn check_listed(self, own: &[Certificate], listed: &[Certificate], now: UnixTime) -> Result<(), LoadError> {
         let check = |one| paths::verify_listed(one, listed, now);
         for one in own.iter().filter(|it| own.len() <= CHOSEN_MAX && it.check_validity(now).is_ok()) {
-            if let Err(fault) = check(one)
-                && !listed.iter().any(|it| it.subject == one.subject && it.key == one.key && check(it).is_ok())
-            {
+            let Err(fault) = check(one) else { continue };
+            // A CA whose root has expired is left over like the root itself, so any valid CA replaces it.
+            let replaces =
+                |it: &Certificate| fault == Fault::IssuerValidity || it.subject == one.subject && it.key == one.key;
+            if !listed.iter().any(|it| replaces(it) && check(it).is_ok()) {
                 return Err(self.error(format_args!("has the certificate {}, which {fault}", one.label())));
             }
         }

@@ -115,6 +115,8 @@ impl<'a> Search<'a> {
             self.signatures_left = self.signatures_left.checked_sub(1).ok_or(Fault::TooComplex)?;
             subject.check_signed_by(issuer)?;
             self.check_issuer(issuer, below)?;
+            // An ordinary certificate that has its issuer's name looks like an old root.
+            Fault::NotAuthority.unless(rest.len() == path.len() || issuer.extensions.is_ca.is_some())?;
             rest = below;
         }
         let first = path.first().ok_or(Fault::UnknownIssuer)?;
