@@ -495,6 +495,7 @@ groups:
     expr: |-
       increase(pinion_acl_denied_commands_total[1m]) + increase(pinion_acl_denied_keys_total[1m])
       + increase(pinion_acl_denied_channels_total[1m]) >= 10
+      or increase(pinion_acl_denied_databases_total[1m]) >= 10
     for: 30s
     labels: { severity: warning, problem: access-denied }
     annotations:

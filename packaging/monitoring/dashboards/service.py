@@ -107,7 +107,8 @@ ERRORS = [
     ],
     [
         graph("Denied access", "ops", "ACL LOG shows the users and addresses.",
-              {kind: rate(f"pinion_acl_denied_{kind}_total") for kind in ["logins", "commands", "keys", "channels"]}),
+              {kind: rate(f"pinion_acl_denied_{kind}_total")
+               for kind in ["logins", "commands", "keys", "channels", "databases"]}),
         graph("TLS handshakes", "ops", "Completed handshakes include the resumed ones.",
               {"completed": rate("pinion_tls_handshakes_total"),
                "resumed": rate("pinion_tls_resumed_handshakes_total"),
