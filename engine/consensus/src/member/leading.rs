@@ -204,6 +204,9 @@ impl Member {
         } else if !gone.is_empty() {
             let change = ChangeMembers::RemoveNodes(gone);
             current.raft.change_membership(change, true).await.map_err(Error::library)?;
+        } else if membership.get_node(&current.id).is_some_and(|own| view.node(own.node).is_none()) {
+            // A forgotten leader would keep leading without a vote, and keep the log.
+            self.resign().await?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Creates and replaces the cluster's secret.
 //!
 //! ```text
-//!   request --> due --no forgotten node gets the log--> a new secret beside the old --all nodes have it--> only the new
+//!   request --> due --no forgotten node gets the log--> new and old secret --all nodes have it--> only the new
 //! ```
 //!
 //! Invariants
