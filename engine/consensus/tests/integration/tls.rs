@@ -65,7 +65,7 @@ fn only_nodes_with_a_certificate_from_the_ca_can_join() {
     let port = nodes[0].bus_port;
     let why = [
         "its certificate is not signed by a valid CA of tls-ca-cert-file",
-        "it ended the connection with the alert DecryptError",
+        "it does not accept our certificate (UnknownCA)",
         "the nodes of this cluster speak TLS; set tls-cluster to yes at this one too",
     ];
     for (untrusted, why) in untrusted_nodes.iter().zip(why) {
@@ -74,7 +74,7 @@ fn only_nodes_with_a_certificate_from_the_ca_can_join() {
         wait_until(&line, || logged(&line) > 0);
     }
     let expected = [
-        "the node at 127.0.0.1 is rejected: it ended the connection with the alert DecryptError",
+        "the node at 127.0.0.1 is rejected: it does not accept our certificate (UnknownCA)",
         "the node at 127.0.0.1 is rejected: its certificate is not signed by a valid CA of tls-ca-cert-file",
         "the node at 127.0.0.1 is rejected: it speaks no TLS; set tls-cluster to yes at all nodes",
     ];

@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn every_setting_that_names_a_file_is_followed() {
-        let without_secrets = ["logfile", "pidfile", "cluster-config-file"];
+        let without_secrets = ["logfile", "pidfile", "cluster-config-file", "bucket-profile"];
         let live = LiveSettings::new(Loaded::default(), HostLimits { memory_bytes: 1 << 30, clients_max: 9, cpus: 1 });
         let origins = Arc::new(Mutex::new(OriginThread::new(&Settings::default(), 1)));
         let reloader = Reloader { live, origins, storage: Weak::new() };

@@ -134,8 +134,8 @@ fn a_drain_that_evicts_says_so_before_and_afterwards() {
     assert_eq!(members[0].ask("CONFIG SET maxmemory 256mb"), "ok");
     assert_eq!(members[2].ask("CONFIG SET maxmemory 32mb"), "ok");
     let mut source = members[0].server.client();
-    // Half of these keys belong to the other primary, and are refused.
-    (0..800).for_each(|number| _ = source.setrange::<_, _, ()>(format!("large:{number}"), 100_000, "x"));
+    // Half of these keys belong to the other primary, and are refused. The small node may get only a fifth of the rest.
+    (0..800).for_each(|number| _ = source.setrange::<_, _, ()>(format!("large:{number}"), 250_000, "x"));
     let (drained, small) = (operate(&members[0], &drain), address(&members[2]));
     drained.prints(0, &format!("WARNING: {small} gets more data than fits"));
     drained.prints(0, &format!("{small} has evicted"));

@@ -105,7 +105,7 @@ fn a_stuck_script_is_reported_and_its_errors_name_no_key() {
 fn key_names_need_a_login_with_the_matching_rights() {
     let (server, port) = start_with(&["--slowlog-log-slower-than", "0"]);
     let mut client = server.client();
-    redis::cmd("SET").arg(b"secret\xff\n").arg("x".repeat(5000)).exec(&mut client).unwrap();
+    redis::cmd("SET").arg(b"covert\xff\n").arg("x".repeat(5000)).exec(&mut client).unwrap();
     assert_eq!(run(&mut client, "ACL SETUSER viewer on >pass:word +pinion|bigkeys ~other:*"), "ok");
     assert!(
         keys(port, "viewer:pass:word", "Host: x")
@@ -113,10 +113,10 @@ fn key_names_need_a_login_with_the_matching_rights() {
     );
     assert_eq!(run(&mut client, "ACL SETUSER viewer %R~*"), "ok");
     let lists: KeyLists = body(&keys(port, "viewer:pass:word", "Host: cache.example"));
-    assert!(matches!(&lists.largest_keys, Permitted::Entries(it) if it[0].key == r"secret\xff\x0a"), "{lists:?}");
+    assert!(matches!(&lists.largest_keys, Permitted::Entries(it) if it[0].key == r"covert\xff\x0a"), "{lists:?}");
     assert!(matches!((&lists.hot_keys, &lists.slow_commands), (Permitted::Denied(_), Permitted::Denied(_))));
     let lists = keys(port, ":", "Host: localhost:1");
-    assert!(lists.contains(r#""arguments":["SET","secret"#) && !lists.contains("pass:word"), "{lists}");
+    assert!(lists.contains(r#""arguments":["SET","covert"#) && !lists.contains("pass:word"), "{lists}");
     assert_eq!(run(&mut client, "ACL SETUSER viewer off"), "ok");
     for (response, code) in [
         (get(port, "/api/keys"), 401),
@@ -126,11 +126,11 @@ fn key_names_need_a_login_with_the_matching_rights() {
         (keys(port, ":", "Host: rebound.example"), 403),
         (keys(port, ":", "Host: localhost\r\nX-Forwarded-For: 192.0.2.1"), 403),
     ] {
-        assert!(response.starts_with(&format!("HTTP/1.1 {code}")) && !response.contains("secret"), "{response}");
+        assert!(response.starts_with(&format!("HTTP/1.1 {code}")) && !response.contains("covert"), "{response}");
     }
     assert!(run(&mut client, "ACL LOG 1").contains("dashboard"));
     wait_for_status(&server, "the logins are counted", |status| status.errors.failed_logins == 2);
-    assert!(["/", "/metrics", "/api/status", "/api/history"].iter().all(|path| !get(port, path).contains("secret")));
+    assert!(["/", "/metrics", "/api/status", "/api/history"].iter().all(|path| !get(port, path).contains("covert")));
     assert!(get(port, "/").contains("content-security-policy: default-src 'none'"));
 }
 
