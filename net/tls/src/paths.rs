@@ -91,7 +91,13 @@ impl<'a> Search<'a> {
             return self.validate(path);
         }
         let mut fault = Fault::UnknownIssuer;
-        for (issuer, is_listed) in candidates {
+        for &(issuer, is_listed) in &candidates {
+            // A cross-certificate must not lift the limits of a listed root.
+            let is_its_root =
+                |it: &Certificate| it.is_root() && it.key == issuer.key && it.check_validity(self.now).is_ok();
+            if !issuer.is_root() && candidates.iter().any(|(it, is_listed)| *is_listed && is_its_root(it)) {
+                continue;
+            }
             Fault::TooComplex.unless(path.len() < LENGTH_MAX)?;
             self.steps_left = self.steps_left.checked_sub(1).ok_or(Fault::TooComplex)?;
             path.push(issuer);
