@@ -18,7 +18,8 @@ impl Cache {
         if !self.primary_role.is_enabled() {
             return Err(CommandError::text("ERR this runtime does not support replicas"));
         }
-        let pending_replica = std::mem::take(self.replication.pending_replica(client));
+        let mut pending_replica = std::mem::take(self.replication.pending_replica(client));
+        pending_replica.login = Some(self.primary_role.log_in(std::sync::Arc::clone(self.clients.get(client).user())));
         self.primary_role.add_replica(&pending_replica);
         self.effects.push(Effect::AttachReplica { client, pending_replica });
         Ok(())

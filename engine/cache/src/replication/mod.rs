@@ -1,5 +1,6 @@
 //! Replication state: the two roles, which all cores share with the server's threads, and each core's own part.
 
+mod login;
 mod primary_role;
 mod replica_role;
 

@@ -12,10 +12,12 @@
 //! The server owns the sockets and buffers, and reports each replica's progress here.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
+use crate::acl::User;
 use crate::persistence::{AofStats, StreamPosition};
 use crate::replication::ReplicaRole;
+use crate::replication::login::ReplicaLogin;
 
 /// A client in the replication handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +32,8 @@ pub struct PendingReplica {
     pub position: Option<(String, u64)>,
     /// It sent SYNC instead of PSYNC, so it expects the snapshot without a replication ID.
     pub is_legacy_sync: bool,
+    /// Set once it has asked for a sync.
+    pub login: Option<Arc<ReplicaLogin>>,
     /// It wants the snapshot and no stream after it, as `redis-cli --rdb` does.
     pub is_rdb_only: bool,
     /// It announced itself as Pinion, so it understands Pinion's own commands.
@@ -242,6 +246,7 @@ struct Shared {
     has_stock_replica: AtomicBool,
     /// How often replicas have needed the items on the SSD.
     ssd_sync_round: AtomicU64,
+    logins: Mutex<Vec<Weak<ReplicaLogin>>>,
     /// Much of the stream has not been sent to some replica.
     is_stream_behind: AtomicBool,
     /// A replica waits for a snapshot.
@@ -381,6 +386,21 @@ impl PrimaryRole {
     /// The number of calls of `request_ssd_sync`.
     pub(crate) fn ssd_sync_round(&self) -> u64 {
         self.0.ssd_sync_round.load(Ordering::Acquire)
+    }
+
+    /// Records the login of a new replica, for as long as the result is kept.
+    pub(crate) fn log_in(&self, user: Arc<User>) -> Arc<ReplicaLogin> {
+        let login = Arc::new(ReplicaLogin::new(user));
+        let mut logins = self.0.logins.lock().unwrap_or_else(PoisonError::into_inner);
+        logins.retain(|it| it.strong_count() > 0);
+        logins.push(Arc::downgrade(&login));
+        login
+    }
+
+    /// Has the replicas of a user, or all, disconnected. Returns their number.
+    pub(crate) fn kill_replicas(&self, user: Option<&[u8]>) -> usize {
+        let logins = self.0.logins.lock().unwrap_or_else(PoisonError::into_inner);
+        logins.iter().filter_map(Weak::upgrade).filter(|login| login.kill(user)).count()
     }
 
     /// Sets whether items from the SSD have to wait for a replica that lags.

@@ -61,7 +61,8 @@ fn an_expired_certificate_fails_readiness_until_a_valid_one_replaces_it() {
 #[test]
 fn a_primary_and_its_replica_move_to_a_new_password() {
     let volume = Volume::with(&[("all", "\u{feff}old\r\n"), ("one", "old"), ("pinion.toml", "")]);
-    let (primary, config) = (Server::start(&["--requirepass-file", &volume.path("all")]), volume.path("pinion.toml"));
+    let (mut primary, config) =
+        (Server::start(&["--requirepass-file", &volume.path("all")]), volume.path("pinion.toml"));
     let one = volume.path("one");
     let variables = [("PINION_MASTERAUTH_FILE", &one[..]), ("PINION_CONFIG", &config)];
     let replica = Server::start_under("true", &["--replicaof", &format!("127.0.0.1 {}", primary.port)], &variables);
@@ -72,7 +73,8 @@ fn a_primary_and_its_replica_move_to_a_new_password() {
         volume.replace(&[("all", all), ("one", "new"), ("pinion.toml", "")]);
         wait_until(all, || accepted() == expected);
     }
-    run(&mut admin, "CLIENT KILL TYPE replica");
+    wait_for_reply(&mut admin, "CLIENT KILL TYPE replica", |reply| reply == "int(1)");
+    primary.log_line("disconnected: CLIENT KILL");
     assert_eq!(run(&mut admin, "SET k later"), "ok");
     wait_for_reply(&mut follower, "GET k", |reply| reply.contains("later"));
     assert_eq!(run(&mut follower, "CONFIG REWRITE"), "ok");
@@ -161,4 +163,15 @@ fn a_new_node_that_could_never_join_its_seeds_does_not_start() {
     let flags = ["--cluster-seeds", "127.0.0.1:1", "--cluster-port", "1", "--user", "default on nopass ~* +get"];
     let failure = Server::try_start(free_port(), &flags).err().unwrap().stderr;
     assert!(failure.contains("give all nodes the same cluster-password-file"), "{failure}");
+}
+
+#[test]
+fn a_replica_is_disconnected_when_its_user_is_deleted() {
+    let mut primary = Server::start(&["--user", "copy on >pass +psync +replconf +ping"]);
+    let address = format!("127.0.0.1 {}", primary.port);
+    let replica = Server::start(&["--replicaof", &address, "--masteruser", "copy", "--masterauth", "pass"]);
+    wait_for_field(&mut replica.client(), "master_link_status", "up");
+    assert_eq!(run(&mut primary.client(), "ACL DELUSER copy"), "int(1)");
+    primary.log_line("its user has been deleted");
+    wait_for_field(&mut replica.client(), "master_link_status", "down");
 }

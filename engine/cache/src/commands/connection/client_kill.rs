@@ -32,12 +32,13 @@ pub(crate) fn kill(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         [address] => (Filter::address(address.bytes()), true),
         args => (Filter::parse(args, DIALECT, own_id, &cache.acl.users)?, false),
     };
+    let replica_count = if is_legacy_form { 0 } else { kill_replicas(cache, call) };
     cache.gather(
         call.command,
         reply,
         move |cache| close(cache, own_id, &filter),
         move |_, closed, reply| {
-            let count: usize = closed.iter().map(|(count, _)| count).sum();
+            let count = replica_count + closed.iter().map(|(count, _)| count).sum::<usize>();
             match (is_legacy_form, count) {
                 (true, 0) => return Err(CommandError::text("ERR No such client")),
                 (true, _) => reply.ok(),
@@ -46,6 +47,19 @@ pub(crate) fn kill(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
             Ok(if closed.iter().any(|(_, has_own)| *has_own) { Outcome::Close } else { Outcome::Done })
         },
     )
+}
+
+/// Replicas have no session, so they match only by their type and their user.
+fn kill_replicas(cache: &Cache, call: &Call<'_>) -> usize {
+    let mut user = None;
+    for pair in call.args_from(2).chunks_exact(2) {
+        match (&pair[0].bytes().to_ascii_lowercase()[..], &pair[1].bytes().to_ascii_lowercase()[..]) {
+            (b"type", b"replica" | b"slave") | (b"skipme", _) => {}
+            (b"user", _) => user = Some(pair[1].bytes()),
+            _ => return 0,
+        }
+    }
+    cache.primary_role.kill_replicas(user)
 }
 
 /// Closes this core's matching clients. Returns their count and whether the caller matched; the caller is closed only

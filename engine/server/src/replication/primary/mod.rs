@@ -37,6 +37,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
+use cache::config::Config;
 use cache::{Commands, JournalEvent, Now, PrimaryRole, PrimaryStats, SaveState, StreamPosition};
 use client::request;
 use rustix::event::{PollFd, PollFlags};
@@ -496,6 +497,8 @@ impl Propagator {
             self.drop_stream();
         }
         self.send_heartbeats(settings.repl_ping_replica_period);
+        let acl = self.live.acl();
+        self.disconnect(|replica| replica.handshake.login.as_ref()?.revocation(&acl).map(str::to_owned));
         self.disconnect(|replica| {
             replica.has_timed_out(settings.repl_timeout, now_us).then(|| "timed out (repl-timeout)".to_owned())
         });

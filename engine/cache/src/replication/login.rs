@@ -1,0 +1,41 @@
+//! The login of a replica, which outlives its session so that it can still be revoked.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::acl::{Acl, User};
+
+/// The user that a replica has logged in as.
+#[derive(Debug)]
+pub struct ReplicaLogin {
+    user: Arc<User>,
+    is_killed: AtomicBool,
+}
+
+impl ReplicaLogin {
+    pub(crate) fn new(user: Arc<User>) -> ReplicaLogin {
+        ReplicaLogin { user, is_killed: AtomicBool::new(false) }
+    }
+
+    /// Marks it as killed, unless `user` names another. Returns true if that is new.
+    pub(crate) fn kill(&self, user: Option<&[u8]>) -> bool {
+        user.is_none_or(|name| name == self.user.name().as_bytes()) && !self.is_killed.swap(true, Ordering::Relaxed)
+    }
+
+    /// Why the replica has to be disconnected, if it has.
+    pub fn revocation(&self, acl: &Acl) -> Option<&'static str> {
+        if self.is_killed.load(Ordering::Relaxed) {
+            return Some("CLIENT KILL");
+        }
+        let exists = || acl.users().get(self.user.name().as_bytes()).is_some_and(|it| it.is_same(&self.user));
+        (!self.user.is_node() && !exists()).then_some("its user has been deleted")
+    }
+}
+
+impl PartialEq for ReplicaLogin {
+    fn eq(&self, other: &ReplicaLogin) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl Eq for ReplicaLogin {}
