@@ -1,20 +1,19 @@
-"""Turns a function into one whose results are cached."""
+"""The keys, tags and serializers of `@cached`."""
 
-import functools
+import hashlib
 import inspect
 import sys
 import uuid
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, Protocol
 
-P = ParamSpec("P")
-R = TypeVar("R")
+from ._core import tag_list
 
 Tags = Iterable[str] | Callable[..., Iterable[str]]
-# Takes a key, a function that makes the value, and the tags.
-Load = Callable[[str, Callable[[], bytes], Iterable[str]], bytes]
 
+# The server's limit.
+KEY_BYTES_MAX = 16 << 10
 # Types whose repr differs whenever their values do, and is the same in every process.
 KEY_TYPES = (type(None), bool, int, float, str, bytes, uuid.UUID)
 
@@ -27,40 +26,32 @@ class Serializer(Protocol):
     def loads(self, data: bytes, /) -> Any: ...
 
 
-def decorate(
-    function: Callable[P, R], load: Load, key: Callable[..., str] | None, tags: Tags, serializer: Serializer
-) -> Callable[P, R]:
-    if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
-        raise TypeError(f"{function.__qualname__} is async or a generator; only plain functions can be cached")
+def identifier(
+    function: Callable[..., object], key: Callable[..., str] | None, tags: Tags
+) -> Callable[..., tuple[bytes, list[str]]]:
+    """Returns a function that takes the arguments of a call, and gives its key and tags."""
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"{function.__qualname__} is a generator, which cannot be cached")
     if key is None and ("<" in function.__qualname__ or inspect.ismethod(inspect.unwrap(function))):
         raise TypeError(f"{function.__qualname__} is nested or bound, so its name does not identify it; give key=")
-    fixed_tags = () if callable(tags) else tag_list(tags)
+    fixed_tags = [] if callable(tags) else tag_list(tags)
     signature, name = inspect.signature(function), f"{_module_name(function)}.{function.__qualname__}"
 
-    @functools.wraps(function)
-    def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
+    def identify(*args: object, **kwargs: object) -> tuple[bytes, list[str]]:
         bound = signature.bind(*args, **kwargs)
         bound.apply_defaults()
-
-        def dumps() -> bytes:
-            data = serializer.dumps(function(*args, **kwargs))
-            return data.encode() if isinstance(data, str) else data
-
         if key is None:
             named = [f"{keyword!r}={_describe(value)}" for keyword, value in sorted(bound.kwargs.items())]
             arguments = ",".join([*map(_describe, bound.args), *named])
         else:
             arguments = key(*bound.args, **bound.kwargs)
-        own_tags = tag_list(tags(*bound.args, **bound.kwargs)) if callable(tags) else fixed_tags
-        # Even a result that was just computed is decoded, so that hits and misses return the same types.
-        return cast(R, serializer.loads(load(f"{name}({arguments})", dumps, own_tags)))
+        full_key = f"{name}({arguments})".encode()
+        if len(full_key) > KEY_BYTES_MAX:
+            # It has the prefix of the function's other keys, but only those end with a parenthesis.
+            full_key = f"{name}(...)#{hashlib.sha256(full_key).hexdigest()}".encode()
+        return full_key, tag_list(tags(*bound.args, **bound.kwargs)) if callable(tags) else fixed_tags
 
-    return wrapper
-
-
-def tag_list(tags: Iterable[str]) -> list[str]:
-    """A single string is one tag, not one per character."""
-    return [tags] if isinstance(tags, str) else list(tags)
+    return identify
 
 
 def _module_name(function: Callable[..., object]) -> str:

@@ -1,16 +1,21 @@
-"""The tracking connection to one primary. It has no thread: invalidations are read with the replies.
+"""The tracking connection to one primary. It has no reader of its own: invalidations are read with the replies.
+
+Callers queue their requests, and the holder of the lock sends all that are queued as one pipeline.
 
 Invariants
 - A proof counts from before its request was sent, and is extended only after the invalidations before the reply.
 - A connection's values end with it, because the server forgets what it has read.
+- Abandoned leases are released before any later request is sent.
 """
 
 import math
-import threading
+from collections import deque
+from dataclasses import dataclass, field
 from typing import Any
 
 import redis
 
+from ._runtime import Runtime
 from ._store import Entry, Proof, Store, now
 
 Command = tuple[bytes | str | int, ...]
@@ -18,112 +23,233 @@ Command = tuple[bytes | str | int, ...]
 SYNC = ("PINION", "SYNC", "WITHCLASSES")
 # Options of redis-py that would let it replace the socket unnoticed.
 DROPPED_OPTIONS = ("maint", "orig_", "oss_cluster_maint", "retry", "health_check_interval")
+# A pipeline must fit the socket's buffers, because no reply is read until it is sent. A larger request goes alone.
+BATCH_BYTES_MAX = 32 << 10
+FRAMING_BYTES = 64
+ABANDONED_MAX = 10_000
+# How long a failed or cancelled task waits for the release of its lease, which then continues without it.
+RELEASE_WAIT_S = 0.05
+
+PENDING, CANCELLED = object(), object()
 
 
 class UnsupportedServerError(redis.RedisError):
     """The server cannot bound the staleness of a cache."""
 
 
-class Link:
-    """Its lock must be held for all methods."""
+@dataclass(slots=True)
+class Request:
+    """A command for the primary of `key`."""
 
-    def __init__(self, pool: redis.ConnectionPool, store: Store, max_staleness: float) -> None:
-        self.lock = threading.Lock()
-        self.proof = Proof()
-        self.timeout_count = 0
+    key: bytes
+    command: Command
+    # Proofs from before this time do not count.
+    written_at: float = -math.inf
+    # The length of the lease that it asks for, if any.
+    lease_s: float = 0
+    began_at: float = field(default_factory=now)
+    # The server's reply, an error, PENDING or CANCELLED.
+    reply: Any = PENDING
+    token: int | None = None
+    # It was sent and not answered, so it may hold a lease whose token is unknown.
+    is_in_doubt: bool = False
+
+    @property
+    def is_read(self) -> bool:
+        return self.command[0] == "VGET"
+
+    def mark_sent(self) -> None:
+        self.is_in_doubt = self.lease_s > 0
+
+    def answer(self, reply: Any) -> None:
+        self.token = reply[2] if self.lease_s and isinstance(reply, list) else None
+        self.reply, self.is_in_doubt = reply, False
+
+
+class Link:
+    """`pool` is a connection pool or an async cluster node. The private methods need the lock."""
+
+    def __init__(self, runtime: Runtime, pool: Any, store: Store, max_staleness: float) -> None:
+        self._runtime = runtime
+        self._lock = runtime.lock()
+        self._proof = Proof()
         self._pool = pool
         self._store = store
         self._max_staleness = max_staleness
         # The bounds of the server's consistency classes in milliseconds, by key prefix.
         self._classes: dict[bytes, int] = {}
         self._connection: Any = None
-        # The key whose value is on its way, unless it was invalidated.
-        self._filling: bytes | None = None
+        self._queue: deque[Request] = deque()
+        # Requests whose leases must be released, each with the time by which it has expired anyway.
+        self._abandoned: deque[tuple[Request, float]] = deque()
+        # The keys whose values are in flight, unless they were invalidated.
+        self._filling: set[bytes] = set()
 
-    def sync(self) -> None:
-        self._call(must_sync=True)
+    async def send(self, requests: list[Request]) -> None:
+        """Gives each request a reply or an error."""
+        for request in requests:
+            request.reply = PENDING
+        try:
+            self._queue.extend(requests)
+            await self._runtime.run_locked(self._lock, lambda: self._drain(requests), None)
+        finally:
+            for request in requests:
+                if request.reply is PENDING:
+                    request.reply = CANCELLED
 
-    def fetch(self, key: bytes, command: Command, must_sync: bool) -> list[Any] | None:
-        """Runs a VGET, and caches its value unless that has to be loaded."""
-        self._open()
-        self._filling, generation, sent_at = key, self.proof.generation, now()
-        reply, ttl_ms = self._call(command, ("PTTL", key), must_sync=must_sync)
-        value = reply[0] if reply else None
+    def abandon(self, request: Request) -> None:
+        """Has the next pipeline release the lease of a request, which may still be in flight."""
+        if len(self._abandoned) < ABANDONED_MAX:
+            self._abandoned.append((request, now() + request.lease_s))
+
+    async def release_abandoned(self) -> None:
+        """Tries that at once."""
+        ping = Request(b"", ("PING",))
+        self._queue.append(ping)
+        await self._runtime.run_locked(self._lock, lambda: self._drain([ping]), RELEASE_WAIT_S)
+
+    async def close(self) -> None:
+        await self._runtime.run_locked(self._lock, self._disconnect, None)
+
+    async def _drain(self, own: list[Request]) -> None:
+        batch: list[Request] = []
+        try:
+            for request in own:
+                while request.reply is PENDING:
+                    await self._connect()
+                    # In this order, no request overtakes a lease that was abandoned before it was queued.
+                    self._take_batch(batch)
+                    await self._release()
+                    await self._exchange([it for it in batch if it.reply is PENDING])
+                    batch.clear()
+        except BaseException as error:
+            shared = error if isinstance(error, redis.RedisError) else redis.ConnectionError("Request interrupted")
+            # The queued requests fail too, or each would add a timeout of its own.
+            for request in batch + [self._queue.popleft() for _ in range(len(self._queue))]:
+                if request.reply is PENDING:
+                    request.reply = shared
+            # Even after KeyboardInterrupt, an unread reply must not be taken for that of the next request.
+            await self._disconnect()
+            if shared is not error:
+                raise
+
+    def _take_batch(self, batch: list[Request]) -> None:
+        size = 0
+        while self._queue:
+            request = self._queue[0]
+            if request.reply is PENDING:
+                size += FRAMING_BYTES + len(request.key)
+                size += sum(len(word) for word in request.command if isinstance(word, bytes | str))
+                if batch and size > BATCH_BYTES_MAX:
+                    return
+                batch.append(request)
+            self._queue.popleft()
+
+    async def _exchange(self, batch: list[Request]) -> None:
+        """Runs the requests, except for reads whose local values PINION SYNC confirms."""
+        local, remote, commands, must_sync = [], [], [], False
+        for request in batch:
+            entry = self._entry(request)
+            # A miss needs a proof too: PINION SYNC fails on a server that has become a replica.
+            oldest_proof = max(request.began_at - (entry.bound if entry else self._max_staleness), request.written_at)
+            must_sync |= request.is_read and self._proof.synced_at <= oldest_proof
+            if entry:
+                local.append((request, entry))
+            else:
+                request.mark_sent()
+                remote.append(request)
+                commands += [request.command, ("PTTL", request.key)] if request.is_read else [request.command]
+        self._filling, generation, sent_at = {request.key for request in remote}, self._proof.generation, now()
+        replies = iter(await self._call(*[SYNC] * must_sync, *commands))
+        if must_sync:
+            self._on_sync(next(replies), sent_at)
+        for request, entry in local:
+            if entry.is_valid(now()):
+                entry.was_read = True
+                request.answer([entry.value, None, None, 0])
+            else:
+                self._queue.appendleft(request)
+        for request in remote:
+            reply = next(replies)
+            request.answer(reply)
+            if request.is_read:
+                ttl_ms = next(replies)
+                if errors := [it for it in (reply, ttl_ms) if isinstance(it, Exception)]:
+                    request.reply = errors[0]
+                elif request.key in self._filling:
+                    self._keep(request.key, reply, ttl_ms, sent_at, generation)
+
+    def _entry(self, request: Request) -> Entry | None:
+        entry = self._store.entries.get(request.key) if request.is_read else None
+        if entry is None or entry.proof is not self._proof or (request.lease_s and entry.value is None):
+            return None
+        return entry if entry.is_valid(now()) else None
+
+    def _keep(self, key: bytes, reply: Any, ttl_ms: int, sent_at: float, generation: int) -> None:
+        """Caches the reply of a VGET, unless its value has to be loaded."""
+        value, bound = reply[0] if reply else None, self._bound(key)
         is_final = not reply or len(reply) == 2 or (value is not None and not reply[2] and not reply[3])
-        bound = self._bound(key)
-        if is_final and bound > 0 and self._filling is not None and (ttl_ms == -2) == (value is None):
+        if is_final and bound > 0 and (ttl_ms == -2) == (value is None):
             # The server may report an expiry late.
             expires_at = math.inf if ttl_ms < 0 else sent_at + ttl_ms / 1000
-            self._store.put(key, Entry(value, expires_at, self.proof, generation, bound))
-        return list(reply) if reply else None
-
-    def follow_sentinel(self) -> None:
-        """Closes the connection if the client's writes have gone to another primary."""
-        address = getattr(self._pool, "master_address", None)
-        if address and self._connection and (self._connection.host, self._connection.port) != tuple(address):
-            self.close()
-
-    def close(self) -> None:
-        self.proof.generation += 1
-        self.proof.synced_at = -math.inf
-        connection, self._connection = self._connection, None
-        if connection is not None:
-            connection.disconnect()
+            self._store.put(key, Entry(value, expires_at, self._proof, generation, bound))
 
     def _bound(self, key: bytes) -> float:
         prefix = max((prefix for prefix in self._classes if key.startswith(prefix)), key=len, default=None)
         return self._max_staleness if prefix is None else min(self._max_staleness, self._classes[prefix] / 1000)
 
-    def _open(self) -> None:
+    async def _release(self) -> None:
+        for _ in range(len(self._abandoned)):
+            request, expired_at = self._abandoned[0]
+            if request.token is not None and now() < expired_at:
+                # An expired value only ends the lease. Its version is too low to replace a value that is served stale.
+                await self._call(("VSET", request.key, b"", "LEASE", request.token, "VER", 0, "PXAT", 1))
+            elif request.is_in_doubt and now() < expired_at and await self._call(("PTTL", request.key)) == [-2]:
+                # If the lease is another client's, the key is loaded twice. DEL could reach an origin.
+                await self._call(("VDEL", request.key, "VER", 0))
+            self._abandoned.popleft()
+
+    async def _connect(self) -> None:
+        # With Sentinel, the client's writes may have gone to another primary.
+        address = getattr(self._pool, "master_address", None)
+        if address and self._connection and (self._connection.host, self._connection.port) != tuple(address):
+            await self._disconnect()
         if self._connection is not None:
             return
         given = self._pool.connection_kwargs.items()
         options = {name: value for name, value in given if not name.startswith(DROPPED_OPTIONS)}
-        connection: Any = self._pool.connection_class(**{**options, "protocol": 3, "decode_responses": False})
-        try:
-            connection.connect()
-            # redis-py has no public hook for invalidations.
-            connection._parser.set_invalidation_push_handler(self._on_invalidation)
-            connection.send_command("CLIENT", "TRACKING", "ON")
-            connection.read_response()
-        except BaseException as error:
-            self.timeout_count += isinstance(error, redis.TimeoutError)
-            connection.disconnect()
-            raise
-        self._connection = connection
+        self._connection = self._pool.connection_class(**{**options, "protocol": 3, "decode_responses": False})
+        await self._runtime.result(self._connection.connect())
+        # redis-py has no public hook for invalidations.
+        self._connection._parser.set_invalidation_push_handler(self._runtime.callback(self._on_invalidation))
+        (reply,) = await self._call(("CLIENT", "TRACKING", "ON"))
+        if isinstance(reply, Exception):
+            raise reply
 
-    def _call(self, *commands: Command, must_sync: bool) -> list[Any]:
-        self._open()
-        must_sync = must_sync or self.proof.synced_at == -math.inf
-        connection, sent_at = self._connection, now()
-        try:
-            connection.send_packed_command(connection.pack_commands([SYNC] * must_sync + list(commands)))
-            if must_sync:
-                self._read_sync(sent_at)
-            replies = [self._read() for _ in commands]
-        except BaseException as error:
-            self.timeout_count += isinstance(error, redis.TimeoutError)
-            # Even after KeyboardInterrupt, an unread reply must not be taken for that of the next request.
-            self.close()
-            raise
-        for reply in replies:
-            if isinstance(reply, redis.ResponseError):
-                raise reply
+    async def _disconnect(self) -> None:
+        self._proof.generation += 1
+        self._proof.synced_at = -math.inf
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            await self._runtime.result(connection.disconnect(nowait=True))
+
+    async def _call(self, *commands: Command) -> list[Any]:
+        connection, replies = self._connection, []
+        if commands:
+            await self._runtime.result(connection.send_packed_command(connection.pack_commands(commands)))
+        for _ in commands:
+            try:
+                replies.append(await self._runtime.result(connection.read_response()))
+            except redis.ResponseError as error:
+                replies.append(error)
         return replies
 
-    def _read(self) -> Any:
-        try:
-            return self._connection.read_response()
-        except redis.ResponseError as error:
-            return error
-
-    def _read_sync(self, sent_at: float) -> None:
-        reply = self._read()
+    def _on_sync(self, reply: Any, sent_at: float) -> None:
         if not isinstance(reply, redis.ResponseError):
             if reply != self._classes:
                 self._classes = reply
-                self.proof.generation += 1
-            self.proof.synced_at = sent_at
+                self._proof.generation += 1
+            self._proof.synced_at = sent_at
         elif str(reply).startswith("unknown"):
             raise UnsupportedServerError("the server does not know PINION SYNC; this cache needs a current Pinion")
         else:
@@ -131,9 +257,8 @@ class Link:
 
     def _on_invalidation(self, message: list[Any]) -> None:
         if message[1] is None:
-            self.proof.generation += 1
+            self._proof.generation += 1
             return
         for key in message[1]:
             self._store.remove(key)
-            if key == self._filling:
-                self._filling = None
+            self._filling.discard(key)

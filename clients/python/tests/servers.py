@@ -9,7 +9,6 @@ import time
 
 import redis
 from redis.backoff import NoBackoff
-from redis.retry import Retry
 
 TIMEOUT_S = 60
 
@@ -32,8 +31,9 @@ def free_port():
         return listener.getsockname()[1]
 
 
-def connect(port, **options):
-    return redis.Redis("127.0.0.1", port, **{"retry": Retry(NoBackoff(), 0), "socket_timeout": TIMEOUT_S, **options})
+def connect(port, library=redis, **options):
+    retry = library.retry.Retry(NoBackoff(), 0)
+    return library.Redis(host="127.0.0.1", port=port, **{"retry": retry, "socket_timeout": TIMEOUT_S, **options})
 
 
 class Server:
@@ -64,16 +64,23 @@ class Server:
     def calls(self, command):
         return self.client.info("commandstats").get(f"cmdstat_{command}", {"calls": 0})["calls"]
 
+    def is_leased(self, key):
+        """Takes the lease if it is free."""
+        return self.run(f"VGET {key} LEASE 60000 NOWAIT")[2] is None
+
     def kill(self):
         self.process.kill()
         self.process.wait()
 
 
 class Gate:
-    """A TCP proxy that forwards replies only while `is_open` is set."""
+    """A TCP proxy that forwards replies only while `is_open` is set. `holds` is set once one has to wait.
+
+    With `must_cut`, the next reply is lost with its connection.
+    """
 
     def __init__(self, test, target):
-        self.is_open = threading.Event()
+        self.is_open, self.holds, self.must_cut = threading.Event(), threading.Event(), False
         self.is_open.set()
         listener = socket.create_server(("127.0.0.1", 0))
         test.addCleanup(listener.close)
@@ -83,15 +90,23 @@ class Gate:
     def accept(self, listener, target):
         while True:
             near, far = listener.accept()[0], socket.create_connection(("127.0.0.1", target))
-            threading.Thread(target=self.copy, args=(near, far, lambda: None), daemon=True).start()
-            threading.Thread(target=self.copy, args=(far, near, self.is_open.wait), daemon=True).start()
+            threading.Thread(target=self.copy, args=(near, far, lambda _: None), daemon=True).start()
+            threading.Thread(target=self.copy, args=(far, near, self.admit), daemon=True).start()
+
+    def admit(self, near):
+        if self.must_cut:
+            self.must_cut = False
+            near.shutdown(socket.SHUT_RDWR)
+        if not self.is_open.is_set():
+            self.holds.set()
+        self.is_open.wait()
 
     @staticmethod
     def copy(source, target, wait):
         with source:
             try:
                 while data := source.recv(65536):
-                    wait()
+                    wait(target)
                     target.sendall(data)
                 target.shutdown(socket.SHUT_WR)
             except OSError:
