@@ -128,7 +128,7 @@ fn an_origin_follows_its_password_and_keeps_its_old_certificate() {
     let (home, port) = crate::tls::start(&authority.issue("home"), "--tls-port", &["--requirepass", "right"]);
     let ([_, certificate, _, key, _, ca], password) = (files.flags(), volume.path("password"));
     let origin = format!(
-        "[[origin]]\nname = 'o'\nkey = 'o:{{id:i64}}'\nurl = 'rediss://127.0.0.1:{port}'\nserver-name = 'home.example'\n\
+        "[[origin]]\nname = 'o'\nkey = 'o:{{n:i64}}'\nurl = 'rediss://127.0.0.1:{port}'\nserver-name = 'home.example'\n\
          ca-file = '{ca}'\ncert-file = '{certificate}'\nkey-file = '{key}'\npassword-file = '{password}'"
     );
     fs::write(&config, origin).unwrap();
