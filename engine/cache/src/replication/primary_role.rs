@@ -242,6 +242,7 @@ struct Shared {
     has_stock_replica: AtomicBool,
     /// How often replicas have needed the items on the SSD.
     ssd_sync_round: AtomicU64,
+    ssd_keys: AtomicU64,
     /// Much of the stream has not been sent to some replica.
     is_stream_behind: AtomicBool,
     /// A replica waits for a snapshot.
@@ -381,6 +382,16 @@ impl PrimaryRole {
     /// The number of calls of `request_ssd_sync`.
     pub(crate) fn ssd_sync_round(&self) -> u64 {
         self.0.ssd_sync_round.load(Ordering::Acquire)
+    }
+
+    /// The keys that were only on the SSD at the cores' last samples.
+    pub fn ssd_keys(&self) -> u64 {
+        self.0.ssd_keys.load(Ordering::Relaxed)
+    }
+
+    /// Replaces one core's part of that number.
+    pub(crate) fn update_ssd_keys(&self, before: u64, now: u64) {
+        self.0.ssd_keys.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// Sets whether items from the SSD have to wait for a replica that lags.
