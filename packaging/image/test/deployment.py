@@ -103,7 +103,7 @@ class Deployment:
     def __init__(self, sandbox: Sandbox, image: str | None, maxmemory: int) -> None:
         self.sandbox, self.image, self.maxmemory, self.password = sandbox, image, maxmemory, secrets.token_hex()
         self.certificate, key_file, backups = (sandbox.directory / it for it in ["server.crt", "data.key", "backups"])
-        write_certificate(sandbox, days=30)
+        write_certificate(sandbox, days_left=30)
         key_file.write_text(secrets.token_hex(32))
         self.password_file = sandbox.directory / "password"
         self.password_file.write_text(self.password)
