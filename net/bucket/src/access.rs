@@ -34,6 +34,38 @@ pub struct Access {
     pub anonymous: bool,
     /// Allows asking the cloud for the credentials of this instance, task or pod.
     pub instance_role: bool,
+    /// The form of the requests.
+    pub requests: RequestOptions,
+}
+
+/// What services and bucket policies differ in.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RequestOptions {
+    /// The bucket's name is in the host name, not in the path.
+    pub is_virtual_hosted: bool,
+    /// Uploads have no `x-amz-checksum-sha256`, which Object Lock requires and some services refuse.
+    pub omits_checksums: bool,
+    /// The value of `x-amz-server-side-encryption`.
+    pub sse: Option<String>,
+    /// The KMS key for uploads. It implies `aws:kms`.
+    pub sse_kms_key_id: Option<String>,
+    /// The caller detects truncated objects, so a response may end by closing its connection.
+    pub detects_truncation: bool,
+}
+
+impl RequestOptions {
+    /// The kind of server-side encryption.
+    ///
+    /// # Errors
+    /// It is unknown, or takes no KMS key.
+    pub fn encryption(&self) -> Result<Option<&str>, &'static str> {
+        match (self.sse.as_deref(), &self.sse_kms_key_id) {
+            (None, Some(_)) => Ok(Some("aws:kms")),
+            (Some("AES256"), Some(_)) => Err("AES256 cannot be combined with bucket-sse-kms-key-id"),
+            (kind @ (None | Some("AES256" | "aws:kms" | "aws:kms:dsse")), _) => Ok(kind),
+            (Some(_), _) => Err("the encryption must be AES256, aws:kms or aws:kms:dsse"),
+        }
+    }
 }
 
 /// Text that `Debug` output hides.

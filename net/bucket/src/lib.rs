@@ -14,11 +14,14 @@ mod access;
 mod credentials;
 mod failure;
 mod responses;
+mod role;
 mod store;
+#[cfg(test)]
+mod tests;
 mod trust;
 mod url;
 
-pub use access::{Access, Hidden, check_endpoint};
+pub use access::{Access, Hidden, RequestOptions, check_endpoint};
 pub use failure::{Failure, FailureKind};
 pub use object_store;
 pub use store::{Bucket, Limits, open};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
@@ -13,18 +13,7 @@ use crate::access::{Variables, variable};
 use crate::credentials::{Rotating, Signing, Source};
 use crate::responses::CheckingConnector;
 use crate::trust::read_cas;
-use crate::{Access, Failure, FailureKind, Url};
-
-/// The variables through which EKS and ECS provide a role. Without them the instance metadata service is used.
-const ROLE_VARIABLES: [&str; 7] = [
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AWS_ROLE_ARN",
-    "AWS_ROLE_SESSION_NAME",
-    "AWS_ENDPOINT_URL_STS",
-    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-    "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
-];
+use crate::{Access, Failure, FailureKind, RequestOptions, Url, role};
 
 /// Deadlines and retries of S3 requests. File operations run on tokio's blocking threads, and have no deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,7 +118,12 @@ fn check_directory(root: &std::path::Path) -> Result<(), String> {
     })
 }
 
-fn open_s3(bucket: &str, access: &Access, limits: Limits, variables: Variables<'_>) -> Result<AmazonS3, String> {
+pub(crate) fn open_s3(
+    bucket: &str,
+    access: &Access,
+    limits: Limits,
+    variables: Variables<'_>,
+) -> Result<AmazonS3, String> {
     // reqwest uses the process's default provider. The call fails only if there already is one.
     #[allow(deprecated, reason = "the other provider needs a long C build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -141,28 +135,56 @@ fn open_s3(bucket: &str, access: &Access, limits: Limits, variables: Variables<'
         .with_connect_timeout(limits.connect_timeout)
         .with_timeout(limits.request_timeout)
         .with_allow_http(is_plain)
-        .with_no_system_certificates(ca_file.is_some() || is_plain && !access.instance_role);
+        .with_no_system_certificates(ca_file.is_some() || is_plain);
     let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
-    let mut builder = AmazonS3Builder::new()
+    let common = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_region(access.region(variables)?)
-        .with_client_options(options)
-        .with_http_connector(CheckingConnector { ca_file, cas })
+        .with_retry(RetryConfig { backoff, max_retries: limits.retries, retry_timeout: limits.request_timeout })
+        .with_client_options(options);
+    let detects_truncation = access.requests.detects_truncation;
+    let mut builder = with_requests(common.clone(), &access.requests)?
+        .with_http_connector(CheckingConnector { ca_file: ca_file.clone(), cas: cas.clone(), detects_truncation })
         // Not every S3-compatible service has it, and its errors are reported per object.
-        .with_disable_bulk_delete(true)
-        .with_retry(RetryConfig { backoff, max_retries: limits.retries, retry_timeout: limits.request_timeout });
+        .with_disable_bulk_delete(true);
     if let Some(endpoint) = endpoint {
-        builder = builder.with_endpoint(endpoint);
+        let is_virtual_hosted = access.requests.is_virtual_hosted;
+        builder = builder.with_endpoint(if is_virtual_hosted { virtual_host(&endpoint, bucket)? } else { endpoint });
     }
     // A builder without credentials falls back to the metadata service, so even unsigned access gets a key.
     builder = match Signing::choose(access, variables)? {
         Signing::Anonymous => builder.with_skip_signature(true).with_access_key_id("").with_secret_access_key(""),
         Signing::Key(source) => builder.with_credentials(Arc::new(Rotating::new(source)?)),
         Signing::InstanceRole => {
-            let set = |name: &str| Some((name.to_ascii_lowercase().parse().ok()?, variables(name)?));
-            ROLE_VARIABLES.into_iter().filter_map(set).fold(builder, |it, (key, value)| it.with_config(key, value))
+            let of_role = build(role::configure(common, ca_file, cas, variables)?)?;
+            builder.with_credentials(Arc::clone(of_role.credentials()))
         }
     };
+    build(builder)
+}
+
+fn with_requests(mut builder: AmazonS3Builder, requests: &RequestOptions) -> Result<AmazonS3Builder, String> {
+    if !requests.omits_checksums {
+        // The signature needs the same hash.
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+    if let Some(key_id) = &requests.sse_kms_key_id {
+        builder = builder.with_sse_kms_encryption(key_id);
+    }
+    if let Some(kind) = requests.encryption()? {
+        builder = builder.with_config("aws_server_side_encryption".parse().expect("a key of object_store"), kind);
+    }
+    Ok(builder.with_virtual_hosted_style_request(requests.is_virtual_hosted))
+}
+
+fn virtual_host(endpoint: &str, bucket: &str) -> Result<String, String> {
+    match reqwest::Url::parse(endpoint).is_ok_and(|url| url.domain().is_some()) {
+        true => Ok(endpoint.trim_end_matches('/').replacen("://", &format!("://{bucket}."), 1)),
+        false => Err("an endpoint with an IP address requires bucket-force-path-style yes".into()),
+    }
+}
+
+fn build(builder: AmazonS3Builder) -> Result<AmazonS3, String> {
     builder.build().map_err(|error| {
         format!("cannot set up the client: {}; if this host has no CA certificates, set bucket-ca-file", error)
     })

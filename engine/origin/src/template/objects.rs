@@ -51,7 +51,11 @@ impl BucketTemplate {
     pub(crate) fn access(&self, server: &Access) -> Access {
         let Access { endpoint, region, ca_file, .. } = self.overrides.clone();
         let credentials = Access { endpoint: None, region: None, ca_file: None, ..self.overrides.clone() };
+        // Another service has neither the host names nor the KMS keys of the server's.
+        let elsewhere =
+            bucket::RequestOptions { omits_checksums: server.requests.omits_checksums, ..Default::default() };
         Access {
+            requests: if endpoint.is_some() { elsewhere } else { server.requests.clone() },
             endpoint: endpoint.or_else(|| server.endpoint.clone()),
             region: region.or_else(|| server.region.clone()),
             ca_file: ca_file.or_else(|| server.ca_file.clone()),

@@ -1,6 +1,6 @@
 //! Settings of buckets and backups: their value types, and the access that follows from them.
 
-use bucket::{Access, Hidden, Url};
+use bucket::{Access, Hidden, RequestOptions, Url};
 use cache::config::{InvalidValue, Kind, SECRET_PLACEHOLDER};
 
 use super::Settings;
@@ -159,11 +159,19 @@ impl Settings {
             ca_file: self.bucket_ca_file.clone(),
             anonymous: self.bucket_anonymous,
             instance_role: self.bucket_instance_role,
+            requests: RequestOptions {
+                is_virtual_hosted: !self.bucket_force_path_style,
+                omits_checksums: !self.bucket_checksums,
+                sse: self.bucket_sse.clone(),
+                sse_kms_key_id: self.bucket_sse_kms_key_id.clone(),
+                detects_truncation: false,
+            },
         }
     }
 
-    /// Rejects `backup-on-shutdown` where its backup could not be proved to be current.
+    /// Rejects an invalid encryption, and `backup-on-shutdown` where its backup could not be proved to be current.
     pub(super) fn check_backups(&self) -> Result<(), (&'static str, InvalidValue)> {
+        self.bucket_access().requests.encryption().map_err(|why| ("bucket-sse", InvalidValue::new(why, "")))?;
         let conflicts = [
             (self.backup_url.is_none(), "also requires backup-url"),
             (self.save.is_empty(), "also requires save, because it uploads the snapshot of the shutdown"),

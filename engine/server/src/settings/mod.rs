@@ -412,6 +412,18 @@ with_cache_settings! { define_settings {
         /// contact the cloud's metadata service.
         bucket_instance_role: bool = "no" in YesNo, AtStart;
 
+        /// Puts the bucket's name into the path of a request. With no, it is in the host name (virtual-hosted style).
+        bucket_force_path_style: bool = "yes" in YesNo, AtStart;
+
+        /// Sends a SHA-256 checksum with each upload, as Object Lock requires. Set no if the service refuses it.
+        bucket_checksums: bool = "yes" in YesNo, AtStart;
+
+        /// Server-side encryption of uploads: AES256, aws:kms or aws:kms:dsse. Empty uses the bucket's default.
+        bucket_sse: Option<String> = "" in Word { example: "aws:kms" }, AtStart;
+
+        /// ID, alias or ARN of the KMS key for uploads. It implies aws:kms.
+        bucket_sse_kms_key_id: Option<String> = "" in Word { example: "alias/pinion" }, AtStart;
+
         /// Sends unsigned requests, for public buckets.
         bucket_anonymous: bool = "no" in YesNo, AtStart;
 
