@@ -65,6 +65,7 @@ impl Tier {
             let is_written = |region: &u32| self.writing.values().all(|piece| piece.region != *region);
             if self.clean.len() < CLEAN_WANTED
                 && let Some(region) = self.sealed.front().copied().filter(is_written)
+                && !self.is_needed_for_backup(region)
             {
                 self.sealed.pop_front();
                 self.scanned(Reclaim { region, offset: 0, carried_bytes: 0, is_reading: false, is_in_step: true });
@@ -77,6 +78,8 @@ impl Tier {
         if is_read && self.pins[reclaim.region as usize] == 0 {
             self.clean.push_back(reclaim.region);
             self.reclaim = None;
+        } else if !is_read && !reclaim.is_reading && !self.is_needed_for_backup(reclaim.region) {
+            self.read_next_piece();
         }
     }
 
@@ -95,6 +98,11 @@ impl Tier {
     pub(crate) fn scan(&mut self, bytes: Option<&mut [u8]>, now_ms: u64) {
         let Some(mut reclaim) = self.reclaim else { return };
         reclaim.is_reading = false;
+        if self.is_needed_for_backup(reclaim.region) {
+            // `advance` reads the piece again.
+            self.reclaim = Some(reclaim);
+            return;
+        }
         let generation = self.shared.generation(reclaim.region);
         let from = reclaim.offset / BLOCK_BYTES as u32 * BLOCK_BYTES as u32;
         let Some(bytes) = bytes else {

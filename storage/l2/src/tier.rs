@@ -506,6 +506,7 @@ impl Tier {
 
     fn cancel_all(&mut self, is_gone: impl Fn(&Pending) -> bool) {
         let gone: Vec<u64> = self.pending.iter().filter(|(_, pending)| is_gone(pending)).map(|(id, _)| *id).collect();
+        gone.iter().for_each(|id| self.retain(*id));
         gone.into_iter().for_each(|id| self.cancel(id));
     }
 

@@ -63,7 +63,7 @@ pub(crate) struct LargeWrite {
 #[derive(Debug)]
 pub(super) struct Assembly {
     pub id: u64,
-    epoch: u64,
+    pub epoch: u64,
     hash: u64,
     length: usize,
     item: LargeItem,

@@ -6,7 +6,8 @@
 //! Invariants
 //! - An item is checked against the index when it is yielded, not when it is read, so it is the key's current value.
 //!   Only a point-in-time walk also yields the values that keys had when it began.
-//! - A walk covers what was buffered or written when it began. It misses items that reclaim moves meanwhile.
+//! - A walk covers what was buffered or written when it began. It misses items that reclaim moves meanwhile, unless
+//!   it is that of a backup.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use super::reads::Page;
 use super::{Item, Tier};
 use crate::frame::{self, Part};
 use crate::geometry::{BLOCK_BYTES, UNIT_BYTES, whole_blocks};
+use crate::shared::KEYSPACES_MAX;
 use crate::slot::Slot;
 use crate::stream::Kind;
 
@@ -58,6 +60,7 @@ struct Span {
 #[derive(Debug)]
 struct Chunked {
     assembly: Assembly,
+    keyspace: u16,
     /// The file offset and generation of its head.
     head: (u64, u64),
     /// The chunk that is being read, and its generation.
@@ -102,6 +105,18 @@ pub(super) struct Retained {
     sequence: u64,
     /// Key IDs by file offset.
     frames: HashMap<u64, u64>,
+    backup: Option<Backup>,
+}
+
+/// What keeps the walk of a backup complete.
+#[derive(Debug)]
+struct Backup {
+    /// The sequence number of the region that the walk has reached.
+    unread_sequence: u64,
+    /// The lower half of each keyspace's epoch at the start, which counts its flushes.
+    flush_counts: [u32; KEYSPACES_MAX],
+    /// `Stats::errors` at the start.
+    error_count: u64,
 }
 
 impl Retained {
@@ -122,8 +137,43 @@ impl Tier {
     /// Like `walk_items`, but also yields items that are overwritten or deleted from now on. A tier has one such walk
     /// at a time, which `end_snapshot` ends.
     pub fn walk_snapshot(&mut self) -> Walk {
-        self.retained = Some(Retained { sequence: self.sequence(), frames: HashMap::new() });
+        self.retained = Some(Retained { sequence: self.sequence(), frames: HashMap::new(), backup: None });
         Walk { yields: Yields::ItemsAtStart, ..self.walk_items() }
+    }
+
+    /// Like `walk_snapshot`, but also yields items that are flushed from now on, and reclaim waits for it.
+    pub fn walk_backup(&mut self) -> Walk {
+        let (walk, error_count) = (self.walk_snapshot(), self.stats.errors);
+        let flush_counts = std::array::from_fn(|keyspace| self.shared.epoch(keyspace as u16, 0) as u32);
+        self.retained
+            .iter_mut()
+            .for_each(|it| it.backup = Some(Backup { unread_sequence: 0, flush_counts, error_count }));
+        walk
+    }
+
+    /// True if a disk error may have cost the walk of a backup some items.
+    pub fn has_backup_failed(&self) -> bool {
+        self.backup().is_some_and(|backup| backup.error_count != self.stats.errors)
+    }
+
+    /// True if the walk of a backup has yet to read a region.
+    pub(crate) fn is_needed_for_backup(&self, region: u32) -> bool {
+        // A large value is read at its head, which follows its chunks and what was written between them.
+        let lag_bytes = 2 * (self.value_bytes_max + self.pieces_max * crate::PIECE_BYTES);
+        let lag = lag_bytes.div_ceil(self.geometry.region_bytes as usize) + Kind::ALL.len();
+        let sequence = frame::sequence_of(self.shared.generation(region));
+        self.backup().is_some_and(|backup| backup.unread_sequence <= sequence + lag as u64)
+    }
+
+    fn backup(&self) -> Option<&Backup> {
+        self.retained.as_ref()?.backup.as_ref()
+    }
+
+    /// The flushes of a keyspace that a walk ignores. Each has added one to the epoch.
+    fn ignored_flushes(&self, yields: Yields, keyspace: u16) -> u64 {
+        let backup = self.backup().filter(|_| yields == Yields::ItemsAtStart);
+        let before = backup.and_then(|backup| backup.flush_counts.get(usize::from(keyspace)));
+        before.map_or(0, |before| (self.shared.epoch(keyspace, 0) as u32).wrapping_sub(*before).into())
     }
 
     /// Stops keeping invalidated items for a point-in-time walk.
@@ -175,6 +225,9 @@ impl Tier {
         if let Some(chunked) = walk.chunked.take() {
             return self.step_chunked(walk, chunked, now_ms);
         }
+        if let (Yields::ItemsAtStart, Some(Retained { backup: Some(backup), .. })) = (walk.yields, &mut self.retained) {
+            backup.unread_sequence = walk.spans.front().map_or(u64::MAX, |span| frame::sequence_of(span.generation));
+        }
         let Some(span) = walk.spans.front().copied() else { return Step::Done };
         if span.at >= span.end || self.shared.generation(self.geometry.region_of(span.at).0) != span.generation {
             walk.spans.pop_front();
@@ -192,15 +245,17 @@ impl Tier {
             return Step::Skipped((walk.spans[0].at - span.at) as usize);
         };
         walk.spans[0].at += frame.bytes as u64;
-        let record = Record::parse(frame.record).ok().filter(|record| self.is_alive(frame.epoch, *record, now_ms));
+        let epoch = |record: &Record<'_>| frame.epoch.wrapping_add(self.ignored_flushes(yields, record.keyspace().0));
+        let record = Record::parse(frame.record).ok().filter(|record| self.is_alive(epoch(record), *record, now_ms));
         let Some(record) = record.filter(|_| frame.part != Part::Chunk) else { return Step::Skipped(frame.bytes) };
         match (self.is_yielded(yields, frame.id, (span.at, span.generation)), yields, frame.part) {
             (false, Yields::Keys, _) => Step::Outdated(record),
             (false, ..) => Step::Skipped(frame.bytes),
             (true, Yields::Keys, Part::Head) => Step::Item(Item { record, value: large::first_bytes(frame.value) }),
             (true, _, Part::Head) => {
-                let head = (span.at, span.generation);
-                walk.chunked = Assembly::begin(&frame).map(|assembly| Chunked { assembly, head, chunk: None });
+                let (head, keyspace) = ((span.at, span.generation), record.keyspace().0);
+                walk.chunked =
+                    Assembly::begin(&frame).map(|assembly| Chunked { assembly, keyspace, head, chunk: None });
                 Step::Skipped(frame.bytes)
             }
             (true, _, Part::Whole | Part::Chunk) => Step::Item(Item { record, value: frame.value }),
@@ -253,6 +308,8 @@ impl Tier {
             return Step::Skipped(0);
         }
         if chunked.assembly.is_complete() {
+            let flushes = self.ignored_flushes(walk.yields, chunked.keyspace);
+            chunked.assembly.epoch = chunked.assembly.epoch.wrapping_add(flushes);
             walk.large = self.assembled(chunked.assembly, now_ms);
             return walk.large.as_ref().map_or(Step::Skipped(0), |large| Step::Item(large.item()));
         }

@@ -73,6 +73,27 @@ fn only_a_snapshot_yields_items_that_changed_after_its_start() {
 }
 
 #[test]
+fn a_backup_loses_nothing_to_a_flush_or_a_full_tier_and_notices_a_failed_read() {
+    let (mut rig, items) = filled(false);
+    let (mut walk, filler) = (rig.tier.walk_backup(), value(0, 200_000));
+    rig.tier.flush(0);
+    let offer = |rig: &mut Rig, number: usize| {
+        rig.settle();
+        rig.offer(&name(COUNT + number), &filler, None, 1)
+    };
+    let refused = (0..rig.disk.len() / filler.len()).find(|number| offer(&mut rig, *number).is_err());
+    assert!(finish(&mut rig, &mut walk, |_, _| {}) == items && !rig.tier.has_backup_failed());
+    assert_eq!(offer(&mut rig, refused.unwrap()), Ok(()), "reclaim has resumed");
+
+    let mut walk = rig.tier.walk_backup();
+    rig.settle();
+    assert!(matches!(rig.tier.step(&mut walk, rig.now_ms), Step::Waiting));
+    let Some(DiskOp::Read { id, .. }) = rig.tier.next_op() else { panic!("the walk reads") };
+    rig.tier.read_done(id, None, rig.now_ms);
+    assert!(rig.tier.has_backup_failed());
+}
+
+#[test]
 fn a_walk_yields_nothing_after_a_flush() {
     let (mut rig, _) = filled(false);
     let (mut walk, mut count) = (rig.tier.walk_items(), None);
