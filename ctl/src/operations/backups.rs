@@ -38,10 +38,12 @@ pub fn backup(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
         |((address, _), it): (&Server, &Backup)| [address.clone(), it.id.clone(), count(it.keys), bytes(it.bytes)];
     let mut lines =
         table(["SERVER", "ID", ">KEYS", ">SIZE"], &servers.iter().zip(&backups).map(row).collect::<Vec<_>>());
+    let omitted = omission(backups.iter());
+    lines.extend(omitted.clone());
     let keys = plural(backups.iter().map(|backup| backup.keys).sum(), "key");
     lines.push(format!("{} {keys} backed up under the name {}.", Style::Bold.paint("Done:"), backups[0].name));
     output.result(&json!({ "result": "done", "backups": backups }), &lines);
-    Ok(Exit::Healthy)
+    Ok(if omitted.is_some() { Exit::Warning } else { Exit::Healthy })
 }
 
 pub fn list(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
@@ -50,6 +52,7 @@ pub fn list(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
         let (name, id) = (backup.name.clone(), backup.id.clone());
         let note = match &backup.damage {
             Some(damage) => Style::Red.paint(damage),
+            None if backup.omitted_keys > 0 => format!("lacks {} on the SSD", plural(backup.omitted_keys, "key")),
             None => if backup.is_encrypted { "encrypted" } else { "" }.to_owned(),
         };
         if backup.slots.is_empty() {
@@ -98,6 +101,7 @@ pub fn restore(target: &Target, options: &RestoreOptions, output: &mut Output) -
     if choices.iter().all(|(backup, _)| backup.keys == 0) {
         output.say(&format!("{title} The backup has no keys. An earlier one can be chosen with --until."));
     }
+    omission(choices.iter().map(|it| it.0)).iter().for_each(|line| output.say(line));
     check_existing_data(&mut servers, options.replace, output)?;
     if options.dry_run {
         let line = format!("{} nothing was changed.", Style::Bold.paint("Dry run:"));
@@ -111,7 +115,7 @@ pub fn restore(target: &Target, options: &RestoreOptions, output: &mut Output) -
     let sum = |of: fn(&Restored) -> u64| results.iter().map(of).sum::<u64>();
     let (keys, expired) = (plural(sum(|it| it.keys), "key"), count(sum(|it| it.expired)));
     let warnings = [
-        (sum(|it| it.evicted), "key", "did not fit into maxmemory."),
+        (sum(|it| it.evicted), "key", "did not fit into maxmemory or an SSD tier."),
         (sum(|it| it.missing_replicas), "replica", "did not come back, and may still have the old data."),
     ];
     let warn = |(number, noun, text): &(u64, &str, &str)| format!("{title} {} {text}", plural(*number, noun));
@@ -120,6 +124,12 @@ pub fn restore(target: &Target, options: &RestoreOptions, output: &mut Output) -
     lines.push(format!("{} {keys} restored; {expired} had expired.", Style::Bold.paint("Done:")));
     output.result(&json!({ "plan": plan, "result": "done", "servers": results }), &lines);
     Ok(exit)
+}
+
+/// A warning if the backups lack keys that their servers had.
+fn omission<'b>(backups: impl Iterator<Item = &'b Backup>) -> Option<String> {
+    let (count, title) = (backups.map(|it| it.omitted_keys).sum(), Style::Bold.paint(Style::Red.paint("WARNING:")));
+    (count > 0).then(|| format!("{title} The backup leaves out {} on the SSD; see l2-backups.", plural(count, "key")))
 }
 
 /// The newest backup of each slot, and the slots that have none.

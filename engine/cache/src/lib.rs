@@ -64,10 +64,10 @@ pub use dispatch::{
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{
     CORES_MAX, Change, Chunk, Commands, CoreId, CoreSet, DATABASE_COUNT, DEMOTION_MARK, Delivery, Edit, EditOp,
-    Elements, Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, LargeKey, Lifetime, MoveError,
-    Progress, QueuedInvalidation, ReadOutcome, RecordEnd, Recorder, Routing, SLOT_COUNT, Score, SerialPosition,
-    ShardStats, Shards, SlotMap, SpillCursor, Stream, StreamEdit, StreamId, TierReport, Type, WRAPPED_PREFIX,
-    initial_owner, slot,
+    Elements, Event, EventNames, EventSource, FinishedRead, FrozenValue, Group, LargeKey, Lifetime, LoadedKeys,
+    MoveError, Progress, QueuedInvalidation, ReadOutcome, RecordEnd, Recorder, Routing, SLOT_COUNT, Score,
+    SerialPosition, ShardStats, Shards, SlotMap, SpillCursor, SsdPart, Stream, StreamEdit, StreamId, TierReport, Type,
+    WRAPPED_PREFIX, initial_owner, slot,
 };
 pub use keyspace::{INDEX_BYTES_PER_ITEM, rdb, sample, successors};
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;

@@ -46,8 +46,9 @@ pub use random::Random;
 pub use route::{DATABASE_COUNT, Routing, SLOT_COUNT, SlotMap, padded, slot};
 pub use shards::{
     BorrowedUse, Busy, CopyGrant, DELAYED_FLUSH_DATABASE, Epochs, FinishedRead, INDEX_BYTES_PER_ITEM, ItemCopy,
-    LargeExport, LargeKey, Lendable, MoveError, Progress, ReadOutcome, RemovalCounts, SSD_CURSOR, ShardStats, Shards,
-    SpillCursor, SsdOptions, SsdScan, SsdScanState, TierReport, UnsentSsdItems, initial_owner,
+    LargeExport, LargeKey, Lendable, LoadedKeys, MoveError, Progress, ReadOutcome, RemovalCounts, SSD_CURSOR,
+    ShardStats, Shards, SpillCursor, SsdOptions, SsdPart, SsdScan, SsdScanState, TierReport, UnsentSsdItems,
+    initial_owner,
 };
 pub use stepper::{BYTES_PER_WORK, LOOKUP_WORK, STEP_BYTES, Stepper};
 pub use values::{

@@ -44,6 +44,8 @@ pub struct Backup {
     pub slots: Vec<OwnedSlots>,
     /// Number of keys.
     pub keys: u64,
+    /// Keys on the SSD that it leaves out.
+    pub omitted_keys: u64,
     /// Size of the snapshot.
     pub bytes: u64,
     /// The snapshot is encrypted.
@@ -72,7 +74,7 @@ pub struct Restored {
     pub keys: u64,
     /// Keys whose TTL had ended.
     pub expired: u64,
-    /// Keys that did not fit and were evicted.
+    /// Keys that are missing, because neither memory nor the SSD has kept them.
     pub evicted: u64,
     /// The time from the first request for data until clients were served again.
     pub load_ms: u64,

@@ -166,7 +166,7 @@ fn obstacle(info: &str) -> Option<String> {
     Some(if info_field(info, "role") != Some("master") {
         "is a replica, or has become one; an import reads from primaries".to_owned()
     } else if has_ssd_tier(info) {
-        "has an SSD tier, whose items cannot be imported; restore a backup taken with l2-snapshots instead".to_owned()
+        "has an SSD tier, whose items cannot be imported; restore a backup instead".to_owned()
     } else {
         format!("has keys in db{}, and a cluster has only db0", databases.max().filter(|number: &u32| *number > 0)?)
     })

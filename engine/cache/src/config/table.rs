@@ -123,8 +123,11 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// occupies its core for about a millisecond per megabyte, and longer for a collection.
         l2_max_value_size: u64 = "16mb" in Memory { range: 256 * KIB..=GIB, zero: false }, AnyTime;
 
-        /// Includes the items on the SSD in snapshots, and so in backups.
+        /// Includes the items on the SSD in snapshots.
         l2_snapshots: bool = "no" in YesNo, AnyTime;
+
+        /// Includes the items on the SSD in backups. With no, each backup warns with the number that it leaves out.
+        l2_backups: bool = "yes" in YesNo, AnyTime;
 
         /// Lets SCAN and KEYS find the keys on the SSD. A full iteration then reads the whole tier.
         l2_scan: bool = "no" in YesNo, AnyTime;

@@ -1,6 +1,6 @@
 //! Starts snapshots, prepares for an AOF replay, and pauses writes for a shutdown.
 
-use keyspace::{Busy, rdb};
+use keyspace::{Busy, SsdPart, rdb};
 
 use crate::dispatch::{Cache, Pause, role};
 use crate::error::CommandError;
@@ -14,12 +14,12 @@ impl Cache {
         if self.saves.current().is_some() {
             return Err(CommandError::text("ERR Background save already in progress"));
         }
-        Ok(start(self, false))
+        Ok(start(self, Purpose::Save))
     }
 
     /// Starts the final save before shutdown, replacing any snapshot in progress. No client may be served afterwards.
     pub fn begin_last_save(&mut self) {
-        start(self, false);
+        start(self, Purpose::Save);
         self.saves.mark_last();
     }
 
@@ -34,7 +34,7 @@ impl Cache {
             self.shards.journal_for_stock_replicas();
         }
         self.primary_role.set_journaling(true);
-        Some(start(self, true))
+        Some(start(self, Purpose::Replicas))
     }
 
     /// Starts a save if one is due, and returns whether it did.
@@ -42,9 +42,16 @@ impl Cache {
         let is_due = self.is_save_due();
         if is_due {
             let before = self.saves.stats();
-            let number = start(self, false);
-            if before.wants_backup {
-                note_backup_snapshot(self, number, self.settings.save.is_empty() && !before.is_scheduled);
+            let settings = &self.settings;
+            // A backup with other contents than the snapshot file cannot stand in for a save, which then goes first.
+            let differs = self.has_tiers() && !(settings.l2_snapshots && settings.l2_backups);
+            let must_save = before.is_scheduled
+                || !settings.save.is_empty() && before.flush_due_ms.is_some_and(|at_ms| at_ms <= self.now.unix_ms);
+            let is_temporary = (differs || settings.save.is_empty()) && !must_save;
+            let is_backup = before.wants_backup && !(differs && must_save);
+            let number = start(self, if is_backup { Purpose::Backup } else { Purpose::Save });
+            if is_backup {
+                note_backup_snapshot(self, number, is_temporary);
             } else if !before.is_scheduled
                 && let Some(aside) = before.aside.filter(|aside| aside.number.is_none())
             {
@@ -110,7 +117,15 @@ impl Cache {
     }
 }
 
-fn start(cache: &mut Cache, is_for_replicas: bool) -> u64 {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Save,
+    Backup,
+    Replicas,
+}
+
+fn start(cache: &mut Cache, purpose: Purpose) -> u64 {
+    let is_for_replicas = purpose == Purpose::Replicas;
     debug_assert!(cache.shards.held_cores().contains_all(cache.shards.all_cores()));
     let all = cache.shards.held_cores();
     let sums = cache.shards.map_cores(all, |shards| [shards.changes(), shards.key_count()]);
@@ -118,9 +133,15 @@ fn start(cache: &mut Cache, is_for_replicas: bool) -> u64 {
     cache.saves.note_shard_position(cache.cluster.clustering().and_then(|it| it.copy().to_text()));
     let mut libraries = Vec::new();
     cache.scripts.script_cache.libraries().iter().for_each(|library| rdb::write_library(&library.code, &mut libraries));
-    let has_ssd_items = cache.has_tiers()
-        && if is_for_replicas { cache.primary_role.choose_ssd_snapshot(number) } else { cache.settings.l2_snapshots };
-    cache.shards.begin_snapshot_of(number, libraries, has_ssd_items);
+    let ssd = match purpose {
+        _ if !cache.has_tiers() => SsdPart::None,
+        Purpose::Backup if cache.settings.l2_backups => SsdPart::All,
+        Purpose::Backup => SsdPart::Counted,
+        Purpose::Save if cache.settings.l2_snapshots => SsdPart::Remaining,
+        Purpose::Replicas if cache.primary_role.choose_ssd_snapshot(number) => SsdPart::Remaining,
+        Purpose::Save | Purpose::Replicas => SsdPart::None,
+    };
+    cache.shards.begin_snapshot_of(number, libraries, ssd);
     number
 }
 
@@ -130,7 +151,14 @@ fn note_backup_snapshot(cache: &Cache, number: u64, is_temporary: bool) {
     let is_primary = !cache.is_replica() && clustering.is_none_or(|it| it.leased_until_us() > cache.now.mono_us);
     let view = clustering.map(|it| it.cluster_state()).map(|state| (state.view.clone(), state.own));
     let began_ms = cache.now.unix_ms;
-    cache.saves.note_backup_snapshot(BackupSnapshot { number, is_temporary, began_ms, is_primary, view });
+    cache.saves.note_backup_snapshot(BackupSnapshot {
+        number,
+        is_temporary,
+        began_ms,
+        is_primary,
+        view,
+        omitted_keys: Some(0),
+    });
 }
 
 /// The pause that was active before a shutdown paused writes.

@@ -95,6 +95,8 @@ pub struct BackupSnapshot {
     pub is_primary: bool,
     /// The cluster's view at that moment, and this node's ID.
     pub view: Option<(Arc<View>, NodeId)>,
+    /// The keys on the SSD that it leaves out; `None` if that is unknown after a disk error.
+    pub omitted_keys: Option<u64>,
 }
 
 /// Everything behind `SaveState::backups`.

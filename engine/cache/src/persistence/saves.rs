@@ -221,6 +221,13 @@ impl SaveState {
         (stats.wants_backup, stats.backup) = (false, Some(snapshot));
     }
 
+    /// Adds a core's part to `BackupSnapshot::omitted_keys`, if snapshot `number` is for a backup.
+    pub fn note_omitted_keys(&self, number: u64, count: Option<u64>) {
+        if let Some(backup) = self.lock().backup.as_mut().filter(|backup| backup.number == number) {
+            backup.omitted_keys = backup.omitted_keys.zip(count).map(|(sum, count)| sum + count);
+        }
+    }
+
     /// The state of SHUTDOWN ABORT.
     pub fn shutdown(&self) -> &ShutdownGate {
         &self.0.shutdown

@@ -237,7 +237,7 @@ fn a_snapshot_with_the_ssd_is_point_in_time() {
         (0..300).for_each(|_| write(&mut rig, random));
         let expected = contents_of(&mut rig);
         demote_some(&mut rig, random, 100);
-        rig.cache().shards.begin_snapshot_of(1, Vec::new(), true);
+        rig.cache().shards.begin_snapshot_of(1, Vec::new(), cache::SsdPart::Remaining);
         let mut pieces = Vec::new();
         loop {
             (0..random.below(30)).for_each(|_| write(&mut rig, random));

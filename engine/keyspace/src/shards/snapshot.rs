@@ -23,15 +23,28 @@ const SHORT_BYTES: usize = 4096;
 /// Bytes of flushed items recorded per shard and call.
 const RESCUED_AT_ONCE: usize = 256 * 1024;
 
+/// What a snapshot does with the items on the SSD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SsdPart {
+    /// It leaves them out.
+    None,
+    /// They follow those in memory, unless they are flushed or dropped first.
+    Remaining,
+    /// They all follow; see `l2::Tier::walk_backup`.
+    All,
+    /// It counts what `All` would add.
+    Counted,
+}
+
 impl Shards {
     /// Starts a snapshot of the items in memory on all held cores, replacing any in progress. `first` is written before
     /// all items.
     pub fn begin_snapshot(&mut self, number: u64, first: Vec<u8>) {
-        self.begin_snapshot_of(number, first, false);
+        self.begin_snapshot_of(number, first, SsdPart::None);
     }
 
-    /// Like `begin_snapshot`. With `has_ssd_items`, the items on the SSD follow those in memory.
-    pub fn begin_snapshot_of(&mut self, number: u64, first: Vec<u8>, has_ssd_items: bool) {
+    /// Like `begin_snapshot`, with a choice for the items on the SSD.
+    pub fn begin_snapshot_of(&mut self, number: u64, first: Vec<u8>, ssd: SsdPart) {
         // A replica keeps expired items until its primary deletes them, since the primary may still rename them.
         let now_ms = if self.is_replica { 0 } else { self.now_ms };
         self.for_each_held(|shards| {
@@ -47,18 +60,21 @@ impl Shards {
         if let Some(snapshot) = self.observers.snapshot_mut() {
             snapshot.put_first(&first);
         }
-        self.for_each_held(|shards| shards.begin_ssd_part(has_ssd_items));
+        self.for_each_held(|shards| shards.begin_ssd_part(ssd));
     }
 
     /// Starts the walks of the tiers, and deals with the items that count as being on the SSD but are not there yet.
-    fn begin_ssd_part(&mut self, has_ssd_items: bool) {
+    fn begin_ssd_part(&mut self, ssd: SsdPart) {
         let Shards { shards, observers, routing, now_ms, .. } = self;
         let demoted: Vec<_> = observers.demotions.iter().map(|demotions| demotions.keys()).collect();
         let Some((snapshot, tiers)) = observers.snapshot_and_tiers().filter(|(_, tiers)| !tiers.is_empty()) else {
             return;
         };
+        let has_ssd_items = ssd != SsdPart::None;
         if has_ssd_items {
-            snapshot.include_ssd(tiers.iter_mut().map(l2::Tier::walk_snapshot));
+            let walk = if ssd == SsdPart::Remaining { l2::Tier::walk_snapshot } else { l2::Tier::walk_backup };
+            snapshot.omitted_count = (ssd == SsdPart::Counted).then_some(0);
+            snapshot.include_ssd(tiers.iter_mut().map(walk));
         }
         for (shard, (tier, demoted)) in tiers.iter().zip(demoted).enumerate() {
             let store = &shards[shard].store;
@@ -92,6 +108,12 @@ impl Shards {
     #[inline]
     pub fn snapshot(&self) -> Option<u64> {
         self.observers.snapshot().map(|snapshot| snapshot.number)
+    }
+
+    /// The keys that `SsdPart::Counted` has left out on this core; `None` if a disk error has cost a backup others.
+    pub fn omitted_from_backup(&self) -> Option<u64> {
+        let count = self.observers.snapshot().and_then(|snapshot| snapshot.omitted_count).unwrap_or(0);
+        (!self.observers.tiers.iter().any(l2::Tier::has_backup_failed)).then_some(count)
     }
 
     /// Records about `count` more items, or fewer if they are long. Returns true once all in memory are recorded.

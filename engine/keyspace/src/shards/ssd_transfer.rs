@@ -103,7 +103,39 @@ pub struct UnsentSsdItems {
     pub left_bytes: Option<u64>,
 }
 
+/// A count of the keys that a load has left on one core.
+#[derive(Debug, Default)]
+pub struct LoadedKeys {
+    /// The keys found so far, plus all that have expired in memory since the server started.
+    pub count: u64,
+    walks: Option<Vec<Option<Walk>>>,
+}
+
 impl Shards {
+    /// Counts the keys in memory once the tiers are idle or `may_wait` is false, and then reads back those on the SSD.
+    /// No client may have been served since the load, so that no key is in both places.
+    pub fn count_loaded(&mut self, keys: &mut LoadedKeys, may_wait: bool) -> Progress {
+        let Shards { shards, observers, pace, databases, .. } = self;
+        let Some(walks) = &mut keys.walks else {
+            observers.write_tiers();
+            if may_wait && !observers.tiers.iter().all(Tier::is_at_rest) {
+                return Progress::Waiting;
+            }
+            for shard in shards.iter() {
+                databases.iter().for_each(|keyspace| keys.count += shard.store.len(*keyspace));
+            }
+            keys.count += self.removal_counts.expired;
+            keys.walks = Some(observers.tiers.iter_mut().map(|tier| Some(tier.walk_items())).collect());
+            return Progress::Ready;
+        };
+        let progress =
+            pace.advance(observers.tiers.iter_mut().zip(&mut *walks), (MIGRATION_SLICE_BYTES, 0, 0), |_, _| {
+                keys.count += 1;
+                false
+            });
+        if may_wait && walks.iter().any(Option::is_some) { progress } else { Progress::Done }
+    }
+
     /// Records the next SSD items in the snapshot, once `advance_snapshot` has returned true. An urgent snapshot
     /// ignores the rate limit.
     pub fn advance_snapshot_of_ssd(&mut self, is_urgent: bool) -> Progress {

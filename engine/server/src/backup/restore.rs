@@ -88,7 +88,7 @@ fn restore(
         }
     };
     // The old data is gone, so one value must not fail the whole restore.
-    distributor.report.skips_long_values.store(true, Ordering::Relaxed);
+    distributor.report.is_restore.store(true, Ordering::Relaxed);
     let is_unchanged = || context.replica_role.is_current(revision) && owned_slots(context.view().as_ref()) == slots;
     let loaded = load(context, &sources, &mut distributor, progress).and_then(|restored| match is_unchanged() {
         true => Ok(restored),
@@ -133,7 +133,7 @@ pub fn load(
     let others = if sources.len() > 1 { format!(" and {} later ones", sources.len() - 1) } else { String::new() };
     tracing::info!("restored {keys} keys in {load_ms} ms from {oldest}{others}; {expired} had expired");
     if evicted > 0 {
-        tracing::warn!("{evicted} more keys were evicted during the restore; raise maxmemory to keep them");
+        tracing::warn!("{evicted} keys of the backup are missing: neither memory nor an SSD tier has kept them");
     }
     Ok(Restored { keys, expired, evicted, load_ms, missing_replicas: 0 })
 }

@@ -34,7 +34,11 @@ pub async fn take(context: &Context, store: &Store, progress: &Progress<'_>) -> 
     if !snapshot.is_primary || slots.is_empty() {
         return Err("this server has lost its lease, its slots or its role as a primary".to_owned());
     }
-    let manifest = Manifest::new(&context.identity(snapshot.view.as_ref()), snapshot.began_ms, slots);
+    if !context.live.settings().l2_path.is_empty() && owned_slots(context.view().as_ref()) != slots {
+        return Err("this server's slots changed while its SSD tier was read".to_owned());
+    }
+    let mut manifest = Manifest::new(&context.identity(snapshot.view.as_ref()), snapshot.began_ms, slots);
+    manifest.backup.omitted_keys = snapshot.omitted_keys.ok_or("the SSD tier had an I/O error; check its disk")?;
     let manifest = Manifest { replication_id: stream.id, replication_offset: stream.offset, ..manifest };
     upload(context, store, manifest, file, progress).await
 }
@@ -51,7 +55,7 @@ pub async fn upload(
     manifest.backup.keys = keys;
     manifest.backup.bytes = file.metadata().map_err(unreadable)?.len();
     manifest.backup.is_encrypted = sealed::is_sealed(&file).map_err(unreadable)?;
-    let Backup { name, id, bytes, .. } = manifest.backup.clone();
+    let Backup { name, id, bytes, omitted_keys, .. } = manifest.backup.clone();
     progress.step("uploading", bytes);
     let in_flight = parts_in_flight(context.live.settings().maxmemory);
     match put_parts(store, &manifest, file, in_flight, progress).await {
@@ -73,6 +77,9 @@ pub async fn upload(
     }
     let (size, took_ms) = (human_bytes(bytes), context.now_ms().saturating_sub(began_ms));
     tracing::info!("backup {id} stored: {keys} keys, {size}, in {took_ms} ms, at {}/{name}", store.url());
+    if omitted_keys > 0 {
+        tracing::warn!("backup {id} leaves out {omitted_keys} keys on the SSD, because l2-backups is no");
+    }
     let keep = context.live.settings().backup_keep as usize;
     // A running restore may need the oldest backup.
     let is_restoring = context.saves.backups().restored_ms == u64::MAX;
@@ -93,7 +100,10 @@ pub fn read_part(file: &File, offset: u64, length: u64) -> Result<Vec<u8>, Strin
 }
 
 async fn snapshot(context: &Context) -> Result<(BackupSnapshot, FinishedSnapshot), String> {
-    let finished = || context.saves.stats().backup.filter(|snapshot| context.saves.current() != Some(snapshot.number));
+    // The cores add to it until it has ended, so it is read again after that.
+    let backup = || context.saves.stats().backup;
+    let finished =
+        || backup().filter(|snapshot| context.saves.current() != Some(snapshot.number)).and_then(|_| backup());
     // The snapshot for a flush or a shutdown can replace it.
     loop {
         context.saves.request_backup_snapshot();

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod s3;
+mod ssd;
 mod warm_start;
 
 use std::fs;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::sync::{Arc, Mutex};
 
-use cache::{Cache, LoadOutcome, LoadedItem, PartialValue};
+use cache::{Cache, LoadOutcome, LoadedItem, LoadedKeys, PartialValue, Progress};
 use environment::Environment;
 
 /// How long loading waits for an SSD that accepts no writes.
@@ -49,8 +49,9 @@ pub struct LoadReport {
     pub no_room: AtomicU64,
     /// Keys evicted during the load and not taken by an SSD tier.
     pub evicted: AtomicU64,
-    /// Set before the load: a value that is too long for `maxmemory` counts as evicted, instead of being an error.
-    pub skips_long_values: AtomicBool,
+    /// Set before the load. A key that does not fit then counts as evicted instead of being an error, and the SSD is
+    /// read back, so that `evicted` is exact.
+    pub is_restore: AtomicBool,
     /// The first error.
     pub error: Mutex<Option<String>>,
 }
@@ -64,8 +65,11 @@ pub struct SnapshotInput {
     partial: PartialValue,
     /// Shared by all cores.
     report: Arc<LoadReport>,
-    /// The value of `Shards::dropped_items` before the first key was loaded.
-    dropped_before: Option<u64>,
+    /// `Shards::dropped_items` and the number of expired keys before the first key was loaded.
+    before: Option<[u64; 2]>,
+    /// The keys that this core was to store, and those that it still has afterwards.
+    stored_count: u64,
+    found: LoadedKeys,
     /// When the SSD tier began to lag behind, in monotonic microseconds.
     lagging_since_us: Option<u64>,
     is_done: bool,
@@ -75,7 +79,17 @@ impl SnapshotInput {
     /// Creates a source that reads `batches` and counts in `report`.
     pub fn new(batches: Receiver<Vec<Loaded>>, report: Arc<LoadReport>) -> SnapshotInput {
         let (batch, partial) = (Vec::new().into_iter(), PartialValue::default());
-        SnapshotInput { batches, batch, partial, report, dropped_before: None, lagging_since_us: None, is_done: false }
+        SnapshotInput {
+            batches,
+            batch,
+            partial,
+            report,
+            before: None,
+            stored_count: 0,
+            found: LoadedKeys::default(),
+            lagging_since_us: None,
+            is_done: false,
+        }
     }
 
     /// True once every entry has been stored.
@@ -85,21 +99,13 @@ impl SnapshotInput {
 
     /// Stores the rest of a batch, which is about a millisecond of work. Returns true if more work is ready.
     pub fn advance(&mut self, cache: &mut Cache, now_us: u64) -> bool {
-        let dropped_before = *self.dropped_before.get_or_insert_with(|| cache.shards.dropped_items());
+        let before =
+            *self.before.get_or_insert_with(|| [cache.shards.dropped_items(), cache.shards.removal_counts().expired]);
         if self.batch.len() == 0 {
             match self.batches.try_recv() {
                 Ok(batch) => self.batch = batch.into_iter(),
                 Err(TryRecvError::Empty) => return false,
-                Err(TryRecvError::Disconnected) => {
-                    // Discard any incomplete value: a truncated file may end in the middle of one.
-                    self.partial = PartialValue::default();
-                    cache.shards.charge_partial_value(0);
-                    let evicted = cache.shards.dropped_items().saturating_sub(dropped_before);
-                    self.report.evicted.fetch_add(evicted, Ordering::Relaxed);
-                    self.report.done.fetch_add(1, Ordering::AcqRel);
-                    self.report.environment.notify();
-                    self.is_done = true;
-                }
+                Err(TryRecvError::Disconnected) => return self.finish(cache, before, now_us),
             }
         }
         while !self.waits_for_ssd(cache, now_us) {
@@ -111,6 +117,29 @@ impl SnapshotInput {
             }
         }
         false
+    }
+
+    /// Counts the keys that were lost, and then reports the end. Returns true if more work is ready.
+    fn finish(&mut self, cache: &mut Cache, [dropped_before, expired_before]: [u64; 2], now_us: u64) -> bool {
+        // Discard any incomplete value: a truncated file may end in the middle of one.
+        self.partial = PartialValue::default();
+        cache.shards.charge_partial_value(0);
+        let evicted = if self.report.is_restore.load(Ordering::Relaxed) {
+            let may_wait = now_us - *self.lagging_since_us.get_or_insert(now_us) < SSD_WAIT_US_MAX;
+            let progress = cache.shards.count_loaded(&mut self.found, may_wait);
+            self.lagging_since_us.take_if(|_| progress != Progress::Waiting);
+            if progress != Progress::Done {
+                return progress != Progress::Waiting;
+            }
+            self.stored_count.saturating_sub(self.found.count.saturating_sub(expired_before))
+        } else {
+            cache.shards.dropped_items().saturating_sub(dropped_before)
+        };
+        self.report.evicted.fetch_add(evicted, Ordering::Relaxed);
+        self.report.done.fetch_add(1, Ordering::AcqRel);
+        self.report.environment.notify();
+        self.is_done = true;
+        true
     }
 
     /// True while storing another key would evict one that the SSD tier cannot take yet.
@@ -132,16 +161,19 @@ impl SnapshotInput {
         };
         let item = LoadedItem { key: &key, expires_at_ms, notes: &notes, value: &value };
         let name = || String::from_utf8_lossy(&key).escape_debug().to_string();
-        let count = match cache.load(&mut self.partial, database, item) {
+        let is_restore = self.report.is_restore.load(Ordering::Relaxed);
+        let outcome = cache.load(&mut self.partial, database, item);
+        self.stored_count += u64::from(outcome != LoadOutcome::Expired);
+        let count = match outcome {
             LoadOutcome::Stored => &self.report.stored,
             LoadOutcome::Expired => &self.report.expired,
+            LoadOutcome::NoRoom if is_restore => &self.report.stored,
             LoadOutcome::NoRoom => &self.report.no_room,
             LoadOutcome::KeyTooLong => {
                 return Err(format!("a key has {} bytes, and at most 16384 are possible here", key.len()));
             }
-            LoadOutcome::ValueTooLong(bytes) if self.report.skips_long_values.load(Ordering::Relaxed) => {
+            LoadOutcome::ValueTooLong(bytes) if is_restore => {
                 tracing::warn!("key \"{}\" is skipped: its value of {bytes} bytes is too long for maxmemory", name());
-                self.report.evicted.fetch_add(1, Ordering::Relaxed);
                 &self.report.stored
             }
             LoadOutcome::ValueTooLong(bytes) => {

@@ -144,6 +144,9 @@ impl Saver {
             return false;
         }
         let is_complete = progress == Progress::Done;
+        if is_complete {
+            cache.saves.note_omitted_keys(number, cache.shards.omitted_from_backup());
+        }
         if is_complete || cache.shards.observers.snapshot_pending_bytes() >= PIECES_BYTES {
             sink.put(number, cache.shards.observers.take_snapshot(), is_complete);
         }

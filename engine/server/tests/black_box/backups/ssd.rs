@@ -1,0 +1,53 @@
+//! Backups and restores of more data than memory holds.
+
+use redis::{Commands, Connection};
+use tempfile::TempDir;
+use testkit::{Server, info_field, path_text, run};
+
+use super::Share;
+use crate::ctl::ctl;
+
+const KEYS: usize = 800;
+
+fn start(share: &Share, size: &str) -> (Server, Connection, TempDir) {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = path_text(directory.path());
+    let tier = ["--l2-path", path, "--l2-index-path", path, "--l2-size", size, "--save", "9999 9999"];
+    let (server, client) = share.server("a", &[&tier[..], &["--threads", "2", "--maxmemory", "64mb"]].concat());
+    (server, client, directory)
+}
+
+/// A slow read is a miss, so a miss is tried again.
+fn found(client: &mut Connection) -> u64 {
+    let mut exists = |key: &usize| (0..2).any(|_| client.strlen::<_, usize>(key).unwrap() > 0);
+    (0..KEYS).filter(&mut exists).count() as u64
+}
+
+#[test]
+fn the_keys_on_the_ssd_are_backed_up_and_restored_or_counted_as_missing() {
+    let share = Share::new();
+    let (server, mut client, _directory) = start(&share, "256mb");
+    for key in 0..KEYS {
+        let _: () = client.set(key, vec![key as u8; if key % 50 == 0 { 400_000 } else { 100_000 }]).unwrap();
+        if key % 10 != 1 {
+            run(&mut client, &format!("PINION DEMOTE {key}"));
+        }
+        testkit::wait_until("the SSD has caught up", || {
+            info_field(&mut client, "l2_buffer_bytes").parse::<u64>().unwrap() < 9 << 20
+        });
+    }
+    run(&mut client, "CONFIG SET l2-backups no");
+    let partial = ctl(&server, "backup --json");
+    let [saved, omitted] = ["keys", "omitted_keys"].map(|it| partial.json()["backups"][0][it].as_u64().unwrap());
+    run(&mut client, "CONFIG SET l2-backups yes");
+    ctl(&server, "backup").prints(0, &format!("{} keys backed up", saved + omitted));
+    assert_eq!((partial.code, saved + omitted), (1, found(&mut client)));
+    assert!(omitted > saved && info_field(&mut client, "rdb_saves") == "0", "the snapshot file is left alone");
+
+    let (mut small, mut client, _directory) = start(&share, "64mb");
+    let restore = ctl(&small, "restore --yes --replace --json");
+    let [keys, missing] = ["keys", "evicted"].map(|it| restore.json()["servers"][0][it].as_u64().unwrap());
+    assert_eq!((restore.code, keys, keys + missing), (1, found(&mut client), saved + omitted));
+    assert!(keys > saved);
+    small.log_line(&format!("{missing} keys of the backup are missing"));
+}
