@@ -117,7 +117,30 @@ pub enum Command {
     Backup,
     /// List the backups at the server's backup-url
     #[command(alias = "backups")]
-    List,
+    List {
+        /// Only the backups with this name
+        #[arg(long, value_name = "NAME")]
+        from: Option<String>,
+    },
+    /// Download and check a backup, and change nothing
+    Verify {
+        /// Its ID [default: what restore would load]
+        id: Option<String>,
+        /// The name of the backups [default: this server's, or else the only one]
+        #[arg(long, value_name = "NAME")]
+        from: Option<String>,
+    },
+    /// Delete a backup
+    Delete {
+        /// Its ID
+        id: String,
+        /// The name of the backups [default: this server's, or else the only one]
+        #[arg(long, value_name = "NAME")]
+        from: Option<String>,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Load the newest backup; in a cluster, each primary loads its slots
     Restore(RestoreOptions),
 }
@@ -309,7 +332,7 @@ impl Arguments {
                 let is_cluster = words.iter().any(|word| word == "cluster");
                 let choices = match is_cluster {
                     true => "status, rebalance, drain, replace, failover, recover or import",
-                    false => "status, doctor, advise, plan, top, cluster, backup, list or restore",
+                    false => "status, doctor, advise, plan, top, cluster, backup, list, verify, delete or restore",
                 };
                 format!("name a command: {choices}")
             }
@@ -325,7 +348,12 @@ impl Arguments {
         }
         let is_operation = matches!(
             self.command,
-            Command::Cluster(ClusterCommand::Operation(_)) | Command::Backup | Command::List | Command::Restore(_)
+            Command::Cluster(ClusterCommand::Operation(_))
+                | Command::Backup
+                | Command::List { .. }
+                | Command::Verify { .. }
+                | Command::Delete { .. }
+                | Command::Restore(_)
         );
         self.connection.timeout.unwrap_or(if is_operation { OPERATION_TIMEOUT } else { READING_TIMEOUT })
     }

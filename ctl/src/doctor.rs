@@ -6,6 +6,7 @@ use serde_json::json;
 use status::{Problem, Severity, Status};
 
 use crate::failure::{Exit, Failure, Kind};
+use crate::operations::backups::check_bucket;
 use crate::output::Output;
 use crate::style::Style;
 use crate::survey::{self, Answer};
@@ -13,13 +14,18 @@ use crate::target::Target;
 use crate::verdict;
 
 pub fn run(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
-    let answers = match survey::one(target) {
+    let mut answers = match survey::one(target) {
         Ok(report) => survey::cluster(target, report),
         Err(failure) if failure.kind == Kind::Unreachable => {
             vec![Answer { id: String::new(), address: target.address.to_string(), report: Err(failure) }]
         }
         Err(failure) => return Err(failure),
     };
+    std::thread::scope(|scope| {
+        for (index, answer) in answers.iter_mut().enumerate() {
+            scope.spawn(move || try_bucket(target, answer, index == 0));
+        }
+    });
     let problems = merge(&answers);
     let servers = answers.iter().map(|answer| {
         let late = answer.report.as_ref().ok().map(|report| &report.status.late);
@@ -28,6 +34,22 @@ pub fn run(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
     let document = verdict::document(&problems, json!({ "servers": servers.collect::<Vec<_>>() }));
     output.result(&document, &lines(&problems, &answers));
     Ok(verdict::exit(&problems))
+}
+
+/// Adds to a server's problems what its next backup would run into. `is_target` means that `target` is that server.
+fn try_bucket(target: &Target, answer: &mut Answer, is_target: bool) -> Option<()> {
+    let status = &mut answer.report.as_mut().ok()?.status;
+    status.persistence.backup.as_ref().filter(|backup| backup.error.is_none())?;
+    let other = status.cluster.iter().flat_map(|it| &it.nodes).find(|node| node.id == answer.id && !is_target);
+    let (severity, summary) =
+        match check_bucket(&other.map_or_else(|| target.clone(), |it| survey::target_of(target, it))) {
+            Ok(remark) => (Severity::Notice, format!("The bucket of the backups: {}", remark?)),
+            Err(why) => (Severity::Warning, format!("Backups would fail on {why}")),
+        };
+    let remedy = "Check the bucket and its credentials with `pinion --check-config`.".to_owned();
+    let node = status.cluster.is_some().then(|| answer.address.clone());
+    status.problems.push(Problem { id: "backup-failing".to_owned(), severity, node, summary, remedy });
+    Some(())
 }
 
 fn lines(problems: &[Problem], answers: &[Answer]) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! `backup`, `list` and `restore`. The servers talk to the bucket, so this program needs no credentials for it.
+//! The commands for backups. The servers talk to the bucket, so this program needs no credentials for it.
 //!
 //! Invariants
 //! - A command succeeds only if its job has succeeded on every primary.
@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -46,8 +46,8 @@ pub fn backup(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
     Ok(if omitted.is_some() { Exit::Warning } else { Exit::Healthy })
 }
 
-pub fn list(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
-    let list = read_list(target, output)?;
+pub fn list(target: &Target, name: Option<&str>, output: &mut Output) -> Result<Exit, Failure> {
+    let list = read_list(target, name, output)?;
     let row = |backup: &Backup| {
         let (name, id) = (backup.name.clone(), backup.id.clone());
         let note = match &backup.damage {
@@ -70,12 +70,71 @@ pub fn list(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
         list.url,
         list.name
     ));
+    if list.unlisted_names > 0 {
+        lines.push(format!("The list leaves out {}; choose one with --from.", plural(list.unlisted_names, "name")));
+    }
     output.result(&json!(list), &lines);
-    Ok(if list.backups.iter().any(|backup| backup.damage.is_some()) { Exit::Warning } else { Exit::Healthy })
+    Ok(if list.unlisted_names > 0 || list.backups.iter().any(|backup| backup.damage.is_some()) {
+        Exit::Warning
+    } else {
+        Exit::Healthy
+    })
+}
+
+pub fn verify(target: &Target, from: Option<&str>, id: Option<&str>, output: &mut Output) -> Result<Exit, Failure> {
+    let list = read_candidates(target, from, output)?;
+    let name = choose_name(&list, from).map_err(|why| Kind::Refused.because(why))?;
+    let options = RestoreOptions { from: Some(name.to_owned()), ..RestoreOptions::default() };
+    let ids = match id {
+        Some(id) => vec![id],
+        None => choose(&list, &options)
+            .map_err(|why| Kind::Failed.because(why))?
+            .0
+            .iter()
+            .map(|it| it.0.id.as_str())
+            .collect(),
+    };
+    ids.iter().try_for_each(|id| run_job::<()>(target, &["PINION", "VERIFY-BACKUP", name, id], output))?;
+    let lines = Vec::from_iter(ids.iter().map(|id| format!("The backup {id} of {name} is intact.")));
+    output.result(&json!({ "result": "done", "name": name, "ids": ids }), &lines);
+    Ok(Exit::Healthy)
+}
+
+pub fn delete(target: &Target, from: Option<&str>, id: &str, yes: bool, output: &mut Output) -> Result<Exit, Failure> {
+    let list = read_candidates(target, from, output)?;
+    let name = from.map_or_else(|| choose_name(&list, None), Ok).map_err(|why| Kind::Refused.because(why))?;
+    let others = list.backups.iter().filter(|it| it.name == name && it.id != id && it.damage.is_none()).count();
+    output.say(&format!("Delete {id} from {}/{name}, which leaves {}.", list.url, plural(others as u64, "backup")));
+    confirm(yes, output)?;
+    run_job::<()>(target, &["PINION", "DELETE-BACKUP", name, id], output)?;
+    let line = format!("{} the backup is deleted.", Style::Bold.paint("Done:"));
+    output.result(&json!({ "result": "done", "name": name, "ids": [id] }), &[line]);
+    Ok(Exit::Healthy)
+}
+
+/// Has a server try its bucket's permissions. Returns a remark if there is one, or the request that has failed.
+pub fn check_bucket(target: &Target) -> Result<Option<String>, String> {
+    let deadline = Instant::now() + target.timeout;
+    // An older server, or a user with fewer rights, refuses these.
+    let started = Link::open(target).and_then(|mut link| {
+        let number = link.call(&["PINION", "CHECK-BUCKET"])?.as_integer().unwrap_or(0).to_string();
+        link.call(&["PINION", "BACKUP-JOB", &number])?;
+        Ok(((target.address.to_string(), link), number))
+    });
+    let Ok((mut server, number)) = started else {
+        return Ok(Some("its permissions were not tried, because PINION CHECK-BUCKET was refused".to_owned()));
+    };
+    while Instant::now() < deadline {
+        thread::sleep(POLL_EVERY);
+        if let Some(outcome) = poll(&mut server, &number, &mut Vec::new()) {
+            return outcome;
+        }
+    }
+    Ok(Some("it has not answered within --timeout".to_owned()))
 }
 
 pub fn restore(target: &Target, options: &RestoreOptions, output: &mut Output) -> Result<Exit, Failure> {
-    let list = read_list(target, output)?;
+    let list = read_candidates(target, options.from.as_deref(), output)?;
     let (choices, missing) = choose(&list, options).map_err(|why| Kind::Refused.because(why))?;
     let mut servers = primaries(target)?;
     let ids = || choices.iter().map(|(backup, _)| backup.id.as_str());
@@ -171,7 +230,7 @@ fn choose_name<'n>(list: &'n BackupList, given: Option<&'n str>) -> Result<&'n s
     match (given, &names[..]) {
         (_, []) => Err(format!("there is no backup in {}", list.url)),
         _ if names.contains(&given.unwrap_or(&list.name)) => Ok(given.unwrap_or(&list.name)),
-        (None, [only]) => Ok(only),
+        (None, [only]) if list.unlisted_names == 0 => Ok(only),
         _ => Err(format!("name the backups to restore with --from: {}", clip(&names.join(", "), 300))),
     }
 }
@@ -211,9 +270,22 @@ fn confirm(is_confirmed: bool, output: &mut Output) -> Result<(), Failure> {
     }
 }
 
-fn read_list(target: &Target, output: &mut Output) -> Result<BackupList, Failure> {
-    let mut server = [(target.address.to_string(), Link::open(target)?)];
-    Ok(run_jobs(&mut server, &["PINION", "LIST-BACKUPS"], output)?.remove(0))
+/// The backups of the given name or the server's own. Only if there are none, those of all names.
+fn read_candidates(target: &Target, name: Option<&str>, output: &mut Output) -> Result<BackupList, Failure> {
+    match read_list(target, Some(name.unwrap_or_default()), output) {
+        Ok(list) if !list.backups.is_empty() => Ok(list),
+        Err(failure) if failure.kind == Kind::Failed => Err(failure),
+        // An older server takes no name.
+        _ => read_list(target, None, output),
+    }
+}
+
+fn read_list(target: &Target, name: Option<&str>, output: &mut Output) -> Result<BackupList, Failure> {
+    run_job(target, &Vec::from_iter(["PINION", "LIST-BACKUPS"].into_iter().chain(name)), output)
+}
+
+fn run_job<T: DeserializeOwned>(target: &Target, command: &[&str], output: &mut Output) -> Result<T, Failure> {
+    Ok(run_jobs(&mut [(target.address.to_string(), Link::open(target)?)], command, output)?.remove(0))
 }
 
 /// The server itself, or all primaries with slots of its cluster. There is at least one.

@@ -19,4 +19,4 @@ mod run;
 
 pub use self::connection::Connection;
 pub use self::node::Server;
-pub use self::run::{directory, simulate, wait_until};
+pub use self::run::{directory, poll_until, simulate, wait_until};

@@ -80,10 +80,16 @@ pub fn directory() -> PathBuf {
 
 /// Lets time pass until `is_done` returns true. Panics after a simulated minute.
 #[track_caller]
-pub fn wait_until(condition: impl Display, mut is_done: impl FnMut() -> bool) {
+pub fn wait_until(condition: impl Display, is_done: impl FnMut() -> bool) {
+    poll_until(Duration::ZERO, condition, is_done);
+}
+
+/// Like `wait_until`, with at least `pause` between two calls, which takes less CPU time.
+#[track_caller]
+pub fn poll_until(pause: Duration, condition: impl Display, mut is_done: impl FnMut() -> bool) {
     let began = now();
     while !is_done() {
         assert!(now() - began < WAIT_TIMEOUT, "timed out waiting until {condition}");
-        sleep(WAIT_PAUSE.min((now() - began) / 10));
+        sleep(WAIT_PAUSE.min((now() - began) / 10).max(pause));
     }
 }

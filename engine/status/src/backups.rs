@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// The last hash slot.
 pub const SLOT_LAST: u16 = 16383;
+const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The reply to PINION LIST-BACKUPS.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -22,8 +23,10 @@ pub struct BackupList {
     pub name: String,
     /// The server's time, in Unix milliseconds.
     pub now_ms: u64,
-    /// The backups of all names.
+    /// The backups, by name.
     pub backups: Vec<Backup>,
+    /// The names that were left out, because the list would be too long.
+    pub unlisted_names: u64,
 }
 
 /// One snapshot of one node.
@@ -82,6 +85,17 @@ pub struct Restored {
     pub missing_replicas: u64,
 }
 
+/// How many backups to keep for each slot. One backup can count for several of these.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Retention {
+    /// The newest ones.
+    pub last: usize,
+    /// The newest one with keys of each day in UTC, for this many days that have one.
+    pub daily: usize,
+    /// Likewise for weeks, which start on Monday.
+    pub weekly: usize,
+}
+
 impl Backup {
     fn rank(&self, slot: u16) -> Option<(u64, u64, &str)> {
         let run = self.slots.get(self.slots.partition_point(|run| run.last < slot)).filter(|run| run.first <= slot)?;
@@ -103,17 +117,26 @@ pub fn newest_by_slot(backups: &[&Backup]) -> Vec<(RangeInclusive<u16>, Option<u
 }
 
 /// The backups that `own`'s node may delete: those of its server or cluster that share a slot with `own`, and that
-/// `keep` intact backups outrank in each of their slots. The newest backup with keys stays regardless, so that a node
+/// `keep` needs for none of their slots. The newest backup with keys stays regardless, so that a node
 /// which has restarted empty does not push it out. So does `own`, which a clock that ran ahead may have outranked.
-pub fn expendable<'b>(backups: &'b [Backup], own: &Backup, keep: usize) -> Vec<&'b Backup> {
+pub fn expendable<'b>(backups: &'b [Backup], own: &Backup, keep: Retention) -> Vec<&'b Backup> {
     let peers: Vec<&Backup> = backups.iter().filter(|it| it.name == own.name && it.cluster == own.cluster).collect();
     let (mut is_needed, mut is_shared) = (vec![false; peers.len()], vec![false; peers.len()]);
     for slot in uniform_ranges(&peers).map(|slots| *slots.start()) {
         let (mut intact_count, mut has_keys) = (0, false);
+        let (mut days, mut weeks) = (Vec::new(), Vec::new());
         for index in ranked(&peers, slot) {
             let is_intact = peers[index].damage.is_none();
             let is_first_with_keys = is_intact && !has_keys && peers[index].keys > 0;
-            is_needed[index] |= intact_count < keep || is_first_with_keys || peers[index].id == own.id;
+            is_needed[index] |= intact_count < keep.last || is_first_with_keys || peers[index].id == own.id;
+            let day = peers[index].taken_ms / DAY_MS;
+            // Day 0 was a Thursday.
+            for (kept, period, count_max) in [(&mut days, day, keep.daily), (&mut weeks, (day + 3) / 7, keep.weekly)] {
+                if is_intact && peers[index].keys > 0 && kept.len() < count_max && !kept.contains(&period) {
+                    kept.push(period);
+                    is_needed[index] = true;
+                }
+            }
             is_shared[index] |= own.rank(slot).is_some();
             intact_count += usize::from(is_intact);
             has_keys |= is_first_with_keys;
@@ -148,7 +171,8 @@ mod tests {
         Backup { id: id.into(), taken_ms, slots, keys: 1, ..Backup::default() }
     }
 
-    fn deleted(backups: &[Backup], keep: usize) -> Vec<&str> {
+    fn deleted(backups: &[Backup], last: usize) -> Vec<&str> {
+        let keep = Retention { last, ..Retention::default() };
         expendable(backups, &backups[backups.len() - 1], keep).iter().map(|it| it.id.as_str()).collect()
     }
 
@@ -183,6 +207,20 @@ mod tests {
             deleted(&[backup("a", 1, 0..=9, 1), backup("b", 2, 0..=9, 1), backup("c", 3, 10..=19, 1)], 1),
             [""; 0]
         );
+    }
+
+    #[test]
+    fn hourly_backups_thin_out_to_daily_and_weekly_ones() {
+        let mut backups = Vec::new();
+        for hour in 0..=21 * 24 + 5 {
+            let own = backup(&format!("{} {}h", hour / 24, hour % 24), hour * DAY_MS / 24, 0..=9, 0);
+            backups.push(own.clone());
+            let keep = Retention { last: 2, daily: 3, weekly: 3 };
+            let gone = Vec::from_iter(expendable(&backups, &own, keep).into_iter().cloned());
+            backups.retain(|backup| !gone.contains(backup));
+        }
+        let kept = Vec::from_iter(backups.iter().map(|it| it.id.as_str()));
+        assert_eq!(kept, ["10 23h", "17 23h", "19 23h", "20 23h", "21 4h", "21 5h"]);
     }
 
     #[test]

@@ -115,11 +115,11 @@ fn of_s3(error: &object_store::Error) -> (FailureKind, String) {
         (_, "AuthorizationHeaderMalformed" | "PermanentRedirect") => return wrong_region(),
         _ if text.contains("redirect without LOCATION") => return wrong_region(),
         (_, "InvalidObjectState") => (FailureKind::Refused, "the object is archived", "; restore it"),
-        ("401" | "403", _) | (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId") => {
-            (FailureKind::Refused, "access was refused", "; check the access key and its permissions")
-        }
         ("507", _) | (_, "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded") => {
             (FailureKind::Other, "the bucket is full", "; free some space")
+        }
+        ("401" | "403", _) | (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId") => {
+            (FailureKind::Refused, "access was refused", "; check the access key and its permissions")
         }
         ("429" | "503", _) | (_, "SlowDown") => (FailureKind::Throttled, "the service is throttling requests", ""),
         _ if let Some(known) = of_object(error) => return known,

@@ -25,8 +25,14 @@ const SAMPLE_BYTES_MAX: usize = 256 << 10;
 pub enum BackupRequest {
     /// Take a backup now.
     Backup,
-    /// List the backups in the bucket.
-    List,
+    /// List the backups of all names, or of one. An empty name is the server's own.
+    List(Option<String>),
+    /// Try the bucket's permissions.
+    Check,
+    /// Read the backup with this name and ID to its end.
+    Verify(String, String),
+    /// Delete the backup with this name and ID.
+    Delete(String, String),
     /// Load this server's slots from some backups.
     Restore {
         /// The name under which they are stored.
@@ -112,16 +118,26 @@ pub struct Backups {
     pub restored_ms: u64,
     jobs: VecDeque<BackupJob>,
     job_count: u64,
+    /// The number of the last `Check`.
+    last_check: u64,
 }
 
 impl Backups {
     /// Queues a request and returns the number of its job; `None` if too many are running.
     pub(crate) fn submit(&mut self, request: BackupRequest) -> Option<u64> {
+        // Monitoring must not fill the queue while the bucket hangs.
+        let is_check = request == BackupRequest::Check;
+        if is_check && self.job(self.last_check).is_some_and(|job| job.outcome.is_none()) {
+            return Some(self.last_check);
+        }
         if self.jobs.len() >= JOBS_MAX {
             let ended = self.jobs.iter().position(|job| job.outcome.is_some())?;
             self.jobs.remove(ended);
         }
         self.job_count += 1;
+        if is_check {
+            self.last_check = self.job_count;
+        }
         let (number, request) = (self.job_count, Some(request));
         self.jobs.push_back(BackupJob { number, request, step: "queued", ..BackupJob::default() });
         Some(number)
@@ -172,7 +188,8 @@ mod tests {
     #[test]
     fn only_an_ended_job_makes_room_for_another() {
         let mut backups = Backups::default();
-        (0..JOBS_MAX).for_each(|_| assert!(backups.submit(BackupRequest::List).is_some()));
+        assert_eq!([(); 2].map(|()| backups.submit(BackupRequest::Check)), [Some(1); 2]);
+        (1..JOBS_MAX).for_each(|_| assert!(backups.submit(BackupRequest::List(None)).is_some()));
         assert_eq!(backups.submit(BackupRequest::Backup), None);
         backups.job(3).unwrap().outcome = Some(Ok(String::new()));
         let number = backups.submit(BackupRequest::Backup).unwrap();

@@ -437,6 +437,9 @@ macro_rules! for_each_command {
             PinionStatus => server::status::{PINION_STATUS, status};
             PinionBackup => server::backup::{PINION_BACKUP, backup};
             PinionBackupJob => server::backup::{PINION_BACKUP_JOB, backup_job};
+            PinionCheckBucket => server::backup::{PINION_CHECK_BUCKET, check_bucket};
+            PinionDeleteBackup => server::backup::{PINION_DELETE_BACKUP, delete_backup};
+            PinionVerifyBackup => server::backup::{PINION_VERIFY_BACKUP, verify_backup};
             PinionListBackups => server::backup::{PINION_LIST_BACKUPS, list_backups};
             PinionRestore => server::backup::{PINION_RESTORE, restore};
             PinionBigkeys => server::status::{PINION_BIGKEYS, bigkeys};

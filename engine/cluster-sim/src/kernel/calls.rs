@@ -14,11 +14,11 @@ use std::time::Duration;
 use client::SimulatedNetwork;
 use environment::{FOREVER, Simulation};
 use object_store::ObjectStore;
-use object_store::memory::InMemory;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 use tokio::runtime::Runtime;
 
+use super::bucket::Bucket;
 use super::host::{Clocks, Host, now};
 use super::libraries::{CLOCKS, LOOP_EXIT, LOOP_SLEEP};
 use super::network;
@@ -135,8 +135,7 @@ impl Simulation for Kernel {
     }
 
     fn bucket(&self) -> Arc<dyn ObjectStore> {
-        thread_local!(static BUCKET: Arc<InMemory> = Arc::default());
-        BUCKET.with(Arc::clone)
+        Arc::new(Bucket)
     }
 
     fn await_disk(&self, is_write: bool) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! What stands in for the kernels of all hosts. Its state belongs to the one real thread of a run.
 
+mod bucket;
 mod calls;
 mod host;
 #[allow(unsafe_code)]
@@ -10,6 +11,7 @@ mod scheduler;
 #[allow(unsafe_code)]
 mod threads;
 
+pub use self::bucket::{bucket_objects, lose_object, set_bucket_faults};
 pub(crate) use self::calls::{Kernel, kill};
 pub use self::host::{Host, HostId, now};
 pub use self::network::{LinkFault, heal_links, reset_connections, set_link};

@@ -16,13 +16,18 @@ const SEED_VARIABLE: &str = "PINION_SIMULATED_SEED";
 
 /// Runs the calling test in a simulation, in a process of its own for each seed. Returns the output of the last.
 pub fn simulated(test: fn()) -> String {
+    simulated_with_seeds(1, test)
+}
+
+/// Like `simulated`, with `count` seeds by default.
+pub fn simulated_with_seeds(count: u64, test: fn()) -> String {
     if let Ok(seed) = env::var(SEED_VARIABLE) {
         simulate(seed.parse().expect("a number"), true, test);
         println!("the simulation has ended");
         std::process::exit(0);
     }
     let mut log = String::new();
-    for seed in testkit::seeds(1) {
+    for seed in testkit::seeds(count) {
         let mut child = Command::new(env::current_exe().expect("the program has a path"));
         child.args(["--exact", "--include-ignored", "--nocapture"]).args(thread::current().name());
         let output = child.env(SEED_VARIABLE, seed.to_string()).output().expect("the program starts");

@@ -20,19 +20,17 @@ const ATTEMPTS: u32 = 3;
 type Part = Result<Vec<u8>, String>;
 
 /// The snapshot of one backup. Dropping it stops the thread.
-pub struct Download<'d> {
+pub struct Download {
     environment: Environment,
     parts: Receiver<Part>,
     /// Returns buffers to the thread.
     used: sync_mpsc::Sender<Vec<u8>>,
     part: Cursor<Vec<u8>>,
     parts_left: u64,
-    on_part: &'d dyn Fn(u64),
 }
 
-impl<'d> Download<'d> {
-    /// `on_part` gets the length of each part that has arrived.
-    pub fn start(context: &Context, manifest: &Manifest, on_part: &'d dyn Fn(u64)) -> Result<Download<'d>, String> {
+impl Download {
+    pub fn start(context: &Context, manifest: &Manifest) -> Result<Download, String> {
         let settings = context.live.settings().clone();
         let (store, in_flight) = (Store::open(&context.live)?, parts_in_flight(settings.maxmemory));
         let (context, shared, (sender, parts)) = (context.clone(), Arc::new(manifest.clone()), mpsc::channel(1));
@@ -47,11 +45,11 @@ impl<'d> Download<'d> {
             Ok(())
         };
         environment.spawn_job(move || block_on(environment, fetch))?;
-        Ok(Download { environment, parts, used, part: Cursor::default(), parts_left: manifest.part_count(), on_part })
+        Ok(Download { environment, parts, used, part: Cursor::default(), parts_left: manifest.part_count() })
     }
 }
 
-impl Read for Download<'_> {
+impl Read for Download {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.part.position() == self.part.get_ref().len() as u64 && self.parts_left > 0 {
             let _ = self.used.send(std::mem::take(&mut self.part).into_inner());
@@ -61,7 +59,6 @@ impl Read for Download<'_> {
                 .unwrap_or_else(|| Err("the download was stopped".to_owned()));
             self.part = Cursor::new(next.map_err(io::Error::other)?);
             self.parts_left -= 1;
-            (self.on_part)(self.part.get_ref().len() as u64);
         }
         self.part.read(into)
     }

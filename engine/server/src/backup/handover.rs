@@ -23,7 +23,7 @@ use super::catalog;
 use super::manifest::{Manifest, checksum, owned_slots};
 use super::restore::{self, Source};
 use super::store::{Store, block_on};
-use super::{Context, Progress, upload};
+use super::{Context, Progress, probe, upload};
 use crate::notify;
 use crate::persistence::data_files::FinishedSnapshot;
 use crate::persistence::distributor::Distributor;
@@ -50,6 +50,7 @@ impl Handover {
         let name = context.own_identity().name;
         let search = async {
             let store = Store::open(&context.live)?;
+            probe::check_uploads(&store, &name).await?.map_or(Ok(()), Err)?;
             let number = last_start(&store, &name).await? + 1;
             let current = final_backup(&store, &name, number - 1).await?;
             if current.is_none() {
@@ -74,13 +75,14 @@ impl Handover {
     /// # Errors
     /// Either has failed. The server is told to stop.
     pub fn load(self, context: &Context, mut distributor: Distributor, stop: &AtomicBool) -> Result<(), String> {
-        let sources = Vec::from_iter(self.current.map(|manifest| Source { manifest, slots: None }));
+        let sources = Vec::from_iter(self.current.map(|manifest| Source { manifest, slots: None, staged: None }));
         let loaded = restore::load(context, &sources, &mut distributor, &Progress { context, jobs: Vec::new() });
+        let loaded = loaded.and_then(|_| distributor.take_error().map_or(Ok(()), Err));
         if stop.load(Ordering::Relaxed) {
             return Ok(());
         }
         let name = context.own_identity().name;
-        let record = |_| {
+        let record = |()| {
             block_on(context.live.environment(), async {
                 record_start(&Store::open(&context.live)?, &name, self.number).await
             })

@@ -6,6 +6,8 @@
 //!
 //!   NAME/data/ID/000000 ...    the snapshot, cut into parts
 //!   NAME/manifests/ID.json     written last, and never overwritten
+//!   NAME/restores/ID_TIME_NODE keeps a backup from being deleted while it is restored
+//!   NAME/probe                 tests the permissions
 //!   NAME/hot-keys/SHARD        the origin keys that are read most
 //!   NAME/starts/0000000001     one per start of a server with `backup-on-shutdown`
 //! ```
@@ -22,6 +24,7 @@ mod download;
 mod handover;
 mod hot_keys;
 mod manifest;
+mod probe;
 mod restore;
 mod schedule;
 mod store;
@@ -35,15 +38,15 @@ use std::sync::mpsc::Sender;
 
 use cache::{BackupJob, Clustering, Origins, PrimaryRole, ReplicaRole, Routing, SaveState};
 use cluster::{NodeId, View};
-use environment::{FOREVER, Thread};
+use environment::{Environment, FOREVER, Thread};
 
 pub use self::handover::Handover;
-use self::store::Store;
+use self::store::{Store, block_on};
 use crate::control::Control;
 use crate::pace::clock::{Clock, HostClock};
 use crate::persistence::data_files::DataFiles;
 use crate::reactor::message::CoreMessage;
-use crate::settings::LiveSettings;
+use crate::settings::{LiveSettings, Settings};
 
 /// What the backup threads share with the rest of the server.
 #[derive(Clone)]
@@ -93,6 +96,7 @@ impl BackupThreads {
         }
         context.saves.backups().stats.is_on = true;
         let (restorer, own, has_replicated) = (context.clone(), context.clone(), Arc::new(AtomicBool::new(false)));
+        control.spawn(restore::serve_verifications(restorer.clone()));
         control.spawn(restore::serve(restorer));
         let seen = Arc::clone(&has_replicated);
         let worker = context
@@ -118,6 +122,15 @@ impl BackupThreads {
     }
 }
 
+/// Tries the permissions at `backup-url`, for `--check-config`. Returns a warning, if there is one.
+///
+/// # Errors
+/// One line that names the first request that has failed.
+pub fn check_config(settings: &Settings) -> Result<Option<String>, String> {
+    let environment = Environment::default();
+    block_on(environment, probe::check(settings, environment, &Identity::new(settings, None).name))
+}
+
 /// The names under which a server appears in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Identity {
@@ -129,6 +142,26 @@ struct Identity {
     cluster: String,
     /// What stays the same when the node is replaced by its replica.
     shard: String,
+}
+
+impl Identity {
+    fn new(settings: &Settings, view: Option<&(Arc<View>, NodeId)>) -> Identity {
+        let (node, cluster, shard) = match view {
+            Some((view, own)) => {
+                let shard = view.node(*own).map_or(*own, |node| view.shard_id(node));
+                (own.to_string(), format!("{:016x}", view.parameters.cluster_id), shard.to_string())
+            }
+            None => {
+                let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+                let host = host.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "-");
+                let ports = [settings.port, settings.tls_port, settings.memcached_port, settings.direct_ports];
+                let port = ports.into_iter().find(|port| *port != 0).unwrap_or(0);
+                (format!("{host}-{port}"), String::new(), "server".to_owned())
+            }
+        };
+        let default = || if cluster.is_empty() { node.clone() } else { format!("cluster-{cluster}") };
+        Identity { name: settings.backup_name.clone().unwrap_or_else(default), node, cluster, shard }
+    }
 }
 
 impl Context {
@@ -168,22 +201,7 @@ impl Context {
     }
 
     fn identity(&self, view: Option<&(Arc<View>, NodeId)>) -> Identity {
-        let settings = self.live.settings();
-        let (node, cluster, shard) = match view {
-            Some((view, own)) => {
-                let shard = view.node(*own).map_or(*own, |node| view.shard_id(node));
-                (own.to_string(), format!("{:016x}", view.parameters.cluster_id), shard.to_string())
-            }
-            None => {
-                let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-                let host = host.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "-");
-                let ports = [settings.port, settings.tls_port, settings.memcached_port, settings.direct_ports];
-                let port = ports.into_iter().find(|port| *port != 0).unwrap_or(0);
-                (format!("{host}-{port}"), String::new(), "server".to_owned())
-            }
-        };
-        let default = || if cluster.is_empty() { node.clone() } else { format!("cluster-{cluster}") };
-        Identity { name: settings.backup_name.clone().unwrap_or_else(default), node, cluster, shard }
+        Identity::new(&self.live.settings(), view)
     }
 
     fn own_identity(&self) -> Identity {

@@ -2,15 +2,17 @@
 //!
 //! ```text
 //!   empty:     --------------------------+
-//!   has data:  read and verify it all ---+--> data removed, -LOADING --> load --> serve --> files and replicas follow
+//!   has data:  copy to `dir`, verify ----+--> data removed, -LOADING --> load --> serve --> files and replicas follow
 //!                                                                          +--failed--> data removed --> serve
 //! ```
 //!
 //! Invariants
 //! - No client sees a part of a backup, or a backup mixed with other data.
-//! - Existing data is removed only after the backups have been read to their ends once.
+//! - Existing data is removed only once the backups are verified on the local disk, so the bucket no longer matters.
 //! - A restore is reported as done only when the snapshot file or the AOF has the new data.
 
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use std::time::Duration;
 use cache::rdb::{FileEntry, FileParser};
 use cache::{BackupRequest, DATABASE_COUNT, PrimaryStats, SLOT_COUNT};
 use environment::FOREVER;
+use l2::DataKey;
 use status::backups::{Backup, OwnedSlots, Restored, newest_by_slot};
 
 use super::download::Download;
@@ -28,9 +31,11 @@ use super::{Context, Progress, catalog};
 use crate::persistence::distributor::Distributor;
 use crate::persistence::{key_file, sealed};
 use crate::reactor::message::CoreMessage;
+use crate::settings::human_bytes;
 
 /// How long the replicas may take to connect again.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const COPIED_AT_ONCE: usize = 1 << 20;
 const STOPPING: &str = "the server is shutting down";
 const HAS_CHANGED: &str = "this server's slots or role changed during the restore";
 const HAS_DATA: &str = "this server has data; nothing was changed. To replace the data, give --replace";
@@ -41,6 +46,17 @@ pub struct Source {
     pub manifest: Manifest,
     /// By slot; `None` for all.
     pub slots: Option<Vec<bool>>,
+    /// A local copy without a name, and the keys that it was verified with.
+    pub staged: Option<(File, Vec<DataKey>)>,
+}
+
+/// Reports how many bytes are read.
+struct Metered<'m, R>(R, &'m dyn Fn(u64));
+
+impl<R: Read> Read for Metered<'_, R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.0.read(into).inspect(|length| self.1(*length as u64))
+    }
 }
 
 /// Runs restores, one at a time.
@@ -53,10 +69,28 @@ pub async fn serve(context: Context) {
     }
 }
 
+/// Reads backups as a restore would, one at a time, and changes nothing.
+pub async fn serve_verifications(context: Context) {
+    let next = || context.saves.backups().take(|request| matches!(request, BackupRequest::Verify(..)));
+    let environment = context.live.environment();
+    while let (number, BackupRequest::Verify(name, id)) = environment.until_some(next).await {
+        let context = context.clone();
+        let job = move || {
+            let progress = Progress { context: &context, jobs: vec![number] };
+            let sources = sources(&context, &name, &[id], &owned_slots(None));
+            progress.end(sources.and_then(|sources| verify(&context, &sources, &progress)));
+        };
+        environment.run_job(job).await;
+    }
+}
+
 fn run(context: &Context, number: u64, name: &str, ids: &[String], replaces: bool) {
     let progress = Progress { context, jobs: vec![number] };
     context.saves.backups().restored_ms = u64::MAX;
-    let outcome = restore(context, name, ids, replaces, &progress);
+    let mut marks = Vec::new();
+    let outcome = restore(context, (name, ids), replaces, &mut marks, &progress);
+    // A mark that stays behind expires.
+    let _ = set_marks(context, &marks, false);
     let now_ms = context.now_ms();
     context.saves.backups().restored_ms = now_ms;
     outcome.as_ref().err().into_iter().for_each(|why| tracing::error!("restore failed: {why}"));
@@ -65,9 +99,9 @@ fn run(context: &Context, number: u64, name: &str, ids: &[String], replaces: boo
 
 fn restore(
     context: &Context,
-    name: &str,
-    ids: &[String],
+    (name, ids): (&str, &[String]),
     replaces: bool,
+    marks: &mut Vec<String>,
     progress: &Progress<'_>,
 ) -> Result<Restored, String> {
     let (revision, slots) = (context.replica_role.revision(), owned_slots(context.view().as_ref()));
@@ -75,21 +109,27 @@ fn restore(
         return Err(NOT_PRIMARY.to_owned());
     }
     progress.step("reading the manifests", 0);
-    let sources = sources(context, name, ids, &slots)?;
+    let mut sources = sources(context, name, ids, &slots)?;
+    let node = context.own_identity().node;
+    marks.extend(sources.iter().map(|source| catalog::restore_mark(&source.manifest.backup, &node, context.now_ms())));
+    // A restore needs no permission to write.
+    set_marks(context, marks, true)
+        .unwrap_or_else(|why| tracing::warn!("cannot protect the backup from deletion: {why}"));
+    let is_unchanged = || context.replica_role.is_current(revision) && owned_slots(context.view().as_ref()) == slots;
     let (before, has_ssd) = (context.primary_role.stats(), !context.live.settings().l2_path.is_empty());
     let mut distributor = match (!has_ssd).then(|| begin(context, revision, false)).transpose()?.flatten() {
         Some(distributor) => distributor,
         None if !replaces => return Err(if has_ssd { HAS_SSD } else { HAS_DATA }.to_owned()),
         None => {
-            progress.step("verifying", total_bytes(&sources));
-            let verify = |source| read(context, source, None, &|bytes| progress.add(bytes));
-            sources.iter().try_for_each(verify).map_err(|why| format!("{why}; nothing was changed"))?;
+            let staged = stage(context, &mut sources, progress).and_then(|()| verify(context, &sources, progress));
+            context.wait_until(|| staged.is_err() || context.saves.current().is_none());
+            let ready = staged.and_then(|()| is_unchanged().then_some(()).ok_or_else(|| HAS_CHANGED.to_owned()));
+            ready.map_err(|why| format!("{why}; nothing was changed"))?;
             begin(context, revision, true)?.ok_or(STOPPING)?
         }
     };
     // The old data is gone, so one value must not fail the whole restore.
     distributor.report.is_restore.store(true, Ordering::Relaxed);
-    let is_unchanged = || context.replica_role.is_current(revision) && owned_slots(context.view().as_ref()) == slots;
     let loaded = load(context, &sources, &mut distributor, progress).and_then(|restored| match is_unchanged() {
         true => Ok(restored),
         false => Err(HAS_CHANGED.to_owned()),
@@ -99,14 +139,60 @@ fn restore(
         format!("{why}; this server is now empty")
     })?;
     end_loading(context);
+    // The snapshot may need the space of the copies.
+    drop(sources);
     context.saves.backups().stats.restores += 1;
     persist(context, &before, progress).map_err(|why| format!("the data is restored, but {why}"))?;
     let missing_replicas = await_replicas(context, &before, progress);
+    distributor.take_error().map_or(Ok(()), |why| Err(format!("the other data is restored, but {why}")))?;
     // A failover during the load reaches the cores only after it.
     is_unchanged().then_some(Restored { missing_replicas, ..restored }).ok_or_else(|| HAS_CHANGED.to_owned())
 }
 
-/// Loads the backups into cores that are empty and answer `-LOADING`.
+fn set_marks(context: &Context, marks: &[String], are_set: bool) -> Result<(), String> {
+    let store = Store::open(&context.live)?;
+    block_on(context.live.environment(), async {
+        for mark in marks {
+            if are_set { store.put(mark, "".into()).await? } else { store.delete(mark).await? }
+        }
+        Ok(())
+    })
+}
+
+/// Copies the backups into `dir`, still encrypted.
+fn stage(context: &Context, sources: &mut [Source], progress: &Progress<'_>) -> Result<(), String> {
+    let (settings, bytes) = (context.live.settings().clone(), total_bytes(sources));
+    let unwritable =
+        |error: io::Error| format!("cannot copy {} to {}: {error}", human_bytes(bytes), settings.dir.display());
+    // Filling the disk would also fail the writes to the AOF.
+    if rustix::fs::statvfs(&settings.dir)
+        .is_ok_and(|it| it.f_blocks > 0 && it.f_bavail.saturating_mul(it.f_frsize) < bytes)
+    {
+        return Err(unwritable(io::ErrorKind::StorageFull.into()));
+    }
+    progress.step("downloading", bytes);
+    let mut buffer = vec![0; COPIED_AT_ONCE];
+    for Source { manifest, staged, .. } in sources {
+        let unreadable = |error| format!("the backup {} cannot be read: {error}", manifest.backup.id);
+        let mut file = context.live.environment().file(tempfile::tempfile_in(&settings.dir).map_err(unwritable)?);
+        let mut download = Download::start(context, manifest)?;
+        while let length @ 1.. = download.read(&mut buffer).map_err(unreadable)? {
+            file.write_all(&buffer[..length]).map_err(unwritable)?;
+            progress.add(length as u64);
+        }
+        file.sync_data().map_err(unwritable)?;
+        *staged = Some((file.inner, key_file::save_keys(&settings)?));
+    }
+    Ok(())
+}
+
+fn verify(context: &Context, sources: &[Source], progress: &Progress<'_>) -> Result<(), String> {
+    progress.step("verifying", total_bytes(sources));
+    sources.iter().try_for_each(|source| read(context, source, None, &|bytes| progress.add(bytes)))
+}
+
+/// Loads the backups into cores that are empty and answer `-LOADING`. An entry that they refuse is an error of
+/// `distributor`.
 pub fn load(
     context: &Context,
     sources: &[Source],
@@ -116,14 +202,13 @@ pub fn load(
     let (began_ms, bytes) = (context.now_ms(), total_bytes(sources));
     progress.step("loading", bytes);
     context.saves.note_load(|load| (load.began_s, load.bytes, load.loaded_bytes) = (began_ms / 1000, bytes, 0));
-    let on_part = |bytes| {
+    let on_read = |bytes| {
         progress.add(bytes);
         context.saves.note_load(|load| load.loaded_bytes += bytes);
     };
-    let outcome = sources.iter().try_for_each(|source| read(context, source, Some(&mut *distributor), &on_part));
+    let outcome = sources.iter().try_for_each(|source| read(context, source, Some(&mut *distributor), &on_read));
     await_cores(context, distributor)?;
     outcome?;
-    distributor.take_error().map_or(Ok(()), Err)?;
     let report = &distributor.report;
     let [stored, expired, evicted] =
         [&report.stored, &report.expired, &report.evicted].map(|it| it.load(Ordering::Relaxed));
@@ -164,7 +249,7 @@ fn sources(context: &Context, name: &str, ids: &[String], owned: &[OwnedSlots]) 
         }
     }
     let source = |(manifest, slots): (Manifest, Option<Vec<bool>>)| {
-        Some(Source { manifest, slots: Some(slots?).filter(|slots| slots.contains(&false)) })
+        Some(Source { manifest, slots: Some(slots?).filter(|slots| slots.contains(&false)), staged: None })
     };
     Ok(manifests.into_iter().zip(wanted).filter_map(source).collect())
 }
@@ -176,14 +261,18 @@ fn total_bytes(sources: &[Source]) -> u64 {
 /// Parses a backup, and passes the wanted keys to the cores if there is a distributor.
 fn read(
     context: &Context,
-    Source { manifest, slots }: &Source,
+    Source { manifest, slots, staged }: &Source,
     mut distributor: Option<&mut Distributor>,
-    on_part: &dyn Fn(u64),
+    on_read: &dyn Fn(u64),
 ) -> Result<(), String> {
     let bad = |what: String| format!("the backup {} {what}", manifest.backup.id);
-    let keys = key_file::save_keys(&context.live.settings().clone())?;
-    let source = sealed::open(Download::start(context, manifest, on_part)?, &keys);
-    let source = source.map_err(|error| bad(format!("cannot be read: {error}")))?;
+    let unreadable = |error: io::Error| bad(format!("cannot be read: {error}"));
+    let settings = context.live.settings().clone();
+    let (bytes, keys): (Box<dyn Read>, _) = match staged {
+        Some((file, keys)) => (Box::new((&*file).rewind().map(|()| file).map_err(unreadable)?), keys.clone()),
+        None => (Box::new(Download::start(context, manifest)?), key_file::save_keys(&settings)?),
+    };
+    let source = sealed::open(Metered(bytes, on_read), &keys).map_err(unreadable)?;
     let mut parts = FileParser::new(source).map_err(|error| bad(error.to_string()))?;
     let is_wanted = |key: &[u8]| slots.as_ref().is_none_or(|slots| slots[usize::from(cache::slot(key))]);
     let (mut database, database_count) = (0, if context.clustering.is_some() { 1 } else { DATABASE_COUNT as u64 });
@@ -193,6 +282,7 @@ fn read(
             None => parts.next_in_chunks(&mut |_, _| {}),
         };
         match (part.map_err(|error| bad(error.to_string()))?, &mut distributor) {
+            _ if context.has_ended() => return Err(STOPPING.to_owned()),
             (None, _) => return Ok(()),
             (Some(FileEntry::Database(number)), _) => database = number,
             (Some(FileEntry::Item { .. }), _) if database >= database_count => {

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cache::BackupSnapshot;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use status::backups::Backup;
+use status::backups::{Backup, Retention};
 
-use super::catalog::{self, Catalog};
+use super::catalog::Catalog;
 use super::manifest::{Manifest, checksum, data_directory, manifest_name, owned_slots, parts_in_flight};
 use super::store::Store;
-use super::{Context, Progress};
+use super::{Context, Progress, probe};
 use crate::persistence::data_files::FinishedSnapshot;
 use crate::persistence::sealed;
 use crate::settings::human_bytes;
@@ -24,9 +24,12 @@ pub async fn take(context: &Context, store: &Store, progress: &Progress<'_>) -> 
     if !context.owns_data() {
         return Err(NOT_PRIMARY.to_owned());
     }
-    // No snapshot is taken for a bucket that cannot be reached.
     progress.step("contacting the bucket", 0);
-    catalog::ids(store, &context.own_identity().name).await?;
+    let name = context.own_identity().name;
+    // A full target would otherwise stay full.
+    clean_up(context, store, &Catalog::read(store, &name).await?, None).await;
+    // No snapshot is taken for a bucket that would refuse it.
+    probe::check_uploads(store, &name).await?.inspect(|warning| tracing::warn!("{warning}"));
     progress.step("taking a snapshot", 0);
     let stream = context.primary_role.stats();
     let (snapshot, file) = snapshot(context).await?;
@@ -61,18 +64,20 @@ pub async fn upload(
     match put_parts(store, &manifest, file, in_flight, progress).await {
         Ok(checksums) => manifest.checksums = checksums,
         Err(why) => {
-            // What this leaves is deleted after the next backup.
+            // What this leaves is deleted before the next backup.
             let _ = store.delete_all(&data_directory(&name, &id)).await;
             return Err(why);
         }
     }
     let json = serde_json::to_vec(&manifest).expect("the manifest is plain data");
+    // After an error the manifest may still arrive, so the parts stay until the next backup.
     if !store.create(&manifest_name(&name, &id), json.into()).await? {
         return Err(format!("another server has stored a backup {id}; give each server its own backup-name"));
     }
     progress.step("deleting old backups", 0);
-    let catalog = Catalog::read(store, &name).await?;
-    if let Some(damage) = catalog.backups.iter().find(|backup| backup.id == id).and_then(|it| it.damage.as_ref()) {
+    let catalog = Catalog::read(store, &name).await.inspect_err(|why| tracing::warn!("cannot list old backups: {why}"));
+    let listed = catalog.iter().flat_map(|it| &it.backups).find(|it| it.id == id && !it.slots.is_empty());
+    if let Some(damage) = listed.and_then(|it| it.damage.as_ref()) {
         return Err(format!("the backup {id} {damage} just after its upload"));
     }
     let (size, took_ms) = (human_bytes(bytes), context.now_ms().saturating_sub(began_ms));
@@ -80,16 +85,25 @@ pub async fn upload(
     if omitted_keys > 0 {
         tracing::warn!("backup {id} leaves out {omitted_keys} keys on the SSD, because l2-backups is no");
     }
-    let keep = context.live.settings().backup_keep as usize;
-    // A running restore may need the oldest backup.
-    let is_restoring = context.saves.backups().restored_ms == u64::MAX;
-    if keep > 0
-        && !is_restoring
-        && let Err(why) = catalog.prune(store, &manifest.backup, keep).await
-    {
-        tracing::warn!("cannot delete old backups: {why}");
+    // A listing that lacks the new backup would make its parts look abandoned.
+    if let (Ok(catalog), Some(_)) = (&catalog, listed) {
+        clean_up(context, store, catalog, Some(&manifest.backup)).await;
     }
     Ok(manifest.backup)
+}
+
+/// Applies the retention, and deletes abandoned uploads. `completed` is the backup that has just been stored.
+async fn clean_up(context: &Context, store: &Store, catalog: &Catalog, completed: Option<&Backup>) {
+    let (identity, slots, now_ms) = (context.own_identity(), owned_slots(context.view().as_ref()), context.now_ms());
+    let settings = context.live.settings().clone();
+    let [last, daily, weekly] =
+        [settings.backup_keep, settings.backup_keep_daily, settings.backup_keep_weekly].map(|it| it as usize);
+    let is_own = |it: &&Backup| it.cluster == identity.cluster && it.slots == slots && it.taken_ms <= now_ms;
+    let mut outcome = catalog.sweep(store, &identity.name, &identity.node).await;
+    if let Some(own) = completed.or_else(|| catalog.backups.iter().rfind(is_own)) {
+        outcome = outcome.and(catalog.prune(store, own, Retention { last, daily, weekly }, now_ms).await);
+    }
+    outcome.unwrap_or_else(|why| tracing::warn!("cannot delete old backups: {why}"));
 }
 
 /// Reads one part of a snapshot file.

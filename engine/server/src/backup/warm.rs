@@ -132,7 +132,7 @@ fn trouble_count(context: &Context, origins: &Origins) -> Option<u64> {
 async fn read_lists(context: &Context, store: &Store) -> Result<Vec<u8>, String> {
     let (identity, slots) = (context.own_identity(), owned_slots(context.view().as_ref()));
     let (directory, mut shards) = (format!("{}/hot-keys", identity.name), Vec::new());
-    store.list(&directory, |shard, object| shards.push((object.last_modified, shard.to_owned()))).await?;
+    store.list(&directory, |shard, object| shards.push((object.modified_ms, shard.to_owned()))).await?;
     if shards.iter().any(|(_, shard)| *shard == identity.shard) {
         shards.retain(|(_, shard)| *shard == identity.shard);
     }

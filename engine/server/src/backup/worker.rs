@@ -1,5 +1,5 @@
 //! The backup thread. Backups, listings and the list of hot keys are tasks of one event loop, so a slow upload delays
-//! neither of the other two.
+//! none of the others.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::catalog::{self, Catalog};
 use super::manifest::owned_slots;
 use super::schedule::Schedule;
 use super::store::{Store, block_on};
-use super::{Context, Progress, handover, upload, warm};
+use super::{Context, Progress, handover, probe, upload, warm};
 
 /// The thread's nice value: a lower priority than the cores, but higher than idle work.
 const NICE: i32 = 10;
@@ -39,7 +39,13 @@ pub fn run(
     });
     let tasks = async {
         let marks = handover::invalidate_earlier(context, store, start_number);
-        tokio::join!(take_backups(context, store), list_backups(context, store), warm::run(context, store), marks)
+        tokio::join!(
+            take_backups(context, store),
+            serve_catalog(context, store),
+            check_bucket(context),
+            warm::run(context, store),
+            marks
+        )
     };
     let outcome = block_on(context.live.environment(), async {
         tokio::select! {
@@ -124,14 +130,37 @@ async fn survey(context: &Context, store: &Store, schedule: &mut Schedule) -> bo
     newest.is_ok()
 }
 
-async fn list_backups(context: &Context, store: &Store) {
+async fn serve_catalog(context: &Context, store: &Store) {
     loop {
-        let next = || context.saves.backups().take(|request| *request == BackupRequest::List);
-        let (number, _) = context.live.environment().until_some(next).await;
+        let next =
+            || context.saves.backups().take(|it| matches!(it, BackupRequest::List(_) | BackupRequest::Delete(..)));
+        let (number, request) = context.live.environment().until_some(next).await;
         let progress = Progress { context, jobs: vec![number] };
-        progress.step("listing", 0);
-        let (url, name) = (store.url().to_string(), context.own_identity().name);
-        let backups = catalog::list_all(store).await;
-        progress.end(backups.map(|backups| BackupList { url, name, now_ms: context.now_ms(), backups }));
+        if let BackupRequest::Delete(name, id) = request {
+            progress.step("deleting", 0);
+            progress.end(catalog::delete(store, &name, &id, context.now_ms()).await);
+        } else if let BackupRequest::List(name) = request {
+            progress.step("listing", 0);
+            progress.end(list(context, store, name).await);
+        }
+    }
+}
+
+async fn list(context: &Context, store: &Store, wanted: Option<String>) -> Result<BackupList, String> {
+    let (url, name) = (store.url().to_string(), context.own_identity().name);
+    let names = match wanted {
+        Some(wanted) => vec![if wanted.is_empty() { name.clone() } else { wanted }],
+        None => store.directories("").await?,
+    };
+    let (backups, unlisted_names) = catalog::list(store, names).await?;
+    Ok(BackupList { url, name, now_ms: context.now_ms(), backups, unlisted_names })
+}
+
+async fn check_bucket(context: &Context) {
+    loop {
+        let next = || context.saves.backups().take(|request| *request == BackupRequest::Check);
+        let (number, _) = context.live.environment().until_some(next).await;
+        let (settings, progress) = (context.live.settings().clone(), Progress { context, jobs: vec![number] });
+        progress.end(probe::check(&settings, context.live.environment(), &context.own_identity().name).await);
     }
 }

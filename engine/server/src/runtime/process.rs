@@ -132,6 +132,9 @@ fn check(loaded: &Loaded, is_offline: bool) -> Result<(), String> {
         true => origin::check_offline(&loaded.origins, &access)?,
         false => origin::check(&loaded.origins, &access)?.iter().for_each(|line| show(&format_args!("{line}\n"))),
     }
+    if !is_offline && loaded.settings.backup_url.is_some() {
+        warnings.extend(crate::backup::check_config(&loaded.settings).map_err(|why| format!("backup-url: {why}"))?);
+    }
     for warning in &warnings {
         print_error(warning);
     }

@@ -256,7 +256,10 @@ fn command() -> Command {
         .arg(Arg::new("help").long("help").help("Prints all flags").action(ArgAction::SetTrue))
         .arg(switch(VERSION, "Prints the version and Redis compatibility").short('v'))
         .arg(switch(CHECK, "Validates the flags and the config file, and exits without listening"))
-        .arg(switch(OFFLINE, "Makes --check-config skip the databases of origins, which the server can start without"))
+        .arg(switch(
+            OFFLINE,
+            "Makes --check-config skip origins and the bucket of backups, which the server can start without",
+        ))
         .arg(switch(HEALTH, "Exits with 0 if /livez at metrics-bind reports a live server, and with 1 otherwise"))
         .arg(Arg::new(DRAFT).long(DRAFT).value_names(["TABLE", "DSN"]).num_args(1..=2).help(
             "Prints an origin that caches the rows of a PostgreSQL table. DSN defaults to the variable DATABASE_URL",

@@ -24,8 +24,8 @@ const PER_SHARD: u32 = 1;
 /// The event loop of the TLS handshake thread, and the socket pair with which it wakes a core.
 const HANDSHAKE_THREAD: u32 = 2;
 const DOORBELL: u32 = 2;
-/// The event loops, connections and files of a backup, a listing and a restore at the same time.
-const BACKUPS: u32 = 48;
+/// The event loops, connections and files of a backup, a listing, a verification and a restore at the same time.
+const BACKUPS: u32 = 96;
 /// In a cluster: the connections that are accepted beyond `maxclients`, since they may come from other nodes.
 const NODE_LINKS: u32 = 256;
 

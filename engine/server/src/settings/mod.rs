@@ -362,8 +362,14 @@ with_cache_settings! { define_settings {
         /// Seconds between the backups of a primary. 0 takes them only on request.
         backup_interval: Duration = "3600" in Seconds::ANY, AnyTime;
 
-        /// Number of backups to keep for each slot. 0 keeps all, and deletes nothing.
+        /// Number of the newest backups to keep for each slot. 0 keeps all.
         backup_keep: u32 = "7" in Unsigned::<u32>(0..=1000), AnyTime;
+
+        /// Number of days, in UTC, whose last backup is also kept.
+        backup_keep_daily: u32 = "7" in Unsigned::<u32>(0..=1000), AnyTime;
+
+        /// Number of weeks whose last backup is also kept.
+        backup_keep_weekly: u32 = "4" in Unsigned::<u32>(0..=1000), AnyTime;
 
         /// Seconds that one request to the bucket may take. A request transfers at most 8 MiB of a backup.
         backup_timeout: Duration = "60" in Seconds(1..=3600), AtStart;

@@ -20,6 +20,9 @@ use crate::ctl::{QUIET, ctl};
 /// Makes each key's value take its full size in a snapshot, and allows DEBUG DIGEST.
 const COMMON: [&str; 4] = ["--rdbcompression", "no", "--enable-debug-command", "yes"];
 
+/// Keeps the retention independent of the date.
+const NO_PERIODS: [&str; 4] = ["--backup-keep-daily", "0", "--backup-keep-weekly", "0"];
+
 /// A directory for backups.
 struct Share {
     directory: TempDir,
@@ -33,7 +36,7 @@ impl Share {
     }
 
     fn flags<'f>(&'f self, name: &'f str, more: &[&'f str]) -> Vec<&'f str> {
-        [&["--backup-url", &self.url, "--backup-name", name][..], &COMMON, &QUIET, more].concat()
+        [&["--backup-url", &self.url, "--backup-name", name][..], &COMMON, &NO_PERIODS, &QUIET, more].concat()
     }
 
     fn server(&self, name: &str, more: &[&str]) -> (Server, Connection) {
@@ -163,6 +166,8 @@ fn a_damaged_backup_is_never_restored_in_part() {
     fs::write(&part, &bytes).unwrap();
     ctl(&server, "restore --yes --replace").fails(2, "checksum does not match; nothing was changed");
     assert_eq!(digest(&mut client), before);
+    ctl(&server, "verify").fails(2, "checksum does not match");
+    ctl(&server, &format!("verify {first}")).prints(0, "is intact");
     let (empty, mut empty_client) = share.server("b", &[]);
     ctl(&empty, "restore --yes").fails(2, "this server is now empty");
     assert_eq!(run(&mut empty_client, "DBSIZE"), "int(0)");
@@ -173,6 +178,26 @@ fn a_damaged_backup_is_never_restored_in_part() {
     fs::write(share.path(&format!("a/manifests/{second}.json")), "{").unwrap();
     ctl(&empty, "restore --yes").fails(3, "damaged manifest");
     ctl(&empty, &format!("restore --yes --until {first}")).prints(0, "1 key restored");
+
+    ctl(&server, &format!("delete {second}")).fails(3, "give --yes");
+    ctl(&server, "delete .. --yes").fails(2, "does not exist");
+    ctl(&server, &format!("delete {second} --yes")).prints(0, "leaves 1 backup");
+    assert_eq!(entries(&share.path("a/data")), [first]);
+    ctl(&server, "verify").prints(0, "is intact");
+}
+
+#[test]
+fn foreign_files_and_thousands_of_names_hide_no_backup() {
+    let share = Share::new();
+    let (server, mut client) = share.server("a", &[]);
+    run(&mut client, "SET k v");
+    let id = back_up(&server);
+    (0..2000).for_each(|number| fs::create_dir(share.path(&format!("host-{number}"))).unwrap());
+    for name in ["x\ny", "a/manifests/x\ny", "a/data/x\ny", &format!("a/data/{id}/2031"), "host-1/manifests"] {
+        fs::write(share.path(name), "foreign").unwrap();
+    }
+    ctl(&server, "list").prints(0, "1 backup in");
+    ctl(&server, "restore --yes --replace").prints(0, "1 key restored");
 }
 
 #[test]

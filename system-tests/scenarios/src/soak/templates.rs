@@ -274,6 +274,7 @@ pub const RARE: &[Row] = &[
     (1, "CLUSTER ((FORGET|REPLICATE) $word|MEET $word $number)", "", "ERR"),
     (1, "CLUSTER SLOT-STATS (SLOTSRANGE 1 $number|ORDERBY key-count)", "array", "ERR"),
     (1, "PINION (BACKUP|BACKUP-JOB $number|LIST-BACKUPS|RESTORE $word IF-EMPTY $word|RECOVER)", "", "ERR"),
+    (1, "PINION (CHECK-BUCKET|DELETE-BACKUP $word $word|VERIFY-BACKUP $word $word)", "", "ERR"),
     (1, "PINION (PEER [MEMCACHED]|SET-NODES $word [NEWER]|DRAIN $word|REBALANCE|INVITE $word $number)", "", "ERR"),
     (1, "PINION ((EXPECT-SLOTS $number|MOVE-SLOTS $word) 1 $number|(HOLD-SLOTS|TRACK-SLOTS) [1 $number])", "", "ERR"),
     (1, "PINION ((RELEASED|UNSENT-KEYS) $number|UNSENT-SSD)", "", "ERR"),

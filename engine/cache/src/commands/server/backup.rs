@@ -1,4 +1,4 @@
-//! The PINION subcommands that take, list and restore backups.
+//! The PINION subcommands that take, list, verify, delete and restore backups.
 //!
 //! Each starts a job on another thread and replies with its number at once. PINION BACKUP-JOB reports on the job.
 
@@ -28,13 +28,54 @@ pub(crate) fn backup(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> 
 
 pub(crate) const PINION_LIST_BACKUPS: Spec = Spec {
     name: "pinion|list-backups",
+    arity: -2,
+    syntax: "[name]",
     flags: SUBCOMMAND.flags | flag::LOADING | flag::STALE,
     summary: "Starts listing the backups at backup-url, and returns the number of the job.",
     ..PINION_BACKUP
 };
 
-pub(crate) fn list_backups(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    submit(cache, BackupRequest::List, reply)
+pub(crate) fn list_backups(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    match call.args_from(2) {
+        [] => submit(cache, BackupRequest::List(None), reply),
+        [name] => submit(cache, BackupRequest::List(Some(word(name.bytes())?)), reply),
+        _ => Err(CommandError::SYNTAX),
+    }
+}
+
+pub(crate) const PINION_CHECK_BUCKET: Spec = Spec {
+    name: "pinion|check-bucket",
+    flags: PINION_LIST_BACKUPS.flags,
+    summary: "Starts trying the permissions at backup-url, and returns the number of the job.",
+    ..PINION_BACKUP
+};
+
+pub(crate) fn check_bucket(cache: &mut Cache, _: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    submit(cache, BackupRequest::Check, reply)
+}
+
+pub(crate) const PINION_VERIFY_BACKUP: Spec = Spec {
+    name: "pinion|verify-backup",
+    arity: 4,
+    syntax: "name id",
+    summary: "Starts verifying a backup, and returns the number of the job.",
+    ..PINION_BACKUP
+};
+
+pub(crate) fn verify_backup(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    submit(cache, BackupRequest::Verify(word(call.arg(2))?, word(call.arg(3))?), reply)
+}
+
+pub(crate) const PINION_DELETE_BACKUP: Spec = Spec {
+    name: "pinion|delete-backup",
+    arity: 4,
+    syntax: "name id",
+    summary: "Starts deleting a backup, and returns the number of the job.",
+    ..PINION_BACKUP
+};
+
+pub(crate) fn delete_backup(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    submit(cache, BackupRequest::Delete(word(call.arg(2))?, word(call.arg(3))?), reply)
 }
 
 pub(crate) const PINION_RESTORE: Spec = Spec {
@@ -48,11 +89,6 @@ pub(crate) const PINION_RESTORE: Spec = Spec {
 };
 
 pub(crate) fn restore(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let word = |bytes: &[u8]| {
-        let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= WORD_BYTES_MAX);
-        let text = text.filter(|text| text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/'));
-        text.map(str::to_owned).ok_or(CommandError::text("ERR invalid name or ID of a backup"))
-    };
     let replaces = match &call.arg(3).to_ascii_lowercase()[..] {
         _ if call.args_from(4).len() > IDS_MAX => return Err(CommandError::text("ERR too many backups")),
         b"if-empty" => false,
@@ -68,7 +104,7 @@ pub(crate) const PINION_BACKUP_JOB: Spec = Spec {
     arity: 3,
     syntax: "job/integer",
     flags: PINION_LIST_BACKUPS.flags | flag::ALLOW_BUSY,
-    summary: "Returns the progress or the result of a backup, a listing or a restore.",
+    summary: "Returns the progress or the result of a backup job.",
     ..PINION_BACKUP
 };
 
@@ -91,6 +127,12 @@ pub(crate) fn backup_job(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'
         reply.integer(bytes.cast_signed());
     }
     Ok(())
+}
+
+fn word(bytes: &[u8]) -> Result<String, CommandError> {
+    let text = str::from_utf8(bytes).ok().filter(|text| text.len() <= WORD_BYTES_MAX);
+    let text = text.filter(|text| text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/'));
+    text.map(str::to_owned).ok_or(CommandError::text("ERR invalid name or ID of a backup"))
 }
 
 fn submit(cache: &Cache, request: BackupRequest, reply: &mut Reply<'_>) -> Result<(), CommandError> {

@@ -1,12 +1,12 @@
 //! Backups to MinIO, through a proxy that stalls, throttles and truncates.
 
 use std::fs;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use redis::Connection;
 use testkit::{Fault, FaultProxy, Minio, Server, free_port, path_text, run, wait_for_field, wait_until};
 
-use super::{COMMON, back_up, digest, fill};
+use super::{COMMON, NO_PERIODS, back_up, digest, fill};
 use crate::ctl::{QUIET, command, ctl};
 
 pub struct Bucket {
@@ -23,7 +23,8 @@ impl Bucket {
     }
 
     pub fn flags<'f>(&'f self, more: &[&'f str]) -> Vec<&'f str> {
-        [&Minio::flags(&self.endpoint)[..], &["--backup-url", "s3://test/p", "--backup-name", "a"], more].concat()
+        [&Minio::flags(&self.endpoint)[..], &["--backup-url", "s3://test/p", "--backup-name", "a"], &NO_PERIODS, more]
+            .concat()
     }
 
     fn server(&self, more: &[&str]) -> (Server, Connection) {
@@ -59,7 +60,7 @@ fn a_stalled_bucket_holds_up_neither_saves_nor_full_syncs_nor_a_shutdown() {
     let bucket = Bucket::start();
     let (server, mut client) = bucket.server(&["--save", "9999 1"]);
     fill(&mut client);
-    bucket.proxy.inject(Fault::Stall, "PUT", "", usize::MAX);
+    bucket.proxy.inject(Fault::Stall, "PUT", "data", usize::MAX);
     run(&mut client, "PINION BACKUP");
     wait_until("the upload stalls", || bucket.proxy.held_count() > 0);
     let _replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);
@@ -133,4 +134,55 @@ fn a_refused_key_is_reported_and_a_rotated_one_is_picked_up() {
     let server = Server::start_under("unset AWS_SESSION_TOKEN", &flags, &variables);
     ctl(&server, "list").fails(2, "the bucket does not exist");
     assert!(!run(&mut server.client(), "CONFIG GET bucket-*").contains("hidden"));
+}
+
+#[test]
+#[ignore = "needs PINION_TEST_MINIO"]
+fn check_config_and_doctor_name_a_missing_permission() {
+    let bucket = Bucket::start();
+    let (server, _) = bucket.server(&[]);
+    let check = |more: &[&str]| {
+        let mut pinion = Command::new(env!("CARGO_BIN_EXE_pinion"));
+        pinion.args([
+            "--check-config",
+            "--port",
+            &free_port().to_string(),
+            "--memcached-port",
+            "0",
+            "--metrics-bind",
+            "",
+        ]);
+        let output = pinion.args(bucket.flags(more)).output().unwrap();
+        (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
+    };
+    assert_eq!(check(&[]), None);
+    for (method, text) in [("PUT", "cannot write"), ("GET", "cannot read"), ("DELETE", "cannot delete")] {
+        bucket.proxy.inject(Fault::Respond(403, ""), method, "probe", usize::MAX);
+        assert!(check(&[]).unwrap().contains(text) && check(&["--offline"]).is_none(), "{method}");
+        ctl(&server, "doctor").prints(1, text);
+        bucket.proxy.heal();
+    }
+}
+
+#[test]
+#[ignore = "needs PINION_TEST_MINIO"]
+fn failed_backups_do_not_pile_up_and_retention_spares_one_that_is_being_restored() {
+    let bucket = Bucket::start();
+    let ((server, _), (_target, mut client)) = (bucket.server(&["--backup-keep", "1"]), bucket.server(&[]));
+    bucket.proxy.inject(Fault::Respond(403, ""), "PUT", "manifests", 3);
+    (0..3).for_each(|_| assert_eq!(ctl(&server, "backup").code, 2));
+    assert_eq!(bucket.minio.list("p/a/data").len(), 1);
+
+    let id = back_up(&server);
+    bucket.proxy.inject(Fault::Stall, "GET", "000000", 1);
+    run(&mut client, &format!("PINION RESTORE a REPLACE {id}"));
+    wait_until("the download stalls", || bucket.proxy.held_count() > 0);
+    back_up(&server);
+    ctl(&server, &format!("delete {id} --yes")).fails(2, "is being restored");
+    bucket.proxy.release();
+    testkit::wait_for_reply(&mut client, "PINION BACKUP-JOB 1", |job| job.contains("\"done\""));
+
+    bucket.proxy.inject(Fault::Respond(403, "<Code>QuotaExceeded</Code>"), "PUT", "", 1);
+    ctl(&server, "backup").fails(2, "QuotaExceeded");
+    assert_eq!(bucket.minio.list("p/a/data").len(), 1, "a full bucket is pruned too");
 }

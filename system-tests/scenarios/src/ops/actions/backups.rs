@@ -15,7 +15,7 @@ pub struct Backup {
     /// Its newest version is the data at the time of the backup.
     history: History,
     is_encrypted: bool,
-    lacks_ssd_items: bool,
+    has_ssd: bool,
 }
 
 /// Takes a backup. One time in four it does not wait, so that the next action may interrupt the upload.
@@ -34,7 +34,7 @@ pub fn take(run: &mut Run) -> Outcome {
         id: result["id"].as_str().unwrap_or_default().to_owned(),
         history,
         is_encrypted: node.settings.is_encrypted,
-        lacks_ssd_items: node.settings.has_ssd && !node.saves_ssd_items(),
+        has_ssd: node.settings.has_ssd,
     });
     Ok(())
 }
@@ -53,9 +53,10 @@ pub fn restore(run: &mut Run) -> Outcome {
     run.clients.allow_errors(&["LOADING"]);
     run.clients.allow_loss();
     let job = run.primary().call(&["PINION", "RESTORE", BACKUP_NAME, "REPLACE", &backup.id])?;
-    await_job(run, job.text())?;
+    let result = serde_json::from_str::<serde_json::Value>(&await_job(run, job.text())?).unwrap_or_default();
     let mut found = read::dataset(&mut run.nodes[run.primary], run.scope)?;
-    let promise = Promise { may_miss: backup.lacks_ssd_items, ..Promise::since(backup.history.version()) };
+    let promise =
+        Promise { may_miss: backup.has_ssd && result["evicted"] != 0, ..Promise::since(backup.history.version()) };
     backup.history.verify(&found, promise, run.scope, Check::RestoreDiffers)?;
     // A filler key that was evicted after the restore may still be in the snapshot that the restore has saved.
     for (key, value) in backup.history.dataset().iter().filter(|(key, _)| key.is_filler()) {
