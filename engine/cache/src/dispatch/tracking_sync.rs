@@ -8,6 +8,7 @@
 //! Invariants
 //! - A core answers only after it has sent its invalidations, on the same queue. A write can be acknowledged before its
 //!   core's tick ends, and a core whose shards are lent has no ticks.
+//! - Those include the invalidations of all origin values that are no longer fresh.
 //! - A request waits for a round that begins after it has arrived. A core has one round at a time, which all its
 //!   waiting clients share.
 
@@ -17,7 +18,7 @@ use cluster::Classes;
 use keyspace::CoreSet;
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Effect, JobState};
+use crate::dispatch::{Cache, Effect, JobState, tracking};
 
 /// One core's state for PINION SYNC.
 #[derive(Debug, Default)]
@@ -84,6 +85,13 @@ fn reply_classes(cache: &Cache, reply: &mut Reply<'_>) {
 /// Answers the other cores, and begins a round if clients wait for one. Call it after sending the invalidations.
 #[cold]
 pub(super) fn end_tick(cache: &mut Cache) {
+    if cache.flights.has_origins {
+        let has_more = cache.dataset.shards.observers.expire_tracked(cache.dataset.now.unix_ms);
+        tracking::send_invalidations(cache);
+        if has_more {
+            return;
+        }
+    }
     let (own, rounds) = (cache.shards.core(), &mut cache.sync_rounds);
     cache.effects.run_on(std::mem::take(&mut rounds.askers), |cache| {
         cache.sync_rounds.unanswered -= 1;

@@ -169,9 +169,12 @@ impl Fills<'_> {
         };
         let item::Marks { fill, is_stale, revision, .. } = item.record.marks();
         // An object's TTL holds even if a client has changed that of the item.
-        let fill = fill.filter(|fill| self.is_valid(trust, *fill) && now_ms < Revision::end_ms(revision));
+        let end_ms = Revision::end_ms(revision);
+        let fill = fill.filter(|fill| self.is_valid(trust, *fill) && now_ms < end_ms);
         let Some(fill) = fill else { return Freshness::Nothing };
         let fresh_until_ms = source.template.fresh_until_ms(fill.read_ms, key.place.slot);
+        // Only a read refreshes the item, and a client that has cached it sends none.
+        self.shards.track_until(key, fresh_until_ms.min(end_ms));
         let usable_until_ms = fresh_until_ms.saturating_add(source.template.stale_while_revalidate_ms);
         if now_ms >= usable_until_ms.min(trust.until_ms(fill.read_ms)) {
             let until_ms = trust.fallback_until_ms(source, key, fill);

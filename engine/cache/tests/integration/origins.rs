@@ -152,6 +152,34 @@ fn a_stale_value_is_served_within_its_bounds_and_no_longer() {
 }
 
 #[test]
+fn a_tracked_value_is_invalidated_once_it_is_no_longer_fresh() {
+    let kept = || Template { keep_ms: 90_000, stale_while_revalidate_ms: 5000, ..template() };
+    let check = |fixture: &mut Fixture, after_ms, expected: &[&str]| {
+        fixture.rig.advance_ms(after_ms);
+        fixture.poll_origins();
+        assert_eq!(Vec::from_iter(fixture.rig.node().messages().into_iter().map(|it| it.1)), expected);
+    };
+    let tracking = |read| {
+        let mut fixture = Fixture::filled(kept());
+        ["HELLO 3", "CLIENT TRACKING ON", read].iter().for_each(|command| drop(fixture.run(command)));
+        fixture
+    };
+    for read in ["GET p:1", "MGET k p:1", "PINION FETCH p:1 99", "EVAL return(redis.call([[get]],KEYS[1])) 1 p:1"] {
+        let mut fixture = tracking(read);
+        check(&mut fixture, 999, &[]);
+        assert_eq!(fixture.rig.cache().origin_poll_us(), Some(1000));
+        check(&mut fixture, 1, &["['invalidate' ['p:1']]"]);
+        assert_eq!(fixture.run("GET p:1"), "1");
+        check(&mut fixture, 0, &["['invalidate' ['p:1']]"]);
+    }
+    let mut fixture = tracking("GET p:1");
+    let shorter = fixture.origins.create(Template { ttl_ms: 10, ..kept() }, Box::new(Queue(mpsc::channel().0)));
+    fixture.origins.publish(vec![shorter]);
+    check(&mut fixture, 0, &["['invalidate' null]"]);
+    check(&mut fixture, 1000, &[]);
+}
+
+#[test]
 fn a_value_is_read_again_when_the_changes_lag() {
     let mut fixture = Fixture::filled(Template { lag_ms_max: Some(100), ..template() });
     fixture.source.set_heard_ms(START_MS + 400);

@@ -2,12 +2,55 @@
 //!
 //! Invariant: a client is registered before it receives the value and stays until it is sent an invalidation. Spurious
 //! invalidations are allowed; missing ones are not.
+//!
+//! A key can have a *deadline*, at which it is invalidated although it has not changed. An origin's item needs one,
+//! because it stays stored after it is no longer fresh.
+
+use std::collections::BTreeSet;
 
 use hashbrown::HashTable;
 use item::{Key, Keyspace};
 
+use super::{Observers, QueuedInvalidation};
+
 /// Maximum clients tracked per key.
 const CLIENTS_MAX: usize = 1024;
+/// Maximum keys that one call of `expire_tracked` invalidates.
+const EXPIRED_AT_ONCE: usize = 256;
+const NO_DEADLINE: u64 = u64::MAX;
+/// The nodes of a B-tree are about half full.
+const DEADLINE_BYTES: usize = 2 * size_of::<(u64, u64)>();
+
+impl Observers {
+    /// The earliest deadline of a tracked key, in Unix milliseconds.
+    pub fn next_tracking_deadline_ms(&self) -> Option<u64> {
+        if self.tracked_keys == 0 {
+            return None;
+        }
+        self.readers.iter().filter_map(|table| Some(table.deadlines.first()?.0)).min()
+    }
+
+    /// Invalidates a bounded number of tracked keys whose deadline has passed. True if there are more.
+    pub fn expire_tracked(&mut self, now_ms: u64) -> bool {
+        if self.next_tracking_deadline_ms().is_none_or(|at_ms| now_ms < at_ms) {
+            return false;
+        }
+        let due = self.readers.iter_mut().flat_map(|table| std::iter::from_fn(move || table.take_due(now_ms)));
+        let due = due.take(EXPIRED_AT_ONCE).map(|(key, readers)| QueuedInvalidation::Untracked { key, readers });
+        self.outbox.invalidations.extend(due);
+        self.recount();
+        self.next_tracking_deadline_ms().is_some_and(|at_ms| at_ms <= now_ms)
+    }
+
+    #[inline]
+    pub(crate) fn has_tracked_keys(&self) -> bool {
+        self.tracked_keys > 0
+    }
+
+    pub(crate) fn track_until(&mut self, shard: usize, key: &Key<'_>, deadline_ms: u64) {
+        self.readers[shard].lower_deadline(key, deadline_ms);
+    }
+}
 
 #[derive(Debug)]
 struct TrackedKey {
@@ -16,6 +59,8 @@ struct TrackedKey {
     bytes: Box<[u8]>,
     /// Client IDs, without duplicates.
     clients: Vec<u64>,
+    /// In Unix milliseconds.
+    deadline_ms: u64,
 }
 
 impl TrackedKey {
@@ -34,6 +79,8 @@ impl TrackedKey {
 #[derive(Debug, Default)]
 pub(crate) struct TrackingTable {
     keys: HashTable<TrackedKey>,
+    /// The deadline and the hash of each key that has a deadline.
+    deadlines: BTreeSet<(u64, u64)>,
     /// The number of (key, client) pairs.
     pub client_count: usize,
     /// Approximate memory use in bytes.
@@ -55,6 +102,7 @@ impl TrackingTable {
             keyspace: key.keyspace,
             bytes: key.bytes.into(),
             clients: Vec::new(),
+            deadline_ms: NO_DEADLINE,
         };
         let entry = self.keys.entry(key.place.hash, |read| read.is(key), |read| read.hash);
         let mut entry = entry.or_insert_with(new);
@@ -89,7 +137,25 @@ impl TrackingTable {
         taken.into_iter().map(|read| self.taken(read)).collect()
     }
 
+    fn lower_deadline(&mut self, key: &Key<'_>, deadline_ms: u64) {
+        let found = self.keys.find_mut(key.place.hash, |read| read.is(key));
+        let Some(read) = found.filter(|read| deadline_ms < read.deadline_ms) else { return };
+        self.held_bytes -= DEADLINE_BYTES * usize::from(self.deadlines.remove(&(read.deadline_ms, read.hash)));
+        self.held_bytes += DEADLINE_BYTES * usize::from(self.deadlines.insert((deadline_ms, read.hash)));
+        read.deadline_ms = deadline_ms;
+    }
+
+    fn take_due(&mut self, now_ms: u64) -> Option<(Box<[u8]>, Vec<u64>)> {
+        let due = *self.deadlines.first().filter(|(at_ms, _)| *at_ms <= now_ms)?;
+        let entry = self.keys.find_entry(due.1, |read| (read.deadline_ms, read.hash) == due);
+        let (read, _) = entry.expect("a deadline is removed with its key").remove();
+        Some(self.taken(read))
+    }
+
     fn taken(&mut self, read: TrackedKey) -> (Box<[u8]>, Vec<u64>) {
+        if read.deadline_ms != NO_DEADLINE && self.deadlines.remove(&(read.deadline_ms, read.hash)) {
+            self.held_bytes -= DEADLINE_BYTES;
+        }
         self.held_bytes -= read.held_bytes();
         self.client_count -= read.clients.len();
         (read.bytes, read.clients)

@@ -67,6 +67,16 @@ impl Shards {
         holder.observers.track_key(shard, key, client);
     }
 
+    /// Has `Observers::expire_tracked` invalidate `key` at this Unix time, if clients track it now.
+    #[inline]
+    pub fn track_until(&mut self, key: &Key<'_>, deadline_ms: u64) {
+        let holder = self.holder_mut(key.place.slot);
+        if holder.observers.has_tracked_keys() {
+            let shard = holder.index_of(key.place.slot);
+            holder.observers.track_until(shard, key, deadline_ms);
+        }
+    }
+
     /// Sets whether maintenance evicts tracked keys above the limit, on all held cores.
     pub fn set_tracking_eviction(&mut self, is_on: bool) {
         self.for_each_held(|shards| shards.observers.outbox.is_untrimmed = !is_on);

@@ -35,6 +35,12 @@ impl Cache {
 
     /// How long this core may sleep, since origin events do not wake it.
     pub fn origin_poll_us(&self) -> Option<u64> {
+        let deadline_ms = self.shards.observers.next_tracking_deadline_ms();
+        let left_us = deadline_ms.map(|at_ms| at_ms.saturating_sub(self.now.unix_ms).saturating_mul(1000));
+        self.event_poll_us().into_iter().chain(left_us).min()
+    }
+
+    fn event_poll_us(&self) -> Option<u64> {
         let Flights { sources, pending, watched, watched_us, mailbox, refetches, .. } = &self.flights;
         if !pending.is_empty() || mailbox.has_events.load(Ordering::Relaxed) {
             return Some(if may_modify(self) { 0 } else { PAUSE_US[1] });
@@ -59,6 +65,7 @@ impl Cache {
         self.flights.mailbox.take_into(&mut self.flights.pending);
         follow_reload(self);
         keys::end_refetches(self);
+        self.dataset.shards.observers.expire_tracked(self.dataset.now.unix_ms);
         let mut key_count = 0;
         while key_count < KEYS_PER_TICK
             && may_modify(self)
@@ -104,9 +111,17 @@ pub(crate) fn sample(cache: &mut Cache) {
 fn follow_reload(cache: &mut Cache) {
     let flights = &mut cache.flights;
     if let Some(origins) = flights.origins.as_ref().filter(|origins| origins.revision() != flights.revision) {
+        let before = Arc::clone(&flights.sources);
         (flights.revision, flights.sources, flights.has_origins) = (origins.revision(), origins.sources(), true);
         let classes = |source: &Arc<Source>| source.home.as_ref().map(Home::classes).unwrap_or_default();
         flights.home_classes = flights.sources.iter().map(classes).collect();
+        let is_shorter = |new: &Arc<Source>| {
+            before.iter().any(|old| old.name() == new.name() && new.template.ttl_ms < old.template.ttl_ms)
+        };
+        // The deadlines of tracked keys follow from the old TTL.
+        if flights.sources.iter().any(is_shorter) {
+            cache.shards.observers.invalidate_clients();
+        }
         cache.fetches.use_origins();
     }
 }

@@ -10,7 +10,7 @@ use redis::{Commands, Connection};
 use tempfile::TempDir;
 use testkit::{Authority, Gate, RedisServer, Server, exchange, info_field, path_text, run, wait_until};
 
-use super::store::{check, stat, wait_for_stat};
+use super::store::{Store, check, stat, wait_for_stat};
 use super::wait_for_value;
 use crate::cluster::{Member, join, primaries, replicate, wait_for_voters};
 use crate::cluster_changes::move_slot;
@@ -173,6 +173,18 @@ fn redis_can_be_the_home() {
         b"SERVER_ERROR ORIGIN o: the home is Redis",
     );
     check_writes(&mut home, &mut edge);
+}
+
+#[test]
+fn a_chain_of_edges_keeps_a_value_only_while_it_is_fresh_at_its_origin() {
+    let store = Store::directory("ttl-s = 1");
+    store.put("k", b"old");
+    let home = store.server();
+    let inner = Edge::of(home.port, PATIENT);
+    let mut outer = Edge::of(inner.server.port, PATIENT);
+    outer.wait_for_hit("o:k", Some("old"));
+    store.put("k", b"new");
+    wait_for_value(&mut outer.client, "o:k", Some("new"));
 }
 
 #[test]
