@@ -28,7 +28,7 @@ pub fn check(templates: &[Template], access: &Access) -> Result<Vec<String>, Str
                     within(3 * CONTROL_TIMEOUT, check_one(&template, &servers)).await.map_err(|failure| failure.text)
                 }
                 Resolved::Bucket(template, store) => objects::check(&template, &store).await.map(|line| vec![line]),
-                Resolved::Home(template, target) => home::check(&template, &target).await.map(|line| vec![line]),
+                Resolved::Home(template, target) => home::check(&template, &target).await,
             }
         });
         lines.extend(found.map_err(|why| template.labelled(&why))?.iter().map(|line| template.labelled(line)));

@@ -1,6 +1,7 @@
 //! Opens connections to a home, logs in, and reads replies of a bounded size.
 
-use super::commands::{Product, check, field, unexpected};
+use super::commands::{Product, check, field, is_temporary, unexpected};
+use super::swaps::{self, Calls};
 use crate::postgres::system_ca_file;
 use crate::{HomeTemplate, tls_files};
 use bytes::{Buf, BytesMut};
@@ -37,6 +38,8 @@ pub(crate) struct Target {
 pub(super) struct Connection {
     pub reader: Reader,
     pub writer: WriteHalf<Box<dyn Socket>>,
+    /// The statistics of a Redis home from before the first read, unless it refuses them.
+    pub calls: Option<Calls>,
 }
 
 /// Yields replies and push messages. A string that is too long becomes an error reply, without being held in memory.
@@ -108,7 +111,11 @@ impl Target {
                 Err(why) if why.starts_with("ERR unknown command") && field(&hello, "mode") == Some("cluster") => {
                     Err("Redis Cluster cannot bound an edge's staleness; use a Pinion cluster, or one Redis".into())
                 }
-                Err(why) if why.starts_with("ERR unknown command") => Ok((connection, Product::Redis, hello)),
+                Err(why) if why.starts_with("ERR unknown command") => {
+                    let reply = connection.exchange(&client::request(swaps::REQUEST)).await?;
+                    check(&reply).err().filter(|why| is_temporary(why)).map_or(Ok(()), Err)?;
+                    Ok((Connection { calls: Calls::parse(&reply), ..connection }, Product::Redis, hello))
+                }
                 Err(why) if why.starts_with("ERR") => Err("this version of Pinion has no edges; upgrade it".into()),
                 Err(why) => Err(why),
             }
@@ -136,7 +143,7 @@ impl Target {
         };
         let ((socket, writer), (buffer, scanner)) = (tokio::io::split(socket), Default::default());
         let reader = Reader { socket, buffer, scanner, bytes_max, skipped_bytes: 0 };
-        let mut connection = Connection { reader, writer };
+        let mut connection = Connection { reader, writer, calls: None };
         let hello = match &self.login {
             Some([user, password]) => connection.call(&[b"HELLO", b"3", b"AUTH", user, password]).await,
             None => connection.call(&[b"HELLO", b"3"]).await,

@@ -7,6 +7,7 @@
 use super::commands::{Product, check, is_temporary, unexpected};
 use super::connection::{Connection, Reader, Socket, send};
 use super::router::Health;
+use super::swaps::{self, Calls};
 use super::{Home, HomeEvent, boot_ns};
 use crate::queries::PendingWrite;
 use client::{Address, Backoff, Value};
@@ -58,8 +59,16 @@ struct Call {
 }
 
 enum Awaited {
-    Call { call: Call, lacks_write: bool, read_count: usize, replies: Replies },
-    Sync(Sent),
+    Call {
+        call: Call,
+        lacks_write: bool,
+        read_count: usize,
+        replies: Replies,
+    },
+    /// The first half of a proof from Redis.
+    Swaps(Sent),
+    /// With the result of the first half.
+    Sync(Sent, Result<(), String>),
 }
 
 /// When a request was sent.
@@ -89,6 +98,8 @@ struct Session<'p> {
     peer: &'p Peer,
     product: Product,
     awaited: Mutex<VecDeque<Awaited>>,
+    /// As of the last proof, if proofs look for SWAPDB.
+    calls: Option<Mutex<Calls>>,
     /// The lowest bound among the template and the classes of its keys.
     bound_ms: AtomicU64,
     round_trip_ns: AtomicU64,
@@ -142,10 +153,13 @@ impl Peer {
         has_read: &mut bool,
     ) -> Result<Infallible, String> {
         let (home, address) = (&self.home, &self.address);
-        let (Connection { reader, writer }, product, reply) =
+        let (Connection { reader, writer, calls }, product, reply) =
             home.target.open_tracked(address, home.value_bytes_max).await?;
+        if product == Product::Redis && calls.is_none() {
+            tracing::warn!(origin = home.template.name, "{}", swaps::UNSEEN);
+        }
         let (awaited, bound_ms, round_trip_ns) = Default::default();
-        let session = Session { peer: self, product, awaited, bound_ms, round_trip_ns };
+        let session = Session { peer: self, product, awaited, calls: calls.map(Mutex::new), bound_ms, round_trip_ns };
         session.note_classes(&reply).map_err(|why| format!("{address}: {why}"))?;
         self.reset(std::mem::replace(has_read, true));
         let (steps, arrived) = mpsc::unbounded_channel();
@@ -195,7 +209,12 @@ impl Session<'_> {
             let (sent, mut out) = (Sent { boot_ns: boot_ns(), unix_ms: crate::unix_ms() }, Vec::new());
             if sent.boot_ns >= due_ns {
                 asked_ns = sent.boot_ns;
-                self.awaited().push_back(Awaited::Sync(sent));
+                if self.calls.is_some() {
+                    self.awaited().push_back(Awaited::Swaps(sent));
+                    client::encode(swaps::REQUEST, &mut out);
+                } else {
+                    self.awaited().push_back(Awaited::Sync(sent, Ok(())));
+                }
                 client::encode(self.product.sync(), &mut out);
             }
             while let Some(call) = next {
@@ -280,7 +299,11 @@ impl Session<'_> {
                 }
                 Ok(None)
             }
-            Awaited::Sync(sent) => match check(&reply) {
+            Awaited::Swaps(sent) => {
+                awaited.push_front(Awaited::Sync(sent, self.note_swaps(&reply)));
+                Ok(None)
+            }
+            Awaited::Sync(sent, first) => match first.and(check(&reply)) {
                 Ok(()) => {
                     self.round_trip_ns.store(boot_ns() - sent.boot_ns, Relaxed);
                     self.note_classes(&reply).map(|()| Some(sent))
@@ -293,6 +316,16 @@ impl Session<'_> {
                 }
             },
         }
+    }
+
+    fn note_swaps(&self, reply: &Value) -> Result<(), String> {
+        check(reply)?;
+        let (calls, known) = Calls::parse(reply).zip(self.calls.as_ref()).ok_or_else(unexpected)?;
+        let before = std::mem::replace(&mut *known.lock().unwrap_or_else(PoisonError::into_inner), calls);
+        if calls.may_have_swapped_since(before) {
+            self.peer.reset(true);
+        }
+        Ok(())
     }
 
     fn note_classes(&self, reply: &Value) -> Result<(), String> {

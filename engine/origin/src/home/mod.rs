@@ -18,6 +18,7 @@ mod connection;
 mod link;
 mod pool;
 mod router;
+mod swaps;
 
 pub(crate) use connection::Target;
 pub(crate) use pool::Pool;
@@ -60,9 +61,9 @@ impl Home {
     }
 }
 
-/// Opens a link to each primary, reads a key, and describes the template in one line.
-pub(crate) async fn check(template: &HomeTemplate, target: &Target) -> Result<String, String> {
-    let (mut found, mut product) = (Err(String::new()), Product::Pinion);
+/// Opens a link to each primary, reads a key, and describes the template in one line, which a warning may follow.
+pub(crate) async fn check(template: &HomeTemplate, target: &Target) -> Result<Vec<String>, String> {
+    let (mut found, mut product, mut warning) = (Err(String::new()), Product::Pinion, None);
     for seed in &template.seeds {
         if found.is_err() {
             found = target.discover(seed).await;
@@ -74,6 +75,8 @@ pub(crate) async fn check(template: &HomeTemplate, target: &Target) -> Result<St
     for address in &primaries {
         let mut connection: Connection;
         (connection, product, _) = target.open_tracked(address, 1 << 20).await?;
+        warning =
+            (product == Product::Redis && connection.calls.is_none()).then(|| format!("warning: {}", swaps::UNSEEN));
         let probe = template.key.key(b"pinion-check");
         let denial = connection.try_read(product, &probe).await?;
         denial.map_or(Ok(()), |why| Err(format!("{address} refuses reads: {why}; grant +@read on these keys")))?;
@@ -84,7 +87,7 @@ pub(crate) async fn check(template: &HomeTemplate, target: &Target) -> Result<St
         (Product::Pinion, count) => format!("{count} Pinion primaries"),
     };
     let writes = if template.is_written { ", passes writes on" } else { "" };
-    Ok(format!("ok, reads {} ({kind}){writes}", template.url))
+    Ok([format!("ok, reads {} ({kind}){writes}", template.url)].into_iter().chain(warning).collect())
 }
 
 /// It keeps running while the host is suspended.

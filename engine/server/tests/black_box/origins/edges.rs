@@ -176,6 +176,25 @@ fn redis_can_be_the_home() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
+fn swapdb_at_a_redis_home_keeps_the_bound_or_is_warned_about() {
+    let directory = tempfile::tempdir().unwrap();
+    let (redis, mut home) = RedisServer::start(directory.path(), &[]);
+    check(&mut home, &["SET o:k a", "SELECT 1", "SET o:k b"].map(|it| (it, "ok")));
+    let mut edge = Edge::of(redis.port, "max-lag-ms = 200\ntimeout-ms = 30000");
+    // The second swap leaves the count of swaps at 1.
+    for (first, old, new) in [("PING", "a", "b"), ("CONFIG RESETSTAT", "b", "a")] {
+        edge.wait_for_hit("o:k", Some(old));
+        check(&mut home, &["MULTI", first, "SWAPDB 0 1", "EXEC"].map(|it| (it, "")));
+        edge.assert_bounded("o:k", Some(new));
+    }
+    assert_eq!(stat(&mut edge.client, "gaps"), 2);
+    run(&mut home, "ACL SETUSER default -info");
+    edge.server.log_line("grant +info");
+    edge.wait_for_hit("o:k", Some("a"));
+}
+
+#[test]
 fn a_chain_of_edges_keeps_a_value_only_while_it_is_fresh_at_its_origin() {
     let store = Store::directory("ttl-s = 1");
     store.put("k", b"old");
