@@ -8,6 +8,8 @@ use crate::template::IdType;
 
 const DSN_VARIABLE: &str = "DATABASE_URL";
 const PUBLICATION: &str = "cache_pub";
+/// PostgreSQL cuts names to 63 bytes, which must leave a name's number intact.
+const STEM_BYTES_MAX: usize = 56;
 
 /// The table's name in SQL and alone, and each column of its primary key: quoted, plain, its type and its number.
 const PRIMARY_KEY: &str = "\
@@ -18,8 +20,8 @@ const PRIMARY_KEY: &str = "\
     WHERE c.oid = to_regclass($1::text) ORDER BY k.place";
 /// All its columns, those of the primary key first.
 const COLUMNS: &str = "\
-    SELECT string_agg('t.' || quote_ident(attname), ', ' ORDER BY array_position($2::int2[], attnum), attnum) \
-    FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped";
+    SELECT quote_ident(attname) FROM pg_attribute WHERE attrelid = to_regclass($1::text) AND attnum > 0 \
+    AND NOT attisdropped ORDER BY array_position($2::int2[], attnum), attnum";
 /// The columns of the foreign keys to that primary key, in its order. A table belongs to the one that it refers to if
 /// it is deleted with it, or if its own primary key begins with the reference.
 const PARTS: &str = "\
@@ -60,16 +62,17 @@ async fn draft_in(session: &mut Session, table: &str) -> Result<String, Failure>
     let ids = session.query(PRIMARY_KEY, &[table.as_bytes()]).await?;
     let first = ids.first().ok_or_else(|| format!("table {table} does not exist; check its name and schema"))?;
     let (table, name) = (first.text(0), plain(&first.text(1)));
-    let mut key = name.clone();
+    let (mut key, mut taken) = (name.clone(), Vec::new());
     for id in &ids {
         let oid =
             id.number(4).map_err(|_| format!("{table} has no primary key; add one, or write the origin by hand"))?;
         let found = session.type_of(oid).await?;
         let unfit = || format!("{} has the type {}; a key needs integers, uuid or text", id.text(3), found.label());
-        key += &format!(":{{{}:{}}}", plain(&id.text(3)), IdType::for_column(&found).ok_or_else(unfit)?.name());
+        let parameter = unique(plain(&id.text(3)), &mut taken);
+        key += &format!(":{{{parameter}:{}}}", IdType::for_column(&found).ok_or_else(unfit)?.name());
     }
     let parameters = [table.as_bytes(), &array(ids.iter().map(|id| id.text(5)))];
-    let (columns, parts) = (session.row(COLUMNS, &parameters).await?.text(0), session.query(PARTS, &parameters).await?);
+    let (columns, parts) = (session.query(COLUMNS, &parameters).await?, session.query(PARTS, &parameters).await?);
     let parts = Vec::from_iter(parts.chunks(ids.len()));
     let tables = Vec::from_iter([&ids[..]].into_iter().chain(parts.iter().copied()));
     let names = array(tables.iter().map(|columns| columns[0].text(0)));
@@ -94,14 +97,17 @@ async fn draft_in(session: &mut Session, table: &str) -> Result<String, Failure>
     ))
 }
 
-fn read(table: &str, columns: &str, ids: &[Row], parts: &[&[Row]]) -> String {
+fn read(table: &str, columns: &[Row], ids: &[Row], parts: &[&[Row]]) -> String {
+    let mut taken = Vec::from_iter(columns.iter().map(|column| column.text(0)));
+    let columns = format!("t.{}", taken.join(", t."));
     let list =
         |alias: &str, columns: &[Row]| Vec::from_iter(columns.iter().map(|it| format!("{alias}.{}", it.text(2))));
     let tuple = |items: Vec<String>| if items.len() == 1 { items.concat() } else { format!("({})", items.join(", ")) };
     let part = |columns: &&[Row]| {
         let order = Some(columns[0].text(4)).filter(|it| !it.is_empty()).map(|it| format!(" ORDER BY {it}"));
         let (own, parent) = (tuple(list("part", columns)), tuple(list("t", ids)));
-        let (table, name, order) = (columns[0].text(0), columns[0].text(1), order.unwrap_or_default());
+        let (table, name, order) =
+            (columns[0].text(0), unique(columns[0].text(1), &mut taken), order.unwrap_or_default());
         format!(",\n  ARRAY(SELECT to_json(part.*) FROM {table} part WHERE {own} = {parent}{order}) AS {name}")
     };
     let wanted = match ids.len() {
@@ -112,6 +118,17 @@ fn read(table: &str, columns: &str, ids: &[Row], parts: &[&[Row]]) -> String {
     };
     let (parts, id) = (parts.iter().map(part).collect::<String>(), tuple(list("t", ids)));
     format!("SELECT {columns}{parts}\n  FROM {table} t WHERE {id} {wanted}")
+}
+
+/// Takes a name, which may be quoted. It gets a number if it is already taken.
+fn unique(name: String, taken: &mut Vec<String>) -> String {
+    let stem = name[..name.floor_char_boundary(STEM_BYTES_MAX)].replace('"', "");
+    let quote = if name.starts_with('"') { "\"" } else { "" };
+    let mut names = [name].into_iter().chain((2..).map(|number: u32| format!("{quote}{stem}_{number}{quote}")));
+    let is_free = |name: &String| taken.iter().all(|other| other.trim_matches('"') != name.trim_matches('"'));
+    let name = names.find(is_free).expect("there are more numbers than names");
+    taken.push(name.clone());
+    name
 }
 
 fn watched(columns: &[Row]) -> String {

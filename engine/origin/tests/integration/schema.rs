@@ -57,9 +57,15 @@ fn a_composite_key_follows_all_its_tables() {
 #[ignore = "needs PostgreSQL"]
 fn a_draft_passes_the_check_once_its_statements_have_run() {
     let postgres = shop();
+    postgres.sql(
+        r#"CREATE SCHEMA old; CREATE TABLE post (id int PRIMARY KEY, "user" int, user_2 int);
+        CREATE TABLE "user" (id int PRIMARY KEY REFERENCES post); INSERT INTO post VALUES (1, 2, 3);
+        CREATE TABLE old."user" (id int PRIMARY KEY REFERENCES post)"#,
+    );
     for (table, key, expected) in [
         ("orders", "orders:2:".to_owned() + UUID, r#""note":"b","line":[{"id":2,"#),
         ("item", "item:1".into(), r#"{"id":1,"name":"pen"}"#),
+        ("post", "post:1".into(), r#"{"id":1,"user":2,"user_2":3,"user_3":[],"user_4":[]}"#),
     ] {
         let draft = origin::draft(table, Some(&postgres.dsn())).unwrap();
         draft.lines().filter_map(|line| line.strip_prefix("# Run first: ")).for_each(|sql| drop(postgres.sql(sql)));
