@@ -14,6 +14,7 @@
 //! - No symbolic link below the root is followed.
 //! - A root that is missing or empty counts as not mounted, which is an error.
 //! - A write is confirmed only after the file and its directory are synced.
+//! - A delete removes the directories that it empties, and a replaced file keeps its permissions.
 //! - A file system that hangs holds at most `pool` threads.
 
 use super::envelope::{self, Ending, TRAILER_BYTES};
@@ -22,7 +23,7 @@ use super::store::{Cause, Error, Got, Put};
 use crate::template::names::{PROBE, RESERVED};
 use bytes::Bytes;
 use rustix::fd::OwnedFd;
-use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat};
+use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, Stat, Uid};
 use rustix::io::Errno;
 use std::fs::{File, ReadDir};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -32,6 +33,8 @@ use tokio::sync::Semaphore;
 
 const STAGING: &str = ".pinion/staging";
 const STAGED: &str = "object";
+/// How often a write creates its directories again, because deletes of other names have removed them.
+const RECREATIONS_MAX: usize = 16;
 const PAGE_ENTRIES: usize = 1000;
 /// A file that has changed this recently gets no ETag, because its next change may have the same timestamps.
 const SETTLED_S: u64 = 2;
@@ -187,6 +190,7 @@ impl Root {
             if let Some(parts) = content {
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
                 let mut file = File::from(fs::openat(&directory, STAGED, flags, Mode::from(0o666))?);
+                inherit_access(&root, &name, &file);
                 parts.iter().try_for_each(|part| file.write_all(part))?;
                 file.sync_all()?;
             }
@@ -209,7 +213,8 @@ impl Root {
         let (root, own) = (self.open()?, &staged.directory);
         self.check_mounted(&root)?;
         let is_file = |stat: Stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-        let changed = walk(&root, &staged.name, !staged.is_delete).and_then(|(parent, last)| {
+        let change = || {
+            let (parent, last) = walk(&root, &staged.name, !staged.is_delete)?;
             match (staged.is_delete, is_create) {
                 (false, false) => fs::renameat(own, STAGED, &parent, last)?,
                 (false, true) => fs::linkat(own, STAGED, &parent, last, AtFlags::empty())?,
@@ -220,13 +225,27 @@ impl Root {
                 },
             }
             Ok(Some(parent))
-        });
+        };
+        let has_file = || fs::statat(own, STAGED, AtFlags::empty()).is_ok();
+        let mut changed = change();
+        for _ in 0..RECREATIONS_MAX {
+            if matches!(changed, Err(Errno::NOENT)) && has_file() {
+                changed = change();
+            }
+        }
+        if changed.is_err() && !staged.is_delete {
+            prune(&root, &staged.name);
+        }
         let parent = match changed {
             Err(Errno::NOENT | Errno::NOTDIR) if staged.is_delete && !staged.is_live => None,
             changed => changed.map_err(|errno| self.write_error(errno.into()))?,
         };
         let unsynced = |errno| self.failure(Cause::Transient, &format!("cannot sync the directory: {errno}"));
-        parent.map_or(Ok(()), |parent| fs::fsync(parent).map_err(unsynced))
+        parent.map_or(Ok(()), |parent| fs::fsync(parent).map_err(unsynced))?;
+        if staged.is_delete && has_file() {
+            prune(&root, &staged.name);
+        }
+        Ok(())
     }
 
     fn write_error(&self, error: io::Error) -> Error {
@@ -291,6 +310,24 @@ fn walk<'n>(root: &OwnedFd, name: &'n str, creates: bool) -> Result<(OwnedFd, &'
         };
     }
     Ok((parent, last))
+}
+
+/// Gives `file` the permissions, group and owner of the file `name`, as far as this process may set them.
+fn inherit_access(root: &OwnedFd, name: &str, file: &File) {
+    let old = walk(root, name, false).and_then(|(parent, last)| fs::statat(parent, last, AtFlags::SYMLINK_NOFOLLOW));
+    if let Some(old) = old.ok().filter(|old| FileType::from_raw_mode(old.st_mode) == FileType::RegularFile) {
+        let _ = fs::fchown(file, None, Some(Gid::from_raw(old.st_gid)));
+        // Without setuid and setgid, since a client has chosen the content.
+        let _ = fs::fchmod(file, Mode::from(old.st_mode & 0o777));
+        let _ = fs::fchown(file, Some(Uid::from_raw(old.st_uid)), None);
+    }
+}
+
+/// Removes the empty directories between the root and `name`.
+fn prune(root: &OwnedFd, name: &str) {
+    let _ = name.rmatch_indices('/').try_for_each(|(at, _)| {
+        walk(root, &name[..at], false).and_then(|(parent, last)| fs::unlinkat(parent, last, AtFlags::REMOVEDIR))
+    });
 }
 
 /// Removes the directory of a write, and the one above unless another write is in it.

@@ -1,7 +1,7 @@
 //! A directory as the origin.
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Command;
 
 use redis::Commands;
@@ -22,6 +22,21 @@ fn sets_and_deletes_reach_the_directory_with_their_ttls() {
     check(&mut store.server().client(), &[("SET o:d/plain v", "ok"), ("SET o:d x", "both a file and a directory")]);
     assert_eq!([store.get("d/plain"), store.get("n")], [Some(b"v".into()), None]);
     assert_eq!(fs::read_dir(store.root().join(".pinion/staging")).unwrap().count(), 0);
+}
+
+#[test]
+fn a_replaced_file_keeps_its_mode_and_a_delete_leaves_no_empty_directory() {
+    let store = Store::directory("write = true");
+    ["a/b/c/file", "a/other"].iter().for_each(|name| store.put(name, b"old"));
+    let (server, path) = (store.server(), store.root().join("a/b/c/file"));
+    let mut client = server.client();
+    for (before, after) in [(0o600, 0o600), (0o664, 0o664), (0o4755, 0o755)] {
+        fs::set_permissions(&path, fs::Permissions::from_mode(before)).unwrap();
+        check(&mut client, &[("SET o:a/b/c/file new", "ok")]);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o7777, after);
+    }
+    check(&mut client, &[("DEL o:a/b/c/file", "int(1)"), ("SET o:a/b v", "ok"), ("DEL o:a/b o:a/other", "int(2)")]);
+    assert!(!store.root().join("a").exists());
 }
 
 #[test]
