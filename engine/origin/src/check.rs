@@ -27,7 +27,10 @@ pub fn check(templates: &[Template], access: &Access) -> Result<Vec<String>, Str
                 Resolved::Postgres(template, servers) => {
                     within(3 * CONTROL_TIMEOUT, check_one(&template, &servers)).await.map_err(|failure| failure.text)
                 }
-                Resolved::Bucket(template, store) => objects::check(&template, &store).await.map(|line| vec![line]),
+                Resolved::Bucket(template, store) => {
+                    let notice = template.delete_notice().map(|notice| format!("note: {notice}"));
+                    objects::check(&template, &store).await.map(|line| [line].into_iter().chain(notice).collect())
+                }
                 Resolved::Home(template, target) => home::check(&template, &target).await,
             }
         });

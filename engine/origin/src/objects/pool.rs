@@ -85,6 +85,9 @@ impl Pool {
     }
 
     fn start_background(&mut self) {
+        if let Some(notice) = self.bucket.template.delete_notice() {
+            tracing::info!(origin = self.bucket.template.name, "{notice}");
+        }
         // Dropping the set cancels its tasks, which are never polled again.
         self.background = JoinSet::new();
         self.filter.lock().reset();

@@ -63,6 +63,13 @@ impl BucketTemplate {
         }
     }
 
+    /// A notice for the operator, if DEL does more than drop a cached copy.
+    pub(crate) fn delete_notice(&self) -> Option<String> {
+        let notice =
+            || format!("DEL and UNLINK permanently delete data in {}; INVALIDATE drops only cached copies", self.url);
+        (self.is_written && !self.is_immutable).then(notice)
+    }
+
     /// A stable hash of the settings that determine the cached values.
     pub(crate) fn fingerprint(&self, endpoint: Option<&str>) -> u64 {
         let (url, key) = (self.url.to_string(), self.key.text());

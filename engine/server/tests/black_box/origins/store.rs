@@ -205,7 +205,9 @@ pub fn check_writes(store: &Store) {
     keys.iter().for_each(|key| client.set(key, key).expect("SET"));
     assert_eq!(reader.mget::<_, Vec<Vec<u8>>>(&keys).expect("MGET"), keys);
     assert!(!store.path("x").exists() && store.get("x").is_none());
-    assert!(store.check().unwrap().contains("writes through"));
+    let checked = store.check().unwrap();
+    assert!(checked.contains("writes through"));
+    assert!([checked, server.stop()].iter().all(|text| text.contains("DEL and UNLINK permanently delete")));
 }
 
 pub fn check_immutable_writes(store: &Store) {
@@ -216,6 +218,7 @@ pub fn check_immutable_writes(store: &Store) {
     check(&mut server.client(), &steps);
     check(&mut server.client(), &[("SET o:b 1 EX 5", refused), ("GET o:b", "nil"), ("GET o:a", "\"1\"")]);
     assert_eq!(store.get("blobs/a.bin").as_deref(), Some(&b"1"[..]));
+    assert!(!server.stop().contains("permanently delete"));
 }
 
 pub fn check_revalidation(store: &Store) {
