@@ -425,6 +425,16 @@ groups:
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#origin-behind
 
+  - alert: PinionOriginOversized
+    expr: increase(pinion_origin_oversized_total[10m]) > 0
+    for: 1m
+    labels: { severity: warning, problem: origin-oversized }
+    annotations:
+      summary: Origin {{ $labels.origin }} of {{ $labels.instance }} has values that are too large to cache
+      description: They are refused, or fetched for every read. Raise maxmemory or max-object-bytes.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#origin-oversized
+
 - name: pinion-security
   interval: 15s
   rules:

@@ -62,6 +62,8 @@ pub struct Stats {
     pub written_bytes: u64,
     /// Keys refused because of `max-requests-per-second`.
     pub limited: u64,
+    /// Objects refused because of `max-object-bytes`.
+    pub oversized_refusals: u64,
     /// Reads that the Bloom filter has answered without a request.
     pub filter_saved: u64,
     /// 1 while the Bloom filter is in use.

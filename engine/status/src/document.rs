@@ -386,6 +386,8 @@ pub struct Origin {
     pub is_failing: bool,
     /// The change feed lags by more than `max-lag-ms`.
     pub is_behind: bool,
+    /// Values that were too large to cache, in the last minute.
+    pub oversized: u64,
 }
 
 /// A TLS certificate.

@@ -273,6 +273,9 @@ impl Fills<'_> {
                 Stored::Large(bytes) => Value::Large(bytes.clone()),
                 Stored::Inline(_) | Stored::Object(_) => Value::Inline(item.value.bytes()),
             };
+            if value.len() as u64 > self.shards.memory().value_bytes_max() {
+                source.count(self.shards.core(), Count::OversizedFill);
+            }
             self.shards.commit_as_server(Change::Put { key, put: Put { value, fields: item.record.fields() } })
         });
         if stored != Some(Ok(true)) {

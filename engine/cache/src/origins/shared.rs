@@ -50,6 +50,7 @@ pub struct SlowQuery {
 /// The per-core counters of a template.
 #[derive(Clone, Copy)]
 pub(crate) enum Count {
+    OversizedFill,
     Hit,
     NegativeHit,
     StaleHit,
@@ -59,7 +60,8 @@ pub(crate) enum Count {
     VoidFill,
 }
 
-const COUNT_NAMES: [&str; 7] = ["hits", "negative_hits", "stale_hits", "misses", "refreshes", "fills", "void_fills"];
+const COUNT_NAMES: [&str; 8] =
+    ["oversized_fills", "hits", "negative_hits", "stale_hits", "misses", "refreshes", "fills", "void_fills"];
 
 /// Aligned so that each core writes its own cache lines.
 #[derive(Default)]

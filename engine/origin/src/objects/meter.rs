@@ -18,6 +18,10 @@ use tokio::time::{Instant, sleep_until};
 const BURST: Duration = Duration::from_secs(1);
 /// The objects in flight may take the size limit of one divided by this.
 const FLIGHT_DIVISOR: usize = 4;
+/// The cache stores values of up to that limit divided by this. A larger one is transferred for every read, so it is
+/// refused unless `max-object-bytes` is set.
+const CACHED_DIVISOR: usize = 2;
+const DEFAULT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Meter {
     interval: Duration,
@@ -36,7 +40,10 @@ impl Meter {
         Meter {
             interval: Duration::from_nanos(1_000_000_000_u64.div_ceil(template.requests_per_s_max)),
             paid_until: Mutex::new(Instant::now()),
-            value_bytes_max: template.object_bytes_max.min(bytes_max),
+            value_bytes_max: template
+                .object_bytes_max
+                .unwrap_or(DEFAULT_BYTES_MAX.min(bytes_max / CACHED_DIVISOR))
+                .min(bytes_max),
             flight_bytes_max,
             bytes: Arc::new(Semaphore::new(flight_bytes_max)),
             shared,
@@ -101,9 +108,9 @@ impl<'a> Turn<'a> {
         match self.meter.value_bytes_max as u64 {
             max if value_bytes <= max => Ok(()),
             max => {
-                let text =
-                    format!("the value has over {max} bytes; raise max-object-bytes, or maxmemory to 4 times that");
-                Err(Error::new(Cause::Key, text))
+                self.count(|stats| stats.oversized_refusals += 1);
+                let fix = "raise max-object-bytes, and maxmemory to 8 times that so that it can be cached";
+                Err(Error::new(Cause::Key, format!("the value has over {max} bytes; {fix}")))
             }
         }
     }

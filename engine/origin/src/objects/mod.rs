@@ -67,7 +67,7 @@ impl Bucket {
 
 /// Tries each kind of request that the template needs, and describes the template in one line.
 pub(crate) async fn check(template: &BucketTemplate, store: &Store) -> Result<String, String> {
-    let meter = Meter::new(template, template.object_bytes_max, Arc::default());
+    let meter = Meter::new(template, usize::MAX, Arc::default());
     let attempt = async {
         let (turn, mut summary) = (&mut Turn::unhurried(&meter), format!("ok, reads {}", template.url));
         store.get(turn, names::PROBE, None).await?;

@@ -32,7 +32,8 @@ pub struct BucketTemplate {
     pub(crate) names: Names,
     /// No object is created except through this template, on the primary that serves its key.
     pub(crate) is_only_writer: bool,
-    pub(crate) object_bytes_max: usize,
+    /// `None` for the default, which depends on the size of the cache.
+    pub(crate) object_bytes_max: Option<usize>,
     pub(crate) requests_per_s_max: u64,
     /// What replaces the server's settings.
     overrides: Access,
@@ -91,6 +92,7 @@ pub(super) fn parse(table: &Table) -> Result<BucketTemplate, ParseError> {
     let common = common(table, &own_keys, &Defaults { ttl_s, pool: 64, timeout_ms: 5000, slow_ms: 1000, warm_rate })?;
     let no_citext = || table.error_at("key", "object names are case-sensitive; write text in place of citext");
     let key = common.key.clone().for_objects().ok_or_else(no_citext)?;
+    let object_bytes_max = table.integer("max-object-bytes", 1, 1..=OBJECT_BYTES_MAX)? as usize;
     Ok(BucketTemplate {
         names: Names::new(key.clone(), object(table, &key)?, &url),
         common: Common { key, ..common },
@@ -100,7 +102,7 @@ pub(super) fn parse(table: &Table) -> Result<BucketTemplate, ParseError> {
         warm_count: table.integer("warm", 0, 0..=1_000_000)? as usize,
         url,
         is_only_writer: table.flag("only-writer", false)?,
-        object_bytes_max: table.integer("max-object-bytes", 64 << 20, 1..=OBJECT_BYTES_MAX)? as usize,
+        object_bytes_max: table.get("max-object-bytes").map(|_| object_bytes_max),
         requests_per_s_max,
         overrides: overrides(table)?,
     })

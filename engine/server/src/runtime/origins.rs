@@ -267,6 +267,7 @@ fn bucket_stats(it: &Stats) -> Vec<(&'static str, u64)> {
         ("read_bytes", it.read_bytes),
         ("written_bytes", it.written_bytes),
         ("limited", it.limited),
+        ("oversized_refusals", it.oversized_refusals),
         ("filter_saved", it.filter_saved),
         ("filter_ready", it.filter_ready),
         ("filter_keys", it.filter_keys),

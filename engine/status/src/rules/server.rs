@@ -172,3 +172,12 @@ pub(super) fn origin_behind(status: &Status) -> Option<Problem> {
         "Cached rows are read again meanwhile. Check the replication slot in PostgreSQL, and the server's log.",
     )
 }
+
+pub(super) fn origin_oversized(status: &Status) -> Option<Problem> {
+    let (origin, more) = first_origin(status, |origin| origin.oversized > 0)?;
+    found(
+        Warning,
+        format!("The origin {} has values that are too large to cache{more}", origin.name),
+        "They are refused, or fetched for every read. Raise maxmemory to 8 times their size; see max-object-bytes.",
+    )
+}

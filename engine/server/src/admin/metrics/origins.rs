@@ -52,6 +52,11 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     of_origins("pinion_origin_bucket_bytes_total", "Bytes of objects transferred.", &["read_bytes", "written_bytes"]),
     of_origins("pinion_origin_limited_total", "Keys refused because of max-requests-per-second.", &["limited"]),
+    of_origins(
+        "pinion_origin_oversized_total",
+        "Values too large to cache: served without being stored, or refused.",
+        &["oversized_fills", "oversized_refusals"],
+    ),
     of_origins("pinion_origin_filter_saved_total", "Reads that the Bloom filter has answered.", &["filter_saved"]),
     of_origins("pinion_origin_filter_ready", "1 while the Bloom filter is in use.", &["filter_ready"]),
     of_origins("pinion_origin_filter_keys", "Keys in the Bloom filter.", &["filter_keys"]),

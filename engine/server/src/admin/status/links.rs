@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use cache::{Now, Origins, ReplicaStats};
 use status::{Origin, PrimaryLink, ReplicaLink, Replication};
 
-use super::rates::{SHORT_US, Window};
+use super::rates::{LONG_US, SHORT_US, Window};
 use crate::admin::process::Process;
 
 /// A replica acknowledges once a second, so this much silence is no lag.
@@ -28,7 +28,7 @@ pub(super) struct Links {
     /// When the link to the primary was first seen not to be up.
     down_since_us: Option<u64>,
     /// By origin: its queries, slow queries, timeouts and query time.
-    origins: BTreeMap<String, Window<4>>,
+    origins: BTreeMap<String, Window<6>>,
 }
 
 impl Links {
@@ -89,14 +89,17 @@ impl Links {
             let (name, stats) = (source.name().to_owned(), source.stats(now.unix_ms));
             let stat = |wanted| stats.iter().find(|(name, _)| *name == wanted).map_or(0, |(_, value)| *value);
             let window = self.origins.entry(name.clone()).or_default();
-            window.add(["queries", "slow_queries", "timeouts", "query_us"].map(stat), now.mono_us);
+            let names = ["queries", "slow_queries", "timeouts", "query_us", "oversized_fills", "oversized_refusals"];
+            window.add(names.map(stat), now.mono_us);
+            let [.., fills, refusals] = window.sum(LONG_US, now.mono_us);
+            let oversized = fills + refusals;
             let recent =
                 Some(window.sum(RECENT_US, now.mono_us)).filter(|[queries, ..]| *queries >= RECENT_QUERIES_MIN);
-            let [queries, slow_queries, timeouts, query_us] =
+            let [queries, slow_queries, timeouts, query_us, ..] =
                 recent.unwrap_or_else(|| window.sum(SHORT_US, now.mono_us));
             let query_ms = query_us.checked_div(queries).map(|us| us as f64 / 1000.0);
             let (is_failing, is_behind) = (stat("failing") > 0, stat("behind") > 0);
-            Origin { name, queries, slow_queries, timeouts, query_ms, is_failing, is_behind }
+            Origin { name, queries, slow_queries, timeouts, query_ms, is_failing, is_behind, oversized }
         });
         described.collect()
     }

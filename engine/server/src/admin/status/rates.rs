@@ -12,7 +12,7 @@ use status::{Core, Errors, LateCause, LateCommand, LateTicks, Point};
 const BUCKET_FIRST: usize = 7;
 /// The lengths of the windows of `Errors`.
 pub(super) const SHORT_US: u64 = 10_000_000;
-const LONG_US: u64 = 60_000_000;
+pub(super) const LONG_US: u64 = 60_000_000;
 
 fn growth(before: u64, now: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)

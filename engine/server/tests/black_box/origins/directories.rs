@@ -7,7 +7,7 @@ use std::process::Command;
 use redis::Commands;
 use testkit::{path_text, wait_until};
 
-use super::store::{self, Store, check, stat, stored, wait_for_stat};
+use super::store::{self, Store, check, has_problem, stat, stored, wait_for_stat};
 use super::wait_for_value;
 
 #[test]
@@ -37,6 +37,24 @@ fn a_replaced_file_keeps_its_mode_and_a_delete_leaves_no_empty_directory() {
     }
     check(&mut client, &[("DEL o:a/b/c/file", "int(1)"), ("SET o:a/b v", "ok"), ("DEL o:a/b o:a/other", "int(2)")]);
     assert!(!store.root().join("a").exists());
+}
+
+#[test]
+fn a_file_that_is_too_large_to_cache_is_refused_unless_allowed_and_is_reported() {
+    let store = Store::directory("");
+    [("fits", 8 << 20), ("large", (8 << 20) + 1)].iter().for_each(|(name, len)| store.put(name, &vec![0; *len]));
+    for (settings, reply, counts) in [("", "max-object-bytes", [0, 1]), ("max-object-bytes = 9000000", "int(", [1, 0])]
+    {
+        store.configure(settings);
+        let server = store.server_with(&["--maxmemory", "64mb"]);
+        let mut client = server.client();
+        check(&mut client, &[("STRLEN o:fits", "int("), ("MEMORY USAGE o:fits", "int("), ("STRLEN o:large", reply)]);
+        assert_eq!(["oversized_fills", "oversized_refusals"].map(|name| stat(&mut client, name)), counts);
+        wait_until("it is reported", || {
+            check(&mut client, &[("STRLEN o:large", reply)]);
+            has_problem(&mut client, "origin-oversized")
+        });
+    }
 }
 
 #[test]

@@ -128,6 +128,10 @@ pub fn wait_for_stat(client: &mut Connection, name: &str, is_expected: impl Fn(u
     wait_until(name, || is_expected(stat(client, name)));
 }
 
+pub fn has_problem(client: &mut Connection, id: &str) -> bool {
+    run(client, "PINION STATUS").contains(id)
+}
+
 /// Runs commands, and checks that each reply, as `run` shows it, contains its text.
 #[track_caller]
 pub fn check(client: &mut Connection, steps: &[(&str, &str)]) {
