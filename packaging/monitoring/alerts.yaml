@@ -425,6 +425,16 @@ groups:
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#origin-behind
 
+  - alert: PinionSecondWriter
+    expr: pinion_origin_second_writer == 1
+    for: 1m
+    labels: { severity: warning, problem: second-writer }
+    annotations:
+      summary: Origin {{ $labels.origin }} of {{ $labels.instance }} has a second writer
+      description: Its Bloom filter is off. Stop the other writer, or remove only-writer.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#second-writer
+
   - alert: PinionOriginOversized
     expr: increase(pinion_origin_oversized_total[10m]) > 0
     for: 1m

@@ -63,6 +63,9 @@ pub trait Sink: Send + Sync {
     /// `None` unless this server alone accepts writes for `key` now, or without a key for all that it owns. The number
     /// changes whenever the server takes over keys that another one may have written.
     fn term(&self, key: Option<&[u8]>) -> Option<u64>;
+
+    /// The ID of this server's cluster, if it is in one.
+    fn cluster_id(&self) -> Option<u64>;
 }
 
 #[allow(clippy::disallowed_methods, reason = "the cache compares these times with the host's clock")]

@@ -48,7 +48,7 @@ pub struct Stats {
     pub gets: u64,
     /// Those of `gets` that have confirmed the cached value, without a body.
     pub not_modified: u64,
-    /// HEAD requests, which precede writes.
+    /// HEAD requests, which precede writes and check the Bloom filter.
     pub heads: u64,
     /// PUT requests for values, or files written.
     pub puts: u64,
@@ -72,6 +72,10 @@ pub struct Stats {
     pub filter_keys: u64,
     /// Size of the Bloom filter.
     pub filter_bytes: u64,
+    /// GET requests that look for a second writer.
+    pub writer_checks: u64,
+    /// 1 while the Bloom filter is off because of a second writer.
+    pub second_writer: u64,
 }
 
 /// A query that took `slow-ms` or longer.

@@ -388,6 +388,8 @@ pub struct Origin {
     pub is_behind: bool,
     /// Values that were too large to cache, in the last minute.
     pub oversized: u64,
+    /// It has `only-writer`, but something else writes its objects too.
+    pub has_second_writer: bool,
 }
 
 /// A TLS certificate.

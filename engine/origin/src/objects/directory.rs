@@ -104,6 +104,20 @@ impl Directory {
         self.run(|root| root.stage(PROBE.into(), Some(Default::default())).map(|staged| unstage(&staged.path))).await
     }
 
+    pub(super) async fn has_value(&self, name: String) -> Result<bool, Error> {
+        self.run(move |root| root.has_value(&name)).await
+    }
+
+    pub(super) async fn overwrite(&self, name: &'static str, content: Bytes) -> Result<(), Error> {
+        self.run(move |root| {
+            let staged = root.stage(name.into(), Some([content, Bytes::new()]))?;
+            let result = root.commit(&staged, false);
+            unstage(&staged.path);
+            result
+        })
+        .await
+    }
+
     pub(super) fn listing(&self) -> Listing<'_> {
         Listing { directory: self, open: Vec::new() }
     }

@@ -8,6 +8,7 @@
 //! Names are never removed, and a filter that is too full only says "maybe" more often.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// The size of a new filter, at which it says "maybe" for 0.1 % of absent names.
 const BITS_PER_NAME: u64 = 15;
@@ -26,6 +27,10 @@ pub(super) struct Filter {
     /// The filter whose listing is running.
     next: Option<Bloom>,
     doubts: VecDeque<u128>,
+    /// The term in which a listing may begin, because `writers` has found no other writer.
+    pub checked_term: Option<u64>,
+    /// The last key that was answered as absent, with its name.
+    pub sample: Option<(Arc<[u8]>, String)>,
 }
 
 impl Filter {
@@ -34,7 +39,7 @@ impl Filter {
         self.usable(term).is_some_and(|bloom| !bloom.may_have(hash(name)))
     }
 
-    /// Call when a write has ended in any way, before it is answered.
+    /// Call when a write begins, and again when it has ended in any way, before it is answered.
     pub fn note_write(&mut self, name: &str, is_in_doubt: bool) {
         let hash = hash(name);
         for bloom in self.current.iter_mut().map(|(bloom, _)| bloom).chain(&mut self.next) {
@@ -82,7 +87,7 @@ impl Filter {
 
     /// Forgets everything that was listed.
     pub fn reset(&mut self) {
-        (self.current, self.next) = (None, None);
+        (self.current, self.next, self.checked_term, self.sample) = (None, None, None, None);
     }
 
     fn usable(&self, term: Option<u64>) -> Option<&Bloom> {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
 
-const POLL_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const POLL_PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Long, because each attempt may be many paid requests.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
@@ -27,7 +27,7 @@ impl SharedFilter {
 pub(super) async fn keep_filter(bucket: Arc<Bucket>, filter: SharedFilter) {
     let (name, mut retry_pause) = (&bucket.template.name, RETRY_PAUSE_MIN);
     loop {
-        let term = bucket.sink.term(None);
+        let term = bucket.sink.term(None).filter(|term| filter.lock().checked_term == Some(*term));
         let size = filter.lock().size(term);
         let Some(term) = term.filter(|term| filter.lock().needs_listing(*term, bucket.filter_bytes_max)) else {
             report(&bucket, size);
@@ -39,7 +39,7 @@ pub(super) async fn keep_filter(bucket: Arc<Bucket>, filter: SharedFilter) {
         filter.lock().begin_listing(bucket.filter_bytes_max);
         let listed = list(&bucket, |names| {
             filter.lock().add_listed(&names);
-            bucket.sink.term(None).is_none_or(|now| now == term)
+            filter.lock().checked_term == Some(term) && bucket.sink.term(None).is_none_or(|now| now == term)
         });
         let listed = listed.await;
         filter.lock().end_listing(Some(term).filter(|_| listed == Ok(true)));

@@ -22,6 +22,7 @@ mod operation;
 mod pool;
 mod s3;
 mod store;
+mod writers;
 
 pub(crate) use pool::Pool;
 pub(crate) use store::Store;

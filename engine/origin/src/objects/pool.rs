@@ -5,11 +5,11 @@
 //! - The loop never waits for the bucket.
 //! - The filter answers only for a key that has no other request, so no read overtakes a write.
 
-use super::Bucket;
 use super::listing::{self, SharedFilter};
 use super::meter::Turn;
 use super::operation::{self, Done};
 use super::store::{Cause, Error};
+use super::{Bucket, writers};
 use crate::Answer;
 use crate::queries::{Batch, Breaker, Input, Queue, Request};
 use crate::state::Running;
@@ -92,7 +92,9 @@ impl Pool {
         self.background = JoinSet::new();
         self.filter.lock().reset();
         listing::report(&self.bucket, None);
+        self.bucket.context().count(|stats| stats.second_writer = 0);
         if self.bucket.template.is_only_writer {
+            self.background.spawn(writers::watch(self.bucket.clone(), self.filter.clone()));
             self.background.spawn(listing::keep_filter(self.bucket.clone(), self.filter.clone()));
         }
         if self.bucket.template.warm_count > 0 {
@@ -106,6 +108,7 @@ impl Pool {
             Err(why) => request.fail(&why),
             Ok(name) if request.write.is_none() && !self.queue.has_key(key) && self.is_absent(key, &name) => {
                 self.bucket.context().count(|stats| stats.filter_saved += 1);
+                self.filter.lock().sample = Some((key.clone(), name));
                 request.answer(|_| Answer::of(Ok(None)));
             }
             Ok(_) => self.queue.push(request),
@@ -153,6 +156,10 @@ impl Pool {
     fn start(&mut self, batch: Batch, name: String) {
         let bucket = self.bucket.clone();
         let is_absent = batch.is_write && self.is_absent(&batch.members[0].keys[0], &name);
+        if is_absent {
+            // Or `writers` could find the object before this write has ended.
+            self.filter.lock().note_write(&name, false);
+        }
         self.running.spawn(async move {
             let operation = async {
                 match batch.members.first() {

@@ -17,6 +17,7 @@ use bucket::object_store::{
     self, Attribute, Attributes, GetOptions, ObjectMeta, PutMode, PutOptions, PutPayload, UpdateVersion,
 };
 use bucket::{Access, FailureKind, Limits};
+use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use std::time::Duration;
@@ -139,11 +140,16 @@ impl S3 {
         Ok(result.map(drop).map_err(|error| self.error(&error)))
     }
 
+    pub(super) async fn overwrite(&self, name: &str, content: Bytes) -> Result<(), Error> {
+        let result = self.objects.store.put_opts(&self.path(name)?, content.into(), PutOptions::default()).await;
+        result.map(drop).map_err(|error| self.error(&error))
+    }
+
     pub(super) fn listing(&self) -> Listing<'_> {
         Listing { s3: self, objects: self.listings.store.list(Some(&self.listings.prefix)) }
     }
 
-    async fn head(&self, turn: &mut Turn<'_>, path: &Path) -> Result<Before, Error> {
+    pub(super) async fn head(&self, turn: &mut Turn<'_>, path: &Path) -> Result<Before, Error> {
         turn.request(|stats| &mut stats.heads).await?;
         match self.objects.store.get_opts(path, GetOptions { head: true, ..GetOptions::default() }).await {
             Ok(response) => {
@@ -157,7 +163,7 @@ impl S3 {
         }
     }
 
-    fn path(&self, name: &str) -> Result<Path, Error> {
+    pub(super) fn path(&self, name: &str) -> Result<Path, Error> {
         self.objects.path(name).map_err(|text| Error::new(Cause::Key, text))
     }
 

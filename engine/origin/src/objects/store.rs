@@ -5,7 +5,9 @@ use super::meter::Turn;
 use super::s3::{self, S3};
 use crate::BucketTemplate;
 use crate::queries::PendingWrite;
+use crate::template::names::CLAIM;
 use bucket::{Access, Url};
+use bytes::Bytes;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// How far a failure reaches, and whether another attempt may help.
@@ -142,6 +144,32 @@ impl Store {
         match self {
             Store::S3(s3) => s3.put(turn, put).await,
             Store::Directory(directory) => directory.put(turn, put).await.map(|()| None),
+        }
+    }
+
+    /// True if an object exists, and is neither deleted nor expired.
+    pub(super) async fn has_value(&self, turn: &mut Turn<'_>, name: &str) -> Result<bool, Error> {
+        match self {
+            Store::S3(s3) => Ok(s3.head(turn, &s3.path(name)?).await?.is_live),
+            Store::Directory(directory) => directory.has_value(name.into()).await,
+        }
+    }
+
+    /// The content of `CLAIM`; empty if it is missing.
+    pub(super) async fn read_claim(&self, turn: &mut Turn<'_>) -> Result<Vec<u8>, Error> {
+        turn.request(|stats| &mut stats.writer_checks).await?;
+        let got = match self {
+            Store::S3(s3) => s3.get(turn, CLAIM, None).await?,
+            Store::Directory(directory) => directory.get(turn, CLAIM, None).await?,
+        };
+        Ok(if let Got::Object { bytes, .. } = got { bytes } else { Vec::new() })
+    }
+
+    pub(super) async fn write_claim(&self, turn: &mut Turn<'_>, claim: Bytes) -> Result<(), Error> {
+        turn.request(|stats| &mut stats.puts).await?;
+        match self {
+            Store::S3(s3) => s3.overwrite(CLAIM, claim).await,
+            Store::Directory(directory) => directory.overwrite(CLAIM, claim).await,
         }
     }
 

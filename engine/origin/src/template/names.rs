@@ -20,6 +20,8 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 pub(crate) const RESERVED: &str = ".pinion";
 /// An object that belongs to no key.
 pub(crate) const PROBE: &str = ".pinion/probe";
+/// The object that says which server or cluster is the only writer.
+pub(crate) const CLAIM: &str = ".pinion/writer";
 /// The limit of S3, which includes the prefix.
 const NAME_BYTES_MAX: usize = 1024;
 /// The limit of file systems, and of the S3 servers that store objects in one.

@@ -95,6 +95,10 @@ impl Sink for RecordingSink {
         self.note(|seen| seen.warmed.extend(keys.into_iter().map(|key| String::from_utf8(key).unwrap())));
     }
 
+    fn cluster_id(&self) -> Option<u64> {
+        None
+    }
+
     fn term(&self, _: Option<&[u8]>) -> Option<u64> {
         Some(0)
     }

@@ -272,6 +272,8 @@ fn bucket_stats(it: &Stats) -> Vec<(&'static str, u64)> {
         ("filter_ready", it.filter_ready),
         ("filter_keys", it.filter_keys),
         ("filter_bytes", it.filter_bytes),
+        ("writer_checks", it.writer_checks),
+        ("second_writer", it.second_writer),
     ]
 }
 
@@ -328,6 +330,10 @@ impl Sink for Cores {
             }
             HomeEvent::Classes(classes) => self.origins.set_classes(home, classes.into_iter().collect()),
         }
+    }
+
+    fn cluster_id(&self) -> Option<u64> {
+        Some(self.cluster.get()?.0.as_ref()?.cluster_state().view.parameters.cluster_id)
     }
 
     fn term(&self, key: Option<&[u8]>) -> Option<u64> {

@@ -61,6 +61,7 @@ pub(crate) const RULES: &[Rule] = &[
     rule("migration-failing", Scope::Cluster, 0, cluster::migration_failing),
     rule("origin-slow", Scope::Server, 2, server::origin_slow),
     rule("origin-behind", Scope::Server, 3, server::origin_behind),
+    rule("second-writer", Scope::Server, 0, server::second_writer),
     rule("origin-oversized", Scope::Server, 0, server::origin_oversized),
     rule("hot-key", Scope::Server, 3, load::hot_key),
     rule("idle-cores", Scope::Server, 3, load::idle_cores),

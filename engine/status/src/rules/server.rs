@@ -181,3 +181,12 @@ pub(super) fn origin_oversized(status: &Status) -> Option<Problem> {
         "They are refused, or fetched for every read. Raise maxmemory to 8 times their size; see max-object-bytes.",
     )
 }
+
+pub(super) fn second_writer(status: &Status) -> Option<Problem> {
+    let (origin, more) = first_origin(status, |origin| origin.has_second_writer)?;
+    found(
+        Warning,
+        format!("The origin {} has a second writer{more}", origin.name),
+        "Its Bloom filter is off, so every miss costs a request. Stop the other writer, or remove only-writer.",
+    )
+}

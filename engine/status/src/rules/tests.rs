@@ -128,6 +128,7 @@ const CASES: &[Case] = &[
     (|it| it.origins[0].slow_queries = 5, "origin-slow", "take 300 ms"),
     (|it| it.origins[0].timeouts = 5, "origin-slow", "5 requests timed out"),
     (|it| it.origins[0].is_behind = true, "origin-behind", "users"),
+    (|it| it.origins[0].has_second_writer = true, "second-writer", "users"),
     (|it| it.origins[0].oversized = 1, "origin-oversized", "users"),
     (|it| it.memory.hottest_key_requests = 5000, "hot-key", "5,000 requests per second, 25% of all"),
     (|it| it.memory.hot_key_threshold = 1000, "hot-key", "1,400"),

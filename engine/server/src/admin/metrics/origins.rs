@@ -43,7 +43,7 @@ pub(super) const FAMILIES: &[Family] = &[
     of_origins(
         "pinion_origin_bucket_requests_total",
         "Requests sent to the template's bucket, by kind.",
-        &["gets", "heads", "puts", "deletes", "lists"],
+        &["gets", "heads", "puts", "deletes", "lists", "writer_checks"],
     ),
     of_origins(
         "pinion_origin_not_modified_total",
@@ -61,6 +61,7 @@ pub(super) const FAMILIES: &[Family] = &[
     of_origins("pinion_origin_filter_ready", "1 while the Bloom filter is in use.", &["filter_ready"]),
     of_origins("pinion_origin_filter_keys", "Keys in the Bloom filter.", &["filter_keys"]),
     of_origins("pinion_origin_filter_bytes", "Size of the Bloom filter.", &["filter_bytes"]),
+    of_origins("pinion_origin_second_writer", "1 while only-writer is found to be untrue.", &["second_writer"]),
     of_origins("pinion_origin_lag_seconds", "Time since the change feed was last known to be current.", &["lag_ms"]),
     of_origins("pinion_origin_behind", "1 while the change feed lags by more than max-lag-ms.", &["behind"]),
 ];

@@ -99,7 +99,18 @@ impl Links {
                 recent.unwrap_or_else(|| window.sum(SHORT_US, now.mono_us));
             let query_ms = query_us.checked_div(queries).map(|us| us as f64 / 1000.0);
             let (is_failing, is_behind) = (stat("failing") > 0, stat("behind") > 0);
-            Origin { name, queries, slow_queries, timeouts, query_ms, is_failing, is_behind, oversized }
+            let has_second_writer = stat("second_writer") > 0;
+            Origin {
+                name,
+                queries,
+                slow_queries,
+                timeouts,
+                query_ms,
+                is_failing,
+                is_behind,
+                oversized,
+                has_second_writer,
+            }
         });
         described.collect()
     }

@@ -47,6 +47,7 @@ fn the_filter_has_an_object_whose_directory_is_an_object_too() {
     let keys = ["o:a", "o:a/b", "o:a/b/c", "o:d/e", "o:d"];
     let server = store.server();
     keys.iter().for_each(|key| check(&mut server.client(), &[(&format!("SET {key} v"), "ok")]));
+    server.stop();
     let next = store.server();
     wait_for_stat(&mut next.client(), "filter_ready", |is_ready| is_ready == 1);
     keys.iter().for_each(|key| assert_eq!(stored(&mut next.client(), key).as_deref(), Some("v"), "{key}"));
@@ -214,4 +215,10 @@ fn the_filter_is_used_only_once_it_is_complete() {
     wait_for_stat(&mut client, "filter_ready", |is_ready| is_ready == 1);
     assert_eq!(requests_for_absent_keys(&mut client, "late", 10), 0);
     ["o:a", "o:during"].iter().for_each(|key| assert_eq!(stored(&mut client, key).as_deref(), Some("v")));
+}
+
+#[test]
+#[ignore = "needs MinIO"]
+fn a_second_writer_of_a_bucket_turns_the_filter_off() {
+    store::check_second_writer(&Store::bucket(""));
 }

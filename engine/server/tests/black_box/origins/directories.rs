@@ -73,6 +73,11 @@ fn the_filter_answers_for_absent_files() {
 }
 
 #[test]
+fn a_second_writer_of_a_directory_turns_the_filter_off() {
+    store::check_second_writer(&Store::directory(""));
+}
+
+#[test]
 fn nothing_outside_the_root_is_read_or_written() {
     let store = Store::directory("write = true");
     fs::create_dir(store.path("outside")).and_then(|()| fs::write(store.path("outside/secret"), "secret")).unwrap();

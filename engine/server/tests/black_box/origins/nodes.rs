@@ -15,9 +15,10 @@ const ONLY_WRITER: &str = "write = true, only-writer = true";
 #[test]
 fn a_promoted_replica_trusts_neither_its_items_nor_an_old_filter() {
     let store = Store::directory(ONLY_WRITER);
-    let (primary, replica) = (store.server(), store.server());
+    let replica = store.server();
+    wait_for_stat(&mut replica.client(), "filter_ready", |is_ready| is_ready == 1);
+    let primary = store.server();
     let (mut writer, mut reader) = (primary.client(), replica.client());
-    wait_for_stat(&mut reader, "filter_ready", |is_ready| is_ready == 1);
     check(&mut reader, &[(&format!("REPLICAOF 127.0.0.1 {}", primary.port), "ok")]);
     wait_for_reply(&mut writer, "INFO replication", |info| info.contains("state=online"));
     check(&mut writer, &[("SET o:a old EX 900", "ok"), ("SET o:evicted v", "ok"), ("SET o:gone v", "ok")]);
@@ -27,6 +28,7 @@ fn a_promoted_replica_trusts_neither_its_items_nor_an_old_filter() {
     assert_eq!(["hits", "gets", "filter_saved"].map(|name| stat(&mut reader, name)), [1, 2, 0]);
     // These stand for writes that the primary has acknowledged, but not replicated.
     ["a", "b"].iter().for_each(|name| store.put(name, b"new"));
+    primary.stop();
     check(&mut reader, &[("REPLICAOF NO ONE", "ok"), ("GET o:a", "new"), ("GET o:b", "new")]);
     wait_for_stat(&mut reader, "filter_ready", |is_ready| is_ready == 1);
     assert_eq!(requests_for_absent_keys(&mut reader, "absent", 100), 0);
@@ -44,6 +46,7 @@ fn a_node_that_gains_a_slot_finds_what_its_last_owner_wrote() {
         move_slot(from, to);
         assert_eq!(to.server.client().get::<_, String>(format!("o:{{k2}}{turn}")).expect("GET"), "v");
     }
+    assert_eq!(members.map(|member| stat(&mut member.server.client(), "second_writer")), [0, 0]);
 }
 
 /// One write of the old primary is held up after it was prepared, and one before.

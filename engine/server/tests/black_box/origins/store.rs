@@ -273,7 +273,28 @@ pub fn check_filter(store: &Store) {
     let mut stream = server.connect();
     stream.write_all(b"SET o:../new v\r\nFLUSHALL\r\nGET o:../new\r\nPING\r\n").expect("the server reads");
     assert_eq!(read_until(&mut stream, b"PONG\r\n"), b"+OK\r\n+OK\r\n$1\r\nv\r\n+PONG\r\n");
+    server.stop();
     let next = store.server();
     wait_for_stat(&mut next.client(), "filter_ready", |is_ready| is_ready == 1);
     assert_eq!(stored(&mut next.client(), "o:../new").as_deref(), Some("v"));
+    assert!(!next.stop().contains("has a second writer"));
+}
+
+pub fn check_second_writer(store: &Store) {
+    store.configure("write = true, only-writer = true");
+    let first = store.server();
+    wait_for_stat(&mut first.client(), "filter_ready", |is_ready| is_ready == 1);
+    let second = store.server();
+    for (writer, reader, key) in [(&second, &first, "o:a"), (&first, &second, "o:b")] {
+        let mut reader = reader.client();
+        wait_until("it is reported", || has_problem(&mut reader, "second-writer"));
+        check(&mut writer.client(), &[(&format!("SET {key} v"), "ok")]);
+        check(&mut reader, &[(&format!("GET {key}"), "\"v\"")]);
+    }
+    store.configure("only-writer = true, negative-ttl-s = 0.01");
+    let mut server = store.server();
+    wait_for_stat(&mut server.client(), "filter_ready", |is_ready| is_ready == 1);
+    store.put("foreign", b"v");
+    wait_for_value(&mut server.client(), "o:foreign", Some("v"));
+    server.log_line("has a second writer");
 }
