@@ -140,6 +140,10 @@ pub fn info_number(info: &str, name: &str) -> u64 {
     info_field(info, name).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
+pub fn has_ssd_tier(info: &str) -> bool {
+    info_field(info, "l2_state").is_some_and(|state| state != "none")
+}
+
 /// The failure of a server that has been silent for the whole timeout.
 pub fn timed_out(target: &Target) -> Failure {
     Kind::Unreachable.because(format!("{} does not answer within {} s", target.address, target.timeout.as_secs_f32()))

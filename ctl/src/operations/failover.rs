@@ -10,7 +10,7 @@ use super::layout::{address, label, short, slots};
 use super::plan::Plan;
 use super::session::{CHANGE_TIMEOUT, Poll, Session};
 use crate::failure::{Failure, Kind};
-use crate::link::{INFO_WITH_SSD, info_field, info_number, number_field, text_field};
+use crate::link::{INFO_WITH_SSD, has_ssd_tier, info_field, info_number, number_field, text_field};
 use crate::nodes::loss;
 
 /// How long a planned failover may take. A primary gives up after 3 s plus one lease, and only logs that.
@@ -41,8 +41,9 @@ pub fn run(session: &mut Session<'_>, name: &str, is_forced: bool) -> Result<Out
     if !session.agree(|session| plan(session, id, primary, is_forced))? {
         return Ok(Outcome::Planned);
     }
+    let mut losses = Vec::new();
     if !is_forced {
-        await_sync(session, id, primary, session.consent.wait.min(CHANGE_TIMEOUT))?;
+        losses = await_sync(session, id, primary, session.consent.wait.min(CHANGE_TIMEOUT))?;
     }
     promote(session, id, is_forced)?;
     // A user who may fail over need not be allowed to list failovers.
@@ -52,13 +53,20 @@ pub fn run(session: &mut Session<'_>, name: &str, is_forced: bool) -> Result<Out
         Some(0) => " No write was lost.".to_owned(),
         window_ms => format!(" It may have lost {}.", loss(window_ms)),
     });
-    Ok(Outcome::Done(vec![format!("{replica} is the primary.{}", lost.unwrap_or_default())]))
+    Ok(Outcome::done(vec![format!("{replica} is the primary.{}", lost.unwrap_or_default())], losses))
 }
 
 /// Waits until a replica has everything that its primary had written when their link came up, and its SSD items.
-pub fn await_sync(session: &mut Session<'_>, id: NodeId, primary: NodeId, patience: Duration) -> Result<(), Failure> {
+/// Returns a note if some of those have not arrived.
+pub fn await_sync(
+    session: &mut Session<'_>,
+    id: NodeId,
+    primary: NodeId,
+    patience: Duration,
+) -> Result<Vec<String>, Failure> {
     let [replica_name, primary_name] = [address(session.layout.node(id)?), address(session.layout.node(primary)?)];
     let (mut replica_link, mut primary_link, mut goal) = (session.connect(id)?, session.connect(primary)?, None);
+    let mut missing = 0;
     let is_synced = session.wait(patience, |session| {
         if session.layout.node(id)?.primary != Some(primary) {
             let problem = format!("{replica_name} no longer replicates {primary_name}");
@@ -79,13 +87,17 @@ pub fn await_sync(session: &mut Session<'_>, id: NodeId, primary: NodeId, patien
             let progress = format!("{} stored, {} to go", plural(received, "item"), bytes(unsent));
             return Ok(Poll::Pending(format!("{replica_name} copies the SSD tier of {primary_name}: {progress}")));
         }
+        // Each tier evicts by itself, so a difference alone is no loss.
+        let dropped = if has_ssd_tier(&ours) { numbers("l2_transfer_dropped").iter().sum() } else { u64::MAX };
+        missing = dropped.min(numbers("l2_keys")[1].saturating_sub(numbers("l2_keys")[0]));
         let [offset, latest]: [u64; 2] = numbers("master_repl_offset");
         Ok(match goal.get_or_insert(latest).saturating_sub(offset) {
             0 => Poll::Ready,
             behind => Poll::Pending(format!("{replica_name} catches up: {} to go", bytes(behind))),
         })
     })?;
-    is_synced.then_some(()).ok_or_else(|| {
+    let note = format!("{replica_name} lacks {} of the SSD tier of {primary_name}.", plural(missing, "key"));
+    is_synced.then(|| Vec::from_iter((missing > 0).then_some(note))).ok_or_else(|| {
         let problem = format!("{replica_name} has made no progress in syncing for {} s", patience.as_secs_f32());
         Kind::Failed.because(format!("{problem}, and {primary_name} stays the primary; run pinion-ctl doctor"))
     })

@@ -38,6 +38,15 @@ enum Outcome {
     Partial(Vec<String>),
 }
 
+impl Outcome {
+    /// `Done`, or `Partial` if there are notes on keys that have not arrived.
+    fn done(mut notes: Vec<String>, losses: Vec<String>) -> Outcome {
+        let kind = if losses.is_empty() { Outcome::Done } else { Outcome::Partial };
+        notes.splice(1..1, losses);
+        kind(notes)
+    }
+}
+
 pub fn run(target: &Target, operation: &Operation, output: &mut Output) -> Result<Exit, Failure> {
     let mut session = Session::open(target, operation.consent(), output)?;
     if !session.cluster.has_lease && !matches!(operation, Operation::Recover(_)) {

@@ -22,6 +22,7 @@ pub fn run(session: &mut Session<'_>, old: &str, new: &str) -> Result<Outcome, F
     if !session.agree(make)? {
         return Ok(Outcome::Planned);
     }
+    let mut losses = Vec::new();
     let (old, new) = (session.layout.node(old)?.clone(), session.layout.node(new)?.clone());
     let (name, primary) = (address(&new), session.layout.node(old.primary.unwrap_or(old.id))?.clone());
     if primary.id != new.id && new.primary != Some(primary.id) {
@@ -30,7 +31,7 @@ pub fn run(session: &mut Session<'_>, old: &str, new: &str) -> Result<Outcome, F
         session.await_change(&format!("{name} replicates {}", address(&primary)), is_replica)?;
     }
     if primary.id != new.id && !primary.is_down {
-        failover::await_sync(session, new.id, primary.id, session.consent.wait)?;
+        losses = failover::await_sync(session, new.id, primary.id, session.consent.wait)?;
         session.output.say(&format!("{name} has the data of {}.", address(&primary)));
     }
     if old.primary.is_none() {
@@ -43,7 +44,7 @@ pub fn run(session: &mut Session<'_>, old: &str, new: &str) -> Result<Outcome, F
     let removed = [old];
     session.forget(&removed)?;
     let done = format!("{name} has replaced {}.", address(&removed[0]));
-    Ok(Outcome::Done([done].into_iter().chain(stop_advice(&removed)).collect()))
+    Ok(Outcome::done([done].into_iter().chain(stop_advice(&removed)).collect(), losses))
 }
 
 /// A failover does not pass the weight on, and the next rebalancing would move slots because of that.

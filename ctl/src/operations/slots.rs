@@ -26,9 +26,11 @@ pub fn rebalance(session: &mut Session<'_>) -> Result<Outcome, Failure> {
         return Ok(Outcome::Unchanged("every primary has its share of the slots.".to_owned()));
     }
     let started = Instant::now();
-    let Some((plan, evictions)) = apply(session, &["PINION", "REBALANCE"], make)? else { return Ok(Outcome::Planned) };
+    let Some(Applied { plan, evictions, losses }) = apply(session, &["PINION", "REBALANCE"], make)? else {
+        return Ok(Outcome::Planned);
+    };
     let done = format!("moved {} in {:.1} s.", slot_text(&plan), started.elapsed().as_secs_f64());
-    Ok(Outcome::Done([vec![done], evictions].concat()))
+    Ok(Outcome::done([vec![done], evictions].concat(), losses))
 }
 
 pub fn drain(session: &mut Session<'_>, name: &str, must_forget: bool) -> Result<Outcome, Failure> {
@@ -45,20 +47,20 @@ pub fn drain(session: &mut Session<'_>, name: &str, must_forget: bool) -> Result
     if node.primary.is_none() && node.slots.is_empty() && node.weight == 0 && !must_forget {
         return Ok(Outcome::Unchanged(format!("{} is drained. {}", address(&node), removal(&node))));
     }
-    let Some((_, evictions)) = apply(session, &["PINION", "DRAIN", &id.to_string()], make)? else {
+    let Some(Applied { evictions, losses, .. }) = apply(session, &["PINION", "DRAIN", &id.to_string()], make)? else {
         return Ok(Outcome::Planned);
     };
     let is_drained = |layout: &Layout| layout.view.node(id).is_none_or(|it| it.weight == 0 && it.slots.is_empty());
     session.await_change(&format!("{} is drained", address(&node)), is_drained)?;
     if !must_forget {
         let done = format!("{} has no slots.", address(&node));
-        return Ok(Outcome::Done([vec![done], evictions, vec![removal(&node)]].concat()));
+        return Ok(Outcome::done([vec![done], evictions, vec![removal(&node)]].concat(), losses));
     }
     let shard = shard(&session.layout, id);
     session.forget(&shard)?;
     let mut notes = vec![format!("the shard of {} has left the cluster.", address(&node))];
     notes.extend(evictions.into_iter().chain(stop_advice(&shard)));
-    Ok(Outcome::Done(notes))
+    Ok(Outcome::done(notes, losses))
 }
 
 /// What to do with removed nodes that still run.
@@ -67,17 +69,24 @@ pub fn stop_advice(removed: &[Node]) -> Option<String> {
     Some(format!("Stop {live} now. A removed node joins again if it restarts."))
 }
 
-/// Has a plan confirmed, sends the command that applies it, and waits for its slots. Returns the plan with notes on
-/// evictions, or `None` in a dry run.
+/// A plan whose slots have moved, with notes for the operator.
+struct Applied {
+    plan: Plan,
+    evictions: Vec<String>,
+    losses: Vec<String>,
+}
+
+/// Has a plan confirmed, sends the command that applies it, and waits for its slots. Returns `None` in a dry run.
 fn apply(
     session: &mut Session<'_>,
     command: &[&str],
     make: impl Fn(&mut Session<'_>) -> Result<Plan, Failure>,
-) -> Result<Option<(Plan, Vec<String>)>, Failure> {
+) -> Result<Option<Applied>, Failure> {
     let agreed = RefCell::new(Plan::default());
     let remember = |session: &mut Session<'_>| make(session).inspect(|plan| _ = agreed.replace(plan.clone()));
     while session.agree(remember)? {
         let (mut refusal, usage) = (None, Usage::read(session, &agreed.borrow().moves));
+        let left_out = usage.expected_losses(session, &agreed.borrow().moves);
         // The server refuses for a moment after a node has joined. Its role may then change the plan.
         let has_ended = session.wait(CHANGE_TIMEOUT, |session| {
             if make(session)? != *agreed.borrow() {
@@ -92,8 +101,8 @@ fn apply(
         if session.has_begun {
             let plan = agreed.take();
             migration::follow(session, &plan)?;
-            let evictions = usage.evictions_since(session, &plan.moves);
-            return Ok(Some((plan, evictions)));
+            let [evictions, dropped] = usage.changes_since(session, &plan.moves);
+            return Ok(Some(Applied { plan, evictions, losses: [left_out, dropped].concat() }));
         }
         if let Some(failure) = refusal.filter(|_| !has_ended) {
             return Err(failure);

@@ -27,6 +27,9 @@ pub struct DiskFetches {
     pub(crate) is_behind: bool,
     /// The items that the tiers had dropped for lack of room at the last sample.
     pub(crate) dropped_count: u64,
+    /// The drops of transfers, and the keys on the SSD, at the last sample.
+    pub(crate) transfer_drops: u64,
+    pub(crate) key_count: u64,
     /// The charged memory of the tiers and their indexes at the last sample, in bytes.
     pub(crate) held_bytes: usize,
     /// The most that `held_bytes` can be.
@@ -82,6 +85,7 @@ impl DiskFetches {
             self.held_bytes_max = buffer_bytes_max + tiers.index_bytes;
             let items = (0..DATABASE_COUNT).map(|database| shards.len(shards.keyspace(database))).sum();
             shards.set_window(items);
+            self.key_count = tiers.key_count;
             self.dropped_count = tiers.stats.evicted + tiers.stats.displaced;
         }
     }

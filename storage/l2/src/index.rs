@@ -48,7 +48,7 @@ impl Index {
     }
 
     #[inline]
-    fn position(&self, words: &Words, id: u64) -> Option<(usize, Slot)> {
+    pub fn position(&self, words: &Words, id: u64) -> Option<(usize, Slot)> {
         let tag = tag_of(id);
         let mut slots = self.words_of(id).filter_map(|at| Some((at, Slot::of(words.get(at))?)));
         slots.find(|(_, slot)| slot.tag() == tag)
@@ -60,40 +60,36 @@ impl Index {
         self.position(words, id).map(|(_, slot)| slot)
     }
 
-    /// Removes the slot with the tag of `id`. Returns true if there was one.
+    /// Removes the slot with the tag of `id`. Returns it with the position of its word.
     #[inline]
-    pub fn clear(&self, words: &Words, id: u64) -> bool {
+    pub fn clear(&self, words: &Words, id: u64) -> Option<(usize, Slot)> {
         let position = self.position(words, id);
         if let Some((at, _)) = position {
             words.set(at, 0);
         }
-        position.is_some()
+        position
     }
 
-    /// Replaces `old` with `new`, or removes it for `None`, if `old` is still present.
-    pub fn replace_if(&self, words: &Words, id: u64, old: Slot, new: Option<Slot>) -> bool {
+    /// Replaces `old` with `new`, if `old` is still present.
+    pub fn replace_if(&self, words: &Words, id: u64, old: Slot, new: Slot) -> bool {
         match self.position(words, id) {
             Some((at, slot)) if slot.is_same(old) => {
-                words.set(at, new.map_or(0, |slot| slot.0));
+                words.set(at, new.0);
                 true
             }
             Some(_) | None => false,
         }
     }
 
-    /// Inserts the slot for `id`. Returns true if that displaced another item.
-    pub fn insert(&self, words: &Words, id: u64, slot: Slot) -> bool {
-        if let Some((at, _)) = self.position(words, id) {
-            words.set(at, slot.0);
-            return false;
-        }
-        if let Some(at) = self.words_of(id).find(|at| words.get(*at) == 0) {
-            words.set(at, slot.0);
-            return false;
-        }
-        let coldest = self.words_of(id).min_by_key(|at| Slot(words.get(*at)).hits());
-        words.set(coldest.expect("a pair has slots"), slot.0);
-        true
+    /// Inserts the slot for `id`. Returns the position of its word, and the slot that was there.
+    pub fn insert(&self, words: &Words, id: u64, slot: Slot) -> (usize, Option<Slot>) {
+        let own = self.position(words, id).map(|(at, _)| at);
+        let free = || self.words_of(id).find(|at| words.get(*at) == 0);
+        let coldest = || self.words_of(id).min_by_key(|at| Slot(words.get(*at)).hits());
+        let at = own.or_else(free).or_else(coldest).expect("a pair has slots");
+        let before = Slot::of(words.get(at));
+        words.set(at, slot.0);
+        (at, before)
     }
 
     /// The words of all slots.
@@ -120,19 +116,19 @@ mod tests {
     fn repeated_inserts_of_a_key_use_one_slot() {
         let (words, index) = (Words::in_memory(64), Index::new(0, 8));
         for number in 1..100 {
-            assert!(!index.insert(&words, 7, slot(7, number)));
+            assert_eq!(index.find(&words, 7), index.insert(&words, 7, slot(7, number)).1);
         }
         assert_eq!((index.len(&words), index.find(&words, 7)), (1, Some(slot(7, 99))));
-        assert!(index.clear(&words, 7) && !index.clear(&words, 7));
+        assert!(index.clear(&words, 7).is_some() && index.clear(&words, 7).is_none());
     }
 
     #[test]
     fn a_changed_slot_is_not_replaced() {
         let (words, index) = (Words::in_memory(64), Index::new(0, 8));
         index.insert(&words, 7, slot(7, 1).hit());
-        assert!(!index.replace_if(&words, 7, slot(7, 2), None));
-        assert!(index.replace_if(&words, 7, slot(7, 1), Some(slot(7, 3))), "the hit count is ignored");
-        assert!(index.replace_if(&words, 7, slot(7, 3), None) && index.find(&words, 7).is_none());
+        assert!(!index.replace_if(&words, 7, slot(7, 2), slot(7, 3)));
+        assert!(index.replace_if(&words, 7, slot(7, 1), slot(7, 3)), "the hit count is ignored");
+        assert_eq!(index.find(&words, 7), Some(slot(7, 3)));
     }
 
     #[test]
@@ -140,9 +136,9 @@ mod tests {
         let (words, index) = (Words::in_memory(16), Index::new(0, 2));
         for id in 1..=16 {
             let slot = slot(id, id);
-            assert!(!index.insert(&words, id, if id == 5 { slot } else { slot.hit() }));
+            assert!(index.insert(&words, id, if id == 5 { slot } else { slot.hit() }).1.is_none());
         }
-        assert!(index.insert(&words, 17, slot(17, 17)));
+        assert!(index.insert(&words, 17, slot(17, 17)).1.is_some());
         assert!(index.find(&words, 5).is_none() && index.find(&words, 17).is_some() && index.len(&words) == 16);
     }
 }

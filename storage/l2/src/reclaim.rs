@@ -156,7 +156,7 @@ impl Tier {
             self.read_next_piece();
         } else {
             // Items that were not read are still indexed; ending the generation invalidates them.
-            self.shared.end_generation(reclaim.region);
+            self.empty_region(reclaim.region);
             let words = self.shared.index.all().len();
             let share = (words * STALE_DIVISOR).div_ceil(self.geometry.region_count as usize);
             self.sweep.due_words = words.min(self.sweep.due_words + share);
@@ -182,7 +182,7 @@ impl Tier {
             Some(_) | None => false,
         };
         if !is_carried {
-            self.shared.index.replace_if(&self.shared.words, frame.id, slot, None);
+            self.unindex_if(frame.id, slot);
             self.stats.evicted += u64::from(record.is_some());
         }
         is_carried

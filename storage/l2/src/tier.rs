@@ -14,6 +14,7 @@
 //! - A key ID is in `pending` only while its frame is in a write buffer, which is in a stream or in `writing`.
 //! - An item is never both pending and indexed, unless reclaim is moving it.
 
+mod census;
 mod large;
 mod reads;
 mod suspension;
@@ -26,12 +27,13 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use item::{Key, Record};
 
+use self::census::Census;
 pub use self::large::LargeItem;
 use self::large::LargeWrite;
 use self::reads::Read;
 pub use self::reads::{Fetched, LookUp};
 use self::suspension::Suspended;
-use self::walk::Retained;
+use self::walk::{Retained, Scans};
 pub use self::walk::{Step, Walk};
 use crate::admission::{Admission, AdmissionOptions};
 use crate::cipher::{Cipher, DataKey, TAG_BYTES};
@@ -179,6 +181,8 @@ struct Pending {
     carried: Option<Slot>,
     /// Reclaim is moving the head of a large value, which is read from its old copy meanwhile.
     is_moved_head: bool,
+    /// The keyspace that it counts for.
+    counted: Option<u16>,
 }
 
 /// The SSD tier of one shard.
@@ -198,6 +202,9 @@ pub struct Tier {
     /// Values that are being written in chunks, oldest first.
     pub(crate) large: Vec<LargeWrite>,
     value_bytes_max: usize,
+    census: Census,
+    scans: Scans,
+    has_reclaimed: bool,
     retained: Option<Retained>,
     suspended: Option<Suspended>,
     /// Regions up to this sequence number may have flushed items that are still in the index.
@@ -249,7 +256,7 @@ impl Tier {
         let mut regions: Vec<u32> = (0..geometry.region_count).collect();
         regions.sort_by_key(|region| shared.generation(*region));
         let (clean, sealed) = regions.into_iter().partition(|region| shared.is_empty(*region));
-        Tier {
+        let mut tier = Tier {
             geometry,
             flushed_sequence: shared.sequence(),
             shared,
@@ -264,6 +271,9 @@ impl Tier {
             pending: HashMap::new(),
             large: Vec::new(),
             value_bytes_max: 0,
+            census: Census::default(),
+            scans: Scans::default(),
+            has_reclaimed: false,
             retained: None,
             suspended: None,
             writing: HashMap::new(),
@@ -281,7 +291,9 @@ impl Tier {
             last_id: 0,
             errors: DiskErrors::default(),
             stats: Stats::default(),
-        }
+        };
+        tier.begin_census();
+        tier
     }
 
     /// Lets the read of an item begin at a multiple of `bytes`, if that divides the block size. Call it before reads.
@@ -376,7 +388,7 @@ impl Tier {
 
     /// The size of the index and the other tables that never grow, in bytes.
     pub fn index_bytes(&self) -> usize {
-        self.shared.words.len() * size_of::<u64>() + self.hits.held_bytes()
+        self.shared.words.len() * size_of::<u64>() + self.hits.held_bytes() + self.census.held_bytes()
     }
 
     /// Counts a hit on an item that `look_up` found in a write buffer.
@@ -458,7 +470,7 @@ impl Tier {
         }
         self.suspended.take_if(|it| it.is_confusable_with(id));
         self.large.retain(|write| write.id != id);
-        self.shared.index.clear(&self.shared.words, id);
+        self.unindex(id);
         self.cancel(id);
         if let Some(read) = self.joinable.remove(&id)
             && let Some(Read::Item(read)) = self.reads.get_mut(&read)
@@ -471,8 +483,9 @@ impl Tier {
     fn cancel(&mut self, id: u64) {
         let Some(pending) = self.pending.remove(&id) else { return };
         self.stats.cancelled += 1;
+        self.add_count(pending.file_offset, pending.counted, -1);
         if let Some(old) = pending.carried {
-            self.shared.index.replace_if(&self.shared.words, id, old, None);
+            self.unindex_if(id, old);
             self.unpin(old.file_offset());
         }
     }
@@ -488,6 +501,7 @@ impl Tier {
             return;
         }
         self.shared.flush(keyspace);
+        self.census.flush(keyspace);
         self.flushed_sequence = self.sequence();
         self.cancel_all(|pending| pending.keyspace == keyspace);
     }
@@ -495,6 +509,7 @@ impl Tier {
     /// Invalidates all items of a hash slot that another node now owns and may change.
     pub fn drop_slot(&mut self, key_slot: u16) {
         self.shared.drop_slot(key_slot);
+        self.census.has_unknown_losses = true;
         self.flushed_sequence = self.sequence();
         self.cancel_all(|pending| pending.key_slot == key_slot);
     }
@@ -502,6 +517,7 @@ impl Tier {
     /// Invalidates all items of a keyspace with a tag or prefix.
     pub fn ban(&mut self, keyspace: u16, ban: item::Ban<'_>) {
         self.shared.ban(keyspace, ban);
+        self.census.has_unknown_losses = true;
     }
 
     fn cancel_all(&mut self, is_gone: impl Fn(&Pending) -> bool) {

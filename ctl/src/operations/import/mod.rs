@@ -31,7 +31,7 @@ use super::session::{Poll, Session};
 use super::{Outcome, migration};
 use crate::arguments::ImportOptions;
 use crate::failure::{Failure, Kind};
-use crate::link::{INFO_WITH_SSD, info_number};
+use crate::link::{INFO_WITH_SSD, has_ssd_tier, info_number};
 use crate::output::Output;
 use crate::style::bar;
 use copier::Copier;
@@ -75,7 +75,7 @@ fn plan(source: &mut Source, router: &mut Router, options: &ImportOptions) -> Re
     if options.replace {
         plan.steps.push("Delete all keys of this cluster.".to_owned());
         plan.warnings.extend((existing > 0).then(|| format!("This cluster LOSES its {}.", plural(existing, "key"))));
-    } else if existing > 0 || ours.iter().any(|info| source::has_ssd_tier(info)) {
+    } else if existing > 0 || ours.iter().any(|info| has_ssd_tier(info)) {
         let keys = if existing > 0 { plural(existing, "key") } else { "an SSD tier, which may hold keys".to_owned() };
         return Err(Kind::Refused.because(format!("the cluster has {keys}; to delete all its data, give --replace")));
     }

@@ -10,7 +10,7 @@ use super::peer::{Peer, quoted};
 use crate::address::{Address, DEFAULT_HOST, Url};
 use crate::arguments::{Connection, ImportOptions};
 use crate::failure::{Failure, Kind};
-use crate::link::{INFO_WITH_SSD, Link, field, info_field, info_number};
+use crate::link::{INFO_WITH_SSD, Link, field, has_ssd_tier, info_field, info_number};
 use crate::target::Target;
 
 /// No primary has this many replicas, so it answers writes with NOREPLICAS. A lag of 0 would disable that.
@@ -112,10 +112,6 @@ impl Source {
     pub fn undo_command(&self) -> String {
         format!("CONFIG SET {} {}", FENCE[0], self.nodes[0].1[0].escape_default())
     }
-}
-
-pub fn has_ssd_tier(info: &str) -> bool {
-    info_field(info, "l2_state").is_some_and(|state| state != "none")
 }
 
 /// The login and the TLS options of the cluster are never used for the source.

@@ -129,8 +129,8 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// Includes the items on the SSD in backups. With no, each backup warns with the number that it leaves out.
         l2_backups: bool = "yes" in YesNo, AnyTime;
 
-        /// Lets SCAN and KEYS find the keys on the SSD. A full iteration then reads the whole tier.
-        l2_scan: bool = "no" in YesNo, AnyTime;
+        /// SCAN, KEYS, DBSIZE and RANDOMKEY cover the keys on the SSD. A full iteration reads the whole tier.
+        l2_scan: bool = "yes" in YesNo, AnyTime;
 
         /// Maximum bytes per second that are read from the SSD for replicas, slot migrations, snapshots and AOF
         /// rewrites together. 0 means no limit.

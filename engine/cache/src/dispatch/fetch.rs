@@ -13,8 +13,6 @@
 //! - A command that has waited runs even if the disk fails or times out, and treats unfetched keys as missing. If it
 //!   writes such a key, the version on the SSD never reappears.
 //! - Scripts and transactions never treat an unfetched key as missing. They are refused before they start, or wait.
-//!
-//! RANDOMKEY and DBSIZE deliberately see only the keys in memory.
 
 use item::Key;
 use keyspace::{CoreSet, DATABASE_COUNT, FinishedRead, ReadOutcome};

@@ -77,6 +77,8 @@ pub(crate) struct Gather {
     cores: CoreSet,
     task: CoreTask,
     is_sent: bool,
+    /// It does not start before this time, in monotonic microseconds.
+    pub due_us: u64,
     results: Vec<(CoreId, TaskResult)>,
     finish: Option<Finish>,
 }
@@ -95,7 +97,15 @@ impl Gather {
         each: impl Fn(&mut Cache) -> T + Send + Sync + 'static,
     ) -> Gather {
         let task = CoreTask { shows: command.map_or(StatsNeeded::default(), StatsNeeded::by), ..CoreTask::new(each) };
-        Gather { command, cores, task, is_sent: false, results: Vec::with_capacity(cores.len()), finish: None }
+        Gather {
+            command,
+            cores,
+            task,
+            is_sent: false,
+            due_us: 0,
+            results: Vec::with_capacity(cores.len()),
+            finish: None,
+        }
     }
 
     /// Has `finish` continue the command with the results.

@@ -14,7 +14,7 @@ const MEMORY_DIVISOR: u64 = 8;
 /// Does a bounded amount of work. True if there is more to do right now.
 pub(super) fn maintain(cache: &mut Cache) -> bool {
     cache.shards.is_loading = cache.modes.any(cache_mode::LOADING);
-    let more = cache.shards.complete_demotions();
+    let more = cache.shards.complete_demotions() | cache.shards.advance_ssd_recount();
     let is_behind = cache.shards.observers.has_waiting_demotions();
     if std::mem::replace(&mut cache.fetches.is_behind, is_behind) != is_behind {
         cache.replica_role.count_slow_ssd(is_behind);
@@ -30,11 +30,20 @@ pub(super) fn maintain(cache: &mut Cache) -> bool {
 
 /// Samples the tiers, and reports if they have dropped items during a transfer.
 pub(super) fn sample(cache: &mut Cache) {
-    let dropped_before = cache.fetches.dropped_count;
+    let (dropped_before, keys_before) = (cache.fetches.dropped_count, cache.fetches.key_count);
     cache.dataset.fetches.sample(&mut cache.dataset.shards);
-    if cache.fetches.dropped_count <= dropped_before {
-        return;
+    if cache.fetches.key_count != keys_before {
+        cache.primary_role.update_ssd_keys(keys_before, cache.fetches.key_count);
     }
+    let refused = cache.shards.transfer_drops - cache.fetches.transfer_drops;
+    cache.effects.incidents.note_many(Incident::SsdRefused, refused, String::new);
+    if let dropped @ 1.. = cache.fetches.dropped_count.saturating_sub(dropped_before) {
+        report_full_tier(cache, dropped);
+    }
+    cache.fetches.transfer_drops = cache.shards.transfer_drops;
+}
+
+fn report_full_tier(cache: &mut Cache, dropped: u64) {
     let transfer = if cache.cluster.clustering().is_some_and(|it| !it.cluster_state().expected.is_empty()) {
         "a slot migration"
     } else if cache.replica_role.stats().is_receiving_ssd_items {
@@ -44,7 +53,8 @@ pub(super) fn sample(cache: &mut Cache) {
     } else {
         return;
     };
-    cache.effects.incidents.note(Incident::SsdFull, || transfer.to_owned());
+    cache.shards.transfer_drops += dropped;
+    cache.effects.incidents.note_many(Incident::SsdFull, dropped, || transfer.to_owned());
 }
 
 /// Passes the settings to this core's tiers.

@@ -247,6 +247,7 @@ struct Shared {
     /// How often replicas have needed the items on the SSD.
     ssd_sync_round: AtomicU64,
     logins: Mutex<Vec<Weak<ReplicaLogin>>>,
+    ssd_keys: AtomicU64,
     /// Much of the stream has not been sent to some replica.
     is_stream_behind: AtomicBool,
     /// A replica waits for a snapshot.
@@ -401,6 +402,16 @@ impl PrimaryRole {
     pub(crate) fn kill_replicas(&self, user: Option<&[u8]>) -> usize {
         let logins = self.0.logins.lock().unwrap_or_else(PoisonError::into_inner);
         logins.iter().filter_map(Weak::upgrade).filter(|login| login.kill(user)).count()
+    }
+
+    /// The keys that were only on the SSD at the cores' last samples.
+    pub fn ssd_keys(&self) -> u64 {
+        self.0.ssd_keys.load(Ordering::Relaxed)
+    }
+
+    /// Replaces one core's part of that number.
+    pub(crate) fn update_ssd_keys(&self, before: u64, now: u64) {
+        self.0.ssd_keys.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// Sets whether items from the SSD have to wait for a replica that lags.

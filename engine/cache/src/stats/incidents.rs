@@ -51,11 +51,13 @@ pub enum Incident {
     QueueEvicted,
     /// The SSD tier dropped items while it received others. The example names the transfer.
     SsdFull,
+    /// An item of a transfer or a load has not reached an SSD tier.
+    SsdRefused,
 }
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 21] = [
+    pub const ALL: [Incident; 22] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -77,6 +79,7 @@ impl Incident {
         Incident::PartlyApplied,
         Incident::QueueEvicted,
         Incident::SsdFull,
+        Incident::SsdRefused,
     ];
 }
 
@@ -100,12 +103,17 @@ impl Incidents {
     /// Records an incident.
     #[cold]
     pub fn note(&mut self, incident: Incident, example: impl FnOnce() -> String) {
+        self.note_many(incident, 1, example);
+    }
+
+    /// Records any number of incidents of one kind.
+    pub fn note_many(&mut self, incident: Incident, count: u64, example: impl FnOnce() -> String) {
         let seen = &mut self.seen[incident as usize];
         if seen.count == 0 {
             seen.example = example();
         }
-        seen.count += 1;
-        self.is_new = true;
+        seen.count += count;
+        self.is_new |= count > 0;
     }
 
     /// Takes the incidents since the last call, indexed like `Incident::ALL`; `None` if there are none.

@@ -15,7 +15,7 @@ const COMPARED_EVERY: usize = 100;
 fn with_ssd() -> Rig {
     let mut rig = Rig::on_disk();
     rig.node().keep_in_memory();
-    rig.check(&[("CONFIG SET l2-scan yes l2-transfer-rate 0", "+OK")]);
+    rig.check(&[("CONFIG SET l2-transfer-rate 0", "+OK")]);
     rig
 }
 
@@ -147,6 +147,7 @@ fn what_a_replicas_client_promotes_leaves_memory_again() {
     pair.primary.check(&[("SET k value", "+OK"), ("PINION DEMOTE k", ":1")]);
     pair.carry();
     as_other_client(&mut pair.replica, |rig| {
+        rig.check(&[("DBSIZE", ":1"), ("CONFIG SET l2-scan no", "+OK")]);
         rig.check(&[("DBSIZE", ":0"), ("GET k", "'value'"), ("DBSIZE", ":1")]);
         rig.advance_ms(1000);
         rig.maintain();
@@ -161,7 +162,7 @@ fn a_promoted_replica_propagates_what_its_clients_had_promoted() {
     first.primary.check(&[("RPUSH k a", ":1"), ("PINION DEMOTE k", ":1")]);
     first.carry();
     first.replica.switch_client();
-    first.replica.check(&[("LLEN k", ":1"), ("DBSIZE", ":1")]);
+    first.replica.check(&[("LLEN k", ":1"), ("CONFIG SET l2-scan no", "+OK"), ("DBSIZE", ":1")]);
     // The rig has no link to a primary that REPLICAOF NO ONE could end.
     first.replica.node().each(Cache::end_replay);
     let mut second = Pair::new(first.replica, with_ssd());
@@ -280,8 +281,57 @@ fn scan_finds_keys_that_move_between_the_tiers() {
     found.sort();
     found.dedup();
     assert_eq!(found, keys);
-    rig.check(&[("MULTI", "+OK"), ("KEYS list", "+QUEUED"), ("EXEC", "[[]]")]);
+    rig.check(&[("DBSIZE", ":601"), ("MULTI", "+OK"), ("KEYS list", "+QUEUED")]);
+    assert!(rig.run("EXEC").contains("cannot list the keys on the SSD"));
     rig.check(&[("CONFIG SET l2-scan no", "+OK"), ("KEYS list", "[]")]);
+}
+
+/// All keys are in one shard, whose 64 regions wrap around. Each call of SCAN reads four of them.
+#[test]
+fn scan_finds_keys_that_move_while_a_full_tier_reuses_its_regions() {
+    fn store(rig: &mut Rig, key: &str, bytes: usize) {
+        rig.run_args(&[b"SET", key.as_bytes(), &vec![b'x'; bytes]]);
+        rig.run(&format!("PINION DEMOTE {key}"));
+        rig.node().settle_disk();
+    }
+    let (mut rig, mut steps) = (with_ssd(), 0);
+    let fill = |rig: &mut Rig, regions: usize| (0..regions * 5).for_each(|_| store(rig, "{a}filler", 200_000));
+    store(&mut rig, "{a}key:promoted", 1);
+    fill(&mut rig, 50);
+
+    store(&mut rig, "{a}key:rewritten", 1);
+    let found = rig.scan_while("MATCH *key:*", |rig| {
+        steps += 1;
+        if steps == 1 {
+            rig.run("APPEND {a}key:promoted y");
+            fill(rig, 20);
+        } else if steps == 6 {
+            store(rig, "{a}key:rewritten", 2);
+        }
+    });
+    assert!(["{a}key:promoted", "{a}key:rewritten"].iter().all(|key| found.iter().any(|it| it == key)), "{found:?}");
+}
+
+#[test]
+fn dbsize_and_randomkey_cover_the_ssd() {
+    let mut rig = with_ssd();
+    rig.run_args(&[b"SET", b"large", &vec![b'x'; 600_000]]);
+    rig.check(&[("MSET cold 1 hot 1 banned 1", "+OK"), ("SET brief 1 PX 100", "+OK")]);
+    ["large", "cold", "banned", "brief"].iter().for_each(|key| _ = rig.run(&format!("PINION DEMOTE {key}")));
+    rig.check(&[("DBSIZE", ":5"), ("SELECT 1", "+OK"), ("DBSIZE", ":0"), ("SELECT 0", "+OK")]);
+    rig.run("INVALIDATE PREFIX ban");
+    rig.advance_ms(100);
+    let mut waiting = rig.begin("DBSIZE");
+    let size = (0..400).find_map(|_| {
+        rig.advance_ms(1);
+        rig.maintain();
+        rig.resume(&mut waiting)
+    });
+    assert_eq!(size.unwrap(), ":3");
+    let picked = std::collections::BTreeSet::from_iter((0..100).map(|_| rig.run("RANDOMKEY")));
+    assert_eq!(Vec::from_iter(picked), ["'cold'", "'hot'", "'large'"]);
+    rig.check(&[("TOUCH cold large", ":2"), ("DBSIZE", ":3"), ("PINION DEMOTE cold", ":1"), ("DBSIZE", ":3")]);
+    rig.check(&[("FLUSHDB", "+OK"), ("DBSIZE", ":0"), ("MULTI", "+OK"), ("KEYS *", "+QUEUED"), ("EXEC", "[[]]")]);
 }
 
 /// Regression: one round of eviction took more than the write buffers hold, so a load lost keys on a slow disk.

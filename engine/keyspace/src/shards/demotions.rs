@@ -170,7 +170,7 @@ impl Shards {
         match moved {
             Moved::Kept => *refused_since_ms = None,
             Moved::NotYet => _ = refused_since_ms.get_or_insert(now_ms),
-            Moved::Dropped => {}
+            Moved::Dropped => self.transfer_drops += u64::from(!may_wait),
         }
         moved != Moved::NotYet
     }
@@ -230,6 +230,7 @@ impl Shards {
         let Some(tier) = self.observers.tiers.get_mut(shard) else { return self.skipped_ssd_items += 1 };
         tier.invalidate(key);
         let result = changes::offer(tier, key.place.hash, &evicted(key, item), self.observers.clock_ms, true);
+        self.transfer_drops += u64::from(result.is_err_and(|it| !it.is_temporary() && it != Rejection::ShortLived));
         if result.is_err_and(Rejection::is_temporary) {
             self.hide_from_snapshot(shard, key);
             let (value, fields) = (item.value.bytes(), item.record.fields());

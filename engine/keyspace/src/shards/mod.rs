@@ -94,6 +94,8 @@ pub struct Shards {
     failed_promotions: u64,
     /// Items that were meant for the SSD tier of a server that has none.
     skipped_ssd_items: u64,
+    /// See `TierReport::transfer_drops`.
+    pub transfer_drops: u64,
     /// A database has been flushed since startup, as it is before a full sync or a restore.
     has_flushed: bool,
     ssd_options: SsdOptions,
@@ -202,6 +204,7 @@ impl Shards {
             block: Vec::new(),
             failed_promotions: 0,
             skipped_ssd_items: 0,
+            transfer_drops: 0,
             has_flushed: false,
             ssd_options: SsdOptions::default(),
             pace: Pace::default(),

@@ -73,7 +73,7 @@ impl Pace {
                         let bytes = item.record.bytes().len() + item.value.map_or(0, <[u8]>::len);
                         if take(shard, item) { bytes } else { bytes / SKIPPED_DIVISOR }
                     }
-                    Step::Outdated(_) => 0,
+                    Step::Outdated(..) => 0,
                     Step::Skipped(bytes) => bytes / SKIPPED_DIVISOR,
                     Step::Waiting => break,
                     Step::Done => {
@@ -156,7 +156,7 @@ impl Shards {
     /// Journals the next SSD items for replicas. All items are sent again whenever `round` changes. `may_send` is false
     /// while a replica lags. Returns true if more work is ready.
     pub fn resend_ssd_items(&mut self, round: u64, may_send: bool) -> bool {
-        let Shards { shards, observers, pace, routing, ssd_options, databases, .. } = self;
+        let Shards { shards, observers, pace, routing, ssd_options, databases, transfer_drops, .. } = self;
         let is_journaled = observers.is_journaled();
         for (tier, resend) in observers.tiers.iter_mut().zip(&mut observers.resends) {
             if std::mem::replace(&mut resend.round, round) != round {
@@ -177,11 +177,33 @@ impl Shards {
                 shards[shard].store.peek(&key, 0).is_some() && !observers.demotions[shard].contains(&key);
             // A larger value would exceed the replicas' output buffer limit, and cause another full sync.
             let fits = item.value.is_none_or(|value| value.len() <= ssd_options.streamed_bytes_max);
+            *transfer_drops += u64::from(!fits && !is_in_stream);
             let command = (fits && !is_in_stream).then(|| store_command(item)).flatten();
             command.map(|command| commands.push((database_of(databases, keyspace), command))).is_some()
         });
         commands.iter().for_each(|(database, command)| observers.journal_ssd_command(Some(*database), command));
         progress == Progress::Ready
+    }
+
+    /// Advances the recount of one tier by a slice. Returns true if more work is ready.
+    pub fn advance_ssd_recount(&mut self) -> bool {
+        let Shards { shards, observers, pace, routing, ssd_options, .. } = self;
+        let Some(shard) = observers.tiers.iter().position(Tier::is_recounting) else { return false };
+        if !pace.has_credit(ssd_options.transfer_bytes_per_second, observers.clock_ms) {
+            return false;
+        }
+        let id_in_memory = |record: item::Record<'_>| {
+            let key = Key { keyspace: record.keyspace(), place: routing.place(record.key()), bytes: record.key() };
+            shards[shard].store.peek(&key, 0).map(|_| l2::id_of(key.keyspace.0, key.place.hash))
+        };
+        let (slice_bytes, mut spent) = (SLICE_BYTES * SKIPPED_DIVISOR, 0);
+        while spent < slice_bytes
+            && let Some(bytes) = observers.tiers[shard].advance_recount(observers.clock_ms, id_in_memory)
+        {
+            spent += bytes.max(STEP_BYTES_MIN);
+        }
+        pace.credit_bytes -= spent as i64;
+        spent >= slice_bytes
     }
 
     /// The number of shards that have journaled their last SSD item since the previous call.
@@ -219,14 +241,15 @@ impl Shards {
         Some(UnsentSsdItems { items, bans: unsent.take_ssd_bans(), left_bytes })
     }
 
-    /// When a demotion or a transfer to replicas is next due, in Unix milliseconds.
+    /// When a demotion, a recount or a transfer to replicas is next due, in Unix milliseconds.
     #[inline]
     pub(super) fn next_ssd_work_ms(&self) -> Option<u64> {
         if self.observers.tiers.is_empty() {
             return None;
         }
-        let resend_ms = self.observers.resends.iter().any(|resend| resend.walk.is_some()).then_some(0);
-        let due_ms = self.observers.demotions.iter().filter_map(|demotions| demotions.next_ms()).chain(resend_ms).min();
+        let is_resending = self.observers.resends.iter().any(|resend| resend.walk.is_some());
+        let walk_ms = (is_resending || self.observers.tiers.iter().any(Tier::is_recounting)).then_some(0);
+        let due_ms = self.observers.demotions.iter().filter_map(|demotions| demotions.next_ms()).chain(walk_ms).min();
         // What is overdue waits for the disk or the rate limit, so polling once per millisecond is enough.
         due_ms.map(|due_ms| due_ms.max(self.observers.clock_ms + 1))
     }

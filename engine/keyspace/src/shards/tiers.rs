@@ -70,8 +70,14 @@ pub struct TierReport {
     pub stats: l2::Stats,
     /// The number of tiers.
     pub count: usize,
+    /// The keys that are only on the SSD.
+    pub key_count: u64,
+    /// Some tier is correcting that number.
+    pub is_recounting: bool,
     /// Items read from the SSD for which memory had no room.
     pub failed_promotions: u64,
+    /// Items that were dropped on their way from or to another server or a file, or to make room for those.
+    pub transfer_drops: u64,
     /// Memory used by their indexes, in bytes.
     pub index_bytes: usize,
     /// Their other memory, in bytes.
@@ -85,7 +91,10 @@ impl TierReport {
     pub fn add(&mut self, other: &TierReport) {
         self.stats += other.stats;
         self.count += other.count;
+        self.key_count += other.key_count;
+        self.is_recounting |= other.is_recounting;
         self.failed_promotions += other.failed_promotions;
+        self.transfer_drops += other.transfer_drops;
         self.index_bytes += other.index_bytes;
         self.held_bytes += other.held_bytes;
         self.unsent_bytes += other.unsent_bytes;
@@ -233,6 +242,9 @@ impl Shards {
         let put = Put { value: Value::Inline(value), fields: record.fields() };
         let is_unpromoted = self.are_writes_paused && self.store_unpromoted(shard, key, &put);
         let is_here = is_unpromoted || self.store_silently(shard, key, &put);
+        if is_here {
+            self.observers.tiers[shard].note_promotion(l2::id_of(key.keyspace.0, key.place.hash));
+        }
         if is_here && self.is_replica {
             self.demote_later(shard, key);
         } else if is_here && !is_unpromoted && self.observers.is_journaled() {
@@ -268,6 +280,7 @@ impl Shards {
     pub fn spill(&mut self, at: &mut SpillCursor) -> bool {
         let Shards { shards, observers, routing, now_ms, is_replica, .. } = self;
         let (tiers, fences) = (&mut observers.tiers, &observers.fences);
+        tiers.iter_mut().for_each(Tier::stop_recounts);
         if at.round > 1 || tiers.is_empty() || *is_replica {
             return false;
         }
@@ -404,10 +417,16 @@ impl Shards {
 
     /// The summed stats of this core's tiers.
     pub fn tier_report(&self) -> TierReport {
-        let mut report = TierReport { failed_promotions: self.failed_promotions, ..TierReport::default() };
+        let mut report = TierReport {
+            failed_promotions: self.failed_promotions,
+            transfer_drops: self.transfer_drops,
+            ..TierReport::default()
+        };
         for tier in &self.observers.tiers {
             let (held_bytes, index_bytes) = (tier.held_bytes(), tier.index_bytes());
             report.add(&TierReport { stats: tier.stats(), count: 1, held_bytes, index_bytes, ..TierReport::default() });
+            report.key_count += self.databases.iter().map(|keyspace| tier.key_count(keyspace.0)).sum::<u64>();
+            report.is_recounting |= tier.is_recounting();
         }
         report
     }

@@ -149,8 +149,11 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
              for queues, set maxmemory-policy noeviction"
         ),
         Incident::SsdFull => tracing::warn!(
-            "the SSD tier is full, and drops its oldest items during {example}; see l2_evicted and l2_displaced in \
-             INFO, and raise l2-size to keep them"
+            "the SSD tier is full, and drops its oldest items during {example}: {count} lost; raise l2-size to \
+             keep them"
+        ),
+        Incident::SsdRefused => tracing::warn!(
+            "items of a transfer have not reached an SSD tier: {count} lost; see the l2_refused fields in INFO"
         ),
         Incident::RequestTooLong => {
             tracing::warn!("-OOM for a request from {example}: it is too large for maxmemory{more}");

@@ -174,14 +174,31 @@ fn a_live_primary_is_replaced_with_its_keys() {
     assert_all_keys(&members[1]);
 }
 
+fn start_with_ssd(flags: &[&str]) -> Member {
+    let directory = tempfile::tempdir().unwrap();
+    let path = path_text(directory.path()).to_owned();
+    let tier = ["--l2-path", &path, "--l2-index-path", &path, "--l2-size", "64mb", "--l2-transfer-rate", "1mb"];
+    Member::start_in(directory, &[flags, &tier].concat())
+}
+
+#[test]
+fn keys_on_the_ssd_that_a_node_cannot_take_are_reported() {
+    let started = std::cell::Cell::new(0);
+    let members = cluster_of::<3>(|flags| {
+        if started.replace(started.get() + 1) < 2 { start_with_ssd(flags) } else { Member::start_with(flags) }
+    });
+    for (member, key) in members.iter().zip(["k2", "k1"]) {
+        member.wait_for_reply(&format!("SET {key} v"), |reply| reply == "ok");
+        assert_eq!(member.ask(&format!("PINION DEMOTE {key}")), "int(1)");
+    }
+    let [first, second, without_tier] = members.each_ref().map(address);
+    operate(&members[1], &format!("replace {first} {without_tier} --yes")).prints(1, "lacks 1 key of the SSD tier");
+    operate(&members[1], &format!("drain {second} --yes")).prints(1, "has no SSD tier, and lacks about 1 key");
+}
+
 #[test]
 fn a_replacement_waits_for_the_items_on_the_ssd() {
-    let members = cluster_of::<3>(|flags| {
-        let directory = tempfile::tempdir().unwrap();
-        let path = path_text(directory.path()).to_owned();
-        let tier = ["--l2-path", &path, "--l2-index-path", &path, "--l2-size", "64mb", "--l2-transfer-rate", "1mb"];
-        Member::start_in(directory, &[flags, &tier].concat())
-    });
+    let members = cluster_of::<3>(start_with_ssd);
     let (mut old, value) = (members[0].server.client(), "x".repeat(10_000));
     let keys = (0..600).map(|number| format!("cold:{number}"));
     let keys: Vec<String> = keys.filter(|key| old.set::<_, _, ()>(key, &value).is_ok()).collect();

@@ -55,7 +55,7 @@ fn fill(client: &mut Connection) {
         missing = missing_keys(client, |_| Some(0));
         missing.len() < KEYS / 200
     });
-    assert!(query::<usize>(client, "DBSIZE") < KEYS * 3 / 4, "much of the data is on the SSD");
+    assert!(info_field(client, "l2_keys").parse::<usize>().unwrap() > KEYS / 4, "much of the data is on the SSD");
 }
 
 /// The keys that should exist and do not. The others must have the value of their version.
@@ -114,7 +114,7 @@ fn a_replica_gets_the_items_on_the_ssd_and_keeps_them_when_promoted() {
     assert_eq!(info_field(&mut client, "sync_full"), "1");
     assert_nearly_all(&mut replica, changed);
     wait_until("the replica's memory mirrors the primary's", || {
-        run(&mut replica, "DBSIZE") == run(&mut client, "DBSIZE")
+        info_field(&mut replica, "db0") == info_field(&mut client, "db0")
     });
     primary.kill();
     assert_eq!(run(&mut replica, "REPLICAOF NO ONE"), "ok");
@@ -234,14 +234,13 @@ fn failover_prefers_the_replica_that_has_all_items() {
 }
 
 #[test]
-fn a_snapshot_and_scan_include_the_ssd_by_their_settings() {
+fn a_snapshot_and_scan_include_the_ssd() {
     let (directories, flags) = ([directory(), directory()], ["--save", "3600 1", "--l2-snapshots", "yes"]);
     let (_server, mut client) = start(directories[0].path(), &flags);
     fill(&mut client);
     change(&mut client);
     let count = KEYS - KEYS / 50 - missing_keys(&mut client, changed).len();
-    assert!(query::<Vec<String>>(&mut client, "KEYS *").len() < KEYS * 3 / 4);
-    assert_eq!(run(&mut client, "CONFIG SET l2-scan yes"), "ok");
+    assert!(query::<usize>(&mut client, "DBSIZE").abs_diff(count) < 50);
     let mut scanned: Vec<String> = client.scan().unwrap().map(Result::unwrap).collect();
     let listed = query::<Vec<String>>(&mut client, "KEYS *");
     scanned.sort();
@@ -281,7 +280,7 @@ fn large_values_go_to_the_ssd_in_chunks() {
     await_sync(&mut client, &mut replica);
     assert_eq!(run(&mut replica, "REPLICAOF NO ONE"), "ok");
     for client in [&mut client, &mut replica] {
-        assert_eq!(query::<u8>(client, "DBSIZE"), 0);
+        assert_eq!((query(client, "DBSIZE"), info_field(client, "l2_keys")), (6, "6".to_owned()));
         assert_eq!(digests(client).map(|(_, digest)| digest), expected.clone().map(|(_, digest)| digest));
     }
 }
@@ -336,12 +335,12 @@ fn a_migration_carries_the_items_on_the_ssd_with_their_changes() {
 #[test]
 fn a_cancelled_migration_leaves_no_items_on_the_targets_ssd() {
     let ([source, target], _directories) = filled_pair();
-    assert_eq!([source.ask("CONFIG SET l2-transfer-rate 1mb"), target.ask("CONFIG SET l2-scan yes")], ["ok", "ok"]);
+    assert_eq!(source.ask("CONFIG SET l2-transfer-rate 1mb"), "ok");
     assert_eq!(source.ask(&format!("PINION MOVE-SLOTS {} 0 16383", target.id())), "ok");
     let mut client = target.server.client();
     wait_until("the target's SSD has items", || info_field(&mut client, "l2_admitted") != "0");
     assert_eq!(source.ask("CLUSTER CANCELSLOTMIGRATIONS"), "ok");
-    wait_until("the target has no keys", || query::<Vec<String>>(&mut client, "KEYS *").is_empty());
+    wait_until("the target has no keys", || query::<usize>(&mut client, "DBSIZE") == 0);
 }
 
 #[test]
@@ -361,6 +360,7 @@ fn a_tier_that_fills_during_a_full_sync_is_logged_and_has_no_wrong_value() {
     await_sync(&mut client, &mut reader);
     assert_ne!(info_field(&mut reader, "l2_evicted"), "0");
     replica.log_line("drops its oldest items during a full sync");
+    assert_ne!(info_field(&mut reader, "l2_transfer_dropped"), "0");
     assert!(!missing_keys(&mut reader, |_| Some(0)).is_empty());
 }
 

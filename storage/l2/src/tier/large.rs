@@ -56,7 +56,9 @@ pub(crate) struct LargeWrite {
     kind: Kind,
     /// The position of the next chunk to buffer.
     at: usize,
-    is_head_buffered: bool,
+    pub is_head_buffered: bool,
+    /// It has not been promoted.
+    pub is_counted: bool,
 }
 
 /// A value whose chunks are being read.
@@ -155,7 +157,16 @@ impl Tier {
         self.forget(id);
         let epoch = self.shared.epoch_of(record, (self.slot_of)(record.key()));
         let item = LargeItem { record: record.bytes().to_vec(), value: value.to_vec() };
-        self.large.push(LargeWrite { id, epoch, item, hash, kind, at: FIRST_BYTES, is_head_buffered: false });
+        self.large.push(LargeWrite {
+            id,
+            epoch,
+            item,
+            hash,
+            kind,
+            at: FIRST_BYTES,
+            is_head_buffered: false,
+            is_counted: true,
+        });
         self.stats.admitted += 1;
         self.stats.admitted_bytes += value.len() as u64;
         Ok(())
@@ -191,6 +202,9 @@ impl Tier {
             let head = [&write.hash.to_le_bytes()[..], &(value.len() as u64).to_le_bytes(), &value[..FIRST_BYTES]];
             let buffered = self.buffer_item(write.kind, (write.id, Part::Head), record, Some(&head.concat()), None);
             write.is_head_buffered = buffered.is_some();
+            if write.is_head_buffered && !write.is_counted {
+                self.note_promotion(write.id);
+            }
         } else {
             return true;
         }

@@ -140,7 +140,7 @@ impl Tier {
         let Some(slot) = self.shared.index.find(&self.shared.words, id) else { return LookUp::Absent };
         let Some((_, generation)) = self.generation_of(slot) else {
             // The index slot is corrupt, or points into a region that reclaim could not read and has since freed.
-            self.shared.index.replace_if(&self.shared.words, id, slot, None);
+            self.unindex_if(id, slot);
             return LookUp::Absent;
         };
         let (read, key) = (ReadId(self.name()), key.bytes.into());
@@ -224,10 +224,9 @@ impl Tier {
             let is_added = frame.is_some_and(|frame| large.add(&frame));
             return self.continue_large(read, ended, is_added.then_some(large), now_ms);
         }
-        let words = &self.shared.words;
         let Some((frame, record)) = found else {
             self.stats.misses += 1;
-            self.shared.index.replace_if(words, id, slot, None);
+            self.unindex_if(id, slot);
             return Fetched::Miss;
         };
         if record.key() != &*ended.key || record.keyspace().0 != keyspace || frame.part == Part::Chunk {
@@ -238,10 +237,10 @@ impl Tier {
         }
         if !self.is_alive(frame.epoch, record, now_ms) {
             self.stats.misses += 1;
-            self.shared.index.replace_if(words, id, slot, None);
+            self.unindex_if(id, slot);
             return Fetched::Miss;
         }
-        self.shared.index.replace_if(words, id, slot, Some(slot.hit()));
+        self.shared.index.replace_if(&self.shared.words, id, slot, slot.hit());
         if frame.part == Part::Head {
             return self.continue_large(read, ended, Assembly::begin(&frame).map(Box::new), now_ms);
         }
@@ -266,7 +265,7 @@ impl Tier {
             }
             Some(large) => {
                 if let Some((slot, generation)) = self.next_chunk(&large) {
-                    self.shared.index.replace_if(&self.shared.words, large.next_id(), slot, Some(slot.hit()));
+                    self.shared.index.replace_if(&self.shared.words, large.next_id(), slot, slot.hit());
                     self.read_item(read, ItemRead { slot, generation, large: Some(large), ..ended });
                     return Fetched::Continued;
                 }

@@ -42,7 +42,7 @@ impl Tier {
             && self.may_resume(slot)
             && !self.pending.contains_key(&id)
         {
-            self.stats.displaced += u64::from(self.shared.index.insert(&self.shared.words, id, slot));
+            self.index(id, slot, None);
         }
     }
 

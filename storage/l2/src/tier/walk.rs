@@ -7,7 +7,7 @@
 //! - An item is checked against the index when it is yielded, not when it is read, so it is the key's current value.
 //!   Only a point-in-time walk also yields the values that keys had when it began.
 //! - A walk covers what was buffered or written when it began. It misses items that reclaim moves meanwhile, unless
-//!   it is that of a backup.
+//!   it is that of a backup. A scan finds those in a second round, over what was written since it began.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,13 +26,15 @@ use crate::stream::Kind;
 
 /// The size of a read, unless one frame needs more. Longer reads would delay those of clients.
 const PAGE_BYTES: usize = 64 * 1024;
+/// A scan that has not left this tier after so long counts as abandoned.
+const SCAN_MS_MAX: u64 = 60 * 60 * 1000;
 
 /// The result of one step of a walk.
 pub enum Step<'a> {
     /// An item. In a walk of keys, a large value has only its first bytes.
     Item(Item<'a>),
-    /// In a walk of keys: an item that has since been changed, deleted or dropped from the index.
-    Outdated(Record<'a>),
+    /// In a walk of keys: an item that has since been changed, deleted or dropped from the index, and its size.
+    Outdated(Record<'a>, usize),
     /// This many bytes held nothing to yield.
     Skipped(usize),
     /// A disk operation has to complete first.
@@ -46,6 +48,14 @@ enum Yields {
     Keys,
     CurrentItems,
     ItemsAtStart,
+    Recounted,
+}
+
+/// The scans that are in a tier, and when the first of them began.
+#[derive(Default)]
+pub(super) struct Scans {
+    count: u32,
+    since_ms: u64,
 }
 
 /// The unread part of a region, as file offsets.
@@ -181,15 +191,39 @@ impl Tier {
         self.retained = None;
     }
 
-    /// Begins a walk over the keys of one region: the first that has data at or after `file_offset`. `None` if there is
-    /// no such region.
-    pub fn walk_keys(&mut self, file_offset: u64) -> Option<Walk> {
+    /// Call before the first `walk_keys` of a scan.
+    pub fn begin_scan(&mut self, now_ms: u64) {
+        if self.scans.count == 0 || now_ms.abs_diff(self.scans.since_ms) > SCAN_MS_MAX {
+            self.scans = Scans { count: 0, since_ms: now_ms };
+            self.census.regions.iter_mut().for_each(|tally| tally.end_before_scans = tally.end);
+        }
+        self.scans.count = self.scans.count.saturating_add(1);
+    }
+
+    /// Call after a scan's second round. Returns true if reclaim may have removed frames before the scan reached them.
+    pub fn end_scan(&mut self) -> bool {
+        self.scans.count = self.scans.count.saturating_sub(1);
+        self.has_reclaimed
+    }
+
+    /// Begins a walk over the keys of one region: the first that may have some of `keyspace` at or after `file_offset`.
+    /// `None` if there is no such region. The second round has only the frames that were written during the scan.
+    pub fn walk_keys(&mut self, keyspace: u16, file_offset: u64, is_second_round: bool) -> Option<Walk> {
         let from = file_offset.max(self.geometry.file_offset(0, 0)) / UNIT_BYTES * UNIT_BYTES;
         let first = self.geometry.contains(from).then(|| self.geometry.region_of(from).0)?;
-        let mut regions = first..self.geometry.region_count;
-        let (region, span) = regions.find_map(|it| Some((it, self.span_of(it).filter(|span| span.end > from)?)))?;
-        let walk = Walk::new(Yields::Keys, [Span { at: span.at.max(from), ..span }].into());
+        let (region, span) = (first..self.geometry.region_count).find_map(|region| {
+            let tally = &self.census.regions[region as usize];
+            let start = if is_second_round { tally.end_before_scans } else { 0 };
+            let [at, end] = [start, tally.end].map(|offset| self.geometry.file_offset(region, offset).max(from));
+            let span = if at < end && tally.may_have(keyspace) { self.span_of(region)? } else { return None };
+            Some((region, Span { at, ..span }))
+        })?;
+        let walk = Walk::new(Yields::Keys, [span].into());
         Some(Walk { resume_at: self.geometry.file_offset(region + 1, 0), ..walk })
+    }
+
+    pub(super) fn walk_to_recount(&mut self, regions: Vec<u32>) -> Walk {
+        Walk::new(Yields::Recounted, regions.into_iter().filter_map(|region| self.span_of(region)).collect())
     }
 
     /// The used part of a region. Its buffered frames are written now.
@@ -247,11 +281,17 @@ impl Tier {
         walk.spans[0].at += frame.bytes as u64;
         let epoch = |record: &Record<'_>| frame.epoch.wrapping_add(self.ignored_flushes(yields, record.keyspace().0));
         let record = Record::parse(frame.record).ok().filter(|record| self.is_alive(epoch(record), *record, now_ms));
+        let is_yielded = self.is_yielded(yields, frame.id, (span.at, span.generation));
+        if yields == Yields::Recounted && is_yielded {
+            self.recount_frame(&frame, span.at, record);
+        }
         let Some(record) = record.filter(|_| frame.part != Part::Chunk) else { return Step::Skipped(frame.bytes) };
-        match (self.is_yielded(yields, frame.id, (span.at, span.generation)), yields, frame.part) {
-            (false, Yields::Keys, _) => Step::Outdated(record),
+        match (is_yielded, yields, frame.part) {
+            (false, Yields::Keys, _) => Step::Outdated(record, frame.bytes),
             (false, ..) => Step::Skipped(frame.bytes),
-            (true, Yields::Keys, Part::Head) => Step::Item(Item { record, value: large::first_bytes(frame.value) }),
+            (true, Yields::Keys | Yields::Recounted, Part::Head) => {
+                Step::Item(Item { record, value: large::first_bytes(frame.value) })
+            }
             (true, _, Part::Head) => {
                 let (head, keyspace) = ((span.at, span.generation), record.keyspace().0);
                 walk.chunked =

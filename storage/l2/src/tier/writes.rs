@@ -8,7 +8,7 @@ use super::{DiskOp, Offer, Pending, PieceWrite, RESERVED_REGIONS, SHORT_LIFE_MS,
 use crate::admission::Rejection;
 use crate::frame::{self, FRAME_BYTES_MAX, Part, Payload};
 use crate::geometry::whole_blocks;
-use crate::shared::{KEYSPACES_MAX, Shared};
+use crate::shared::KEYSPACES_MAX;
 use crate::slot::Slot;
 use crate::stream::{Buffered, Kind, WriteId};
 
@@ -22,7 +22,11 @@ impl Tier {
     /// The reason for rejecting the item, which is then lost.
     pub fn offer(&mut self, offer: &Offer<'_>, now_ms: u64) -> Result<(), Rejection> {
         let is_final = |rejection: Rejection| !(offer.may_retry && rejection.is_temporary());
-        self.take(offer, now_ms).map_err(|it| if is_final(it) { self.reject(it) } else { it })
+        let (result, keyspace) = (self.take(offer, now_ms), offer.record.keyspace().0);
+        if result == Err(Rejection::Held) {
+            self.count_as(id_of(keyspace, offer.hash), Some(keyspace));
+        }
+        result.map_err(|it| if is_final(it) { self.reject(it) } else { it })
     }
 
     /// True if the queued writes have reached half of the limit at which items are rejected.
@@ -93,8 +97,12 @@ impl Tier {
             self.pins[region as usize] += 1;
         }
         let is_moved_head = part == Part::Head && carried.is_some();
-        let before =
-            self.pending.insert(id, Pending { file_offset, write, keyspace, key_slot, carried, is_moved_head });
+        let is_counted = (carried.is_none() || self.count_as(id, None).is_some()) && part != Part::Chunk;
+        let counted = is_counted.then_some(keyspace);
+        self.note_frame(file_offset, bytes, record);
+        self.add_count(file_offset, counted, 1);
+        let pending = Pending { file_offset, write, keyspace, key_slot, carried, is_moved_head, counted };
+        let before = self.pending.insert(id, pending);
         debug_assert!(before.is_none(), "an item has at most one pending write");
         Some(())
     }
@@ -158,11 +166,14 @@ impl Tier {
             }
             self.pending.remove(id);
             let slot = Slot::new(*id, *file_offset, *bytes, piece.generation);
-            let Shared { index, words, .. } = &self.shared;
+            self.add_count(*file_offset, pending.counted, -1);
             match pending.carried {
-                None => self.stats.displaced += u64::from(index.insert(words, *id, slot)),
+                None => self.index(*id, slot, pending.counted),
                 Some(old) => {
-                    self.stats.reinserted += u64::from(index.replace_if(words, *id, old, Some(slot)));
+                    if self.shared.index.replace_if(&self.shared.words, *id, old, slot) {
+                        self.stats.reinserted += 1;
+                        self.count_as(*id, pending.counted);
+                    }
                     self.unpin(old.file_offset());
                 }
             }

@@ -34,7 +34,7 @@ fn finish(rig: &mut Rig, walk: &mut Walk, mut meanwhile: impl FnMut(&mut Rig, us
     loop {
         match rig.tier.step(walk, rig.now_ms) {
             Step::Item(item) => assert!(found.insert(item.record.key().to_vec(), value_of(&item)).is_none()),
-            Step::Outdated(_) | Step::Skipped(_) => {}
+            Step::Outdated(..) | Step::Skipped(_) => {}
             Step::Waiting => {
                 rig.settle();
                 meanwhile(rig, found.len());
@@ -110,11 +110,11 @@ fn a_walk_yields_nothing_after_a_flush() {
 fn walks_of_keys_continue_from_any_position() {
     let (mut rig, items) = filled(false);
     let (mut position, mut keys) = (0, Vec::new());
-    while let Some(mut walk) = rig.tier.walk_keys(position) {
+    while let Some(mut walk) = rig.tier.walk_keys(0, position, false) {
         loop {
             match rig.tier.step(&mut walk, rig.now_ms) {
                 Step::Item(item) => break keys.push(item.record.key().to_vec()),
-                Step::Outdated(_) | Step::Skipped(_) => {}
+                Step::Outdated(..) | Step::Skipped(_) => {}
                 Step::Waiting => _ = rig.settle(),
                 Step::Done => break,
             }

@@ -244,7 +244,7 @@ impl<'a> Node<'a> {
         }
         if settings.has_ssd {
             let ssd = path(&format!("ssd/{}", self.number));
-            flags.extend([("l2-path", ssd.clone()), ("l2-index-path", ssd), ("l2-scan", "yes".into())]);
+            flags.extend([("l2-path", ssd.clone()), ("l2-index-path", ssd)]);
             // The smaller size has enough regions that none is reused, although each start opens new ones.
             flags.push(("l2-size", if self.evicts { "256mb" } else { "120mb" }.into()));
             flags.push(("prefetch-memory", "1mb".into()));

@@ -3,10 +3,11 @@
 //! A flush empties all cores atomically and returns at once; background maintenance reclaims the memory. ASYNC and SYNC
 //! are therefore equivalent. If save points are configured, FLUSHALL also replaces the snapshot.
 
-use keyspace::DATABASE_COUNT;
+use item::Keyspace;
+use keyspace::{DATABASE_COUNT, Shards};
 use protocol::{Protocol, Reply};
 
-use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, views};
+use crate::dispatch::{Cache, Call, CommandError, Gather, Job, Outcome, views};
 use crate::spec::{Spec, category, flag};
 use crate::text::number;
 
@@ -22,16 +23,48 @@ pub(crate) const DBSIZE: Spec = Spec {
 };
 
 pub(crate) fn dbsize(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
-    let keyspace = call.keyspace;
-    cache.gather_data(
-        call.command,
-        reply,
-        move |shards| shards.len(keyspace),
-        |_, counts, reply| {
-            reply.integer(counts.iter().sum::<u64>() as i64);
-            Ok(Outcome::Done)
-        },
-    )
+    let (keyspace, has_ssd) = (call.keyspace, cache.settings.l2_scan);
+    let count = move |shards: &mut Shards| {
+        if has_ssd {
+            shards.request_ssd_recount(keyspace);
+            count_with_ssd(shards, keyspace)
+        } else {
+            (shards.len(keyspace), None)
+        }
+    };
+    let until_us = cache.now.mono_us + RECOUNT_WAIT_MS * 1000;
+    cache.gather_data(call.command, reply, count, move |cache, counts, reply| {
+        Ok(reply_size(cache, keyspace, until_us, &counts, reply))
+    })
+}
+
+/// DBSIZE waits for a recount of the SSD until that has run this long.
+const RECOUNT_WAIT_MS: u64 = 500;
+const RECOUNT_POLL_US: u64 = 1000;
+
+/// The keys of one core, and the age of the recount that may change their number.
+type Count = (u64, Option<u64>);
+
+fn count_with_ssd(shards: &mut Shards, keyspace: Keyspace) -> Count {
+    (shards.len(keyspace) + shards.ssd_len(keyspace), shards.ssd_recount_age_ms())
+}
+
+fn reply_size(
+    cache: &mut Cache,
+    keyspace: Keyspace,
+    until_us: u64,
+    counts: &[Count],
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    let is_recounting = counts.iter().filter_map(|(_, age_ms)| *age_ms).max().is_some_and(|ms| ms < RECOUNT_WAIT_MS);
+    if !is_recounting || !cache.may_block() || cache.now.mono_us >= until_us {
+        reply.integer(counts.iter().map(|(count, _)| count).sum::<u64>() as i64);
+        return Outcome::Done;
+    }
+    let mut again =
+        Gather::new(None, cache.shards.all_cores(), move |cache| count_with_ssd(&mut cache.shards, keyspace));
+    again.due_us = cache.now.mono_us + RECOUNT_POLL_US;
+    again.then(move |cache, counts, reply| Ok(reply_size(cache, keyspace, until_us, &counts, reply))).later()
 }
 
 pub(crate) const FLUSHDB: Spec = Spec {

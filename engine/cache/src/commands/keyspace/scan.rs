@@ -75,6 +75,7 @@ pub(crate) const SCAN: Spec = Spec {
 pub(crate) fn scan(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     let cursor = cursor(call.arg(1)).ok_or(INVALID_CURSOR)?;
     let options = Options::parse(call.args_from(2), None)?;
+    check_ssd_is_readable(cache, call)?;
     if let Some(scan) = SsdScan::at(cursor).filter(|_| scans_ssd(cache)) {
         // Each call reads the SSD, so it returns at least the keys that one read typically has.
         let count = options.count.max(STEP_KEYS);
@@ -99,13 +100,14 @@ pub(crate) const KEYS: Spec = Spec {
     ..Spec::PLAIN
 };
 
-pub(crate) fn keys(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn keys(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
+    check_ssd_is_readable(cache, call)?;
     let mut job = Job::keys(call.keyspace, call.arg(1), scans_ssd(cache));
     if scans_ssd(cache) || !cache.shards.holds_all_cores() || cache.shards.len(call.keyspace) > SLICE_KEYS as u64 {
-        return Outcome::Job(Box::new(job));
+        return Ok(Outcome::Job(Box::new(job)));
     }
     while job.run(cache, call.client, reply) == JobState::More {}
-    Outcome::Done
+    Ok(Outcome::Done)
 }
 
 pub(crate) const RANDOMKEY: Spec = Spec {
@@ -121,27 +123,55 @@ pub(crate) const RANDOMKEY: Spec = Spec {
 
 pub(crate) fn randomkey(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     let (keyspace, hidden) = (call.keyspace, HiddenKeys::of(&cache.cluster));
-    let pick = move |shards: &mut Shards| (shards.len(keyspace), hidden.random_other_key(shards, keyspace));
-    cache.gather_data(call.command, reply, pick, |cache, picks, reply| {
-        let found: Vec<_> = picks.into_iter().filter_map(|(count, key)| Some((count, key?))).collect();
-        let total = found.iter().map(|(count, _)| count).sum::<u64>();
-        let mut left = if found.len() > 1 { cache.shards.random_below(total) } else { 0 };
-        for (count, key) in found {
-            match left.checked_sub(count) {
-                Some(rest) => left = rest,
-                None => {
-                    reply.bulk(&key);
-                    return Ok(Outcome::Done);
-                }
-            }
+    let scans_ssd = scans_ssd(cache);
+    let unreadable = check_ssd_is_readable(cache, call);
+    let pick = move |shards: &mut Shards| {
+        let in_memory = hidden.random_other_key(shards, keyspace).map(|key| (shards.len(keyspace), key));
+        let on_ssd = scans_ssd.then(|| shards.sample_ssd(keyspace)).flatten();
+        (in_memory, on_ssd.map(|scan| (shards.ssd_len(keyspace), scan)))
+    };
+    cache.gather_data(call.command, reply, pick, move |cache, picks, reply| {
+        let (keys, scans): (Vec<_>, Vec<_>) = picks.into_iter().unzip();
+        let ((in_memory, key), (on_ssd, scan)) =
+            (weighted(&mut cache.shards, keys), weighted(&mut cache.shards, scans));
+        match (scan.filter(|_| cache.shards.random_below(in_memory + on_ssd) < on_ssd), key) {
+            (Some(scan), key) => return Ok(Outcome::Job(Box::new(Job::ssd_sample(keyspace, scan, key)))),
+            (None, Some(key)) => reply.bulk(&key),
+            (None, None) => unreadable.map(|()| reply.null())?,
         }
-        reply.null();
         Ok(Outcome::Done)
     })
 }
 
+/// The sum of the weights, and a choice that is random in proportion to them.
+fn weighted<T>(shards: &mut Shards, choices: Vec<Option<(u64, T)>>) -> (u64, Option<T>) {
+    choices.into_iter().flatten().fold((0, None), |(total, chosen), (weight, choice)| {
+        let is_better = total == 0 || shards.random_below(total + weight) < weight;
+        (total + weight, if is_better { Some(choice) } else { chosen })
+    })
+}
+
 fn scans_ssd(cache: &Cache) -> bool {
-    cache.settings.l2_scan && cache.has_tiers()
+    cache.settings.l2_scan && cache.has_tiers() && cache.may_block()
+}
+
+/// Fails in a script or transaction if the SSD has keys. Reading them would hold up all other clients.
+fn check_ssd_is_readable(cache: &mut Cache, call: &Call<'_>) -> Result<(), CommandError> {
+    if !cache.settings.l2_scan || !cache.has_tiers() || cache.may_block() {
+        return Ok(());
+    }
+    let (keyspace, cores) = (call.keyspace, cache.shards.held_cores());
+    let counts = cache.shards.map_cores(cores, |shards| {
+        shards.request_ssd_recount(keyspace);
+        shards.ssd_len(keyspace)
+    });
+    match counts.iter().sum() {
+        0_u64 => Ok(()),
+        count => Err(CommandError::new(format!(
+            "ERR scripts and transactions cannot list the keys on the SSD, which has {count}; send the command by \
+             itself, use INVALIDATE, or set l2-scan to no"
+        ))),
+    }
 }
 
 impl ScanCall {

@@ -415,10 +415,13 @@ fn tiers(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {
         "l2_damaged": stats.damaged,
         "l2_errors": stats.errors,
         "l2_no_memory": tiers.failed_promotions,
+        "l2_keys": tiers.key_count,
+        "l2_recount_in_progress": u8::from(tiers.is_recounting),
         "l2_index_bytes": tiers.index_bytes,
         "l2_buffer_bytes": tiers.held_bytes,
         "l2_sync_in_progress": u8::from(tiers.unsent_bytes > 0 || cache.replica_role.stats().is_receiving_ssd_items),
         "l2_sync_left_bytes": tiers.unsent_bytes,
+        "l2_transfer_dropped": tiers.transfer_drops,
     );
     Ok(())
 }

@@ -6,34 +6,41 @@ use keyspace::{CoreSet, SSD_CURSOR, SsdScan};
 use protocol::{Reply, Version};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::ssd_scan::SsdKeyScan;
+use super::ssd_scan::{Found, Goal, SsdKeyScan};
 use super::{JobState, SLICE_KEYS};
 use crate::cluster::HiddenKeys;
 use crate::dispatch::{Cache, Gather};
 use crate::spec::Command;
 use crate::text::glob::{self, Case};
 
-/// The reply is kept in chunks of at least this size, so that it is never copied as a whole.
-const CHUNK_BYTES_MIN: usize = 16 * 1024;
+/// The hashes of keys, in many sets, so that none takes long to grow.
+#[derive(Debug)]
+struct Seen(Vec<HashSet<u128>>);
+
+impl Seen {
+    const SETS: usize = 1024;
+
+    fn insert(&mut self, hash: u128) -> bool {
+        self.0[hash as usize % Seen::SETS].insert(hash)
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct KeyScan {
     keyspace: Keyspace,
     pub pattern: Vec<u8>,
     cursor: u64,
-    /// Encoded elements of the reply, in chunks.
-    found: Vec<Vec<u8>>,
-    pub found_bytes: usize,
-    found_count: usize,
+    pub found: Found,
     /// If the SSD is scanned afterwards: the hashes of the keys in `found`, since it has some of them too.
-    pub seen: Option<HashSet<u128>>,
+    seen: Option<Seen>,
     /// The slice that another core is scanning.
     pub remote_slice: Option<Gather>,
 }
 
 impl KeyScan {
     pub fn new(keyspace: Keyspace, pattern: &[u8], scans_ssd: bool) -> KeyScan {
-        KeyScan { keyspace, pattern: pattern.to_vec(), seen: scans_ssd.then(HashSet::new), ..KeyScan::default() }
+        let seen = scans_ssd.then(|| Seen(vec![HashSet::new(); Seen::SETS]));
+        KeyScan { keyspace, pattern: pattern.to_vec(), seen, ..KeyScan::default() }
     }
 
     /// Scans the next slice, locally or on the core that owns it.
@@ -58,24 +65,21 @@ impl KeyScan {
         };
         self.remote_slice = None;
         let Some(next) = slice.next else { return Ok(JobState::More) };
-        self.found_bytes += slice.found.len();
-        match self.found.last_mut() {
-            Some(last) if last.len() < CHUNK_BYTES_MIN => last.extend_from_slice(&slice.found),
-            Some(_) | None => self.found.push(slice.found),
+        self.found.add(slice.found, slice.found_count);
+        if let Some(seen) = &mut self.seen {
+            slice.hashes.into_iter().flatten().for_each(|hash| _ = seen.insert(hash));
         }
-        self.seen.iter_mut().for_each(|seen| seen.extend(slice.hashes.iter().flatten()));
-        (self.found_count, self.cursor) = (self.found_count + slice.found_count, next);
+        self.cursor = next;
         if next != 0 {
             return Ok(JobState::More);
         }
         if let Some((mut seen, scan)) = self.seen.take().zip(SsdScan::at(SSD_CURSOR)) {
-            let (pattern, found) = (std::mem::take(&mut self.pattern), std::mem::take(&mut self.found).concat());
+            let (pattern, found) = (std::mem::take(&mut self.pattern), std::mem::take(&mut self.found));
             let is_new =
                 move |key: &[u8], _| glob::matches(&pattern, key, Case::Sensitive) && seen.insert(xxh3_128(key));
-            return Err(Box::new(SsdKeyScan::new(keyspace, scan, Box::new(is_new), None, (found, self.found_count))));
+            return Err(Box::new(SsdKeyScan::new(keyspace, scan, Box::new(is_new), Goal::All, found)));
         }
-        reply.array(self.found_count);
-        self.found.drain(..).for_each(|chunk| reply.raw_owned(chunk));
+        self.found.write(reply);
         Ok(JobState::Done)
     }
 }

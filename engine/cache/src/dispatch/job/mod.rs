@@ -19,7 +19,7 @@ use keyspace::{CoreId, CoreSet, SsdScan};
 use protocol::Request;
 
 use self::key_scan::KeyScan;
-use self::ssd_scan::{KeyFilter, SsdKeyScan};
+use self::ssd_scan::{Found, Goal, KeyFilter, SsdKeyScan};
 pub(crate) use self::waits::{FILE_POLL_US, WaitTarget};
 use crate::acl::UserChange;
 use crate::dispatch::steps::LongCommand;
@@ -108,7 +108,7 @@ pub struct Job {
 enum Kind {
     /// KEYS.
     Keys(KeyScan),
-    /// SCAN or KEYS, while it reads the SSD.
+    /// SCAN, KEYS or RANDOMKEY, while it reads the SSD.
     SsdKeys(SsdKeyScan),
     /// A command that is held by a pause, a script or a slot migration.
     Postponed(Prepared, OwnedRequest),
@@ -188,7 +188,13 @@ impl Job {
 
     /// A SCAN call that visits `count` keys on the SSD.
     pub(crate) fn ssd_scan(keyspace: Keyspace, scan: SsdScan, filter: KeyFilter, count: usize) -> Job {
-        Kind::SsdKeys(SsdKeyScan::new(keyspace, scan, filter, Some(count), Default::default())).into()
+        Kind::SsdKeys(SsdKeyScan::new(keyspace, scan, filter, Goal::Count(count), Found::default())).into()
+    }
+
+    /// RANDOMKEY on the SSD. `fallback` is a key in memory.
+    pub(crate) fn ssd_sample(keyspace: Keyspace, scan: SsdScan, fallback: Option<Vec<u8>>) -> Job {
+        let goal = Goal::Any { fallback, may_restart: true };
+        Kind::SsdKeys(SsdKeyScan::new(keyspace, scan, Box::new(|_, _| true), goal, Found::default())).into()
     }
 
     /// Runs `request` once it is no longer held.
@@ -399,8 +405,6 @@ impl Job {
         match &mut self.kind {
             Kind::FlushSave(wait) => wait.wait_no_longer(),
             Kind::Wait { until_us, .. } => *until_us = Some(0),
-            Kind::Keys(scan) => scan.seen = None,
-            Kind::SsdKeys(scan) => scan.may_not_wait = true,
             _ => {}
         }
     }
@@ -408,7 +412,7 @@ impl Job {
     /// The size of the reply so far, for output limits.
     pub fn reply_bytes(&self) -> usize {
         match &self.kind {
-            Kind::Keys(scan) => scan.found_bytes,
+            Kind::Keys(scan) => scan.found.bytes,
             Kind::SsdKeys(scan) => scan.found_bytes,
             Kind::PendingExec(pending_exec) => pending_exec.held_bytes(),
             Kind::Postponed(..)
@@ -433,7 +437,7 @@ impl Job {
     /// Memory used, in bytes.
     pub fn held_bytes(&self) -> usize {
         match &self.kind {
-            Kind::Keys(scan) => scan.found_bytes + scan.pattern.capacity(),
+            Kind::Keys(scan) => scan.found.bytes + scan.pattern.capacity(),
             Kind::SsdKeys(scan) => scan.found_bytes,
             Kind::Postponed(_, request)
             | Kind::Long(_, request)

@@ -39,6 +39,11 @@ impl Job {
                 JobState::More
             }),
             Kind::SsdKeys(scan) => scan.run(cache, reply),
+            Kind::Gather(gather) if cache.now.mono_us < gather.due_us => {
+                cache.wake_at(gather.due_us);
+                self.waits_briefly = true;
+                JobState::Parked
+            }
             Kind::Loan { .. } if self.prefetch.is_waiting() => await_flight(cache),
             Kind::Loan { cores, prepared, .. } if !cache.shards.held_cores().contains_all(*cores) => {
                 JobState::Borrows { cores: *cores, is_quiet: prepared.needs_quiet(cache.clients.get(client)) }

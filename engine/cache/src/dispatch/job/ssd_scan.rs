@@ -1,4 +1,4 @@
-//! The part of SCAN and KEYS that reads the SSD, in slices, each on the core that owns the shard.
+//! The part of SCAN, KEYS and RANDOMKEY that reads the SSD, in slices, each on the core that owns the shard.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,32 +18,102 @@ const CALL_BYTES_MAX: usize = 4 << 20;
 /// Says whether a key of a type belongs in the reply.
 pub(crate) type KeyFilter = Box<dyn FnMut(&[u8], Option<Type>) -> bool + Send>;
 
+/// The reply is kept in chunks of at least this size, so that it is never copied as a whole.
+const CHUNK_BYTES_MIN: usize = 16 * 1024;
+
+/// The encoded keys of a reply.
+#[derive(Debug, Default)]
+pub(super) struct Found {
+    chunks: Vec<Vec<u8>>,
+    pub bytes: usize,
+    count: usize,
+}
+
+impl Found {
+    pub fn add(&mut self, keys: Vec<u8>, count: usize) {
+        (self.bytes, self.count) = (self.bytes + keys.len(), self.count + count);
+        match self.chunks.last_mut() {
+            Some(last) if last.len() < CHUNK_BYTES_MIN => last.extend_from_slice(&keys),
+            Some(_) | None => self.chunks.push(keys),
+        }
+    }
+
+    pub fn write(&mut self, reply: &mut Reply<'_>) {
+        reply.array(self.count);
+        self.chunks.drain(..).for_each(|chunk| reply.raw_owned(chunk));
+    }
+}
+
+/// When a scan ends.
+pub(super) enum Goal {
+    /// KEYS.
+    All,
+    /// SCAN, which visits this many more keys.
+    Count(usize),
+    /// RANDOMKEY. Without a fallback, it continues at the start of the SSD after the end.
+    Any { fallback: Option<Vec<u8>>, may_restart: bool },
+    /// RANDOMKEY has found this key.
+    Chosen(Vec<u8>),
+}
+
 /// The state that goes from core to core.
 struct Progress {
     keyspace: Keyspace,
     scan: SsdScan,
     filter: KeyFilter,
-    /// For SCAN: how many more keys to visit.
-    left: Option<usize>,
-    /// Encoded elements of the reply.
-    found: Vec<u8>,
-    found_count: usize,
+    goal: Goal,
+    found: Found,
 }
 
 impl Progress {
     fn visit(&mut self, cache: &mut Cache) -> SsdScanState {
-        let (Progress { keyspace, scan, filter, left, found, found_count }, mut splices) = (self, Vec::new());
+        let Progress { keyspace, scan, filter, goal, found } = self;
+        let (mut keys, mut count, mut splices) = (Vec::new(), 0, Vec::new());
         // Bulk strings are encoded identically in RESP2 and RESP3.
-        let mut found = Reply::new(found, &mut splices, Version::Resp2);
+        let mut elements = Reply::new(&mut keys, &mut splices, Version::Resp2);
         let hidden = HiddenKeys::of(&cache.cluster);
-        cache.shards.scan_ssd(*keyspace, scan, |key, kind| {
-            if !hidden.contains(key) && filter(key, kind) {
-                found.bulk(key);
-                *found_count += 1;
+        let state = cache.shards.scan_ssd(*keyspace, scan, |key, kind| {
+            let is_wanted = !hidden.contains(key) && filter(key, kind);
+            if is_wanted {
+                elements.bulk(key);
+                count += 1;
             }
-            left.iter_mut().for_each(|left| *left = left.saturating_sub(1));
-            *left != Some(0)
-        })
+            match goal {
+                Goal::Count(left) => *left = left.saturating_sub(1),
+                Goal::Any { .. } if is_wanted => *goal = Goal::Chosen(key.to_vec()),
+                Goal::All | Goal::Any { .. } | Goal::Chosen(_) => {}
+            }
+            !matches!(goal, Goal::Count(0) | Goal::Chosen(_))
+        });
+        found.add(keys, count);
+        state
+    }
+
+    fn is_full(&self) -> bool {
+        match self.goal {
+            Goal::Count(0) | Goal::Chosen(_) => true,
+            Goal::Count(_) | Goal::Any { fallback: Some(_), .. } => self.scan.scanned_bytes >= CALL_BYTES_MAX,
+            Goal::All | Goal::Any { fallback: None, .. } => false,
+        }
+    }
+
+    /// Writes the reply, unless the scan restarts.
+    fn end(&mut self, cursor: u64, reply: &mut Reply<'_>) -> JobState {
+        match &mut self.goal {
+            Goal::All => self.found.write(reply),
+            Goal::Count(_) => {
+                reply.array(2);
+                reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
+                self.found.write(reply);
+            }
+            Goal::Chosen(key) | Goal::Any { fallback: Some(key), .. } => reply.bulk(key),
+            Goal::Any { may_restart: false, .. } => reply.null(),
+            Goal::Any { may_restart, .. } => {
+                (self.scan, *may_restart) = (SsdScan::sample(), false);
+                return JobState::More;
+            }
+        }
+        JobState::Done
     }
 }
 
@@ -54,8 +124,6 @@ pub(super) struct SsdKeyScan {
     pub remote_slice: Option<Gather>,
     /// Since when it has waited for a read, in monotonic microseconds, and the bytes that it had scanned by then.
     waiting: Option<(u64, usize)>,
-    /// It runs in a transaction or a script, and so ends without reading the SSD.
-    pub may_not_wait: bool,
     /// The size of the reply so far.
     pub found_bytes: usize,
 }
@@ -67,18 +135,11 @@ impl std::fmt::Debug for SsdKeyScan {
 }
 
 impl SsdKeyScan {
-    /// Visits `count` keys and replies as SCAN does. Without a count it visits all, and replies as KEYS does. `found`
-    /// has the encoded keys so far, and their number.
-    pub fn new(
-        keyspace: Keyspace,
-        scan: SsdScan,
-        filter: KeyFilter,
-        count: Option<usize>,
-        (found, found_count): (Vec<u8>, usize),
-    ) -> SsdKeyScan {
-        let found_bytes = found.len();
-        let progress = Arc::new(Mutex::new(Progress { keyspace, scan, filter, left: count, found, found_count }));
-        SsdKeyScan { progress, remote_slice: None, waiting: None, may_not_wait: false, found_bytes }
+    /// `found` has the keys so far.
+    pub fn new(keyspace: Keyspace, scan: SsdScan, filter: KeyFilter, goal: Goal, found: Found) -> SsdKeyScan {
+        let found_bytes = found.bytes;
+        let progress = Arc::new(Mutex::new(Progress { keyspace, scan, filter, goal, found }));
+        SsdKeyScan { progress, remote_slice: None, waiting: None, found_bytes }
     }
 
     /// Scans the next slice, or writes the reply.
@@ -91,9 +152,9 @@ impl SsdKeyScan {
         }
         let shared = Arc::clone(&self.progress);
         let mut progress = shared.lock().unwrap_or_else(PoisonError::into_inner);
-        self.found_bytes = progress.found.len();
-        let is_full = progress.left.is_some_and(|left| left == 0 || progress.scan.scanned_bytes >= CALL_BYTES_MAX);
-        match cache.shards.owner_of_ssd_scan(&progress.scan).filter(|_| !self.may_not_wait) {
+        self.found_bytes = progress.found.bytes;
+        let is_full = progress.is_full();
+        match cache.shards.owner_of_ssd_scan(&progress.scan) {
             Some(core) if !is_full && core == cache.shards.core() => {
                 let state = progress.visit(cache);
                 drop(progress);
@@ -106,13 +167,8 @@ impl SsdKeyScan {
                 JobState::QueriesCores
             }
             owner => {
-                if progress.left.is_some() {
-                    reply.array(2);
-                    reply.bulk(itoa::Buffer::new().format(owner.map_or(0, |_| progress.scan.cursor())).as_bytes());
-                }
-                reply.array(progress.found_count);
-                reply.raw(&progress.found);
-                JobState::Done
+                let cursor = owner.map_or(0, |_| progress.scan.cursor());
+                progress.end(cursor, reply)
             }
         }
     }

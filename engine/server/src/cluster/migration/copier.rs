@@ -78,7 +78,8 @@ impl<'a, S: Read + Write> SlotCopier<'a, S> {
         replica_count: u64,
         clustering: &'a Clustering,
     ) -> Result<SlotCopier<'a, S>, Error> {
-        let carries_ssd_items = has_ssd_tier(&mut local)? && has_ssd_tier(&mut target)?;
+        let has_ssd_items = has_ssd_tier(&mut local)?;
+        let carries_ssd_items = has_ssd_items && has_ssd_tier(&mut target)?;
         let slots = if carries_ssd_items { slots } else { &slots[..slots.len().min(SLOTS_MAX)] };
         slots.iter().for_each(|slot| local.send(["CLUSTER", "COUNTKEYSINSLOT", &slot.to_string()]));
         let (mut key_count, mut batch) = (0, Vec::new());
@@ -91,6 +92,9 @@ impl<'a, S: Read + Write> SlotCopier<'a, S> {
             batch.push(*slot);
         }
         local.drain()?;
+        if has_ssd_items && !carries_ssd_items {
+            tracing::warn!("migrating {} slots without their keys on the SSD: the target has no SSD tier", batch.len());
+        }
         // Both features came with the same version.
         let large = match target.call(["CLUSTER", "GETSLOTMIGRATIONS"]) {
             Err(Error::Server(_)) => None,

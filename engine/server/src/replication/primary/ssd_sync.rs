@@ -25,6 +25,8 @@ impl SsdSync {
             replica.lacks_ssd_items = true;
             tracing::info!("replica {}: the items on the SSD follow; see l2_sync_left_bytes in INFO", replica.name());
             *self = SsdSync { round: primary_role.request_ssd_sync(), ..SsdSync::default() };
+        } else if let count @ 1.. = primary_role.ssd_keys() {
+            tracing::warn!("replica {} has no SSD tier, so it lacks the keys on the SSD: {count}", replica.name());
         }
     }
 
