@@ -296,7 +296,7 @@ with_cache_settings! { define_settings {
         /// Total disk space of the SSD tier across all its directories, allocated at startup.
         l2_size: u64 = "0" in Memory { range: L2_BYTES_MIN..=L2_BYTES_MAX, zero: true }, AtStart;
 
-        /// Expected average size of an item, key and value. It sizes the index, which takes about 10 bytes of memory
+        /// Expected average size of an item, key and value. It sizes the index, which takes about 11 bytes of memory
         /// per item.
         l2_item_size: u64 = "1kb" in Memory { range: 64..=MIB, zero: false }, AtStart;
 
