@@ -144,7 +144,7 @@ impl Tier {
                 Some(item.record.bytes().len() + item.value.map_or(0, <[u8]>::len))
             }
             Step::Skipped(bytes) => Some(bytes),
-            Step::Outdated(_) | Step::Waiting => None,
+            Step::Outdated(..) | Step::Waiting => None,
             Step::Done => {
                 self.census.rests_until_ms = now_ms + now_ms.saturating_sub(began_ms + BRIEF_MS) * REST_FACTOR;
                 return Some(0);
@@ -156,7 +156,15 @@ impl Tier {
 
     /// Corrects the mark of an indexed frame. `record` is `None` if its item is no longer valid.
     pub(super) fn recount_frame(&mut self, frame: &Frame<'_>, file_offset: u64, record: Option<Record<'_>>) {
-        let Some(record) = record else { return self.unindex(frame.id) };
+        let Some(record) = record else {
+            // A backup ignores later flushes. It finds a head among the retained frames, but a chunk only in the index.
+            if frame.part != Part::Chunk {
+                self.retain(frame.id);
+                return self.unindex(frame.id);
+            }
+            self.count_as(frame.id, None);
+            return;
+        };
         self.note_frame(file_offset, frame.bytes, record);
         self.count_as(frame.id, (frame.part != Part::Chunk).then_some(record.keyspace().0));
     }

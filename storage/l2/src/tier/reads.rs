@@ -237,6 +237,7 @@ impl Tier {
         }
         if !self.is_alive(frame.epoch, record, now_ms) {
             self.stats.misses += 1;
+            self.retain(id);
             self.unindex_if(id, slot);
             return Fetched::Miss;
         }
