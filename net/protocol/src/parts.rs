@@ -39,6 +39,11 @@ impl Parts {
     /// Appends bytes of the small argument that is arriving.
     #[inline]
     pub fn extend_small(&mut self, bytes: &[u8]) {
+        let length = self.small.len() + bytes.len();
+        if length > self.small.capacity() {
+            // The memory of a request must not depend on the size of its first packet.
+            self.small.reserve_exact(length.next_power_of_two() - self.small.len());
+        }
         self.small.extend_from_slice(bytes);
         assert!(self.small.len() <= SMALL_BYTES_MAX, "the assembler bounds a request");
     }

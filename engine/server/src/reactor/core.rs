@@ -324,7 +324,8 @@ impl Core {
         self.buffers.discharge(&mut connection);
         self.buffers.set_awaiting(&mut connection, false);
         if connection.grant == Grant::Unbounded {
-            self.mesh.loads.end_unbounded();
+            drop(connection.assembler);
+            self.grants.end_unbounded(&self.mesh.loads);
         }
         connection.transport
     }

@@ -301,7 +301,7 @@ fn unfinished_requests_of_all_clients_share_one_bound() {
     for client in &mut unfinished {
         exchange(client, b"", b"+PONG\r\n");
     }
-    let grown = resident_bytes(&server).saturating_sub(before);
+    let grown = peak_bytes(&server).saturating_sub(before);
     assert!(grown < 24 << 20, "grew by {grown} bytes for unfinished requests");
     // The key stored earlier may have been evicted to make room for the unfinished requests.
     exchange(&mut stream, b"PING\r\nSET k v\r\n", b"+PONG\r\n+OK\r\n");

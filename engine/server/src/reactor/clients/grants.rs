@@ -15,7 +15,9 @@ use cache::Account;
 use uring::Token;
 
 use crate::connection::{Grant, State};
+use crate::heap;
 use crate::reactor::core::Core;
+use crate::reactor::cores::loads::Loads;
 
 /// An unfinished request up to this size needs no grant.
 pub const EXEMPT_BYTES: usize = 4096;
@@ -38,6 +40,8 @@ pub struct Grants {
     queues: [VecDeque<Token>; 2],
     /// Those that have their grant, and wait for eviction.
     evicting: Vec<Token>,
+    /// The request without a bound has ended, and this core had so many bytes left to return to the kernel.
+    unreturned_bytes: Option<usize>,
 }
 
 impl Grants {
@@ -46,10 +50,20 @@ impl Grants {
         self.queues.iter().any(|queue| !queue.is_empty())
     }
 
+    /// Lets the next request exceed the bound, once the last one's freed memory is back with the kernel. Does not wait
+    /// for what is freed meanwhile.
+    pub fn end_unbounded(&mut self, loads: &Loads) {
+        let (now, before) = (heap::unreturned_bytes(), self.unreturned_bytes.unwrap_or(usize::MAX));
+        self.unreturned_bytes = (1..=before).contains(&now).then_some(now);
+        if self.unreturned_bytes.is_none() {
+            loads.end_unbounded();
+        }
+    }
+
     /// True if `resume` has nothing to do.
     #[inline]
     pub fn is_idle(&self) -> bool {
-        !self.has_queue() && self.evicting.is_empty()
+        !self.has_queue() && self.evicting.is_empty() && self.unreturned_bytes.is_none()
     }
 }
 
@@ -90,6 +104,9 @@ pub fn must_wait(core: &mut Core, index: u32) -> bool {
 /// Grants memory to the connections that have waited longest, as far as it goes.
 #[cold]
 pub fn resume(core: &mut Core) {
+    if core.grants.unreturned_bytes.is_some() {
+        core.grants.end_unbounded(&core.mesh.loads);
+    }
     for token in std::mem::take(&mut core.grants.evicting) {
         core.mark_dirty(token.slot);
     }
@@ -109,7 +126,7 @@ pub fn resume(core: &mut Core) {
 pub fn release(core: &mut Core, index: u32) {
     match core.connections.at(index).map(|connection| connection.grant) {
         None | Some(Grant::Unneeded) => return,
-        Some(Grant::Unbounded) => core.mesh.loads.end_unbounded(),
+        Some(Grant::Unbounded) => core.grants.end_unbounded(&core.mesh.loads),
         Some(Grant::Waiting | Grant::UpTo(_)) => {}
     }
     set_grant(core, index, Grant::Unneeded);
