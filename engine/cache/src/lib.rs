@@ -77,8 +77,8 @@ pub use origins::{
     Source, Template, Tenure, Write, Writes,
 };
 pub use persistence::{
-    AofFlush, AofMailbox, AofStats, BackupJob, BackupRequest, BackupSnapshot, BackupStats, Backups, LoadStats, Reload,
-    RewriteStats, SaveState, SaveStats, ShutdownGate, StreamPosition,
+    AofFlush, AofMailbox, AofStats, BackupJob, BackupRequest, BackupScope, BackupSnapshot, BackupStats, Backups,
+    LoadStats, Reload, RewriteStats, SaveState, SaveStats, ShutdownGate, StreamPosition,
 };
 pub use pubsub::{PubSub, Published};
 pub use replication::{

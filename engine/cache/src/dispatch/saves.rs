@@ -5,13 +5,13 @@ use keyspace::{Busy, SsdPart, rdb};
 use crate::dispatch::{Cache, Pause, role};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
-use crate::persistence::BackupSnapshot;
+use crate::persistence::{BackupScope, BackupSnapshot};
 use crate::replication::AckCounts;
 
 impl Cache {
     /// Starts a save and returns its number. Requires all shards.
     pub(crate) fn begin_save(&mut self) -> Result<u64, CommandError> {
-        if self.saves.current().is_some() {
+        if !self.saves.may_start() {
             return Err(CommandError::text("ERR Background save already in progress"));
         }
         Ok(start(self, Purpose::Save))
@@ -26,7 +26,7 @@ impl Cache {
     /// Starts a snapshot for replicas, and journals all changes from then on. Requires all shards. `None` if a snapshot
     /// or a load is in progress.
     pub fn begin_full_sync(&mut self) -> Option<u64> {
-        if self.saves.current().is_some() || self.saves.is_loading() {
+        if !self.saves.may_start() || self.saves.is_loading() {
             return None;
         }
         self.shards.begin_journal();
@@ -44,14 +44,15 @@ impl Cache {
             let before = self.saves.stats();
             let settings = &self.settings;
             // A backup with other contents than the snapshot file cannot stand in for a save, which then goes first.
-            let differs = self.has_tiers() && !(settings.l2_snapshots && settings.l2_backups);
+            let differs =
+                self.has_tiers() && settings.l2_snapshots == (before.wanted_backup == Some(BackupScope::Memory));
             let must_save = before.is_scheduled
                 || !settings.save.is_empty() && before.flush_due_ms.is_some_and(|at_ms| at_ms <= self.now.unix_ms);
             let is_temporary = (differs || settings.save.is_empty()) && !must_save;
-            let is_backup = before.wants_backup && !(differs && must_save);
-            let number = start(self, if is_backup { Purpose::Backup } else { Purpose::Save });
-            if is_backup {
-                note_backup_snapshot(self, number, is_temporary);
+            let backup = before.wanted_backup.filter(|_| !(differs && must_save));
+            let number = start(self, backup.map_or(Purpose::Save, Purpose::Backup));
+            if let Some(scope) = backup {
+                note_backup_snapshot(self, number, scope, is_temporary);
             } else if !before.is_scheduled
                 && let Some(aside) = before.aside.filter(|aside| aside.number.is_none())
             {
@@ -120,7 +121,7 @@ impl Cache {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Save,
-    Backup,
+    Backup(BackupScope),
     Replicas,
 }
 
@@ -135,18 +136,20 @@ fn start(cache: &mut Cache, purpose: Purpose) -> u64 {
     cache.scripts.script_cache.libraries().iter().for_each(|library| rdb::write_library(&library.code, &mut libraries));
     let ssd = match purpose {
         _ if !cache.has_tiers() => SsdPart::None,
-        Purpose::Backup if cache.settings.l2_backups => SsdPart::All,
-        Purpose::Backup => SsdPart::Counted,
+        Purpose::Backup(BackupScope::All { .. }) => SsdPart::All,
         Purpose::Save if cache.settings.l2_snapshots => SsdPart::Remaining,
         Purpose::Replicas if cache.primary_role.choose_ssd_snapshot(number) => SsdPart::Remaining,
-        Purpose::Save | Purpose::Replicas => SsdPart::None,
+        Purpose::Backup(_) | Purpose::Save | Purpose::Replicas => SsdPart::None,
     };
     cache.shards.begin_snapshot_of(number, libraries, ssd);
     number
 }
 
 /// Records the role and the slots as they are at the start of a backup's snapshot.
-fn note_backup_snapshot(cache: &Cache, number: u64, is_temporary: bool) {
+fn note_backup_snapshot(cache: &mut Cache, number: u64, scope: BackupScope, is_temporary: bool) {
+    let all = cache.shards.held_cores();
+    let on_ssd = cache.shards.map_cores(all, |shards| shards.tier_report().key_count);
+    let omitted_keys = if scope == BackupScope::Memory { on_ssd.iter().sum() } else { 0 };
     let clustering = cache.cluster.clustering();
     let is_primary = !cache.is_replica() && clustering.is_none_or(|it| it.leased_until_us() > cache.now.mono_us);
     let view = clustering.map(|it| it.cluster_state()).map(|state| (state.view.clone(), state.own));
@@ -157,7 +160,8 @@ fn note_backup_snapshot(cache: &Cache, number: u64, is_temporary: bool) {
         began_ms,
         is_primary,
         view,
-        omitted_keys: Some(0),
+        scope,
+        omitted_keys,
     });
 }
 

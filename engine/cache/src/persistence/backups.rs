@@ -101,8 +101,22 @@ pub struct BackupSnapshot {
     pub is_primary: bool,
     /// The cluster's view at that moment, and this node's ID.
     pub view: Option<(Arc<View>, NodeId)>,
-    /// The keys on the SSD that it leaves out; `None` if that is unknown after a disk error.
-    pub omitted_keys: Option<u64>,
+    /// What was asked for.
+    pub scope: BackupScope,
+    /// The keys on the SSD that it leaves out.
+    pub omitted_keys: u64,
+}
+
+/// What the snapshot for a backup contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupScope {
+    /// The keys in memory.
+    Memory,
+    /// Also those on the SSD, which can take hours.
+    All {
+        /// A full sync, an AOF rewrite or a requested save may replace it.
+        may_yield: bool,
+    },
 }
 
 /// Everything behind `SaveState::backups`.

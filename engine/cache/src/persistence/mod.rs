@@ -8,7 +8,7 @@ mod shutdown;
 
 pub use self::aof::{AofFlush, AofMailbox, AofStats, RewriteStats};
 pub(crate) use self::backups::ReadSample;
-pub use self::backups::{BackupJob, BackupRequest, BackupSnapshot, BackupStats, Backups};
+pub use self::backups::{BackupJob, BackupRequest, BackupScope, BackupSnapshot, BackupStats, Backups};
 pub use self::reload::Reload;
 pub use self::saves::{LoadStats, SaveState, SaveStats, StreamPosition};
 pub use self::shutdown::ShutdownGate;

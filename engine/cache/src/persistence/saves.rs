@@ -20,7 +20,7 @@ use std::task::Waker;
 use keyspace::{CORES_MAX, Shards};
 
 use crate::config::SavePoint;
-use crate::persistence::{AofMailbox, BackupSnapshot, Backups, Reload, ShutdownGate};
+use crate::persistence::{AofMailbox, BackupScope, BackupSnapshot, Backups, Reload, ShutdownGate};
 
 /// A position in a replication stream: the replication ID and the offset.
 pub type StreamPosition = (String, u64);
@@ -64,7 +64,7 @@ pub struct SaveStats {
     /// The progress of loading.
     pub load: LoadStats,
     /// A backup waits for a snapshot to start.
-    pub wants_backup: bool,
+    pub wanted_backup: Option<BackupScope>,
     /// The snapshot that was started for the last such request.
     pub backup: Option<BackupSnapshot>,
     /// In a cluster, the position of the last snapshot in its shard's history.
@@ -88,6 +88,10 @@ impl SaveStats {
     /// True if a snapshot to set aside has yet to start.
     pub(crate) fn wants_aside(&self) -> bool {
         self.aside.as_ref().is_some_and(|aside| aside.number.is_none())
+    }
+
+    fn yields(&self, number: u64) -> bool {
+        self.backup_of(number).is_some_and(|it| it.is_temporary && it.scope == BackupScope::All { may_yield: true })
     }
 
     /// The backup that snapshot `number` was started for, if any.
@@ -192,9 +196,9 @@ impl SaveState {
     }
 
     /// Asks for a snapshot as soon as none is in progress. `SaveStats::backup` describes it once it has started.
-    pub fn request_backup_snapshot(&self) {
+    pub fn request_backup_snapshot(&self, scope: BackupScope) {
         let mut stats = self.lock();
-        (stats.wants_backup, stats.backup) = (true, None);
+        (stats.wanted_backup, stats.backup) = (Some(scope), None);
     }
 
     /// Requests a snapshot into the file `path`, or withdraws the request.
@@ -218,14 +222,12 @@ impl SaveState {
     /// Assigns a snapshot that has just started to the backup that waits for one.
     pub(crate) fn note_backup_snapshot(&self, snapshot: BackupSnapshot) {
         let mut stats = self.lock();
-        (stats.wants_backup, stats.backup) = (false, Some(snapshot));
+        (stats.wanted_backup, stats.backup) = (None, Some(snapshot));
     }
 
-    /// Adds a core's part to `BackupSnapshot::omitted_keys`, if snapshot `number` is for a backup.
-    pub fn note_omitted_keys(&self, number: u64, count: Option<u64>) {
-        if let Some(backup) = self.lock().backup.as_mut().filter(|backup| backup.number == number) {
-            backup.omitted_keys = backup.omitted_keys.zip(count).map(|(sum, count)| sum + count);
-        }
+    /// True unless a snapshot is in progress that others have to wait for.
+    pub fn may_start(&self) -> bool {
+        self.current().is_none_or(|number| self.lock().yields(number))
     }
 
     /// The state of SHUTDOWN ABORT.
@@ -353,10 +355,11 @@ impl SaveState {
         let (stats, now_s) = (self.lock(), now_ms / 1000);
         let is_flushed =
             stats.follows_flush || !points.is_empty() && stats.flush_due_ms.is_some_and(|at_ms| at_ms <= now_ms);
-        if self.current().is_some() {
-            return is_flushed && !self.is_for_replicas();
+        if let Some(number) = self.current() {
+            let is_requested = stats.is_scheduled || stats.wants_aside();
+            return is_flushed && !self.is_for_replicas() || is_requested && stats.yields(number);
         }
-        if is_flushed || stats.is_scheduled || stats.wants_backup || stats.wants_aside() {
+        if is_flushed || stats.is_scheduled || stats.wanted_backup.is_some() || stats.wants_aside() {
             return true;
         }
         if points.is_empty() {

@@ -45,8 +45,6 @@ pub(crate) struct Snapshot {
     pub bans: Vec<Bans>,
     /// Per shard: the walk of its SSD tier, until that ends. Empty if the SSD's items are left out.
     pub walks: Vec<Option<Walk>>,
-    /// Set if the SSD's items are counted instead of written.
-    pub omitted_count: Option<u64>,
     /// If there are walks: the keys that have been written from memory, in tables like those of `settled`.
     written: Box<[HashTable<u64>]>,
     /// The start time in Unix milliseconds.
@@ -95,7 +93,6 @@ impl Snapshot {
             at: ScanPosition::default(),
             bans: Vec::new(),
             walks: Vec::new(),
-            omitted_count: None,
             written: Box::default(),
             moment_ms,
             databases,
@@ -118,9 +115,7 @@ impl Snapshot {
     /// Records an item from the SSD, unless its key was in memory at the start. `value` is `None` if the record holds
     /// it.
     pub fn add_from_ssd(&mut self, key: &Key<'_>, record: item::Record<'_>, value: Option<&[u8]>) {
-        if let Some(count) = &mut self.omitted_count {
-            *count += u64::from(!contains(&self.written, key));
-        } else if !contains(&self.written, key) {
+        if !contains(&self.written, key) {
             self.open.push_from_ssd(self.databases[usize::from(key.keyspace.0)], record, value);
             if self.open.weight() >= PIECE_BYTES {
                 self.cut();

@@ -32,8 +32,6 @@ pub enum SsdPart {
     Remaining,
     /// They all follow; see `l2::Tier::walk_backup`.
     All,
-    /// It counts what `All` would add.
-    Counted,
 }
 
 impl Shards {
@@ -70,10 +68,10 @@ impl Shards {
         let Some((snapshot, tiers)) = observers.snapshot_and_tiers().filter(|(_, tiers)| !tiers.is_empty()) else {
             return;
         };
+        tiers.iter_mut().for_each(l2::Tier::end_snapshot);
         let has_ssd_items = ssd != SsdPart::None;
         if has_ssd_items {
             let walk = if ssd == SsdPart::Remaining { l2::Tier::walk_snapshot } else { l2::Tier::walk_backup };
-            snapshot.omitted_count = (ssd == SsdPart::Counted).then_some(0);
             snapshot.include_ssd(tiers.iter_mut().map(walk));
         }
         for (shard, (tier, demoted)) in tiers.iter().zip(demoted).enumerate() {
@@ -110,10 +108,9 @@ impl Shards {
         self.observers.snapshot().map(|snapshot| snapshot.number)
     }
 
-    /// The keys that `SsdPart::Counted` has left out on this core; `None` if a disk error has cost a backup others.
-    pub fn omitted_from_backup(&self) -> Option<u64> {
-        let count = self.observers.snapshot().and_then(|snapshot| snapshot.omitted_count).unwrap_or(0);
-        (!self.observers.tiers.iter().any(l2::Tier::has_backup_failed)).then_some(count)
+    /// True if a disk error has cost a backup some of this core's keys.
+    pub fn has_backup_failed(&self) -> bool {
+        self.observers.tiers.iter().any(l2::Tier::has_backup_failed)
     }
 
     /// Records about `count` more items, or fewer if they are long. Returns true once all in memory are recorded.

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cache::BackupSnapshot;
+use cache::{BackupScope, BackupSnapshot};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use status::backups::{Backup, Retention};
 
@@ -17,6 +17,8 @@ use crate::persistence::data_files::FinishedSnapshot;
 use crate::persistence::sealed;
 use crate::settings::human_bytes;
 
+/// How often a backup of the SSD starts again so that another snapshot need not wait.
+const YIELDS_MAX: u32 = 3;
 pub const NOT_PRIMARY: &str = "this server is a replica or has no slots; backups are taken and restored on primaries";
 
 /// Takes a backup now.
@@ -37,11 +39,11 @@ pub async fn take(context: &Context, store: &Store, progress: &Progress<'_>) -> 
     if !snapshot.is_primary || slots.is_empty() {
         return Err("this server has lost its lease, its slots or its role as a primary".to_owned());
     }
-    if !context.live.settings().l2_path.is_empty() && owned_slots(context.view().as_ref()) != slots {
+    if snapshot.scope != BackupScope::Memory && owned_slots(context.view().as_ref()) != slots {
         return Err("this server's slots changed while its SSD tier was read".to_owned());
     }
     let mut manifest = Manifest::new(&context.identity(snapshot.view.as_ref()), snapshot.began_ms, slots);
-    manifest.backup.omitted_keys = snapshot.omitted_keys.ok_or("the SSD tier had an I/O error; check its disk")?;
+    manifest.backup.omitted_keys = snapshot.omitted_keys;
     let manifest = Manifest { replication_id: stream.id, replication_offset: stream.offset, ..manifest };
     upload(context, store, manifest, file, progress).await
 }
@@ -83,7 +85,7 @@ pub async fn upload(
     let (size, took_ms) = (human_bytes(bytes), context.now_ms().saturating_sub(began_ms));
     tracing::info!("backup {id} stored: {keys} keys, {size}, in {took_ms} ms, at {}/{name}", store.url());
     if omitted_keys > 0 {
-        tracing::warn!("backup {id} leaves out {omitted_keys} keys on the SSD, because l2-backups is no");
+        tracing::warn!("backup {id} leaves out {omitted_keys} keys on the SSD; see l2-backups");
     }
     // A listing that lacks the new backup would make its parts look abandoned.
     if let (Ok(catalog), Some(_)) = (&catalog, listed) {
@@ -114,16 +116,29 @@ pub fn read_part(file: &File, offset: u64, length: u64) -> Result<Vec<u8>, Strin
 }
 
 async fn snapshot(context: &Context) -> Result<(BackupSnapshot, FinishedSnapshot), String> {
-    // The cores add to it until it has ended, so it is read again after that.
-    let backup = || context.saves.stats().backup;
-    let finished =
-        || backup().filter(|snapshot| context.saves.current() != Some(snapshot.number)).and_then(|_| backup());
-    // The snapshot for a flush or a shutdown can replace it.
+    let settings = context.live.settings().clone();
+    let finished = || context.saves.stats().backup.filter(|snapshot| context.saves.current() != Some(snapshot.number));
+    let (mut has_ssd_items, mut attempts) = (settings.l2_backups && !settings.l2_path.is_empty(), 0);
     loop {
-        context.saves.request_backup_snapshot();
+        attempts += 1;
+        let scope =
+            if has_ssd_items { BackupScope::All { may_yield: attempts <= YIELDS_MAX } } else { BackupScope::Memory };
+        context.saves.request_backup_snapshot(scope);
         let snapshot = context.live.environment().until_some(finished).await;
-        if let Some(file) = context.files.take_for_backup(snapshot.number) {
-            return Ok((snapshot, file?));
+        let took_s = context.now_ms().saturating_sub(snapshot.began_ms) / 1000;
+        if has_ssd_items && settings.save.iter().any(|point| point.seconds < took_s) {
+            tracing::warn!(
+                "save points waited {took_s} s for a backup of the SSD; see l2-transfer-rate and l2-backups"
+            );
+        }
+        match context.files.take_for_backup(snapshot.number) {
+            Some(Err(why)) if has_ssd_items => {
+                tracing::warn!("backing up only the keys in memory: {why}");
+                has_ssd_items = false;
+            }
+            Some(file) => return Ok((snapshot, file?)),
+            // Another snapshot has replaced it.
+            None => {}
         }
     }
 }

@@ -22,7 +22,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use cache::rdb::{self, Check, Encoder, FileParser, Piece};
-use cache::{REDIS_VERSION, SaveState, SaveStats};
+use cache::{BackupScope, REDIS_VERSION, SaveState, SaveStats};
 use environment::{DataFile, FOREVER};
 use l2::DataKey;
 
@@ -38,6 +38,8 @@ use crate::settings::{LiveSettings, human_bytes};
 
 /// Entries verified between two yields of the CPU.
 const PARTS_PER_TURN: u64 = 256;
+/// The space that a backup of the SSD leaves for the AOF and the snapshot file, or a twentieth of a small disk.
+const RESERVE_BYTES: u64 = 1 << 30;
 
 enum Message {
     Part { core: usize, number: u64, pieces: Vec<Piece>, is_last: bool },
@@ -99,6 +101,7 @@ struct Writing {
     path: PathBuf,
     /// The file replaces no other. That of a backup has no name, and `path` is only for messages.
     is_temporary: bool,
+    keeps_reserve: bool,
     check: Check,
     bytes: u64,
     unsynced_bytes: u64,
@@ -124,6 +127,7 @@ impl Writing {
         let keys = key_file::save_keys(settings)?;
         // Only the holder of the snapshot lock uses this name, so a file left by a killed server can be overwritten.
         let name = if is_temporary { "(backup)".to_owned() } else { format!("temp-pinion-{}", settings.dbfilename) };
+        let keeps_reserve = is_temporary && stats.backup_of(number).is_some_and(|it| it.scope != BackupScope::Memory);
         let aside = stats.aside.filter(|aside| aside.number == Some(number));
         let path = aside.as_ref().map_or_else(|| settings.dir.join(name), |aside| aside.path.clone());
         let file = match is_temporary && aside.is_none() {
@@ -152,6 +156,7 @@ impl Writing {
             file,
             path,
             is_temporary,
+            keeps_reserve,
             check,
             bytes,
             unsynced_bytes,
@@ -182,9 +187,16 @@ impl Writing {
         let mut result = self.put(bytes);
         if self.unsynced_bytes >= UNSYNCED_BYTES {
             self.unsynced_bytes = 0;
-            result = result.and_then(|()| self.file.sync_data());
+            result = result.and_then(|()| self.file.sync_data()).and_then(|()| self.check_reserve());
         }
         result.map_err(|error| self.failed(&error))
+    }
+
+    fn check_reserve(&self) -> io::Result<()> {
+        let space = self.keeps_reserve.then(|| rustix::fs::fstatvfs(&self.file.inner).ok()).flatten();
+        let is_low =
+            space.is_some_and(|it| it.f_bavail < it.f_blocks / 20 && it.f_bavail * it.f_frsize < RESERVE_BYTES);
+        if is_low { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -346,6 +358,8 @@ impl Writer {
             return Ok(());
         }
         if is_for_replicas {
+            // It may have replaced the snapshot for a backup, whose file has no name.
+            self.writing = None;
             if self.transfer.add_pieces(number, pieces, is_last)? {
                 self.end(number, Ok(()));
             }

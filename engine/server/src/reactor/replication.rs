@@ -127,7 +127,7 @@ impl Replication {
 
     /// Requests a loan for `begin_full_sync` if a replica needs one. The first core calls this every 100 ms.
     pub fn request_full_sync_if_due(&self, cache: &Cache, loans: &mut Loans) {
-        let is_free = cache.saves.current().is_none() && !cache.saves.is_loading();
+        let is_free = cache.saves.may_start() && !cache.saves.is_loading();
         if self.sink.is_some()
             && is_free
             && cache.primary_role.wants_full_sync()

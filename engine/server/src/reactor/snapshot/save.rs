@@ -143,10 +143,12 @@ impl Saver {
             cache.shards.end_snapshot();
             return false;
         }
-        let is_complete = progress == Progress::Done;
-        if is_complete {
-            cache.saves.note_omitted_keys(number, cache.shards.omitted_from_backup());
+        if cache.shards.has_backup_failed() {
+            sink.give_up(number, "the SSD tier had an I/O error; check its disk");
+            cache.shards.end_snapshot();
+            return false;
         }
+        let is_complete = progress == Progress::Done;
         if is_complete || cache.shards.observers.snapshot_pending_bytes() >= PIECES_BYTES {
             sink.put(number, cache.shards.observers.take_snapshot(), is_complete);
         }

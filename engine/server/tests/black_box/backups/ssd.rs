@@ -42,7 +42,7 @@ fn the_keys_on_the_ssd_are_backed_up_and_restored_or_counted_as_missing() {
     run(&mut client, "CONFIG SET l2-backups yes");
     ctl(&server, "backup").prints(0, &format!("{} keys backed up", saved + omitted));
     assert_eq!((partial.code, saved + omitted), (1, found(&mut client)));
-    assert!(omitted > saved && info_field(&mut client, "rdb_saves") == "0", "the snapshot file is left alone");
+    assert!(omitted > saved && info_field(&mut client, "rdb_saves") == "1", "only the first backup is also a save");
 
     let (mut small, mut client, _directory) = start(&share, "64mb");
     let restore = ctl(&small, "restore --yes --replace --json");
@@ -50,4 +50,27 @@ fn the_keys_on_the_ssd_are_backed_up_and_restored_or_counted_as_missing() {
     assert_eq!((restore.code, keys, keys + missing), (1, found(&mut client), saved + omitted));
     assert!(keys > saved);
     small.log_line(&format!("{missing} keys of the backup are missing"));
+}
+
+#[test]
+fn a_full_sync_and_a_save_do_not_wait_for_a_backup_of_the_ssd() {
+    let share = Share::new();
+    let (server, mut client, _directory) = start(&share, "256mb");
+    run(&mut client, "CONFIG SET l2-transfer-rate 1mb repl-diskless-sync-delay 0");
+    for key in 0..KEYS {
+        let _: () = client.set(key, vec![0_u8; 100_000]).unwrap();
+        testkit::wait_until("it is on the SSD", || run(&mut client, &format!("PINION DEMOTE {key}")) == "int(1)");
+    }
+    let count = info_field(&mut client, "l2_keys");
+    run(&mut client, "PINION BACKUP");
+    testkit::wait_until("the backup reads the SSD", || info_field(&mut client, "rdb_bgsave_in_progress") == "1");
+    assert_eq!(run(&mut client, "SAVE"), "ok");
+    testkit::wait_until("it starts again", || info_field(&mut client, "rdb_bgsave_in_progress") == "1");
+
+    let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);
+    testkit::wait_until("the replica has synced", || info_field(&mut replica.client(), "master_link_status") == "up");
+    assert!(run(&mut client, "PINION BACKUP-JOB 1").contains("taking a snapshot"));
+    run(&mut client, "CONFIG SET l2-transfer-rate 0");
+    testkit::wait_for_reply(&mut client, "PINION BACKUP-JOB 1", |job| job.contains("\"done\""));
+    assert_eq!(ctl(&server, "list --json").json()["backups"][0]["keys"].to_string(), count);
 }
