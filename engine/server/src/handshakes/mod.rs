@@ -224,8 +224,12 @@ impl Handshaker {
     fn close_stalled(&mut self) {
         // A port check or a health check connects without sending anything, so that is not logged.
         while self.pending.take_silent(now_us().saturating_sub(TIMEOUT_US)).is_some() {}
-        while let Some(handshake) = self.pending.take_begun(now_us().saturating_sub(TIMEOUT_US)) {
-            self.note_failure(&handshake, "it did not complete the handshake in time");
+        while let Some(mut handshake) = self.pending.take_begun(now_us().saturating_sub(TIMEOUT_US)) {
+            // On a busy host, it may be this thread that is late.
+            match self.parts.live.tls().current().map(|config| handshake.advance(&config)) {
+                Some(Step::Complete) => self.hand_over(handshake),
+                _ => self.note_failure(&handshake, "it did not complete the handshake in time"),
+            }
         }
         if self.pending.is_crowded(RUNNING_MAX) {
             self.pending.set_aside(now_us().saturating_sub(STALLED_US));
