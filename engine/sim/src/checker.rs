@@ -260,7 +260,7 @@ impl Checker {
             Command::NotRun(keys, since) => return self.check_refusal(history, keys, *since),
             Command::Flush(db) => return self.flushed(history, note.lane, *db..*db + 1),
             Command::FlushAll => return self.flushed(history, note.lane, 0..DATABASE_COUNT as u8),
-            // Keys that only an SSD has are not counted, nor listed.
+            // The history does not know which evicted keys an SSD has kept.
             Command::Size(_) | Command::Keys(_) | Command::Scan(..) if self.layout.has_ssd() => return Ok(()),
             Command::Keys(db) | Command::Scan(db, ..) => {
                 let names = parts::listed(note).ok_or_else(|| format!("a wrong kind of reply: {note:?}"))?;

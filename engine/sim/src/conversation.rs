@@ -645,6 +645,9 @@ impl Conversation {
             self.walk_found.clear();
             self.walk_since = since;
         }
+        if matches!(reply, Reply::Error(text) if text.starts_with(b"TRYAGAIN the SSD tier does not answer")) {
+            return Ok(());
+        }
         let Reply::Array(parts) = reply else { return Err("SCAN did not answer an array".to_owned()) };
         let [Reply::Bulk(next), Reply::Array(names)] = &parts[..] else {
             return Err("SCAN did not answer a cursor and keys".to_owned());

@@ -349,7 +349,7 @@ mod tests {
             rig.cache().shards.observers.write_tiers();
             rig.node().settle_disk();
             rig.maintain();
-            rig.check(&[("DBSIZE", ":0")]);
+            assert_eq!(rig.cache().shards.key_count(), 0);
         };
         rig.check(&[("SET k 100", "+OK")]);
         demote(&mut rig);

@@ -49,9 +49,7 @@ pub struct SaveStats {
     pub saves: u64,
     /// The error of the last save, if it failed.
     pub failure: Option<String>,
-    /// The number of the last snapshot that has ended.
-    pub ended: u64,
-    /// Like `ended`, but ignoring snapshots for replicas and AOF rewrites.
+    /// The number of the last snapshot for the snapshot file that has ended.
     pub ended_for_file: u64,
     /// A save will start as soon as no snapshot is in progress.
     pub is_scheduled: bool,
@@ -265,7 +263,6 @@ impl SaveState {
         if self.current() != Some(number) {
             return;
         }
-        stats.ended = number;
         let aside = stats.aside.as_mut().filter(|aside| aside.number == Some(number));
         let is_aside = aside.map(|aside| aside.outcome = Some(result.clone())).is_some();
         if is_aside || self.is_for_replicas() || stats.backup_of(number).is_some_and(|backup| backup.is_temporary) {

@@ -86,6 +86,10 @@ fn walk(node: &mut Node) -> Vec<String> {
         found.extend(texts.map(str::to_owned));
         if cursor == "0" {
             found.sort_unstable();
+            // Only the SSD may repeat keys.
+            if node.cache(cache::CoreId(0)).has_tiers() {
+                found.dedup();
+            }
             return found;
         }
     }

@@ -148,10 +148,9 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
             "evicted a list, stream or sorted set: if it was a job queue, its jobs are lost; \
              for queues, set maxmemory-policy noeviction"
         ),
-        Incident::SsdFull => tracing::warn!(
-            "the SSD tier is full, and drops its oldest items during {example}: {count} lost; raise l2-size to \
-             keep them"
-        ),
+        Incident::SsdFull => {
+            tracing::warn!("the SSD tier drops its oldest items during {example}: {count} lost; raise l2-size");
+        }
         Incident::SsdRefused => tracing::warn!(
             "items of a transfer have not reached an SSD tier: {count} lost; see the l2_refused fields in INFO"
         ),

@@ -174,6 +174,7 @@ fn a_woken_move_appends_to_a_destination_on_the_ssd() {
     });
     testkit::wait_for_field(&mut server.client(), "blocked_clients", "2");
     let (mut fillers, value) = (0..15_000, value.repeat(40));
+    assert_eq!(run("CONFIG SET l2-scan no"), "ok");
     while run("KEYS *to") != "array([])" {
         (0..500).for_each(|_| _ = run(&format!("SET {} {value}", fillers.next().expect("the lists are evicted"))));
     }

@@ -254,8 +254,8 @@ fn flushed_keys_do_not_return_after_a_crash() {
 fn a_flush_during_a_rewrite_is_in_the_snapshot_when_it_is_answered() {
     let dir = tempfile::tempdir().unwrap();
     let (mut server, mut client) = Server::start_in(dir.path(), &[&SAVE[..], &AOF].concat());
-    let fill = "for i = 1, 100000 do redis.call('SET', 'key:' .. i, i) end";
-    redis::cmd("EVAL").arg(fill).arg(0).exec(&mut client).unwrap();
+    let pairs = Vec::from_iter((0..100_000).map(|number| (format!("key:{number}"), number)));
+    pairs.chunks(10_000).for_each(|pairs| redis::cmd("MSET").arg(pairs).exec(&mut client).unwrap());
     assert_eq!(run(&mut client, "SAVE"), "ok");
     redis::cmd("BGREWRITEAOF").exec(&mut client).unwrap();
     wait_for_info(&mut client, &["aof_rewrite_scheduled:0"]);

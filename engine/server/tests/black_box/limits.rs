@@ -288,7 +288,7 @@ fn unfinished_requests_of_all_clients_share_one_bound() {
     let server = Server::start(&["--maxmemory", "64mb"]);
     let mut stream = server.connect();
     exchange(&mut stream, b"SET k v\r\n", b"+OK\r\n");
-    let before = resident_bytes(&server);
+    let (before, code_before) = (peak_bytes(&server), status_bytes(&server, "RssFile:"));
     let argument = format!("$16000\r\n{}\r\n", "a".repeat(16_000));
     let mut unfinished: Vec<RawConnection> = (0..8)
         .map(|_| {
@@ -301,8 +301,10 @@ fn unfinished_requests_of_all_clients_share_one_bound() {
     for client in &mut unfinished {
         exchange(client, b"", b"+PONG\r\n");
     }
-    let grown = peak_bytes(&server).saturating_sub(before);
-    assert!(grown < 24 << 20, "grew by {grown} bytes for unfinished requests");
+    // One request beyond the bound takes up to 16 MiB, and the others 8. Two beyond it would take 30.
+    let code_bytes = status_bytes(&server, "RssFile:").saturating_sub(code_before);
+    let grown = peak_bytes(&server).saturating_sub(before + code_bytes);
+    assert!(grown < 27 << 20, "grew by {grown} bytes for unfinished requests");
     // The key stored earlier may have been evicted to make room for the unfinished requests.
     exchange(&mut stream, b"PING\r\nSET k v\r\n", b"+PONG\r\n+OK\r\n");
 }

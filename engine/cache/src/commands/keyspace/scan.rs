@@ -334,6 +334,7 @@ mod tests {
     #[test]
     fn a_small_scan_finishes_in_one_call() {
         check(&[
+            ("CONFIG SET l2-scan no", "+OK"),
             ("SCAN 0 COUNT 100", "['0' []]"),
             ("SET k v", "+OK"),
             ("SCAN 0 COUNT 100", "['0' ['k']]"),

@@ -63,7 +63,7 @@ pub(super) fn poll_save(cache: &mut Cache, number: u64, reply: &mut Reply<'_>) -
         return JobState::Parked;
     }
     let stats = cache.saves.stats();
-    if stats.ended != number {
+    if stats.ended_for_file != number {
         cache.reply_error(&CommandError::text("ERR the snapshot was superseded by a later one"), reply);
         return JobState::Done;
     }

@@ -159,7 +159,7 @@ fn a_get_falls_through_memory_and_ssd_and_no_old_value_returns() {
         (0..COUNT).for_each(|it| assert!(client.get::<_, String>(format!("o:{it}")).expect("GET") == value(it)));
         stat(&mut client, "gets") == before
     });
-    assert!(testkit::query::<usize>(&mut client, "DBSIZE") < COUNT, "some are only on the SSD");
+    assert_ne!(testkit::info_field(&mut client, "l2_keys"), "0", "some are only on the SSD");
     let expected = |number: usize| [Some("new".into()), None, Some(value(number))][number % 15 / 7].clone();
     for number in (0..COUNT).step_by(5) {
         let command = ["SET o:N new", "DEL o:N", "GET o:N"][number % 15 / 7].replace('N', &number.to_string());
