@@ -313,6 +313,20 @@ fn scan_finds_keys_that_move_while_a_full_tier_reuses_its_regions() {
 }
 
 #[test]
+fn a_large_value_that_has_lost_a_chunk_is_not_listed() {
+    let mut rig = with_ssd();
+    for key in (0..100).map(|number| format!("{{a}}{number}")) {
+        rig.run_args(&[b"SET", key.as_bytes(), &vec![b'x'; 900_000]]);
+        rig.run(&format!("PINION DEMOTE {key}"));
+        rig.node().settle_disk();
+    }
+    let mut listed = rig.scan("");
+    listed.sort_by_key(|key| (key.len(), key.clone()));
+    assert!((1..100).contains(&listed.len()));
+    rig.check(&[(&format!("STRLEN {}", listed[0]), ":900000")]);
+}
+
+#[test]
 fn dbsize_and_randomkey_cover_the_ssd() {
     let mut rig = with_ssd();
     rig.run_args(&[b"SET", b"large", &vec![b'x'; 600_000]]);

@@ -9,7 +9,7 @@
 use item::Record;
 
 use super::{Step, Tier, Walk};
-use crate::frame::{Frame, Part};
+use crate::frame::{self, Frame, Part};
 use crate::slot::Slot;
 
 /// The keyspaces that are counted: those of the databases.
@@ -37,6 +37,8 @@ pub(super) struct Tally {
     expires_ms: Option<u64>,
     /// An earlier process wrote the region, and all its slots count for database 0.
     is_assumed: bool,
+    /// It has chunks or heads of large values.
+    has_large: bool,
 }
 
 impl Tally {
@@ -165,7 +167,7 @@ impl Tier {
             self.count_as(frame.id, None);
             return;
         };
-        self.note_frame(file_offset, frame.bytes, record);
+        self.note_frame(file_offset, frame.bytes, record, frame.part);
         self.count_as(frame.id, (frame.part != Part::Chunk).then_some(record.keyspace().0));
     }
 
@@ -186,6 +188,13 @@ impl Tier {
 
     /// Ends a region's generation, and so drops its keys.
     pub(crate) fn empty_region(&mut self, region: u32) {
+        if self.census.regions[region as usize].has_large || self.census.regions[region as usize].is_assumed {
+            // The heads of its chunks no longer count.
+            let sequence_of = |region| frame::sequence_of(self.shared.generation(region));
+            let last = sequence_of(region) + self.head_lag();
+            let later = (0..).zip(&mut self.census.regions).filter(|(at, it)| it.has_large && sequence_of(*at) <= last);
+            later.for_each(|(_, tally)| tally.expires_ms = Some(0));
+        }
         self.shared.end_generation(region);
         self.has_reclaimed = true;
         let counts = std::mem::take(&mut self.census.regions[region as usize]).counts;
@@ -193,9 +202,10 @@ impl Tier {
     }
 
     /// Records a frame in its region's tally, without counting it.
-    pub(super) fn note_frame(&mut self, file_offset: u64, bytes: usize, record: Record<'_>) {
+    pub(super) fn note_frame(&mut self, file_offset: u64, bytes: usize, record: Record<'_>, part: Part) {
         let (region, offset) = self.geometry.region_of(file_offset);
         let tally = &mut self.census.regions[region as usize];
+        tally.has_large |= part != Part::Whole;
         tally.end = tally.end.max(offset + bytes as u32);
         tally.expires_ms = tally.expires_ms.into_iter().chain(record.expires_at_ms()).min();
         if let Some(has_frames) = tally.has_frames.get_mut(usize::from(record.keyspace().0)) {

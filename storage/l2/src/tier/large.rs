@@ -218,6 +218,19 @@ impl Tier {
         Some((slot, self.generation_of(slot)?.1))
     }
 
+    /// False if a head has outlived one of its chunks.
+    pub(super) fn has_all_chunks(&self, head: &Frame<'_>) -> bool {
+        let [hash, length, ..] = *head.value.unwrap_or_default().as_chunks().0 else { return false };
+        let mut starts = (FIRST_BYTES..u64::from_le_bytes(length) as usize).step_by(CHUNK_BYTES);
+        starts.all(|at| self.holds(chunk_id(head.id, u64::from_le_bytes(hash), at)))
+    }
+
+    /// The most regions that are opened between the first chunk of a value and its head.
+    pub(super) fn head_lag(&self) -> u64 {
+        let lag_bytes = 2 * (self.value_bytes_max + self.pieces_max * crate::PIECE_BYTES);
+        (lag_bytes.div_ceil(self.geometry.region_bytes as usize) + Kind::ALL.len()) as u64
+    }
+
     /// The item of a complete assembly, if it is intact and still valid.
     pub(super) fn assembled(&self, Assembly { epoch, hash, item, .. }: Assembly, now_ms: u64) -> Option<LargeItem> {
         (xxh3_64(&item.value) == hash && self.is_alive(epoch, item.item().record, now_ms)).then_some(item)

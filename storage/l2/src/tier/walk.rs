@@ -169,10 +169,8 @@ impl Tier {
     /// True if the walk of a backup has yet to read a region.
     pub(crate) fn is_needed_for_backup(&self, region: u32) -> bool {
         // A large value is read at its head, which follows its chunks and what was written between them.
-        let lag_bytes = 2 * (self.value_bytes_max + self.pieces_max * crate::PIECE_BYTES);
-        let lag = lag_bytes.div_ceil(self.geometry.region_bytes as usize) + Kind::ALL.len();
         let sequence = frame::sequence_of(self.shared.generation(region));
-        self.backup().is_some_and(|backup| backup.unread_sequence <= sequence + lag as u64)
+        self.backup().is_some_and(|backup| backup.unread_sequence <= sequence + self.head_lag())
     }
 
     fn backup(&self) -> Option<&Backup> {
@@ -282,6 +280,7 @@ impl Tier {
         let epoch = |record: &Record<'_>| frame.epoch.wrapping_add(self.ignored_flushes(yields, record.keyspace().0));
         let record = Record::parse(frame.record).ok().filter(|record| self.is_alive(epoch(record), *record, now_ms));
         let is_yielded = self.is_yielded(yields, frame.id, (span.at, span.generation));
+        let record = record.filter(|_| frame.part != Part::Head || !is_yielded || self.has_all_chunks(&frame));
         if yields == Yields::Recounted && is_yielded {
             self.recount_frame(&frame, span.at, record);
         }

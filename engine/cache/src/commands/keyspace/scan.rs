@@ -161,16 +161,18 @@ fn check_ssd_is_readable(cache: &mut Cache, call: &Call<'_>) -> Result<(), Comma
         return Ok(());
     }
     let (keyspace, cores) = (call.keyspace, cache.shards.held_cores());
-    let counts = cache.shards.map_cores(cores, |shards| {
+    let have_keys = cache.shards.map_cores(cores, |shards| {
         shards.request_ssd_recount(keyspace);
-        shards.ssd_len(keyspace)
+
+        // After a restart, only a recount tells the databases apart.
+        shards.ssd_len(keyspace) > 0 || shards.ssd_recount_age_ms().is_some()
     });
-    match counts.iter().sum() {
-        0_u64 => Ok(()),
-        count => Err(CommandError::new(format!(
-            "ERR scripts and transactions cannot list the keys on the SSD, which has {count}; send the command by \
-             itself, use INVALIDATE, or set l2-scan to no"
-        ))),
+    match have_keys.contains(&true) {
+        false => Ok(()),
+        true => Err(CommandError::text(
+            "ERR scripts and transactions cannot list the keys on the SSD; send the command by itself, use \
+             INVALIDATE, or set l2-scan to no",
+        )),
     }
 }
 
