@@ -4,6 +4,7 @@
 //! - The instance's role is used only if no variable names another. An incomplete set of variables is an error.
 //! - The system's CAs stay trusted beside a CA file, because STS is public even if the bucket's service is not.
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use futures_util::future::BoxFuture;
@@ -43,6 +44,9 @@ pub(crate) fn configure(
             (Key::StsEndpoint, variables("AWS_ENDPOINT_URL_STS")),
         ]
     } else if let Some(url) = relative.or_else(|| variables(FULL_URI)) {
+        if !is_protected(&url) {
+            return Err(format!("{FULL_URI} must use https, or a loopback or link-local address"));
+        }
         let given = variables(TOKEN).map(|text| Token::Given(Hidden(text)));
         token = variables(TOKEN_FILE).map(|path| Token::File(path.into())).or(given);
         // `object_store` ignores the URL unless there is a token file. `RoleClient` replaces the empty token.
@@ -61,6 +65,15 @@ pub(crate) fn configure(
     let builder = builder.with_http_connector(RoleConnector { ca_file, cas, token });
     let values = values.into_iter().filter_map(|(key, value)| Some((key, value?)));
     Ok(values.fold(builder, |builder, (key, value)| builder.with_config(key, value)))
+}
+
+/// True if the token and the credentials do not cross a network in plain text.
+fn is_protected(url: &str) -> bool {
+    let is_local = |host: &str| {
+        matches!(host, "localhost" | "[::1]" | "[fd00:ec2::23]")
+            || host.parse().is_ok_and(|it: Ipv4Addr| it.is_loopback() || it.is_link_local())
+    };
+    reqwest::Url::parse(url).is_ok_and(|url| url.scheme() == "https" || url.host_str().is_some_and(is_local))
 }
 
 /// What authorizes a container at its credentials endpoint.
@@ -114,5 +127,14 @@ impl HttpService for RoleClient {
             }
             self.client.execute(request).await
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_token_goes_only_to_this_host_or_over_tls() {
+        let urls = ["http://127.0.0.1:9/a", super::ECS_AGENT, "https://example.com/a", "http://example.com/a"];
+        assert_eq!(urls.map(super::is_protected), [true, true, true, false]);
     }
 }
