@@ -44,7 +44,7 @@ fn try_bucket(target: &Target, answer: &mut Answer, is_target: bool) -> Option<(
     let (severity, summary) =
         match check_bucket(&other.map_or_else(|| target.clone(), |it| survey::target_of(target, it))) {
             Ok(remark) => (Severity::Notice, format!("The bucket of the backups: {}", remark?)),
-            Err(why) => (Severity::Warning, format!("Backups would fail on {why}")),
+            Err(why) => (Severity::Warning, format!("Backups or their retention would fail on {why}")),
         };
     let remedy = "Check the bucket and its credentials with `pinion --check-config`.".to_owned();
     let node = status.cluster.is_some().then(|| answer.address.clone());

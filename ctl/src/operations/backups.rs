@@ -213,7 +213,7 @@ fn choose<'b>(
     if let Some((id, damage)) =
         choices.iter().map(|it| it.0).chain(hidden).find_map(|it| Some((&it.id, it.damage.as_ref()?)))
     {
-        return Err(format!("the backup {id} {damage}; choose an earlier one with --until"));
+        return Err(format!("the backup {id} {damage}; restore an earlier one with --until"));
     }
     if choices.is_empty() {
         return Err(format!("{name} has no backup from that time or earlier; run pinion-ctl list"));
@@ -244,7 +244,7 @@ fn check_existing_data(servers: &mut [Server], replaces: bool, output: &mut Outp
             output.say(&format!("{title} All items on the SSD tier of {address} will be DELETED."));
         }
         let keys = |line: &str| line.split_once(":keys=")?.1.split(',').next()?.parse::<u64>().ok();
-        match info.lines().filter_map(keys).sum() {
+        match info.lines().filter_map(keys).sum::<u64>() + crate::link::info_number(&info, "l2_keys") {
             0 => {}
             keys if replaces => {
                 let title = Style::Bold.paint(Style::Red.paint("WARNING:"));

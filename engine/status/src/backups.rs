@@ -118,16 +118,18 @@ pub fn newest_by_slot(backups: &[&Backup]) -> Vec<(RangeInclusive<u16>, Option<u
 
 /// The backups that `own`'s node may delete: those of its server or cluster that share a slot with `own`, and that
 /// `keep` needs for none of their slots. The newest backup with keys stays regardless, so that a node
-/// which has restarted empty does not push it out. So does `own`, which a clock that ran ahead may have outranked.
+/// which has restarted empty does not push it out. So do the newest with the keys of the SSD, and `own`.
 pub fn expendable<'b>(backups: &'b [Backup], own: &Backup, keep: Retention) -> Vec<&'b Backup> {
     let peers: Vec<&Backup> = backups.iter().filter(|it| it.name == own.name && it.cluster == own.cluster).collect();
     let (mut is_needed, mut is_shared) = (vec![false; peers.len()], vec![false; peers.len()]);
     for slot in uniform_ranges(&peers).map(|slots| *slots.start()) {
-        let (mut intact_count, mut has_keys) = (0, false);
+        let (mut intact_count, mut has_keys, mut has_all_keys) = (0, false, false);
         let (mut days, mut weeks) = (Vec::new(), Vec::new());
         for index in ranked(&peers, slot) {
-            let is_intact = peers[index].damage.is_none();
-            let is_first_with_keys = is_intact && !has_keys && peers[index].keys > 0;
+            // One from a clock that ran ahead takes no place from the others.
+            let is_intact = peers[index].damage.is_none() && peers[index].taken_ms < own.taken_ms + DAY_MS;
+            let is_complete = peers[index].omitted_keys == 0;
+            let is_first_with_keys = is_intact && peers[index].keys > 0 && (!has_keys || is_complete && !has_all_keys);
             is_needed[index] |= intact_count < keep.last || is_first_with_keys || peers[index].id == own.id;
             let day = peers[index].taken_ms / DAY_MS;
             // Day 0 was a Thursday.
@@ -140,6 +142,7 @@ pub fn expendable<'b>(backups: &'b [Backup], own: &Backup, keep: Retention) -> V
             is_shared[index] |= own.rank(slot).is_some();
             intact_count += usize::from(is_intact);
             has_keys |= is_first_with_keys;
+            has_all_keys |= is_first_with_keys && is_complete;
         }
     }
     (0..peers.len()).filter(|index| is_shared[*index] && !is_needed[*index]).map(|index| peers[index]).collect()
@@ -221,6 +224,13 @@ mod tests {
         }
         let kept = Vec::from_iter(backups.iter().map(|it| it.id.as_str()));
         assert_eq!(kept, ["10 23h", "17 23h", "19 23h", "20 23h", "21 4h", "21 5h"]);
+    }
+
+    #[test]
+    fn neither_partial_nor_future_backups_push_out_a_good_one() {
+        let with = |id, taken_ms, omitted_keys| Backup { omitted_keys, ..backup(id, taken_ms, 0..=9, 0) };
+        assert_eq!(deleted(&[with("a", 1, 0), with("b", 2, 0), with("c", 3, 5), with("d", 4, 5)], 1), ["a", "c"]);
+        assert_eq!(deleted(&[with("a", 1, 0), with("b", 2, 0), with("c", 9 * DAY_MS, 0), with("d", 4, 0)], 2), ["a"]);
     }
 
     #[test]

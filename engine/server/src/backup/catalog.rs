@@ -168,7 +168,11 @@ impl Catalog {
         for id in store.directories(&format!("{name}/data")).await?.iter().filter(|id| is_id(id)) {
             let is_old = self.parts.get(id).is_some_and(|parts| now_ms - parts.newest_ms > ABANDONED_AFTER_MS);
             let is_listed = self.backups.binary_search_by(|backup| backup.id.cmp(id)).is_ok();
-            if !is_listed && (is_old || id.ends_with(&node_tag(node))) {
+            // A versioned bucket still lists the directories of deleted backups.
+            let is_gone = !matches!(store.url(), bucket::Url::File(_))
+                && !self.backups.is_empty()
+                && !self.parts.contains_key(id);
+            if !is_listed && !is_gone && (is_old || id.ends_with(&node_tag(node))) {
                 tracing::info!("deleting the parts of the incomplete backup {id}");
                 outcome = outcome.and(store.delete_all(&data_directory(name, id)).await);
             }

@@ -174,7 +174,7 @@ fn a_damaged_backup_is_never_restored_in_part() {
 
     fs::write(&part, &bytes[..1000]).unwrap();
     ctl(&empty, "list").prints(1, "of its");
-    ctl(&empty, "restore --yes").fails(3, "choose an earlier one with --until");
+    ctl(&empty, "restore --yes").fails(3, "restore an earlier one with --until");
     fs::write(share.path(&format!("a/manifests/{second}.json")), "{").unwrap();
     ctl(&empty, "restore --yes").fails(3, "damaged manifest");
     ctl(&empty, &format!("restore --yes --until {first}")).prints(0, "1 key restored");
