@@ -318,11 +318,15 @@ fn a_large_value_that_has_lost_a_chunk_is_not_listed() {
     for key in (0..100).map(|number| format!("{{a}}{number}")) {
         rig.run_args(&[b"SET", key.as_bytes(), &vec![b'x'; 900_000]]);
         rig.run(&format!("PINION DEMOTE {key}"));
-        rig.node().settle_disk();
+        for _ in 0..10 {
+            rig.maintain();
+            rig.node().each(|cache| cache.shards.observers.write_tiers());
+            rig.node().settle_disk();
+        }
     }
     let mut listed = rig.scan("");
     listed.sort_by_key(|key| (key.len(), key.clone()));
-    assert!((1..100).contains(&listed.len()));
+    assert!((1..100).contains(&listed.len()), "{listed:?}");
     rig.check(&[(&format!("STRLEN {}", listed[0]), ":900000")]);
 }
 
