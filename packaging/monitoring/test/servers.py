@@ -35,6 +35,11 @@ dsn = "{dsn}"
 key = "product:{{id:i64}}"
 read = "SELECT id, name FROM product WHERE id = ANY($1) AND (SELECT pause())"
 invalidate = {{ publication = "cache", table = "product", key = "id" }}
+
+[[origin]]
+name = "documents"
+url = "file://{documents}"
+key = "doc:{{id:i64}}"
 """
 SCHEMA = """
 CREATE TABLE product AS SELECT id::bigint, 'product ' || id AS name FROM generate_series(1, 10000) id;
@@ -84,7 +89,7 @@ class Server:
 
 
 class Postgres:
-    """A database with the table `product`, and a configuration file that makes it an origin."""
+    """A database with the table `product`, and a configuration file that makes it and a directory origins."""
 
     def __init__(self, sandbox: Sandbox) -> None:
         installed = sorted(Path("/usr/lib/postgresql").glob("*/bin/postgres"))
@@ -107,7 +112,9 @@ class Postgres:
         self.execute(SCHEMA)
         self.delay_queries(0)
         self.origin_file = sandbox.directory / "origin.toml"
-        self.origin_file.write_text(ORIGIN.format(dsn=self.dsn))
+                documents = sandbox.directory / "documents"
+        documents.mkdir()
+        self.origin_file.write_text(ORIGIN.format(dsn=self.dsn, documents=documents))
 
     def execute(self, statements: str) -> None:
         run(self.programs / "psql", "--no-psqlrc", "--set=ON_ERROR_STOP=1", self.dsn, stdin=statements)
