@@ -19,7 +19,7 @@ use tonic::{Request, Status};
 use crate::channels::{Channels, NodeChannel};
 use crate::codec::{self, Malformed};
 use crate::raft::{Member, Types, Vote};
-use crate::route::Route;
+use crate::route::{Route, first_reply};
 use crate::wire;
 use crate::wire::raft_client::RaftClient;
 
@@ -56,11 +56,7 @@ impl RaftNetworkFactory<Types> for Links {
 
 impl Link {
     fn client(&self) -> Result<RaftClient<NodeChannel>, Unreachable<Types>> {
-        self.client_of(&self.member)
-    }
-
-    fn client_of(&self, member: &Member) -> Result<RaftClient<NodeChannel>, Unreachable<Types>> {
-        let channel = self.links.channels.to(member, &self.links.views.borrow());
+        let channel = self.links.channels.to(&self.member, &self.links.views.borrow());
         channel.map(RaftClient::new).map_err(|status| unreachable(&status))
     }
 }
@@ -116,14 +112,17 @@ impl RaftNetworkV2<Types> for Link {
             entries: request.entries.iter().map(codec::entry).collect(),
             committed: request.leader_commit.as_ref().map(codec::log_id),
         };
-        let message = timed(message, STORE_TIMEOUT);
-        let relay = self.route.begin(&self.links.views.borrow(), self.links.own, Some(self.member.node));
-        let reply = match &relay {
-            None => self.client()?.append(message).await,
-            Some(relay) => self.client_of(relay)?.relay_append(message).await,
-        };
-        let reply = reply.map_err(|status| unreachable(&status))?;
-        self.route.confirm();
+        let paths = self.route.begin(&self.links.views.borrow(), self.links.own, Some(self.member.node));
+        let replies = first_reply(paths, |relay| {
+            let channel = self.links.channels.to(relay.as_ref().unwrap_or(&self.member), &self.links.views.borrow());
+            let message = timed(message.clone(), STORE_TIMEOUT);
+            async move {
+                let mut client = RaftClient::new(channel?);
+                if relay.is_some() { client.relay_append(message).await } else { client.append(message).await }
+            }
+        });
+        let (reply, path) = replies.await.map_err(|status| unreachable(&status))?;
+        self.route.confirm(path);
         Ok(read_append_reply(reply.into_inner()).map_err(|error| malformed(&error))?)
     }
 

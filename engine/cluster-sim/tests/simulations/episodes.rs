@@ -81,6 +81,23 @@ fn a_leader_that_is_cut_off_or_suspended_grants_itself_no_lease() {
 }
 
 #[test]
+fn a_leader_with_one_working_link_costs_no_primary_its_lease() {
+    simulated(|| {
+        let cluster = Cluster::form(Settings { node_count: 6, replicas: 0, ..Settings::default() });
+        let leader = cluster.survey().leader.unwrap();
+        let mut others = Vec::from_iter((0..6).map(|node| cluster.server(node).process.host()));
+        let (host, due) = (others.remove(leader), kernel::now() + ms(1000));
+        spawn(move || {
+            cluster_sim::wait_until("the fault is due", || kernel::now() >= due);
+            others[1..].iter().for_each(|other| set_link(*other, host, LinkFault::Cut));
+        });
+        // This fault cuts nothing itself. Its end repairs the links.
+        pass(&cluster, &[(leader, Kind::Network(LinkFault::Cut, 0), 0, 5000)]);
+        assert_eq!(cluster.survey().leader, Some(leader));
+    });
+}
+
+#[test]
 fn a_lease_that_arrives_late_ends_no_later() {
     simulated(|| {
         let cluster = one_shard(Settings::default());

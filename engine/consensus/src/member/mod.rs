@@ -223,7 +223,7 @@ struct Inner {
     must_record: AtomicBool,
     suspension: Mutex<leading::Suspension>,
     /// The route to the leader. Reports choose it, and the other requests follow them.
-    route: Mutex<(Route, Option<raft::Member>)>,
+    route: Mutex<Route>,
     /// The end of this node's lease, on the host's clock.
     leased_until: Mutex<Duration>,
     /// The factor by which election timeouts are lengthened for slow disks.

@@ -50,7 +50,7 @@ impl Member {
     /// A client that reaches the leader on the route of the last successful report, and whether that is a relay. `None`
     /// if this node is the leader.
     pub(super) fn client_to_leader(&self) -> Result<Option<(ClusterClient<NodeChannel>, bool)>, Status> {
-        let (leader, relay) = (self.leader(), lock(&self.0.route).1.clone());
+        let (leader, relay) = (self.leader(), lock(&self.0.route).path());
         match (leader, relay) {
             (Ok(None), _) => Ok(None),
             (_, Some(relay)) => Ok(Some((self.client_of(&relay)?, true))),

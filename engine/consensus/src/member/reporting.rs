@@ -13,6 +13,7 @@ use super::leading::{chosen_voters, wanted_voters};
 use super::proposing::await_other_leader;
 use super::{Current, Member, RETRY_AFTER, RaftStatus, lock};
 use crate::error::Error;
+use crate::route::{Route, first_reply};
 use crate::{report_codec, wire};
 
 /// Time allowed for the cores to apply a new view before the next report.
@@ -169,22 +170,24 @@ impl Member {
             return Ok(report_codec::read_grant(&reply));
         }
         let leader = leader.ok().flatten();
-        let relay = lock(&self.0.route).0.begin(&known, own, leader.as_ref().map(|leader| leader.node));
-        let next_hop = relay.as_ref().or(leader.as_ref()).ok_or(Unanswered::Failed)?;
-        let mut client = self.client_of(next_hop).map_err(|_| Unanswered::Failed)?;
-        let request = wire::ReportRequest { may_relay: relay.is_some(), ..request };
+        let paths = lock(&self.0.route).begin(&known, own, leader.as_ref().map(|leader| leader.node));
+        let replies = first_reply(paths, |relay| {
+            let next_hop = relay.as_ref().or(leader.as_ref()).expect("a direct path has a target");
+            let client = self.client_of(next_hop);
+            let request = wire::ReportRequest { may_relay: relay.is_some(), ..request.clone() };
+            async move { client?.report(request).await.inspect_err(|status| self.note_refusal(status)) }
+        });
         let reply = tokio::select! {
             () = await_other_leader(current) => Err(Unanswered::Failed),
-            reply = timeout(timing.lease * 4 / 10, client.report(request)) => reply.map_err(|_| Unanswered::Late),
+            reply = timeout(timing.lease * 4 / 10, replies) => reply.map_err(|_| Unanswered::Late),
         };
         let mut route = lock(&self.0.route);
         if reply.as_ref().is_err_and(|why| *why == Unanswered::Failed) {
             // The route to a new leader starts out direct.
-            *route = Default::default();
+            *route = Route::default();
         }
-        let reply = reply?.inspect_err(|status| self.note_refusal(status)).map_err(|_| Unanswered::Failed)?;
-        route.0.confirm();
-        route.1 = relay;
+        let (reply, path) = reply?.map_err(|_| Unanswered::Failed)?;
+        route.confirm(path);
         if reply.get_ref().has_diverged {
             lock(&self.0.standing).diverged_log = Some(current.id);
             self.revoke();
