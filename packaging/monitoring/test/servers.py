@@ -112,7 +112,7 @@ class Postgres:
         self.execute(SCHEMA)
         self.delay_queries(0)
         self.origin_file = sandbox.directory / "origin.toml"
-                documents = sandbox.directory / "documents"
+        documents = sandbox.directory / "documents"
         documents.mkdir()
         self.origin_file.write_text(ORIGIN.format(dsn=self.dsn, documents=documents))
 
