@@ -15,9 +15,9 @@ use std::time::Duration;
 use environment::Environment;
 use socket2::{Domain, Protocol, SockAddr, Socket, TcpKeepalive, Type};
 
-/// A busy port is retried for a second: after SIGKILL, the kernel takes a moment to tear down the old process's ring
-/// and release its port.
-const BUSY_RETRIES: u32 = 40;
+/// A busy port is retried for five seconds: after SIGKILL, the kernel tears down the old process's ring in the
+/// background, and only then releases its port. A busy host delays that.
+const BUSY_RETRIES: u32 = 200;
 const BUSY_RETRY_EVERY: Duration = Duration::from_millis(25);
 
 /// The options of a TCP listener.
