@@ -33,6 +33,8 @@ pub struct Evidence {
     pub late_us: u64,
     /// The part of it in which it waited for shards.
     pub lent_us: u64,
+    /// The part of it in DEBUG SLEEP. Context switches do not always show that: an idle sleep may return at once.
+    pub paused_us: u64,
     /// It should have woken from a sleep then.
     pub has_overslept: bool,
     /// Its CPU time.
@@ -56,7 +58,7 @@ impl Evidence {
         let was_preempted = self.growth(|it| it.usage.involuntary_switches) > 0;
         assign(Cause::OtherCore, self.lent_us);
         assign(Cause::PageFaults, fault_us);
-        assign(Cause::OwnWork, self.cpu_us - fault_us);
+        assign(Cause::OwnWork, (self.cpu_us - fault_us).saturating_add(self.paused_us));
         assign(Cause::CpuQuota, self.throttled_us);
         assign(Cause::RunQueue, if was_preempted { self.growth(|it| it.queued_us) } else { 0 });
         assign(Cause::PageFaults, all_if(self.growth(|it| it.usage.major_faults) > 0));
@@ -101,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_late_tick_is_divided_among_its_causes() {
-        let cases: [(Change, &str); 8] = [
+        let cases: [(Change, &str); 9] = [
             (|it, _| it.cpu_us = 5200, "own-work 5000"),
             (|it, after| (it.cpu_us, after.usage.minor_faults) = (5000, 2000), "own-work 1000, page-faults 4000"),
             (|_, after| after.usage.major_faults = 1, "own-work 100, page-faults 4900"),
@@ -112,6 +114,7 @@ mod tests {
             (|it, after| (it.throttled_us, after.queued_us) = (9000, 5100), "own-work 100, cpu-quota 4900"),
             (|_, after| after.usage.voluntary_switches = 41, "own-work 5000"),
             (|it, _| it.lent_us = 4950, "own-work 50, other-core 4950"),
+            (|it, _| it.paused_us = 4900, "own-work 5000"),
             (|_, _| {}, "own-work 100, hypervisor 4900"),
         ];
         for (change, expected) in cases {

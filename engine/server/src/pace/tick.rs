@@ -44,6 +44,8 @@ pub struct Activity {
     pub is_lent: bool,
     /// A wait for the replies of other cores that was late.
     pub awaited_us: u64,
+    /// The time that DEBUG SLEEP has asked for.
+    pub paused_us: u64,
 }
 
 /// An estimate of the CPU time of a sleep, and of the sends before it.

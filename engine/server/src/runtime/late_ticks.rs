@@ -73,7 +73,7 @@ impl LateTicks {
     /// Takes readings, and records what was late since the last. Call it with `reads_all` every 100 ms.
     #[cold]
     pub fn explain(&mut self, core: &mut Core, reads_all: bool) {
-        let Activity { busy_us, late_us, lent_us, has_overslept, awaited_us, .. } =
+        let Activity { busy_us, late_us, lent_us, paused_us, has_overslept, awaited_us, .. } =
             std::mem::take(&mut core.ticks.activity);
         let before_us = std::mem::replace(&mut self.cpu_us, cpu_us());
         if late_us + awaited_us == 0 && !reads_all {
@@ -81,7 +81,7 @@ impl LateTicks {
         }
         let (cpu_us, counters) =
             ((self.cpu_us - before_us).saturating_sub(busy_us), self.read_counters(core.ticks.sleeps()));
-        let mut evidence = Evidence { late_us, lent_us, has_overslept, cpu_us, throttled_us: 0, counters };
+        let mut evidence = Evidence { late_us, lent_us, paused_us, has_overslept, cpu_us, throttled_us: 0, counters };
         if late_us > 0 || evidence.of_wake_ups() != CauseTimes::default() {
             evidence.throttled_us = self.read_throttling();
         }

@@ -85,7 +85,10 @@ fn apply_all(core: &mut Core) {
                     connection.assembler = Assembler::new(Protocol::Memcache);
                 }
             }
-            Effect::Sleep(time) => (core.sleep)(time),
+            Effect::Sleep(time) => {
+                (core.sleep)(time);
+                core.ticks.activity.paused_us += time.as_micros() as u64;
+            }
             Effect::Save if core.stopping => {}
             Effect::Save => core.saver.request_if_due(&core.cache, &mut core.loans),
             Effect::Stop { client, saves, is_forced, is_immediate } => {
