@@ -187,6 +187,9 @@ pub struct PlanOptions {
     /// The mean size of a key with its value [default: 1kb, or the server's]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub item_size: Option<f64>,
+    /// The percentage of their size that items keep with Pinion's compression [default: 100, or the server's]
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
+    pub compressed_size: Option<f64>,
     /// The share of writes among the requests [default: 10, or the server's]
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     pub writes: Option<f64>,

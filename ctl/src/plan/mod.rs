@@ -82,6 +82,9 @@ fn sentences(workload: &Workload, plans: &[Plan]) -> Vec<String> {
             whole(own.requests_per_s_max)
         ),
     ];
+    if workload.compressed_share < 1.0 {
+        lines.push(format!("With compression, items keep {:.0} % of their size.", workload.compressed_share * 100.0));
+    }
     lines.extend(caveats(workload, own).map(str::to_owned));
     if own.ssd_bytes > 0 {
         lines

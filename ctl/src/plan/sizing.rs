@@ -21,6 +21,8 @@ const SSD_ITEM_OVERHEAD_BYTES: f64 = 50.0;
 const SSD_ITEM_BYTES_MAX: f64 = (16 << 20) as f64;
 /// The memory of an empty server.
 const PROCESS_BYTES: f64 = 32e6;
+/// The CPU time to decompress and to compress a KiB of a key that is not hot.
+const COMPRESSION_KIB_US: [f64; 2] = [3.0, 10.0];
 /// The parts of a price, in the order of `Plan::yearly`.
 pub const COSTS: [&str; 5] = ["Compute", "Zone traffic", "Licence", "Operations", "Support"];
 
@@ -108,7 +110,7 @@ impl Choice<'_> {
             cores: instance.vcpus,
             maxmemory: maxmemory as u64,
             ssd_bytes: (storage.ssd_bytes / count) as u64,
-            ssd_item_bytes: ((workload.item_bytes + SSD_ITEM_OVERHEAD_BYTES) as u64).clamp(64, 1 << 20),
+            ssd_item_bytes: ((self.stored_bytes() + SSD_ITEM_OVERHEAD_BYTES) as u64).clamp(64, 1 << 20),
             limited_by: uses.iter().max_by(|one, other| one.0.total_cmp(&other.0))?.1,
             requests_per_s_max: (cores / request_s).round(),
             busy_cores: rate * (request_s + wakeup_s) / (1.0 + core_rate * wakeup_s),
@@ -118,9 +120,17 @@ impl Choice<'_> {
         })
     }
 
+    fn is_compressed(&self) -> bool {
+        self.product.engine == "pinion" && self.workload.compressed_share < 1.0
+    }
+
+    fn stored_bytes(&self) -> f64 {
+        self.workload.item_bytes * if self.is_compressed() { self.workload.compressed_share } else { 1.0 }
+    }
+
     /// Uses the SSD only if `memory_bytes`, which is what items can have on all primaries, is too little.
     fn storage(&self, primaries: f64, memory_bytes: f64) -> Storage {
-        let Workload { item_bytes, cached_items, .. } = *self.workload;
+        let (item_bytes, cached_items) = (self.stored_bytes(), self.workload.cached_items);
         let held_bytes = item_bytes * (1.0 + self.engine.item_overhead_share.0) + self.engine.item_overhead_bytes.0;
         let in_memory =
             Storage { fullness: cached_items * held_bytes / memory_bytes, ssd_bytes: 0.0, ssd_reads_per_s: 0.0 };
@@ -147,7 +157,9 @@ impl Choice<'_> {
         let shared_us = ((request_us.0 - pipelined_us.0) * 16.0 / 15.0).clamp(0.0, request_us.0);
         let factor = if self.instance.vcpus > 1 { multi_core_factor.0 } else { 1.0 };
         let us = (request_us.0 - shared_us + shared_us / self.workload.pipeline) * factor;
-        (us + kib_us.0 * self.workload.item_bytes / 1024.0).max(0.001)
+        let ([read_us, write_us], writes) = (COMPRESSION_KIB_US, self.workload.write_share);
+        let codec_us = if self.is_compressed() { read_us * (1.0 - writes) + write_us * writes } else { 0.0 };
+        (us + (kib_us.0 + codec_us) * self.workload.item_bytes / 1024.0).max(0.001)
     }
 
     /// The bytes to and from clients, and those to the wanted replicas.
@@ -199,6 +211,7 @@ mod tests {
             zones: 1,
             replicas: 0,
             may_use_ssd: true,
+            compressed_share: 1.0,
             is_guessed: false,
             curve,
         };

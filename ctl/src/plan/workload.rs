@@ -22,6 +22,8 @@ pub struct Workload {
     pub pipeline: f64,
     /// The mean size of a key with its value.
     pub item_bytes: f64,
+    /// The share of that which is left after compression.
+    pub compressed_share: f64,
     pub hit_ratio: f64,
     /// The items that reach that hit ratio.
     pub cached_items: f64,
@@ -45,6 +47,7 @@ struct Basis {
     hit_ratio: f64,
     curve: Curve,
     is_quiet: bool,
+    compressed_share: f64,
 }
 
 impl Workload {
@@ -55,7 +58,15 @@ impl Workload {
                 let item_bytes = options.item_size.unwrap_or(ITEM_BYTES_DEFAULT);
                 let curve = Curve::of_zipf((data_bytes / item_bytes).max(1.0), options.zipf);
                 let write_share = WRITE_SHARE_DEFAULT;
-                Basis { requests_per_s: 0.0, write_share, item_bytes, hit_ratio: 1.0, curve, is_quiet: false }
+                Basis {
+                    requests_per_s: 0.0,
+                    write_share,
+                    item_bytes,
+                    hit_ratio: 1.0,
+                    curve,
+                    is_quiet: false,
+                    compressed_share: 1.0,
+                }
             }
             None => observe(target, engine)?,
         };
@@ -75,6 +86,7 @@ impl Workload {
             zones: options.zones,
             replicas: options.replicas.unwrap_or(u32::from(options.zones > 1)),
             may_use_ssd: !options.no_ssd,
+            compressed_share: options.compressed_size.unwrap_or(basis.compressed_share),
             is_guessed: basis.is_quiet && (options.rate.is_none() || options.writes.is_none()),
             curve,
         })
@@ -114,11 +126,14 @@ fn observe(target: &Target, engine: &Engine) -> Result<Basis, Failure> {
     let curve = Curve::of_points(memory.chain(ssd).map(|(items, ratio)| (items.min(items_max), ratio)));
     let present = advice.ssd.iter().find(|point| point.bytes == advice.ssd_bytes).unwrap_or(&advice.memory[PRESENT]);
     let is_quiet = requests_per_s <= advice.reads_per_s / 2.0;
+    let stored_bytes = (held_bytes - engine.item_overhead_bytes.0).max(1.0);
+    let item_bytes = stored_bytes + sum(|it| it.memory.compression_saved_bytes as f64) / keys;
     Ok(Basis {
         requests_per_s: requests_per_s.max(advice.reads_per_s),
         write_share: if is_quiet { WRITE_SHARE_DEFAULT } else { (1.0 - reads_per_s / requests_per_s).max(0.0) },
         is_quiet,
-        item_bytes: (held_bytes - engine.item_overhead_bytes.0).max(1.0),
+        item_bytes,
+        compressed_share: stored_bytes / item_bytes,
         hit_ratio: present.hit_ratio,
         curve,
     })

@@ -69,7 +69,7 @@ pub use keyspace::{
     SerialPosition, ShardStats, Shards, SlotMap, SpillCursor, SsdPart, Stream, StreamEdit, StreamId, TierReport, Type,
     WRAPPED_PREFIX, initial_owner, slot,
 };
-pub use keyspace::{INDEX_BYTES_PER_ITEM, rdb, sample, successors};
+pub use keyspace::{INDEX_BYTES_PER_ITEM, compression, rdb, sample, successors};
 pub use l1::LIMIT_BYTES_MIN as MEMORY_PER_CORE_MIN;
 pub use l1::{ArenaMappings, Budget, HUGE_LIMIT_BYTES_MIN, Item, MemoryBudget, MemoryOptions, Policy, Prefault, Usage};
 pub use origins::{

@@ -131,7 +131,7 @@ impl DiskFetches {
             return false;
         }
         let mut names = Vec::new();
-        if let Some(elements) = shards.peek(&key).and_then(|item| Elements::of_any(&item)) {
+        if let Some(elements) = shards.peek_stored(&key).and_then(|item| Elements::of_any(&item)) {
             elements.each(0, |element| names.extend(references.iter().map(|reference| reference.key(element.name))));
         }
         names.iter().fold(false, |is_pending, name| self.fetch_key(shards, mode, keyspace, name, false) | is_pending)

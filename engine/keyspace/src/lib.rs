@@ -41,6 +41,7 @@ pub use changes::{
     Lease, Notification, ObserverBytes, Observers, QueuedInvalidation, ReadyKey, RecordEnd, Recorder, SerialPosition,
     TOMBSTONE_MS, WRAPPED_PREFIX, Waiter, store_command, tag_of,
 };
+pub use compression;
 pub use cores::{CORES_MAX, CoreId, CoreSet};
 pub use random::Random;
 pub use route::{DATABASE_COUNT, Routing, SLOT_COUNT, SlotMap, padded, slot};

@@ -4,10 +4,11 @@
 //! - A key that is not sampled costs one multiplication and one comparison.
 //! - A core never waits for the advisor. Batches that do not fit into the queue are dropped and counted.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::{Arc, Mutex};
 
+use compression::{Samples, VALUE_BYTES};
 use item::Key;
 use l1::Tuning;
 
@@ -90,6 +91,21 @@ struct Shared {
     dropped: AtomicU64,
     /// The two fields of a `Tuning`; 0 for the default.
     tuning: AtomicU16,
+    survey: Mutex<Option<Survey>>,
+}
+
+/// Random items, for an estimate of what compression would gain.
+#[derive(Debug, Default)]
+struct Survey {
+    values: Samples,
+    item_count: u32,
+    item_bytes: u64,
+}
+
+impl Survey {
+    fn is_complete(&self) -> bool {
+        self.item_count >= 2000 || self.values.held_bytes() >= 256 * 1024
+    }
 }
 
 /// The cores' end of the queue.
@@ -115,6 +131,17 @@ impl SampleReceiver {
     /// Sets the eviction parameters that the cores should use.
     pub fn set_tuning(&self, Tuning { small_percent, promotion_threshold }: Tuning) {
         self.1.tuning.store(u16::from_le_bytes([small_percent, promotion_threshold]), Ordering::Relaxed);
+    }
+
+    /// The factor by which compression would raise the number of items. It is `None` until the cores have collected
+    /// enough values, which the first call asks for. The last call takes tens of milliseconds.
+    pub fn estimate_compression(&self) -> Option<f64> {
+        let mut survey = self.1.survey.lock().ok()?;
+        survey.get_or_insert_default();
+        let Survey { values, item_bytes, .. } = survey.take_if(|it| it.is_complete())?;
+        drop(survey);
+        let saved_bytes = values.held_bytes() as f64 * (1.0 - 1.0 / values.estimate_ratio());
+        Some(item_bytes as f64 / (item_bytes as f64 - saved_bytes))
     }
 
     /// The batches that have arrived, but no more than the queue holds.
@@ -154,6 +181,25 @@ impl Sampler {
     #[inline]
     pub fn wants(&self, key: &Key<'_>) -> bool {
         key.place.hash.wrapping_mul(SPREAD) >> 32 < self.threshold
+    }
+
+    pub(crate) fn wants_values(&self) -> bool {
+        self.with_survey(|_| {}).is_some()
+    }
+
+    /// Adds an item to the survey. `value` is empty if it would not be compressed.
+    pub(crate) fn survey(&self, item_bytes: u32, value: &[u8]) {
+        self.with_survey(|survey| {
+            survey.item_count += 1;
+            survey.item_bytes += u64::from(item_bytes);
+            if VALUE_BYTES.contains(&value.len()) {
+                survey.values.push(value);
+            }
+        });
+    }
+
+    fn with_survey(&self, change: impl FnOnce(&mut Survey)) -> Option<()> {
+        self.sender.as_ref()?.1.survey.try_lock().ok()?.as_mut().filter(|it| !it.is_complete()).map(change)
     }
 
     /// Adds a sample.

@@ -18,6 +18,7 @@ mod end;
 mod late_epochs;
 mod observe;
 
+use cache::compression::{Dictionaries, Samples};
 use cache::{Cache, CacheOptions, CoreId, MemoryBudget, ReplicaRole, Routing, ScriptCache};
 use mesh::Port;
 use protocol::Protocol;
@@ -245,8 +246,15 @@ fn clients(
     fault_rates: &FaultRates,
     layout: Layout,
     plant: Option<Plant>,
+    dictionaries: &Dictionaries,
 ) -> Vec<Client> {
     let filler = workload::filler(rng, terms.large_bytes_max);
+    if dictionaries.is_on() {
+        // A run writes too little to train a dictionary.
+        let mut samples = Samples::new(b"");
+        (0..100).for_each(|number| samples.push(&filler[number * 10..][..1000]));
+        dictionaries.train(&samples, || true).expect("the values repeat the filler");
+    }
     let client = |number| {
         let behavior = Behavior::random(rng, fault_rates);
         let workload = Workload::new(number, filler.clone(), terms, layout);
@@ -274,6 +282,7 @@ impl Simulation {
         let handles: Vec<RingHandle> = (0..layout.cores as i32).map(RingHandle).collect();
         let (script_cache, copies) = (ScriptCache::default(), Copies::new(layout.cores, terms.has_saves));
         let (commands_max, budget) = (pick(feature_rng, &[1, 3, 512]), MemoryBudget::new(layout.cores));
+        let dictionaries = Dictionaries::default();
         let cores = ports(layout, feature_rng).into_iter().enumerate().map(|(number, port)| {
             let core = CoreId(number as u16);
             let options = CacheOptions {
@@ -282,7 +291,7 @@ impl Simulation {
                 core,
                 core_count: layout.cores,
                 host_memory_bytes: HOST_MEMORY_BYTES,
-                config: Box::new(terms.cache_settings()),
+                config: Box::new(cache::config::CacheSettings { compression: seed % 5 == 3, ..terms.cache_settings() }),
                 stopwatch: time::stopwatch,
                 memory_budget: budget.clone(),
                 script_cache: script_cache.clone(),
@@ -292,6 +301,7 @@ impl Simulation {
             };
             let mut cache = Cache::new(options).expect("the host has memory");
             cache.shards.observers.set_recorder(change_log.recorder(core, plant));
+            cache.use_dictionaries(dictionaries.clone());
             ssds.equip(&mut cache);
             let mut links = Mesh::new(port, handles.clone(), loads.clone(), loan_table.clone());
             (links.envelope_commands_max, links.on_time_change) = (commands_max, Some(change_log.time_recorder()));
@@ -302,7 +312,7 @@ impl Simulation {
             SimulatedCore::new(Reactor::new(ring, SimClock(time.clone()), node, listeners()))
         });
         let mut cores: Vec<SimulatedCore> = cores.collect();
-        let clients = clients(&mut rng, &terms, &fault_rates, layout, plant);
+        let clients = clients(&mut rng, &terms, &fault_rates, layout, plant, &dictionaries);
         Simulation {
             late_epochs: (plant == Some(Plant::LateInvalidation)).then(|| LateEpochs::new(&mut cores)),
             cores,

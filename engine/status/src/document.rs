@@ -212,6 +212,10 @@ pub struct Memory {
     pub hot_key_threshold: u64,
     /// The memory of the keys with their index, and free segments.
     pub data_bytes: u64,
+    /// The memory of the compressed values.
+    pub compressed_bytes: u64,
+    /// What they would take in addition if they were plain.
+    pub compression_saved_bytes: u64,
     /// The memory that is not data.
     pub accounts: Vec<MemoryAccount>,
 }

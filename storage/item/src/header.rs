@@ -50,6 +50,8 @@ pub enum Kind {
     PackedStub = 4,
     /// A reference to an object, or its serialized form.
     Object = 5,
+    /// A compressed string.
+    Compressed = 6,
 }
 
 impl Kind {
@@ -63,7 +65,7 @@ impl Kind {
     #[inline]
     pub const fn class(self) -> Class {
         match self {
-            Kind::Dead | Kind::Inline | Kind::Stub => Class::String,
+            Kind::Compressed | Kind::Dead | Kind::Inline | Kind::Stub => Class::String,
             Kind::Packed | Kind::PackedStub => Class::Packed,
             Kind::Object => Class::Object,
         }
@@ -164,6 +166,7 @@ impl Header {
             3 => Some(Kind::Packed),
             4 => Some(Kind::PackedStub),
             5 => Some(Kind::Object),
+            6 => Some(Kind::Compressed),
             _ => None,
         }
     }
@@ -216,6 +219,11 @@ impl Header {
     #[inline]
     pub(crate) const fn into_edited(self) -> Header {
         Header(self.0 | EDITED as u64)
+    }
+
+    /// This header with another kind.
+    pub(crate) const fn with_kind(self, kind: Kind) -> Header {
+        Header(self.into_dead().0 | (kind as u64) << KIND_SHIFT)
     }
 
     /// This header marked dead.

@@ -21,7 +21,7 @@
 //!  pad         unused bytes at the end
 //!  key size    0 to 254, or 255: the size follows as a u16 before the key
 //!  kind        0 dead, 1 string, 2 string stub (the value bytes refer to it), 3 packed collection, 4 its stub,
-//!              5 object, 6 and 7 reserved
+//!              5 object, 6 compressed string, 7 reserved
 //!  extensions  bit 0 expiry (unix ms, u64), 1 flags (u32), 2 CAS (u64), 3 block (its length as u16, then the block),
 //!              4 keyspace (u16), 5 edited (no field): a command changed a part of the value after it was stored
 //! ```

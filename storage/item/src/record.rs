@@ -124,6 +124,19 @@ impl<'a> Record<'a> {
         self.header.hash_high()
     }
 
+    /// Whether `value` has to be decompressed.
+    #[inline]
+    pub fn is_compressed(self) -> bool {
+        self.header.kind() == Some(Kind::Compressed)
+    }
+
+    /// Marks the inline string of the record at the start of `bytes` as compressed.
+    pub fn mark_compressed(bytes: &mut [u8]) {
+        if let Some(header) = Header::read(bytes) {
+            bytes[..HEADER_BYTES].copy_from_slice(&header.with_kind(Kind::Compressed).to_bytes());
+        }
+    }
+
     /// Whether the record has a TTL.
     #[inline]
     pub fn is_volatile(self) -> bool {

@@ -17,7 +17,7 @@
 //!
 //! Invariants
 //! - A lookup returns only the last value stored, and never an expired one.
-//! - No live record is evicted while memory use (the charged bytes) is at most 90 % of the effective limit, which is
+//! - No live record is evicted while memory use (the charged bytes) is at most 90 to 97 % of the effective limit:
 //!   the core's quota of the configured limit, corrected by RSS readings.
 //! - A write never evicts its own keys, and a write that fails evicts nothing.
 //! - One call moves at most 1024 index entries and does reclaim in proportion to the bytes it adds.
@@ -51,6 +51,6 @@ pub use memory::{
 pub use raw::{ArenaMappings, Prefault, prefetch};
 pub use reclaim::{defragment, evicting_at_most, maintain_room, make_room, make_room_to_retry, sweep};
 pub use store::{
-    Budget, Cause, Due, Footprint, Item, LagHistogram, ObjectCell, Probe, Put, RemovedItem, Store, StoreOptions,
-    Stored, Value, cursor_of, transfer,
+    Budget, Cause, CompressionStats, Due, Footprint, Item, LagHistogram, ObjectCell, Probe, Put, RemovedItem, Store,
+    StoreOptions, Stored, Value, cursor_of, transfer,
 };

@@ -15,6 +15,7 @@
 //! - An item is never both pending and indexed, unless reclaim is moving it.
 
 mod census;
+mod dictionaries;
 mod large;
 mod reads;
 mod suspension;
@@ -203,6 +204,7 @@ pub struct Tier {
     pub(crate) large: Vec<LargeWrite>,
     value_bytes_max: usize,
     census: Census,
+    held: dictionaries::Held,
     scans: Scans,
     has_reclaimed: bool,
     retained: Option<Retained>,
@@ -272,6 +274,7 @@ impl Tier {
             large: Vec::new(),
             value_bytes_max: 0,
             census: Census::default(),
+            held: Default::default(),
             scans: Scans::default(),
             has_reclaimed: false,
             retained: None,
@@ -542,6 +545,7 @@ impl Tier {
         usize::from(keyspace) < KEYSPACES_MAX
             && epoch == self.shared.epoch_of(record, (self.slot_of)(record.key()))
             && record.expires_at_ms().is_none_or(|expires_at_ms| now_ms < expires_at_ms)
+            && (!record.is_compressed() || self.has_dictionary(record))
     }
 
     /// The region that an index slot points into, and its generation; `None` if the slot is stale or corrupt.

@@ -22,8 +22,8 @@ pub(crate) use renames::HIDDEN_MARK;
 pub use renames::{RenameList, Renames};
 pub use table::{CacheSettings, setting_name};
 pub use values::{
-    AnnouncedIp, DebugAccess, EndpointType, EventClassList, HOST_NAME_BYTES_MAX, HostName, Percentiles, PubsubDefault,
-    SavePoint, SavePoints,
+    AnnouncedIp, DebugAccess, EndpointType, EventClassList, HOST_NAME_BYTES_MAX, HostName, Percentiles, Prefixes,
+    PubsubDefault, SavePoint, SavePoints,
 };
 
 /// All settings of the process. Errors are complete error replies, without the leading `-`.

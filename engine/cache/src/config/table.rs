@@ -10,8 +10,8 @@ use l1::Policy;
 
 use super::{
     AnnouncedIp, Choice, DebugAccess, EndpointType, EventClassList, GIB, HostName, INT_MAX, Integer, InvalidValue, KIB,
-    Kind, LONG_MAX, MEMORY_BYTES_MAX, MIB, Memory, MemoryLimit, Percentiles, PubsubDefault, RenameList, Renames,
-    SavePoint, SavePoints, Secret, SecretText, Unsigned, YesNo,
+    Kind, LONG_MAX, MEMORY_BYTES_MAX, MIB, Memory, MemoryLimit, Percentiles, Prefixes, PubsubDefault, RenameList,
+    Renames, SavePoint, SavePoints, Secret, SecretText, Unsigned, YesNo,
 };
 use crate::text::classes::EventClasses;
 
@@ -25,6 +25,12 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
 
         /// How keys are chosen for eviction when maxmemory is reached.
         maxmemory_policy: Policy = "allkeys-s3fifo" in Choice::<Policy>::new(), AnyTime;
+
+        /// Compresses strings of 64 bytes to 16 KiB in memory and on the SSD, with a dictionary per key prefix.
+        compression: bool = "no" in YesNo, AnyTime;
+
+        /// Keys with these prefixes are not compressed. The sizes of compressed values can reveal parts of others.
+        compression_exclude: Vec<String> = "" in Prefixes, AnyTime;
     }
 
     "Clients" {

@@ -45,6 +45,7 @@ impl Cache {
             (Account::Links, observers.migration),
             (Account::Logs, self.command_logs.iter().map(CommandLog::held_bytes).sum()),
             (Account::Metadata, observers.keys + hot_bytes + self.shards.local_expiry_bytes()),
+            (Account::Metadata, self.shards.dictionaries().held_bytes() / core_count),
             (Account::Ssd, self.fetches.held_bytes),
         ] {
             own[account] += bytes as u64;

@@ -26,12 +26,12 @@ impl Dataset {
 
     /// The elements for a command that inspects and then changes them. Counts no hit or miss.
     pub(crate) fn elements_to_change(&self, key: &Key<'_>, kind: Type) -> Result<Option<Elements<'_>>, CommandError> {
-        elements_of(self.shards.peek(key), kind)
+        elements_of(self.shards.peek_stored(key), kind)
     }
 
     /// The elements of a collection whose type was already checked. Counts no hit or miss.
     pub(crate) fn peek_elements(&self, key: &Key<'_>, kind: Type) -> Option<Elements<'_>> {
-        self.shards.peek(key).and_then(|item| Elements::of(&item, kind))
+        self.shards.peek_stored(key).and_then(|item| Elements::of(&item, kind))
     }
 
     /// A stream, for a read command; `None` if the key does not exist.
@@ -41,7 +41,7 @@ impl Dataset {
 
     /// Like `stream`, but counts no hit or miss.
     pub(crate) fn peek_stream(&self, key: &Key<'_>) -> Result<Option<&Stream>, CommandError> {
-        stream_of(self.shards.peek(key))
+        stream_of(self.shards.peek_stored(key))
     }
 
     /// Changes a stream.
@@ -88,7 +88,7 @@ impl Dataset {
             }
         }
         let dataset = &*self;
-        let elements = |key: &Key<'_>| dataset.shards.peek(key).and_then(|item| Elements::of_any(&item));
+        let elements = |key: &Key<'_>| dataset.shards.peek_stored(key).and_then(|item| Elements::of_any(&item));
         keys.iter()
             .map(|arg| Ok(elements(&dataset.key_of(call, arg)?).map_or(Source::Missing, Source::Elements)))
             .collect()

@@ -142,7 +142,7 @@ impl Dataset {
     /// Returns whether the key exists.
     pub(crate) fn touch(&mut self, key: &Key<'_>) -> bool {
         match self.read_modes.any(read_mode::NO_TOUCH) {
-            true => self.shards.peek(key).is_some(),
+            true => self.shards.peek_stored(key).is_some(),
             false => self.shards.get(key).is_some(),
         }
     }
@@ -156,6 +156,7 @@ impl Dataset {
             notify_miss(self, key);
         }
         self.shards.sample_read(key);
+        self.shards.refresh_compression();
         let item = self.shards.peek(key);
         match item {
             Some(_) => self.statistics.counters.keyspace_hits += 1,
@@ -182,7 +183,7 @@ impl Dataset {
 
     /// Removes a key after a command has removed its last element.
     pub(crate) fn remove_emptied(&mut self, key: &Key<'_>) -> Result<(), CommandError> {
-        if self.shards.observers.is_recorded() && self.shards.peek(key).is_some() {
+        if self.shards.observers.is_recorded() && self.shards.peek_stored(key).is_some() {
             self.notify(key, self.shards.event_name());
         }
         self.commit(Change::Remove { key: *key }).map(drop)
@@ -215,7 +216,7 @@ fn read_slow<'c>(dataset: &'c mut Dataset, key: &Key<'_>) -> Option<Item<'c>> {
 
 /// Records a `keymiss` event if the key does not exist.
 fn notify_miss(dataset: &mut Dataset, key: &Key<'_>) {
-    if dataset.read_modes.any(read_mode::NOTIFY_MISSES) && dataset.shards.peek(key).is_none() {
+    if dataset.read_modes.any(read_mode::NOTIFY_MISSES) && dataset.shards.peek_stored(key).is_none() {
         dataset.shards.notify(key, "keymiss");
     }
 }

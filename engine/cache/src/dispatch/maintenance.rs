@@ -16,6 +16,7 @@ impl Cache {
     /// Does a bounded amount of expiry, eviction and lazy freeing. True if there is more to do right now.
     pub fn maintain(&mut self) -> bool {
         super::accounts::shrink_full(self);
+        self.shards.refresh_compression();
         let has_garbage = self.long.clean_up();
         if self.pause.is_some() || self.shards.busy() != Busy::No || self.cluster.is_handing_over() {
             return has_garbage;
@@ -33,6 +34,7 @@ impl Cache {
             _ => maintain_timed(self),
         };
         let more = self.fetches.is_on && ssd::maintain(self) || more;
+        let more = self.shards.compress_some() || more;
         self.wake_donors();
         pubsub::sweep(self)
             | self.cluster.sweep_foreign_keys(&mut self.dataset.shards, &self.saves)
@@ -89,6 +91,7 @@ impl Cache {
         role::sample(self);
         origin::sample(self);
         self.shards.sampler.hand_over();
+        self.dataset.shards.survey_values(&self.dataset.settings.compression_exclude);
         let tuning = self.shards.sampler.tuning();
         self.shards.memory_mut().set_tuning(tuning);
         self.shards.observers.maintain_tracking();
@@ -97,6 +100,12 @@ impl Cache {
     /// A breakdown of memory use.
     pub fn usage(&self) -> Usage {
         self.shards.memory().usage()
+    }
+
+    /// Sets the dictionaries that all cores share. Call it before the first command.
+    pub fn use_dictionaries(&mut self, dictionaries: keyspace::compression::Dictionaries) {
+        self.shards.use_dictionaries(dictionaries);
+        self.apply_settings();
     }
 
     /// Reloads the settings and applies them to this core.
@@ -116,6 +125,12 @@ impl Cache {
         }
         role::apply_memory_limit(self);
         ssd::apply_settings(self);
+        let options = keyspace::compression::Options {
+            is_on: self.settings.compression,
+            excluded: self.settings.compression_exclude.clone(),
+            memory_bytes: self.memory_limit() as usize,
+        };
+        self.shards.configure_compression(options);
         let policy = role::eviction_policy(self);
         self.shards.memory_mut().set_policy(policy);
     }

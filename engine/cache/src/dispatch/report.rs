@@ -70,6 +70,7 @@ impl Cache {
             commands: Command::all().iter().filter_map(|&command| self.command_report(command)).collect(),
             errors: statistics.errors.iter().map(|(code, count)| (code.clone(), *count)).collect(),
             replication: if is_first { self.replication_report() } else { ReplicationReport::default() },
+            compression: self.shards.compression_stats(),
             tiers: self.has_tiers().then(|| keyspace::TierReport {
                 unsent_bytes: self.shards.unsent_ssd_bytes(self.primary_role.ssd_sync_round()),
                 ..self.shards.tier_report()

@@ -65,7 +65,7 @@ fn is_watching(cache: &Cache, client: ClientIndex, key: &Key<'_>) -> bool {
 }
 
 fn begin_watch(cache: &mut Cache, key: &Key<'_>) -> WatchedState {
-    let existed = cache.shards.peek(key).is_some();
+    let existed = cache.shards.peek_stored(key).is_some();
     if !existed {
         // The key may be absent only because its SSD read failed, so discard any SSD copy. Otherwise a later read could
         // bring it back and eviction remove it again, and the watch would miss both changes.

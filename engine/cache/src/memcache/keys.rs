@@ -12,7 +12,7 @@ use crate::stats::detail::Event;
 pub(super) fn delete(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
     let key = call.key()?;
     // An expired item counts as missing, even if it has not been removed yet.
-    let exists = dataset.shards.peek(&key).is_some();
+    let exists = dataset.shards.peek_stored(&key).is_some();
     // A removal cannot fail.
     let _ = dataset.commit(Change::Remove { key });
     let counters = &mut dataset.memcache.counters;

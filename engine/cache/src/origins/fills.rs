@@ -217,7 +217,7 @@ impl Fills<'_> {
 
     /// Queries the database for a key, after writing `write` if it is given. The query takes the key's lease.
     pub(crate) fn begin_query(&mut self, template: usize, key: &Key<'_>, write: Option<Write>) -> Arc<Flight> {
-        let cached = self.shards.peek(key).and_then(|item| Revision::decode(item.record.marks().revision));
+        let cached = self.shards.peek_stored(key).and_then(|item| Revision::decode(item.record.marks().revision));
         if write.is_some() {
             self.shards.invalidate(key);
         }

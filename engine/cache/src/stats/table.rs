@@ -118,6 +118,8 @@ define_stats! {
         errors: Vec<(String, u64)> = merge::errors;
         /// Stats of the SSD tier, if there is one.
         tiers: Option<TierReport> = merge::tiers;
+        /// The compressed values in memory.
+        compression: l1::CompressionStats = l1::CompressionStats::add;
         /// Stats per core.
         cores: Vec<CoreReport> = Vec::extend_from_slice;
         /// Precise latency histograms in command table order; empty unless requested.

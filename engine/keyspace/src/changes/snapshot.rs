@@ -43,6 +43,7 @@ pub(crate) struct Snapshot {
     pub at: ScanPosition,
     /// Per shard: the bans whose items were still in memory when the snapshot started.
     pub bans: Vec<Bans>,
+    pub dictionaries: compression::Dictionaries,
     /// Per shard: the walk of its SSD tier, until that ends. Empty if the SSD's items are left out.
     pub walks: Vec<Option<Walk>>,
     /// If there are walks: the keys that have been written from memory, in tables like those of `settled`.
@@ -92,6 +93,7 @@ impl Snapshot {
             number,
             at: ScanPosition::default(),
             bans: Vec::new(),
+            dictionaries: Default::default(),
             walks: Vec::new(),
             written: Box::default(),
             moment_ms,
@@ -116,6 +118,7 @@ impl Snapshot {
     /// it.
     pub fn add_from_ssd(&mut self, key: &Key<'_>, record: item::Record<'_>, value: Option<&[u8]>) {
         if !contains(&self.written, key) {
+            self.open.hold_dictionary(record, &self.dictionaries);
             self.open.push_from_ssd(self.databases[usize::from(key.keyspace.0)], record, value);
             if self.open.weight() >= PIECE_BYTES {
                 self.cut();
@@ -191,6 +194,7 @@ impl Snapshot {
             return;
         }
         let database = self.databases[usize::from(key.keyspace.0)];
+        self.open.hold_dictionary(record, &self.dictionaries);
         self.open.push(database, record, value, if is_dropped { self.value_bytes_max } else { 0 });
         if self.open.weight() >= PIECE_BYTES {
             self.cut();

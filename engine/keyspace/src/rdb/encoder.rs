@@ -82,7 +82,8 @@ impl Encoder {
                         writer.out.byte(opcode::DATABASE);
                         writer.out.length(database as u64);
                     }
-                    let fields = record.fields();
+                    let (fields, plain) = (record.fields(), piece.decompress(record));
+                    let value = plain.as_deref().map_or(value, l1::Stored::Inline);
                     writer.value(fields.class, value, &|out, kind| {
                         if is_on_ssd {
                             file::write_aux_field(out, SSD_AUX, b"1");

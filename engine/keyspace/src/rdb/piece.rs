@@ -6,7 +6,10 @@
 //!   entry:  | form | database | record | [length, 4 bytes | packed value] |      or      | RAW | 0 | length | bytes |
 //! ```
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use compression::{Dictionaries, Dictionary};
 use item::Record;
 use l1::{Object, Stored};
 
@@ -39,6 +42,8 @@ const SHARED_WEIGHT_MAX: usize = 1 << 20;
 pub struct Piece {
     bytes: Vec<u8>,
     shared: Vec<Shared>,
+    /// Those of the compressed records, which the encoder decompresses.
+    dictionaries: Vec<Arc<Dictionary>>,
     shared_weight: usize,
     /// The size of the collections that only this piece keeps alive.
     dropped_bytes: usize,
@@ -122,6 +127,24 @@ impl Piece {
         self.bytes.extend_from_slice(&[if value.is_some() { COPIED } else { INLINE }, database as u8 | FROM_SSD]);
         self.bytes.extend_from_slice(record.bytes());
         value.into_iter().for_each(|value| self.push_counted(value));
+    }
+
+    /// Call for each record that is added.
+    #[inline]
+    pub(crate) fn hold_dictionary(&mut self, record: Record<'_>, source: &Dictionaries) {
+        if record.is_compressed() {
+            let id = compression::id_of(record.value());
+            self.shared_weight += compression::plain_length(record.value());
+            if self.dictionaries.iter().all(|it| it.id() != id) {
+                self.dictionaries.extend(source.find(id));
+            }
+        }
+    }
+
+    /// The plain value of a record, if that is compressed.
+    pub(super) fn decompress(&self, record: Record<'_>) -> Option<Vec<u8>> {
+        let plain = || self.dictionaries.iter().find_map(|it| it.decompress(record.value()));
+        record.is_compressed().then(|| plain().expect("its store or tier has held the dictionary"))
     }
 
     fn push_counted(&mut self, bytes: &[u8]) {

@@ -7,7 +7,7 @@
 use item::{Ban, Key, Keyspace, Record};
 use l1::Item;
 
-use super::Shards;
+use super::{Shard, Shards};
 use crate::changes::{Event, EventSource, ssd_commands, version_of};
 use crate::route::DATABASE_COUNT;
 
@@ -43,7 +43,7 @@ impl Shards {
 
     /// True unless the key's stored item is banned.
     pub(super) fn is_unbanned(&self, key: &Key<'_>) -> bool {
-        !self.has_bans || self.peek_slow(key).is_some()
+        !self.has_bans || self.peek_stored(key).is_some()
     }
 
     fn is_dead(&self, key: &Key<'_>, record: Record<'_>) -> bool {
@@ -53,21 +53,25 @@ impl Shards {
     /// The slow path of `peek`, used while a temporary copy (a cold read or a stand-in) replaces a stored item, or
     /// while banned items may be in memory.
     #[cold]
-    pub(super) fn peek_slow(&self, key: &Key<'_>) -> Option<Item<'_>> {
+    pub(super) fn peek_slow<'s>(
+        &'s self,
+        key: &Key<'_>,
+        peek: fn(&'s Shard, &Key<'_>, u64) -> Option<Item<'s>>,
+    ) -> Option<Item<'s>> {
         if self.has_cold_read() {
             return self.cold_read(key);
         }
         if let Some(copy) = self.stand_ins.get(&l2::id_of(key.keyspace.0, key.place.hash)) {
             return copy.as_ref().map(super::cold_read::StandIn::item);
         }
-        self.shard(key.place.slot).peek(key, self.now_ms).filter(|item| !self.is_dead(key, item.record))
+        peek(self.shard(key.place.slot), key, self.now_ms).filter(|item| !self.is_dead(key, item.record))
     }
 
     /// The slow path of `get`.
     #[cold]
     pub(super) fn get_slow(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
         if self.has_cold_read() || self.has_stand_in(key) {
-            return self.peek_slow(key);
+            return self.peek_slow(key, Shard::peek);
         }
         let (now_ms, holder) = (self.now_ms, self.holder_mut(key.place.slot));
         let shard = holder.index_of(key.place.slot);

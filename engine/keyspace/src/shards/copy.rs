@@ -14,7 +14,7 @@ impl Shards {
     /// Moves the item of `from` to `to`, replacing any item there. All fields but the CAS number are kept, and a large
     /// value moves by reference. Returns false if there is no such item. On failure both keys are unchanged.
     pub fn rename(&mut self, from: &Key<'_>, to: &Key<'_>, scratch: &mut Vec<u8>) -> Result<bool, NoRoom> {
-        if self.peek(from).is_none() {
+        if self.peek_stored(from).is_none() {
             return Ok(false);
         }
         // A move needs no memory, however large the value.

@@ -5,7 +5,7 @@
 //!   demotion (see `changes::demotions`), within limits on size and time.
 //! - Observers see a demotion as an eviction.
 
-use item::{Ban, Class, Fields, Key, Keyspace};
+use item::{Ban, Class, Draft, Fields, Key, Keyspace, Record};
 use l1::{Cause, Item, Put, RemovedItem, Stored, Value};
 use l2::Rejection;
 
@@ -229,7 +229,11 @@ impl Shards {
         let shard = self.index_of(key.place.slot);
         let Some(tier) = self.observers.tiers.get_mut(shard) else { return self.skipped_ssd_items += 1 };
         tier.invalidate(key);
-        let result = changes::offer(tier, key.place.hash, &evicted(key, item), self.observers.clock_ms, true);
+        let draft = Draft { key: *key, is_stub: false, value: item.value.bytes(), fields: item.record.fields() };
+        let compressed = self.shards[shard].store.compress_for_ssd(&draft);
+        let record = compressed.as_deref().and_then(|bytes| Record::parse(bytes).ok());
+        let stored = record.map_or(*item, |record| Item { record, value: Stored::Inline(record.value()), ..*item });
+        let result = changes::offer(tier, key.place.hash, &evicted(key, &stored), self.observers.clock_ms, true);
         self.transfer_drops += u64::from(result.is_err_and(|it| !it.is_temporary() && it != Rejection::ShortLived));
         if result.is_err_and(Rejection::is_temporary) {
             self.hide_from_snapshot(shard, key);

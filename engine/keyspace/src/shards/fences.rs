@@ -26,7 +26,7 @@ impl Shards {
 
     fn rewrite_marked(&mut self, key: &Key<'_>, Put { value, fields }: Put<'_>) -> Result<bool, NoRoom> {
         let mut bytes = std::mem::take(&mut self.block);
-        let Marks { version, tags, .. } = self.peek(key).map(|item| item.record.marks()).unwrap_or_default();
+        let Marks { version, tags, .. } = self.peek_stored(key).map(|item| item.record.marks()).unwrap_or_default();
         let block = Marks { version, tags, ..Marks::default() }.write(&mut bytes);
         let result = self.commit(Change::Put { key: *key, put: Put { value, fields: Fields { block, ..fields } } });
         self.block = bytes;

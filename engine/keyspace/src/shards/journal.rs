@@ -161,7 +161,7 @@ impl Shards {
     /// Propagates a local item that was promoted from the SSD.
     #[cold]
     pub(super) fn journal_promotion(&mut self, shard: usize, key: &Key<'_>) {
-        if let Some(item) = self.shards[shard].store.peek(key, 0) {
+        if let Some(item) = self.shards[shard].store.read(key, 0) {
             self.observers.journal_promotion(database_of(&self.databases, key.keyspace), key.bytes, &item);
         }
     }

@@ -16,6 +16,7 @@ mod bans;
 mod borrowed;
 mod cold_read;
 mod collections;
+mod compress;
 mod copies;
 mod copy;
 mod demotions;
@@ -83,6 +84,9 @@ pub struct Shards {
     /// An item that reads see although it is not in memory.
     cold_read: ColdRead,
     doorkeeper: Doorkeeper,
+    decompressor: compression::Decompressor,
+    /// Compression is on, or has been.
+    has_compression: bool,
     /// Banned items may be in memory on this core or a borrowed one, so reads take the slow path. Also set while
     /// `stand_ins` is in use, which needs the same path.
     has_bans: bool,
@@ -198,6 +202,8 @@ impl Shards {
             granted: Granted::new(core_count),
             cold_read: ColdRead::default(),
             doorkeeper: Doorkeeper::idle(),
+            decompressor: Default::default(),
+            has_compression: false,
             has_bans: false,
             sampler: Default::default(),
             stand_ins: hashbrown::HashMap::new(),
@@ -414,9 +420,18 @@ impl Shards {
     #[inline]
     pub fn peek(&self, key: &Key<'_>) -> Option<Item<'_>> {
         if self.has_cold_read() | self.has_bans {
-            return self.peek_slow(key);
+            return self.peek_slow(key, Shard::peek);
         }
         self.shard(key.place.slot).peek(key, self.now_ms)
+    }
+
+    /// Like `peek`, for callers that do not read the value of a string. It may still be compressed.
+    #[inline]
+    pub fn peek_stored(&self, key: &Key<'_>) -> Option<Item<'_>> {
+        if self.has_cold_read() | self.has_bans {
+            return self.peek_slow(key, Shard::peek_stored);
+        }
+        self.shard(key.place.slot).peek_stored(key, self.now_ms)
     }
 
     /// An item in memory that has expired, but has not been removed yet.
@@ -599,7 +614,7 @@ impl Shards {
         }
         for (keyspace, bytes) in self.observers.watched_in(keyspaces) {
             let key = self.key_of(keyspace, &bytes);
-            if keyspaces.into_iter().any(|keyspace| self.peek(&Key { keyspace, ..key }).is_some()) {
+            if keyspaces.into_iter().any(|keyspace| self.peek_stored(&Key { keyspace, ..key }).is_some()) {
                 self.observers.touch_watched(self.index_of(key.place.slot), &key);
             }
         }
@@ -703,7 +718,7 @@ impl Shards {
     /// Removes an item if it has expired, where active expiry does not.
     #[cold]
     pub fn expire_key(&mut self, key: &Key<'_>) {
-        if self.peek(key).is_none() {
+        if self.peek_stored(key).is_none() {
             // A removal needs no room.
             let removed = self.apply(&Change::Remove { key: *key });
             self.holder_mut(key.place.slot).removal_counts.expired += u64::from(removed == Ok(true));

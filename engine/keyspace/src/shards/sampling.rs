@@ -1,6 +1,6 @@
 //! Describes the reads and changes of sampled keys to the sampler.
 
-use item::{Key, KeyPlace, Keyspace};
+use item::{Key, KeyPlace, Keyspace, Kind};
 use l1::{Item, Stored};
 
 use super::Shards;
@@ -9,6 +9,8 @@ use crate::sample::{SampleKind, SampledItem};
 
 /// An item's share of the index, the ghost table and the timer wheel.
 pub const INDEX_BYTES_PER_ITEM: u64 = 12;
+/// Finding a random item takes a few microseconds.
+const SURVEYED_AT_ONCE: usize = 16;
 
 impl Shards {
     /// Counts a client's read for the advisor.
@@ -43,6 +45,23 @@ impl Shards {
         }
     }
 
+    /// Gives the advisor a few random items, while it wants to estimate the gain of compression.
+    pub fn survey_values(&mut self, excluded: &[String]) {
+        for _ in 0..SURVEYED_AT_ONCE {
+            let count = if self.sampler.wants_values() { self.key_count() } else { 0 };
+            if count == 0 {
+                return;
+            }
+            let mut left = self.random.below(count);
+            let keyspace =
+                self.databases.into_iter().find(|it| left.checked_sub(self.len(*it)).map(|rest| left = rest).is_none());
+            let Some((key, item)) = keyspace.and_then(|keyspace| self.nth(keyspace, left)) else { return };
+            let is_plain = matches!(item.record.kind(), Kind::Inline | Kind::Stub) && !item.record.is_edited();
+            let is_candidate = is_plain && !excluded.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
+            self.sampler.survey(describe(item).bytes, if is_candidate { item.value.bytes() } else { &[] });
+        }
+    }
+
     /// Reports that a key was invalidated by a tag or a prefix.
     pub(super) fn sample_ban(&mut self, key: &Key<'_>) {
         if self.sampler.wants(key) {
@@ -58,7 +77,7 @@ impl Shards {
     /// Unlike `peek`, it does not count towards the shard's load.
     fn sampled_item(&self, key: &Key<'_>) -> Option<SampledItem> {
         if self.has_cold_read() || self.has_stand_in(key) {
-            return self.peek_slow(key).map(describe);
+            return self.peek_slow(key, super::Shard::peek_stored).map(describe);
         }
         let item = self.shard(key.place.slot).store().peek(key, self.now_ms);
         item.filter(|item| !self.is_banned(item.record)).map(describe)

@@ -96,6 +96,13 @@ impl Shard {
     #[inline]
     pub fn peek(&self, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
         self.count_access();
+        self.store.read(key, now_ms)
+    }
+
+    /// Like `peek`, but a compressed value stays compressed.
+    #[inline]
+    pub fn peek_stored(&self, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
+        self.count_access();
         self.store.peek(key, now_ms)
     }
 

@@ -50,6 +50,7 @@ impl Shards {
             shards.shards.iter_mut().for_each(|shard| shard.store.begin_rescue());
             let value_bytes_max = (shards.memory.limit() / DROPPED_DIVISOR) as usize;
             let mut snapshot = Snapshot::new(number, now_ms, &shards.databases, value_bytes_max);
+            snapshot.dictionaries = shards.dictionaries().clone();
             if shards.has_bans {
                 snapshot.bans = shards.observers.fences.iter().map(|fences| fences.bans.clone()).collect();
             }
@@ -80,7 +81,7 @@ impl Shards {
                 let key = Key { keyspace, place: routing.place(&bytes), bytes: &bytes };
                 snapshot.before_change(shard, &key, None, false);
                 let is_banned = |record| snapshot.bans.get(shard).is_some_and(|bans| bans.is_dead(&key, record));
-                if let Some(item) = store.peek(&key, *now_ms).filter(|item| has_ssd_items && !is_banned(item.record)) {
+                if let Some(item) = store.read(&key, *now_ms).filter(|item| has_ssd_items && !is_banned(item.record)) {
                     let copy = ItemCopy::new(&key, item.value, item.record.fields());
                     let l1::Item { record, value, .. } = copy.item();
                     snapshot.add_unwritten(&key, record, matches!(value, Stored::Large(_)).then(|| value.bytes()));

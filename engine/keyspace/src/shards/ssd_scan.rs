@@ -183,7 +183,7 @@ impl Shards {
             Step::Item(item) => Some(visit(item)),
             Step::Outdated(record, bytes) => {
                 let key = self.key_of(keyspace, record.key());
-                if let Some(item) = (record.keyspace() == keyspace).then(|| self.peek(&key)).flatten() {
+                if let Some(item) = (record.keyspace() == keyspace).then(|| self.peek_stored(&key)).flatten() {
                     each(key.bytes, Type::of(&item));
                 }
                 Some(bytes)

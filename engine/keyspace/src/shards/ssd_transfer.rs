@@ -156,7 +156,8 @@ impl Shards {
     /// Journals the next SSD items for replicas. All items are sent again whenever `round` changes. `may_send` is false
     /// while a replica lags. Returns true if more work is ready.
     pub fn resend_ssd_items(&mut self, round: u64, may_send: bool) -> bool {
-        let Shards { shards, observers, pace, routing, ssd_options, databases, transfer_drops, .. } = self;
+        let Shards { shards, observers, pace, routing, ssd_options, databases, transfer_drops, decompressor, .. } =
+            self;
         let is_journaled = observers.is_journaled();
         for (tier, resend) in observers.tiers.iter_mut().zip(&mut observers.resends) {
             if std::mem::replace(&mut resend.round, round) != round {
@@ -178,7 +179,7 @@ impl Shards {
             // A larger value would exceed the replicas' output buffer limit, and cause another full sync.
             let fits = item.value.is_none_or(|value| value.len() <= ssd_options.streamed_bytes_max);
             *transfer_drops += u64::from(!fits && !is_in_stream);
-            let command = (fits && !is_in_stream).then(|| store_command(item)).flatten();
+            let command = (fits && !is_in_stream).then(|| store_command(decompressor, item)).flatten();
             command.map(|command| commands.push((database_of(databases, keyspace), command))).is_some()
         });
         commands.iter().for_each(|(database, command)| observers.journal_ssd_command(Some(*database), command));
@@ -220,7 +221,7 @@ impl Shards {
 
     /// Takes the next SSD items of the migrating slots. Returns `None` if the migration must restart.
     pub fn take_unsent_from_ssd(&mut self) -> Option<UnsentSsdItems> {
-        let Shards { shards, observers, pace, routing, ssd_options, databases, moves, .. } = self;
+        let Shards { shards, observers, pace, routing, ssd_options, databases, moves, decompressor, .. } = self;
         let unsent = observers.unsent.as_mut().filter(|unsent| !unsent.must_restart && unsent.moves == *moves)?;
         let (positions, mut items) = (&unsent.positions, Vec::new());
         let walks = unsent.walks.get_or_insert_with(|| {
@@ -235,7 +236,7 @@ impl Shards {
             let is_wanted = keyspace == databases[0]
                 && positions.binary_search(&key.place.slot).is_ok()
                 && shards[shard].store.peek(&key, 0).is_none();
-            is_wanted.then(|| store_command(item)).flatten().map(|command| items.push(command)).is_some()
+            is_wanted.then(|| store_command(decompressor, item)).flatten().map(|command| items.push(command)).is_some()
         });
         let left_bytes = walks.iter().flatten().map(Walk::left_bytes).reduce(|sum, bytes| sum + bytes);
         Some(UnsentSsdItems { items, bans: unsent.take_ssd_bans(), left_bytes })
@@ -255,6 +256,8 @@ impl Shards {
     }
 }
 
-fn store_command(l2::Item { record, value }: l2::Item<'_>) -> Option<Vec<u8>> {
+fn store_command(decompressor: &mut compression::Decompressor, item: l2::Item<'_>) -> Option<Vec<u8>> {
+    let mut buffer = Vec::new();
+    let l2::Item { record, value } = super::compress::plain(decompressor, item, &mut buffer)?;
     ssd_commands::store_command(&Item { record, value: Stored::Inline(value.unwrap_or(record.value())), frequency: 0 })
 }

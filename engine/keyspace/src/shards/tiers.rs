@@ -16,6 +16,7 @@ use l2::{DiskOp, Fetched, LookUp, ReadId, Rejection, Tier, WriteId};
 
 use super::Shards;
 use super::cold_read::{ColdRead, Doorkeeper};
+use super::compress::plain;
 use crate::changes;
 use crate::route::DATABASE_COUNT;
 use crate::values;
@@ -112,7 +113,8 @@ fn is_fully_expired(item: &l2::Item<'_>, now_ms: u64) -> bool {
 
 impl Shards {
     /// Attaches a tier to each local shard, in shard order. New CAS numbers are above `last_cas`.
-    pub fn set_tiers(&mut self, tiers: Vec<Tier>, last_cas: u64) {
+    pub fn set_tiers(&mut self, mut tiers: Vec<Tier>, last_cas: u64) {
+        tiers.iter_mut().for_each(|tier| tier.use_dictionaries(self.dictionaries()));
         self.flush_at_ms = tiers.iter().find_map(Tier::flush_at_ms);
         self.last_cas = last_cas;
         // SWAPDB survives a restart. A tier whose database map differs from the others' starts empty.
@@ -166,7 +168,10 @@ impl Shards {
             }
             LookUp::Reading(_) => return true,
             LookUp::Found(item) if is_fully_expired(&item, now_ms) => return false,
-            LookUp::Found(item) => holder.cold_read.take(l2::id_of(key.keyspace.0, key.place.hash), &item),
+            LookUp::Found(item) => match plain(&mut holder.decompressor, item, &mut Vec::new()) {
+                Some(item) => holder.cold_read.take(l2::id_of(key.keyspace.0, key.place.hash), &item),
+                None => return false,
+            },
         }
         holder.observers.tiers[shard].note_buffer_hit();
         holder.keep_cold_read();
@@ -344,9 +349,9 @@ impl Shards {
         let awaited = self.observers.tiers[shard].awaited(read);
         let was_changed = self.observers.tiers[shard].was_changed(read);
         let fetched = self.observers.tiers[shard].read_done(read, bytes, self.now_ms);
-        let (key, now_ms) = (awaited?, self.now_ms);
+        let (key, now_ms, mut buffer) = (awaited?, self.now_ms, Vec::new());
         let found = match &fetched {
-            Fetched::Hit { item, promotes } => Some((*item, *promotes)),
+            Fetched::Hit { item, promotes } => plain(&mut self.decompressor, *item, &mut buffer).zip(Some(*promotes)),
             Fetched::Large(large) => Some((large.item(), true)),
             Fetched::Miss => None,
             Fetched::Continued | Fetched::Background => return None,

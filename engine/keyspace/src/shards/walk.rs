@@ -145,7 +145,7 @@ impl Shards {
     }
 
     /// Item number `n` of a keyspace, expired or not.
-    fn nth(&self, keyspace: Keyspace, n: u64) -> Option<(&[u8], Item<'_>)> {
+    pub(super) fn nth(&self, keyspace: Keyspace, n: u64) -> Option<(&[u8], Item<'_>)> {
         let mut left = n;
         for shard in &self.shards {
             match left.checked_sub(shard.store().len(keyspace)) {

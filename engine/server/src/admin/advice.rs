@@ -16,6 +16,9 @@ use crate::pace::clock::Clock;
 
 /// Advice visits the whole sample.
 const POLLS_PER_ADVICE: u64 = 10;
+/// The gain of compression is estimated every ten minutes, from this much data on.
+const POLLS_PER_SURVEY: u64 = 6000;
+const SURVEYED_BYTES_MIN: u64 = 8 << 20;
 
 /// The advisor with its inputs and outputs.
 pub struct AdvisorTask {
@@ -34,7 +37,7 @@ pub struct AdvisorTask {
 impl AdvisorTask {
     /// Takes the cores' samples whenever `rounds` is notified, which is ten times per second.
     pub async fn run(mut self, rounds: Rc<Notify>) {
-        let mut advisor = None::<Advisor>;
+        let (mut advisor, mut gain, mut survey_poll) = (None::<Advisor>, None, 0);
         for poll in 0_u64.. {
             let (now, is_due) = (self.process.clock.now(), poll % POLLS_PER_ADVICE == 0);
             let advice = match self.setup() {
@@ -54,7 +57,18 @@ impl AdvisorTask {
                     (advisor.take().is_some() || is_due).then(advice)
                 }
             };
-            advice.into_iter().for_each(|advice| self.publish(advice, now.mono_us));
+            if let Some(mut advice) = advice {
+                // Among few keys, a survey would find the same values again and again.
+                let has_many = advice.families.iter().map(|it| it.bytes).sum::<u64>() >= SURVEYED_BYTES_MIN;
+                if has_many && !self.process.live.settings().compression {
+                    if let Some(new) = (poll >= survey_poll).then(|| self.queue.estimate_compression()).flatten() {
+                        (gain, survey_poll) = (Some(new), poll + POLLS_PER_SURVEY);
+                    }
+                    advice.compression_gain = gain;
+                    advice.sentences = advice.describe();
+                }
+                self.publish(advice, now.mono_us);
+            }
             rounds.notified().await;
         }
     }

@@ -180,6 +180,7 @@ impl BackgroundThreads {
             }
         });
         let channels = channels.collect();
+        control.spawn(super::trainer::run(environment, common.dictionaries.clone(), common.storage.clone()));
         let roles = (common.replica_role.clone(), common.primary_role.clone());
         let reloader = Reloader::new((&common.saves, &common.stop), roles, common.routing, live, senders.clone());
         let background = BackgroundThreads {

@@ -22,6 +22,8 @@ pub mod serve;
 pub mod shared_state;
 pub mod shutdown;
 pub mod start;
+mod startup_pages;
+mod trainer;
 mod umask;
 pub mod uring;
 pub(crate) mod worker;

@@ -43,6 +43,8 @@ pub struct SharedState {
     pub shard_count: usize,
     /// The files of the SSD tiers, if there are any.
     pub storage: Option<Arc<Storage>>,
+    /// The dictionaries for compression.
+    pub dictionaries: cache::compression::Dictionaries,
     /// All cores clone this clock, so their timestamps are comparable.
     pub clock: HostClock,
     /// INFO's `run_id`: 40 random hex digits.
@@ -128,6 +130,7 @@ impl SharedState {
             memory_budget: MemoryBudget::new(cpus.len()),
             routing,
             shard_count,
+            dictionaries: storage.as_ref().map(|it| it.dictionaries.clone()).unwrap_or_default(),
             storage,
             clock: HostClock::new(environment),
             run_id: random_name().into(),

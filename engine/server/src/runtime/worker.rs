@@ -147,11 +147,7 @@ impl Worker {
         let numa_node = cpu.and_then(|cpu| common.nodes.of(cpu));
         bind_memory(&mut cache, numa_node, live.settings().numa)?;
         stats.cores[number].memory.begin(cache.shards.memory().mappings(), numa_node);
-        if let Some(mut prefault) = cache.shards.memory().prefault() {
-            // Fault in the first pages now. The admin thread, which outlives this one, does the rest.
-            prefault.step();
-            let _ = hand_over.send(prefault);
-        }
+        cache.shards.memory().prefault().into_iter().for_each(|prefault| _ = hand_over.send(prefault));
         if common.storage.is_some() {
             // Start CAS values at the current time in microseconds. No process issues a million per second for long, so
             // they are above those that earlier runs stored on the SSD.
@@ -160,6 +156,9 @@ impl Worker {
         common.origins.iter().for_each(|origins| cache.set_origins(Arc::clone(origins)));
         if let Some(clustering) = &common.clustering {
             cache.join_cluster(clustering.clone());
+        }
+        if number == 0 && !common.environment.is_simulated() {
+            super::startup_pages::release();
         }
         let Some(handles) = common.barrier.wait(number, ring) else { return Ok(None) };
         // Every core has its buffers now. Do not wait for the admin thread: a small cache fills up in 100 ms.
@@ -461,6 +460,7 @@ fn new_cache(
     };
     let mut cache = Cache::new(options)
         .map_err(|error| format!("cannot map memory: {error}; raise its limit (ulimit -v), or name fewer --cores"))?;
+    cache.use_dictionaries(common.dictionaries.clone());
     (cache.status, cache.advice) = (common.status.clone(), common.advice.clone());
     common.samples.iter().for_each(|sender| cache.shards.sampler.connect(sender.clone()));
     cache.predictor = common.successors.clone().map(cache::successors::Predictor::new);

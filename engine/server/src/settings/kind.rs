@@ -283,33 +283,6 @@ impl Kind for ProblemIds {
     }
 }
 
-/// Key prefixes, separated by spaces. A `*` at the end is ignored.
-pub struct Prefixes;
-
-impl Kind for Prefixes {
-    type Value = Vec<String>;
-
-    fn parse(&self, text: &str) -> Result<Self::Value, InvalidValue> {
-        let prefixes = Vec::from_iter(text.split_whitespace().map(|word| word.trim_end_matches('*').to_owned()));
-        if prefixes.len() > 64 || prefixes.iter().any(|prefix| !(1..=64).contains(&prefix.len())) {
-            return Err(InvalidValue::new("too many or invalid prefixes", "list at most 64, of 1 to 64 bytes each"));
-        }
-        Ok(prefixes)
-    }
-
-    fn show(&self, prefixes: &Self::Value) -> String {
-        prefixes.join(" ")
-    }
-
-    fn placeholder(&self) -> &'static str {
-        "PREFIXES"
-    }
-
-    fn example(&self) -> String {
-        "session: page:".into()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

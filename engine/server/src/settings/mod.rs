@@ -78,7 +78,7 @@ use self::buckets::{BackupName, BucketUrl, Credential, ServiceUrl, Word};
 use self::cluster::{Seeds, ZoneName};
 use self::cores::CoreList;
 use self::fixed::{Fixed, Only, OnlyZero};
-use self::kind::{Directories, Directory, Path, Prefixes, ProblemIds, Seconds, Text};
+use self::kind::{Directories, Directory, Path, ProblemIds, Seconds, Text};
 use self::network::{AddressList, Endpoint, OctalMode, OutputLimitClasses};
 use self::primary::{PrimaryAddress, UserName};
 use self::queue::QueueTime;

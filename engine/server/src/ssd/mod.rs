@@ -4,6 +4,7 @@
 //! DIR/lock                   held while a server uses the directory; several directories split the shards
 //! DIR/shard-000.l2           one per shard: superblock, regions
 //! DIR/shard-000.index        its index after a clean shutdown
+//! DIR/dictionaries           for compressed values, beside the first shard
 //! DIR/snapshot-pairing       after a clean shutdown: the snapshot that agrees with the tiers
 //! /dev/shm/pinion-HASH-000   its index while a server runs, and after a kill
 //!
@@ -18,6 +19,7 @@
 //! - All checks run before anything on disk changes, and no saved index file is deleted before shared memory has been
 //!   allocated for the indexes of all shards.
 
+mod dictionaries;
 mod directories;
 mod files;
 pub mod inspect;
@@ -78,6 +80,8 @@ pub struct Storage {
     /// The lock file of each directory.
     locks: Vec<File>,
     pairing: Pairing,
+    /// The dictionaries for compression.
+    pub dictionaries: cache::compression::Dictionaries,
 }
 
 /// The result of opening the SSD tiers.
@@ -125,6 +129,7 @@ pub fn open(settings: &Settings, core_count: usize) -> Result<Option<Opened>, St
         superblocks: Mutex::default(),
         openers: Mutex::new(start.openers.iter().flatten().take(1).cloned().collect()),
         locks,
+        dictionaries: Default::default(),
     };
     let (mut tiers, mut superblocks, mut states) = (Vec::new(), Vec::new(), Vec::new());
     for (shard, index) in indexes.into_iter().enumerate() {
@@ -134,6 +139,7 @@ pub fn open(settings: &Settings, core_count: usize) -> Result<Option<Opened>, St
         superblocks.push(superblock);
     }
     storage.warn_of_copies(&mut warnings);
+    warnings.extend(storage.load_dictionaries(&mut tiers, start.openers.as_deref().unwrap_or_default()).err());
     agree_on_databases(&mut tiers, &states);
     let summary = summarize(&storage, &start.plan, &tiers, &states);
     storage.superblocks = Mutex::new(superblocks);
@@ -211,6 +217,9 @@ impl Storage {
                     .map_err(|error| format!("cannot write to the SSD tier in {}: {error}", self.directories))?;
                 *superblock = next;
             }
+        }
+        if self.dictionaries_path().exists() {
+            self.write_dictionaries(Some(key))?;
         }
         *openers = vec![key.clone()];
         Ok(true)

@@ -31,6 +31,7 @@ mod cluster_recovery;
 mod cluster_tls;
 #[cfg(not(feature = "glommio"))]
 mod cluster_users;
+mod compression;
 #[cfg(not(feature = "glommio"))]
 mod consistency;
 #[cfg(not(feature = "glommio"))]

@@ -38,6 +38,11 @@ impl Advice {
             reads_per_s: all.iter().map(|it| it.reads_per_s).sum(),
             hit_ratio: by_reads(|it| it.hit_ratio),
             ssd_hit_ratio: by_reads(|it| it.ssd_hit_ratio),
+            compression_gain: all
+                .iter()
+                .map(|it| it.compression_gain)
+                .sum::<Option<f64>>()
+                .map(|sum| sum / all.len() as f64),
             memory: curve(|it| &it.memory),
             ssd: curve(|it| &it.ssd),
             families,

@@ -42,6 +42,8 @@ pub struct Advice {
     pub ssd_hit_ratio: f64,
     /// The parameters of S3-FIFO, if others than the default ones are in use.
     pub tuning: Option<Tuning>,
+    /// The factor by which `compression yes` would raise the number of items, if it is off and has been estimated.
+    pub compression_gain: Option<f64>,
     /// By `maxmemory`, ascending, without an SSD tier.
     pub memory: Vec<CurvePoint>,
     /// By the size of an SSD tier, ascending, with the present `maxmemory`.

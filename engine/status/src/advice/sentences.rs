@@ -21,6 +21,9 @@ impl Advice {
             sample.push_str(" That is too few for exact figures.");
         }
         let mut sentences = sizes(self);
+        sentences.extend(self.compression_gain.filter(|gain| *gain >= 1.2).map(|gain| {
+            format!("With CONFIG SET compression yes, this memory would hold about {gain:.1} times as many keys.")
+        }));
         sentences.extend(self.tuning.map(|Tuning { small_percent, promotion_threshold }| {
             let reads = plural(promotion_threshold.into(), "read");
             format!("Eviction is tuned: new items get {small_percent} % of the memory, and stay after {reads}.")

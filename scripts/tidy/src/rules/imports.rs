@@ -50,21 +50,37 @@ const CRATES: &[Crate] = &[
         std_banned: &["fs", "io", "net", "os", "process", "thread", "time"],
     },
     Crate {
+        directory: "storage/compression",
+        dependencies: Some(&["zstd-safe", "xxhash-rust"]),
+        std_banned: &["fs", "io", "net", "os", "process", "thread", "time"],
+    },
+    Crate {
         directory: "storage/l1",
         // `libc`: NUMA placement.
-        dependencies: Some(&["item", "bytes", "libc", "memmap2", "hashbrown"]),
+        dependencies: Some(&["item", "compression", "elsa", "bytes", "libc", "memmap2", "hashbrown"]),
         std_banned: &["fs", "net", "process", "thread", "time"],
     },
     Crate {
         directory: "storage/l2",
         // `xxhash-rust`: checksums. `ring`: encryption at rest.
-        dependencies: Some(&["item", "memmap2", "hashbrown", "xxhash-rust", "ring"]),
+        dependencies: Some(&["item", "compression", "memmap2", "hashbrown", "xxhash-rust", "ring"]),
         std_banned: &["net", "process", "thread", "time"],
     },
     Crate {
         directory: "engine/keyspace",
         // `crc` and `xxhash-rust`: key hashes. `ecow`: collections shared with snapshots.
-        dependencies: Some(&["item", "l1", "l2", "bytes", "ecow", "hashbrown", "xxhash-rust", "crc", "itoa"]),
+        dependencies: Some(&[
+            "item",
+            "compression",
+            "l1",
+            "l2",
+            "bytes",
+            "ecow",
+            "hashbrown",
+            "xxhash-rust",
+            "crc",
+            "itoa",
+        ]),
         std_banned: &["fs", "net", "os", "process", "thread", "time"],
     },
     Crate { directory: "engine/lua", dependencies: Some(&[]), std_banned: &["net", "os", "process", "thread", "time"] },

@@ -14,6 +14,10 @@ const PLACES: &[&str] = &[
     "engine/lua/",
     // The allocator reads its settings from a symbol that the program exports.
     "engine/server/src/heap.rs",
+    // Unmaps clean pages of the executable.
+    "engine/server/src/runtime/startup_pages.rs",
+    // Calls zstd's trainer with parameters, which zstd-safe cannot.
+    "storage/compression/src/cover.rs",
     // Switches stacks, and replaces functions of the C library.
     "engine/cluster-sim/src/kernel/",
     // The baseline server: a bare io_uring loop.
@@ -43,6 +47,7 @@ const ROOTS: &[(&str, Bound)] = &[
     ("net/client", Bound::Forbid),
     ("net/bucket", Bound::Forbid),
     ("storage/item", Bound::Forbid),
+    ("storage/compression", Bound::Deny),
     ("storage/l1", Bound::Deny),
     ("storage/l2", Bound::Deny),
     ("engine/keyspace", Bound::Forbid),

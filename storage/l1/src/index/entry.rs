@@ -1,10 +1,10 @@
 //! An index entry: eight bytes per item.
 //!
 //! ```text
-//!   63          42 41          20 19           2 1    0
-//!  +--------------+--------------+--------------+------+
-//!  |   hash, 22   | segment, 22  |  offset, 18  | freq |
-//!  +--------------+--------------+--------------+------+
+//!   63          42     41     40          20 19           2 1    0
+//!  +--------------+----------+--------------+--------------+------+
+//!  |   hash, 22   | deferred | segment, 21  |  offset, 18  | freq |
+//!  +--------------+----------+--------------+--------------+------+
 //! ```
 //! A record stores 32 bits of its key's hash. The entry has the top 22 of them, and the bucket's tag the lowest 8.
 
@@ -19,8 +19,10 @@ const FREQUENCY_MASK: u64 = 0x3;
 const OFFSET_SHIFT: u32 = 2;
 const OFFSET_BITS: u32 = 18;
 const SEGMENT_SHIFT: u32 = OFFSET_SHIFT + OFFSET_BITS;
-const SEGMENT_BITS: u32 = 22;
-const HASH_SHIFT: u32 = SEGMENT_SHIFT + SEGMENT_BITS;
+const SEGMENT_BITS: u32 = 21;
+/// The item has no timer yet.
+const DEFERRED: u64 = 1 << (SEGMENT_SHIFT + SEGMENT_BITS);
+const HASH_SHIFT: u32 = SEGMENT_SHIFT + SEGMENT_BITS + 1;
 
 const _: () = assert!(HASH_SHIFT + HASH_BITS == 64);
 
@@ -89,7 +91,17 @@ impl Entry {
     /// The entry for the same item at a new location.
     #[inline]
     pub(crate) fn moved(self, location: Location, frequency: u8) -> Entry {
-        Entry::new(self.hash_high(), location, frequency)
+        Entry::new(self.hash_high(), location, frequency).deferred(self.is_deferred())
+    }
+
+    #[inline]
+    pub(crate) fn is_deferred(self) -> bool {
+        self.0 & DEFERRED != 0
+    }
+
+    #[inline]
+    pub(crate) fn deferred(self, is_deferred: bool) -> Entry {
+        Entry(self.0 & !DEFERRED | if is_deferred { DEFERRED } else { 0 })
     }
 }
 

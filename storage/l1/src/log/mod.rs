@@ -24,6 +24,8 @@ pub use chain::Queue;
 pub(crate) use chain::{Chain, ChainId, Lifetime};
 pub(crate) use segment::{Location, Segment, SegmentNumber, State, Written};
 
+use std::collections::BTreeSet;
+
 use item::{Header, Record, Span};
 
 use crate::index::SEGMENT_COUNT_MAX;
@@ -45,6 +47,13 @@ pub(crate) enum Stream {
     },
 }
 
+/// A position in a pass over one segment.
+#[derive(Clone, Copy)]
+pub(crate) struct Cursor {
+    pub at: Location,
+    pub serial: u64,
+}
+
 /// The segments of one store.
 pub(crate) struct Log {
     /// Each segment's bytes, indexed by segment number. Kept apart from `descriptors`, which lookups do not need.
@@ -52,11 +61,19 @@ pub(crate) struct Log {
     descriptors: Vec<Segment>,
     vacant: Vec<SegmentNumber>,
     chains: [Chain; ChainId::COUNT],
+    /// The segments with a `review_ms`.
+    reviews: BTreeSet<(u64, SegmentNumber)>,
 }
 
 impl Log {
     pub(crate) fn new() -> Log {
-        Log { memories: Vec::new(), descriptors: Vec::new(), vacant: Vec::new(), chains: Default::default() }
+        Log {
+            memories: Vec::new(),
+            descriptors: Vec::new(),
+            vacant: Vec::new(),
+            chains: Default::default(),
+            reviews: BTreeSet::new(),
+        }
     }
 
     /// The record at `location`, which came from the index.
@@ -120,6 +137,32 @@ impl Log {
     pub(crate) fn segment_if_used(&self, index: usize) -> Option<(SegmentNumber, &Segment)> {
         self.memories.get(index)?.as_ref()?;
         Some((SegmentNumber(index as u32), &self.descriptors[index]))
+    }
+
+    /// Sets a segment's `review_ms`.
+    #[cold]
+    pub(crate) fn set_review(&mut self, number: SegmentNumber, at_ms: u64) {
+        let before_ms = std::mem::replace(&mut self.descriptors[number.index()].review_ms, at_ms);
+        self.reviews.remove(&(before_ms, number));
+        self.reviews.extend((at_ms < u64::MAX).then_some((at_ms, number)));
+    }
+
+    /// The earliest review, and its segment.
+    pub(crate) fn next_review(&self) -> Option<(u64, SegmentNumber)> {
+        self.reviews.first().copied()
+    }
+
+    /// Starts a pass over a segment.
+    pub(crate) fn cursor(&self, segment: SegmentNumber) -> Cursor {
+        Cursor { at: Location { segment, unit: 0 }, serial: self.segment(segment).serial }
+    }
+
+    /// The next record of a pass, dead or not; `None` at the end, or if the segment was freed.
+    pub(crate) fn advance(&self, Cursor { at, serial }: &mut Cursor) -> Option<Record<'_>> {
+        let has_more = self.is_current(at.segment, *serial) && at.unit * 8 < self.segment(at.segment).write_offset;
+        let record = has_more.then(|| self.record(*at))??;
+        at.unit += u32::from(record.span().units());
+        Some(record)
     }
 
     /// The oldest segment of a chain.
@@ -243,7 +286,16 @@ impl Log {
             Stream::Head => (serial, Written { first_s: memory.now_s(), last_s: memory.now_s() }),
             Stream::Survivors { age, written } => (age, written),
         };
-        let segment = Segment { serial, age, chain, write_offset: 0, live_bytes: 0, state: State::Open, written };
+        let segment = Segment {
+            serial,
+            age,
+            chain,
+            write_offset: 0,
+            live_bytes: 0,
+            state: State::Open,
+            written,
+            review_ms: u64::MAX,
+        };
         let number = match self.vacant.pop() {
             Some(number) => {
                 self.memories[number.index()] = Some(segment_memory);
@@ -264,6 +316,7 @@ impl Log {
         let segment = &self.descriptors[number.index()];
         debug_assert!(segment.live_bytes == 0 && segment.state == State::Sealed);
         self.chains[segment.chain.index()].remove(segment.age, number);
+        self.reviews.remove(&(segment.review_ms, number));
         let segment_memory = self.memories[number.index()].take().expect("a segment in use has memory");
         self.vacant.push(number);
         memory.give_segment(segment_memory);

@@ -82,6 +82,8 @@ pub(crate) struct Segment {
     pub(crate) live_bytes: u32,
     pub(crate) state: State,
     pub(crate) written: Written,
+    /// When its records are next searched for deferred timers, in Unix milliseconds; `u64::MAX` for never.
+    pub(crate) review_ms: u64,
 }
 
 impl Segment {

@@ -107,6 +107,11 @@ impl Memory {
         if self.operation.is_some() { 0 } else { self.account.charged().saturating_sub(operation.began_bytes) }
     }
 
+    /// The bytes that the current operation has added.
+    pub(crate) fn operation_bytes(&self) -> u64 {
+        self.operation.map_or(0, |it| self.account.charged().saturating_sub(it.began_bytes))
+    }
+
     /// Whether an operation of several writes is in progress.
     #[inline]
     pub fn is_in_operation(&self) -> bool {

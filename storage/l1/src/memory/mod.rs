@@ -7,7 +7,7 @@
 //!   usable           limit - average excess of resident memory over the accounted bytes
 //!   effective limit  this core's quota of the usable bytes (see `quota`). The enforced ceiling follows it: up at once;
 //!                    down, or when other charges grow, in steps of bounded work
-//!   threshold        90 % of the effective limit, more if the log is small: below it no live record is evicted
+//!   threshold        90 to 97 % of the effective limit (see `slack`): below it no live record is evicted
 //!   charged          live records + heap values + index + wheel + ghost + others
 //!   allowed          (effective limit - charged + live records) / segment size: segments that may be in use
 //! ```
@@ -32,6 +32,7 @@ mod pins;
 mod pool;
 mod queues;
 mod quota;
+mod slack;
 mod soft_limit;
 mod transfer;
 
@@ -66,6 +67,7 @@ use orphans::Orphans;
 use pins::Pins;
 use pool::Pool;
 use quota::Quota;
+use slack::Slack;
 use soft_limit::SoftLimit;
 
 /// The minimum limit per core. The open segments and indexes of eight stores take a quarter of it.
@@ -172,6 +174,7 @@ pub struct Memory {
     /// The sizes of the large values of all cores.
     pub large_values: LargeValues,
     soft_limit: Option<SoftLimit>,
+    pub(crate) slack: Slack,
     value_bytes_max: u64,
     /// The limit currently enforced on the stores: the effective limit minus the bytes charged from outside them. When
     /// that target drops, this follows in steps, to bound the eviction work per call.
@@ -228,6 +231,7 @@ impl Memory {
             quota,
             large_values,
             soft_limit: None,
+            slack: Slack::new(options.policy.scope() == Scope::All),
             granted_bytes: u64::MAX,
             orphans: Orphans::default(),
             partial_bytes: 0,
@@ -306,6 +310,7 @@ impl Memory {
     /// Sets the eviction policy. Items stay in their queues.
     pub fn set_policy(&mut self, policy: Policy) {
         self.policy = policy;
+        self.slack.set_adaptive(policy.scope() == Scope::All || self.soft_limit.is_some());
         if !policy.order().has_ghost() {
             self.drop_ghost();
         }
@@ -562,14 +567,14 @@ impl Memory {
 
     /// The charged bytes up to which no live record is evicted: at least 90 % of the effective limit.
     ///
-    /// Only the log needs spare room below the limit: a tenth of its segments, to keep compaction cheap. Heap values
+    /// Only the log needs spare room below the limit, to keep compaction cheap. Heap values
     /// and index tables need none, so the more of the memory they take, the closer the threshold is to the limit.
     #[inline]
     pub(crate) fn threshold(&self) -> u64 {
         let limit = self.effective_limit();
         let fixed = self.account.charged() - self.account.live_bytes();
         let open = SLACK_SEGMENTS_MIN * self.segment_bytes() as u64;
-        let slack = (limit.saturating_sub(fixed) / 10).max(open).max(limit / SLACK_DIVISOR_MAX);
+        let slack = self.slack.within(limit.saturating_sub(fixed)).max(open).max(limit / SLACK_DIVISOR_MAX);
         limit - slack.min(limit / 10)
     }
 
@@ -578,7 +583,7 @@ impl Memory {
     fn needed_bytes(&self) -> u64 {
         let (charged, live) = (self.account.charged() - self.tolerated_orphan_bytes(), self.account.live_bytes());
         let shift = self.pool.segment_shift();
-        let slack = (live / 9).max(SLACK_SEGMENTS_MIN << shift).max(charged / (SLACK_DIVISOR_MAX - 1));
+        let slack = self.slack.beside(live).max(SLACK_SEGMENTS_MIN << shift).max(charged / (SLACK_DIVISOR_MAX - 1));
         let used = self.pool.used().min((live >> shift) + OPEN_SEGMENTS_MAX);
         let segments = used + self.watermark(used + used / 4 + RESERVE_SEGMENTS) + 1;
         (charged + slack.min(charged / 9) + 1).max(charged - live + (segments << shift))
@@ -655,6 +660,9 @@ impl Memory {
         };
         let segment = if self.pool.used() < bound { self.pool.take() } else { None };
         self.lacks_segment |= segment.is_none();
+        if purpose == Purpose::Insert {
+            self.slack.adapt(self.segment_bytes());
+        }
         if self.pool.attainable().is_some() {
             self.limit_to_mapped();
         }

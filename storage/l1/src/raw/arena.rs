@@ -22,7 +22,7 @@ use super::prefault::Prefault;
 /// The maximum number of NUMA nodes that the kernel supports.
 const NODES_MAX: usize = 1024;
 
-/// The size of the first extent and the minimum of later ones. It covers the pages prefaulted at startup.
+/// The size of the first extent and the minimum of later ones. It covers the first prefaulted pages.
 const EXTENT_BYTES_MIN: usize = 8 * HUGE_PAGE_BYTES;
 /// A new extent has the total size of the earlier ones divided by this, so a terabyte takes about a hundred mappings.
 const EXTENT_DIVISOR: usize = 8;

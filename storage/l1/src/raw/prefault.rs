@@ -13,7 +13,7 @@ use super::extent::{Extent, HUGE_PAGE_BYTES};
 /// How far prefaulting runs ahead of carving: two huge pages, enough for a burst of 20,000 small items.
 const AHEAD_BYTES: usize = 2 * HUGE_PAGE_BYTES;
 
-/// The bytes prefaulted at startup. The first writes to eight stores can open sixteen 512 KiB segments within one tick.
+/// The bytes prefaulted after the first write. Eight stores soon open sixteen 512 KiB segments.
 const FIRST_BYTES: usize = 6 * HUGE_PAGE_BYTES;
 
 /// The prefault progress for one arena.
@@ -40,7 +40,7 @@ impl Prefault {
         // The owner's writes have already faulted in the carved part.
         self.done_bytes = self.done_bytes.max(carved.next_multiple_of(HUGE_PAGE_BYTES));
         let target = (carved + AHEAD_BYTES).max(FIRST_BYTES).min(self.limit_bytes);
-        while self.done_bytes + HUGE_PAGE_BYTES <= target {
+        while carved > 0 && self.done_bytes + HUGE_PAGE_BYTES <= target {
             while self.done_bytes >= self.extent.end() {
                 let Some(next) = self.extent.next().map(Arc::clone) else { return has_moved };
                 self.extent = next;
@@ -67,7 +67,7 @@ mod tests {
         arena.is_huge = true;
         let mut prefault = arena.prefault(LIMIT_BYTES).unwrap();
         assert!(!prefault.step());
-        assert_eq!(prefault.done_bytes, FIRST_BYTES);
+        assert_eq!(prefault.done_bytes, 0, "an empty server takes no pages");
         let mut segments = Vec::new();
         for count in 1..=128 {
             segments.push(arena.carve().unwrap());

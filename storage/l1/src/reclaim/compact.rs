@@ -32,6 +32,7 @@ pub(super) fn pay<S: AsMut<Store>>(memory: &mut Memory, stores: &mut [S], bytes:
     }
     let Some(mut victim) = current_victim(memory, stores) else {
         memory.cursors.skipped_searches = SEARCHES_SKIPPED;
+        memory.slack.lacks_victim = true;
         return false;
     };
     memory.cursors.compact_credit = (memory.cursors.compact_credit + bytes * victim.price).min(credit_max);
@@ -90,6 +91,7 @@ fn advance<S: AsMut<Store>>(memory: &mut Memory, stores: &mut [S], walk: &mut Wa
                 return None;
             }
             memory.account.statistics.compacted_items += 1;
+            memory.slack.copied_bytes += (next - walk.unit) as usize * 8;
             next
         }
     };

@@ -165,6 +165,8 @@ fn nearest_expiry<S: AsMut<Store>>(
     stores: &mut [S],
     on_removed: &mut dyn FnMut(usize, RemovedItem<'_>),
 ) -> bool {
+    // Items from before a change of the policy may have no timers yet.
+    let is_reviewing = stores.iter_mut().any(|store| store.as_mut().review(memory, 0, SKIPS_MAX));
     let mut pinned = Vec::new();
     let has_found = loop {
         let ticks = stores.iter_mut().enumerate().filter_map(|(index, store)| {
@@ -181,5 +183,5 @@ fn nearest_expiry<S: AsMut<Store>>(
     for (index, timer) in pinned {
         stores[index].as_mut().restore_timer(memory, timer);
     }
-    has_found
+    has_found || is_reviewing
 }

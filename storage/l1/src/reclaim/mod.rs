@@ -1,14 +1,14 @@
 //! Reclaim: makes room across all stores of a core.
 //!
 //! ```text
-//!   after a write   charged > 90 % of the effective limit, and no other core can spare quota?
+//!   after a write   charged > threshold, and no other core can spare quota?
 //!   make_room --+--> yes: free flushed items, then evict the oldest records until it is below       (evict)
 //!               |
 //!               +--> few free segments? copy the live records out of the cheapest segments          (compact)
 //! ```
 //!
 //! **Live bytes drive eviction; free segments drive compaction.** No live record is evicted while the charged bytes
-//! (live records, heap values, index, wheels, ghost table, buffers) are at most 90 % of the effective limit. Until
+//! (live records, heap values, index, wheels, ghost table, buffers) are within the threshold (see `slack`). Until
 //! then, segments are freed by copying.
 //!
 //! Invariants

@@ -39,7 +39,11 @@ impl Store {
     pub fn set_block(&mut self, memory: &mut Memory, key: &Key<'_>, block: Block<'_>) -> Result<bool, NoRoom> {
         self.rewrite(memory, key, |record, copy| {
             let (fields, is_stub) = (Fields { block, ..record.fields() }, record.kind().is_stub());
-            Draft { key: *key, is_stub, value: record.value(), fields }.encode(copy)
+            let span = Draft { key: *key, is_stub, value: record.value(), fields }.encode(copy);
+            if record.is_compressed() {
+                Record::mark_compressed(copy);
+            }
+            span
         })
     }
 
@@ -52,14 +56,15 @@ impl Store {
     ) -> Result<bool, NoRoom> {
         let Some((position, entry)) = self.find(key) else { return Ok(false) };
         let (old, mut copy) = (entry.location(), [0; item::RECORD_BYTES_MAX]);
-        let span = write(self.log.record(old).expect("index entries point to records"), &mut copy).ok_or(NoRoom)?;
+        let record = self.log.record(old).expect("index entries point to records");
+        let (span, expiry_ms) = (write(record, &mut copy).ok_or(NoRoom)?, record.expires_at_ms());
         let chain = self.log.chain_of(old);
         let location = self.log.append(memory, chain, Stream::Head, span, Purpose::Copy).ok_or(NoRoom)?;
         let tail = self.log.tail_mut(location).expect("append made room");
         tail[..span.bytes()].copy_from_slice(&copy[..span.bytes()]);
         // The new record takes over any heap value. It is in the same chain, so the accounting does not change.
         self.log.kill(memory, old);
-        position.replace(&mut self.lines, entry.moved(location, entry.frequency()));
+        self.repoint(memory, position, entry.moved(location, entry.frequency()), expiry_ms);
         Ok(true)
     }
 }

@@ -118,6 +118,7 @@ impl Store {
             self.retired.push(Retired::Rest { heap: Heap::default(), wheel: Box::new(wheel) });
         }
         self.purge_at = 0;
+        self.codec.iter_mut().for_each(|codec| codec.clear());
         memory.agenda.add(0);
         memory.note_cleared();
     }

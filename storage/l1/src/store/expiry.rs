@@ -59,6 +59,7 @@ impl Store {
         // Keep pace with the timers that writes have set, whatever the budget.
         let armed = std::mem::take(&mut self.armed);
         let mut left = budget.entries.max(1) + VISITS_PER_TIMER * armed;
+        let is_reviewing = self.review(memory, now_ms, left);
         let mut timers = [Timer::new(0, 0, 0); TIMERS_PER_BATCH];
         while left > 0 {
             let batch = &mut timers[..left.min(TIMERS_PER_BATCH)];
@@ -76,7 +77,7 @@ impl Store {
         let is_purging = self.purge_step(memory, PURGE_STEP + PURGES_PER_TIMER * armed);
         let is_sweeping = !self.has_found_enough() && self.sweep(memory, left.clamp(1, budget.entries.max(1)));
         self.lines.release_idle(memory);
-        is_purging || is_sweeping || self.wheel.is_behind(now_ms) || self.wheel.has_cascade()
+        is_reviewing || is_purging || is_sweeping || self.wheel.is_behind(now_ms) || self.wheel.has_cascade()
     }
 
     /// When `maintain` is next due, in Unix milliseconds; `None` if not before the next change.
@@ -84,7 +85,7 @@ impl Store {
         if !self.retired.is_empty() || self.wheel.is_purging() {
             return Some(0);
         }
-        [self.wheel.next_ms(), self.next_field_timer_ms()].into_iter().flatten().min()
+        [self.wheel.next_ms(), self.next_field_timer_ms(), self.next_review_ms()].into_iter().flatten().min()
     }
 
     /// Takes the earliest timer and evicts its item, unless the timer is stale or the item is pinned.

@@ -34,6 +34,14 @@ impl Store {
         self.lines.bytes() as u64
     }
 
+    /// Whether a review will set the timer of the record at `location` in time.
+    pub(crate) fn is_deferred(&self, location: Location) -> bool {
+        let (record, segment) = (self.log.record(location).unwrap(), self.log.segment(location.segment));
+        let is_next = self.review.is_some_and(|it| it.serial == segment.serial && it.at.unit <= location.unit);
+        self.find(&self.key_of(record)).unwrap().1.is_deferred()
+            && (is_next || Some(segment.review_ms) < record.expires_at_ms())
+    }
+
     pub(crate) fn owns(&self, slot: u16) -> bool {
         self.slots.contains(&slot)
     }

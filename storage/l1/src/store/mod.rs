@@ -8,7 +8,8 @@
 //!
 //! Invariants
 //! - Every live record has exactly one index entry, every stub exactly one heap value, and every record with a TTL a
-//!   timer.
+//!   timer, unless that is `deferred`.
+//! - Only `get` and `read` decompress. Everything else yields the record's value as it is.
 //! - An expired item is never returned, whether or not it has been removed.
 //! - A write that fails with [`NoRoom`](crate::NoRoom) changes nothing.
 //!
@@ -18,6 +19,9 @@
 mod cas;
 mod charges;
 mod clear;
+mod codec;
+mod compress;
+mod deferred;
 mod detail;
 mod edited;
 mod expiry;
@@ -36,19 +40,21 @@ mod write;
 use std::ops::Range;
 
 use bytes::Bytes;
-use item::{Fields, Key, KeyPlace, Keyspace, Record};
+use item::{Fields, Key, KeyPlace, Keyspace, Kind, Record};
 
 use crate::heap::{Heap, HeapValue, Object};
 use crate::index::{Entry, KeyspaceIndex, Lines, Position, SlotIndex, Table};
-use crate::log::{ChainId, Location, Log};
+use crate::log::{ChainId, Cursor, Location, Log};
 use crate::memory::Memory;
 use crate::wheel::Wheel;
 use clear::Retired;
+use codec::Codec;
 use field_timers::FieldTimers;
 use largest::Largest;
 use rescue::Rescue;
 
 pub use charges::transfer;
+pub use codec::CompressionStats;
 pub use detail::Footprint;
 pub(crate) use expiry::Nearest;
 pub use field_timers::Due;
@@ -221,6 +227,10 @@ pub struct Store {
     rescue: Option<Box<Rescue>>,
     lag: LagHistogram,
     largest: Largest,
+    /// The segment that is being searched for deferred timers.
+    review: Option<Cursor>,
+    /// Set once compression has been on.
+    codec: Option<Box<Codec>>,
 }
 
 impl AsMut<Store> for Store {
@@ -248,6 +258,8 @@ impl Store {
             rescue: None,
             lag: LagHistogram::default(),
             largest: Largest::new(),
+            review: None,
+            codec: None,
         }
     }
 
@@ -262,10 +274,24 @@ impl Store {
         if entry != old {
             position.replace(&mut self.lines, entry);
         }
-        Some(Item { value: stored(&self.heap, record), record, frequency: entry.frequency() })
+        let value = match record.kind() {
+            Kind::Dead | Kind::Inline | Kind::Packed => Stored::Inline(record.value()),
+            Kind::Compressed => Stored::Inline(self.codec.as_mut()?.expand_for_read(record.bytes())?),
+            Kind::Stub | Kind::PackedStub | Kind::Object => stored(&self.heap, record),
+        };
+        Some(Item { value, record, frequency: entry.frequency() })
     }
 
     /// Returns the key's item without counting an access.
+    pub fn read(&self, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
+        let mut item = self.peek(key, now_ms)?;
+        if item.record.is_compressed() {
+            item.value = Stored::Inline(self.codec.as_ref()?.expand(item.record.value())?);
+        }
+        Some(item)
+    }
+
+    /// Like `read`, but a compressed value stays compressed.
     pub fn peek(&self, key: &Key<'_>, now_ms: u64) -> Option<Item<'_>> {
         let (_, entry, record) = self.find_record(key).filter(|(.., it)| !is_past(it.expires_at_ms(), now_ms))?;
         Some(Item { value: stored(&self.heap, record), record, frequency: entry.frequency() })
@@ -308,6 +334,17 @@ impl Store {
     fn slot(&self, keyspace: Keyspace, place: KeyPlace) -> Option<&SlotIndex> {
         let slot = usize::from(place.slot.wrapping_sub(self.slots.start));
         self.keyspaces.get(usize::from(keyspace.0))?.slots.get(slot)
+    }
+
+    /// The key of a record, with the part of its hash that the store uses.
+    fn key_of<'r>(&self, record: Record<'r>) -> Key<'r> {
+        let place = KeyPlace { slot: (self.slot_of)(record.key()), hash: u64::from(record.hash_high()) << 32 };
+        Key { keyspace: record.keyspace(), place, bytes: record.key() }
+    }
+
+    /// Whether a record in the segment with this serial is neither dead nor flushed.
+    fn is_live(&self, record: Record<'_>, serial: u64) -> bool {
+        !record.header().is_dead() && !self.is_cleared(record.keyspace(), serial)
     }
 
     /// The entry of this key, expired or not.

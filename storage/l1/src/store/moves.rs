@@ -92,7 +92,7 @@ impl Store {
         }
         self.log.kill(memory, located.location);
         let entry = located.position.entry(&self.lines).moved(to, frequency);
-        located.position.replace(&mut self.lines, entry);
+        self.repoint(memory, located.position, entry, located.expires_at_ms);
         true
     }
 

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use item::{Draft, KEY_BYTES_MAX, Key, RECORD_BYTES_MAX, Record};
 
+use super::deferred::may_defer;
 use super::{Put, STUB_BYTES, Store, Value};
 use crate::eviction::ghost::ghost_hash;
 use crate::heap::{Heap, HeapValue};
@@ -55,6 +56,11 @@ impl Store {
         }
         let draft = Draft { key: *key, is_stub: false, value: put.value.bytes(), fields: put.fields };
         self.largest.note(key, draft.value.len());
+        if self.codec.is_some()
+            && let Some(result) = self.put_compressed(memory, &draft, found)
+        {
+            return result;
+        }
         // Leave room for fields that may be added later.
         let fits = draft.bytes() + ADDED_BYTES_MAX <= RECORD_BYTES_MAX;
         let may_grow = put.fields.is_edited
@@ -91,7 +97,7 @@ impl Store {
         let record = self.log.record(location).expect("index entries point to records");
         let end = at + bytes.len();
         // Any write must remove the CAS number, which cannot be done in place. Make the caller use `put`.
-        if record.cas().is_some() {
+        if record.cas().is_some() || record.is_compressed() {
             return Ok(false);
         }
         if record.kind().is_stub() {
@@ -159,7 +165,13 @@ impl Store {
                 position.replace(&mut self.lines, entry.used());
             }
             (None, Some(_)) | (Some(_), None) => {
+                let entry = entry.deferred(may_defer(memory, expires_at_ms));
                 self.change_lifetime(memory, position, entry, expires_at_ms)?;
+                if entry.is_deferred() {
+                    self.keyspaces[usize::from(key.keyspace.0)].count_expiry(None, expires_at_ms);
+                    self.armed += 1;
+                    return Ok(true);
+                }
             }
         }
         self.change_expiry(memory, key, old_expiry, expires_at_ms);
@@ -167,7 +179,7 @@ impl Store {
     }
 
     #[inline]
-    fn put_inline(
+    pub(super) fn put_inline(
         &mut self,
         memory: &mut Memory,
         draft: &Draft<'_>,
@@ -242,10 +254,17 @@ impl Store {
         let local = usize::from(key.place.slot - self.slots.start);
         let index = &mut self.keyspaces[usize::from(key.keyspace.0)];
         index.len += 1;
-        let entry = Entry::new(key.place.hash_high(), location, 0);
+        let entry =
+            Entry::new(key.place.hash_high(), location, 0).deferred(may_defer(memory, draft.fields.expires_at_ms));
         index.slots[local].insert(&mut self.lines, key.place.hash_high(), entry);
-        if draft.fields.expires_at_ms.is_some() {
-            self.change_expiry(memory, key, None, draft.fields.expires_at_ms);
+        match draft.fields.expires_at_ms {
+            Some(expiry_ms) if entry.is_deferred() => {
+                index.count_expiry(None, Some(expiry_ms));
+                self.armed += 1;
+                self.review_before(memory, location.segment, expiry_ms);
+            }
+            Some(expiry_ms) => self.change_expiry(memory, key, None, Some(expiry_ms)),
+            None => {}
         }
         Ok(())
     }
@@ -268,7 +287,7 @@ impl Store {
         let location = self.write(memory, chain.queue, draft, value)?;
         self.free_record(memory, entry.location());
         let frequency = entry.used().frequency();
-        position.replace(&mut self.lines, entry.moved(location, frequency));
+        self.repoint(memory, position, entry.moved(location, frequency), draft.fields.expires_at_ms);
         Ok(())
     }
 
@@ -295,7 +314,7 @@ impl Store {
         self.remove_heap(memory, old_chain, heap_charge);
         self.add_heap(memory, chain, heap_charge);
         self.log.kill(memory, entry.location());
-        position.replace(&mut self.lines, entry.moved(location, entry.used().frequency()));
+        self.repoint(memory, position, entry.moved(location, entry.used().frequency()), expires_at_ms);
         Ok(())
     }
 
@@ -331,6 +350,9 @@ impl Store {
     /// Marks a record dead and returns its heap value.
     pub(super) fn kill(&mut self, memory: &mut Memory, location: Location) -> Option<HeapValue> {
         let record = self.log.record(location).expect("index entries point to records");
+        if record.is_compressed() {
+            self.codec.iter_mut().for_each(|codec| codec.count(record.value(), -1));
+        }
         let number = record.kind().is_stub().then(|| Self::heap_number(record));
         let value = number.map(|number| {
             let chain = self.log.chain_of(location);

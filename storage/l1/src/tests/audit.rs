@@ -73,7 +73,7 @@ fn audit_index(store: &Store) -> u64 {
                 volatile += 1;
                 expiry_sum_ms += u128::from(expiry_ms);
                 assert!(
-                    timers.contains(&Timer::new(keyspace.0, *slot, record.hash_high())),
+                    timers.contains(&Timer::new(keyspace.0, *slot, record.hash_high())) || store.is_deferred(*location),
                     "a volatile item has a timer"
                 );
             }

@@ -71,7 +71,7 @@ fn set_with_ttl_and_delete_in_a_loop_leaves_the_wheel_bounded() {
     rig.maintain(100);
     for round in 0..100_000u64 {
         let name = format!("key-{}", round % 50);
-        rig.put(0, name.as_bytes(), known(Some(rig.now_ms + 3_600_000))).unwrap();
+        rig.put(0, name.as_bytes(), known(Some(rig.now_ms + 30_000))).unwrap();
         let key = rig.key(0, name.as_bytes());
         let (memory, store) = rig.store_of(&key);
         assert!(store.remove(memory, &key));
@@ -91,11 +91,31 @@ fn alternating_ttls_leave_the_wheel_bounded() {
     rig.maintain(100);
     for round in 0..50_000u64 {
         // Every second expiry time is earlier than the previous one and needs its own timer.
-        let expiry = rig.now_ms + if round % 2 == 0 { 7_200_000 } else { 3_600_000 };
+        let expiry = rig.now_ms + if round % 2 == 0 { 7_200_000 } else { 30_000 };
         rig.put(0, b"key", known(Some(expiry))).unwrap();
         rig.maintain(64);
     }
     rig.settle();
     assert!(rig.stores.iter().all(|store| store.timer_count() < 2500));
     rig.audit();
+}
+
+#[test]
+fn a_long_ttl_has_no_timer_until_it_is_near_wherever_the_record_moves() {
+    let mut rig = Rig::new(4_000_000);
+    rig.maintain(100);
+    let start = rig.now_ms;
+    for round in 0..60_000_u64 {
+        let number = round * round % 1009;
+        let value = vec![0; (round % 200) as usize];
+        rig.put(0, &number.to_le_bytes(), Expected { value, ..known(Some(start + 60_000 + number * 7_000)) }).unwrap();
+    }
+    rig.audit();
+    assert!(rig.stores.iter().all(|store| store.timer_count() == 0));
+    while !rig.oracle.is_empty() {
+        rig.now_ms += 9_000;
+        rig.settle();
+        assert!(rig.oracle.values().all(|it| it.expires_at_ms > Some(rig.now_ms - 8)));
+        assert!(rig.stores.iter().all(|store| store.timer_count() <= 90));
+    }
 }

@@ -17,7 +17,7 @@
 //! a level) at any time during the current span, so the work is spread out and forced only at the span's end.
 //!
 //! Invariants
-//! - Every record with a TTL has a timer that fires at or before its expiry time.
+//! - Every record with a TTL has a timer that fires at or before its expiry time, unless that is deferred.
 //! - A timer that was taken out is set again for the item's expiry time, or dropped if there is none.
 //! - Before time enters a span, every timer of that span is in a near list or in the level that covers it.
 //!

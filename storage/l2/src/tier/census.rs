@@ -197,6 +197,7 @@ impl Tier {
         }
         self.shared.end_generation(region);
         self.has_reclaimed = true;
+        self.drop_unused_dictionaries();
         let counts = std::mem::take(&mut self.census.regions[region as usize]).counts;
         self.census.totals.iter_mut().zip(counts).for_each(|(total, count)| *total -= u64::from(count));
     }

@@ -100,6 +100,9 @@ impl Tier {
         let is_counted = (carried.is_none() || self.count_as(id, None).is_some()) && part != Part::Chunk;
         let counted = is_counted.then_some(keyspace);
         self.note_frame(file_offset, bytes, record, part);
+        if record.is_compressed() {
+            self.hold_dictionary(record);
+        }
         self.add_count(file_offset, counted, 1);
         let pending = Pending { file_offset, write, keyspace, key_slot, carried, is_moved_head, counted };
         let before = self.pending.insert(id, pending);

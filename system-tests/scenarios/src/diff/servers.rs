@@ -54,6 +54,7 @@ impl Servers {
             let flags = PINION_FLAGS.split(' ').chain(SHARED_HOST_FLAGS).chain(["--cores", &cores]);
             pinions.push(Server::start("--server", &options.server, &own, flags)?);
         }
+        pinions.last_mut().map_or(Ok(()), Server::train_compression)?;
         let peer = Server::start("--peer", &options.peer, &directory.path().join("peer"), PEER_FLAGS.split(' '))?;
         Ok(Servers { pinions, peer, _directory: directory })
     }
@@ -81,6 +82,16 @@ impl Server {
             }
         }
         Ok(replies)
+    }
+
+    /// Turns compression on, and writes enough long strings for a dictionary.
+    fn train_compression(&mut self) -> io::Result<()> {
+        let value = "long".repeat(1000) + &"x".repeat(300);
+        self.connection.call(["CONFIG", "SET", "compression", "yes"])?;
+        for number in 0..1000 {
+            self.connection.call(["SET", &number.to_string(), &value])?;
+        }
+        Ok(())
     }
 
     fn start<'f>(

@@ -233,6 +233,7 @@ impl<'a> Node<'a> {
             ("cores", harness::host::cpu_list(&cpus)),
             ("maxmemory", self.maxmemory_bytes.to_string()),
             ("maxmemory-policy", policy.into()),
+            ("compression", yes_no(settings.compresses).into()),
             ("appendonly", yes_no(settings.has_aof).into()),
             ("appendfsync", settings.fsync.text().into()),
         ];

@@ -83,6 +83,7 @@ pub struct NodeSettings {
     /// The AOF is rewritten automatically while it is still small.
     pub rewrites_often: bool,
     pub is_encrypted: bool,
+    pub compresses: bool,
     pub has_ssd: bool,
     /// A Redis or Valkey primary sends a full sync without writing it to disk first.
     pub is_diskless: bool,
@@ -99,6 +100,7 @@ impl NodeSettings {
             fsync: Fsync::EverySecond,
             rewrites_often: false,
             is_encrypted: false,
+            compresses: false,
             has_ssd: false,
             is_diskless,
         }
@@ -113,6 +115,7 @@ impl NodeSettings {
             fsync: pick(rng, &[Fsync::Always, Fsync::EverySecond, Fsync::EverySecond, Fsync::No]),
             rewrites_often: rng.random_ratio(1, 4),
             is_encrypted: rng.random_ratio(1, 6),
+            compresses: false,
             has_ssd,
             is_diskless: true,
         }
@@ -207,12 +210,14 @@ impl Settings {
         Settings { has_bucket: is_wanted && self.nodes.iter().all(NodeSettings::is_pinion), ..self }
     }
 
-    /// Draws eviction and concurrent clients from a random stream of their own, so that they do not change the seed's
+    /// Draws eviction, clients and compression from a random stream of their own, so that they do not change the seed's
     /// actions. A feature that is needed replaces the settings that rule it out, except for stock servers.
     pub fn with_load(mut self, seed: u64, needs_eviction: bool, needs_clients: bool) -> Settings {
         let rng = &mut StdRng::seed_from_u64(seed ^ LOAD_STREAM);
         let (evicts, policy, has_clients) =
             (rng.random_ratio(1, 3), pick(rng, &VOLATILE_POLICIES), rng.random_ratio(1, 2));
+        let compresses = rng.random_ratio(1, 3);
+        self.nodes.iter_mut().for_each(|node| node.compresses = compresses);
         // Large values may legitimately cause -OOM, which neither feature tolerates.
         if needs_eviction || needs_clients {
             self.large_bytes = 0;
@@ -240,8 +245,12 @@ impl fmt::Display for NodeSettings {
         }
         write!(f, ", cores {}, save {:?}", self.cores, self.save.text())?;
         write!(f, ", appendonly {}, appendfsync {}", yes_no(self.has_aof), self.fsync.text())?;
-        let options =
-            [(self.rewrites_often, "frequent rewrites"), (self.is_encrypted, "encrypted"), (self.has_ssd, "SSD tier")];
+        let options = [
+            (self.rewrites_often, "frequent rewrites"),
+            (self.is_encrypted, "encrypted"),
+            (self.compresses, "compression"),
+            (self.has_ssd, "SSD tier"),
+        ];
         options.iter().filter(|(is_on, _)| *is_on).try_for_each(|(_, name)| write!(f, ", {name}"))
     }
 }

@@ -131,7 +131,7 @@ pub(crate) const RESTORE_ASKING: Spec = Spec {
 pub(crate) fn restore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let options = Options::parse(call)?;
     let (key, now_ms) = (call.key(), dataset.now.unix_ms);
-    if !options.replaces && dataset.shards.peek(&key).is_some() {
+    if !options.replaces && dataset.shards.peek_stored(&key).is_some() {
         return Err(CommandError::text("BUSYKEY Target key name already exists."));
     }
     let ttl = number::parse(call.arg(2)).ok_or(CommandError::NOT_INTEGER)?;

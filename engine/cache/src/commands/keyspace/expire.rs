@@ -79,7 +79,7 @@ pub(crate) const PERSIST: Spec = Spec {
 
 pub(crate) fn persist(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let key = call.key();
-    let volatile = dataset.shards.peek(&key).is_some_and(|item| item.record.expires_at_ms().is_some());
+    let volatile = dataset.shards.peek_stored(&key).is_some_and(|item| item.record.expires_at_ms().is_some());
     if !volatile {
         dataset.touch(&key);
     }
@@ -144,7 +144,7 @@ pub(crate) fn pexpiretime(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Re
 fn reply_expiry(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>, in_unit: impl FnOnce(i64, i64) -> i64) {
     let signed = |ms: u64| i64::try_from(ms).expect("expiry times and the clock fit in i64");
     let now_ms = dataset.now.unix_ms;
-    reply.integer(match dataset.shards.peek(&call.key()).map(|item| item.record.expires_at_ms()) {
+    reply.integer(match dataset.shards.peek_stored(&call.key()).map(|item| item.record.expires_at_ms()) {
         None => -2,
         Some(None) => -1,
         Some(Some(at_ms)) => in_unit(signed(at_ms), signed(now_ms)),
@@ -218,7 +218,7 @@ fn set_expiry(dataset: &mut Dataset, call: &Call<'_>, unit: Unit, reply: &mut Re
         return Err(CommandError::new(format!("ERR invalid expire time in '{}' command", call.command.name())));
     };
     let key = call.key();
-    let old = dataset.shards.peek(&key).map(|item| item.record.expires_at_ms());
+    let old = dataset.shards.peek_stored(&key).map(|item| item.record.expires_at_ms());
     let Some(old_expiry) = old.filter(|old| conditions.allow(*old, at_ms)) else {
         dataset.touch(&key);
         reply.integer(0);

@@ -40,7 +40,7 @@ pub(crate) fn del(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>)
     let mut removed = 0;
     for_each_key(dataset, call, 1, |dataset, key, _| {
         // An expired key is deleted too, but not counted.
-        removed += i64::from(dataset.shards.peek(key).is_some());
+        removed += i64::from(dataset.shards.peek_stored(key).is_some());
         dataset.commit(Change::Remove { key: *key }).map(|_| ())
     })?;
     reply.integer(removed);
@@ -107,7 +107,7 @@ pub(crate) const TYPE: Spec = Spec {
 };
 
 pub(crate) fn type_of(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) {
-    let kind = dataset.shards.peek(&call.key()).and_then(|item| Type::of(&item));
+    let kind = dataset.shards.peek_stored(&call.key()).and_then(|item| Type::of(&item));
     reply.simple(kind.map_or("none", Type::name));
 }
 

@@ -74,7 +74,7 @@ pub(crate) fn freq(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     };
     let key = call.key_at(2);
     let sampled = cache.hot.detection.frequency(key.place.hash, key.keyspace);
-    let frequency = cache.shards.peek(&key).map(|item| item.frequency.max(sampled));
+    let frequency = cache.shards.peek_stored(&key).map(|item| item.frequency.max(sampled));
     match frequency {
         Some(_) if !is_tracked => return Err(NO_FREQUENCY),
         Some(frequency) => reply.integer(i64::from(frequency)),
@@ -107,7 +107,7 @@ pub(crate) const OBJECT_REFCOUNT: Spec = Spec {
 
 /// Always 1, because keys never share a value.
 pub(crate) fn refcount(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) {
-    match dataset.shards.peek(&call.key_at(2)) {
+    match dataset.shards.peek_stored(&call.key_at(2)) {
         Some(_) => reply.integer(1),
         None => reply.null(),
     }

@@ -146,13 +146,13 @@ fn digits(digest: u128) -> String {
     format!("{digest:040x}")
 }
 
-fn digest(cache: &Cache) -> String {
+fn digest(cache: &mut Cache) -> String {
     let mut digest = 0;
     for database in 0..DATABASE_COUNT {
         let keyspace = cache.shards.keyspace(database);
         let mut cursor = 0;
         loop {
-            let next = cache.shards.scan(keyspace, cursor, 1000, |bytes, _| {
+            let next = cache.shards.scan(keyspace, cursor, 100, |bytes, _| {
                 let key = item::Key { keyspace, place: cache.shards.place(bytes), bytes };
                 let Some(item) = cache.shards.peek(&key) else { return };
                 let value = digest_of(&item, cache.now.unix_ms);
@@ -161,6 +161,7 @@ fn digest(cache: &Cache) -> String {
                 digest ^= xxh3_128(&parts);
             });
             cursor = next.expect("DEBUG holds all shards");
+            cache.shards.refresh_compression();
             if cursor == 0 {
                 break;
             }
@@ -232,7 +233,7 @@ fn populate(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result
     for i in 0..count {
         let bytes = [prefix, format!(":{i}").as_bytes()].concat();
         let key = item::Key { keyspace: call.keyspace, place: cache.shards.place(&bytes), bytes: &bytes };
-        if bytes.len() > item::KEY_BYTES_MAX || cache.shards.peek(&key).is_some() {
+        if bytes.len() > item::KEY_BYTES_MAX || cache.shards.peek_stored(&key).is_some() {
             continue;
         }
         let mut value = format!("value:{i}").into_bytes();

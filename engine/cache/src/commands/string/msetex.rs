@@ -95,7 +95,7 @@ fn set_all(
     for (key, _) in pairs() {
         let key = Key { keyspace: call.keyspace, place: dataset.shards.place(key), bytes: key };
         // NX and XX test only for existence, so any value will do.
-        if !condition.holds(dataset.shards.peek(&key).map(|_| Source::Bytes(&[])), &Steps::NONE)? {
+        if !condition.holds(dataset.shards.peek_stored(&key).map(|_| Source::Bytes(&[])), &Steps::NONE)? {
             dataset.touch(&key);
             return Ok(false);
         }
@@ -104,7 +104,7 @@ fn set_all(
         let key = Key { keyspace: call.keyspace, place: dataset.shards.place(key), bytes: key };
         let expires_at_ms = match expiry {
             Expiry::Never => None,
-            Expiry::Keep => dataset.shards.peek(&key).and_then(|item| item.record.expires_at_ms()),
+            Expiry::Keep => dataset.shards.peek_stored(&key).and_then(|item| item.record.expires_at_ms()),
             Expiry::AtMs(at_ms) => Some(at_ms),
         };
         let change = match expires_at_ms {

@@ -125,7 +125,13 @@ fn set_with_options(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_
     let now_ms = dataset.now.unix_ms;
     let options = Options::parse(call, now_ms)?;
     let (key, steps) = (call.key(), if options.condition.compares() { dataset.steps(call) } else { Steps::NONE });
-    let old = if options.returns_old { dataset.read(&key) } else { dataset.shards.peek(&key) };
+    let old = if options.returns_old {
+        dataset.read(&key)
+    } else if options.condition.compares() {
+        dataset.shards.peek(&key)
+    } else {
+        dataset.shards.peek_stored(&key)
+    };
     let needs_string = options.returns_old || options.condition.compares();
     let old_expiry = old.as_ref().and_then(|item| item.record.expires_at_ms());
     let exists = old.is_some();

@@ -156,7 +156,7 @@ pub(crate) fn vdel(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>
         _ => return Err(CommandError::SYNTAX),
     };
     let (key, version, now_ms) = (call.key(), parse_u64(Some(call.arg(3)))?, dataset.now.unix_ms);
-    let old = dataset.shards.peek(&key).map(|item| item.record);
+    let old = dataset.shards.peek_stored(&key).map(|item| item.record);
     let (exists, marks) = (old.is_some(), old.map(item::Record::marks).unwrap_or_default());
     if marks.version > Some(version) {
         reply.integer(0);

@@ -56,7 +56,8 @@ impl BlockCondition {
     pub fn any<'a>(names: impl Iterator<Item = &'a [u8]>, kind: Type, until_us: Option<u64>) -> BlockCondition {
         let is_ready = |dataset: &Dataset, call: &Call<'_>, condition: &BlockCondition| {
             let is_there = |key: Key<'_>| {
-                let item = dataset.shards.holds_slot(key.place.slot).then(|| dataset.shards.peek(&key)).flatten();
+                let item =
+                    dataset.shards.holds_slot(key.place.slot).then(|| dataset.shards.peek_stored(&key)).flatten();
                 item.and_then(|item| Type::of(&item)) == Some(condition.kind)
             };
             condition.names.iter().any(|name| is_there(dataset.shards.key_of(call.keyspace, name)))

@@ -124,6 +124,7 @@ fn fetch_and_run_call(cache: &mut Cache, running: &mut Running, version: Version
 
 /// Runs the command that a script calls, and writes the reply for it. Returns why the script must stop, if so.
 fn run_call(cache: &mut Cache, running: &mut Running, version: Version) -> Option<Stop> {
+    cache.shards.refresh_compression();
     let mut splices = std::mem::take(&mut cache.scripts.splices);
     let Running {
         vm,

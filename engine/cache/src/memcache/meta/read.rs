@@ -20,7 +20,7 @@ pub(super) fn get(cache: &mut Cache, flags: &Flags<'_>, reply: &mut Reply<'_>) -
         && cache.pause.is_none()
         && !cache.flights.may_name_origin(&[protocol::Arg::new(key.bytes)]);
     let (was_used, idle_s) = if flags.has(b'h') || flags.has(b'l') { uses(cache, flags) } else { (false, 0) };
-    let created = flags.deadline_ms(b'N').filter(|_| may_claim && cache.shards.peek(key).is_none());
+    let created = flags.deadline_ms(b'N').filter(|_| may_claim && cache.shards.peek_stored(key).is_none());
     if let Some(expires_at_ms) = created {
         let put = Put {
             value: Value::Inline(b""),
@@ -81,6 +81,6 @@ pub(super) fn debug(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply<
 
 /// Whether the item was accessed recently, and a lower bound of its idle time in seconds.
 fn uses(dataset: &Dataset, flags: &Flags<'_>) -> (bool, u64) {
-    let was_used = dataset.shards.peek(&flags.key).is_some_and(|item| item.frequency > 0);
+    let was_used = dataset.shards.peek_stored(&flags.key).is_some_and(|item| item.frequency > 0);
     (was_used, if dataset.shards.has_overlay() { 0 } else { dataset.shards.idle_s(&flags.key).unwrap_or(0) })
 }

@@ -43,7 +43,8 @@ pub(super) fn set(
 /// The set, add and replace modes.
 fn replace(dataset: &mut Dataset, flags: &Flags<'_>, mode: u8, mut put: Put<'_>) -> Result<&'static [u8], Failure> {
     let (key, wanted, mut stale) = (flags.key, flags.number(b'C').filter(|_| mode != b'E'), None);
-    let old = (mode != b'S' || wanted.is_some()).then(|| dataset.shards.peek(&key)).flatten().map(|item| item.record);
+    let old =
+        (mode != b'S' || wanted.is_some()).then(|| dataset.shards.peek_stored(&key)).flatten().map(|item| item.record);
     let counters = &mut dataset.memcache.counters;
     match (wanted, old) {
         (None, old) if mode != b'S' && old.is_some() == (mode == b'E') => return Ok(b"NS"),
@@ -101,7 +102,7 @@ fn extend(
 }
 
 pub(super) fn delete(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    let (key, found) = (flags.key, dataset.shards.peek(&flags.key).map(|item| item.record.cas()));
+    let (key, found) = (flags.key, dataset.shards.peek_stored(&flags.key).map(|item| item.record.cas()));
     if found.is_some_and(|cas| has_cas_mismatch(flags, cas)) {
         answer::bare(b"EX", flags, reply);
         return Ok(());
@@ -119,7 +120,7 @@ pub(super) fn delete(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply
         }
         Some(_) if flags.has(b'I') => {
             // Committed even if the TTL is unchanged, so that tracking clients are invalidated.
-            let at_ms = deadline_ms.unwrap_or_else(|| dataset.shards.peek(&key)?.record.expires_at_ms());
+            let at_ms = deadline_ms.unwrap_or_else(|| dataset.shards.peek_stored(&key)?.record.expires_at_ms());
             Change::Expire { key, at_ms }
         }
         Some(_) | None => Change::Remove { key },

@@ -117,6 +117,8 @@ impl Sampler {
             keys: report.databases.iter().map(|database| database.keys).sum(),
             hottest_key_requests: report.hot_rates.first().copied().unwrap_or(0),
             hot_key_threshold: settings.hotkeys_alert_threshold,
+            compressed_bytes: report.compression.stored_bytes,
+            compression_saved_bytes: report.compression.plain_bytes - report.compression.stored_bytes,
             data_bytes: report.used_bytes.saturating_sub(report.usage.other_bytes),
             accounts: Vec::from(cache::Account::ALL.map(|account| status::MemoryAccount {
                 name: account.name().to_owned(),

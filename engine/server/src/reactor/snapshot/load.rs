@@ -108,7 +108,7 @@ impl SnapshotInput {
                 Err(TryRecvError::Disconnected) => return self.finish(cache, before, now_us),
             }
         }
-        while !self.waits_for_ssd(cache, now_us) {
+        while !self.waits_for_room(cache, now_us) {
             let Some(loaded) = self.batch.next() else { return true };
             if let Err(error) = self.store(cache, loaded)
                 && let Ok(mut first) = self.report.error.lock()
@@ -142,10 +142,11 @@ impl SnapshotInput {
         true
     }
 
-    /// True while storing another key would evict one that the SSD tier cannot take yet.
-    fn waits_for_ssd(&mut self, cache: &Cache, now_us: u64) -> bool {
+    /// True while storing another key would evict one that the SSD tier cannot take yet, or that is about to shrink.
+    fn waits_for_room(&mut self, cache: &Cache, now_us: u64) -> bool {
         let observers = &cache.shards.observers;
-        let is_lagging = observers.is_tier_backlogged() || observers.has_waiting_demotions();
+        let is_lagging =
+            observers.is_tier_backlogged() || observers.has_waiting_demotions() || cache.shards.awaits_compression();
         self.lagging_since_us = is_lagging.then(|| self.lagging_since_us.unwrap_or(now_us));
         self.lagging_since_us.is_some_and(|since_us| now_us - since_us < SSD_WAIT_US_MAX)
     }

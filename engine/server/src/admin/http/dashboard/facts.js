@@ -46,6 +46,7 @@ function accounts({ memory }) {
   const rows = memory.accounts.filter((account) => account.limit_bytes > 0).sort((a, b) => b.bytes - a.bytes);
   return [
     fact('Data', bytes(memory.data_bytes)),
+    ...memory.compressed_bytes ? [fact('Saved by compression', bytes(memory.compression_saved_bytes))] : [],
     fact('Program and allocator', bytes(Math.max(0, memory.resident_bytes - counted))),
     ...rows.map(({ name, bytes: held, limit_bytes: limit }) => fact(
       name === 'ssd' ? 'SSD tier' : capitalized(name.replace('_', ' ')),

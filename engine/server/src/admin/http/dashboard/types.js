@@ -12,7 +12,7 @@
  * @property {Server} server
  * @property {Point} now
  * @property {{used_bytes: number, resident_bytes: number, limit_bytes: number, effective_limit_bytes: number,
- *   policy: string, keys: number, data_bytes: number,
+ *   policy: string, keys: number, data_bytes: number, compressed_bytes: number, compression_saved_bytes: number,
  *   accounts: {name: string, bytes: number, limit_bytes: number}[]}} memory
  * @property {{connected: number, blocked: number, limit: number}} clients
  * @property {Core[]} cores
