@@ -266,8 +266,7 @@ fn clients(
 impl Simulation {
     fn new(world: World, seed: u64, plant: Option<Plant>) -> Simulation {
         let mut rng = StdRng::seed_from_u64(seed);
-        // Use a separate generator for the layout and features, so that they do not change which clients and fault
-        // rates a seed produces.
+        // The layout and features have their own generator, so they do not change a seed's clients and fault rates.
         let feature_rng = &mut Layout::rng(seed);
         let layout = Layout::random(world, feature_rng);
         let mut terms = SimSettings::random(&mut rng);
@@ -275,14 +274,13 @@ impl Simulation {
         layout.adapt(&mut terms, &mut fault_rates, feature_rng);
         choose_commands(&mut terms, seed, plant, feature_rng);
         trace::line(|| format!("{layout:?}\n{terms:?}\n{fault_rates:?}"));
-        let ssds = layout.ssds(feature_rng);
+        let (ssds, dictionaries) = (layout.ssds(feature_rng), Dictionaries::default());
         let (time, change_log) = (started_clock(), ChangeLog::new(layout.cores, layout.has_ssd()));
         let routing = Routing { seed: rng.random(), map: layout.map };
         let (loads, loan_table) = (Loads::new(layout.cores), LoanTable::default());
         let handles: Vec<RingHandle> = (0..layout.cores as i32).map(RingHandle).collect();
         let (script_cache, copies) = (ScriptCache::default(), Copies::new(layout.cores, terms.has_saves));
         let (commands_max, budget) = (pick(feature_rng, &[1, 3, 512]), MemoryBudget::new(layout.cores));
-        let dictionaries = Dictionaries::default();
         let cores = ports(layout, feature_rng).into_iter().enumerate().map(|(number, port)| {
             let core = CoreId(number as u16);
             let options = CacheOptions {

@@ -1,4 +1,4 @@
-//! A dictionary, and the format of compressed values: a zstd frame whose magic number is replaced by the dictionary's ID.
+//! A dictionary, and the format of compressed values: a zstd frame with the dictionary's ID as its magic number.
 
 use std::cell::RefCell;
 use std::fmt;

@@ -12,7 +12,7 @@ const DICTIONARIES_MAX: usize = 64;
 const FAMILIES_MAX: usize = 256;
 /// A family that compresses less is left alone.
 const RATIO_MIN: f64 = 1.4;
-/// A dictionary is compared with a new one if its ratio has fallen by this factor, and replaced if that is so much better.
+/// A dictionary is trained again if its ratio has fallen by this factor, and replaced if the new one gains as much.
 const RENEWAL_FACTOR: f64 = 1.1;
 
 impl Dictionaries {

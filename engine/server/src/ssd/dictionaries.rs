@@ -1,4 +1,4 @@
-//! The file with the dictionaries of the compressed values on the SSD. With a key file, it is encrypted like a snapshot.
+//! The file with the dictionaries of the values on the SSD. With a key file, it is encrypted like a snapshot.
 //!
 //! Invariant: a dictionary is durable before any value is compressed with it.
 

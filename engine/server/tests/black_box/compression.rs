@@ -31,7 +31,8 @@ fn commands_give_the_same_replies_and_data_as_without_compression() {
     let mut clients = servers.each_ref().map(Server::client);
     fill(&mut clients[0], 200);
     (0..200).for_each(|key| clients[1].set(format!("c:{key}"), value(key)).unwrap());
-    let commands = "GET $|STRLEN $|GETRANGE $ 5 50|APPEND $ x|SETRANGE $ 3 abc|SETBIT $ 9 1|BITCOUNT $|BITPOS $ 0|DUMP $|\
+    let commands = "GET $|STRLEN $|GETRANGE $ 5 50|APPEND $ x|SETRANGE $ 3 abc|SETBIT $ 9 1|BITCOUNT $|\
+        BITPOS $ 0|DUMP $|\
         BITFIELD $ INCRBY u8 0 1|BITOP NOT c:not $|RENAME $ c:new|COPY $ other DB 1|MOVE $ 2|GETDEL $|GETEX $ PERSIST|\
         SET $ v GET|SET $ v NX|DIGEST $|MGET $ c:199|LCS $ c:100 LEN|INCR $|PFADD $ a|TYPE $|OBJECT ENCODING $|VGET $|\
         EXPIREAT $ 9999999999|VDEL $ VER 1 STALE 60000|EVAL return(redis.call('GET',KEYS[1])) 1 $";
@@ -55,7 +56,9 @@ fn hot_and_excluded_keys_are_plain() {
     (0..3).for_each(|_| assert_eq!(client.get("c:1").ok(), Some(value(1))));
     wait_for_field(client, "compression_keys", "199");
     run(client, "CONFIG SET compression no");
-    assert!((0..200).all(|key| client.get(format!("c:{key}")).ok() == Some(value(key))));
+    assert!((0..800).all(|read| client.get(format!("c:{}", read / 4)).ok() == Some(value(read / 4))));
+    // The cores follow the setting at their next maintenance.
+    assert!(count(client, "compression_keys") > 150, "reads have expanded the values");
 }
 
 #[test]

@@ -57,6 +57,7 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/mesh", Bound::Forbid),
     ("engine/cluster", Bound::Forbid),
     ("engine/consensus", Bound::Forbid),
+    ("engine/consensus/no-histograms", Bound::Forbid),
     ("engine/origin", Bound::Forbid),
     ("engine/status", Bound::Forbid),
     ("engine/advisor", Bound::Forbid),

@@ -31,7 +31,7 @@ pub(crate) struct Defrag {
     pub position: Option<Position>,
     /// When values were last moved, in Unix milliseconds.
     pub moved_ms: u64,
-    /// The lowest excess since the last pass.
+    /// The lowest excess since the last pass began. Gaps that appear behind a pass count towards the next.
     lowest: Option<i64>,
     /// The estimate and the resident memory from before the pass, and the readings for which they still count.
     before: Reading,
@@ -53,9 +53,10 @@ impl Defrag {
                 return reading.excess;
             }
             self.before = Reading { excess: estimate, resident: last.resident.min(second_last.resident) };
+            self.lowest = Some(reading.excess.max(last.excess));
             (self.position, self.readings_left) = (Some(Position::default()), LATE_READINGS);
         } else if self.position.is_none() && reading.excess != last.excess {
-            (self.lowest, self.readings_left) = (None, self.readings_left - 1);
+            self.readings_left -= 1;
         }
         let growth = reading.resident.saturating_sub(self.before.resident).max(0);
         reading.excess.min(self.before.excess.saturating_add(growth))
@@ -84,6 +85,14 @@ mod tests {
         ] {
             assert_eq!(feed(&mut Defrag::default(), has_heap, &readings), expected, "{readings:?}");
         }
+    }
+
+    #[test]
+    fn gaps_that_appear_during_a_pass_start_another() {
+        let mut defrag = Defrag::default();
+        feed(&mut defrag, true, &[(10, 320), (30, 320), (30, 320), (90, 320)]);
+        assert!(defrag.position.take().is_some());
+        assert_eq!(feed(&mut defrag, true, &[(91, 320), (92, 320), (90, 320), (90, 320)]), (10, true));
     }
 
     #[test]

@@ -6,6 +6,8 @@
 /// The slack is counted in parts of this, and is between 1/32 and 1/10.
 const WHOLE: u64 = 1280;
 const PARTS: [u64; 2] = [WHOLE / 32, WHOLE / 10];
+/// The slack does not shrink below this. It also absorbs a sudden growth of the core's buffers.
+const CUSHION_BYTES: u64 = 8 << 20;
 /// The average cost covers about this many written segments, and the slack shrinks only once in so many.
 const WINDOW: usize = 8;
 
@@ -35,12 +37,12 @@ impl Slack {
     /// The slack of a log of this size.
     #[inline]
     pub fn within(&self, log_bytes: u64) -> u64 {
-        log_bytes / WHOLE * self.parts
+        (log_bytes / WHOLE * self.parts).max(CUSHION_BYTES).min(log_bytes / 10)
     }
 
     /// The slack of a log that these records fill.
     pub fn beside(&self, live_bytes: u64) -> u64 {
-        live_bytes * self.parts / (WHOLE - self.parts)
+        (live_bytes * self.parts / (WHOLE - self.parts)).max(CUSHION_BYTES).min(live_bytes / 9)
     }
 
     /// Call when writes take a segment. Aims for a quarter to half a byte copied per byte written.
@@ -69,7 +71,8 @@ mod tests {
                     slack.copied_bytes += copied_bytes;
                     slack.adapt(1000);
                 }
-                assert_eq!((slack.within(WHOLE), slack.beside(WHOLE - expected)), (expected, expected));
+                assert_eq!([slack.within(WHOLE << 20), slack.beside((WHOLE - expected) << 20)], [expected << 20; 2]);
+                assert_eq!([slack.within(10 << 20), slack.beside(9 << 20)], [1 << 20; 2]);
             }
         }
     }

@@ -189,9 +189,12 @@ impl Store {
         let value = plain.as_deref().unwrap_or(stored(&self.heap, old).bytes());
         let (draft, length, expiry_ms) =
             (Draft { key, is_stub: false, value, fields: old.fields() }, value.len(), old.expires_at_ms());
-        let is_wanted = is_candidate(&draft)
-            && !codec.is_hot(key.keyspace, old.hash_high())
-            && codec.compressor.offer(key.bytes, value, false);
+        let has_dictionary = is_candidate(&draft) && codec.compressor.offer(key.bytes, value, false);
+        // A hot value that cannot be compressed again would stay plain, so reads could expand all the data.
+        if !has_dictionary && old.is_compressed() && !codec.compressor.is_retired(old.value()) {
+            return Some(length);
+        }
+        let is_wanted = has_dictionary && !codec.is_hot(key.keyspace, old.hash_high());
         let is_compressed = is_wanted
             && codec.compressor.compress(key.bytes, value, &mut codec.buffer)
             && codec.buffer.len() <= memory.segment_bytes() / SEGMENT_DIVISOR;
