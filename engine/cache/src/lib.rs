@@ -28,7 +28,7 @@ mod dispatch;
 mod error;
 mod memcache;
 mod modes;
-mod origins;
+mod origins; pub mod outgoing;
 mod persistence;
 mod pubsub;
 mod replication;

@@ -7,6 +7,7 @@
 //! Invariant: the order of the checks decides which error a client sees, so it is part of each protocol.
 
 use keyspace::Busy;
+use protocol::memcache::binary::Header;
 use protocol::Reply;
 
 use crate::acl::Violation;
@@ -290,7 +291,7 @@ fn deny_resp(cache: &mut Cache, cx: Context<'_>, command: Command, denial: Denia
 }
 
 fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial, reply: &mut Reply<'_>) -> Outcome {
-    reply.memcache_line(match denial {
+    let line = match denial {
         Denial::Slot(error) => return proxy::forward_memcache(cache, cx, verb, error, reply),
         Denial::Unauthenticated => return cache.authenticate_memcache(cx, verb, reply),
         Denial::Forbidden(violation) => {
@@ -306,9 +307,8 @@ fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial,
         Denial::WritesRefused(_) => b"SERVER_ERROR writes are refused for now",
         Denial::Busy => MEMCACHE_BUSY,
         Denial::SubscriberMode | Denial::Overloaded | Denial::Held => {
-            unreachable!("memcached has no pub/sub or expensive commands, and held requests get no reply")
-        }
-    });
+            unreachable!("memcached has no pub/sub or expensive commands, and held requests get no reply") } };
+reply.memcache_status(Header::of(cx.request), line);
     Outcome::Done
 }
 

@@ -1,5 +1,6 @@
 //! Runs the requests that other cores have routed here, in the proxy session.
 
+use protocol::memcache::binary::Header;
 use protocol::{Reply, Request};
 
 use crate::dispatch::{
@@ -101,7 +102,7 @@ fn wait_for_script(
         return Outcome::OnDisk { key, is_silent: false };
     }
     if let Lookup::Memcache(_) = prepared.lookup {
-        reply.memcache_line(admission::MEMCACHE_BUSY);
+        reply.memcache_status(Header::of(request), admission::MEMCACHE_BUSY);
     } else {
         cache.reply_error(&cache.scripts.busy_error(), reply);
     }

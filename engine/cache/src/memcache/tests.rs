@@ -471,7 +471,7 @@ fn server_commands_and_stats_match_memcached() {
         ("RESP CONFIG GET maxmemory", "['maxmemory' '134217728']"),
         ("stats sizes|", "STAT sizes_status disabled|END|"),
         ("stats nonsense|", "ERROR|"),
-        ("stats cachedump 1 1|", "CLIENT_ERROR stats cachedump not allowed|"),
+        ("stats cachedump 64 1|", "CLIENT_ERROR Illegal slab id|"),
         ("stats items|", "END|"),
         ("stats detail|", "CLIENT_ERROR usage: stats detail on|off|dump|"),
         ("stats detail on|", "OK|"),

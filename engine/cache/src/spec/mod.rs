@@ -149,7 +149,8 @@ pub(crate) struct Keys {
     /// The position of a `numkeys` argument, or 0 to use `last` instead. If `first` is before it, as in ZUNIONSTORE,
     /// that argument is one more key.
     pub count_at: i32,
-    /// If set, the keys are the first half of the arguments after this keyword, and `first` is unused.
+    /// If set, the keys are the first half of the arguments after this keyword. With a `first`, as in MIGRATE,
+/// they are all of those, or `first` if the keyword is absent.
     pub keyword: &'static str,
     /// How the keys are accessed, as flags of Redis's key specifications.
     pub access: &'static [&'static str],

@@ -10,7 +10,7 @@ use l1::{Item, Stored, Value};
 use super::journal::{Digits, Journal, is_full, request};
 use super::{Change, EventNames, ssd_commands};
 use crate::rdb;
-use crate::values::{Delivery, Edit, EditOp, Elements, Lifetime, Score, StreamEdit, StreamId, Type, score_text};
+use crate::values::{Delivery, Edit, EditOp, Elements, Lifetime, Retention, Score, StreamEdit, StreamId, Type, score_text};
 
 /// The command that sets hash field TTLs. Redis 7.0 rejects it (and keeps the fields until they are deleted). It would
 /// abort a whole transaction for it, so the command is propagated outside transactions.
@@ -61,6 +61,9 @@ pub(super) fn edit_of_copy(journal: &mut Journal, change: &Change<'_>, names: Ev
     if matches!(change, Change::Edit { .. } | Change::Write { .. }) {
         self::change(journal, change, names, item);
     }
+// Only a replica unwraps commands.
+if let Change::Edit { key, edit: Edit { op: EditOp::Stream(ops), .. } } = change {
+ops.iter().for_each(|op| for_producers(key.bytes, op, |args| journal.push(args))); }
 }
 
 /// Sets hash fields to the values that they have, which clears their TTLs.
@@ -345,7 +348,9 @@ fn stream(journal: &mut Journal, key: &[u8], op: &StreamEdit<'_>, (names, delive
         StreamEdit::Add { id, fields } => {
             journal.push_all(&[b"XADD", key, id_text(*id).as_bytes()], fields.iter().copied());
         }
-        StreamEdit::Delete(ids) => with_ids(journal, &[b"XDEL", key], ids),
+        // Wrapped, since only the newest Redis knows these commands.
+StreamEdit::Remember { .. } | StreamEdit::Configure(_) => for_producers(key, op, |args| ssd_commands::push_wrapped(journal, &request(args))),
+StreamEdit::Delete(ids) => with_ids(journal, &[b"XDEL", key], ids),
         StreamEdit::Trim(id) => journal.push(&[b"XTRIM", key, b"MINID", b"=", id_text(*id).as_bytes()]),
         StreamEdit::Set { last_id, added, deleted_id } => {
             let (last_id, deleted_id) = (id_text(*last_id), deleted_id.map(id_text));
@@ -401,6 +406,13 @@ pub(super) fn deliver(journal: &mut Journal, key: &[u8], (group, consumer): (&[u
     let more = [&b"RETRYCOUNT"[..], count.of(entry.count), b"FORCE", b"JUSTID"];
     journal.push_all(&first, more.into_iter());
 }
+
+/// Calls `push` with the command for an operation, if that concerns idempotent producers.
+pub(super) fn for_producers(key: &[u8], op: &StreamEdit<'_>, push: impl FnOnce(&[&[u8]])) {
+if let StreamEdit::Remember { names: [producer, message], id } = op { push(&[b"XIDMPRECORD", key, producer, message, id_text(*id).as_bytes()]); }
+else if let StreamEdit::Configure(Retention { seconds, count }) = op {
+let [seconds, count] = [seconds, count].map(u64::to_string);
+push(&[b"XCFGSET", key, b"IDMP-DURATION", seconds.as_bytes(), b"IDMP-MAXSIZE", count.as_bytes()]); } }
 
 pub(super) fn id_text(id: StreamId) -> String {
     format!("{}-{}", id.ms, id.seq)

@@ -403,12 +403,15 @@ impl Maintenance {
     }
 }
 
-/// Logs how the eviction policy is implemented, if that differs from Redis.
+/// Logs how the eviction policy is implemented, if that differs from Redis, and what needs another one.
 fn log_approximation(settings: &Settings) {
     let policy = settings.maxmemory_policy;
     if let Some(how) = policy.approximation() {
         tracing::info!("maxmemory-policy {} is approximated: {how}", policy.name());
     }
+if policy == Settings::default().maxmemory_policy {
+tracing::info!("any key can be evicted: set maxmemory-policy noeviction for job queues, and volatile-s3fifo for Symfony's \
+             tag-aware cache"); }
 }
 
 /// Passes the host's stats to the cache: the RSS for the memory limit, and the rest for INFO.

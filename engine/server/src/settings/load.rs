@@ -91,7 +91,7 @@ pub fn load(
     read_file: ReadFile<'_>,
     host: &HostLimits,
 ) -> Result<Startup, SettingsError> {
-    let (task, path, flag_before_file, flags) = match CommandLine::parse(args)? {
+    let (args, mut ignored) = super::foreign_flags::translate(args)?; let (task, path, flag_before_file, flags) = match CommandLine::parse(args)? {
         CommandLine::Print(text) => return Ok(Startup::Print(text)),
         CommandLine::Import(path) => return Ok(Startup::Import(path)),
         CommandLine::Draft { table, dsn } => return Ok(Startup::Draft { table, dsn }),
@@ -100,7 +100,7 @@ pub fn load(
     let path = path.or_else(|| environment.config_file());
     let read = |path| config_file(path, flag_before_file.map(|flag| flag.name), environment, read_file);
     let ConfigFile { mut entries, origins, mut warnings } = path.as_deref().map(read).transpose()?.unwrap_or_default();
-    let variables = environment.entries(read_file, &mut warnings)?;
+    warnings.append(&mut ignored); let variables = environment.entries(read_file, &mut warnings)?;
     let defaults = environment.defaults(read_file, &mut warnings)?;
     let from_variables = EnvironmentSecrets::new(environment, defaults.iter().chain(&variables), &entries);
     entries.extend(variables);
@@ -221,9 +221,14 @@ pub fn read_origins(path: &Path, read_file: ReadFile<'_>) -> Result<Vec<origin::
 pub fn read_file(path: &Path) -> io::Result<FileText> {
     let file = File::open(path)?;
     let mode = file.metadata()?.mode();
-    let mut text = String::new();
-    file.take(FILE_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
-    Ok(FileText { text, mode })
+    let mut bytes = Vec::new();
+file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+// Comments may have any encoding. A single line may be a password.
+let has_lines = bytes.trim_ascii().contains(&b'\n');
+let is_valid = |line: &[u8]| str::from_utf8(line).is_ok() || has_lines && line.trim_ascii_start().starts_with(b"#");
+if !bytes.split(|byte| *byte == b'\n').all(is_valid) { return Err(io::ErrorKind::InvalidData.into()); }
+let text = String::from_utf8_lossy(&bytes).into_owned();
+Ok(FileText { text, mode })
 }
 
 /// Resolves host-dependent values and runs the startup checks.

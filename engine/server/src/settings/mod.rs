@@ -32,7 +32,7 @@ mod plan;
 mod primary;
 mod queue;
 mod redis_conf;
-mod redis_only;
+mod redis_only; mod redis_rewrite; mod foreign_flags;
 #[cfg(test)]
 mod reference;
 mod rewrite;

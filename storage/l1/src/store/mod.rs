@@ -24,7 +24,7 @@ mod compress;
 mod deferred;
 mod detail;
 mod edited;
-mod expiry;
+mod expiry; mod idle;
 mod field_timers;
 #[cfg(test)]
 mod inspect;
@@ -226,7 +226,7 @@ pub struct Store {
     /// Collects flushed items while a snapshot is in progress.
     rescue: Option<Box<Rescue>>,
     lag: LagHistogram,
-    largest: Largest,
+    largest: Largest, periods: idle::Periods,
     /// The segment that is being searched for deferred timers.
     review: Option<Cursor>,
     /// Set once compression has been on.
@@ -258,7 +258,7 @@ impl Store {
             rescue: None,
             lag: LagHistogram::default(),
             largest: Largest::new(),
-            review: None,
+            review: None, periods: idle::Periods::new(),
             codec: None,
         }
     }
@@ -270,7 +270,7 @@ impl Store {
         if is_past(record.expires_at_ms(), now_ms) {
             return None;
         }
-        let entry = old.used();
+        let entry = old.used(self.periods.current);
         if entry != old {
             position.replace(&mut self.lines, entry);
         }

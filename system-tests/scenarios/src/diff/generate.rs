@@ -134,8 +134,8 @@ mod tests {
     /// A new data command must get a template, or be listed here.
     #[test]
     fn every_data_command_of_valkey_has_a_template() {
-        const NOT_IN_VALKEY: &str = "DELEX DIGEST VDEL VGET VSET XACKDEL XDELEX INVALIDATE TAG";
-        const NOT_ABOUT_DATA: &str = "PFDEBUG PFSELFTEST WAIT WAITAOF HELP FREQ IDLETIME REFCOUNT";
+        const NOT_IN_VALKEY: &str = "DELEX DIGEST VDEL VGET VSET XACKDEL XDELEX INVALIDATE TAG INCREX XNACK XCFGSET XIDMPRECORD";
+        const NOT_ABOUT_DATA: &str = "PFDEBUG PFSELFTEST WAIT WAITAOF HELP FREQ IDLETIME REFCOUNT MIGRATE";
         let grammar = Grammar::parse();
         let mut generator = Generator::new(&grammar, 1);
         let templates = grammar.0.iter().flat_map(|family| &family.templates);

@@ -93,7 +93,7 @@ pub(crate) fn flushall(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     check_mode(call)?;
     cache.shards.clear_all();
     views::count_unowned_keys(cache);
-    if let Some(wait) = cache.save_after_flush(Protocol::Resp) {
+    if let Some(wait) = cache.save_after_flush(Protocol::Resp, None) {
         return Ok(Outcome::Job(Box::new(Job::flush_save(wait))));
     }
     reply.ok();

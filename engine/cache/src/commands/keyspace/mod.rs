@@ -6,7 +6,7 @@ pub(crate) mod expire;
 pub(crate) mod flush;
 pub(crate) mod object;
 pub(crate) mod rename;
-pub(crate) mod scan;
+pub(crate) mod scan; pub(crate) mod cluster_scan; pub(crate) mod migrate;
 pub(crate) mod sort;
 pub(crate) mod tag;
 

@@ -3,7 +3,7 @@
 pub(crate) mod conditional;
 pub(crate) mod edit;
 pub(crate) mod getex;
-pub(crate) mod incr;
+pub(crate) mod incr; pub(crate) mod increx;
 pub(crate) mod incrbyfloat;
 pub(crate) mod lcs;
 pub(crate) mod msetex;

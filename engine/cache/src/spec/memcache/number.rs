@@ -15,6 +15,18 @@ pub(crate) enum Expiry {
 const RELATIVE_SECONDS_MAX: i64 = 60 * 60 * 24 * 30;
 
 impl Expiry {
+/// The expiry of a binary request. As in the text protocol, clients send -1 for an item that has expired.
+pub fn of_binary(request: protocol::Request<'_>, now_ms: u64) -> Expiry {
+/// Times from here on, the year 2097, are negative numbers.
+const NEGATIVE_MIN: u32 = 0xf000_0000;
+let exptime = protocol::memcache::binary::exptime(request);
+if exptime >= NEGATIVE_MIN { Expiry::Past } else { Expiry::of(exptime.into(), now_ms) }
+}
+
+/// The time to store with an item.
+pub fn at_ms(self, now_ms: u64) -> Option<u64> {
+match self { Expiry::Never => None, Expiry::Past => Some(now_ms), Expiry::AtMs(at_ms) => Some(at_ms), } }
+
     /// Interprets `exptime`, which is in seconds, at time `now_ms`.
     #[inline]
     pub fn of(exptime: i64, now_ms: u64) -> Expiry {

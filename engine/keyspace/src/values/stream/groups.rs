@@ -8,6 +8,9 @@ use l1::allocated_size;
 use super::id_map::IdMap;
 use super::{ARC_BYTES, StreamId, btree_bytes};
 
+/// The consumer that has the entries which XNACK has released. Clients do not see it.
+pub const RELEASED: &[u8] = b"\0released";
+
 /// A consumer group.
 #[derive(Clone, Debug, Default)]
 pub struct Group {
@@ -32,6 +35,10 @@ pub struct Pending {
     /// The delivery count.
     pub count: u64,
 }
+
+impl Pending {
+/// Its consumer; `None` if it was released.
+pub fn owner(&self) -> Option<&[u8]> { Some(&*self.consumer).filter(|name| *name != RELEASED) } }
 
 /// A consumer in a group.
 #[derive(Clone, Debug, Default)]
@@ -81,7 +88,12 @@ impl Group {
         self.consumers.iter().map(|(name, consumer)| (&**name, consumer))
     }
 
-    /// The consumer with this name.
+    /// The number of the consumers that clients see, and those.
+pub fn visible_consumers(&self) -> (usize, impl Iterator<Item = (&[u8], &Consumer)>) {
+let count = self.consumers.len() - usize::from(self.consumers.contains_key(RELEASED));
+(count, self.consumers().filter(|(name, _)| *name != RELEASED)) }
+
+/// The consumer with this name.
     pub fn consumer(&self, name: &[u8]) -> Option<&Consumer> {
         self.consumers.get(name)
     }

@@ -17,7 +17,7 @@ mod block;
 mod blocks;
 mod groups;
 pub(super) mod id_map;
-mod op;
+mod op; mod producers;
 mod serialize;
 
 use std::any::Any;
@@ -30,7 +30,8 @@ use self::block::Block;
 pub(crate) use self::block::BlockBuilder;
 pub use self::block::Entry;
 use self::blocks::Blocks;
-pub use self::groups::{Consumer, Group, Pending};
+pub use self::groups::{Consumer, Group, Pending, RELEASED};
+pub use self::producers::{Producers, Retention};
 pub use self::op::{Delivery, ENTRY_EDIT_WORK, StreamEdit};
 use super::PackingLimits;
 use crate::{LOOKUP_WORK, Stepper};
@@ -86,7 +87,7 @@ pub struct Stream {
     pub deleted_id: StreamId,
     /// The number of entries ever added.
     pub added: u64,
-    groups: BTreeMap<Box<[u8]>, Group>,
+    groups: BTreeMap<Box<[u8]>, Group>, producers: Option<Arc<Producers>>,
     /// Bytes allocated for the blocks.
     block_bytes: usize,
     /// Bytes allocated by the groups, with their names.
@@ -204,7 +205,12 @@ impl Stream {
         }
     }
 
-    /// The consumer groups, sorted by name.
+    /// Its idempotent producers, if it has ever had any.
+pub fn producers(&self) -> Option<&Producers> { self.producers.as_deref() }
+
+pub(crate) fn producers_mut(&mut self) -> &mut Producers { Arc::make_mut(self.producers.get_or_insert_default()) }
+
+/// The consumer groups, sorted by name.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
         self.groups.iter().map(|(name, group)| (&**name, group))
     }
@@ -418,7 +424,7 @@ impl Stream {
 
 impl Object for Stream {
     fn held_bytes(&self) -> usize {
-        let maps = self.blocks.held_bytes() + btree_bytes(&self.groups);
+        let maps = self.blocks.held_bytes() + btree_bytes(&self.groups) + self.producers().map_or(0, |it| it.held_bytes);
         allocated_size(size_of::<Stream>()) + allocated_size(ARC_BYTES) + maps + self.block_bytes + self.group_bytes
     }
 
