@@ -30,6 +30,8 @@ pub struct MemoryBudget {
 pub(super) struct Report {
     /// The smallest quota in which its data fits without eviction.
     pub needed_bytes: u64,
+    /// What it needs on top of that when its buffers return to their recent peak.
+    pub burst_bytes: u64,
     /// What it can evict or is about to free.
     pub evictable_bytes: u64,
     /// The part of `evictable_bytes` that belongs to the keys of its last write.
@@ -42,12 +44,24 @@ pub(super) struct Report {
     pub oldest_s: u32,
 }
 
+impl Report {
+    pub(super) fn needed_in_a_burst(&self) -> u64 {
+        self.needed_bytes + self.burst_bytes
+    }
+
+    /// What it needs after freeing `bytes`.
+    pub(super) fn needed_without(&self, bytes: u64) -> u64 {
+        self.needed_bytes.saturating_sub(bytes)
+    }
+}
+
 /// One core's entry, on cache lines of its own.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Row {
     share: AtomicU64,
     needed_bytes: AtomicU64,
+    burst_bytes: AtomicU64,
     evictable_bytes: AtomicU64,
     pinned_bytes: AtomicU64,
     accounted_bytes: AtomicU64,
@@ -91,6 +105,7 @@ impl MemoryBudget {
         let row = &self.rows[core];
         Report {
             needed_bytes: row.needed_bytes.load(Relaxed),
+            burst_bytes: row.burst_bytes.load(Relaxed),
             evictable_bytes: row.evictable_bytes.load(Relaxed),
             pinned_bytes: row.pinned_bytes.load(Relaxed),
             accounted_bytes: row.accounted_bytes.load(Relaxed),
@@ -102,6 +117,7 @@ impl MemoryBudget {
     pub(super) fn set_report(&self, core: usize, report: &Report) {
         let row = &self.rows[core];
         row.needed_bytes.store(report.needed_bytes, Relaxed);
+        row.burst_bytes.store(report.burst_bytes, Relaxed);
         row.evictable_bytes.store(report.evictable_bytes, Relaxed);
         row.pinned_bytes.store(report.pinned_bytes, Relaxed);
         row.accounted_bytes.store(report.accounted_bytes, Relaxed);

@@ -14,6 +14,8 @@
 //!
 //! Invariants
 //! - A core's report lags its growth by at most one unit and one write.
+//! - Quota that a core's buffers have recently used is not spare. Otherwise, each burst would evict that core's items
+//!   and then pass their quota on, and the cores with clients would keep shrinking.
 //! - With one core, nothing here does any work.
 
 use super::Memory;
@@ -28,6 +30,8 @@ const OWN_EVICTION_DIVISOR: u64 = 4;
 const SPARE_FACTOR: u64 = 4;
 /// How often a core compares its spare quota with the others', in milliseconds.
 const COMPARE_EVERY_MS: u64 = 8;
+/// How long a core remembers the peak of its buffers, in seconds.
+const PEAK_KEPT_S: u32 = 60;
 
 /// Why a core looks for more quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +62,9 @@ pub(super) struct Quota {
     /// The eviction count at the last maintenance.
     evicted_items: u64,
     compared_ms: u64,
+    /// The recent peak of the memory outside the stores, and when it was reached.
+    peak_other_bytes: u64,
+    peak_s: u32,
     /// The cores that hold more memory than this core has left them.
     donors: Vec<usize>,
 }
@@ -77,6 +84,8 @@ impl Quota {
             has_asked: false,
             evicted_items: 0,
             compared_ms: 0,
+            peak_other_bytes: 0,
+            peak_s: 0,
             donors: Vec::new(),
         }
     }
@@ -151,12 +160,18 @@ impl Memory {
         }
         // It is unknown how many of the items were flushed. Assume all, or other cores would refuse writes meanwhile.
         let items = if self.quota.is_clearing { self.account.chain_bytes.iter().sum() } else { self.evictable_bytes() };
+        let other_bytes = self.account.other_bytes;
+        if other_bytes >= self.quota.peak_other_bytes || self.now_s.abs_diff(self.quota.peak_s) > PEAK_KEPT_S {
+            (self.quota.peak_other_bytes, self.quota.peak_s) = (other_bytes, self.now_s);
+        }
         let report = Report {
             needed_bytes: self.needed_bytes(),
+            // For a larger burst, it takes quota from the others.
+            burst_bytes: (self.quota.peak_other_bytes - other_bytes).min(items / OWN_EVICTION_DIVISOR),
             evictable_bytes: items + self.orphans.bytes() - self.tolerated_orphan_bytes(),
             pinned_bytes: self.pins.bytes.min(items),
             accounted_bytes: self.accounted_bytes(),
-            other_bytes: self.account.other_bytes,
+            other_bytes,
             oldest_s: self.quota.oldest_s,
         };
         self.quota.budget.set_report(self.quota.core, &report);
@@ -187,18 +202,22 @@ impl Memory {
         let evictable = self.evictable_bytes().saturating_sub(self.pins.bytes);
         let is_large = |memory: &Memory| memory.shortfall_bytes() > evictable / OWN_EVICTION_DIVISOR;
         if self.shortfall_bytes() > 0 && (!self.quota.has_asked || is_large(self)) {
-            // A core that can evict leaves the others their last units. It may just have given them one.
-            self.take_while_short(if is_large(self) { 0 } else { 2 * self.unit_bytes() }, |_| 0);
+            if is_large(self) {
+                self.take_while_short(0, |report| report.needed_bytes);
+            } else {
+                // A core that can evict leaves the others their last units. It may just have given them one.
+                self.take_while_short(2 * self.unit_bytes(), Report::needed_in_a_burst);
+            }
             let unpinned = |report: &Report| report.evictable_bytes.saturating_sub(report.pinned_bytes);
             if is_large(self) {
                 // Take no more from each core than it evicts without asking others in turn.
-                self.take_while_short(0, |report| unpinned(report) / (OWN_EVICTION_DIVISOR + 1));
+                self.take_while_short(0, |report| report.needed_without(unpinned(report) / (OWN_EVICTION_DIVISOR + 1)));
             }
             if is_large(self) {
-                self.take_while_short(evictable, unpinned);
+                self.take_while_short(evictable, |report| report.needed_without(unpinned(report)));
             }
             if demand == Demand::Write && self.shortfall_bytes() > evictable {
-                self.take_while_short(0, |report| report.evictable_bytes);
+                self.take_while_short(0, |report| report.needed_without(report.evictable_bytes));
             }
             self.quota.has_asked = self.shortfall_bytes() > 0;
         }
@@ -237,21 +256,19 @@ impl Memory {
         self.needed_bytes().saturating_sub(self.quota.bytes)
     }
 
-    /// The core that can give the most quota if it frees `freed(report)` bytes, and that amount.
-    fn richest(&self, freed: impl Fn(&Report) -> u64) -> Option<(usize, u64)> {
-        let offers = self
-            .quota
-            .others()
-            .map(|(core, report)| (core, (self.quota_of(core) + freed(&report)).saturating_sub(report.needed_bytes)));
+    /// The core that can give the most quota if it keeps `kept(report)` bytes, and that amount.
+    fn richest(&self, kept: impl Fn(&Report) -> u64) -> Option<(usize, u64)> {
+        let offers =
+            self.quota.others().map(|(core, report)| (core, self.quota_of(core).saturating_sub(kept(&report))));
         offers.max_by_key(|(_, bytes)| *bytes)
     }
 
-    /// Takes quota from the cores that can give more than `floor_bytes` if they free `freed(report)` bytes, until this
+    /// Takes quota from the cores that can give more than `floor_bytes` if they keep `kept(report)` bytes, until this
     /// core has enough.
-    fn take_while_short(&mut self, floor_bytes: u64, freed: impl Fn(&Report) -> u64) {
+    fn take_while_short(&mut self, floor_bytes: u64, kept: impl Fn(&Report) -> u64) {
         for _ in 1..self.quota.core_count() {
             let shortfall = self.shortfall_bytes();
-            let donor = self.richest(&freed).filter(|(_, bytes)| shortfall > 0 && *bytes > floor_bytes);
+            let donor = self.richest(&kept).filter(|(_, bytes)| shortfall > 0 && *bytes > floor_bytes);
             let Some((core, bytes)) = donor else { return };
             let (offered, unit) = (bytes - floor_bytes, self.unit_bytes());
             self.take(core, offered.min(shortfall + unit.min(offered.saturating_sub(shortfall) / 2)));
@@ -282,7 +299,7 @@ impl Memory {
         let (spare, unit) = (self.quota.bytes.saturating_sub(self.needed_bytes()), self.unit_bytes());
         let wanted = self.account.live_bytes();
         if spare < wanted
-            && let Some((core, bytes)) = self.richest(|_| 0)
+            && let Some((core, bytes)) = self.richest(Report::needed_in_a_burst)
             && bytes > SPARE_FACTOR * (spare + unit)
         {
             self.take(core, ((bytes - spare) / 2).min(wanted.max(unit)));

@@ -58,7 +58,10 @@ impl Rig {
     pub(super) fn with(options: MemoryOptions) -> Rig {
         let width = SLOTS / STORES;
         let store = |index| Store::new(StoreOptions::new(index * width..(index + 1) * width, slot_of));
-        let elsewhere = OtherCore { memory: Memory::new(options.clone()).unwrap(), stores: Vec::new() };
+        let elsewhere = OtherCore {
+            memory: Memory::new(MemoryOptions { core: options.budget.core_count() - 1, ..options.clone() }).unwrap(),
+            stores: Vec::new(),
+        };
         Rig {
             elsewhere,
             memory: Memory::new(options).unwrap(),

@@ -3,7 +3,7 @@
 use item::Keyspace;
 
 use super::rig::{Expected, Rig, slot_of};
-use crate::Usage;
+use crate::{MemoryBudget, MemoryOptions, Usage};
 
 fn known(size: usize) -> Expected {
     Expected { value: vec![7; size], expires_at_ms: None, flags: 0 }
@@ -154,4 +154,21 @@ fn repeated_moves_do_not_grow_an_arena() {
     for (memory, _) in rig.cores() {
         assert!(memory.carved_bytes() < 400_000, "{} bytes", memory.carved_bytes());
     }
+}
+
+#[test]
+fn a_core_whose_buffers_come_and_go_keeps_its_share() {
+    let mut rig = Rig::with(MemoryOptions { limit_bytes: 16 << 20, budget: MemoryBudget::new(2), ..Rig::options() });
+    rig.transfer(0);
+    for burst in 0..60 {
+        for (buffer_bytes, numbers) in [(600 << 10, 0..250), (0, 250..500)] {
+            rig.memory.charge(buffer_bytes);
+            for number in numbers {
+                rig.put(0, &name(burst * 500 + number), known(1_000)).unwrap();
+                rig.maintain_room();
+            }
+        }
+    }
+    let [with_buffers, without] = usages(&mut rig).map(|usage| usage.charged_bytes);
+    assert!(rig.evicted > 10_000 && with_buffers > without * 3 / 4, "{with_buffers} and {without} bytes");
 }
