@@ -193,11 +193,13 @@ pub struct EventSource {
     pub names: EventNames,
     /// The group that the event belongs to.
     pub group: Group,
+    /// Reads give the same result before and after the event, so tracking clients keep what they have cached.
+    pub is_invisible: bool,
 }
 
 impl Default for EventSource {
     fn default() -> EventSource {
-        EventSource { client: 0, names: EventNames::stored("set"), group: Group::default() }
+        EventSource { client: 0, names: EventNames::stored("set"), group: Group::default(), is_invisible: false }
     }
 }
 

@@ -286,7 +286,7 @@ impl Observers {
 
     fn queue_notifications(&mut self, shard: usize, event: &Event<'_>, source: &EventSource) {
         self.outbox.note(event, source);
-        if let Some(key) = event.key() {
+        if let Some(key) = event.key().filter(|_| !source.is_invisible) {
             self.invalidate(shard, key, source.client);
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! - No lookup, scan, snapshot or SSD read returns a banned item, and no change builds on one.
-//! - Observers see a banned item expire when it is removed.
+//! - Observers see a banned item expire when it is removed. Tracking clients are told only once, at the ban.
 
 use item::{Ban, Key, Keyspace, Record};
 use l1::Item;
@@ -92,7 +92,8 @@ impl Shards {
         self.shards[shard].store.remove(&mut self.memory, key);
         self.shards[shard].count_change();
         self.sample_ban(key);
-        self.observers.note(shard, &Event::Expired(*key), &EventSource::default(), self.now_ms);
+        let source = EventSource { is_invisible: true, ..EventSource::default() };
+        self.observers.note(shard, &Event::Expired(*key), &source, self.now_ms);
         self.journal_removal(key);
     }
 

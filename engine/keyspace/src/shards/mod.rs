@@ -288,7 +288,7 @@ impl Shards {
             let number = self.groups * self.core_count as u64 + u64::from(self.core.0);
             Group { number, cores: self.held_cores() }
         };
-        self.source = EventSource { client, names, group };
+        self.source = EventSource { client, names, group, is_invisible: false };
     }
 
     /// Sets whether further commands join the current group of changes instead of starting their own, as inside EXEC.

@@ -94,6 +94,20 @@ fn sync_is_answered_after_the_invalidations_from_all_cores() {
 }
 
 #[test]
+fn a_key_that_was_read_after_its_tag_was_invalidated_stays_cached() {
+    let server = Server::start(&[]);
+    let mut reader = tracking_connection(&server);
+    reader.write_all(b"SET k v TAG t\r\nINVALIDATE TAG t\r\nGET k\r\nECHO end\r\n").unwrap();
+    let before = read_until(&mut reader, b"end\r\n");
+    wait_until("the item is freed", || run(&mut server.client(), "DBSIZE") == "int(0)");
+    reader.write_all(b"PINION SYNC\r\nECHO end\r\n").unwrap();
+    let replies = String::from_utf8([before, read_until(&mut reader, b"end\r\n")].concat()).unwrap();
+    assert!(replies.contains("invalidate\r\n_\r\n") && !replies.contains("\r\nk\r\n"), "{replies:?}");
+    run(&mut server.client(), "SET k w");
+    exchange(&mut reader, b"PINION SYNC\r\n", b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n+OK\r\n");
+}
+
+#[test]
 fn sync_covers_a_missing_key_whose_slot_has_moved_and_needs_a_lease() {
     let mut members = pair(Member::start);
     let mut reader = tracking_connection(&members[0].server);
