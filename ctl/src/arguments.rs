@@ -24,6 +24,7 @@ Examples:
   pinion-ctl -u rediss://admin@cache1:6380 --cacert ca.pem top
   pinion-ctl plan --rate 100k --data 200gb --hit-ratio 95 --zones 3
   pinion-ctl cluster drain cache3:6379 --forget --dry-run
+  pinion-ctl -h cache1 inspect --from redis1:6379
   pinion-ctl -h cache1 cluster import --from redis1:6379
 
 PINION_URL is the default for --url. Without a password in the arguments, PINION_PASSWORD or REDISCLI_AUTH is used.
@@ -108,6 +109,8 @@ pub enum Command {
     },
     /// Find the cheapest nodes for a load, and compare their cost with Redis; without --data, for a live server
     Plan(PlanOptions),
+    /// Read a running Redis or Valkey, and list what would not carry over to this Pinion
+    Inspect(SourceOptions),
     /// Watch one server live; q quits
     Top(TopOptions),
     /// Show or change the nodes of a cluster
@@ -272,7 +275,7 @@ pub enum Operation {
 }
 
 #[derive(Args)]
-pub struct ImportOptions {
+pub struct SourceOptions {
     /// The source, or any node of it: HOST:PORT, or a URL as for --url
     #[arg(long, value_name = "SOURCE")]
     pub from: String,
@@ -288,6 +291,12 @@ pub struct ImportOptions {
     /// Its private key [default: the file of --from-cert]
     #[arg(long, value_name = "FILE")]
     pub from_key: Option<PathBuf>,
+}
+
+#[derive(Args)]
+pub struct ImportOptions {
+    #[command(flatten)]
+    pub source: SourceOptions,
     /// Delete the cluster's keys first. Without this, it must be empty
     #[arg(long)]
     pub replace: bool,
@@ -335,7 +344,9 @@ impl Arguments {
                 let is_cluster = words.iter().any(|word| word == "cluster");
                 let choices = match is_cluster {
                     true => "status, rebalance, drain, replace, failover, recover or import",
-                    false => "status, doctor, advise, plan, top, cluster, backup, list, verify, delete or restore",
+                    false => {
+                        "status, doctor, advise, plan, inspect, top, cluster, backup, list, verify, delete or restore"
+                    }
                 };
                 format!("name a command: {choices}")
             }
@@ -352,6 +363,7 @@ impl Arguments {
         let is_operation = matches!(
             self.command,
             Command::Cluster(ClusterCommand::Operation(_))
+                | Command::Inspect(_)
                 | Command::Backup
                 | Command::List { .. }
                 | Command::Verify { .. }

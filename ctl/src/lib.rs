@@ -5,6 +5,7 @@
 //! doctor ------------------PINION STATUS of all nodes---> their problems, merged
 //! advise ------------------PINION ADVISE of primaries--> their sentences and curves, merged
 //! plan --------------------the same, or arguments------> the cheapest nodes
+//! inspect -----------------a scan of a running Redis---> what would not carry over
 //! top ---------------------PINION STATUS every second--> a screen
 //! cluster OPERATION -------plan, confirm, apply, wait--> the result
 //! backup, list, restore ---a job on each primary-------> its progress and result
@@ -66,6 +67,7 @@ fn run(arguments: &Arguments, output: &mut Output) -> Result<Exit, Failure> {
         Command::Doctor => doctor::run(&target, output),
         Command::Advise { node } => advise::run(&target, *node, output),
         Command::Plan(options) => plan::run(&target, options, output),
+        Command::Inspect(source) => operations::inspect(&target, source, output),
         Command::Top(options) => top::run(&target, options, output),
         Command::Backup => operations::backups::backup(&target, output),
         Command::List { from } => operations::backups::list(&target, from.as_deref(), output),

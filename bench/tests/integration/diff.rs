@@ -14,6 +14,13 @@ fn random_commands_get_the_same_replies_as_from_valkey() {
     run_with_pinion(&["diff", "--peer", &program_from("PINION_TEST_VALKEY"), "--seeds", "40", "--commands", "500"]);
 }
 
+#[test]
+#[ignore = "needs PINION_TEST_REDIS_NEWEST"]
+fn the_commands_of_redis_8_get_the_same_replies_as_from_redis() {
+    let peer = program_from("PINION_TEST_REDIS_NEWEST");
+    run_with_pinion(&["diff", "--peer", &peer, "--family", "redis", "--seeds", "12", "--commands", "500"]);
+}
+
 /// Tests the differential test: it must detect a peer without LLEN, and reduce the case.
 #[test]
 #[ignore = "needs PINION_TEST_VALKEY"]

@@ -24,6 +24,7 @@ use crate::failure::{Exit, Failure, Kind};
 use crate::output::Output;
 use crate::style::Style;
 use crate::target::Target;
+pub use import::inspect::run as inspect;
 use session::Session;
 
 /// How an operation has ended, if not with a failure.

@@ -28,6 +28,8 @@ const SCORE_ASKED: i8 = -16;
 const UNREPORTED_READS_MAX: u8 = 250;
 /// A copy is freed after this many calls of `sweep` without a read.
 const IDLE_SWEEPS_MAX: u8 = 10;
+/// Keeps the idle time of a key whose copy is read below a second.
+const UNREPORTED_SWEEPS_MAX: u8 = 9;
 
 /// The copies that one envelope brings back.
 #[derive(Debug, Default)]
@@ -54,6 +56,8 @@ struct HotCopy {
     owner: CoreId,
     unreported_reads: u8,
     idle_sweeps: u8,
+    /// The sweeps since the owner last saw a read.
+    unreported_sweeps: u8,
     was_used: bool,
     /// The next read goes to the owner, to report the others.
     is_report_due: bool,
@@ -167,6 +171,7 @@ impl HotCopies {
         }
         (entry.score, copy.was_used, copy.idle_sweeps) = (SCORE_USED, true, 0);
         if std::mem::take(&mut copy.is_report_due) || copy.unreported_reads == UNREPORTED_READS_MAX {
+            copy.unreported_sweeps = 0;
             return Lookup::Miss(Some(std::mem::take(&mut copy.unreported_reads)));
         }
         copy.unreported_reads += 1;
@@ -199,6 +204,7 @@ impl HotCopies {
             owner,
             unreported_reads: 0,
             idle_sweeps: 0,
+            unreported_sweeps: 0,
             was_used: false,
             is_report_due: false,
             bytes,
@@ -225,7 +231,9 @@ impl HotCopies {
         for (place, entry) in self.copies.iter_mut().zip(&mut self.entries) {
             let Some(copy) = place else { continue };
             // A key that is read only now and then gains nothing from a copy if every other read is a report.
-            copy.is_report_due = copy.unreported_reads >= SCORE_USED as u8;
+            copy.unreported_sweeps += 1;
+            copy.is_report_due =
+                copy.unreported_reads >= SCORE_USED as u8 || copy.unreported_sweeps >= UNREPORTED_SWEEPS_MAX;
             copy.idle_sweeps += 1;
             if copy.idle_sweeps > IDLE_SWEEPS_MAX {
                 self.held_bytes -= copy.held_bytes();

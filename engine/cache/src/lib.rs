@@ -29,6 +29,7 @@ mod error;
 mod memcache;
 mod modes;
 mod origins;
+pub mod outgoing;
 mod persistence;
 mod pubsub;
 mod replication;
@@ -86,7 +87,7 @@ pub use replication::{
     PrimaryStats, ReplicaLinkStats, ReplicaRole, ReplicaStats, Replication,
 };
 pub use scripting::{ScriptCache, Scripts};
-pub use session::{BufferStats, ClientIndex, ClientOrigin, OwnedRequest, Session};
+pub use session::{BufferStats, ClientGroup, ClientIndex, ClientOrigin, OwnedRequest, Session};
 pub use spec::keys::only_written_key;
 pub use spec::{Command, StatsNeeded};
 pub use ssd::DiskFetches;

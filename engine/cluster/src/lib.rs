@@ -35,7 +35,7 @@ pub use repair::{Repair, are_shards_synced, is_role_change_due, next_repair};
 pub use ring::balance_by_ring;
 pub use roles::appoint;
 pub use scaling::{Departure, extra_shard, next_departure, rebalancing_moves};
-pub use status::{HitCurve, MigrationState, MigrationStatus, NodeProblem, Status};
+pub use status::{HitCurve, MigrationState, MigrationStatus, NodeProblem, Status, Traffic};
 pub use supervise::{Grant, Promotion, Report, Stall, Supervisor, Timing};
 pub use text::Parsed;
 pub use users::{Rotation, SharedUser, UserTable};

@@ -31,6 +31,25 @@ pub struct Status {
     pub supports_classes: bool,
     /// Its advisor's curve, so that every node can show the cluster's.
     pub curve: Option<HitCurve>,
+    /// Its last second, so that every node can chart the cluster's.
+    pub traffic: Option<Traffic>,
+    /// The URL of its dashboard, or empty.
+    pub dashboard: String,
+}
+
+/// One second of a node, as its dashboard charts it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Requests, hits, bytes and so on, in the order of the status document.
+    pub rates: Vec<u64>,
+    /// Memory in use, with the overhead of the process.
+    pub used_bytes: u64,
+    /// `maxmemory`.
+    pub limit_bytes: u64,
+    /// The histogram of execution times.
+    pub latency: Vec<u64>,
+    /// The histogram of response times.
+    pub responses: Vec<u64>,
 }
 
 /// The hit ratios that a primary would have with other values of `maxmemory`.

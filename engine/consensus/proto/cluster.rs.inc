@@ -688,6 +688,27 @@ pub struct Status {
     pub supports_classes: bool,
     #[prost(message, optional, tag = "11")]
     pub curve: ::core::option::Option<HitCurve>,
+    #[prost(message, optional, tag = "12")]
+    pub traffic: ::core::option::Option<Traffic>,
+    /// The URL of the node's dashboard, if other hosts can reach it.
+    #[prost(string, tag = "13")]
+    pub dashboard: ::prost::alloc::string::String,
+}
+/// The node's last second, for the charts of the whole cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Traffic {
+    /// Requests, memory hits, SSD hits, origin reads, misses, evictions, expirations, errors, bytes received, bytes sent.
+    #[prost(uint64, repeated, tag = "1")]
+    pub rates: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "2")]
+    pub used_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub limit_bytes: u64,
+    /// Entry i counts the times up to 2^(i + 7) ns.
+    #[prost(uint64, repeated, tag = "4")]
+    pub latency: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "5")]
+    pub responses: ::prost::alloc::vec::Vec<u64>,
 }
 /// The hit ratios of a primary with 13 values of maxmemory, from an eighth to eight times the present one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

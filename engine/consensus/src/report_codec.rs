@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::{
     Grant, Health, HitCurve, MigrationState, MigrationStatus, NodeId, NodeProblem, Position, Promotion, Reading,
-    Report, Stall, Status, Usage,
+    Report, Stall, Status, Traffic, Usage,
 };
 
 use crate::codec::{Malformed, read_id};
@@ -152,6 +152,10 @@ fn status(status: &Status) -> wire::Status {
             .curve
             .clone()
             .map(|HitCurve { reads_per_hour, hits_per_million }| wire::HitCurve { reads_per_hour, hits_per_million }),
+        traffic: status.traffic.clone().map(|Traffic { rates, used_bytes, limit_bytes, latency, responses }| {
+            wire::Traffic { rates, used_bytes, limit_bytes, latency, responses }
+        }),
+        dashboard: status.dashboard.clone(),
         migrations: status.migrations.iter().map(migration).collect(),
         problem: status.problem.clone().map(|NodeProblem { id, is_critical, summary, remedy }| wire::Problem {
             id,
@@ -180,6 +184,14 @@ fn read_status(status: wire::Status) -> Status {
         curve: status
             .curve
             .map(|it| HitCurve { reads_per_hour: it.reads_per_hour, hits_per_million: it.hits_per_million }),
+        traffic: status.traffic.map(|wire::Traffic { rates, used_bytes, limit_bytes, latency, responses }| Traffic {
+            rates,
+            used_bytes,
+            limit_bytes,
+            latency,
+            responses,
+        }),
+        dashboard: status.dashboard,
         migrations: status.migrations.into_iter().filter_map(migration).collect(),
         problem: status.problem.map(|wire::Problem { id, is_critical, summary, remedy }| NodeProblem {
             id,

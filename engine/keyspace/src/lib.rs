@@ -54,6 +54,6 @@ pub use shards::{
 pub use stepper::{BYTES_PER_WORK, LOOKUP_WORK, STEP_BYTES, Stepper};
 pub use values::{
     Builder, Built, Consumer, Delivery, ENTRY_EDIT_WORK, EXPIRES_AT_MS_MAX, Edit, EditOp, Element, Elements, Entry,
-    Group as ConsumerGroup, Lifetime, Outcome, PackingLimits, Pending, Score, Shared, Source, Stream, StreamEdit,
-    StreamId, Type, pack, sort_members,
+    Group as ConsumerGroup, Lifetime, Outcome, PackingLimits, Pending, Producers, RELEASED, Retention, Score, Shared,
+    Source, Stream, StreamEdit, StreamId, Type, pack, sort_members,
 };

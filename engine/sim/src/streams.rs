@@ -178,7 +178,11 @@ pub fn edit(fields: &mut Fields, ops: &[StreamEdit<'_>]) {
                 ids.iter().for_each(|id| _ = fields.remove(&named(PENDING, *id)));
             }
             StreamEdit::TouchConsumer { .. } => {}
-            StreamEdit::Set { .. } | StreamEdit::RemoveGroup(_) | StreamEdit::RemoveConsumer { .. } => {
+            StreamEdit::Remember { .. }
+            | StreamEdit::Configure(_)
+            | StreamEdit::Set { .. }
+            | StreamEdit::RemoveGroup(_)
+            | StreamEdit::RemoveConsumer { .. } => {
                 unreachable!("no client has asked for it")
             }
         }

@@ -19,6 +19,8 @@ pub struct Status {
     pub server: Server,
     /// The last second.
     pub now: Point,
+    /// The commands that took the most time in the last 10 s, in that order.
+    pub commands: Vec<CommandRate>,
     /// Memory and keys.
     pub memory: Memory,
     /// Connections.
@@ -123,6 +125,42 @@ pub struct Point {
     pub response_us: Option<[f64; 3]>,
     /// Requests by response time, as in `latency`.
     pub responses: Vec<u64>,
+}
+
+impl Point {
+    /// Its rates. Nodes exchange them in this order, so a new one goes last.
+    pub fn rates_mut(&mut self) -> [&mut f64; 10] {
+        let Point { requests, memory_hits, ssd_hits, origin_reads, misses, .. } = self;
+        let Point { evictions, expirations, errors, received_bytes, sent_bytes, .. } = self;
+        [
+            requests,
+            memory_hits,
+            ssd_hits,
+            origin_reads,
+            misses,
+            evictions,
+            expirations,
+            errors,
+            received_bytes,
+            sent_bytes,
+        ]
+    }
+}
+
+/// The recent calls of one command.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CommandRate {
+    /// As in `INFO commandstats`. All memcached requests have the name `memcached`.
+    pub name: String,
+    /// Its calls.
+    pub requests: f64,
+    /// Those that were rejected or failed.
+    pub errors: f64,
+    /// The mean execution time of a call.
+    pub mean_us: f64,
+    /// Its share of the execution time of all commands, from 0 to 1.
+    pub time_share: f64,
 }
 
 /// Times that a core has kept its clients waiting for 1 ms or longer.
@@ -286,10 +324,12 @@ pub struct Replication {
 pub struct PrimaryLink {
     /// The primary's `host:port`.
     pub address: String,
-    /// `up`, `silent` (connected, but pings are overdue), `syncing`, `down`, or `stopped` at a command that failed.
+    /// `up`, `silent` (connected, but pings are overdue), `syncing`, `down`, or `stopped` at a command or a value.
     pub state: String,
     /// Time for which it has not been up.
     pub down_s: u64,
+    /// What the primary has that Pinion lacks, if the link has stopped for that.
+    pub unsupported: Option<String>,
 }
 
 /// A primary's link to a replica.
@@ -476,6 +516,8 @@ pub struct Node {
     pub address: String,
     /// Its port for clients with TLS, or 0.
     pub tls_port: u16,
+    /// The URL of its dashboard; empty if it has none that other hosts can reach.
+    pub dashboard: String,
     /// Empty if unknown.
     pub zone: String,
     /// The ID of the node that it replicates; `None` for a primary.

@@ -23,6 +23,26 @@ pub struct KeyLists {
     pub largest_keys: Permitted<LargeKey>,
     /// The newest first.
     pub slow_commands: Permitted<CommandEntry>,
+    /// The most active first.
+    pub clients: Permitted<ClientEntry>,
+}
+
+/// The connections from one host with one name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientEntry {
+    /// Their IP address, or the path of a unix socket.
+    pub host: String,
+    /// From CLIENT SETNAME.
+    pub name: String,
+    /// The ACL user of a busy one.
+    pub user: String,
+    /// Its last command; empty for a memcached client.
+    pub command: String,
+    /// Their number.
+    pub connections: u64,
+    /// Per second, since the lists were last requested.
+    pub requests: f64,
 }
 
 /// An entry of HOTKEYS TOP.

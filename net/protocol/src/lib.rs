@@ -1,4 +1,4 @@
-//! Parses requests and encodes replies for RESP and memcached's text protocol.
+//! Parses requests and encodes replies for RESP and memcached's protocols.
 //!
 //! Invariants
 //! - Bytes from a client never panic and never make us allocate more than a small multiple of what has arrived.
@@ -31,6 +31,6 @@ pub enum Protocol {
     /// The Redis protocol, versions 2 and 3.
     #[default]
     Resp,
-    /// The text protocol of memcached.
+    /// The text and binary protocols of memcached.
     Memcache,
 }

@@ -1,4 +1,4 @@
-//! Requests and replies of memcached's text protocol.
+//! Requests and replies of memcached's text protocol. `binary` has the other one.
 //!
 //! A request is a line of space-separated words. Storage commands give the length of a value in their fifth word (`ms`
 //! in its third). The value follows the line and ends with CRLF:
@@ -20,6 +20,7 @@
 //! Absent on purpose: what commands mean and how their words are checked.
 
 mod assembler;
+pub mod binary;
 mod binary_key;
 mod line;
 mod parse;
@@ -95,6 +96,8 @@ pub enum Unreadable {
     Line,
     /// An overlong retrieval line, which has a higher limit.
     Keys,
+    /// A binary request with impossible lengths.
+    Packet(binary::Header),
     /// The client speaks another protocol.
     Foreign(Foreign),
 }

@@ -12,6 +12,7 @@
 mod copier;
 mod entry;
 mod feed;
+pub mod inspect;
 mod mirror;
 mod peer;
 mod router;
@@ -50,7 +51,7 @@ pub fn run(session: &mut Session<'_>, options: &ImportOptions) -> Result<Outcome
     if options.switch_file.as_ref().is_some_and(|path| path.exists()) {
         return Err(Kind::Usage.because("the --switch-file exists already; remove it first"));
     }
-    let mut source = Source::discover(options, session.entry.timeout)?;
+    let mut source = Source::discover(&options.source, session.entry.timeout)?;
     migration::await_idle(session)?;
     let mut router = Router::new(session)?;
     if !session.confirm(&plan(&mut source, &mut router, options)?)? {

@@ -24,6 +24,7 @@ pub type Key = Vec<u8>;
 /// One server. It is connected on demand, and a clone has its own connection.
 pub struct Peer {
     pub target: Target,
+    database: u64,
     connection: Option<Connection>,
 }
 
@@ -35,7 +36,12 @@ impl Clone for Peer {
 
 impl Peer {
     pub fn new(target: Target) -> Peer {
-        Peer { target, connection: None }
+        Peer { target, database: 0, connection: None }
+    }
+
+    /// Selects the database for the following commands, also after a lost connection.
+    pub fn select(&mut self, database: u64) {
+        (self.database, self.connection) = (database, None);
     }
 
     pub fn call(&mut self, command: &[impl AsRef<[u8]>]) -> Result<Value, Failure> {
@@ -86,6 +92,14 @@ impl Peer {
         Kind::Refused.because(format!("{} {predicate}", self.target.address))
     }
 
+    fn connect(&self) -> Result<Connection, Failure> {
+        let mut link = Link::open(&self.target)?;
+        if self.database != 0 {
+            link.call(&["SELECT", &self.database.to_string()])?;
+        }
+        Ok(link.into_connection())
+    }
+
     fn pipeline(&mut self, commands: &[u8], count: usize) -> Result<Vec<Value>, Failure> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let is_transient = |reply: &Value| match reply {
@@ -95,7 +109,7 @@ impl Peer {
         loop {
             let mut connection = match self.connection.take() {
                 Some(connection) => connection,
-                None => Link::open(&self.target)?.into_connection(),
+                None => self.connect()?,
             };
             connection.send_raw(commands);
             let replies: Result<Vec<Value>, Error> = (0..count).map(|_| connection.receive()).collect();

@@ -8,7 +8,7 @@ use client::{Layout, SLOT_COUNT, Value};
 
 use super::peer::{Peer, quoted};
 use crate::address::{Address, DEFAULT_HOST, Url};
-use crate::arguments::{Connection, ImportOptions};
+use crate::arguments::{Connection, SourceOptions};
 use crate::failure::{Failure, Kind};
 use crate::link::{INFO_WITH_SSD, Link, field, has_ssd_tier, info_field, info_number};
 use crate::target::Target;
@@ -35,10 +35,9 @@ pub struct Primary {
 
 impl Source {
     /// Finds the nodes, and changes nothing.
-    pub fn discover(options: &ImportOptions, timeout: Duration) -> Result<Source, Failure> {
-        let entry = target(options, timeout).map_err(with_source_options)?;
-        let info = Link::open(&entry).and_then(|mut link| link.text(&["INFO"])).map_err(with_source_options)?;
-        let (peer, is_pinion) = (Peer::new(entry), info_field(&info, "pinion_version").is_some());
+    pub fn discover(options: &SourceOptions, timeout: Duration) -> Result<Source, Failure> {
+        let (peer, info) = open(options, timeout)?;
+        let is_pinion = info_field(&info, "pinion_version").is_some();
         let major = info_field(&info, "redis_version").and_then(|it| it.split('.').next()?.parse::<u32>().ok());
         let (primaries, peers) = match info_number(&info, "cluster_enabled") {
             _ if major < Some(7) => return Err(peer.refusal("is older than Redis 7.0; upgrade it first")),
@@ -114,8 +113,15 @@ impl Source {
     }
 }
 
+/// The server that the options name, and its INFO.
+pub fn open(options: &SourceOptions, timeout: Duration) -> Result<(Peer, String), Failure> {
+    let entry = target(options, timeout).map_err(with_source_options)?;
+    let info = Link::open(&entry).and_then(|mut link| link.text(&["INFO"])).map_err(with_source_options)?;
+    Ok((Peer::new(entry), info))
+}
+
 /// The login and the TLS options of the cluster are never used for the source.
-fn target(options: &ImportOptions, timeout: Duration) -> Result<Target, Failure> {
+fn target(options: &SourceOptions, timeout: Duration) -> Result<Target, Failure> {
     Url::parse(&options.from).map_err(|why| Kind::Usage.because(format!("--from is not valid: {why}")))?;
     let connection = Connection {
         url: Some(options.from.clone()),
@@ -137,7 +143,7 @@ fn with_source_options(failure: Failure) -> Failure {
 }
 
 /// The primaries of a cluster, and all its live nodes.
-fn cluster_of(mut entry: Peer) -> Result<(Vec<Primary>, Vec<Peer>), Failure> {
+pub fn cluster_of(mut entry: Peer) -> Result<(Vec<Primary>, Vec<Peer>), Failure> {
     let queried = match entry.target.address.clone() {
         Address::Tcp(host, port) => client::Address { host, port },
         Address::Unix(_) => client::Address { host: DEFAULT_HOST.to_owned(), port: 0 },

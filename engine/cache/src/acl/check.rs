@@ -11,7 +11,7 @@ use protocol::Arg;
 use crate::acl::selector::{READ, READ_WRITE, Selector, WRITE};
 use crate::acl::user::User;
 use crate::error::CommandError;
-use crate::spec::memcache::{Meta, Verb, named_keys};
+use crate::spec::memcache::{Meta, Verb, named_keys, stats_words};
 use crate::spec::{Command, category, flag, keys, sort_pattern};
 
 /// Why a request is denied. If all selectors deny it, the greatest reason is reported.
@@ -127,8 +127,12 @@ impl User {
             if selector.has_all_keys {
                 return Ok(());
             }
-            // `stats detail` lists the prefixes of all keys.
-            require(!is_stats(verb, words, b"detail") || selector.has_prefix(b"", READ), Reason::Key, 0)?;
+            // These list all keys, or their prefixes.
+            require(
+                !matches!(command, Command::HotkeysGet | Command::Keys) || selector.has_prefix(b"", READ),
+                Reason::Key,
+                0,
+            )?;
             let mut keys = named_keys(verb, words).iter().zip(verb.shape().0..);
             keys.try_for_each(|(key, at)| require(selector.has_key(key.bytes(), access), Reason::Key, at))
         })
@@ -323,7 +327,7 @@ fn check_options(selector: &Selector, command: Command, args: &[Arg<'_>]) -> Che
 }
 
 fn is_stats(verb: Verb, words: &[Arg<'_>], kind: &[u8]) -> bool {
-    verb == Verb::Stats && words.get(1).is_some_and(|word| word.bytes() == kind)
+    verb == Verb::Stats && stats_words(words)[1] == kind
 }
 
 /// The RESP command whose permission a memcached request needs, and its access to its keys. `None` if it needs none.
@@ -348,6 +352,7 @@ pub(crate) fn equivalent(verb: Verb, words: &[Arg<'_>]) -> Option<(Command, u8)>
         Verb::Stats if is_stats(verb, words, b"settings") => (Command::ConfigGet, 0),
         Verb::Stats if is_stats(verb, words, b"conns") => (Command::ClientList, 0),
         Verb::Stats if is_stats(verb, words, b"detail") => (Command::HotkeysGet, 0),
+        Verb::Stats if is_stats(verb, words, b"cachedump") || is_stats(verb, words, b"metadump") => (Command::Keys, 0),
         Verb::Stats => (Command::Info, 0),
         Verb::Verbosity | Verb::CacheMemlimit | Verb::Slabs => (Command::ConfigSet, 0),
         // These have no effect, or are always refused.

@@ -144,6 +144,10 @@ pub struct ClusterStats {
     pub problem: Option<NodeProblem>,
     /// The advisor's curve, once it has one.
     pub curve: Option<cluster::HitCurve>,
+    /// This node's last second.
+    pub traffic: Option<cluster::Traffic>,
+    /// The URL of its dashboard, or empty.
+    pub dashboard: String,
     /// The health of all nodes.
     pub healths: Healths,
     /// Number of slots that this node still has to migrate.

@@ -66,6 +66,7 @@ pub(crate) fn exec(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         ));
     }
     cache.shards.begin_operation();
+    let slept_ns = cache.timing.slept_ns;
     let admitted = room::admit_transaction(cache, call, &transaction).map_err(|_| exec::OUT_OF_MEMORY);
     let outcome = admitted.and_then(|verdict| {
         if !unchanged {
@@ -75,6 +76,11 @@ pub(crate) fn exec(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
         exec::run(cache, call.client, (transaction, verdict), is_batch, reply)
     });
     cache.shards.end_operation();
+    if cache.timing.slept_ns > slept_ns {
+        // DEBUG SLEEP takes place later, but its time has passed for the clients that this transaction wakes.
+        cache.now.unix_ms += (cache.timing.slept_ns - slept_ns) / 1_000_000;
+        cache.dataset.shards.set_time(cache.dataset.now.unix_ms);
+    }
     outcome
 }
 

@@ -49,6 +49,11 @@ pub trait Config: Send {
         Err("ERR The server is running without a config file".to_owned())
     }
 
+    /// Connects to other servers with the TLS settings of the process, for MIGRATE.
+    fn pipeline_sender(&self) -> Option<crate::outgoing::PipelineSender> {
+        None
+    }
+
     /// The users of the process. Each core calls it once.
     fn acl(&self) -> Acl {
         Acl::new(Users::default(), self.cache_settings().password())

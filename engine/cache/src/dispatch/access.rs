@@ -11,10 +11,11 @@ use std::sync::Arc;
 
 use cluster::NodeId;
 use keyspace::CoreSet;
+use protocol::memcache::binary::{Header, Status};
 use protocol::{Arg, Reply, Request};
 
 use crate::acl::{LogEntry, NODE_NAME_PREFIX, NODE_USER, Reason, User, UserChange, Violation};
-use crate::dispatch::{Cache, Context, Effect, FILE_POLL_US, JobState, Lookup, blocking};
+use crate::dispatch::{Cache, Context, Effect, FILE_POLL_US, JobState, Lookup, Outcome, blocking};
 use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest, Session, SubscriptionKind, TrackingMode, mode};
 use crate::spec::Command;
@@ -47,6 +48,11 @@ impl Cache {
     #[inline]
     pub fn requires_auth(&self) -> bool {
         self.acl.requires_auth
+    }
+
+    /// True if there is a password, or another user than the default one.
+    pub(crate) fn has_logins(&self) -> bool {
+        self.requires_auth() || self.acl.users.names().len() > 1
     }
 
     /// True if a client must authenticate first. Removing the password also admits clients that connected earlier.
@@ -322,4 +328,11 @@ fn record(
 
 fn add_to_log(cache: &Cache, entry: LogEntry) {
     cache.acl.shared.log().add(entry, cache.clock_ms(), cache.settings.acllog_max_len as usize);
+}
+
+/// Refuses a binary memcached request for lack of a login or a permission. Clients take the error of a quiet read for
+/// the end of their multi-get, and would match the responses after it to later requests, so its connection is closed.
+pub(crate) fn deny_binary(header: Header, reply: &mut Reply<'_>) -> Outcome {
+    reply.binary_status(header.always_answered(), Status::AUTH_ERROR);
+    if header.is_quiet_read() { Outcome::Close } else { Outcome::Done }
 }

@@ -8,6 +8,7 @@
 
 use keyspace::Busy;
 use protocol::Reply;
+use protocol::memcache::binary::Header;
 
 use crate::acl::Violation;
 use crate::cluster::SlotError;
@@ -290,11 +291,14 @@ fn deny_resp(cache: &mut Cache, cx: Context<'_>, command: Command, denial: Denia
 }
 
 fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial, reply: &mut Reply<'_>) -> Outcome {
-    reply.memcache_line(match denial {
+    let line = match denial {
         Denial::Slot(error) => return proxy::forward_memcache(cache, cx, verb, error, reply),
         Denial::Unauthenticated => return cache.authenticate_memcache(cx, verb, reply),
         Denial::Forbidden(violation) => {
             access::deny(cache, cx.client, violation, cx.request.args());
+            if let Some(header) = Header::of(cx.request) {
+                return access::deny_binary(header, reply);
+            }
             if memcache::is_silent(verb, protocol::memcache::split_value(cx.request).0) {
                 return Outcome::Done;
             }
@@ -308,7 +312,8 @@ fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial,
         Denial::SubscriberMode | Denial::Overloaded | Denial::Held => {
             unreachable!("memcached has no pub/sub or expensive commands, and held requests get no reply")
         }
-    });
+    };
+    reply.memcache_status(Header::of(cx.request), line);
     Outcome::Done
 }
 

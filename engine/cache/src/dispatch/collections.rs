@@ -154,7 +154,7 @@ fn is_new_consumer(dataset: &Dataset, key: &Key<'_>, ops: &[StreamEdit<'_>]) -> 
     });
     let stream = dataset.peek_stream(key).ok().flatten();
     let Some(((group, consumer), stream)) = seen.zip(stream) else { return false };
-    stream.group(group).is_some_and(|group| group.consumer(consumer).is_none())
+    *consumer != keyspace::RELEASED && stream.group(group).is_some_and(|group| group.consumer(consumer).is_none())
 }
 
 /// The size limits of the packed encoding for a type, which OBJECT ENCODING reflects.

@@ -147,6 +147,15 @@ impl Dataset {
         }
     }
 
+    /// Reads a key as an access, even under CLIENT NO-TOUCH. Returns whether it exists.
+    pub(crate) fn always_touch(&mut self, key: &Key<'_>) -> bool {
+        let is_no_touch = self.read_modes.any(read_mode::NO_TOUCH);
+        self.read_modes.set(read_mode::NO_TOUCH, false);
+        let exists = self.read(key).is_some();
+        self.read_modes.set(read_mode::NO_TOUCH, is_no_touch);
+        exists
+    }
+
     /// Looks a key up and counts a hit or miss, but no access.
     pub(crate) fn peek(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
         if self.shards.is_expiry_stopped() {

@@ -313,16 +313,13 @@ fn run_observed(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mu
     if is_shown && !is_shown_last {
         monitor::show(cache, client, command, request);
     }
-    cache
-        .dataset
-        .read_modes
-        .set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch() && !command.always_touches());
+    cache.dataset.read_modes.set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch());
     tracking::record_own_reads(cache, client, command, request);
     let measurement = hotkeys::begin_command(cache, reply);
     let outcome = run(cache, client, command, prepared, request, reply);
     hotkeys::end_command(cache, measurement, prepared, request, &outcome, reply);
     cache.read_modes.set(read_mode::NO_TOUCH, false);
-    if is_shown_last {
+    if is_shown_last && !matches!(&outcome, Outcome::Job(job) if job.awaits_loan()) {
         monitor::show(cache, client, command, request);
     }
     outcome
@@ -343,10 +340,7 @@ fn run_on_loan(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Out
     let outcome = match prepared.lookup {
         Lookup::Command(_) if cache.shards.busy() != Busy::No => admission::deny(cache, cx, Denial::Busy, reply),
         Lookup::Command(command) => {
-            cache
-                .dataset
-                .read_modes
-                .set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch() && !command.always_touches());
+            cache.dataset.read_modes.set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch());
             tracking::record_own_reads(cache, client, command, request);
             if command.shape().may_be_long {
                 steps::note_sizes(cache, client, command, request);
@@ -362,6 +356,9 @@ fn run_on_loan(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Out
     cache.fetches.is_done = false;
     cache.read_modes.set(read_mode::NO_TOUCH, false);
     hotkeys::end_command(cache, measurement, prepared, request, &outcome, reply);
+    if cache.modes.any(cache_mode::MONITORED) && matches!(prepared.lookup, Lookup::Command(Command::Exec)) {
+        monitor::show(cache, client, Command::Exec, request);
+    }
     outcome
 }
 

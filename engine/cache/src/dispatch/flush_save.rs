@@ -5,6 +5,7 @@
 //!
 //! Invariant: a flush does not fail because its snapshot does. The log and `stop-writes-on-bgsave-error` report that.
 
+use protocol::memcache::binary::Header;
 use protocol::{Protocol, Reply};
 
 use crate::dispatch::{Cache, Effect, FILE_POLL_US, JobState};
@@ -18,6 +19,7 @@ pub(crate) struct FlushSave {
     /// A snapshot with a higher number than this was started after the flush.
     after: u64,
     protocol: Protocol,
+    header: Option<Header>,
     may_wait: bool,
 }
 
@@ -38,7 +40,7 @@ impl FlushSave {
         }
         match self.protocol {
             Protocol::Resp => reply.ok(),
-            Protocol::Memcache => reply.memcache_line(b"OK"),
+            Protocol::Memcache => reply.memcache_status(self.header, b"OK"),
         }
         JobState::Done
     }
@@ -46,14 +48,14 @@ impl FlushSave {
 
 impl Cache {
     /// Schedules the snapshot that follows a flush, if there are save points. Returns what the client should wait for.
-    pub(crate) fn save_after_flush(&mut self, protocol: Protocol) -> Option<FlushSave> {
+    pub(crate) fn save_after_flush(&mut self, protocol: Protocol, header: Option<Header>) -> Option<FlushSave> {
         if self.settings.save.is_empty() || self.saves.is_loading() {
             return None;
         }
         let after = self.saves.schedule(true);
         self.effects.push(Effect::Save);
         // A replica replies without waiting for the snapshot, so that the disk does not stall the replication stream.
-        (!self.is_replica()).then_some(FlushSave { after, protocol, may_wait: true })
+        (!self.is_replica()).then_some(FlushSave { after, protocol, header, may_wait: true })
     }
 
     /// Schedules a snapshot for just after a delayed flush, in Unix milliseconds; `None` cancels it.

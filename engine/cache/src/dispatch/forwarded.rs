@@ -1,5 +1,6 @@
 //! Runs the requests that other cores have routed here, in the proxy session.
 
+use protocol::memcache::binary::Header;
 use protocol::{Reply, Request};
 
 use crate::dispatch::{
@@ -28,8 +29,7 @@ impl Cache {
             });
         }
         self.clients.act_for(caller.id, caller.database.into(), caller.version);
-        let is_touch = matches!(prepared.lookup, Lookup::Command(command) if command.always_touches());
-        self.read_modes.set(read_mode::NO_TOUCH, caller.is_no_touch && !is_touch);
+        self.read_modes.set(read_mode::NO_TOUCH, caller.is_no_touch);
         if caller.tracks_reads
             && let Lookup::Command(command) = prepared.lookup
         {
@@ -101,7 +101,7 @@ fn wait_for_script(
         return Outcome::OnDisk { key, is_silent: false };
     }
     if let Lookup::Memcache(_) = prepared.lookup {
-        reply.memcache_line(admission::MEMCACHE_BUSY);
+        reply.memcache_status(Header::of(request), admission::MEMCACHE_BUSY);
     } else {
         cache.reply_error(&cache.scripts.busy_error(), reply);
     }

@@ -85,7 +85,9 @@ impl Cache {
         }
         hotkeys::tick(self);
         self.copies.sweep();
-        self.dataset.shards.refresh_largest_keys((self.dataset.now.mono_us / SAMPLE_EVERY_US) as usize);
+        let round = (self.now.mono_us / SAMPLE_EVERY_US) as usize;
+        self.shards.refresh_largest_keys(round);
+        self.dataset.shards.advance_idle_times(round, self.dataset.now.unix_ms);
         ssd::sample(self);
         self.saves.sample_changes(&self.shards);
         role::sample(self);

@@ -86,7 +86,7 @@ pub(crate) use self::flush_save::FlushSave;
 pub(crate) use self::gather::Gather;
 pub use self::gather::{CoreTask, TaskResult};
 pub(crate) use self::invalid::LookupError;
-pub(crate) use self::job::{FILE_POLL_US, SLICE_KEYS, WaitTarget};
+pub(crate) use self::job::{CursorForm, FILE_POLL_US, Listing, SLICE_KEYS, WaitTarget};
 pub use self::job::{Job, JobState, Reroute};
 pub use self::lifecycle::{CacheOptions, shard_count};
 pub use self::load::{LoadOutcome, LoadedItem, PartialValue};

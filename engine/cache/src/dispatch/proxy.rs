@@ -12,6 +12,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use protocol::memcache::binary::Header;
 use protocol::{Arg, Reply, Request};
 
 use crate::acl::User;
@@ -166,7 +167,7 @@ pub(super) fn args_of(request: Request<'_>) -> Vec<Vec<u8>> {
 fn memcache_keys<'r>(cache: &Cache, cx: Context<'r>, verb: Verb) -> Option<&'r [Arg<'r>]> {
     let Context { client, prepared, request } = cx;
     let (first, words_min) = verb.shape();
-    if !prepared.has_key || request.len() < words_min || cache.needs_auth(client) {
+    if !prepared.has_key || request.len() < words_min && Header::of(request).is_none() || cache.needs_auth(client) {
         return None;
     }
     let words = &request.args()[memcache::keys_of(verb, request).unwrap_or(first..first + 1)];
@@ -235,7 +236,7 @@ pub(super) fn forward_memcache(
         }
     };
     if !is_silent {
-        reply.memcache_line(line.as_bytes());
+        reply.memcache_status(Header::of(cx.request), line.as_bytes());
     }
     Outcome::Done
 }

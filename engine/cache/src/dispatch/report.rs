@@ -81,12 +81,15 @@ impl Cache {
         }
     }
 
-    /// Up to `count_max` each of this core's hottest keys, largest keys and newest slow commands.
+    /// Up to `count_max` each of this core's hottest keys, largest keys and newest slow commands, and its
+    /// busiest clients.
     pub fn key_report(&self, count_max: usize) -> KeyReport {
         KeyReport {
             hot: self.hot_report().keys.into_iter().take(count_max).collect(),
             largest: self.shards.largest_keys(count_max),
             slow: self.command_logs[LogKind::Slow as usize].entries().take(count_max).cloned().collect(),
+            // A client's connections are spread over the cores, so each reports more than will be shown.
+            clients: self.clients.busiest(4 * count_max, self.now.mono_us),
         }
     }
 

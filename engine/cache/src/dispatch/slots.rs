@@ -115,6 +115,7 @@ impl NamedKeys {
                 request.args()[1..].iter().try_for_each(|channel| self.add_slot(channel.bytes()))
             }
             Command::Spublish => self.add_slot(request.arg(1)),
+            Command::Clusterscan if request.arg(1) != b"0" => self.add_slot(request.arg(1)),
             _ if command.spec().keys.is_empty() => Ok(()),
             _ => {
                 // A command with malformed arguments fails anyway.

@@ -199,6 +199,9 @@ fn end_timed(cache: &mut Cache, began_ns: u64, call: &Call<'_>, outcome: &mut Ou
         job.asked = Some((call.command, commandlog::describe(cache, call.command, call.request, call.client)));
         return;
     }
+    if cache.blocked.defers_count(spent_ns) {
+        return;
+    }
     cache.dataset.statistics.ran(call.command, 1, spent_ns, 0, cache.dataset.settings.latency_tracking);
     if spent_ns >= cache.timing.slow_ns {
         let asked = commandlog::describe(cache, call.command, call.request, call.client);

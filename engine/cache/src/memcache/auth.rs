@@ -24,13 +24,8 @@ pub(super) fn first_request(
         (Verb::Set, Some(value)) => {
             let mut parts = value.bytes().splitn(2, |&byte| byte == b' ');
             match (parts.next(), parts.next()) {
-                (Some(user), Some(password)) => {
-                    let is_right = access::authenticate(cache, client, b"AUTH", [user, password]).is_ok();
-                    let counters = &mut cache.memcache.counters;
-                    counters.auth_commands += 1;
-                    counters.auth_errors += u64::from(!is_right);
-                    if is_right { b"STORED" } else { b"CLIENT_ERROR authentication failure" }
-                }
+                (Some(user), Some(password)) if log_in(cache, client, [user, password]) => b"STORED",
+                (Some(_), Some(_)) => b"CLIENT_ERROR authentication failure",
                 (_, None) | (None, _) => b"CLIENT_ERROR bad authentication token format",
             }
         }
@@ -38,4 +33,13 @@ pub(super) fn first_request(
     };
     reply.memcache_line(answer);
     Outcome::Done
+}
+
+/// Authenticates a client with a user's name and password.
+pub(super) fn log_in(cache: &mut Cache, client: ClientIndex, credentials: [&[u8]; 2]) -> bool {
+    let is_right = access::authenticate(cache, client, b"AUTH", credentials).is_ok();
+    let counters = &mut cache.memcache.counters;
+    counters.auth_commands += 1;
+    counters.auth_errors += u64::from(!is_right);
+    is_right
 }

@@ -21,7 +21,7 @@ pub(super) fn delete(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut
     if dataset.memcache.is_detailed {
         dataset.memcache.detail.note(key.bytes, Event::Delete);
     }
-    reply.memcache_line(if exists { b"DELETED" } else { b"NOT_FOUND" });
+    reply.memcache_status(call.header(), if exists { b"DELETED" } else { b"NOT_FOUND" });
     Ok(())
 }
 

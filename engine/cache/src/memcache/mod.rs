@@ -1,4 +1,4 @@
-//! The commands of memcached's text protocol.
+//! The commands of memcached's text and binary protocols.
 //!
 //! They work on database 0 and share its items with RESP clients: flags, expiry time and CAS value are fields of the
 //! record. Requests pass through the same prepare, prefetch and execute stages as RESP commands.
@@ -15,6 +15,7 @@
 
 mod arithmetic;
 mod auth;
+mod binary;
 mod keys;
 mod meta;
 mod retrieve;
@@ -23,6 +24,7 @@ mod stats;
 mod store;
 
 use item::{Key, KeyPlace, Keyspace};
+use protocol::memcache::binary::Header;
 use protocol::memcache::{Fault, KEY_BYTES_MAX, split_value};
 use protocol::{Arg, Mark, Reply, Request};
 
@@ -94,6 +96,12 @@ impl<'a> MemcacheCall<'a> {
     /// True if the request makes the old value stale, even if it fails.
     fn replaces(&self) -> bool {
         matches!(self.verb, Verb::Set | Verb::Meta(Meta::Set))
+    }
+
+    /// `None` in the text protocol.
+    #[inline]
+    fn header(&self) -> Option<Header> {
+        Header::of(Request::new(self.words))
     }
 
     fn is_silent(&self) -> bool {
@@ -169,7 +177,7 @@ impl Cache {
             },
         };
         if !call.is_silent() {
-            reply.memcache_line(failure.line.as_bytes());
+            reply.memcache_status(call.header(), failure.line.as_bytes());
         }
         is_stub
     }
@@ -190,11 +198,17 @@ impl Cache {
         let (words, value) = if verb == Verb::Get { (request.args(), None) } else { split_value(request) };
         let call = MemcacheCall { verb, keyspace, place, words, value, is_part: prepared.is_part };
         if verb.shape().0 == 0 {
-            return run_keyless(self, &call, reply);
+            return match call.header().filter(|_| !verb.gathers()) {
+                Some(header) => binary::run_for_connection(self, client, header, request, reply),
+                None => run_keyless(self, &call, reply),
+            };
         }
         hotkeys::sample_memcache(self, verb, keyspace, words);
         let start = reply.mark();
-        let result = run(self, &call, reply);
+        let result = match call.header() {
+            Some(header) => binary::run(self, header, &call, reply),
+            None => run(self, &call, reply),
+        };
         if let Err(failure) = &result {
             note_failure(self, failure);
         }
@@ -207,7 +221,10 @@ impl Cache {
     pub(crate) fn authenticate_memcache(&mut self, cx: Context<'_>, verb: Verb, reply: &mut Reply<'_>) -> Outcome {
         self.timing.note_memcache();
         self.clients.get_mut(cx.client).note_request(self.dataset.now.mono_us);
-        auth::first_request(self, cx.client, verb, cx.request, reply)
+        match Header::of(cx.request) {
+            Some(header) => binary::run_for_connection(self, cx.client, header, cx.request, reply),
+            None => auth::first_request(self, cx.client, verb, cx.request, reply),
+        }
     }
 }
 
@@ -241,7 +258,7 @@ fn settle(call: &MemcacheCall<'_>, result: Result<(), Failure>, start: Mark, rep
             // If the request is one key of a split multi-key retrieval, its failure is reported as a miss: an error
             // line cannot appear in the middle of the response.
             if !call.is_part && (failure.ignores_noreply || !call.is_silent()) {
-                reply.memcache_line(failure.line.as_bytes());
+                reply.memcache_status(call.header(), failure.line.as_bytes());
             }
         }
     }
@@ -289,6 +306,8 @@ fn run(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Res
         Verb::Set => store::set(cache, call, reply),
         Verb::Add | Verb::Replace | Verb::Cas => store::store_if(cache, call, reply),
         Verb::Append | Verb::Prepend => store::extend(cache, call, reply),
+        // The longest form is `delete <key> 0 noreply`.
+        Verb::Delete if call.words.len() > 4 => Err(Failure::LINE),
         Verb::Delete => keys::delete(cache, call, reply),
         Verb::Touch => keys::touch(cache, call, reply),
         Verb::Incr | Verb::Decr => arithmetic::change(cache, call, reply),

@@ -52,15 +52,20 @@ pub(super) fn get_and_touch(
     let with_cas = call.verb == Verb::Gats;
     for_each_key(dataset, call, 2, |dataset, key| {
         let is_hit = if with_cas { answer_with_cas(dataset, key, reply)? } else { answer(dataset, key, reply)? };
-        if is_hit {
-            super::keys::set_deadline(dataset, key, deadline)?;
-        }
-        let counters = &mut dataset.memcache.counters;
-        counters.touch_commands += 1;
-        counters.touch_hits += u64::from(is_hit);
-        Ok(())
+        touch_if(dataset, key, is_hit, deadline)
     })?;
     end(call, reply);
+    Ok(())
+}
+
+/// Sets the expiry time of an item that was found, and counts the attempt.
+pub(super) fn touch_if(dataset: &mut Dataset, key: &Key<'_>, is_hit: bool, deadline: Expiry) -> Result<(), Failure> {
+    if is_hit {
+        super::keys::set_deadline(dataset, key, deadline)?;
+    }
+    let counters = &mut dataset.memcache.counters;
+    counters.touch_commands += 1;
+    counters.touch_hits += u64::from(is_hit);
     Ok(())
 }
 
@@ -79,17 +84,27 @@ fn answer(dataset: &mut Dataset, key: &Key<'_>, reply: &mut Reply<'_>) -> Result
     if reply.is_over_limit() { Err(Failure::OOM_REPLYING) } else { Ok(true) }
 }
 
-/// Writes the value of `key` with its CAS value, assigning one if it has none.
 fn answer_with_cas(dataset: &mut Dataset, key: &Key<'_>, reply: &mut Reply<'_>) -> Result<bool, Failure> {
+    read_with_cas(dataset, key, reply, |text, cas, reply| write(reply, key.bytes, text, Some(cas)))
+}
+
+/// Responds with the value of `key` and its CAS value, assigning one if it has none. Returns false on a miss.
+#[inline]
+pub(super) fn read_with_cas(
+    dataset: &mut Dataset,
+    key: &Key<'_>,
+    reply: &mut Reply<'_>,
+    respond: impl FnOnce(&Text<'_>, u64, &mut Reply<'_>),
+) -> Result<bool, Failure> {
     let Some(text) = string(dataset.read(key)) else { return Ok(false) };
     match text.record.cas() {
-        Some(cas) => write(reply, key.bytes, &text, Some(cas)),
+        Some(cas) => respond(&text, cas, reply),
         None => {
             let cas = dataset.shards.next_cas(key.place.slot);
             dataset.commit(Change::SetCas { key: *key, cas }).map_err(|_| Failure::OOM_REPLYING)?;
             // Making room may have evicted this item.
             let Some(text) = string(dataset.shards.peek(key)) else { return Ok(false) };
-            write(reply, key.bytes, &text, Some(cas));
+            respond(&text, cas, reply);
         }
     }
     if reply.is_over_limit() { Err(Failure::OOM_REPLYING) } else { Ok(true) }

@@ -1,6 +1,6 @@
 //! flush_all, version, verbosity, cache_memlimit and slabs.
 
-use protocol::{Protocol, Reply};
+use protocol::{Protocol, Reply, Request};
 
 use super::{Failure, MemcacheCall, VERSION};
 use crate::dispatch::{Cache, Job, Outcome};
@@ -20,22 +20,25 @@ impl Cache {
     /// Runs `each` on every core, then responds with `line`.
     pub(super) fn gather_line(
         &mut self,
+        call: &MemcacheCall<'_>,
         line: &'static [u8],
         reply: &mut Reply<'_>,
         each: impl Fn(&mut Cache) + Send + Sync + 'static,
     ) -> Result<Outcome, Failure> {
-        self.gather_answers(reply, each, move |_, _, reply| reply.memcache_line(line))
+        self.gather_answers(call, reply, each, move |_, _, reply| reply.memcache_line(line))
     }
 
     /// Runs `each` on every core, then `finish` with the results.
     pub(super) fn gather_answers<T: Send + 'static>(
         &mut self,
+        call: &MemcacheCall<'_>,
         reply: &mut Reply<'_>,
         each: impl Fn(&mut Cache) -> T + Send + Sync + 'static,
         finish: impl FnOnce(&mut Cache, Vec<T>, &mut Reply<'_>) + 'static,
     ) -> Result<Outcome, Failure> {
-        let outcome = self.gather(None, reply, each, |cache, answers, reply| {
-            finish(cache, answers, reply);
+        let header = call.header();
+        let outcome = self.gather(None, reply, each, move |cache, answers, reply| {
+            reply.memcache_report(header, |reply| finish(cache, answers, reply));
             Ok(Outcome::Done)
         });
         Ok(outcome.expect("`finish` cannot fail"))
@@ -46,11 +49,11 @@ impl Cache {
 pub(super) fn flush_all(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
     cache.memcache.counters.flush_commands += 1;
     let given = call.words.len() != if call.is_silent() { 2 } else { 1 };
-    let exptime = match given {
-        true => call.word(1).and_then(number::exptime).ok_or(Failure::EXPTIME)?,
-        false => 0,
+    let deadline = match given {
+        _ if call.header().is_some() => Expiry::of_binary(Request::new(call.words), cache.now.unix_ms),
+        true => Expiry::of(call.word(1).and_then(number::exptime).ok_or(Failure::EXPTIME)?, cache.now.unix_ms),
+        false => Expiry::Never,
     };
-    let deadline = Expiry::of(exptime, cache.now.unix_ms);
     match deadline {
         Expiry::AtMs(at_ms) => {
             cache.shards.set_flush_at_ms(Some(at_ms));
@@ -60,12 +63,12 @@ pub(super) fn flush_all(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut 
             cache.shards.clear(DATABASE);
             cache.shards.set_flush_at_ms(None);
             cache.save_after_delayed_flush(None);
-            if let Some(wait) = cache.save_after_flush(Protocol::Memcache) {
+            if let Some(wait) = cache.save_after_flush(Protocol::Memcache, call.header()) {
                 return Ok(Outcome::Job(Box::new(Job::flush_save(wait))));
             }
         }
     }
-    reply.memcache_line(b"OK");
+    reply.memcache_status(call.header(), b"OK");
     Ok(Outcome::Done)
 }
 
@@ -78,7 +81,7 @@ pub(super) fn version(reply: &mut Reply<'_>) -> Result<(), Failure> {
 pub(super) fn verbosity(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
     let level = call.word(1).and_then(number::unsigned).filter(|&level| level <= u64::from(u32::MAX));
     let level = level.ok_or(Failure::FORMAT)?.min(VERBOSITY_MAX);
-    cache.gather_line(b"OK", reply, move |cache| cache.memcache.verbosity = level)
+    cache.gather_line(call, b"OK", reply, move |cache| cache.memcache.verbosity = level)
 }
 
 /// Sets `maxmemory`, within the bounds of that setting.
@@ -96,7 +99,7 @@ pub(super) fn cache_memlimit(
     } else if cache.config.set(&[("maxmemory", &(mib << 20).to_string())]).is_err() {
         b"MEMLIMIT_ADJUST_FAILED out of bounds or unable to adjust"
     } else {
-        return cache.gather_line(b"OK", reply, Cache::apply_settings);
+        return cache.gather_line(call, b"OK", reply, Cache::apply_settings);
     };
     reply.memcache_line(answer);
     Ok(Outcome::Done)

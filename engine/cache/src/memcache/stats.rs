@@ -8,12 +8,15 @@ use std::fmt::Display;
 use protocol::Reply;
 
 use super::{Failure, MemcacheCall, VERSION};
-use crate::dispatch::{Cache, Outcome};
+use crate::dispatch::{Cache, Job, Listing, Outcome};
 use crate::session::Session;
-use crate::spec::memcache::DATABASE;
+use crate::spec::memcache::{DATABASE, number, stats_words};
 use crate::stats::detail::Detail;
 use crate::stats::{PINION_VERSION, Report};
 use crate::time::Now;
+
+/// Clients ask for one class after another, until one is refused.
+const SLAB_CLASSES: u64 = 64;
 
 /// Writes `STAT name value` for each pair.
 macro_rules! stats {
@@ -21,33 +24,58 @@ macro_rules! stats {
 }
 
 pub(super) fn stats(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
-    match call.word(1) {
-        None => return gather(cache, reply, general),
-        Some(b"reset") => return reset(cache, reply),
-        Some(b"detail") => return detail(cache, call.word(2), reply),
-        Some(b"settings") => return gather(cache, reply, settings),
-        Some(b"items") => return gather(cache, reply, items),
-        Some(b"slabs") => return gather(cache, reply, slabs),
+    let [name, kind, first, second] = stats_words(call.words);
+    let list = |cache: &Cache, listing| Ok(Outcome::Job(Box::new(Job::listing(cache, listing))));
+    let mut end = || {
+        reply.memcache_status(call.header(), b"END");
+        Ok(Outcome::Done)
+    };
+    match (name, kind) {
+        // A dump has no binary form.
+        (_, b"cachedump" | b"metadump") if call.header().is_some() => Err(Failure::UNKNOWN),
+        (b"lru_crawler", b"metadump") if matches!(first, b"all" | b"hash") => list(cache, Listing::Metadump),
+        (b"lru_crawler", b"metadump") => {
+            let classes: Option<Vec<_>> = first.split(|byte| *byte == b',').map(number::unsigned).collect();
+            if classes.ok_or(Failure::new("BADCLASS invalid class id"))?.contains(&1) {
+                list(cache, Listing::Metadump)
+            } else {
+                end()
+            }
+        }
+        (b"lru_crawler", _) => Err(Failure::UNKNOWN),
+        (b"stats", b"cachedump") => {
+            match number::unsigned(first).zip(number::unsigned(second)).ok_or(Failure::FORMAT)? {
+                (1, count) => list(cache, Listing::Cachedump { left: if count == 0 { u64::MAX } else { count } }),
+                (..SLAB_CLASSES, _) => end(),
+                _ => Err(Failure::new("CLIENT_ERROR Illegal slab id")),
+            }
+        }
+        (_, b"") => gather(cache, call, reply, general),
+        (_, b"reset") => reset(cache, call, reply),
+        (_, b"detail") => detail(cache, call, first, reply),
+        (_, b"settings") => gather(cache, call, reply, settings),
+        (_, b"items") => gather(cache, call, reply, items),
+        (_, b"slabs") => gather(cache, call, reply, slabs),
         // memcached also disables the size histogram by default.
-        Some(b"sizes") => stat(reply, "sizes_status", "disabled"),
-        Some(b"conns") => return connections(cache, reply),
-        // Use SCAN to list keys.
-        Some(b"cachedump") => return Err(Failure::new("CLIENT_ERROR stats cachedump not allowed")),
-        Some(_) => return Err(Failure::UNKNOWN),
+        (_, b"sizes") => gather(cache, call, reply, |_, _, reply| stat(reply, "sizes_status", "disabled")),
+        (_, b"conns") => connections(cache, call, reply),
+        _ => Err(Failure::UNKNOWN),
     }
-    reply.memcache_line(b"END");
-    Ok(Outcome::Done)
 }
 
 /// Calls `print` with the merged report of all cores.
 fn gather(
     cache: &mut Cache,
+    call: &MemcacheCall<'_>,
     reply: &mut Reply<'_>,
     print: fn(&Cache, &Report, &mut Reply<'_>),
 ) -> Result<Outcome, Failure> {
+    let header = call.header();
     let outcome = cache.gather_report(None, reply, move |cache, report, reply| {
-        print(cache, report, reply);
-        reply.memcache_line(b"END");
+        reply.memcache_report(header, |reply| {
+            print(cache, report, reply);
+            reply.memcache_line(b"END");
+        });
     });
     Ok(outcome.expect("gathering a report cannot fail"))
 }
@@ -149,12 +177,12 @@ fn settings(cache: &Cache, report: &Report, reply: &mut Reply<'_>) {
         "detail_enabled": yes_or_no(cache.memcache.is_detailed),
         "cas_enabled": "yes",
         "tcp_backlog": setting("tcp-backlog"),
-        "binding_protocol": "ascii",
-        "auth_enabled_sasl": "no",
+        "binding_protocol": "auto-negotiate",
+        "auth_enabled_sasl": yes_or_no(cache.requires_auth()),
         "auth_enabled_ascii": yes_or_no(cache.requires_auth()),
         "item_size_max": cache.settings.memcached_item_size_max,
         "flush_enabled": "yes",
-        "dump_enabled": "no",
+        "dump_enabled": "yes",
         "idle_timeout": setting("timeout"),
         "track_sizes": "no",
         "client_flags_size": size_of::<u32>(),
@@ -203,11 +231,11 @@ fn slabs(_: &Cache, report: &Report, reply: &mut Reply<'_>) {
 /// A connection's client ID, file descriptor and named stats.
 type Connection = (u64, i32, [(&'static str, String); 4]);
 
-fn connections(cache: &mut Cache, reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
+fn connections(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
     let describe = |cache: &mut Cache| -> Vec<Connection> {
         cache.clients.iter().map(|(_, session)| connection(session, cache.now)).collect()
     };
-    cache.gather_answers(reply, describe, |_, connections, reply| {
+    cache.gather_answers(call, reply, describe, |_, connections, reply| {
         let mut connections = connections.concat();
         connections.sort_unstable_by_key(|(id, ..)| *id);
         for (_, fd, fields) in connections {
@@ -231,18 +259,19 @@ fn connection(session: &Session, now: Now) -> Connection {
     (session.id(), origin.fd, fields)
 }
 
-fn reset(cache: &mut Cache, reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
-    cache.gather_line(b"RESET", reply, |cache| {
+fn reset(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
+    cache.gather_line(call, b"RESET", reply, |cache| {
         cache.memcache.counters = crate::stats::MemcacheCounters::default();
         cache.memcache.detail.clear();
     })
 }
 
-fn detail(cache: &mut Cache, what: Option<&[u8]>, reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
+fn detail(cache: &mut Cache, call: &MemcacheCall<'_>, what: &[u8], reply: &mut Reply<'_>) -> Result<Outcome, Failure> {
     match what {
-        Some(b"on") => cache.gather_line(b"OK", reply, |cache| cache.memcache.is_detailed = true),
-        Some(b"off") => cache.gather_line(b"OK", reply, |cache| cache.memcache.is_detailed = false),
-        Some(b"dump") => cache.gather_answers(
+        b"on" => cache.gather_line(call, b"OK", reply, |cache| cache.memcache.is_detailed = true),
+        b"off" => cache.gather_line(call, b"OK", reply, |cache| cache.memcache.is_detailed = false),
+        b"dump" => cache.gather_answers(
+            call,
             reply,
             |cache| cache.memcache.detail.clone(),
             |_, details, reply| {
@@ -250,6 +279,6 @@ fn detail(cache: &mut Cache, what: Option<&[u8]>, reply: &mut Reply<'_>) -> Resu
                 reply.memcache_line(b"END");
             },
         ),
-        Some(_) | None => Err(Failure::new("CLIENT_ERROR usage: stats detail on|off|dump")),
+        _ => Err(Failure::new("CLIENT_ERROR usage: stats detail on|off|dump")),
     }
 }

@@ -32,8 +32,8 @@ impl<'a> Line<'a> {
     #[inline]
     pub fn read(call: &MemcacheCall<'a>, now_ms: u64) -> Result<Line<'a>, Failure> {
         let key = call.key()?;
-        if let Verb::Meta(_) = call.verb {
-            // A meta command gets here only from `refuse_memcache`, which needs nothing but its key.
+        if matches!(call.verb, Verb::Meta(_)) || call.header().is_some() {
+            // Such a command gets here only from `refuse_memcache`, which needs nothing but its key.
             return if key.bytes.is_empty() {
                 Err(Failure::FORMAT)
             } else {

@@ -117,6 +117,7 @@ fn values_are_stored_and_retrieved() {
         ("delete k|", "DELETED|"),
         ("delete k|", "NOT_FOUND|"),
         ("delete k 0|", "NOT_FOUND|"),
+        ("delete a b c d e|", "CLIENT_ERROR bad command line format|"),
     ]);
 }
 
@@ -471,7 +472,7 @@ fn server_commands_and_stats_match_memcached() {
         ("RESP CONFIG GET maxmemory", "['maxmemory' '134217728']"),
         ("stats sizes|", "STAT sizes_status disabled|END|"),
         ("stats nonsense|", "ERROR|"),
-        ("stats cachedump 1 1|", "CLIENT_ERROR stats cachedump not allowed|"),
+        ("stats cachedump 64 1|", "CLIENT_ERROR Illegal slab id|"),
         ("stats items|", "END|"),
         ("stats detail|", "CLIENT_ERROR usage: stats detail on|off|dump|"),
         ("stats detail on|", "OK|"),
@@ -547,7 +548,7 @@ fn multi_get_spans_prefetch_groups() {
 
 #[test]
 fn large_values_are_shared_not_copied() {
-    let mut text = Text::new();
+    let mut text = Text::alone();
     let value = "v".repeat(100_000);
     text.check(&[
         (&format!("set k 1 0 100000|{value}|"), "STORED|"),

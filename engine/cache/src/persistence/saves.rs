@@ -51,6 +51,8 @@ pub struct SaveStats {
     pub failure: Option<String>,
     /// The number of the last snapshot for the snapshot file that has ended.
     pub ended_for_file: u64,
+    /// The number of the last snapshot that BGSAVE CANCEL was sent for.
+    pub cancelled: u64,
     /// A save will start as soon as no snapshot is in progress.
     pub is_scheduled: bool,
     /// The scheduled save follows a flush, so it replaces a save that is in progress.
@@ -246,6 +248,19 @@ impl SaveState {
         self.lock().flush_due_ms = at_ms;
     }
 
+    /// Cancels the running or scheduled save, and says which. Snapshots for anything else go on.
+    pub(crate) fn cancel(&self) -> Option<&'static str> {
+        let mut stats = self.lock();
+        let is_plain =
+            |it: &u64| stats.backup_of(*it).is_none() && stats.aside.as_ref().and_then(|it| it.number) != Some(*it);
+        if let Some(number) = self.current().filter(is_plain).filter(|_| !self.is_for_replicas() && !self.is_last()) {
+            stats.cancelled = number;
+            return Some("Background saving cancelled");
+        }
+        (!stats.follows_flush && std::mem::take(&mut stats.is_scheduled))
+            .then_some("Scheduled background saving cancelled")
+    }
+
     /// The current status.
     pub fn stats(&self) -> SaveStats {
         self.lock().clone()
@@ -277,6 +292,7 @@ impl SaveState {
                 stats.saves += 1;
                 (stats.changes_saved, stats.failure) = (stats.changes_begun, None);
             }
+            Err(_) if stats.cancelled == number => {}
             Err(why) => stats.failure = Some(why),
         }
         // Stored last, so that a thread that sees no snapshot in progress also sees the outcome.

@@ -68,6 +68,8 @@ pub struct ReplicaLinkStats {
     pub fsynced_offset: u64,
     /// The command at which replication stopped, and its error; `None` once the link is up again.
     pub apply_error: Option<String>,
+    /// What the primary has that Pinion lacks, if that ended the last attempt. It names no key.
+    pub unsupported: Option<String>,
     /// Bytes received from primaries, snapshots included.
     pub input_bytes: u64,
 }

@@ -4,6 +4,7 @@
 //!
 //! The server owns the sockets and buffers, and reports their sizes in `Session::buffers`.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use keyspace::{CoreId, DATABASE_COUNT};
 use protocol::{Arg, Version};
 use slab::Slab;
 
+use super::activity::Activity;
 use crate::acl::User;
 use crate::session::{ClientTracking, OwnedRequest, Subscriptions, TrackingMode, Transaction, Watch};
 use crate::spec::{Command, StatsNeeded, keys};
@@ -119,6 +121,7 @@ pub struct Session {
     library_name: String,
     library_version: String,
     commands: u64,
+    pub(super) activity: Cell<Activity>,
     transaction: Option<Box<Transaction>>,
     waiting: Option<BlockedOn>,
     was_unblocked: Option<UnblockReason>,
@@ -327,6 +330,15 @@ impl Session {
     #[inline]
     pub(crate) fn note_request(&mut self, mono_us: u64) {
         self.active_us = mono_us;
+        self.commands += 1;
+    }
+
+    pub(super) fn command_count(&self) -> u64 {
+        self.commands
+    }
+
+    pub(super) fn last_command(&self) -> Option<Command> {
+        self.last_command
     }
 
     pub(crate) fn select(&mut self, database: usize) {
@@ -451,6 +463,7 @@ impl Session {
 
     pub(crate) fn set_name(&mut self, name: &str) {
         name.clone_into(&mut self.name);
+        self.activity.set(self.activity.get().named(&self.origin.address, name));
     }
 
     /// The name and version of the client's library.
@@ -502,7 +515,7 @@ impl Session {
             self.library_version,
             self.buffers.received_bytes,
             self.buffers.sent_bytes,
-            self.commands,
+            self.commands.saturating_sub((self.waiting == Some(BlockedOn::Keys)).into()),
         )
     }
 
@@ -574,6 +587,7 @@ impl Clients {
             active_us: now.mono_us,
             id: self.last_id,
             connected_us: now.mono_us,
+            activity: Cell::new(Activity::new(&origin.address, now.mono_us)),
             origin,
             name: String::new(),
             library_name: String::new(),

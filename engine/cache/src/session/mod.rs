@@ -1,11 +1,13 @@
 //! Sessions: the state of each client between its requests.
 
+mod activity;
 mod clients;
 mod owned;
 mod subscriptions;
 mod tracking;
 mod transaction;
 
+pub use activity::ClientGroup;
 pub(crate) use clients::{BlockedOn, Clients, UnblockReason, mode};
 pub use clients::{BufferStats, ClientIndex, ClientOrigin, Session};
 pub use owned::OwnedRequest;

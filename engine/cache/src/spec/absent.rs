@@ -5,10 +5,9 @@
 
 const COMMANDS: &str = "\
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop \
-    arring arscan arseek arset client|import-source clusterscan cluster|flushslot cluster|flushslots \
-    cluster|migrateslots cluster|migration cluster|syncslots increx migrate module|load module|loadex module|unload \
-    trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim xcfgset \
-    xidmprecord xnack";
+    arring arscan arseek arset client|import-source cluster|flushslot cluster|flushslots \
+    cluster|migrateslots cluster|migration cluster|syncslots module|load module|loadex module|unload \
+    trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
 
 /// What precedes the dot in the commands of the modules that come with them, as in `json.get`.
 const MODULE_PREFIXES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";

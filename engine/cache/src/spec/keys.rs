@@ -16,7 +16,11 @@ pub(crate) fn positions(keys: Keys, args: &[Arg<'_>]) -> Option<Vec<usize>> {
 
 /// Like `positions`, without allocating.
 pub(crate) fn indexes(keys: Keys, args: &[Arg<'_>]) -> Option<impl Iterator<Item = usize> + use<>> {
-    if !keys.keyword.is_empty() {
+    if !keys.keyword.is_empty() && keys.first > 0 {
+        let at = migrate_options(args).find(|at| is_any(args[*at].bytes(), &[keys.keyword]));
+        let range = at.map_or(3..4, |at| at + 1..args.len());
+        return (args.get(range.start).is_some()).then(|| None.into_iter().chain(range.step_by(1)));
+    } else if !keys.keyword.is_empty() {
         // The group or the consumer of XREADGROUP may be named like the keyword.
         let mut words = options(args, 1, |word| if word.eq_ignore_ascii_case(b"group") { 2 } else { 0 });
         let at = words.find(|at| args[*at].bytes().eq_ignore_ascii_case(keys.keyword.as_bytes()))? + 1;
@@ -69,6 +73,11 @@ pub(crate) fn options(
 ) -> impl Iterator<Item = usize> {
     let next = move |at: &usize| Some(at + 1 + value_count(args.get(*at)?.bytes()));
     std::iter::successors(Some(first), next).take_while(|at| *at < args.len())
+}
+
+/// The indexes of the option names of MIGRATE, and of the keys after them.
+fn migrate_options(args: &[Arg<'_>]) -> impl Iterator<Item = usize> {
+    options(args, 6, |word| if is_any(word, &["auth2"]) { 2 } else { is_any(word, &["auth"]).into() })
 }
 
 /// The indexes of the option names of SORT. The values of LIMIT count too, but are numbers.

@@ -32,6 +32,7 @@ macro_rules! for_each_command {
             Incrby => string::incr::{INCRBY, incrby};
             Decrby => string::incr::{DECRBY, decrby};
             Incrbyfloat => string::incrbyfloat::{INCRBYFLOAT, incrbyfloat};
+            Increx => string::increx::{INCREX, increx};
             Lcs => string::lcs::{LCS, lcs};
             Setbit => bitmap::{SETBIT, setbit};
             Getbit => bitmap::{GETBIT, getbit};
@@ -161,6 +162,9 @@ macro_rules! for_each_command {
             XgroupHelp => stream::group::{XGROUP_HELP, help};
             Xack => stream::group::{XACK, xack};
             Xackdel => stream::group::{XACKDEL, xackdel};
+            Xnack => stream::release::{XNACK, xnack};
+            Xcfgset => stream::idempotence::{XCFGSET, xcfgset};
+            Xidmprecord => stream::idempotence::{XIDMPRECORD, xidmprecord};
             Xpending => stream::group::{XPENDING, xpending};
             Xclaim => stream::group::{XCLAIM, xclaim};
             Xautoclaim => stream::autoclaim::{XAUTOCLAIM, xautoclaim};
@@ -203,6 +207,7 @@ macro_rules! for_each_command {
             Dump => keyspace::dump::{DUMP, dump};
             Restore => keyspace::dump::{RESTORE, restore};
             RestoreAsking => keyspace::dump::{RESTORE_ASKING, restore};
+            Migrate => keyspace::migrate::{MIGRATE, migrate};
             Randomkey => keyspace::scan::{RANDOMKEY, randomkey};
             Expire => keyspace::expire::{EXPIRE, expire};
             Pexpire => keyspace::expire::{PEXPIRE, pexpire};
@@ -214,6 +219,7 @@ macro_rules! for_each_command {
             Pexpiretime => keyspace::expire::{PEXPIRETIME, pexpiretime};
             Persist => keyspace::expire::{PERSIST, persist};
             Scan => keyspace::scan::{SCAN, scan};
+            Clusterscan => keyspace::cluster_scan::{CLUSTERSCAN, clusterscan};
             Keys => keyspace::scan::{KEYS, keys};
             Dbsize => keyspace::flush::{DBSIZE, dbsize};
             Flushdb => keyspace::flush::{FLUSHDB, flushdb};

@@ -149,7 +149,8 @@ pub(crate) struct Keys {
     /// The position of a `numkeys` argument, or 0 to use `last` instead. If `first` is before it, as in ZUNIONSTORE,
     /// that argument is one more key.
     pub count_at: i32,
-    /// If set, the keys are the first half of the arguments after this keyword, and `first` is unused.
+    /// If set, the keys are the first half of the arguments after this keyword. With a `first`, as in MIGRATE,
+    /// they are all of those, or `first` if the keyword is absent.
     pub keyword: &'static str,
     /// How the keys are accessed, as flags of Redis's key specifications.
     pub access: &'static [&'static str],
@@ -241,8 +242,6 @@ pub(crate) mod flag {
     /// Reads only its key's value or TTL, so it can be served from a temporary copy of an SSD item, without moving the
     /// item back into memory.
     pub const COPY_READABLE: u64 = 1 << 20;
-    /// Counts as an access even under CLIENT NO-TOUCH.
-    pub const ALWAYS_TOUCH: u64 = 1 << 21;
     /// Has keys but also needs the client's session, so it must run on the client's core.
     pub const NEEDS_SESSION: u64 = 1 << 22;
     /// Its first key alone does not determine where it runs.

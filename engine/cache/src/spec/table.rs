@@ -34,11 +34,6 @@ impl Command {
         &SPECS[self as usize]
     }
 
-    /// Whether it counts as an access to its keys even under CLIENT NO-TOUCH.
-    pub(crate) fn always_touches(self) -> bool {
-        self.spec().flags & flag::ALWAYS_TOUCH != 0
-    }
-
     /// The lower-case name, or `container|sub` for a subcommand.
     pub fn name(self) -> &'static str {
         self.spec().name

@@ -194,8 +194,9 @@ pub(crate) fn is_secret(command: Command, request: Request<'_>, index: usize) ->
     let is = |at: usize, word: &str| request.arg(at).eq_ignore_ascii_case(word.as_bytes());
     match command.name() {
         "auth" => index > 0,
+        "migrate" => index > 6 && (is(index - 1, "auth") || is(index - 1, "auth2") || is(index - 2, "auth2")),
         "acl|setuser" | "acl|getuser" | "acl|deluser" => index > 1,
-        "acl|dryrun" => index > 3 && ["auth", "hello", "acl", "config"].iter().any(|name| is(3, name)),
+        "acl|dryrun" => index > 3 && ["auth", "hello", "acl", "config", "migrate"].iter().any(|name| is(3, name)),
         "hello" => (1..=2).any(|back| index > back && is(index - back, "auth")),
         "config|set" => index > 2 && index % 2 == 1 && SECRET_SETTINGS.iter().any(|name| is(index - 1, name)),
         _ => false,

@@ -29,7 +29,7 @@ pub enum Incident {
     StalledRequest,
     /// Writes have waited for memory. The example is the name of the full account.
     WritesWait,
-    /// A client was disconnected because it uses memcached's binary protocol.
+    /// A client was disconnected because it uses memcached's binary protocol on the Redis port.
     BinaryMemcache,
     /// A client was disconnected because it started a TLS handshake on a plain port.
     Tls,

@@ -67,6 +67,15 @@ impl Extended {
         if self.is_negative { -magnitude } else { magnitude }
     }
 
+    /// `None` on overflow.
+    pub fn minus(self, other: Extended) -> Option<Extended> {
+        self.sum(Extended { is_negative: !other.is_negative, ..other })
+    }
+
+    pub fn is_below(self, other: Extended) -> bool {
+        self.minus(other).map_or(self.is_negative, |rest| rest.is_negative && rest.mantissa != 0)
+    }
+
     /// The sum; `None` on overflow.
     pub fn sum(self, other: Extended) -> Option<Extended> {
         let (large, small) = if self.order() >= other.order() { (self, other) } else { (other, self) };

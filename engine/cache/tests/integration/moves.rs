@@ -253,14 +253,14 @@ fn a_cas_number_is_not_given_out_again_by_the_new_owner() {
     let number = usize::from(cache::slot(b"k")) * shard_count(CORES) / usize::from(SLOT_COUNT);
     pair.move_shard(number, 0);
     assert_eq!(pair.run_text(0, b"set k 0 0 1\r\na\r\n"), "STORED|");
-    assert_eq!(pair.run_text(0, b"gets k\r\n"), "VALUE k 0 1 1|a|END|");
+    assert_eq!(pair.run_text(0, b"gets k\r\n"), "VALUE k 0 1 2|a|END|");
     pair.move_shard(number, 1);
-    assert_eq!(pair.run_text(1, b"gets k\r\n"), "VALUE k 0 1 1|a|END|");
+    assert_eq!(pair.run_text(1, b"gets k\r\n"), "VALUE k 0 1 2|a|END|");
     assert_eq!(pair.run_text(1, b"set k 0 0 1\r\nb\r\n"), "STORED|");
-    assert_eq!(pair.run_text(1, b"gets k\r\n"), "VALUE k 0 1 2|b|END|");
-    assert_eq!(pair.run_text(1, b"cas k 0 0 1 1\r\nc\r\n"), "EXISTS|");
+    assert_eq!(pair.run_text(1, b"gets k\r\n"), "VALUE k 0 1 5|b|END|");
+    assert_eq!(pair.run_text(1, b"cas k 0 0 1 2\r\nc\r\n"), "EXISTS|");
     pair.move_shard(number, 0);
-    assert_eq!(pair.run_text(0, b"cas k 0 0 1 2\r\nc\r\n"), "STORED|");
+    assert_eq!(pair.run_text(0, b"cas k 0 0 1 5\r\nc\r\n"), "STORED|");
 }
 
 #[test]

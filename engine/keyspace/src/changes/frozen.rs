@@ -8,8 +8,8 @@ use item::{Class, Marks};
 use l1::{Item, Object, Stored, Value};
 
 use super::journal::{Digits, Journal, is_full};
-use super::propagate::{add, deliver, id_text, set_expiry, with_ids};
-use crate::values::{Delivery, Elements, ObjectRef, Stream, StreamId, Type, score_text};
+use super::propagate::{add, deliver, for_producers, id_text, set_expiry, with_ids};
+use crate::values::{Delivery, Elements, ObjectRef, Stream, StreamEdit, StreamId, Type, score_text};
 
 /// A value with fewer bytes is sent in one piece.
 const LARGE_BYTES_MIN: usize = 128 << 10;
@@ -173,6 +173,14 @@ impl<E> Writer<'_, E> {
         for (name, group) in stream.groups() {
             let (last, read) = (id_text(group.last_id), group.read.map_or("-1".to_owned(), |read| read.to_string()));
             self.journal.push(&[b"XGROUP", b"SETID", key, name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()]);
+            self.flush_above(BATCH_BYTES);
+        }
+        let Some(producers) = stream.producers() else { return };
+        let messages = producers
+            .iter()
+            .flat_map(|(name, all)| all.map(move |(it, id)| StreamEdit::Remember { names: [name, it], id }));
+        for op in [StreamEdit::Configure(producers.retention)].into_iter().chain(messages) {
+            for_producers(key, &op, |args| self.journal.push(args));
             self.flush_above(BATCH_BYTES);
         }
     }

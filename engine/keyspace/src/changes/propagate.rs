@@ -10,7 +10,9 @@ use l1::{Item, Stored, Value};
 use super::journal::{Digits, Journal, is_full, request};
 use super::{Change, EventNames, ssd_commands};
 use crate::rdb;
-use crate::values::{Delivery, Edit, EditOp, Elements, Lifetime, Score, StreamEdit, StreamId, Type, score_text};
+use crate::values::{
+    Delivery, Edit, EditOp, Elements, Lifetime, Retention, Score, StreamEdit, StreamId, Type, score_text,
+};
 
 /// The command that sets hash field TTLs. Redis 7.0 rejects it (and keeps the fields until they are deleted). It would
 /// abort a whole transaction for it, so the command is propagated outside transactions.
@@ -39,6 +41,7 @@ pub(super) fn change(journal: &mut Journal, change: &Change<'_>, names: EventNam
         Change::Write { at, bytes, .. } => {
             journal.push(&[b"SETRANGE", key, Digits::default().of(*at as u64), bytes]);
         }
+        Change::Edit { edit, .. } if push_or_pop(journal, key, edit, names) => {}
         Change::Edit { edit, .. } if edit.outcome.get().is_gone => remove(journal, key),
         Change::Edit { edit, .. } => edited(journal, key, edit, names, item),
         Change::Expire { at_ms: Some(at_ms), .. } => {
@@ -60,6 +63,10 @@ pub(super) fn edit_of_copy(journal: &mut Journal, change: &Change<'_>, names: Ev
     }
     if matches!(change, Change::Edit { .. } | Change::Write { .. }) {
         self::change(journal, change, names, item);
+    }
+    // Only a replica unwraps commands.
+    if let Change::Edit { key, edit: Edit { op: EditOp::Stream(ops), .. } } = change {
+        ops.iter().for_each(|op| for_producers(key.bytes, op, |args| journal.push(args)));
     }
 }
 
@@ -226,6 +233,30 @@ pub(super) fn set_expiry(journal: &mut Journal, key: &[u8], field: &[u8], at_ms:
     }
 }
 
+/// Propagates the edits of queues in the form that Redis does, so that a replica publishes the same notifications, also
+/// for the first and the last element. Returns false for any other edit.
+fn push_or_pop(journal: &mut Journal, key: &[u8], edit: &Edit<'_>, names: EventNames) -> bool {
+    match (&edit.op, names.stored) {
+        (EditOp::Splice { at: 0, removed: 0, added }, "lpush") => {
+            journal.push_split(&[b"LPUSH", key], 1, added.iter().rev().copied());
+        }
+        (&EditOp::Splice { at, removed: count @ 1..=POPPED_MAX, added: [] }, name) => {
+            let (is_start, is_end) = (at == 0, at == edit.outcome.get().len);
+            let command = match name {
+                "lpop" if is_start => "LPOP",
+                "rpop" if is_end => "RPOP",
+                "zpopmin" if is_start => "ZPOPMIN",
+                "zpopmax" if is_end => "ZPOPMAX",
+                _ => return false,
+            };
+            journal.push(&[command.as_bytes(), key, Digits::default().of(count as u64)]);
+        }
+        (EditOp::Remove([member]), "spop") => journal.push(&[b"SREM", key, member]),
+        _ => return false,
+    }
+    true
+}
+
 fn edited(journal: &mut Journal, key: &[u8], edit: &Edit<'_>, names: EventNames, item: Option<&Item<'_>>) {
     match &edit.op {
         EditOp::Put { elements, lifetime } => put(journal, key, edit.kind, (elements, *lifetime), item),
@@ -345,6 +376,10 @@ fn stream(journal: &mut Journal, key: &[u8], op: &StreamEdit<'_>, (names, delive
         StreamEdit::Add { id, fields } => {
             journal.push_all(&[b"XADD", key, id_text(*id).as_bytes()], fields.iter().copied());
         }
+        // Wrapped, since only the newest Redis knows these commands.
+        StreamEdit::Remember { .. } | StreamEdit::Configure(_) => {
+            for_producers(key, op, |args| ssd_commands::push_wrapped(journal, &request(args)))
+        }
         StreamEdit::Delete(ids) => with_ids(journal, &[b"XDEL", key], ids),
         StreamEdit::Trim(id) => journal.push(&[b"XTRIM", key, b"MINID", b"=", id_text(*id).as_bytes()]),
         StreamEdit::Set { last_id, added, deleted_id } => {
@@ -400,6 +435,16 @@ pub(super) fn deliver(journal: &mut Journal, key: &[u8], (group, consumer): (&[u
     let first = [b"XCLAIM", key, group, consumer, b"0", id.as_bytes(), b"TIME", at.of(entry.delivered_ms)];
     let more = [&b"RETRYCOUNT"[..], count.of(entry.count), b"FORCE", b"JUSTID"];
     journal.push_all(&first, more.into_iter());
+}
+
+/// Calls `push` with the command for an operation, if that concerns idempotent producers.
+pub(super) fn for_producers(key: &[u8], op: &StreamEdit<'_>, push: impl FnOnce(&[&[u8]])) {
+    if let StreamEdit::Remember { names: [producer, message], id } = op {
+        push(&[b"XIDMPRECORD", key, producer, message, id_text(*id).as_bytes()]);
+    } else if let StreamEdit::Configure(Retention { seconds, count }) = op {
+        let [seconds, count] = [seconds, count].map(u64::to_string);
+        push(&[b"XCFGSET", key, b"IDMP-DURATION", seconds.as_bytes(), b"IDMP-MAXSIZE", count.as_bytes()]);
+    }
 }
 
 pub(super) fn id_text(id: StreamId) -> String {

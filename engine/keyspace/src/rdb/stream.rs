@@ -8,7 +8,7 @@
 
 use super::listpack::{Listpack, Nodes};
 use super::output::Output;
-use crate::values::{Entry, Group, Stream, StreamId};
+use crate::values::{Entry, Group, Producers, Stream, StreamId};
 
 /// Entry flags.
 pub(super) const IS_DELETED: i64 = 1;
@@ -38,7 +38,7 @@ fn put_id(out: &mut Output<'_>, id: StreamId) {
 }
 
 /// Writes a stream, without its type. The number of listpacks comes first, so the entries are visited twice.
-pub(super) fn write(stream: &Stream, mut pack: Listpack, out: &mut Output<'_>) {
+pub(super) fn write(stream: &Stream, producers: Option<&Producers>, mut pack: Listpack, out: &mut Output<'_>) {
     let mut count = 0;
     each_block(stream, |entries| {
         out.spend(entries.len());
@@ -60,8 +60,23 @@ pub(super) fn write(stream: &Stream, mut pack: Listpack, out: &mut Output<'_>) {
     out.length(stream.groups().len() as u64);
     for (name, group) in stream.groups() {
         out.string(name);
-        write_group(group, out);
+        write_group(group, producers.is_some(), out);
     }
+    let Some(producers) = producers else { return };
+    [producers.retention.seconds, producers.retention.count, producers.iter().len() as u64]
+        .into_iter()
+        .for_each(|it| out.length(it));
+    for (name, messages) in producers.iter() {
+        out.string(name);
+        out.length(messages.len() as u64);
+        for (message, id) in messages {
+            out.string(message);
+            put_id(out, id);
+        }
+    }
+    out.length(producers.added);
+    // The count of duplicates is not part of the data.
+    out.length(0);
 }
 
 /// Visits the entries in runs that each make one listpack.
@@ -81,7 +96,7 @@ fn each_block(stream: &Stream, mut each: impl FnMut(&[Entry<'_>])) {
     }
 }
 
-fn write_group(group: &Group, out: &mut Output<'_>) {
+fn write_group(group: &Group, has_active_times: bool, out: &mut Output<'_>) {
     put_id(out, group.last_id);
     out.length(group.read.unwrap_or(UNKNOWN));
     out.length(group.pending_len() as u64);
@@ -94,6 +109,9 @@ fn write_group(group: &Group, out: &mut Output<'_>) {
     for (name, consumer) in group.consumers() {
         out.string(name);
         out.raw(&consumer.seen_ms.to_le_bytes());
+        if has_active_times {
+            out.raw(&consumer.active_ms.unwrap_or(u64::MAX).to_le_bytes());
+        }
         out.length(consumer.pending_len() as u64);
         consumer.pending_from(StreamId::MIN).for_each(|id| out.raw(&id_bytes(id)));
     }

@@ -13,7 +13,7 @@ use super::kind;
 use super::listpack::{Digits, Items};
 use super::reader::Reader;
 use super::stream::{HAS_SAME_NAMES, IS_DELETED, UNKNOWN, id_of};
-use crate::values::{BlockBuilder, Built, PackingLimits, Pending, Stream, StreamEdit, StreamId};
+use crate::values::{BlockBuilder, Built, PackingLimits, Pending, RELEASED, Retention, Stream, StreamEdit, StreamId};
 
 /// `Stream::apply` requires limits, but they have no effect here, because entries are added as whole blocks.
 const LIMITS: PackingLimits = PackingLimits::NONE;
@@ -104,9 +104,8 @@ impl StreamDecoder {
                 self.unassigned -= 1;
                 Step::Assigned(left - 1)
             }
-            // Reject a group with released entries: they are pending without a consumer, which Pinion cannot represent.
-            Step::GroupEnd => (reader.length()? == 0).then_some(Step::Group)?,
-            Step::Tail => skip_producers(reader).map(|()| Step::Done)?,
+            Step::GroupEnd => self.released(reader)?,
+            Step::Tail => self.producers(reader)?,
             Step::Done => return None,
         };
         self.skip_empty_steps()
@@ -116,9 +115,10 @@ impl StreamDecoder {
         loop {
             self.step = match self.step {
                 Step::Blocks(0) => Step::Meta,
+                Step::Group if self.unassigned > 0 => return None,
                 Step::Group if self.groups_left == 0 => Step::Tail,
                 Step::Pending(0) => Step::ConsumerCount,
-                Step::Consumer if self.consumers_left == 0 => (self.unassigned == 0).then_some(Step::GroupEnd)?,
+                Step::Consumer if self.consumers_left == 0 => Step::GroupEnd,
                 Step::Assigned(0) => Step::Consumer,
                 Step::GroupEnd if self.form < kind::STREAM_LISTPACKS_5 => Step::Group,
                 Step::Tail if self.form < kind::STREAM_LISTPACKS_4 => Step::Done,
@@ -172,6 +172,38 @@ impl StreamDecoder {
         Some(Step::Assigned(reader.length()?))
     }
 
+    /// Reads the pending entries that have no consumer.
+    fn released(&mut self, reader: &mut Reader<'_>) -> Option<Step> {
+        for _ in 0..reader.length()? {
+            let (id, group) = (id_of(reader.take()?), &self.group);
+            self.stream
+                .apply(&StreamEdit::TouchConsumer { group, consumer: RELEASED, seen_ms: 0, is_active: false }, LIMITS);
+            self.stream.with_group(group, |group| group.assign(id, RELEASED, &self.placeholder))??;
+            self.unassigned -= 1;
+        }
+        Some(Step::Group)
+    }
+
+    /// A stream that has not used this feature gets no state for it, so that older servers can still read it.
+    fn producers(&mut self, reader: &mut Reader<'_>) -> Option<Step> {
+        let retention = Retention { seconds: reader.length()?, count: reader.length()? };
+        if retention != Retention::default() {
+            self.stream.producers_mut().configure(retention);
+        }
+        for _ in 0..reader.length()? {
+            let name = reader.string()?.into_owned();
+            for _ in 0..reader.length()? {
+                let message = reader.string()?.into_owned();
+                self.stream.producers_mut().remember([&name, &message], read_id(reader)?);
+            }
+        }
+        let (added, _duplicates) = (reader.length()?, reader.length()?);
+        if self.stream.producers().is_some() {
+            self.stream.producers_mut().added = added;
+        }
+        Some(Step::Done)
+    }
+
     fn block(&mut self, base: StreamId, bytes: &[u8]) -> Option<()> {
         let (mut items, mut digits) = (Items::new(bytes)?, Digits::new());
         let (count, deleted) = (items.number()?, items.number()?);
@@ -202,18 +234,4 @@ impl StreamDecoder {
 
 fn read_id(reader: &mut Reader<'_>) -> Option<StreamId> {
     Some(StreamId { ms: reader.length()?, seq: reader.length()? })
-}
-
-/// Skips the state of idempotent producers, which only serves to deduplicate their retries.
-fn skip_producers(reader: &mut Reader<'_>) -> Option<()> {
-    let lengths = |reader: &mut Reader<'_>| Some([reader.length()?, reader.length()?]);
-    lengths(reader)?;
-    for _ in 0..reader.length()? {
-        reader.string()?;
-        for _ in 0..reader.length()? {
-            reader.string()?;
-            lengths(reader)?;
-        }
-    }
-    lengths(reader).map(drop)
 }

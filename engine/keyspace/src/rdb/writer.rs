@@ -19,6 +19,9 @@ const VERSION_OF_LISTPACKS: u16 = 10;
 /// The version that added field TTLs.
 const VERSION_OF_FIELD_TTLS: u16 = 12;
 
+/// Redis 8.6.
+const VERSION_OF_PRODUCERS: u16 = 13;
+
 /// A node of a list has about this many bytes, as with Redis's default `list-max-listpack-size`.
 const NODE_BYTES: usize = 8192;
 
@@ -109,9 +112,11 @@ impl<'a> Writer<'a> {
                         .with(|object| self.value(class, Stored::Object(object), begin))?;
                 };
                 let stream = Stream::of_object(object)?;
-                begin(&mut self.out, kind::STREAM_LISTPACKS_2);
-                stream::write(stream, Listpack::new(self.has_tight_lengths), &mut self.out);
-                Some(VERSION_OF_LISTPACKS)
+                // Replicas that lack Redis's field TTLs lack idempotent producers too.
+                let producers = stream.producers().filter(|_| self.field_ttls == FieldTtls::Redis);
+                begin(&mut self.out, producers.map_or(kind::STREAM_LISTPACKS_2, |_| kind::STREAM_LISTPACKS_4));
+                stream::write(stream, producers, Listpack::new(self.has_tight_lengths), &mut self.out);
+                Some(producers.map_or(VERSION_OF_LISTPACKS, |_| VERSION_OF_PRODUCERS))
             }
         }
     }

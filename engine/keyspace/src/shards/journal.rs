@@ -71,6 +71,13 @@ impl Shards {
         self.journal_for_all(None, args);
     }
 
+    /// Has the next command that needs no database follow its client's, so that the stream needs no SELECT for it.
+    pub fn propagate_in(&mut self, database: usize) {
+        self.gather_journals();
+        let group = self.source.group.number;
+        self.observers.journal.iter_mut().for_each(|journal| journal.begin(database, group));
+    }
+
     /// Propagates the flush of a database on this core only.
     pub(super) fn journal_own_flush(&mut self, database: usize) {
         let keyspace = self.databases[database];

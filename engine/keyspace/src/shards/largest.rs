@@ -46,4 +46,12 @@ impl Shards {
             self.shards[at].store.refresh_largest();
         }
     }
+
+    /// Advances the periods that idle times are counted in. Call it ten times per second, with a growing `round`.
+    pub fn advance_idle_times(&mut self, round: usize, now_ms: u64) {
+        self.shards.iter_mut().for_each(|shard| shard.store.advance_period(now_ms));
+        if let Some(at) = round.checked_rem(self.shards.len()) {
+            self.shards[at].store.merge_periods();
+        }
+    }
 }

@@ -19,6 +19,7 @@ mod collections;
 mod compress;
 mod copies;
 mod copy;
+mod cursors;
 mod demotions;
 mod fences;
 mod journal;
@@ -692,7 +693,9 @@ impl Shards {
     /// Returns a new CAS number, which no item now on the core that owns `slot` has ever had.
     pub fn next_cas(&mut self, slot: u16) -> u64 {
         let holder = self.holder_mut(slot);
-        holder.last_cas += 1;
+        // The low bits are the core's number, so that two keys never get the same value.
+        let mask = (holder.core_count().next_power_of_two() - 1) as u64;
+        holder.last_cas = (holder.last_cas | mask) + 1 + holder.core.index() as u64;
         holder.last_cas
     }
 

@@ -5,24 +5,23 @@
 //!            [ MEMORY_CURSOR, bit 52 ][ a cursor of memory ]
 //! ```
 //!
-//! A cursor stays below 2^53, because some clients keep it in a floating-point number. The SSD is scanned after memory,
+//! Clients see these positions in a shorter form (see `cursors`). The SSD is scanned after memory,
 //! so a key that was evicted meanwhile is found here. One that was promoted or rewritten meanwhile is found through the
 //! frame that it left behind. A full tier may have reused that frame's region, so memory is then scanned again. A key
 //! that moves within a file is found in the second round. Any of these may have been returned before.
 
 use item::Keyspace;
-use l1::Stored;
+use l1::{Item, Stored};
 use l2::{Step, Tier, Walk};
 
 use super::Shards;
 use crate::cores::CoreId;
-use crate::values::Type;
 
 /// The first cursor of the SSD.
 pub const SSD_CURSOR: u64 = 1 << 51;
-const MEMORY_CURSOR: u64 = 1 << 52;
-const REPEATS_MEMORY: u64 = 1 << 50;
-const ROUND_SHIFT: u32 = 36;
+pub(super) const MEMORY_CURSOR: u64 = 1 << 52;
+pub(super) const REPEATS_MEMORY: u64 = 1 << 50;
+pub(super) const ROUND_SHIFT: u32 = 36;
 const OFFSET_UNIT: u64 = 16;
 /// The work of one call, in bytes of the file.
 const SLICE_BYTES: usize = 16 * 1024;
@@ -118,20 +117,20 @@ impl Shards {
         scan.memory_cursor.map_or_else(|| self.owner_of_shard(scan.round / 2), |cursor| self.owner_of_cursor(cursor))
     }
 
-    /// Visits the next keys of a keyspace with their types, if the scan is in a shard of this core. `each` returns
+    /// Visits the next items of a keyspace, if the scan is in a shard of this core. `each` returns
     /// false to stop soon.
     pub fn scan_ssd(
         &mut self,
         keyspace: Keyspace,
         scan: &mut SsdScan,
-        mut each: impl FnMut(&[u8], Option<Type>) -> bool,
+        mut each: impl FnMut(&Item<'_>) -> bool,
     ) -> SsdScanState {
         let (until_bytes, mut wants_more) = (scan.scanned_bytes + SLICE_BYTES, true);
         while wants_more && self.owner_of_ssd_scan(scan) == Some(self.core) && scan.scanned_bytes < until_bytes {
-            let mut visit = |key: &[u8], kind| wants_more &= each(key, kind);
+            let mut visit = |item: &Item<'_>| wants_more &= each(item);
             let bytes = if let Some(cursor) = scan.memory_cursor {
                 let count = SLICE_BYTES / STEP_BYTES_MIN;
-                let next = self.scan(keyspace, cursor, count, |key, item| visit(key, Type::of(item)));
+                let next = self.scan(keyspace, cursor, count, |_, item| visit(item));
                 scan.memory_cursor = next.filter(|next| *next != 0);
                 Some(SLICE_BYTES)
             } else {
@@ -148,14 +147,14 @@ impl Shards {
         &mut self,
         keyspace: Keyspace,
         scan: &mut SsdScan,
-        mut each: impl FnMut(&[u8], Option<Type>),
+        mut each: impl FnMut(&Item<'_>),
     ) -> Option<usize> {
         let (shard, now_ms, is_second) =
             (self.position_of(scan.round / 2), self.observers.clock_ms, scan.round % 2 == 1);
         let mut visit = |l2::Item { record, value }: l2::Item<'_>| {
             let value = value.unwrap_or(record.value());
             if record.keyspace() == keyspace {
-                each(record.key(), Type::of_value(record.kind().class(), &Stored::Inline(value)));
+                each(&Item { record, value: Stored::Inline(value), frequency: 0 });
             }
             value.len()
         };
@@ -184,7 +183,7 @@ impl Shards {
             Step::Outdated(record, bytes) => {
                 let key = self.key_of(keyspace, record.key());
                 if let Some(item) = (record.keyspace() == keyspace).then(|| self.peek_stored(&key)).flatten() {
-                    each(key.bytes, Type::of(&item));
+                    each(&item);
                 }
                 Some(bytes)
             }

@@ -35,6 +35,13 @@ impl Shards {
         });
     }
 
+    /// The first cursor from this one on that is in one of these cluster slots; 0 at the end.
+    pub fn skip_to_slots(&self, cursor: u64, slots: &std::ops::Range<u16>) -> u64 {
+        let mut rest = slot_of_cursor(cursor).filter(|_| cursor != 0).unwrap_or(SLOT_COUNT)..SLOT_COUNT;
+        let next = rest.find(|position| slots.contains(&self.slot_map().slot_at(*position)));
+        next.map_or(0, |position| cursor.max(u64::from(position) << CURSOR_SLOT_SHIFT))
+    }
+
     /// The core on which a scan resumes from `cursor`, or `None` for an invalid cursor.
     pub fn owner_of_cursor(&self, cursor: u64) -> Option<CoreId> {
         Some(self.owner(slot_of_cursor(cursor)?))

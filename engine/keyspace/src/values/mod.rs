@@ -45,7 +45,10 @@ pub use self::score::Score;
 pub(crate) use self::score::score_text;
 pub use self::source::{Shared, Source};
 pub(crate) use self::stream::BlockBuilder;
-pub use self::stream::{Consumer, Delivery, ENTRY_EDIT_WORK, Entry, Group, Pending, Stream, StreamEdit, StreamId};
+pub use self::stream::{
+    Consumer, Delivery, ENTRY_EDIT_WORK, Entry, Group, Pending, Producers, RELEASED, Retention, Stream, StreamEdit,
+    StreamId,
+};
 pub(crate) use self::table::Table;
 
 /// The Redis type of a value.

@@ -45,8 +45,7 @@ pub(super) const LONG_BYTES_MIN: usize = 1024;
 pub(super) const LONG_MEMBER_BYTES_MIN: usize = 44;
 /// The memory per entry in `expiries`, if its nodes are half full.
 pub(super) const EXPIRY_BYTES: usize = 36;
-/// Bits of a cursor.
-const CURSOR_BITS: u32 = 48;
+
 /// Attempts to sample a random element. About one in three succeeds.
 const RANDOM_PICKS: usize = 200;
 /// Maximum elements removed per purge: tens of microseconds.
@@ -210,7 +209,8 @@ impl Table {
 
     /// Visits about `count` elements from `cursor` and returns the next cursor, or 0 at the end.
     pub(super) fn scan<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(Element<'a>)) -> u64 {
-        let mut place = cursor << (u64::BITS - CURSOR_BITS);
+        // A leaf begins at a position that ends in many zero bits, so the reverse is a small number.
+        let mut place = cursor.reverse_bits();
         let mut visited = 0;
         loop {
             let number = self.leaves.number_at(place);
@@ -221,7 +221,7 @@ impl Table {
             }
             place = match Leaves::position_after(number) {
                 Some(next) if visited < count => next,
-                Some(next) => return next >> (u64::BITS - CURSOR_BITS),
+                Some(next) => return next.reverse_bits(),
                 None => return 0,
             };
         }

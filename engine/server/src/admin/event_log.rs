@@ -179,7 +179,7 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         Incident::WritesWait => tracing::warn!("writes are waiting, because {}{more}", wait_reason(example)),
         Incident::BinaryMemcache => {
             tracing::warn!(
-                "closed {example}: memcached's binary protocol is not supported; use the text protocol{more}"
+                "closed {example}: memcached's binary protocol is not served on this port; use memcached-port{more}"
             );
         }
         Incident::DiskOverloaded => {

@@ -1,5 +1,6 @@
 //! The state of the process that the status, the metrics and the probes read besides the cores' reports.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -28,6 +29,8 @@ pub struct Process {
     pub clustering: Option<Clustering>,
     /// The read-through origins.
     pub origins: Option<Arc<Origins>>,
+    /// The address of the HTTP port, and its scheme.
+    pub dashboard: Option<(SocketAddr, &'static str)>,
     /// Receives failed logins, for the log.
     pub incidents: IncidentQueue,
     /// Receives each status sample, for PINION STATUS.

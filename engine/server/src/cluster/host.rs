@@ -399,7 +399,8 @@ impl Host for ServerHost {
         let mut health = stats.health.clone()?;
         health.usage.slots_to_move = stats.slots_to_move;
         let (migrations, problem, curve) = (stats.migrations.clone(), stats.problem.clone(), stats.curve.clone());
-        health.status = Some(Status { is_leaving: stats.is_leaving, migrations, problem, curve, ..status });
+        let (traffic, dashboard, is_leaving) = (stats.traffic.clone(), stats.dashboard.clone(), stats.is_leaving);
+        health.status = Some(Status { is_leaving, migrations, problem, curve, traffic, dashboard, ..status });
         Some(health)
     }
 

@@ -66,9 +66,13 @@ impl Assembler {
         on_either!(self, assembler => assembler.take_filling())
     }
 
-    /// Takes the buffer back after the receive.
-    pub fn put_filling(&mut self, filling: BytesMut) {
-        on_either!(self, assembler => assembler.put_filling(filling));
+    /// Takes the buffer back after the receive. Returns a byte that must be served as input, to end the request.
+    pub fn put_filling(&mut self, filling: BytesMut) -> Option<u8> {
+        match self {
+            Assembler::Resp(assembler) => assembler.put_filling(filling),
+            Assembler::Memcache(assembler) => return assembler.put_filling(filling),
+        }
+        None
     }
 
     /// Bytes allocated for the request.

@@ -494,6 +494,11 @@ impl<J> Replies<J> {
         }
     }
 
+    /// Releases a part of the front job's reply.
+    pub fn job_wrote(&mut self, part: &mut Encoded) {
+        self.out.append(part);
+    }
+
     /// Replaces the front job with its reply, and releases the finished replies after it.
     pub fn job_done(&mut self, mut reply: Encoded) {
         let front = self.pop();

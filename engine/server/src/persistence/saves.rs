@@ -354,8 +354,11 @@ impl Writer {
         let is_for_replicas = self.saves.is_for_replicas();
         // Ignore this snapshot if the one for a shutdown has just replaced it: `is_for_replicas` may describe the new
         // one, and these pieces must not be saved as a complete file.
-        if self.saves.stats().number != number {
+        let stats = self.saves.stats();
+        if stats.number != number {
             return Ok(());
+        } else if stats.cancelled == number {
+            return Err("BGSAVE CANCEL was sent".to_owned());
         }
         if is_for_replicas {
             // It may have replaced the snapshot for a backup, whose file has no name.

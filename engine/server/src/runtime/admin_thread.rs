@@ -133,7 +133,9 @@ impl AdminThread {
             status,
             ..
         } = common.clone();
+        let scheme = if live.settings().tls_metrics { "https" } else { "http" };
         let process = Process {
+            dashboard: listener.as_ref().and_then(|listener| Some((listener.local_addr().ok()?, scheme))),
             clock,
             live: live.clone(),
             stopping,

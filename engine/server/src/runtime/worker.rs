@@ -403,11 +403,17 @@ impl Maintenance {
     }
 }
 
-/// Logs how the eviction policy is implemented, if that differs from Redis.
+/// Logs how the eviction policy is implemented, if that differs from Redis, and what needs another one.
 fn log_approximation(settings: &Settings) {
     let policy = settings.maxmemory_policy;
     if let Some(how) = policy.approximation() {
         tracing::info!("maxmemory-policy {} is approximated: {how}", policy.name());
+    }
+    if policy == Settings::default().maxmemory_policy {
+        tracing::info!(
+            "any key can be evicted: set maxmemory-policy noeviction for job queues, and volatile-s3fifo for Symfony's \
+             tag-aware cache"
+        );
     }
 }
 

@@ -52,7 +52,7 @@ const SAFETY_LIMITS: &[&str] = &[
 ];
 
 /// Paths that Redis resolves against `dir`, and Pinion against its working directory.
-const PATHS: &[&str] = &[
+pub(super) const PATHS: &[&str] = &[
     "aclfile",
     "logfile",
     "unixsocket",

@@ -4,6 +4,7 @@
 use super::command_line::{CommandLine, Task};
 use super::environment::{Environment, EnvironmentSecrets};
 use super::host::HostLimits;
+use super::table::Setting;
 use super::{Files, InvalidValue, Secret, Settings, SettingsError, access, file, import, plan, users};
 use cache::Users;
 use cache::config::PASSWORD_BYTES_MAX;
@@ -91,6 +92,7 @@ pub fn load(
     read_file: ReadFile<'_>,
     host: &HostLimits,
 ) -> Result<Startup, SettingsError> {
+    let (args, mut ignored) = super::foreign_flags::translate(args)?;
     let (task, path, flag_before_file, flags) = match CommandLine::parse(args)? {
         CommandLine::Print(text) => return Ok(Startup::Print(text)),
         CommandLine::Import(path) => return Ok(Startup::Import(path)),
@@ -100,15 +102,13 @@ pub fn load(
     let path = path.or_else(|| environment.config_file());
     let read = |path| config_file(path, flag_before_file.map(|flag| flag.name), environment, read_file);
     let ConfigFile { mut entries, origins, mut warnings } = path.as_deref().map(read).transpose()?.unwrap_or_default();
+    warnings.append(&mut ignored);
     let variables = environment.entries(read_file, &mut warnings)?;
     let defaults = environment.defaults(read_file, &mut warnings)?;
     let from_variables = EnvironmentSecrets::new(environment, defaults.iter().chain(&variables), &entries);
-    entries.extend(variables);
-    entries.extend(flags.into_iter().map(|(setting, text)| file::Entry {
-        setting,
-        location: format!("--{}", setting.name),
-        text,
-    }));
+    let of_flag =
+        |(setting, text): (&'static Setting, _)| file::Entry { setting, location: format!("--{}", setting.name), text };
+    entries.extend(variables.into_iter().chain(flags.into_iter().map(of_flag)));
     let planned_nodes = apply_plan(&mut entries, read_file)?;
     let (mut requested, mut locations, default_count) = (Settings::default(), Vec::new(), defaults.len());
     for entry in defaults.into_iter().chain(entries) {
@@ -221,8 +221,15 @@ pub fn read_origins(path: &Path, read_file: ReadFile<'_>) -> Result<Vec<origin::
 pub fn read_file(path: &Path) -> io::Result<FileText> {
     let file = File::open(path)?;
     let mode = file.metadata()?.mode();
-    let mut text = String::new();
-    file.take(FILE_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    // Comments may have any encoding. A single line may be a password.
+    let has_lines = bytes.trim_ascii().contains(&b'\n');
+    let is_valid = |line: &[u8]| str::from_utf8(line).is_ok() || has_lines && line.trim_ascii_start().starts_with(b"#");
+    if !bytes.split(|byte| *byte == b'\n').all(is_valid) {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let text = String::from_utf8_lossy(&bytes).into_owned();
     Ok(FileText { text, mode })
 }
 

@@ -21,6 +21,7 @@ mod environment;
 mod error;
 mod file;
 mod fixed;
+mod foreign_flags;
 mod host;
 mod import;
 mod included;
@@ -33,6 +34,7 @@ mod primary;
 mod queue;
 mod redis_conf;
 mod redis_only;
+mod redis_rewrite;
 #[cfg(test)]
 mod reference;
 mod rewrite;
@@ -144,7 +146,7 @@ with_cache_settings! { define_settings {
         /// Permissions of the Unix sockets, in octal. 0 uses the umask.
         unixsocketperm: u32 = "0" in OctalMode, AtStart;
 
-        /// TCP port for the memcached text protocol, on the bind addresses. 0 disables it. If it is not set and the
+        /// TCP port for memcached clients, on the bind addresses. 0 disables it. If it is not set and the
         /// default port is taken, Pinion starts without it.
         memcached_port: u16 = "11211" in Unsigned::<u16>(0..=65535), AtStart;
 
@@ -152,7 +154,7 @@ with_cache_settings! { define_settings {
         /// so a cluster client sends every key directly to the core that owns it. 0 disables them.
         direct_ports: u16 = "0" in Unsigned::<u16>(0..=65535), AtStart;
 
-        /// Unix socket for the memcached text protocol.
+        /// Unix socket for memcached clients.
         memcached_unixsocket: Option<PathBuf> = "" in Path::SOCKET, AtStart;
 
         /// TCP port for health checks and operators, without TLS. Its clients are served first during overload, and up
@@ -209,7 +211,7 @@ with_cache_settings! { define_settings {
         /// 0. See docs/operate/tls.md.
         tls_port: u16 = "0" in Unsigned::<u16>(0..=65535), AtStart;
 
-        /// TLS port for the memcached text protocol. 0 disables it.
+        /// TLS port for memcached clients. 0 disables it.
         tls_memcached_port: u16 = "0" in Unsigned::<u16>(0..=65535), AtStart;
 
         /// First of a range of TLS ports, one per core, like direct-ports. 0 disables them.

@@ -42,6 +42,8 @@ mod ctl_cluster;
 #[cfg(not(feature = "glommio"))]
 mod ctl_import;
 #[cfg(not(feature = "glommio"))]
+mod ctl_inspect;
+#[cfg(not(feature = "glommio"))]
 mod data_files;
 #[cfg(not(feature = "glommio"))]
 mod direct_ports;
@@ -59,10 +61,14 @@ mod invalidation;
 mod large_values;
 mod late_ticks;
 mod limits;
+mod listings;
 mod log;
 mod memcached;
+mod memcached_binary;
 #[cfg(not(feature = "glommio"))]
 mod memory;
+#[cfg(not(feature = "glommio"))]
+mod migrate;
 #[cfg(not(feature = "glommio"))]
 mod near_cache;
 #[cfg(not(feature = "glommio"))]

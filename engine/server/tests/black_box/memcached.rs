@@ -17,14 +17,15 @@ fn start_on_tcp(flags: &[&str]) -> (Server, u16) {
 fn a_client_library_reads_what_it_wrote() {
     let (server, port) = start_on_tcp(&[]);
     let unix = format!("memcache://{}", server.memcached_path().display());
-    for address in [format!("memcache://127.0.0.1:{port}?protocol=ascii"), format!("{unix}?protocol=ascii")] {
+    let tcp = format!("memcache://127.0.0.1:{port}");
+    for address in [format!("{tcp}?protocol=ascii"), format!("{unix}?protocol=ascii"), tcp] {
         let client = memcache::connect(address.as_str()).unwrap();
         client.flush().unwrap();
         client.set("greeting", "hello", 0).unwrap();
         assert_eq!(client.get::<String>("greeting").unwrap().as_deref(), Some("hello"));
         assert_eq!(client.get::<String>("nothing").unwrap(), None);
-        // This library treats NOT_STORED as success.
-        client.add("greeting", "other", 0).unwrap();
+        // In the text protocol, this library treats NOT_STORED as success.
+        assert_eq!(client.add("greeting", "other", 0).is_ok(), address.ends_with("ascii"));
         assert_eq!(client.get::<String>("greeting").unwrap().as_deref(), Some("hello"));
         client.replace("greeting", "again", 0).unwrap();
         client.append("greeting", "!").unwrap();
@@ -55,9 +56,11 @@ fn both_protocols_see_the_same_items() {
     let (mut text, mut resp) = (server.connect_memcached(), server.connect());
     exchange(&mut text, b"set k 77 100 5\r\nhello\r\n", b"STORED\r\n");
     exchange(&mut resp, b"GET k\r\nAPPEND k !\r\nEXISTS k\r\n", b"$5\r\nhello\r\n:6\r\n:1\r\n");
-    exchange(&mut text, b"gets k\r\n", b"VALUE k 77 6 1\r\nhello!\r\nEND\r\n");
+    exchange(&mut text, b"gets k\r\n", b"VALUE k 77 6 ");
+    let cas = String::from_utf8(testkit::read_until(&mut text, b"\r\nhello!\r\nEND\r\n")).unwrap();
+    let swap = format!("cas k 0 0 1 {}\r\nx\r\nget k\r\n", cas.lines().next().unwrap());
     exchange(&mut resp, b"SET k mine\r\n", b"+OK\r\n");
-    exchange(&mut text, b"cas k 0 0 1 1\r\nx\r\nget k\r\n", b"EXISTS\r\nVALUE k 0 4\r\nmine\r\nEND\r\n");
+    exchange(&mut text, swap.as_bytes(), b"EXISTS\r\nVALUE k 0 4\r\nmine\r\nEND\r\n");
     exchange(&mut resp, b"DEL k\r\n", b":1\r\n");
     exchange(&mut text, b"cas k 0 0 1 1\r\nx\r\nset n 0 0 1\r\n9\r\n", b"NOT_FOUND\r\nSTORED\r\n");
     exchange(&mut resp, b"INCR n\r\nSELECT 1\r\nSET n other\r\n", b":10\r\n+OK\r\n+OK\r\n");
@@ -217,8 +220,7 @@ fn a_rejected_set_deletes_the_old_item_on_any_core() {
     }
 }
 
-/// memjs, Dalli and monit try memcached's binary protocol first. Unless the server closes the connection, each attempt
-/// costs them a timeout.
+/// Unless the server closes the connection, each attempt costs the client a timeout.
 #[test]
 fn a_client_with_another_protocol_is_closed_at_its_first_byte() {
     let mut server = Server::start(&[]);
@@ -226,12 +228,14 @@ fn a_client_with_another_protocol_is_closed_at_its_first_byte() {
     let binary_version = [&b"\x80\x0b"[..], &[0; 22]].concat();
     for (first, protocol) in [(&binary_version[..], "memcached's binary protocol"), (tls_hello, "TLS")] {
         for pieces in [1, first.len()] {
-            let mut client = server.connect_memcached();
+            let socket = if protocol == "TLS" { server.memcached_path() } else { server.unix_path() };
+            let mut client = std::os::unix::net::UnixStream::connect(socket).unwrap();
+            client.set_read_timeout(Some(testkit::WAIT_TIMEOUT)).unwrap();
             first.chunks(first.len().div_ceil(pieces)).try_for_each(|piece| client.write_all(piece)).ok();
             let mut answer = Vec::new();
             // Unread input turns the close into a reset.
             let _ = client.read_to_end(&mut answer);
-            assert!(answer.is_empty(), "{}", answer.escape_ascii());
+            assert!(answer.is_empty() || protocol != "TLS" && answer.starts_with(b"-ERR"), "{}", answer.escape_ascii());
         }
         server.log_line(&format!("{protocol} is not supported"));
     }

@@ -78,8 +78,8 @@ fn assert_contents(client: &mut Connection, expected: &[String]) {
     assert_eq!(found.len(), expected.len());
 }
 
-/// Checks that Pinion loads the peer's AOF, and that each of the peer's write commands is served or documented as
-/// missing.
+/// Checks that Pinion loads the peer's snapshot and AOF, and that each of the peer's write commands is served or
+/// documented as missing.
 fn check_peer(variable: &str, name: &str) {
     let program = program_from(variable);
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -90,6 +90,11 @@ fn check_peer(variable: &str, name: &str) {
         redis::cmd(command).arg(command).arg(1_000_000).arg(&payload).exec(&mut client).expect("the server answers");
     }
     let expected = contents(&mut client);
+    let snapshot = tempfile::tempdir().expect("a temporary directory");
+    query::<()>(&mut client, "SAVE");
+    std::fs::copy(directory.path().join("dump.rdb"), snapshot.path().join("dump.rdb")).expect("the peer has saved");
+    let (_loader, mut loaded) = Server::start_in(snapshot.path(), &["--save", "3600 1"]);
+    assert_contents(&mut loaded, &expected);
     let writes = sorted(&mut client, "COMMAND LIST FILTERBY ACLCAT write");
     drop(peer);
     let (_server, mut client) = Server::start_in(directory.path(), &DURABLE);
@@ -126,6 +131,27 @@ fn the_aof_replays_every_option() {
     server.wait();
     let (_server, mut client) = Server::start_in(directory.path(), &DURABLE);
     assert_contents(&mut client, &expected);
+}
+
+/// The retry of an idempotent XADD must be recognized wherever the stream has gone.
+#[test]
+#[ignore = "needs Redis 8.8 or later in PINION_TEST_REDIS_NEWEST"]
+fn a_retry_is_recognized_after_a_restart_a_promotion_and_a_dump() {
+    const ADD: &str = "XADD s IDMP producer 1 * a b";
+    let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (mut server, mut client) = Server::start_in(directories[0].path(), &DURABLE);
+    let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);
+    testkit::wait_for_info(&mut client, &["state=online"]);
+    let first = run(&mut client, ADD);
+    assert_eq!([run(&mut client, "WAIT 1 0"), run(&mut replica.client(), "REPLICAOF NO ONE")], ["int(1)", "ok"]);
+    let (_peer, mut redis) = start_peer(&program_from("PINION_TEST_REDIS_NEWEST"), directories[1].path());
+    let payload: Vec<u8> = query(&mut client, "DUMP s");
+    redis::cmd("RESTORE").arg("s").arg(0).arg(payload).exec(&mut redis).unwrap();
+    server.kill();
+    let (_server, restarted) = Server::start_in(directories[0].path(), &DURABLE);
+    for mut client in [replica.client(), redis, restarted] {
+        assert_eq!([run(&mut client, ADD), run(&mut client, "XLEN s")], [&first, "int(1)"]);
+    }
 }
 
 #[test]

@@ -70,16 +70,24 @@ fn a_redis_conf_is_a_config_file() {
     let [file, included] = ["redis.conf", "more-1.conf"].map(|name| directory.path().join(name));
     let content =
         format!("bind 127.0.0.1\ndaemonize yes\nsave \"\"\ninclude {}/more-*.conf\n", path_text(directory.path()));
+    let content = [content.as_bytes(), b"# Gr\xf6\xdfe\n"].concat();
     fs::write(&file, &content).unwrap();
     fs::write(included, "timeout 77\n").unwrap();
     let mut server = Server::start(&[path_text(&file)]);
     server.log_line("redis.conf:2: daemonize");
     assert_eq!([config(&server, "timeout"), config(&server, "maxmemory-policy")], ["77", "noeviction"]);
-    let refusal = run(&mut server.client(), "CONFIG REWRITE");
-    assert!(refusal.contains("a redis.conf is not rewritten"), "{refusal}");
-    assert_eq!(fs::read_to_string(&file).unwrap(), content);
+    for command in ["CONFIG SET timeout 5 masterauth a\"b#", "ACL SETUSER app on >pw (~a* +get)", "CONFIG REWRITE"] {
+        assert_eq!(run(&mut server.client(), command), "ok");
+    }
+    let saved = fs::read(&file).unwrap();
+    assert!(saved.starts_with(&content) && run(&mut server.client(), "CONFIG REWRITE") == "ok");
+    assert_eq!(fs::read(&file).unwrap(), saved);
+    let users = run(&mut server.client(), "ACL LIST");
     server.signal("-HUP");
     assert!(!server.stop().contains("syntax"));
+    let server = Server::start(&[path_text(&file)]);
+    assert_eq!([config(&server, "timeout"), config(&server, "masterauth")], ["5", "a\"b#"]);
+    assert_eq!(run(&mut server.client(), "ACL LIST"), users);
     // A limit that cannot be converted must not become a more generous default.
     fs::write(&file, "port 7000\nmaxmemory plenty\n").unwrap();
     let (code, _, error) = output(&["--check-config", path_text(&file)], &[]);

@@ -102,6 +102,23 @@ fn await_sync(primary: &mut Connection, replica: &mut Connection) {
 }
 
 #[test]
+fn small_cursors_and_memcached_dumps_cover_the_items_on_the_ssd() {
+    let directory = directory();
+    let (server, mut client) = start(directory.path(), &[]);
+    fill(&mut client);
+    let (keys, cursors) = crate::listings::iterate(&mut client, "SCAN _ COUNT 100");
+    assert!(cursors.iter().all(|cursor| cursor.parse::<i32>().is_ok()), "{cursors:?}");
+    let lines = crate::listings::dump(&server, "stats cachedump 1 0");
+    let dumped = std::collections::BTreeSet::from_iter(lines.iter().filter_map(|line| line.split(' ').nth(1)));
+    assert!(
+        [keys.len(), dumped.len()].iter().all(|count| *count >= KEYS - KEYS / 50),
+        "{} {}",
+        keys.len(),
+        dumped.len()
+    );
+}
+
+#[test]
 fn a_replica_gets_the_items_on_the_ssd_and_keeps_them_when_promoted() {
     let directories = [directory(), directory()];
     let (mut primary, mut client) = start(directories[0].path(), &["--l2-transfer-rate", "32mb"]);

@@ -135,6 +135,28 @@ fn key_names_need_a_login_with_the_matching_rights() {
 }
 
 #[test]
+fn the_busiest_commands_and_clients_are_named() {
+    let (server, port) = start_with(&[]);
+    let (mut pool, mut reads) = ([(); 5].map(|()| server.client()), redis::pipe());
+    pool.iter_mut().for_each(|client| query(client, "CLIENT SETNAME covert"));
+    (0..200).for_each(|key| _ = reads.hget(key, "f"));
+    wait_until("the pool is first", || {
+        pool.iter_mut().for_each(|client| reads.exec(client).unwrap());
+        let lists: KeyLists = body(&keys(port, ":", "Host: localhost"));
+        let Permitted::Entries(clients) = lists.clients else { panic!("{lists:?}") };
+        let top = &clients[0];
+        (&*top.name, &*top.command, top.connections) == ("covert", "hget", 5) && top.requests > 0.0
+    });
+    let status = wait_for_status(&server, "HGET is listed", |status| {
+        reads.exec(&mut server.client()).unwrap();
+        status.commands.iter().any(|it| it.name == "hget" && it.requests >= 20.0 && it.time_share > 0.0)
+    });
+    assert!(!format!("{status:?}").contains("covert"));
+    assert_eq!(run(&mut pool[0], "ACL SETUSER default -client|list"), "ok");
+    assert!(keys(port, ":", "Host: localhost").contains(r#""clients":{"denied""#));
+}
+
+#[test]
 fn large_requests_are_logged_whether_or_not_they_arrive_at_once() {
     let server = Server::start(&["--commandlog-request-larger-than", "1000"]);
     let mut client = server.client();
@@ -204,6 +226,25 @@ mod with_other_servers {
         let has_waited = |status: &Status| status.replication.primary.as_ref().is_some_and(|link| link.down_s >= 5);
         let status = wait_for_status(&replica, "it has waited", has_waited);
         assert!(!has(&status, "primary-link-down"), "{status:?}");
+    }
+
+    #[test]
+    fn a_node_links_to_the_others_and_charts_their_sum() {
+        let ports = [(); 2].map(|()| testkit::free_port());
+        let members =
+            ports.map(|port| crate::cluster::Member::start_with(&["--metrics-bind", &format!("127.0.0.1:{port}")]));
+        assert_eq!(members[1].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+        crate::cluster::join(&members);
+        let url = format!("http://127.0.0.1:{}/", ports[1]);
+        let has_link =
+            |status: &Status| status.cluster.iter().flat_map(|it| &it.nodes).any(|node| node.dashboard == url);
+        wait_for_status(&members[0].server, "the link has arrived", has_link);
+        let misses = |path| body::<History>(&get(ports[0], path)).points.iter().map(|point| point.misses).sum::<f64>();
+        wait_until("the other node's reads are charted", || {
+            members[1].ask("GET none");
+            misses("/api/cluster-history") > 0.0
+        });
+        assert_eq!(misses("/api/history"), 0.0);
     }
 
     #[test]

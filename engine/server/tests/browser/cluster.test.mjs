@@ -45,6 +45,17 @@ test('nodes are listed by zone, with role, slots and lag', async () => {
   });
 });
 
+test('the other nodes are linked, and the charts can show the sum of all', async () => {
+  await both(async (page) => {
+    assert.equal(await page.locator('.node-name a').count(), 5);
+    assert.equal(await page.getByRole('link', { name: servers[1].address }).getAttribute('href'), servers[1].url);
+    await page.getByRole('button', { name: 'Cluster' }).click();
+    await sees(page, '#tiers', 'All nodes');
+    await page.getByRole('button', { name: 'Node', exact: true }).click();
+    await sees(page, '#scope', 'This node only');
+  });
+});
+
 test('a dead primary becomes the verdict, and its failover says what may be lost', async () => {
   const { nodes, myself } = await view();
   const primary = nodes.find((node) => node.slots > 0 && node.id !== myself);

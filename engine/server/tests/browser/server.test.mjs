@@ -58,6 +58,8 @@ test('key names with markup stay text in all three lists', async (t) => {
       for (const key of KEYS) await sees(page, `${list} .key`, key);
     }
     assert.match(await page.locator('#slow-commands').textContent(), /<b>client<\/b>/);
+    await sees(page, '#commands .key', 'GETRANGE');
+    await sees(page, '#clients .key', '127.0.0.1');
     assert.equal(await page.locator('#lists :is(script, img, b)').count(), 0);
     assert.equal(await page.evaluate(() => localStorage.length + sessionStorage.length + document.cookie.length), 0);
   });

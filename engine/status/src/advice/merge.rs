@@ -109,6 +109,10 @@ mod tests {
         let [family] = &merged.families[..] else { panic!("{merged:?}") };
         let options = Vec::from_iter(family.ttl_options.iter().map(|it| (it.ttl_s, it.bytes, it.hit_ratio)));
         assert_eq!((family.bytes, options), (100, vec![(10, 20, 0.875)]));
-        assert!(merged.sentences[0].starts_with("With 2.0 GiB, 87.5 % of the reads"), "{:?}", merged.sentences);
+        assert!(
+            merged.sentences[0].starts_with("With 2.0 GiB of memory, 87.5 % of the reads"),
+            "{:?}",
+            merged.sentences
+        );
     }
 }

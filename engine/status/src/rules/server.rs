@@ -31,7 +31,8 @@ pub(super) fn busy_script(status: &Status) -> Option<Problem> {
 }
 
 pub(super) fn loading(status: &Status) -> Option<Problem> {
-    let percent = status.server.loading_percent?;
+    // Waiting does not help a replica that has stopped in its snapshot.
+    let percent = status.server.loading_percent.filter(|_| replication_stopped(status).is_none())?;
     found(Warning, format!("The server is loading its data: {percent}%"), "Wait. Clients get `-LOADING` until then.")
 }
 
@@ -88,6 +89,18 @@ pub(super) fn ssd_failing(status: &Status) -> Option<Problem> {
 
 pub(super) fn replication_stopped(status: &Status) -> Option<Problem> {
     let link = status.replication.primary.as_ref().filter(|link| link.state == "stopped")?;
+    if let Some(what) = &link.unsupported {
+        let (address, remedy) =
+            (&link.address, "`pinion-ctl inspect --from PRIMARY` lists all such data. Remove it there");
+        return found(
+            Critical,
+            format!("This replica has stopped, because {address} has sent {what}, which Pinion does not support"),
+            match what.contains("module type") {
+                true => format!("{remedy}, or restart this replica with `--module-values skip`."),
+                false => format!("{remedy}, and repeat REPLICAOF."),
+            },
+        );
+    }
     found(
         Critical,
         format!("This replica has stopped at a command from {} that it cannot apply", link.address),

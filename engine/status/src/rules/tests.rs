@@ -58,7 +58,7 @@ fn cluster(status: &mut Status) -> &mut Cluster {
 }
 
 fn link(state: &str) -> Option<PrimaryLink> {
-    Some(PrimaryLink { address: "p:1".into(), state: state.into(), down_s: 4 })
+    Some(PrimaryLink { address: "p:1".into(), state: state.into(), down_s: 4, unsupported: None })
 }
 
 fn place(status: &mut Status, zones: [&str; 4]) {
@@ -119,6 +119,8 @@ const CASES: &[Case] = &[
     (|it| it.replication.primary = link("down"), "primary-link-down", "p:1 has been down for 4 s"),
     (|it| it.replication.primary = link("silent"), "primary-link-down", "warning: The primary p:1 has sent nothing"),
     (|it| it.replication.primary = link("stopped"), "replication-stopped", "critical"),
+    (|it| it.replication.primary = link("stopped").map(|it| PrimaryLink { unsupported: Some("a set".into()), ..it }),
+        "replication-stopped", "p:1 has sent a set"),
     (|it| it.replication.replicas = vec![ReplicaLink { lag_s: 6.5, ..ReplicaLink::default() }; 2], "replica-lagging",
         "by 6 s and 0 B (and 1 more)"),
     (|it| it.errors.no_replicas = 2, "not-enough-replicas", "2 writes"),

@@ -10,6 +10,8 @@
 //!            +-- LF, the announced value is refused: Complete with a fault -'  Nothing
 //! ```
 //!
+//! A binary request has `Head` in place of `Line`, and no trailer.
+//!
 //! Invariants
 //! - If an announced value is too long, the error is returned before the value arrives, as memcached does. The value's
 //!   bytes are then discarded (`Swallow`).
@@ -21,6 +23,7 @@
 use bytes::BytesMut;
 use memchr::memchr;
 
+use super::binary::{self, HEADER_BYTES};
 use super::line::{self, ValueCheck};
 use super::{Fault, LINE_BYTES_MAX, Limits, Unreadable};
 use crate::assembly::{Fed, FedState};
@@ -40,6 +43,7 @@ pub struct Assembler {
     fault: Option<Fault>,
     /// Bytes of a rejected value that are still to be discarded.
     swallow: usize,
+    is_binary: bool,
 }
 
 /// The states in the diagram above. Its `Lent` is represented as `Value`, with `payload` tracking the lent buffer.
@@ -48,6 +52,8 @@ enum State {
     #[default]
     Idle,
     Line,
+    /// Reading the header, extras and key of a binary request.
+    Head,
     Value,
     /// Reading the CRLF after the value; holds how many of its bytes have arrived.
     Trailer(usize),
@@ -102,10 +108,15 @@ impl Assembler {
         self.payload.take_filling()
     }
 
-    /// Takes back the lent buffer, possibly with more bytes in it.
-    pub fn put_filling(&mut self, filling: BytesMut) {
+    /// Takes back the lent buffer, possibly with more bytes in it. Only `feed` completes a request, so a byte that
+    /// would end one is returned, and is the next input.
+    #[must_use]
+    pub fn put_filling(&mut self, mut filling: BytesMut) -> Option<u8> {
+        let last = filling.last().copied().filter(|_| self.is_binary && filling.len() == filling.capacity());
+        filling.truncate(filling.len() - usize::from(last.is_some()));
         self.payload.put_filling(filling);
         self.end_value_if_whole();
+        last
     }
 
     /// Memory held for the bytes received so far. A lent buffer counts with its length when it was lent.
@@ -135,16 +146,19 @@ impl Assembler {
         self.parts.clear();
         self.payload.clear();
         self.fault = None;
+        self.is_binary = false;
     }
 
     /// Advances by one state, consuming at least one byte of the non-empty `input`.
     fn step(&mut self, input: &[u8], limits: &Limits) -> Result<usize, Unreadable> {
         match self.state {
             State::Idle => match Foreign::of(input[0]) {
+                Some(Foreign::BinaryMemcache) => self.head(input, limits),
                 Some(foreign) => Err(Unreadable::Foreign(foreign)),
                 None => self.line(input, limits),
             },
             State::Line => self.line(input, limits),
+            State::Head => self.head(input, limits),
             State::Value => {
                 let taken = self.payload.feed(input, &mut self.parts);
                 self.end_value_if_whole();
@@ -164,6 +178,21 @@ impl Assembler {
             }
             State::Complete => unreachable!("feed has asserted that"),
         }
+    }
+
+    /// Takes bytes of a binary request, up to its value.
+    fn head(&mut self, input: &[u8], limits: &Limits) -> Result<usize, Unreadable> {
+        (self.state, self.is_binary) = (State::Head, true);
+        let known = self.parts.small().first_chunk().and_then(binary::lengths);
+        let taken = input.len().min(known.map_or(HEADER_BYTES, |[head, key, _]| head + key) - self.parts.small_bytes());
+        self.parts.extend_small(&input[..taken]);
+        let Some(header) = self.parts.small().first_chunk() else { return Ok(taken) };
+        let [head, key, value] = binary::lengths(header).ok_or(Unreadable::Packet(binary::Header::read(header)))?;
+        if self.parts.small_bytes() == head + key {
+            self.parts.split_line(|_, end_word| [head, head + key].map(end_word));
+            self.expect_value(key, value, limits);
+        }
+        Ok(taken)
     }
 
     /// Takes bytes of the line.
@@ -198,6 +227,10 @@ impl Assembler {
             self.state = State::Complete;
             return;
         };
+        self.expect_value(key_bytes, len, limits);
+    }
+
+    fn expect_value(&mut self, key_bytes: usize, len: usize, limits: &Limits) {
         match line::check_value_size(key_bytes, len, limits) {
             ValueCheck::TooLarge => self.refuse(Fault::TooLarge, len),
             ValueCheck::AuthenticationTooLong => self.refuse(Fault::AuthenticationTooLong, len),
@@ -223,13 +256,13 @@ impl Assembler {
 
     fn refuse(&mut self, fault: Fault, len: usize) {
         self.fault = Some(fault);
-        self.swallow = len + TRAILER.len();
+        self.swallow = len + if self.is_binary { 0 } else { TRAILER.len() };
         self.state = State::Complete;
     }
 
     fn end_value_if_whole(&mut self) {
         if self.payload.end_if_whole(&mut self.parts) {
-            self.state = State::Trailer(0);
+            self.state = if self.is_binary { State::Complete } else { State::Trailer(0) };
         }
     }
 
@@ -356,10 +389,7 @@ mod tests {
 
     #[test]
     fn another_protocol_is_known_by_its_first_byte() {
-        for (byte, foreign) in [(0x80, Foreign::BinaryMemcache), (0x16, Foreign::Tls)] {
-            let fed = Assembler::new().feed(&[byte], &Limits::default());
-            assert_eq!(fed, Err(Unreadable::Foreign(foreign)));
-        }
+        assert_eq!(Assembler::new().feed(&[0x16], &Limits::default()), Err(Unreadable::Foreign(Foreign::Tls)));
         let inside = b"get \x80\x16\r\n";
         check(inside, &Limits::default(), &[(&[b"get", b"\x80\x16"], None)]);
     }
@@ -397,7 +427,7 @@ mod tests {
         assert_eq!((lent.capacity() - lent.len(), assembler.filling()), (len - 3, None));
         lent.extend_from_slice(&vec![b'd'; len - 3]);
         let at = lent.as_ptr();
-        assembler.put_filling(lent);
+        assert_eq!(assembler.put_filling(lent), None);
         assert_eq!(assembler.feed(b"\r\n", &limits), Ok(Fed { consumed: 2, state: FedState::Complete }));
         let kept = assembler.with_request(&mut buffer, |request| request.get(5).and_then(Arg::as_large).cloned());
         assembler.clear();

@@ -114,6 +114,7 @@ pub fn split_value<'a>(request: Request<'a>) -> (&'a [Arg<'a>], Option<Arg<'a>>)
     let args = request.args();
     match (value_bytes(request.name(), size_word(args)), args.split_last()) {
         (Some(_), Some((value, words))) => (words, Some(*value)),
+        (None, Some((value, words @ [_, _]))) if super::binary::Header::of(request).is_some() => (words, Some(*value)),
         (None, _) | (Some(_), None) => (args, None),
     }
 }

@@ -31,7 +31,7 @@ pub fn parse<'a>(input: &'a [u8], limits: &Limits, args: &mut Vec<Arg<'a>>) -> P
 fn request<'a>(input: &'a [u8], limits: &Limits, args: &mut Vec<Arg<'a>>) -> Option<usize> {
     let start = args.len();
     if Foreign::of(*input.first()?).is_some() {
-        return None;
+        return super::binary::parse(input, limits, args);
     }
     let line_bytes = memchr(b'\n', input)?;
     let line = &input[..line_bytes];

@@ -1,10 +1,10 @@
 //! An index entry: eight bytes per item.
 //!
 //! ```text
-//!   63          42     41     40          20 19           2 1    0
-//!  +--------------+----------+--------------+--------------+------+
-//!  |   hash, 22   | deferred | segment, 21  |  offset, 18  | freq |
-//!  +--------------+----------+--------------+--------------+------+
+//!   63        42     41     40       36 35         18 17         2 1    0
+//!  +------------+----------+-----------+-------------+------------+------+
+//!  |  hash, 22  | deferred | period, 5 | segment, 18 | offset, 16 | freq |
+//!  +------------+----------+-----------+-------------+------------+------+
 //! ```
 //! A record stores 32 bits of its key's hash. The entry has the top 22 of them, and the bucket's tag the lowest 8.
 
@@ -17,12 +17,16 @@ pub(crate) const FREQUENCY_MAX: u8 = 3;
 
 const FREQUENCY_MASK: u64 = 0x3;
 const OFFSET_SHIFT: u32 = 2;
-const OFFSET_BITS: u32 = 18;
+const OFFSET_BITS: u32 = 16;
 const SEGMENT_SHIFT: u32 = OFFSET_SHIFT + OFFSET_BITS;
-const SEGMENT_BITS: u32 = 21;
+const SEGMENT_BITS: u32 = 18;
+const PERIOD_SHIFT: u32 = SEGMENT_SHIFT + SEGMENT_BITS;
+/// The periods in which an item may last have been accessed.
+pub(crate) const PERIOD_COUNT: usize = 32;
+const PERIOD_MASK: u64 = (PERIOD_COUNT as u64 - 1) << PERIOD_SHIFT;
 /// The item has no timer yet.
-const DEFERRED: u64 = 1 << (SEGMENT_SHIFT + SEGMENT_BITS);
-const HASH_SHIFT: u32 = SEGMENT_SHIFT + SEGMENT_BITS + 1;
+const DEFERRED: u64 = (PERIOD_COUNT as u64) << PERIOD_SHIFT;
+const HASH_SHIFT: u32 = DEFERRED.ilog2() + 1;
 
 const _: () = assert!(HASH_SHIFT + HASH_BITS == 64);
 
@@ -84,14 +88,24 @@ impl Entry {
 
     /// Counts one more access, saturating.
     #[inline]
-    pub(crate) fn used(self) -> Entry {
-        if self.0 & FREQUENCY_MASK == FREQUENCY_MASK { self } else { Entry(self.0 + 1) }
+    pub(crate) fn used(self, period: u8) -> Entry {
+        Entry(self.0 + u64::from(self.0 & FREQUENCY_MASK != FREQUENCY_MASK)).in_period(period)
+    }
+
+    #[inline]
+    pub(crate) fn period(self) -> u8 {
+        ((self.0 & PERIOD_MASK) >> PERIOD_SHIFT) as u8
+    }
+
+    #[inline]
+    pub(crate) fn in_period(self, period: u8) -> Entry {
+        Entry(self.0 & !PERIOD_MASK | u64::from(period) << PERIOD_SHIFT)
     }
 
     /// The entry for the same item at a new location.
     #[inline]
     pub(crate) fn moved(self, location: Location, frequency: u8) -> Entry {
-        Entry::new(self.hash_high(), location, frequency).deferred(self.is_deferred())
+        Entry(Entry::new(0, location, frequency).0 | self.0 >> PERIOD_SHIFT << PERIOD_SHIFT)
     }
 
     #[inline]
@@ -129,7 +143,7 @@ mod tests {
     fn use_count_saturates() {
         let mut entry = Entry::new(1 << 31, Location { segment: SegmentNumber(3), unit: 9 }, 0);
         for expected in [1, 2, 3, 3] {
-            entry = entry.used();
+            entry = entry.used(31);
             assert_eq!(entry.frequency(), expected);
             assert_eq!(entry.location().unit, 9);
         }

@@ -328,6 +328,16 @@ impl Table {
         }
     }
 
+    /// Replaces each entry by one for the same record.
+    pub(crate) fn change_entries(&self, lines: &mut Lines, change: impl Fn(Entry) -> Entry) {
+        for at in 0..usize::from(self.buckets) {
+            let bucket = lines.line_mut(self.line_of(at));
+            for lane in bucket.occupied() {
+                bucket.replace(lane, change(Entry::from_bits(bucket.entry(lane))).bits());
+            }
+        }
+    }
+
     /// Whether the next two hash bits differ between any two items.
     fn differs_in_next_bits(&self, lines: &Lines) -> bool {
         let bits = |entry: Entry| entry.hash_high() << self.depth() >> 30;

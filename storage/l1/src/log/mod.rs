@@ -22,7 +22,7 @@ mod segment;
 
 pub use chain::Queue;
 pub(crate) use chain::{Chain, ChainId, Lifetime};
-pub(crate) use segment::{Location, Segment, SegmentNumber, State, Written};
+pub(crate) use segment::{Location, Segment, SegmentNumber, State};
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ pub(crate) enum Stream {
         /// inherits it, so that the copied records keep their place in the eviction order.
         age: u64,
         /// When the records of the segment being emptied were written.
-        written: Written,
+        written_s: u32,
     },
 }
 
@@ -196,9 +196,8 @@ impl Log {
         let location = Location { segment: number, unit: segment.write_offset / 8 };
         segment.write_offset += span.bytes() as u32;
         segment.live_bytes += span.bytes() as u32;
-        match stream {
-            Stream::Head => segment.note_write(memory.now_s()),
-            Stream::Survivors { written, .. } => segment.note_survivor(written),
+        if let Stream::Survivors { written_s, .. } = stream {
+            segment.written_s = segment.written_s.min(written_s);
         }
         memory.add_live(chain, span.bytes());
         Some(location)
@@ -282,9 +281,9 @@ impl Log {
             self.seal(memory, full);
         }
         let serial = memory.next_serial();
-        let (age, written) = match stream {
-            Stream::Head => (serial, Written { first_s: memory.now_s(), last_s: memory.now_s() }),
-            Stream::Survivors { age, written } => (age, written),
+        let (age, written_s) = match stream {
+            Stream::Head => (serial, memory.now_s()),
+            Stream::Survivors { age, written_s } => (age, written_s),
         };
         let segment = Segment {
             serial,
@@ -293,7 +292,7 @@ impl Log {
             write_offset: 0,
             live_bytes: 0,
             state: State::Open,
-            written,
+            written_s,
             review_ms: u64::MAX,
         };
         let number = match self.vacant.pop() {

@@ -51,22 +51,6 @@ pub(crate) enum State {
     Sealed,
 }
 
-/// When a segment's first and last records were written. The clock advances only when maintenance runs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Written {
-    /// Unix seconds.
-    pub(crate) first_s: u32,
-    /// Unix seconds.
-    pub(crate) last_s: u32,
-}
-
-impl Written {
-    /// The smallest interval that covers both `self` and `other`.
-    fn and(self, other: Written) -> Written {
-        Written { first_s: self.first_s.min(other.first_s), last_s: self.last_s.max(other.last_s) }
-    }
-}
-
 /// A segment's metadata.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
@@ -81,30 +65,13 @@ pub(crate) struct Segment {
     /// Bytes of records that are not dead.
     pub(crate) live_bytes: u32,
     pub(crate) state: State,
-    pub(crate) written: Written,
+    /// When its oldest record was written, in Unix seconds.
+    pub(crate) written_s: u32,
     /// When its records are next searched for deferred timers, in Unix milliseconds; `u64::MAX` for never.
     pub(crate) review_ms: u64,
 }
 
 impl Segment {
-    /// Records the time of a new write.
-    #[inline]
-    pub(crate) fn note_write(&mut self, now_s: u32) {
-        self.written.last_s = now_s;
-    }
-
-    /// Records the write times of a record copied from another segment.
-    pub(crate) fn note_survivor(&mut self, written: Written) {
-        self.written = self.written.and(written);
-    }
-
-    /// Estimates when the record at `unit` was written, in Unix seconds, assuming a constant write rate.
-    pub(crate) fn written_s(&self, unit: u32) -> u64 {
-        let Written { first_s, last_s } = self.written;
-        let passed_s = u64::from(last_s.saturating_sub(first_s));
-        u64::from(first_s) + passed_s * u64::from(unit) * 8 / u64::from(self.write_offset.max(1))
-    }
-
     #[inline]
     pub(crate) fn has_room(&self, span: Span, segment_bytes: usize) -> bool {
         self.write_offset as usize + span.bytes() <= segment_bytes

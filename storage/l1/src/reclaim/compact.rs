@@ -81,12 +81,12 @@ fn advance<S: AsMut<Store>>(memory: &mut Memory, stores: &mut [S], walk: &mut Wa
         return None;
     }
     let segment = store.log.segment(walk.segment);
-    let (age, written) = (segment.age, segment.written);
+    let (age, written_s) = (segment.age, segment.written_s);
     let next = match store.walk(memory, walk.segment, walk.unit) {
         Find::End => unreachable!("a sealed segment is freed with its last live record"),
         Find::Skip(next) => next,
         Find::Live(located, next) => {
-            let stream = Stream::Survivors { age, written };
+            let stream = Stream::Survivors { age, written_s };
             if !store.relocate(memory, &located, located.chain, stream, located.frequency) {
                 return None;
             }

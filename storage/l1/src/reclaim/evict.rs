@@ -154,7 +154,7 @@ pub(super) fn oldest_written_s<S: AsMut<Store>>(memory: &Memory, stores: &mut [S
         let log = &store.as_mut().log;
         let chains = ChainId::ALL.into_iter().filter(|chain| memory.may_evict(chain.lifetime));
         let segments = chains.filter_map(|chain| log.oldest(chain)).map(|(_, number)| log.segment(number));
-        segments.filter(|segment| segment.live_bytes > 0).map(|segment| segment.written.first_s).min()
+        segments.filter(|segment| segment.live_bytes > 0).map(|segment| segment.written_s).min()
     };
     stores.iter_mut().filter_map(oldest_of).min()
 }

@@ -178,7 +178,7 @@ impl Store {
         let (record, segment) = (self.log.record(at)?, self.log.segment(at.segment));
         let is_done = record.is_compressed() && !self.codec.as_ref()?.compressor.is_retired(record.value());
         let found = (!is_done && self.is_live(record, serial)).then(|| self.find(&self.key_of(record)))??;
-        self.recode(memory, found, Stream::Survivors { age: segment.age, written: segment.written })
+        self.recode(memory, found, Stream::Survivors { age: segment.age, written_s: segment.written_s })
     }
 
     /// Gives a record the form that it should have. Returns the length of its value if that took work.

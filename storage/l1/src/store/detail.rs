@@ -1,7 +1,4 @@
-//! The memory use and idle time of a single item, for MEMORY USAGE and OBJECT IDLETIME.
-//!
-//! Absent on purpose: a last-access time, which would cost four bytes per item. Eviction needs only the segment's age
-//! and the two-bit access count, so the idle time is estimated from those.
+//! The memory use of a single item, for MEMORY USAGE.
 
 use item::{Key, Keyspace};
 
@@ -52,18 +49,5 @@ impl Store {
         let Some(index) = self.keyspaces.get(usize::from(keyspace.0)) else { return 0 };
         let tables: usize = index.slots.iter().map(crate::index::SlotIndex::line_bytes).sum();
         (index.bytes + tables) as u64
-    }
-
-    /// A lower bound on an item's idle time in seconds: the time since its write, or 0 if it was accessed since. The
-    /// write time is interpolated within its segment, so it assumes a steady write rate.
-    pub fn idle_s(&self, key: &Key<'_>, now_ms: u64) -> Option<u64> {
-        self.peek(key, now_ms)?;
-        let (_, entry) = self.find(key)?;
-        if entry.frequency() > 0 {
-            return Some(0);
-        }
-        let location = entry.location();
-        let written_s = self.log.segment(location.segment).written_s(location.unit);
-        Some((now_ms / 1000).saturating_sub(written_s))
     }
 }

@@ -26,6 +26,7 @@ mod detail;
 mod edited;
 mod expiry;
 mod field_timers;
+mod idle;
 #[cfg(test)]
 mod inspect;
 mod lag;
@@ -227,6 +228,7 @@ pub struct Store {
     rescue: Option<Box<Rescue>>,
     lag: LagHistogram,
     largest: Largest,
+    periods: idle::Periods,
     /// The segment that is being searched for deferred timers.
     review: Option<Cursor>,
     /// Set once compression has been on.
@@ -259,6 +261,7 @@ impl Store {
             lag: LagHistogram::default(),
             largest: Largest::new(),
             review: None,
+            periods: idle::Periods::new(),
             codec: None,
         }
     }
@@ -270,7 +273,7 @@ impl Store {
         if is_past(record.expires_at_ms(), now_ms) {
             return None;
         }
-        let entry = old.used();
+        let entry = old.used(self.periods.current);
         if entry != old {
             position.replace(&mut self.lines, entry);
         }

@@ -144,7 +144,7 @@ impl Store {
             self.largest.note(key, after);
             memory.large_values.note(key.place, after);
         }
-        position.replace(&mut self.lines, entry.used());
+        position.replace(&mut self.lines, entry.used(self.periods.current));
         Ok(result)
     }
 }

@@ -6,8 +6,8 @@
 //!
 //! Invariants
 //! - Items with the same 22 hash bits are visited by the same call.
-//! - One call visits at most `count` items, plus up to one table's worth that share the last item's hash bits. It
-//!   advances by at most [`SLOTS_MAX`] slots.
+//! - One call visits at most `count` items, plus up to one table's worth that share the top bits of the last hash.
+//!   It advances by at most [`SLOTS_MAX`] slots.
 
 use item::{KeyPlace, Keyspace};
 
@@ -18,6 +18,8 @@ use crate::log::Queue;
 /// The most slots that one call skips, so a sparse keyspace takes several calls.
 const SLOTS_MAX: usize = 1024;
 const SLOT_SHIFT: u32 = 32;
+/// A cursor has only zeros after this many bits of the hash, unless a slot has tens of millions of keys.
+const CURSOR_HASH_BITS: u32 = 16;
 
 /// The cursor position of a key. A scan has passed the key once its cursor is greater.
 #[inline]
@@ -167,8 +169,11 @@ impl Store {
         if entries.len() > *left {
             // Sorting a whole table for a few of its items would dominate the scan of a large slot.
             let (_, last, later) = entries.select_nth_unstable_by_key(*left - 1, |entry| entry.hash_high());
-            let last = last.hash_high();
-            next = later.iter().map(|entry| entry.hash_high()).filter(|hash| *hash > last).min();
+            // Ending at a round hash keeps the cursor that clients see small.
+            let depth = u32::from(table.depth());
+            let last =
+                last.hash_high() | u32::MAX >> (depth + table.len().ilog2() + 1).min(CURSOR_HASH_BITS).max(depth);
+            next = later.iter().any(|entry| entry.hash_high() > last).then(|| last + 1);
             entries.retain(|entry| entry.hash_high() <= last);
         }
         entries.sort_unstable_by_key(|entry| entry.hash_high());

@@ -30,7 +30,7 @@ impl Store {
             && put.fields == item::Fields::STRING
         {
             let start = old.value_start();
-            position.replace(&mut self.lines, entry.used());
+            position.replace(&mut self.lines, entry.used(self.periods.current));
             self.largest.note(key, value.len());
             let tail = self.log.tail_mut(entry.location()).expect("index entries point to records");
             tail[start..start + value.len()].copy_from_slice(value);
@@ -123,7 +123,7 @@ impl Store {
             tail[start + at..start + end].copy_from_slice(bytes);
         }
         Record::mark_edited(self.log.tail_mut(location).expect("index entries point to records"));
-        position.replace(&mut self.lines, entry.used());
+        position.replace(&mut self.lines, entry.used(self.periods.current));
         Ok(true)
     }
 
@@ -162,7 +162,7 @@ impl Store {
             (Some(_), Some(expiry)) => {
                 let tail = self.log.tail_mut(location).expect("index entries point to records");
                 Record::set_expiry(tail, expiry);
-                position.replace(&mut self.lines, entry.used());
+                position.replace(&mut self.lines, entry.used(self.periods.current));
             }
             (None, Some(_)) | (Some(_), None) => {
                 let entry = entry.deferred(may_defer(memory, expires_at_ms));
@@ -194,7 +194,7 @@ impl Store {
         let old_expiry = old.expires_at_ms();
         if old.fits(draft) {
             draft.encode(tail).expect("equal spans fit");
-            position.replace(&mut self.lines, entry.used());
+            position.replace(&mut self.lines, entry.used(self.periods.current));
         } else {
             self.put_replacing(memory, draft, position, entry, &mut None)?;
         }
@@ -235,7 +235,7 @@ impl Store {
             memory.orphan(self.heap.replace(number, value));
             let tail = self.log.tail_mut(entry.location()).expect("index entries point to records");
             Draft { value: &number.to_le_bytes(), ..*stub }.encode(tail).expect("equal spans fit");
-            position.replace(&mut self.lines, entry.used());
+            position.replace(&mut self.lines, entry.used(self.periods.current));
         } else {
             self.put_replacing(memory, stub, position, entry, value)?;
         }
@@ -254,8 +254,9 @@ impl Store {
         let local = usize::from(key.place.slot - self.slots.start);
         let index = &mut self.keyspaces[usize::from(key.keyspace.0)];
         index.len += 1;
-        let entry =
-            Entry::new(key.place.hash_high(), location, 0).deferred(may_defer(memory, draft.fields.expires_at_ms));
+        let entry = Entry::new(key.place.hash_high(), location, 0)
+            .in_period(self.periods.current)
+            .deferred(may_defer(memory, draft.fields.expires_at_ms));
         index.slots[local].insert(&mut self.lines, key.place.hash_high(), entry);
         match draft.fields.expires_at_ms {
             Some(expiry_ms) if entry.is_deferred() => {
@@ -286,8 +287,8 @@ impl Store {
         memory.admit_change(growth, chain, old_span + old_charge)?;
         let location = self.write(memory, chain.queue, draft, value)?;
         self.free_record(memory, entry.location());
-        let frequency = entry.used().frequency();
-        self.repoint(memory, position, entry.moved(location, frequency), draft.fields.expires_at_ms);
+        let entry = entry.used(self.periods.current);
+        self.repoint(memory, position, entry.moved(location, entry.frequency()), draft.fields.expires_at_ms);
         Ok(())
     }
 
@@ -314,7 +315,12 @@ impl Store {
         self.remove_heap(memory, old_chain, heap_charge);
         self.add_heap(memory, chain, heap_charge);
         self.log.kill(memory, entry.location());
-        self.repoint(memory, position, entry.moved(location, entry.used().frequency()), expires_at_ms);
+        self.repoint(
+            memory,
+            position,
+            entry.moved(location, entry.frequency()).used(self.periods.current),
+            expires_at_ms,
+        );
         Ok(())
     }
 

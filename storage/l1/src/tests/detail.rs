@@ -41,22 +41,26 @@ fn footprints_sum_up_to_the_accounts() {
 }
 
 #[test]
-fn idle_time_runs_from_the_write_to_the_first_use() {
-    let mut rig = Rig::new(4_000_000);
-    rig.maintain(1);
-    rig.put(0, b"first", known(10)).unwrap();
-    rig.now_ms += 100_000;
-    rig.maintain(1);
-    rig.put(0, b"second", known(10)).unwrap();
-    assert_eq!(idle_s(&mut rig, b"first"), Some(100));
-    rig.now_ms += 5_000;
-    rig.maintain(1);
-    // Wherever the record is in its segment, it was written no later than the segment's end.
-    assert!((5..=60).contains(&idle_s(&mut rig, b"second").unwrap()));
-    assert!(rig.check(0, b"second", true));
-    assert!(idle_s(&mut rig, b"second").unwrap() >= 5, "a peek is not an access");
-    assert!(rig.check(0, b"second", false));
-    assert_eq!(idle_s(&mut rig, b"second"), Some(0));
+fn an_idle_time_is_never_overstated_and_at_least_half_of_the_truth() {
+    let (mut rig, mut used_ms) = (Rig::new(4_000_000), Vec::new());
+    for second in 0..10_000_usize {
+        if second % 50 == 0 {
+            rig.put(0, &used_ms.len().to_le_bytes(), known(10)).unwrap();
+            used_ms.push(rig.now_ms);
+            let (read, peeked) = (second * 7919 % 1009 % used_ms.len(), used_ms.len() / 2);
+            assert!(rig.check(0, &read.to_le_bytes(), false) && rig.check(0, &peeked.to_le_bytes(), true));
+            used_ms[read] = rig.now_ms;
+            for (number, at_ms) in used_ms.iter().enumerate() {
+                let (truth, shown) = ((rig.now_ms - at_ms) / 1000, idle_s(&mut rig, &number.to_le_bytes()).unwrap());
+                assert!((truth / 2..=truth).contains(&shown), "{shown} s for {truth} s");
+            }
+        }
+        rig.now_ms += 1000;
+        for store in &mut rig.stores {
+            store.advance_period(rig.now_ms);
+            store.merge_periods();
+        }
+    }
     assert_eq!(idle_s(&mut rig, b"none"), None);
 }
 
@@ -75,6 +79,7 @@ fn a_copied_record_keeps_its_age() {
         assert!(store.remove(memory, &key));
         rig.oracle.remove(&(0, old(number)));
     }
+    rig.stores.iter_mut().for_each(|store| store.advance_period(rig.now_ms));
     rig.now_ms += 50_000;
     rig.maintain(1);
     for round in 0..8000 {
@@ -82,7 +87,5 @@ fn a_copied_record_keeps_its_age() {
     }
     assert!(rig.memory.usage().statistics.compacted_items > 0, "{:?}", rig.memory.usage());
     let ages: Vec<u64> = (0..400).filter_map(|number| idle_s(&mut rig, &old(number))).collect();
-    // The last segment of each store was filled half before the pause and half after it.
-    let of_before = ages.iter().filter(|&&age| age == 50).count();
-    assert!(of_before * 2 > ages.len() && ages.len() > 50, "{ages:?}");
+    assert!(ages.iter().all(|age| *age == 50) && ages.len() > 50, "{ages:?}");
 }

@@ -15,6 +15,8 @@ pub struct Accepted {
 
 /// How much of a reply a difference covers. The functions get the command, Pinion's reply and the peer's.
 enum Scope {
+    /// Fields that only the peer has. The function removes them before anything is compared by position.
+    Extra(fn(&Command, &mut Reply, &mut Reply)),
     /// Parts: the function changes them in Pinion's reply to the peer's. The rest must still agree.
     Parts(fn(&Command, &mut Reply, &mut Reply)),
     /// The whole reply, if the function returns true. No data differs afterwards.
@@ -37,6 +39,13 @@ const AS_REDIS: &str = "Pinion follows Redis";
 const ACCEPTED: &[Accepted] = &[
     Accepted { feature: "The position in a script's error", reason: AS_REDIS, scope: Scope::Parts(script_position) },
     Accepted { feature: "Wording of some errors", reason: AS_REDIS, scope: Scope::Reply(is_reworded) },
+    Accepted {
+        feature: "The error for a wrong number of arguments in `redis.call`",
+        reason: "Pinion follows Valkey",
+        scope: Scope::Reply(|_, ours, theirs| {
+            ours.fails_with("args calling command") && theirs.fails_with("args calling Redis command")
+        }),
+    },
     Accepted {
         feature: "Errors of the hash field TTL commands",
         reason: AS_REDIS,
@@ -73,6 +82,11 @@ const ACCEPTED: &[Accepted] = &[
         feature: "A consumer's active time after DUMP and RESTORE",
         reason: "DUMP writes the format of Redis 7.0, which has no active time",
         scope: Scope::Parts(restored_active_time),
+    },
+    Accepted {
+        feature: "XINFO STREAM's fields from Redis 8",
+        reason: "Clients of Redis 7.4 read these replies by position",
+        scope: Scope::Extra(newer_stream_fields),
     },
     Accepted { feature: "XINFO STREAM", reason: "There is no radix tree", scope: Scope::Parts(radix_tree) },
     Accepted {
@@ -116,11 +130,23 @@ const ACCEPTED: &[Accepted] = &[
     },
 ];
 
+/// Removes the fields that only the peer has from its reply, and returns the differences that applied.
+pub fn remove_extras(command: &Command, ours: &mut Reply, theirs: &mut Reply) -> Vec<&'static Accepted> {
+    let applies = |accepted: &&Accepted| {
+        let Scope::Extra(remove) = accepted.scope else { return false };
+        let count = theirs.leaves().len();
+        remove(command, ours, theirs);
+        theirs.leaves().len() < count
+    };
+    ACCEPTED.iter().filter(applies).collect()
+}
+
 /// Applies the accepted differences to Pinion's reply and the peer's, which are not equal.
 pub fn explain(command: &Command, ours: &mut Reply, theirs: &mut Reply) -> Verdict {
     let mut verdict = Verdict::default();
     for accepted in ACCEPTED {
         let applies = match accepted.scope {
+            Scope::Extra(_) => false,
             Scope::Parts(align) => {
                 let before = ours.clone();
                 align(command, ours, theirs);
@@ -249,6 +275,20 @@ fn restored_active_time(command: &Command, ours: &mut Reply, theirs: &mut Reply)
 fn radix_tree(command: &Command, ours: &mut Reply, theirs: &mut Reply) {
     if command.name() == "XINFO STREAM" {
         adopt_field(ours, theirs, b"radix-tree-");
+    }
+}
+
+/// Removes the peer's fields about idempotent producers, unless Pinion has them too, and its `nacked-count`.
+fn newer_stream_fields(command: &Command, ours: &mut Reply, theirs: &mut Reply) {
+    const STARTS: [&[u8]; 4] = [b"idmp-", b"pids-", b"iids-", b"nacked-"];
+    if command.name() == "XINFO STREAM" {
+        visit(ours, theirs, &mut |ours, theirs| {
+            let is_extra =
+                |name: &Reply| STARTS.iter().any(|it| name.text.starts_with(it)) && !ours.items.contains(name);
+            while let Some(at) = theirs.items.iter().position(is_extra) {
+                theirs.items.drain(at..at + 2);
+            }
+        });
     }
 }
 

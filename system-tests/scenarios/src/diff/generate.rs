@@ -4,7 +4,7 @@ use harness::template::{Template, Vocabulary};
 
 use super::play::is_guided;
 use super::step::{Command, Step};
-use super::templates::{FAMILIES, SETTINGS};
+use super::templates::{FAMILIES, REDIS_FAMILY, SETTINGS};
 use super::words::{Words, is_key};
 
 const SCRIPTS: [&str; 3] = [
@@ -33,15 +33,17 @@ pub struct Generator<'a> {
 }
 
 impl Grammar {
-    pub fn parse() -> Grammar {
-        let families = FAMILIES.iter().map(|family| {
-            let sums = family.templates.iter().scan(0, |sum, (weight, text)| {
-                *sum += weight;
-                Some((*sum, Template::parse(text)))
+    /// Includes the commands that only Redis has if their family is the `chosen` one.
+    pub fn parse(chosen: Option<&str>) -> Grammar {
+        let families =
+            FAMILIES.iter().chain(Some(&REDIS_FAMILY).filter(|family| Some(family.name) == chosen)).map(|family| {
+                let sums = family.templates.iter().scan(0, |sum, (weight, text)| {
+                    *sum += weight;
+                    Some((*sum, Template::parse(text)))
+                });
+                let setup = family.setup.iter().map(|text| Template::parse(text)).collect();
+                ParsedFamily { name: family.name, setup, templates: sums.collect() }
             });
-            let setup = family.setup.iter().map(|text| Template::parse(text)).collect();
-            ParsedFamily { name: family.name, setup, templates: sums.collect() }
-        });
         Grammar(families.collect())
     }
 }
@@ -125,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_seed_fixes_its_steps() {
-        let grammar = Grammar::parse();
+        let grammar = Grammar::parse(None);
         let steps = |seed| Generator::new(&grammar, seed).steps(None, 100);
         assert_eq!(steps(5), steps(5));
         assert_ne!(steps(5), steps(6));
@@ -134,9 +136,9 @@ mod tests {
     /// A new data command must get a template, or be listed here.
     #[test]
     fn every_data_command_of_valkey_has_a_template() {
-        const NOT_IN_VALKEY: &str = "DELEX DIGEST VDEL VGET VSET XACKDEL XDELEX INVALIDATE TAG";
-        const NOT_ABOUT_DATA: &str = "PFDEBUG PFSELFTEST WAIT WAITAOF HELP FREQ IDLETIME REFCOUNT";
-        let grammar = Grammar::parse();
+        const NOT_IN_VALKEY: &str = "DELEX DIGEST VDEL VGET VSET XACKDEL XDELEX INVALIDATE TAG XIDMPRECORD";
+        const NOT_ABOUT_DATA: &str = "PFDEBUG PFSELFTEST WAIT WAITAOF HELP FREQ IDLETIME REFCOUNT MIGRATE CLUSTERSCAN";
+        let grammar = Grammar::parse(Some(REDIS_FAMILY.name));
         let mut generator = Generator::new(&grammar, 1);
         let templates = grammar.0.iter().flat_map(|family| &family.templates);
         let names: HashSet<String> = templates

@@ -38,7 +38,7 @@ use self::generate::{Generator, Grammar};
 use self::play::Play;
 use self::servers::Servers;
 use self::summary::Summary;
-use self::templates::FAMILIES;
+use self::templates::{FAMILIES, REDIS_FAMILY};
 
 /// Flags of `pinion-bench diff`.
 #[derive(Args)]
@@ -47,7 +47,7 @@ pub struct Options {
     /// Pinion binary to start on free loopback ports
     #[arg(long, value_name = "PATH")]
     server: PathBuf,
-    /// The server to compare with: valkey-server 9.1 or later
+    /// The server to compare with: valkey-server 9.1 or later, or for --family redis, redis-server 8.8 or later
     #[arg(long, value_name = "PATH")]
     peer: PathBuf,
     #[command(flatten)]
@@ -59,14 +59,14 @@ pub struct Options {
     #[arg(long, value_parser = value_parser!(u8).range(1..=2))]
     cores: Option<u8>,
     /// Draw commands only from this family [default: each seed chooses]
-    #[arg(long, value_parser = PossibleValuesParser::new(FAMILIES.iter().map(|family| family.name)))]
+    #[arg(long, value_parser = PossibleValuesParser::new(FAMILIES.iter().chain([&REDIS_FAMILY]).map(|it| it.name)))]
     family: Option<String>,
 }
 
 /// Runs the seeds; an error if a reply or a dataset differs in a way that is not accepted.
 pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     let mut servers = Servers::start(options)?;
-    let (grammar, mut summary) = (Grammar::parse(), Summary::new(options.seeds.count()));
+    let (grammar, mut summary) = (Grammar::parse(options.family.as_deref()), Summary::new(options.seeds.count()));
     for seed in (0..options.seeds.count()).map(|index| options.seeds.at(index)) {
         let outcome = run_seed(options, seed, &grammar, &mut servers, &mut summary);
         // SIGINT reaches the servers too, so the result of an interrupted seed is meaningless.

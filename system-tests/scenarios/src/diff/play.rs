@@ -211,6 +211,7 @@ impl<'a> Play<'a> {
     fn judge(&mut self, command: &Command, [mut ours, mut theirs]: [Reply; 2], population: Option<Reply>) {
         self.count(ours.is_error());
         let skew_ms = self.clock.now() / 1_000_000 + 1;
+        self.findings.accepted.extend(accepted::remove_extras(command, &mut ours, &mut theirs));
         reconcile(command, [&mut ours, &mut theirs], skew_ms, population.as_ref());
         if ours == theirs {
             return;

@@ -1,7 +1,7 @@
 //! The commands of the differential test, in the notation of [`harness::template`], each with its weight in its
 //! family. The soak test draws from them too, with its own words: see `COMMON` in `soak/templates.rs`.
 //!
-//! Absent on purpose: commands and options that Valkey does not have.
+//! Only [`REDIS_FAMILY`] has commands and options that Valkey lacks.
 
 /// Commands on one data type.
 pub struct Family {
@@ -46,6 +46,29 @@ pub const FAMILIES: &[Family] = &[
         templates: KEY,
     },
 ];
+
+/// Commands of Redis 8.8. It is drawn only on request, since it needs that peer. The IDs of `stream:retries` are far in
+/// the future, so that both servers generate the same ones, and no message is forgotten for its age.
+pub const REDIS_FAMILY: Family = Family {
+    name: "redis",
+    setup: &["XADD stream:retries 9000000000000-0 f v"],
+    templates: &[
+        (4, "SET $num ($int|$float) [EX $secs]"),
+        (12, "INCREX $num [BYINT $int] [LBOUND $int] [UBOUND $int] [SATURATE] [EX $secs|PXAT $at_ms|PERSIST] [|ENX]"),
+        (8, "INCREX $num BYFLOAT $float [LBOUND $float] [UBOUND $float] [SATURATE] [PX $ms|EXAT $at] [|ENX]"),
+        (2, "INCREX $num {BYINT $int|BYFLOAT $float|LBOUND $int|SATURATE|ENX|PERSIST|EX $secs}"),
+        (6, "(GET|GET|PEXPIRETIME|DEL) $num"),
+        (8, "XADD stream:1 $next_id f v"),
+        (6, "XREADGROUP GROUP $group $consumer COUNT 2 STREAMS stream:1 (>|>|0)"),
+        (10, "XNACK stream:1 $group (SILENT|FAIL|FATAL) IDS # {= $id} [|RETRYCOUNT $count] [FORCE]"),
+        (8, "XPENDING stream:1 $group [- + 100 [$consumer]]"),
+        (3, "(XCLAIM stream:1 $group $consumer 0 {$id}|XAUTOCLAIM stream:1 $group $consumer 1000000000 - COUNT 2)"),
+        (2, "(XACK stream:1 $group {$id}|XINFO CONSUMERS stream:1 $group)"),
+        (14, "XADD stream:retries NOMKSTREAM (IDMP $consumer $count|IDMPAUTO $consumer) [MAXLEN 5] * f $count"),
+        (1, "XCFGSET (stream:retries|missing) [IDMP-DURATION (5000|9000|0|86401)] [IDMP-MAXSIZE $count]"),
+        (2, "XINFO STREAM stream:retries"),
+    ],
+};
 
 const STRING: &[(u64, &str)] = &[
     (8, "SET $str $v [NX|XX|IFEQ $m] [GET] [EX $secs|PX $ms|EXAT $at|PXAT $at_ms|KEEPTTL]"),

@@ -81,8 +81,9 @@ pub struct Words {
 
 /// Whether an argument is one of the keys that templates use.
 pub fn is_key(arg: &[u8]) -> bool {
-    const OTHER_KEYS: [&str; 9] = [
+    const OTHER_KEYS: [&str; 10] = [
         "missing",
+        "stream:retries",
         "other-type",
         "sorted:set",
         "sorted:result",

@@ -150,6 +150,9 @@ pub const SHARED: &[Row] = &[
         "ERR NOGROUP UNBLOCKED",
     ),
     (1, "(RESTORE|RESTORE-ASKING) $str 0 $blob REPLACE", "", "ERR"),
+    // No server can listen on port 0.
+    (1, "MIGRATE 127.0.0.1 0 $str 0 100 [COPY]", "simple", "ERR IOERR TRYAGAIN"),
+    (1, "CLUSTERSCAN 0", "", "ERR"),
     (1, "PINION EXPORT $key", "array nil", ""),
     (1, "PINION MARK $str $word", "ok", "ERR"),
     (1, "PINION (IMPORT|SSD-STORE) $str 0 $number $word", "", "ERR"),
@@ -284,7 +287,7 @@ pub const RARE: &[Row] = &[
     (1, "PINION CONSISTENCY", "map array", "ERR"),
     (1, "PINION FETCH $word $number", "array nil", "ERR"),
     (1, "PINION MOVE-SHARD (0|1|7|999|x) (0|1|999|x)", "ok", "ERR"),
-    (1, "BGSAVE [SCHEDULE|now]", "simple", "ERR"),
+    (1, "BGSAVE [SCHEDULE|CANCEL|now]", "simple", "ERR"),
     (1, "BGREWRITEAOF", "", "ERR"),
     (1, "(REPLICAOF|SLAVEOF) (NO ONE|localhost x)", "ok", "ERR"),
     (1, "REPLCONF (listening-port 1|capa eof capa psync2|ip-address x)", "ok", ""),

@@ -640,7 +640,7 @@ pub(crate) mod tests {
         let commands = Command::all().iter().filter(|command| command.spec().group == "cluster");
         let commands: Vec<_> =
             commands.filter(|command| !["cluster", "cluster|help"].contains(&command.name())).collect();
-        assert_eq!(commands.len(), 34);
+        assert_eq!(commands.len(), 35);
         for command in commands {
             let args = " 0".repeat(command.shape().args_min as usize - 1 - command.name().matches('|').count());
             let request = format!("{}{args}", command.name().replace('|', " "));

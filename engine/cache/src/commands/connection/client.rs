@@ -387,6 +387,8 @@ mod tests {
         rig.check(&[("MGET key:1 key:2 key:3", "['1' '2' '3']"), ("OBJECT FREQ key:1", ":0")]);
         rig.check(&[("TOUCH key:1 key:2 key:3", ":3"), ("TOUCH key:3", ":1")]);
         rig.check(&[("OBJECT FREQ key:1", ":1"), ("OBJECT FREQ key:2", ":1"), ("OBJECT FREQ key:3", ":2")]);
+        let script = "EVAL redis.call('touch',KEYS[1])redis.call('get',KEYS[1]) 1 key:1";
+        rig.check(&[(script, "nil"), ("OBJECT FREQ key:1", ":2")]);
     }
 
     #[test]

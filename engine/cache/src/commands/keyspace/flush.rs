@@ -91,9 +91,10 @@ pub(crate) const FLUSHALL: Spec = Spec { name: "flushall", summary: "Deletes all
 
 pub(crate) fn flushall(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     check_mode(call)?;
+    cache.dataset.shards.propagate_in(cache.clients.get(call.client).database());
     cache.shards.clear_all();
     views::count_unowned_keys(cache);
-    if let Some(wait) = cache.save_after_flush(Protocol::Resp) {
+    if let Some(wait) = cache.save_after_flush(Protocol::Resp, None) {
         return Ok(Outcome::Job(Box::new(Job::flush_save(wait))));
     }
     reply.ok();
@@ -125,6 +126,7 @@ pub(crate) fn swapdb(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     if databases.iter().any(|&database| database >= DATABASE_COUNT) {
         return Err(CommandError::text("ERR DB index is out of range"));
     }
+    cache.dataset.shards.propagate_in(cache.clients.get(call.client).database());
     cache.shards.swap(databases);
     reply.ok();
     Ok(())

@@ -1,9 +1,11 @@
 //! Commands that work on keys of any type. This file has DEL, UNLINK, EXISTS, TOUCH and TYPE.
 
+pub(crate) mod cluster_scan;
 pub(crate) mod dump;
 pub(crate) mod edge;
 pub(crate) mod expire;
 pub(crate) mod flush;
+pub(crate) mod migrate;
 pub(crate) mod object;
 pub(crate) mod rename;
 pub(crate) mod scan;
@@ -79,7 +81,7 @@ pub(crate) const TOUCH: Spec = Spec {
     syntax: "key [key ...]",
     since: "3.2.1",
     summary: "Marks keys as accessed and returns how many exist.",
-    flags: flag::READONLY | flag::FAST | flag::ALWAYS_TOUCH,
+    flags: flag::READONLY | flag::FAST,
     ..EXISTS
 };
 
@@ -87,7 +89,7 @@ pub(crate) fn touch(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_
     call.check_keys(1)?;
     let mut found = 0;
     for_each_key(dataset, call, 1, |dataset, key, _| {
-        found += i64::from(dataset.read(key).is_some());
+        found += i64::from(dataset.always_touch(key));
         Ok(())
     })?;
     reply.integer(found);

@@ -258,8 +258,11 @@ mod tests {
         let mut rig = Rig::new().in_memory();
         rig.maintain();
         rig.check(&[("SET k v", "+OK"), ("OBJECT FREQ k", ":0"), ("OBJECT REFCOUNT k", ":1")]);
-        rig.advance_ms(3000);
-        rig.maintain();
+        // The idle time counts from the first sample after the write.
+        for _ in 0..4 {
+            rig.advance_ms(1000);
+            rig.sample();
+        }
         rig.check(&[
             ("TTL k", "..."),
             ("TYPE k", "..."),

@@ -2,14 +2,14 @@
 //!
 //! A cursor encodes a slot and a position in that slot's hash order. A full iteration therefore returns every key that
 //! exists throughout it, even if the index grows or splits in the meantime. With `l2-scan`, the iteration continues on
-//! the SSD, whose cursors are above those of memory.
+//! the SSD.
 
 use item::Keyspace;
 use keyspace::{CoreSet, SSD_CURSOR, Shards, SsdScan, Type};
 use protocol::{Arg, Reply, Version};
 
 use crate::cluster::HiddenKeys;
-use crate::dispatch::{Cache, Call, CommandError, Gather, Job, JobState, Outcome, SLICE_KEYS};
+use crate::dispatch::{Cache, Call, CommandError, CursorForm, Gather, Job, JobState, Outcome, SLICE_KEYS};
 use crate::spec::{Command, Keys, Spec, category, flag};
 use crate::text::glob::{self, Case};
 use crate::text::number;
@@ -31,6 +31,8 @@ pub(crate) struct Options {
     pattern: Option<Vec<u8>>,
     pub count: usize,
     only_type: Option<Vec<u8>>,
+    /// The slots of a CLUSTERSCAN.
+    pub slots: Option<std::ops::Range<u16>>,
     /// Whether NOVALUES or NOSCORES was given.
     pub has_keyword: bool,
 }
@@ -41,6 +43,7 @@ struct ScanCall {
     keyspace: Keyspace,
     options: Options,
     visit: Progress,
+    form: CursorForm,
 }
 
 /// The progress of a SCAN call.
@@ -74,16 +77,27 @@ pub(crate) const SCAN: Spec = Spec {
 
 pub(crate) fn scan(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     let cursor = cursor(call.arg(1)).ok_or(INVALID_CURSOR)?;
-    let options = Options::parse(call.args_from(2), None)?;
+    run(cache, call, cursor, Options::parse(call.args_from(2), None)?, CursorForm::default(), reply)
+}
+
+pub(super) fn run(
+    cache: &mut Cache,
+    call: &Call<'_>,
+    cursor: u64,
+    options: Options,
+    form: CursorForm,
+    reply: &mut Reply<'_>,
+) -> Result<Outcome, CommandError> {
+    let cursor = cache.shards.decode_cursor(cursor, cache.has_tiers());
     check_ssd_is_readable(cache, call)?;
     if let Some(scan) = SsdScan::at(cursor).filter(|_| scans_ssd(cache)) {
         // Each call reads the SSD, so it returns at least the keys that one read typically has.
         let count = options.count.max(STEP_KEYS);
         let filter = move |key: &[u8], kind| options.is_of_type(|| kind) && options.matches(key);
-        return Ok(Outcome::Job(Box::new(Job::ssd_scan(call.keyspace, scan, Box::new(filter), count))));
+        return Ok(Outcome::Job(Box::new(Job::ssd_scan(call.keyspace, scan, Box::new(filter), count, form))));
     }
     let visit = Progress { next: cursor, left: options.count, ..Progress::default() };
-    ScanCall { keyspace: call.keyspace, options, visit }.advance(cache, reply)
+    ScanCall { keyspace: call.keyspace, options, visit, form }.advance(cache, reply)
 }
 
 pub(crate) const KEYS: Spec = Spec {
@@ -205,7 +219,7 @@ impl ScanCall {
         }
         let next = if *next == 0 && scans_ssd(cache) { SSD_CURSOR } else { *next };
         reply.array(2);
-        reply.bulk(itoa::Buffer::new().format(next).as_bytes());
+        self.form.write(cache.shards.encode_cursor(next, cache.has_tiers()), reply);
         reply.array(*found_count);
         reply.raw(found);
         Ok(Outcome::Done)
@@ -227,9 +241,9 @@ impl ScanCall {
             });
             visit.has_moved = next.is_none();
             let Some(next) = next else { return };
-            visit.next = next;
+            visit.next = options.slots.as_ref().map_or(next, |slots| shards.skip_to_slots(next, slots));
             if visit.next == 0 || shards.owner_of_cursor(visit.next) != Some(shards.core()) {
-                visit.left -= visited;
+                visit.left = visit.left.saturating_sub(visited);
                 return;
             }
             // Deduct the full step from the budget even if fewer keys were found, because skipping expired keys costs
@@ -246,6 +260,7 @@ impl ScanCall {
 impl Options {
     pub fn matches(&self, name: &[u8]) -> bool {
         self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name, Case::Sensitive))
+            && self.slots.as_ref().is_none_or(|slots| slots.contains(&keyspace::slot(name)))
     }
 
     fn is_of_type(&self, kind: impl FnOnce() -> Option<Type>) -> bool {
@@ -256,7 +271,7 @@ impl Options {
     /// Parses the options. `word` is the extra keyword of HSCAN or ZSCAN (NOVALUES or NOSCORES). TYPE is accepted only
     /// if `word` is `None`.
     pub fn parse(mut args: &[Arg<'_>], word: Option<&str>) -> Result<Options, CommandError> {
-        let mut options = Options { pattern: None, count: 10, only_type: None, has_keyword: false };
+        let mut options = Options { pattern: None, count: 10, only_type: None, slots: None, has_keyword: false };
         while let [name, rest @ ..] = args {
             let name = name.bytes();
             if word.is_some_and(|word| !word.is_empty() && name.eq_ignore_ascii_case(word.as_bytes())) {

@@ -289,7 +289,8 @@ mod tests {
         rig.cache().settings.min_replicas_to_write = 1;
         rig.cache().modes_mut().set(crate::modes::cache_mode::WRITES_REFUSED, true);
         assert_eq!(rig.resume(&mut blocked).as_deref(), Some(":1"));
-        rig.check(&[("INCR b", "-NOREPLICAS Not enough good replicas to write.")]);
+        let refused = "-NOREPLICAS Not enough good replicas to write.";
+        rig.check(&[("INCR b", refused), ("EVAL '#!lua\nreturn 1' 0", refused), ("EVAL 'return 1' 0", ":1")]);
     }
 
     #[test]

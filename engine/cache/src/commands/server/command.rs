@@ -318,7 +318,7 @@ mod tests {
             ),
             (
                 "COMMAND LIST FILTERBY PATTERN *incr*",
-                "['incr' 'incrby' 'incrbyfloat' 'hincrby' 'hincrbyfloat' 'zincrby']",
+                "['incr' 'incrby' 'incrbyfloat' 'increx' 'hincrby' 'hincrbyfloat' 'zincrby']",
             ),
             ("COMMAND LIST FILTERBY PATTERN config|*t", "['config|get' 'config|set' 'config|resetstat']"),
             ("COMMAND LIST FILTERBY MODULE x", "[]"),

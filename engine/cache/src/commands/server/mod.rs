@@ -136,7 +136,7 @@ pub(crate) fn save(cache: &mut Cache, _: &Call<'_>, _: &mut Reply<'_>) -> Result
 pub(crate) const BGSAVE: Spec = Spec {
     name: "bgsave",
     arity: -1,
-    syntax: "[SCHEDULE]",
+    syntax: "[operation: SCHEDULE | CANCEL]",
     flags: flag::ADMIN | flag::NOSCRIPT | flag::BORROWS_ALL,
     summary: "Starts saving a snapshot of all databases in the background.",
     complexity: "O(1)",
@@ -148,6 +148,10 @@ pub(crate) fn bgsave(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) 
     let may_wait = match call.args_from(1) {
         [] => false,
         [word] if word.bytes().eq_ignore_ascii_case(b"schedule") => true,
+        [word] if word.bytes().eq_ignore_ascii_case(b"cancel") => {
+            const NO_SAVE: &str = "ERR Background saving is currently not in progress or scheduled";
+            return cache.saves.cancel().map(|status| reply.simple(status)).ok_or(CommandError::text(NO_SAVE));
+        }
         _ => return Err(CommandError::SYNTAX),
     };
     if may_wait && cache.saves.current().is_some() && cache.saves.is_for_replicas() {

@@ -8,25 +8,29 @@ use crate::spec::{Spec, flag};
 pub(crate) const SHUTDOWN: Spec = Spec {
     name: "shutdown",
     arity: -1,
-    syntax: "[abort-selector: save-selector-block: [save-selector: NOSAVE | SAVE] [NOW] [FORCE] | ABORT]",
+    syntax: "[abort-selector: save-selector-block: [save-selector: NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] \
+             | ABORT]",
     flags: flag::ADMIN | flag::NOSCRIPT | flag::LOADING | flag::STALE | flag::NO_MULTI | flag::ALLOW_BUSY,
     summary: "Stops the server, optionally saving a snapshot first.",
     ..Spec::PLAIN
 };
 
 pub(crate) fn shutdown(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let [mut save, mut nosave, mut abort, mut force, mut now] = [false; 5];
+    let [mut save, mut nosave, mut abort, mut force, mut now, mut safe, mut failover] = [false; 7];
     for option in call.args_from(1) {
         match option.bytes().to_ascii_lowercase().as_slice() {
             b"save" => save = true,
             b"nosave" => nosave = true,
             b"abort" => abort = true,
             b"now" => now = true,
+            b"safe" => safe = true,
+            // A primary in a cluster always hands over to a replica.
+            b"failover" => failover = true,
             b"force" => force = true,
             _ => return Err(CommandError::SYNTAX),
         }
     }
-    if save && nosave || abort && (save || nosave || now || force) {
+    if save && nosave || abort && (save || nosave || now || force || safe || failover) {
         return Err(CommandError::SYNTAX);
     }
     if abort {
@@ -35,6 +39,9 @@ pub(crate) fn shutdown(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         }
         reply.ok();
         return Ok(());
+    }
+    if safe && !force && cache.cluster.membership.as_ref().is_some_and(|it| it.cluster_state.slots().next().is_some()) {
+        return Err(CommandError::text("ERR Errors trying to SHUTDOWN. This node serves slots; fail it over first"));
     }
     let saves = if save { Some(true) } else { nosave.then_some(false) };
     cache.effects.push(Effect::Stop { client: call.client, saves, is_forced: force, is_immediate: now });

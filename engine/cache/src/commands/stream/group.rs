@@ -340,8 +340,8 @@ pub(crate) fn xpending(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply
         found.into_iter().try_for_each(|(id, pending)| {
             out.array(4);
             id::reply_id(out, id);
-            out.bulk(&pending.consumer);
-            out.integer(now_ms.saturating_sub(pending.delivered_ms) as i64);
+            out.bulk(pending.owner().unwrap_or_default());
+            out.integer(pending.owner().map_or(-1, |_| now_ms.saturating_sub(pending.delivered_ms) as i64));
             out.integer(pending.count as i64);
             out.check(REPLY_TOO_LARGE)
         })
@@ -363,7 +363,7 @@ fn reply_summary(dataset: &mut Dataset, key: &Key<'_>, name: &[u8], reply: &mut 
     };
     id::reply_id(reply, first);
     id::reply_id(reply, last);
-    let busy = || group.consumers().filter(|(_, consumer)| consumer.pending_len() > 0);
+    let busy = || group.visible_consumers().1.filter(|(_, consumer)| consumer.pending_len() > 0);
     reply.array(busy().count());
     for (name, consumer) in busy() {
         reply.array(2);

@@ -5,7 +5,9 @@ mod claim;
 mod deliver;
 pub(crate) mod group;
 mod id;
+pub(crate) mod idempotence;
 pub(crate) mod read;
+pub(crate) mod release;
 mod trim;
 pub(crate) mod xinfo;
 
@@ -39,7 +41,8 @@ pub(crate) const READ: Spec = Spec {
 pub(crate) const XADD: Spec = Spec {
     name: "xadd",
     arity: -5,
-    syntax: "key [NOMKSTREAM] [condition: KEEPREF | DELREF | ACKED] [trim: <strategy: MAXLEN | MINID> \
+    syntax: "key [NOMKSTREAM] [condition: KEEPREF | DELREF | ACKED] [idempotence: IDMPAUTO pid | idmp: IDMP pid iid] \
+             [trim: <strategy: MAXLEN | MINID> \
              [operator: = | ~] threshold [LIMIT count]] <id-selector: auto-id: * | id> field value [field value ...]",
     flags: flag::WRITE | flag::DENYOOM | flag::FAST,
     keys: Keys::one(ACCESS_UPDATE),
@@ -54,6 +57,11 @@ pub(crate) fn xadd(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>
     let options = Options::parse(dataset, call, true)?;
     let [id, fields @ ..] = options.rest else { return Err(CommandError::arity(call.command)) };
     let new_id = NewId::parse(id.bytes())?;
+    // Redis propagates a new message with its ID, and a retry without.
+    if options.sender.is_some() && (id.bytes() == b"*") == dataset.is_replaying() {
+        const HAS_ID: &str = "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs";
+        return if dataset.is_replaying() { Ok(()) } else { Err(CommandError::text(HAS_ID)) };
+    }
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
         return Err(CommandError::arity(call.command));
     }
@@ -63,6 +71,15 @@ pub(crate) fn xadd(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>
     let key = call.key();
     let stream = dataset.peek_stream(&key)?;
     stream.inspect(|stream| stream.prefetch_end());
+    let message = options.sender.map(|sender| (sender.0, sender.message(fields)));
+    let names = message.as_ref().map(|(producer, message)| [*producer, message]);
+    if let Some((names, producers)) = names.zip(stream.and_then(Stream::producers))
+        && let Some(first) = producers.find(names, dataset.now.unix_ms).filter(|_| !dataset.is_replaying())
+    {
+        producers.duplicates.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        id::reply_id(reply, first);
+        return Ok(());
+    }
     let last_id = stream.map(|stream| stream.last_id);
     if last_id.is_none() && options.only_existing {
         reply.null();
@@ -75,9 +92,13 @@ pub(crate) fn xadd(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>
     let id = new_id.resolve(last_id, dataset.now.unix_ms).ok_or(CommandError::text(
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
-    let planned = options.trim.map(|trim| trim.plan_if_long(dataset, call, Some((id, fields)))).transpose()?.flatten();
+    let planned =
+        options.trim.map(|trim| trim.plan_if_long(dataset, call, Some((id, fields, names)))).transpose()?.flatten();
     let id = planned.as_ref().and_then(|(planned, _)| planned.added).unwrap_or(id);
-    with_names(fields, |fields| dataset.edit_stream(&key, &[StreamEdit::Add { id, fields }]))?;
+    with_names(fields, |fields| match names {
+        None => dataset.edit_stream(&key, &[StreamEdit::Add { id, fields }]),
+        Some(names) => dataset.edit_stream(&key, &[StreamEdit::Add { id, fields }, StreamEdit::Remember { names, id }]),
+    })?;
     if let Some(trim) = options.trim {
         trim.run(dataset, &key, planned)?;
     }

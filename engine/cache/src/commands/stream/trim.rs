@@ -7,6 +7,7 @@ use item::Key;
 use keyspace::{Built, ConsumerGroup, ENTRY_EDIT_WORK, LOOKUP_WORK, Source, Stepper, Stream, StreamEdit, StreamId};
 use protocol::Arg;
 
+use super::idempotence::Sender;
 use crate::commands::stream::id::parse;
 use crate::commands::stream::{DeletePolicy, edited};
 use crate::dispatch::steps::AT_ONCE_WORK_MAX;
@@ -15,11 +16,6 @@ use crate::text::number;
 
 /// The most IDs in one propagated XACK or XDEL.
 const IDS_PER_COMMAND_MAX: usize = 512;
-
-/// The error for XADD's idempotency options. A stream does not record its producers' message IDs, so it cannot detect
-/// duplicates.
-const NO_IDEMPOTENCE: CommandError =
-    CommandError::text("ERR XADD IDMP and IDMPAUTO are not supported: add the entry without them");
 
 /// The trimming threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,13 +50,16 @@ pub(crate) struct Removal {
     pending: Vec<(Vec<u8>, Vec<StreamId>)>,
 }
 
+/// An entry's ID and fields, and the IDs of its idempotent producer and message.
+type NewEntry<'a> = (StreamId, &'a [Arg<'a>], Option<[&'a [u8]; 2]>);
+
 impl Trim {
     /// Computes the trim in steps if it may remove much. `added` is the entry that XADD is about to add.
     pub fn plan_if_long(
         self,
         dataset: &Dataset,
         call: &Call<'_>,
-        added: Option<(StreamId, &[Arg<'_>])>,
+        added: Option<NewEntry<'_>>,
     ) -> Result<Option<(Removal, Built)>, CommandError> {
         let Some(stream) = dataset.peek_stream(&call.key())? else { return Ok(None) };
         let work = self.work(stream);
@@ -68,11 +67,15 @@ impl Trim {
             return Ok(None);
         }
         let owned = |fields: &[Arg<'_>]| Vec::from_iter(fields.iter().map(|field| field.bytes().to_vec()));
-        let (added, limits) = (added.map(|(id, fields)| (id, owned(fields))), dataset.settings.stream_packing());
+        let sender = added.and_then(|(id, _, names)| Some((id, names?.map(<[u8]>::to_vec))));
+        let (added, limits) = (added.map(|(id, fields, _)| (id, owned(fields))), dataset.settings.stream_packing());
         let planned = dataset.steps(call).compute(&[Source::Stream(stream)], work, move |sources, stepper| {
             let fields: Vec<&[u8]> = added.iter().flat_map(|(_, fields)| fields).map(Vec::as_slice).collect();
             let add = added.as_ref().map(|(id, _)| StreamEdit::Add { id: *id, fields: &fields });
-            let stream = sources[0].stream().edited(add.as_slice(), limits, stepper);
+            let remember = sender
+                .as_ref()
+                .map(|(id, [producer, message])| StreamEdit::Remember { names: [producer, message], id: *id });
+            let stream = sources[0].stream().edited(&Vec::from_iter(add.into_iter().chain(remember)), limits, stepper);
             let removal = Removal { added: added.as_ref().map(|(id, _)| *id), ..self.select(&stream, stepper) };
             let edits = removal.edits();
             let trimmed = if edits.is_empty() { Built::Empty } else { edited(&stream, &edits, limits, stepper) };
@@ -213,6 +216,7 @@ pub(crate) struct Options<'a> {
     pub trim: Option<Trim>,
     /// NOMKSTREAM.
     pub only_existing: bool,
+    pub sender: Option<Sender<'a>>,
     pub rest: &'a [Arg<'a>],
 }
 
@@ -220,7 +224,7 @@ impl<'a> Options<'a> {
     pub fn parse(dataset: &Dataset, call: &Call<'a>, adds: bool) -> Result<Options<'a>, CommandError> {
         let mut args = call.args_from(2);
         let (mut bound, mut is_approximate, mut limit, mut only_existing) = (None, false, None, false);
-        let mut references = None;
+        let (mut references, mut sender) = (None, None);
         while let [word, rest @ ..] = args {
             match (word.bytes().to_ascii_lowercase().as_slice(), rest) {
                 (name @ (b"maxlen" | b"minid"), [_, ..]) => {
@@ -250,7 +254,12 @@ impl<'a> Options<'a> {
                 (b"keepref", _) if references.is_none() => (references, args) = (Some(DeletePolicy::Keep), rest),
                 (b"delref", _) if references.is_none() => (references, args) = (Some(DeletePolicy::Delete), rest),
                 (b"acked", _) if references.is_none() => (references, args) = (Some(DeletePolicy::OnlyAcked), rest),
-                (b"idmp" | b"idmpauto", _) if adds => return Err(NO_IDEMPOTENCE),
+                (b"idmp", [producer, message, after @ ..]) if adds => {
+                    (sender, args) = (Some(Sender::new(sender, producer.bytes(), Some(message.bytes()))?), after)
+                }
+                (b"idmpauto", [producer, after @ ..]) if adds => {
+                    (sender, args) = (Some(Sender::new(sender, producer.bytes(), None)?), after)
+                }
                 _ if adds => break,
                 _ => return Err(CommandError::SYNTAX),
             }
@@ -274,6 +283,7 @@ impl<'a> Options<'a> {
         Ok(Options {
             trim: bound.map(|bound| Trim { bound, references, is_approximate, limit }),
             only_existing,
+            sender,
             rest: args,
         })
     }
@@ -358,13 +368,10 @@ mod tests {
 
     #[test]
     fn conflicting_and_unsupported_options_are_rejected() {
-        let unsupported = "-ERR XADD IDMP and IDMPAUTO are not supported: add the entry without them";
         check(&[
             ("XADD s KEEPREF DELREF 1 a b", "-ERR Invalid stream ID specified as stream command argument"),
             ("XTRIM s MAXLEN 1 ACKED ACKED", "-ERR syntax error"),
             ("XTRIM s ACKED LIMIT 0", "-ERR syntax error, XTRIM must be called with a trimming strategy"),
-            ("XADD s IDMP producer 1 * a b", unsupported),
-            ("XADD s IDMPAUTO producer * a b", unsupported),
             ("EXISTS s", ":0"),
         ]);
     }

@@ -75,7 +75,7 @@ pub(crate) fn stream(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'
     };
     let count = count.map(|count| if count == 0 { usize::MAX } else { count });
     let listed = |len: usize| count.map_or(0, |count| count.min(len));
-    let of_group = |(_, group): (_, &ConsumerGroup)| group.consumers().len() + 2 * listed(group.pending_len());
+    let of_group = |(_, group): (_, &ConsumerGroup)| group.visible_consumers().0 + 2 * listed(group.pending_len());
     let returned = count.map_or(0, |_| listed(stream.len()) + stream.groups().map(of_group).sum::<usize>());
     let cost = Cost { work: 4 * returned, ..Cost::of(returned) };
     reply_in_steps(reply, &[Source::Stream(stream)], cost, move |it, out| write_stream(it[0].stream(), count, out))
@@ -83,7 +83,7 @@ pub(crate) fn stream(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'
 
 /// With a `count`, writes the FULL form.
 fn write_stream(stream: &Stream, count: Option<usize>, reply: &mut Output<'_, '_>) -> Result<(), CommandError> {
-    reply.map(if count.is_some() { 9 } else { 10 });
+    reply.map(if count.is_some() { 9 } else { 10 } + stream.producers().map_or(0, |_| 6));
     field(reply, "length", stream.len() as u64);
     field(reply, "radix-tree-keys", stream.block_count() as u64);
     field(reply, "radix-tree-nodes", stream.block_count() as u64 + 1);
@@ -91,6 +91,14 @@ fn write_stream(stream: &Stream, count: Option<usize>, reply: &mut Output<'_, '_
     id_field(reply, "max-deleted-entry-id", stream.deleted_id);
     field(reply, "entries-added", stream.added);
     id_field(reply, "recorded-first-entry-id", stream.first_id().unwrap_or_default());
+    if let Some(producers) = stream.producers() {
+        field(reply, "idmp-duration", producers.retention.seconds);
+        field(reply, "idmp-maxsize", producers.retention.count);
+        field(reply, "pids-tracked", producers.iter().len() as u64);
+        field(reply, "iids-tracked", producers.iter().map(|(_, messages)| messages.len() as u64).sum());
+        field(reply, "iids-added", producers.added);
+        field(reply, "iids-duplicates", producers.duplicates.load(std::sync::atomic::Ordering::Relaxed));
+    }
     if let Some(count) = count {
         return reply_all(stream, count, reply);
     }
@@ -124,14 +132,14 @@ fn reply_all(stream: &Stream, count: usize, reply: &mut Output<'_, '_>) -> Resul
         for (id, pending) in group.pending_from(StreamId::MIN).take(count) {
             reply.array(4);
             id::reply_id(reply, id);
-            reply.bulk(&pending.consumer);
+            reply.bulk(pending.owner().unwrap_or_default());
             reply.integer(pending.delivered_ms as i64);
             reply.integer(pending.count as i64);
             reply.check(REPLY_TOO_LARGE)?;
         }
         reply.bulk(b"consumers");
-        reply.array(group.consumers().len());
-        for (name, consumer) in group.consumers() {
+        reply.array(group.visible_consumers().0);
+        for (name, consumer) in group.visible_consumers().1 {
             reply_consumer(group, name, consumer, count, reply)?;
         }
         reply.check(REPLY_TOO_LARGE)?;
@@ -181,7 +189,7 @@ pub(crate) fn groups(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'
         reply.map(6);
         reply.bulk(b"name");
         reply.bulk(name);
-        field(reply, "consumers", group.consumers().len() as u64);
+        field(reply, "consumers", group.visible_consumers().0 as u64);
         field(reply, "pending", group.pending_len() as u64);
         id_field(reply, "last-delivered-id", group.last_id);
         optional_field(reply, "entries-read", group.read.map(u64::cast_signed));
@@ -202,8 +210,8 @@ pub(crate) const XINFO_CONSUMERS: Spec = Spec {
 pub(crate) fn consumers(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, name, now_ms) = (call.key_at(2), call.arg(3), dataset.clock_ms());
     let group = stream_of(dataset, &key)?.group(name).ok_or_else(|| no_such_group(key.bytes, name))?;
-    reply.array(group.consumers().len());
-    for (name, consumer) in group.consumers() {
+    reply.array(group.visible_consumers().0);
+    for (name, consumer) in group.visible_consumers().1 {
         reply.map(4);
         reply.bulk(b"name");
         reply.bulk(name);

@@ -5,6 +5,7 @@ pub(crate) mod edit;
 pub(crate) mod getex;
 pub(crate) mod incr;
 pub(crate) mod incrbyfloat;
+pub(crate) mod increx;
 pub(crate) mod lcs;
 pub(crate) mod msetex;
 pub(crate) mod range;

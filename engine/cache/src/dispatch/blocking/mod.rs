@@ -133,6 +133,11 @@ impl BlockedClients {
         self.deadlines.len()
     }
 
+    /// True if the running command will block on another core, which then counts it with this time when it ends.
+    pub fn defers_count(&mut self, spent_ns: u64) -> bool {
+        self.unserved.as_mut().map(|unserved| unserved.spent_ns = Some(spent_ns)).is_some()
+    }
+
     /// The earliest timeout or recheck, in monotonic microseconds.
     #[inline]
     pub fn next_deadline_us(&self) -> Option<u64> {
@@ -192,7 +197,7 @@ pub(crate) fn block_with(
     if cache.blocked.is_attempting {
         let recheck_in_ms =
             condition.recheck_in_ms.map(|in_ms| request.with(|request| in_ms(cache, &Call { request, ..*call })));
-        cache.blocked.unserved = Some(Unserved { request, condition, recheck_in_ms });
+        cache.blocked.unserved = Some(Unserved { request, condition, recheck_in_ms, spent_ns: None });
         return Outcome::Done;
     }
     let blocked = register(cache, call.client, call.command, request, condition);

@@ -15,7 +15,7 @@ use keyspace::{Busy, CoreId, CoreSet, Waiter};
 use protocol::{Piece, Reply, Request};
 
 use super::{BlockCondition, BlockedCommand, register, serve_ready, set_recheck, unblock_if_revoked};
-use crate::dispatch::{Cache, Caller, Gather, Job, Outcome, Prepared, owners};
+use crate::dispatch::{Cache, Caller, Gather, Job, Outcome, Prepared, commandlog, owners};
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::Command;
 
@@ -25,6 +25,8 @@ pub(super) struct Unserved {
     pub condition: BlockCondition,
     /// In how many milliseconds to check it again, if it can become ready with time alone.
     pub recheck_in_ms: Option<u64>,
+    /// The time of the attempt, if the command has yet to be counted and logged.
+    pub spent_ns: Option<u64>,
 }
 
 /// The result of running the command on the core of its keys.
@@ -57,7 +59,7 @@ pub(crate) fn attempt(
 pub(crate) fn finish(
     cache: &mut Cache,
     client: ClientIndex,
-    command: Command,
+    (command, request): (Command, Request<'_>),
     gather: &mut Gather,
     reply: &mut Reply<'_>,
 ) -> Option<Outcome> {
@@ -75,7 +77,10 @@ pub(crate) fn finish(
     unblock_if_revoked(cache, &blocked);
     unserved.recheck_in_ms.into_iter().for_each(|ms| set_recheck(cache, client, ms));
     enqueue(cache, &blocked, &Vec::from_iter(0..blocked.condition.names.len()));
-    Some(Outcome::Job(Box::new(Job::awaiting(blocked))))
+    let mut job = Job::awaiting(blocked);
+    job.asked = unserved.spent_ns.map(|_| (command, commandlog::describe(cache, command, request, client)));
+    job.spent_ns = unserved.spent_ns.unwrap_or(0);
+    Some(Outcome::Job(Box::new(job)))
 }
 
 fn run(cache: &mut Cache, caller: &Caller, prepared: &Prepared, request: Request<'_>) -> Attempt {

@@ -3,10 +3,11 @@
 use hashbrown::HashSet;
 use item::Keyspace;
 use keyspace::{CoreSet, SSD_CURSOR, SsdScan};
-use protocol::{Reply, Version};
+use protocol::Reply;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::ssd_scan::{Found, Goal, SsdKeyScan};
+use super::listing::{Found, Listing};
+use super::ssd_scan::{Goal, SsdKeyScan};
 use super::{JobState, SLICE_KEYS};
 use crate::cluster::HiddenKeys;
 use crate::dispatch::{Cache, Gather};
@@ -48,19 +49,23 @@ impl KeyScan {
     /// # Errors
     /// Memory has been scanned, and this job continues on the SSD.
     pub fn run(&mut self, cache: &mut Cache, reply: &mut Reply<'_>) -> Result<JobState, Box<SsdKeyScan>> {
-        let (keyspace, cursor, hashes) = (self.keyspace, self.cursor, self.seen.as_ref().map(|_| Vec::new()));
+        let (keyspace, cursor, listing) = (self.keyspace, self.cursor, self.found.listing);
+        // Lines may repeat a key, so that their number needs no memory.
+        let is_array = listing == Listing::Array;
+        let hashes = self.seen.as_ref().filter(|_| is_array).map(|_| Vec::new());
         let slice = match &mut self.remote_slice {
             Some(gather) if !gather.is_complete() => return Ok(JobState::QueriesCores),
             Some(gather) => gather.take_results::<Slice>().pop().expect("one core was asked"),
             None => match cache.shards.owner_of_cursor(cursor) {
                 Some(core) if !cache.shards.held_cores().contains(core) => {
                     let pattern = self.pattern.clone();
-                    let visit =
-                        move |cache: &mut Cache| Slice::visit(cache, keyspace, cursor, &pattern, hashes.clone());
+                    let visit = move |cache: &mut Cache| {
+                        Slice::visit(cache, keyspace, cursor, listing, &pattern, hashes.clone())
+                    };
                     self.remote_slice = Some(Gather::new(Some(Command::Keys), CoreSet::only(core), visit));
                     return Ok(JobState::QueriesCores);
                 }
-                Some(_) | None => Slice::visit(cache, keyspace, cursor, &self.pattern, hashes),
+                Some(_) | None => Slice::visit(cache, keyspace, cursor, listing, &self.pattern, hashes),
             },
         };
         self.remote_slice = None;
@@ -70,13 +75,15 @@ impl KeyScan {
             slice.hashes.into_iter().flatten().for_each(|hash| _ = seen.insert(hash));
         }
         self.cursor = next;
-        if next != 0 {
+        self.found.stream(reply);
+        if next != 0 && !self.found.is_full() {
             return Ok(JobState::More);
         }
         if let Some((mut seen, scan)) = self.seen.take().zip(SsdScan::at(SSD_CURSOR)) {
             let (pattern, found) = (std::mem::take(&mut self.pattern), std::mem::take(&mut self.found));
-            let is_new =
-                move |key: &[u8], _| glob::matches(&pattern, key, Case::Sensitive) && seen.insert(xxh3_128(key));
+            let is_new = move |key: &[u8], _| {
+                glob::matches(&pattern, key, Case::Sensitive) && (!is_array || seen.insert(xxh3_128(key)))
+            };
             return Err(Box::new(SsdKeyScan::new(keyspace, scan, Box::new(is_new), Goal::All, found)));
         }
         self.found.write(reply);
@@ -98,16 +105,23 @@ struct Slice {
 
 impl Slice {
     /// Visits the keys from `cursor` on.
-    fn visit(cache: &Cache, keyspace: Keyspace, cursor: u64, pattern: &[u8], mut hashes: Option<Vec<u128>>) -> Slice {
-        // Bulk strings are encoded identically in RESP2 and RESP3.
-        let (mut found, mut found_count, mut splices) = (Vec::new(), 0, Vec::new());
-        let mut keys = Reply::new(&mut found, &mut splices, Version::Resp2);
+    fn visit(
+        cache: &Cache,
+        keyspace: Keyspace,
+        cursor: u64,
+        listing: Listing,
+        pattern: &[u8],
+        mut hashes: Option<Vec<u128>>,
+    ) -> Slice {
+        let (mut found, mut found_count) = (Vec::new(), 0);
+        let count = if listing == Listing::Array { SLICE_KEYS } else { SLICE_KEYS / 8 };
         let (matches_all, first) = (glob::matches_all(pattern), glob::first_literal(pattern));
         let hidden = HiddenKeys::of(&cache.cluster);
-        let next = cache.shards.scan(keyspace, cursor, SLICE_KEYS, |key, _| {
+        let next = cache.shards.scan(keyspace, cursor, count, |key, item| {
             let may_match = first.is_none() || key.first() == first;
             if (matches_all || may_match && glob::matches(pattern, key, Case::Sensitive)) && !hidden.contains(key) {
-                keys.bulk(key);
+                let idle_s = || cache.shards.idle_s(&cache.shards.key_of(keyspace, key)).unwrap_or(0);
+                listing.encode(item, || cache.now.unix_ms / 1000 - idle_s(), &mut found);
                 found_count += 1;
                 hashes.iter_mut().for_each(|hashes| hashes.push(xxh3_128(key)));
             }

@@ -2,11 +2,12 @@
 //!
 //! Invariants
 //! - A slice visits at most `SLICE_KEYS` keys, plus the overshoot that SCAN has.
-//! - No part of the reply is written before the job is done, since an array starts with its length.
+//! - No part of the reply is written before the job is done, unless it `is_streamed`.
 //!
 //! As with SCAN, concurrent changes may or may not be seen. Keys that exist throughout are always found.
 
 mod key_scan;
+mod listing;
 mod long;
 mod run;
 mod ssd_scan;
@@ -19,7 +20,9 @@ use keyspace::{CoreId, CoreSet, SsdScan};
 use protocol::Request;
 
 use self::key_scan::KeyScan;
-use self::ssd_scan::{Found, Goal, KeyFilter, SsdKeyScan};
+use self::listing::Found;
+pub(crate) use self::listing::{CursorForm, Listing};
+use self::ssd_scan::{Goal, KeyFilter, SsdKeyScan};
 pub(crate) use self::waits::{FILE_POLL_US, WaitTarget};
 use crate::acl::UserChange;
 use crate::dispatch::steps::LongCommand;
@@ -186,9 +189,29 @@ impl Job {
         Kind::Keys(KeyScan::new(keyspace, pattern, scans_ssd)).into()
     }
 
+    /// Lists the items of memcached clients.
+    pub(crate) fn listing(cache: &Cache, listing: Listing) -> Job {
+        let keyspace = cache.shards.keyspace(crate::spec::memcache::DATABASE);
+        let mut scan = KeyScan::new(keyspace, b"*", cache.settings.l2_scan && cache.has_tiers());
+        scan.found.listing = listing;
+        Kind::Keys(scan).into()
+    }
+
+    /// True if each step writes a part of the reply, so that the job should wait while the client does not read.
+    pub fn is_streamed(&self) -> bool {
+        matches!(&self.kind, Kind::Keys(scan) if scan.found.listing != Listing::Array)
+            || matches!(&self.kind, Kind::SsdKeys(scan) if scan.is_streamed)
+    }
+
     /// A SCAN call that visits `count` keys on the SSD.
-    pub(crate) fn ssd_scan(keyspace: Keyspace, scan: SsdScan, filter: KeyFilter, count: usize) -> Job {
-        Kind::SsdKeys(SsdKeyScan::new(keyspace, scan, filter, Goal::Count(count), Found::default())).into()
+    pub(crate) fn ssd_scan(
+        keyspace: Keyspace,
+        scan: SsdScan,
+        filter: KeyFilter,
+        count: usize,
+        form: CursorForm,
+    ) -> Job {
+        Kind::SsdKeys(SsdKeyScan::new(keyspace, scan, filter, Goal::Count(count, form), Found::default())).into()
     }
 
     /// RANDOMKEY on the SSD. `fallback` is a key in memory.
@@ -306,6 +329,11 @@ impl Job {
             Kind::PendingExec(pending_exec) => pending_exec.awaited()?.pending_gather(),
             _ => None,
         }
+    }
+
+    /// True if its command has yet to run, on borrowed shards.
+    pub(super) fn awaits_loan(&self) -> bool {
+        matches!(self.kind, Kind::Loan { .. })
     }
 
     /// Exempts the reply from CLIENT REPLY.

@@ -11,7 +11,7 @@ use crate::dispatch::{
     Cache, Context, Effect, FanOut, Lookup, Outcome, RemoteReply, access, admission, apply, blocking, execute, fetch,
     proxy, steps, tracking_sync, views,
 };
-use crate::session::ClientIndex;
+use crate::session::{ClientIndex, UnblockReason};
 
 impl Job {
     /// Runs the job for a bounded time.
@@ -86,15 +86,14 @@ impl Job {
             Kind::Saving(number) => poll_save(cache, *number, reply),
             Kind::FlushSave(wait) => wait.poll(cache, reply),
             Kind::Reloading(reload) => poll_reload(cache, reload, reply),
-            Kind::Remote(remote) => match remote.get() {
-                Some(bytes) => {
-                    reply.raw(bytes);
-                    JobState::Done
-                }
-                None => JobState::Asleep,
-            },
+            Kind::Remote(remote) => remote.get().map_or(JobState::Asleep, |bytes| {
+                reply.raw(bytes);
+                JobState::Done
+            }),
             Kind::Script => self.take_slow_reply(cache, client, reply),
             Kind::Awaiting { wait, fetching_since_us } => {
+                // A command that is denied now counts as rejected, not as called.
+                self.asked.take_if(|_| cache.clients.get(client).was_unblocked() == Some(UnblockReason::Denied));
                 blocking::resume(cache, client, wait, fetching_since_us, reply)
             }
             Kind::PendingExec(pending_exec) => pending_exec.poll(cache, client, reply),
@@ -202,7 +201,11 @@ impl Job {
             return JobState::QueriesCores;
         }
         let Lookup::Command(command) = prepared.lookup else { unreachable!("only RESP commands block") };
-        if let Some(outcome) = blocking::remote::finish(cache, client, command, gather, reply) {
+        let finish = |request: Request<'_>| blocking::remote::finish(cache, client, (command, request), gather, reply);
+        if let Some(mut outcome) = request.with(finish) {
+            if let Outcome::Job(job) = &mut outcome {
+                (self.asked, self.spent_ns) = (job.asked.take(), job.spent_ns);
+            }
             return self.continue_with(outcome);
         }
         let (cores, moves, request) = (cache.shards.all_cores(), cache.shards.moves(), std::mem::take(request));

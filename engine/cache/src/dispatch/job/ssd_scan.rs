@@ -4,9 +4,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use item::Keyspace;
 use keyspace::{CoreSet, SsdScan, SsdScanState, Type};
-use protocol::{Reply, Version};
+use protocol::Reply;
 
 use super::JobState;
+use super::listing::{CursorForm, Found, Listing};
 use crate::cluster::HiddenKeys;
 use crate::dispatch::fetch::FETCH_POLL_US;
 use crate::dispatch::{Cache, Gather};
@@ -18,38 +19,12 @@ const CALL_BYTES_MAX: usize = 4 << 20;
 /// Says whether a key of a type belongs in the reply.
 pub(crate) type KeyFilter = Box<dyn FnMut(&[u8], Option<Type>) -> bool + Send>;
 
-/// The reply is kept in chunks of at least this size, so that it is never copied as a whole.
-const CHUNK_BYTES_MIN: usize = 16 * 1024;
-
-/// The encoded keys of a reply.
-#[derive(Debug, Default)]
-pub(super) struct Found {
-    chunks: Vec<Vec<u8>>,
-    pub bytes: usize,
-    count: usize,
-}
-
-impl Found {
-    pub fn add(&mut self, keys: Vec<u8>, count: usize) {
-        (self.bytes, self.count) = (self.bytes + keys.len(), self.count + count);
-        match self.chunks.last_mut() {
-            Some(last) if last.len() < CHUNK_BYTES_MIN => last.extend_from_slice(&keys),
-            Some(_) | None => self.chunks.push(keys),
-        }
-    }
-
-    pub fn write(&mut self, reply: &mut Reply<'_>) {
-        reply.array(self.count);
-        self.chunks.drain(..).for_each(|chunk| reply.raw_owned(chunk));
-    }
-}
-
 /// When a scan ends.
 pub(super) enum Goal {
     /// KEYS.
     All,
     /// SCAN, which visits this many more keys.
-    Count(usize),
+    Count(usize, CursorForm),
     /// RANDOMKEY. Without a fallback, it continues at the start of the SSD after the end.
     Any { fallback: Option<Vec<u8>>, may_restart: bool },
     /// RANDOMKEY has found this key.
@@ -68,22 +43,21 @@ struct Progress {
 impl Progress {
     fn visit(&mut self, cache: &mut Cache) -> SsdScanState {
         let Progress { keyspace, scan, filter, goal, found } = self;
-        let (mut keys, mut count, mut splices) = (Vec::new(), 0, Vec::new());
-        // Bulk strings are encoded identically in RESP2 and RESP3.
-        let mut elements = Reply::new(&mut keys, &mut splices, Version::Resp2);
+        let (mut keys, mut count, now_s) = (Vec::new(), 0, cache.now.unix_ms / 1000);
         let hidden = HiddenKeys::of(&cache.cluster);
-        let state = cache.shards.scan_ssd(*keyspace, scan, |key, kind| {
-            let is_wanted = !hidden.contains(key) && filter(key, kind);
+        let state = cache.shards.scan_ssd(*keyspace, scan, |item| {
+            let key = item.record.key();
+            let is_wanted = !hidden.contains(key) && filter(key, Type::of(item));
             if is_wanted {
-                elements.bulk(key);
+                found.listing.encode(item, || now_s, &mut keys);
                 count += 1;
             }
             match goal {
-                Goal::Count(left) => *left = left.saturating_sub(1),
+                Goal::Count(left, _) => *left = left.saturating_sub(1),
                 Goal::Any { .. } if is_wanted => *goal = Goal::Chosen(key.to_vec()),
                 Goal::All | Goal::Any { .. } | Goal::Chosen(_) => {}
             }
-            !matches!(goal, Goal::Count(0) | Goal::Chosen(_))
+            !matches!(goal, Goal::Count(0, _) | Goal::Chosen(_))
         });
         found.add(keys, count);
         state
@@ -91,9 +65,9 @@ impl Progress {
 
     fn is_full(&self) -> bool {
         match self.goal {
-            Goal::Count(0) | Goal::Chosen(_) => true,
-            Goal::Count(_) | Goal::Any { fallback: Some(_), .. } => self.scan.scanned_bytes >= CALL_BYTES_MAX,
-            Goal::All | Goal::Any { fallback: None, .. } => false,
+            Goal::Count(0, _) | Goal::Chosen(_) => true,
+            Goal::Count(..) | Goal::Any { fallback: Some(_), .. } => self.scan.scanned_bytes >= CALL_BYTES_MAX,
+            Goal::All | Goal::Any { fallback: None, .. } => self.found.is_full(),
         }
     }
 
@@ -101,9 +75,9 @@ impl Progress {
     fn end(&mut self, cursor: u64, reply: &mut Reply<'_>) -> JobState {
         match &mut self.goal {
             Goal::All => self.found.write(reply),
-            Goal::Count(_) => {
+            Goal::Count(_, form) => {
                 reply.array(2);
-                reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
+                form.write(cursor, reply);
                 self.found.write(reply);
             }
             Goal::Chosen(key) | Goal::Any { fallback: Some(key), .. } => reply.bulk(key),
@@ -126,6 +100,7 @@ pub(super) struct SsdKeyScan {
     waiting: Option<(u64, usize)>,
     /// The size of the reply so far.
     pub found_bytes: usize,
+    pub is_streamed: bool,
 }
 
 impl std::fmt::Debug for SsdKeyScan {
@@ -137,9 +112,9 @@ impl std::fmt::Debug for SsdKeyScan {
 impl SsdKeyScan {
     /// `found` has the keys so far.
     pub fn new(keyspace: Keyspace, scan: SsdScan, filter: KeyFilter, goal: Goal, found: Found) -> SsdKeyScan {
-        let found_bytes = found.bytes;
+        let (found_bytes, is_streamed) = (found.bytes, found.listing != Listing::Array);
         let progress = Arc::new(Mutex::new(Progress { keyspace, scan, filter, goal, found }));
-        SsdKeyScan { progress, remote_slice: None, waiting: None, found_bytes }
+        SsdKeyScan { progress, remote_slice: None, waiting: None, found_bytes, is_streamed }
     }
 
     /// Scans the next slice, or writes the reply.
@@ -152,6 +127,7 @@ impl SsdKeyScan {
         }
         let shared = Arc::clone(&self.progress);
         let mut progress = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        progress.found.stream(reply);
         self.found_bytes = progress.found.bytes;
         let is_full = progress.is_full();
         match cache.shards.owner_of_ssd_scan(&progress.scan) {
@@ -167,7 +143,7 @@ impl SsdKeyScan {
                 JobState::QueriesCores
             }
             owner => {
-                let cursor = owner.map_or(0, |_| progress.scan.cursor());
+                let cursor = owner.map_or(0, |_| cache.shards.encode_cursor(progress.scan.cursor(), true));
                 progress.end(cursor, reply)
             }
         }
@@ -183,8 +159,12 @@ impl SsdKeyScan {
         let since_us = self.waiting.filter(|(_, bytes)| *bytes == scanned_bytes).map_or(now_us, |(us, _)| us);
         self.waiting = Some((since_us, scanned_bytes));
         if now_us - since_us > cache.fetches.timeout_us {
-            cache.reply_error(&TIMED_OUT, reply);
-            return JobState::Done;
+            match self.is_streamed {
+                true => reply.memcache_line(b"SERVER_ERROR the SSD tier does not answer"),
+                false => cache.reply_error(&TIMED_OUT, reply),
+            }
+            // Some clients of memcached read until `END` or the end of the connection.
+            return if self.is_streamed { JobState::Close } else { JobState::Done };
         }
         cache.wake_at(now_us + FETCH_POLL_US);
         JobState::Parked

@@ -68,6 +68,7 @@ pub(super) fn poll_save(cache: &mut Cache, number: u64, reply: &mut Reply<'_>) -
         return JobState::Done;
     }
     match stats.failure {
+        _ if stats.cancelled == number => cache.reply_error(&CommandError::text("ERR the save was cancelled"), reply),
         Some(why) => cache.reply_error(&CommandError::new(format!("ERR {why}")), reply),
         None => reply.ok(),
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use hashbrown::HashSet;
 use item::Key;
 use keyspace::CoreSet;
+use protocol::memcache::binary::{self, Header};
 use protocol::{Reply, Request};
 
 use crate::dispatch::origin::prefetch;
@@ -200,6 +201,7 @@ fn expiry_of(Context { prepared, request, .. }: Context<'_>, now_ms: u64) -> Res
         Lookup::Command(Command::PinionStore) => (Some(Unit::Milliseconds), request.arg(4)),
         Lookup::Command(_) if request.len() == 5 => (Unit::of_option(request.arg(3)), request.arg(4)),
         Lookup::Command(_) | Lookup::Invalid(_) => return Ok(None),
+        Lookup::Memcache(_) if Header::of(request).is_some() => return Ok(Expiry::of_binary(request, now_ms).at_ms(1)),
         Lookup::Memcache(_) => match memcache::number::exptime(request.arg(3)).map(|time| Expiry::of(time, now_ms)) {
             Some(Expiry::Never) => return Ok(None),
             Some(Expiry::Past) => return Ok(Some(1)),
@@ -214,6 +216,7 @@ fn expiry_of(Context { prepared, request, .. }: Context<'_>, now_ms: u64) -> Res
 /// The memcached flags of a request whose use is `KeyUse::Set`; `None` if they are invalid.
 fn flags_of(cx: Context<'_>) -> Option<u32> {
     let at = match cx.prepared.lookup {
+        Lookup::Memcache(_) if Header::of(cx.request).is_some() => return Some(binary::flags(cx.request)),
         Lookup::Memcache(_) => 2,
         Lookup::Command(Command::PinionStore) => 3,
         Lookup::Command(_) | Lookup::Invalid(_) => return Some(0),
@@ -347,7 +350,10 @@ fn confirm_write(
             None => reply.ok(),
         }
     } else if !is_silent(prepared, request) {
-        reply.memcache_line(deleted.map_or("STORED", |it| if it { "DELETED" } else { "NOT_FOUND" }).as_bytes());
+        reply.memcache_status(
+            Header::of(request),
+            deleted.map_or("STORED", |it| if it { "DELETED" } else { "NOT_FOUND" }).as_bytes(),
+        );
     }
 }
 
@@ -363,7 +369,7 @@ fn reply_error(
         cache.statistics.rejected[command.index()] += 1;
         cache.reply_error(error, reply);
     } else if !prepared.is_part && !is_silent(prepared, request) {
-        reply.memcache_line(format!("SERVER_ERROR {}", error.0).as_bytes());
+        reply.memcache_status(Header::of(request), format!("SERVER_ERROR {}", error.0).as_bytes());
     }
 }
 
@@ -405,6 +411,7 @@ fn use_of<'r>(prepared: &Prepared, request: Request<'r>, at: usize) -> KeyUse<'r
         Lookup::Memcache(Verb::Meta(Meta::Debug)) | Lookup::Invalid(_) => return KeyUse::Pass,
         Lookup::Memcache(Verb::Meta(Meta::Delete) | Verb::Touch) => return KeyUse::Expire,
         Lookup::Memcache(Verb::Delete) => return KeyUse::Delete,
+        Lookup::Memcache(Verb::Set) if Header::of(request).is_some() => return KeyUse::Set(request.arg(2)),
         Lookup::Memcache(verb) => {
             let is_plain = verb == Verb::Set
                 && request.get(3).is_some_and(|time| memcache::number::unsigned(time.bytes()).is_some());

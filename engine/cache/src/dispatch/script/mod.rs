@@ -8,8 +8,9 @@ use scripts::{Ending, Flag, Step};
 
 use self::slow::{Stop, YieldPolicy};
 use crate::dispatch::room::Verdict;
-use crate::dispatch::{Cache, Call, Context, Job, Outcome, execute, owners, proxy, room};
+use crate::dispatch::{Cache, Call, Context, Job, Outcome, admission, execute, owners, proxy, room};
 use crate::error::CommandError;
+use crate::modes::cache_mode;
 use crate::scripting::{Program, Reach, Running, key_count};
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::Command;
@@ -116,6 +117,9 @@ fn check_start(
     }
     if is_read_only {
         return Err(CommandError::text("ERR Can not execute a script with write flag using *_ro command."));
+    }
+    if !cache.is_replica() && !cache.is_replaying() && cache.modes.any(cache_mode::WRITES_REFUSED) {
+        admission::refresh_write_error(cache).map_or(Ok(()), Err)?;
     }
     if is_full && !program.has(Flag::AllowOom) {
         room::note_refusal(cache);

@@ -35,12 +35,18 @@ use crate::spec::{Command, flag, keys};
 /// A computation with up to this much work runs at once. It takes about as long as the job would add.
 pub(crate) const AT_ONCE_WORK_MAX: usize = 6144;
 const RESTARTS_MAX: u32 = 3;
+const PENDING_POLL_US: u64 = 500;
 
 /// Ends a run of a handler whose result is not ready. No client sees it.
 pub(crate) const IN_STEPS: CommandError = CommandError::text("STEPS");
 
 /// The result of a computation.
 pub(crate) trait Computed: Any {
+    /// True while another thread has yet to complete it.
+    fn is_pending(&self) -> bool {
+        false
+    }
+
     /// The part that takes long to free.
     fn take_object(&mut self) -> Option<Box<dyn Object>> {
         None
@@ -51,6 +57,12 @@ impl Computed for Strings {}
 impl Computed for u64 {}
 impl Computed for Option<u64> {}
 impl<T: Any> Computed for Vec<T> {}
+
+impl Computed for crate::outgoing::Replies {
+    fn is_pending(&self) -> bool {
+        self.get().is_none()
+    }
+}
 
 impl Computed for Built {
     fn take_object(&mut self) -> Option<Box<dyn Object>> {
@@ -199,11 +211,11 @@ impl Attempts {
 
     fn start(&self, command: &mut LongCommand, sources: &[Source<'_>], compute: Box<Compute>) {
         let sources = sources.iter().map(|source| source.share()).collect();
-        let state = Rc::new(Computation { sources, result: Cell::new(None), garbage: Arc::clone(&self.garbage) });
+        let state = Rc::new(Computation { sources, result: RefCell::new(None), garbage: Arc::clone(&self.garbage) });
         let own = Rc::clone(&state);
         let routine = Routine::new(&self.routines, move |stepper, _| {
             let sources: Vec<Source<'_>> = own.sources.iter().map(Shared::source).collect();
-            own.result.set(Some(compute(&sources, stepper)));
+            own.result.replace(Some(compute(&sources, stepper)));
         });
         command.computation = Some((routine, state));
     }
@@ -221,7 +233,7 @@ impl Drop for ActiveLookups {
 
 struct Computation {
     sources: Vec<Shared>,
-    result: Cell<Option<Box<dyn Computed>>>,
+    result: RefCell<Option<Box<dyn Computed>>>,
     garbage: Arc<Garbage>,
 }
 
@@ -294,11 +306,19 @@ impl LongCommand {
         if self.reading.as_ref().is_some_and(|reading| !reading.has_ended()) || self.waits_for_lookups() {
             return LongState::Reading;
         }
-        if self.computation.as_mut().is_none_or(|(routine, _)| routine.step()) {
-            LongState::Ready
-        } else {
-            LongState::Computing
+        if self.is_pending().is_none() && self.computation.as_mut().is_some_and(|(routine, _)| !routine.step()) {
+            return LongState::Computing;
         }
+        if self.is_pending() == Some(true) {
+            cache.wake_at(cache.now.mono_us + PENDING_POLL_US);
+            return LongState::Waiting;
+        }
+        LongState::Ready
+    }
+
+    /// `None` until the closure has returned its result.
+    fn is_pending(&self) -> Option<bool> {
+        self.computation.as_ref()?.1.result.borrow().as_ref().map(|result| result.is_pending())
     }
 
     /// Reads more of the keys of `request`.
@@ -320,7 +340,7 @@ impl LongCommand {
 
     /// True if its next step is one of its closure.
     pub fn is_computing(&self) -> bool {
-        self.computation.is_some() && !self.waits_for_lookups()
+        self.computation.is_some() && self.is_pending().is_none() && !self.waits_for_lookups()
     }
 
     fn waits_for_lookups(&self) -> bool {
@@ -351,7 +371,8 @@ pub(in crate::dispatch) fn start_job(cache: &mut Cache, call: &Call<'_>) -> Outc
     let long = cache.long.attempts.current.take().unwrap_or_else(|| {
         let (token, reading, cores) = (Arc::default(), cache.long.attempts.wanted.take(), cache.shards.all_cores());
         let patterns = cache.long.attempts.patterns.take();
-        let is_builder = call.command.spec().flags & flag::WRITE != 0 || !patterns.is_empty();
+        let is_builder =
+            call.command.spec().flags & flag::WRITE != 0 && call.command != Command::Migrate || !patterns.is_empty();
         let log = reading.as_ref().map_or_else(Arc::default, |reading| Arc::clone(&reading.log));
         let added_log = (reading.is_some() || !patterns.is_empty()).then(|| Arc::clone(&log));
         let hold = reading

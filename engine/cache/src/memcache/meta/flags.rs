@@ -67,10 +67,6 @@ impl<'a> Flags<'a> {
 
     /// The expiry time in a flag's token; `None` if the flag is absent, `Some(None)` for no expiry.
     pub fn deadline_ms(&self, letter: u8) -> Option<Option<u64>> {
-        Some(match Expiry::of(number::exptime(self.token(letter)?)?, self.now_ms) {
-            Expiry::Never => None,
-            Expiry::Past => Some(self.now_ms),
-            Expiry::AtMs(at_ms) => Some(at_ms),
-        })
+        Some(Expiry::of(number::exptime(self.token(letter)?)?, self.now_ms).at_ms(self.now_ms))
     }
 }

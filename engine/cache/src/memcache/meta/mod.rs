@@ -12,7 +12,7 @@
 mod answer;
 mod flags;
 mod read;
-mod write;
+pub(super) mod write;
 
 use item::{Key, Marks};
 use keyspace::Change;

@@ -1,6 +1,6 @@
-//! Meta commands that write: ms, md, ma.
+//! Meta commands that write: ms, md, ma. The binary protocol shares their implementations.
 
-use item::Fields;
+use item::{Fields, Key};
 use keyspace::Change;
 use l1::{Put, Value};
 use protocol::{Arg, Reply};
@@ -13,6 +13,9 @@ use crate::memcache::retrieve::string;
 use crate::memcache::{Failure, store};
 use crate::spec::memcache::number::stored;
 
+/// A response code, such as `HD`.
+type Code = &'static [u8];
+
 pub(super) fn set(
     dataset: &mut Dataset,
     flags: &Flags<'_>,
@@ -23,9 +26,14 @@ pub(super) fn set(
     let cas = next_cas(dataset, flags);
     let fields = Fields { flags: flags.client_flags(), cas, ..Fields::until(flags.deadline_ms(b'T').flatten()) };
     let put = Put { value: value_of(value), fields };
+    let (key, expected) = (&flags.key, flags.number(b'C'));
     let code = match flags.token(b'M').unwrap_or(b"S") {
-        [mode @ (b'S' | b'E' | b'R')] => replace(dataset, flags, *mode, put)?,
-        [mode @ (b'A' | b'P')] => extend(dataset, flags, *mode == b'A', put, &mut facts.value_bytes)?,
+        [mode @ (b'S' | b'E' | b'R')] => replace(dataset, key, *mode, (expected, flags.has(b'I')), put)?,
+        [mode @ (b'A' | b'P')] => {
+            let (code, bytes) = extend(dataset, key, *mode == b'A', (expected, flags.deadline_ms(b'N')), put)?;
+            facts.value_bytes = bytes;
+            code
+        }
         _ => return Err(Failure::new("CLIENT_ERROR invalid mode for ms M token")),
     };
     store::count(dataset, &flags.key);
@@ -40,9 +48,16 @@ pub(super) fn set(
     Ok(())
 }
 
-/// The set, add and replace modes.
-fn replace(dataset: &mut Dataset, flags: &Flags<'_>, mode: u8, mut put: Put<'_>) -> Result<&'static [u8], Failure> {
-    let (key, wanted, mut stale) = (flags.key, flags.number(b'C').filter(|_| mode != b'E'), None);
+/// The set (S), add (E) and replace (R) modes, with an expected CAS value and the I flag.
+#[inline]
+pub(in crate::memcache) fn replace(
+    dataset: &mut Dataset,
+    key: &Key<'_>,
+    mode: u8,
+    (expected, accepts_older): (Option<u64>, bool),
+    mut put: Put<'_>,
+) -> Result<Code, Failure> {
+    let (key, wanted, mut stale) = (*key, expected.filter(|_| mode != b'E'), None);
     let old =
         (mode != b'S' || wanted.is_some()).then(|| dataset.shards.peek_stored(&key)).flatten().map(|item| item.record);
     let counters = &mut dataset.memcache.counters;
@@ -56,7 +71,7 @@ fn replace(dataset: &mut Dataset, flags: &Flags<'_>, mode: u8, mut put: Put<'_>)
         (Some(_), Some(old)) if old.cas() == wanted => counters.cas_hits += 1,
         // With the I flag, a write with an older CAS value is stored, but the item is marked stale. If the item has no
         // CAS value, the write always counts as older.
-        (Some(wanted), Some(old)) if flags.has(b'I') && old.cas().is_none_or(|cas| wanted < cas) => {
+        (Some(wanted), Some(old)) if accepts_older && old.cas().is_none_or(|cas| wanted < cas) => {
             (put.fields.expires_at_ms, stale) = (old.expires_at_ms(), Some([true, old.marks().is_claimed]));
         }
         (Some(_), Some(_)) => {
@@ -73,37 +88,38 @@ fn replace(dataset: &mut Dataset, flags: &Flags<'_>, mode: u8, mut put: Put<'_>)
     Ok(b"HD")
 }
 
-/// The append and prepend modes.
-fn extend(
+/// The append and prepend modes, with an expected CAS value and the expiry time of an item to create. Also returns the
+/// value's length.
+pub(in crate::memcache) fn extend(
     dataset: &mut Dataset,
-    flags: &Flags<'_>,
+    key: &Key<'_>,
     appends: bool,
+    (expected, created): (Option<u64>, Option<Option<u64>>),
     mut put: Put<'_>,
-    bytes: &mut usize,
-) -> Result<&'static [u8], Failure> {
-    let (key, found) = (&flags.key, dataset.shards.get(&flags.key));
-    match (string(found), flags.deadline_ms(b'N')) {
+) -> Result<(Code, usize), Failure> {
+    let (found, mut bytes) = (dataset.shards.get(key), put.value.bytes().len());
+    match (string(found), created) {
         (None, Some(expires_at_ms)) if found.is_none() => put.fields.expires_at_ms = expires_at_ms,
-        (None, _) => return Ok(b"NS"),
-        (Some(old), _) if has_cas_mismatch(flags, old.record.cas()) => return Ok(b"EX"),
+        (None, _) => return Ok((b"NS", bytes)),
+        (Some(old), _) if has_cas_mismatch(expected, old.record.cas()) => return Ok((b"EX", bytes)),
         (Some(old), _)
-            if key.bytes.len() + old.bytes.len() + *bytes > dataset.settings.memcached_item_size_max as usize =>
+            if key.bytes.len() + old.bytes.len() + bytes > dataset.settings.memcached_item_size_max as usize =>
         {
-            return Ok(b"NS");
+            return Ok((b"NS", bytes));
         }
         (Some(old), _) => {
             let whole = if appends { [old.bytes, put.value.bytes()] } else { [put.value.bytes(), old.bytes] }.concat();
             (put.fields.flags, put.fields.expires_at_ms) = (old.record.flags(), old.record.expires_at_ms());
-            (*bytes, put.value) = (whole.len(), Value::Large(whole.into()));
+            (bytes, put.value) = (whole.len(), Value::Large(whole.into()));
         }
     }
     dataset.shards.rewrite(key, put).map_err(|_| Failure::OOM_STORING)?;
-    Ok(b"HD")
+    Ok((b"HD", bytes))
 }
 
 pub(super) fn delete(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
     let (key, found) = (flags.key, dataset.shards.peek_stored(&flags.key).map(|item| item.record.cas()));
-    if found.is_some_and(|cas| has_cas_mismatch(flags, cas)) {
+    if found.is_some_and(|cas| has_cas_mismatch(flags.number(b'C'), cas)) {
         answer::bare(b"EX", flags, reply);
         return Ok(());
     }
@@ -136,34 +152,62 @@ pub(super) fn delete(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply
     Ok(())
 }
 
+/// An increment or decrement.
+pub(in crate::memcache) struct Step {
+    pub is_increment: bool,
+    pub delta: u64,
+    /// The value and the expiry time of an item to create.
+    pub initial: Option<(u64, Option<u64>)>,
+    /// The CAS value that the item must have.
+    pub expected: Option<u64>,
+    /// The CAS value to store.
+    pub cas: Option<u64>,
+    /// A new expiry time.
+    pub expiry: Option<Option<u64>>,
+}
+
+/// The new number and the old expiry time, or the code of a refusal.
+type Stepped = Result<(u64, Option<u64>), Code>;
+
+impl Step {
+    pub fn apply(&self, dataset: &mut Dataset, key: &Key<'_>) -> Result<Stepped, Failure> {
+        const NO_NUMBER: Failure = Failure::new("CLIENT_ERROR cannot increment or decrement non-numeric value");
+        let (found, counters) = (dataset.shards.get(key), &mut dataset.memcache.counters);
+        let (change, hits, misses): (fn(u64, u64) -> u64, _, _) = match self.is_increment {
+            true => (u64::wrapping_add, &mut counters.incr_hits, &mut counters.incr_misses),
+            false => (u64::saturating_sub, &mut counters.decr_hits, &mut counters.decr_misses),
+        };
+        *(if found.is_some() { hits } else { misses }) += 1;
+        let (new, flags, expires_at_ms) = match (found, self.initial) {
+            (Some(old), _) if has_cas_mismatch(self.expected, old.record.cas()) => return Ok(Err(b"EX")),
+            (Some(old), _) => {
+                let number = string(found).and_then(|text| stored(text.bytes)).ok_or(NO_NUMBER)?;
+                (change(number, self.delta), old.record.flags(), old.record.expires_at_ms())
+            }
+            (None, Some((initial, expires_at_ms))) => (initial, 0, expires_at_ms),
+            (None, None) => return Ok(Err(b"NF")),
+        };
+        let mut digits = itoa::Buffer::new();
+        let fields = Fields { flags, cas: self.cas, ..Fields::until(self.expiry.unwrap_or(expires_at_ms)) };
+        let put = Put { value: Value::Inline(digits.format(new).as_bytes()), fields };
+        dataset.shards.rewrite(key, put).map(|_| Ok((new, expires_at_ms))).map_err(|_| Failure::OOM_STORING)
+    }
+}
+
 pub(super) fn count(dataset: &mut Dataset, flags: &Flags<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
-    const NO_NUMBER: Failure = Failure::new("CLIENT_ERROR cannot increment or decrement non-numeric value");
     let (cas, delta) = (next_cas(dataset, flags), flags.number(b'D').unwrap_or(1));
-    let (found, counters) = (dataset.shards.get(&flags.key), &mut dataset.memcache.counters);
-    let (change, hits, misses): (fn(u64, u64) -> u64, _, _) = match flags.token(b'M').unwrap_or(b"I") {
-        b"I" | b"+" => (u64::wrapping_add, &mut counters.incr_hits, &mut counters.incr_misses),
-        b"D" | b"-" => (u64::saturating_sub, &mut counters.decr_hits, &mut counters.decr_misses),
+    let is_increment = match flags.token(b'M').unwrap_or(b"I") {
+        b"I" | b"+" => true,
+        b"D" | b"-" => false,
         _ => return Err(Failure::new("CLIENT_ERROR invalid mode for ma M token")),
     };
-    *(if found.is_some() { hits } else { misses }) += 1;
-    let (new, client_flags, expires_at_ms) = match (found, flags.deadline_ms(b'N')) {
-        (Some(old), _) if !has_cas_mismatch(flags, old.record.cas()) => {
-            let number = string(found).and_then(|text| stored(text.bytes)).ok_or(NO_NUMBER)?;
-            (change(number, delta), old.record.flags(), old.record.expires_at_ms())
-        }
-        (None, Some(expires_at_ms)) => (flags.number(b'J').unwrap_or(0), 0, expires_at_ms),
-        (found, _) => {
-            answer::bare(if found.is_some() { b"EX" } else { b"NF" }, flags, reply);
-            return Ok(());
-        }
-    };
+    let initial = flags.deadline_ms(b'N').map(|at_ms| (flags.number(b'J').unwrap_or(0), at_ms));
+    let step =
+        Step { is_increment, delta, initial, expected: flags.number(b'C'), cas, expiry: flags.deadline_ms(b'T') };
+    let stepped = step.apply(dataset, &flags.key)?.map_err(|code| answer::bare(code, flags, reply));
+    let Ok((new, expires_at_ms)) = stepped else { return Ok(()) };
     let mut digits = itoa::Buffer::new();
     let value = digits.format(new).as_bytes();
-    let fields = Fields { flags: client_flags, cas, ..Fields::until(flags.deadline_ms(b'T').unwrap_or(expires_at_ms)) };
-    dataset
-        .shards
-        .rewrite(&flags.key, Put { value: Value::Inline(value), fields })
-        .map_err(|_| Failure::OOM_STORING)?;
     if !flags.has(b'q') {
         let facts = Facts {
             letters: b"ct",
@@ -186,7 +230,6 @@ fn next_cas(dataset: &mut Dataset, flags: &Flags<'_>) -> Option<u64> {
     flags.number(b'E').or_else(|| flags.has(b'c').then(|| dataset.shards.next_cas(flags.key.place.slot)))
 }
 
-/// True if the request's `C` flag does not match `cas`.
-fn has_cas_mismatch(flags: &Flags<'_>, cas: Option<u64>) -> bool {
-    flags.has(b'C') && flags.number(b'C') != cas
+fn has_cas_mismatch(expected: Option<u64>, cas: Option<u64>) -> bool {
+    expected.is_some() && expected != cas
 }

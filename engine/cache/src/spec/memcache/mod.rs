@@ -1,4 +1,4 @@
-//! The commands of memcached's text protocol and the positions of their keys.
+//! The commands of memcached's protocols and the positions of their keys.
 //!
 //! The commands are implemented in `crate::memcache`.
 
@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use keyspace::EventNames;
 use protocol::memcache::KEY_BYTES_MAX;
+use protocol::memcache::binary::{self, Header, Op};
 use protocol::{Arg, Request};
 
 pub(crate) use keys::named_keys;
@@ -37,6 +38,7 @@ pub(crate) enum Verb {
     /// `mn`.
     Noop,
     FlushAll,
+    /// `stats` and `lru_crawler`.
     Stats,
     Version,
     Verbosity,
@@ -89,7 +91,34 @@ impl Verb {
         let changes = |flag: &Arg<'_>| matches!(flag.bytes(), [b'N' | b'T' | b'R', ..]);
         match Verb::find(request.name()) {
             Verb::Meta(Meta::Get) if request.args().iter().skip(2).any(changes) => Verb::Meta(Meta::GetAndChange),
+            Verb::Unknown => Verb::of_binary(request),
             verb => verb,
+        }
+    }
+
+    /// The text command that is admitted and routed like a binary request.
+    #[inline(never)]
+    fn of_binary(request: Request<'_>) -> Verb {
+        let has_cas = || binary::expected_cas(request).is_some();
+        match Header::of(request).map_or(Op::Unknown, Header::op) {
+            Op::Get => Verb::Meta(Meta::Get),
+            Op::GetAndTouch => Verb::Meta(Meta::GetAndChange),
+            Op::Touch => Verb::Touch,
+            Op::Set | Op::Add | Op::Replace if has_cas() => Verb::Cas,
+            Op::Set => Verb::Set,
+            Op::Add => Verb::Add,
+            Op::Replace => Verb::Replace,
+            Op::Append => Verb::Append,
+            Op::Prepend => Verb::Prepend,
+            Op::Delete if has_cas() => Verb::Meta(Meta::Delete),
+            Op::Delete => Verb::Delete,
+            Op::Increment => Verb::Incr,
+            Op::Decrement => Verb::Decr,
+            Op::Quit => Verb::Quit,
+            Op::Flush => Verb::FlushAll,
+            Op::Stat => Verb::Stats,
+            Op::Noop | Op::Version | Op::SaslList | Op::SaslAuth => Verb::Noop,
+            Op::Unknown => Verb::Unknown,
         }
     }
 
@@ -118,7 +147,7 @@ impl Verb {
             b"me" => Verb::Meta(Meta::Debug),
             b"mn" => Verb::Noop,
             b"flush_all" => Verb::FlushAll,
-            b"stats" => Verb::Stats,
+            b"stats" | b"lru_crawler" => Verb::Stats,
             b"version" => Verb::Version,
             b"verbosity" => Verb::Verbosity,
             b"cache_memlimit" => Verb::CacheMemlimit,
@@ -234,4 +263,11 @@ pub(crate) fn are_keys_valid(keys: &[Arg<'_>]) -> bool {
 pub(crate) fn is_well_formed(verb: Verb, request: Request<'_>) -> bool {
     let has_exptime = matches!(verb, Verb::Gat | Verb::Gats);
     !has_exptime || request.get(1).is_some_and(|word| number::exptime(word.bytes()).is_some())
+}
+
+/// The first words of `stats`, padded with empty ones. The binary protocol has all but the name in its key.
+pub(crate) fn stats_words<'a>(args: &[Arg<'a>]) -> [&'a [u8]; 4] {
+    let rest = args.iter().skip(1).flat_map(|arg| arg.bytes().split(|byte| *byte == b' '));
+    let mut words = args.first().map(|name| name.bytes()).into_iter().chain(rest);
+    std::array::from_fn(|_| words.next().unwrap_or_default())
 }

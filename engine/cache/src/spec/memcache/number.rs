@@ -15,6 +15,20 @@ pub(crate) enum Expiry {
 const RELATIVE_SECONDS_MAX: i64 = 60 * 60 * 24 * 30;
 
 impl Expiry {
+    /// The expiry of a binary request, which is never negative.
+    pub fn of_binary(request: protocol::Request<'_>, now_ms: u64) -> Expiry {
+        Expiry::of(protocol::memcache::binary::exptime(request).into(), now_ms)
+    }
+
+    /// The time to store with an item.
+    pub fn at_ms(self, now_ms: u64) -> Option<u64> {
+        match self {
+            Expiry::Never => None,
+            Expiry::Past => Some(now_ms),
+            Expiry::AtMs(at_ms) => Some(at_ms),
+        }
+    }
+
     /// Interprets `exptime`, which is in seconds, at time `now_ms`.
     #[inline]
     pub fn of(exptime: i64, now_ms: u64) -> Expiry {

@@ -8,6 +8,9 @@ use l1::allocated_size;
 use super::id_map::IdMap;
 use super::{ARC_BYTES, StreamId, btree_bytes};
 
+/// The consumer that has the entries which XNACK has released. Clients do not see it.
+pub const RELEASED: &[u8] = b"\0released";
+
 /// A consumer group.
 #[derive(Clone, Debug, Default)]
 pub struct Group {
@@ -31,6 +34,13 @@ pub struct Pending {
     pub delivered_ms: u64,
     /// The delivery count.
     pub count: u64,
+}
+
+impl Pending {
+    /// Its consumer; `None` if it was released.
+    pub fn owner(&self) -> Option<&[u8]> {
+        Some(&*self.consumer).filter(|name| *name != RELEASED)
+    }
 }
 
 /// A consumer in a group.
@@ -79,6 +89,12 @@ impl Group {
     /// The consumers, sorted by name.
     pub fn consumers(&self) -> impl ExactSizeIterator<Item = (&[u8], &Consumer)> {
         self.consumers.iter().map(|(name, consumer)| (&**name, consumer))
+    }
+
+    /// The number of the consumers that clients see, and those.
+    pub fn visible_consumers(&self) -> (usize, impl Iterator<Item = (&[u8], &Consumer)>) {
+        let count = self.consumers.len() - usize::from(self.consumers.contains_key(RELEASED));
+        (count, self.consumers().filter(|(name, _)| *name != RELEASED))
     }
 
     /// The consumer with this name.

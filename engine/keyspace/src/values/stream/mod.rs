@@ -18,6 +18,7 @@ mod blocks;
 mod groups;
 pub(super) mod id_map;
 mod op;
+mod producers;
 mod serialize;
 
 use std::any::Any;
@@ -30,8 +31,9 @@ use self::block::Block;
 pub(crate) use self::block::BlockBuilder;
 pub use self::block::Entry;
 use self::blocks::Blocks;
-pub use self::groups::{Consumer, Group, Pending};
+pub use self::groups::{Consumer, Group, Pending, RELEASED};
 pub use self::op::{Delivery, ENTRY_EDIT_WORK, StreamEdit};
+pub use self::producers::{Producers, Retention};
 use super::PackingLimits;
 use crate::{LOOKUP_WORK, Stepper};
 
@@ -87,6 +89,7 @@ pub struct Stream {
     /// The number of entries ever added.
     pub added: u64,
     groups: BTreeMap<Box<[u8]>, Group>,
+    producers: Option<Arc<Producers>>,
     /// Bytes allocated for the blocks.
     block_bytes: usize,
     /// Bytes allocated by the groups, with their names.
@@ -202,6 +205,15 @@ impl Stream {
                 }
             }
         }
+    }
+
+    /// Its idempotent producers, if it has ever had any.
+    pub fn producers(&self) -> Option<&Producers> {
+        self.producers.as_deref()
+    }
+
+    pub(crate) fn producers_mut(&mut self) -> &mut Producers {
+        Arc::make_mut(self.producers.get_or_insert_default())
     }
 
     /// The consumer groups, sorted by name.
@@ -418,7 +430,8 @@ impl Stream {
 
 impl Object for Stream {
     fn held_bytes(&self) -> usize {
-        let maps = self.blocks.held_bytes() + btree_bytes(&self.groups);
+        let maps =
+            self.blocks.held_bytes() + btree_bytes(&self.groups) + self.producers().map_or(0, |it| it.held_bytes);
         allocated_size(size_of::<Stream>()) + allocated_size(ARC_BYTES) + maps + self.block_bytes + self.group_bytes
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::producers::{MESSAGE_BYTES, PRODUCER_BYTES, Retention};
 use super::{Stream, StreamId};
 use crate::Stepper;
 use crate::values::PackingLimits;
@@ -16,6 +17,15 @@ pub enum StreamEdit<'a> {
         /// Alternating field names and values.
         fields: &'a [&'a [u8]],
     },
+    /// Records which message an entry is.
+    Remember {
+        /// The IDs of the producer and of its message.
+        names: [&'a [u8]; 2],
+        /// The entry's ID.
+        id: StreamId,
+    },
+    /// Sets the limits for such records.
+    Configure(Retention),
     /// Removes individual entries.
     Delete(&'a [StreamId]),
     /// Removes all entries below an ID.
@@ -104,6 +114,7 @@ impl StreamEdit<'_> {
             StreamEdit::SetGroup { group, .. } => GROUP_BYTES + group.len(),
             StreamEdit::TouchConsumer { consumer, .. } => GROUP_BYTES + consumer.len(),
             StreamEdit::Deliver { entries, .. } => entries.len() * DELIVERY_BYTES,
+            StreamEdit::Remember { names, .. } => PRODUCER_BYTES + MESSAGE_BYTES + names[0].len() + names[1].len(),
             _ => 0,
         }
     }
@@ -140,6 +151,8 @@ impl Stream {
                     apply(*op);
                 }
                 StreamEdit::Add { .. }
+                | StreamEdit::Remember { .. }
+                | StreamEdit::Configure(_)
                 | StreamEdit::Set { .. }
                 | StreamEdit::SetGroup { .. }
                 | StreamEdit::RemoveGroup(_)
@@ -161,6 +174,14 @@ impl Stream {
             }
             StreamEdit::Delete(ids) => ids.iter().filter(|id| self.delete(**id)).count() > 0,
             StreamEdit::Trim(below) => self.trim(below) > 0,
+            StreamEdit::Remember { names, id } => {
+                self.producers_mut().remember(names, id);
+                true
+            }
+            StreamEdit::Configure(retention) => {
+                self.producers_mut().configure(retention);
+                true
+            }
             StreamEdit::Set { last_id, added, deleted_id } => {
                 self.last_id = last_id;
                 self.added = added.unwrap_or(self.added);

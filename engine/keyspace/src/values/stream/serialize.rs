@@ -1,7 +1,7 @@
 //! The serialized form of a stream, used on the SSD and for copies to another core or server.
 //!
 //! ```text
-//!   | header, as for a packed collection | last ID, highest deleted ID, entries added | blocks | groups |
+//!   | header, as for a packed collection | last ID, highest deleted ID, entries added | blocks | groups | producers |
 //! ```
 //!
 //! Invariant: any input either yields a valid stream or is rejected.
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::block::{Block, put_number, put_string, take_number, take_string};
-use super::{Group, Stream, StreamId};
+use super::{Group, Retention, Stream, StreamId};
 use crate::values::Type;
 use crate::values::packed::HEAD_BYTES;
 
@@ -53,6 +53,16 @@ impl Stream {
             put_string(into, name);
             group.serialize(into);
         }
+        if let Some(producers) = self.producers() {
+            [producers.retention.seconds, producers.retention.count, producers.added]
+                .into_iter()
+                .for_each(|it| put_number(into, it));
+            for (name, (message, id)) in producers.iter().flat_map(|(name, all)| all.map(move |it| (name, it))) {
+                put_string(into, name);
+                put_string(into, message);
+                put_id(into, id);
+            }
+        }
         into.len() <= bytes_max
     }
 
@@ -76,7 +86,16 @@ impl Stream {
             let name = take_string(from)?;
             stream.add_group(name, Group::read(from)?);
         }
-        (from.is_empty() && stream.top_id().is_none_or(|top_id| top_id <= stream.last_id)).then_some(stream)
+        if !from.is_empty() {
+            let producers = stream.producers_mut();
+            producers.configure(Retention { seconds: take_number(from)?, count: take_number(from)? });
+            let added = take_number(from)?;
+            while !from.is_empty() {
+                producers.remember([take_string(from)?, take_string(from)?], take_id(from)?);
+            }
+            producers.added = added;
+        }
+        stream.top_id().is_none_or(|top_id| top_id <= stream.last_id).then_some(stream)
     }
 }
 

@@ -9,6 +9,7 @@ const FILES: &[(&str, &str)] = files![
     "api.js",
     "charts.js",
     "cluster.js",
+    "commands.js",
     "cores.js",
     "dom.js",
     "facts.js",

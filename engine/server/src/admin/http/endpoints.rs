@@ -98,11 +98,13 @@ impl Endpoints {
                 let sample = self.samples.borrow().last.clone().ok_or_else(|| unavailable("starting\n".to_owned()))?;
                 Ok((JSON, Bytes::copy_from_slice(sample.json.as_bytes())))
             }
-            "/api/history" => {
+            path @ ("/api/history" | "/api/cluster-history") => {
                 let since =
                     request.uri.query().and_then(|query| query.split('&').find_map(|it| it.strip_prefix("since=")));
                 let bad = |_| (StatusCode::BAD_REQUEST, "since must be a Unix time in milliseconds\n".to_owned());
-                Ok(json(&self.samples.borrow().history.since(since.map_or(Ok(0), str::parse).map_err(bad)?)))
+                let samples = self.samples.borrow();
+                let history = if path == "/api/history" { &samples.history } else { &samples.cluster_history };
+                Ok(json(&history.since(since.map_or(Ok(0), str::parse).map_err(bad)?)))
             }
             "/api/keys" => {
                 let login = keys::log_in(self, &request.headers, peer)?;

@@ -1,10 +1,11 @@
-//! `/api/keys`: the lists that name keys, for users who may run the commands that show the same.
+//! `/api/keys`: the lists that name keys or clients, for users who may run the commands that show the same.
 //!
 //! Invariants
 //! - Every request carries its password and is checked against the users in effect. There are no sessions or cookies.
 //! - A user without a password is admitted only where anyone could use the RESP port instead: from loopback, and not
 //!   through a proxy or from a web page whose host name merely resolves to this host.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -13,7 +14,7 @@ use cache::{Command, Config, Incident, Incidents, KeyReport, LargeKey, Login};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap};
 use status::text::printable;
-use status::{CommandEntry, HotKey, KeyLists, Permitted};
+use status::{ClientEntry, CommandEntry, HotKey, KeyLists, Permitted};
 
 use super::endpoints::{Endpoints, Refusal};
 use crate::pace::clock::{Clock, HostClock};
@@ -79,7 +80,25 @@ pub(super) fn lists(reports: &[KeyReport], login: &Login, renames: &Renames) -> 
         hot_keys: permitted(login, renames, Command::HotkeysTop, hot),
         largest_keys: permitted(login, renames, Command::PinionBigkeys, largest),
         slow_commands: permitted(login, renames, Command::SlowlogGet, slow),
+        clients: permitted(login, renames, Command::ClientList, clients(reports).into_iter()),
     }
+}
+
+/// Adds up each client's connections to all cores.
+fn clients(reports: &[KeyReport]) -> Vec<ClientEntry> {
+    let mut groups = Vec::from_iter(reports.iter().flat_map(|report| &report.clients));
+    groups.sort_by(|one, other| other.requests.total_cmp(&one.requests));
+    let mut merged = BTreeMap::new();
+    for group in groups {
+        let entry = merged.entry((&group.host, &group.name)).or_insert_with(|| {
+            let [host, name, user] = [&group.host, &group.name, &group.user].map(|text| shown(text.as_bytes()));
+            ClientEntry { host, name, user, command: group.command.to_owned(), ..ClientEntry::default() }
+        });
+        (entry.connections, entry.requests) = (entry.connections + group.connections, entry.requests + group.requests);
+    }
+    let mut entries = Vec::from_iter(merged.into_values());
+    entries.sort_by(|one, other| other.requests.total_cmp(&one.requests));
+    entries
 }
 
 fn permitted<T>(login: &Login, renames: &Renames, command: Command, entries: impl Iterator<Item = T>) -> Permitted<T> {

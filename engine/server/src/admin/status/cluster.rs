@@ -1,10 +1,13 @@
 //! The status of the cluster, from this node's view and the health reports of the others.
 
+use std::net::{IpAddr, SocketAddr};
+
 use cache::{Clustering, Now};
-use cluster::{Healths, MigrationStatus, NodeId, NodeProblem, SLOT_COUNT, advise, state_of};
-use status::{Cluster, Failover, Migration, Node, Problem, Severity};
+use cluster::{Healths, MigrationStatus, NodeId, NodeProblem, SLOT_COUNT, Traffic, advise, state_of};
+use status::{Cluster, Failover, Migration, Node, Point, Problem, Severity};
 
 use super::links::address;
+use super::rates::set_percentiles;
 
 /// The failovers that the status lists.
 const FAILOVERS_MAX: usize = 10;
@@ -71,6 +74,53 @@ pub(super) fn share_problem(clustering: &Clustering, cluster: &Cluster) {
     });
 }
 
+/// Puts this node's last second, and the URL of its dashboard, into its health report.
+pub(super) fn share_traffic(clustering: &Clustering, point: &Point, dashboard: Option<(SocketAddr, &str)>) {
+    let state = clustering.cluster_state();
+    let url = dashboard.and_then(|(bound, scheme)| dashboard_url(scheme, bound, state.myself().host()));
+    let mut stats = clustering.stats();
+    (stats.traffic, stats.dashboard) = (Some(traffic_of(point)), url.unwrap_or_default());
+}
+
+/// The sum of this node's last second and of the latest that each other live node has reported.
+pub(super) fn total_traffic(clustering: &Clustering, own: &Point, time_ms: u64) -> Point {
+    let (state, mut sum) = (clustering.cluster_state(), Point { time_ms, ..own.clone() });
+    let stats = clustering.stats();
+    for node in state.view.nodes().iter().filter(|node| node.id != state.own) {
+        let Some(traffic) = cluster::Status::of(node, &stats.healths).and_then(|it| it.traffic.as_ref()) else {
+            continue;
+        };
+        sum.rates_mut().into_iter().zip(&traffic.rates).for_each(|(sum, rate)| *sum += *rate as f64);
+        sum.used_bytes = sum.used_bytes.saturating_add(traffic.used_bytes);
+        sum.limit_bytes = sum.limit_bytes.saturating_add(traffic.limit_bytes);
+        for (sum, more) in [(&mut sum.latency, &traffic.latency), (&mut sum.responses, &traffic.responses)] {
+            sum.resize(sum.len().max(more.len().min(cache::DURATION_BUCKETS)), 0);
+            sum.iter_mut().zip(more).for_each(|(sum, count)| *sum = sum.saturating_add(*count));
+        }
+    }
+    set_percentiles(&mut sum);
+    sum
+}
+
+fn traffic_of(point: &Point) -> Traffic {
+    let mut point = point.clone();
+    let rates = point.rates_mut().map(|rate| *rate as u64).into();
+    let Point { used_bytes, limit_bytes, latency, responses, .. } = point;
+    Traffic { rates, used_bytes, limit_bytes, latency, responses }
+}
+
+/// `None` if the port is on loopback, and the node, whose address for clients is `host`, is not.
+fn dashboard_url(scheme: &str, bound: SocketAddr, host: &str) -> Option<String> {
+    let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let authority = match (bound.ip(), host.parse()) {
+        (ip, _) if ip.is_loopback() && !is_local => return None,
+        (ip, _) if !ip.is_unspecified() => bound.to_string(),
+        (_, Ok(ip)) => SocketAddr::new(ip, bound.port()).to_string(),
+        (_, Err(_)) => address(host, bound.port()),
+    };
+    Some(format!("{scheme}://{authority}/"))
+}
+
 fn describe_node(node: &cluster::Node, healths: &Healths, advice: Option<&(NodeId, String)>) -> Node {
     let (health, status) = (healths.get(&node.id).filter(|_| !node.is_down), cluster::Status::of(node, healths));
     let address = address(node.host(), node.port);
@@ -83,6 +133,7 @@ fn describe_node(node: &cluster::Node, healths: &Healths, advice: Option<&(NodeI
         id: node.id.to_string(),
         address,
         tls_port: node.tls_port,
+        dashboard: status.map(|status| status.dashboard.clone()).unwrap_or_default(),
         zone: node.zone.clone(),
         primary: node.primary.map(|id| id.to_string()),
         slots: node.slots.iter().map(|range| range.len() as u64).sum(),
@@ -108,5 +159,21 @@ fn describe_migration(source: NodeId, migration: &MigrationStatus) -> Migration 
         moved_slots: migration.moved_slots,
         remaining_slots: migration.remaining_slots,
         moved_keys: migration.moved_keys,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_dashboard_is_linked_at_an_address_that_reaches_it() {
+        for (bound, host, expected) in [
+            ("0.0.0.0:9121", "cache1", "http://cache1:9121/"),
+            ("[::]:9121", "2001:db8::1", "http://[2001:db8::1]:9121/"),
+            ("192.0.2.7:80", "192.0.2.1", "http://192.0.2.7:80/"),
+            ("127.0.0.1:9121", "127.0.0.1", "http://127.0.0.1:9121/"),
+            ("127.0.0.1:9121", "192.0.2.1", ""),
+        ] {
+            assert_eq!(super::dashboard_url("http", bound.parse().unwrap(), host).unwrap_or_default(), expected);
+        }
     }
 }

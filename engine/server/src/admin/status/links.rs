@@ -48,11 +48,13 @@ impl Links {
                 (true, ..) if silent_s.is_some() => "silent",
                 (true, ..) => "up",
                 (false, Some(_), _) => "stopped",
+                (false, None, _) if link.unsupported.is_some() => "stopped",
                 (false, None, true) => "syncing",
                 (false, None, false) => "down",
             }
             .to_owned(),
             down_s: self.down_since_us.map_or(silent_s.unwrap_or(0), |since_us| (now.mono_us - since_us) / 1_000_000),
+            unsupported: link.unsupported.clone(),
         });
         Replication { primary, replicas: self.replicas(feed.offset, &feed.replicas, now) }
     }

@@ -8,6 +8,7 @@
 //! Readers get the last sample, which is already encoded, so their number does not affect the cores.
 
 mod cluster;
+mod commands;
 mod disk;
 mod history;
 mod links;
@@ -24,6 +25,7 @@ use status::advice::Advice;
 use status::{Certificate, Clients, Doctor, Memory, Persistence, Security, Server, Ssd, Stall, Status};
 use tokio::time::{self, MissedTickBehavior};
 
+use self::commands::Commands;
 use self::disk::DiskWatch;
 use self::history::History;
 use self::links::Links;
@@ -58,6 +60,8 @@ pub struct Samples {
     pub last: Option<Rc<Sample>>,
     /// The last hour.
     pub history: History,
+    /// The last hour of all nodes together; empty on a standalone server.
+    pub cluster_history: History,
     /// Failed logins to the dashboard, which no core sees.
     pub failed_logins: u64,
     /// The part of `maxmemory` that items cannot have.
@@ -74,6 +78,7 @@ pub struct Sampler {
     samples: Rc<RefCell<Samples>>,
     process: Process,
     rates: Rates,
+    commands: Commands,
     links: Links,
     disk: DiskWatch,
     doctor: Doctor,
@@ -82,8 +87,8 @@ pub struct Sampler {
 impl Sampler {
     /// Creates a sampler that writes to `samples`.
     pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, process: Process) -> Sampler {
-        let (rates, links, disk, doctor) = Default::default();
-        Sampler { cores, samples, process, rates, links, disk, doctor }
+        let (rates, commands, links, disk, doctor) = Default::default();
+        Sampler { cores, samples, process, rates, commands, links, disk, doctor }
     }
 
     /// Samples until the thread ends.
@@ -159,6 +164,7 @@ impl Sampler {
                 ..Server::default()
             },
             now: point,
+            commands: self.commands.advance(&report, now.mono_us),
             memory,
             clients: Clients { connected: report.clients, blocked: report.blocked_clients, limit: info.clients_max },
             cores,
@@ -186,6 +192,11 @@ impl Sampler {
         status.origins = self.process.origins.as_ref().map(|it| self.links.origins(it, now)).unwrap_or_default();
         status.persistence = self.persistence();
         status.security = self.security(status.replication.primary.is_some());
+        if let Some(clustering) = &self.process.clustering {
+            cluster::share_traffic(clustering, &status.now, self.process.dashboard);
+            let sum = cluster::total_traffic(clustering, &status.now, now.unix_ms);
+            self.samples.borrow_mut().cluster_history.add(&sum, now.mono_us);
+        }
         status.cluster = self.process.clustering.as_ref().map(|it| cluster::describe(it, wanted_replicas, now));
         self.doctor.examine(&mut status, now.mono_us / 1000, &ignored);
         if let Some((clustering, cluster)) = self.process.clustering.as_ref().zip(status.cluster.as_ref()) {

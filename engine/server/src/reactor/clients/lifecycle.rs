@@ -85,9 +85,15 @@ pub fn on_filled<R: Ring>(
     let count = result.unwrap_or(0);
     core.counters.received_bytes += count as u64;
     if was_direct {
-        connection.assembler.put_filling(into);
+        let last = connection.assembler.put_filling(into);
         connection.active_us = core.now.mono_us;
-        connection.received_bytes += count as u64;
+        connection.received_bytes += (count - last.as_slice().len()) as u64;
+        if last.is_some() {
+            let mut batch = storage.lend();
+            input::serve_received(core, &mut batch, token.slot, last.as_slice());
+            batch.run(core);
+            storage.reclaim(batch);
+        }
     } else if count > 0 {
         // A client that has not filled the buffer has no more input waiting. But lost packets also cause short reads,
         // and the burst that follows them must not arrive all at once while memory is scarce.

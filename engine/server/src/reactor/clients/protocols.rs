@@ -5,6 +5,7 @@
 //! Absent on purpose: the commands themselves, which are in the cache.
 
 use cache::{Cache, ClientIndex, Incident, Prepared};
+use protocol::memcache::binary;
 use protocol::memcache::{self, Fault, Unreadable};
 use protocol::resp::{self, Fed, Parsed, ProtocolError};
 use protocol::{Arg, Foreign, Reply, Request};
@@ -60,7 +61,7 @@ pub trait ClientProtocol {
 /// The Redis protocol.
 pub struct Resp;
 
-/// memcached's text protocol.
+/// memcached's text and binary protocols.
 pub struct Memcache;
 
 /// Writes a reply for a request that is rejected before it reaches a command.
@@ -236,6 +237,7 @@ impl ClientProtocol for Memcache {
     fn write_error(error: &Unreadable, reply: &mut Reply<'_>) {
         match error {
             Unreadable::Line | Unreadable::Foreign(_) => {}
+            Unreadable::Packet(header) => reply.binary_status(*header, binary::Status::INVALID),
             Unreadable::Keys => reply.memcache_line(b"SERVER_ERROR out of memory reading request"),
         }
     }
@@ -243,7 +245,7 @@ impl ClientProtocol for Memcache {
     fn incident(error: &Unreadable) -> Option<Incident> {
         match error {
             Unreadable::Foreign(foreign) => Some(incident_of(*foreign)),
-            Unreadable::Line | Unreadable::Keys => None,
+            Unreadable::Line | Unreadable::Packet(_) | Unreadable::Keys => None,
         }
     }
 }
@@ -264,7 +266,13 @@ fn delete_at_owner(core: &mut Core, index: u32, set: Request<'_>) {
     let prepared = core.cache.prepare_memcache(Request::new(&args));
     if let Some(to) = core.cache.cluster.remote_owner(key.bytes()) {
         let meta = [Arg::new(b"md"), key, Arg::new(b"b"), Arg::new(b"noreply")];
-        let args = if memcache::has_binary_key(set.args()) { &meta[..] } else { &args };
+        let header = binary::delete_header(key.bytes());
+        let packet = [Arg::new(&header), key, Arg::new(b"")];
+        let args = match binary::Header::of(set) {
+            Some(_) => &packet,
+            None if memcache::has_binary_key(set.args()) => &meta[..],
+            None => &args,
+        };
         return forward_to_node(core, index, &prepared, Request::new(args), to, true);
     }
     let owner = core.cache.owner_of(&prepared);

@@ -2,9 +2,10 @@
 
 use client::Scanner;
 use memchr::memchr;
+use protocol::memcache::binary::{self, Header, Status};
 use protocol::memcache::{encode_key, has_binary_key, split_value};
 
-use protocol::{Request, Version};
+use protocol::{Reply, Request, Version};
 
 use crate::reactor::cluster::connect::PeerProtocol;
 
@@ -24,6 +25,8 @@ pub enum ReplyFormat {
     Values,
     /// Like `Values`, for one key of a multi-key retrieval. The client does not get the `END`.
     Part,
+    /// A response of the binary protocol.
+    Binary(Header),
 }
 
 impl ReplyFormat {
@@ -32,15 +35,21 @@ impl ReplyFormat {
         match (self, version) {
             (ReplyFormat::Resp | ReplyFormat::Element, Version::Resp2) => PeerProtocol::Resp2,
             (ReplyFormat::Resp | ReplyFormat::Element, Version::Resp3) => PeerProtocol::Resp3,
-            (ReplyFormat::Line | ReplyFormat::Meta(_) | ReplyFormat::Values | ReplyFormat::Part, _) => {
-                PeerProtocol::Memcache
-            }
+            (
+                ReplyFormat::Line
+                | ReplyFormat::Meta(_)
+                | ReplyFormat::Values
+                | ReplyFormat::Binary(_)
+                | ReplyFormat::Part,
+                _,
+            ) => PeerProtocol::Memcache,
         }
     }
 
     /// Turns another node's reply into the client's.
     pub fn translate(self, reply: &[u8], version: Version) -> &[u8] {
         match self {
+            ReplyFormat::Binary(header) => header.relay(reply),
             // An error counts as a miss.
             ReplyFormat::Part => reply.strip_suffix(b"END\r\n").unwrap_or_default(),
             ReplyFormat::Meta(suppressed) if suppressed.iter().any(|code| reply.starts_with(code)) => b"",
@@ -59,15 +68,20 @@ impl ReplyFormat {
     }
 
     /// The client's reply when the link fails. `why` completes the sentence "The node that serves the keys ...".
-    pub fn failure(self, why: &str) -> String {
+    pub fn failure(self, why: &str) -> Vec<u8> {
+        let (mut bytes, mut splices) = (Vec::new(), Vec::new());
+        let mut reply = Reply::new(&mut bytes, &mut splices, Version::Resp2);
+        let line = format!("SERVER_ERROR the node that serves the key {why}");
         match self {
-            ReplyFormat::Resp | ReplyFormat::Element => format!("-CLUSTERDOWN The node that serves the keys {why}\r\n"),
-            ReplyFormat::Line | ReplyFormat::Meta(_) | ReplyFormat::Values => {
-                format!("SERVER_ERROR the node that serves the key {why}\r\n")
+            ReplyFormat::Resp | ReplyFormat::Element => {
+                reply.error(&format!("CLUSTERDOWN The node that serves the keys {why}"))
             }
+            ReplyFormat::Line | ReplyFormat::Meta(_) | ReplyFormat::Values => reply.memcache_line(line.as_bytes()),
+            ReplyFormat::Binary(header) => reply.binary_status(header, Status::of(line.as_bytes())),
             // In a multi-key retrieval, a key that cannot be fetched is reported as a miss.
-            ReplyFormat::Part => String::new(),
+            ReplyFormat::Part => {}
         }
+        bytes
     }
 }
 
@@ -104,6 +118,9 @@ impl ForwardedRequest {
     /// Encodes a memcached request. Replies are matched by order, so every request needs one: the trailing `noreply` of
     /// a silent request and the `q` flag of a meta command are not forwarded.
     fn memcache(request: Request<'_>, is_silent: bool) -> ForwardedRequest {
+        if let Some(header) = Header::of(request) {
+            return ForwardedRequest { format: ReplyFormat::Binary(header), bytes: binary::forward(request) };
+        }
         let (args, value) = split_value(request);
         let mut tokens: Vec<&[u8]> = args[..args.len() - usize::from(is_silent)].iter().map(|it| it.bytes()).collect();
         let key = has_binary_key(args).then(|| encode_key(tokens[1]));
@@ -147,6 +164,10 @@ impl Framer {
             ReplyFormat::Meta(_) if input.starts_with(b"VA ") => value_end(input, 1)?.filter(|end| *end <= input.len()),
             ReplyFormat::Line | ReplyFormat::Meta(_) => line_end(input),
             ReplyFormat::Values | ReplyFormat::Part => self.advance_values(input)?,
+            ReplyFormat::Binary(_) => {
+                let end = input.first_chunk().map(|header| binary::response_bytes(header).ok_or(Malformed));
+                end.transpose()?.filter(|end| *end <= input.len())
+            }
         };
         if length.is_some() {
             *self = Framer::default();

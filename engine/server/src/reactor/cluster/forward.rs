@@ -113,7 +113,7 @@ fn fail<R: Ring>(core: &mut Core, ring: &mut R, token: Token, error: LinkError) 
 
 fn reject(core: &mut Core, request: PendingRequest, error: LinkError) {
     let reply = request.format.failure(error.describe());
-    deliver(core, request, reply.as_bytes());
+    deliver(core, request, &reply);
 }
 
 fn deliver(core: &mut Core, request: PendingRequest, reply: &[u8]) {

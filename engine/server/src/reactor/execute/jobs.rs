@@ -73,7 +73,7 @@ pub fn run_front(core: &mut Core, index: u32) {
         // A reply can arrive before this core has reached its request's ticket, if a loan interrupts the drain.
         return core.jobs.push(index);
     }
-    if connection.paused && connection.replies.job().is_some_and(|job| job.is_postponed()) {
+    if connection.paused && connection.replies.job().is_some_and(|job| job.is_postponed() || job.is_streamed()) {
         // The end of the pause schedules it again.
         connection.is_parked = false;
         return;
@@ -89,6 +89,10 @@ pub fn run_front(core: &mut Core, index: u32) {
         }
         core.refresh_stats_for(index, &prepared);
     }
+    run_step(core, index);
+}
+
+fn run_step(core: &mut Core, index: u32) {
     let reply_bytes_max = core.reply_bytes_max();
     let Some(connection) = core.connections.at(index) else { return };
     let (Some(client), token) = (connection.client, connection.token()) else { return };
@@ -103,6 +107,9 @@ pub fn run_front(core: &mut Core, index: u32) {
         reroute(core, index, encoded, &rest);
         return effects::apply(core);
     }
+    if job.is_streamed() {
+        connection.replies.job_wrote(&mut encoded);
+    }
     match state {
         // A pipeline that needs a second loan right after the first is likely to need all cores sooner or later.
         JobState::Borrows { is_quiet: false, .. }
@@ -114,7 +121,10 @@ pub fn run_front(core: &mut Core, index: u32) {
         }
         JobState::Borrows { cores, is_quiet } => core.loans.request(Purpose::Job(token), cores, is_quiet),
         JobState::QueriesCores => ask_cores(core, token),
-        JobState::More => core.jobs.push(index),
+        JobState::More => {
+            core.pause_if_unread(index);
+            core.jobs.push(index);
+        }
         // Avoid a duplicate entry: a job that was woken individually, not by `unpark`, is still in `parked`.
         JobState::Parked if !connection.on_parked_list => {
             connection.on_parked_list = true;

@@ -87,8 +87,12 @@ impl ReplicaLink {
         progress.end(&mut self.position);
         let Some(apply_error) = apply_error else { return Err(error.into()) };
         let message = format!("a command from the primary failed here: {apply_error}; later commands are not applied");
+        let unsupported = unsupported(&apply_error);
         self.replica_role.update_stats(revision, |stats| stats.apply_error = Some(apply_error));
-        Err(LinkError::Persistent(message))
+        Err(match unsupported {
+            Some(what) => LinkError::Unsupported { what, message },
+            None => LinkError::Persistent(message),
+        })
     }
 }
 
@@ -336,4 +340,16 @@ impl Applier<'_> {
 
 fn is_retryable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
+}
+
+/// What a command needs that Pinion lacks, if its error shows that. The result names no key.
+fn unsupported(error: &str) -> Option<String> {
+    if let Some(rest) = error.strip_prefix("ERR unknown command '") {
+        return Some(format!("the command {}", rest.split('\'').next()?.to_ascii_uppercase().escape_default()));
+    }
+    let limits = [
+        ("ERR DB index is out of range", "keys in a database above 15"),
+        ("ERR key is longer than", "a key above 16 KiB"),
+    ];
+    limits.iter().find(|(start, _)| error.starts_with(start)).map(|(_, what)| (*what).to_owned())
 }

@@ -15,7 +15,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use cache::rdb::{FileEntry, FileParser};
+use cache::rdb::{FileEntry, FileError, FileParser};
 use cache::{DATABASE_COUNT, Primary};
 use environment::Environment;
 
@@ -28,6 +28,8 @@ use crate::persistence::distributor::Distributor;
 use crate::reactor::message::CoreMessage;
 use crate::settings::ModuleValues;
 
+/// The RDB type code of Redis 8.8's arrays.
+const ARRAY_TYPE: u8 = 28;
 /// How long the cores may take to clear their data.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest key that the cores store.
@@ -203,16 +205,14 @@ impl ReplicaLink {
     }
 
     fn verify(&self, source: impl Read) -> Result<SnapshotEnd, LinkError> {
-        let mut parts =
-            FileParser::new(source).map_err(|error| LinkError::Transient(format!("the snapshot {error}")))?;
+        let mut parts = FileParser::new(source).map_err(|error| unreadable(&error, ""))?;
         while self.next_part(&mut parts, None)?.is_some() {}
         Ok(SnapshotEnd::of(parts))
     }
 
     /// Distributes a snapshot to the cores.
     fn distribute(&self, source: impl Read, distributor: &mut Distributor) -> Result<SnapshotEnd, LinkError> {
-        let mut parts =
-            FileParser::new(source).map_err(|error| LinkError::Transient(format!("the snapshot {error}")))?;
+        let mut parts = FileParser::new(source).map_err(|error| unreadable(&error, ""))?;
         let mut database = 0;
         while let Some(part) = self.next_part(&mut parts, Some(distributor))? {
             match part {
@@ -243,22 +243,23 @@ impl ReplicaLink {
             Some(distributor) => distributor.next_part(parts),
             None => parts.next_in_chunks(&mut |_, _| {}),
         };
-        let part = part.map_err(|error| LinkError::Transient(format!("the snapshot {error}, {}", parts.location())))?;
-        Err(LinkError::Persistent(match &part {
+        let part = part.map_err(|error| unreadable(&error, &format!(", {}", parts.location())))?;
+        let (what, detail) = match &part {
             Some(FileEntry::Database(number)) if *number >= DATABASE_COUNT as u64 => {
-                format!("the primary has keys in database {number}, which does not exist here")
+                (format!("keys in database {number}"), format!("the last database here is {}", DATABASE_COUNT - 1))
             }
             Some(FileEntry::Item { key, .. }) if key.len() > KEY_BYTES_MAX => {
-                format!("a key of {} bytes exceeds the limit of {KEY_BYTES_MAX}", key.len())
+                (format!("a key of {} bytes", key.len()), format!("that exceeds the limit of {KEY_BYTES_MAX}"))
             }
             Some(FileEntry::Module { key: Some(key), name })
                 if self.live.settings().module_values == ModuleValues::Refuse =>
             {
                 let fix = "--module-values skip leaves such values out";
-                format!("key \"{}\" has a value of the module type {name}; {fix}", key.escape_ascii())
+                (format!("a value of the module type {name}"), format!("its key is \"{}\"; {fix}", key.escape_ascii()))
             }
             _ => return Ok(part),
-        }))
+        };
+        Err(LinkError::Unsupported { message: format!("the primary has {what}: {detail}"), what })
     }
 
     /// Removes all data, and prepares the cores for a snapshot. `None` if the cores keep their data: the primary was
@@ -338,4 +339,16 @@ fn with_keep_alive<T>(
     });
     link.lock().reader().get_mut().set_keep_alive(false);
     result
+}
+
+/// The error for a snapshot that cannot be parsed at `location`.
+fn unreadable(error: &FileError, location: &str) -> LinkError {
+    let message = format!("the snapshot {error}{location}");
+    let what = match error {
+        FileError::Unknown(ARRAY_TYPE) => "an array".to_owned(),
+        FileError::Unknown(code) => format!("a value of RDB type {code}"),
+        FileError::TooNew(version) => format!("RDB version {version}"),
+        _ => return LinkError::Transient(message),
+    };
+    LinkError::Unsupported { message: format!("the primary has sent {what}, which is not supported: {message}"), what }
 }

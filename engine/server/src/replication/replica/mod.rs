@@ -62,6 +62,8 @@ enum LinkError {
     Transient(String),
     /// The error will recur until an operator intervenes.
     Persistent(String),
+    /// The primary has data that Pinion cannot store. `what` describes it without naming a key; `message` may.
+    Unsupported { what: String, message: String },
 }
 
 impl From<client::Error> for LinkError {
@@ -257,10 +259,14 @@ impl ReplicaLink {
             // Publish the final applied offset, which may exceed the last acknowledged one: a failover picks the
             // replica with the highest offset.
             stats.offset = offset;
+            stats.unsupported = match &error {
+                LinkError::Unsupported { what, .. } => Some(what.clone()),
+                LinkError::Transient(_) | LinkError::Persistent(_) => None,
+            };
         });
         let (message, delay) = match (error, self.backoff.next_delay()) {
             (LinkError::Transient(message), delay) => (message, delay),
-            (LinkError::Persistent(message), _) => {
+            (LinkError::Persistent(message) | LinkError::Unsupported { message, .. }, _) => {
                 (format!("{message}; retrying in {} s", PERSISTENT_ERROR_DELAY.as_secs()), PERSISTENT_ERROR_DELAY)
             }
         };
@@ -311,7 +317,7 @@ impl ReplicaLink {
             (stats.is_connected, stats.is_syncing, stats.heard_ms) = (true, false, now_ms);
             (stats.link_number, stats.fsynced_offset, stats.is_awaiting_sync) = (self.link_count, 0, false);
             (stats.applied, stats.has_snapshot, stats.apply_error) = (position.known(), false, None);
-            stats.is_receiving_ssd_items = is_receiving_ssd_items;
+            (stats.is_receiving_ssd_items, stats.unsupported) = (is_receiving_ssd_items, None);
             (stats.offset, stats.replication_id) = (position.offset, position.id);
             self.clustering.iter().for_each(|clustering| clustering.set_has_copy(true));
         });

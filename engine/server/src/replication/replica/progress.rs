@@ -18,7 +18,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use cache::RoundBuilder;
+use cache::{DATABASE_COUNT, RoundBuilder};
 use client::{Decoder, RETAINED_BYTES_MAX, RawCommand, request};
 
 use super::commands::{is_infallible, number_at, with_absolute_expiry};
@@ -137,7 +137,11 @@ impl Outbox {
     /// Adds the next command of the stream.
     pub fn add(&mut self, command: &RawCommand, now_ms: impl FnMut() -> u64) {
         self.close_round();
-        self.select();
+        // A snapshot can leave a database selected that Pinion lacks. That matters only once a command uses it.
+        let needs_none = || ["ping", "replconf", "multi", "select"].iter().any(|name| command.is(name));
+        if self.checkpoint.database < DATABASE_COUNT as u64 || !needs_none() {
+            self.select();
+        }
         if self.uses_batches {
             self.batch(command);
         }

@@ -10,6 +10,7 @@
 //! does.
 
 mod files;
+mod outgoing;
 
 use super::environment::EnvironmentSecrets;
 use super::host::HostLimits;
@@ -285,7 +286,10 @@ impl Config for LiveSettings {
                 UserLines::of(&self.shared.acl.users().following(requested.requirepass.accepted()).lines_beside(None));
         }
         self.state().secrets.remove_from(&mut requested);
-        rewrite::rewrite(path, &requested).map_err(|error| {
+        // Redis would take `nopass` literally, despite requirepass.
+        let lines = self.shared.acl.users().lines_beside(self.settings().requirepass.expose());
+        let redis_users = if requested.aclfile.is_none() { UserLines::of(&lines) } else { requested.user.clone() };
+        rewrite::rewrite(path, &requested, redis_users).map_err(|error| {
             tracing::warn!("CONFIG REWRITE of {} failed: {error}", path.display());
             format!("ERR Rewriting config file: {error}")
         })?;
@@ -295,6 +299,11 @@ impl Config for LiveSettings {
 
     fn acl(&self) -> Acl {
         self.shared.acl.clone()
+    }
+
+    fn pipeline_sender(&self) -> Option<cache::outgoing::PipelineSender> {
+        let live = self.clone();
+        Some(Box::new(|pipeline| outgoing::start(live, pipeline)))
     }
 
     fn read_acl_file(&self) -> Result<Users, String> {

@@ -2,6 +2,7 @@
 //!
 //! The fuzz target shares this file.
 
+use pinion_protocol::memcache::binary::Header;
 use pinion_protocol::memcache::{Assembler, FedState, Limits, Parsed, Unreadable, parse, split_value};
 use pinion_protocol::{Arg, ArgBuffer, LARGE_BULK_MIN, Request};
 
@@ -92,12 +93,13 @@ impl Reader {
     /// Copies value bytes into the assembler's lent buffer, as a direct receive from a socket would.
     fn fill<'i>(&mut self, rest: &'i [u8]) -> &'i [u8] {
         let Some(missing) = self.assembler.filling() else { return rest };
-        let (head, tail) = rest.split_at(missing.min(rest.len()));
+        let head = &rest[..missing.min(rest.len())];
         let mut lent = self.assembler.take_filling();
         assert_eq!(lent.capacity() - lent.len(), missing, "a receive ends with the value");
         lent.extend_from_slice(head);
-        self.assembler.put_filling(lent);
-        tail
+        let returned = self.assembler.put_filling(lent);
+        assert!(returned.is_none() || returned.as_ref() == head.last());
+        &rest[head.len() - usize::from(returned.is_some())..]
     }
 
     fn complete(&mut self) {
@@ -117,6 +119,7 @@ impl Reader {
 fn check_value(request: Request<'_>, has_value: bool) {
     if let (words, Some(value)) = split_value(request)
         && has_value
+        && Header::of(request).is_none()
     {
         let size = std::str::from_utf8(words[4].bytes()).expect("digits");
         assert_eq!(size.parse(), Ok(value.bytes().len()));

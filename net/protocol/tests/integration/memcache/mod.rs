@@ -58,8 +58,18 @@ fn storage() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
+/// A binary request, mostly with valid lengths.
+fn packet() -> impl Strategy<Value = Vec<u8>> {
+    let valid = vec![(0, 0, 1, 0), (10, 0, 0, 0), (1, 8, 250, 0), (17, 8, 3, 5), (14, 0, 1, 2 * LARGE_BULK_MIN)];
+    let any = (0_u8..40, prop::sample::select(vec![0_u8, 4, 8, 20]), 0_u8..2, 0_usize..2);
+    prop_oneof![4 => prop::sample::select(valid), 1 => any].prop_map(|(opcode, extras, key, value)| {
+        let body = usize::from(extras) + usize::from(key) + value;
+        [&[0x80, opcode, 0, key, extras, 0, 0, 0][..], &(body as u32).to_be_bytes(), &vec![b'\n'; 12 + body]].concat()
+    })
+}
+
 fn stream() -> impl Strategy<Value = Vec<u8>> {
-    vec(prop_oneof![line(), storage()], 0..12).prop_map(|requests| requests.concat())
+    vec(prop_oneof![line(), storage(), packet()], 0..12).prop_map(|requests| requests.concat())
 }
 
 fn limits() -> impl Strategy<Value = Limits> {

@@ -1,9 +1,10 @@
-//! A naive parser of memcached's text protocol, which sees the whole stream at once.
+//! A naive parser of memcached's protocols, which sees the whole stream at once.
 //!
 //! The fuzz target shares this file.
 
-use pinion_protocol::Foreign;
+use pinion_protocol::memcache::binary::Header;
 use pinion_protocol::memcache::{Fault, Limits, Unreadable};
+use pinion_protocol::{Arg, Foreign, Request};
 
 /// One result of parsing a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,8 +19,13 @@ pub enum Seen {
 pub fn read(mut stream: &[u8], limits: &Limits) -> Vec<Seen> {
     let mut seen = Vec::new();
     loop {
-        if let Some(foreign) = foreign(stream) {
-            seen.push(Seen::Broken(Unreadable::Foreign(foreign)));
+        if stream.starts_with(&[0x80]) {
+            let Some(rest) = packet(stream, limits, &mut seen) else { return seen };
+            stream = rest;
+            continue;
+        }
+        if stream.starts_with(&[0x16]) {
+            seen.push(Seen::Broken(Unreadable::Foreign(Foreign::Tls)));
             return seen;
         }
         let end = stream.iter().position(|byte| *byte == b'\n');
@@ -55,12 +61,31 @@ pub fn read(mut stream: &[u8], limits: &Limits) -> Vec<Seen> {
     }
 }
 
-fn foreign(stream: &[u8]) -> Option<Foreign> {
-    match stream.first()? {
-        0x80 => Some(Foreign::BinaryMemcache),
-        0x16 => Some(Foreign::Tls),
-        _ => None,
+/// Reads a binary request, and returns what follows it.
+fn packet<'s>(stream: &'s [u8], limits: &Limits, seen: &mut Vec<Seen>) -> Option<&'s [u8]> {
+    let header = stream.get(..24)?;
+    let [key, extras, body] =
+        [2..4, 4..5, 8..12].map(|at| header[at].iter().fold(0, |sum, it| sum << 8 | *it as usize));
+    let has_only_key = key > 0 && body == extras + key;
+    let is_allowed = match header[1] {
+        0 | 4 | 9 | 12 | 13 | 20 => extras == 0 && has_only_key,
+        1..=3 | 17..=19 => extras == 8 && key > 0,
+        5 | 6 | 21 | 22 => extras == 20 && has_only_key,
+        7 | 10 | 11 | 23 | 32 => body == 0,
+        8 | 24 => body == 0 || body == 4 && extras == 4,
+        14 | 15 | 25 | 26 | 33 | 34 => extras == 0 && key > 0,
+        16 => body == key,
+        28..=30 | 35 | 36 => extras == 4 && has_only_key,
+        _ => true,
+    };
+    if !is_allowed || key > 250 || body < extras + key {
+        seen.push(Seen::Broken(Unreadable::Packet(Header::of(Request::new(&[Arg::new(header)]))?)));
+        return None;
     }
+    let (ends, fault) = ([0, 24 + extras, 24 + extras + key, 24 + body], refused(key, body - extras - key, limits));
+    let parts = ends.windows(2).take(if fault.is_some() { 2 } else { 3 });
+    seen.push(Seen::Request(parts.map(|it| Some(stream.get(it[0]..it[1])?.to_vec())).collect::<Option<_>>()?, fault));
+    stream.get(24 + body..)
 }
 
 fn too_long(line: &[u8], limits: &Limits) -> Option<Unreadable> {

@@ -21,9 +21,9 @@ export function fetchStatus() {
   return enqueue('api/status');
 }
 
-/** @param {number | undefined} sinceMs @returns {Promise<History>} */
-export function fetchHistory(sinceMs) {
-  return sinceMs ? enqueue(`api/history?since=${sinceMs}`) : enqueue('api/history', DOWNLOAD_TIMEOUT_MS);
+/** @param {string} path @param {number | undefined} sinceMs @returns {Promise<History>} */
+export function fetchHistory(path, sinceMs) {
+  return sinceMs ? enqueue(`${path}?since=${sinceMs}`) : enqueue(path, DOWNLOAD_TIMEOUT_MS);
 }
 
 /** @param {{user: string, password: string}} login @returns {Promise<KeyLists>} */

@@ -116,11 +116,13 @@ function nodeRow(node, { cluster, replication }, name) {
   if (used !== null && limit) memory.title = `${percent(used / limit)} of ${bytes(limit)}`;
   const note = node.problem?.summary || (node.state !== 'ok' && capitalized(node.reason));
   const [tone, label] = health(node);
+  const isLinked = node.id !== cluster?.myself && /^https?:\/\//.test(node.dashboard);
+  const link = withAttributes(html('a', name(node.id)), { href: node.dashboard, rel: 'noreferrer' });
   return html(
     'li.node',
     html(
       'div.node-name',
-      withAttributes(html('span.address', name(node.id)), { title: node.id }),
+      withAttributes(html('span.address', isLinked ? link : name(node.id)), { title: node.id }),
       node.id === cluster?.myself && html('span.tag', 'This node'),
       node.id === cluster?.leader && html('span.tag', 'Leader'),
     ),

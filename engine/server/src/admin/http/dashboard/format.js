@@ -54,6 +54,11 @@ export function clock(timeMs) {
   return new Date(timeMs).toTimeString().slice(0, 8);
 }
 
+/** `CLIENT LIST` for `client|list`. @param {string} name */
+export function commandName(name) {
+  return name.toUpperCase().replace('|', ' ');
+}
+
 /** @param {string} text */
 export function capitalized(text) {
   return text.charAt(0).toUpperCase() + text.slice(1);

@@ -1,13 +1,13 @@
-// Hot keys, largest keys and slow commands, and the login that they and the advice need.
+// Hot keys, largest keys, clients and slow commands, and the login that they and the advice need.
 //
 // The password is kept only in this module. It is sent again only after it has been accepted, and is dropped at the
 // first refusal, because the server counts each wrong one as a failed login.
 
-/** @import { CommandEntry, HotKey, KeyLists, LargeKey, Permitted } from './types.js' */
+/** @import { ClientEntry, CommandEntry, HotKey, KeyLists, LargeKey, Permitted } from './types.js' */
 import { showAdvice } from './advice.js';
 import { RequestError, fetchAdvice, fetchKeys } from './api.js';
 import { byId, cardHead, html, icon, meter, render, table, withCode } from './dom.js';
-import { bytes, capitalized, clock, count, latency } from './format.js';
+import { bytes, capitalized, clock, commandName, compact, count, latency } from './format.js';
 
 const LOGIN_HINT = 'Log in above to see what other memory sizes and TTLs would do.';
 
@@ -106,6 +106,7 @@ function showLists(lists) {
     byId('lists'),
     card('hot-keys', cardHead('Hot keys', 'Sampled'), lists.hot_keys, hotKeys, 'No key stands out'),
     card('largest-keys', cardHead('Largest keys'), lists.largest_keys, largestKeys, 'No large keys'),
+    card('clients', cardHead('Busiest clients', 'By host and name'), lists.clients, clients, 'No clients'),
     card('slow-commands', cardHead('Slow commands', 'Newest first'), lists.slow_commands, slowCommands, 'None logged'),
   );
 }
@@ -135,6 +136,24 @@ function largestKeys(keys) {
   return table(
     [['Key', '.wide'], ['Type', '.muted'], ['', '.bar.optional'], ['Size', '.number']],
     keys.map((key) => [keyName(key), key.kind, meter(key.bytes / keys[0].bytes, 'second'), bytes(key.bytes)]),
+  );
+}
+
+/** @param {ClientEntry[]} entries */
+function clients(entries) {
+  return table(
+    [
+      ['Client', '.wide'], ['User', '.muted.optional'], ['Last command', '.muted.optional'], ['Connections', '.number'],
+      ['', '.bar.optional'], ['Requests/s', '.number'],
+    ],
+    entries.map(({ host, name, user, command, connections, requests }) => [
+      [html('span.key', host), name && html('span.key.client', name)],
+      user,
+      commandName(command),
+      count(connections),
+      meter(requests / entries[0].requests),
+      compact(requests),
+    ]),
   );
 }
 

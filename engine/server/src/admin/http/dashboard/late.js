@@ -2,7 +2,7 @@
 
 /** @import { Status } from './types.js' */
 import { byId, cardHead, html, meter, render, table, withCode } from './dom.js';
-import { latency, percent, plural } from './format.js';
+import { commandName, latency, percent, plural } from './format.js';
 
 /** @type {Record<string, string>} */
 const NAMES = {
@@ -24,7 +24,7 @@ export function showLateTicks({ late: { count, causes, command } }) {
     html('span.muted', withCode(remedy)),
   ]);
   const client = command?.client_id ? ` of client ${command.client_id}` : '';
-  const name = command?.name.toUpperCase().replace('|', ' ');
+  const name = command && commandName(command.name);
   render(
     byId('late-ticks'),
     cardHead('Late ticks', `${plural(count, 'tick')} of 1 ms or longer in the last minute`),

@@ -3,12 +3,13 @@
 /** @import { History, Status } from './types.js' */
 import { RequestError, fetchHistory, fetchStatus } from './api.js';
 import { showCluster } from './cluster.js';
+import { showCommands } from './commands.js';
 import { showCores } from './cores.js';
 import { byId, icon } from './dom.js';
 import { showFacts } from './facts.js';
 import { refreshKeys, setUpLogin } from './keys.js';
 import { showLateTicks } from './late.js';
-import { setUpOverview, showFigures, showHistory } from './overview.js';
+import { historyPath, setUpOverview, showFigures, showHistory } from './overview.js';
 import { showStarting, showUnreachable, showVerdict } from './verdict.js';
 
 const POLL_MS = 1000;
@@ -22,13 +23,13 @@ const THEME_KEY = 'pinion-theme';
 
 /** The newest status, and when it arrived on the browser's clock. @type {{status: Status, atMs: number} | null} */
 let latest = null;
-/** @type {History} */
-const history = { step_ms: 5000, points: [] };
+/** The node's and the cluster's, by their paths. @type {Map<string, History>} */
+const histories = new Map();
 let failedPolls = 0;
 let pollsUntilHistory = 0;
 
 setUpTheme();
-setUpOverview();
+setUpOverview(() => (pollsUntilHistory = 0));
 setUpLogin();
 for (;;) {
   const pause = new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -51,7 +52,8 @@ async function refresh() {
   }
   failedPolls = 0;
   document.body.classList.remove('waiting', 'stale');
-  for (const show of [showVerdict, showFigures, showCores, showLateTicks, showFacts, showCluster]) show(status);
+  const panels = [showVerdict, showFigures, showCores, showCommands, showLateTicks, showFacts, showCluster];
+  for (const show of panels) show(status);
   if (--pollsUntilHistory <= 0) await refreshHistory(status);
   // Every 2 or 3 s, and never in the same poll as the history: two timeouts in a row would delay the verdict.
   else if (pollsUntilHistory % 2 === 0) await refreshKeys();
@@ -69,7 +71,9 @@ async function nextStatus() {
 function handleRestart(old, now) {
   const isSame = old.server.host === now.server.host && old.server.port === now.server.port;
   const startMs = now.time_ms - 1000 * now.server.uptime_s;
-  history.points = history.points.filter((point) => isSame && point.time_ms < startMs);
+  for (const history of histories.values()) {
+    history.points = history.points.filter((point) => isSame && point.time_ms < startMs);
+  }
   pollsUntilHistory = 0;
 }
 
@@ -84,18 +88,23 @@ function showFailure(error) {
 
 /** @param {Status} status */
 async function refreshHistory(status) {
+  const path = historyPath(status);
+  const history = histories.get(path) ?? { step_ms: 5000, points: [] };
+  histories.set(path, history);
   // Points from the future remain if the server's clock is set back, and would hide all new ones.
   const isCurrent = (/** @type {{time_ms: number}} */ { time_ms }) =>
     time_ms >= status.time_ms - HISTORY_MS - history.step_ms && time_ms <= status.time_ms + history.step_ms;
   history.points = history.points.filter(isCurrent);
   try {
-    const { step_ms, points } = await fetchHistory(history.points.at(-1)?.time_ms);
+    const { step_ms, points } = await fetchHistory(path, history.points.at(-1)?.time_ms);
     history.step_ms = step_ms;
     history.points.push(...points);
   } catch (error) {
     // The charts show a gap until a later request fills it. The verdict says if the server is unreachable.
     if (!(error instanceof RequestError)) throw error;
   }
+  // The user may have selected the other one meanwhile.
+  if (path !== historyPath(status)) return;
   pollsUntilHistory = POLLS_PER_HISTORY;
   showHistory(status, history);
 }

@@ -76,12 +76,23 @@ const PLOTS = {
 
 const charts = Object.entries(PLOTS).map(([id, plot]) => new Chart(id, plot));
 const ranges = Array.from(byId('ranges').querySelectorAll('button'));
+const scopes = Array.from(byId('scopes').querySelectorAll('button'));
+let [selectedScope] = scopes;
 /** Until the user selects a range, it is the shortest that has room for the history. @type {HTMLButtonElement=} */
 let selectedRange;
 /** @type {[Status, History] | undefined} */
 let shown;
 
-export function setUpOverview() {
+/** @param {() => void} onScope Called when the charts need another history. */
+export function setUpOverview(onScope) {
+  for (const scope of scopes) {
+    scope.addEventListener('click', () => {
+      selectedScope = scope;
+      shown = undefined;
+      for (const other of scopes) other.setAttribute('aria-pressed', String(other === scope));
+      onScope();
+    });
+  }
   byId('charts').append(...charts.map((chart) => chart.element));
   for (const range of ranges) {
     range.addEventListener('click', () => {
@@ -91,15 +102,22 @@ export function setUpOverview() {
   }
 }
 
+/** The path of the history that the charts show. @param {Status} status */
+export function historyPath(status) {
+  return (isClusterShown(status) ? selectedScope : scopes[0]).value;
+}
+
 /** @param {Status} status */
-export function showFigures({ now, memory, clients, cluster, ssd }) {
+export function showFigures(status) {
+  const { now, memory, clients, cluster, ssd } = status;
   // The overhead of the process counts against maxmemory too.
   const usedBytes = memory.used_bytes + memory.limit_bytes - memory.effective_limit_bytes;
   const share = memory.limit_bytes ? usedBytes / memory.limit_bytes : null;
   const limit = share === null ? ['No limit'] : [`${percent(share)} of ${bytes(memory.limit_bytes)}`, meter(share)];
   const [p50, p99, p999] = now.response_us ?? [null, null, null];
   const tail = p50 === null ? 'No commands' : `p50 ${latency(p50)} · p99.9 ${latency(p999)}`;
-  render(byId('scope'), cluster ? 'This node only' : '');
+  byId('scopes').hidden = !cluster;
+  render(byId('scope'), cluster && (isClusterShown(status) ? 'Figures of this node, charts of all' : 'This node only'));
   render(
     byId('figures'),
     figure('Requests', `${compact(now.requests)} /s`, `${compact(now.errors)} errors/s`),
@@ -122,7 +140,13 @@ export function showHistory(status, history) {
   const startMs = endMs - Number(range.value);
   const points = history.points.filter((point) => point.time_ms >= startMs);
   for (const chart of charts) chart.show({ points, startMs, endMs, stepMs: history.step_ms });
-  showTiers(status, points, `Last ${range.getAttribute('aria-label')?.replace(/^1 /, '')}`);
+  const period = range.getAttribute('aria-label')?.replace(/^1 /, '');
+  showTiers(status, points, isClusterShown(status) ? `All nodes, last ${period}` : `Last ${period}`);
+}
+
+/** @param {Status} status */
+function isClusterShown({ cluster }) {
+  return cluster !== null && selectedScope !== scopes[0];
 }
 
 /** @param {Status} status @param {Point[]} points @param {string} caption */

@@ -11,6 +11,7 @@
  * @property {Problem[]} problems
  * @property {Server} server
  * @property {Point} now
+ * @property {{name: string, requests: number, errors: number, mean_us: number, time_share: number}[]} commands
  * @property {{used_bytes: number, resident_bytes: number, limit_bytes: number, effective_limit_bytes: number,
  *   policy: string, keys: number, data_bytes: number, compressed_bytes: number, compression_saved_bytes: number,
  *   accounts: {name: string, bytes: number, limit_bytes: number}[]}} memory
@@ -51,7 +52,7 @@
  *   migrations: Migration[], failovers: Failover[]}} Cluster
  * @typedef {{id: string, address: string, zone: string, primary: string | null, slots: number, state: string,
  *   score: number | null, reason: string, advice: string, has_data: boolean | null, lag_s: number | null,
- *   used_bytes: number | null, limit_bytes: number | null, problem: Problem | null}} ClusterNode
+ *   used_bytes: number | null, limit_bytes: number | null, problem: Problem | null, dashboard: string}} ClusterNode
  * @typedef {{source: string, target: string, state: string, has_error: boolean, moved_slots: number,
  *   remaining_slots: number, moved_keys: number}} Migration
  * @typedef {{time_ms: number, old_primary: string, new_primary: string, cause: string,
@@ -68,8 +69,10 @@
  * @typedef {{key: string, database: number, kind: string, bytes: number}} LargeKey
  * @typedef {{time_ms: number, duration_us: number, arguments: string[], client: string,
  *   client_name: string}} CommandEntry
+ * @typedef {{host: string, name: string, user: string, command: string, connections: number,
+ *   requests: number}} ClientEntry
  * @typedef {{hot_keys: Permitted<HotKey>, largest_keys: Permitted<LargeKey>,
- *   slow_commands: Permitted<CommandEntry>}} KeyLists
+ *   slow_commands: Permitted<CommandEntry>, clients: Permitted<ClientEntry>}} KeyLists
  */
 
 /**
