@@ -113,7 +113,7 @@ fn following_a_ttl_option_does_what_it_has_said() {
         let errors = [said[0] / (new_bytes - bytes), said[1] / (new_ratio - hit_ratio)].map(|it| (it - 1.0).abs());
         assert!(errors.iter().all(|error| *error < 0.2), "{option:?} {errors:?}");
     }
-    assert!(advice.sentences.concat().contains("A TTL of 3 minutes would gain"), "{:?}", advice.sentences);
+    assert!(advice.sentences.concat().contains("A longer TTL of 3 minutes would raise"), "{:?}", advice.sentences);
 }
 
 #[test]

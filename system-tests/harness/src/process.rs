@@ -217,7 +217,11 @@ mod tests {
             if tries < 3 {
                 return Ok(shell("echo address already in use; exit 1"));
             }
-            listener = Some(std::net::TcpListener::bind(("127.0.0.1", ports[0]))?);
+            // The child of another test can hold the socket that probed the port, until its `exec`.
+            Timer::uninterrupted().within::<io::Error>(START_MAX, || {
+                listener = std::net::TcpListener::bind(("127.0.0.1", ports[0])).ok();
+                Ok(listener.is_some())
+            })?;
             Ok(shell("exec sleep 600"))
         });
         assert_eq!((process.unwrap().address(), tries), (listener.unwrap().local_addr().unwrap(), 3));

@@ -226,7 +226,8 @@ fn a_client_with_another_protocol_is_closed_at_its_first_byte() {
     let mut server = Server::start(&[]);
     let tls_hello = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03";
     let binary_version = [&b"\x80\x0b"[..], &[0; 22]].concat();
-    for (first, protocol) in [(&binary_version[..], "memcached's binary protocol"), (tls_hello, "TLS")] {
+    let binary = (&binary_version[..], "memcached's binary protocol", "served on this port");
+    for (first, protocol, how) in [binary, (tls_hello, "TLS", "supported")] {
         for pieces in [1, first.len()] {
             let socket = if protocol == "TLS" { server.memcached_path() } else { server.unix_path() };
             let mut client = std::os::unix::net::UnixStream::connect(socket).unwrap();
@@ -237,7 +238,7 @@ fn a_client_with_another_protocol_is_closed_at_its_first_byte() {
             let _ = client.read_to_end(&mut answer);
             assert!(answer.is_empty() || protocol != "TLS" && answer.starts_with(b"-ERR"), "{}", answer.escape_ascii());
         }
-        server.log_line(&format!("{protocol} is not supported"));
+        server.log_line(&format!("{protocol} is not {how}"));
     }
     let mut client = server.connect();
     client.write_all(tls_hello).unwrap();

@@ -107,7 +107,7 @@ fn a_queue_that_fills_the_memory_is_refused_and_its_eviction_is_logged_once() {
             run(&mut client, &format!("EXISTS {other}")) == "int(0)"
         });
     }
-    server.log_line("set maxmemory-policy noeviction");
+    server.log_line("for queues, set maxmemory-policy noeviction");
     assert!(!server.stop().contains("noeviction"));
 }
 

@@ -150,6 +150,7 @@ pub const SHARED: &[Row] = &[
         "ERR NOGROUP UNBLOCKED",
     ),
     (1, "(RESTORE|RESTORE-ASKING) $str 0 $blob REPLACE", "", "ERR"),
+    (1, "XNACK $stream $group (SILENT|FAIL|FATAL) IDS 1 1-1 [FORCE]", "int", "ERR NOGROUP"),
     // No server can listen on port 0.
     (1, "MIGRATE 127.0.0.1 0 $str 0 100 [COPY]", "simple", "ERR IOERR TRYAGAIN"),
     (1, "CLUSTERSCAN 0", "", "ERR"),

@@ -121,7 +121,7 @@ fn check_value(request: Request<'_>, has_value: bool) {
         && has_value
         && Header::of(request).is_none()
     {
-        let size = std::str::from_utf8(words[4].bytes()).expect("digits");
+        let size = std::str::from_utf8(words[if words[0].bytes() == b"ms" { 2 } else { 4 }].bytes()).expect("digits");
         assert_eq!(size.parse(), Ok(value.bytes().len()));
         assert_eq!(words.len() + 1, request.len());
     }
