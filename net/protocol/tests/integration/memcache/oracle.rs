@@ -3,7 +3,7 @@
 //! The fuzz target shares this file.
 
 use pinion_protocol::memcache::binary::Header;
-use pinion_protocol::memcache::{Fault, Limits, Unreadable};
+use pinion_protocol::memcache::{Fault, Limits, Unreadable, encode_key};
 use pinion_protocol::{Arg, Foreign, Request};
 
 /// One result of parsing a stream.
@@ -101,7 +101,23 @@ fn words(line: &[u8]) -> Vec<Vec<u8>> {
     if line.is_empty() || line[0] == b' ' {
         words.insert(0, Vec::new());
     }
+    if let [name, key, flags @ ..] = &mut words[..]
+        && matches!(&name[..], b"mg" | b"ms" | b"md" | b"ma" | b"me")
+        && flags.iter().any(|flag| flag.starts_with(b"b"))
+        && key.len() <= 250
+    {
+        *key = from_base64(key);
+    }
     words
+}
+
+/// Nothing for a word that is not the encoding of a key.
+fn from_base64(word: &[u8]) -> Vec<u8> {
+    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let digits = word.iter().filter_map(|byte| DIGITS.iter().position(|digit| digit == byte));
+    let bits = Vec::from_iter(digits.flat_map(|digit| (0..6).rev().map(move |at| (digit >> at) as u8 & 1)));
+    let key = Vec::from_iter(bits.chunks_exact(8).map(|bits| bits.iter().fold(0, |byte, bit| byte << 1 | bit)));
+    if encode_key(&key) == word { key } else { Vec::new() }
 }
 
 fn announced(words: &[Vec<u8>]) -> Option<usize> {
