@@ -2,6 +2,8 @@
 //!
 //! A request with a tick above the limit is repeated, and the median counts. The exit status is 1 if that is above too.
 
+#![forbid(unsafe_code)]
+
 use std::process::ExitCode;
 use std::sync::LazyLock;
 use std::time::Instant;
@@ -34,15 +36,12 @@ struct Options {
     /// The most runs of a request whose first exceeds the limit
     #[arg(long, default_value_t = 7)]
     rounds: usize,
-    /// Passed by `cargo bench`
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 #[expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 fn main() -> ExitCode {
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let Options { commands, elements, string_bytes, cores, rounds, .. } = Options::parse();
+    let Options { commands, elements, string_bytes, cores, rounds } = Options::parse();
     heap::trim_spares(4 << 30);
     let meter = Meter { read: cpu_ns, stopwatch: || 1 + BEGAN.elapsed().as_nanos() as u64, after_tick: return_pages };
     let mut server = LargeServer::new(cores.max(1), Size { elements, string_bytes }, meter);
