@@ -1,4 +1,4 @@
-# A Pinion cluster on ECS Fargate. See docs/start/aws.md, which also says what has been tested.
+# A Pinion cluster on ECS Fargate. See docs/start/aws.md; docs/reference/support.md says what has been tested.
 AWSTemplateFormatVersion: "2010-09-09"
 Description: Pinion cache cluster on ECS Fargate, in three zones of an existing VPC
 
