@@ -140,7 +140,7 @@ impl Ssds {
         let slot_of = cache.shards.slot_map().position_of();
         let tiers = self.files.borrow().tiers(cache.shards.core().index(), cache.shards.core_count(), slot_of);
         if !tiers.is_empty() {
-            cache.set_tiers(tiers, self.timeout_us, 0);
+            cache.set_tiers(tiers, self.timeout_us);
         }
     }
 

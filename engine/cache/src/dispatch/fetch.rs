@@ -51,13 +51,12 @@ pub(super) enum Fetch {
 
 impl Cache {
     /// Attaches an SSD tier to each shard of this core, in shard order. Either all cores have tiers or none does. A
-    /// multi-key command waits at most `timeout_us` for the SSD. New CAS values start above `last_cas`, so that they
-    /// differ from those that earlier processes stored in the tiers.
-    pub fn set_tiers(&mut self, tiers: Vec<l2::Tier>, timeout_us: u64, last_cas: u64) {
+    /// multi-key command waits at most `timeout_us` for the SSD.
+    pub fn set_tiers(&mut self, tiers: Vec<l2::Tier>, timeout_us: u64) {
         if tiers.iter().any(l2::Tier::is_empty) {
             self.replica_role.set_lacks_ssd_items(true);
         }
-        self.shards.set_tiers(tiers, last_cas);
+        self.shards.set_tiers(tiers);
         ssd::apply_settings(self);
         (self.fetches.is_on, self.fetches.timeout_us) = (true, timeout_us);
         self.fetches.sources |= 1;

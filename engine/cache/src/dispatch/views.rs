@@ -20,9 +20,6 @@ use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::session::ClientIndex;
 
-/// CAS values start at `epoch << CAS_BITS`, so each core can issue 2^40 of them under each view.
-const CAS_BITS: u32 = 40;
-
 impl Cache {
     /// Applies a new view. Requires all shards, and no request in flight.
     ///
@@ -81,7 +78,7 @@ impl Cache {
             self.shards.invalidate_tracked_keys();
         }
         // CAS values must exceed those that a slot's previous owner has issued.
-        self.shards.raise_cas(next.view.epoch() << CAS_BITS);
+        self.shards.raise_cas(next.view.epoch(), self.now.unix_ms);
         clustering.replace(next);
         count_unowned_keys(self);
         if !gained.is_empty() {

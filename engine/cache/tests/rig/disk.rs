@@ -77,7 +77,7 @@ impl Disk {
     pub fn under(cache: &mut Cache) -> Disk {
         let count = shard_count(1);
         let tier = |_| Tier::open(&OPTIONS, Words::in_memory(l2::words_for(&OPTIONS)));
-        cache.set_tiers((0..count).map(tier).collect(), TIMEOUT_US, 0);
+        cache.set_tiers((0..count).map(tier).collect(), TIMEOUT_US);
         let bytes = OPTIONS.geometry.file_bytes() as usize;
         Disk {
             files: (0..count).map(|_| vec![0; bytes]).collect(),

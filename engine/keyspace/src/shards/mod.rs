@@ -222,7 +222,7 @@ impl Shards {
             is_loading: false,
             memory: Memory::new(memory)?,
             routing,
-            random: Random::new(routing.seed),
+            random: Random::new(routing.seed.wrapping_add(core as u64)),
             databases: std::array::from_fn(|database| Keyspace(database as u16)),
             now_ms: 0,
             expiry_stopped_at_ms: None,
@@ -323,6 +323,9 @@ impl Shards {
     /// Sets whether the data on all held cores follows a primary. A replica expires only what its own clients write.
     pub fn set_replica(&mut self, is_replica: bool) {
         self.end_leases();
+        if self.is_replica {
+            self.raise_cas(0, self.now_ms);
+        }
         self.for_each_held(|shards| {
             shards.is_replica = is_replica;
             shards.memory.keep_expired(is_replica);
@@ -699,8 +702,11 @@ impl Shards {
         holder.last_cas
     }
 
-    /// Makes future CAS numbers on all held cores greater than `to`.
-    pub fn raise_cas(&mut self, to: u64) {
+    /// Makes future CAS numbers on all held cores greater than those of earlier processes and primaries. They start at
+    /// the time in microseconds, since no process issues a million per second for long. Each `epoch` of a cluster adds
+    /// about 12 days, so that the nodes' clocks need not agree.
+    pub fn raise_cas(&mut self, epoch: u64, now_ms: u64) {
+        let to = (epoch << 40) + now_ms * 1000;
         self.for_each_held(|shards| shards.last_cas = shards.last_cas.max(to));
     }
 

@@ -112,11 +112,10 @@ fn is_fully_expired(item: &l2::Item<'_>, now_ms: u64) -> bool {
 }
 
 impl Shards {
-    /// Attaches a tier to each local shard, in shard order. New CAS numbers are above `last_cas`.
-    pub fn set_tiers(&mut self, mut tiers: Vec<Tier>, last_cas: u64) {
+    /// Attaches a tier to each local shard, in shard order.
+    pub fn set_tiers(&mut self, mut tiers: Vec<Tier>) {
         tiers.iter_mut().for_each(|tier| tier.use_dictionaries(self.dictionaries()));
         self.flush_at_ms = tiers.iter().find_map(Tier::flush_at_ms);
-        self.last_cas = last_cas;
         // SWAPDB survives a restart. A tier whose database map differs from the others' starts empty.
         if let Some(databases) = tiers.first().map(Tier::databases) {
             self.databases = changes::unpacked(databases);

@@ -148,10 +148,9 @@ impl Worker {
         bind_memory(&mut cache, numa_node, live.settings().numa)?;
         stats.cores[number].memory.begin(cache.shards.memory().mappings(), numa_node);
         cache.shards.memory().prefault().into_iter().for_each(|prefault| _ = hand_over.send(prefault));
+        cache.shards.raise_cas(0, clock.now().unix_ms);
         if common.storage.is_some() {
-            // Start CAS values at the current time in microseconds. No process issues a million per second for long, so
-            // they are above those that earlier runs stored on the SSD.
-            cache.set_tiers(tiers, TIMEOUT_US, clock.now().unix_ms * 1000);
+            cache.set_tiers(tiers, TIMEOUT_US);
         }
         common.origins.iter().for_each(|origins| cache.set_origins(Arc::clone(origins)));
         if let Some(clustering) = &common.clustering {

@@ -25,6 +25,17 @@ fn eval<T: redis::FromRedisValue>(client: &mut Connection, script: &str, keys: &
 }
 
 #[test]
+fn each_core_draws_its_own_random_numbers() {
+    let (_server, [mut client, _other]) = start(&[]);
+    let members = Vec::from_iter((0..50).map(|member| member.to_string())).join(" ");
+    let [a, b] = ["a", "b"].map(|key| {
+        run(&mut client, &format!("SADD {key} {members}"));
+        run(&mut client, &format!("SRANDMEMBER {key} -20"))
+    });
+    assert_ne!(a, b);
+}
+
+#[test]
 fn work_on_the_keys_of_one_core_takes_no_loan() {
     let (server, [mut client, _other]) = start(&[]);
     let loans = counter(&mut client, "pinion_loans");

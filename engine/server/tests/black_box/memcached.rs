@@ -244,3 +244,17 @@ fn a_client_with_another_protocol_is_closed_at_its_first_byte() {
     client.write_all(tls_hello).unwrap();
     assert_eq!(read_to_close(&mut client), b"-ERR Protocol error: this port does not speak TLS\r\n");
 }
+
+/// A reused CAS number would let `cas` overwrite a value that its client has not seen.
+#[test]
+fn cas_numbers_rise_across_restarts_and_promotions() {
+    let number = |server: &Server| {
+        let mut stream = server.connect_memcached();
+        exchange(&mut stream, b"ms k 1 c\r\nv\r\n", b"HD c");
+        String::from_utf8(testkit::read_until(&mut stream, b"\r\n")).unwrap().trim().parse::<u64>().unwrap()
+    };
+    let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", free_port())]);
+    let [first, second] = [(); 2].map(|()| number(&Server::start(&[])));
+    testkit::run(&mut replica.client(), "REPLICAOF NO ONE");
+    assert!(first < second && second < number(&replica));
+}

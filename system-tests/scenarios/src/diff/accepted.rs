@@ -89,6 +89,7 @@ const ACCEPTED: &[Accepted] = &[
         scope: Scope::Extra(newer_stream_fields),
     },
     Accepted { feature: "XINFO STREAM", reason: "There is no radix tree", scope: Scope::Parts(radix_tree) },
+    Accepted { feature: "A consumer group's `lag`", reason: AS_REDIS, scope: Scope::Parts(lag_after_trimming) },
     Accepted {
         feature: "A negative LIMIT offset in ZRANGE and its variants",
         reason: "Valkey's result depends on the encoding",
@@ -276,6 +277,18 @@ fn radix_tree(command: &Command, ours: &mut Reply, theirs: &mut Reply) {
     if command.name() == "XINFO STREAM" {
         adopt_field(ours, theirs, b"radix-tree-");
     }
+}
+
+/// Valkey counts removed entries, so its lag can exceed the stream's length. Only XINFO STREAM shows that length.
+fn lag_after_trimming(command: &Command, ours: &mut Reply, theirs: &mut Reply) {
+    let field = |reply: &Reply, name: &[u8]| reply.items.windows(2).find(|it| it[0].text == name)?[1].number::<u64>();
+    let length = field(ours, b"length");
+    visit(ours, theirs, &mut |ours, theirs| {
+        let lag = field(ours, b"lag").filter(|lag| command.is_one_of("XINFO") && length.is_none_or(|it| it == *lag));
+        if lag.is_some() && lag < field(theirs, b"lag") {
+            adopt_field(ours, theirs, b"lag");
+        }
+    });
 }
 
 /// Removes the peer's fields about idempotent producers, unless Pinion has them too, and its `nacked-count`.

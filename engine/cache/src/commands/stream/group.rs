@@ -537,6 +537,9 @@ mod tests {
             ("XINFO GROUPS s", &group("3-0", ":3", "nil")),
             ("XREADGROUP GROUP g c NOACK STREAMS s >", "..."),
             ("XINFO GROUPS s", &group("5-0", ":5", ":0")),
+            ("XADD s 6 a 1", "'6-0'"),
+            ("XADD s MAXLEN 1 7 a 1", "'7-0'"),
+            ("XINFO GROUPS s", &group("5-0", ":5", ":1")),
         ]);
     }
 

@@ -325,7 +325,8 @@ impl Stream {
             Some(read) if !self.has_gap_from(group.last_id) => Some(read),
             _ => self.entries_added_up_to(group.last_id),
         };
-        read.map(|read| self.added.wrapping_sub(read).cast_signed())
+        // The counter does not know of entries that were trimmed before the group read them.
+        read.map(|read| self.added.wrapping_sub(read).cast_signed().min(self.len as i64))
     }
 
     /// Appends an entry.
