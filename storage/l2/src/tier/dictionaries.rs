@@ -24,6 +24,13 @@ impl Tier {
         self.held = Held { source: source.clone(), dictionaries };
     }
 
+    /// Call after a flush of all keyspaces. A running backup still needs the dictionaries, so they then stay.
+    pub fn release_dictionaries(&mut self) {
+        if self.retained.is_none() {
+            self.held.dictionaries.clear();
+        }
+    }
+
     /// False if it has started empty, and has written nothing since.
     pub fn has_used_regions(&self) -> bool {
         (0..self.geometry.region_count).any(|region| !self.shared.is_empty(region))
