@@ -37,6 +37,11 @@ pub(crate) struct Violation {
 }
 
 impl Violation {
+    /// The denial of a command, whatever its arguments are.
+    pub fn of(command: Command) -> Violation {
+        Violation { reason: Reason::Command, at: 0, command }
+    }
+
     /// The command, key, channel or database that was denied.
     pub fn object<'a>(&self, args: &[Arg<'a>]) -> &'a [u8] {
         match (self.reason, self.at) {

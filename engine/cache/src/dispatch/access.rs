@@ -14,11 +14,12 @@ use keyspace::CoreSet;
 use protocol::memcache::binary::{Header, Status};
 use protocol::{Arg, Reply, Request};
 
-use crate::acl::{LogEntry, NODE_NAME_PREFIX, NODE_USER, Reason, User, UserChange, Violation};
+use crate::acl::{LogEntry, NODE_NAME_PREFIX, NODE_USER, Reason, User, UserChange, Violation, equivalent};
 use crate::dispatch::{Cache, Context, Effect, FILE_POLL_US, JobState, Lookup, Outcome, blocking};
 use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest, Session, SubscriptionKind, TrackingMode, mode};
 use crate::spec::Command;
+use crate::spec::memcache::Verb;
 use crate::stats::Incident;
 
 impl Cache {
@@ -32,6 +33,14 @@ impl Cache {
     /// Gives one of the server's own connections all permissions, whatever the users are.
     pub fn trust(&mut self, client: ClientIndex) {
         self.clients.get_mut(client).log_in(Arc::clone(&self.acl.node));
+    }
+
+    /// Applies `rename-command` to the requests with keys of a new memcached client.
+    pub fn hide_renamed_verbs(&mut self, client: ClientIndex) {
+        use Command::{Append, Decrby, Del, Expire, Get, Getex, Incrby, Set};
+        let renames = &self.settings.rename_command;
+        let hides = [Append, Decrby, Del, Expire, Get, Getex, Incrby, Set].into_iter().any(|it| renames.hides(it));
+        self.clients.get_mut(client).set_mode(mode::HIDES_VERBS, hides);
     }
 
     /// Makes a client's next request close its connection, unless it logs in as a node of the cluster.
@@ -113,9 +122,26 @@ pub(super) fn check_in(cache: &Cache, cx: Context<'_>, database: usize) -> Resul
     let (user, args) = (cache.clients.get(cx.client).user(), cx.request.args());
     match cx.prepared.lookup {
         Lookup::Command(command) => user.check(command, args, database),
-        Lookup::Memcache(verb) => user.check_memcache(verb, args),
+        Lookup::Memcache(verb) => check_memcache(cache, cx.client, verb, args),
         Lookup::Invalid(_) => Ok(()),
     }
+}
+
+/// Checks a memcached request against `rename-command` and its client's user.
+pub(crate) fn check_memcache(
+    cache: &Cache,
+    client: ClientIndex,
+    verb: Verb,
+    args: &[Arg<'_>],
+) -> Result<(), Violation> {
+    let session = cache.clients.get(client);
+    if session.modes() & mode::HIDES_VERBS != 0
+        && let Some((command, _)) = equivalent(verb, args)
+        && cache.settings.rename_command.hides(command)
+    {
+        return Err(Violation::of(command));
+    }
+    session.user().check_memcache(verb, args)
 }
 
 /// Records that a client's request was denied, and returns the error reply.

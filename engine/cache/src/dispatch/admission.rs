@@ -319,7 +319,8 @@ fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial,
 
 /// A client that has yet to authenticate passes, since it gets here only to do that. Scripts check their own commands.
 fn check_permitted(cache: &Cache, cx: Context<'_>) -> Result<(), Denial> {
-    if cache.clients.get(cx.client).modes() & mode::RESTRICTED == 0 || cache.needs_auth(cx.client) {
+    if cache.clients.get(cx.client).modes() & (mode::RESTRICTED | mode::HIDES_VERBS) == 0 || cache.needs_auth(cx.client)
+    {
         return Ok(());
     }
     access::check_in(cache, cx, cache.clients.get(cx.client).database_after_queue()).map_err(Denial::Forbidden)

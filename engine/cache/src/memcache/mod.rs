@@ -149,7 +149,7 @@ impl Cache {
             value: None,
             is_part: false,
         };
-        let denied = self.clients.get(client).user().check_memcache(verb, request.args()).err();
+        let denied = access::check_memcache(self, client, verb, request.args()).err();
         let failure = match fault {
             Fault::AuthenticationTooLong => Failure::new("CLIENT_ERROR auth token too long"),
             Fault::BadChunk if self.needs_auth(client) => Failure::new("CLIENT_ERROR bad command line termination"),

@@ -102,6 +102,8 @@ pub(crate) mod mode {
         RESTRICTED = 8;
         /// The client was admitted beyond `maxclients`, and may only log in as a node of the cluster.
         IN_RESERVE = 9;
+        /// A memcached client, while `rename-command` hides the equivalent of some request with keys.
+        HIDES_VERBS = 10;
     }
 }
 

@@ -49,9 +49,10 @@ fn clients_and_scripts_know_only_the_new_names() {
         assert!(reply.contains(part), "{request}: {reply}");
     }
     assert_eq!(query::<Vec<String>>(&mut client, "COMMAND LIST FILTERBY PATTERN flush*"), ["flushdb"]);
-    for request in ["flush_all\r\n", "cache_memlimit 100\r\n"] {
+    for request in ["flush_all\r\n", "cache_memlimit 100\r\n", "delete k\r\n", "md k\r\n", "add a 0 0 1\r\nv\r\n"] {
         exchange(&mut server.connect_memcached(), request.as_bytes(), b"CLIENT_ERROR access denied\r\n");
     }
+    exchange(&mut server.connect_memcached(), b"get a k\r\n", b"VALUE k 0 1\r\n1\r\nEND\r\n");
     assert_eq!(run(&mut client, "DBSIZE"), "int(1)");
     assert!(!server.stop().contains("hush"));
 }

@@ -161,6 +161,9 @@ fn open_session<R: Ring>(
     tracing::debug!("accepted {} on {local_address}", address(peer));
     let origin = ClientOrigin { address: address(peer), local_address, fd: socket.0, is_tls_port };
     let client = core.cache.connect(origin, core.now);
+    if listener.protocol != Protocol::Resp {
+        core.cache.hide_renamed_verbs(client);
+    }
     let index = core.connections.insert(socket, listener.protocol, Some(client), core.now.mono_us);
     core.cache.session_mut(client).connection = index;
     let connection = core.connections.at(index).expect("just inserted");
