@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::acl::{Acl, User};
+use crate::spec::Command;
 
 /// The user that a replica has logged in as.
 #[derive(Debug)]
@@ -27,8 +28,12 @@ impl ReplicaLogin {
         if self.is_killed.load(Ordering::Relaxed) {
             return Some("CLIENT KILL");
         }
-        let exists = || acl.users().get(self.user.name().as_bytes()).is_some_and(|it| it.is_same(&self.user));
-        (!self.user.is_node() && !exists()).then_some("its user has been deleted")
+        let may_sync = |user: &User| [Command::Psync, Command::Sync].iter().any(|it| user.check(*it, &[], 0).is_ok());
+        match acl.users().get(self.user.name().as_bytes()).filter(|it| it.is_same(&self.user)) {
+            _ if self.user.is_node() => None,
+            Some(user) => (may_sync(&self.user) && !may_sync(user)).then_some("its user may no longer run PSYNC"),
+            None => Some("its user has been deleted"),
+        }
     }
 }
 

@@ -166,12 +166,17 @@ fn a_new_node_that_could_never_join_its_seeds_does_not_start() {
 }
 
 #[test]
-fn a_replica_is_disconnected_when_its_user_is_deleted() {
+fn a_replica_is_disconnected_when_its_user_is_deleted_or_may_not_sync() {
+    check_revocation("ACL DELUSER copy", "int(1)", "its user has been deleted");
+    check_revocation("ACL SETUSER copy -psync", "ok", "its user may no longer run PSYNC");
+}
+
+fn check_revocation(command: &str, reply: &str, reason: &str) {
     let mut primary = Server::start(&["--user", "copy on >pass +psync +replconf +ping"]);
     let address = format!("127.0.0.1 {}", primary.port);
     let replica = Server::start(&["--replicaof", &address, "--masteruser", "copy", "--masterauth", "pass"]);
     wait_for_field(&mut replica.client(), "master_link_status", "up");
-    assert_eq!(run(&mut primary.client(), "ACL DELUSER copy"), "int(1)");
-    primary.log_line("its user has been deleted");
+    assert_eq!(run(&mut primary.client(), command), reply);
+    primary.log_line(reason);
     wait_for_field(&mut replica.client(), "master_link_status", "down");
 }

@@ -152,7 +152,7 @@ fn identify_node(cache: &mut Cache, client: ClientIndex, id: &[u8]) -> Result<St
 ///
 /// Redis retries after NOMASTERLINK. After ERR it would fall back to SYNC, and then never acknowledge an offset.
 fn check_can_sync(cache: &mut Cache, client: ClientIndex) -> Result<(), CommandError> {
-    // A replica's link outlives changes of its user, so its login must have been checked against the cluster's users.
+    // A replica's link outlives its user's password, so its login must have been checked against the cluster's users.
     if access::is_login_unconfirmed(cache, client) {
         return Err(CommandError::text("NOMASTERLINK Can't SYNC while this node is not serving in a cluster"));
     }
