@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::acl::selector::is_word;
 use crate::acl::user::{DEFAULT_USER, Hash, NODE_USER, RuleError, User};
+use crate::spec::Command;
 
 /// The most text that all users' rules may take. A cluster sends the whole table with each change.
 const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -113,6 +114,11 @@ impl Users {
         self.0.get(DEFAULT_USER).is_none_or(|user| user.is_on() && !user.is_restricted())
     }
 
+    /// True if a user that may not read all keys may run `command`, which names no keys.
+    pub fn allow_despite_key_patterns(&self, command: Command) -> bool {
+        self.0.values().any(|user| user.is_on() && user.check(command, &[], 0).is_ok() && !user.may_read_prefix(b""))
+    }
+
     /// True if the default user can log in with `password`.
     pub fn accepts_default(&self, password: &str) -> bool {
         self.authenticate(DEFAULT_USER.as_bytes(), password.as_bytes()).is_some()
@@ -122,7 +128,8 @@ impl Users {
         self.0.get(str::from_utf8(name).ok()?)
     }
 
-    pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &str> {
+    /// The names, in order.
+    pub fn names(&self) -> impl ExactSizeIterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 

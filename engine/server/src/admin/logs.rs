@@ -8,6 +8,7 @@
 //! - Logging never blocks. A stopped terminal, a full pipe or a full disk loses lines instead. Lost lines are counted,
 //!   and the count is logged as soon as possible.
 //! - Lines are written in the order in which they were queued.
+//! - A message names a key only as `key "NAME"`, so that `hide-user-data-from-log` finds it.
 //!
 //! Absent on purpose: rotation. SIGHUP reopens the file, and logrotate does the rest.
 
@@ -64,6 +65,7 @@ struct Queue {
     requests: SyncSender<WriterRequest>,
     // Arc and atomics: touched when a line is lost, and on SIGHUP.
     shared: Arc<Shared>,
+    hides_user_data: bool,
 }
 
 impl Queue {
@@ -93,7 +95,8 @@ impl Queue {
 /// standard error, and panic if standard error is closed.
 impl Write for &Queue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if !self.push(WriterRequest::Line(on_one_line(line))) {
+        let hidden = self.hides_user_data.then(|| without_user_data(String::from_utf8_lossy(line).into_owned()));
+        if !self.push(WriterRequest::Line(on_one_line(hidden.as_ref().map_or(line, String::as_bytes)))) {
             self.shared.lost.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())
@@ -102,6 +105,20 @@ impl Write for &Queue {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Removes key names, arguments and the errors of origins from a line of text or JSON. Each is taken to reach to the
+/// line's last quote, so its content cannot end it early.
+pub fn without_user_data(mut line: String) -> String {
+    let marks = [("key ", "\""), ("key ", "\\\""), ("beginning with: ", "'"), ("error=", "\""), ("\"error\":", "\"")];
+    for (mark, quote) in marks {
+        if let Some(start) = line.find(&[mark, quote].concat()).map(|at| at + mark.len() + quote.len())
+            && let Some(length) = line[start..].rfind(quote)
+        {
+            line.replace_range(start..start + length, "*redacted*");
+        }
+    }
+    line
 }
 
 /// Escapes the line breaks inside a message, so that text from a client cannot forge a line. The formatter has already
@@ -163,7 +180,7 @@ impl Logs {
     pub fn begin(settings: &Settings) -> Result<Logs, String> {
         let writer = LogWriter::open(settings.logfile.as_deref())?;
         let (requests, taken) = mpsc::sync_channel(QUEUE_LINES_MAX);
-        let queue = Queue { requests, shared: Arc::default() };
+        let queue = Queue { requests, shared: Arc::default(), hides_user_data: settings.hide_user_data_from_log };
         let shared = Arc::clone(&queue.shared);
         #[allow(clippy::disallowed_methods, reason = "the runtime is where threads begin")]
         let thread = thread::Builder::new().name("pinion-log".to_owned()).spawn(move || writer.run(&taken, &shared));
@@ -173,9 +190,10 @@ impl Logs {
         let lines = fmt::layer().with_writer(queue.clone()).with_target(false);
         let filtered = tracing_subscriber::registry().with(filter);
         let is_in_file = settings.logfile.is_some();
+        // Color codes would split the marks that `without_user_data` looks for.
+        let has_colors = !is_in_file && io::stderr().is_terminal() && !queue.hides_user_data;
         match settings.log_format {
-            // Use colours only on a terminal.
-            LogFormat::Text => filtered.with(lines.with_ansi(!is_in_file && io::stderr().is_terminal())).init(),
+            LogFormat::Text => filtered.with(lines.with_ansi(has_colors)).init(),
             LogFormat::Json => filtered.with(lines.json().flatten_event(true)).init(),
         }
         let logs = Logs { level, handle, queue, is_in_file };

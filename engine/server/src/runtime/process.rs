@@ -67,6 +67,7 @@ pub fn main() -> Result<(), Failure> {
     };
     grow_descriptor_table(loaded.settings.maxclients.min(facts.clients_max));
     let logs = Logs::begin(&loaded.settings)?;
+    let hides_user_data = loaded.settings.hide_user_data_from_log;
     let is_json = loaded.settings.log_format == LogFormat::Json;
     let ended = serve(loaded, signals, &logs, facts, started_ms).map_err(|line| {
         if is_json || logs.is_in_file() {
@@ -75,6 +76,7 @@ pub fn main() -> Result<(), Failure> {
         // A JSON log on the console must contain only JSON. In all other cases the reason is also printed plainly.
         match is_json && !logs.is_in_file() && tracing::enabled!(tracing::Level::ERROR) {
             true => Failure::Logged,
+            false if hides_user_data => Failure::Unreported(logs::without_user_data(line)),
             false => Failure::Unreported(line),
         }
     });
@@ -121,6 +123,8 @@ fn check(loaded: &Loaded, is_offline: bool) -> Result<(), String> {
     loaded.settings.load_tls().map_err(|error| error.to_string())?;
     placement::choose(&loaded.settings, &placement::allowed_cpus())?;
     let mut warnings = loaded.warnings.clone();
+    let users = loaded.users.clone().with_default(loaded.settings.requirepass.expose());
+    warnings.extend(loaded.settings.risks(&users).into_iter().map(str::to_owned));
     ssd::check(&loaded.settings, &mut warnings)?;
     match loaded.settings.runtime {
         Runtime::Auto | Runtime::Epoll => {}

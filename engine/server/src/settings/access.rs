@@ -30,6 +30,7 @@ const LIMITS: &[&str] = &[
     "replica-serve-stale-data",
     "save-key-file",
     "l2-key-file",
+    "hide-user-data-from-log",
 ];
 
 /// An unknown directive with one of these in its name is taken for a security setting.

@@ -38,6 +38,7 @@ mod redis_rewrite;
 #[cfg(test)]
 mod reference;
 mod rewrite;
+mod risks;
 mod runtime;
 mod sample;
 mod saves;
@@ -534,6 +535,10 @@ with_cache_settings! { define_settings {
 
         /// File to append the log to. Empty logs to standard error. SIGHUP reopens the file, for logrotate.
         logfile: Option<PathBuf> = "" in Path::FILE, AtStart;
+
+        /// Keeps key names, commands' arguments and origins' error messages out of the log. What scripts pass to
+        /// redis.log is still logged.
+        hide_user_data_from_log: bool = "no" in YesNo, AtStart;
     }
 
     "Monitoring" {

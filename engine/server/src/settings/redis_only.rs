@@ -166,7 +166,6 @@ fn shown<K: Kind>(kind: &K, text: &str) -> Result<String, InvalidValue> {
 /// Name prefixes, with the reason why Pinion lacks those settings and an optional hint. The first match wins.
 const REASONS: &[(&[&str], &str, &str)] = &[
     (&["include"], "includes are not supported", "put the settings into one file"),
-    (&["hide-user-data-from-log"], "the log may name keys", "restrict who can read it"),
     (&["rdma-"], "RDMA is not supported", ""),
     (&["loadmodule"], "modules are not supported", ""),
     (&["enable-protected-configs", "enable-module-command"], "Pinion does not need it", ""),

@@ -307,3 +307,39 @@ fn the_banner_is_json_if_the_log_is() {
     let banner: serde_json::Value = serde_json::from_str(&server.banner).unwrap();
     assert!(banner["timestamp"].is_string() && banner["message"].as_str().unwrap().starts_with("Pinion "), "{banner}");
 }
+
+#[test]
+fn a_setting_that_gives_up_a_protection_is_logged_when_it_takes_effect() {
+    let directory = tempfile::tempdir().unwrap();
+    let [config, users] = ["pinion.toml", "users.acl"].map(|name| directory.path().join(name));
+    fs::write(&config, "save = '900 1'").and_then(|()| fs::write(&users, "user app")).unwrap();
+    let mut server = Server::start(&["--config", path_text(&config), "--aclfile", path_text(&users), "--save", "60 9"]);
+    server.log_line("--save replaces the save points");
+    server.log_line("a client that does not log in may run every command");
+    let mut client = server.client();
+    for (commands, warning) in [
+        ("CONFIG SET strict-order no", "strict-order is off"),
+        ("CONFIG SET requirepass old,ACL SAVE", "ACL SAVE stores the password of requirepass"),
+        ("CONFIG SET requirepass new,ACL LOAD", "ACL LOAD: requirepass does not log in"),
+    ] {
+        commands.split(',').for_each(|command| assert_eq!(testkit::run(&mut client, command), "ok"));
+        server.log_line(warning);
+    }
+}
+
+#[test]
+fn key_names_can_be_hidden() {
+    let directory = tempfile::tempdir().unwrap();
+    // The snapshot ends within the value of the key `a"hush`.
+    fs::write(directory.path().join("dump.rdb"), b"REDIS0009\x00\x06a\"hush\x09v").unwrap();
+    for (format, hides, part) in [("text", "no", "hush"), ("text", "yes", "*redacted*"), ("json", "yes", "*redacted*")]
+    {
+        let flags = ["--dir", path_text(directory.path()), "--log-format", format, "--hide-user-data-from-log", hides];
+        let log = Server::try_start(testkit::free_port(), &flags).map_or_else(|it| it.stderr, |it| it.wait().2);
+        assert!(log.contains(part) && log.contains("hush") == (hides == "no"), "{log}");
+        assert!(
+            format == "text" || log.lines().all(|it| serde_json::from_str::<serde_json::Value>(it).is_ok()),
+            "{log}"
+        );
+    }
+}

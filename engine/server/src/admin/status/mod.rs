@@ -82,13 +82,15 @@ pub struct Sampler {
     links: Links,
     disk: DiskWatch,
     doctor: Doctor,
+    /// The warnings about the settings that have been logged, and still apply.
+    risks: Vec<&'static str>,
 }
 
 impl Sampler {
     /// Creates a sampler that writes to `samples`.
     pub fn new(cores: Rc<Cores>, samples: Rc<RefCell<Samples>>, process: Process) -> Sampler {
-        let (rates, commands, links, disk, doctor) = Default::default();
-        Sampler { cores, samples, process, rates, commands, links, disk, doctor }
+        let (rates, commands, links, disk, doctor, risks) = Default::default();
+        Sampler { cores, samples, process, rates, commands, links, disk, doctor, risks }
     }
 
     /// Samples until the thread ends.
@@ -97,6 +99,7 @@ impl Sampler {
         seconds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             seconds.tick().await;
+            self.log_new_risks();
             let status = match self.cores.stats.collect().await {
                 Ok(reports) => self.read_cores(reports),
                 // The rest of the status does not need the cores, and says that one is stalled.
@@ -104,6 +107,13 @@ impl Sampler {
             };
             status.into_iter().for_each(|status| self.publish(status));
         }
+    }
+
+    fn log_new_risks(&mut self) {
+        // Copied, so that CONFIG SET does not wait while thousands of users are checked.
+        let settings = self.process.live.settings().clone();
+        let before = std::mem::replace(&mut self.risks, settings.risks(&self.process.live.acl().users()));
+        self.risks.iter().filter(|risk| !before.contains(risk)).for_each(|risk| tracing::warn!("{risk}"));
     }
 
     /// The parts of the status that come from the cores.

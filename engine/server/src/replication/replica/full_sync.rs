@@ -255,7 +255,10 @@ impl ReplicaLink {
                 if self.live.settings().module_values == ModuleValues::Refuse =>
             {
                 let fix = "--module-values skip leaves such values out";
-                (format!("a value of the module type {name}"), format!("its key is \"{}\"; {fix}", key.escape_ascii()))
+                (
+                    format!("a value of the module type {name}"),
+                    format!("it is in key \"{}\"; {fix}", key.escape_ascii()),
+                )
             }
             _ => return Ok(part),
         };

@@ -315,6 +315,7 @@ impl Config for LiveSettings {
                 "ERR {error}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
             )
         })?;
+        users::password_warning(&users, &settings).inspect(|warning| tracing::warn!("ACL LOAD: {warning}"));
         let opens = !users.clone().with_default(settings.requirepass.expose()).requires_auth();
         if opens && self.shared.acl.users().requires_auth() {
             tracing::warn!(
@@ -334,6 +335,13 @@ impl Config for LiveSettings {
         let lines = if requirepass.is_from_file() {
             users.following(requirepass.accepted()).lines_beside(None)
         } else {
+            // Without the hash, the file would admit everyone once `requirepass` is gone, or when Redis reads it.
+            if requirepass.expose().is_some_and(|password| users.accepts_default(password)) {
+                tracing::warn!(
+                    "ACL SAVE stores the password of requirepass, which then overrides that setting at startup; \
+                     to change it, use CONFIG SET and ACL SAVE"
+                );
+            }
             users.lines()
         };
         let text: String = lines.into_iter().map(|line| line + "\n").collect();
