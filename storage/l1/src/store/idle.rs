@@ -63,6 +63,14 @@ impl Store {
         Some(now_ms.saturating_sub(ended_ms) / 1000)
     }
 
+    /// Moves an item to the period of an access at `accessed_ms`, or to the oldest one.
+    pub fn backdate(&mut self, key: &Key<'_>, accessed_ms: u64) {
+        let period = self.periods.kept.iter().find(|it| self.periods.ended_ms[usize::from(**it)] >= accessed_ms);
+        if let Some(((position, entry), period)) = self.find(key).zip(period) {
+            position.replace(&mut self.lines, entry.in_period(*period));
+        }
+    }
+
     /// Begins a new period if one is due.
     pub fn advance_period(&mut self, now_ms: u64) {
         let (length_ms, periods) = ((self.total_len() / ITEMS_PER_MS).max(PERIOD_MS_MIN), &mut self.periods);
