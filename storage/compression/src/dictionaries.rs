@@ -47,6 +47,10 @@ pub(crate) struct Catalog {
     pub retired: Option<u32>,
     /// Grows whenever stored values may have become compressible.
     pub round: u64,
+    /// The calls of `Dictionaries::flush`.
+    pub flush_count: u64,
+    /// The dictionaries at the last of them. A snapshot may still hold some, but no stored value does.
+    flushed: Vec<Weak<Dictionary>>,
 }
 
 impl Catalog {
@@ -90,7 +94,7 @@ impl fmt::Debug for Dictionaries {
 }
 
 impl Dictionaries {
-    /// Has `watcher` woken when `is_on` or `is_training_due` changes.
+    /// Has `watcher` woken when `is_on`, `is_training_due` or `flush_count` changes.
     pub fn watch(&self, watcher: Waker) {
         self.0.watcher.get_or_init(|| watcher);
     }
@@ -109,6 +113,23 @@ impl Dictionaries {
             self.notify();
         }
         is_used
+    }
+
+    /// Gives up all dictionaries and samples, which consist of parts of values. Call it when all values are gone.
+    pub fn flush(&self) {
+        if self.0.version.load(Ordering::Acquire) == 0 {
+            return;
+        }
+        let (flushed, mut bins) = (self.all().iter().map(Arc::downgrade).collect(), lock(&self.0.bins));
+        *bins = Bins::default();
+        self.publish(|it| (it.families, it.flushed, it.flush_count) = (Vec::new(), flushed, it.flush_count + 1));
+        drop(bins);
+        self.notify();
+    }
+
+    /// Changes when a flush has outdated the file.
+    pub fn flush_count(&self) -> u64 {
+        self.catalog().flush_count
     }
 
     /// Whether values are being compressed.
@@ -133,10 +154,11 @@ impl Dictionaries {
         self.0.held_bytes.load(Ordering::Relaxed)
     }
 
-    /// Encodes all dictionaries.
+    /// Encodes all dictionaries since the last flush.
     pub fn to_file(&self) -> Vec<u8> {
-        let mut file = MAGIC.to_vec();
-        for part in self.all().iter().flat_map(|it| [&it.family, &it.content]) {
+        let (mut file, catalog) = (MAGIC.to_vec(), self.catalog());
+        let is_kept = |it: &&Arc<Dictionary>| catalog.flushed.iter().all(|old| old.as_ptr() != Arc::as_ptr(it));
+        for part in self.all().iter().filter(is_kept).flat_map(|it| [&it.family, &it.content]) {
             file.extend((part.len() as u32).to_le_bytes());
             file.extend_from_slice(part);
         }

@@ -18,6 +18,8 @@ pub struct Samples {
     pub(crate) family: Box<[u8]>,
     pub(crate) bytes: Vec<u8>,
     lengths: Vec<usize>,
+    /// `Dictionaries::flush_count` when the trainer took them.
+    pub(crate) flush_count: u64,
 }
 
 /// Prints only the size, since values may be secret.

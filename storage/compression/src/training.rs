@@ -25,7 +25,9 @@ impl Dictionaries {
     pub fn take_samples(&self) -> Option<Samples> {
         let mut bins = lock(&self.0.bins);
         self.0.is_due.store(bins.has_full(), Ordering::Release);
-        bins.take()
+        let mut samples = bins.take()?;
+        samples.flush_count = self.flush_count();
+        Some(samples)
     }
 
     /// Examines a family. Returns the ratio of its new dictionary, if it gets one. `store` is called before any value
@@ -50,6 +52,9 @@ impl Dictionaries {
             new
         });
         self.publish(|catalog| {
+            if catalog.flush_count != samples.flush_count {
+                return;
+            }
             let is_crowded = catalog.families.len() >= FAMILIES_MAX;
             catalog.families.retain(|it| it.dictionary.is_some() || !is_crowded);
             // Other families may have stored values that found no place among the samples.

@@ -49,6 +49,20 @@ impl Shards {
         }
     }
 
+    /// Drops the dictionaries if a flush has left no value. The SSD is known to be empty only if `is_flushall` is set.
+    pub(super) fn flush_dictionaries(&mut self, is_flushall: bool) {
+        let mut is_empty = self.holds_all_cores();
+        self.for_each_held(|it| {
+            is_empty &= it.shards.iter().all(|shard| shard.store.is_empty());
+            is_empty &= is_flushall || it.observers.tiers.is_empty();
+        });
+        if is_empty {
+            self.dictionaries().flush();
+            self.for_each_held(|it| it.observers.tiers.iter_mut().for_each(|tier| tier.release_dictionaries()));
+            self.refresh_compression();
+        }
+    }
+
     /// Compresses some cold values, and stores hot ones plain. Returns true if more are due.
     #[inline]
     pub fn compress_some(&mut self) -> bool {

@@ -459,6 +459,12 @@ impl Shards {
         self.shard(key.place.slot).store().idle_s(key, self.now_ms).filter(|_| self.is_unbanned(key))
     }
 
+    /// Makes an item's idle time at most `idle_s`, and as close to it as the store can record.
+    pub fn set_idle_s(&mut self, key: &Key<'_>, idle_s: u64) {
+        let accessed_ms = self.now_ms.saturating_sub(idle_s.saturating_mul(1000));
+        self.shard_mut(key.place.slot).store.backdate(key, accessed_ms);
+    }
+
     /// Applies a change, and evicts for the memory that it has used. Returns true if an item changed.
     #[inline]
     pub fn commit(&mut self, change: Change<'_>) -> Result<bool, NoRoom> {
@@ -627,6 +633,7 @@ impl Shards {
     /// Flushes a database on all held cores.
     pub fn clear(&mut self, database: usize) {
         self.clear_silently(database);
+        self.flush_dictionaries(false);
         self.journal_for_all(Some(database), &[b"FLUSHDB"]);
     }
 
@@ -634,6 +641,7 @@ impl Shards {
     pub fn clear_all(&mut self) {
         (0..DATABASE_COUNT).for_each(|database| self.clear_silently(database));
         self.for_each_held(|shards| shards.observers.fences.iter_mut().for_each(Fences::forget_versions));
+        self.flush_dictionaries(true);
         self.propagate_command(&[b"FLUSHALL"]);
     }
 

@@ -13,8 +13,14 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 
 pub async fn run(environment: Environment, dictionaries: Dictionaries, storage: Option<Arc<Storage>>) {
     dictionaries.watch(environment.waker());
+    let mut flush_count = 0;
     loop {
-        environment.until(|| dictionaries.is_on()).await;
+        environment.until(|| dictionaries.is_on() || dictionaries.flush_count() != flush_count).await;
+        let before = std::mem::replace(&mut flush_count, dictionaries.flush_count());
+        if let Some(storage) = storage.clone().filter(|_| before != flush_count) {
+            let warn = |why: String| tracing::warn!("the dictionaries of flushed values stay on the SSD: {why}");
+            environment.run_job(move || storage.save_dictionaries().unwrap_or_else(warn)).await;
+        }
         let _ = tokio::time::timeout(POLL_EVERY, environment.until(|| dictionaries.is_training_due())).await;
         while let Some(samples) = dictionaries.take_samples() {
             let (dictionaries, storage) = (dictionaries.clone(), storage.clone());

@@ -99,3 +99,27 @@ fn the_ssd_keeps_its_dictionaries_encrypted_and_misses_without_them() {
     assert!((100..200).all(|key| run(&mut client, &format!("GET c:{key}")) == "nil"));
     assert!(server.stop().contains("the compressed values on the SSD are lost"));
 }
+
+#[test]
+fn a_flush_drops_the_dictionaries_and_new_values_get_new_ones() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (path, file) = (path_text(dir.path()), dir.path().join("dictionaries"));
+    let flags = [&ON[..], &["--l2-path", path, "--l2-index-path", path, "--l2-size", "256mb"]].concat();
+    let has_values = || fs::read(&file).is_ok_and(|it| it.windows(8).any(|it| it == b"customer"));
+    // The last server starts with the values and the dictionary of the one before it.
+    for (flags, flush, is_warm) in
+        [(&ON[..], "FLUSHDB", false), (&flags, "FLUSHALL", false), (&flags, "FLUSHALL", true)]
+    {
+        let (server, mut client) = Server::start_in(dir.path(), flags);
+        assert_eq!(has_values(), is_warm);
+        if !is_warm {
+            fill(&mut client, 200);
+        }
+        ["SELECT 1", "FLUSHDB", "SELECT 0"].iter().for_each(|command| assert_eq!(run(&mut client, command), "ok"));
+        wait_until("it is read", || client.get("c:7").ok() == Some(value(7)));
+        assert_eq!(run(&mut client, flush), "ok");
+        wait_until("they are gone", || count(&mut client, "compression_dictionaries") == 0 && !has_values());
+        fill(&mut client, 200);
+        server.stop();
+    }
+}
