@@ -73,10 +73,11 @@ struct Options {
     /// The key's memcached flags. A Pinion primary sends them as the first of two IDLETIME options, which a Redis
     /// replica ignores because it uses only the last.
     flags: u32,
+    idle_s: u64,
 }
 
 impl Options {
-    /// IDLETIME and FREQ are validated as in Redis but not applied: the key starts with no access history.
+    /// FREQ is validated as in Redis, but not applied.
     fn parse(call: &Call<'_>) -> Result<Options, CommandError> {
         let (mut options, mut rest) = (Options::default(), call.args_from(4).iter().map(|arg| arg.bytes()));
         let (mut usage, mut idle_s) = (None, None);
@@ -92,6 +93,7 @@ impl Options {
                     if seconds < 0 {
                         return Err(CommandError::text("ERR Invalid IDLETIME value, must be >= 0"));
                     }
+                    options.idle_s = seconds.unsigned_abs();
                     options.flags = idle_s.replace(seconds).and_then(|first| u32::try_from(first).ok()).unwrap_or(0);
                 }
                 b"freq" if usage != Some("idletime") => {
@@ -150,6 +152,10 @@ pub(crate) fn restore(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<
         decoder.decode(rdb::strip_footer_in_steps(sources[0].bytes(), stepper).ok_or(CORRUPT)?, bytes_max, stepper)
     })??;
     load::store_decoded(dataset, key, built, Fields { flags: options.flags, ..Fields::until(expires_at_ms) })?;
+    // A replayed command runs without the clock.
+    if options.idle_s > 0 && is_from_client {
+        dataset.shards.set_idle_s(&key, options.idle_s);
+    }
     reply.ok();
     Ok(())
 }
@@ -164,6 +170,21 @@ mod tests {
         let mut args = vec![&b"RESTORE"[..], b"other", b"0", &dumped];
         args.extend_from_slice(options);
         rig.run_args(&args)
+    }
+
+    #[test]
+    fn a_restored_key_gets_its_idle_time_up_to_the_uptime() {
+        let mut rig = Rig::new().in_memory();
+        rig.maintain();
+        rig.check(&[("SET k v", "+OK")]);
+        for _ in 0..6 {
+            rig.advance_ms(1000);
+            rig.sample();
+        }
+        for (given, expected) in [("3", ":3"), ("0", ":0"), ("9223372036854775807", ":5")] {
+            assert_eq!(dump_and_restore(&mut rig, &[b"REPLACE", b"IDLETIME", given.as_bytes()]), "+OK");
+            rig.check(&[("OBJECT IDLETIME other", expected)]);
+        }
     }
 
     #[test]

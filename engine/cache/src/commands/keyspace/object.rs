@@ -5,8 +5,7 @@
 //!   INCRBYFLOAT stores like SET, so an integral result is `int` where Redis reports `embstr`.
 //! - FREQ is on Redis's scale only for keys that hot key sampling has seen repeatedly. For others it is the access
 //!   counter of the eviction policy, from 0 to 3.
-//! - Keys do not record their last access time. IDLETIME is 0 if the key was accessed since it was written, and
-//!   otherwise the time since that write.
+//! - IDLETIME is a lower bound, since keys record only the period of their last access.
 
 use keyspace::{Elements, PackingLimits, Type};
 use l1::{Item, Policy};
