@@ -10,7 +10,7 @@ use keyspace::{Change, Lendable, Shards};
 use l1::Item;
 
 use crate::config::CacheSettings;
-use crate::dispatch::room::Verdict;
+use crate::dispatch::room::{Progress, Verdict};
 use crate::dispatch::steps::LongWork;
 use crate::error::CommandError;
 use crate::modes::{Modes, cache_mode, read_mode};
@@ -38,6 +38,7 @@ pub struct Dataset {
     pub(super) read_modes: Modes,
     /// Whether the running script or transaction may use memory.
     pub(super) verdict: Verdict,
+    pub(super) progress: Progress,
     /// The running command is a read that waits if its reply turns out large. It clears this if so.
     pub(super) is_trying_read: bool,
     /// The real time in Unix milliseconds, saved here while the primary's commands run with the clock set to 0.
@@ -58,6 +59,7 @@ impl Dataset {
             modes: Modes::default(),
             read_modes: Modes::default(),
             verdict: Verdict::None,
+            progress: Progress::default(),
             is_trying_read: false,
             clock_ms_of_primary: 0,
         }

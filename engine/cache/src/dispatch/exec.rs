@@ -58,6 +58,7 @@ pub(crate) fn run(
         client != ClientIndex::PROXY && !cache.replication.is_primary(client) && transaction.flags & flag::QUIESCE == 0;
     let (start, may_subscribe) = (reply.mark(), transaction.flags & flag::PUBSUB != 0);
     reply.array(transaction.queued.len());
+    cache.progress = room::Progress::default();
     let mut exec = Exec {
         client,
         queued: transaction.queued.into_iter(),
@@ -168,7 +169,7 @@ impl Exec {
                     interruption = cache.suspension.yielded.take().map(|yielded| *yielded);
                 }
                 Fetch::TimedOut => {
-                    room::note_partly_applied(cache, &fetch::TIMED_OUT.0);
+                    room::note_limit(cache, &fetch::TIMED_OUT.0);
                     cache.reply_error(&fetch::TIMED_OUT, reply);
                 }
                 Fetch::Pending => {

@@ -54,7 +54,8 @@ fn fail(cache: &mut Cache, call: &Call<'_>, error: &CommandError, reply: &mut Re
     if *error == CommandError::NO_ROOM {
         cache.effects.incidents.note(Incident::MemoryFull, String::new);
         if cache.verdict == Verdict::Granted {
-            room::note_partly_applied(cache, &error.0);
+            cache.progress.is_refused = true;
+            room::note_limit(cache, &error.0);
         }
     }
     cache.reply_error(error, reply);

@@ -32,6 +32,16 @@ pub(crate) enum Verdict {
     Refused,
 }
 
+/// What the running script or transaction has done, so that it is reported only if it is really partly applied.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    has_written: bool,
+    /// The running command has been refused memory.
+    pub is_refused: bool,
+    /// The error of a limit, until it is reported.
+    error: Option<String>,
+}
+
 impl Cache {
     /// True if strings can be stored under these keys on any cores, without a further check. Near the limit it is
     /// false, and the command is checked under a loan instead.
@@ -146,15 +156,34 @@ pub(super) fn note_refusal(cache: &mut Cache) {
     }
 }
 
-/// Warns that a limit has failed a script or transaction whose other writes stay.
+/// Records that a limit has failed a part of a script or transaction. It is logged if another part writes.
 #[cold]
-pub(super) fn note_partly_applied(cache: &mut Cache, error: &str) {
-    cache.effects.incidents.note(Incident::PartlyApplied, || error.to_owned());
+pub(super) fn note_limit(cache: &mut Cache, error: &str) {
+    cache.progress.error = Some(error.to_owned());
+    report_if_partly_applied(cache);
+}
+
+/// Records that a script or transaction has run a command.
+#[inline]
+pub(super) fn note_progress(cache: &mut Cache, command: Command) {
+    if !std::mem::take(&mut cache.progress.is_refused) && command.spec().flags & flag::WRITE != 0 {
+        cache.progress.has_written = true;
+        report_if_partly_applied(cache);
+    }
+}
+
+fn report_if_partly_applied(cache: &mut Cache) {
+    if cache.progress.has_written
+        && let Some(error) = cache.progress.error.take()
+    {
+        cache.effects.incidents.note(Incident::PartlyApplied, || error);
+    }
 }
 
 /// Updates the verdict after a transaction has run a command. One that may have had an effect commits it to finish.
 /// Scripts report their own writes.
 pub(super) fn note_queued(cache: &mut Cache, command: Command) {
+    note_progress(cache, command);
     let spec = command.spec();
     if cache.verdict == Verdict::Undecided && spec.flags & flag::READONLY == 0 && spec.group != "scripting" {
         cache.verdict = Verdict::Granted;

@@ -45,8 +45,10 @@ pub enum Incident {
     ScriptLog,
     /// A script exceeded `busy-reply-threshold`. The example is its SHA1 or the function's name.
     SlowScript,
-    /// A limit has failed a script or transaction after its first write. The example is the error.
+    /// A limit has failed a script or transaction that has other writes. The example is the error.
     PartlyApplied,
+    /// A script has reached an undeclared key on a core that it did not hold. The example is as for `SlowScript`.
+    UndeclaredKey,
     /// A list, stream or sorted set was evicted. There is no example.
     QueueEvicted,
     /// The SSD tier dropped items while it received others. The example names the transfer.
@@ -57,7 +59,7 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 22] = [
+    pub const ALL: [Incident; 23] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -77,6 +79,7 @@ impl Incident {
         Incident::ScriptLog,
         Incident::SlowScript,
         Incident::PartlyApplied,
+        Incident::UndeclaredKey,
         Incident::QueueEvicted,
         Incident::SsdFull,
         Incident::SsdRefused,

@@ -193,6 +193,9 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         ),
         Incident::ScriptLog => tracing::info!("script log: {example}{more}"),
         Incident::PartlyApplied => tracing::warn!("a script or transaction is partly applied: -{example}{more}"),
+        Incident::UndeclaredKey => tracing::warn!(
+            "script {example} uses keys outside KEYS, so its first run may have seen part of another command{more}"
+        ),
         Incident::SlowScript => {
             let threshold_ms = settings.busy_reply_threshold;
             tracing::warn!(

@@ -371,3 +371,23 @@ fn a_long_key_gets_the_same_error_in_a_script() {
     assert!(direct.contains("key"), "{direct}");
     assert_eq!(testkit::run(&mut client, &format!("EVAL return(redis.pcall('get',ARGV[1])) 0 {key}")), direct);
 }
+
+#[test]
+fn a_transaction_is_logged_as_partly_applied_only_if_it_has_written() {
+    for (other, is_logged) in [("GET k", false), ("SET k v", true)] {
+        let server = Server::start(&["--script-memory-limit", "1mb"]);
+        let mut client = server.client();
+        for command in ["MULTI", "SET k v", "EXEC", "MULTI", "EVAL return(('x'):rep(1e7)) 0", other, "EXEC"] {
+            run(&mut client, command);
+        }
+        assert_eq!(server.stop().contains("partly applied"), is_logged, "{other}");
+    }
+}
+
+#[test]
+#[cfg(not(feature = "glommio"))]
+fn a_script_that_reaches_another_core_unannounced_is_logged() {
+    let mut server = Server::start(&["--threads", "4"]);
+    assert_eq!(run(&mut server.client(), "EVAL return(redis.call('exists','a','b','c','d')) 1 a"), "int(0)");
+    server.log_line("uses keys outside KEYS");
+}

@@ -111,9 +111,7 @@ fn fetch_and_run_call(cache: &mut Cache, running: &mut Running, version: Version
         Fetch::Ready => run_call(cache, running, version),
         Fetch::Pending => Some(Stop::Disk),
         Fetch::TimedOut => {
-            if *has_written || *is_queued {
-                room::note_partly_applied(cache, &fetch::TIMED_OUT.0);
-            }
+            room::note_limit(cache, &fetch::TIMED_OUT.0);
             vm.answer(|_, answer| {
                 cache.reply_error(&fetch::TIMED_OUT, &mut Reply::new(answer, &mut Vec::new(), version));
             });
@@ -231,6 +229,7 @@ fn run_command(
             let outcome = execute::run_here(cache, ClientIndex::PROXY, command, &prepared, request, &mut reply);
             cache.scripts.is_calling = false;
             cache.verdict = verdict;
+            room::note_progress(cache, command);
             match execute::finish_now(cache, ClientIndex::PROXY, outcome, &mut reply) {
                 Outcome::Job(_) if state.is_non_blocking => {
                     reply.rewind(start);

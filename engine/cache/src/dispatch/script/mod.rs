@@ -79,6 +79,9 @@ pub(crate) fn run(
         fetching_since_us: None,
         request: OwnedRequest::default(),
     };
+    if !running.is_queued {
+        cache.progress = room::Progress::default();
+    }
     let was_held = cache.shards.is_group_held();
     let has_fetched = std::mem::replace(&mut cache.fetches.is_done, true);
     cache.shards.hold_group(true);
@@ -136,13 +139,13 @@ pub(crate) fn finish(cache: &mut Cache, running: Running, reply: &mut Reply<'_>)
         cache.verdict = Verdict::Granted;
     }
     cache.shards.end_operation();
-    let Running { mut vm, program, step, command, has_written, is_queued, .. } = running;
+    let Running { mut vm, program, step, command, .. } = running;
     match step {
         Step::Done(Ending::Reply) => vm.take_reply(|bytes| reply.raw(bytes)),
         Step::Done(Ending::Failed(failure)) => {
             cache.statistics.failed(command);
-            if (has_written || is_queued) && failure.text == scripts::OUT_OF_MEMORY {
-                room::note_partly_applied(cache, scripts::OUT_OF_MEMORY);
+            if failure.text == scripts::OUT_OF_MEMORY {
+                room::note_limit(cache, scripts::OUT_OF_MEMORY);
             }
             let text = match failure.place {
                 Some(place) => format!("{} script: {}, on {place}.", failure.text, program.name()),

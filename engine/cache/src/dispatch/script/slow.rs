@@ -280,6 +280,7 @@ fn advance(cache: &mut Cache, slow: &mut SlowScript, policy: YieldPolicy) -> Sto
 fn schedule(cache: &mut Cache, slow: &mut SlowScript, stop: Stop) {
     if stop == Stop::NeedsAllCores {
         let name = slow.name();
+        cache.effects.incidents.note(Incident::UndeclaredKey, || name.clone());
         cache.run_on_all_cores(move |cache| cache.scripts.note_spanning(&name));
         need_all_cores(cache, slow);
     }
