@@ -316,6 +316,16 @@ groups:
       runbook_url: >-
         {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#memory-full
 
+  - alert: PinionMemoryOverLimit
+    expr: pinion_problem{problem="memory-over-limit"} > 0
+    for: 1m
+    labels: { severity: warning, problem: memory-over-limit }
+    annotations:
+      summary: '{{ $labels.instance }} uses more memory than maxmemory'
+      description: The kernel may kill the server. `INFO memory` shows what holds the memory.
+      runbook_url: >-
+        {{ or $externalLabels.pinion_docs "file:///usr/share/doc/pinion/docs" }}/operate/runbooks.md#memory-over-limit
+
   - alert: PinionDiskFull
     expr: pinion_problem{problem="disk-full"} == 3
     for: 30s

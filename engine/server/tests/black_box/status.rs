@@ -271,3 +271,14 @@ fn a_name_with_a_colon_logs_in_and_gets_only_its_own_lists() {
     assert!(lists.contains(r#""largest_keys":{"denied":"This user lacks the ACL rule alldbs"#), "{lists}");
     assert!(lists.contains("rename-command hides slowlog|get"), "{lists}");
 }
+
+#[test]
+#[cfg(not(feature = "glommio"))]
+fn a_replica_above_its_memory_limit_is_reported() {
+    let primary = Server::start(&[]);
+    let replica = Server::start(&["--maxmemory", "64mb", "--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+    let (mut client, value) = (primary.client(), "x".repeat(1_000_000));
+    testkit::wait_for_field(&mut replica.client(), "master_link_status", "up");
+    (0..70).for_each(|key| redis::cmd("SET").arg(key).arg(&value).exec(&mut client).unwrap());
+    wait_for_status(&replica, "it is reported", |status| has(status, "memory-over-limit"));
+}

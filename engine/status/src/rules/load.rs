@@ -7,6 +7,8 @@ use crate::{Problem, Status};
 
 /// Writes are refused from about 90 % of the effective limit on; the rest is a reserve.
 const FULL_SHARE: f64 = 0.85;
+/// The resident size normally stays below this share of `maxmemory`.
+const RESIDENT_SHARE_MAX: f64 = 1.02;
 /// A key is hot from this request rate on, if it also has this share of all requests.
 const HOT_REQUESTS_MIN: u64 = 5000;
 const HOT_SHARE_MIN: f64 = 0.25;
@@ -43,6 +45,17 @@ pub(super) fn memory_full(status: &Status) -> Option<Problem> {
     let is_limited = memory.policy == "noeviction" && status.replication.primary.is_none();
     (is_limited && memory.used_bytes as f64 >= memory.effective_limit_bytes as f64 * FULL_SHARE).then_some(())?;
     found(Warning, format!("Memory is almost full, and nothing is evicted ({usage})"), remedy)
+}
+
+pub(super) fn memory_over_limit(status: &Status) -> Option<Problem> {
+    let memory = &status.memory;
+    (memory.resident_bytes as f64 > memory.limit_bytes as f64 * RESIDENT_SHARE_MAX).then_some(())?;
+    let [resident, limit, data] = [memory.resident_bytes, memory.limit_bytes, memory.data_bytes].map(bytes);
+    let remedy = match status.replication.primary {
+        Some(_) => "A replica does not evict. Give it at least the `maxmemory` of its primary.",
+        None => "`INFO memory` shows what holds the memory. Raise `maxmemory`, or delete keys.",
+    };
+    found(Warning, format!("Resident memory is {resident}, above the limit of {limit}; data takes {data}"), remedy)
 }
 
 pub(super) fn hot_key(status: &Status) -> Option<Problem> {

@@ -63,6 +63,7 @@ pub(crate) const RULES: &[Rule] = &[
     rule("origin-behind", Scope::Server, 3, server::origin_behind),
     rule("second-writer", Scope::Server, 0, server::second_writer),
     rule("origin-oversized", Scope::Server, 0, server::origin_oversized),
+    rule("memory-over-limit", Scope::Server, 2, load::memory_over_limit),
     rule("hot-key", Scope::Server, 3, load::hot_key),
     rule("idle-cores", Scope::Server, 3, load::idle_cores),
     rule("uneven-cores", Scope::Server, 5, load::uneven_cores),

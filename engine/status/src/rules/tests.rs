@@ -123,6 +123,8 @@ const CASES: &[Case] = &[
         "replication-stopped", "p:1 has sent a set"),
     (|it| it.replication.replicas = vec![ReplicaLink { lag_s: 6.5, ..ReplicaLink::default() }; 2], "replica-lagging",
         "by 6 s and 0 B (and 1 more)"),
+    (|it| it.memory.resident_bytes = 1040 << 20, "", ""),
+    (|it| it.memory.resident_bytes = 1050 << 20, "memory-over-limit", "warning: Resident memory"),
     (|it| it.errors.no_replicas = 2, "not-enough-replicas", "2 writes"),
     (|it| it.ssd.as_mut().unwrap().shards_off = 1, "ssd-failing", "1 shard is"),
     (|it| it.ssd.as_mut().unwrap().is_overloaded = true, "ssd-overloaded", "warning"),
