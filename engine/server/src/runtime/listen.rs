@@ -8,11 +8,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use environment::Environment;
+use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockAddr, Socket, TcpKeepalive, Type};
 
 /// A busy port is retried for five seconds: after SIGKILL, the kernel tears down the old process's ring in the
@@ -123,13 +124,27 @@ pub fn unix(
     Ok((socket, UnixListener { path: path.to_owned() }))
 }
 
+/// Waits as long as for a busy port until a killed process has released its Unix socket.
+pub fn await_release(environment: Environment, path: &Path) {
+    if is_bound(path) {
+        tracing::debug!("waiting for {} to be released", path.display());
+    }
+    (0..BUSY_RETRIES).take_while(|_| is_bound(path)).for_each(|_| environment.sleep(BUSY_RETRY_EVERY));
+}
+
+/// Probes with the wrong socket type, which neither enters the listener's queue nor blocks when that is full.
+fn is_bound(path: &Path) -> bool {
+    let probed = UnixDatagram::unbound().and_then(|probe| probe.connect(path));
+    probed.is_err_and(|error| Errno::from_io_error(&error) == Some(Errno::PROTOTYPE))
+}
+
 fn remove_dead(path: &Path, flag: &str) -> Result<(), String> {
     let shown = path.display();
     let Ok(found) = fs::symlink_metadata(path) else { return Ok(()) };
     if !found.file_type().is_socket() {
         return Err(format!("{shown} exists and is not a socket; remove it, or choose another path with {flag}"));
     }
-    if UnixStream::connect(path).is_ok() {
+    if is_bound(path) {
         return Err(format!("{shown} is in use by another process; stop it, or choose another with {flag}"));
     }
     fs::remove_file(path).map_err(|error| format!("cannot replace {shown}: {error}; remove it"))

@@ -161,6 +161,7 @@ impl Listening {
     }
 
     fn unix(&mut self, settings: &Settings, protocol: Protocol, path: &Path, flag: &'static str) -> Result<(), String> {
+        listen::await_release(self.environment, path);
         let (socket, guard) = listen::unix(path, settings.unixsocketperm, settings.tcp_backlog, flag)?;
         self.add(socket, format!("{}:0", path.display()), protocol, Scope::Shared);
         self.unix.push(guard);

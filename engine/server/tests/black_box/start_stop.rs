@@ -147,3 +147,19 @@ fn test_threads_block_the_signal_of_exiting_children() {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).unwrap();
     assert_ne!(u64::from_str_radix(mask.trim(), 16).unwrap() & 1 << (libc::SIGCHLD - 1), 0, "{mask}");
 }
+
+#[test]
+fn a_unix_socket_that_is_still_held_is_waited_for() {
+    let directory = tempfile::tempdir().unwrap();
+    let [socket, log] = ["sock", "log"].map(|name| directory.path().join(name));
+    let [socket, log] = [&socket, &log].map(|path| testkit::path_text(path));
+    let held = std::os::unix::net::UnixListener::bind(socket).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let is_waiting = || std::fs::read_to_string(log).is_ok_and(|it| it.contains("to be released"));
+            testkit::wait_until("the server waits", is_waiting);
+            drop(held);
+        });
+        Server::start(&["--unixsocket", socket, "--logfile", log, "--loglevel", "debug"]).stop();
+    });
+}
