@@ -357,7 +357,6 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.listeners.cancel_accepts(&mut self.ring);
         for index in self.core.connections.slots() {
             if let Some(connection) = self.core.connections.at(index) {
-                connection.close_asap = connection.is_blocked_indefinitely();
                 connection.set_close_reason(CloseReason::Shutdown);
             }
             self.core.drain(index);

@@ -151,3 +151,17 @@ fn a_scheduled_save_follows_a_full_sync() {
     wait_for_rewrite(&mut client);
     assert!(run(&mut client, "INFO persistence").contains("aof_rewrites:1"), "no poll misses a requested rewrite");
 }
+
+#[test]
+fn a_blocked_client_gets_its_earlier_replies() {
+    let server = Server::start(&["--threads", "1"]);
+    let (mut client, mut idle) = (server.client(), server.connect());
+    assert_eq!(run(&mut client, "SETRANGE k 499999 v"), "int(500000)");
+    // The reply exceeds the buffer of a Unix socket.
+    let mut blocked = std::os::unix::net::UnixStream::connect(server.unix_path()).unwrap();
+    blocked.write_all(b"GET k\r\nBLPOP list 0\r\n").unwrap();
+    wait_for_info(&mut client, &["blocked_clients:1"]);
+    server.signal("-TERM");
+    testkit::read_to_close(&mut idle);
+    assert_eq!(testkit::read_to_close(&mut blocked).len(), 500_011);
+}

@@ -226,7 +226,7 @@ fn settle_fully<R: Ring>(core: &mut Core, ring: &mut R, index: u32) {
         core.buffers.set_awaiting(connection, false);
     }
     // A half-closed client can still read replies, so let its commands finish, unless they may block forever.
-    // A client that blocks during a shutdown first gets its earlier replies.
+    // During a shutdown, a blocked client first gets its earlier replies.
     let is_given_up = connection.is_blocked_indefinitely()
         && (connection.peer_ended
             || core.stopping && !connection.replies.is_ready() && connection.transport.unsent_bytes() == 0);
