@@ -236,13 +236,19 @@ fn a_client_with_another_protocol_is_closed_at_its_first_byte() {
             let mut answer = Vec::new();
             // Unread input turns the close into a reset.
             let _ = client.read_to_end(&mut answer);
-            assert!(answer.is_empty() || protocol != "TLS" && answer.starts_with(b"-ERR"), "{}", answer.escape_ascii());
+            let is_error = answer.starts_with(b"-ERR") || answer.ends_with(b"use memcached-port");
+            assert!(answer.is_empty() || protocol != "TLS" && is_error, "{}", answer.escape_ascii());
         }
         server.log_line(&format!("{protocol} is not {how}"));
     }
     let mut client = server.connect();
     client.write_all(tls_hello).unwrap();
     assert_eq!(read_to_close(&mut client), b"-ERR Protocol error: this port does not speak TLS\r\n");
+    let mut client = server.connect();
+    client.write_all(&[1, 2].map(|opaque| [&binary_version[..15], &[opaque], &[0; 8]].concat()).concat()).unwrap();
+    let answer = read_to_close(&mut client);
+    let heads = Vec::from_iter(answer.chunks(answer.len() / 2).map(|it| [it[0], it[7], it[15]]));
+    assert_eq!(heads, [[0x81, 0x81, 1], [0x81, 0x81, 2]], "each request gets an error with its opaque value");
 }
 
 /// A reused CAS number would let `cas` overwrite a value that its client has not seen.

@@ -240,6 +240,17 @@ impl Reply<'_> {
         self.binary(header, status, 0, [&[], &[]], Arg::new(status.1));
     }
 
+    /// Fails each request whose header is in `input`. Some clients wait forever for a matching response.
+    pub fn refuse_binary(&mut self, mut input: &[u8], why: &str) {
+        while let Some(bytes) = input.first_chunk().filter(|bytes| bytes[0] == REQUEST_MAGIC) {
+            self.binary_status(
+                Header::read(bytes).always_answered(),
+                Status(Status::UNKNOWN_COMMAND.0, why.as_bytes()),
+            );
+            input = input.get(HEADER_BYTES + u32::from_be_bytes(field(bytes, 8)) as usize..).unwrap_or_default();
+        }
+    }
+
     /// A response, unless the command is quiet about it.
     #[inline]
     pub fn binary(&mut self, header: Header, status: Status<'_>, cas: u64, [extras, key]: [&[u8]; 2], value: Arg<'_>) {

@@ -338,7 +338,7 @@ fn assemble<P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'_>, index: u3
     let fed = match P::feed(&mut connection.assembler, input, &limits) {
         Ok(fed) => fed,
         Err(error) => {
-            fail::<P>(core, batch, index, &error);
+            fail::<P>(core, batch, index, &error, input);
             return None;
         }
     };
@@ -401,13 +401,13 @@ fn execute_assembled<P: ClientProtocol>(core: &mut Core, index: u32) {
 
 /// Replies to a protocol error. The connection is closed once the reply is sent.
 #[cold]
-fn fail<P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'_>, index: u32, error: &P::Error) {
+fn fail<P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'_>, index: u32, error: &P::Error, input: &[u8]) {
     batch.run(core);
     let Some(connection) = core.connections.at(index) else { return };
     let (Some(client), State::Open) = (connection.client, connection.state) else { return };
     let version = core.cache.session(client).version();
     let tail = connection.replies.tail();
-    P::write_error(error, &mut Reply::new(&mut tail.bytes, &mut tail.splices, version));
+    P::write_error(error, input, &mut Reply::new(&mut tail.bytes, &mut tail.splices, version));
     connection.state = State::Draining;
     connection.set_close_reason(CloseReason::Protocol);
     core.counters.protocol_errors += 1;

@@ -51,8 +51,8 @@ pub trait ClientProtocol {
     /// Resets the assembler for the next request.
     fn clear(assembler: &mut Assembler);
 
-    /// Writes the reply to a protocol error.
-    fn write_error(error: &Self::Error, reply: &mut Reply<'_>);
+    /// Writes the reply to a protocol error in `input`.
+    fn write_error(error: &Self::Error, input: &[u8], reply: &mut Reply<'_>);
 
     /// The incident to log for a protocol error. Most errors have none.
     fn incident(error: &Self::Error) -> Option<Incident>;
@@ -156,8 +156,13 @@ impl ClientProtocol for Resp {
         Resp::of(assembler).clear();
     }
 
-    fn write_error(error: &ProtocolError, reply: &mut Reply<'_>) {
-        reply.error(&format!("ERR {error}"));
+    fn write_error(error: &ProtocolError, input: &[u8], reply: &mut Reply<'_>) {
+        match error {
+            ProtocolError::Foreign(Foreign::BinaryMemcache) if input.len() >= binary::HEADER_BYTES => {
+                reply.refuse_binary(input, "This is the Redis port; use memcached-port");
+            }
+            _ => reply.error(&format!("ERR {error}")),
+        }
     }
 
     fn incident(error: &ProtocolError) -> Option<Incident> {
@@ -234,7 +239,7 @@ impl ClientProtocol for Memcache {
     }
 
     /// Like memcached, closes silently on a line that cannot be a command, and replies to one with too many keys.
-    fn write_error(error: &Unreadable, reply: &mut Reply<'_>) {
+    fn write_error(error: &Unreadable, _: &[u8], reply: &mut Reply<'_>) {
         match error {
             Unreadable::Line | Unreadable::Foreign(_) => {}
             Unreadable::Packet(header) => reply.binary_status(*header, binary::Status::INVALID),
