@@ -6,6 +6,8 @@ use std::time::Duration;
 use rustls::pki_types::UnixTime;
 use rustls::server::ProducesTickets;
 
+use crate::certificate::Certificate;
+
 /// Encrypts tickets together with their time of issue. The keys exist only in memory, and rotate every six hours.
 #[derive(Debug)]
 pub(crate) struct Tickets {
@@ -38,8 +40,18 @@ impl ProducesTickets for Tickets {
         let plaintext = self.cipher.decrypt(ticket)?;
         let (issued_at_s, state) = plaintext.split_first_chunk()?;
         let age_s = (self.now)().as_secs().abs_diff(u64::from_le_bytes(*issued_at_s));
-        (age_s <= self.timeout.as_secs()).then(|| state.to_vec())
+        // Each resumption yields a new ticket, so their age alone would let a client outlast its certificate.
+        let is_valid = client_certificate(state).is_none_or(|it| it.check_validity((self.now)()).is_ok());
+        (age_s <= self.timeout.as_secs() && is_valid).then(|| state.to_vec())
     }
+}
+
+/// The first certificate in a session's state. rustls has no parser for that, but puts a 24-bit length before each.
+fn client_certificate(state: &[u8]) -> Option<Certificate> {
+    (0..state.len()).find_map(|at| match &state[at..] {
+        [0, high, low, rest @ ..] => Certificate::parse(rest.get(..usize::from(u16::from_be_bytes([*high, *low])))?),
+        _ => None,
+    })
 }
 
 #[cfg(test)]

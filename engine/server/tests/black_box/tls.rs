@@ -330,3 +330,22 @@ fn openssl_resumes_a_session_until_the_files_are_reloaded() {
     }
     wait_for_field(&mut server.client(), "tls_resumed_handshakes", "2");
 }
+
+#[test]
+#[ignore = "needs openssl"]
+fn openssl_cannot_resume_a_session_once_its_certificate_has_expired() {
+    let (authority, directory) = (Authority::default(), tempfile::tempdir().unwrap());
+    let ((_server, port), input) = (start(&authority.issue("server"), "--tls-port", &[]), directory.path().join("in"));
+    fs::write(&input, "QUIT\r\n").unwrap();
+    let files = authority.issue_for("client", std::time::Duration::from_secs(5));
+    let is_served = |version: &str, session_flag: &str| {
+        let mut command = Command::new("openssl");
+        command.args(["s_client", "-ign_eof", version, "-connect", &format!("127.0.0.1:{port}"), session_flag]);
+        command.arg(directory.path().join(version)).arg("-cert").arg(&files.certificate).arg("-key").arg(&files.key);
+        let output = command.stdin(fs::File::open(&input).unwrap()).output().unwrap();
+        String::from_utf8_lossy(&output.stdout).contains("+OK\r\n")
+    };
+    let versions = ["-tls1_2", "-tls1_3"];
+    assert!(versions.iter().all(|version| is_served(version, "-sess_out")));
+    testkit::wait_until("it is refused", || !versions.iter().any(|version| is_served(version, "-sess_in")));
+}
