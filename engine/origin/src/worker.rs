@@ -278,6 +278,11 @@ pub(crate) fn resolve(templates: &[Template], access: &Access) -> Result<Vec<Res
         resolved.push(match template.clone() {
             Template::Postgres(template) => {
                 let servers = Servers::of(&template).map_err(labelled)?;
+                if [&servers.queries, &servers.direct].into_iter().chain(&servers.standby).any(|it| it.is_unverified())
+                {
+                    let warning = "the connection to PostgreSQL may be unencrypted or unverified";
+                    tracing::warn!(origin = template.name, "{warning}; set sslmode=verify-full");
+                }
                 databases.push((*template.clone(), servers.clone()));
                 Resolved::Postgres(template, Box::new(servers))
             }

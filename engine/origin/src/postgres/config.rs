@@ -4,6 +4,7 @@
 
 use super::dsn::{self, Parameter};
 use crate::tls_files;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
@@ -147,6 +148,17 @@ impl Config {
             SslMode::Disable => Ok(()),
             _ => tls_files::load(&self.tls_options()?).map(drop),
         }
+    }
+
+    /// True if it may connect to another host without TLS, or without checking the certificate.
+    pub fn is_unverified(&self) -> bool {
+        let is_local = |Host { address, .. }: &Host| {
+            address.starts_with('/')
+                || address == "localhost"
+                || address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        };
+        let has_ca = self.ssl_mode >= SslMode::Require && self.tls_options().is_ok_and(|it| it.ca_file.is_some());
+        !has_ca && !self.hosts.iter().all(is_local)
     }
 
     fn set(&mut self, parameter: &Parameter, lists: &mut Lists) -> Result<(), String> {
@@ -381,6 +393,12 @@ mod tests {
             let error = Config::parse(text).err().unwrap();
             assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn only_a_required_and_checked_certificate_verifies_another_host() {
+        let texts = ["host=a", "host=a sslrootcert=f", "host=a sslrootcert=f sslmode=require", "host=127.0.0.1,/run"];
+        assert_eq!(texts.map(|text| Config::parse(text).unwrap().is_unverified()), [true, true, false, false]);
     }
 
     #[test]
