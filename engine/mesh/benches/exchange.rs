@@ -109,7 +109,7 @@ impl Core<'_> {
                 if stamps {
                     message.sent = Instant::now();
                 }
-                assert!(self.port.request(SERVER, message).is_ok(), "there is credit");
+                self.port.request(SERVER, message);
                 asked += 1;
             }
             if asked > before {

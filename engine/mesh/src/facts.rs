@@ -18,6 +18,4 @@ pub struct MeshFacts {
     /// Sleeps that timed out although messages were pending. Not all are real lost wakes: the sender may have been
     /// about to send its wake, or the wake may have been on its way.
     pub lost_wakes: u64,
-    /// Requests that could not be sent because too many to the same peer were unanswered (no credit).
-    pub credit_shortages: u64,
 }

@@ -95,18 +95,8 @@ impl<T> Port<T> {
         self.outgoing.iter_mut().for_each(|outgoing| outgoing.limit_controls(controls));
     }
 
-    /// Sends a request, which takes a credit until its answer is received. Gives it back if there is no credit.
-    pub fn request(&mut self, to: CoreId, message: T) -> Result<(), T> {
-        if self.credits(to) == 0 {
-            self.facts.credit_shortages += 1;
-            return Err(message);
-        }
-        self.overdraw(to, message);
-        Ok(())
-    }
-
-    /// Sends a request even if there is no credit.
-    pub fn overdraw(&mut self, to: CoreId, message: T) {
+    /// Sends a request, which takes a credit until its answer is received. Without a credit, it overdraws.
+    pub fn request(&mut self, to: CoreId, message: T) {
         self.outgoing_to(to).request(message);
         self.facts.requests_sent += 1;
         self.note_sent(to);

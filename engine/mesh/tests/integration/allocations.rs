@@ -12,9 +12,9 @@ const CORE_COUNT: u16 = 4;
 fn send_all(ports: &mut [Port<u64>]) {
     for port in ports {
         for to in port.peers() {
-            (0..REQUESTS_MAX as u64).for_each(|number| port.request(to, number).unwrap());
+            (0..REQUESTS_MAX as u64).for_each(|number| port.request(to, number));
             (0..CONTROLS_MAX as u64).for_each(|number| port.control(to, number).unwrap());
-            assert!(port.request(to, 0).is_err() && port.control(to, 0).is_err());
+            assert!(port.credits(to) == 0 && port.control(to, 0).is_err());
         }
         port.publish(|_| {});
         if port.begin_sleep() {

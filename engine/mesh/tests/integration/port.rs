@@ -25,7 +25,7 @@ fn published(port: &mut Port<u32>) -> Vec<CoreId> {
 
 fn fill_requests(from: &mut Port<u32>, to: CoreId) {
     for number in 0..REQUESTS_MAX as u32 {
-        assert_eq!(from.request(to, number), Ok(()));
+        from.request(to, number);
     }
 }
 
@@ -49,7 +49,7 @@ fn what_is_sent_to_a_core_arrives_there_and_nowhere_else() {
     let mut ports = mesh::<(u16, u16)>(5);
     for from in 0..5 {
         for to in ports[usize::from(from)].peers() {
-            ports[usize::from(from)].request(to, (from, to.0)).unwrap();
+            ports[usize::from(from)].request(to, (from, to.0));
         }
     }
     for to in 0..5 {
@@ -65,10 +65,10 @@ fn what_is_sent_to_a_core_arrives_there_and_nowhere_else() {
 #[test]
 fn messages_of_all_kinds_arrive_in_the_order_they_were_sent() {
     let (mut a, mut b) = pair();
-    b.request(A, 1).unwrap();
+    b.request(A, 1);
     assert_eq!(a.receive(B), Some(Received::Request(1)));
     a.control(B, 2).unwrap();
-    a.request(B, 3).unwrap();
+    a.request(B, 3);
     a.answer(B, 4);
     a.control(B, 5).unwrap();
     assert_eq!(b.receive(A), Some(Received::Control(2)));
@@ -84,23 +84,21 @@ fn credits_run_out_and_come_back_with_received_answers() {
     assert_eq!(a.credits(B), REQUESTS_MAX);
     fill_requests(&mut a, B);
     assert_eq!(a.credits(B), 0);
-    assert_eq!(a.request(B, 99), Err(99));
-    assert_eq!(a.facts().credit_shortages, 1);
 
     assert_eq!(b.receive(A), Some(Received::Request(0)));
-    assert_eq!(a.request(B, 99), Err(99), "a request that was received is not answered yet");
+    assert_eq!(a.credits(B), 0, "a request that was received is not answered yet");
     b.answer(A, 0);
-    assert_eq!(a.request(B, 99), Err(99), "an answer that was not received brings nothing");
+    assert_eq!(a.credits(B), 0, "an answer that was not received brings nothing");
     assert_eq!(a.receive(B), Some(Received::Answer(0)));
     assert_eq!(a.credits(B), 1);
-    assert_eq!(a.request(B, 99), Ok(()));
+    a.request(B, 99);
     assert_eq!(b.credits(A), REQUESTS_MAX, "each direction has credits of its own");
 }
 
 #[test]
 fn overdrawn_requests_and_their_answers_arrive_in_order() {
     let (mut a, mut b) = pair();
-    (0..1000).for_each(|number| a.overdraw(B, number));
+    (0..1000).for_each(|number| a.request(B, number));
     for number in 0..1000 {
         assert_eq!(b.receive(A), Some(Received::Request(number)));
         b.answer(A, number);
@@ -117,7 +115,8 @@ fn credits_are_per_peer() {
     let mut ports = mesh::<u32>(3);
     fill_requests(&mut ports[0], B);
     assert_eq!((ports[0].credits(B), ports[0].credits(C)), (0, REQUESTS_MAX));
-    assert_eq!(ports[0].request(C, 1), Ok(()));
+    assert_eq!(ports[0].credits(C), REQUESTS_MAX);
+    ports[0].request(C, 1);
 }
 
 #[test]
@@ -163,7 +162,7 @@ fn controls_are_bounded_by_those_that_were_not_received() {
 #[should_panic(expected = "an answer goes to a core that has asked")]
 fn an_answer_that_is_not_owed_panics() {
     let (mut a, mut b) = pair();
-    a.request(B, 1).unwrap();
+    a.request(B, 1);
     assert_eq!(b.receive(A), Some(Received::Request(1)));
     b.answer(A, 1);
     b.answer(A, 1);
@@ -173,7 +172,7 @@ fn an_answer_that_is_not_owed_panics() {
 #[should_panic(expected = "no queue to itself")]
 fn a_message_to_oneself_panics() {
     let (mut a, _b) = pair();
-    let _ = a.request(A, 1);
+    a.request(A, 1);
 }
 
 #[test]
@@ -182,12 +181,12 @@ fn publish_names_each_sleeping_peer_once() {
     assert!(ports[1].begin_sleep() && ports[2].begin_sleep());
     let a = &mut ports[0];
     assert_eq!(published(a), [], "nothing was sent");
-    a.request(C, 1).unwrap();
-    a.request(B, 2).unwrap();
+    a.request(C, 1);
+    a.request(B, 2);
     a.control(C, 3).unwrap();
     assert_eq!(published(a), [C, B]);
     assert_eq!(published(a), [], "nothing was sent since");
-    a.request(B, 4).unwrap();
+    a.request(B, 4);
     assert_eq!(published(a), [], "the wake is on its way");
     assert_eq!(a.facts().wakes_sent, 2);
 }
@@ -196,8 +195,8 @@ fn publish_names_each_sleeping_peer_once() {
 fn of_two_senders_one_wakes() {
     let mut ports = mesh::<u32>(3);
     assert!(ports[2].begin_sleep());
-    ports[0].request(C, 1).unwrap();
-    ports[1].request(C, 1).unwrap();
+    ports[0].request(C, 1);
+    ports[1].request(C, 1);
     assert_eq!(published(&mut ports[1]), [C]);
     assert_eq!(published(&mut ports[0]), []);
 }
@@ -205,19 +204,19 @@ fn of_two_senders_one_wakes() {
 #[test]
 fn a_core_that_is_awake_is_not_woken() {
     let (mut a, mut b) = pair();
-    a.request(B, 1).unwrap();
+    a.request(B, 1);
     assert_eq!(published(&mut a), []);
     assert!(b.receive(A).is_some());
     assert!(b.begin_sleep());
     b.end_sleep(false);
-    a.request(B, 2).unwrap();
+    a.request(B, 2);
     assert_eq!(published(&mut a), []);
 }
 
 #[test]
 fn a_sleep_is_refused_while_messages_wait() {
     let (mut a, mut b) = pair();
-    a.request(B, 1).unwrap();
+    a.request(B, 1);
     assert!(!b.begin_sleep(), "a message is there before it is published");
     assert_eq!(published(&mut a), [], "the refused sleep left no trace");
     assert!(b.has_messages());
@@ -231,7 +230,7 @@ fn a_sleep_is_refused_while_messages_wait() {
 #[should_panic(expected = "published before a sleep")]
 fn a_sleep_on_unpublished_messages_panics() {
     let (mut a, _b) = pair();
-    a.request(B, 1).unwrap();
+    a.request(B, 1);
     a.begin_sleep();
 }
 
@@ -241,7 +240,7 @@ fn a_lost_wake_is_a_sleep_that_ended_by_its_bound_with_messages() {
         let (mut a, mut b) = pair();
         assert!(b.begin_sleep());
         if sends {
-            a.request(B, 1).unwrap();
+            a.request(B, 1);
             assert_eq!(published(&mut a), [B]);
         }
         b.end_sleep(timed_out);
@@ -256,8 +255,8 @@ fn a_lost_wake_is_a_sleep_that_ended_by_its_bound_with_messages() {
 #[test]
 fn stats_count_messages_and_sleeps() {
     let (mut a, mut b) = pair();
-    a.request(B, 1).unwrap();
-    a.request(B, 2).unwrap();
+    a.request(B, 1);
+    a.request(B, 2);
     a.control(B, 3).unwrap();
     assert_eq!(published(&mut a), []);
     while b.receive(A).is_some() {}
@@ -276,7 +275,7 @@ fn stats_count_messages_and_sleeps() {
 fn messages_outlive_the_port_that_sent_them_and_go_with_the_last() {
     let counted = Arc::new(());
     let mut ports = mesh(2);
-    ports[0].request(B, Arc::clone(&counted)).unwrap();
+    ports[0].request(B, Arc::clone(&counted));
     ports[0].control(B, Arc::clone(&counted)).unwrap();
     ports.remove(0);
     assert!(matches!(ports[0].receive(A), Some(Received::Request(_))));
@@ -314,8 +313,9 @@ impl Model {
         match step {
             Step::Request => {
                 let fits = self.unanswered[own][other] < REQUESTS_MAX;
-                assert_eq!(port.request(peer, number), if fits { Ok(()) } else { Err(number) });
+                assert_eq!(port.credits(peer) > 0, fits);
                 if fits {
+                    port.request(peer, number);
                     self.unanswered[own][other] += 1;
                     queue.push_back(Received::Request(number));
                     self.unpublished[own][other] = true;

@@ -41,7 +41,7 @@ fn ask(port: &mut Port<u64>, to: CoreId, count: u64, mut publish_or_wait: impl F
     let (mut asked, mut answered) = (0, 0);
     while answered < count {
         while asked < count && port.credits(to) > 0 {
-            assert_eq!(port.request(to, asked), Ok(()));
+            port.request(to, asked);
             asked += 1;
         }
         publish_or_wait(port, false);

@@ -455,7 +455,7 @@ impl Mesh {
 
     fn request(&mut self, core: CoreId, message: MeshMessage) {
         match &mut self.port {
-            Some(port) if core != self.id => port.overdraw(mesh::CoreId(core.0), message),
+            Some(port) if core != self.id => port.request(mesh::CoreId(core.0), message),
             _ => self.inbound.hold(core, Received::Request(message)),
         }
         self.pause();
