@@ -38,12 +38,14 @@ pub fn backup(target: &Target, output: &mut Output) -> Result<Exit, Failure> {
         |((address, _), it): (&Server, &Backup)| [address.clone(), it.id.clone(), count(it.keys), bytes(it.bytes)];
     let mut lines =
         table(["SERVER", "ID", ">KEYS", ">SIZE"], &servers.iter().zip(&backups).map(row).collect::<Vec<_>>());
-    let omitted = omission(backups.iter());
-    lines.extend(omitted.clone());
+    lines.extend(omission(backups.iter()));
+    let (errors, title) =
+        (backups.iter().flat_map(|it| &it.retention_error), Style::Bold.paint(Style::Red.paint("WARNING:")));
+    lines.extend(errors.map(|why| format!("{title} Old backups cannot be deleted: {why}")));
     let keys = plural(backups.iter().map(|backup| backup.keys).sum(), "key");
     lines.push(format!("{} {keys} backed up under the name {}.", Style::Bold.paint("Done:"), backups[0].name));
     output.result(&json!({ "result": "done", "backups": backups }), &lines);
-    Ok(if omitted.is_some() { Exit::Warning } else { Exit::Healthy })
+    Ok(if backups.iter().any(|it| it.warning().is_some()) { Exit::Warning } else { Exit::Healthy })
 }
 
 pub fn list(target: &Target, name: Option<&str>, output: &mut Output) -> Result<Exit, Failure> {

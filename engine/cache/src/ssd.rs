@@ -27,6 +27,8 @@ pub struct DiskFetches {
     pub(crate) is_behind: bool,
     /// The items that the tiers had dropped for lack of room at the last sample.
     pub(crate) dropped_count: u64,
+    /// Their I/O errors and unreadable items at the last sample.
+    pub(crate) fault_count: u64,
     /// The drops of transfers, and the keys on the SSD, at the last sample.
     pub(crate) transfer_drops: u64,
     pub(crate) key_count: u64,
@@ -87,6 +89,7 @@ impl DiskFetches {
             shards.set_window(items);
             self.key_count = tiers.key_count;
             self.dropped_count = tiers.stats.evicted + tiers.stats.displaced;
+            self.fault_count = tiers.stats.errors + tiers.stats.damaged;
         }
     }
 

@@ -1,9 +1,11 @@
 //! Threads, event loops, and the blocking jobs of those loops.
 
 use std::cell::OnceCell;
+use std::path::Path;
 use std::pin::pin;
 use std::sync::mpsc::{self, Receiver};
-use std::{io, thread};
+use std::time::Duration;
+use std::{fs, io, thread};
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
@@ -11,11 +13,15 @@ use tokio::sync::oneshot;
 use crate::handle::Environment;
 use crate::waiting::FOREVER;
 
-/// The name of the threads that run jobs. They exist only while there are jobs.
+/// The name of the threads that run jobs. Beyond one per event loop, they exist only while there are jobs.
 pub const JOB_THREAD: &str = "pinion-io";
 
 /// Jobs do not queue, since some wait for seconds. Their number is bounded by the clients and the other nodes.
 const JOBS_MAX: usize = 1 << 16;
+/// Tokio ends a thread that has had no job for 10 s.
+const KEEP_THREAD_EVERY: Duration = Duration::from_secs(4);
+/// How many milliseconds the kernel gets to release a thread that has ended.
+const RELEASE_MS_MAX: usize = 1000;
 
 /// The process has reached one of its limits.
 #[derive(Debug, thiserror::Error)]
@@ -89,17 +95,42 @@ impl Environment {
     }
 
     /// Runs `side` on a new thread and `main` on this one, and returns both results.
-    pub fn run_both<A: Send, B>(self, side: impl FnOnce() -> A + Send, main: impl FnOnce() -> B) -> (A, B) {
+    pub fn run_both<A: Send, B>(
+        self,
+        side: impl FnOnce() -> A + Send,
+        main: impl FnOnce() -> B,
+    ) -> Result<(A, B), StartError> {
         let (mut of_side, mut of_main) = (None, None);
         let (side, main) = (|| of_side = Some(side()), || of_main = Some(main()));
         match self.simulation {
-            None => thread::scope(|scope| {
-                scope.spawn(side);
-                main();
-            }),
+            None => thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, side).map(|_| main()))
+                .map_err(StartError::Thread)?,
             Some(simulation) => simulation.run_both(Box::new(side), Box::new(main)),
         }
-        of_side.zip(of_main).expect("both have run")
+        Ok(of_side.zip(of_main).expect("both have run"))
+    }
+
+    /// Gives an event loop one job thread that stays. At the limit of processes, Tokio queues a job if the loop has
+    /// such a thread, and panics otherwise.
+    pub fn keep_job_thread(self, runtime: &Runtime) -> Result<(), StartError> {
+        if self.simulation.is_some() {
+            return Ok(());
+        }
+        // A trial thread shows that there is room. It counts against the limit until it has left /proc.
+        let trial =
+            thread::Builder::new().spawn(|| fs::canonicalize("/proc/thread-self")).map_err(StartError::Thread)?;
+        let task = trial.join().ok().and_then(Result::ok);
+        for _ in (0..RELEASE_MS_MAX).take_while(|_| task.as_deref().is_some_and(Path::exists)) {
+            thread::sleep(Duration::from_millis(1));
+        }
+        runtime.spawn_blocking(|| ());
+        runtime.spawn(async {
+            loop {
+                tokio::time::sleep(KEEP_THREAD_EVERY).await;
+                tokio::task::spawn_blocking(|| ());
+            }
+        });
+        Ok(())
     }
 
     /// Runs an event loop until `work` is complete. Its other tasks are dropped, and jobs that still run are abandoned,

@@ -140,7 +140,7 @@ mod tests {
                 pass();
             }
         };
-        assert!(environment.run_both(thread, || environment.run_loop(crate::event_loop().unwrap(), task)).0);
+        assert!(environment.run_both(thread, || environment.run_loop(crate::event_loop().unwrap(), task)).unwrap().0);
         assert!(!environment.wait_until(Duration::from_millis(1), || false));
     }
 }

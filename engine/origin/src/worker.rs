@@ -49,7 +49,8 @@ pub fn open(options: Options) -> Result<(Handle, Worker, [TaskWorker; 2]), Strin
 
 /// Runs the queries and follows the changes of all databases.
 pub struct Worker {
-    runtime: Runtime,
+    /// Its event loop.
+    pub runtime: Runtime,
     options: Options,
     receiver: mpsc::UnboundedReceiver<Update>,
 }
@@ -80,7 +81,8 @@ impl Worker {
 
 /// Runs the pools of all buckets, or of all homes. Each has its own thread, so that large values delay no other kind.
 pub struct TaskWorker {
-    runtime: Runtime,
+    /// Its event loop.
+    pub runtime: Runtime,
     receiver: mpsc::UnboundedReceiver<Task>,
 }
 

@@ -56,6 +56,19 @@ pub struct Backup {
     /// Why it cannot be restored. If its manifest cannot be read, only `name` and `id` are known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
+    /// Why older backups were not deleted after it. It is in the result of `PINION BACKUP`, but not in the manifest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention_error: Option<String>,
+}
+
+impl Backup {
+    /// What went wrong, although the backup was stored.
+    pub fn warning(&self) -> Option<String> {
+        match self.omitted_keys {
+            0 => self.retention_error.as_ref().map(|why| format!("Old backups cannot be deleted: {why}")),
+            count => Some(format!("The newest backup leaves out {} on the SSD", crate::text::plural(count, "key"))),
+        }
+    }
 }
 
 /// Consecutive slots that a node got in the same epoch.

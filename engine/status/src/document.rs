@@ -378,6 +378,8 @@ pub struct BackupStatus {
     pub is_running: bool,
     /// Why the last backup failed, or the bucket cannot be read.
     pub error: Option<String>,
+    /// What went wrong in the newest backup, although it was stored.
+    pub warning: Option<String>,
     /// `backup-interval`.
     pub interval_s: u64,
     /// For how long a backup has been due.

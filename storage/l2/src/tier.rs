@@ -436,7 +436,7 @@ impl Tier {
 
     /// The counters since startup.
     pub fn stats(&self) -> Stats {
-        self.stats
+        Stats { damaged: self.stats.damaged + self.held.missing_count.get(), ..self.stats }
     }
 
     /// The number of indexed items. Scans the whole index.

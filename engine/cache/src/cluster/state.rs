@@ -69,7 +69,7 @@ impl ClusterState {
     }
 
     /// The slots that this node owns.
-    pub(crate) fn slots(&self) -> impl Iterator<Item = u16> {
+    pub fn slots(&self) -> impl Iterator<Item = u16> {
         self.myself().slots.iter().cloned().flatten()
     }
 

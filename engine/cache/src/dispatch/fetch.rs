@@ -26,6 +26,7 @@ use crate::error::CommandError;
 use crate::session::{ClientIndex, OwnedRequest};
 use crate::spec::{Command, flag, keys, memcache};
 use crate::ssd::FetchMode;
+use crate::stats::Incident;
 use crate::text::number;
 
 /// How often a job or script checks whether its keys have been fetched, in microseconds: about the time of one read.
@@ -87,6 +88,9 @@ impl Cache {
     /// Abandons a read that cannot start or has timed out. Returns the key if requests are queued on it.
     pub fn give_up_disk_read(&mut self, shard: usize, read: l2::ReadId, has_begun: bool) -> Option<FinishedRead> {
         let key = self.shards.abandon_read(shard, read, has_begun);
+        if key.is_some_and(|key| self.fetches.is_awaited(key)) {
+            note_timeout(self);
+        }
         handle_arrival(self, key.map(|key| FinishedRead { key, outcome: ReadOutcome::TimedOut }))
     }
 
@@ -290,6 +294,7 @@ pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64
         }
         // The command runs without the keys and may change them, so their SSD versions must not reappear.
         fetch_all(cache, cx, FetchMode::GiveUp);
+        note_timeout(cache);
         return Fetch::Ready;
     }
     cache.fetches.has_jobs = true;
@@ -333,6 +338,12 @@ pub(super) fn poll_nested(
     }
     cache.fetches.has_jobs = true;
     Fetch::Pending
+}
+
+#[cold]
+fn note_timeout(cache: &mut Cache) {
+    let text = "SSD tier: a read timed out, so its key counted as missing; a write to that key drops the old value";
+    cache.effects.incidents.note(Incident::SsdTimeout, || text.to_owned());
 }
 
 fn handle_arrival(cache: &mut Cache, arrival: Option<FinishedRead>) -> Option<FinishedRead> {
@@ -408,6 +419,8 @@ mod tests {
             rig.check(&[(command, reply)]);
             rig.node().set_hung(false);
             rig.check(&[("GET k", after)]);
+            let seen = rig.cache().incidents().take().unwrap_or_default();
+            assert!(seen[super::Incident::SsdTimeout as usize].count > 0, "{command}");
         }
     }
 

@@ -93,12 +93,13 @@ pub(super) fn try_forward(
     // A client's own last argument must not be taken for the name.
     let names_user = command.spec().flags & flag::RUNS_SCRIPT != 0
         && (session.user().is_restricted() || !session.is_peer && named_user(request).is_some());
+    note_write(cache, cx, command, slot_error);
     match slot_error {
         // The other node may run an older version, which would give the script all permissions.
         SlotError::Moved { .. } if names_user && cache.acl.table.version == 0 => None,
         SlotError::Moved { node, .. } if names_user => {
             let (mut words, reply) = (args_of(request), RemoteReply::default());
-            words.push([USER_MARK, session.user().name().as_bytes()].concat());
+            words.push([USER_MARK, cache.clients.get(client).user().name().as_bytes()].concat());
             owners::begin_remote(cache, client, command);
             let job = Job::remote(reply.clone());
             cache.effects.push(Effect::Forward {
@@ -137,6 +138,23 @@ pub(super) fn try_forward(
         }
         SlotError::CrossSlot | SlotError::Refused(_) | SlotError::Held => None,
     }
+}
+
+/// Refuses a WAIT or WAITAOF that would confirm writes which other nodes have run.
+pub(crate) fn check_wait(cache: &mut Cache, call: &Call<'_>) -> Result<(), CommandError> {
+    const FORWARDED: CommandError =
+        CommandError::text("ERR cannot wait for writes that cluster-proxy has forwarded; send them to their own node");
+    if std::mem::take(&mut cache.clients.get_mut(call.client).has_forwarded_write) { Err(FORWARDED) } else { Ok(()) }
+}
+
+/// Records for `check_wait` that a command may write on another node.
+fn note_write(cache: &mut Cache, cx: Context<'_>, command: Command, slot_error: &SlotError) {
+    let spec = command.spec();
+    let may_write = spec.flags & (flag::WRITE | flag::RUNS_SCRIPT) != 0 && spec.flags & flag::READONLY == 0;
+    let is_split = matches!(slot_error, SlotError::CrossSlot) && spec.parts != Parts::Whole;
+    let session = cache.clients.get_mut(cx.client);
+    session.has_forwarded_write |=
+        may_write && !session.is_peer && (is_split || matches!(slot_error, SlotError::Moved { .. }));
 }
 
 /// A script's own arguments, and the user whose permissions it has; `None` if that user is unrestricted.
@@ -235,7 +253,9 @@ pub(super) fn forward_memcache(
             format!("SERVER_ERROR {}", error.0.split_once(' ').map_or("", |(_, why)| why))
         }
     };
-    if !is_silent {
+    if is_silent {
+        cache.effects.incidents.note_unseen_failure();
+    } else {
         reply.memcache_status(Header::of(cx.request), line.as_bytes());
     }
     Outcome::Done

@@ -28,10 +28,15 @@ pub(super) fn maintain(cache: &mut Cache) -> bool {
     more
 }
 
-/// Samples the tiers, and reports if they have dropped items during a transfer.
+/// Samples the tiers, and reports if they have lost items to faults, or dropped items during a transfer.
 pub(super) fn sample(cache: &mut Cache) {
     let (dropped_before, keys_before) = (cache.fetches.dropped_count, cache.fetches.key_count);
+    let faults_before = cache.fetches.fault_count;
     cache.dataset.fetches.sample(&mut cache.dataset.shards);
+    if let faults @ 1.. = cache.fetches.fault_count.saturating_sub(faults_before) {
+        let text = "SSD tier: items are lost to an I/O error, corruption or a missing `dictionaries` file; see INFO l2";
+        cache.effects.incidents.note_many(Incident::SsdUnreadable, faults, || text.to_owned());
+    }
     if cache.fetches.key_count != keys_before {
         cache.primary_role.update_ssd_keys(keys_before, cache.fetches.key_count);
     }

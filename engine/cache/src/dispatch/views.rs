@@ -19,6 +19,7 @@ use crate::dispatch::{Cache, JobState, blocking, pubsub, slots};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::session::ClientIndex;
+use crate::stats::Incident;
 
 impl Cache {
     /// Applies a new view. Requires all shards, and no request in flight.
@@ -115,7 +116,7 @@ fn note_role(clustering: &Clustering, before: &ClusterState, next: &ClusterState
 }
 
 /// Updates `ClusterStats::unowned_keys`. Requires all shards.
-pub(crate) fn count_unowned_keys(cache: &mut Cache) {
+fn count_unowned_keys(cache: &mut Cache) {
     let Some(clustering) = cache.cluster.clustering().cloned() else { return };
     let state = clustering.cluster_state();
     let count = |shards: &mut Shards| {
@@ -126,6 +127,15 @@ pub(crate) fn count_unowned_keys(cache: &mut Cache) {
     let cores = may_have_unowned_keys(&state).then(|| cache.shards.all_cores());
     let count = cores.map_or(0, |cores| cache.shards.map_cores(cores, count).into_iter().sum());
     clustering.stats().unowned_keys = Some(count);
+}
+
+/// Call after a client's flush. Reports if it has deleted keys of slots that this node does not own yet.
+pub(crate) fn note_flush(cache: &mut Cache) {
+    if cache.cluster.clustering().is_some_and(|it| !it.cluster_state().expected.is_empty()) {
+        let text = "a flush has also deleted the keys that a slot migration had already copied to this node";
+        cache.effects.incidents.note(Incident::ImportFlushed, || text.to_owned());
+    }
+    count_unowned_keys(cache);
 }
 
 /// Applies the shared cluster state to this core if it has changed.

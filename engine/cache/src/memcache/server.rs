@@ -3,7 +3,7 @@
 use protocol::{Protocol, Reply, Request};
 
 use super::{Failure, MemcacheCall, VERSION};
-use crate::dispatch::{Cache, Job, Outcome};
+use crate::dispatch::{Cache, Job, Outcome, views};
 use crate::spec::memcache::DATABASE;
 use crate::spec::memcache::number::{self, Expiry};
 
@@ -61,6 +61,7 @@ pub(super) fn flush_all(cache: &mut Cache, call: &MemcacheCall<'_>, reply: &mut 
         }
         Expiry::Never | Expiry::Past => {
             cache.shards.clear(DATABASE);
+            views::note_flush(cache);
             cache.shards.set_flush_at_ms(None);
             cache.save_after_delayed_flush(None);
             if let Some(wait) = cache.save_after_flush(Protocol::Memcache, call.header()) {

@@ -32,8 +32,8 @@ enum Freshness {
     Stale,
     /// Served only if the query fails.
     Fallback,
-    /// The database is known to have no such row.
-    Absent,
+    /// The database is known to have no such row, until this Unix time in milliseconds.
+    Absent(u64),
     Nothing,
 }
 
@@ -91,8 +91,9 @@ impl Fills<'_> {
         let freshness = self.freshness_of(template, key);
         let count = match freshness {
             Freshness::Fresh => return (Count::Hit, None),
-            Freshness::Absent => {
+            Freshness::Absent(until_ms) => {
                 self.shards.untrack_key(key);
+                self.shards.track_until(key, until_ms);
                 return (Count::NegativeHit, None);
             }
             Freshness::Due => Count::Hit,
@@ -161,11 +162,10 @@ impl Fills<'_> {
             let fill = self.shards.absence(key, &source.tags).filter(|fill| self.is_valid(trust, *fill));
             let until_ms =
                 |Fill { read_ms, .. }| trust.until_ms(read_ms).min(read_ms + source.template.negative_ttl_ms);
-            return if fill.is_some_and(|fill| now_ms < until_ms(fill)) {
-                Freshness::Absent
-            } else {
-                Freshness::Nothing
-            };
+            return fill
+                .map(until_ms)
+                .filter(|until_ms| now_ms < *until_ms)
+                .map_or(Freshness::Nothing, Freshness::Absent);
         };
         let item::Marks { fill, is_stale, revision, .. } = item.record.marks();
         // An object's TTL holds even if a client has changed that of the item.

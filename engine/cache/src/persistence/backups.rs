@@ -74,6 +74,8 @@ pub struct BackupStats {
     pub last_bytes: u64,
     /// Why the last backup failed, or the bucket cannot be read.
     pub failure: Option<String>,
+    /// What went wrong in the newest backup, although it was stored.
+    pub warning: Option<String>,
     /// When the next backup is or was due, in Unix milliseconds.
     pub due_ms: Option<u64>,
     /// Backups that this process has completed.

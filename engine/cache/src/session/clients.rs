@@ -143,6 +143,8 @@ pub struct Session {
     pub(crate) may_relay: bool,
     /// READONLY: the client accepts reads from a replica.
     pub(crate) reads_replicas: bool,
+    /// A write has gone to another node since its last WAIT or WAITAOF.
+    pub(crate) has_forwarded_write: bool,
     /// CLIENT NO-EVICT. Only reported, since clients are never evicted.
     pub(crate) is_no_evict: bool,
     /// Set while the client waits for a change of the users: whether the change closes its own connection.
@@ -606,6 +608,7 @@ impl Clients {
             is_peer: false,
             may_relay: false,
             reads_replicas: false,
+            has_forwarded_write: false,
             is_no_evict: false,
             accepts_redirects: false,
             closes_after_acl_reply: None,

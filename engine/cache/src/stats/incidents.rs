@@ -55,11 +55,21 @@ pub enum Incident {
     SsdFull,
     /// An item of a transfer or a load has not reached an SSD tier.
     SsdRefused,
+    /// A read from the SSD has timed out. For this kind and the next four, the example is the whole message.
+    SsdTimeout,
+    /// An item on the SSD cannot be read or written.
+    SsdUnreadable,
+    /// A memcached request has failed at another node or an origin.
+    UnseenFailure,
+    /// A flush ran during a slot migration to this node.
+    ImportFlushed,
+    /// A replica without origins has received an origin's value.
+    OriginMissing,
 }
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 23] = [
+    pub const ALL: [Incident; 28] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -83,6 +93,11 @@ impl Incident {
         Incident::QueueEvicted,
         Incident::SsdFull,
         Incident::SsdRefused,
+        Incident::SsdTimeout,
+        Incident::SsdUnreadable,
+        Incident::UnseenFailure,
+        Incident::ImportFlushed,
+        Incident::OriginMissing,
     ];
 }
 
@@ -107,6 +122,13 @@ impl Incidents {
     #[cold]
     pub fn note(&mut self, incident: Incident, example: impl FnOnce() -> String) {
         self.note_many(incident, 1, example);
+    }
+
+    /// Records a failure that a memcached client with `noreply` does not see.
+    #[cold]
+    pub fn note_unseen_failure(&mut self) {
+        let text = "a memcached request failed at another node or an origin; with noreply, its client is not told";
+        self.note(Incident::UnseenFailure, || text.to_owned());
     }
 
     /// Records any number of incidents of one kind.

@@ -364,7 +364,7 @@ impl Observers {
     pub(crate) fn track_key(&mut self, shard: usize, key: &Key<'_>, client: u64) {
         let before = self.readers[shard].len();
         if let Some(readers) = self.readers[shard].add(key, client) {
-            self.outbox.invalidations.push(QueuedInvalidation::Untracked { key: key.bytes.into(), readers });
+            self.outbox.invalidations.push(tracking::untracked((key.bytes.into(), readers)));
         }
         let added = self.readers[shard].len() - before;
         (self.count, self.tracked_keys) = (self.count + added, self.tracked_keys + added);
@@ -420,9 +420,8 @@ impl Observers {
             }
             let taken = readers.take_some(count);
             count -= taken.len();
-            if self.outbox.interest.tracking {
-                let forgotten = |(key, readers)| QueuedInvalidation::Untracked { key, readers };
-                self.outbox.invalidations.extend(taken.into_iter().map(forgotten));
+            if self.outbox.interest.tracking || self.outbox.interest.broadcast {
+                self.outbox.invalidations.extend(taken.into_iter().map(tracking::untracked));
             }
         }
         self.recount();
@@ -650,7 +649,7 @@ impl Observers {
 
     /// Evicts tracked keys above the limit.
     pub fn maintain_tracking(&mut self) {
-        if !self.outbox.interest.tracking {
+        if !self.outbox.interest.tracking && !self.outbox.interest.broadcast {
             // The last tracking client has left.
             self.evict_tracked_keys(TRIMMED_AT_ONCE);
         } else if !self.outbox.is_untrimmed {

@@ -5,6 +5,7 @@
 //!
 //! A key can have a *deadline*, at which it is invalidated although it has not changed. An origin's item needs one,
 //! because it stays stored after it is no longer fresh.
+//! Reads are not recorded for clients that track prefixes, so one reader, `BROADCAST`, stands for all of them.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,8 @@ use item::{Key, Keyspace};
 
 use super::{Observers, QueuedInvalidation};
 
+/// No client has this ID.
+const BROADCAST: u64 = u64::MAX;
 /// Maximum clients tracked per key.
 const CLIENTS_MAX: usize = 1024;
 /// Maximum keys that one call of `expire_tracked` invalidates.
@@ -36,19 +39,37 @@ impl Observers {
             return false;
         }
         let due = self.readers.iter_mut().flat_map(|table| std::iter::from_fn(move || table.take_due(now_ms)));
-        let due = due.take(EXPIRED_AT_ONCE).map(|(key, readers)| QueuedInvalidation::Untracked { key, readers });
+        let due = due.take(EXPIRED_AT_ONCE).map(untracked);
         self.outbox.invalidations.extend(due);
         self.recount();
         self.next_tracking_deadline_ms().is_some_and(|at_ms| at_ms <= now_ms)
     }
 
     #[inline]
-    pub(crate) fn has_tracked_keys(&self) -> bool {
-        self.tracked_keys > 0
+    pub(crate) fn needs_deadlines(&self) -> bool {
+        self.tracked_keys > 0 || self.outbox.interest.broadcast
     }
 
     pub(crate) fn track_until(&mut self, shard: usize, key: &Key<'_>, deadline_ms: u64) {
+        if self.outbox.interest.broadcast {
+            self.track_key(shard, key, BROADCAST);
+        }
         self.readers[shard].lower_deadline(key, deadline_ms);
+    }
+
+    /// Invalidates a key for the clients that track its prefix. For a value that was served without being stored.
+    pub fn broadcast(&mut self, key: &[u8]) {
+        if self.outbox.interest.broadcast {
+            self.outbox.invalidations.push(untracked((key.into(), vec![BROADCAST])));
+        }
+    }
+}
+
+/// The invalidation of a key that has left the table without a change.
+pub(super) fn untracked((key, mut readers): (Box<[u8]>, Vec<u64>)) -> QueuedInvalidation {
+    match readers.extract_if(.., |id| *id == BROADCAST).count() {
+        0 => QueuedInvalidation::Untracked { key, readers },
+        _ => QueuedInvalidation::Key { key, readers, by: 0 },
     }
 }
 
@@ -121,11 +142,13 @@ impl TrackingTable {
         displaced
     }
 
-    /// Stops tracking `key` and returns its clients.
+    /// Stops tracking `key` and returns its clients, without `BROADCAST`.
     pub fn take(&mut self, key: &Key<'_>) -> Option<Vec<u64>> {
         let entry = self.keys.find_entry(key.place.hash, |read| read.is(key)).ok()?;
         let (read, _) = entry.remove();
-        Some(self.taken(read).1)
+        let mut clients = self.taken(read).1;
+        clients.retain(|id| *id != BROADCAST);
+        Some(clients)
     }
 
     /// Stops tracking up to `count` keys and returns them with their clients.

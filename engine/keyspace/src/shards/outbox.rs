@@ -71,7 +71,7 @@ impl Shards {
     #[inline]
     pub fn track_until(&mut self, key: &Key<'_>, deadline_ms: u64) {
         let holder = self.holder_mut(key.place.slot);
-        if holder.observers.has_tracked_keys() {
+        if holder.observers.needs_deadlines() {
             let shard = holder.index_of(key.place.slot);
             holder.observers.track_until(shard, key, deadline_ms);
         }

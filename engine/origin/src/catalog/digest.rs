@@ -19,6 +19,7 @@ const SHAPE: &str = "concat(\
     ARRAY(SELECT (oid, xmin) FROM pg_proc WHERE proname = ANY($4::name[]) AND oid >= 16384 ORDER BY oid))";
 const CONTEXT: &str = "concat(\
     ARRAY(SELECT oid FROM pg_class WHERE relname = ANY($5::name[]) ORDER BY oid), \
+    ARRAY(SELECT xmin FROM pg_trigger WHERE tgrelid = ANY($2) AND NOT tgisinternal ORDER BY oid), \
     ARRAY(SELECT xmin FROM pg_namespace WHERE oid = ANY($6::oid[]) ORDER BY oid), \
     ARRAY(SELECT xmin FROM pg_index WHERE indrelid = ANY($2) AND (indisprimary OR indisreplident) \
         ORDER BY indexrelid), \
@@ -48,7 +49,7 @@ pub(super) struct Objects {
 pub(crate) struct Digest {
     /// Changes when results may: with tables, columns, partitions, views, policies, enums and functions.
     pub shape: u64,
-    /// Changes when a name may mean something else, or a table has another replica identity or parent.
+    /// Changes when a name may mean something else, or a table has another replica identity, parent or trigger.
     context: u64,
     /// Changes with the publication's options, and when a table is added to it or removed from it.
     pub membership: u64,

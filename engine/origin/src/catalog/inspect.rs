@@ -232,6 +232,9 @@ impl Report {
             let (name, is_watched) = (relation.text(3), self.tables.iter().any(|table| table.oids.contains(&oid)));
             match &relation.text(4)[..] {
                 "v" => {}
+                "r" | "p" if template.published().is_none() && !relation.is_true(7) => self.warnings.push(format!(
+                    "`read` uses {name}, which has no enabled trigger; changes without a NOTIFY appear only after ttl-s"
+                )),
                 "r" | "p" if is_watched || template.published().is_none() => {}
                 "r" | "p" => self.warnings.push(format!(
                     "`read` uses {name}, whose changes appear only after ttl-s; add it to `tables` of `invalidate`"

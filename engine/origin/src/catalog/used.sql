@@ -7,5 +7,6 @@ WITH RECURSIVE tree(oid) AS (
 SELECT c.oid, c.relname, c.relnamespace, c.oid::regclass::text, c.relkind,
     EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid AND inhparent IN (SELECT oid FROM tree)) AS is_child,
     CASE c.relkind WHEN 'v' THEN pg_get_viewdef(c.oid)
-        ELSE (SELECT string_agg(pg_get_expr(polqual, polrelid), ';') FROM pg_policy WHERE polrelid = c.oid) END
+        ELSE (SELECT string_agg(pg_get_expr(polqual, polrelid), ';') FROM pg_policy WHERE polrelid = c.oid) END,
+    EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal AND tgenabled IN ('O', 'A'))
 FROM tree JOIN pg_class c USING (oid) WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S') ORDER BY c.oid

@@ -167,30 +167,29 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
             tracing::warn!("closed {example}: unsent replies exceed client-output-buffer-limit{more}");
         }
         Incident::AcceptFailed => tracing::warn!("cannot accept a connection: {example}{more}"),
-        Incident::OutputBuffersFull => {
-            tracing::warn!(
-                "closed {example}: not reading, and the total output buffer limit is reached; \
-                 see the accounts in INFO memory{more}"
-            );
-        }
+        Incident::OutputBuffersFull => tracing::warn!(
+            "closed {example}: not reading, and the total output buffer limit is reached; \
+             see the accounts in INFO memory{more}"
+        ),
         Incident::StalledRequest => {
             tracing::warn!("closed {example}: its unfinished request held memory that other clients needed{more}");
         }
         Incident::WritesWait => tracing::warn!("writes are waiting, because {}{more}", wait_reason(example)),
-        Incident::BinaryMemcache => {
-            tracing::warn!(
-                "closed {example}: memcached's binary protocol is not served on this port; use memcached-port{more}"
-            );
-        }
-        Incident::DiskOverloaded => {
-            tracing::warn!(
-                "SSD tier: reads arrive faster than the disk serves them; reads that are queued too long become misses"
-            );
-        }
+        Incident::BinaryMemcache => tracing::warn!(
+            "closed {example}: memcached's binary protocol is not served on this port; use memcached-port{more}"
+        ),
+        Incident::DiskOverloaded => tracing::warn!(
+            "SSD tier: reads arrive faster than the disk serves them; reads that are queued too long become misses"
+        ),
         Incident::Overloaded => tracing::warn!(
             "overloaded: requests arrive faster than a core serves them, and wait up to {example} ms for their turn; \
              heavy senders are slowed first; see INFO tick and INFO commandstats"
         ),
+        Incident::SsdTimeout
+        | Incident::SsdUnreadable
+        | Incident::UnseenFailure
+        | Incident::ImportFlushed
+        | Incident::OriginMissing => tracing::warn!("{example}{more}"),
         Incident::ScriptLog => tracing::info!("script log: {example}{more}"),
         Incident::PartlyApplied => tracing::warn!("a script or transaction is partly applied: -{example}{more}"),
         Incident::UndeclaredKey => tracing::warn!(

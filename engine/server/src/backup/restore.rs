@@ -9,6 +9,7 @@
 //! Invariants
 //! - No client sees a part of a backup, or a backup mixed with other data.
 //! - Existing data is removed only once the backups are verified on the local disk, so the bucket no longer matters.
+//!   If that disk fails during the load, they are loaded from the bucket. If that fails too, the old files are kept.
 //! - A restore is reported as done only when the snapshot file or the AOF has the new data.
 
 use std::fs::File;
@@ -29,7 +30,7 @@ use super::store::{Store, block_on};
 use super::upload::NOT_PRIMARY;
 use super::{Context, Progress, catalog};
 use crate::persistence::distributor::Distributor;
-use crate::persistence::{key_file, sealed};
+use crate::persistence::{aside, key_file, sealed};
 use crate::reactor::message::CoreMessage;
 use crate::settings::human_bytes;
 
@@ -128,25 +129,56 @@ fn restore(
             begin(context, revision, true)?.ok_or(STOPPING)?
         }
     };
-    // The old data is gone, so one value must not fail the whole restore.
-    distributor.report.is_restore.store(true, Ordering::Relaxed);
-    let loaded = load(context, &sources, &mut distributor, progress).and_then(|restored| match is_unchanged() {
-        true => Ok(restored),
-        false => Err(HAS_CHANGED.to_owned()),
-    });
-    let restored = loaded.map_err(|why| {
-        discard(context);
-        format!("{why}; this server is now empty")
-    })?;
+    let restored = load_any_copy(context, &mut sources, &mut distributor, progress)?;
     end_loading(context);
     // The snapshot may need the space of the copies.
     drop(sources);
+    if !context.replica_role.is_current(revision) {
+        return Err(HAS_CHANGED.to_owned());
+    }
     context.saves.backups().stats.restores += 1;
     persist(context, &before, progress).map_err(|why| format!("the data is restored, but {why}"))?;
     let missing_replicas = await_replicas(context, &before, progress);
     distributor.take_error().map_or(Ok(()), |why| Err(format!("the other data is restored, but {why}")))?;
     // A failover during the load reaches the cores only after it.
     is_unchanged().then_some(Restored { missing_replicas, ..restored }).ok_or_else(|| HAS_CHANGED.to_owned())
+}
+
+/// Loads the local copies if there are any and they can be read, and otherwise those in the bucket. After an error the
+/// server is empty, and serves clients again.
+fn load_any_copy(
+    context: &Context,
+    sources: &mut [Source],
+    distributor: &mut Distributor,
+    progress: &Progress<'_>,
+) -> Result<Restored, String> {
+    let mut kept = String::new();
+    let had_data = sources.iter().any(|source| source.staged.is_some());
+    loop {
+        // The old data is gone, so one value must not fail the whole restore.
+        distributor.report.is_restore.store(true, Ordering::Relaxed);
+        let why = match load(context, sources, distributor, progress) {
+            Ok(restored) => return Ok(restored),
+            Err(why) => why,
+        };
+        *distributor = discard(context).ok_or(STOPPING)?;
+        if sources.iter_mut().filter_map(|source| source.staged.take()).count() > 0 {
+            tracing::warn!("the local copy of {why}; loading it from the bucket");
+            continue;
+        }
+        if had_data {
+            let settings = context.live.settings().clone();
+            let to = settings.dir.join(format!("before-restore-{}", context.now_ms()));
+            match aside::link_files(&settings, &to) {
+                Ok(()) if to.exists() => kept = format!(", and its old files are in {}", to.display()),
+                Ok(()) => {}
+                Err(error) => kept = format!(", and its old files cannot be kept: {error}"),
+            }
+        }
+        await_cores(context, distributor)?;
+        end_loading(context);
+        return Err(format!("{why}; this server is now empty{kept}"));
+    }
 }
 
 fn set_marks(context: &Context, marks: &[String], are_set: bool) -> Result<(), String> {
@@ -333,16 +365,15 @@ fn await_cores(context: &Context, distributor: &mut Distributor) -> Result<(), S
     distributor.finish(|| context.has_ended()).then_some(()).ok_or_else(|| STOPPING.to_owned())
 }
 
-/// Removes a partial load, and serves clients again.
-fn discard(context: &Context) {
+/// Removes a partial load, and starts another. `None` once the cores have stopped.
+fn discard(context: &Context) -> Option<Distributor> {
     while !context.has_ended() {
         match clear(context, context.replica_role.revision()) {
-            Some(mut distributor) => {
-                return await_cores(context, &mut distributor).map_or((), |()| end_loading(context));
-            }
             None => context.wait_until(|| !context.replica_role.is_stopping()),
+            distributor => return distributor,
         }
     }
+    None
 }
 
 /// Serves clients again, but not during a shutdown: that has decided to keep the old files.

@@ -43,6 +43,7 @@ pub fn block_on<T>(environment: Environment, work: impl Future<Output = Result<T
     let runtime =
         builder.enable_all().max_blocking_threads(FILE_THREADS_MAX).thread_name(environment::JOB_THREAD).build();
     let runtime = runtime.map_err(|error| format!("{error}; raise the limit of open files (ulimit -n)"))?;
+    environment.keep_job_thread(&runtime)?;
     environment.run_loop(runtime, work)
 }
 

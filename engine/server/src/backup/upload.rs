@@ -29,7 +29,7 @@ pub async fn take(context: &Context, store: &Store, progress: &Progress<'_>) -> 
     progress.step("contacting the bucket", 0);
     let name = context.own_identity().name;
     // A full target would otherwise stay full.
-    clean_up(context, store, &Catalog::read(store, &name).await?, None).await;
+    let _ = clean_up(context, store, &Catalog::read(store, &name).await?, None).await;
     // No snapshot is taken for a bucket that would refuse it.
     probe::check_uploads(store, &name).await?.inspect(|warning| tracing::warn!("{warning}"));
     progress.step("taking a snapshot", 0);
@@ -88,14 +88,21 @@ pub async fn upload(
         tracing::warn!("backup {id} leaves out {omitted_keys} keys on the SSD; see l2-backups");
     }
     // A listing that lacks the new backup would make its parts look abandoned.
-    if let (Ok(catalog), Some(_)) = (&catalog, listed) {
-        clean_up(context, store, catalog, Some(&manifest.backup)).await;
-    }
+    manifest.backup.retention_error = match (&catalog, listed) {
+        (Ok(catalog), Some(_)) => clean_up(context, store, catalog, Some(&manifest.backup)).await.err(),
+        (Ok(_), None) => Some("the bucket does not list the new backup".to_owned()),
+        (Err(why), _) => Some(why.clone()),
+    };
     Ok(manifest.backup)
 }
 
 /// Applies the retention, and deletes abandoned uploads. `completed` is the backup that has just been stored.
-async fn clean_up(context: &Context, store: &Store, catalog: &Catalog, completed: Option<&Backup>) {
+async fn clean_up(
+    context: &Context,
+    store: &Store,
+    catalog: &Catalog,
+    completed: Option<&Backup>,
+) -> Result<(), String> {
     let (identity, slots, now_ms) = (context.own_identity(), owned_slots(context.view().as_ref()), context.now_ms());
     let settings = context.live.settings().clone();
     let [last, daily, weekly] =
@@ -105,7 +112,7 @@ async fn clean_up(context: &Context, store: &Store, catalog: &Catalog, completed
     if let Some(own) = completed.or_else(|| catalog.backups.iter().rfind(is_own)) {
         outcome = outcome.and(catalog.prune(store, own, Retention { last, daily, weekly }, now_ms).await);
     }
-    outcome.unwrap_or_else(|why| tracing::warn!("cannot delete old backups: {why}"));
+    outcome.inspect_err(|why| tracing::warn!("cannot delete old backups: {why}"))
 }
 
 /// Reads one part of a snapshot file.

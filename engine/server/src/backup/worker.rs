@@ -77,6 +77,7 @@ async fn take_backups(context: &Context, store: &Store) {
         if !owns_data {
             (schedule, survey_at_ms) = (Schedule::new(now_ms), Some(0));
             context.saves.backups().stats.failure = None;
+            context.saves.backups().stats.warning = None;
             context.saves.backups().stats.last_ms = None;
             progress.end(Err::<(), _>(upload::NOT_PRIMARY.to_owned()));
         } else if !progress.jobs.is_empty() || schedule.should_start(interval_ms, now_ms) && context.is_serving() {
@@ -98,6 +99,7 @@ async fn take_backup(context: &Context, store: &Store, schedule: &mut Schedule, 
     match &outcome {
         Ok(backup) => {
             schedule.note_success(backup.taken_ms);
+            stats.warning = backup.warning();
             (stats.last_ms, stats.last_bytes, stats.completed) = (schedule.last_ms, backup.bytes, stats.completed + 1);
         }
         Err(_) => {
@@ -121,7 +123,7 @@ async fn survey(context: &Context, store: &Store, schedule: &mut Schedule) -> bo
         // The clock that wrote it may have been ahead.
         schedule.last_ms = Some(backup.taken_ms.min(context.now_ms()));
         let stats = &mut context.saves.backups().stats;
-        (stats.last_ms, stats.last_bytes) = (schedule.last_ms, backup.bytes);
+        (stats.last_ms, stats.last_bytes, stats.warning) = (schedule.last_ms, backup.bytes, backup.warning());
     }
     let earlier = std::mem::replace(&mut context.saves.backups().stats.failure, newest.clone().err());
     if let (Err(why), None) = (&newest, earlier) {

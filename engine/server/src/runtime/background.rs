@@ -327,6 +327,7 @@ fn start_control_loop(
     reloader: Reloader,
 ) -> Result<Thread<Result<(), String>>, String> {
     let (environment, has_ended) = (common.environment, has_ended(common));
+    environment.keep_job_thread(&event_loop)?;
     let work = async move || tokio::join!(reloader.run(&has_ended), environment.until(&has_ended)).0;
     Ok(environment.spawn("pinion-control", move || environment.run_loop(event_loop, work()))?)
 }
@@ -434,6 +435,19 @@ fn warn_of_unloaded_snapshot(files: &DataFiles, why: &str) {
     }
 }
 
+/// Warns of keys that an operator may expect to survive a restart, although no file has them.
+fn warn_of_unsaved_keys(settings: &Settings, common: &SharedState) {
+    let has_only_copy = common.clustering.as_ref().map(|it| it.cluster_state()).is_some_and(|state| {
+        state.slots().next().is_some() && state.view.nodes().iter().all(|node| node.primary != Some(state.own))
+    });
+    if !settings.appendonly && settings.save.is_empty() && has_only_copy {
+        tracing::warn!("this primary has no persistence and no replica: keys that were only in memory are lost");
+    }
+    if !(settings.appendonly || settings.save.is_empty() || settings.l2_path.is_empty() || settings.l2_snapshots) {
+        tracing::warn!("snapshots omit the keys on the SSD, so a power loss would lose them; see l2-snapshots");
+    }
+}
+
 /// Opens the files to load before clients are served, if there are any.
 fn open_files(
     live: &LiveSettings,
@@ -444,6 +458,7 @@ fn open_files(
     sender: &Sender<CoreMessage>,
 ) -> Result<Option<StartLoad>, String> {
     let settings = live.settings();
+    warn_of_unsaved_keys(&settings, common);
     if plan.skips_keys {
         warn_of_unloaded_snapshot(files, "the SSD tier may have newer values, so only its functions are loaded");
     } else if manifest.is_some() {

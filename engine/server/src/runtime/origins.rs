@@ -71,6 +71,9 @@ impl OriginThread {
             None => {
                 let (handle, databases, [buckets, homes]) = origin::open(self.options.clone())?;
                 let host = Environment::default();
+                for runtime in [&databases.runtime, &buckets.runtime, &homes.runtime] {
+                    host.keep_job_thread(runtime)?;
+                }
                 let databases = host.spawn("pinion-origin", move || databases.run())?;
                 let buckets = host.spawn("pinion-objects", move || buckets.run())?;
                 self.running.insert((handle, [databases, buckets, host.spawn("pinion-edge", move || homes.run())?]))

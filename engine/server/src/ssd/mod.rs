@@ -39,6 +39,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::time::{Duration, UNIX_EPOCH};
 
 use l2::{DataKey, Keyring, Superblock, Tier};
 use uring::FileHandle;
@@ -140,6 +141,15 @@ pub fn open(settings: &Settings, core_count: usize) -> Result<Option<Opened>, St
     }
     storage.warn_of_copies(&mut warnings);
     warnings.extend(storage.load_dictionaries(&mut tiers, start.openers.as_deref().unwrap_or_default()).err());
+    let saved = fs::metadata(settings.dir.join(&settings.dbfilename)).and_then(|file| file.modified());
+    let stopped_ms = start.found.iter().flatten().map(|it| it.written_ms).max().unwrap_or(0);
+    if states.contains(&StartState::AfterStop)
+        && !storage.pairing.was_recorded()
+        && saved.is_ok_and(|at| at > UNIX_EPOCH + Duration::from_millis(stopped_ms))
+    {
+        let fix = "if the server has run without the tier, restart with --l2-reset yes";
+        warnings.push(format!("the snapshot is newer than the SSD tier, whose values may be stale; {fix}"));
+    }
     agree_on_databases(&mut tiers, &states);
     let summary = summarize(&storage, &start.plan, &tiers, &states);
     storage.superblocks = Mutex::new(superblocks);

@@ -1,6 +1,7 @@
 //! Backups of a standalone server to a directory: schedule, retention, encryption, restore, and damaged backups.
 
 mod cluster;
+mod faults;
 mod s3;
 mod ssd;
 mod warm_start;

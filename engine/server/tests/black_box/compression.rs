@@ -94,6 +94,12 @@ fn the_ssd_keeps_its_dictionaries_encrypted_and_misses_without_them() {
     (0..100).for_each(|key| wait_until("it is read", || client.get(format!("c:{key}")).ok() == Some(value(key))));
     server.stop();
 
+    fs::remove_file(&file).unwrap();
+    let (mut server, mut client) = Server::start_in(dir.path(), &tier);
+    assert_eq!(run(&mut client, "GET c:100"), "nil");
+    server.log_line("a missing `dictionaries` file");
+    server.stop();
+
     fs::write(&file, &stored[..stored.len() - 1]).unwrap();
     let (server, mut client) = Server::start_in(dir.path(), &tier);
     assert!((100..200).all(|key| run(&mut client, &format!("GET c:{key}")) == "nil"));

@@ -63,6 +63,8 @@ mod late_ticks;
 mod limits;
 mod listings;
 mod log;
+#[cfg(not(feature = "glommio"))]
+mod loss_warnings;
 mod memcached;
 mod memcached_binary;
 #[cfg(not(feature = "glommio"))]

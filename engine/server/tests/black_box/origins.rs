@@ -374,3 +374,19 @@ fn the_shop_example_starts_with_one_command_and_its_origins_follow_each_other() 
     wait_for_reply(&mut client, "MSET stock:1 119 stock:2 13", |reply| reply == "ok");
     wait_for_reply(&mut client, "HGET product:2 stock", |reply| reply.contains("13"));
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_disabled_trigger_is_reported() {
+    let database = Database::open();
+    database.postgres.sql(
+        "CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NOTIFY c; RETURN NULL; END';
+         CREATE TRIGGER tell AFTER UPDATE ON product EXECUTE FUNCTION tell()",
+    );
+    let last = &SETTINGS[SETTINGS.rfind("[[origin]]").unwrap()..];
+    database.configure(&format!("{last}invalidate = {{ channel = 'c' }}"));
+    assert!(!database.server().stop().contains("no enabled trigger"));
+    let mut server = database.server();
+    database.postgres.sql("ALTER TABLE product DISABLE TRIGGER tell");
+    server.log_line("product, which has no enabled trigger");
+}

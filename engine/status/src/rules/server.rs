@@ -73,7 +73,10 @@ pub(super) fn backup_failing(status: &Status) -> Option<Problem> {
         let remedy = "Fix the bucket or its credentials, then run `pinion-ctl backup`.";
         return found(Warning, format!("Backups fail: {error}"), remedy);
     }
-    (backup.overdue_s > backup.interval_s.max(BACKUP_GRACE_S)).then_some(())?;
+    if backup.overdue_s <= backup.interval_s.max(BACKUP_GRACE_S) {
+        let remedy = "Check `l2-backups` and the warnings in the log, then run `pinion-ctl backup`.";
+        return found(Warning, backup.warning.as_ref()?, remedy);
+    }
     let remedy = "Check the bandwidth to the bucket, or raise `backup-interval`.";
     found(Warning, format!("A backup has been overdue for {}", duration(backup.overdue_s)), remedy)
 }

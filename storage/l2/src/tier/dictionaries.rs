@@ -2,6 +2,7 @@
 //!
 //! Invariant: a value whose dictionary is missing counts as invalid, so no read or walk yields it.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use compression::{Dictionaries, Dictionary};
@@ -14,6 +15,8 @@ pub(super) struct Held {
     source: Dictionaries,
     /// Each with the sequence number of the newest region that may use it.
     dictionaries: Vec<(Arc<Dictionary>, u64)>,
+    /// How often a value lacked its dictionary.
+    pub(super) missing_count: Cell<u64>,
 }
 
 impl Tier {
@@ -21,7 +24,7 @@ impl Tier {
     pub fn use_dictionaries(&mut self, source: &Dictionaries) {
         let has_items = self.has_used_regions();
         let dictionaries = source.all().into_iter().filter(|_| has_items).map(|it| (it, self.sequence())).collect();
-        self.held = Held { source: source.clone(), dictionaries };
+        self.held = Held { source: source.clone(), dictionaries, ..Held::default() };
     }
 
     /// Call after a flush of all keyspaces. A running backup still needs the dictionaries, so they then stay.
@@ -38,7 +41,9 @@ impl Tier {
 
     #[cold]
     pub(super) fn has_dictionary(&self, record: Record<'_>) -> bool {
-        self.held.dictionaries.iter().any(|(it, _)| it.id() == compression::id_of(record.value()))
+        let is_held = self.held.dictionaries.iter().any(|(it, _)| it.id() == compression::id_of(record.value()));
+        self.held.missing_count.update(|count| count + u64::from(!is_held));
+        is_held
     }
 
     #[cold]

@@ -271,8 +271,11 @@ impl Tier {
         }
         let (yields, rest) = (walk.yields, &mut walk.page[(span.at - walk.page_at) as usize..]);
         let is_frame = self.verify_and_decrypt(rest, self.address(span.generation, span.at));
-        let Some(frame) = frame::parse(rest, self.tag_bytes).filter(|_| is_frame) else {
+        let parsed = frame::parse(rest, self.tag_bytes);
+        let Some(frame) = parsed.filter(|_| is_frame) else {
             // Padding or damage. The next write starts at a block boundary.
+            let is_indexed = parsed.is_some_and(|frame| self.is_yielded(yields, frame.id, (span.at, span.generation)));
+            self.stats.damaged += u64::from(is_indexed);
             walk.spans[0].at = (span.at + 1).next_multiple_of(BLOCK_BYTES as u64);
             return Step::Skipped((walk.spans[0].at - span.at) as usize);
         };

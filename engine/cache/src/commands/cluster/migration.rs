@@ -26,6 +26,7 @@ use crate::commands::cluster::topology::{CHANGE, cluster_state, slot};
 use crate::commands::server::pinion::{EXCLUSIVE_FLAGS, SUBCOMMAND};
 use crate::dispatch::{Cache, Call, CommandError, Dataset, Effect, Job, Outcome, load, proxy, views};
 use crate::spec::{ACCESS_METADATA, ACCESS_OVERWRITE, ACCESS_UPDATE, Keys, Spec, flag};
+use crate::stats::Incident;
 use crate::text::number;
 
 /// Parses `first last` pairs into a sorted list of distinct slots.
@@ -175,7 +176,12 @@ pub(crate) const PINION_MARK: Spec = Spec {
 };
 
 pub(crate) fn mark(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let block = marks(call.arg(3))?.write(&mut cache.dataset.scratch);
+    let marks = marks(call.arg(3))?;
+    if marks.fill.is_some() && cache.flights.sources.is_empty() && cache.is_replica() {
+        let text = "this replica lacks its primary's origins, so their staleness bounds do not hold here";
+        cache.effects.incidents.note(Incident::OriginMissing, || text.to_owned());
+    }
+    let block = marks.write(&mut cache.dataset.scratch);
     cache.dataset.shards.commit(Change::Mark { key: call.key_at(2), block })?;
     reply.ok();
     Ok(())

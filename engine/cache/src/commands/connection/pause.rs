@@ -3,7 +3,7 @@
 use protocol::Reply;
 
 use crate::commands::connection::client::SUBCOMMAND;
-use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, WaitTarget};
+use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, WaitTarget, proxy};
 use crate::spec::{Spec, category, flag};
 use crate::text::number;
 
@@ -61,6 +61,7 @@ pub(crate) fn wait(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) ->
     if cache.is_replica() {
         return Err(CommandError::text("ERR WAIT cannot be used with replica instances."));
     }
+    proxy::check_wait(cache, call)?;
     if replicas <= 0 && !cache.shards.observers.is_journaled() {
         reply.integer(0);
         return Ok(Outcome::Done);

@@ -82,7 +82,7 @@ pub(crate) const FLUSHDB: Spec = Spec {
 pub(crate) fn flushdb(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     check_mode(call)?;
     cache.dataset.shards.clear(cache.clients.get(call.client).database());
-    views::count_unowned_keys(cache);
+    views::note_flush(cache);
     reply.ok();
     Ok(())
 }
@@ -93,7 +93,7 @@ pub(crate) fn flushall(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     check_mode(call)?;
     cache.dataset.shards.propagate_in(cache.clients.get(call.client).database());
     cache.shards.clear_all();
-    views::count_unowned_keys(cache);
+    views::note_flush(cache);
     if let Some(wait) = cache.save_after_flush(Protocol::Resp, None) {
         return Ok(Outcome::Job(Box::new(Job::flush_save(wait))));
     }

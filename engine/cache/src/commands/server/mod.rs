@@ -26,7 +26,7 @@ pub(crate) mod status;
 use protocol::Reply;
 
 use crate::commands::connection::pause::deadline_us;
-use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, WaitTarget};
+use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, WaitTarget, proxy};
 use crate::spec::{Spec, category, flag};
 use crate::stats::PINION_VERSION;
 use crate::text::number;
@@ -111,6 +111,7 @@ pub(crate) fn waitaof(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> 
     if cache.is_replica() {
         return Err(CommandError::text("ERR WAITAOF cannot be used with replica instances."));
     }
+    proxy::check_wait(cache, call)?;
     if local > 0 && !cache.settings.appendonly {
         return Err(CommandError::text("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."));
     }

@@ -88,6 +88,7 @@ impl Cache {
         };
         let key = Key { keyspace: self.shards.keyspace(caller.database()), ..flight.key() };
         self.shards.overlay(&key, item);
+        self.shards.observers.broadcast(key.bytes);
         let (hits, misses) = (self.statistics.counters.keyspace_hits, self.statistics.counters.keyspace_misses);
         self.execute_for(caller, prepared, request, reply);
         let counters = &mut self.statistics.counters;
@@ -232,6 +233,7 @@ fn check_now(cache: &mut Cache, template: usize, key: &Key<'_>, used: KeyUse<'_>
         KeyUse::Delete | KeyUse::Expire if matches!(writes, Writes::Nothing | Writes::Rows) => Ok(()),
         KeyUse::Read if cache.shards.has_stand_in(key) => {
             cache.shards.untrack_key(key);
+            cache.shards.observers.broadcast(key.bytes);
             Ok(())
         }
         KeyUse::Read => {
@@ -368,7 +370,9 @@ fn reply_error(
     if let Lookup::Command(command) = prepared.lookup {
         cache.statistics.rejected[command.index()] += 1;
         cache.reply_error(error, reply);
-    } else if !prepared.is_part && !is_silent(prepared, request) {
+    } else if is_silent(prepared, request) {
+        cache.effects.incidents.note_unseen_failure();
+    } else if !prepared.is_part {
         reply.memcache_status(Header::of(request), format!("SERVER_ERROR {}", error.0).as_bytes());
     }
 }

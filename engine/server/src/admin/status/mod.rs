@@ -256,6 +256,7 @@ impl Sampler {
             last_bytes: stats.last_bytes,
             is_running: stats.is_running,
             error: stats.failure,
+            warning: stats.warning,
             interval_s: self.process.live.settings().backup_interval.as_secs(),
             overdue_s: stats.due_ms.map_or(0, |due_ms| now_ms.saturating_sub(due_ms) / 1000),
             completed: stats.completed,

@@ -174,7 +174,7 @@ impl Replay {
             // After an error, do not wait for replies.
             let _ = ours.shutdown(if sent.is_ok() { Shutdown::Write } else { Shutdown::Both });
             sent
-        });
+        })?;
         let (count, mark) = sent?;
         match refused {
             Some(refused) if !self.may_be_damaged => Err(format!(

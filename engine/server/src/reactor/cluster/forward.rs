@@ -118,6 +118,9 @@ fn reject(core: &mut Core, request: PendingRequest, error: LinkError) {
 
 fn deliver(core: &mut Core, request: PendingRequest, reply: &[u8]) {
     core.cache.end_forward(request.epoch);
+    if reply.starts_with(b"SERVER_ERROR") {
+        core.cache.incidents().note_unseen_failure();
+    }
     match request.recipient {
         Recipient::None => {}
         Recipient::Client(target) => core.deliver(&target, reply, std::iter::empty()),

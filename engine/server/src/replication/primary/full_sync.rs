@@ -46,6 +46,13 @@ impl Propagator {
             }
             None => {
                 tracing::info!("replica {} needs a full sync", replica.name());
+                if !replica.handshake.is_pinion && replica.handshake.port != 0 && self.prover.is_none() {
+                    tracing::warn!(
+                        "replica {} does not identify as Pinion: Redis and Valkey ignore INVALIDATE, versions, \
+                         memcached flags and the state of idempotent producers",
+                        replica.name()
+                    );
+                }
                 self.primary_role.count_full_sync(replica.handshake.position.is_some());
                 self.primary_role.set_waiting_replica(true);
                 self.primary_role.set_wants_full_sync(true);

@@ -140,14 +140,15 @@ impl ReplicaLink {
     pub(super) fn full_sync(
         &mut self,
         link: &mut PrimaryConnection,
-        primary: &Primary,
+        (primary, stream_id): (&Primary, &str),
         revision: u64,
     ) -> Result<u64, LinkError> {
         let framing = Framing::read(link)?;
         let began_us = self.clock.now().mono_us;
         tracing::info!("replica of {}:{}: full sync started", primary.host, primary.port);
-        let (keys, stream_database) =
-            with_keep_alive(self.live.environment(), link, |link| self.replace_data(link, &framing, revision))?;
+        let (keys, stream_database) = with_keep_alive(self.live.environment(), link, |link| {
+            self.replace_data(link, &framing, stream_id, revision)
+        })?;
         let took_ms = (self.clock.now().mono_us - began_us) / 1000;
         tracing::info!("replica of {}:{}: full sync loaded {keys} keys in {took_ms} ms", primary.host, primary.port);
         Ok(stream_database)
@@ -158,6 +159,7 @@ impl ReplicaLink {
         &mut self,
         link: SharedLink<'_, '_>,
         framing: &Framing,
+        stream_id: &str,
         revision: u64,
     ) -> Result<(u64, u64), LinkError> {
         let direct = if self.position.id.is_empty() { self.remove_data(revision)? } else { None };
@@ -171,6 +173,9 @@ impl ReplicaLink {
             }
             None => {
                 let snapshot = self.receive(link, framing)?.into_reader()?;
+                if self.clustering.is_none() && stream_id != self.position.id {
+                    tracing::warn!("the primary has another replication ID: writes that only this server has are lost");
+                }
                 self.replica_role.update_stats(revision, |stats| stats.has_snapshot = true);
                 let distributor = self.remove_data(revision)?;
                 let mut distributor = distributor.ok_or_else(|| LinkError::Transient(PRIMARY_CHANGED.to_owned()))?;
@@ -325,8 +330,8 @@ impl ReplicaLink {
 fn with_keep_alive<T>(
     environment: Environment,
     link: &mut PrimaryConnection,
-    work: impl FnOnce(SharedLink<'_, '_>) -> T,
-) -> T {
+    work: impl FnOnce(SharedLink<'_, '_>) -> Result<T, LinkError>,
+) -> Result<T, LinkError> {
     link.reader().get_mut().set_keep_alive(true);
     let (mutex, (running, ended)) = (Mutex::new(link), mpsc::channel::<()>());
     let link = SharedLink(&mutex, environment);
@@ -335,13 +340,13 @@ fn with_keep_alive<T>(
             link.lock().reader().get_mut().keep_alive();
         }
     };
-    let ((), result) = environment.run_both(keep_alive, || {
+    let results = environment.run_both(keep_alive, || {
         let result = work(link);
         drop(running);
         result
     });
     link.lock().reader().get_mut().set_keep_alive(false);
-    result
+    results.map_err(|error| LinkError::Transient(error.into()))?.1
 }
 
 /// The error for a snapshot that cannot be parsed at `location`.

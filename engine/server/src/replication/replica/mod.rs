@@ -302,7 +302,7 @@ impl ReplicaLink {
                 self.set_aside_if_diverged(&link, revision)?;
                 self.replica_role
                     .update_stats(revision, |stats| (stats.is_syncing, stats.offset) = (true, self.position.offset));
-                let database = self.full_sync(&mut link, primary, revision)?;
+                let database = self.full_sync(&mut link, (primary, &position.id), revision)?;
                 self.position = Position { database, ..position };
             }
         }

@@ -257,6 +257,9 @@ impl Config for LiveSettings {
         {
             tracing::warn!("{warning}");
         }
+        if self.state().settings.appendonly && !settings.appendonly {
+            tracing::warn!("appendonly is now off; a restart with it on would load outdated data: see CONFIG REWRITE");
+        }
         tls.into_iter().for_each(|config| self.tls().replace(config));
         let mut state = self.state_mut();
         (state.settings, state.requested) = (settings, requested);

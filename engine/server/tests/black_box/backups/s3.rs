@@ -27,7 +27,7 @@ impl Bucket {
             .concat()
     }
 
-    fn server(&self, more: &[&str]) -> (Server, Connection) {
+    pub fn server(&self, more: &[&str]) -> (Server, Connection) {
         let server = Server::start(&self.flags(&[&COMMON[..], &QUIET, more].concat()));
         let client = server.client();
         (server, client)

@@ -39,6 +39,7 @@ fn the_keys_on_the_ssd_are_backed_up_and_restored_or_counted_as_missing() {
     run(&mut client, "CONFIG SET l2-backups no");
     let partial = ctl(&server, "backup --json");
     let [saved, omitted] = ["keys", "omitted_keys"].map(|it| partial.json()["backups"][0][it].as_u64().unwrap());
+    testkit::wait_until("doctor reports it", || ctl(&server, "doctor").stdout.contains("newest backup leaves out"));
     run(&mut client, "CONFIG SET l2-backups yes");
     ctl(&server, "backup").prints(0, &format!("{} keys backed up", saved + omitted));
     assert_eq!((partial.code, saved + omitted), (1, found(&mut client)));

@@ -181,3 +181,29 @@ fn a_get_falls_through_memory_and_ssd_and_no_old_value_returns() {
     verify(&mut server.client());
     assert_eq!(server.client().get::<_, String>("o:1").expect("GET"), "changed");
 }
+
+#[test]
+fn a_client_that_tracks_a_prefix_is_told_when_a_value_or_a_miss_is_no_longer_fresh() {
+    let store = Store::directory("ttl-s = 1, negative-ttl-s = 1");
+    store.put("a", b"old");
+    let server = store.server();
+    for (key, reply) in [("o:a", "old\r\n"), ("o:b", "_\r\n")] {
+        let mut stream = server.connect();
+        testkit::run(&mut server.client(), &format!("GET {key}"));
+        testkit::exchange(&mut stream, format!("HELLO 3\r\nCLIENT TRACKING ON BCAST\r\nGET {key}\r\n").as_bytes(), b"");
+        testkit::read_until(&mut stream, reply.as_bytes());
+        testkit::read_until(&mut stream, format!("invalidate\r\n*1\r\n$3\r\n{key}\r\n").as_bytes());
+    }
+}
+
+#[test]
+#[cfg(not(feature = "glommio"))]
+fn a_replica_reports_that_it_lacks_the_origins_of_its_primary() {
+    let store = Store::directory("");
+    store.put("a", b"v");
+    let server = store.server();
+    let mut replica = testkit::Server::start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);
+    testkit::wait_for_field(&mut replica.client(), "master_link_status", "up");
+    wait_for_value(&mut server.client(), "o:a", Some("v"));
+    replica.log_line("lacks its primary's origins");
+}
