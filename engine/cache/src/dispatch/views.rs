@@ -79,7 +79,8 @@ impl Cache {
             self.shards.invalidate_tracked_keys();
         }
         // CAS values must exceed those that a slot's previous owner has issued.
-        self.shards.raise_cas(next.view.epoch(), self.now.unix_ms);
+        let now_ms = self.now.unix_ms;
+        self.shards.raise_cas(next.view.epoch(), now_ms);
         clustering.replace(next);
         count_unowned_keys(self);
         if !gained.is_empty() {
