@@ -16,6 +16,7 @@ from common import INTERRUPTED, Failure, Sandbox, check, progress
 from deployment import Deployment
 from disruptions import FAULTS
 from memory import MemoryWatch
+from stalls import StallWatch
 from workload import Workload
 
 PAUSE_SECONDS = (3, 12)
@@ -46,7 +47,7 @@ def main() -> int:
 
 def test(sandbox: Sandbox, arguments: argparse.Namespace) -> None:
     deployment = Deployment(sandbox, arguments.image, arguments.maxmemory << 20)
-    workload, memory = Workload(deployment), MemoryWatch(deployment)
+    workload, memory, stalls = Workload(deployment), MemoryWatch(deployment), StallWatch(deployment)
     rng, deadline, fault_count = random.Random(arguments.seed), time.monotonic() + arguments.minutes * 60, 0
     names: list[str] = []
     while time.monotonic() < deadline:
@@ -57,10 +58,12 @@ def test(sandbox: Sandbox, arguments: argparse.Namespace) -> None:
         FAULTS[name](deployment, rng)
         deployment.wait_until_whole()
         workload.wait_for_every_client()
-        progress(f"    recovered after {time.monotonic() - began:.0f} s; {memory.summary()}")
+        progress(f"    recovered after {time.monotonic() - began:.0f} s; {memory.summary()}; {stalls.summary()}")
         memory.check()
     workload.check_restore()
-    progress(f"ok: {fault_count} faults; {memory.summary()}\n{workload.summary()}")
+    progress(f"{fault_count} faults; {memory.summary()}; {stalls.summary()}\n{workload.summary()}")
+    stalls.check()
+    progress("ok")
 
 
 if __name__ == "__main__":

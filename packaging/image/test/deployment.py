@@ -17,7 +17,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from servers import Postgres, write_certificate
 
-NODE_COUNT = 6
+NODE_COUNT, EVENT_LOOPS = 6, 4
 IMAGE_USER = 65532
 BOUND_MS, ORIGIN_BOUND_MS = 200, 1000
 REPLY_SECONDS_MAX = 3
@@ -113,7 +113,8 @@ class Deployment:
         self.database = Postgres(sandbox)
         self.database.execute(SCHEMA)
         self.settings: dict[str, object] = {
-            "cores": "all", "spin-us": 0, "maxmemory": maxmemory, "port": 0, "memcached-port": 0,
+            "cores": "all", "threads": EVENT_LOOPS, "spin-us": 0, "port": 0, "memcached-port": 0,
+            "maxmemory": maxmemory, "compression": "yes",
             "tls-cert-file": f"{self.certificate}", "tls-key-file": f"{sandbox.directory}/server.key",
             "tls-ca-cert-file": f"{self.certificate}", "tls-auth-clients": "no", "requirepass": self.password,
             "user": [f"app on >{self.password} ~* &* +@all -@dangerous +wait"],

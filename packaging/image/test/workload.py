@@ -4,6 +4,7 @@ A write is confirmed by WAIT, or by PostgreSQL's commit. A request may fail, but
 """
 
 import bisect
+import hashlib
 import random
 import signal
 import threading
@@ -18,18 +19,20 @@ import psycopg
 import redis
 from common import HOST, START_SECONDS_MAX, Failure, check, free_port, wait_until
 from deployment import BOUND_MS, ORIGIN_BOUND_MS, RECOVERY_SECONDS_MAX, Deployment, Server
+from order import check_order
 from pinion_client import NearCache
 from redis.crc import key_slot
 
 Command = Sequence[object]
 SMALL_KEYS = 200
-# Pages take three times the primaries' memory. A group has one hash tag, and is written at once.
+# Pages take three times the primaries' memory, and compress to about half. A group has one hash tag, and is written at
+# once.
 PAGE_BYTES, PAGES_PER_GROUP = 8000, 20
 WAIT_MS = 1000
 # A write whose client has timed out may run after the next one, so only higher versions are stored.
 SET_IF_NEWER = """
 if tonumber(string.match(redis.call('GET', KEYS[1]) or '0', '^%d+')) < tonumber(ARGV[1]) then
-  redis.call('SET', KEYS[1], ARGV[1] .. ' ' .. KEYS[1] .. string.rep('.', ARGV[2]), unpack(ARGV, 3))
+  redis.call('SET', KEYS[1], ARGV[1] .. ' ' .. KEYS[1] .. ARGV[2], unpack(ARGV, 3))
 end"""
 ERRORS = (redis.RedisError, redis.exceptions.RedisClusterException, psycopg.OperationalError, OSError)
 
@@ -71,7 +74,7 @@ class Workload:
         self.near_cache, self.database = NearCache(cluster, max_staleness=BOUND_MS / 1000), self.connect_database()
         clients = [
             self.write_flag_or_price, self.write_score, self.write_pages, self.write_row, self.read_score,
-            self.read_page, self.read_row, self.read_replica, self.read_edge, self.read_near_cache,
+            self.read_page, self.read_row, self.read_replica, self.read_edge, self.read_near_cache, self.race,
         ]
         self.threads = [threading.Thread(target=self.repeat, args=[it], name=it.__name__) for it in clients]
         deployment.sandbox.callback(self.end)
@@ -80,7 +83,7 @@ class Workload:
 
     def repeat(self, client: Callable[[Router], None]) -> None:
         router = Router(self.deployment)
-        while not self.ended.wait(0.1 if client == self.write_pages else 0.02):
+        while not self.ended.wait(0.1 if client in (self.write_pages, self.race) else 0.02):
             try:
                 client(router)
                 self.successes[client.__name__] += 1
@@ -99,7 +102,7 @@ class Workload:
 
     def write_flag_or_price(self, router: Router) -> None:
         key = small_key(random.choice(["flag", "price"]))
-        self.write(router, [key], lambda key, version: ["EVAL", SET_IF_NEWER, 1, key, version, 0])
+        self.write(router, [key], lambda key, version: ["EVAL", SET_IF_NEWER, 1, key, version, ""])
 
     def write_score(self, router: Router) -> None:
         self.write(router, [small_key("score")], lambda key, version: ["ZADD", key, "GT", version, key])
@@ -107,7 +110,7 @@ class Workload:
     def write_pages(self, router: Router) -> None:
         group = random.randrange(self.group_count)
         keys = [f"page:{{{group}}}:{number}" for number in range(PAGES_PER_GROUP)]
-        self.write(router, keys, lambda key, it: ["EVAL", SET_IF_NEWER, 1, key, it, PAGE_BYTES, "EX", 86_400])
+        self.write(router, keys, lambda key, it: ["EVAL", SET_IF_NEWER, 1, key, it, padding(key, it), "EX", 86_400])
 
     def write_row(self, _: Router) -> None:
         key, version = small_key("stock"), time.monotonic_ns() // 1000
@@ -127,7 +130,8 @@ class Workload:
             self.misses += oldest > 0
             return
         version, _, name = value.decode().partition(" ") if isinstance(value, bytes) else (value or 0, "", "")
-        check(name.rstrip(".") in ("", key), f"{source} has {value!r:.80} for {key}")
+        expected = key + padding(key, int(version)) if key.startswith("page:") else key
+        check(name in ("", expected), f"{source} has {value!r:.80} for {key}")
         check(int(version) >= oldest, f"{source} has version {version} of {key}, {began - at:.3f} s after {oldest}")
 
     def read_score(self, router: Router) -> None:
@@ -156,6 +160,10 @@ class Workload:
         key = small_key("flag")
         self.read("the near cache", key, BOUND_MS, lambda: self.near_cache.get(key))
 
+    def race(self, router: Router) -> None:
+        if not any(map(check_order, random.sample(list(router.clients.values()), len(router.clients)))):
+            raise redis.ConnectionError("no primary")
+
     def wait_for_every_client(self) -> None:
         """Until each has succeeded some more times. Fails if any has seen a violation."""
         before = self.successes.copy()
@@ -175,6 +183,7 @@ class Workload:
     def check_restore(self) -> None:
         """Ends the load. A backup, restored onto one new server, must have every key that cannot be evicted."""
         self.end()
+        check(not self.violations, "\n".join(self.violations[:10]))
         self.deployment.nodes[0].ctl("backup")
         server = Server(self.deployment, "restored", free_port(), {"maxmemory": "1gb"}, "")
         server.start()
@@ -191,6 +200,10 @@ class Workload:
         lines.append(f"{self.misses:9} of the pages that were read had been dropped")
         errors = [f"{count:9} errors of {name}: {error}" for (name, error), count in self.errors.most_common(25)]
         return "\n".join(lines + errors)
+
+
+def padding(key: str, version: int) -> str:
+    return hashlib.shake_128(f"{key} {version}".encode()).hexdigest(PAGE_BYTES // 2)
 
 
 def small_key(prefix: str) -> str:

@@ -1,0 +1,40 @@
+"""Watches the time for which each server's own work makes its ticks late. Waiting for a CPU does not count."""
+
+import re
+import time
+from collections import defaultdict, deque
+from functools import partial
+
+from common import HOST, check, get
+from deployment import EVENT_LOOPS, Deployment, Server
+
+PAUSE_SECONDS, WINDOW_SECONDS = 5, 60
+# At this share of a minute, a server reports the problem late-ticks.
+LATE_SHARE_MAX = 0.01
+OWN_WORK = re.compile(r'^pinion_late_seconds_total\{.*cause="own[-_]work".*\} (\S+)', re.MULTILINE)
+
+
+class StallWatch:
+    def __init__(self, deployment: Deployment) -> None:
+        self.worst = (0.0, "")
+        self.readings: dict[int, deque[tuple[float, float]]] = defaultdict(deque)
+        for server in deployment.servers:
+            deployment.sandbox.repeat(PAUSE_SECONDS, partial(self.read, server))
+
+    def read(self, server: Server) -> None:
+        server.check_ready()
+        pid, found = server.pid, OWN_WORK.findall(get(f"http://{HOST}:{server.http_port}/metrics"))
+        if not found or not pid or pid != server.pid:
+            return
+        readings, now, late_s = self.readings[pid], time.monotonic(), sum(map(float, found))
+        readings.append((now, late_s))
+        while readings[0][0] < now - WINDOW_SECONDS:
+            readings.popleft()
+        self.worst = max(self.worst, ((late_s - readings[0][1]) / WINDOW_SECONDS / EVENT_LOOPS, server.name))
+
+    def summary(self) -> str:
+        return f"own work made ticks late for up to {self.worst[0]:.2%} of a minute"
+
+    def check(self) -> None:
+        check(self.readings, "no server reports its late ticks")
+        check(self.worst[0] <= LATE_SHARE_MAX, f"{self.worst[1]}: {self.summary()}")
