@@ -1,27 +1,33 @@
 //! File formats: files of released versions still load, and a newer format is refused with its version in the error.
 //!
-//! The files in `fixtures/0.1` were written by Pinion 0.1.0 and must never be regenerated.
+//! The files in `fixtures/VERSION` were written by that release and must never be regenerated. All encrypted files use
+//! `0.1/save.keys`. `0.2/testdata` is a bucket with backups, hot key lists and an origin's object.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use redis::Connection;
-use testkit::{Server, exchange, free_port, path_text, run, wait_for_reply};
+use testkit::{Server, exchange, free_port, path_text, query, run, wait_for_reply};
 
+use crate::ctl::ctl;
 use crate::data_files::{AOF, SAVE, startup_error};
 
+const KEYS: [&str; 2] = ["--save-key-file", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0.1/save.keys")];
+
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.1").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
 }
 
-/// A directory with a copy of the fixture's append-only file.
-fn with_aof() -> tempfile::TempDir {
+/// A directory in which `target` is a copy of a fixture.
+fn with_copy(name: &str, target: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    fs::create_dir(dir.path().join("appendonlydir")).unwrap();
-    for entry in fs::read_dir(fixture("appendonlydir")).unwrap().map(|entry| entry.expect("a fixture")) {
-        fs::copy(entry.path(), dir.path().join("appendonlydir").join(entry.file_name())).unwrap();
-    }
+    assert!(Command::new("cp").arg("-R").args([fixture(name), dir.path().join(target)]).status().unwrap().success());
     dir
+}
+
+fn key_flags(name: &str) -> &'static [&'static str] {
+    if name.contains("encrypted") { &KEYS } else { &[] }
 }
 
 /// Checks the data that all fixtures hold.
@@ -55,50 +61,104 @@ fn check_data(server: &Server, client: &mut Connection) {
 }
 
 #[test]
-fn snapshots_of_the_first_release_load() {
-    let keys = fixture("save.keys");
-    for (name, key_file) in [("dump.rdb", ""), ("encrypted.rdb", path_text(&keys))] {
+fn released_snapshots_load() {
+    for name in ["0.1/dump.rdb", "0.1/encrypted.rdb", "0.2/dump.rdb", "0.2/encrypted.rdb"] {
         for flags in [&SAVE[..], &AOF] {
-            let dir = tempfile::tempdir().unwrap();
-            fs::copy(fixture(name), dir.path().join("dump.rdb")).unwrap();
-            let (server, mut client) = Server::start_in(dir.path(), &[flags, &["--save-key-file", key_file]].concat());
+            let dir = with_copy(name, "dump.rdb");
+            let (server, mut client) = Server::start_in(dir.path(), &[flags, key_flags(name)].concat());
             check_data(&server, &mut client);
         }
     }
 }
 
 #[test]
-fn an_aof_of_the_first_release_loads() {
-    let dir = with_aof();
-    let (server, mut client) = Server::start_in(dir.path(), &AOF);
-    check_data(&server, &mut client);
+fn released_aofs_load() {
+    for name in ["0.1/appendonlydir", "0.2/appendonlydir", "0.2/encrypted-aof"] {
+        let dir = with_copy(name, "appendonlydir");
+        let (server, mut client) = Server::start_in(dir.path(), &[&AOF[..], key_flags(name)].concat());
+        check_data(&server, &mut client);
+    }
 }
 
 #[test]
-fn cluster_files_of_the_first_release_load() {
-    let dir = tempfile::tempdir().unwrap();
-    fs::copy(fixture("nodes.log"), dir.path().join("nodes.log")).unwrap();
-    // Without the slots in nodes.conf, only the Raft log can supply them.
-    let nodes = fs::read_to_string(fixture("nodes.conf")).unwrap();
-    let without_slots = format!("{} connected\n", nodes.split(" connected").next().unwrap());
-    for conf in [&nodes, &without_slots] {
-        fs::write(dir.path().join("nodes.conf"), conf).unwrap();
-        let port = free_port().to_string();
+fn released_cluster_files_load() {
+    for release in ["0.1", "0.2"] {
+        let dir = with_copy(&format!("{release}/nodes.log"), "nodes.log");
+        // Without the slots in nodes.conf, only the Raft log can supply them.
+        let nodes = fs::read_to_string(fixture(release).join("nodes.conf")).unwrap();
+        let without_slots = format!("{} connected\n", nodes.split(" connected").next().unwrap());
+        for conf in [&nodes, &without_slots] {
+            fs::write(dir.path().join("nodes.conf"), conf).unwrap();
+            let port = free_port().to_string();
+            let (_server, mut client) =
+                Server::start_in(dir.path(), &["--cluster-enabled", "yes", "--cluster-port", &port]);
+            assert!(run(&mut client, "CLUSTER MYID").contains(&nodes[..40]));
+            wait_for_reply(&mut client, "CLUSTER INFO", |info| info.contains("cluster_slots_assigned:16384"));
+            assert!(fs::read_to_string(dir.path().join("nodes.conf")).unwrap().contains("vars pinionFormat 1"));
+            if release != "0.1" {
+                wait_for_reply(&mut client, "PINION CONSISTENCY", |classes| classes.contains("bounded 100ms"));
+                wait_for_reply(&mut client, "AUTH app secret", |reply| reply == "ok");
+            }
+        }
+    }
+}
+
+#[test]
+fn released_backups_hot_keys_and_objects_load() {
+    for name in ["plain", "encrypted"] {
+        let dir = with_copy("0.2/testdata", "bucket");
+        let (url, config) = (format!("file://{}/bucket", path_text(dir.path())), dir.path().join("pinion.toml"));
+        let flags = [&["--backup-url", &url, "--backup-name", name][..], key_flags(name)].concat();
+        let (server, mut client) = Server::start_in(dir.path(), &flags);
+        ctl(&server, "restore --yes").prints(0, "14 keys restored");
+        check_data(&server, &mut client);
+        drop(server);
+
+        fs::write(&config, format!("[[origin]]\nname = 'o'\nurl = '{url}/objects'\nkey = 'doc:{{id:text}}'")).unwrap();
         let (_server, mut client) =
-            Server::start_in(dir.path(), &["--cluster-enabled", "yes", "--cluster-port", &port]);
-        assert!(run(&mut client, "CLUSTER MYID").contains(&nodes[..40]));
-        wait_for_reply(&mut client, "CLUSTER INFO", |info| info.contains("cluster_slots_assigned:16384"));
-        assert!(fs::read_to_string(dir.path().join("nodes.conf")).unwrap().contains("vars pinionFormat 1"));
+            Server::start_in(dir.path(), &[&flags[..], &["--config", path_text(&config)]].concat());
+        wait_for_reply(&mut client, "KEYS *", |keys| keys.contains("doc:1"));
+        assert_eq!(query::<String>(&mut client, "GET doc:1"), "one");
+    }
+}
+
+#[test]
+fn released_config_and_acl_files_load() {
+    for (flag, name) in [("--config", "0.2/pinion.toml"), ("--aclfile", "0.2/users.acl")] {
+        let server = Server::start(&[flag, path_text(&fixture(name))]);
+        let users: Vec<String> = query(&mut server.client(), "ACL LIST");
+        assert_eq!(users.join("\n") + "\n", fs::read_to_string(fixture("0.2/users.acl")).unwrap(), "{name}");
+    }
+}
+
+#[test]
+fn released_commands_settings_and_metrics_exist() {
+    // A server exports only the metrics of the features that it uses. The generated reference has all of them.
+    let metrics = include_str!("../../../../docs/reference/metrics.md");
+    let server = Server::start(&[]);
+    let mut client = server.client();
+    let commands: Vec<String> = query(&mut client, "COMMAND LIST");
+    for line in include_str!("../fixtures/0.2/names.txt").lines().filter(|line| !line.starts_with('#')) {
+        let (kind, names) = line.split_once(": ").unwrap();
+        for name in names.split(' ') {
+            let exists = match kind {
+                "command" => commands.iter().any(|command| command == name),
+                "setting" => !query::<Vec<String>>(&mut client, &format!("CONFIG GET {name}")).is_empty(),
+                _ => metrics.contains(&format!("| `pinion_{name}` | {kind} |")),
+            };
+            assert!(exists, "the {kind} {name} is missing");
+        }
     }
 }
 
 #[test]
 fn a_newer_format_is_refused_and_left_unmodified() {
-    let (keys, port) = (fixture("save.keys"), free_port().to_string());
-    let mut encrypted = fs::read(fixture("encrypted.rdb")).unwrap();
+    let port = free_port().to_string();
+    let mut encrypted = fs::read(fixture("0.1/encrypted.rdb")).unwrap();
     encrypted[7] = b'2';
-    let nodes = fs::read_to_string(fixture("nodes.conf")).unwrap() + "vars pinionFormat 2\n";
+    let nodes = fs::read_to_string(fixture("0.1/nodes.conf")).unwrap() + "vars pinionFormat 2\n";
     let cluster = ["--cluster-enabled", "yes", "--cluster-port", &port];
+    let with_aof = || with_copy("0.1/appendonlydir", "appendonlydir");
     let base = "appendonlydir/appendonly.aof.1.base.rdb";
     for (name, bytes, flags, expected) in [
         ("dump.rdb", &encrypted[..], &SAVE[..], "format version 2"),
@@ -112,7 +172,7 @@ fn a_newer_format_is_refused_and_left_unmodified() {
     ] {
         let dir = if name.starts_with("appendonlydir") { with_aof() } else { tempfile::tempdir().unwrap() };
         fs::write(dir.path().join(name), bytes).unwrap();
-        let log = startup_error(dir.path(), &[flags, &["--save-key-file", path_text(&keys)]].concat());
+        let log = startup_error(dir.path(), &[flags, &KEYS].concat());
         assert!(log.contains(name) && log.contains(expected), "{name}: {log}");
         assert_eq!(fs::read(dir.path().join(name)).unwrap(), bytes, "{name}");
     }

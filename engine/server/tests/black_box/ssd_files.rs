@@ -142,13 +142,15 @@ fn pinion_l2(arguments: &[&str]) -> (i32, String) {
     (output.status.code().expect("a normal exit"), text)
 }
 
-/// Directories written in older formats, after a clean shutdown: the version, whether encrypted, and a hex dump.
-const OLD_FORMATS: [(&str, bool, &str); 5] = [
+/// Directories written by older builds, after a clean shutdown: the version, whether encrypted, and a hex dump.
+const OLD_FORMATS: [(&str, bool, &str); 7] = [
     ("1", false, include_str!("ssd_format_1_plain.txt")),
     ("1", true, include_str!("ssd_format_1.txt")),
     ("2", true, include_str!("ssd_format_2.txt")),
     ("3", false, include_str!("ssd_format_3.txt")),
     ("4", false, include_str!("ssd_format_4.txt")),
+    ("5", false, include_str!("../fixtures/0.2/ssd_format_5_plain.txt")),
+    ("5", true, include_str!("../fixtures/0.2/ssd_format_5.txt")),
 ];
 const OLD_KEYS: u32 = 40;
 
