@@ -92,6 +92,7 @@ fn a_restore_fails_if_its_primary_is_deposed_meanwhile() {
     members[2].wait_for_reply("SET k2 new", |reply| reply == "ok");
     bucket.proxy.release();
     members[0].wait_for_reply(&format!("PINION BACKUP-JOB {job}"), |job| job.contains("changed during the restore"));
+    assert!(!members[0].ask(&format!("PINION BACKUP-JOB {job}")).contains("now empty"));
     members[0].wait_for_reply("INFO replication", |info| info.contains("master_link_status:up"));
     let mut reader = members[0].server.client();
     run(&mut reader, "READONLY");

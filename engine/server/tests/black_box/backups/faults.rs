@@ -52,23 +52,6 @@ fn a_restore_survives_the_loss_of_its_local_copy_or_keeps_the_old_files() {
 
 #[test]
 #[ignore = "needs PINION_TEST_MINIO"]
-fn a_change_of_role_during_a_restore_does_not_empty_the_server() {
-    let bucket = Bucket::start();
-    let (server, mut client) = bucket.server(&[]);
-    run(&mut client, "SET k v");
-    let (id, silent) = (back_up(&server), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    run(&mut client, "FLUSHALL");
-    bucket.proxy.inject(Fault::Stall, "GET", "000000", 1);
-    run(&mut client, &format!("PINION RESTORE a REPLACE {id}"));
-    wait_until("the download stalls", || bucket.proxy.held_count() > 0);
-    assert_eq!(run(&mut client, &format!("REPLICAOF 127.0.0.1 {}", silent.local_addr().unwrap().port())), "ok");
-    bucket.proxy.release();
-    wait_for_reply(&mut client, "PINION BACKUP-JOB 2", |job| job.contains("changed during the restore"));
-    wait_for_reply(&mut client, "EXISTS k", |count| count == "int(1)");
-}
-
-#[test]
-#[ignore = "needs PINION_TEST_MINIO"]
 fn failed_retention_is_a_warning_until_it_succeeds() {
     let bucket = Bucket::start();
     let (server, _) = bucket.server(&["--backup-keep", "1"]);
