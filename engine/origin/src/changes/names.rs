@@ -10,15 +10,17 @@
 //! - Dropping the slot of a server that returns costs it a flush, never a stale value.
 
 use super::random_stamp;
-use crate::postgres::{Config, Failure, Session};
+use crate::postgres::{Config, Failure, Purpose, Session};
 use crate::{Options, stable_hash};
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
+pub(super) const SWEEP_PAUSE: Duration = Duration::from_secs(60);
 /// How long another server's slot may be inactive.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 /// When slots are scarce, it only has to outlast the pause between creating a slot and streaming from it.
@@ -59,6 +61,32 @@ fn group(config: &Config, publication: &str) -> String {
 
 fn readable(text: &str) -> String {
     text.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter.to_ascii_lowercase() } else { '_' }).collect()
+}
+
+/// Keeps dropping the group's slots on the DSN's standbys, where a former primary would retain WAL for them. No server
+/// streams from a standby, or resumes a slot after a promotion.
+pub(super) async fn sweep_standbys(config: &Config, publication: &str, primary_index: usize) -> Infallible {
+    let sql = "SELECT slot_name, pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+               WHERE pg_is_in_recovery() AND NOT active AND plugin = 'pgoutput' AND slot_name ~ $1::text";
+    let pattern = format!("^pinion_[0-9a-f]{{{ID_DIGITS}}}_{}_[0-9a-f]{{8}}$", group(config, publication));
+    let mut pause = Duration::from_secs(1);
+    loop {
+        for (index, host) in config.hosts.iter().enumerate().filter(|(index, _)| *index != primary_index) {
+            // A former primary may be down for a long time.
+            let Ok(mut session) = Session::open_at(config, index, Purpose::Queries).await else { continue };
+            let host = format!("{}:{}", host.name, host.port);
+            match session.query(sql, &[pattern.as_bytes()]).await {
+                Ok(rows) => {
+                    for slot in rows.iter().map(|row| row.text(0)) {
+                        tracing::info!(slot, host, "dropped an unused replication slot");
+                    }
+                }
+                Err(failure) => tracing::warn!(host, error = failure.text, "cannot drop unused replication slots"),
+            }
+        }
+        tokio::time::sleep(pause).await;
+        pause = SWEEP_PAUSE.min(pause * 2);
+    }
 }
 
 /// Finds and drops the unused slots of one database and publication.

@@ -85,7 +85,15 @@ impl Slot {
         let History { system_id, timeline, .. } = link.history;
         let identity = stable_hash(&[&format!("{system_id} {timeline} {publication_oid}"), &reset.text(0)]);
         let is_same_history = identity == self.checkpoint.identity && self.checkpoint.lsn <= link.flushed_lsn;
-        let is_kept = self.is_resumable(control).await? && is_same_history;
+        let is_resumable = self.is_resumable(control).await?;
+        if !is_resumable && !is_same_history && self.checkpoint.identity != 0 {
+            let remedy = match first.servers.direct.hosts.len() > 1 && published(&first).slot.is_none() {
+                true => "Pinion drops it once that host of the dsn is a standby",
+                false => "drop it there with pg_drop_replication_slot",
+            };
+            tracing::warn!(slot = self.name, "a former primary may still retain WAL for this slot; {remedy}");
+        }
+        let is_kept = is_resumable && is_same_history;
         self.orphans.sweep(control, !is_kept).await?;
         let started = async {
             if !is_kept {

@@ -19,8 +19,9 @@ use super::affected::Affected;
 use super::control::{self, Position, Snapshot};
 use super::delivery::{CALL_KEYS_MAX, Delivery};
 use super::link::{Event, Link};
+use super::names::{SWEEP_PAUSE, sweep_standbys};
 use super::pgoutput::{self, Column, Message};
-use super::slot::Slot;
+use super::slot::{Slot, published};
 use super::{RECONNECTING, heartbeat, log_recovery};
 use crate::catalog::Catalog;
 use crate::postgres::{CONTROL_TIMEOUT, Failure, Session};
@@ -40,7 +41,6 @@ const EVENTS_MAX: usize = 4096;
 const HEARTBEATS_MAX: usize = 64;
 /// The shortest interval between confirmations to PostgreSQL, each of which costs a write of the checkpoint.
 const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
-const SWEEP_PAUSE: Duration = Duration::from_secs(60);
 /// While waiting for commits to become visible, the pause between polls starts at zero and grows by a millisecond after
 /// every this many polls.
 const SNAPSHOTS_PER_STEP: u64 = 4;
@@ -48,7 +48,9 @@ const SNAPSHOT_PAUSE_MS_MAX: u64 = 10;
 
 /// Follows the slot until something fails.
 pub(super) async fn follow(slot: &mut Slot, logged: &mut Option<String>) -> Result<Infallible, Failure> {
-    let mut control = Session::open(&slot.members[0].servers.direct).await?;
+    let first = slot.members[0].clone();
+    let mut control = Session::open(&first.servers.direct).await?;
+    let sweeping = sweep_standbys(&first.servers.direct, &published(&first).publication, control.host_index);
     let link = slot.connect(&mut control).await?;
     let mut stream = Stream {
         members: slot.members.iter().map(|_| Member::default()).collect(),
@@ -69,7 +71,10 @@ pub(super) async fn follow(slot: &mut Slot, logged: &mut Option<String>) -> Resu
         swept_at: Instant::now(),
         error: None,
     };
-    let Err(failure) = stream.run(logged).await;
+    let Err(failure) = tokio::select! {
+        result = stream.run(logged) => result,
+        never = sweeping => match never {},
+    };
     if let Some(error) = &stream.error {
         stream.slot.note_error(error, stream.received_lsn).await;
     }

@@ -390,3 +390,21 @@ fn a_disabled_trigger_is_reported() {
     database.postgres.sql("ALTER TABLE product DISABLE TRIGGER tell");
     server.log_line("product, which has no enabled trigger");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_switchover_leaves_no_slot_on_the_former_primary() {
+    let mut database = Database::open();
+    let new = database.postgres.standby();
+    let hosts = format!("127.0.0.1:{},127.0.0.1:{}", database.postgres.port, new.port);
+    database.configure(&SETTINGS.replace("DSN", &format!("dsn = 'postgres://postgres@{hosts}/postgres'")));
+    let mut server = database.server();
+    let old = &mut database.postgres;
+    old.sql("SELECT pg_create_logical_replication_slot('pinion_other', 'pgoutput')");
+    old.sql(&format!("COPY (SELECT) TO '{}/standby.signal'", old.sql("SHOW data_directory")));
+    old.stop();
+    new.sql("SELECT pg_promote()");
+    server.log_line("a former primary may still retain WAL");
+    old.restart();
+    old.wait_for("SELECT string_agg(slot_name, ',') = 'pinion_other' FROM pg_replication_slots");
+}
