@@ -12,7 +12,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
 use object_store::path::Path;
-use reqwest::header::{CONTENT_LENGTH, RANGE, TRANSFER_ENCODING};
+use reqwest::header::{CONTENT_LENGTH, ETAG, HeaderValue, RANGE, TRANSFER_ENCODING};
 use reqwest::{Method, StatusCode, Version};
 
 use crate::trust::TrustingClient;
@@ -63,6 +63,11 @@ impl HttpService for CheckingClient {
         let (has_range, is_get) = (request.headers().contains_key(RANGE), request.method() == Method::GET);
         Box::pin(async move {
             let (mut head, mut body) = self.client.execute(request).await?.into_parts();
+            // `object_store` refuses metadata that is not ASCII, such as a file name. Only the ETag has to be exact.
+            for (_, value) in head.headers.iter_mut().filter(|(name, value)| **name != ETAG && value.to_str().is_err())
+            {
+                *value = HeaderValue::from_static("");
+            }
             if head.status == StatusCode::PARTIAL_CONTENT && !has_range {
                 return Err(reject("the response has only a part of the object"));
             } else if head.status == StatusCode::BAD_REQUEST {

@@ -116,6 +116,14 @@ async fn an_object_without_a_length_is_read_unless_a_truncation_would_go_unnotic
 }
 
 #[tokio::test]
+async fn metadata_that_is_not_ascii_is_ignored() {
+    for name in ["Content-Disposition", "Content-Type", "x-amz-meta-title"] {
+        let mock = Mock::start(&[&format!("200 OK\r\n{name}: caf\u{e9}\r\nContent-Length: 1\r\n\r\na")]).await;
+        assert!(open(&mock.url, RequestOptions::default()).unwrap().get(&"a".into()).await.is_ok(), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_listing_skips_the_names_that_no_request_can_have() {
     let entries = ["a//b", "a&#39;", "a/../b", "a&#x1;", "a&#10;b", "z"].map(|name| {
         let facts = "<Size>1</Size><LastModified>2025-01-01T00:00:00Z</LastModified>";
