@@ -29,6 +29,8 @@ pub struct DiskFetches {
     pub(crate) dropped_count: u64,
     /// Their I/O errors and unreadable items at the last sample.
     pub(crate) fault_count: u64,
+    /// The items that they had refused because the disk was behind, at the last sample.
+    pub(crate) busy_count: u64,
     /// The drops of transfers, and the keys on the SSD, at the last sample.
     pub(crate) transfer_drops: u64,
     pub(crate) key_count: u64,
@@ -90,6 +92,8 @@ impl DiskFetches {
             self.key_count = tiers.key_count;
             self.dropped_count = tiers.stats.evicted + tiers.stats.displaced;
             self.fault_count = tiers.stats.errors + tiers.stats.damaged;
+            let refused = l2::Rejection::ALL.into_iter().zip(tiers.stats.refused);
+            self.busy_count = refused.filter(|(reason, _)| reason.is_temporary()).map(|(_, count)| count).sum();
         }
     }
 

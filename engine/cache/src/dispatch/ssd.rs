@@ -28,11 +28,15 @@ pub(super) fn maintain(cache: &mut Cache) -> bool {
     more
 }
 
-/// Samples the tiers, and reports if they have lost items to faults, or dropped items during a transfer.
+/// Samples the tiers, and reports the items and notifications that they have lost.
 pub(super) fn sample(cache: &mut Cache) {
     let (dropped_before, keys_before) = (cache.fetches.dropped_count, cache.fetches.key_count);
-    let faults_before = cache.fetches.fault_count;
+    let (faults_before, busy_before) = (cache.fetches.fault_count, cache.fetches.busy_count);
     cache.dataset.fetches.sample(&mut cache.dataset.shards);
+    let busy = cache.fetches.busy_count.saturating_sub(busy_before);
+    cache.effects.incidents.note_many(Incident::SsdBusy, busy, String::new);
+    let skipped = cache.shards.observers.take_skipped_ssd_expiries();
+    cache.effects.incidents.note_many(Incident::SsdExpirySkipped, skipped, String::new);
     if let faults @ 1.. = cache.fetches.fault_count.saturating_sub(faults_before) {
         let text = "SSD tier: items are lost to an I/O error, corruption or a missing `dictionaries` file; see INFO l2";
         cache.effects.incidents.note_many(Incident::SsdUnreadable, faults, || text.to_owned());

@@ -55,6 +55,10 @@ pub enum Incident {
     SsdFull,
     /// An item of a transfer or a load has not reached an SSD tier.
     SsdRefused,
+    /// An evicted item was dropped because the SSD tier was behind with its writes.
+    SsdBusy,
+    /// A key on the SSD will get no "expired" notification.
+    SsdExpirySkipped,
     /// A read from the SSD has timed out. For this kind and the next four, the example is the whole message.
     SsdTimeout,
     /// An item on the SSD cannot be read or written.
@@ -69,7 +73,7 @@ pub enum Incident {
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 28] = [
+    pub const ALL: [Incident; 30] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -93,6 +97,8 @@ impl Incident {
         Incident::QueueEvicted,
         Incident::SsdFull,
         Incident::SsdRefused,
+        Incident::SsdBusy,
+        Incident::SsdExpirySkipped,
         Incident::SsdTimeout,
         Incident::SsdUnreadable,
         Incident::UnseenFailure,

@@ -26,6 +26,27 @@ pub(crate) struct Resend {
 }
 
 impl Observers {
+    /// The tier of a shard, and the expiry times of its keys.
+    pub(crate) fn tier_and_expiries(&mut self, shard: usize) -> Option<(&mut Tier, &mut SsdExpiries)> {
+        Some((self.tiers.get_mut(shard)?, &mut self.ssd_expiries[shard]))
+    }
+
+    /// Starts the recounts that find the SSD's keys with a TTL, once a subscriber needs their notifications.
+    pub(crate) fn find_ssd_expiries(&mut self) {
+        for (tier, expiries) in self.tiers.iter_mut().zip(&mut self.ssd_expiries) {
+            expiries.is_complete = match self.outbox.interest.removals {
+                true => expiries.is_complete || tier.recount_expiring(self.clock_ms),
+                // Without subscribers, evictions are recorded only while there are entries.
+                false => expiries.is_complete && !expiries.is_empty(),
+            };
+        }
+    }
+
+    /// The number of SSD keys since the last call that will get no "expired" notification, because there are too many.
+    pub fn take_skipped_ssd_expiries(&mut self) -> u64 {
+        self.ssd_expiries.iter_mut().map(|it| std::mem::take(&mut it.skipped_count)).sum()
+    }
+
     /// Propagates the move of a key to the SSD.
     pub(crate) fn journal_demotion(&mut self, database: usize, key: &[u8]) {
         self.last_lost = None;
@@ -55,11 +76,7 @@ impl Observers {
 /// Updates the expiry times of SSD-only items for an event.
 pub(super) fn update_ssd_expiry(ssd_expiries: &mut SsdExpiries, event: &Event<'_>, is_kept: bool) {
     match event {
-        Event::Evicted(key, removed) if is_kept => {
-            if let Some(at_ms) = removed.record.expires_at_ms() {
-                ssd_expiries.add(key, at_ms);
-            }
-        }
+        Event::Evicted(key, removed) if is_kept => ssd_expiries.add(key, removed.record.expires_at_ms()),
         _ => {
             if let Some(key) = event.key() {
                 ssd_expiries.remove(key);

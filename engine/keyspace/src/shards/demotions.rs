@@ -131,7 +131,10 @@ impl Shards {
         for position in positions {
             let holder = self.holder_mut(position);
             let shard = holder.index_of(position);
-            holder.observers.tiers[shard].drop_slot(position);
+            if let Some((tier, expiries)) = holder.observers.tier_and_expiries(shard) {
+                tier.drop_slot(position);
+                expiries.drop_slot(position);
+            }
         }
         self.gather_journals();
         self.observers.journal_ssd_command(None, &ssd_commands::drop_command(slots.iter().copied()));
@@ -226,14 +229,20 @@ impl Shards {
 
     /// Writes an item whose key is not in memory to the SSD of a local shard.
     fn place_on_ssd(&mut self, key: &Key<'_>, item: &Item<'_>) {
-        let shard = self.index_of(key.place.slot);
-        let Some(tier) = self.observers.tiers.get_mut(shard) else { return self.skipped_ssd_items += 1 };
+        let (shard, now_ms) = (self.index_of(key.place.slot), self.observers.clock_ms);
+        let Some((tier, expiries)) = self.observers.tier_and_expiries(shard) else {
+            return self.skipped_ssd_items += 1;
+        };
+        expiries.remove(key);
         tier.invalidate(key);
         let draft = Draft { key: *key, is_stub: false, value: item.value.bytes(), fields: item.record.fields() };
         let compressed = self.shards[shard].store.compress_for_ssd(&draft);
         let record = compressed.as_deref().and_then(|bytes| Record::parse(bytes).ok());
         let stored = record.map_or(*item, |record| Item { record, value: Stored::Inline(record.value()), ..*item });
-        let result = changes::offer(tier, key.place.hash, &evicted(key, &stored), self.observers.clock_ms, true);
+        let result = changes::offer(tier, key.place.hash, &evicted(key, &stored), now_ms, true);
+        if result.is_ok() && expiries.is_complete {
+            expiries.add(key, item.record.expires_at_ms());
+        }
         self.transfer_drops += u64::from(result.is_err_and(|it| !it.is_temporary() && it != Rejection::ShortLived));
         if result.is_err_and(Rejection::is_temporary) {
             self.hide_from_snapshot(shard, key);

@@ -189,17 +189,24 @@ impl Shards {
     /// Advances the recount of one tier by a slice. Returns true if more work is ready.
     pub fn advance_ssd_recount(&mut self) -> bool {
         let Shards { shards, observers, pace, routing, ssd_options, .. } = self;
+        observers.find_ssd_expiries();
         let Some(shard) = observers.tiers.iter().position(Tier::is_recounting) else { return false };
         if !pace.has_credit(ssd_options.transfer_bytes_per_second, observers.clock_ms) {
             return false;
         }
-        let id_in_memory = |record: item::Record<'_>| {
+        let now_ms = observers.clock_ms;
+        let Some((tier, expiries)) = observers.tier_and_expiries(shard) else { return false };
+        let mut id_in_memory = |record: item::Record<'_>| {
             let key = Key { keyspace: record.keyspace(), place: routing.place(record.key()), bytes: record.key() };
-            shards[shard].store.peek(&key, 0).map(|_| l2::id_of(key.keyspace.0, key.place.hash))
+            let is_in_memory = shards[shard].store.peek(&key, 0).is_some();
+            if expiries.is_complete && !is_in_memory {
+                expiries.add(&key, record.expires_at_ms());
+            }
+            is_in_memory.then(|| l2::id_of(key.keyspace.0, key.place.hash))
         };
         let (slice_bytes, mut spent) = (SLICE_BYTES * SKIPPED_DIVISOR, 0);
         while spent < slice_bytes
-            && let Some(bytes) = observers.tiers[shard].advance_recount(observers.clock_ms, id_in_memory)
+            && let Some(bytes) = tier.advance_recount(now_ms, &mut id_in_memory)
         {
             spent += bytes.max(STEP_BYTES_MIN);
         }

@@ -293,7 +293,7 @@ impl Shards {
             let key = Key { keyspace: removed.keyspace, place: routing.place(removed.key), bytes: removed.key };
             if removed.was_used == (at.round == 0) && !fences[at.shard].bans.is_dead(&key, removed.record) {
                 let hash = key.place.hash;
-                let refusal = changes::offer(&mut tiers[at.shard], hash, removed, *now_ms, false);
+                let refusal = changes::offer(&mut tiers[at.shard], hash, removed, *now_ms, true);
                 is_refused |= refusal.is_err_and(Rejection::is_temporary);
             }
         });

@@ -13,6 +13,7 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use cache::{Account, Incident, IncidentSummary, Incidents};
+use tracing::warn;
 
 use crate::admin::logs::Logs;
 
@@ -139,49 +140,43 @@ impl EventLog {
 fn log_incident(incident: Incident, IncidentSummary { count, example }: &IncidentSummary, settings: &Settings) {
     let more = more(count - 1);
     match incident {
-        Incident::WrongPassword => tracing::warn!("wrong password from {example}{more}"),
+        Incident::WrongPassword => warn!("wrong password from {example}{more}"),
         Incident::MemoryFull => {
             let (limit, policy) = (settings.maxmemory >> 20, settings.maxmemory_policy.name());
-            tracing::warn!("-OOM for a write: maxmemory is reached ({limit} MiB, {policy}){more}");
+            warn!("-OOM for a write: maxmemory is reached ({limit} MiB, {policy}){more}");
         }
-        Incident::QueueEvicted => tracing::warn!(
+        Incident::QueueEvicted => warn!(
             "evicted a list, stream or sorted set: if it was a job queue, its jobs are lost; \
              for queues, set maxmemory-policy noeviction"
         ),
-        Incident::SsdFull => {
-            tracing::warn!("the SSD tier drops its oldest items during {example}: {count} lost; raise l2-size");
+        Incident::SsdFull => warn!("the SSD tier drops its oldest items during {example}: {count} lost; raise l2-size"),
+        Incident::SsdBusy => warn!("the SSD tier cannot keep up with evictions: {count} lost; see INFO l2"),
+        Incident::SsdExpirySkipped => warn!("too many SSD keys have a TTL: no `expired` event for {count}"),
+        Incident::SsdRefused => {
+            warn!("items of a transfer have not reached an SSD tier: {count} lost; see the l2_refused fields in INFO")
         }
-        Incident::SsdRefused => tracing::warn!(
-            "items of a transfer have not reached an SSD tier: {count} lost; see the l2_refused fields in INFO"
-        ),
-        Incident::RequestTooLong => {
-            tracing::warn!("-OOM for a request from {example}: it is too large for maxmemory{more}");
-        }
-        Incident::TooManyClients => {
-            tracing::warn!("maxclients ({}) is reached: refused {example}{more}", settings.maxclients);
-        }
+        Incident::RequestTooLong => warn!("-OOM for a request from {example}: it is too large for maxmemory{more}"),
+        Incident::TooManyClients => warn!("maxclients ({}) is reached: refused {example}{more}", settings.maxclients),
         Incident::Protected => {
-            tracing::warn!("protected mode: refused {example} because no password is set; set requirepass{more}");
+            warn!("protected mode: refused {example} because no password is set; set requirepass{more}");
         }
-        Incident::OutputLimit => {
-            tracing::warn!("closed {example}: unsent replies exceed client-output-buffer-limit{more}");
-        }
-        Incident::AcceptFailed => tracing::warn!("cannot accept a connection: {example}{more}"),
-        Incident::OutputBuffersFull => tracing::warn!(
+        Incident::OutputLimit => warn!("closed {example}: unsent replies exceed client-output-buffer-limit{more}"),
+        Incident::AcceptFailed => warn!("cannot accept a connection: {example}{more}"),
+        Incident::OutputBuffersFull => warn!(
             "closed {example}: not reading, and the total output buffer limit is reached; \
              see the accounts in INFO memory{more}"
         ),
         Incident::StalledRequest => {
-            tracing::warn!("closed {example}: its unfinished request held memory that other clients needed{more}");
+            warn!("closed {example}: its unfinished request held memory that other clients needed{more}");
         }
-        Incident::WritesWait => tracing::warn!("writes are waiting, because {}{more}", wait_reason(example)),
-        Incident::BinaryMemcache => tracing::warn!(
-            "closed {example}: memcached's binary protocol is not served on this port; use memcached-port{more}"
-        ),
-        Incident::DiskOverloaded => tracing::warn!(
+        Incident::WritesWait => warn!("writes are waiting, because {}{more}", wait_reason(example)),
+        Incident::BinaryMemcache => {
+            warn!("closed {example}: memcached's binary protocol is not served on this port; use memcached-port{more}")
+        }
+        Incident::DiskOverloaded => warn!(
             "SSD tier: reads arrive faster than the disk serves them; reads that are queued too long become misses"
         ),
-        Incident::Overloaded => tracing::warn!(
+        Incident::Overloaded => warn!(
             "overloaded: requests arrive faster than a core serves them, and wait up to {example} ms for their turn; \
              heavy senders are slowed first; see INFO tick and INFO commandstats"
         ),
@@ -189,22 +184,22 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         | Incident::SsdUnreadable
         | Incident::UnseenFailure
         | Incident::ImportFlushed
-        | Incident::OriginMissing => tracing::warn!("{example}{more}"),
+        | Incident::OriginMissing => warn!("{example}{more}"),
         Incident::ScriptLog => tracing::info!("script log: {example}{more}"),
-        Incident::PartlyApplied => tracing::warn!("a script or transaction is partly applied: -{example}{more}"),
-        Incident::UndeclaredKey => tracing::warn!(
+        Incident::PartlyApplied => warn!("a script or transaction is partly applied: -{example}{more}"),
+        Incident::UndeclaredKey => warn!(
             "script {example} uses keys outside KEYS, so its first run may have seen part of another command{more}"
         ),
         Incident::SlowScript => {
             let threshold_ms = settings.busy_reply_threshold;
-            tracing::warn!(
+            warn!(
                 "script {example} has been running for more than {threshold_ms} ms; use SCRIPT KILL to stop it{more}"
             );
         }
-        Incident::Tls => tracing::warn!("closed {example}: TLS is not supported on this port; use tls-port{more}"),
-        Incident::TlsFailed => tracing::warn!("TLS error with {example}{more}"),
+        Incident::Tls => warn!("closed {example}: TLS is not supported on this port; use tls-port{more}"),
+        Incident::TlsFailed => warn!("TLS error with {example}{more}"),
         Incident::Unauthenticated => {
-            tracing::warn!("closed {example}: unauthenticated clients hold too much memory or too many slots{more}");
+            warn!("closed {example}: unauthenticated clients hold too much memory or too many slots{more}");
         }
     }
 }

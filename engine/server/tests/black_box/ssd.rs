@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 
 use redis::Commands;
-use testkit::{Server, free_port, path_text, read_until, wait_until};
+use testkit::{Server, free_port, path_text, read_until, run, wait_until};
 
 const KEYS: u32 = 12_000;
 /// A memory limit that fits fewer than half of the keys.
@@ -103,6 +103,39 @@ fn items_evicted_to_the_ssd_survive_restarts() {
     fs::write(directory.path().join("shard-000.index"), "damaged").expect("the file is writable");
     let server = start(directory.path(), &[]);
     assert!(present_count(&server) < after_kill);
+}
+
+#[test]
+#[ignore = "slow"]
+fn keys_that_reached_the_ssd_before_a_restart_or_a_subscription_get_expired_events() {
+    let (directory, flags) = (directory(), ["--notify-keyspace-events", "Ex"]);
+    let server = start(directory.path(), &flags);
+    // The tier admits no key that has less than 10 s left.
+    run(&mut server.client(), "SET old v EX 14");
+    stop(server, "-TERM");
+    let server = start(directory.path(), &flags);
+    let mut client = server.client();
+    for command in ["SET gone v EX 12", "SET new v EX 14", "PINION DEMOTE gone", "PINION DEMOTE new", "DEL gone"] {
+        run(&mut client, command);
+    }
+    let mut events = client.as_pubsub();
+    events.subscribe("__keyevent@0__:expired").unwrap();
+    assert_eq!([0; 2].map(|_| events.get_message().unwrap().get_payload::<String>().unwrap()), ["old", "new"]);
+}
+
+#[test]
+fn values_that_a_busy_tier_drops_are_logged() {
+    let directory = directory();
+    let mut server = start(directory.path(), &["--threads", "1"]);
+    let (mut client, mut keys) = (server.client(), 0..);
+    wait_until("the tier drops a value", || {
+        // No write to the disk completes during a transaction.
+        let mut pipe = redis::pipe();
+        keys.by_ref().take(8).for_each(|key| _ = pipe.setrange(format!("{{a}}{key}"), 1 << 20, "v"));
+        let _ = pipe.atomic().exec(&mut client);
+        !run(&mut client, "INFO l2").contains("l2_refused_busy:0")
+    });
+    server.log_line("the SSD tier cannot keep up");
 }
 
 /// CONFIG REWRITE must not persist --l2-reset, or every later start would wipe the tier.

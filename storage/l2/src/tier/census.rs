@@ -111,14 +111,27 @@ impl Tier {
             && now_ms >= census.rests_until_ms
             && census.regions.iter().any(|it| is_wrong(it, keyspace.into()))
         {
-            let due = (0..).zip(&mut census.regions).filter(|(_, it)| (0..KEYSPACES).any(|at| is_wrong(it, at)));
-            let due = Vec::from_iter(due.map(|(region, tally)| {
-                (tally.expires_ms, tally.is_assumed) = (None, false);
-                region
-            }));
             census.has_unknown_losses = false;
-            self.census.recount = Some((self.walk_to_recount(due), now_ms));
+            self.begin_recount(now_ms, |it| (0..KEYSPACES).any(|at| is_wrong(it, at)));
         }
+    }
+
+    /// Starts a recount that passes every item with a TTL. Returns false during another recount or a shutdown.
+    pub fn recount_expiring(&mut self, now_ms: u64) -> bool {
+        let may_begin = !self.is_recounting() && self.census.rests_until_ms != u64::MAX;
+        if may_begin {
+            self.begin_recount(now_ms, |it| it.is_assumed || it.expires_ms.is_some());
+        }
+        may_begin
+    }
+
+    fn begin_recount(&mut self, now_ms: u64, is_due: impl Fn(&Tally) -> bool) {
+        let due = (0..).zip(&mut self.census.regions).filter(|(_, it)| is_due(it));
+        let due = Vec::from_iter(due.map(|(region, tally)| {
+            (tally.expires_ms, tally.is_assumed) = (None, false);
+            region
+        }));
+        self.census.recount = Some((self.walk_to_recount(due), now_ms));
     }
 
     /// When the running recount began.
@@ -138,7 +151,11 @@ impl Tier {
 
     /// Recounts one frame, and returns its size; `None` if there is none to recount now. `id_in_memory` gives the ID
     /// of a key that memory has.
-    pub fn advance_recount(&mut self, now_ms: u64, id_in_memory: impl Fn(Record<'_>) -> Option<u64>) -> Option<usize> {
+    pub fn advance_recount(
+        &mut self,
+        now_ms: u64,
+        id_in_memory: impl FnOnce(Record<'_>) -> Option<u64>,
+    ) -> Option<usize> {
         let (mut walk, began_ms) = self.census.recount.take()?;
         let bytes = match self.step(&mut walk, now_ms) {
             Step::Item(item) => {
