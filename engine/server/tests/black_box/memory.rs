@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use redis::Connection;
+use redis::{Commands, Connection};
 use testkit::{Server, exchange, info_field, query, run, wait_until};
 
 /// The limit follows the program's own memory down to 3/8, and a busy unoptimized program takes up to 45 MiB.
@@ -129,6 +129,20 @@ fn a_lower_limit_evicts_no_more_collections_than_it_must() {
     assert_eq!(run(&mut client, "CONFIG SET maxmemory 128mb"), "ok");
     wait_until("the gaps are closed", || resident_bytes(&server) <= 128 << 20);
     wait_until("the limit recovers", || number(&mut client, "pinion_effective_limit_bytes") > 70 << 20);
+}
+
+#[test]
+fn a_much_lower_limit_warns_and_leaves_no_large_ghost_table() {
+    let (mut server, mut client) = start(LIMIT_BYTES, &["--threads", "1"]);
+    let value = "v".repeat(8000);
+    for round in 0..120 {
+        let _: () = client.mset(&Vec::from_iter((0..100).map(|key| (round * 100 + key, &value)))).unwrap();
+    }
+    wait_until("evicted keys are remembered", || number(&mut client, "pinion_ghost_bytes") > 64 << 10);
+    assert_eq!(run(&mut client, "CONFIG SET maxmemory 1mb"), "ok");
+    server.log_line("sized at startup for a maxmemory of 24");
+    wait_until("the keys are evicted", || number(&mut client, "pinion_heap_bytes") < 1 << 20);
+    assert!(number(&mut client, "pinion_ghost_bytes") < 16 << 10);
 }
 
 #[test]

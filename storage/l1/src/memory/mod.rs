@@ -280,6 +280,7 @@ impl Memory {
     pub fn set_limit(&mut self, bytes: u64) {
         if bytes < self.limit_bytes {
             self.pins.clear();
+            self.fit_ghost(bytes);
         }
         self.limit_bytes = bytes;
         self.value_bytes_max = bytes / self.value_divisor;

@@ -10,6 +10,8 @@ use crate::log::{ChainId, Lifetime, Queue};
 
 /// The ghost table is sized for items of this size, or for the actual item count if that is higher.
 const GHOST_ITEM_BYTES: u64 = 128;
+/// A lowered limit keeps the ghost table only if that takes at most the limit divided by this.
+const GHOST_DIVISOR: u64 = 64;
 /// Misses shrink the main queue to no less than the capacity divided by this.
 const MAIN_DIVISOR_MIN: u64 = 4;
 
@@ -84,7 +86,8 @@ impl Memory {
         if self.ghost.is_some() {
             self.misses.note_eviction(bytes, self.ceiling_bytes);
         }
-        let Some(hash) = ghost_hash else { return };
+        // On the way down to a much lower limit, the table would grow to suit the old one.
+        let Some(hash) = ghost_hash.filter(|_| self.ceiling_bytes / 4 * 3 <= self.quota.bytes) else { return };
         // As in the S3-FIFO paper, the ghost table remembers items worth nine tenths of the cache's capacity.
         let size = self.balance(Scope::All).share_bytes / 10 * 9;
         // Do not size the table by the current item count alone: later items may be far smaller and more numerous.
@@ -99,6 +102,13 @@ impl Memory {
     pub(crate) fn note_cleared(&mut self) {
         if self.account.chain_bytes.iter().all(|bytes| *bytes == 0) {
             self.is_filling = true;
+            self.drop_ghost();
+        }
+    }
+
+    /// Drops the ghost table if it is too large for a new limit of the process, because it never shrinks.
+    pub(super) fn fit_ghost(&mut self, limit_bytes: u64) {
+        if self.account.ghost_bytes > limit_bytes / self.quota.core_count() as u64 / GHOST_DIVISOR {
             self.drop_ghost();
         }
     }

@@ -36,6 +36,11 @@ static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
     Settings::names().filter(|name| ![USER, RENAME_COMMAND].contains(name)).chain(redis_only::names()).collect()
 });
 
+/// Segments and receive buffers are sized at startup, for up to this much memory per core.
+const SIZED_BYTES_MAX: u64 = 2 << 30;
+/// Their sizes suit a limit down to that memory divided by this.
+const SUITED_DIVISOR: u64 = 4;
+
 /// The warning about a `requirepass` that the cluster's users override.
 pub const REQUIREPASS_IGNORED: &str =
     "requirepass has no effect, because the cluster's users define the default user; change it with ACL SETUSER";
@@ -56,6 +61,8 @@ struct Shared {
     changing: Mutex<()>,
     file: Option<PathBuf>,
     host: HostLimits,
+    /// The lowest `maxmemory` that suits the sizes chosen at startup.
+    suited_bytes_min: u64,
     revision: AtomicU64,
     guard: OnceLock<Guard>,
     /// The loaded TLS files.
@@ -131,6 +138,7 @@ impl LiveSettings {
         let acl = Acl::new(users.clone(), settings.requirepass.accepted());
         acl.set_cluster_passwords(cluster_password.accepted());
         let (file_users, (redis_only, failed_reloads)) = (Arc::new(users), Default::default());
+        let suited_bytes_min = settings.maxmemory.min(SIZED_BYTES_MAX * u64::from(settings.threads)) / SUITED_DIVISOR;
         let state = RwLock::new(State {
             settings,
             requested,
@@ -142,7 +150,7 @@ impl LiveSettings {
         });
         let (changing, revision, guard) = (Mutex::new(()), AtomicU64::new(0), OnceLock::new());
         let tls = SharedConfig::default();
-        let shared = Arc::new(Shared { state, changing, file, host, revision, guard, tls, acl });
+        let shared = Arc::new(Shared { state, changing, file, host, suited_bytes_min, revision, guard, tls, acl });
         LiveSettings { shared, environment: Environment::default() }
     }
 
@@ -259,6 +267,13 @@ impl Config for LiveSettings {
         }
         if self.state().settings.appendonly && !settings.appendonly {
             tracing::warn!("appendonly is now off; a restart with it on would load outdated data: see CONFIG REWRITE");
+        }
+        if sets("maxmemory") && settings.maxmemory < self.shared.suited_bytes_min {
+            tracing::warn!(
+                "segments and receive buffers were sized at startup for a maxmemory of {} or more: \
+                 fewer keys fit, and the server may exceed the new limit; restart it with that limit",
+                super::human_bytes(self.shared.suited_bytes_min)
+            );
         }
         tls.into_iter().for_each(|config| self.tls().replace(config));
         let mut state = self.state_mut();
