@@ -65,6 +65,14 @@ fn only_an_unused_dictionary_makes_room_for_another() {
 }
 
 #[test]
+fn the_last_dictionary_stays_within_the_bound() {
+    let compressor = &mut compressor(64 << 20);
+    let used =
+        Vec::from_iter((1..20).map_while(|style| learn(compressor, &format!("{style}:"), |it| value(style, it))));
+    assert!(used.len() > 1 && used.iter().map(|it| it.held_bytes()).sum::<usize>() <= 2 << 20);
+}
+
+#[test]
 fn a_damaged_file_gives_no_dictionary() {
     let compressor = &mut compressor(64 << 20);
     let id = learn(compressor, "a:1", |it| value(1, it)).unwrap().id();

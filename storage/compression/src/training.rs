@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::dictionaries::{Family, lock};
 use crate::{Dictionaries, Dictionary, Samples};
 
-/// No dictionary is added once they take `maxmemory` divided by this, or are this many.
+/// The dictionaries take at most `maxmemory` divided by this, unless there is only one.
 const MEMORY_DIVISOR: usize = 32;
 const DICTIONARIES_MAX: usize = 64;
 const FAMILIES_MAX: usize = 256;
@@ -46,7 +46,7 @@ impl Dictionaries {
             family.ratio = ratio;
             family.dictionary.take_if(|_| ratio * RENEWAL_FACTOR < RATIO_MIN);
         }
-        let added = better.filter(|_| self.make_room()).and_then(|(new, it)| Some((new, self.register(it)?)));
+        let added = better.filter(|(_, it)| self.make_room(it)).and_then(|(new, it)| Some((new, self.register(it)?)));
         let added = added.filter(|_| store()).map(|(new, dictionary)| {
             (family.ratio, family.dictionary) = (new, Some(dictionary));
             new
@@ -65,19 +65,22 @@ impl Dictionaries {
         added
     }
 
-    /// True if another dictionary fits. Otherwise drops the unused ones, or asks the shards to give up a replaced one.
-    fn make_room(&self) -> bool {
+    /// True if `new` fits, if need be without the unused ones. Otherwise asks the shards to give up a replaced one.
+    fn make_room(&self, new: &Dictionary) -> bool {
         let (catalog, ids) = (self.catalog(), Vec::from_iter(self.all().iter().map(|it| it.id())));
-        if ids.len() < DICTIONARIES_MAX && self.held_bytes() <= catalog.options.memory_bytes / MEMORY_DIVISOR {
+        let others_bytes_max = (catalog.options.memory_bytes / MEMORY_DIVISOR).saturating_sub(new.held_bytes());
+        let excess_bytes = self.held_bytes().saturating_sub(others_bytes_max);
+        if ids.len() < DICTIONARIES_MAX && excess_bytes == 0 {
             return true;
         }
         let current = || catalog.families.iter().flat_map(|it| &it.dictionary);
-        let unused = Vec::from_iter(current().filter(|it| Arc::strong_count(it) == 1).map(|it| it.family.clone()));
-        let retired = ids.into_iter().find(|id| unused.is_empty() && current().all(|it| it.id() != *id));
+        let unused = Vec::from_iter(current().filter(|it| Arc::strong_count(it) == 1));
+        let fits = !unused.is_empty() && unused.iter().map(|it| it.held_bytes()).sum::<usize>() >= excess_bytes;
+        let retired = ids.into_iter().find(|id| !fits && current().all(|it| it.id() != *id));
         self.publish(|catalog| {
-            catalog.families.retain(|it| !unused.contains(&it.prefix));
+            catalog.families.retain(|it| unused.iter().all(|unused| unused.family != it.prefix));
             catalog.round += u64::from(std::mem::replace(&mut catalog.retired, retired) != retired);
         });
-        !unused.is_empty()
+        fits
     }
 }
