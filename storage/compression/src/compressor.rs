@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::dictionaries::Catalog;
-use crate::{Dictionaries, family_of};
+use crate::{Dictionaries, Dictionary, family_of};
 
 /// One in this many written values is sampled: of a family with a dictionary, and of one without.
 const SAMPLED_EVERY: [u32; 2] = [31, 251];
@@ -43,6 +43,12 @@ impl Compressor {
     /// True if a value should be compressed again, so that its dictionary can be freed.
     pub fn is_retired(&self, compressed: &[u8]) -> bool {
         self.catalog.retired == Some(crate::id_of(compressed))
+    }
+
+    /// True if new values of its family no longer use this dictionary.
+    pub fn is_replaced(&self, dictionary: &Dictionary) -> bool {
+        let current = self.catalog.family(&dictionary.family).and_then(|family| family.dictionary.as_ref());
+        current.is_none_or(|it| it.id() != dictionary.id())
     }
 
     /// May take a value as a sample. Returns true if there is a dictionary for it. Only writes renew dictionaries.

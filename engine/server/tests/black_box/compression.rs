@@ -1,6 +1,7 @@
 //! Compressed values look plain to clients, snapshots, the AOF and replicas, in memory and on the SSD.
 
 use std::fs;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::fs::PermissionsExt;
 
 use redis::{Commands, Connection};
@@ -74,6 +75,27 @@ fn more_data_than_memory_fits_again_after_a_restart_and_on_a_replica() {
     wait_for_field(&mut replica.client(), "master_link_status", "up");
     wait_for_field(&mut replica.client(), "compression_keys", "20000");
     assert!([&mut client, &mut replica.client()].into_iter().all(|client| run(client, "DEBUG DIGEST") == digest));
+}
+
+/// Stores `count` copies of an 8,000-byte page that compresses only with a dictionary for its `style`.
+fn store_pages(client: &mut Connection, style: u64, count: usize) {
+    let word = |at| BuildHasherDefault::<DefaultHasher>::new().hash_one((style, at)).to_le_bytes();
+    let page = Vec::from_iter((0..1000).flat_map(word));
+    (0..count).for_each(|key| client.set(format!("c:{style}:{key}"), &page).unwrap());
+}
+
+#[test]
+fn data_that_fits_only_with_replaced_dictionaries_is_warned_about() {
+    let mut server = Server::start(&[&ON[..], &["--threads", "1"]].concat());
+    let client = &mut server.client();
+    store_pages(client, 1, 100);
+    wait_for_field(client, "compression_keys", "100");
+    store_pages(client, 1, 6000);
+    wait_until("the dictionary is replaced", || {
+        store_pages(client, 2, 500);
+        count(client, "compression_dictionaries") > 1
+    });
+    server.log_line("the data may not fit after a restart");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A store's state of compression: the dictionaries of its values, decompressed copies, and which keys are hot.
 //!
-//! Invariant: `held` counts the compressed records that are not marked dead, and keeps their dictionaries alive.
+//! Invariant: `held` keeps the dictionaries of the records that are not marked dead, with the plain size of those.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,6 +30,8 @@ pub struct CompressionStats {
     pub plain_bytes: u64,
     /// Their size in memory.
     pub stored_bytes: u64,
+    /// The plain size of those whose dictionary has been replaced. A load may compress them less.
+    pub outdated_bytes: u64,
 }
 
 impl CompressionStats {
@@ -38,6 +40,7 @@ impl CompressionStats {
         self.keys += more.keys;
         self.plain_bytes += more.plain_bytes;
         self.stored_bytes += more.stored_bytes;
+        self.outdated_bytes += more.outdated_bytes;
     }
 }
 
@@ -116,14 +119,20 @@ impl Codec {
             self.held.len() - 1
         });
         let add = |total: &mut u64, amount: usize| *total = total.wrapping_add_signed(change * amount as i64);
-        add(&mut self.held[at].1, 1);
+        let plain_bytes = compression::plain_length(compressed);
+        add(&mut self.held[at].1, plain_bytes);
         add(&mut self.stats.keys, 1);
         add(&mut self.stats.stored_bytes, compressed.len());
-        add(&mut self.stats.plain_bytes, compression::plain_length(compressed));
+        add(&mut self.stats.plain_bytes, plain_bytes);
+    }
+
+    pub fn report(&self) -> CompressionStats {
+        let outdated = self.held.iter().filter(|(it, _)| self.compressor.is_replaced(it));
+        CompressionStats { outdated_bytes: outdated.map(|(_, bytes)| bytes).sum(), ..self.stats }
     }
 
     pub fn drop_unused_dictionaries(&mut self) {
-        self.held.retain(|(_, count)| *count > 0);
+        self.held.retain(|(_, bytes)| *bytes > 0);
     }
 
     pub fn decompress(&self, compressed: &[u8]) -> Option<Vec<u8>> {

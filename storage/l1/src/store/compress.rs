@@ -62,7 +62,7 @@ impl Store {
 
     /// The compressed values.
     pub fn compression_stats(&self) -> CompressionStats {
-        self.codec.as_ref().map(|codec| codec.stats).unwrap_or_default()
+        self.codec.as_ref().map(|codec| codec.report()).unwrap_or_default()
     }
 
     /// True while plain values wait to be compressed.
