@@ -153,6 +153,7 @@ impl Importer {
         for line in included::lines(path, files)? {
             importer.take(line);
         }
+        importer.override_included_users(path);
         importer.resolve_users();
         importer.resolve_listeners();
         importer.resolve_paths();
@@ -302,6 +303,27 @@ impl Importer {
         }
         self.users.push((self.location.clone(), format!("user {}\n", args.join(" "))));
         Ok(())
+    }
+
+    /// Lets a user in the file at `path` replace one from an earlier include. `user NAME reset` deletes that user.
+    fn override_included_users(&mut self, path: &Path) {
+        let own = format!("{}:", path.display());
+        let mut included = std::collections::BTreeSet::new();
+        for (location, line) in std::mem::take(&mut self.users) {
+            let name = line.split_whitespace().nth(1).unwrap_or_default();
+            if !location.starts_with(&own) {
+                included.insert(name.to_owned());
+            } else if included.remove(name) {
+                self.users.retain(|(_, earlier)| earlier.split_whitespace().nth(1) != Some(name));
+                self.location.clone_from(&location);
+                self.remark(InvalidValue::new("an included file also defines this user", "this line overrides it"));
+                // Without a line, the default user would admit everyone.
+                if name != "default" && line == format!("user {name} reset\n") {
+                    continue;
+                }
+            }
+            self.users.push((location, line));
+        }
     }
 
     /// Converts the users, with their passwords replaced by hashes.

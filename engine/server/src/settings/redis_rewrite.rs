@@ -3,10 +3,14 @@
 //! The lines of a changed setting move to the end, where they also override included files. All others keep their
 //! bytes, including the directives that Pinion ignores.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
+use cache::Users;
+use cache::config::Kind;
+
 use super::table::{RENAME_COMMAND, Setting};
-use super::users::USER;
+use super::users::{USER, UserLines, UserList};
 use super::{FIXED_VALUE, Files, NO_EFFECT, Settings, import, redis_conf};
 
 /// Redis's marker, written once before the settings that CONFIG REWRITE appends.
@@ -20,20 +24,14 @@ pub(super) fn rewritten(
     settings: &Settings,
     files: &Files<'_>,
 ) -> Result<Vec<u8>, String> {
-    let changed = differences(path, content, settings, files)?;
-    let mut old = redis_conf::directives(content).map_err(|malformed| malformed.invalid.reason)?;
-    old.retain(|line| Setting::find(&line.name).is_some_and(|found| changed.iter().any(|it| it.name == found.name)));
-    let lines = content.split_inclusive(|byte| *byte == b'\n').zip(1..);
-    let mut new =
-        Vec::from_iter(lines.filter(|(_, at)| old.iter().all(|it| it.line != *at)).flat_map(|it| it.0).copied());
-    for setting in changed {
-        new.extend((!new.ends_with(b"\n")).then_some(b'\n'));
-        if !String::from_utf8_lossy(&new).contains(MARK) {
-            new.extend(format!("{MARK}\n").bytes());
-        }
-        for value in values(setting, &(setting.show)(settings)) {
-            new.extend(format!("{} {value}\n", setting.name).bytes());
-        }
+    let mut new = content.to_vec();
+    for setting in differences(path, content, settings, files)?.into_iter().filter(|setting| setting.name != USER) {
+        new = replaced(&new, setting.name, &(setting.show)(settings))?;
+    }
+    // Users come last, because their meaning depends on `requirepass` and `acl-pubsub-default`.
+    if loaded(path, &new, files)?.user != settings.user {
+        let included = loaded(path, &replaced(&new, USER, "")?, files)?.user;
+        new = replaced(&new, USER, &own_users(settings, &included))?;
     }
     // These are read back in another form.
     let is_exact = |name| ![USER, OUTPUT_LIMITS].contains(&name) && !import::PATHS.contains(&name);
@@ -45,6 +43,39 @@ pub(super) fn rewritten(
     }
 }
 
+/// Removes the lines of a setting, and appends those for its new value.
+fn replaced(content: &[u8], name: &str, shown: &str) -> Result<Vec<u8>, String> {
+    let mut old = redis_conf::directives(content).map_err(|malformed| malformed.invalid.reason)?;
+    old.retain(|line| Setting::find(&line.name).is_some_and(|found| found.name == name));
+    let lines = content.split_inclusive(|byte| *byte == b'\n').zip(1..);
+    let mut new =
+        Vec::from_iter(lines.filter(|(_, at)| old.iter().all(|it| it.line != *at)).flat_map(|it| it.0).copied());
+    new.extend((!new.ends_with(b"\n")).then_some(b'\n'));
+    if !String::from_utf8_lossy(&new).contains(MARK) {
+        new.extend(format!("{MARK}\n").bytes());
+    }
+    for value in values(Setting::find(name).expect("the name is that of a setting"), shown) {
+        new.extend(format!("{name} {value}\n").bytes());
+    }
+    Ok(new)
+}
+
+/// The lines that turn the users of the included files into those of `settings`.
+fn own_users(settings: &Settings, included: &UserLines) -> String {
+    let texts = [UserList.show(&settings.user), UserList.show(included)];
+    let [current, included] = texts.each_ref().map(|text| BTreeSet::from_iter(text.lines()));
+    let [current_names, included_names] =
+        texts.each_ref().map(|text| BTreeSet::from_iter(text.lines().filter_map(|line| line.split(' ').next())));
+    let mut lines = Vec::from_iter(current.difference(&included).map(|line| format!("user {line}")));
+    for name in included_names.difference(&current_names) {
+        match *name {
+            "default" => lines.extend(Users::default().with_default(settings.requirepass.expose()).lines()),
+            _ => lines.push(format!("user {name} reset")),
+        }
+    }
+    UserList.show(&UserLines::of(&lines))
+}
+
 /// The settings that would differ after a start from `content`.
 fn differences(
     path: &Path,
@@ -52,13 +83,19 @@ fn differences(
     settings: &Settings,
     files: &Files<'_>,
 ) -> Result<Vec<&'static Setting>, String> {
+    let loaded = loaded(path, content, files)?;
+    let effective = Settings::by_group().filter(|setting| ![FIXED_VALUE, NO_EFFECT].contains(&setting.group));
+    Ok(effective.filter(|setting| (setting.show)(&loaded) != (setting.show)(settings)).collect())
+}
+
+/// The settings after a start from `content`.
+fn loaded(path: &Path, content: &[u8], files: &Files<'_>) -> Result<Settings, String> {
     let read = |named: &Path| if named == path { Ok(content.to_vec()) } else { (files.read)(named) };
     let mut loaded = Settings::default();
     for entry in import::entries(path, &Files { read: &read, ..*files }).map_err(|error| error.to_string())?.0 {
         (entry.setting.put)(&mut loaded, &entry.text).map_err(|invalid| invalid.reason)?;
     }
-    let effective = Settings::by_group().filter(|setting| ![FIXED_VALUE, NO_EFFECT].contains(&setting.group));
-    Ok(effective.filter(|setting| (setting.show)(&loaded) != (setting.show)(settings)).collect())
+    Ok(loaded)
 }
 
 /// The arguments of each line that a setting needs.

@@ -151,3 +151,30 @@ fn help_and_version_work_among_other_arguments() {
         assert!(code == 0 && text.contains(expected), "{args:?}: {text}{error}");
     }
 }
+
+#[test]
+fn rewrite_saves_changes_of_included_users() {
+    let directory = tempfile::tempdir().unwrap();
+    let [file, included] = ["redis.conf", "users.conf"].map(|name| directory.path().join(name));
+    fs::write(&file, format!("bind 127.0.0.1\nsave \"\"\nrequirepass a\ninclude {}\n", path_text(&included))).unwrap();
+    fs::write(included, "user app on >old +get\nuser unchanged on\nuser default on >a ~* &* +@all -keys\n").unwrap();
+    let mut users = None;
+    for change in [
+        "ACL SETUSER other on",
+        "ACL SETUSER app resetpass >new",
+        "ACL DELUSER app",
+        "ACL SETUSER default +@all",
+        "CONFIG SET requirepass b",
+        "ACL SETUSER app",
+        "PING",
+    ] {
+        let server = Server::start(&[path_text(&file)]);
+        let mut client = server.client();
+        assert!(["AUTH a", "AUTH b"].iter().any(|login| run(&mut client, login) == "ok"));
+        users.inspect(|users: &String| assert_eq!(*users, run(&mut client, "ACL LIST"), "before {change}"));
+        run(&mut client, change);
+        assert_eq!(run(&mut client, "CONFIG REWRITE"), "ok", "{change}");
+        users = Some(run(&mut client, "ACL LIST"));
+    }
+    assert!(!fs::read_to_string(&file).unwrap().contains("unchanged"));
+}
