@@ -90,6 +90,9 @@ impl Cache {
         match &mut attachment.0 {
             Content::Script(user) => {
                 self.scripts.caller = Some(ScriptCaller { user: user.clone(), tracks_reads: caller.tracks_reads });
+                if !self.scripts.has_slow_script() {
+                    self.scripts.is_caller_on_tls_port = caller.is_tls_port;
+                }
                 let outcome = self.execute_script_for(caller, prepared, request, reply);
                 self.scripts.caller = None;
                 outcome

@@ -55,6 +55,8 @@ pub struct Scripts {
     pub(crate) awaits_lock: bool,
     /// The client of the script that is about to start, if it is on another core.
     pub(crate) caller: Option<ScriptCaller>,
+    /// The client of the last script from another core has connected to a TLS port.
+    pub(crate) is_caller_on_tls_port: bool,
     /// The script that has yielded, if any.
     pub(crate) slow: Option<Box<SlowScript>>,
     /// The reply of a finished slow script, until its client takes it.

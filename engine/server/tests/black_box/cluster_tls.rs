@@ -95,6 +95,13 @@ fn clients_are_sent_to_the_kind_of_port_that_they_came_by() {
     wait_until(&moved, || other.call(["GET", "k2"]).is_err_and(|error| error.to_string() == moved));
     let slots = format!("{:?}", other.call(["CLUSTER", "SLOTS"]).unwrap());
     assert!(slots.contains(&format!("({tls_port})")), "{slots}");
+    // The keys send the script to different cores.
+    let mut owner = Connection::new(open(tls_port, &files));
+    for key in ["a", "b", "c", "d", "e", "f", "g", "h"].repeat(2) {
+        let script = ["EVAL", "return redis.call('cluster', 'slots')", "1", key];
+        let slots = || format!("{:?}", owner.call(script));
+        testkit::wait_for_text("the script's slots", slots, |slots| slots.contains(&format!("({tls_port})")));
+    }
     wait_until("the first node knows both", || {
         let nodes: String = query(&mut plain, "CLUSTER NODES");
         [both.port, other_port].iter().all(|port| nodes.contains(&format!(":{port}@")))

@@ -65,11 +65,13 @@ impl Topology {
     /// to.
     fn new(cache: &Cache, client: ClientIndex) -> Result<Topology, CommandError> {
         require_cluster(cache)?;
+        // A script's client may be on another core.
+        let origin = cache.clients.by_id(cache.clients.acting_id(client)).map(|it| cache.clients.get(it).origin());
         let ip = cache.settings.cluster_announce_ip.map(|ip| ip.to_string());
-        let ip = ip.or_else(|| cache.clients.get(client).origin().local_ip()).unwrap_or_default();
+        let ip = ip.or_else(|| origin?.local_ip()).unwrap_or_default();
         let hostname = cache.settings.cluster_announce_hostname.clone();
         let preferred = cache.settings.cluster_preferred_endpoint_type;
-        let is_tls_port = cache.clients.get(client).origin().is_tls_port;
+        let is_tls_port = origin.map_or(cache.scripts.is_caller_on_tls_port, |origin| origin.is_tls_port);
         let Some(membership) = &cache.cluster.membership else {
             let nodes = cache.shards.all_cores().iter().map(|core| core_node(cache, core, &ip, &hostname)).collect();
             let own = node_id(cache, cache.shards.core());
