@@ -58,9 +58,8 @@ pub use config::{CacheSettings, Config, SavePoint};
 pub use copies::Grants;
 pub use dispatch::{
     Attachment, Cache, CacheOptions, Caller, ClientResources, CoreTask, Dataset, Effect, FanOut, HeldCommands, Job,
-    JobState, LoadOutcome, LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, PreviousPause,
-    RemoteReply, ReplyMerge, Reroute, Round, RoundBuilder, RoundEntry, SCRIPT_QUEUE, ScriptState, TaskResult,
-    shard_count,
+    JobState, LoadOutcome, LoadedItem, LongReply, MESSAGE_SLOT, Outcome, PartialValue, Prepared, RemoteReply,
+    ReplyMerge, Reroute, Round, RoundBuilder, RoundEntry, SCRIPT_QUEUE, ScriptState, TaskResult, shard_count,
 };
 pub use item::{Class, Key, Keyspace};
 pub use keyspace::{

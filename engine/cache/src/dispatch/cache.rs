@@ -60,7 +60,9 @@ pub struct Cache {
     /// Peak memory use over all samples, in bytes.
     pub(crate) used_bytes_max: u64,
     pub(crate) config: Box<dyn Config>,
+    /// The pause in effect; see `refresh_pause`.
     pub(crate) pause: Option<Pause>,
+    pub(crate) client_pause: Option<Pause>,
     pub(crate) wakes: u64,
     pub(crate) wake_at_us: Option<u64>,
     pub(crate) blocked: BlockedClients,

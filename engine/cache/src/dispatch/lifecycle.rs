@@ -92,6 +92,7 @@ impl Cache {
             server_info: ServerInfo::default(),
             config: options.config,
             pause: None,
+            client_pause: None,
             wakes: 0,
             wake_at_us: None,
             blocked: BlockedClients::default(),

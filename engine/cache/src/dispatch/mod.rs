@@ -100,7 +100,6 @@ pub(crate) use self::prepared::{Context, Lookup};
 pub use self::prepared::{Outcome, Prepared};
 pub use self::proxy::RemoteReply;
 pub use self::round::{MESSAGE_SLOT, Round, RoundBuilder, RoundEntry};
-pub use self::saves::PreviousPause;
 pub use self::script::slow::{SCRIPT_QUEUE, ScriptState};
 
 pub use self::steps::LongReply;

@@ -35,8 +35,8 @@ impl Cache {
 
     /// Pauses writes on this core until the failover ends.
     pub(crate) fn pause_for_failover(&mut self) {
-        self.pause(u64::MAX, false);
         self.replication.is_paused_for_failover = true;
+        self.refresh_pause();
     }
 
     /// Sets or clears the primary. Requires all shards, and no request in flight.
@@ -64,7 +64,7 @@ impl Cache {
     /// Applies a failover's role change: replicate `primary`, or become a primary again if it is `None`. Requires all
     /// shards.
     pub fn apply_failover_role(&mut self, primary: Option<Primary>) {
-        if primary.is_some() && !self.primary_role.is_failing_over() {
+        if !self.primary_role.is_failing_over() {
             // The failover was aborted in the meantime.
             return;
         }
@@ -134,7 +134,10 @@ pub(super) fn sample(cache: &mut Cache) {
     }
     if cache.replication.is_paused_for_failover && !cache.primary_role.is_failing_over() {
         cache.replication.is_paused_for_failover = false;
-        cache.unpause();
+        cache.refresh_pause();
+        if cache.is_replica() {
+            blocking::unblock_writers(cache);
+        }
     }
     admission::refresh_write_error(cache);
     admission::refresh_staleness(cache);
@@ -195,7 +198,8 @@ pub(super) fn refresh(cache: &mut Cache) {
     let policy = eviction_policy(cache);
     cache.shards.memory_mut().set_policy(policy);
     apply_memory_limit(cache);
-    if is_replica {
+    // A FAILOVER can still fail, so `sample` unblocks the clients when it ends.
+    if is_replica && !cache.replication.is_paused_for_failover {
         blocking::unblock_writers(cache);
     }
     if !is_replica && let Some(primary) = cache.replication.primary.take() {

@@ -1,8 +1,8 @@
-//! Starts snapshots, prepares for an AOF replay, and pauses writes for a shutdown.
+//! Starts snapshots, and prepares for an AOF replay or a shutdown.
 
 use keyspace::{Busy, SsdPart, rdb};
 
-use crate::dispatch::{Cache, Pause, role};
+use crate::dispatch::{Cache, role};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::persistence::{BackupScope, BackupSnapshot};
@@ -91,26 +91,6 @@ impl Cache {
         }
     }
 
-    /// Holds writes on this core until `resume_after_shutdown`. A replica keeps applying its primary's stream.
-    pub fn pause_for_shutdown(&mut self) -> PreviousPause {
-        let earlier = PreviousPause(self.pause);
-        if !self.is_replica() {
-            self.pause(u64::MAX, false);
-        }
-        earlier
-    }
-
-    /// Ends the pause of a cancelled shutdown. A pause from CLIENT PAUSE or FAILOVER continues.
-    pub fn resume_after_shutdown(&mut self, PreviousPause(earlier): PreviousPause) {
-        self.unpause();
-        if let Some(pause) = earlier.filter(|pause| pause.until_us != u64::MAX) {
-            self.pause(pause.until_us, pause.all);
-        }
-        if self.replication.is_paused_for_failover {
-            self.pause(u64::MAX, false);
-        }
-    }
-
     /// Asks the replicas to acknowledge all writes so far, and returns counters of those that have. `None` while no
     /// replica receives writes.
     pub fn request_acks_for_shutdown(&mut self) -> Option<AckCounts> {
@@ -164,7 +144,3 @@ fn note_backup_snapshot(cache: &mut Cache, number: u64, scope: BackupScope, is_t
         omitted_keys,
     });
 }
-
-/// The pause that was active before a shutdown paused writes.
-#[derive(Clone, Copy, Debug)]
-pub struct PreviousPause(Option<Pause>);

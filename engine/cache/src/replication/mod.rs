@@ -27,6 +27,8 @@ pub struct Replication {
     pub(crate) journal_events: Vec<JournalEvent>,
     /// Writes are paused until a failover ends.
     pub(crate) is_paused_for_failover: bool,
+    /// Writes are paused while a shutdown waits for replicas.
+    pub(crate) is_paused_for_shutdown: bool,
     /// The primary's connection.
     pub(crate) primary: Option<ClientIndex>,
     /// The former primary's connection, from a promotion until it is closed.

@@ -62,7 +62,8 @@ pub struct ReplicaLinkStats {
     /// The stream position that the dataset matches exactly, and the database selected there. `None` while commands are
     /// in flight, or if it is unknown.
     pub applied: Option<(StreamPosition, u64)>,
-    /// Identifies the current connection: offsets of different connections may belong to different streams.
+    /// Identifies the current connection: offsets of different connections may belong to different streams. 0 until
+    /// this replica has synced for the first time.
     pub link_number: u64,
     /// The offset up to which the stream is synced to this server's append-only file; 0: none.
     pub fsynced_offset: u64,
@@ -241,8 +242,9 @@ impl ReplicaRole {
         self.0.must_halt.store(false, Ordering::Release);
         // Keep the offset when switching primaries: the data stays until the new primary replaces it, and a failover
         // compares the replicas' offsets to choose the next primary.
-        let offset = if primary.is_some() { self.lock().offset } else { 0 };
-        *self.lock() = ReplicaLinkStats { primary, offset, ..ReplicaLinkStats::default() };
+        let ReplicaLinkStats { offset, link_number, .. } =
+            if primary.is_some() { self.stats() } else { ReplicaLinkStats::default() };
+        *self.lock() = ReplicaLinkStats { primary, offset, link_number, ..ReplicaLinkStats::default() };
         if let Some(interrupt) = interrupt.take() {
             interrupt();
         }
@@ -275,7 +277,7 @@ impl ReplicaRole {
     }
 
     /// Closes the link to the primary.
-    pub(crate) fn interrupt(&self) {
+    fn interrupt(&self) {
         let interrupt = self.lock_target().1.take();
         interrupt.into_iter().for_each(|interrupt| interrupt());
     }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use cache::{AckCounts, AofFlush, Clustering, PreviousPause};
+use cache::{AckCounts, AofFlush, Clustering};
 
 use crate::reactor::cluster::connect::Proposal;
 use crate::reactor::core::{Core, ShutdownRequest};
@@ -82,7 +82,7 @@ struct ReplicaWait {
 pub struct Participant {
     /// The value of `State::cancellations` when this core joined the shutdown.
     cancellations: u64,
-    earlier_pause: Option<PreviousPause>,
+    has_paused: bool,
 }
 
 /// The settings that affect a shutdown, copied so that no lock is held during a step.
@@ -134,8 +134,8 @@ impl Shutdown {
         stop: &AtomicBool,
     ) -> bool {
         let mut state = self.state();
-        if let Some(left) = part.take_if(|part| part.cancellations != state.cancellations) {
-            left.earlier_pause.into_iter().for_each(|earlier| core.cache.resume_after_shutdown(earlier));
+        if part.take_if(|part| part.cancellations != state.cancellations).is_some() {
+            core.cache.set_paused_for_shutdown(false);
             if core.shutdown_request.is_none() {
                 core.reject_shutdown();
             }
@@ -149,15 +149,14 @@ impl Shutdown {
         if !stop.load(Ordering::Relaxed) {
             return false;
         }
-        let part = part.get_or_insert(Participant { cancellations: state.cancellations, earlier_pause: None });
+        let part = part.get_or_insert(Participant { cancellations: state.cancellations, has_paused: false });
         if core.is_first() && !state.advance(core, &ShutdownSettings::of(live)) {
             stop.store(false, Ordering::Relaxed);
         }
         if matches!(state.step, Step::AwaitingReplicas(_)) {
-            // Repeated on every tick, so that CLIENT UNPAUSE cannot lift the pause.
-            let earlier = core.cache.pause_for_shutdown();
-            state.paused_count += usize::from(part.earlier_pause.is_none());
-            part.earlier_pause.get_or_insert(earlier);
+            // Repeated on every tick, because the role can change.
+            core.cache.set_paused_for_shutdown(true);
+            state.paused_count += usize::from(!std::mem::replace(&mut part.has_paused, true));
         }
         matches!(state.step, Step::Ending)
     }

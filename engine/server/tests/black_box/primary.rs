@@ -141,6 +141,101 @@ fn info_reports_a_failover_until_the_replica_has_answered() {
     assert_eq!(run(&mut client, "REPLICAOF NO ONE"), "ok");
 }
 
+const DEMOTED: &[u8] = b"-UNBLOCKED force unblock from blocking operation, instance state changed";
+
+fn with_replica() -> (Server, redis::Connection, Server) {
+    let primary = Server::start(&[]);
+    let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+    let mut client = primary.client();
+    wait_for_info(&mut replica.client(), &["master_link_status:up"]);
+    wait_for_info(&mut client, &["state=online"]);
+    (primary, client, replica)
+}
+
+fn send(server: &Server, command: &str) -> RawConnection {
+    let mut connection = server.connect();
+    exchange(&mut connection, format!("{command}\r\n").as_bytes(), b"");
+    connection
+}
+
+#[test]
+fn a_pause_is_ended_only_by_its_owner() {
+    for [first, last] in [["CLIENT UNPAUSE", "FAILOVER ABORT"], ["FAILOVER ABORT", "CLIENT UNPAUSE"]] {
+        let (primary, mut client, replica) = with_replica();
+        replica.freeze();
+        for command in ["SET n 1", "CLIENT PAUSE 600000 WRITE", "FAILOVER", first] {
+            assert_eq!(run(&mut client, command), "ok");
+        }
+        let mut writer = send(&primary, "INCR n");
+        // Cores look for the end of a failover every 100 ms.
+        run(&mut client, "WAIT 2 300");
+        assert_eq!(testkit::query::<u64>(&mut client, "GET n"), 1, "{first}");
+        assert_eq!(run(&mut client, last), "ok");
+        exchange(&mut writer, b"", b":2\r\n");
+    }
+}
+
+#[test]
+fn failover_abort_restores_the_primary_before_it_replies() {
+    let (primary, mut client, replica) = with_replica();
+    replica.freeze();
+    assert_eq!(run(&mut client, &format!("FAILOVER TO 127.0.0.1 {} FORCE TIMEOUT 50", replica.port)), "ok");
+    wait_for_info(&mut client, &["role:slave"]);
+    exchange(&mut primary.connect(), b"FAILOVER ABORT\r\nSET k 1\r\n", b"+OK\r\n+OK\r\n");
+    replica.signal("-CONT");
+    wait_for_reply(&mut replica.client(), "EXISTS k", |reply| reply == "int(1)");
+}
+
+#[test]
+fn only_a_successful_failover_unblocks_clients() {
+    for fails in [false, true] {
+        let (mut primary, mut client, replica) = with_replica();
+        let mut blocked = ["BLPOP q 0", "WAIT 2 0", "WAITAOF 0 2 0"].map(|command| send(&primary, command));
+        wait_for_info(&mut client, &["blocked_clients:3"]);
+        if fails {
+            run(&mut replica.client(), "CONFIG SET requirepass secret");
+        }
+        assert_eq!(run(&mut client, "FAILOVER"), "ok");
+        if fails {
+            primary.log_line("remains the primary");
+            wait_for_reply(&mut client, "RPUSH q job", |reply| reply == "int(1)");
+            exchange(&mut blocked[0], b"", b"*2\r\n$1\r\nq\r\n$3\r\njob\r\n");
+            wait_for_info(&mut client, &["blocked_clients:2"]);
+        } else {
+            wait_for_reply(&mut replica.client(), "RPUSH q job", |reply| reply == "int(1)");
+            blocked.iter_mut().for_each(|connection| exchange(connection, b"", DEMOTED));
+            wait_for_reply(&mut client, "LLEN q", |reply| reply == "int(1)");
+        }
+    }
+}
+
+#[test]
+fn only_a_replica_with_a_copy_offers_itself_to_sentinel() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let follow = format!("REPLICAOF 127.0.0.1 {}", silent.local_addr().unwrap().port());
+    let (_primary, mut client, replica) = with_replica();
+    let check = |client: &mut redis::Connection, priority: &str, has_synced: bool| {
+        assert_eq!(run(client, &follow), "ok");
+        assert_eq!(testkit::info_field(client, "slave_priority"), priority);
+        assert_eq!(testkit::info_field(client, "master_link_down_since_seconds") != "-1", has_synced);
+    };
+    check(&mut replica.client(), "100", true);
+    check(&mut client, "0", false);
+    assert_eq!([run(&mut client, "REPLICAOF NO ONE"), run(&mut client, "SET k 1")], ["ok", "ok"]);
+    check(&mut client, "100", false);
+}
+
+#[test]
+fn the_loss_of_a_delayed_flush_is_logged() {
+    for command in ["FAILOVER", "SHUTDOWN"] {
+        let (mut primary, _, _replica) = with_replica();
+        exchange(&mut primary.connect_memcached(), b"flush_all 600\r\n", b"OK\r\n");
+        primary.log_line("can cancel it");
+        let _operator = send(&primary, command);
+        primary.log_line("is lost; repeat it");
+    }
+}
+
 /// Neither server may flush its data for a full sync from the other, which would then be empty too.
 #[test]
 fn two_servers_that_replicate_each_other_keep_their_data() {

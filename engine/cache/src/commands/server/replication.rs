@@ -308,7 +308,7 @@ pub(crate) const FAILOVER: Spec = Spec {
     name: "failover",
     arity: -1,
     syntax: "[<target: TO host port [FORCE]>] [ABORT] [TIMEOUT milliseconds]",
-    flags: flag::ADMIN | flag::NOSCRIPT | flag::STALE,
+    flags: flag::ADMIN | flag::NOSCRIPT | flag::STALE | flag::BORROWS_ALL | flag::QUIESCE,
     since: "6.2.0",
     summary: "Hands the primary role to a replica once it has caught up.",
     ..SERVER
@@ -327,9 +327,10 @@ pub(crate) fn failover(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         if !cache.primary_role.is_failing_over() || cache.is_replica() && cache.is_clustered() {
             return Err(CommandError::text("ERR No failover in progress."));
         }
+        if cache.is_replica() {
+            cache.apply_failover_role(None);
+        }
         cache.primary_role.set_failing_over(false);
-        // If this server is a replica by now, its link fails and undoes that.
-        cache.replica_role.interrupt();
         reply.ok();
         return Ok(Outcome::Done);
     }

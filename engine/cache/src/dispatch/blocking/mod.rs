@@ -76,6 +76,8 @@ pub(crate) struct BlockedCommand {
     command: Command,
     request: OwnedRequest,
     condition: BlockCondition,
+    /// It is a write that has blocked on a primary.
+    needs_primary: bool,
     // These fields are atomic because the client's core and the keys' cores race to serve or cancel the command.
     is_claimed: AtomicBool,
     is_recalled: AtomicBool,
@@ -227,6 +229,7 @@ fn register(
         command,
         request,
         condition,
+        needs_primary: command.spec().flags & flag::WRITE != 0 && !cache.is_replica(),
         is_claimed: AtomicBool::new(false),
         is_recalled: AtomicBool::new(false),
         has_hung_up: AtomicBool::new(false),
@@ -509,6 +512,10 @@ fn serve(cache: &mut Cache, blocked: &Arc<BlockedCommand>, fetched: Option<&Arc<
     if blocked.is_claimed.load(Ordering::Acquire) {
         dequeue(cache, blocked);
         return Served::Dequeued;
+    }
+    if blocked.needs_primary && cache.is_replica() {
+        // Its client's core has yet to see that the FAILOVER has ended.
+        return Served::NotYet;
     }
     blocked.request.with(|request| {
         let call = call_of(cache, blocked, request);

@@ -84,8 +84,13 @@ pub(super) fn poll_acks(
 ) -> JobState {
     let now_us = cache.now.mono_us;
     let is_journaled = cache.shards.observers.is_journaled();
+    // A FAILOVER can still fail, and a server that reloads its AOF is a replica without a primary.
+    let is_demoted = cache.is_replica()
+        && !cache.replication.is_paused_for_failover
+        && cache.replica_role.target().primary.is_some();
     let session = cache.clients.get_mut(client);
-    let unblocked = session.was_unblocked();
+    let unblocked =
+        session.was_unblocked().or((is_demoted && !wanted.is_reached(acknowledged)).then_some(UnblockReason::Demoted));
     if !wanted.is_reached(acknowledged)
         && !acknowledged.has_ended()
         && unblocked.is_none()
@@ -100,7 +105,8 @@ pub(super) fn poll_acks(
     }
     session.set_waiting(None);
     match unblocked {
-        Some(UnblockReason::Error | UnblockReason::Demoted | UnblockReason::Moved | UnblockReason::Denied) => {
+        Some(UnblockReason::Demoted) => cache.reply_error(&CommandError::UNBLOCKED_BY_DEMOTION, reply),
+        Some(UnblockReason::Error | UnblockReason::Moved | UnblockReason::Denied) => {
             cache.reply_error(&CommandError::UNBLOCKED, reply);
         }
         Some(UnblockReason::Timeout) | None => wanted.answer(acknowledged, reply),

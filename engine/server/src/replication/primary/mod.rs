@@ -114,6 +114,8 @@ pub struct Propagator {
     last_keep_alive_us: u64,
     last_ping_us: u64,
     last_link_us: u64,
+    /// A restart or failover would cancel a delayed flush, and the log says so.
+    is_flush_at_risk: bool,
     has_ended: Box<dyn Fn() -> bool + Send>,
 }
 
@@ -202,6 +204,7 @@ pub fn create_propagator(
         last_keep_alive_us: 0,
         last_ping_us: 0,
         last_link_us: 0,
+        is_flush_at_risk: false,
         has_ended,
     };
     Ok(PropagatorParts { propagator, core_senders, control_sender, snapshot_channels })
@@ -226,6 +229,7 @@ impl Propagator {
             }
             self.queue.waker.finish_wait();
         }
+        self.check_delayed_flush(Some("is shutting down"));
         // Send the last writes, as far as the sockets take them.
         while self.handle_events() > 0 {}
         self.release(u64::MAX);
@@ -360,6 +364,7 @@ impl Propagator {
             }
             ReplicationEvent::Mark(JournalEvent::Promoted) => self.start_stream_after_promotion(),
             ReplicationEvent::Mark(JournalEvent::Demoted) => {
+                self.check_delayed_flush(Some("is now a replica"));
                 self.publish_position();
                 self.stream.term = 0;
                 let (id, end) = (self.stream.id.clone(), self.stream.backlog.end());
@@ -505,7 +510,28 @@ impl Propagator {
         self.flow.apply_settings(&settings);
         self.queue.barrier.set_memory_limit(self.flow.memory_bytes());
         self.report_disk_failure();
+        self.check_delayed_flush(None);
         self.publish_stats(&settings);
+    }
+
+    /// Warns if replicas or files could outlive a delayed flush, and again at a `change` of this server that lets them.
+    fn check_delayed_flush(&mut self, change: Option<&str>) {
+        let left_s = self.saves.stats().flush_due_ms.unwrap_or(0).saturating_sub(self.now.unix_ms).div_ceil(1000);
+        let settings = self.live.settings();
+        // An SSD tier stores the time of the flush.
+        let has_files = (settings.appendonly || !settings.save.is_empty() || settings.backup_on_shutdown)
+            && settings.l2_path.is_empty();
+        let is_at_risk = left_s > 0 && (has_files || !self.replicas.is_empty());
+        let was_at_risk = std::mem::replace(&mut self.is_flush_at_risk, is_at_risk);
+        match change {
+            Some(change) if is_at_risk => tracing::warn!(
+                "this server {change}, so the flush_all that is due in {left_s} s is lost; repeat it on the primary"
+            ),
+            None if is_at_risk && !was_at_risk => {
+                tracing::warn!("a flush_all is due in {left_s} s, but a restart or failover before then can cancel it")
+            }
+            Some(_) | None => {}
+        }
     }
 
     /// Publishes stats as soon as other replicas are online, so that INFO and FAILOVER know every replica that WAIT has

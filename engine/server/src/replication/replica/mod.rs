@@ -244,7 +244,7 @@ impl ReplicaLink {
         let Err(error) = self.replicate(primary, revision);
         // Undo a failed failover, unless the target may have received PSYNC FAILOVER: it may then already be the
         // primary, so the failover is retried until FAILOVER ABORT.
-        if self.failover_revision == Some(revision) && !(self.may_be_promoted && self.primary_role.is_failing_over()) {
+        if self.failover_revision == Some(revision) && !self.may_be_promoted && self.replica_role.is_current(revision) {
             tracing::warn!("failover to {}:{} failed: this server remains the primary", primary.host, primary.port);
             self.failover_revision = None;
             let _ = self.inboxes[0].send(CoreMessage::SetPrimary(None));
@@ -343,9 +343,6 @@ impl ReplicaLink {
         let stream = handshake::connect(primary, &self.live, self.clustering.as_ref())?;
         let handle = stream.shutdown_handle();
         self.replica_role.interrupt_with(revision, Box::new(move || handle.shutdown()));
-        if self.failover_revision == Some(revision) && !self.primary_role.is_failing_over() {
-            return Err(LinkError::Transient("FAILOVER was aborted".to_owned()));
-        }
         let ip = stream.peer_addr().map_or(String::new(), |address| address.ip().to_canonical().to_string());
         self.replica_role.update_stats(revision, |stats| (stats.ip, stats.has_halted) = (ip, false));
         let mut link =

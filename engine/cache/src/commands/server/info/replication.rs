@@ -7,7 +7,11 @@ use crate::dispatch::Cache;
 use crate::replication::ReplicaStats;
 use crate::stats::Report;
 
-pub(super) fn replication(cache: &Cache, _: &Report, text: &mut String) -> fmt::Result {
+/// How long a replica that has never synced may be promoted with the data that it started with. Sentinel cannot tell
+/// how long its link has been down, so this stands in for Sentinel's default limit.
+const UNSYNCED_SECONDS_MAX: u64 = 300;
+
+pub(super) fn replication(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {
     let link = cache.replica_role.stats();
     fields!(text, "role": if link.primary.is_some() { "slave" } else { "master" });
     let seconds_since = |ms: u64| if ms == 0 { 0 } else { cache.now.unix_ms.saturating_sub(ms) / 1000 };
@@ -21,14 +25,18 @@ pub(super) fn replication(cache: &Cache, _: &Report, text: &mut String) -> fmt::
             "slave_read_repl_offset": link.offset,
             "slave_repl_offset": link.offset,
         );
+        let (has_synced, down_seconds) = (link.link_number > 0, seconds_since(link.down_since_ms));
+        let has_keys = report.databases.iter().any(|database| database.keys > 0) || cache.primary_role.ssd_keys() > 0;
+        // Sentinel never promotes a replica with priority 0. One without the data would then wipe the other copies.
+        let has_copy = !cache.saves.is_loading() && (has_synced || has_keys && down_seconds <= UNSYNCED_SECONDS_MAX);
         if !link.is_connected {
-            fields!(text, "master_link_down_since_seconds": seconds_since(link.down_since_ms));
+            fields!(text, "master_link_down_since_seconds": if has_synced { down_seconds as i64 } else { -1 });
         }
         if let Some(error) = &link.apply_error {
             fields!(text, "replica_apply_error": error);
         }
         fields!(text,
-            "slave_priority": cache.settings.replica_priority,
+            "slave_priority": if has_copy { cache.settings.replica_priority } else { 0 },
             "slave_read_only": u8::from(cache.settings.replica_read_only),
             "replica_announced": u8::from(cache.settings.replica_announced),
         );
