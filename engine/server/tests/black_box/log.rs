@@ -335,6 +335,7 @@ fn key_names_can_be_hidden() {
     for (format, hides, part) in [("text", "no", "hush"), ("text", "yes", "*redacted*"), ("json", "yes", "*redacted*")]
     {
         let flags = ["--dir", path_text(directory.path()), "--log-format", format, "--hide-user-data-from-log", hides];
+        let flags = [&flags[..], &["--save", "900 1"]].concat();
         let log = Server::try_start(testkit::free_port(), &flags).map_or_else(|it| it.stderr, |it| it.wait().2);
         assert!(log.contains(part) && log.contains("hush") == (hides == "no"), "{log}");
         assert!(
