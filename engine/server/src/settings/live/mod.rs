@@ -36,9 +36,7 @@ static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
     Settings::names().filter(|name| ![USER, RENAME_COMMAND].contains(name)).chain(redis_only::names()).collect()
 });
 
-/// Segments and receive buffers are sized at startup, for up to this much memory per core.
-const SIZED_BYTES_MAX: u64 = 2 << 30;
-/// Their sizes suit a limit down to that memory divided by this.
+/// Segments, receive buffers and a grown index suit a limit down to the initial one divided by this.
 const SUITED_DIVISOR: u64 = 4;
 
 /// The warning about a `requirepass` that the cluster's users override.
@@ -138,7 +136,7 @@ impl LiveSettings {
         let acl = Acl::new(users.clone(), settings.requirepass.accepted());
         acl.set_cluster_passwords(cluster_password.accepted());
         let (file_users, (redis_only, failed_reloads)) = (Arc::new(users), Default::default());
-        let suited_bytes_min = settings.maxmemory.min(SIZED_BYTES_MAX * u64::from(settings.threads)) / SUITED_DIVISOR;
+        let suited_bytes_min = settings.maxmemory / SUITED_DIVISOR;
         let state = RwLock::new(State {
             settings,
             requested,
@@ -270,8 +268,8 @@ impl Config for LiveSettings {
         }
         if sets("maxmemory") && settings.maxmemory < self.shared.suited_bytes_min {
             tracing::warn!(
-                "segments and receive buffers were sized at startup for a maxmemory of {} or more: \
-                 fewer keys fit, and the server may exceed the new limit; restart it with that limit",
+                "segments and receive buffers were sized at startup for a maxmemory of {} or more, and the index is \
+                 not compacted: fewer keys may fit, and the server may exceed the new limit; restart with that limit",
                 super::human_bytes(self.shared.suited_bytes_min)
             );
         }
