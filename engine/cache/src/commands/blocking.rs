@@ -429,6 +429,7 @@ mod tests {
                 }
                 rig.switch_to(waiter);
                 assert_eq!(rig.resume(&mut wait).as_deref(), Some(expected), "{command}, {end}");
+                assert_eq!(rig.run("INFO commandstats").contains("failed_calls=1"), expected != "nil", "{end}");
                 rig.check(&[("RPUSH l a", ":1"), ("LLEN l", ":1")]);
             }
         }

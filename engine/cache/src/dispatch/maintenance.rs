@@ -79,7 +79,7 @@ impl Cache {
         let replication_bytes = [replication.input_bytes, replication.output_bytes];
         let commands = self.statistics.commands_processed();
         self.rates.sample(self.now.mono_us, commands, input_bytes, output_bytes, replication_bytes);
-        self.used_bytes_max = self.used_bytes_max.max(self.shards.memory().accounted_bytes());
+        self.used_bytes_max = self.used_bytes_max.max(self.used_bytes());
         if self.shards.take_lost_queue() {
             self.effects.incidents.note(Incident::QueueEvicted, String::new);
         }
@@ -102,6 +102,12 @@ impl Cache {
     /// A breakdown of memory use.
     pub fn usage(&self) -> Usage {
         self.shards.memory().usage()
+    }
+
+    /// This core's part of `used_memory`. Free segments stay resident for new items, but are not in use.
+    pub(super) fn used_bytes(&self) -> u64 {
+        let usage = self.usage();
+        self.shards.memory().accounted_bytes() - usage.segments_retained * usage.segment_bytes
     }
 
     /// Sets the dictionaries that all cores share. Call it before the first command.

@@ -19,7 +19,7 @@ impl Cache {
         // Merged reports take what is process-wide from the first core. The others skip it, because it takes locks.
         let is_first = self.shards.core().index() == 0;
         let (memcache_hits, memcache_misses) = self.memcache.reads();
-        let used_bytes = self.shards.memory().accounted_bytes();
+        let used_bytes = self.used_bytes();
         let [blocked_clients, pubsub_clients, watching_clients] = self.client_counts();
         Report {
             server_info: self.server_info.clone(),
@@ -183,7 +183,7 @@ impl Cache {
             cpu_us: self.server_info.thread_cpu_us,
             handoffs: self.server_info.tick.forwarded_requests,
             is_overloaded: self.server_info.tick.overloaded_cores > 0,
-            used_bytes: self.shards.memory().accounted_bytes(),
+            used_bytes: self.used_bytes(),
             placement: self.server_info.placement,
         }
     }
@@ -205,7 +205,8 @@ impl Cache {
     fn command_report(&self, command: Command) -> Option<CommandReport> {
         let (statistics, index) = (&self.statistics, command.index());
         let (calls, rejected) = (statistics.calls[index], statistics.rejected[index]);
-        (calls + rejected > 0).then(|| CommandReport {
+        // A blocked command can fail on another core than the one that counted its call.
+        (calls + rejected + statistics.failed[index] > 0).then(|| CommandReport {
             command,
             name: command.name(),
             calls,

@@ -12,6 +12,10 @@ fn number(client: &mut Connection, field: &str) -> u64 {
     info_field(client, field).parse().unwrap()
 }
 
+fn accounted_bytes(client: &mut Connection) -> u64 {
+    number(client, "used_memory") + number(client, "pinion_segments_free") * number(client, "pinion_segment_bytes")
+}
+
 fn resident_bytes(server: &Server) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
@@ -29,7 +33,7 @@ fn start(limit_bytes: u64, flags: &[&str]) -> (Server, Connection) {
 /// Waits until the effective limit allows for the resident memory that is not accounted for.
 fn wait_for_limit(client: &mut Connection, limit_bytes: u64) {
     wait_until("the limit follows resident memory", || {
-        let (resident, used) = (number(client, "used_memory_rss"), number(client, "used_memory"));
+        let (resident, used) = (number(client, "used_memory_rss"), accounted_bytes(client));
         resident > 0 && number(client, "pinion_effective_limit_bytes") + resident <= limit_bytes + used + (1 << 19)
     });
 }
@@ -47,6 +51,16 @@ fn push_until_refused(client: &mut Connection, queue: &str) -> u64 {
             return pushed;
         }
     }
+}
+
+#[test]
+fn used_memory_falls_when_keys_are_removed() {
+    let (_server, mut client) = start(LIMIT_BYTES, &[]);
+    let empty_bytes = number(&mut client, "used_memory");
+    run(&mut client, "DEBUG POPULATE 20000 key 1000");
+    assert!(number(&mut client, "used_memory") > empty_bytes + (16 << 20));
+    run(&mut client, "FLUSHALL");
+    wait_until("the memory is free", || number(&mut client, "used_memory") < empty_bytes + (4 << 20));
 }
 
 #[test]
@@ -200,6 +214,6 @@ fn the_gaps_between_the_entries_of_streams_are_closed() {
         bytes > first_bytes / 5 * 4
             && (1..=130 << 20).contains(&number(&mut client, "used_memory_rss"))
             && number(&mut client, "pinion_effective_limit_bytes") + number(&mut client, "used_memory_rss")
-                <= (130 << 20) + number(&mut client, "used_memory")
+                <= (130 << 20) + accounted_bytes(&mut client)
     });
 }

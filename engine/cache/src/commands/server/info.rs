@@ -297,6 +297,7 @@ fn memory(cache: &Cache, report: &Report, text: &mut String) -> fmt::Result {
         "pinion_effective_limit_bytes": usage.effective_limit_bytes,
         "pinion_segment_bytes": usage.segment_bytes,
         "pinion_segments_used": usage.segments_used,
+        "pinion_segments_free": usage.segments_retained,
         "pinion_segments_allowed": usage.segments_allowed,
     );
     Account::ALL.into_iter().try_for_each(|account| {

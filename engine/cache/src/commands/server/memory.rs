@@ -151,7 +151,7 @@ pub(crate) const MEMORY_PURGE: Spec = Spec {
     name: "memory|purge",
     arity: 2,
     tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-    summary: "Has no effect, because free memory is released automatically.",
+    summary: "Has no effect. Free memory stays reserved for new keys, within maxmemory.",
     ..MEMORY
 };
 

@@ -291,6 +291,9 @@ pub(super) fn resume(
         return JobState::Parked;
     }
     remove(cache, client, true);
+    if matches!(unblocked, Some(UnblockReason::Error | UnblockReason::Moved | UnblockReason::Demoted)) {
+        cache.statistics.failed(blocked.command);
+    }
     match unblocked {
         Some(UnblockReason::Demoted) if !is_moved => cache.reply_error(&CommandError::UNBLOCKED_BY_DEMOTION, reply),
         Some(UnblockReason::Error | UnblockReason::Moved | UnblockReason::Demoted) => {
