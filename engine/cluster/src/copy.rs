@@ -100,6 +100,8 @@ pub struct ShardCopy {
     pub donor: Option<(NodeId, Position)>,
     /// Where the earlier terms of this copy ended.
     ends: Vec<Position>,
+    /// The data comes from files without a position, so a replica's files may have been newer.
+    is_from_unknown: bool,
 }
 
 impl ShardCopy {
@@ -107,6 +109,7 @@ impl ShardCopy {
     pub fn note_loaded(&mut self, position: Position, ends: &[Position], is_complete: bool) {
         if !std::mem::replace(&mut self.is_loaded, true) {
             (self.position, self.ends, self.is_complete) = (position, ends.to_vec(), is_complete);
+            self.is_from_unknown = position == Position::UNKNOWN;
         }
     }
 
@@ -134,7 +137,8 @@ impl ShardCopy {
     pub fn follow(&mut self, id: &str, offset: u64, history: &[Position]) {
         let start = Position::in_stream(id, 0).unwrap_or(Position::UNKNOWN);
         if !self.is_writer && (start.term != self.position.term || start.term == 0) {
-            (self.position, self.ends) = (start, history.to_vec());
+            (self.position, self.ends) = (start, history.iter().copied().filter(|end| end.term > 0).collect());
+            self.is_from_unknown = false;
         }
         self.is_complete = false;
         self.advance(start.term, offset);
@@ -156,10 +160,12 @@ impl ShardCopy {
             .then(|| Vec::from_iter(ends.chain([&self.position]).map(Position::to_string)).join(" "))
     }
 
-    /// The end of each term whose writes this node has. Empty unless it is the writer.
+    /// The end of each term whose writes this node has. Empty unless it is the writer. It starts with
+    /// [`Position::UNKNOWN`] if this node began to serve from files without a position.
     pub fn history(&self) -> Vec<Position> {
         let open = Position { offset: u64::MAX, ..self.position };
-        self.ends.iter().copied().chain([open]).filter(|_| self.is_writer).collect()
+        let start = self.is_from_unknown.then_some(Position::UNKNOWN);
+        start.iter().chain(&self.ends).copied().chain([open]).filter(|_| self.is_writer).collect()
     }
 }
 

@@ -10,6 +10,7 @@ use std::process::Command;
 use redis::Connection;
 use testkit::{Server, exchange, free_port, path_text, query, run, wait_for_reply};
 
+use crate::cluster::{Member, join};
 use crate::ctl::ctl;
 use crate::data_files::{AOF, SAVE, startup_error};
 
@@ -101,6 +102,27 @@ fn released_cluster_files_load() {
             }
         }
     }
+}
+
+#[test]
+fn a_replica_sets_its_files_aside_if_neither_they_nor_the_primarys_have_a_position() {
+    let mut members = [(); 2].map(|()| Member::start_with(&SAVE));
+    assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    join(&members);
+    assert_eq!(members[1].ask(&format!("CLUSTER REPLICATE {}", members[0].id())), "ok");
+    members[1].wait_for_reply("INFO replication", |info| info.contains("master_link_status:up"));
+    members.iter().for_each(|member| assert_eq!(member.ask("CLUSTER SAVECONFIG"), "ok"));
+    members.iter_mut().rev().for_each(|member| member.server.kill());
+    for (member, value) in members.iter_mut().zip(["old", "new"]) {
+        // Like 0.2, a standalone server saves no position.
+        let (_server, mut client) = Server::start_in(member.directory.path(), &SAVE);
+        assert_eq!([run(&mut client, &format!("SET k {value}")), run(&mut client, "SAVE")], ["ok", "ok"]);
+    }
+    members.iter_mut().for_each(|member| member.start_again().unwrap());
+    let line = members[1].server.log_line("its data is set aside in");
+    members[1].wait_for_reply("INFO replication", |info| info.contains("master_link_status:up"));
+    let (_server, mut client) = Server::start_in(Path::new(line.split_whitespace().last().unwrap()), &SAVE);
+    assert_eq!(query::<String>(&mut client, "GET k"), "new");
 }
 
 #[test]

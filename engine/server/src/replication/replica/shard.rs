@@ -83,6 +83,8 @@ impl ShardLink {
                 (own.shard == theirs.shard && own.term != theirs.term && !own.is_in(&self.history))
                     .then(|| theirs.epoch())
             }
+            // Neither node's files had a position, so either may have been newer.
+            Some(theirs) if own == Position::UNKNOWN && self.history.contains(&own) => Some(theirs.epoch()),
             _ => {
                 let demotion = state.view.failovers.recent.iter().rfind(|failover| failover.primary == state.own);
                 demotion.filter(|it| it.loss.cause != Cause::Planned && it.epoch > self.synced_epoch).map(|it| it.epoch)
