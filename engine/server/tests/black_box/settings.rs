@@ -100,7 +100,8 @@ fn a_redis_conf_becomes_a_file_that_loads() {
     assert!(remarks.lines().count() == 1 && remarks.contains("redis.conf:10: hz: "), "{remarks}");
     fs::write(&toml, &output.stdout).unwrap();
     let check = run_pinion(&["--check-config", path_text(&toml)]);
-    assert_eq!((check.status.code(), text(&check.stderr).as_str()), (Some(0), ""));
+    let warning = "pinion: rename-command hides FLUSHALL, but INVALIDATE and PINION RESTORE can also remove all keys\n";
+    assert_eq!((check.status.code(), text(&check.stderr).as_str()), (Some(0), warning));
     let server = Server::start(&["--config", path_text(&toml)]);
     let mut stream = server.connect();
     exchange(&mut stream, b"AUTH \"a b\"\r\n", b"+OK\r\n");
