@@ -106,12 +106,7 @@ pub fn load(
     let variables = environment.entries(read_file, &mut warnings)?;
     let defaults = environment.defaults(read_file, &mut warnings)?;
     let from_variables = EnvironmentSecrets::new(environment, defaults.iter().chain(&variables), &entries);
-    let has_save_points = |setting: &Setting, text: &str| setting.name == "save" && !text.is_empty();
-    if let Some((_, given)) = flags.iter().find(|(setting, text)| has_save_points(setting, text))
-        && entries.iter().any(|it| has_save_points(it.setting, &it.text) && it.text != *given)
-    {
-        warnings.push("--save replaces the save points of the configuration file".to_owned());
-    }
+    warnings.extend(save_warning(&flags, &entries));
     let of_flag =
         |(setting, text): (&'static Setting, _)| file::Entry { setting, location: format!("--{}", setting.name), text };
     entries.extend(variables.into_iter().chain(flags.into_iter().map(of_flag)));
@@ -160,6 +155,14 @@ pub fn load(
         Task::HealthCheck => Startup::HealthCheck(Box::new(loaded.settings)),
         Task::Check | Task::CheckOffline => Startup::Check { loaded, is_offline: task == Task::CheckOffline },
     })
+}
+
+/// Redis adds the flag's save points to those of the file.
+fn save_warning(flags: &[(&'static Setting, String)], entries: &[file::Entry]) -> Option<String> {
+    let has_save_points = |setting: &Setting, text: &str| setting.name == "save" && !text.is_empty();
+    let (_, given) = flags.iter().find(|(setting, text)| has_save_points(setting, text))?;
+    let differs = entries.iter().any(|it| has_save_points(it.setting, &it.text) && it.text != *given);
+    differs.then(|| "--save replaces the save points of the configuration file".to_owned())
 }
 
 #[derive(Default)]
