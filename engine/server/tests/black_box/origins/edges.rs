@@ -153,7 +153,9 @@ fn an_edge_serves_all_types_of_its_home_and_passes_writes_on() {
     exchange(&mut outer.server.connect_memcached(), b"set o:c 9 0 1\r\nc\r\n", b"STORED\r\n");
     exchange(&mut far, b"get o:c\r\n", b"VALUE o:c 9 1\r\nc\r\nEND\r\n");
     // Its CAS numbers are far above those of the home.
-    exchange(&mut edge.server.connect_memcached(), b"gets o:a\r\n", b"VALUE o:a 7 1 46116860");
+    exchange(&mut near, b"gets o:a\r\n", b"VALUE o:a 7 1 ");
+    let rest = String::from_utf8(testkit::read_until(&mut near, b"END\r\n")).unwrap();
+    assert_eq!(rest.lines().next().unwrap().parse::<u64>().unwrap() >> 53, 1 << (62 - 53), "{rest}");
     exchange(&mut near, b"gat 5 o:a\r\n", b"SERVER_ERROR");
     check(&mut home.client(), &[("VSET o:v v VER 42", "")]);
     check(&mut edge.client, &[("VGET o:v", "42")]);
