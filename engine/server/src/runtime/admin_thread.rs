@@ -65,6 +65,8 @@ pub struct CoreStats {
     /// The memory use that the core has accounted for, in bytes. The core updates this every millisecond while it is
     /// busy.
     pub accounted_bytes: AtomicU64,
+    /// The part of it in free segments. Written by the core.
+    pub free_bytes: AtomicU64,
     /// The items that the core has evicted. Written by the core.
     pub evicted: AtomicU64,
     /// The NUMA placement of its memory.

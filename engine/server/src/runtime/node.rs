@@ -136,7 +136,10 @@ fn start_health(
             .iter()
             .map(|core| health::CoreUsage {
                 thread: core.thread.load(Ordering::Relaxed),
-                used_bytes: core.accounted_bytes.load(Ordering::Relaxed),
+                used_bytes: core
+                    .accounted_bytes
+                    .load(Ordering::Relaxed)
+                    .saturating_sub(core.free_bytes.load(Ordering::Relaxed)),
                 evicted: core.evicted.load(Ordering::Relaxed),
             })
             .collect()

@@ -422,6 +422,8 @@ fn publish(core: &mut Core, number: usize, cpu: Option<usize>, stats: &HostStats
     if let Some(excess_bytes) = stats.excess() {
         core.cache.shards.memory_mut().feedback(excess_bytes);
     }
+    let usage = core.cache.usage();
+    stats.cores[number].free_bytes.store(usage.segments_retained * usage.segment_bytes, Ordering::Relaxed);
     stats.cores[number].evicted.store(core.cache.shards.removal_counts().evicted, Ordering::Relaxed);
     let facts = core.cache.server_info_mut();
     facts.rss_bytes = resident_bytes;

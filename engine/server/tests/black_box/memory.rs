@@ -55,7 +55,7 @@ fn push_until_refused(client: &mut Connection, queue: &str) -> u64 {
 
 #[test]
 fn used_memory_falls_when_keys_are_removed() {
-    let (_server, mut client) = start(LIMIT_BYTES, &[]);
+    let (_server, mut client) = start(LIMIT_BYTES, &["--enable-debug-command", "yes"]);
     let empty_bytes = number(&mut client, "used_memory");
     run(&mut client, "DEBUG POPULATE 20000 key 1000");
     assert!(number(&mut client, "used_memory") > empty_bytes + (16 << 20));
