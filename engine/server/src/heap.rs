@@ -101,6 +101,15 @@ pub fn return_some() {
     });
 }
 
+/// Keeps glibc from reserving 64 MiB of address space for every thread. Its allocator serves only itself and zstd.
+pub fn limit_glibc_arenas() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the call takes no pointers, and sets one parameter under the allocator's lock.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, 8);
+    }
+}
+
 /// Turns jemalloc's cache of small freed blocks on or off for this thread. Without it, blocks fill the oldest gaps.
 pub fn set_thread_cache(mut is_on: bool) {
     let (name, value) = (c"thread.tcache.enabled".as_ptr(), (&raw mut is_on).cast());

@@ -5,7 +5,7 @@
 use std::panic;
 use std::process::ExitCode;
 
-use server::heap::Heap;
+use server::heap::{self, Heap};
 use server::runtime::process::{self, Failure};
 use server::runtime::start::print_error;
 
@@ -17,6 +17,7 @@ fn main() -> ExitCode {
     if cfg!(panic = "unwind") {
         abort_on_panic();
     }
+    heap::limit_glibc_arenas();
     match process::main() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
