@@ -13,7 +13,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 BUILD = "cargo build --release --workspace --locked"
-BUILD_TESTS = "cargo test --workspace --locked --test black_box --no-run --message-format json-render-diagnostics"
+BUILD_TESTS = "cargo test --workspace --locked --no-run --message-format json-render-diagnostics"
 PROGRAMS = ["pinion", "pinion-bench", "pinion-sim", "pinion-cluster-sim", "pinion-longest-tick"]
 
 
