@@ -28,6 +28,7 @@ use cluster::{
     Change, Grant, Health, Healths, Node, NodeId, Parameters, Report, SharedUser, Supervisor, Timing, UserTable, View,
 };
 use environment::Environment;
+use futures_util::future::BoxFuture;
 use openraft::Raft;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -304,11 +305,14 @@ impl Member {
     ///
     /// # Errors
     /// A one-line message after a fatal disk or network error.
-    pub async fn run(self, orders: mpsc::UnboundedReceiver<Order>) -> Result<(), Error> {
-        let ended = self.participate(orders).await;
-        self.0.has_stopped.store(true, Ordering::Relaxed);
-        self.stop_raft().await;
-        ended
+    pub fn run(self, orders: mpsc::UnboundedReceiver<Order>) -> BoxFuture<'static, Result<(), Error>> {
+        // An `async fn` is compiled in each crate that awaits it, and all of Raft and gRPC with it.
+        Box::pin(async move {
+            let ended = self.participate(orders).await;
+            self.0.has_stopped.store(true, Ordering::Relaxed);
+            self.stop_raft().await;
+            ended
+        })
     }
 
     async fn participate(&self, orders: mpsc::UnboundedReceiver<Order>) -> Result<(), Error> {
