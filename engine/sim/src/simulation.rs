@@ -17,8 +17,9 @@ mod core;
 mod end;
 mod late_epochs;
 mod observe;
+mod trainer;
 
-use cache::compression::{Dictionaries, Samples};
+use cache::compression::Dictionaries;
 use cache::{Cache, CacheOptions, CoreId, MemoryBudget, ReplicaRole, Routing, ScriptCache};
 use mesh::Port;
 use protocol::Protocol;
@@ -34,6 +35,7 @@ use uring::{RingHandle, Socket};
 
 use self::core::SimulatedCore;
 use self::late_epochs::LateEpochs;
+use self::trainer::Trainer;
 use crate::behavior::Behavior;
 use crate::change_log::{ChangeLog, Plant};
 use crate::checker::Checker;
@@ -156,6 +158,7 @@ pub struct Simulation {
     has_resumed_client: bool,
     still: Still,
     late_epochs: Option<LateEpochs>,
+    trainer: Option<Trainer>,
 }
 
 /// When progress was last made.
@@ -246,21 +249,15 @@ fn clients(
     fault_rates: &FaultRates,
     layout: Layout,
     plant: Option<Plant>,
-    dictionaries: &Dictionaries,
-) -> Vec<Client> {
+    dictionaries: Dictionaries,
+) -> (Vec<Client>, Option<Trainer>) {
     let filler = workload::filler(rng, terms.large_bytes_max);
-    if dictionaries.is_on() {
-        // A run writes too little to train a dictionary.
-        let mut samples = Samples::new(b"");
-        (0..100).for_each(|number| samples.push(&filler[number * 10..][..1000]));
-        dictionaries.train(&samples, || true).expect("the values repeat the filler");
-    }
     let client = |number| {
         let behavior = Behavior::random(rng, fault_rates);
         let workload = Workload::new(number, filler.clone(), terms, layout);
         Client::new(number, behavior, workload, terms.password).planted(plant)
     };
-    (0..terms.clients).map(client).collect()
+    ((0..terms.clients).map(client).collect(), Trainer::new(dictionaries, &filler))
 }
 
 impl Simulation {
@@ -310,7 +307,7 @@ impl Simulation {
             SimulatedCore::new(Reactor::new(ring, SimClock(time.clone()), node, listeners()))
         });
         let mut cores: Vec<SimulatedCore> = cores.collect();
-        let clients = clients(&mut rng, &terms, &fault_rates, layout, plant, &dictionaries);
+        let (clients, trainer) = clients(&mut rng, &terms, &fault_rates, layout, plant, dictionaries);
         Simulation {
             late_epochs: (plant == Some(Plant::LateInvalidation)).then(|| LateEpochs::new(&mut cores)),
             cores,
@@ -321,6 +318,7 @@ impl Simulation {
             time,
             rng,
             clients,
+            trainer,
             checker: Checker::new(change_log, layout),
             loads,
             ssds,
@@ -354,6 +352,7 @@ impl Simulation {
 
     /// Runs one step: clients act, time passes, one core runs a tick, and everything that it did is checked.
     fn step(&mut self) -> Result<(), String> {
+        self.trainer.iter_mut().for_each(Trainer::step);
         let mut order: Vec<usize> = (0..self.clients.len()).collect();
         order.shuffle(&mut self.rng);
         for index in order {

@@ -19,7 +19,7 @@ pub struct Samples {
     pub(crate) bytes: Vec<u8>,
     lengths: Vec<usize>,
     /// `Dictionaries::flush_count` when the trainer took them.
-    pub(crate) flush_count: u64,
+    pub flush_count: u64,
 }
 
 /// Prints only the size, since values may be secret.
