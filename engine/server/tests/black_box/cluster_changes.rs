@@ -212,6 +212,20 @@ fn other_nodes_report_a_node_that_is_out_of_memory() {
 }
 
 #[test]
+fn the_used_memory_of_a_node_falls_when_its_keys_are_deleted() {
+    let members = pair(Member::start);
+    let most_mib = |health: &str| {
+        let figures = health.split("used-memory\"'), int(").skip(1);
+        figures.map(|rest| rest[..rest.find(')').unwrap()].parse::<u64>().unwrap() >> 20).max()
+    };
+    let mut client = members[0].server.client();
+    (0..2500).for_each(|number| client.set(number, "x".repeat(30_000)).expect("SET"));
+    members[0].wait_for_reply("CLUSTER HEALTH", |health| most_mib(health) > Some(70));
+    (0..2500).for_each(|number| client.del(number).expect("DEL"));
+    members[0].wait_for_reply("CLUSTER HEALTH", |health| most_mib(health).is_some_and(|mib| mib < 60));
+}
+
+#[test]
 fn a_node_does_not_cache_forwarded_items() {
     let mut members = pair(Member::start);
     let mut items = members[1].server.connect_memcached();
