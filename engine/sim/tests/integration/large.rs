@@ -20,8 +20,8 @@ fn counted() -> u64 {
     work::counted() + ALLOCATION_WORK * testkit::allocation_count()
 }
 
-fn check(core_count: usize) {
-    let mut server = LargeServer::new(core_count, SIZE, METER);
+fn check(core_count: usize, size: Size) {
+    let mut server = LargeServer::new(core_count, size, METER);
     let requests = large::all_requests(&mut server);
     let all: Vec<_> =
         requests.iter().filter_map(|(value_type, request)| server.measure(request, *value_type)).collect();
@@ -35,12 +35,22 @@ fn check(core_count: usize) {
 #[test]
 #[ignore = "slow"]
 fn no_command_causes_a_long_tick() {
-    check(1);
+    // The shape of a value's trees depends on its size.
+    testkit::seeds(1).for_each(|seed| check(1, Size { elements: SIZE.elements + seed as usize % 40_000, ..SIZE }));
 }
 
 #[test]
 fn no_command_causes_a_long_tick_on_another_core() {
-    check(2);
+    check(2, SIZE);
+}
+
+/// Freeing this copy makes it grow at first. `measure` fails if the server then loses its keys.
+#[test]
+fn deleting_the_copy_of_a_stream_evicts_nothing() {
+    let mut server = LargeServer::new(1, Size { elements: 100_000, ..SIZE }, METER);
+    for text in ["COPY a result", "DEL result", "COPY a result", "DEL result", "SET other 1"] {
+        assert!(server.measure(&Request::parse(text), ValueType::Stream).is_some(), "{text}");
+    }
 }
 
 #[test]

@@ -21,8 +21,8 @@ const FREED_AT_ONCE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Default)]
 pub(super) struct Orphans {
     values: Vec<Bytes>,
-    /// Objects being freed incrementally, starting with the last one.
-    objects: Vec<Box<dyn Object>>,
+    /// Objects being freed incrementally, starting with the last one, each with its part of `bytes`.
+    objects: Vec<(Box<dyn Object>, u64)>,
     bytes: u64,
     /// The part of `bytes` that belongs to `values`, and the largest charge among them since there were none.
     value_bytes: u64,
@@ -65,7 +65,7 @@ impl Orphans {
             HeapValue::Object(object) if object.held_bytes() <= FREED_AT_ONCE_BYTES_MAX => return 0,
             HeapValue::Object(object) => {
                 let charge = object.held_bytes() as u64;
-                self.objects.push(object);
+                self.objects.push((object, charge));
                 charge
             }
         };
@@ -75,14 +75,14 @@ impl Orphans {
 
     /// Frees part of an object and returns the bytes freed.
     fn free_some(&mut self) -> u64 {
-        let Some(mut object) = self.objects.pop() else { return 0 };
-        let before = object.held_bytes() as u64;
+        let Some((mut object, before)) = self.objects.pop() else { return 0 };
         if !object.free_some(FREE_STEPS) {
             return before;
         }
-        let after = object.held_bytes() as u64;
-        self.objects.push(object);
-        before.saturating_sub(after)
+        // An object can grow a little while it is freed, when it has to copy a node that it shares with a clone.
+        let after = before.min(object.held_bytes() as u64);
+        self.objects.push((object, after));
+        before - after
     }
 
     /// Frees some orphans that are no longer shared and returns the bytes freed.
@@ -111,6 +111,32 @@ impl Orphans {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Has each of these sizes in turn, from the last to the first.
+    #[derive(Debug)]
+    struct Sizes(Vec<usize>);
+
+    impl Object for Sizes {
+        fn held_bytes(&self) -> usize {
+            self.0.last().copied().unwrap_or(0)
+        }
+
+        fn free_some(&mut self, _: usize) -> bool {
+            self.0.pop().is_some()
+        }
+
+        fn rebox(self: Box<Self>) -> Box<dyn Object> {
+            self
+        }
+    }
+
+    #[test]
+    fn an_object_that_grows_while_it_is_freed_releases_only_its_charge() {
+        let mut orphans = Orphans::default();
+        assert_eq!(orphans.add(HeapValue::Object(Box::new(Sizes(vec![500, 91_000, 90_000, 100_000])))), 100_000);
+        assert_eq!([(); 5].map(|()| orphans.sweep()), [10_000, 0, 89_500, 500, 0]);
+        assert!(orphans.bytes() == 0 && !orphans.has_objects());
+    }
 
     #[test]
     fn a_value_is_charged_until_its_last_reference_drops() {
