@@ -16,6 +16,7 @@
 //! - A core's report lags its growth by at most one unit and one write.
 //! - Quota that a core's buffers have recently used is not spare. Otherwise, each burst would evict that core's items
 //!   and then pass their quota on, and the cores with clients would keep shrinking.
+//! - Growing buffers may take that quota, so data is evicted for the peak of all buffers, not for each core's peak.
 //! - With one core, nothing here does any work.
 
 use super::Memory;
@@ -65,6 +66,8 @@ pub(super) struct Quota {
     /// The recent peak of the memory outside the stores, and when it was reached.
     peak_other_bytes: u64,
     peak_s: u32,
+    /// The least memory outside the stores since its growth last took quota.
+    least_other_bytes: u64,
     /// The cores that hold more memory than this core has left them.
     donors: Vec<usize>,
 }
@@ -86,6 +89,7 @@ impl Quota {
             compared_ms: 0,
             peak_other_bytes: 0,
             peak_s: 0,
+            least_other_bytes: 0,
             donors: Vec::new(),
         }
     }
@@ -199,6 +203,7 @@ impl Memory {
         if self.is_quota_stale() {
             self.refresh_quota();
         }
+        self.cover_buffer_growth();
         let evictable = self.evictable_bytes().saturating_sub(self.pins.bytes);
         let is_large = |memory: &Memory| memory.shortfall_bytes() > evictable / OWN_EVICTION_DIVISOR;
         if self.shortfall_bytes() > 0 && (!self.quota.has_asked || is_large(self)) {
@@ -222,6 +227,17 @@ impl Memory {
             self.quota.has_asked = self.shortfall_bytes() > 0;
         }
         self.report_if_due();
+    }
+
+    /// Takes unused quota for buffers that have grown by more than a unit, including what others keep for a burst.
+    fn cover_buffer_growth(&mut self) {
+        let (bytes, least_bytes) = (self.account.other_bytes, self.quota.least_other_bytes);
+        if bytes <= least_bytes {
+            self.quota.least_other_bytes = bytes;
+        } else if bytes - least_bytes > self.unit_bytes() && self.shortfall_bytes() > 0 {
+            self.quota.least_other_bytes = bytes;
+            self.take_while_short(0, |report| report.needed_bytes);
+        }
     }
 
     /// The periodic part: levels spare quota and eviction pressure between the cores. `oldest_s` is when this core's

@@ -172,3 +172,22 @@ fn a_core_whose_buffers_come_and_go_keeps_its_share() {
     let [with_buffers, without] = usages(&mut rig).map(|usage| usage.charged_bytes);
     assert!(rig.evicted > 10_000 && with_buffers > without * 3 / 4, "{with_buffers} and {without} bytes");
 }
+
+#[test]
+fn buffers_that_move_between_cores_evict_only_once() {
+    let mut rig = Rig::with(MemoryOptions { limit_bytes: 16 << 20, budget: MemoryBudget::new(2), ..Rig::options() });
+    rig.transfer(0);
+    for number in 0..20_000 {
+        rig.put(0, &name(number), known(1_000)).unwrap();
+        rig.maintain_room();
+    }
+    let evicted = [0, 1, 0, 1].map(|core| {
+        let before = rig.evicted;
+        for step in (1..=50).chain([0]) {
+            rig.cores()[core].0.charge(step * 20_000);
+            (0..5).for_each(|_| rig.maintain_room());
+        }
+        rig.evicted - before
+    });
+    assert!(evicted[0] > 700 && evicted[1] + evicted[2] + evicted[3] < evicted[0] / 4, "{evicted:?}");
+}
