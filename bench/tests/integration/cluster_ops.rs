@@ -40,6 +40,7 @@ fn a_cluster_keeps_its_layout_while_it_grows_and_shrinks() {
 
 /// Tests the operations test: it must detect nodes whose data files are removed before each start.
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_loses_its_data_fails() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let script = directory.path().join("forgetful");

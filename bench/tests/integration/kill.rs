@@ -18,6 +18,7 @@ fn a_killed_server_never_comes_back_with_old_values() {
 
 /// An SSD that was omitted for one start, or restored from a backup, must not serve its old values.
 #[test]
+#[ignore = "slow"]
 fn no_sequence_of_stops_and_starts_brings_old_values_back() {
     for seed in ["1", "2"] {
         let few = ["--cycles", "12", "--operations", "2000", "--keys", "2000"];

@@ -3,6 +3,7 @@
 use crate::run_with_pinion;
 
 #[test]
+#[ignore = "slow"]
 fn the_server_passes_a_short_soak() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("summary.json");

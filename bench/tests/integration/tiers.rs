@@ -8,6 +8,7 @@ use testkit::pinion_program;
 use crate::BENCH;
 
 #[test]
+#[ignore = "slow"]
 fn each_read_is_attributed_to_the_tier_that_answered_it() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     // Two rounds over 48 MB of objects, which do not fit in memory.

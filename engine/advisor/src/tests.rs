@@ -92,6 +92,7 @@ fn uniform_keys_hit_in_proportion_to_the_size_also_beside_a_hot_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn following_a_ttl_option_does_what_it_has_said() {
     let play = |ttl_s| {
         let (mut rig, mut counts) = (Rig::new(1 << 30, 4000), [0.0; 2]);

@@ -266,8 +266,7 @@ impl Simulation {
         // The layout and features have their own generator, so they do not change a seed's clients and fault rates.
         let feature_rng = &mut Layout::rng(seed);
         let layout = Layout::random(world, feature_rng);
-        let mut terms = SimSettings::random(&mut rng);
-        let mut fault_rates = FaultRates::of(rng.random());
+        let (mut terms, mut fault_rates) = (SimSettings::random(&mut rng), FaultRates::of(rng.random()));
         layout.adapt(&mut terms, &mut fault_rates, feature_rng);
         choose_commands(&mut terms, seed, plant, feature_rng);
         trace::line(|| format!("{layout:?}\n{terms:?}\n{fault_rates:?}"));

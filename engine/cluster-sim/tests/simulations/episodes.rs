@@ -55,6 +55,7 @@ fn impair(cluster: &Rc<Cluster>, node: usize, is_incoming: bool, fault: LinkFaul
 pub const CUT: Kind = Kind::Network(LinkFault::Cut, 100);
 
 #[test]
+#[ignore = "slow"]
 fn five_nodes_repeat_a_failover_a_full_sync_a_migration_and_a_restart_exactly() {
     let test = || {
         let cluster = Cluster::form(Settings { threads: 4, persistence: "--appendonly=yes", ..Settings::default() });

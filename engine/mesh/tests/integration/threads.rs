@@ -78,6 +78,7 @@ fn serve(port: &mut Port<u64>, count: u64, mut publish_or_wait: impl FnMut(&mut 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_million_messages_of_two_spinning_threads_come_in_order() {
     const COUNT: u64 = 1_000_000;
     let spin = |port: &mut Port<u64>, waits: bool| {

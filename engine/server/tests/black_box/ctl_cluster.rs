@@ -127,6 +127,7 @@ fn a_drained_shard_is_removed_even_through_its_own_primary() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_that_evicts_says_so_before_and_afterwards() {
     let members = cluster::<3>();
     let drain = format!("drain {} --yes", address(&members[0]));

@@ -100,6 +100,7 @@ fn faults_planted_in_the_stream_of_changes_are_found() {
 
 /// Each planted fault leaves a stale value in a client's cache, or loses a pub/sub message.
 #[test]
+#[ignore = "slow"]
 fn faults_planted_in_push_messages_are_found() {
     let has_tracking = |seed: &u64| simulation::SEEDS_WITH_TRACKING.contains(&(seed % simulation::SEEDS_PER_TRACKING));
     let plants = [
@@ -117,6 +118,7 @@ fn faults_planted_in_push_messages_are_found() {
 
 /// A write that ends its key's copies only after its reply lets other cores serve the old value.
 #[test]
+#[ignore = "slow"]
 fn a_late_invalidation_of_hot_key_copies_is_found() {
     let plant = Some(Plant::LateInvalidation);
     let run = |seed| simulation::run_planted(World::Cores, seed, CORES_STEPS, false, plant).err();

@@ -1,6 +1,6 @@
 //! Recounts all stores and compares the result with the accounts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::log::{ChainId, Location};
 use crate::memory::Memory;
@@ -28,6 +28,12 @@ pub(super) fn audit(memory: &Memory, stores: &[Store]) {
 /// Recounts the log and returns its segments.
 fn audit_log(store: &Store, chain_bytes: &mut [u64], heap_bytes: &mut u64) -> u64 {
     let (mut segments, mut records, mut stubs) = (0, 0, 0);
+    let mut entry_counts = BTreeMap::new();
+    for keyspace in store.keyspace_numbers() {
+        for (_, location) in store.entries(keyspace) {
+            *entry_counts.entry((keyspace.0, location.segment.0, location.unit)).or_insert(0) += 1;
+        }
+    }
     for number in store.log.numbers() {
         segments += 1;
         let segment = store.log.segment(number).clone();
@@ -47,8 +53,8 @@ fn audit_log(store: &Store, chain_bytes: &mut [u64], heap_bytes: &mut u64) -> u6
             stubs += usize::from(record.kind().is_stub());
             if !store.is_cleared(record.keyspace(), segment.serial) {
                 records += 1;
-                let matched = store.entries(record.keyspace()).into_iter().filter(|(_, matched)| *matched == location);
-                assert_eq!(matched.count(), 1, "a live record has one entry");
+                let count = entry_counts.get(&(record.keyspace().0, number.0, location.unit));
+                assert_eq!(count, Some(&1), "a live record has one entry");
             }
         }
         assert_eq!(live, segment.live_bytes as usize, "live bytes of a segment");
