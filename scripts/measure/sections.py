@@ -33,7 +33,7 @@ Rounds = dict[str, list[float]]
 def setup(run: Run) -> str:
     def version(program: str) -> str:
         output = subprocess.run([program, "--version"], capture_output=True, text=True).stdout
-        return " ".join([program, *re.findall(r"\d+\.\d+\.\d+", output)[:1]])
+        return " ".join([program, *re.findall(r"\d+\.\d+\.\d+", output)[:1]]).replace("255.255.255", "from source")
 
     commit = run.directory / "commit"
     models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [platform.machine()]
@@ -174,7 +174,7 @@ def ssd(run: Run) -> str:
 
 
 def staleness(run: Run) -> str:
-    run.text("staleness", "pinion-bench staleness --runs 12 --svg staleness.svg")
+    run.text("staleness", "pinion-bench staleness --runs 36 --svg staleness.svg")
     return "![The share of stale reads for each kind of cache](../images/staleness.svg)"
 
 
