@@ -92,10 +92,10 @@ pub use spec::{Command, StatsNeeded};
 pub use ssd::DiskFetches;
 pub use stats::{
     BATCH_SIZES, Cause, CauseTimes, CommandLogEntry, CommandReport, ConnectionCounters, CoreReport, Cost,
-    DURATION_BUCKETS, DatabaseReport, DiskCounters, DurationBuckets, Durations, HotAlert, HotKey, HotReport, Incident,
-    IncidentSummary, Incidents, KeyReport, LATE_US, LateCommand, PINION_VERSION, Placement, PublishedStatus,
-    REDIS_VERSION, Report, ResourceUsage, SCALAR_METRICS, ScalarMetric, ServerInfo, Stopwatch, TickCounters,
-    TrackingReport, duration_bucket,
+    DURATION_BUCKETS, DatabaseReport, DiskCounters, DurationBuckets, DurationCounts, Durations, HotAlert, HotKey,
+    HotReport, Incident, IncidentSummary, Incidents, KeyReport, LATE_US, LateCommand, PINION_VERSION, Placement,
+    PublishedStatus, REDIS_VERSION, Report, ResourceUsage, SCALAR_METRICS, ScalarMetric, ServerInfo, Stopwatch,
+    TickCounters, TrackingReport, duration_bucket,
 };
 pub use text::classes::EventClasses;
 pub use time::Now;

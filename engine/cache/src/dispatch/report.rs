@@ -7,7 +7,7 @@ use crate::dispatch::{Cache, Outcome, blocking};
 use crate::error::CommandError;
 use crate::spec::Command;
 use crate::stats::{
-    CommandReport, CoreReport, DatabaseReport, Durations, HOT_RATES_MAX, KeyReport, LogKind, PersistenceReport,
+    CommandReport, CoreReport, DatabaseReport, DurationCounts, HOT_RATES_MAX, KeyReport, LogKind, PersistenceReport,
     ReplicationReport, Report,
 };
 
@@ -102,9 +102,9 @@ impl Cache {
     }
 
     /// The latency histograms of the commands that `wants` selects.
-    pub(crate) fn durations(&self, wants: impl Fn(Command) -> bool) -> Vec<(Command, Durations)> {
+    pub(crate) fn durations(&self, wants: impl Fn(Command) -> bool) -> Vec<(Command, DurationCounts)> {
         let all = Command::all().iter().zip(&self.statistics.durations).filter(|(command, _)| wants(**command));
-        all.filter_map(|(command, durations)| Some((*command, Durations::clone(durations.as_deref()?)))).collect()
+        all.filter_map(|(command, durations)| Some((*command, durations.as_deref()?.counts()))).collect()
     }
 
     /// Runs `finish` with the merged report of all cores.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use keyspace::TierReport;
 use l1::Usage;
 
-use super::{CommandReport, DatabaseReport, Durations, HOT_RATES_MAX, Report};
+use super::{CommandReport, DatabaseReport, DurationCounts, HOT_RATES_MAX, Report};
 use crate::spec::Command;
 
 impl Report {
@@ -59,7 +59,7 @@ pub(super) fn errors(total: &mut Vec<(String, u64)>, more: &[(String, u64)]) {
     total.extend(by_code);
 }
 
-pub(super) fn durations(total: &mut Vec<(Command, Durations)>, more: &[(Command, Durations)]) {
+pub(super) fn durations(total: &mut Vec<(Command, DurationCounts)>, more: &[(Command, DurationCounts)]) {
     for (command, durations) in more {
         match total.iter_mut().find(|(known, _)| known == command) {
             Some((_, known)) => known.add(durations),

@@ -20,7 +20,7 @@ mod timing;
 pub(crate) use commandlog::{CommandLog, LOG_CORE, LogKind, is_secret};
 pub use commandlog::{CommandLogEntry, LoggedRequest};
 pub use durations::duration_bucket;
-pub use durations::{DURATION_BUCKETS, DurationBuckets, Durations};
+pub use durations::{DURATION_BUCKETS, DurationBuckets, DurationCounts, Durations};
 pub(crate) use hot::{COUNT_MAX, HotKeys, Slots, TrackingOptions};
 pub use hot::{Cost, HotAlert, HotKey, HotReport, ResourceUsage, TrackingReport};
 pub use incidents::{Incident, IncidentSummary, Incidents};

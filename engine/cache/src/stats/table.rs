@@ -17,7 +17,7 @@ use l1::{LagHistogram, Usage};
 use super::merge::{self, first, max, sum, sum_each};
 use super::schema::define_stats;
 use super::{
-    BATCH_SIZES, CauseTimes, CommandReport, CoreReport, DatabaseReport, DurationBuckets, Durations, LateCommand,
+    BATCH_SIZES, CauseTimes, CommandReport, CoreReport, DatabaseReport, DurationBuckets, DurationCounts, LateCommand,
     Placement,
 };
 use crate::accounts::AccountBytes;
@@ -123,7 +123,7 @@ define_stats! {
         /// Stats per core.
         cores: Vec<CoreReport> = Vec::extend_from_slice;
         /// Precise latency histograms in command table order; empty unless requested.
-        durations: Vec<(Command, Durations)> = merge::durations;
+        durations: Vec<(Command, DurationCounts)> = merge::durations;
     }
 
     /// Counters that the cache increments while it executes commands. CONFIG RESETSTAT clears them.

@@ -9,7 +9,7 @@ use protocol::Reply;
 pub(crate) use crate::commands::server::command::{container, help};
 use crate::dispatch::{Cache, Call, CommandError, Outcome};
 use crate::spec::{Command, Spec, flag};
-use crate::stats::{Durations, Event, LateTicks, LatencyMonitor, Sample, Series};
+use crate::stats::{DurationCounts, Event, LateTicks, LatencyMonitor, Sample, Series};
 
 const TIPS: &[&str] = &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"];
 
@@ -171,7 +171,7 @@ pub(crate) fn histogram(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_
     let wanted: BTreeSet<usize> = commands.iter().map(|command| command.index()).collect();
     let durations = move |cache: &mut Cache| cache.durations(|command| wanted.contains(&command.index()));
     cache.gather(call.command, reply, durations, move |_, durations, reply| {
-        let mut merged: BTreeMap<usize, Durations> = BTreeMap::new();
+        let mut merged: BTreeMap<usize, DurationCounts> = BTreeMap::new();
         for (command, durations) in durations.into_iter().flatten() {
             merged.entry(command.index()).and_modify(|merged| merged.add(&durations)).or_insert(durations);
         }
@@ -187,7 +187,7 @@ pub(crate) fn histogram(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_
     })
 }
 
-fn write_histogram(durations: &Durations, reply: &mut Reply<'_>) {
+fn write_histogram(durations: &DurationCounts, reply: &mut Reply<'_>) {
     reply.map(2);
     reply.bulk(b"calls");
     reply.integer(durations.count() as i64);
