@@ -1,16 +1,15 @@
 //! The temporary file on which the disk is measured.
 //!
 //! Invariants
-//! - It is newly created and unlinked before the first write, so the kernel frees it however the process ends.
+//! - It is newly created and has no name when it is written, so the kernel frees it however the process ends.
 //! - Its length never changes, and there is room for all of it.
 //!
 //! Absent on purpose: opening an existing file.
 
-use std::fs::{self, File, OpenOptions};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl, fstatfs, fstatvfs};
+use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, fcntl_getfl, fcntl_setfl, fstatfs, fstatvfs, open};
 use rustix::io::Errno;
 
 use super::error::DiskError;
@@ -39,11 +38,7 @@ impl Scratch {
     /// `path` is a file, or the system refuses.
     pub fn new(path: &Path, bytes: u64, step: u64) -> Result<Scratch, DiskError> {
         let path = &if path.is_dir() { path.join(format!("pinion-tune-{}", std::process::id())) } else { path.into() };
-        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path);
-        let file = file
-            .map_err(|error| DiskError::at(path, "making a file", Errno::from_io_error(&error).unwrap_or(Errno::IO)))?;
-        // Unlink before anything can fail. The file lives as long as it is open.
-        fs::remove_file(path).map_err(|_| DiskError::Denied(path.clone()))?;
+        let file = create_unnamed(path)?;
         bypass_cache(&file).map_err(|_| DiskError::NoDirect(path.clone()))?;
         let fail = |errno| DiskError::at(path, "reserving room for the file", errno);
         let system = fstatvfs(&file).map_err(fail)?;
@@ -56,6 +51,21 @@ impl Scratch {
         }
         Ok(Scratch { file, bytes })
     }
+}
+
+/// Creates a file in the directory of `path`, which must not exist. The file lives as long as it is open.
+fn create_unnamed(path: &Path) -> Result<File, DiskError> {
+    let create = |path: &Path, flags| open(path, flags | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+    if path.symlink_metadata().is_err()
+        && let Ok(file) = create(&directory(path), OFlags::TMPFILE)
+    {
+        return Ok(file.into());
+    }
+    // Some file systems lack O_TMPFILE. Any other error occurs here again.
+    let file = create(path, OFlags::CREATE | OFlags::EXCL);
+    let file = file.map_err(|errno| DiskError::at(path, "making a file", errno))?;
+    fs::remove_file(path).map_err(|_| DiskError::Denied(path.to_owned()))?;
+    Ok(file.into())
 }
 
 /// Enables direct I/O after opening: where it is unsupported, `open` would fail and leave the file behind.
@@ -82,6 +92,8 @@ pub fn directory(path: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use std::time::UNIX_EPOCH;
+
     use super::*;
 
     #[test]
@@ -97,6 +109,15 @@ mod tests {
         ] {
             assert_eq!(size_that_fits(wanted, free), size, "{wanted} of {free}");
         }
+    }
+
+    #[test]
+    fn the_file_never_has_a_name_that_sigkill_could_leave_behind() {
+        // tmpfs supports O_TMPFILE on every kernel.
+        let directory = tempfile::tempdir_in("/dev/shm").unwrap();
+        File::open(&directory).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        create_unnamed(&directory.path().join("new")).unwrap();
+        assert_eq!(fs::metadata(&directory).unwrap().modified().unwrap(), UNIX_EPOCH);
     }
 
     #[test]

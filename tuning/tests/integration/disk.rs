@@ -92,10 +92,9 @@ fn each_error_is_one_line_that_says_how_to_fix_it() {
 fn start(directory: &TempDir) -> Child {
     let mut child = command(directory.path(), "3600").stderr(Stdio::piped()).spawn().unwrap();
     let open_files = Path::new("/proc").join(child.id().to_string()).join("fd");
-    let made = directory.path().join("pinion-tune-");
     let is_made = || {
         let links = fs::read_dir(&open_files).unwrap().filter_map(|link| fs::read_link(link.ok()?.path()).ok());
-        links.into_iter().any(|target| target.to_string_lossy().starts_with(&*made.to_string_lossy()))
+        links.into_iter().any(|target| target.starts_with(directory) && !target.exists())
     };
     while !is_made() {
         assert_eq!(child.try_wait().unwrap(), None, "it runs until it is stopped");
