@@ -12,7 +12,25 @@ const FEW_ARGS: usize = 8;
 #[derive(Debug, Default)]
 pub struct OwnedRequest {
     small: Vec<u8>,
-    args: Vec<OwnedArg>,
+    args: Box<[OwnedArg]>,
+    /// The size of the large arguments.
+    large_bytes: usize,
+}
+
+/// The arguments of an `OwnedRequest`, in the form that a `Request` refers to.
+#[derive(Debug)]
+pub struct LentRequest<'a> {
+    count: usize,
+    few: [Arg<'a>; FEW_ARGS],
+    many: Vec<Arg<'a>>,
+}
+
+impl LentRequest<'_> {
+    /// The request.
+    #[inline]
+    pub fn get(&self) -> Request<'_> {
+        Request::new(self.few.get(..self.count).unwrap_or(&self.many))
+    }
 }
 
 #[derive(Debug)]
@@ -27,31 +45,41 @@ impl OwnedRequest {
     pub fn new(request: Request<'_>) -> OwnedRequest {
         let small_bytes = |arg: &Arg<'_>| if arg.as_large().is_some() { 0 } else { arg.bytes().len() };
         let mut small = Vec::with_capacity(request.args().iter().map(small_bytes).sum());
+        let mut large_bytes = 0;
         let args = request.args().iter().map(|arg| match arg.as_large() {
-            Some(large) => OwnedArg::Large(large.clone()),
+            Some(large) => {
+                large_bytes += large.len();
+                OwnedArg::Large(large.clone())
+            }
             None => {
                 small.extend_from_slice(arg.bytes());
                 OwnedArg::SmallTo(small.len())
             }
         });
         let args = args.collect();
-        OwnedRequest { small, args }
+        OwnedRequest { small, args, large_bytes }
     }
 
     /// Calls `each` with the request.
     pub fn with<T>(&self, each: impl FnOnce(Request<'_>) -> T) -> T {
+        each(self.lend().get())
+    }
+
+    /// Lists the arguments, for several uses of the request.
+    #[inline]
+    pub fn lend(&self) -> LentRequest<'_> {
         let mut from = 0;
         let args = self.args.iter().map(|arg| match arg {
             OwnedArg::SmallTo(to) => Arg::new(&self.small[std::mem::replace(&mut from, *to)..*to]),
             OwnedArg::Large(large) => Arg::large(large),
         });
-        if self.args.len() <= FEW_ARGS {
-            let mut few = [Arg::new(b""); FEW_ARGS];
-            few.iter_mut().zip(args).for_each(|(place, arg)| *place = arg);
-            return each(Request::new(&few[..self.args.len()]));
+        let mut lent = LentRequest { count: args.len(), few: [Arg::new(b""); FEW_ARGS], many: Vec::new() };
+        if lent.count <= FEW_ARGS {
+            lent.few.iter_mut().zip(args).for_each(|(place, arg)| *place = arg);
+        } else {
+            lent.many = args.collect();
         }
-        let args: Vec<Arg<'_>> = args.collect();
-        each(Request::new(&args))
+        lent
     }
 
     /// One argument.
@@ -65,12 +93,7 @@ impl OwnedRequest {
 
     /// Bytes held, for accounting.
     pub fn held_bytes(&self) -> usize {
-        let large_bytes = |arg: &OwnedArg| match arg {
-            OwnedArg::SmallTo(_) => 0,
-            OwnedArg::Large(large) => large.len(),
-        };
-        let large: usize = self.args.iter().map(large_bytes).sum();
-        size_of::<OwnedRequest>() + self.small.capacity() + self.args.capacity() * size_of::<OwnedArg>() + large
+        size_of::<OwnedRequest>() + self.small.capacity() + size_of_val(&*self.args) + self.large_bytes
     }
 }
 

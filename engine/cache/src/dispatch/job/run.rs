@@ -132,11 +132,13 @@ impl Job {
         let Kind::Loan { cores, prepared, request, fetching_since_us, .. } = &mut self.kind else {
             unreachable!("the caller has matched the kind")
         };
-        if request.with(|request| admission::is_revoked(cache, Context::new(client, prepared, request))) {
+        let lent = request.lend();
+        let cx = Context::new(client, prepared, lent.get());
+        if admission::is_revoked(cache, cx) {
             (self.kind, self.long) = (Kind::Postponed(*prepared, std::mem::take(request)), None);
             return JobState::More;
         }
-        match request.with(|request| fetch::poll(cache, Context::new(client, prepared, request), fetching_since_us)) {
+        match fetch::poll(cache, cx, fetching_since_us) {
             Fetch::Ready => {}
             Fetch::Pending => {
                 self.ssd_hits.get_or_insert_with(|| fetch::hit_count(cache, *cores));
@@ -152,16 +154,12 @@ impl Job {
                 return JobState::Done;
             }
         }
-        if request
-            .with(|request| prefetch::must_wait(cache, Context::new(client, prepared, request), &mut self.prefetch))
-        {
+        if prefetch::must_wait(cache, cx, &mut self.prefetch) {
             // Time spent waiting for an origin does not count towards the SSD timeout.
             *fetching_since_us = None;
             return JobState::Parked;
         }
-        let mut run = |cache: &mut Cache| {
-            request.with(|request| execute::run_borrowed(cache, Context::new(client, prepared, request), reply))
-        };
+        let mut run = |cache: &mut Cache| execute::run_borrowed(cache, cx, reply);
         let outcome = match self.long.take() {
             Some(long) => steps::run_again(cache, client, long, run),
             None => run(cache),
