@@ -144,6 +144,7 @@ impl Core {
         self.cache.shards.is_eviction_held = pressure.is_snapshot_full || pressure.are_removed_values_full;
         self.buffers.room = self.room(reply_bytes);
         self.cache.lacks_reply_memory = self.buffers.room.spare_bytes == 0;
+        self.mesh.pool.set_scarce(self.buffers.is_crowded());
         self.hold_producers();
         let accounts = &self.cache.accounts;
         let is_filling =

@@ -131,7 +131,7 @@ pub struct Mesh {
     recent_reads: RecentReads,
     /// The horizon of a drain that a loan has interrupted.
     pub(super) interrupted_horizon: Option<u64>,
-    pub(super) pool: Pool,
+    pub(in crate::reactor) pool: Pool,
     /// For each core, this tick's replies to requests whose envelope has already been returned.
     late: Vec<Option<Box<Envelope>>>,
     /// For each core, the control messages that did not fit into its queue.

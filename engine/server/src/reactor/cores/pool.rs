@@ -6,6 +6,8 @@ use crate::reactor::cores::envelope::Envelope;
 
 /// The most envelopes that the pool keeps.
 const ENVELOPES_MAX: usize = 64;
+/// The most that it keeps while memory is scarce, since keys are evicted for these bytes too.
+const SCARCE_BYTES_MAX: usize = 256 * 1024;
 
 /// Empty envelopes.
 #[derive(Debug, Default)]
@@ -16,6 +18,8 @@ pub struct Pool {
     unused: usize,
     /// Bytes allocated by the pooled envelopes. Kept as a running total, because it is read on every tick.
     held_bytes: usize,
+    /// `SCARCE_BYTES_MAX` applies.
+    is_scarce: bool,
 }
 
 impl Pool {
@@ -31,7 +35,7 @@ impl Pool {
     /// Clears an envelope and keeps it for reuse.
     pub fn put(&mut self, mut envelope: Box<Envelope>) {
         envelope.clear();
-        if self.empty.len() < ENVELOPES_MAX {
+        if self.empty.len() < ENVELOPES_MAX && !self.is_over_limit() {
             self.held_bytes += envelope.held_bytes();
             self.empty.push(envelope);
         }
@@ -42,6 +46,18 @@ impl Pool {
     pub fn shrink(&mut self) {
         self.held_bytes -= self.empty.drain(..self.unused).map(|envelope| envelope.held_bytes()).sum::<usize>();
         self.unused = self.empty.len();
+    }
+
+    /// Records whether memory is scarce, and frees what exceeds the limit if it is.
+    pub fn set_scarce(&mut self, is_scarce: bool) {
+        self.is_scarce = is_scarce;
+        while self.is_over_limit() {
+            drop(self.take());
+        }
+    }
+
+    fn is_over_limit(&self) -> bool {
+        self.is_scarce && self.held_bytes > SCARCE_BYTES_MAX
     }
 
     /// Bytes allocated by the pooled envelopes.
@@ -68,5 +84,20 @@ mod tests {
         assert_eq!(pool.empty.len(), 3);
         pool.shrink();
         assert!(pool.empty.is_empty() && pool.held_bytes == 0);
+    }
+
+    #[test]
+    fn few_buffers_are_kept_while_memory_is_scarce() {
+        let mut pool = Pool::default();
+        for (is_scarce, counts) in [(false, [0, 10]), (true, [2, 3]), (false, [3, 13])] {
+            pool.set_scarce(is_scarce);
+            let before = pool.empty.len();
+            for _ in 0..10 {
+                let mut envelope = Box::<Envelope>::default();
+                envelope.replies.bytes.reserve_exact(SCARCE_BYTES_MAX / 2);
+                pool.put(envelope);
+            }
+            assert_eq!([before, pool.empty.len()], counts);
+        }
     }
 }
