@@ -38,6 +38,7 @@ class Server:
         self.deployment, self.name, self.port, self.http_port = deployment, name, port, free_port()
         self.directory, self.pid = deployment.sandbox.directory / name, 0
         self.process: subprocess.Popen[bytes] | None = None
+        self.pause_count = 0
         own = {"tls-port": port, "metrics-bind": f"{HOST}:{self.http_port}", "dir": f"{self.directory}"}
         self.settings, self.origin = {**deployment.settings, **own, **settings}, origin
         self.remove_files()
@@ -107,6 +108,7 @@ class Deployment:
         key_file.write_text(secrets.token_hex(32))
         self.password_file = sandbox.directory / "password"
         self.password_file.write_text(self.password)
+        key_file.chmod(0o600)
         backups.mkdir()
         for path in [key_file, backups, sandbox.directory / "server.key"]:
             self.hand_over(path)

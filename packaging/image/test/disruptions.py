@@ -31,6 +31,7 @@ def kill_edge(deployment: Deployment, rng: Random) -> None:
 def pause(deployment: Deployment, rng: Random) -> None:
     server = rng.choice(deployment.servers)
     progress(f"    {server.name}")
+    server.pause_count += 1
     server.signal(signal.SIGSTOP)
     INTERRUPTED.wait(rng.uniform(0.5, 6))
     server.signal(signal.SIGCONT)

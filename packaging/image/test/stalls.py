@@ -17,16 +17,18 @@ OWN_WORK = re.compile(r'^pinion_late_seconds_total\{.*cause="own[-_]work".*\} (\
 class StallWatch:
     def __init__(self, deployment: Deployment) -> None:
         self.worst = (0.0, "")
-        self.readings: dict[int, deque[tuple[float, float]]] = defaultdict(deque)
+        self.readings: dict[tuple[int, int], deque[tuple[float, float]]] = defaultdict(deque)
         for server in deployment.servers:
             deployment.sandbox.repeat(PAUSE_SECONDS, partial(self.read, server))
 
     def read(self, server: Server) -> None:
+        # A server cannot tell SIGSTOP from a blocking system call, so no window spans a pause.
+        period = server.pid, server.pause_count
         server.check_ready()
-        pid, found = server.pid, OWN_WORK.findall(get(f"http://{HOST}:{server.http_port}/metrics"))
-        if not found or not pid or pid != server.pid:
+        found = OWN_WORK.findall(get(f"http://{HOST}:{server.http_port}/metrics"))
+        if not found or not server.pid or period != (server.pid, server.pause_count):
             return
-        readings, now, late_s = self.readings[pid], time.monotonic(), sum(map(float, found))
+        readings, now, late_s = self.readings[period], time.monotonic(), sum(map(float, found))
         readings.append((now, late_s))
         while readings[0][0] < now - WINDOW_SECONDS:
             readings.popleft()
