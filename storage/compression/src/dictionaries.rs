@@ -11,7 +11,7 @@ use std::task::Waker;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::Dictionary;
+use crate::dictionary::{Dictionary, LEVEL};
 use crate::samples::Bins;
 
 const MAGIC: &[u8] = b"PINDICT1";
@@ -175,7 +175,7 @@ impl Dictionaries {
             rest.split_off(..length as usize)
         };
         while let Some((prefix, content)) = next().zip(next()) {
-            loaded.push(self.register(Dictionary::new(prefix, content.to_vec())?)?);
+            loaded.push(self.register(Dictionary::new(prefix, content.to_vec(), LEVEL)?)?);
             // Its ratio is unknown, so the first samples are compared with a new dictionary.
             self.publish(|it| {
                 it.set(Family { prefix: prefix.into(), dictionary: loaded.last().cloned(), ratio: f64::MAX })

@@ -9,6 +9,8 @@ use zstd_safe::{CCtx, CDict, DCtx, DDict};
 use crate::VALUE_BYTES;
 
 pub(crate) const LEVEL: i32 = 3;
+/// For values with few repetitions, such as hex digits, this level compresses as well and is several times faster.
+pub(crate) const FAST_LEVEL: i32 = 1;
 const MAGIC: [u8; 4] = zstd_safe::MAGICNUMBER.to_le_bytes();
 const FRAME_HEADER_BYTES_MAX: usize = 18;
 
@@ -49,11 +51,11 @@ impl fmt::Debug for Dictionary {
 }
 
 impl Dictionary {
-    /// `None` if zstd refuses the content.
-    pub(crate) fn new(family: &[u8], mut content: Vec<u8>) -> Option<Dictionary> {
+    /// `None` if zstd refuses the content. The level affects neither the ID nor decompression.
+    pub(crate) fn new(family: &[u8], mut content: Vec<u8>, level: i32) -> Option<Dictionary> {
         // Without an ID of zstd's own, each frame is four bytes shorter.
         content.get_mut(4..8)?.fill(0);
-        let (encoder, decoder) = (CDict::try_create(&content, LEVEL)?, DDict::try_create(&content)?);
+        let (encoder, decoder) = (CDict::try_create(&content, level)?, DDict::try_create(&content)?);
         let id = (xxh3_64(&content) ^ xxh3_64(family)) as u32;
         Some(Dictionary { id, family: family.into(), content: content.into(), encoder, decoder })
     }

@@ -1,13 +1,15 @@
 //! Collects sample values for the few families that are written most.
 
 use crate::cover;
-use crate::dictionary::{Dictionary, LEVEL};
+use crate::dictionary::{Dictionary, FAST_LEVEL, LEVEL};
 
 pub(crate) const DICTIONARY_BYTES_MAX: usize = 64 * 1024;
 /// A dictionary takes at most the size of its samples divided by this.
 const DICTIONARY_DIVISOR: usize = 8;
 /// A new family gets a dictionary from this many bytes on, once its samples stop growing.
 const TRAINED_BYTES_MIN: usize = 128 * 1024;
+/// The fast level is chosen if it reaches this share of the ratio.
+const FAST_SHARE_MIN: f64 = 0.99;
 const FAMILIES_AT_ONCE: usize = 4;
 /// A family keeps its place while others bring at most this many times its bytes.
 const CREDIT_FACTOR: usize = 256;
@@ -64,7 +66,10 @@ impl Samples {
     pub(crate) fn train(&self) -> Option<Dictionary> {
         let part = &self.bytes[self.bytes.len().saturating_sub(DICTIONARY_BYTES_MAX)..];
         zstd_safe::compress(&mut vec![0; part.len() / 4 * 3][..], part, 1).ok()?;
-        Dictionary::new(&self.family, cover::train(&self.bytes, self.split().0, self.dictionary_bytes(), LEVEL)?)
+        let content = cover::train(&self.bytes, self.split().0, self.dictionary_bytes(), LEVEL)?;
+        let fast = Dictionary::new(&self.family, content.clone(), FAST_LEVEL)?;
+        let thorough = Dictionary::new(&self.family, content, LEVEL)?;
+        Some(if self.ratio_with(&fast) >= FAST_SHARE_MIN * self.ratio_with(&thorough) { fast } else { thorough })
     }
 
     pub(crate) fn ratio_with(&self, dictionary: &Dictionary) -> f64 {

@@ -84,3 +84,16 @@ fn a_damaged_file_gives_no_dictionary() {
         assert!(Dictionaries::default().load(&file).is_none());
     }
 }
+
+#[test]
+fn the_fast_level_is_chosen_only_where_it_compresses_as_well() {
+    let digits: fn(u8) -> String = |byte| format!("{byte:02x}");
+    let words: fn(u8) -> String = |byte| noise(byte.into(), 1).take(5).map(|it| char::from(b'a' + it % 26)).collect();
+    for (spell, level) in [(digits, dictionary::FAST_LEVEL), (words, dictionary::LEVEL)] {
+        let mut samples = Samples::new(b"");
+        (0..200).for_each(|number| samples.push(String::from_iter(noise(number, 200).map(spell)).as_bytes()));
+        let trained = samples.train().unwrap();
+        let expected = Dictionary::new(b"", trained.content.to_vec(), level).unwrap();
+        assert_eq!(trained.held_bytes(), expected.held_bytes(), "each level has its own size of tables: {level}");
+    }
+}
