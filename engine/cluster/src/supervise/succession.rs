@@ -24,7 +24,7 @@ use crate::{Cause, Node, NodeId, Position, View};
 pub(super) enum Step {
     /// The primary stays.
     Keep,
-    /// The replicas have yet to halt, or the primary to load its files.
+    /// The replicas have yet to halt, or the primary to load its files or to apply its promotion.
     Wait,
     /// This replica may have newer data, and is down or loading.
     Await(NodeId),
@@ -89,7 +89,8 @@ impl Supervisor {
                     .filter(|node| !is_replaced(node) && candidates.iter().all(|it| it.id != node.id));
                 if let Some(node) = missing.find(|it| is_patient || self.silence(it.id, now) < self.timing.over_after())
                 {
-                    return Step::Await(node.id);
+                    // A node that has yet to learn of its promotion only looks as if it had restarted.
+                    return if own.is_some() && known.primary.is_some() { Step::Wait } else { Step::Await(node.id) };
                 }
             } else {
                 // Stale data is better than none, but not better than data that will soon be served again.

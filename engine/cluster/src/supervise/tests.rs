@@ -186,6 +186,17 @@ fn a_restarted_primary_waits_for_a_replica_that_is_down_unless_told_otherwise() 
 }
 
 #[test]
+fn a_promoted_replica_is_not_told_to_wait_for_its_former_primary() {
+    let mut scene = Scene::new();
+    assert_eq!(scene.pass(12, &[1, 2, 3, 4].map(|number| (number, at(50, Some(0))))), None);
+    let change = scene.pass(30, &[2, 4].map(|number| (number, at(50, Some(0)))));
+    assert_eq!(change, failover(2, true));
+    scene.view = scene.view.apply(&change.unwrap()).unwrap();
+    let grant = scene.on_report(2, at(0, None));
+    assert_eq!((grant.awaited, grant.lease), (None, Duration::ZERO));
+}
+
+#[test]
 fn a_loading_primary_yields_only_to_a_replica_that_was_in_sync() {
     let loading = Report { is_loading: true, ..files(0, 0) };
     let late = Report { stale_for: Some(TENTH * 230), ..synced(50) };
