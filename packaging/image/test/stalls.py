@@ -17,22 +17,28 @@ OWN_WORK = re.compile(r'^pinion_late_seconds_total\{.*cause="own[-_]work".*\} (\
 class StallWatch:
     def __init__(self, deployment: Deployment) -> None:
         self.worst = (0.0, "")
-        self.readings: dict[tuple[int, int], deque[tuple[float, float]]] = defaultdict(deque)
+        self.last: dict[tuple[int, int], float] = {}
+        self.readings: dict[str, deque[tuple[float, float]]] = defaultdict(deque)
         for server in deployment.servers:
             deployment.sandbox.repeat(PAUSE_SECONDS, partial(self.read, server))
 
     def read(self, server: Server) -> None:
-        # A server cannot tell SIGSTOP from a blocking system call, so no window spans a pause.
+        """Omits the intervals in which a server was not ready, or had SIGSTOP, which looks like a blocking call."""
         period = server.pid, server.pause_count
+        before_s = self.last.pop(period, None)
         server.check_ready()
         found = OWN_WORK.findall(get(f"http://{HOST}:{server.http_port}/metrics"))
         if not found or not server.pid or period != (server.pid, server.pause_count):
             return
-        readings, now, late_s = self.readings[period], time.monotonic(), sum(map(float, found))
-        readings.append((now, late_s))
+        self.last[period] = sum(map(float, found))
+        if before_s is None:
+            return
+        readings, now = self.readings[server.name], time.monotonic()
+        readings.append((now, self.last[period] - before_s))
         while readings[0][0] < now - WINDOW_SECONDS:
             readings.popleft()
-        self.worst = max(self.worst, ((late_s - readings[0][1]) / WINDOW_SECONDS / EVENT_LOOPS, server.name))
+        share = sum(late_s for _, late_s in readings) / WINDOW_SECONDS / EVENT_LOOPS
+        self.worst = max(self.worst, (share, server.name))
 
     def summary(self) -> str:
         return f"own work made ticks late for up to {self.worst[0]:.2%} of a minute"
