@@ -84,6 +84,8 @@ pub struct Core {
     pub peers: Peers,
     /// The cluster view to apply during the next loan of all shards.
     pub pending_view: Option<Arc<View>>,
+    /// When that view was last postponed, in monotonic microseconds.
+    pub(super) view_postponed_us: Option<u64>,
     /// Serializes this core's part of a snapshot.
     pub saver: Saver,
     /// The snapshot being loaded.
@@ -174,6 +176,7 @@ impl Core {
             has_script_backlog: false,
             peers: Peers::default(),
             pending_view: None,
+            view_postponed_us: None,
             saver: Saver::default(),
             snapshot_input: None,
             replication: Replication::default(),

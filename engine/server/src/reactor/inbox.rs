@@ -12,6 +12,9 @@ use crate::reactor::core::Core;
 use crate::reactor::cores::loans::Purpose;
 use crate::reactor::message::CoreMessage;
 
+/// During a load, a postponed view is retried this often. Each attempt stops all cores, which slows the load.
+const VIEW_RETRY_US: u64 = 100_000;
+
 /// Handles all messages that have arrived.
 #[inline(never)]
 pub fn read<R: Ring>(core: &mut Core, ring: &mut R) {
@@ -25,7 +28,7 @@ pub fn read<R: Ring>(core: &mut Core, ring: &mut R) {
             CoreMessage::TlsClient(client, others) => accept::admit_tls(core, ring, *client, others),
             CoreMessage::PeerConnected(token, result) => forward::on_connected(core, ring, token, result),
             CoreMessage::Load(source) => core.snapshot_input = Some(*source),
-            CoreMessage::View(view) => core.pending_view = Some(view),
+            CoreMessage::View(view) => (core.pending_view, core.view_postponed_us) = (Some(view), None),
             CoreMessage::SetPrimary(primary) => {
                 core.replication.set_primary = Some(primary);
                 request_loan(core);
@@ -44,7 +47,7 @@ pub fn read<R: Ring>(core: &mut Core, ring: &mut R) {
             }
         }
     }
-    if core.pending_view.is_some() && !core.loans.is_requested_for(Purpose::Reconfigure) {
+    if is_view_due(core) && !core.loans.is_requested_for(Purpose::Reconfigure) {
         request_loan(core);
     }
 }
@@ -56,6 +59,11 @@ pub fn on_doorbell<R: Ring>(core: &mut Core, ring: &mut R, result: Result<Option
         doorbell.on_received(ring, result, more);
     }
     read(core, ring);
+}
+
+fn is_view_due(core: &Core) -> bool {
+    let must_wait = |at_us: u64| core.now.mono_us < at_us + VIEW_RETRY_US && core.cache.saves.is_loading();
+    core.pending_view.is_some() && !core.view_postponed_us.is_some_and(must_wait)
 }
 
 fn request_loan(core: &mut Core) {

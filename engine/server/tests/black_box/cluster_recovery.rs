@@ -1,8 +1,10 @@
 //! Cluster nodes with a damaged or a long log, or too little memory.
 
 use std::fs;
+use std::io::Write;
 
 use redis::Commands;
+use testkit::info_field;
 
 use crate::cluster::{Member, join, replicate, wait_for_voters};
 
@@ -73,4 +75,20 @@ fn a_degraded_primary_hands_its_role_to_a_healthy_replica() {
     members[2].wait_for_reply("ROLE", |role| role.contains("master"));
     members[2].wait_for_reply("DBSIZE", |count| count == "int(41)");
     assert!(members[2].ask("CLUSTER FAILOVERS").contains("planned"));
+}
+
+#[test]
+fn a_replaced_primary_does_not_keep_stopping_its_cores_while_it_loads() {
+    let [mut old, _other, new] = replicated(&["--appendonly", "yes"]);
+    old.server.kill();
+    new.wait_for_reply("SET k2 1", |reply| reply == "ok");
+    let files = fs::read_dir(old.directory.path().join("appendonlydir")).unwrap().map(|file| file.unwrap().path());
+    let last = files.filter(|path| path.to_string_lossy().ends_with(".incr.aof")).max().unwrap();
+    let commands = client::request(["INCR", "k2"]).repeat(1_000_000);
+    fs::OpenOptions::new().append(true).open(last).unwrap().write_all(&commands).unwrap();
+    old.restart();
+    old.wait_for_reply("INFO replication", |info| info.contains("master_link_status:up"));
+    let number = |name| info_field(&mut old.server.client(), name).parse::<u64>().unwrap();
+    let [loans, seconds] = ["pinion_loans", "uptime_in_seconds"].map(number);
+    assert!(loans <= 50 + 20 * seconds, "{loans} loans in {seconds} s");
 }

@@ -111,7 +111,7 @@ fn reconfigure(core: &mut Core) {
         && let Err(why) = core.cache.apply_view(Arc::clone(&view))
     {
         tracing::debug!("the new cluster view is postponed: {why}");
-        core.pending_view = Some(view);
+        (core.pending_view, core.view_postponed_us) = (Some(view), Some(core.now.mono_us));
     }
     core.replication.apply_load_requests(&mut core.cache);
 }

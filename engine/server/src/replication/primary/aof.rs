@@ -90,7 +90,8 @@ impl AofWriter {
         let Some(log) = &mut self.log else { return };
         if !log.lacks_base() {
             tracing::warn!(
-                "a change cannot be appended to the AOF, which lacks it and all later writes until it is rewritten"
+                "a change such as a full sync cannot be appended to the AOF, which lacks it and all later writes until \
+                 it is rewritten"
             );
             self.has_gap = true;
         }
