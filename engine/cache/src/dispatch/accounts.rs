@@ -40,7 +40,7 @@ impl Cache {
             (Account::Pending, if is_first { self.flights.fetching_bytes() } else { 0 }),
             (Account::Subscriptions, self.pubsub.held_bytes() + self.blocked.held_bytes),
             (Account::Tracking, observers.tracking),
-            (Account::Snapshot, observers.snapshot),
+            (Account::Snapshot, observers.snapshot + self.shards.rescued_bytes()),
             (Account::Replication, self.primary_role.held_bytes() / core_count),
             (Account::Links, observers.migration),
             (Account::Logs, self.command_logs.iter().map(CommandLog::held_bytes).sum()),

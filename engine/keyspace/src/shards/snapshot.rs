@@ -153,6 +153,11 @@ impl Shards {
         !shards.iter().any(|shard| shard.store.is_rescuing())
     }
 
+    /// The size of the flushed items that have left their stores, and that the snapshot has yet to record.
+    pub fn rescued_bytes(&self) -> usize {
+        self.snapshot().map_or(0, |_| self.shards.iter().map(|shard| shard.store.rescued_bytes()).sum())
+    }
+
     /// Records the items that flushes removed since the last call.
     fn write_rescued(&mut self) {
         let Shards { shards, observers, routing, memory, .. } = self;

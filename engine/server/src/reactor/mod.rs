@@ -410,12 +410,12 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// Saves or loads the next slice of a snapshot.
     #[cold]
     fn advance_snapshots(&mut self) {
-        self.snapshot_more = self.core.saver.advance(
-            &mut self.core.cache,
-            self.core.now.mono_us,
-            self.core.pressure.waits_for_snapshot(),
-        ) | self.core.advance_load();
-        if self.core.snapshot_input.is_some() {
+        let was_loading = self.core.snapshot_input.is_some();
+        let core = &mut self.core;
+        let is_awaited = core.pressure.waits_for_snapshot()
+            || core.snapshot_input.as_ref().is_some_and(|load| load.waits_for_snapshot(&core.cache));
+        self.snapshot_more = core.saver.advance(&mut core.cache, core.now.mono_us, is_awaited) | core.advance_load();
+        if was_loading {
             // Poll the inbox on every tick of a load, because the loading thread blocks on each message that it sends.
             inbox::read(&mut self.core, &mut self.ring);
         }

@@ -11,6 +11,7 @@ use std::{env, fs, thread};
 
 use cache::Account;
 use redis::{Connection, ConnectionLike};
+use rustix::fs::{CWD, Mode, mkfifoat};
 use testkit::{RawConnection, Server, exchange, path_text, query, run, wait_for_field, wait_until};
 
 use crate::cluster::{self, Member};
@@ -119,15 +120,18 @@ impl Drop for Stop<'_> {
     }
 }
 
+/// A size in the kernel's status of the process.
+fn status_bytes(server: &Server, name: &str) -> usize {
+    let text = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+    line.trim_end_matches("kB").trim().parse::<usize>().unwrap() << 10
+}
+
 /// Fills the server, runs `drive`, and checks the resident size, the data that is kept and the errors.
 fn check<T>(server: &Server, account: Account, drive: impl FnOnce(&mut Connection) -> T) {
     let (mut client, limit) = (server.client(), limit_bytes());
     write_keys(&mut client, "old", limit + limit / 8);
-    let status = |name: &str| {
-        let text = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-        let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-        line.trim_end_matches("kB").trim().parse::<usize>().unwrap() << 10
-    };
+    let status = |name| status_bytes(server, name);
     wait_until("the limit has followed the program's own memory", || {
         write_keys(&mut client, "more", limit / 64);
         status("VmRSS:") <= limit + limit / 100
@@ -429,6 +433,39 @@ fn a_full_sync_finishes_under_saturating_writes() {
 #[ignore = "slow"]
 fn a_full_sync_over_a_slow_link_finishes_under_saturating_writes() {
     check_full_sync(5_000_000);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_full_sync_waits_for_a_stalled_save_of_the_data_that_it_replaces() {
+    let directory = tempfile::tempdir().unwrap();
+    let servers = [start(&[]), start(&["--dir", path_text(directory.path())])];
+    let [mut primary, mut replica] = servers.each_ref().map(Server::client);
+    write_keys(&mut primary, "new", limit_bytes() * 2 / 3);
+    write_keys(&mut replica, "old", limit_bytes() * 2 / 3);
+    mkfifoat(CWD, directory.path().join("temp-pinion-dump.rdb"), Mode::RWXU).unwrap();
+    assert!(run(&mut replica, "BGSAVE").contains("started"));
+    assert_eq!(run(&mut replica, &format!("REPLICAOF 127.0.0.1 {}", servers[0].port)), "ok");
+    wait_for_field(&mut replica, "master_link_status", "up");
+    assert_eq!(run(&mut replica, "DBSIZE"), run(&mut primary, "DBSIZE"));
+    let peak = status_bytes(&servers[1], "VmHWM:") as f64 / limit_bytes() as f64;
+    assert!(peak <= 1.05, "{peak}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_save_that_stalls_after_a_flush_stays_within_the_limit() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = start(&["--dir", path_text(directory.path())]);
+    let mut client = server.client();
+    write_keys(&mut client, "old", limit_bytes() * 2 / 3);
+    mkfifoat(CWD, directory.path().join("temp-pinion-dump.rdb"), Mode::RWXU).unwrap();
+    assert!(run(&mut client, "BGSAVE").contains("started"));
+    assert_eq!(run(&mut client, "FLUSHDB"), "ok");
+    write_keys(&mut client, "new", limit_bytes() * 2 / 3);
+    assert_eq!(query::<usize>(&mut client, "DBSIZE"), limit_bytes() * 2 / 3 / VALUE_BYTES);
+    let peak = status_bytes(&server, "VmHWM:") as f64 / limit_bytes() as f64;
+    assert!(peak <= 1.05, "{peak}");
 }
 
 #[test]

@@ -184,7 +184,7 @@ fn work_ahead<S: AsMut<Store>>(
 
 /// Reclaims until inserts can take `count` more segments, or nothing more can be freed.
 #[cold]
-fn catch_up<S: AsMut<Store>>(
+pub(crate) fn catch_up<S: AsMut<Store>>(
     memory: &mut Memory,
     stores: &mut [S],
     count: u64,
@@ -196,7 +196,9 @@ fn catch_up<S: AsMut<Store>>(
     while memory.lacks_segments(count) {
         // An operation of several writes gets its segments regardless, and must not see its keys disappear.
         let may_evict = !memory.is_in_operation() || memory.must_evict();
-        if sweep(memory, stores) || memory.free_excess_orphans() {
+        // During a snapshot, a sweep copies items from all segments. Compaction copies those of only one.
+        let is_rescuing = stores.iter_mut().any(|store| store.as_mut().is_rescuing());
+        if is_rescuing && compact::segment(memory, stores) || sweep(memory, stores) || memory.free_excess_orphans() {
             continue;
         }
         if evictions_left > 0 && may_evict && evict::step(memory, stores, on_removed) {

@@ -157,6 +157,9 @@ impl Store {
                 self.sweep_record(memory, location, index.serial);
             }
             table.release(&mut self.lines, memory);
+            if self.has_found_enough() {
+                break;
+            }
         }
         if index.next < index.slots.len() {
             self.retired.push(Retired::Index(index));

@@ -8,7 +8,8 @@
 //! Invariants
 //! - An item that existed at `begin_rescue` and was removed by the first flush of its keyspace is rescued exactly once.
 //! - Items stored after that flush are not rescued, however often the keyspace is flushed again.
-//! - Maintenance queues at most a few megabytes ahead of the snapshot; writes that need room may queue more.
+//! - Maintenance queues little ahead of the snapshot. Writes that need room may queue more, so the caller accounts for
+//!   `rescued_bytes`.
 
 use std::collections::VecDeque;
 
@@ -31,8 +32,8 @@ pub(super) struct Rescue {
     found_bytes: usize,
 }
 
-/// Maintenance stops sweeping while this many bytes are queued.
-const FOUND_BYTES_MAX: usize = 4 << 20;
+/// Maintenance stops sweeping a store while this many of its bytes are queued.
+const FOUND_BYTES_MAX: usize = 32 * 1024;
 
 impl Rescue {
     /// Records a flush of the keyspace's records in segments with `serials[0] < serial <= serials[1]`.
@@ -101,7 +102,12 @@ impl Store {
 
     /// True if the queue of rescued items is full, so that the sweep should wait for the snapshot to take some.
     pub(super) fn has_found_enough(&self) -> bool {
-        self.rescue.as_ref().is_some_and(|rescue| rescue.found_bytes >= FOUND_BYTES_MAX)
+        self.rescued_bytes() >= FOUND_BYTES_MAX
+    }
+
+    /// The size of the queue of rescued items.
+    pub fn rescued_bytes(&self) -> usize {
+        self.rescue.as_ref().map_or(0, |rescue| rescue.found_bytes)
     }
 
     /// Marks a flushed record dead, rescuing it if needed.

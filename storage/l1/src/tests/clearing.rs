@@ -139,3 +139,20 @@ fn items_flushed_during_a_snapshot_are_rescued() {
         rig.audit();
     }
 }
+
+/// The sweep follows the index, so it frees hardly any segment before it has copied all of a store's items.
+#[test]
+fn a_write_that_needs_a_segment_rescues_only_a_few_segments() {
+    let mut rig =
+        Rig::with(crate::MemoryOptions { limit_bytes: 8_000_000, segment_bytes: Some(32_768), ..Rig::options() });
+    for number in 0..50_000 {
+        rig.put(0, format!("old-{number}").as_bytes(), known(1, 200)).unwrap();
+    }
+    rig.stores.iter_mut().for_each(crate::Store::begin_rescue);
+    clear(&mut rig, 0);
+    let Rig { memory, stores, .. } = &mut rig;
+    let count = (1..).find(|count| memory.lacks_segments(*count)).unwrap() + 1;
+    crate::reclaim::catch_up(memory, stores, count, &mut |_, _| panic!("nothing needs to be evicted"));
+    let rescued: usize = stores.iter().map(crate::Store::rescued_bytes).sum();
+    assert!(!memory.lacks_segments(count) && rescued < 10 * memory.segment_bytes(), "{rescued}");
+}

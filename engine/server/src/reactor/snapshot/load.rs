@@ -108,7 +108,7 @@ impl SnapshotInput {
                 Err(TryRecvError::Disconnected) => return self.finish(cache, before, now_us),
             }
         }
-        while !self.waits_for_room(cache, now_us) {
+        while !self.waits_for_snapshot(cache) && !self.waits_for_room(cache, now_us) {
             let Some(loaded) = self.batch.next() else { return true };
             if let Err(error) = self.store(cache, loaded)
                 && let Ok(mut first) = self.report.error.lock()
@@ -140,6 +140,12 @@ impl SnapshotInput {
         self.report.environment.notify();
         self.is_done = true;
         true
+    }
+
+    /// True while a snapshot still needs the data that this load replaces, and both may not fit.
+    pub fn waits_for_snapshot(&self, cache: &Cache) -> bool {
+        let memory = cache.shards.memory();
+        !self.is_done && cache.shards.snapshot().is_some() && memory.accounted_bytes() > memory.even_usable_bytes() / 2
     }
 
     /// True while storing another key would evict one that the SSD tier cannot take yet, or that is about to shrink.
