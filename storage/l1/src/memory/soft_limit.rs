@@ -39,7 +39,7 @@ impl Memory {
         let Some(soft) = self.soft_limit else { return allowed };
         let (live, shift) = (self.account.live_bytes(), self.pool.segment_shift());
         let within_quota = soft.quota_bytes.saturating_sub(self.account.charged() - live) >> shift;
-        within_quota.max(((live + self.slack.beside(live)) >> shift) + SLACK_SEGMENTS_MIN).min(allowed)
+        within_quota.max((live + self.slack.beside(live).max(SLACK_SEGMENTS_MIN << shift)) >> shift).min(allowed)
     }
 
     pub(super) fn refresh_soft_quota(&mut self) {

@@ -197,3 +197,25 @@ fn failed_mappings_cause_eviction_not_errors() {
     assert!(held_bytes > 30_000_000, "{held_bytes} bytes");
     rig.audit();
 }
+
+#[test]
+fn above_a_soft_limit_the_same_items_take_no_more_memory_than_under_a_limit() {
+    let churn = |rig: &mut Rig, count: usize| {
+        for round in 0..2 * count {
+            let number = if round < count { round } else { xxhash_rust::xxh3::xxh3_64(&round.to_le_bytes()) as usize };
+            let key = format!("key-{:05}", number % count);
+            let placed = rig.key(0, key.as_bytes());
+            let (memory, store) = rig.store_of(&placed);
+            store.remove(memory, &placed);
+            rig.oracle.remove(&(0, key.clone().into_bytes()));
+            rig.put(0, key.as_bytes(), known(300, None)).unwrap();
+        }
+    };
+    let rig = |limit_bytes| Rig::with(MemoryOptions { limit_bytes, segment_bytes: Some(16_384), ..Rig::options() });
+    let (mut primary, mut replica) = (rig(8_000_000), rig(80_000_000));
+    churn(&mut primary, 25_000);
+    replica.memory.set_soft_limit(Some(500_000));
+    churn(&mut replica, primary.oracle.len());
+    let bytes = [primary, replica].map(|rig| rig.memory.accounted_bytes());
+    assert!(bytes[1] <= bytes[0] + bytes[0] / 50, "{bytes:?}");
+}
