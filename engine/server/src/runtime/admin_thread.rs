@@ -43,6 +43,9 @@ pub struct HostStats {
     /// Resident memory minus what all cores had accounted for at the same moment. Both can grow by a gigabyte per
     /// second while a cache fills, so a core that did the subtraction later would be off by that growth.
     pub excess_bytes: AtomicI64,
+    /// The most bytes of the program's files that have been resident. The kernel drops unused pages of them, but they
+    /// return when a save or a failover needs that code, and a replica may never lose them. So they stay in the excess.
+    program_peak_bytes: AtomicU64,
     /// The number of samples of resident memory.
     pub sample_count: AtomicU64,
     /// CPU time in user mode, microseconds.
@@ -244,12 +247,14 @@ impl HostReader {
     pub fn refresh_memory(&mut self, stats: &HostStats) {
         let before_bytes = stats.scripts.process_bytes();
         if let Some(pages) = read_again(self.statm.as_ref(), &mut self.text).and_then(resident_pages) {
-            let (resident, script_bytes) = (pages * page_size() as u64, stats.scripts.process_bytes());
+            let [resident, program] = pages.map(|count| count * page_size() as u64);
+            let dropped = stats.program_peak_bytes.fetch_max(program, Ordering::Relaxed).saturating_sub(program);
+            let script_bytes = stats.scripts.process_bytes();
             let earlier = [std::mem::replace(&mut self.script_bytes, script_bytes), before_bytes];
             // While a script grows or is collected, its count lags behind its pages, which would evict keys.
             if earlier.iter().all(|bytes| bytes.abs_diff(script_bytes) <= SCRIPT_CHANGE_BYTES_MAX) {
                 let accounted = stats.cores.iter().map(CoreStats::accounted).sum::<i64>() + script_bytes as i64;
-                stats.excess_bytes.store(resident.cast_signed() - accounted, Ordering::Relaxed);
+                stats.excess_bytes.store((resident + dropped).cast_signed() - accounted, Ordering::Relaxed);
             }
             stats.resident_bytes.store(resident, Ordering::Release);
             stats.sample_count.fetch_add(1, Ordering::Relaxed);
@@ -298,9 +303,10 @@ pub(super) fn read_again<'a>(file: Option<&File>, text: &'a mut [u8]) -> Option<
     str::from_utf8(&text[..count]).ok()
 }
 
-/// Resident pages: the second field of /proc/PID/statm (proc(5)).
-fn resident_pages(statm: &str) -> Option<u64> {
-    statm.split_ascii_whitespace().nth(1)?.parse().ok()
+/// All resident pages, and those of files: the second and third fields of /proc/PID/statm (proc(5)).
+fn resident_pages(statm: &str) -> Option<[u64; 2]> {
+    let mut fields = statm.split_ascii_whitespace().skip(1).map(|field| field.parse().ok());
+    Some([fields.next()??, fields.next()??])
 }
 
 /// User and system time in ticks: fields 14 and 15 of /proc/PID/stat. The name in field 2 may contain any character, so
@@ -318,8 +324,20 @@ mod tests {
     use crate::cluster::health::waited_us;
 
     #[test]
+    fn dropped_pages_of_the_program_make_no_room_for_data() {
+        let stats = HostStats::default();
+        let excess_pages = |statm: &str| {
+            let file = tempfile::tempfile().unwrap();
+            file.write_all_at(statm.as_bytes(), 0).unwrap();
+            HostReader { statm: Some(file), stat: None, text: [0; 1024], script_bytes: 0 }.refresh_memory(&stats);
+            stats.excess().unwrap() / page_size() as i64
+        };
+        assert_eq!(["9000 1000 300", "9000 900 200", "9000 850 200"].map(excess_pages), [1000, 1000, 950]);
+    }
+
+    #[test]
     fn fields_of_proc_are_found() {
-        assert_eq!(resident_pages("5000 1234 300 1 0 400 0\n"), Some(1234));
+        assert_eq!(resident_pages("5000 1234 300 1 0 400 0\n"), Some([1234, 300]));
         let stat = "17 (a) b (c)) S 1 17 17 0 -1 4194304 100 0 0 0 250 75 0 0 20 0 2 0 100 0 0";
         assert_eq!(cpu_ticks(stat), Some((250, 75)));
         assert_eq!(waited_us("90120000 2345678 17\n"), Some(2345));
