@@ -128,6 +128,13 @@ impl Server {
         self.process.pid()
     }
 
+    /// A size in /proc/PID/status, such as `VmRSS:`.
+    pub fn status_bytes(&self, name: &str) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the server is running");
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("proc(5) has this field");
+        line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
+    }
+
     /// Opens a raw connection to the RESP port.
     pub fn connect(&self) -> RawConnection {
         RawConnection::open(self.port)

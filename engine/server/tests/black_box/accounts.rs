@@ -120,18 +120,11 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// A size in the kernel's status of the process.
-fn status_bytes(server: &Server, name: &str) -> usize {
-    let text = fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-    line.trim_end_matches("kB").trim().parse::<usize>().unwrap() << 10
-}
-
 /// Fills the server, runs `drive`, and checks the resident size, the data that is kept and the errors.
 fn check<T>(server: &Server, account: Account, drive: impl FnOnce(&mut Connection) -> T) {
     let (mut client, limit) = (server.client(), limit_bytes());
     write_keys(&mut client, "old", limit + limit / 8);
-    let status = |name| status_bytes(server, name);
+    let status = |name| server.status_bytes(name) as usize;
     wait_until("the limit has followed the program's own memory", || {
         write_keys(&mut client, "more", limit / 64);
         status("VmRSS:") <= limit + limit / 100
@@ -448,7 +441,7 @@ fn a_full_sync_waits_for_a_stalled_save_of_the_data_that_it_replaces() {
     assert_eq!(run(&mut replica, &format!("REPLICAOF 127.0.0.1 {}", servers[0].port)), "ok");
     wait_for_field(&mut replica, "master_link_status", "up");
     assert_eq!(run(&mut replica, "DBSIZE"), run(&mut primary, "DBSIZE"));
-    let peak = status_bytes(&servers[1], "VmHWM:") as f64 / limit_bytes() as f64;
+    let peak = servers[1].status_bytes("VmHWM:") as f64 / limit_bytes() as f64;
     assert!(peak <= 1.05, "{peak}");
 }
 
@@ -464,7 +457,7 @@ fn a_save_that_stalls_after_a_flush_stays_within_the_limit() {
     assert_eq!(run(&mut client, "FLUSHDB"), "ok");
     write_keys(&mut client, "new", limit_bytes() * 2 / 3);
     assert_eq!(query::<usize>(&mut client, "DBSIZE"), limit_bytes() * 2 / 3 / VALUE_BYTES);
-    let peak = status_bytes(&server, "VmHWM:") as f64 / limit_bytes() as f64;
+    let peak = server.status_bytes("VmHWM:") as f64 / limit_bytes() as f64;
     assert!(peak <= 1.05, "{peak}");
 }
 

@@ -17,12 +17,6 @@ fn add(client: &mut Connection, command: &str, count: usize, element: impl Fn(us
     }
 }
 
-fn resident_peak_bytes(server: &Server) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("the server is running");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux reports it");
-    line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
-}
-
 #[test]
 fn a_list_of_a_third_of_the_memory_is_saved_compressed_and_loads_within_the_limit() {
     let dir = tempfile::tempdir().unwrap();
@@ -38,7 +32,7 @@ fn a_list_of_a_third_of_the_memory_is_saved_compressed_and_loads_within_the_limi
     let (server, mut client) = Server::start_in(dir.path(), &flags);
     assert_eq!(run(&mut client, "LLEN queue"), "int(64000)");
     assert!(run(&mut client, "LINDEX queue 43210").contains(" 43210"));
-    assert!(resident_peak_bytes(&server) < 128 << 20, "the list was in memory twice");
+    assert!(server.status_bytes("VmHWM:") < 128 << 20, "the list was in memory twice");
 }
 
 #[test]

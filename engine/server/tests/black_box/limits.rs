@@ -288,7 +288,7 @@ fn unfinished_requests_of_all_clients_share_one_bound() {
     let server = Server::start(&["--maxmemory", "64mb"]);
     let mut stream = server.connect();
     exchange(&mut stream, b"SET k v\r\n", b"+OK\r\n");
-    let (before, code_before) = (peak_bytes(&server), status_bytes(&server, "RssFile:"));
+    let (before, code_before) = (peak_bytes(&server), server.status_bytes("RssFile:"));
     let argument = format!("$16000\r\n{}\r\n", "a".repeat(16_000));
     let mut unfinished: Vec<RawConnection> = (0..8)
         .map(|_| {
@@ -302,7 +302,7 @@ fn unfinished_requests_of_all_clients_share_one_bound() {
         exchange(client, b"", b"+PONG\r\n");
     }
     // One request beyond the bound takes up to 16 MiB, and the others 8. Two beyond it would take 30.
-    let code_bytes = status_bytes(&server, "RssFile:").saturating_sub(code_before);
+    let code_bytes = server.status_bytes("RssFile:").saturating_sub(code_before);
     let grown = peak_bytes(&server).saturating_sub(before + code_bytes);
     assert!(grown < 27 << 20, "grew by {grown} bytes for unfinished requests");
     // The key stored earlier may have been evicted to make room for the unfinished requests.
@@ -354,23 +354,16 @@ fn a_reply_is_aborted_when_it_exceeds_the_hard_limit() {
 #[test]
 fn memory_is_mapped_as_it_is_needed() {
     let server = Server::start(&["--maxmemory", "32gb"]);
-    let mapped = status_bytes(&server, "VmSize:");
+    let mapped = server.status_bytes("VmSize:");
     assert!(mapped < 1 << 30, "{mapped} bytes mapped for no item");
     exchange(&mut server.connect(), b"SET k v\r\nGET k\r\n", b"+OK\r\n$1\r\nv\r\n");
 }
 
 fn resident_bytes(server: &Server) -> u64 {
-    status_bytes(server, "VmRSS:")
+    server.status_bytes("VmRSS:")
 }
 
 /// The peak resident memory of the server.
 fn peak_bytes(server: &Server) -> u64 {
-    status_bytes(server, "VmHWM:")
-}
-
-/// A memory field of /proc/PID/status.
-fn status_bytes(server: &Server, name: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("the server is running");
-    let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("proc(5)");
-    line.trim().trim_end_matches(" kB").parse::<u64>().expect("proc(5)") * 1024
+    server.status_bytes("VmHWM:")
 }

@@ -16,12 +16,6 @@ fn accounted_bytes(client: &mut Connection) -> u64 {
     number(client, "used_memory") + number(client, "pinion_segments_free") * number(client, "pinion_segment_bytes")
 }
 
-fn resident_bytes(server: &Server) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-    line.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
-}
-
 /// Starts a server, and waits until its limit allows for the program itself.
 fn start(limit_bytes: u64, flags: &[&str]) -> (Server, Connection) {
     let server = Server::start(&[&["--maxmemory", &limit_bytes.to_string()], flags].concat());
@@ -83,7 +77,7 @@ fn resident_memory_stays_within_two_percent_of_maxmemory() {
         assert!(number(&mut client, "evicted_keys") > 0);
         // Filling can take less time than there is between two samples, so INFO may still show one from before.
         wait_until("a current sample of resident memory is within the limit", || {
-            let (sampled, current) = (number(&mut client, "used_memory_rss"), resident_bytes(&server));
+            let (sampled, current) = (number(&mut client, "used_memory_rss"), server.status_bytes("VmRSS:"));
             sampled.max(current) <= LIMIT_BYTES / 200 * 201 && sampled.abs_diff(current) <= 1 << 18
         });
         wait_for_limit(&mut client, LIMIT_BYTES);
@@ -141,7 +135,7 @@ fn a_lower_limit_evicts_no_more_collections_than_it_must() {
         pipeline.exec(&mut client).unwrap();
     }
     assert_eq!(run(&mut client, "CONFIG SET maxmemory 128mb"), "ok");
-    wait_until("the gaps are closed", || resident_bytes(&server) <= 128 << 20);
+    wait_until("the gaps are closed", || server.status_bytes("VmRSS:") <= 128 << 20);
     wait_until("the limit recovers", || number(&mut client, "pinion_effective_limit_bytes") > 70 << 20);
 }
 
@@ -180,9 +174,9 @@ fn a_replica_compacts_at_its_limit_and_keeps_what_exceeds_it() {
     };
     // The keys that are never written again keep nearly every segment in use.
     write(0..150, 10);
-    wait_until("the replica is within its limit", || resident_bytes(&replica) < LIMIT_BYTES / 100 * 105);
+    wait_until("the replica is within its limit", || replica.status_bytes("VmRSS:") < LIMIT_BYTES / 100 * 105);
     assert_eq!(write(150..205, 1), query::<u64>(&mut reader, "DBSIZE"));
-    assert!(resident_bytes(&replica) > LIMIT_BYTES);
+    assert!(replica.status_bytes("VmRSS:") > LIMIT_BYTES);
 }
 
 #[test]
