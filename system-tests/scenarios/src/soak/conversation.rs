@@ -27,8 +27,9 @@ const ANSWERED_KEPT: usize = 4;
 const QUEUED_MAX: u64 = 20;
 const SILENT_MAX: u64 = 20;
 const INLINE_BYTES_MAX: usize = 4096;
-/// Error codes allowed for a request with a corrupted argument.
-const ANY_CODE: &str = "NOSCRIPT ERR NOGROUP BUSYGROUP UNBLOCKED";
+/// Error codes allowed for a request with a corrupted argument. Such requests share keys, so APPEND can damage a
+/// HyperLogLog.
+const ANY_CODE: &str = "NOSCRIPT ERR NOGROUP BUSYGROUP UNBLOCKED INVALIDOBJ";
 /// EXEC's reply when memory is full and a queued command may allocate. Nothing was executed.
 const EXEC_OUT_OF_MEMORY: &[u8] = b"EXECABORT Transaction discarded because of: OOM ";
 
