@@ -38,6 +38,7 @@ pub(super) enum Step {
 type Rank = (u64, u64);
 
 const NO_DATA: Rank = (0, 0);
+const UNKNOWN: Rank = (0, Position::UNKNOWN.offset);
 
 /// A replica whose position is known.
 struct Candidate {
@@ -77,7 +78,7 @@ impl Supervisor {
         let known = self.known.get(&id).copied().unwrap_or_default();
         let is_loading = cause == Cause::Restarted && known.report.is_loading;
         let own = (cause == Cause::Restarted && !is_loading)
-            .then(|| rank_of_files(known.report.position, primary).unwrap_or((0, Position::UNKNOWN.offset)));
+            .then(|| rank_of_files(known.report.position, primary).unwrap_or(UNKNOWN));
         let is_patient = known.report.replica_wait.is_none_or(|wait| now < known.waiting_since.saturating_add(wait));
         let (candidates, stay) =
             (self.candidates(view, primary, now), if is_loading { Step::Wait } else { Step::Keep });
@@ -137,8 +138,14 @@ impl Supervisor {
         let is_gone = self.trouble_of(primary.id, now) != Some(Cause::Restarted);
         let has_synced = |report: &Report| report.offset > 0 || is_gone && report.stale_for.is_some();
         let has_older_version = alive.clone().any(|(_, it)| has_synced(&it.report) && it.report.position.term == 0);
+        // A primary's files have no position if it ran an older version. Files from before its promotion are no better.
+        let is_unknown = !is_gone && self.known[&primary.id].report.position == Position::UNKNOWN;
+        let promotion = view.failovers.recent.iter().rfind(|it| is_unknown && it.successor == primary.id);
         let rank = |report: &Report| match report.offset {
-            _ if !has_synced(report) => rank_of_files(report.position, primary).unwrap_or(NO_DATA),
+            _ if !has_synced(report) => {
+                let rank = rank_of_files(report.position, primary).unwrap_or(NO_DATA);
+                if promotion.is_some_and(|it| report.position.epoch() < it.epoch) { rank.min(UNKNOWN) } else { rank }
+            }
             // Offsets are comparable only among the replicas that have synced with this primary.
             offset if has_older_version => (u64::MAX - u64::from(report.stale_for.is_none()), offset),
             _ => (report.position.term, report.position.offset),

@@ -1,7 +1,7 @@
 //! The leader's rules in chosen scenes.
 
 use super::*;
-use crate::Position;
+use crate::{Failover, Position};
 
 const TENTH: Duration = Duration::from_millis(100);
 
@@ -169,6 +169,23 @@ fn the_best_position_wins_after_a_restart() {
     ] {
         let mut scene = Scene::new();
         let change = scene.pass(20, &shard(primary, replica, files(0, 0)));
+        assert_eq!(change, failover(2, false).filter(|_| is_replaced), "{primary:?} {replica:?}");
+        assert_eq!(scene.on_report(1, primary).lease.is_zero(), is_replaced, "{primary:?} {replica:?}");
+    }
+}
+
+#[test]
+fn files_of_an_older_version_win_over_those_from_before_their_primary_was_promoted() {
+    let unknown = Report { position: Position::UNKNOWN, ..files(0, 0) };
+    for (primary, replica, is_replaced) in [
+        (unknown, files(5 << 16, 50), false),
+        (unknown, files(6 << 16, 50), true),
+        (unknown, synced(50), true),
+        (files(0, 0), files(5 << 16, 50), true),
+    ] {
+        let (mut scene, loss) = (Scene::new(), Loss { cause: Cause::Planned, at_ms: 0, whole_until_ms: 0 });
+        scene.view.failovers.add(Failover { epoch: 6, primary: id(2), successor: id(1), loss });
+        let change = scene.pass(20, &shard(primary, replica, unknown));
         assert_eq!(change, failover(2, false).filter(|_| is_replaced), "{primary:?} {replica:?}");
         assert_eq!(scene.on_report(1, primary).lease.is_zero(), is_replaced, "{primary:?} {replica:?}");
     }
