@@ -40,6 +40,9 @@ pub(crate) fn shutdown(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
         reply.ok();
         return Ok(());
     }
+    if failover && cache.cluster.membership.is_none() {
+        return Err(CommandError::text("ERR SHUTDOWN FAILOVER is only supported in cluster mode."));
+    }
     if safe && !force && cache.cluster.membership.as_ref().is_some_and(|it| it.cluster_state.slots().next().is_some()) {
         return Err(CommandError::text("ERR Errors trying to SHUTDOWN. This node serves slots; fail it over first"));
     }
@@ -61,6 +64,7 @@ mod tests {
             ("SHUTDOWN NOSAVE SAVE", "-ERR syntax error"),
             ("SHUTDOWN ABORT", "-ERR No shutdown in progress."),
             ("SHUTDOWN ABORT NOW", "-ERR syntax error"),
+            ("SHUTDOWN FAILOVER", "-ERR SHUTDOWN FAILOVER is only supported in cluster mode."),
             ("MULTI", "+OK"),
             ("SHUTDOWN", "-ERR Command not allowed inside a transaction"),
             ("DISCARD", "+OK"),
