@@ -42,6 +42,10 @@ impl Note {
                             (self.since, history.now()),
                         ));
                     }
+                    // One group also explains equal pairs that were split, so their other groups may be left.
+                    for twins in pairs.windows(2).filter(|it| it[0] == it[1]) {
+                        known.add_unknown(Plan::of_pairs(&twins[1..]));
+                    }
                 }
             }
             (Command::Delete(keys, _), Some(Reply::Integer(sum))) => {
