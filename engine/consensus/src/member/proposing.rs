@@ -108,7 +108,10 @@ impl Member {
         // A partitioned leader would otherwise wait forever.
         let written = timeout(CHANGE_TIMEOUT, self.require_current()?.raft.client_write(change)).await;
         let written = written.map_err(|_| Status::unavailable("a majority of the voters does not respond"))?;
-        written.map(|response| response.data).map_err(|error| Status::unavailable(error.to_string()))
+        written.map(|response| response.data).map_err(|error| match error.forward_to_leader() {
+            Some(_) => Status::unavailable("the Raft leader has changed"),
+            None => Status::unavailable(error.to_string()),
+        })
     }
 }
 
