@@ -123,6 +123,10 @@ impl Cache {
         self.wakes += u64::from(held < self.held_commands || self.holds_large_reads && !holds_large_reads);
         (self.held_commands, self.holds_large_reads) = (held, holds_large_reads);
         self.modes.set(cache_mode::WAITS_FOR_MEMORY, held != HeldCommands::None || holds_large_reads);
+        let is_stream_full = self.holds_writes() && self.primary_role.is_stream_full() && !self.is_replica();
+        if std::mem::replace(&mut self.replication.is_stream_full, is_stream_full) != is_stream_full {
+            self.refresh_pause();
+        }
     }
 
     /// The commands that can send a message to a client.

@@ -31,6 +31,8 @@ use crate::text::number;
 
 /// How often a job or script checks whether its keys have been fetched, in microseconds: about the time of one read.
 pub(crate) const FETCH_POLL_US: u64 = 200;
+/// How often a job checks whether the replication stream has room again, in microseconds.
+const STREAM_POLL_US: u64 = 5_000;
 
 /// A script or transaction that can no longer be refused as a whole waits this many times the usual timeout. It needs
 /// some limit, because the keys of one command may not fit in memory together.
@@ -300,6 +302,16 @@ pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64
     cache.fetches.has_jobs = true;
     cache.wake_at(now_us + FETCH_POLL_US);
     Fetch::Pending
+}
+
+/// True if a job that needs the SSD has to wait like a write. Its keys stay in memory together only if they are
+/// promoted, which adds them to the replication stream. This wait does not count towards the timeout.
+pub(super) fn waits_for_stream(cache: &mut Cache, since_us: &mut Option<u64>) -> bool {
+    if cache.replication.is_stream_full {
+        *since_us = Some(cache.now.mono_us);
+        cache.wake_at(cache.now.mono_us + STREAM_POLL_US);
+    }
+    cache.replication.is_stream_full
 }
 
 /// The successful reads from the SSD on `cores` so far. Their shards must be here.

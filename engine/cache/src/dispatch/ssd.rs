@@ -20,7 +20,8 @@ pub(super) fn maintain(cache: &mut Cache) -> bool {
         cache.replica_role.count_slow_ssd(is_behind);
     }
     let round = cache.primary_role.ssd_sync_round();
-    let more = cache.dataset.shards.resend_ssd_items(round, !cache.primary_role.is_stream_behind()) | more;
+    let may_send = !cache.replication.is_queue_long && !cache.primary_role.is_stream_behind();
+    let more = cache.dataset.shards.resend_ssd_items(round, may_send) | more;
     let count = cache.shards.take_resent_shards();
     if count > 0 && cache.shards.observers.is_journaled() {
         cache.replication.journal_events.push(JournalEvent::SsdSent { round, count, of: cache.shards.total_count() });

@@ -25,6 +25,12 @@ pub struct Replication {
     pub(crate) pending_replicas: Vec<(ClientIndex, PendingReplica)>,
     /// Events for the replication thread, to be delivered after the commands that were journaled so far.
     pub(crate) journal_events: Vec<JournalEvent>,
+    /// The replication thread has yet to take much of the journal. Background work must add nothing to it, because a
+    /// full queue blocks the core.
+    pub is_queue_long: bool,
+    /// A primary's writes wait for a replica or the AOF. Reads must then add nothing to the stream either, so they
+    /// neither promote items from the SSD nor store what origins return.
+    pub(crate) is_stream_full: bool,
     /// Writes are paused until a failover ends.
     pub(crate) is_paused_for_failover: bool,
     /// Writes are paused while a shutdown waits for replicas.

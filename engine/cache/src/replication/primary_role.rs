@@ -248,7 +248,7 @@ struct Shared {
     ssd_sync_round: AtomicU64,
     logins: Mutex<Vec<Weak<ReplicaLogin>>>,
     ssd_keys: AtomicU64,
-    /// Much of the stream has not been sent to some replica.
+    /// Much of the stream has not reached some replica, or the AOF.
     is_stream_behind: AtomicBool,
     /// A replica waits for a snapshot.
     has_waiting_replica: AtomicBool,
@@ -414,7 +414,7 @@ impl PrimaryRole {
         self.0.ssd_keys.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    /// Sets whether items from the SSD have to wait for a replica that lags.
+    /// Sets whether items from the SSD have to wait for a replica or for the AOF.
     pub fn set_stream_behind(&self, is_behind: bool) {
         // Most calls change nothing, and a store would take the cache line away from the cores.
         if self.is_stream_behind() != is_behind {

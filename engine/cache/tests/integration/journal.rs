@@ -261,6 +261,14 @@ impl Pair {
     }
 }
 
+/// Sets whether writes wait for a replica or the AOF.
+pub fn set_stream_full(rig: &mut Rig, is_full: bool) {
+    rig.node().each(|cache| {
+        cache.primary_role.set_stream_usage(0, is_full);
+        cache.hold_commands(if is_full { cache::HeldCommands::Writing } else { cache::HeldCommands::None }, false);
+    });
+}
+
 /// Everything that clients can observe of a server's keys.
 pub fn contents(node: &mut Node) -> Vec<String> {
     let mut all = Vec::new();

@@ -6,6 +6,7 @@ use std::sync::{Arc, mpsc};
 use cache::{CoreId, Database, Fetched, Origins, Query, Row, RowValue, SlowQuery, Source, Template, Writes};
 use keyspace::Random;
 
+use crate::journal::set_stream_full;
 use crate::rig::{Rig, START_MS, Written, words};
 
 const KEYS: usize = 3;
@@ -120,6 +121,17 @@ impl Fixture {
         assert_eq!(fixture.run("GET p:1"), "");
         assert_eq!(fixture.answer(row(1)), ["1"]);
         fixture
+    }
+}
+
+#[test]
+fn rows_are_served_but_not_stored_while_the_replication_stream_is_full() {
+    let mut fixture = Fixture::new(Rig::on_cores(1), template());
+    for (is_full, size) in [(true, ":0"), (false, ":1")] {
+        set_stream_full(&mut fixture.rig, is_full);
+        fixture.run("GET p:1");
+        assert_eq!(fixture.answer(row(1)), ["1"]);
+        assert_eq!(fixture.run("DBSIZE"), size);
     }
 }
 

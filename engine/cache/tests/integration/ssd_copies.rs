@@ -4,7 +4,7 @@ use cache::rdb::{Encoder, FileEntry, FileParser, Options};
 use cache::{Cache, CoreId};
 
 use crate::cores::Random;
-use crate::journal::{Pair, any_command, contents, key};
+use crate::journal::{Pair, any_command, contents, key, set_stream_full};
 use crate::rig::Rig;
 
 const SEEDS: u64 = 8;
@@ -71,10 +71,31 @@ fn finish_ssd_sync(pair: &mut Pair) {
 }
 
 #[test]
+fn items_for_replicas_wait_for_a_long_queue() {
+    let mut pair = Pair::new(with_ssd(), with_ssd());
+    pair.primary.run("SET key value");
+    pair.primary.run("PINION DEMOTE key");
+    pair.primary.cache().shards.observers.write_tiers();
+    pair.primary.node().settle_disk();
+    pair.carry();
+    restart_ssd_sync(&mut pair);
+    for is_long in [true, false] {
+        pair.primary.cache().replication.is_queue_long = is_long;
+        for _ in 0..1000 {
+            pair.primary.cache().maintain();
+            pair.primary.node().settle_disk();
+        }
+        assert_eq!(pair.carry().contains("SSD-STORE"), !is_long);
+    }
+}
+
+#[test]
 fn a_replica_with_a_tier_has_every_key_of_its_primary() {
     for seed in 0..SEEDS {
         let (mut pair, random, mut transcript) = (Pair::new(with_ssd(), with_ssd()), &mut Random(seed), String::new());
         for step in 1..=STEPS {
+            // Writes that have been admitted still run when a pause begins.
+            pair.primary.cache().shards.set_writes_paused(seed >= SEEDS / 2 && step % 20 > 10);
             match any_command(random) {
                 Some(command) => {
                     pair.primary.run(&command);
@@ -223,6 +244,28 @@ fn reads_from_the_ssd_are_not_propagated_while_writes_are_paused() {
     pair.carry();
     let found = contents_of(&mut pair.replica);
     assert_same(&contents_of(&mut pair.primary), &found, "");
+}
+
+#[test]
+fn reads_from_the_ssd_add_nothing_to_a_full_stream() {
+    let mut pair = Pair::new(with_ssd(), with_ssd());
+    for key in ["a", "b", "c"] {
+        pair.primary.check(&[(&format!("SADD {key} 1"), ":1"), (&format!("PINION DEMOTE {key}"), ":1")]);
+    }
+    pair.primary.cache().shards.observers.write_tiers();
+    pair.primary.node().settle_disk();
+    pair.carry();
+    set_stream_full(&mut pair.primary, true);
+    pair.primary.check(&[("SCARD a", ":1"); 3]);
+    let mut waiting = pair.primary.begin("SINTERCARD 2 b c");
+    for _ in 0..3 {
+        pair.primary.advance_ms(60_000);
+        pair.primary.maintain();
+        assert_eq!(pair.primary.resume(&mut waiting), None);
+    }
+    assert_eq!(pair.carry(), "");
+    set_stream_full(&mut pair.primary, false);
+    assert_eq!(pair.primary.resume(&mut waiting).as_deref(), Some(":1"));
 }
 
 #[test]

@@ -154,7 +154,7 @@ impl Shards {
     }
 
     /// Journals the next SSD items for replicas. All items are sent again whenever `round` changes. `may_send` is false
-    /// while a replica lags. Returns true if more work is ready.
+    /// while the stream lags. Returns true if more work is ready.
     pub fn resend_ssd_items(&mut self, round: u64, may_send: bool) -> bool {
         let Shards { shards, observers, pace, routing, ssd_options, databases, transfer_drops, decompressor, .. } =
             self;

@@ -69,6 +69,11 @@ pub trait ReplicationSink: Send {
     /// Blocks while the queue is full.
     fn wait(&mut self);
 
+    /// True if the queue is too long for background work.
+    fn is_long(&self) -> bool {
+        false
+    }
+
     /// With `appendfsync always`, the numbers of all cores' events that are not on disk, if there are any.
     fn unsynced(&self) -> Option<Range<u64>> {
         None

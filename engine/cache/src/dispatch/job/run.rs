@@ -138,6 +138,9 @@ impl Job {
             (self.kind, self.long) = (Kind::Postponed(*prepared, std::mem::take(request)), None);
             return JobState::More;
         }
+        if self.ssd_hits.is_some() && fetch::waits_for_stream(cache, fetching_since_us) {
+            return JobState::Parked;
+        }
         match fetch::poll(cache, cx, fetching_since_us) {
             Fetch::Ready => {}
             Fetch::Pending => {

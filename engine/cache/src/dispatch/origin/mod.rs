@@ -172,6 +172,7 @@ pub(crate) fn store(cache: &mut Cache, flight: &Arc<Flight>) {
 
 /// True if a client could write the keys of a cluster slot now.
 pub(super) fn may_store(cache: &Cache, slot: u16) -> bool {
-    let is_frozen = cache.is_replica() || cache.pause.is_some() || cache.saves.is_loading();
+    let is_paused = cache.pause.is_some() || cache.replication.is_stream_full;
+    let is_frozen = cache.is_replica() || is_paused || cache.saves.is_loading();
     !is_frozen && cache.cluster.check_slot(&cache.settings, slot, false, true, false).is_ok()
 }

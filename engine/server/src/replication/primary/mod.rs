@@ -77,7 +77,7 @@ const MAINTENANCE_EVERY_US: u64 = 100_000;
 const EVENTS_PER_TURN_MAX: usize = 1024;
 /// How long a promoted server waits for the final position in its old primary's stream, in microseconds.
 const PREVIOUS_STREAM_TIMEOUT_US: u64 = 2_000_000;
-/// Items from the SSD wait while this much of the stream has not been sent to some replica.
+/// Items from the SSD wait while this much of the stream has not reached this thread, or some replica.
 const BULK_LAG_BYTES: u64 = 512 * 1024;
 
 /// The state of the propagation thread.
@@ -265,9 +265,13 @@ impl Propagator {
             self.ssd_sync.finish(&mut self.replicas, &mut self.stream.backlog);
         }
         self.publish_online_change();
-        let has_progressed = self.serve_replicas() | self.primary_role.is_stream_full();
+        // Items from the SSD leave half of the AOF's queue to clients. The end of a wait does not wake this thread.
+        let is_aof_behind = self.aof.queued_bytes() > self.queue.barrier.queued_bytes_max() / 2;
+        let is_waiting = is_aof_behind || self.primary_role.is_stream_full();
+        let has_progressed = self.serve_replicas() | is_waiting;
         self.control_flow();
-        self.primary_role.set_stream_behind(self.stream.backlog.end() - self.oldest_needed_offset() > BULK_LAG_BYTES);
+        let lag_bytes = self.stream.backlog.end() - self.oldest_needed_offset();
+        self.primary_role.set_stream_behind(is_waiting || lag_bytes > BULK_LAG_BYTES);
         self.poll_previous_stream();
         self.failovers.advance(&self.replicas, &self.stream.backlog, now.mono_us);
         if is_maintenance_due {

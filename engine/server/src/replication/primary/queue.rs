@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 
+use super::BULK_LAG_BYTES;
 use super::barrier::WriteBarrier;
 use super::waker::Waker;
 use crate::reactor::cores::batches::Floor;
@@ -113,6 +114,10 @@ impl ReplicationSink for EventSender {
         if std::mem::take(&mut self.must_wait) {
             self.barrier.wait();
         }
+    }
+
+    fn is_long(&self) -> bool {
+        self.barrier.queued_bytes() as u64 > BULK_LAG_BYTES
     }
 
     fn unsynced(&self) -> Option<Range<u64>> {
