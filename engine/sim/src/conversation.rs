@@ -65,7 +65,7 @@ pub struct Conversation {
     walk_since: Moment,
     walk_found: BTreeSet<Bytes>,
     /// The number of pending requests that expect a reply.
-    owed: usize,
+    pub owed: usize,
     /// The open transaction.
     transaction: Option<Transaction>,
     /// The watched keys, each with the reply to the last GET of it since WATCH.

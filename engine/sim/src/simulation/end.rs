@@ -97,8 +97,13 @@ impl Simulation {
 
     fn until(&mut self, goal: &str, is_reached: impl Fn(&mut Simulation) -> bool) -> Result<(), String> {
         let ticks_max = CALM_TICKS_MAX * self.cores.len() as u64;
-        let last_tick = self.summary.ticks + ticks_max;
+        let owed = |it: &Simulation| it.clients.iter().flat_map(|it| &it.conversation).map(|it| it.owed).sum::<usize>();
+        let (mut last_tick, mut owed_before) = (self.summary.ticks + ticks_max, owed(self));
         while !is_reached(self) {
+            // While a disk hangs, each script of a pipeline takes a whole timeout. That is slow, but not stuck.
+            if self.summary.ticks >= last_tick && self.layout.world == World::BadSsd && owed(self) < owed_before {
+                (last_tick, owed_before) = (last_tick + ticks_max, owed(self));
+            }
             if self.summary.ticks >= last_tick {
                 let states: Vec<String> = self.cores.iter_mut().map(SimulatedCore::shown).collect();
                 return Err(format!("{goal}: not within {ticks_max} calm ticks\n  {}", states.join("\n  ")));
