@@ -236,8 +236,10 @@ fn no_key_expires_while_a_script_has_yielded() {
 #[test]
 fn a_slow_script_that_outgrows_the_journal_is_propagated_whole_or_not_at_all() {
     const WRITES: &str = "local v = ('v'):rep(1e6) for i = 1, 80 do redis.call('mset', 'a', v, 'b', i) end";
-    // The pauses make it yield before and after its writes.
-    let script = |end: &str| format!("redis.call('info') {WRITES} redis.call('info') {end}");
+    // The pauses make it yield before and after its writes. INFO does that only if there are other cores.
+    const PAUSE: &str =
+        "redis.call('info') local t = os.clock() repeat for _ = 1, 1e5 do end until os.clock() > t + 0.04";
+    let script = |end: &str| format!("{PAUSE} {WRITES} {PAUSE} {end}");
     let dir = tempfile::tempdir().unwrap();
     let flags = [&AOF[..], &["--appendfsync", "always", "--busy-reply-threshold", "20"]].concat();
     let (mut server, mut client) = Server::start_in(dir.path(), &flags);
