@@ -125,16 +125,17 @@ impl Cache {
     }
 
     /// Rejects a request that the parser could not read completely. Returns true if the caller must delete the key's
-    /// stale value with a separate request, because that cannot be done here.
+    /// stale value with a separate request: the key is elsewhere, or the deletion could overtake an earlier request.
     #[cold]
     pub fn refuse_memcache(
         &mut self,
         client: ClientIndex,
         fault: Fault,
         request: Request<'_>,
+        has_unanswered: bool,
         reply: &mut Reply<'_>,
     ) -> bool {
-        let mut is_stub = false;
+        let mut must_delete = false;
         self.clients.get_mut(client).note_request(self.dataset.now.mono_us);
         let verb = Verb::of(request);
         if self.shards.observers.is_recorded() {
@@ -163,23 +164,21 @@ impl Cache {
             // An error in the command line takes precedence.
             Fault::BadChunk | Fault::TooLarge | Fault::NoRoom => match store::Line::read(&call, self.now.unix_ms) {
                 Err(failure) => failure,
+                Ok(line) if fault == Fault::BadChunk => store::bad_chunk(self, &line),
                 Ok(line) => {
-                    let is_refused = matches!(fault, Fault::TooLarge | Fault::NoRoom);
-                    let is_foreign = call.word(1).is_some_and(|key| self.cluster.remote_owner(key).is_some());
-                    is_stub =
-                        is_refused && call.replaces() && (self.has_tiers() || !is_local(self, &call) || is_foreign);
-                    match fault {
-                        Fault::TooLarge => store::too_large(self, &call, &line, Failure::TOO_LARGE),
-                        Fault::NoRoom => store::too_large(self, &call, &line, Failure::OOM_STORING),
-                        Fault::BadChunk | Fault::AuthenticationTooLong => store::bad_chunk(self, &line),
-                    }
+                    // An origin still has the old value, and a `delete` would be written through to it.
+                    let is_stale = call.replaces() && !self.flights.has_origin(&self.clients, client, line.key.bytes);
+                    let is_here = is_local(self, &call) && self.cluster.remote_owner(line.key.bytes).is_none();
+                    must_delete = is_stale && (has_unanswered || !is_here || self.has_tiers());
+                    let failure = if fault == Fault::TooLarge { Failure::TOO_LARGE } else { Failure::OOM_STORING };
+                    store::too_large(self, &line, is_stale && !must_delete, failure)
                 }
             },
         };
         if !call.is_silent() {
             reply.memcache_status(call.header(), failure.line.as_bytes());
         }
-        is_stub
+        must_delete
     }
 
     /// Runs an admitted request and appends its response.

@@ -8,7 +8,7 @@ use keyspace::Change;
 use l1::{Put, Value};
 use protocol::{Arg, Reply};
 
-use super::{Failure, MemcacheCall, is_local};
+use super::{Failure, MemcacheCall};
 use crate::commands::string::value_of;
 use crate::dispatch::{Dataset, Found};
 use crate::spec::memcache::Verb;
@@ -20,7 +20,7 @@ const CAS_WORD: usize = 5;
 
 /// The parsed line of a storage command, without the size.
 pub(super) struct Line<'a> {
-    key: Key<'a>,
+    pub key: Key<'a>,
     flags: u32,
     deadline: Expiry,
     /// The value that `cas` expects.
@@ -122,17 +122,15 @@ pub(super) fn extend(dataset: &mut Dataset, call: &MemcacheCall<'_>, reply: &mut
     Ok(())
 }
 
-/// Handles a value that could not be stored. The value that a `set` would have replaced is stale, so it is removed.
+/// Handles a value that could not be stored. `removes` the value that a `set` would have replaced, which is stale.
 #[cold]
-pub(super) fn too_large(dataset: &mut Dataset, call: &MemcacheCall<'_>, line: &Line<'_>, failure: Failure) -> Failure {
+pub(super) fn too_large(dataset: &mut Dataset, line: &Line<'_>, removes: bool, failure: Failure) -> Failure {
     let counters = &mut dataset.memcache.counters;
     match failure.line == Failure::TOO_LARGE.line {
         true => counters.stores_too_large += 1,
         false => counters.stores_out_of_memory += 1,
     }
-    // If the key is on another core, or earlier requests for it may be waiting for the SSD, the server queues the
-    // removal after them instead.
-    if call.replaces() && is_local(dataset, call) && !dataset.has_tiers() {
+    if removes {
         // A removal cannot fail.
         let _ = dataset.commit(Change::Remove { key: line.key });
     }
@@ -161,7 +159,7 @@ fn put(dataset: &mut Dataset, call: &MemcacheCall<'_>, line: &Line<'_>) -> Resul
         Expiry::Past => Change::Remove { key },
     };
     if dataset.commit(change).is_err() {
-        return Err(too_large(dataset, call, line, Failure::OOM_STORING));
+        return Err(too_large(dataset, line, call.replaces(), Failure::OOM_STORING));
     }
     dataset.memcache.counters.items_stored += 1;
     count(dataset, &key);

@@ -267,7 +267,7 @@ impl Node {
     pub fn refuse_memcache(&mut self, fault: protocol::memcache::Fault, request: Request<'_>, written: &mut Written) {
         let index = self.index();
         let mut reply = Reply::new(&mut written.bytes, &mut written.splices, Version::Resp2);
-        if self.home().refuse_memcache(index, fault, request, &mut reply) {
+        if self.home().refuse_memcache(index, fault, request, false, &mut reply) {
             // Delete the key's old value, as the server does after refusing the write.
             let words = [Arg::new(b"delete"), request.args()[1], Arg::new(b"noreply")];
             self.run_memcache(Request::new(&words), written);

@@ -220,6 +220,19 @@ fn a_rejected_set_deletes_the_old_item_on_any_core() {
     }
 }
 
+#[test]
+fn a_rejected_set_does_not_overtake_earlier_requests() {
+    let server = Server::start(&["--memcached-item-size-max", "1kb"]);
+    let mut stream = server.connect_memcached();
+    let (keys, large) = (["a", "b", "c", "d"], "x".repeat(2000));
+    for (other, key) in keys.into_iter().flat_map(|other| keys.map(|key| (other, key))) {
+        let earlier = format!("get {other}\r\nset {key} 0 0 3\r\nold\r\n");
+        let request = format!("{earlier}set {key} 0 0 2000\r\n{large}\r\nget {key}\r\n");
+        let expected = b"END\r\nSTORED\r\nSERVER_ERROR object too large for cache\r\nEND\r\n";
+        exchange(&mut stream, request.as_bytes(), expected);
+    }
+}
+
 /// Unless the server closes the connection, each attempt costs the client a timeout.
 #[test]
 fn a_client_with_another_protocol_is_closed_at_its_first_byte() {

@@ -218,11 +218,12 @@ impl ClientProtocol for Memcache {
                 if fault == Fault::NoRoom {
                     core.cache.note_incident(Incident::RequestTooLong, client);
                 }
-                let mut is_remote = false;
+                let has_unanswered = core.connections.at(index).is_some_and(|it| it.replies.is_waiting());
+                let mut must_delete = false;
                 write_reply(core, index, client, |cache, reply| {
-                    is_remote = cache.refuse_memcache(client, fault, request, reply);
+                    must_delete = cache.refuse_memcache(client, fault, request, has_unanswered, reply);
                 });
-                if is_remote {
+                if must_delete {
                     delete_at_owner(core, index, request);
                 }
             }
@@ -268,9 +269,16 @@ fn incident_of(foreign: Foreign) -> Incident {
 fn delete_at_owner(core: &mut Core, index: u32, set: Request<'_>) {
     let key = set.args()[1];
     let args = [Arg::new(b"delete"), key, Arg::new(b"noreply")];
+    let meta = [Arg::new(b"md"), key, Arg::new(b"b"), Arg::new(b"noreply")];
+    let Some(connection) = core.connections.at(index) else { return };
+    let joins_batch = connection.in_flight.round == core.mesh.round();
+    if connection.replies.is_blocked() {
+        // It is routed after the requests that were postponed.
+        let request = Request::new(if key.bytes().iter().all(u8::is_ascii_graphic) { &args } else { &meta });
+        return execute_alone(core, index, &core.cache.prepare_memcache(request), request);
+    }
     let prepared = core.cache.prepare_memcache(Request::new(&args));
     if let Some(to) = core.cache.cluster.remote_owner(key.bytes()) {
-        let meta = [Arg::new(b"md"), key, Arg::new(b"b"), Arg::new(b"noreply")];
         let header = binary::delete_header(key.bytes());
         let packet = [Arg::new(&header), key, Arg::new(b"")];
         let args = match binary::Header::of(set) {
@@ -281,7 +289,7 @@ fn delete_at_owner(core: &mut Core, index: u32, set: Request<'_>) {
         return forward_to_node(core, index, &prepared, Request::new(args), to, true);
     }
     let owner = core.cache.owner_of(&prepared);
-    if owner == core.id() {
+    if owner == core.id() && !joins_batch {
         execute_alone(core, index, &prepared, Request::new(&args));
     } else {
         forward_to_core(core, index, &prepared, Request::new(&args[..2]), owner, true);

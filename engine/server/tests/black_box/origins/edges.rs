@@ -139,6 +139,20 @@ fn check_writes(home: &mut Connection, edge: &mut Edge) {
 }
 
 #[test]
+fn a_rejected_memcached_set_deletes_nothing_at_the_origin() {
+    let home = Server::start(&[]);
+    let edge = Edge::of(home.port, &format!("{PATIENT}\nwrite = true"));
+    let (mut near, large) = (edge.server.connect_memcached(), "x".repeat(2 << 20));
+    for key in ["o:{a}", "o:{b}", "o:{c}", "o:{d}"] {
+        exchange(&mut near, format!("set {key} 0 0 3\r\nold\r\n").as_bytes(), b"STORED\r\n");
+        let request = format!("set {key} 0 0 {}\r\n{large}\r\nget {key}\r\n", large.len());
+        let expected = format!("SERVER_ERROR object too large for cache\r\nVALUE {key} 0 3\r\nold\r\nEND\r\n");
+        exchange(&mut near, request.as_bytes(), expected.as_bytes());
+        assert_eq!(home.client().exists(key), Ok(true));
+    }
+}
+
+#[test]
 fn an_edge_serves_all_types_of_its_home_and_passes_writes_on() {
     let home = Server::start(&["--threads", "4"]);
     let mut edge = Edge::of(home.port, &format!("{PATIENT}\nwrite = true"));
