@@ -393,6 +393,22 @@ mod tests {
     }
 
     #[test]
+    fn the_timeouts_of_one_script_add_up_to_twice_the_first() {
+        let mut rig = Rig::on_disk();
+        rig.check(&[("SET k 1", "+OK"), ("GET other", "nil")]);
+        rig.node().set_hung(true);
+        let _script =
+            rig.begin("EVAL 'redis.call([[set]], [[other]], 1) for i = 1, 10 do redis.pcall([[get]], [[k]]) end' 0");
+        let is_running = |_: &u32| {
+            rig.node().settle_disk();
+            rig.advance_ms(crate::rig::disk::TIMEOUT_US / 1000 + 1);
+            rig.cache().resume_script() != ScriptState::Over
+        };
+        let timeouts = (0..200).take_while(is_running).count();
+        assert!((30..40).contains(&timeouts), "{timeouts}");
+    }
+
+    #[test]
     fn a_transaction_with_a_script_and_replicaof_is_refused() {
         let mut rig = Rig::new();
         queue(&mut rig, &["SET k 1", ENDLESS, "REPLICAOF NO ONE"]);

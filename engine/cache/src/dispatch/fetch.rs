@@ -344,7 +344,10 @@ pub(super) fn poll_nested(
         return Fetch::Ready;
     }
     let timeout_us = cache.fetches.timeout_us.saturating_mul(if is_committed { COMMITTED_TIMEOUTS } else { 1 });
+    // Other clients are waiting too. Halving the timeout each time bounds their wait, however many commands follow.
+    let timeout_us = timeout_us.unbounded_shr(cache.progress.ssd_timeouts);
     if cache.now.mono_us - *since_us.get_or_insert(cache.now.mono_us) > timeout_us {
+        cache.progress.ssd_timeouts = cache.progress.ssd_timeouts.saturating_add(1);
         *since_us = None;
         return Fetch::TimedOut;
     }

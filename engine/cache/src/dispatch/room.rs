@@ -38,6 +38,8 @@ pub(super) struct Progress {
     has_written: bool,
     /// The running command has been refused memory.
     pub is_refused: bool,
+    /// How many of its commands have timed out on the SSD.
+    pub ssd_timeouts: u32,
     /// The error of a limit, until it is reported.
     error: Option<String>,
 }
