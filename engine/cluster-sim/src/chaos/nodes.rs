@@ -197,11 +197,24 @@ impl Cluster {
         self.members.iter().position(|member| is_replaced(member) == Some(true))
     }
 
+    /// Follows the log's advice for a dead primary whose replicas may not take over by themselves.
+    fn force_barred_failovers(&self) {
+        for shard in self.survey().shards.iter().filter(|shard| shard[1..].iter().all(|node| self.is_barred(*node))) {
+            let is_advised = |it: &Server| it.log().contains(&format!("FAILOVER FORCE at 127.0.0.1:{}", it.port));
+            if let Some(replica) = shard[1..].iter().map(|node| self.server(*node)).find(is_advised) {
+                replica.client().send(&["CLUSTER FAILOVER FORCE"]);
+            }
+        }
+    }
+
     /// Restarts the nodes that have exited or ask for it, and waits until all have been healthy for a lease.
     pub(super) fn recover(&self) -> Result<(), String> {
-        let (began, mut healthy_since) = (now(), now());
+        let (began, mut healthy_since, mut has_forced) = (now(), now(), false);
         while now() - healthy_since < self.settings.lease {
             sleep(Duration::from_millis(100));
+            if now() - began > RECOVERY_MAX / 2 && !std::mem::replace(&mut has_forced, true) {
+                self.force_barred_failovers();
+            }
             let epoch = self.members[0].cluster_state().map_or(0, |state| state.view.epoch());
             for member in &self.members {
                 if member.server().log().contains("then restart the node") {

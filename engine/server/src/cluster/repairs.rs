@@ -101,9 +101,13 @@ impl Repairer {
         let lost: Vec<&Node> = view.nodes().iter().filter(|node| !node.slots.is_empty()).filter(is_lost).collect();
         for node in lost.iter().filter(|node| !self.unserved.contains(&node.id)) {
             let (count, id) = (cluster::slot_count(&node.slots), node.id);
+            let advice = match view.replicas_of(id).find(|replica| !replica.is_down) {
+                Some(replica) => format!("run CLUSTER FAILOVER FORCE at {}:{}", replica.host(), replica.port),
+                None => format!("give up its keys with PINION DRAIN {id}"),
+            };
             tracing::error!(
                 "{count} slots are not served: their primary {}:{} is down, and no replica has taken over; start it, \
-                 or give up its keys with PINION DRAIN {id}",
+                 or {advice}",
                 node.host(),
                 node.port
             );
