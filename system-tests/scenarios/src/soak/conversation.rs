@@ -411,7 +411,9 @@ impl Conversation {
                 self.send_text(out, now, &name.to_uppercase().replace('|', " "), Expectation::Fault);
             }
             _ => {
-                let form = *self.draw.choose(&roster.shared);
+                // A corrupted MIGRATE would look up and dial some other host.
+                let forms = Vec::from_iter(roster.shared.iter().filter(|form| form.name != "migrate"));
+                let form = *self.draw.choose(&forms);
                 let mut words = self.draw.expand_unchecked(&form.template);
                 // Do not corrupt a blocking command, because it could then block forever.
                 if words.len() > 1 && !form.codes.contains("UNBLOCKED") {
