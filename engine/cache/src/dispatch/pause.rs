@@ -55,7 +55,7 @@ impl Cache {
         self.wakes += u64::from(self.pause.is_some() && pause.is_none());
         self.pause = pause;
         self.modes.set(cache_mode::PAUSED, pause.is_some());
-        self.dataset.shards.set_writes_paused(pause.is_some() || self.replication.is_stream_full);
+        self.dataset.shards.set_writes_paused(pause.is_some(), self.replication.is_stream_full);
     }
 
     /// Wakes the parked jobs at `us`, in monotonic microseconds, or earlier.

@@ -95,7 +95,7 @@ fn a_replica_with_a_tier_has_every_key_of_its_primary() {
         let (mut pair, random, mut transcript) = (Pair::new(with_ssd(), with_ssd()), &mut Random(seed), String::new());
         for step in 1..=STEPS {
             // Writes that have been admitted still run when a pause begins.
-            pair.primary.cache().shards.set_writes_paused(seed >= SEEDS / 2 && step % 20 > 10);
+            pair.primary.cache().shards.set_writes_paused(seed >= SEEDS / 2 && step % 20 > 10, false);
             match any_command(random) {
                 Some(command) => {
                     pair.primary.run(&command);
@@ -256,7 +256,10 @@ fn reads_from_the_ssd_add_nothing_to_a_full_stream() {
     pair.primary.node().settle_disk();
     pair.carry();
     set_stream_full(&mut pair.primary, true);
-    pair.primary.check(&[("SCARD a", ":1"); 3]);
+    // Every item is larger than what may wait for the SSD.
+    let options = keyspace::SsdOptions { waiting_bytes_max: 0, ..Default::default() };
+    pair.primary.cache().shards.set_ssd_options(options);
+    pair.primary.check(&[("SCARD a", ":1"), ("SRANDMEMBER a", "'1'"), ("SCARD a", ":1")]);
     let mut waiting = pair.primary.begin("SINTERCARD 2 b c");
     for _ in 0..3 {
         pair.primary.advance_ms(60_000);

@@ -184,16 +184,18 @@ impl Shards {
     }
 
     /// Sets whether writes are paused on this core. Reads then add nothing to the replication stream, within a limit,
-    /// so that a failover finds a replica that has all of it.
-    pub fn set_writes_paused(&mut self, is_paused: bool) {
-        self.are_writes_paused = is_paused;
+    /// so that a failover finds a replica that has all of it. A full stream pauses writes too, and has no such limit.
+    pub fn set_writes_paused(&mut self, is_paused: bool, is_stream_full: bool) {
+        (self.are_writes_paused, self.is_stream_full) = (is_paused || is_stream_full, is_stream_full);
     }
 
     /// While writes are paused: stores an item from the SSD as a pending demotion, and evicts nothing for it. Returns
     /// false if it has to be promoted instead.
     pub(super) fn store_unpromoted(&mut self, shard: usize, key: &Key<'_>, put: &Put<'_>) -> bool {
         let (bytes, demotions) = (super::written_bytes(key, put), &mut self.observers.demotions[shard]);
-        if self.is_replica || demotions.waiting_bytes + bytes > self.ssd_options.waiting_bytes_max {
+        // It leaves memory at the next maintenance, whereas a full stream would keep it for the whole stall.
+        let fits = self.is_stream_full || demotions.waiting_bytes + bytes <= self.ssd_options.waiting_bytes_max;
+        if self.is_replica || !fits {
             return false;
         }
         let was_forced = self.memory.set_forced(true);

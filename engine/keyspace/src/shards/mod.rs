@@ -137,6 +137,7 @@ pub struct Shards {
     is_replica: bool,
     /// See `set_writes_paused`.
     are_writes_paused: bool,
+    is_stream_full: bool,
     /// The journal continues the file that is being loaded.
     is_loading_base: bool,
     /// The last CAS number issued.
@@ -232,6 +233,7 @@ impl Shards {
             busy: Busy::No,
             is_replica: false,
             are_writes_paused: false,
+            is_stream_full: false,
             is_loading_base: false,
             last_cas: 0,
             removal_counts: RemovalCounts::default(),

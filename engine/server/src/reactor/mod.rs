@@ -450,7 +450,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if self.maintain_more || self.maintained_ms != now_ms || self.core.cache.pubsub.must_sweep() {
             self.maintained_ms = now_ms;
             self.core.review_accounts();
-            let sink = self.core.replication.sink.as_ref();
+            let sink = self.core.replication.sink.as_ref().filter(|_| self.core.cache.has_tiers());
             self.core.cache.replication.is_queue_long = sink.is_some_and(|it| it.is_long());
             self.maintain_more = self.core.cache.maintain();
             if !self.core.grants.is_idle() {
