@@ -97,11 +97,11 @@ pub(super) fn finish(cache: &mut Cache, exec: Exec, is_disconnected: bool) {
     let mut reply = Reply::new(&mut bytes, &mut splices, cache.clients.get(client).version());
     let start = reply.mark();
     match exec.conclude(start, &mut reply) {
-        Ok(outcome) => cache.suspension.ended_exec = Some((client, outcome)),
+        Ok(outcome) => cache.suspension.ended_execs.push((client, outcome)),
         Err(error) => {
             cache.statistics.failed(Command::Exec);
             cache.reply_error(&error, &mut reply);
-            cache.scripts.ended = Some((client, reply.take_since(start)));
+            cache.scripts.ended.push((client, reply.take_since(start)));
         }
     }
     cache.effects.push(Effect::Wake(client));
@@ -109,7 +109,7 @@ pub(super) fn finish(cache: &mut Cache, exec: Exec, is_disconnected: bool) {
 
 /// Called when a client disconnects. True if its suspended transaction still needs the session.
 pub(super) fn keeps_session(cache: &mut Cache, client: ClientIndex) -> bool {
-    cache.suspension.ended_exec.take_if(|(of, _)| *of == client);
+    cache.suspension.ended_execs.retain(|(of, _)| *of != client);
     let is_needed = cache.suspension.exec.as_ref().is_some_and(|exec| exec.client == client);
     if is_needed {
         cache.clients.detach(client);
@@ -390,6 +390,23 @@ mod tests {
         }
         rig.node().set_hung(false);
         assert_eq!(rig.resume(&mut script).as_deref(), Some(":51"));
+    }
+
+    #[test]
+    fn a_reply_is_kept_while_other_slow_scripts_and_transactions_end() {
+        let mut rig = impatient();
+        let ended = [(false, ":10"), (false, ":20"), (true, "[:30]"), (true, "[:40]")].map(|(is_queued, reply)| {
+            if is_queued {
+                queue(&mut rig, &[TRANSFER]);
+            }
+            let waiting = rig.begin(if is_queued { "EXEC" } else { TRANSFER });
+            while rig.cache().resume_script() != ScriptState::Over {}
+            (rig.switch_client(), waiting, reply)
+        });
+        for (client, mut waiting, reply) in ended {
+            rig.switch_to(client);
+            assert_eq!(rig.resume(&mut waiting).as_deref(), Some(reply));
+        }
     }
 
     #[test]

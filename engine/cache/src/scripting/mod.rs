@@ -59,8 +59,8 @@ pub struct Scripts {
     pub(crate) is_caller_on_tls_port: bool,
     /// The script that has yielded, if any.
     pub(crate) slow: Option<Box<SlowScript>>,
-    /// The reply of a finished slow script, until its client takes it.
-    pub(crate) ended: Option<(ClientIndex, Piece)>,
+    /// The replies of finished slow scripts. The next script may finish before a client has taken its reply.
+    pub(crate) ended: Vec<(ClientIndex, Piece)>,
     /// A reusable buffer for the large values in replies to `redis.call`.
     pub(crate) splices: Vec<protocol::Spliced>,
     /// A command called by a script is running.
@@ -321,7 +321,7 @@ impl Scripts {
 
     /// Takes the reply of a client's slow script, once it has finished.
     pub(crate) fn take_reply(&mut self, client: ClientIndex) -> Option<Piece> {
-        self.ended.take_if(|(of, _)| *of == client).map(|(_, reply)| reply)
+        self.ended.extract_if(.., |(of, _)| *of == client).next().map(|(_, reply)| reply)
     }
 
     /// Detaches a disconnecting client from its slow script, if it has one.

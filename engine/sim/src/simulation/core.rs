@@ -93,6 +93,7 @@ impl SimulatedCore {
                 connection.replies.is_waiting(),
                 connection.replies.pending_count(),
             ));
+            connections.extend(connection.replies.job().map(|job| format!(", {:.1000}", format!("{job:?}"))));
         }
         format!(
             "{progress:?}, asleep until {asleep_until_us:?}, lent {}, quiet {}, keys waited for {}, disk idle {}, \

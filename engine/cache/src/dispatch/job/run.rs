@@ -119,7 +119,7 @@ impl Job {
 
     /// Continues with the reply of a slow script or a suspended transaction, if it has ended.
     fn take_slow_reply(&mut self, cache: &mut Cache, client: ClientIndex, reply: &mut Reply<'_>) -> JobState {
-        if let Some((_, outcome)) = cache.suspension.ended_exec.take_if(|(of, _)| *of == client) {
+        if let Some((_, outcome)) = cache.suspension.ended_execs.extract_if(.., |(of, _)| *of == client).next() {
             return self.continue_with(outcome);
         }
         let Some(piece) = cache.scripts.take_reply(client) else { return JobState::Asleep };

@@ -90,8 +90,8 @@ pub(in crate::dispatch) struct Suspension {
     pub yielded: Option<Box<Interruption>>,
     /// The rest of the suspended transaction.
     pub exec: Option<Box<Exec>>,
-    /// The outcome of a suspended transaction that has ended, until its client takes it.
-    pub ended_exec: Option<(ClientIndex, Outcome)>,
+    /// The outcomes of suspended transactions that have ended, until their clients take them.
+    pub ended_execs: Vec<(ClientIndex, Outcome)>,
     /// A shutdown has abandoned the script that has this core's shards.
     is_abandoned: bool,
 }
@@ -360,7 +360,7 @@ pub(crate) fn send_reply(cache: &mut Cache, client: ClientIndex, write: impl FnO
     let mut reply = Reply::new(&mut bytes, &mut splices, cache.clients.get(client).version());
     let start = reply.mark();
     write(cache, &mut reply);
-    cache.scripts.ended = Some((client, reply.take_since(start)));
+    cache.scripts.ended.push((client, reply.take_since(start)));
     if client != ClientIndex::PROXY {
         cache.effects.push(Effect::Wake(client));
     }
