@@ -51,10 +51,15 @@ pub fn open(environment: Environment, settings: &Settings) -> Result<Option<(Clu
     }
     let path = settings.dir.join(&settings.cluster_config_file);
     let file = NodesFile { environment, path, port: settings.client_port(), announced: settings.cluster_announce_ip };
-    let saved = file.read()?;
+    let (saved, is_complete) = file.read()?.unzip();
     let (store, logged_id) = raft_log::open(environment, settings)?;
     // Raft delivers the view again, so only the node's ID has to be restored.
     let mut state = saved.unwrap_or_else(|| file.alone(logged_id));
+    if state.view.nodes().len() > 1 && logged_id.is_some() && is_complete == Some(false) {
+        // Its slots would look newly gained, and their keys would be deleted as outdated.
+        let hint = "remove the file, which the node restores from its Raft log";
+        return Err(format!("{} is truncated; {hint}", file.path.display()));
+    }
     if state.view.nodes().len() > 1 && logged_id.is_none() && !state.view.is_from_raft() {
         state = without_other_nodes(&state)?;
     }
@@ -100,8 +105,8 @@ fn with_current_address(state: &ClusterState, settings: &Settings) -> Result<Vie
 }
 
 impl NodesFile {
-    /// `None` if the file is missing or empty.
-    fn read(&self) -> Result<Option<ClusterState>, String> {
+    /// Returns the state, and whether the file has its whole line of epochs; `None` if it is missing or empty.
+    fn read(&self) -> Result<Option<(ClusterState, bool)>, String> {
         let name = self.path.display();
         let text = match fs::read(&self.path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()) {
             Ok(text) if !text.trim().is_empty() => text,
@@ -123,7 +128,7 @@ impl NodesFile {
         })?;
         let mut state = ClusterState::new(view, own);
         state.restore_imports(&text).map_err(|error| format!("{name}: {error}; {hint}"))?;
-        Ok(Some(state))
+        Ok(Some((state, text.split_once("vars currentEpoch").is_some_and(|(_, rest)| rest.contains('\n')))))
     }
 
     /// Creates the state of a node that knows no other. Without an ID it is a new node.
@@ -231,6 +236,23 @@ mod tests {
         let again = open_state(directory.path(), 7001).unwrap();
         assert_eq!((again.own, again.myself().port), (first.own, 7001));
         assert!(open(Environment::default(), &Settings::default()).unwrap().is_none());
+    }
+
+    #[test]
+    fn a_truncated_file_is_refused_unless_the_node_would_keep_its_keys() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0.2/nodes.log");
+        fs::copy(log, directory.path().join("nodes.log")).unwrap();
+        let [other, own] = ["1", "2"].map(|digit| digit.repeat(40));
+        let text = format!(
+            "{other} :1@0 master - 0 0 0 connected 0-99\n{own} :2@0 myself,master - 0 0 0 connected 100-16383\n\
+             vars currentEpoch 27 lastVoteEpoch 0 since 0-99:5,100-16383:15\n"
+        );
+        let opens = |length: &usize| {
+            fs::write(directory.path().join("nodes.conf"), &text[..*length]).unwrap();
+            open_state(directory.path(), 7000).is_ok()
+        };
+        assert_eq!(Vec::from_iter((0..=text.len()).filter(opens)), [0, text.len()]);
     }
 
     #[test]
