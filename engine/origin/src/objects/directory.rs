@@ -165,7 +165,7 @@ impl Root {
         {
             return Ok(());
         }
-        Err(self.failure(Cause::Store, "the directory is empty; mount its file system, or create .pinion in it"))
+        Err(self.failure(Cause::Store, "the directory is empty; mount its file system, or run mkdir .pinion in it"))
     }
 
     /// Opens a file; `None` if there is none.
