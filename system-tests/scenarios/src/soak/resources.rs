@@ -76,12 +76,17 @@ pub struct Trend {
     pub samples: usize,
 }
 
+/// What a full server may have resident: half of the 2% above `maxmemory` that the manual allows.
+fn resident_limit(maxmemory: u64) -> u64 {
+    maxmemory + maxmemory / 100
+}
+
 impl Trend {
     /// The trend of `samples` under a limit of `maxmemory` bytes.
     pub fn of(samples: &[Sample], maxmemory: u64) -> Trend {
         let resident = |part: &[Sample]| median(part.iter().map(|sample| sample.resident_bytes).collect());
         let tenth = samples.len() / 10;
-        let limit = maxmemory + maxmemory / 100;
+        let limit = resident_limit(maxmemory);
         let runs = samples.split(|sample| sample.resident_bytes <= limit).map(<[Sample]>::len);
         Trend {
             resident_bytes_max: samples.iter().map(|sample| sample.resident_bytes).max().unwrap_or(0),
@@ -93,11 +98,12 @@ impl Trend {
         }
     }
 
-    /// Fails if resident memory ends above `maxmemory` and has grown by more than `GROWTH_MAX`. Growth below
-    /// `maxmemory` is normal, because the cache refills after each flush.
+    /// Fails if resident memory ends above the limit and has grown by more than `GROWTH_MAX`. Growth below
+    /// the limit is normal, because the cache refills after each flush.
     pub fn check(&self, maxmemory: u64) -> Result<(), String> {
         let grown = self.resident_bytes_late.saturating_sub(self.resident_bytes_early);
-        let is_within = self.resident_bytes_late <= maxmemory || grown as f64 <= GROWTH_MAX * maxmemory as f64;
+        let is_within =
+            self.resident_bytes_late <= resident_limit(maxmemory) || grown as f64 <= GROWTH_MAX * maxmemory as f64;
         if self.samples < SAMPLES_MIN || is_within {
             return Ok(());
         }
