@@ -1,6 +1,7 @@
 //! Slots and their keys while nodes are down, duplicated or replaced.
 
 use std::fs;
+use std::time::Duration;
 
 use cluster_sim::directory;
 use testkit::{query, run};
@@ -43,6 +44,26 @@ fn an_empty_node_at_a_primary_s_address_does_not_wipe_its_replica() {
         members[0].restart();
         members[2].wait_for_reply("EXISTS {k2}first", |answer| answer.starts_with("int"));
         assert_eq!(members[2].ask("EXISTS {k2}first"), "int(1)");
+    });
+}
+
+#[test]
+fn a_command_that_is_retried_while_it_commits_is_committed_once() {
+    simulated(|| {
+        let [first, second] = primaries([0..=8191, 8192..=16383]);
+        let members = [first, second, Member::start()];
+        join(&members);
+        wait_for_voters(&members);
+        for member in &members {
+            member.server.process.host().with(|host| host.sync_time = Duration::from_millis(30));
+        }
+        let epoch = || members[2].server.state().unwrap().clustering.as_ref().unwrap().cluster_state().view.epoch();
+        let (before, command) = (epoch(), format!("CLUSTER REPLICATE {}", members[0].id()));
+        members[2].server.client().send(&[command.as_str(); 50]);
+        // This change is queued after all of those.
+        members[2].ask(&format!("CLUSTER REPLICATE {}", members[1].id()));
+        members[2].wait_for_reply("CLUSTER NODES", |nodes| nodes.contains(&format!("slave {}", members[1].id())));
+        assert_eq!(epoch(), before + 2);
     });
 }
 

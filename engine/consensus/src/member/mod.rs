@@ -341,9 +341,18 @@ impl Member {
     }
 
     async fn take_orders(&self, mut orders: mpsc::UnboundedReceiver<Order>) {
+        // A client that retries a command queues copies of its change while the first one commits. Each would begin an
+        // epoch, and so invalidate any plan for the slots that other nodes propose.
+        let mut just_committed = None;
         while let Some(order) = orders.recv().await {
+            let previous = just_committed.take();
             let outcome = match order {
-                Order::Change(change) => self.commit(change).await,
+                Order::Change(change) => {
+                    let is_copy = previous.as_ref() == Some(&change);
+                    let outcome = if is_copy { Ok(()) } else { self.commit(change.clone()).await };
+                    just_committed = (outcome.is_ok() && !orders.is_empty()).then_some(change);
+                    outcome
+                }
                 Order::ChangeWithReply(change, answer) => {
                     // The requester may be gone.
                     let _ = answer.send(self.propose(change).await);
