@@ -48,6 +48,15 @@ impl Member {
         run(&mut self.server.client(), command)
     }
 
+    /// Sends CLUSTER FAILOVER, again if an election has left this node without a lease. Any other error fails.
+    #[track_caller]
+    pub fn fail_over(&self) {
+        self.wait_for_reply("CLUSTER FAILOVER", |reply| {
+            assert!(reply == "ok" || reply.contains("needs a majority of the voters"), "{reply}");
+            reply == "ok"
+        });
+    }
+
     /// Repeats a command until its reply is the expected one.
     #[track_caller]
     pub fn wait_for_reply(&self, command: &str, is_expected: impl Fn(&str) -> bool) {

@@ -112,7 +112,7 @@ fn a_manual_failover_loses_no_write_and_needs_no_full_sync() {
     replicate(&members);
     exchange(&mut members[0].server.connect_memcached(), b"set b 9 0 1\r\nb\r\n", b"STORED\r\n");
     count_during(&members, 4, |primary, successor| {
-        assert_eq!(successor.ask("CLUSTER FAILOVER"), "ok");
+        successor.fail_over();
         wait_for_owner(primary, successor);
         successor.wait_for_reply("WAIT 1 100", |count| count == "int(1)");
     });

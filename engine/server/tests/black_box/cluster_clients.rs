@@ -16,7 +16,7 @@ fn a_blocked_client_is_redirected_by_a_failover_and_the_shard_keeps_its_id() {
     let (shard_id, mut stream) = (members[0].ask("CLUSTER MYSHARDID"), members[0].server.connect());
     stream.write_all(b"BLPOP k2 0\r\n").unwrap();
     members[0].wait_for_reply("INFO clients", |clients| clients.contains("blocked_clients:1"));
-    assert_eq!(members[1].ask("CLUSTER FAILOVER"), "ok");
+    members[1].fail_over();
     exchange(&mut stream, b"", format!("-MOVED 449 127.0.0.1:{}\r\n", members[1].server.port).as_bytes());
     for member in &members {
         assert_eq!(member.ask("CLUSTER MYSHARDID"), shard_id);
@@ -99,7 +99,7 @@ fn announced_addresses_reach_all_nodes_and_survive_a_failover() {
     assert_eq!(members[1].ask(&format!("CONFIG SET {settings} cluster-announce-hostname cache2.example")), "ok");
     members[0].wait_for_reply("CLUSTER NODES", |nodes| nodes.contains(&format!(":{port}@{bus_port},cache2.example")));
     replicate(&members);
-    assert_eq!(members[1].ask("CLUSTER FAILOVER"), "ok");
+    members[1].fail_over();
     members[0].wait_for_reply("GET k2", |reply| reply.contains(&format!("449 127.0.0.1:{port}")));
     members[1].wait_for_reply("INFO replication", |info| info.contains("state=online"));
     assert_eq!(query::<Value>(&mut members[0].server.client(), "CLUSTER SAVECONFIG"), Value::Okay);

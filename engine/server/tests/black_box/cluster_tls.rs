@@ -42,7 +42,7 @@ fn leaks(requirements: [&str; 3]) -> bool {
     // The tag k2 has slot 449.
     let value = "confidential".repeat(20_000);
     members[1].wait_for_reply(&format!("SET {{k2}}classified {value}"), |reply| reply == "ok");
-    assert_eq!(members[2].ask("CLUSTER FAILOVER"), "ok");
+    members[2].fail_over();
     members[2].wait_for_reply("ROLE", |role| role.contains("master"));
     members[2].wait_for_reply(&format!("PINION MOVE-SLOTS {} 449 449", members[1].id()), |reply| reply == "ok");
     members[1].wait_for_reply("CLUSTER COUNTKEYSINSLOT 449", |count| count == "int(2)");

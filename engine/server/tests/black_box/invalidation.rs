@@ -55,7 +55,7 @@ fn a_promoted_replica_keeps_tags_and_tombstones() {
     replicate(&members);
     members[0].wait_for_reply("WAIT 1 100", |count| count == "int(1)");
     CHANGES.iter().for_each(|command| drop(members[0].ask(command)));
-    assert_eq!(members[1].ask("CLUSTER FAILOVER"), "ok");
+    members[1].fail_over();
     members[1].wait_for_reply("EXISTS a", |answer| answer == "int(1)");
     check_changes(&members[1].server);
 }

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use client::{Connection, Value};
 use harness::clock::Nanos;
-use harness::cluster::TIMEOUT;
 use harness::cluster::shards::shard_of;
 use harness::query::shown;
 
@@ -17,6 +17,8 @@ use super::writer::number;
 /// An upper bound on the memory that a preloaded key uses.
 pub const ITEM_BYTES_MAX: u64 = 3 * VALUE_BYTES as u64;
 const VALUE_BYTES: usize = 100;
+/// During an election, a node holds requests for keys for up to 10 s.
+const TIMEOUT: Duration = Duration::from_secs(12);
 /// Requests per pipeline.
 const PIPELINE: usize = 100;
 /// The number of requests for preloaded keys that are built in memory at a time.

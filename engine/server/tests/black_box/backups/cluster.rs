@@ -58,7 +58,7 @@ fn a_late_upload_from_a_deposed_primary_neither_wins_nor_deletes_its_successors(
     bucket.proxy.inject(Fault::Stall, "PUT", "manifests", 1);
     members[0].ask("PINION BACKUP");
     wait_until("the manifest is held", || bucket.proxy.held_count() > 0);
-    assert_eq!(members[1].ask("CLUSTER FAILOVER"), "ok");
+    members[1].fail_over();
     members[1].wait_for_reply("SET k new", |reply| reply == "ok");
     let id = back_up(&members[1].server);
     bucket.proxy.release();

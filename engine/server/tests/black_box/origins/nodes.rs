@@ -62,7 +62,7 @@ fn a_deposed_primary_replaces_no_write_of_its_successor() {
     store.proxy().inject(Fault::Stall, "HEAD", "head", 1);
     stream.write_all(b"SET o:{k2}put late\r\nSET o:{k2}head late\r\nPING\r\n").expect("the server reads");
     wait_until("both writes are held up", || store.proxy().held_count() == 2);
-    assert_eq!(members[1].ask("CLUSTER FAILOVER"), "ok");
+    members[1].fail_over();
     members[1].wait_for_reply("SET o:{k2}head new", |reply| reply == "ok");
     check(&mut successor, &[("DEL o:{k2}put", "int(1)")]);
     store.proxy().heal();
