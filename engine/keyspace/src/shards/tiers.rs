@@ -48,7 +48,7 @@ pub struct SsdOptions {
     pub value_bytes_max: usize,
     /// The largest value that is sent to replicas after a full sync, in bytes.
     pub streamed_bytes_max: usize,
-    /// The size of the items of one shard that may wait in memory for the SSD.
+    /// The size of the items of one shard that may wait in memory for the SSD, and of those being read in chunks.
     pub waiting_bytes_max: usize,
     /// The limit on this core's transfers; 0 for none.
     pub transfer_bytes_per_second: u64,
@@ -128,7 +128,10 @@ impl Shards {
     /// Applies settings to this core's tiers.
     pub fn set_ssd_options(&mut self, options: SsdOptions) {
         self.ssd_options = options;
-        self.observers.tiers.iter_mut().for_each(|tier| tier.set_value_bytes_max(options.value_bytes_max));
+        for tier in &mut self.observers.tiers {
+            tier.set_value_bytes_max(options.value_bytes_max);
+            tier.set_reading_bytes_max(options.waiting_bytes_max);
+        }
     }
 
     /// Prefetches the cache lines of the tier's index that a lookup of this key would read.

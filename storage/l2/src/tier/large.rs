@@ -67,7 +67,7 @@ pub(super) struct Assembly {
     pub id: u64,
     pub epoch: u64,
     hash: u64,
-    length: usize,
+    pub length: usize,
     item: LargeItem,
 }
 
@@ -77,9 +77,7 @@ impl Assembly {
         let (hash, rest) = head.value?.split_first_chunk()?;
         let (length, first) = rest.split_first_chunk()?;
         let (hash, length) = (u64::from_le_bytes(*hash), usize::try_from(u64::from_le_bytes(*length)).ok()?);
-        let mut item = LargeItem { record: Record::parse(head.record).ok()?.bytes().to_vec(), value: Vec::new() };
-        item.value.try_reserve_exact(length).ok()?;
-        item.value.extend_from_slice(first);
+        let item = LargeItem { record: Record::parse(head.record).ok()?.bytes().to_vec(), value: first.to_vec() };
         Some(Assembly { id: head.id, epoch: head.epoch, hash, length, item })
     }
 
@@ -92,10 +90,12 @@ impl Assembly {
         chunk_id(self.id, self.hash, self.item.value.len())
     }
 
-    /// Appends a frame. Returns false if it is not the next chunk.
+    /// Appends a frame. Returns false if it is not the next chunk, or the value cannot be allocated.
     pub fn add(&mut self, frame: &Frame<'_>) -> bool {
         let chunk = frame.value.filter(|_| frame.part == Part::Chunk && frame.id == self.next_id());
-        chunk.map(|chunk| self.item.value.extend_from_slice(chunk)).is_some()
+        let value = &mut self.item.value;
+        let has_room = value.try_reserve_exact(self.length.saturating_sub(value.len())).is_ok();
+        chunk.filter(|_| has_room).map(|chunk| value.extend_from_slice(chunk)).is_some()
     }
 }
 
@@ -113,6 +113,11 @@ impl Tier {
     pub fn set_value_bytes_max(&mut self, bytes: usize) {
         let of_file = usize::try_from(self.geometry.file_bytes() / FILE_DIVISOR).unwrap_or(usize::MAX);
         self.value_bytes_max = bytes.min(of_file);
+    }
+
+    /// Sets the total size of the large values that are read at once. Initially they are read one at a time.
+    pub fn set_reading_bytes_max(&mut self, bytes: usize) {
+        self.read_budget.bytes_max = bytes;
     }
 
     /// No larger value is admitted.

@@ -84,6 +84,7 @@ impl Tier {
 
     /// Marks a read as no longer awaited. It still completes normally, but later lookups start a new read.
     pub fn abandon(&mut self, read: ReadId) {
+        self.read_budget.abandon(read, &mut self.ops);
         if let Some(Read::Item(ItemRead { id, promotes, .. })) = self.reads.get_mut(&read) {
             *promotes = false;
             if self.joinable.get(id) == Some(&read) {
@@ -153,8 +154,12 @@ impl Tier {
         self.pins[self.geometry.region_of(at).0 as usize] += 1;
         self.hits.note(self.geometry.region_of(of.slot.file_offset()));
         self.joinable.insert(of.id, read);
+        let op = DiskOp::Read { id: read, at, bytes };
+        match &of.large {
+            Some(large) => self.read_budget.submit(read, large.length, op, &mut self.ops),
+            None => self.ops.push_back(op),
+        }
         self.reads.insert(read, Read::Item(of));
-        self.ops.push_back(DiskOp::Read { id: read, at, bytes });
     }
 
     /// The offset and length of the sectors that contain the frame of an index slot. Its end is known to a block.
@@ -222,7 +227,11 @@ impl Tier {
         self.stats.damaged += u64::from(has_read && found.is_none());
         if let Some(mut large) = ended.large.take() {
             let is_added = frame.is_some_and(|frame| large.add(&frame));
-            return self.continue_large(read, ended, is_added.then_some(large), now_ms);
+            let fetched = self.continue_large(read, ended, is_added.then_some(large), now_ms);
+            if !matches!(fetched, Fetched::Continued) {
+                self.read_budget.end(read, &mut self.ops);
+            }
+            return fetched;
         }
         let Some((frame, record)) = found else {
             self.stats.misses += 1;

@@ -39,6 +39,49 @@ fn a_large_value_is_found_at_every_stage_and_after_a_kill() {
     }
 }
 
+/// Looks up five values, of which two fit into the budget, and completes the reads of their heads.
+fn with_waiting_reads() -> (Rig, [l2::ReadId; 5]) {
+    let (mut rig, names) = (roomy(false), ["a", "b", "c", "d", "e"].map(|key| Name::new(0, key)));
+    rig.tier.set_reading_bytes_max(2 * BYTES);
+    for name in &names {
+        rig.offer(name, &value(1, BYTES), None, 1).unwrap();
+        rig.settle();
+    }
+    let reads = names.map(|name| {
+        let LookUp::Reading(read) = rig.tier.look_up(&name.key(), rig.now_ms) else { panic!("it is on the disk") };
+        read
+    });
+    rig.accept();
+    rig.under_way.reverse();
+    assert!((0..5).rev().all(|at| rig.end(at, End::Whole).is_none()));
+    (rig, reads)
+}
+
+#[test]
+fn reads_beyond_the_budget_wait_even_if_they_are_urgent() {
+    let (mut rig, reads) = with_waiting_reads();
+    let urgent = rig.tier.awaited(reads[4]);
+    while rig.tier.awaited(reads[4]).is_some() {
+        rig.under_way.extend(std::iter::from_fn(|| rig.tier.next_urgent_read(|key| Some(key) == urgent)));
+        assert!((1..=2).contains(&rig.under_way.len()), "{:?}", rig.under_way);
+        let whole = Given::Value { value: value(1, BYTES), promotes: true };
+        assert!(rig.end(0, End::Whole).is_none_or(|(_, given)| given == whole));
+    }
+    rig.settle();
+    assert!(rig.tier.is_at_rest());
+}
+
+#[test]
+fn after_a_timeout_all_waiting_reads_reach_the_disk() {
+    let (mut rig, reads) = with_waiting_reads();
+    rig.accept();
+    rig.tier.abandon(reads[0]);
+    rig.accept();
+    assert_eq!(rig.under_way.len(), 5);
+    assert_eq!(rig.settle().iter().filter(|(_, given)| matches!(given, Given::Value { .. })).count(), 4);
+    assert!(rig.tier.is_at_rest());
+}
+
 #[test]
 fn a_value_above_the_limit_is_rejected() {
     assert_eq!(roomy(false).offer(&Name::new(0, "k"), &value(1, 2 * BYTES + 1), None, 1), Err(Rejection::Size));
