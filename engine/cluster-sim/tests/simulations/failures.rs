@@ -68,6 +68,27 @@ fn a_command_that_is_retried_while_it_commits_is_committed_once() {
 }
 
 #[test]
+fn voters_that_are_forgotten_and_stopped_at_once_leave_a_majority() {
+    simulated(|| {
+        for stays in 0..3 {
+            let members = [(); 3].map(|()| Member::start());
+            assert_eq!(members[stays].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+            join(&members);
+            wait_for_voters(&members);
+            let mut leaving = Vec::from(members);
+            let last = leaving.remove(stays);
+            last.server.process.host().with(|host| host.sync_time = Duration::from_millis(30));
+            leaving.iter().for_each(|member| assert_eq!(last.ask(&format!("CLUSTER FORGET {}", member.id())), "ok"));
+            last.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_known_nodes:1"));
+            leaving.iter().for_each(|member| member.server.terminate());
+            assert!(leaving.iter().all(|member| !member.server.wait().contains("still a Raft voter")));
+            assert_eq!(last.ask("CLUSTER DELSLOTS 0"), "ok");
+            last.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_slots_assigned:16383"));
+        }
+    });
+}
+
+#[test]
 fn slots_of_a_permanently_failed_primary_can_be_reassigned() {
     simulated(|| {
         let members = three_primaries();

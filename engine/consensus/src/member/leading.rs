@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use cluster::{Change, Healths, NodeId, Parameters, Supervisor, View, choose_voters, leaving_as_down};
 use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::WaitError;
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::{Current, Member, lock, random};
+use super::{CHANGE_TIMEOUT, Current, Member, lock, random};
 use crate::error::Error;
 use crate::raft::Membership;
 use crate::{report_codec, wire};
@@ -171,6 +172,28 @@ impl Member {
                 }
             }
         }
+    }
+
+    /// Prepares this node to stop. It first waits until forgotten nodes have lost their votes: operators stop such
+    /// nodes for good, and the change needs a majority of the old voters.
+    pub(super) async fn prepare_stop(&self) -> Result<(), Error> {
+        let Some(current) = self.current() else { return Ok(()) };
+        // The entry that forgets this node may have arrived without being applied yet.
+        let last = current.raft.metrics().borrow_watched().last_log_index;
+        let _ = current.raft.wait(Some(self.timing().lease)).applied_index_at_least(last, "its log").await;
+        let has_forgotten_voter = |members: &Membership| {
+            let mut voters = members.voter_ids().filter_map(|id| members.get_node(&id));
+            let view = current.views.borrow();
+            !view.nodes().is_empty() && voters.any(|voter| view.node(voter.node).is_none())
+        };
+        let wait = current.raft.wait(Some(CHANGE_TIMEOUT));
+        let replaced = wait.metrics(|now| !has_forgotten_voter(now.committed_membership_config.membership()), "voters");
+        if let Err(WaitError::Timeout(..)) = replaced.await {
+            tracing::warn!(
+                "a forgotten node is still a Raft voter; keep this node's files until the cluster is healthy"
+            );
+        }
+        self.resign().await
     }
 
     /// Transfers leadership to another voter, which avoids waiting for an election timeout.

@@ -373,7 +373,7 @@ impl Member {
                 Order::LockOut(node) => self.lock_out(node).await,
                 Order::Reset => self.reset().await,
                 Order::Recover => self.recover().await,
-                Order::Resign(_done) => self.resign().await,
+                Order::Resign(_done) => self.prepare_stop().await,
                 Order::Found(node, host, port) => {
                     self.note_found(raft::Member { node, host, port });
                     Ok(())
