@@ -172,9 +172,22 @@ fn a_replica_that_must_not_fail_over_is_promoted_only_by_an_operator() {
                     health.split("lag-ms\"'), int(").skip(1).filter_map(|rest| rest.split(')').next()?.parse().ok());
                 lags.max() >= Some(1_000_u64)
             });
+            let advice = format!("run CLUSTER FAILOVER FORCE at 127.0.0.1:{}", members[2].server.port);
+            assert!(members[1].server.log_line("8192 slots are not served").ends_with(&advice));
             members[2].wait_for_reply("CLUSTER FAILOVER TAKEOVER", |reply| reply == "ok");
             members[2].wait_for_reply("EXISTS {k2}first", |reply| reply == "int(1)");
         }
+    });
+}
+
+#[test]
+fn the_log_says_that_promoting_an_empty_replica_gives_up_the_keys() {
+    simulated(|| {
+        let mut members = replicated(&[]);
+        [2, 0].into_iter().for_each(|index| members[index].server.kill());
+        members[2].start_again();
+        let advice = format!("give up its keys with CLUSTER FAILOVER FORCE at 127.0.0.1:{}", members[2].server.port);
+        assert!(members[1].server.log_line("8192 slots are not served").ends_with(&advice));
     });
 }
 

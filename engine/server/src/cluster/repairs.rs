@@ -10,7 +10,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use cache::Clustering;
-use cluster::{Change, Node, NodeId, Repair, Status, View, are_shards_synced, is_role_change_due, next_repair};
+use cluster::{
+    Change, Healths, Node, NodeId, Repair, Status, View, are_shards_synced, is_role_change_due, next_repair,
+};
 use consensus::{Member, Order};
 use environment::Environment;
 use tokio::sync::mpsc::UnboundedSender;
@@ -64,7 +66,7 @@ impl Repairer {
             return;
         }
         let (stats, view) = (self.clustering.stats().clone(), &state.view);
-        self.report_unserved(view, now);
+        self.report_unserved(view, &stats.healths, now);
         let is_moving = stats.healths.values().any(|health| health.usage.slots_to_move > 0);
         // During a migration the view changes faster than nodes report. Reports expire within seconds anyway.
         let since = if is_moving { Duration::ZERO } else { self.epoch.1 };
@@ -96,13 +98,17 @@ impl Repairer {
     }
 
     /// Logs each primary that has failed without a replica taking over.
-    fn report_unserved(&mut self, view: &View, now: Duration) {
+    fn report_unserved(&mut self, view: &View, healths: &Healths, now: Duration) {
         let is_lost = |node: &&Node| self.down_since.get(&node.id).is_some_and(|since| now >= *since + UNSERVED_AFTER);
         let lost: Vec<&Node> = view.nodes().iter().filter(|node| !node.slots.is_empty()).filter(is_lost).collect();
         for node in lost.iter().filter(|node| !self.unserved.contains(&node.id)) {
             let (count, id) = (cluster::slot_count(&node.slots), node.id);
-            let advice = match view.replicas_of(id).find(|replica| !replica.is_down) {
-                Some(replica) => format!("run CLUSTER FAILOVER FORCE at {}:{}", replica.host(), replica.port),
+            let is_empty = |replica: &&Node| Status::of(replica, healths).is_some_and(|it| !it.has_copy);
+            let advice = match view.replicas_of(id).filter(|replica| !replica.is_down).min_by_key(is_empty) {
+                Some(replica) => {
+                    let action = if is_empty(&replica) { "give up its keys with" } else { "run" };
+                    format!("{action} CLUSTER FAILOVER FORCE at {}:{}", replica.host(), replica.port)
+                }
                 None => format!("give up its keys with PINION DRAIN {id}"),
             };
             tracing::error!(

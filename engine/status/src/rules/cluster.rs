@@ -106,10 +106,14 @@ pub(super) fn slots_unserved(status: &Status) -> Option<Problem> {
         Some(replica) => {
             format!("Start it, or promote its replica: `pinion-ctl cluster failover {} --force`.", replica.address)
         }
-        None => format!(
-            "Start it with its files. To give up its keys instead, run `pinion-ctl cluster drain {}`.",
-            primary.address
-        ),
+        None => {
+            let is_live_replica = |node: &&Node| node.primary.as_ref() == Some(&primary.id) && !node.is_down();
+            let command = match cluster.nodes.iter().find(is_live_replica) {
+                Some(empty) => format!("failover {} --force", empty.address),
+                None => format!("drain {}", primary.address),
+            };
+            format!("Start it with its files. To give up its keys instead, run `pinion-ctl cluster {command}`.")
+        }
     };
     found(Critical, format!("{slots}: the primary {} is down{}", primary.address, and_more(dead().count())), remedy)
 }
