@@ -26,7 +26,10 @@ fuzz_target!(|input: &str| {
     }
     let now = live.settings().clone();
     for setting in Settings::TABLE {
-        let shown = live.get(setting.name).expect("a setting of the table");
+        let Some(shown) = live.get(setting.name) else {
+            assert_eq!(setting.name, "requirepass", "only a password from a file is left out");
+            continue;
+        };
         // CONFIG SET accepts whatever CONFIG GET returns.
         live.set(&[(setting.name, &shown)]).unwrap_or_else(|error| panic!("{} {shown}: {error}", setting.name));
     }
