@@ -106,7 +106,8 @@ impl<'a> Reader<'a> {
         require(b"+-:$*".contains(&marker) || self.version != Version::Two, "a type that RESP2 lacks")?;
         require(b"+-:$*=~>%_,(#".contains(&marker), "an unknown type")?;
         let line = self.line()?;
-        require(line.len() <= LINE_BYTES_MAX || b"+-".contains(&marker), "a header line too long")?;
+        // INCREX prints a double without an exponent.
+        require(line.len() <= LINE_BYTES_MAX || b"+-,".contains(&marker), "a header line too long")?;
         match (marker, line) {
             (b'_', b"") => return Ok(T::element(marker, line, None)),
             (b'_', _) => return Err(Parsed::Broken("a null with a payload")),
