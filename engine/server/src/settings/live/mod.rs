@@ -61,6 +61,7 @@ struct Shared {
     host: HostLimits,
     /// The lowest `maxmemory` that suits the sizes chosen at startup.
     suited_bytes_min: u64,
+    was_started_as_replica: bool,
     revision: AtomicU64,
     guard: OnceLock<Guard>,
     /// The loaded TLS files.
@@ -137,6 +138,7 @@ impl LiveSettings {
         acl.set_cluster_passwords(cluster_password.accepted());
         let (file_users, (redis_only, failed_reloads)) = (Arc::new(users), Default::default());
         let suited_bytes_min = settings.maxmemory / SUITED_DIVISOR;
+        let was_started_as_replica = settings.replicaof.is_some();
         let state = RwLock::new(State {
             settings,
             requested,
@@ -148,7 +150,18 @@ impl LiveSettings {
         });
         let (changing, revision, guard) = (Mutex::new(()), AtomicU64::new(0), OnceLock::new());
         let tls = SharedConfig::default();
-        let shared = Arc::new(Shared { state, changing, file, host, suited_bytes_min, revision, guard, tls, acl });
+        let shared = Arc::new(Shared {
+            state,
+            changing,
+            file,
+            host,
+            suited_bytes_min,
+            was_started_as_replica,
+            revision,
+            guard,
+            tls,
+            acl,
+        });
         LiveSettings { shared, environment: Environment::default() }
     }
 
@@ -287,6 +300,12 @@ impl Config for LiveSettings {
         let _changing = self.begin_change();
         let Some(setting) = Setting::find("replicaof") else { return };
         let mut state = self.state_mut();
+        if address.is_empty() && state.settings.replicaof.is_some() && self.shared.was_started_as_replica {
+            tracing::warn!(
+                "this server is now a primary, but was started with replicaof: after a restart, a full sync would \
+                 replace its data; run CONFIG REWRITE, or remove the setting"
+            );
+        }
         // A host name that does not parse is not recorded, so it is forgotten on restart.
         let _ = (setting.put)(&mut state.settings, address);
         let _ = (setting.put)(&mut state.requested, address);
