@@ -24,6 +24,7 @@ use crate::config::{CacheSettings, EndpointType};
 use crate::error::CommandError;
 use crate::persistence::SaveState;
 use crate::session::{ClientIndex, Clients};
+use crate::stats::Incidents;
 
 /// Keys removed or slots checked per tick by `sweep_foreign_keys`, which takes some tens of microseconds.
 const FOREIGN_KEYS_PER_TICK: usize = 256;
@@ -99,6 +100,8 @@ pub(crate) struct ClusterMember {
     unsettled: Vec<u64>,
     /// Slots that `sweep_foreign_keys` still has to check.
     slots_to_sweep: Vec<u16>,
+    /// How many of the first of those were listed at startup, and can only have keys from files.
+    startup_slots: usize,
     /// Forwarded requests in flight that were sent under the current view, and under older views.
     pub(crate) forwards: usize,
     pub(crate) older_forwards: usize,
@@ -117,6 +120,7 @@ impl ClusterMember {
             awaits_lease: false,
             unsettled: Vec::new(),
             slots_to_sweep: (0..SLOT_COUNT).collect(),
+            startup_slots: SLOT_COUNT.into(),
             forwards: 0,
             older_forwards: 0,
             open: Box::new([0; WORDS]),
@@ -250,7 +254,12 @@ impl LocalNode {
     }
 
     /// Removes some keys of slots that other nodes own. True if there may be more.
-    pub(crate) fn sweep_foreign_keys(&mut self, shards: &mut Shards, saves: &SaveState) -> bool {
+    pub(crate) fn sweep_foreign_keys(
+        &mut self,
+        shards: &mut Shards,
+        saves: &SaveState,
+        incidents: &mut Incidents,
+    ) -> bool {
         let Some(membership) = &mut self.membership else { return false };
         // Do not sweep while slots are being handed over: clients are waiting, and sweeping would prolong that.
         if membership.slots_to_sweep.is_empty()
@@ -264,8 +273,13 @@ impl LocalNode {
         while let Some(&slot) = membership.slots_to_sweep.last().filter(|_| left > 0) {
             let is_foreign_slot = cluster_state.is_foreign(slot) && cluster_state.expected(slot).is_none();
             let removed = if is_foreign_slot { shards.remove_some(slot, left) } else { 0 };
+            if removed > 0 && membership.slots_to_sweep.len() <= membership.startup_slots {
+                incidents.note_outdated_keys("in memory");
+                membership.startup_slots = 0;
+            }
             if removed < left {
                 membership.slots_to_sweep.pop();
+                membership.startup_slots = membership.startup_slots.min(membership.slots_to_sweep.len());
             }
             left -= removed.max(1);
         }

@@ -37,7 +37,7 @@ impl Cache {
         let more = self.shards.compress_some() || more;
         self.wake_donors();
         pubsub::sweep(self)
-            | self.cluster.sweep_foreign_keys(&mut self.dataset.shards, &self.saves)
+            | self.cluster.sweep_foreign_keys(&mut self.dataset.shards, &self.saves, &mut self.effects.incidents)
             | more
             | has_garbage
     }

@@ -120,14 +120,17 @@ fn note_role(clustering: &Clustering, before: &ClusterState, next: &ClusterState
 fn count_unowned_keys(cache: &mut Cache) {
     let Some(clustering) = cache.cluster.clustering().cloned() else { return };
     let state = clustering.cluster_state();
-    let count = |shards: &mut Shards| {
-        let here = state.slots().map(|slot| shards.slot_map().position(slot));
-        let here = here.filter(|position| shards.owner(*position) == shards.core());
-        shards.key_count() - here.map(|position| shards.slot_len(shards.keyspace(0), position) as u64).sum::<u64>()
-    };
+    let count = |shards: &mut Shards| shards.key_count() - count_keys(shards, state.slots());
     let cores = may_have_unowned_keys(&state).then(|| cache.shards.all_cores());
     let count = cores.map_or(0, |cores| cache.shards.map_cores(cores, count).into_iter().sum());
     clustering.stats().unowned_keys = Some(count);
+}
+
+/// The keys of these slots that are in one core's memory.
+fn count_keys(shards: &Shards, slots: impl Iterator<Item = u16>) -> u64 {
+    let positions = slots.map(|slot| shards.slot_map().position(slot));
+    let here = positions.filter(|position| shards.owner(*position) == shards.core());
+    here.map(|position| shards.slot_len(shards.keyspace(0), position) as u64).sum()
 }
 
 /// Call after a client's flush. Reports if it has deleted keys of slots that this node does not own yet.
@@ -231,6 +234,19 @@ fn remove_stale(cache: &mut Cache, before: &ClusterState, next: &ClusterState, g
     let (new, stale): (Vec<u16>, Vec<u16>) = bare.partition(|_| is_new);
     let lost = before.slots().filter(|slot| !next.owns(*slot));
     let (moved, dropped): (Vec<u16>, Vec<u16>) = lost.partition(|slot| next.is_foreign(*slot));
+    report_stale(cache, &stale, !new.is_empty());
     cache.shards.drop_slots_on_ssd(&[new, moved].concat());
     cache.shards.remove_slots(&[stale, dropped].concat());
+}
+
+/// Warns if the `stale` slots have keys, or if a node that was alone has items on its SSD.
+fn report_stale(cache: &mut Cache, stale: &[u16], was_alone: bool) {
+    let count = |shards: &mut Shards| match was_alone {
+        true => shards.ssd_len(shards.keyspace(0)),
+        false => count_keys(shards, stale.iter().copied()),
+    };
+    let cores = cache.shards.all_cores();
+    if cache.shards.map_cores(cores, count).into_iter().any(|count| count > 0) {
+        cache.effects.incidents.note_outdated_keys(if was_alone { "on the SSD" } else { "in memory" });
+    }
 }

@@ -63,17 +63,19 @@ pub enum Incident {
     SsdTimeout,
     /// An item on the SSD cannot be read or written.
     SsdUnreadable,
-    /// A memcached request has failed at another node or an origin.
+    /// A memcached request was refused, or has failed at another node or an origin.
     UnseenFailure,
     /// A flush ran during a slot migration to this node.
     ImportFlushed,
+    /// A node has deleted keys from its files, or of slots that it gained without a migration.
+    OutdatedKeys,
     /// A replica without origins has received an origin's value.
     OriginMissing,
 }
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 30] = [
+    pub const ALL: [Incident; 31] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -103,6 +105,7 @@ impl Incident {
         Incident::SsdUnreadable,
         Incident::UnseenFailure,
         Incident::ImportFlushed,
+        Incident::OutdatedKeys,
         Incident::OriginMissing,
     ];
 }
@@ -133,8 +136,14 @@ impl Incidents {
     /// Records a failure that a memcached client with `noreply` does not see.
     #[cold]
     pub fn note_unseen_failure(&mut self) {
-        let text = "a memcached request failed at another node or an origin; with noreply, its client is not told";
+        let text = "a memcached request was refused, or failed at another node or an origin; noreply hides that";
         self.note(Incident::UnseenFailure, || text.to_owned());
+    }
+
+    /// Records that keys in `place` are being deleted, because this node did not own their slots.
+    pub fn note_outdated_keys(&mut self, place: &str) {
+        let why = "cluster-config-file did not list their slots for this node, so they may be outdated";
+        self.note(Incident::OutdatedKeys, || format!("deleting keys {place}: {why}"));
     }
 
     /// Records any number of incidents of one kind.

@@ -184,6 +184,7 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         | Incident::SsdUnreadable
         | Incident::UnseenFailure
         | Incident::ImportFlushed
+        | Incident::OutdatedKeys
         | Incident::OriginMissing => warn!("{example}{more}"),
         Incident::ScriptLog => tracing::info!("script log: {example}{more}"),
         Incident::PartlyApplied => warn!("a script or transaction is partly applied: -{example}{more}"),

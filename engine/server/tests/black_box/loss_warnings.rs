@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use testkit::{Server, exchange, path_text, run, wait_for_field};
 
 use crate::cluster::Member;
-use crate::cluster_changes::pair;
+use crate::cluster_changes::{move_slot, pair};
 
 #[test]
 fn a_server_reports_an_outdated_aof_a_replica_that_is_redis_and_writes_that_a_full_sync_discards() {
@@ -45,7 +45,7 @@ fn a_node_refuses_to_confirm_forwarded_writes_and_reports_lost_ones() {
     owner.server.kill();
     let mut memcached = other.server.connect_memcached();
     exchange(&mut memcached, b"set k 0 0 1 noreply\r\nv\r\n", b"");
-    other.server.log_line("with noreply, its client is not told");
+    other.server.log_line("noreply hides that");
     assert!(owner.start_again().is_ok());
     owner.server.log_line("no persistence and no replica");
 }
@@ -73,4 +73,44 @@ fn a_tier_reports_that_it_is_outdated_and_that_a_scan_skips_a_corrupt_item() {
     }
     run(&mut client, "KEYS *");
     server.log_line("SSD tier: items are lost");
+}
+
+#[test]
+fn a_promoted_server_reports_that_a_restart_would_make_it_a_replica_again() {
+    let primary = Server::start(&[]);
+    let mut replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+    wait_for_field(&mut replica.client(), "master_link_status", "up");
+    assert_eq!(run(&mut primary.client(), "FAILOVER"), "ok");
+    replica.log_line("was started with replicaof");
+}
+
+#[test]
+fn a_node_reports_the_keys_that_it_deletes_because_its_configuration_file_is_old() {
+    let [source, mut target] = pair(|| Member::start_with(&["--save", "9999 1"]));
+    assert_eq!([source.ask("MSET k2 v {k2}b v"), target.ask("CLUSTER SAVECONFIG")], ["ok"; 2]);
+    let path = target.directory.path().join("nodes.conf");
+    let old = std::fs::read(&path).unwrap();
+    move_slot(&source, &target);
+    assert_eq!(target.ask("SAVE"), "ok");
+    source.wait_for_reply("DBSIZE", |count| count == "int(0)");
+    target.server.kill();
+    std::fs::write(&path, old).unwrap();
+    target.restart();
+    target.server.log_line("deleting keys in memory: cluster-config-file");
+    assert!(!source.server.stop().contains("deleting keys"), "a migration is no reason to warn");
+}
+
+#[test]
+fn a_node_reports_that_it_drops_its_ssd_items_because_its_configuration_file_is_missing() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = path_text(directory.path());
+    let mut member = Member::start_with(&["--l2-path", path, "--l2-index-path", path, "--l2-size", "64mb"]);
+    assert_eq!(member.ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    member.wait_for_reply("MSET k2 v {k2}b v", |reply| reply == "ok");
+    member.ask("SHUTDOWN");
+    member.server.log_line("INFO stopped");
+    member.server.kill();
+    std::fs::remove_file(member.directory.path().join("nodes.conf")).unwrap();
+    member.restart();
+    member.server.log_line("keys on the SSD: cluster-config-file");
 }
