@@ -33,6 +33,9 @@ pub use binary_key::{encode_key, has_binary_key};
 pub use line::split_value;
 pub use parse::parse;
 
+/// The name of the `delete` that the server sends after a rejected `set`. No client can send a word with a space.
+pub const DISCARD: &[u8] = b"delete stale";
+
 /// Longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 250;
 

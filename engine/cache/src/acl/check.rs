@@ -7,6 +7,7 @@
 
 use keyspace::DATABASE_COUNT;
 use protocol::Arg;
+use protocol::memcache::DISCARD;
 
 use crate::acl::selector::{READ, READ_WRITE, Selector, WRITE};
 use crate::acl::user::User;
@@ -348,6 +349,7 @@ pub(crate) fn equivalent(verb: Verb, words: &[Arg<'_>]) -> Option<(Command, u8)>
         Verb::Gat | Verb::Gats | Verb::Meta(Meta::GetAndChange) => (Command::Getex, READ_WRITE),
         Verb::Set | Verb::Add | Verb::Replace | Verb::Cas | Verb::Meta(Meta::Set) => (Command::Set, WRITE),
         Verb::Append | Verb::Prepend => (Command::Append, WRITE),
+        Verb::Delete if words.first().is_some_and(|name| name.bytes() == DISCARD) => (Command::Set, WRITE),
         Verb::Delete | Verb::Meta(Meta::Delete) => (Command::Del, WRITE),
         Verb::Incr | Verb::Meta(Meta::Arithmetic) => (Command::Incrby, READ_WRITE),
         Verb::Decr => (Command::Decrby, READ_WRITE),

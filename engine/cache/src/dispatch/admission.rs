@@ -7,8 +7,8 @@
 //! Invariant: the order of the checks decides which error a client sees, so it is part of each protocol.
 
 use keyspace::Busy;
-use protocol::Reply;
 use protocol::memcache::binary::Header;
+use protocol::{Arg, Reply, Request};
 
 use crate::acl::Violation;
 use crate::cluster::SlotError;
@@ -20,7 +20,7 @@ use crate::spec::memcache::{self, Verb};
 use crate::spec::{Command, flag};
 
 /// The memcached reply while a slow script holds the shards.
-pub(super) const MEMCACHE_BUSY: &[u8] = b"SERVER_ERROR busy running a script";
+pub(super) const MEMCACHE_BUSY: &str = "SERVER_ERROR busy running a script";
 
 const NO_REPLICAS: CommandError = CommandError::text("NOREPLICAS Not enough good replicas to write.");
 const AOF_FAILED: CommandError =
@@ -37,6 +37,18 @@ impl Cache {
     #[inline]
     pub fn shed_expensive(&mut self, sheds: bool) {
         self.modes.set(cache_mode::SHEDDING, sheds);
+    }
+
+    /// Whether a rejected memcached `set` may delete the old value right now. If it may not write at all, returns the
+    /// error that any other `set` would get.
+    pub(crate) fn admit_discard(&mut self, client: ClientIndex, key: &[u8]) -> Result<bool, &'static str> {
+        let args = [Arg::new(protocol::memcache::DISCARD), Arg::new(key)];
+        let prepared = self.prepare_memcache(Request::new(&args));
+        match admit(self, Context::new(client, &prepared, Request::new(&args))) {
+            Ok(()) => Ok(true),
+            Err(Denial::Held | Denial::Slot(_)) => Ok(false),
+            Err(denial) => Err(memcache_error(&denial)),
+        }
     }
 }
 
@@ -67,7 +79,7 @@ pub(super) enum Denial {
     Held,
 }
 
-/// The command flags that admission depends on. A memcached request has at most `WRITE`.
+/// The command flags that admission depends on.
 #[derive(Clone, Copy)]
 struct Flags {
     own: u64,
@@ -93,6 +105,8 @@ impl Flags {
             Lookup::Command(_) if round::is_round(cache, cx) => flag::WRITE,
             Lookup::Command(command) => command.spec().flags,
             Lookup::Memcache(verb) if verb.writes() => flag::WRITE,
+            // Clients read the replies of a pipeline up to that of its `mn`.
+            Lookup::Memcache(Verb::Noop) => flag::LOADING | flag::STALE | flag::ALLOW_BUSY,
             Lookup::Memcache(_) => 0,
             Lookup::Invalid(_) => return None,
         };
@@ -291,7 +305,9 @@ fn deny_resp(cache: &mut Cache, cx: Context<'_>, command: Command, denial: Denia
 }
 
 fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial, reply: &mut Reply<'_>) -> Outcome {
-    let line = match denial {
+    // The client would take a reply to a `noreply` request for that of its next request.
+    let is_silent = || memcache::is_silent(verb, protocol::memcache::split_value(cx.request).0);
+    match denial {
         Denial::Slot(error) => return proxy::forward_memcache(cache, cx, verb, error, reply),
         Denial::Unauthenticated => return cache.authenticate_memcache(cx, verb, reply),
         Denial::Forbidden(violation) => {
@@ -299,22 +315,28 @@ fn deny_memcache(cache: &mut Cache, cx: Context<'_>, verb: Verb, denial: Denial,
             if let Some(header) = Header::of(cx.request) {
                 return access::deny_binary(header, reply);
             }
-            if memcache::is_silent(verb, protocol::memcache::split_value(cx.request).0) {
-                return Outcome::Done;
+            if !is_silent() {
+                reply.memcache_status(None, memcache::DENIED.as_bytes());
             }
-            memcache::DENIED.as_bytes()
         }
-        Denial::Loading => b"SERVER_ERROR loading the dataset in memory",
-        Denial::PrimaryDown => b"SERVER_ERROR the link with the master is down",
-        Denial::ReadOnly => b"SERVER_ERROR read only replica",
-        Denial::WritesRefused(_) => b"SERVER_ERROR writes are refused for now",
-        Denial::Busy => MEMCACHE_BUSY,
-        Denial::SubscriberMode | Denial::Overloaded | Denial::Held => {
-            unreachable!("memcached has no pub/sub or expensive commands, and held requests get no reply")
-        }
-    };
-    reply.memcache_status(Header::of(cx.request), line);
+        _ if is_silent() => cache.effects.incidents.note_unseen_failure(),
+        denial => reply.memcache_status(Header::of(cx.request), memcache_error(&denial).as_bytes()),
+    }
     Outcome::Done
+}
+
+fn memcache_error(denial: &Denial) -> &'static str {
+    match denial {
+        Denial::Unauthenticated | Denial::Forbidden(_) => memcache::DENIED,
+        Denial::Loading => "SERVER_ERROR loading the dataset in memory",
+        Denial::PrimaryDown => "SERVER_ERROR the link with the master is down",
+        Denial::ReadOnly => "SERVER_ERROR read only replica",
+        Denial::WritesRefused(_) => "SERVER_ERROR writes are refused for now",
+        Denial::Busy => MEMCACHE_BUSY,
+        Denial::SubscriberMode | Denial::Overloaded | Denial::Held | Denial::Slot(_) => {
+            unreachable!("memcached has no pub/sub or expensive commands, and the other requests wait or are forwarded")
+        }
+    }
 }
 
 /// A client that has yet to authenticate passes, since it gets here only to do that. Scripts check their own commands.

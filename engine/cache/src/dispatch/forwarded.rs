@@ -94,14 +94,15 @@ fn wait_for_script(
     request: Request<'_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    // Other cores may have run their parts already.
-    if caller.is_primary || prepared.is_part || cache.must_wait_for_script(caller) {
+    // Other cores may have run their parts already, or answered the rejected `set`.
+    let is_part = prepared.is_part || request.name() == protocol::memcache::DISCARD;
+    if caller.is_primary || is_part || cache.must_wait_for_script(caller) {
         // Earlier requests may have been queued on this key before the script started.
         let key = fetch::queue_of(cache, caller, prepared, request).unwrap_or(SCRIPT_QUEUE);
         return Outcome::OnDisk { key, is_silent: false };
     }
     if let Lookup::Memcache(_) = prepared.lookup {
-        reply.memcache_status(Header::of(request), admission::MEMCACHE_BUSY);
+        reply.memcache_status(Header::of(request), admission::MEMCACHE_BUSY.as_bytes());
     } else {
         cache.reply_error(&cache.scripts.busy_error(), reply);
     }

@@ -72,6 +72,8 @@ pub(super) fn run(
         (Op::Append | Op::Prepend, _) => write::extend(dataset, &key, op == Op::Append, (expected, None), put)?.0,
         (Op::Add, None) => write::replace(dataset, &key, b'E', (None, false), put)?,
         (Op::Replace, None) => write::replace(dataset, &key, b'R', (None, false), put)?,
+        (Op::Set, _) => write::replace(dataset, &key, b'S', (expected, false), put)
+            .inspect_err(|_| write::discard(dataset, &key))?,
         _ => write::replace(dataset, &key, b'S', (expected, false), put)?,
     };
     store::count(dataset, &key);

@@ -169,9 +169,15 @@ impl Cache {
                     // An origin still has the old value, and a `delete` would be written through to it.
                     let is_stale = call.replaces() && !self.flights.has_origin(&self.clients, client, line.key.bytes);
                     let is_here = is_local(self, &call) && self.cluster.remote_owner(line.key.bytes).is_none();
-                    must_delete = is_stale && (has_unanswered || !is_here || self.has_tiers());
                     let failure = if fault == Fault::TooLarge { Failure::TOO_LARGE } else { Failure::OOM_STORING };
-                    store::too_large(self, &line, is_stale && !must_delete, failure)
+                    let admitted = if is_stale { self.admit_discard(client, line.key.bytes) } else { Ok(true) };
+                    if admitted.is_err() && call.is_silent() {
+                        self.effects.incidents.note_unseen_failure();
+                    }
+                    admitted.map_or_else(Failure::new, |is_now| {
+                        must_delete = is_stale && (has_unanswered || !is_here || !is_now || self.has_tiers());
+                        store::too_large(self, &line, is_stale && !must_delete, failure)
+                    })
                 }
             },
         };

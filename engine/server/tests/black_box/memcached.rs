@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-use testkit::{RawConnection, Server, exchange, free_port, read_to_close};
+use testkit::{RawConnection, Server, exchange, free_port, read_to_close, run, wait_for_reply};
 
 /// Starts a server with a memcached TCP port. Returns it and that port.
 fn start_on_tcp(flags: &[&str]) -> (Server, u16) {
@@ -231,6 +231,34 @@ fn a_rejected_set_does_not_overtake_earlier_requests() {
         let expected = b"END\r\nSTORED\r\nSERVER_ERROR object too large for cache\r\nEND\r\n";
         exchange(&mut stream, request.as_bytes(), expected);
     }
+}
+
+#[test]
+fn a_rejected_set_is_admitted_like_any_other() {
+    let server = Server::start(&["--memcached-item-size-max", "1kb", "--busy-reply-threshold", "20"]);
+    let (mut stream, mut client, large) = (server.connect_memcached(), server.client(), "x".repeat(2000));
+    let mut check = |error: &str, expected: &str| {
+        // The last key is "a b".
+        for line in ["set a 0 0 2000", "set b 0 0 2000", "set c 0 0 2000", "set d 0 0 2000", "ms YSBi 2000 b"] {
+            let request = format!("set other 0 0 1 noreply\r\nv\r\n{line}\r\n{large}\r\nmn\r\n");
+            exchange(&mut stream, request.as_bytes(), format!("SERVER_ERROR {error}\r\nMN\r\n").as_bytes());
+        }
+        run(&mut server.client(), "SCRIPT KILL");
+        wait_for_reply(&mut server.client(), "EXISTS a b c d", |reply| reply.starts_with("int"));
+        assert_eq!(run(&mut server.client(), "EXISTS a b c d"), expected, "{error}");
+    };
+    assert_eq!(run(&mut client, "MSET a 1 b 1 c 1 d 1"), "ok");
+    let mut looping = server.connect();
+    exchange(&mut looping, b"EVAL 'while true do end' 4 a b c d\r\n", b"");
+    (0..8).for_each(|_| wait_for_reply(&mut server.client(), "GET a", |reply| reply.contains("busy")));
+    check("busy running a script", "int(4)");
+    assert_eq!(run(&mut client, "CONFIG SET min-replicas-to-write 1"), "ok");
+    check("writes are refused for now", "int(4)");
+    // The pause postpones the removal, which needs no more permissions than the `set`.
+    for command in ["CONFIG SET min-replicas-to-write 0", "ACL SETUSER default -del", "CLIENT PAUSE 200 WRITE"] {
+        assert_eq!(run(&mut client, command), "ok");
+    }
+    check("object too large for cache", "int(0)");
 }
 
 /// Unless the server closes the connection, each attempt costs the client a timeout.

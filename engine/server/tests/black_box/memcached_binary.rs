@@ -163,7 +163,6 @@ fn sasl_logs_in_as_a_user_whose_rules_apply() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn any_node_of_a_cluster_serves_any_key() {
     for member in &crate::cluster::three_primaries() {
         let mut stream = member.server.connect_memcached();
@@ -171,4 +170,21 @@ fn any_node_of_a_cluster_serves_any_key() {
         ["k0", "k1", "k2"].iter().for_each(|key| check_commands(&mut stream, key));
         check_quiet_commands(&mut stream);
     }
+}
+
+#[test]
+fn without_memory_a_set_deletes_the_old_value_and_a_replace_keeps_it() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = testkit::path_text(directory.path());
+    let ssd = ["--l2-path", path, "--l2-index-path", path, "--l2-size", "64mb", "--threads", "1"];
+    let server = Server::start(&[&ssd[..], &["--maxmemory", "96mb", "--maxmemory-policy", "noeviction"]].concat());
+    let (mut stream, mut client, value) = (server.connect_memcached(), server.client(), "x".repeat(10_000));
+    (0..10).for_each(|key| assert_eq!(run(&mut client, &format!("SETRANGE {key} 3999999 x")), "int(4000000)"));
+    assert_eq!(["MSET a old b old c old", "CONFIG SET maxmemory 32mb"].map(|it| run(&mut client, it)), ["ok"; 2]);
+    for (opcode, key) in [(REPLACE, "a"), (SET, "b")] {
+        assert_eq!(call(&mut stream, opcode, key, value.as_bytes(), 0).status, 0x82);
+    }
+    let request = format!("set c 0 0 10000\r\n{value}\r\nget a b c\r\n");
+    let expected = b"SERVER_ERROR out of memory storing object\r\nVALUE a 0 3\r\nold\r\nEND\r\n";
+    exchange(&mut server.connect_memcached(), request.as_bytes(), expected);
 }

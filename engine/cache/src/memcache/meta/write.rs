@@ -28,7 +28,9 @@ pub(super) fn set(
     let put = Put { value: value_of(value), fields };
     let (key, expected) = (&flags.key, flags.number(b'C'));
     let code = match flags.token(b'M').unwrap_or(b"S") {
-        [mode @ (b'S' | b'E' | b'R')] => replace(dataset, key, *mode, (expected, flags.has(b'I')), put)?,
+        [mode @ (b'S' | b'E' | b'R')] => {
+            replace(dataset, key, *mode, (expected, flags.has(b'I')), put).inspect_err(|_| discard(dataset, key))?
+        }
         [mode @ (b'A' | b'P')] => {
             let (code, bytes) = extend(dataset, key, *mode == b'A', (expected, flags.deadline_ms(b'N')), put)?;
             facts.value_bytes = bytes;
@@ -79,13 +81,16 @@ pub(in crate::memcache) fn replace(
             return Ok(b"EX");
         }
     }
-    if dataset.commit(Change::Put { key, put }).is_err() {
-        // The write has failed, so remove the old value, which is now outdated. A removal cannot fail.
-        let _ = dataset.commit(Change::Remove { key });
-        return Err(Failure::OOM_STORING);
-    }
+    dataset.commit(Change::Put { key, put }).map_err(|_| Failure::OOM_STORING)?;
     stale.map_or(Ok(()), |state| set_state(dataset, &key, state))?;
     Ok(b"HD")
+}
+
+/// Removes the value that a failed write has made outdated.
+#[cold]
+pub(in crate::memcache) fn discard(dataset: &mut Dataset, key: &Key<'_>) {
+    // A removal cannot fail.
+    let _ = dataset.commit(Change::Remove { key: *key });
 }
 
 /// The append and prepend modes, with an expected CAS value and the expiry time of an item to create. Also returns the

@@ -136,7 +136,7 @@ impl Verb {
             b"append" => Verb::Append,
             b"prepend" => Verb::Prepend,
             b"cas" => Verb::Cas,
-            b"delete" => Verb::Delete,
+            b"delete" | protocol::memcache::DISCARD => Verb::Delete,
             b"incr" => Verb::Incr,
             b"decr" => Verb::Decr,
             b"touch" => Verb::Touch,

@@ -12,7 +12,7 @@ use protocol::{Arg, Foreign, Reply, Request};
 
 use crate::connection::assembler::Assembler;
 use crate::reactor::core::Core;
-use crate::reactor::execute::batch::{execute_alone, forward_to_core, forward_to_node};
+use crate::reactor::execute::batch::{execute_alone, forward_to_node};
 
 /// A protocol that clients speak.
 pub trait ClientProtocol {
@@ -268,30 +268,15 @@ fn incident_of(foreign: Foreign) -> Incident {
 #[cold]
 fn delete_at_owner(core: &mut Core, index: u32, set: Request<'_>) {
     let key = set.args()[1];
-    let args = [Arg::new(b"delete"), key, Arg::new(b"noreply")];
-    let meta = [Arg::new(b"md"), key, Arg::new(b"b"), Arg::new(b"noreply")];
-    let Some(connection) = core.connections.at(index) else { return };
-    let joins_batch = connection.in_flight.round == core.mesh.round();
-    if connection.replies.is_blocked() {
-        // It is routed after the requests that were postponed.
-        let request = Request::new(if key.bytes().iter().all(u8::is_ascii_graphic) { &args } else { &meta });
-        return execute_alone(core, index, &core.cache.prepare_memcache(request), request);
-    }
+    let args = [Arg::new(memcache::DISCARD), key, Arg::new(b"noreply")];
     let prepared = core.cache.prepare_memcache(Request::new(&args));
-    if let Some(to) = core.cache.cluster.remote_owner(key.bytes()) {
-        let header = binary::delete_header(key.bytes());
-        let packet = [Arg::new(&header), key, Arg::new(b"")];
-        let args = match binary::Header::of(set) {
-            Some(_) => &packet,
-            None if memcache::has_binary_key(set.args()) => &meta[..],
-            None => &args,
-        };
-        return forward_to_node(core, index, &prepared, Request::new(args), to, true);
-    }
-    let owner = core.cache.owner_of(&prepared);
-    if owner == core.id() && !joins_batch {
-        execute_alone(core, index, &prepared, Request::new(&args));
-    } else {
-        forward_to_core(core, index, &prepared, Request::new(&args[..2]), owner, true);
+    let is_blocked = core.connections.at(index).is_none_or(|it| it.replies.is_blocked());
+    match core.cache.cluster.remote_owner(key.bytes()) {
+        // It must use the same connection to that node as the client's other requests.
+        Some(to) if !is_blocked && binary::Header::of(set).is_some() => {
+            let header = binary::delete_header(key.bytes());
+            forward_to_node(core, index, &prepared, Request::new(&[Arg::new(&header), key, Arg::new(b"")]), to, true);
+        }
+        _ => execute_alone(core, index, &prepared, Request::new(&args)),
     }
 }

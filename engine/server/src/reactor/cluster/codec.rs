@@ -3,7 +3,7 @@
 use client::Scanner;
 use memchr::memchr;
 use protocol::memcache::binary::{self, Header, Status};
-use protocol::memcache::{encode_key, has_binary_key, split_value};
+use protocol::memcache::{DISCARD, encode_key, has_binary_key, split_value};
 
 use protocol::{Reply, Request, Version};
 
@@ -120,6 +120,13 @@ impl ForwardedRequest {
     fn memcache(request: Request<'_>, is_silent: bool) -> ForwardedRequest {
         if let Some(header) = Header::of(request) {
             return ForwardedRequest { format: ReplyFormat::Binary(header), bytes: binary::forward(request) };
+        }
+        if request.name() == DISCARD {
+            let key = request.arg(1);
+            let is_word = !key.iter().any(|byte| b" \r\n\0".contains(byte));
+            let words: [&[u8]; 3] =
+                if is_word { [b"delete ", key, b"\r\n"] } else { [b"md ", &encode_key(key), b" b\r\n"] };
+            return ForwardedRequest { format: ReplyFormat::Line, bytes: words.concat() };
         }
         let (args, value) = split_value(request);
         let mut tokens: Vec<&[u8]> = args[..args.len() - usize::from(is_silent)].iter().map(|it| it.bytes()).collect();
@@ -257,6 +264,8 @@ mod tests {
         check(&["get", "k"], false, "get k\r\n");
         check(&["delete", "noreply"], false, "delete noreply\r\n");
         check(&["delete", "k", "noreply"], true, "delete k\r\n");
+        check(&["delete stale", "k", "noreply"], true, "delete k\r\n");
+        check(&["delete stale", "a b", "noreply"], true, "md YSBi b\r\n");
         check(&["set", "k", "0", "0", "1", "v"], false, "set k 0 0 1\r\nv\r\n");
         check(&["set", "k", "0", "0", "7", "noreply", "noreply"], true, "set k 0 0 7\r\nnoreply\r\n");
     }
