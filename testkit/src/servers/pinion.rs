@@ -91,7 +91,7 @@ impl Server {
         // A core that polls for work would take the CPU from the other servers of the test run.
         defaults.push(["--spin-us", "0"]);
         let threads = env::var("PINION_TEST_THREADS").unwrap_or_else(|_| "4".to_owned());
-        if cfg!(feature = "glommio") {
+        if cfg!(feature = "glommio") && is_supported_by_glommio(flags) {
             defaults.push(["--runtime", "glommio"]);
         } else if !["--cores", "--plan", "--runtime"].iter().any(|flag| flags.contains(flag)) {
             defaults.push(["--threads", &threads]);
@@ -228,4 +228,10 @@ pub fn pinion_program() -> PathBuf {
 pub fn two_cores() -> String {
     let allowed = core_affinity::get_core_ids().expect("the CPU affinity is readable");
     allowed.iter().take(2).map(|core| core.id.to_string()).collect::<Vec<_>>().join(",")
+}
+
+/// A server that needs more, such as a cluster node, gets the default runtime.
+fn is_supported_by_glommio(flags: &[&str]) -> bool {
+    const LACKING: [&str; 7] = ["--appendonly", "--cluster-", "--cores", "--l2-", "--replicaof", "--threads", "--tls-"];
+    !flags.windows(2).any(|pair| pair != ["--threads", "1"] && LACKING.iter().any(|it| pair[0].starts_with(it)))
 }

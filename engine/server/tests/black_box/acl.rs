@@ -114,7 +114,6 @@ fn a_memcached_client_logs_in_as_a_user() {
     exchange(&mut stream, b"set shared 0 0 1 noreply\r\n2\r\nget shared\r\n", b"VALUE shared 0 1\r\n1\r\nEND\r\n");
 }
 
-#[cfg(not(feature = "glommio"))]
 #[test]
 fn a_replica_logs_in_with_masteruser_and_applies_writes_whatever_its_own_users_are() {
     let users = ["--user", "default off", "--user", "admin on >pass ~* +@all"];

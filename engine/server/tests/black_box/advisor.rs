@@ -55,7 +55,6 @@ fn the_advice_follows_reads_writes_and_settings() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn a_replica_gives_no_advice() {
     let server = Server::start(&[]);
     let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);
@@ -98,7 +97,6 @@ fn eviction_adopts_parameters_that_hit_more() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn a_cluster_has_one_advice() {
     let members = crate::cluster::primaries([0..=8191, 8192..=16383]);
     let warm_up = |at: usize, tag: &str| {

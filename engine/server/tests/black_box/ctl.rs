@@ -188,7 +188,6 @@ fn top_restores_the_terminal_after_a_key_or_a_signal() {
     }
 }
 
-#[cfg(not(feature = "glommio"))]
 #[test]
 fn tls_works_and_its_mistakes_name_the_option() {
     use testkit::{Authority, free_port};

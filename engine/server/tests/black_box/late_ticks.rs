@@ -78,7 +78,6 @@ fn a_cpu_hog_is_named_as_the_run_queue() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn a_frozen_core_is_named_by_the_cores_that_wait_for_it() {
     let server = Server::start(&["--threads", "4", "--enable-debug-command", "yes"]);
     let mut sleeper = server.client();

@@ -59,7 +59,6 @@ fn memcached_dumps_list_the_strings_to_users_who_may_read_all_keys() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn clusterscan_visits_every_node_by_following_redirects() {
     let members = crate::cluster::three_primaries();
     let address = format!("redis://127.0.0.1:{}", members[0].server.port);

@@ -54,7 +54,6 @@ fn a_scrape_reports_the_commands_served() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn a_server_that_takes_long_to_stop_is_live_but_not_healthy() {
     let (server, port) = start();
     let replica = Server::start(&["--replicaof", &format!("127.0.0.1 {}", server.port)]);

@@ -387,7 +387,6 @@ fn a_transaction_is_logged_as_partly_applied_only_if_it_has_written() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn a_script_that_reaches_another_core_unannounced_is_logged() {
     let mut server = Server::start(&["--threads", "4"]);
     assert_eq!(run(&mut server.client(), "EVAL return(redis.call('exists','a','b','c','d')) 1 a"), "int(0)");

@@ -95,7 +95,6 @@ fn a_redis_conf_is_a_config_file() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn threads_and_all_cores_serve_and_the_banner_names_idle_cpus() {
     let all = Server::start(&["--cores", "all"]);
     let count: usize = config(&all, "threads").parse().unwrap();

@@ -192,7 +192,6 @@ fn redis_cli_finds_the_hot_key() {
     assert!(output.lines().find(|line| line.starts_with("hot key found")).unwrap().ends_with("hot\""), "{output}");
 }
 
-#[cfg(not(feature = "glommio"))]
 mod with_other_servers {
     use super::*;
     use crate::cluster::{three_primaries, wait_for_voters};
@@ -273,7 +272,6 @@ fn a_name_with_a_colon_logs_in_and_gets_only_its_own_lists() {
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn a_replica_above_its_memory_limit_is_reported() {
     let primary = Server::start(&[]);
     let replica = Server::start(&["--maxmemory", "64mb", "--replicaof", &format!("127.0.0.1 {}", primary.port)]);

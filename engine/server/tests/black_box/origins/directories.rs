@@ -197,7 +197,6 @@ fn a_client_that_tracks_a_prefix_is_told_when_a_value_or_a_miss_is_no_longer_fre
 }
 
 #[test]
-#[cfg(not(feature = "glommio"))]
 fn a_replica_reports_that_it_lacks_the_origins_of_its_primary() {
     let store = Store::directory("");
     store.put("a", b"v");
