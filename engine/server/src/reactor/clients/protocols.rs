@@ -12,7 +12,7 @@ use protocol::{Arg, Foreign, Reply, Request};
 
 use crate::connection::assembler::Assembler;
 use crate::reactor::core::Core;
-use crate::reactor::execute::batch::{execute_alone, forward_to_node};
+use crate::reactor::execute::batch::execute_alone;
 
 /// A protocol that clients speak.
 pub trait ClientProtocol {
@@ -267,16 +267,6 @@ fn incident_of(foreign: Foreign) -> Incident {
 /// owns the key, or earlier requests are waiting for it. The delete takes the place of the `set` in the request order.
 #[cold]
 fn delete_at_owner(core: &mut Core, index: u32, set: Request<'_>) {
-    let key = set.args()[1];
-    let args = [Arg::new(memcache::DISCARD), key, Arg::new(b"noreply")];
-    let prepared = core.cache.prepare_memcache(Request::new(&args));
-    let is_blocked = core.connections.at(index).is_none_or(|it| it.replies.is_blocked());
-    match core.cache.cluster.remote_owner(key.bytes()) {
-        // It must use the same connection to that node as the client's other requests.
-        Some(to) if !is_blocked && binary::Header::of(set).is_some() => {
-            let header = binary::delete_header(key.bytes());
-            forward_to_node(core, index, &prepared, Request::new(&[Arg::new(&header), key, Arg::new(b"")]), to, true);
-        }
-        _ => execute_alone(core, index, &prepared, Request::new(&args)),
-    }
+    let args = [Arg::new(memcache::DISCARD), set.args()[1], Arg::new(b"noreply")];
+    execute_alone(core, index, &core.cache.prepare_memcache(Request::new(&args)), Request::new(&args));
 }

@@ -5,7 +5,7 @@ use memchr::memchr;
 use protocol::memcache::binary::{self, Header, Status};
 use protocol::memcache::{DISCARD, encode_key, has_binary_key, split_value};
 
-use protocol::{Reply, Request, Version};
+use protocol::{Arg, Reply, Request, Version};
 
 use crate::reactor::cluster::connect::PeerProtocol;
 
@@ -122,11 +122,10 @@ impl ForwardedRequest {
             return ForwardedRequest { format: ReplyFormat::Binary(header), bytes: binary::forward(request) };
         }
         if request.name() == DISCARD {
-            let key = request.arg(1);
-            let is_word = !key.iter().any(|byte| b" \r\n\0".contains(byte));
-            let words: [&[u8]; 3] =
-                if is_word { [b"delete ", key, b"\r\n"] } else { [b"md ", &encode_key(key), b" b\r\n"] };
-            return ForwardedRequest { format: ReplyFormat::Line, bytes: words.concat() };
+            let (key, header) = (request.args()[1], binary::delete_header(request.arg(1)));
+            let (line, packet) = ([Arg::new(b"delete"), key], [Arg::new(&header), key, Arg::new(b"")]);
+            let is_word = !key.bytes().iter().any(|byte| b" \r\n\0".contains(byte));
+            return ForwardedRequest::memcache(Request::new(if is_word { &line } else { &packet }), false);
         }
         let (args, value) = split_value(request);
         let mut tokens: Vec<&[u8]> = args[..args.len() - usize::from(is_silent)].iter().map(|it| it.bytes()).collect();
@@ -219,7 +218,6 @@ fn value_end(input: &[u8], position: usize) -> Result<Option<usize>, Malformed> 
 
 #[cfg(test)]
 mod tests {
-    use protocol::Arg;
 
     use super::*;
 
@@ -255,6 +253,14 @@ mod tests {
     }
 
     #[test]
+    fn a_key_that_is_not_a_word_is_discarded_with_a_packet() {
+        let args = [DISCARD, b"a\nb", b"noreply"].map(Arg::new);
+        let request = ForwardedRequest::memcache(Request::new(&args), true);
+        assert!(matches!(request.format, ReplyFormat::Binary(_)));
+        assert_eq!(&request.bytes[binary::HEADER_BYTES..], b"a\nb");
+    }
+
+    #[test]
     fn noreply_is_not_forwarded() {
         let check = |tokens: &[&str], is_silent, expected: &str| {
             let args: Vec<Arg<'_>> = tokens.iter().map(|token| Arg::new(token.as_bytes())).collect();
@@ -265,7 +271,6 @@ mod tests {
         check(&["delete", "noreply"], false, "delete noreply\r\n");
         check(&["delete", "k", "noreply"], true, "delete k\r\n");
         check(&["delete stale", "k", "noreply"], true, "delete k\r\n");
-        check(&["delete stale", "a b", "noreply"], true, "md YSBi b\r\n");
         check(&["set", "k", "0", "0", "1", "v"], false, "set k 0 0 1\r\nv\r\n");
         check(&["set", "k", "0", "0", "7", "noreply", "noreply"], true, "set k 0 0 7\r\nnoreply\r\n");
     }
