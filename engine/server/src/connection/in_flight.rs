@@ -10,7 +10,8 @@ use cache::CoreId;
 pub struct InFlight {
     /// The core to which all of them were forwarded, if there is one.
     pub only_core: Option<CoreId>,
-    /// One of them is a script that may access any key. Later requests may only follow it to its core.
+    /// One of them is a script that may access any key, or waits behind a script on this core. Later requests may only
+    /// follow it to another core.
     pub has_script: bool,
     /// One of them is for a congested core, so no more are started.
     pub is_congested: bool,

@@ -455,6 +455,13 @@ impl Core {
     pub fn wait_for_disk(&mut self, key: u64, waiter: Waiter) {
         self.cache.fetches.add_awaited(key);
         self.disk.stats.waits += u64::from(key != SCRIPT_QUEUE);
+        if key == SCRIPT_QUEUE
+            && waiter.from == self.id()
+            && let Some(connection) = self.connections.get(waiter.target.token)
+        {
+            // Its client's later requests for this core's keys would run at once, and so overtake it.
+            connection.in_flight.has_script = true;
+        }
         self.disk_waiters.push(key, waiter);
     }
 

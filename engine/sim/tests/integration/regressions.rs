@@ -145,3 +145,9 @@ fn a_half_closed_client_is_answered_after_a_script() {
 fn all_that_a_script_changes_is_one_change() {
     check_in(World::Ssd, 6_000_349, 300);
 }
+
+/// A `set` of a local key overtook its client's earlier requests, which were queued behind another client's script.
+#[test]
+fn a_request_does_not_overtake_those_that_wait_for_the_script_lock() {
+    check_in(World::Cores, 1_775_540_997, 200);
+}
