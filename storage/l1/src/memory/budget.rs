@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use super::LargeValues;
 
@@ -42,6 +42,8 @@ pub(super) struct Report {
     pub other_bytes: u64,
     /// When its oldest evictable item was written, in Unix seconds; 0 if it has none.
     pub oldest_s: u32,
+    /// It holds flushed items, which it frees before it evicts.
+    pub is_clearing: bool,
 }
 
 impl Report {
@@ -67,6 +69,7 @@ struct Row {
     accounted_bytes: AtomicU64,
     other_bytes: AtomicU64,
     oldest_s: AtomicU32,
+    is_clearing: AtomicBool,
 }
 
 impl MemoryBudget {
@@ -111,6 +114,7 @@ impl MemoryBudget {
             accounted_bytes: row.accounted_bytes.load(Relaxed),
             other_bytes: row.other_bytes.load(Relaxed),
             oldest_s: row.oldest_s.load(Relaxed),
+            is_clearing: row.is_clearing.load(Relaxed),
         }
     }
 
@@ -123,6 +127,7 @@ impl MemoryBudget {
         row.accounted_bytes.store(report.accounted_bytes, Relaxed);
         row.other_bytes.store(report.other_bytes, Relaxed);
         row.oldest_s.store(report.oldest_s, Relaxed);
+        row.is_clearing.store(report.is_clearing, Relaxed);
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   this core needs more than its quota  --> it takes the spare quota of other cores
+//!   only other cores hold flushed items  --> it takes their quota before it evicts
 //!   that is not enough, and it has       --> it takes quota that other cores fill with evictable items
 //!     little to evict itself
 //!   it evicts, and another core's items  --> it takes one unit from that core
@@ -177,6 +178,7 @@ impl Memory {
             accounted_bytes: self.accounted_bytes(),
             other_bytes,
             oldest_s: self.quota.oldest_s,
+            is_clearing: self.quota.is_clearing,
         };
         self.quota.budget.set_report(self.quota.core, &report);
         let (charged, unit) = (self.account.charged(), self.unit_bytes());
@@ -191,6 +193,7 @@ impl Memory {
     /// Records whether flushed items are waiting to be freed.
     pub(crate) fn set_clearing(&mut self, is_clearing: bool) {
         if std::mem::replace(&mut self.quota.is_clearing, is_clearing) != is_clearing {
+            self.quota.has_asked = false;
             self.report();
         }
     }
@@ -214,9 +217,13 @@ impl Memory {
                 self.take_while_short(2 * self.unit_bytes(), Report::needed_in_a_burst);
             }
             let unpinned = |report: &Report| report.evictable_bytes.saturating_sub(report.pinned_bytes);
+            // Take no more from each core than it frees without asking others in turn.
+            let kept = |report: &Report| report.needed_without(unpinned(report) / (OWN_EVICTION_DIVISOR + 1));
+            if !self.quota.is_clearing {
+                self.take_while_short(0, |report| if report.is_clearing { kept(report) } else { u64::MAX });
+            }
             if is_large(self) {
-                // Take no more from each core than it evicts without asking others in turn.
-                self.take_while_short(0, |report| report.needed_without(unpinned(report) / (OWN_EVICTION_DIVISOR + 1)));
+                self.take_while_short(0, kept);
             }
             if is_large(self) {
                 self.take_while_short(evictable, |report| report.needed_without(unpinned(report)));

@@ -1,9 +1,9 @@
 //! Stores that move between two memories, and the behaviour of both memories afterwards.
 
-use item::Keyspace;
+use item::{Fields, Keyspace};
 
 use super::rig::{Expected, Rig, slot_of};
-use crate::{MemoryBudget, MemoryOptions, Usage};
+use crate::{MemoryBudget, MemoryOptions, Put, Usage, Value, make_room};
 
 fn known(size: usize) -> Expected {
     Expected { value: vec![7; size], expires_at_ms: None, flags: 0 }
@@ -190,4 +190,23 @@ fn buffers_that_move_between_cores_evict_only_once() {
         rig.evicted - before
     });
     assert!(evicted[0] > 700 && evicted[1] + evicted[2] + evicted[3] < evicted[0] / 4, "{evicted:?}");
+}
+
+#[test]
+fn a_core_does_not_evict_while_another_holds_flushed_items() {
+    let mut rig = Rig::with(MemoryOptions { limit_bytes: 16 << 20, budget: MemoryBudget::new(2), ..Rig::options() });
+    rig.transfer(7);
+    let names = |is_first: bool| (0..).map(name).filter(move |name| (slot_of(name) < 4) == is_first);
+    names(false).take(34_000).for_each(|name| rig.put(0, &name, known(200)).unwrap());
+    let [_, (memory, stores)] = rig.cores();
+    // A snapshot keeps the flush from freeing all segments at once.
+    stores[0].begin_rescue();
+    stores[0].clear(memory, Keyspace(0));
+    // The other core gets no turn during this burst, of which about 22,000 items fit in the free memory.
+    for name in names(true).take(26_000) {
+        let (key, put) = (rig.key(0, &name), Put { value: Value::Inline(&[7; 200]), fields: Fields::until(None) });
+        rig.stores[0].put(&mut rig.memory, &key, &put).unwrap();
+        make_room(&mut rig.memory, &mut rig.stores, 300, |_, _| panic!("evicted for {}", name.escape_ascii()));
+    }
+    assert_eq!(Vec::from_iter(rig.memory.take_donors()), [1]);
 }
