@@ -151,3 +151,9 @@ fn all_that_a_script_changes_is_one_change() {
 fn a_request_does_not_overtake_those_that_wait_for_the_script_lock() {
     check_in(World::Cores, 1_775_540_997, 200);
 }
+
+/// Input and a reset arrived in the microsecond of the accept, and the connection was never closed.
+#[test]
+fn a_reset_right_after_the_accept_is_noticed() {
+    check_in(World::Cores, 1_335_682_475, 3_000);
+}

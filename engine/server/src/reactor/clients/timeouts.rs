@@ -70,8 +70,10 @@ fn rearm_receive<R: Ring>(connection: &mut Connection, ring: &mut R, now_us: u64
     // A send that completed after the last input proves that the client is still there. On a Unix socket it does not:
     // the receive can also miss a half-close, and sends still succeed after that.
     let is_unanswered = connection.is_unix || connection.active_us >= connection.progress_us;
-    let is_unconfirmed = is_unanswered && connection.active_us > connection.rearmed_us;
-    if is_unconfirmed && now_us - connection.active_us >= REARM_AFTER_US {
+    // `received_bytes` omits an incomplete TLS record.
+    let may_have_input = connection.received_bytes > 0 || connection.transport.is_encrypted();
+    let has_new_input = may_have_input && connection.active_us >= connection.rearmed_us;
+    if is_unanswered && has_new_input && now_us - connection.active_us >= REARM_AFTER_US {
         connection.rearmed_us = now_us;
         connection.transport.cancel(ring, Receiving::Stream);
     }

@@ -114,6 +114,7 @@ pub fn decrypt(core: &mut Core, index: u32, input: &[u8], decrypted: &mut Decryp
         connection.set_close_reason(CloseReason::PeerClosed);
         core.mark_dirty(index);
     } else if is_incomplete {
+        connection.active_us = core.now.mono_us;
         unauthenticated::enforce_memory_limit(core, index);
     }
 }
