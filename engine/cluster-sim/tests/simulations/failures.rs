@@ -77,7 +77,10 @@ fn voters_that_are_forgotten_and_stopped_at_once_leave_a_majority() {
             wait_for_voters(&members);
             let mut leaving = Vec::from(members);
             let last = leaving.remove(stays);
-            last.server.process.host().with(|host| host.sync_time = Duration::from_millis(30));
+            // Slow disks make the change of voters outlast a shutdown that does not wait for it.
+            for member in &leaving {
+                member.server.process.host().with(|host| host.sync_time = Duration::from_millis(100));
+            }
             leaving.iter().for_each(|member| assert_eq!(last.ask(&format!("CLUSTER FORGET {}", member.id())), "ok"));
             last.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_known_nodes:1"));
             leaving.iter().for_each(|member| member.server.terminate());
