@@ -8,6 +8,7 @@ use keyspace::Change;
 use l1::{Put, Value};
 use protocol::{Arg, Reply};
 
+use super::meta::write;
 use super::{Failure, MemcacheCall};
 use crate::commands::string::value_of;
 use crate::dispatch::{Dataset, Found};
@@ -131,8 +132,7 @@ pub(super) fn too_large(dataset: &mut Dataset, line: &Line<'_>, removes: bool, f
         false => counters.stores_out_of_memory += 1,
     }
     if removes {
-        // A removal cannot fail.
-        let _ = dataset.commit(Change::Remove { key: line.key });
+        write::discard(dataset, &line.key);
     }
     failure
 }
