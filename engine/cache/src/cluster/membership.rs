@@ -274,7 +274,7 @@ impl LocalNode {
             let is_foreign_slot = cluster_state.is_foreign(slot) && cluster_state.expected(slot).is_none();
             let removed = if is_foreign_slot { shards.remove_some(slot, left) } else { 0 };
             if removed > 0 && membership.slots_to_sweep.len() <= membership.startup_slots {
-                incidents.note_outdated_keys("in memory");
+                incidents.note_outdated_keys("keys in memory");
                 membership.startup_slots = 0;
             }
             if removed < left {

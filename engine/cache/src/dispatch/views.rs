@@ -234,19 +234,23 @@ fn remove_stale(cache: &mut Cache, before: &ClusterState, next: &ClusterState, g
     let (new, stale): (Vec<u16>, Vec<u16>) = bare.partition(|_| is_new);
     let lost = before.slots().filter(|slot| !next.owns(*slot));
     let (moved, dropped): (Vec<u16>, Vec<u16>) = lost.partition(|slot| next.is_foreign(*slot));
-    report_stale(cache, &stale, !new.is_empty());
+    report_stale(cache, &stale, &new);
     cache.shards.drop_slots_on_ssd(&[new, moved].concat());
     cache.shards.remove_slots(&[stale, dropped].concat());
 }
 
-/// Warns if the `stale` slots have keys, or if a node that was alone has items on its SSD.
-fn report_stale(cache: &mut Cache, stale: &[u16], was_alone: bool) {
-    let count = |shards: &mut Shards| match was_alone {
-        true => shards.ssd_len(shards.keyspace(0)),
-        false => count_keys(shards, stale.iter().copied()),
-    };
+/// Warns if the `stale` slots have keys in memory, or if they or the `new` ones may have some on the SSD, which does
+/// not count by slot.
+fn report_stale(cache: &mut Cache, stale: &[u16], new: &[u16]) {
+    if stale.is_empty() && new.is_empty() {
+        return;
+    }
+    let count = |shards: &mut Shards| (count_keys(shards, stale.iter().copied()), shards.ssd_len(shards.keyspace(0)));
     let cores = cache.shards.all_cores();
-    if cache.shards.map_cores(cores, count).into_iter().any(|count| count > 0) {
-        cache.effects.incidents.note_outdated_keys(if was_alone { "on the SSD" } else { "in memory" });
+    let counts = cache.shards.map_cores(cores, count);
+    if counts.iter().any(|(in_memory, _)| *in_memory > 0) {
+        cache.effects.incidents.note_outdated_keys("keys in memory");
+    } else if counts.iter().any(|(_, on_ssd)| *on_ssd > 0) {
+        cache.effects.incidents.note_outdated_keys("any keys of newly assigned slots on the SSD");
     }
 }

@@ -140,10 +140,10 @@ impl Incidents {
         self.note(Incident::UnseenFailure, || text.to_owned());
     }
 
-    /// Records that keys in `place` are being deleted, because this node did not own their slots.
-    pub fn note_outdated_keys(&mut self, place: &str) {
+    /// Records that `keys` are being deleted, because this node did not own their slots.
+    pub fn note_outdated_keys(&mut self, keys: &str) {
         let why = "cluster-config-file did not list their slots for this node, so they may be outdated";
-        self.note(Incident::OutdatedKeys, || format!("deleting keys {place}: {why}"));
+        self.note(Incident::OutdatedKeys, || format!("deleting {keys}: {why}"));
     }
 
     /// Records any number of incidents of one kind.

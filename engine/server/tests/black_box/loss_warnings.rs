@@ -1,5 +1,6 @@
 //! Events that can lose data or leave stale values are refused or logged.
 
+use std::cell::Cell;
 use std::os::unix::fs::FileExt;
 
 use testkit::{Server, exchange, path_text, run, wait_for_field};
@@ -86,18 +87,33 @@ fn a_promoted_server_reports_that_a_restart_would_make_it_a_replica_again() {
 
 #[test]
 fn a_node_reports_the_keys_that_it_deletes_because_its_configuration_file_is_old() {
-    let [source, mut target] = pair(|| Member::start_with(&["--save", "9999 1"]));
+    restart_with_old_file(&["--save", "9999 1"], "deleting keys in memory: cluster-config-file");
+}
+
+#[test]
+fn a_node_reports_the_ssd_items_that_it_drops_because_its_configuration_file_is_old() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = path_text(directory.path());
+    let tier = ["--l2-path", path, "--l2-index-path", path, "--l2-size", "64mb"];
+    restart_with_old_file(&tier, "slots on the SSD: cluster-config-file");
+}
+
+/// Restarts a node with the `nodes.conf` that it had before it imported a slot, and waits for `warning`.
+fn restart_with_old_file(flags: &[&str], warning: &str) {
+    let is_target = Cell::new(false);
+    let [source, mut target] = pair(|| Member::start_with(if is_target.replace(true) { flags } else { &[] }));
     assert_eq!([source.ask("MSET k2 v {k2}b v"), target.ask("CLUSTER SAVECONFIG")], ["ok"; 2]);
     let path = target.directory.path().join("nodes.conf");
     let old = std::fs::read(&path).unwrap();
     move_slot(&source, &target);
-    assert_eq!(target.ask("SAVE"), "ok");
     source.wait_for_reply("DBSIZE", |count| count == "int(0)");
+    target.ask("SHUTDOWN");
+    target.server.log_line("INFO stopped");
     target.server.kill();
     std::fs::write(&path, old).unwrap();
     target.restart();
-    target.server.log_line("deleting keys in memory: cluster-config-file");
-    assert!(!source.server.stop().contains("deleting keys"), "a migration is no reason to warn");
+    target.server.log_line(warning);
+    assert!(!source.server.stop().contains("deleting"), "a migration is no reason to warn");
 }
 
 #[test]
@@ -112,5 +128,5 @@ fn a_node_reports_that_it_drops_its_ssd_items_because_its_configuration_file_is_
     member.server.kill();
     std::fs::remove_file(member.directory.path().join("nodes.conf")).unwrap();
     member.restart();
-    member.server.log_line("keys on the SSD: cluster-config-file");
+    member.server.log_line("slots on the SSD: cluster-config-file");
 }
