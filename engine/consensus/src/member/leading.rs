@@ -12,13 +12,15 @@ use openraft::{ChangeMembers, ServerState};
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::{CHANGE_TIMEOUT, Current, Member, lock, random};
+use super::{Current, Member, lock, random};
 use crate::error::Error;
 use crate::raft::Membership;
 use crate::{report_codec, wire};
 
 /// A smaller difference between the two clocks is taken for a delay between reading them.
 const SUSPENSION_MIN: Duration = Duration::from_millis(10);
+/// How long a stopping node waits for a change of voters. The server ends its whole handover after 10 s.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// Notices that the host was suspended. Raft measures time with `Instant`, which stands still meanwhile.
 pub(super) struct Suspension {
@@ -186,11 +188,16 @@ impl Member {
             let view = current.views.borrow();
             !view.nodes().is_empty() && voters.any(|voter| view.node(voter.node).is_none())
         };
-        let wait = current.raft.wait(Some(CHANGE_TIMEOUT));
-        let replaced = wait.metrics(|now| !has_forgotten_voter(now.committed_membership_config.membership()), "voters");
+        let wait = current.raft.wait(Some(STOP_WAIT_MAX));
+        // A follower is not needed once it has the last entry of the change, and may never hear of its commit.
+        let is_replaced = |now: &openraft::RaftMetrics<crate::raft::Types>| {
+            let config = if now.state.is_leader() { &now.committed_membership_config } else { &now.membership_config };
+            !has_forgotten_voter(config.membership())
+        };
+        let replaced = wait.metrics(is_replaced, "voters");
         if let Err(WaitError::Timeout(..)) = replaced.await {
             tracing::warn!(
-                "a forgotten node is still a Raft voter; keep this node's files until the cluster is healthy"
+                "a forgotten node may still be a Raft voter; keep this node's files until the cluster is healthy"
             );
         }
         self.resign().await

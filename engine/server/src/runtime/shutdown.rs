@@ -331,11 +331,15 @@ fn has_peers(core: &Core) -> bool {
 
 /// True while another node is taking over from this one. Once this node's lease has expired, waiting is pointless: it
 /// serves no keys, and the others may be down too. SHUTDOWN NOW does not wait for it to leave the cluster.
+///
+/// A node without slots may have been forgotten. It then gets no lease, but the cluster can still need its vote.
 fn is_handing_over(core: &Core, is_immediate: bool) -> bool {
     let goes_on = |it: &Clustering| {
+        let has_slots = !it.cluster_state().myself().slots.is_empty();
         let (leased_until_us, stats) = (it.leased_until_us(), it.stats());
         let until_us = leased_until_us + if stats.is_leaving { LEAVING_UNLEASED_US_MAX } else { 0 };
-        stats.is_handing_over && until_us > core.now.mono_us && !(stats.is_leaving && is_immediate)
+        let needs_lease = has_slots || stats.is_leaving || is_immediate;
+        stats.is_handing_over && (until_us > core.now.mono_us || !needs_lease) && !(stats.is_leaving && is_immediate)
     };
     core.cache.cluster.clustering().is_some_and(goes_on)
 }
