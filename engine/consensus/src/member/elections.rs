@@ -145,7 +145,7 @@ impl Member {
         }
         *lock(&self.0.stretch) = stretch;
         // It stays the current instance until its successor runs, so that this node does not look like a new one.
-        let _ = current.raft.shutdown().await;
+        current.stop().await;
         self.store().sync().await.map_err(|error| self.disk_failure(&error))?;
         let log = self
             .store()

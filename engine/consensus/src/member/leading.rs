@@ -189,7 +189,7 @@ impl Member {
             !view.nodes().is_empty() && voters.any(|voter| view.node(voter.node).is_none())
         };
         let wait = current.raft.wait(Some(STOP_WAIT_MAX));
-        // A follower is not needed once it has the last entry of the change, and may never hear of its commit.
+        // A follower is not needed once it has the last entry of the change, and may never learn of its commit.
         let is_replaced = |now: &openraft::RaftMetrics<crate::raft::Types>| {
             let config = if now.state.is_leader() { &now.committed_membership_config } else { &now.membership_config };
             !has_forgotten_voter(config.membership())

@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //! - A node that has been in a cluster never starts a new one with its slots, except on an operator's command.
+//! - Only one Raft instance writes to the file at a time, so a new log never gets the state of the old one.
 //! - After a restart a node does not vote for one election lease. Leaders of older versions rely on that.
 
 #![allow(clippy::disallowed_methods, reason = "leases and timeouts use the host's clock")]
@@ -204,6 +205,16 @@ struct Current {
     tables: watch::Receiver<Arc<UserTable>>,
 }
 
+impl Current {
+    /// Stops the instance, and waits until it has submitted its last write to the file.
+    async fn stop(mut self) {
+        // An error means that it has stopped already.
+        let _ = self.raft.shutdown().await;
+        // openraft does not wait for its state machine or snapshot builder. This channel closes when both are dropped.
+        while self.views.changed().await.is_ok() {}
+    }
+}
+
 struct Inner {
     plan: Plan,
     /// The listeners of the plan, until the member runs.
@@ -310,7 +321,10 @@ impl Member {
         Box::pin(async move {
             let ended = self.participate(orders).await;
             self.0.has_stopped.store(true, Ordering::Relaxed);
-            self.stop_raft().await;
+            if let Some(current) = self.take_current() {
+                // Unlike `Current::stop`, this does not wait for a state machine whose disk hangs.
+                let _ = current.raft.shutdown().await;
+            }
             ended
         })
     }
@@ -512,12 +526,14 @@ impl Member {
         Ok(current)
     }
 
-    async fn stop_raft(&self) {
-        let current = lock(&self.0.current).take();
+    fn take_current(&self) -> Option<Current> {
         *lock(&self.0.supervisor) = None;
-        if let Some(current) = current {
-            // An error means that it has stopped already.
-            let _ = current.raft.shutdown().await;
+        lock(&self.0.current).take()
+    }
+
+    async fn stop_raft(&self) {
+        if let Some(current) = self.take_current() {
+            current.stop().await;
         }
     }
 

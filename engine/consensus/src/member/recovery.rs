@@ -172,8 +172,8 @@ impl Member {
         }
         if let Some(why) = replies().find_map(|(_, reply)| self.reason_to_rejoin(reply)) {
             tracing::warn!("{why}; this node discards its Raft log and joins again");
-            self.stop_raft().await;
             self.revoke();
+            self.stop_raft().await;
             self.store().begin(None).await.map_err(|error| self.disk_failure(&error))?;
             lock(&self.0.standing).rejoining_since = Some(Instant::now());
         }
