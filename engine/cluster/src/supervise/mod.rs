@@ -217,7 +217,7 @@ impl Supervisor {
         let may_follow = is_confirmed && report.epoch >= view.epoch() && self.known.contains_key(&primary);
         let must_halt = primary != id
             && donor.is_none()
-            && (self.must_replicas_halt(primary, step, now) || report.has_halted && !may_follow);
+            && (self.must_replicas_halt(view, primary, step, now) || report.has_halted && !may_follow);
         if let Some(known) = self.known.get_mut(&id) {
             known.granted_at = if may_serve { Some(now) } else { known.granted_at };
             known.halt_ordered_at = must_halt.then(|| known.halt_ordered_at.unwrap_or(now));

@@ -64,10 +64,27 @@ impl Supervisor {
     }
 
     /// The replicas of a stalled primary keep receiving its writes for as long as it can acknowledge any.
-    pub(super) fn must_replicas_halt(&self, primary: NodeId, step: Step, now: Duration) -> bool {
+    pub(super) fn must_replicas_halt(&self, view: &View, primary: NodeId, step: Step, now: Duration) -> bool {
         match self.trouble_of(primary, now) {
             Some(Cause::Stalled) => step != Step::Keep && self.has_lease_expired(primary, now),
+            Some(Cause::Silent) => self.silence(primary, now) >= self.halt_after(view, primary),
             trouble => trouble.is_some(),
+        }
+    }
+
+    /// How long a primary may be silent before its replicas halt. A halt closes the link, so a replica that is syncing
+    /// would have to start again, and might never finish if the sync itself makes the primary late.
+    fn halt_after(&self, view: &View, primary: NodeId) -> Duration {
+        let all = |holds: fn(&Report) -> bool| {
+            view.replicas_of(primary).all(|node| self.known.get(&node.id).is_some_and(|known| holds(&known.report)))
+        };
+        if all(|report| report.is_loading) {
+            // Their old data cannot be promoted before the grace period ends.
+            self.timing.grace() - self.timing.lease
+        } else if all(|report| report.promotion.lacks_ssd_items) {
+            self.timing.over_after()
+        } else {
+            self.timing.suspect_after()
         }
     }
 

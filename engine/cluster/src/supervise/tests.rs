@@ -102,6 +102,25 @@ fn a_replica_that_has_missed_a_failover_understates_no_loss() {
 }
 
 #[test]
+fn syncing_replicas_halt_only_when_a_failover_needs_their_positions() {
+    let synced = at(50, Some(0));
+    let loading = Report { is_loading: true, ..at(40, Some(100)) };
+    let without_ssd = Report { promotion: Promotion { lacks_ssd_items: true, ..synced.promotion }, ..synced };
+    for (own, other, tenths) in
+        [(loading, loading, 40), (without_ssd, without_ssd, 11), (loading, synced, 7), (loading, without_ssd, 7)]
+    {
+        let mut scene = Scene::new();
+        assert_eq!(scene.pass(12, &[(1, synced), (2, own), (3, other), (4, synced)]), None);
+        let halted_after = (1..100).find(|_| {
+            let change = scene.pass(1, &[(3, other), (4, synced)]);
+            assert!(!matches!(change, Some(Change::Failover { .. })), "{change:?}");
+            scene.on_report(2, own).must_halt
+        });
+        assert_eq!(halted_after, Some(tenths), "{own:?} {other:?}");
+    }
+}
+
+#[test]
 fn a_new_node_is_given_time_to_report() {
     let mut scene = Scene::new();
     let alive = [1, 2, 3].map(|number| (number, Report { stale_for: Some(Duration::ZERO), ..Report::default() }));

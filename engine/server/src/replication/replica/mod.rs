@@ -264,7 +264,11 @@ impl ReplicaLink {
                 LinkError::Transient(_) | LinkError::Persistent(_) => None,
             };
         });
+        let is_halted = self.replica_role.must_halt() && !self.replica_role.is_stopping();
         let (message, delay) = match (error, self.backoff.next_delay()) {
+            (LinkError::Transient(_), delay) if is_halted => {
+                ("replication is paused while the cluster decides which node serves this shard".to_owned(), delay)
+            }
             (LinkError::Transient(message), delay) => (message, delay),
             (LinkError::Persistent(message) | LinkError::Unsupported { message, .. }, _) => {
                 (format!("{message}; retrying in {} s", PERSISTENT_ERROR_DELAY.as_secs()), PERSISTENT_ERROR_DELAY)
