@@ -59,6 +59,8 @@ pub struct ReplicaLinkStats {
     pub whole_until_ms: u64,
     /// The snapshot of a full sync has arrived and passed its checks, so it may replace the data.
     pub has_snapshot: bool,
+    /// In a cluster, the position of the data that the latest full sync set out to replace.
+    pub replaced: cluster::Position,
     /// The stream position that the dataset matches exactly, and the database selected there. `None` while commands are
     /// in flight, or if it is unknown.
     pub applied: Option<(StreamPosition, u64)>,

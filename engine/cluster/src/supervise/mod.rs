@@ -243,10 +243,11 @@ impl Supervisor {
             served_until: match report.stall {
                 _ if report.stale_for.is_none() => before.served_until,
                 Some(Stall::Disk(time) | Stall::Thread(time)) => Some(now.saturating_sub(time)),
-
                 None => Some(now),
             },
             waiting_since: waiting.map_or(now, |known| known.waiting_since),
+            // A replica cannot halt while it loads, so its time to do so starts afterwards.
+            halt_ordered_at: before.halt_ordered_at.filter(|_| report.is_loading || !before.report.is_loading),
             due_epoch: view.epoch().max(report.epoch),
             due_users_version: self.users_version,
             primary: lagging.map_or(view.node(id).and_then(|node| node.primary), |known| known.primary),

@@ -21,9 +21,9 @@ pub struct Report {
     pub has_halted: bool,
     /// For a replica: it has every write acknowledged before this time, by the primary's clock; 0 if unknown.
     pub whole_until_ms: u64,
-    /// The position of its data.
+    /// The position of its data. During a full sync, that of the data that is being replaced.
     pub position: Position,
-    /// It is loading files or a snapshot, so its position is not known yet.
+    /// It is loading files or a snapshot, so its final position is not known yet.
     pub is_loading: bool,
     /// It is fetching writes from a donor; `None` if its version cannot.
     pub is_fetching: Option<bool>,

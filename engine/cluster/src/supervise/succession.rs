@@ -9,6 +9,7 @@
 //! Invariants
 //! - A primary that has restarted serves only after every replica has reported, or one that was in sync until the end.
 //! - The node that serves next has the best position among the replicas that have halted.
+//! - A replica in a full sync counts with the position of its old data, since the new data includes those writes.
 //! - A stalled primary loses its lease only if a replica that works can take over.
 //!
 //! Only `Report::replica_wait` and nodes of older versions limit the first two.
@@ -67,17 +68,16 @@ impl Supervisor {
     pub(super) fn must_replicas_halt(&self, view: &View, primary: NodeId, step: Step, now: Duration) -> bool {
         match self.trouble_of(primary, now) {
             Some(Cause::Stalled) => step != Step::Keep && self.has_lease_expired(primary, now),
-            Some(Cause::Silent) => self.silence(primary, now) >= self.halt_after(view, primary),
+            Some(Cause::Silent) => self.silence(primary, now) >= self.halt_after(view, primary, now),
             trouble => trouble.is_some(),
         }
     }
 
     /// How long a primary may be silent before its replicas halt. A halt closes the link, so a replica that is syncing
     /// would have to start again, and might never finish if the sync itself makes the primary late.
-    fn halt_after(&self, view: &View, primary: NodeId) -> Duration {
-        let all = |holds: fn(&Report) -> bool| {
-            view.replicas_of(primary).all(|node| self.known.get(&node.id).is_some_and(|known| holds(&known.report)))
-        };
+    fn halt_after(&self, view: &View, primary: NodeId, now: Duration) -> Duration {
+        let all =
+            |holds: fn(&Report) -> bool| self.live_replicas(view, primary, now).all(|(_, known)| holds(&known.report));
         if all(|report| report.is_loading) {
             // Their old data cannot be promoted before the grace period ends.
             self.timing.grace() - self.timing.lease
@@ -100,7 +100,8 @@ impl Supervisor {
         let (candidates, stay) =
             (self.candidates(view, primary, now), if is_loading { Step::Wait } else { Step::Keep });
         let is_replaced = |dead: &Node| view.nodes().iter().any(|node| node.replaces(dead));
-        if !candidates.iter().any(|it| it.is_fresh) {
+        let is_any_fresh = candidates.iter().any(|it| it.is_fresh);
+        if !is_any_fresh {
             if own.is_some() || is_replaced(primary) {
                 let mut missing = view
                     .replicas_of(id)
@@ -124,8 +125,15 @@ impl Supervisor {
         if best.rank == NO_DATA || successor.is_none() && own.is_none() {
             return stay;
         }
-        if candidates.iter().any(|it| !it.is_final) {
+        let mut loading = self.live_replicas(view, id, now).filter(|(_, it)| it.report.is_loading);
+        // Until it has been told to halt, a loading replica could finish and acknowledge more writes.
+        let is_told = |it: NodeState| it.halt_ordered_at.is_some_and(|at| at < it.reported_at);
+        if candidates.iter().any(|it| !it.is_final) || loading.clone().any(|(_, it)| !is_told(it)) {
             return Step::Wait;
+        }
+        let is_ahead = |it: &NodeState| rank_of_files(it.report.position, primary) > own.max(Some(best.rank));
+        if let Some((replica, _)) = loading.find(|(_, it)| !is_any_fresh || is_ahead(it)) {
+            return Step::Await(replica);
         }
         if own >= Some(best.rank) {
             return Step::Keep;
@@ -144,13 +152,23 @@ impl Supervisor {
         }
     }
 
-    /// The replicas that report, are not stuck or loading, and have halted or still have time to.
-    fn candidates(&self, view: &View, primary: &Node, now: Duration) -> Vec<Candidate> {
-        let alive = view.replicas_of(primary.id).filter_map(|replica| {
-            let known = self.known.get(&replica.id)?.relative_to(primary.id, view);
-            let works = !known.report.is_loading && !matches!(known.report.stall, Some(Stall::Thread(_)));
+    /// The replicas that report and are not stuck.
+    fn live_replicas(
+        &self,
+        view: &View,
+        primary: NodeId,
+        now: Duration,
+    ) -> impl Iterator<Item = (NodeId, NodeState)> + Clone {
+        view.replicas_of(primary).filter_map(move |replica| {
+            let known = self.known.get(&replica.id)?.relative_to(primary, view);
+            let works = !matches!(known.report.stall, Some(Stall::Thread(_)));
             (works && self.silence(replica.id, now) < self.timing.suspect_after()).then_some((replica.id, known))
-        });
+        })
+    }
+
+    /// The live replicas that are not loading, and have halted or still have time to.
+    fn candidates(&self, view: &View, primary: &Node, now: Duration) -> Vec<Candidate> {
+        let alive = self.live_replicas(view, primary.id, now).filter(|(_, it)| !it.report.is_loading);
         // An empty stream is enough to replace a primary that is gone, but not one that has restarted.
         let is_gone = self.trouble_of(primary.id, now) != Some(Cause::Restarted);
         let has_synced = |report: &Report| report.offset > 0 || is_gone && report.stale_for.is_some();

@@ -121,6 +121,41 @@ fn syncing_replicas_halt_only_when_a_failover_needs_their_positions() {
 }
 
 #[test]
+fn a_dead_replica_does_not_interrupt_the_sync_of_another() {
+    let (mut scene, loading) = (Scene::new(), Report { is_loading: true, ..files(0, 0) });
+    let all = shard(synced(50), loading, synced(50));
+    assert_eq!(scene.pass(12, &all), None);
+    (0..39).for_each(|_| _ = scene.pass(1, &all[1..3]));
+    assert!(!scene.on_report(2, loading).must_halt);
+    // If it returns, it is promoted only after the syncing replica has been stopped.
+    scene.on_report(3, Report { has_halted: true, ..synced(50) });
+    assert_eq!(scene.rules.decide(&scene.view, scene.now), None);
+    assert_eq!(scene.pass(3, &all[1..]), failover(3, true));
+}
+
+#[test]
+fn a_failover_waits_for_a_loading_replica_that_may_have_confirmed_more() {
+    let stale = Report { stale_for: Some(TENTH * 500), ..synced(50) };
+    for (replaced, other, waits) in
+        [(files(5, 51), synced(50), true), (files(5, 50), synced(50), false), (files(0, 0), stale, true)]
+    {
+        let (mut scene, loading) = (Scene::new(), Report { is_loading: true, ..replaced });
+        let all = shard(synced(90), loading, other);
+        assert_eq!(scene.pass(12, &all), None);
+        scene.view = scene.view.apply(&Change::Health { node: id(1), is_down: true }).unwrap().at_epoch(7);
+        (0..7).for_each(|_| _ = scene.pass(1, &all[1..]));
+        assert_eq!(scene.pass(200, &all[1..]), failover(3, true).filter(|_| !waits), "{replaced:?}");
+        if waits {
+            assert_eq!(scene.on_report(2, loading).awaited, Some(id(2)));
+            scene.on_report(2, synced(80));
+            assert_eq!(scene.rules.decide(&scene.view, scene.now), None, "it has yet to halt");
+            scene.on_report(2, Report { has_halted: true, ..synced(80) });
+            assert_eq!(scene.rules.decide(&scene.view, scene.now), failover(2, true));
+        }
+    }
+}
+
+#[test]
 fn a_new_node_is_given_time_to_report() {
     let mut scene = Scene::new();
     let alive = [1, 2, 3].map(|number| (number, Report { stale_for: Some(Duration::ZERO), ..Report::default() }));

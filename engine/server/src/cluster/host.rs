@@ -262,11 +262,13 @@ impl Host for ServerHost {
         }
         let unsure_for = state.note_report(self.now(), timing.lease, link.is_connected);
         let (is_loading_files, copy) = (self.is_loading_files(), clustering.copy().clone());
+        let is_syncing = link.is_syncing && copy.donor.is_none();
+        let position = if clustering.has_copy() { copy.position } else { Position::default() };
         let common = Report {
             epoch,
             stall,
-            position: if clustering.has_copy() { copy.position } else { Position::default() },
-            is_loading: is_loading_files || link.is_syncing && copy.donor.is_none(),
+            position: if is_syncing { link.replaced } else { position },
+            is_loading: is_loading_files || is_syncing,
             is_fetching: Some(copy.donor.is_some()),
             replica_wait: if copy.is_complete { Some(Duration::ZERO) } else { (!wait.is_zero()).then_some(wait) },
             ..Report::default()

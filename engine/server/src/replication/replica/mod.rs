@@ -304,8 +304,11 @@ impl ReplicaLink {
                     self.position = Position { offset: self.position.offset.min(1), ..Position::default() };
                 }
                 self.set_aside_if_diverged(&link, revision)?;
-                self.replica_role
-                    .update_stats(revision, |stats| (stats.is_syncing, stats.offset) = (true, self.position.offset));
+                let replaced = self.clustering.as_ref().filter(|it| it.has_copy()).map(|it| it.copy().position);
+                self.replica_role.update_stats(revision, |stats| {
+                    (stats.is_syncing, stats.offset) = (true, self.position.offset);
+                    stats.replaced = replaced.unwrap_or_default();
+                });
                 let database = self.full_sync(&mut link, (primary, &position.id), revision)?;
                 self.position = Position { database, ..position };
             }
