@@ -116,6 +116,10 @@ impl wire::raft_server::Raft for Service {
 impl wire::cluster_server::Cluster for Service {
     async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportReply>, Status> {
         let request = request.into_inner();
+        // The sender would keep using a relay that answers, even one that belongs to another cluster by now.
+        if request.may_relay && self.0.known_view().node(codec::read_id(&request.node)?).is_none() {
+            return Err(Status::failed_precondition("that node is not in this node's cluster"));
+        }
         if let Some(mut leader) = self.0.relay_target(request.may_relay)? {
             return leader.report(wire::ReportRequest { may_relay: false, ..request }).await;
         }
