@@ -138,6 +138,8 @@ pub struct ClusterStats {
     pub is_handing_over: bool,
     /// This node is shutting down, and leaves the cluster first.
     pub is_leaving: bool,
+    /// CLUSTER RESET has been accepted, and the cores still have the view of the old cluster.
+    pub is_resetting: bool,
     /// The health of this node, once it was measured.
     pub health: Option<Health>,
     /// The most important of this node's own problems.

@@ -140,7 +140,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
                 check_durable(cache, flags)?;
             } else {
                 check_permitted(cache, cx)?;
-                check_loaded(cache, flags)?;
+                check_loaded(cache, cx, flags)?;
                 if !cache.needs_auth(cx.client) {
                     check_slots(cache, cx).map_err(Denial::Slot)?;
                 }
@@ -155,7 +155,7 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
         Lookup::Memcache(_) | Lookup::Invalid(_) => {
             check_authenticated(cache, cx.client, flags)?;
             check_permitted(cache, cx)?;
-            check_loaded(cache, flags)?;
+            check_loaded(cache, cx, flags)?;
             check_slots(cache, cx).map_err(Denial::Slot)?;
             check_writable(cache, flags)?;
             check_not_held(cache, cx, flags)
@@ -348,7 +348,7 @@ fn check_permitted(cache: &Cache, cx: Context<'_>) -> Result<(), Denial> {
     access::check_in(cache, cx, cache.clients.get(cx.client).database_after_queue()).map_err(Denial::Forbidden)
 }
 
-fn check_loaded(cache: &mut Cache, flags: Flags) -> Result<(), Denial> {
+fn check_loaded(cache: &mut Cache, cx: Context<'_>, flags: Flags) -> Result<(), Denial> {
     if !cache.modes.any(cache_mode::LOADING | cache_mode::STALE) {
         return Ok(());
     }
@@ -356,10 +356,21 @@ fn check_loaded(cache: &mut Cache, flags: Flags) -> Result<(), Denial> {
     refresh_staleness(cache);
     cache.set_loading(cache.saves.is_loading());
     match cache.modes.any(cache_mode::LOADING) {
-        true if flags.all & flag::LOADING == 0 => Err(Denial::Loading),
+        true if flags.all & flag::LOADING == 0 && !abandons_sync(cache, cx) => Err(Denial::Loading),
         true => Ok(()),
         false => check_fresh(cache, flags),
     }
+}
+
+/// True if the request gives a new role to a cluster replica whose full sync was interrupted. Such a replica counts as
+/// loading until its next sync, which may never come.
+#[cold]
+fn abandons_sync(cache: &Cache, cx: Context<'_>) -> bool {
+    use Command::{ClusterFailover, ClusterReplicate, ClusterReset};
+    matches!(cx.prepared.lookup, Lookup::Command(ClusterFailover | ClusterReplicate | ClusterReset))
+        && cache.cluster.clustering().is_some_and(|it| it.copy().is_loaded && !it.has_copy())
+        && cache.is_replica()
+        && !cache.replica_role.stats().is_syncing
 }
 
 fn check_fresh(cache: &Cache, flags: Flags) -> Result<(), Denial> {

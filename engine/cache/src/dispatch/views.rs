@@ -15,7 +15,7 @@ use keyspace::{Busy, Shards};
 use protocol::Reply;
 
 use crate::cluster::{ClusterMember, ClusterState, Clustering, IncomingSlots};
-use crate::dispatch::{Cache, JobState, blocking, pubsub, slots};
+use crate::dispatch::{Cache, Effect, JobState, blocking, pubsub, slots};
 use crate::error::CommandError;
 use crate::modes::cache_mode;
 use crate::session::ClientIndex;
@@ -65,10 +65,6 @@ impl Cache {
         if before.view.epoch() > 0 && joins_other_shard(&before, &next) {
             clustering.set_has_copy(false);
         }
-        if next.view.nodes().len() == 1 && next.view.assigned_slots() == 0 && before.view.nodes().len() > 1 {
-            // This node has left its cluster. Its keys must not reappear in the next one.
-            self.shards.remove_slots(&(0..SLOT_COUNT).collect::<Vec<_>>());
-        }
         note_role(&clustering, &before, &next);
         clustering.departing().retain(|slot| next.owns(*slot));
         if !gained.is_empty() {
@@ -78,6 +74,7 @@ impl Cache {
             // Another node may acknowledge writes before the keys are removed here, and missing keys are never removed.
             self.shards.invalidate_tracked_keys();
         }
+        note_departure(self, &clustering, &before, &mut next);
         // CAS values must exceed those that a slot's previous owner has issued.
         let now_ms = self.now.unix_ms;
         self.shards.raise_cas(next.view.epoch(), now_ms);
@@ -96,6 +93,20 @@ impl Cache {
         self.cluster.membership = Some(Box::new(ClusterMember::new(clustering)));
         self.modes.set(cache_mode::CLUSTERED, true);
         refresh_view(self);
+    }
+}
+
+/// If this node has left its cluster, removes its keys, which must not reappear in the next one, and ends the reset.
+fn note_departure(cache: &mut Cache, clustering: &Clustering, before: &ClusterState, next: &mut ClusterState) {
+    if next.view.nodes().len() > 1 || next.view.assigned_slots() > 0 {
+        return;
+    }
+    if before.view.nodes().len() > 1 {
+        cache.shards.remove_slots(&(0..SLOT_COUNT).collect::<Vec<_>>());
+    }
+    if ![0, before.view.parameters.cluster_id].contains(&next.view.parameters.cluster_id) {
+        clustering.stats().is_resetting = false;
+        next.held.clear();
     }
 }
 
@@ -206,6 +217,31 @@ pub(super) fn poll_drained(cache: &mut Cache, began_us: u64, reply: &mut Reply<'
     }
     cache.wake_at(cache.now.mono_us + NOTICED_AFTER_US);
     JobState::Parked
+}
+
+/// Starts CLUSTER RESET. Requests for this node's slots wait from now on, since the reset would delete what they write.
+/// Requires all shards, and no request in flight.
+pub(crate) fn begin_reset(cache: &mut Cache) {
+    let Some(clustering) = cache.cluster.clustering() else { return };
+    clustering.stats().is_resetting = true;
+    change_state(cache, |state| state.held = state.slots().collect());
+    cache.effects.push(Effect::ResetNode);
+}
+
+/// Replies OK once the reset that was requested at `began_us` is complete.
+pub(super) fn poll_reset(cache: &mut Cache, began_us: u64, reply: &mut Reply<'_>) -> JobState {
+    const LATE: CommandError = CommandError::text("ERR the reset is still pending after 30 seconds; see the log");
+    const TIMEOUT_US: u64 = 30_000_000;
+    const POLL_EVERY_US: u64 = 10_000;
+    if cache.cluster.clustering().is_none_or(|it| !it.stats().is_resetting) {
+        reply.ok();
+    } else if cache.now.mono_us >= began_us + TIMEOUT_US {
+        cache.reply_error(&LATE, reply);
+    } else {
+        cache.wake_at(cache.now.mono_us + POLL_EVERY_US);
+        return JobState::Parked;
+    }
+    JobState::Done
 }
 
 fn change_state(cache: &mut Cache, change: impl FnOnce(&mut ClusterState)) {

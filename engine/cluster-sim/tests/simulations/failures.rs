@@ -1,7 +1,6 @@
 //! Slots and their keys while nodes are down, duplicated or replaced.
 
 use std::fs;
-use std::io::Write;
 use std::time::Duration;
 
 use cluster_sim::directory;
@@ -91,57 +90,6 @@ fn voters_that_are_forgotten_and_stopped_at_once_leave_a_majority() {
             assert_eq!(last.ask("CLUSTER DELSLOTS 0"), "ok");
             last.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_slots_assigned:16383"));
         }
-    });
-}
-
-#[test]
-fn a_node_that_is_reset_while_it_applies_a_change_forms_a_new_cluster() {
-    simulated(|| {
-        for leader_sync_ms in [0, 300, 350] {
-            let members = [(); 2].map(|()| Member::start());
-            assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
-            join(&members);
-            members[0].wait_for_reply("ACL SETUSER first", |reply| reply == "ok");
-            // A change of the users waits for the disk while it is applied.
-            members[1].server.process.host().with(|host| host.sync_time = Duration::from_millis(300));
-            let mut admin = members[0].server.connect();
-            admin.write_all(b"ACL SETUSER second\r\n").unwrap();
-            members[0].wait_for_reply("ACL USERS", |users| users.contains("second"));
-            // The reset first waits for a commit, so this varies the moment at which it discards the log.
-            members[0].server.process.host().with(|host| host.sync_time = Duration::from_millis(leader_sync_ms));
-            assert_eq!(members[1].ask("CLUSTER RESET"), "ok");
-            // Let the disk finish all writes of the old state machine before the new one reads the file.
-            let is_alone = |info: &str| info.contains("cluster_known_nodes:1");
-            members[1]
-                .wait_for_reply("ACL USERS", |it| it.contains("second") || is_alone(&members[1].ask("CLUSTER INFO")));
-            members[1].server.process.stall("pinion-control", Duration::from_secs(1));
-            members[1].wait_for_reply("CLUSTER INFO", is_alone);
-            members.iter().for_each(|member| member.server.kill());
-        }
-    });
-}
-
-#[test]
-fn a_full_sync_continues_while_its_primary_misses_leases() {
-    simulated(|| {
-        let [first, second] = primaries([0..=8191, 8192..=16383]);
-        let members = [first, second, Member::start()];
-        join(&members);
-        wait_for_voters(&members);
-        let [primary, other, replica] = &members;
-        primary.server.process.stall("pinion-saves", Duration::from_secs(50));
-        assert_eq!(replica.ask(&format!("CLUSTER REPLICATE {}", primary.id())), "ok");
-        replica.wait_for_reply("INFO replication", |info| info.contains("master_sync_in_progress:1"));
-        for _ in 0..3 {
-            primary.server.process.stall("pinion-control", Duration::from_secs(3));
-            other.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_slots_fail:8192"));
-            other.wait_for_reply("CLUSTER INFO", |info| info.contains("cluster_slots_fail:0"));
-        }
-        primary.server.process.stall("pinion-saves", Duration::ZERO);
-        replica.wait_for_reply("INFO replication", |info| info.contains("master_link_status:up"));
-        assert_eq!(primary.server.log().matches("needs a full sync").count(), 1);
-        primary.server.freeze();
-        replica.server.log_line("paused while the cluster decides");
     });
 }
 

@@ -26,7 +26,7 @@ use protocol::{Reply, Version};
 
 pub(crate) use crate::commands::server::command::{container, help};
 use crate::config::EndpointType;
-use crate::dispatch::{Cache, Call, CommandError, Effect, Outcome};
+use crate::dispatch::{Cache, Call, CommandError, Job, Outcome, views};
 use crate::session::ClientIndex;
 use crate::spec::{Command, Spec, category, flag};
 use crate::text::number;
@@ -545,15 +545,17 @@ pub(crate) const CLUSTER_RESET: Spec = Spec {
     name: "cluster|reset",
     arity: -2,
     syntax: "[reset-type: HARD | SOFT]",
-    flags: flag::ADMIN | flag::NOSCRIPT | flag::STALE | flag::NO_MULTI | flag::BORROWS_ALL | flag::QUIESCE,
-    summary: "Removes this node from its cluster.",
+    flags: topology::CHANGE.flags | flag::NOSCRIPT | flag::BARRIER,
+    summary: "Removes this node from its cluster. The node keeps its ID, even with HARD.",
     ..CLUSTER
 };
 
-pub(crate) fn reset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn reset(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Result<Outcome, CommandError> {
     require_cluster(cache)?;
-    if !matches!(call.args_from(2), [] | [_]) {
-        return Err(CommandError::SYNTAX);
+    match call.args_from(2) {
+        [] => {}
+        [mode] if [b"hard", b"soft"].iter().any(|word| mode.bytes().eq_ignore_ascii_case(*word)) => {}
+        _ => return Err(CommandError::SYNTAX),
     }
     if !cache.is_clustered() {
         return Err(CommandError::text("ERR the nodes are the cores of this process and cannot be reset"));
@@ -564,9 +566,8 @@ pub(crate) fn reset(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>) -
     if has_slots && cache.shards.map_cores(cores, |shards| shards.key_count()).into_iter().sum::<u64>() > 0 {
         return Err(CommandError::text("ERR CLUSTER RESET can't be called with master nodes containing keys"));
     }
-    cache.effects.push(Effect::ResetNode);
-    reply.ok();
-    Ok(())
+    views::begin_reset(cache);
+    Ok(Outcome::Job(Box::new(Job::resetting(cache.now.mono_us))))
 }
 
 pub(crate) const READONLY: Spec = Spec {

@@ -156,6 +156,8 @@ enum Kind {
     ClusterWide(ClusterWide),
     /// CLUSTER SETSLOT for a node's last slot: waits until it has none. Holds its start, in monotonic microseconds.
     Draining(u64),
+    /// CLUSTER RESET. Holds its start, in monotonic microseconds.
+    Resetting(u64),
     /// A request that was held or waited for a loan, and now waits for the result of an origin query.
     Deferred(Prepared, OwnedRequest, Arc<Flight>),
     /// PINION SYNC.
@@ -283,6 +285,11 @@ impl Job {
         Kind::Draining(began_us).into()
     }
 
+    /// A job that replies once this node has left its cluster.
+    pub(crate) fn resetting(began_us: u64) -> Job {
+        Kind::Resetting(began_us).into()
+    }
+
     /// Waits until all cores have sent their invalidations.
     pub(crate) fn sync(wants_classes: bool) -> Job {
         Kind::Sync(tracking_sync::SyncJob { round: None, wants_classes }).into()
@@ -367,6 +374,7 @@ impl Job {
             | Kind::Reloading(_)
             | Kind::Remote(_)
             | Kind::Draining(_)
+            | Kind::Resetting(_)
             | Kind::Sync(_)
             | Kind::ClassChange(_)
             | Kind::UserChange(..)
@@ -454,6 +462,7 @@ impl Job {
             | Kind::Remote(_)
             | Kind::ClusterWide(_)
             | Kind::Draining(_)
+            | Kind::Resetting(_)
             | Kind::Sync(_)
             | Kind::ClassChange(_)
             | Kind::UserChange(..)
@@ -481,6 +490,7 @@ impl Job {
             | Kind::Remote(_)
             | Kind::ClusterWide(_)
             | Kind::Draining(_)
+            | Kind::Resetting(_)
             | Kind::Sync(_)
             | Kind::ClassChange(_)
             | Kind::UserChange(..)

@@ -65,6 +65,7 @@ impl Job {
             Kind::ClusterWide(everywhere) => everywhere.poll(cache, client, reply),
             Kind::UserChange(command, change) => access::poll_change(cache, client, *command, change, reply),
             Kind::Draining(began_us) => views::poll_drained(cache, *began_us, reply),
+            Kind::Resetting(began_us) => views::poll_reset(cache, *began_us, reply),
             Kind::Sync(job) => tracking_sync::poll(cache, cache.clients.get(client).id(), job, reply),
             Kind::ClassChange(change) => change.poll(cache, reply),
             Kind::Gather(gather) if !gather.is_complete() => JobState::QueriesCores,
