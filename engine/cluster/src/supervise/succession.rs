@@ -146,8 +146,10 @@ impl Supervisor {
             return stay;
         }
         let covered = candidates.iter().filter(|it| it.rank <= rank).map(|it| it.report.whole_until_ms);
+        // The SSD items that it has not received can be of any age.
+        let whole_until_ms = covered.max().filter(|_| !report.promotion.lacks_ssd_items).unwrap_or(0);
         match report.has_halted && report.is_fetching != Some(true) {
-            true => Step::Promote { replica: node, whole_until_ms: covered.max().unwrap_or(0) },
+            true => Step::Promote { replica: node, whole_until_ms },
             false => Step::Wait,
         }
     }

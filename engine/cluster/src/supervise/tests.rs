@@ -102,6 +102,16 @@ fn a_replica_that_has_missed_a_failover_understates_no_loss() {
 }
 
 #[test]
+fn a_successor_that_lacks_ssd_items_may_have_lost_writes_of_any_age() {
+    for (lacks_ssd_items, expected) in [(false, 5000), (true, 0)] {
+        let promotion = Promotion { lacks_ssd_items, ..Promotion::default() };
+        let replica = Report { promotion, whole_until_ms: 5000, ..synced(50) };
+        let change = Scene::new().pass(20, &shard(synced(50), replica, replica)[1..]);
+        assert!(matches!(change, Some(Change::Failover { loss, .. }) if loss.whole_until_ms == expected), "{change:?}");
+    }
+}
+
+#[test]
 fn syncing_replicas_halt_only_when_a_failover_needs_their_positions() {
     let synced = at(50, Some(0));
     let loading = Report { is_loading: true, ..at(40, Some(100)) };

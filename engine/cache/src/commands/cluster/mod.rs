@@ -561,9 +561,15 @@ pub(crate) fn reset(cache: &mut Cache, call: &Call<'_>, _: &mut Reply<'_>) -> Re
         return Err(CommandError::text("ERR the nodes are the cores of this process and cannot be reset"));
     }
     let cores = cache.shards.all_cores();
-    // The keys of a node without slots are a replica's, or left over from a migration.
-    let has_slots = !topology::cluster_state(cache)?.myself().slots.is_empty();
-    if has_slots && cache.shards.map_cores(cores, |shards| shards.key_count()).into_iter().sum::<u64>() > 0 {
+    let state = topology::cluster_state(cache)?;
+    let (has_slots, is_alone) = (!state.myself().slots.is_empty(), state.view.nodes().len() == 1);
+    let has_keys = |shards: &mut Shards| {
+        // The SSD's count includes expired and migrated keys until it has been recounted.
+        shards.request_ssd_recount(call.keyspace);
+        shards.key_count() > 0 || has_slots && shards.ssd_len(call.keyspace) > 0
+    };
+    // In a cluster, the keys of a node without slots are a replica's, or left over from a migration.
+    if (has_slots || is_alone) && cache.shards.map_cores(cores, has_keys).contains(&true) {
         return Err(CommandError::text("ERR CLUSTER RESET can't be called with master nodes containing keys"));
     }
     views::begin_reset(cache);
@@ -796,7 +802,10 @@ pub(crate) mod tests {
 
     /// Creates the first node of the cluster that `text` describes.
     pub(in crate::commands) fn node(text: &str) -> Rig {
-        let mut rig = Rig::on_cores(2);
+        clustered(Rig::on_cores(2), text)
+    }
+
+    fn clustered(mut rig: Rig, text: &str) -> Rig {
         let view = View::parse(text).expect("a valid node list").view;
         let (own, view_epoch) = (NodeId::parse(FIRST).expect("a valid node ID"), view.epoch());
         let clustering = Clustering::new(Box::new(NoPersistence), ClusterState::new(view, own));
@@ -804,6 +813,15 @@ pub(crate) mod tests {
         rig.node().each(|cache| cache.join_cluster(clustering.clone()));
         rig.node().begin_tick();
         rig
+    }
+
+    #[test]
+    fn a_primary_with_keys_cannot_be_reset() {
+        let refused = ("CLUSTER RESET", "-ERR CLUSTER RESET can't be called with master nodes containing keys");
+        clustered(Rig::on_disk(), &two_primaries()).check(&[("SET bar 1", "+OK"), ("GET {bar}2", "nil"), refused]);
+        let mut rig = Rig::on_cores(2);
+        rig.run("SET bar 1");
+        clustered(rig, &format!("{FIRST} :6379@0 master - 0 0 0 connected")).check(&[refused]);
     }
 
     #[test]

@@ -187,7 +187,8 @@ pub(crate) fn failover(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
     let is_word = |arg: &Arg<'_>, word: &str| arg.bytes().eq_ignore_ascii_case(word.as_bytes());
     match call.args_from(2) {
         [] | [_] if !is_leased(cache) => Err(CommandError::text(
-            "CLUSTERDOWN a failover needs a majority of the voters; if they are lost for good, run PINION RECOVER",
+            "CLUSTERDOWN a failover needs a majority of the voters; try again, or run PINION RECOVER if they are lost \
+             for good",
         )),
         [] if is_down => Err(CommandError::text("ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")),
         [] if cache.replica_role.stats().is_receiving_ssd_items => Err(CommandError::text(
@@ -200,7 +201,8 @@ pub(crate) fn failover(cache: &mut Cache, call: &Call<'_>, reply: &mut Reply<'_>
             Ok(())
         }
         [word] if is_word(word, "force") || is_word(word, "takeover") => {
-            let whole_until_ms = cache.replica_role.stats().whole_until_ms;
+            let link = cache.replica_role.stats();
+            let whole_until_ms = if link.is_receiving_ssd_items { 0 } else { link.whole_until_ms };
             let loss = Loss { cause: Cause::Forced, at_ms: cache.now.unix_ms, whole_until_ms };
             change(cache, Change::Failover { primary, replica, is_down, loss }, reply)
         }
