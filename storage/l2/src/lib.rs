@@ -57,6 +57,6 @@ pub use stats::Stats;
 pub use stream::WriteId;
 pub use superblock::{KEYS_MAX, SUPERBLOCKS_BYTES, Superblock, SuperblockError, VERSION, WrappedKey};
 pub use tier::{
-    DiskOp, Fetched, Item, LargeItem, LookUp, Offer, PieceWrite, ReadId, Step, Tier, TierOptions, Walk, id_of,
-    words_for,
+    DiskOp, Fetched, Item, LargeItem, LookUp, Offer, PieceWrite, ReadBudget, ReadId, Step, Tier, TierOptions, Walk,
+    id_of, words_for,
 };

@@ -32,7 +32,8 @@ use item::{Key, Record};
 use self::census::Census;
 pub use self::large::LargeItem;
 use self::large::LargeWrite;
-use self::read_budget::ReadBudget;
+use self::read_budget::LargeReads;
+pub use self::read_budget::ReadBudget;
 use self::reads::Read;
 pub use self::reads::{Fetched, LookUp};
 use self::suspension::Suspended;
@@ -217,7 +218,7 @@ pub struct Tier {
     /// Written pieces, whose pages need not be faulted in again. Each new piece replaces one, so they raise no peak.
     spares: Vec<Piece>,
     reads: HashMap<ReadId, Read>,
-    read_budget: ReadBudget,
+    large_reads: LargeReads,
     /// By key ID: a read that later lookups may share.
     joinable: HashMap<u64, ReadId>,
     pub(crate) pins: Vec<u32>,
@@ -293,7 +294,7 @@ impl Tier {
             hits: Hits::unknown(geometry),
             sweep: Sweep::default(),
             sector_bytes: crate::BLOCK_BYTES as u64,
-            read_budget: ReadBudget::default(),
+            large_reads: LargeReads::default(),
             ops: VecDeque::new(),
             last_id: 0,
             errors: DiskErrors::default(),
@@ -389,7 +390,7 @@ impl Tier {
             .sum();
         let writing: usize = self.writing.values().map(|piece| piece.held_bytes()).sum();
         let tables = self.pending.allocation_size() + self.reads.allocation_size() + self.joinable.allocation_size();
-        let large = self.large_bytes() + self.read_budget.held_bytes();
+        let large = self.large_bytes() + self.large_reads.held_bytes();
         let others = large + self.retained.as_ref().map_or(0, Retained::held_bytes);
         gathering + writing + tables + others + self.admission.held_bytes() + self.pins.capacity() * size_of::<u32>()
     }
@@ -429,10 +430,10 @@ impl Tier {
         self.shared.set_flush_at_ms(at_ms);
     }
 
-    /// Takes the first queued read for whose key ID `is_urgent` returns true, or that holds up other reads.
+    /// Takes the first queued read for whose key ID `is_urgent` returns true, or that may hold up other reads.
     pub fn next_urgent_read(&mut self, is_urgent: impl Fn(u64) -> bool) -> Option<DiskOp> {
         let is_wanted = |op: &DiskOp| match op {
-            DiskOp::Read { id, .. } => self.awaited(*id).is_some_and(&is_urgent) || self.read_budget.is_blocking(*id),
+            DiskOp::Read { id, .. } => self.awaited(*id).is_some_and(&is_urgent) || self.is_reading_large(*id),
             DiskOp::Write(_) => false,
         };
         let at = self.ops.iter().position(is_wanted)?;

@@ -10,6 +10,8 @@ use crate::stats::Incident;
 /// Items may wait in memory for the SSD up to `maxmemory` divided by this. No larger value is sent to replicas after a
 /// full sync, since they may lag by only twice as much.
 const MEMORY_DIVISOR: u64 = 8;
+/// The large values that all cores read at once may take this many times less than that.
+const READING_DIVISOR: usize = 2;
 
 /// Does a bounded amount of work. True if there is more to do right now.
 pub(super) fn maintain(cache: &mut Cache) -> bool {
@@ -75,6 +77,7 @@ pub(super) fn apply_settings(cache: &mut Cache) {
         value_bytes_max: size(cache.settings.l2_max_value_size),
         streamed_bytes_max: size(share_bytes),
         waiting_bytes_max: size(share_bytes) / cache.shards.total_count(),
+        reading_bytes_max: size(share_bytes) / READING_DIVISOR / cache.shards.core_count(),
         transfer_bytes_per_second: cache.settings.l2_transfer_rate.div_ceil(cache.shards.core_count() as u64),
     };
     cache.shards.set_ssd_options(options);

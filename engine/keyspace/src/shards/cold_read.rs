@@ -121,12 +121,12 @@ pub(super) struct ColdRead {
 }
 
 impl ColdRead {
-    /// Stores a copy of an SSD item.
-    pub fn take(&mut self, key: u64, item: &l2::Item<'_>) {
+    /// Stores a copy of an SSD item. `shared` is its value, if that needs no copy.
+    pub fn take(&mut self, key: u64, item: &l2::Item<'_>, shared: Option<Bytes>) {
         (self.is_here, self.key, self.object) = (true, key, None);
         self.record.clear();
         self.record.extend_from_slice(item.record.bytes());
-        self.value = item.value.map(Bytes::copy_from_slice);
+        self.value = shared.or_else(|| item.value.map(Bytes::copy_from_slice));
     }
 
     /// Makes `copy` the item that reads of `key` see; `None` means no such key. The copy answers a request that ran

@@ -106,6 +106,8 @@ pub struct Shards {
     ssd_options: SsdOptions,
     /// Limits how fast the SSD is read for snapshots, replicas and migrations.
     pace: Pace,
+    /// Limits the large values that are read from the SSD at once.
+    read_budget: l2::ReadBudget,
     /// The data borrowed for the current command.
     borrowed: Vec<Borrowed>,
     /// Keys that borrowers accessed, to be counted by this core.
@@ -216,6 +218,7 @@ impl Shards {
             has_flushed: false,
             ssd_options: SsdOptions::default(),
             pace: Pace::default(),
+            read_budget: l2::ReadBudget::default(),
             borrowed: Vec::new(),
             borrowed_uses: Vec::new(),
             ssd_behind_since_ms: None,

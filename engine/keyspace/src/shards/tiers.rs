@@ -10,6 +10,7 @@
 //! - A tier sees a change to a key before it is acknowledged to any client.
 //! - A promoted item keeps its value, TTL, flags and CAS number. WATCH does not see a change.
 
+use bytes::Bytes;
 use item::{Class, Key, KeyPlace, Keyspace, Record};
 use l1::{Item, Put, Value};
 use l2::{DiskOp, Fetched, LookUp, ReadId, Rejection, Tier, WriteId};
@@ -48,8 +49,10 @@ pub struct SsdOptions {
     pub value_bytes_max: usize,
     /// The largest value that is sent to replicas after a full sync, in bytes.
     pub streamed_bytes_max: usize,
-    /// The size of the items of one shard that may wait in memory for the SSD, and of those being read in chunks.
+    /// The size of the items of one shard that may wait in memory for the SSD.
     pub waiting_bytes_max: usize,
+    /// The size of the values that this core reads in chunks at once. It can always read one.
+    pub reading_bytes_max: usize,
     /// The limit on this core's transfers; 0 for none.
     pub transfer_bytes_per_second: u64,
 }
@@ -127,11 +130,8 @@ impl Shards {
 
     /// Applies settings to this core's tiers.
     pub fn set_ssd_options(&mut self, options: SsdOptions) {
-        self.ssd_options = options;
-        for tier in &mut self.observers.tiers {
-            tier.set_value_bytes_max(options.value_bytes_max);
-            tier.set_reading_bytes_max(options.waiting_bytes_max);
-        }
+        (self.ssd_options, self.read_budget.bytes_max) = (options, options.reading_bytes_max);
+        self.observers.tiers.iter_mut().for_each(|tier| tier.set_value_bytes_max(options.value_bytes_max));
     }
 
     /// Prefetches the cache lines of the tier's index that a lookup of this key would read.
@@ -171,7 +171,7 @@ impl Shards {
             LookUp::Reading(_) => return true,
             LookUp::Found(item) if is_fully_expired(&item, now_ms) => return false,
             LookUp::Found(item) => match plain(&mut holder.decompressor, item, &mut Vec::new()) {
-                Some(item) => holder.cold_read.take(l2::id_of(key.keyspace.0, key.place.hash), &item),
+                Some(item) => holder.cold_read.take(l2::id_of(key.keyspace.0, key.place.hash), &item, None),
                 None => return false,
             },
         }
@@ -213,7 +213,12 @@ impl Shards {
         if let Ok(parsed) = Record::parse(&record) {
             let place = self.routing.place(parsed.key());
             let key = Key { keyspace: parsed.keyspace(), place, bytes: parsed.key() };
-            self.restore(self.index_of(place.slot), &key, parsed, value.as_deref());
+            self.restore(
+                self.index_of(place.slot),
+                &key,
+                parsed,
+                value.map_or(Value::Inline(parsed.value()), Value::Large),
+            );
         }
         // Keep the allocation.
         self.cold_read.record = record;
@@ -222,7 +227,7 @@ impl Shards {
     /// Drops the temporary copy of an item (the cold read) without storing it.
     #[inline]
     pub fn drop_cold_read(&mut self) {
-        (self.cold_read.is_here, self.cold_read.is_overlay) = (false, false);
+        (self.cold_read.is_here, self.cold_read.is_overlay, self.cold_read.value) = (false, false, None);
     }
 
     /// True if reads currently see a temporary copy of an item (a cold read) that is not stored in memory.
@@ -243,10 +248,9 @@ impl Shards {
     }
 
     /// Promotes an item into memory unchanged. Returns false if there is no room, as if it were evicted again.
-    fn restore(&mut self, shard: usize, key: &Key<'_>, record: Record<'_>, value: Option<&[u8]>) -> bool {
-        let value = value.unwrap_or(record.value());
+    fn restore(&mut self, shard: usize, key: &Key<'_>, record: Record<'_>, value: Value<'_>) -> bool {
         self.hide_from_snapshot(shard, key);
-        let put = Put { value: Value::Inline(value), fields: record.fields() };
+        let put = Put { value, fields: record.fields() };
         let is_unpromoted = self.are_writes_paused && self.store_unpromoted(shard, key, &put);
         let is_here = is_unpromoted || self.store_silently(shard, key, &put);
         if is_here {
@@ -325,6 +329,7 @@ impl Shards {
 
     /// The next disk operation and its shard number.
     pub fn next_disk_op(&mut self) -> Option<(usize, DiskOp)> {
+        self.read_budget.admit(&mut self.observers.tiers);
         let mut tiers = self.observers.tiers.iter_mut().enumerate();
         let (position, op) = tiers.find_map(|(at, tier)| Some((at, tier.next_op()?)))?;
         Some((self.number_at(position), op))
@@ -332,6 +337,7 @@ impl Shards {
 
     /// The next pending SSD read for a key ID that `is_urgent` accepts, and its shard number.
     pub fn next_urgent_read(&mut self, is_urgent: impl Fn(u64) -> bool) -> Option<(usize, DiskOp)> {
+        self.read_budget.admit(&mut self.observers.tiers);
         let mut tiers = self.observers.tiers.iter_mut().enumerate();
         let (position, op) = tiers.find_map(|(at, tier)| Some((at, tier.next_urgent_read(&is_urgent)?)))?;
         Some((self.number_at(position), op))
@@ -350,11 +356,13 @@ impl Shards {
         let shard = self.position_of(number);
         let awaited = self.observers.tiers[shard].awaited(read);
         let was_changed = self.observers.tiers[shard].was_changed(read);
-        let fetched = self.observers.tiers[shard].read_done(read, bytes, self.now_ms);
+        let mut fetched = self.observers.tiers[shard].read_done(read, bytes, self.now_ms);
+        let shared =
+            if let Fetched::Large(large) = &mut fetched { Some(Bytes::from(large.take_value())) } else { None };
         let (key, now_ms, mut buffer) = (awaited?, self.now_ms, Vec::new());
         let found = match &fetched {
             Fetched::Hit { item, promotes } => plain(&mut self.decompressor, *item, &mut buffer).zip(Some(*promotes)),
-            Fetched::Large(large) => Some((large.item(), true)),
+            Fetched::Large(large) => Some((l2::Item { value: shared.as_deref(), ..large.item() }, true)),
             Fetched::Miss => None,
             Fetched::Continued | Fetched::Background => return None,
         };
@@ -372,15 +380,16 @@ impl Shards {
         let outcome = match found {
             Some((item, _)) if is_fully_expired(&item, now_ms) => ReadOutcome::Settled,
             Some((item, true)) if may_be_cold(key) && (self.are_writes_paused || !self.doorkeeper.knows(key)) => {
-                self.cold_read.take(key, &item);
+                self.cold_read.take(key, &item, shared.clone());
                 ReadOutcome::Settled
             }
             Some((item, true)) => {
                 let place = self.routing.place(item.record.key());
                 let key = Key { keyspace: item.record.keyspace(), place, bytes: item.record.key() };
-                if !self.restore(shard, &key, item.record, item.value) {
+                let copied = Value::Inline(item.value.unwrap_or(item.record.value()));
+                if !self.restore(shard, &key, item.record, shared.clone().map_or(copied, Value::Large)) {
                     // A read can still be served from a temporary copy.
-                    self.cold_read.take(l2::id_of(key.keyspace.0, key.place.hash), &item);
+                    self.cold_read.take(l2::id_of(key.keyspace.0, key.place.hash), &item, shared.clone());
                 }
                 ReadOutcome::Settled
             }
@@ -396,11 +405,14 @@ impl Shards {
     pub fn abandon_read(&mut self, number: usize, read: ReadId, has_begun: bool) -> Option<u64> {
         let shard = self.position_of(number);
         let tier = &mut self.observers.tiers[shard];
-        let key = tier.awaited(read);
+        let (key, was_large) = (tier.awaited(read), tier.is_reading_large(read));
         if has_begun {
             tier.abandon(read);
         } else {
             tier.withdraw(read);
+        }
+        if was_large {
+            self.observers.tiers.iter_mut().for_each(Tier::try_waiting_reads);
         }
         key
     }

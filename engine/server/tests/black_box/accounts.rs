@@ -332,11 +332,36 @@ fn metadata(account: Account) {
     });
 }
 
+fn start_with_ssd(directory: &tempfile::TempDir) -> Server {
+    let (path, size) = (path_text(directory.path()), (2 * limit_bytes()).to_string());
+    start(&["--l2-path", path, "--l2-index-path", path, "--l2-size", &size])
+}
+
 fn ssd(account: Account) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let (path, size) = (path_text(directory.path()), (2 * limit_bytes()).to_string());
-    let server = start(&["--l2-path", path, "--l2-index-path", path, "--l2-size", &size]);
+    let server = start_with_ssd(&directory);
     check(&server, account, |client| write_keys(client, "new", limit_bytes()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_client_burst_that_reads_large_values_from_the_ssd_stays_within_the_limit() {
+    for (count, bytes) in [(400, 200_000), (32, limit_bytes() / 100)] {
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let (server, value) = (start_with_ssd(&directory), "v".repeat(bytes));
+        let mut client = server.client();
+        for key in (0..count).map(|number| number.to_string()) {
+            send(&mut client, 1, |_| encode(&["SET", &key, &value]));
+            assert_eq!(run(&mut client, &format!("PINION DEMOTE {key}")), "int(1)");
+        }
+        check(&server, Account::Ssd, |_| {
+            let mut readers = Vec::from_iter((0..count).map(|_| server.connect()));
+            server.freeze();
+            (0..).zip(&mut readers).for_each(|(key, it)| it.write_all(format!("STRLEN {key}\r\n").as_bytes()).unwrap());
+            server.signal("-CONT");
+            readers.iter_mut().for_each(|reader| exchange(reader, b"", format!(":{bytes}\r\n").as_bytes()));
+        });
+    }
 }
 
 fn scripts(account: Account) {

@@ -43,6 +43,11 @@ impl LargeItem {
         let record = Record::parse(&self.record).expect("it was parsed before it was copied");
         Item { record, value: Some(&self.value) }
     }
+
+    /// Takes the value, and leaves an empty one.
+    pub fn take_value(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.value)
+    }
 }
 
 /// A value on its way to the disk.
@@ -113,11 +118,6 @@ impl Tier {
     pub fn set_value_bytes_max(&mut self, bytes: usize) {
         let of_file = usize::try_from(self.geometry.file_bytes() / FILE_DIVISOR).unwrap_or(usize::MAX);
         self.value_bytes_max = bytes.min(of_file);
-    }
-
-    /// Sets the total size of the large values that are read at once. Initially they are read one at a time.
-    pub fn set_reading_bytes_max(&mut self, bytes: usize) {
-        self.read_budget.bytes_max = bytes;
     }
 
     /// No larger value is admitted.

@@ -84,7 +84,7 @@ impl Tier {
 
     /// Marks a read as no longer awaited. It still completes normally, but later lookups start a new read.
     pub fn abandon(&mut self, read: ReadId) {
-        self.read_budget.abandon(read, &mut self.ops);
+        self.large_reads.end(read);
         if let Some(Read::Item(ItemRead { id, promotes, .. })) = self.reads.get_mut(&read) {
             *promotes = false;
             if self.joinable.get(id) == Some(&read) {
@@ -156,7 +156,7 @@ impl Tier {
         self.joinable.insert(of.id, read);
         let op = DiskOp::Read { id: read, at, bytes };
         match &of.large {
-            Some(large) => self.read_budget.submit(read, large.length, op, &mut self.ops),
+            Some(large) => self.read_chunk(read, large.length, op),
             None => self.ops.push_back(op),
         }
         self.reads.insert(read, Read::Item(of));
@@ -229,7 +229,7 @@ impl Tier {
             let is_added = frame.is_some_and(|frame| large.add(&frame));
             let fetched = self.continue_large(read, ended, is_added.then_some(large), now_ms);
             if !matches!(fetched, Fetched::Continued) {
-                self.read_budget.end(read, &mut self.ops);
+                self.large_reads.end(read);
             }
             return fetched;
         }

@@ -42,7 +42,7 @@ fn a_large_value_is_found_at_every_stage_and_after_a_kill() {
 /// Looks up five values, of which two fit into the budget, and completes the reads of their heads.
 fn with_waiting_reads() -> (Rig, [l2::ReadId; 5]) {
     let (mut rig, names) = (roomy(false), ["a", "b", "c", "d", "e"].map(|key| Name::new(0, key)));
-    rig.tier.set_reading_bytes_max(2 * BYTES);
+    rig.budget.bytes_max = 2 * BYTES;
     for name in &names {
         rig.offer(name, &value(1, BYTES), None, 1).unwrap();
         rig.settle();
@@ -62,6 +62,7 @@ fn reads_beyond_the_budget_wait_even_if_they_are_urgent() {
     let (mut rig, reads) = with_waiting_reads();
     let urgent = rig.tier.awaited(reads[4]);
     while rig.tier.awaited(reads[4]).is_some() {
+        rig.budget.admit(std::slice::from_mut(&mut rig.tier));
         rig.under_way.extend(std::iter::from_fn(|| rig.tier.next_urgent_read(|key| Some(key) == urgent)));
         assert!((1..=2).contains(&rig.under_way.len()), "{:?}", rig.under_way);
         let whole = Given::Value { value: value(1, BYTES), promotes: true };
@@ -72,10 +73,23 @@ fn reads_beyond_the_budget_wait_even_if_they_are_urgent() {
 }
 
 #[test]
+fn tiers_share_one_budget_and_take_turns() {
+    let (rigs, reads): (Vec<_>, Vec<_>) = (0..3).map(|_| with_waiting_reads()).unzip();
+    let (mut tiers, mut budget) = (Vec::from_iter(rigs.into_iter().map(|rig| rig.tier)), l2::ReadBudget::default());
+    for (number, shard) in (0..5).flat_map(|number| [0, 1, 2].map(|shard| (number, shard))) {
+        budget.admit(&mut tiers);
+        assert!(tiers[shard].is_reading_large(reads[shard][number]));
+        assert_eq!(tiers.iter_mut().flat_map(|tier| std::iter::from_fn(|| tier.next_op())).count(), 1);
+        tiers[shard].withdraw(reads[shard][number]);
+    }
+}
+
+#[test]
 fn after_a_timeout_all_waiting_reads_reach_the_disk() {
     let (mut rig, reads) = with_waiting_reads();
     rig.accept();
     rig.tier.abandon(reads[0]);
+    rig.tier.try_waiting_reads();
     rig.accept();
     assert_eq!(rig.under_way.len(), 5);
     assert_eq!(rig.settle().iter().filter(|(_, given)| matches!(given, Given::Value { .. })).count(), 4);

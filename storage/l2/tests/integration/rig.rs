@@ -67,6 +67,7 @@ pub enum Given {
 
 pub struct Rig {
     pub tier: Tier,
+    pub budget: l2::ReadBudget,
     pub options: TierOptions,
     pub disk: Vec<u8>,
     pub under_way: Vec<DiskOp>,
@@ -103,7 +104,7 @@ impl Rig {
         let words = Words::in_memory(l2::words_for(&options));
         let disk = vec![0; options.geometry.file_bytes() as usize];
         let tier = begin(&options, words);
-        Rig { tier, options, disk, under_way: Vec::new(), now_ms: 1000 }
+        Rig { tier, budget: l2::ReadBudget::default(), options, disk, under_way: Vec::new(), now_ms: 1000 }
     }
 
     /// A rig with an encrypted disk.
@@ -164,6 +165,7 @@ impl Rig {
 
     /// Accepts the tier's queued operations, and checks that no read overlaps a pending write.
     pub fn accept(&mut self) {
+        self.budget.admit(std::slice::from_mut(&mut self.tier));
         self.under_way.extend(std::iter::from_fn(|| self.tier.next_op()));
         for op in &self.under_way {
             let DiskOp::Read { at, bytes, .. } = op else { continue };

@@ -26,6 +26,8 @@ use crate::pace::read_queue::{LoadShedder, QueueLimit};
 const WRITES_MAX: usize = 4;
 /// The size of pooled read buffers: an item of up to 4 KiB spans at most two blocks.
 const KEPT_BUFFER_BYTES: usize = 2 * BLOCK_BYTES;
+/// The size of the longer reads in flight per core, whose buffers no account holds. It is enough to keep an SSD busy.
+const UNPOOLED_BYTES_MAX: usize = 2 << 20;
 /// Writes pause while reads take this many times their undisturbed latency, for at most `PAUSE_US_MAX`.
 const SLOW_FACTOR: u64 = 2;
 const PAUSE_US_MAX: u64 = 2_000;
@@ -95,6 +97,8 @@ pub struct Disk {
     reads: VecDeque<QueuedRead>,
     writes: VecDeque<(usize, PieceWrite)>,
     reading: usize,
+    /// The size of the reads in flight that are too long for a pooled buffer, and have not timed out.
+    unpooled_bytes: usize,
     /// Reads that have timed out and are still in flight.
     hung: usize,
     writing: usize,
@@ -140,7 +144,7 @@ impl Disk {
     /// Submits queued operations, up to the limits on operations in flight. Returns true if it added any to the ring.
     pub(super) fn submit(&mut self, ring: &mut impl Ring, now_us: u64) -> bool {
         let mut has_pushed = false;
-        while self.reading < self.limits.reads_max
+        while self.may_read()
             && let Some(QueuedRead { shard, read, at, bytes, .. }) = self.reads.pop_front()
         {
             let slot = self.reads_by_offset.get(&(shard, at));
@@ -156,6 +160,7 @@ impl Disk {
             let token = self.begin(InFlight::Read(read));
             self.reads_by_offset.insert((shard, at), token.slot);
             self.reading += 1;
+            self.unpooled_bytes += unpooled(bytes);
             self.shedder.on_submitted();
             self.stats.reads += 1;
             self.stats.read_bytes += bytes as u64;
@@ -179,7 +184,7 @@ impl Disk {
 
     /// Removes and returns the oldest queued read if it has waited too long.
     pub(super) fn shed_read(&mut self, now_us: u64) -> Option<(usize, ReadId)> {
-        let oldest = self.reads.front().filter(|_| self.reading >= self.limits.reads_max)?;
+        let oldest = self.reads.front().filter(|_| !self.may_read())?;
         if !self.shedder.should_shed(now_us - oldest.since_us, self.hung >= self.reading) {
             return None;
         }
@@ -197,6 +202,7 @@ impl Disk {
             {
                 read.has_timed_out = true;
                 self.hung += 1;
+                self.unpooled_bytes -= unpooled(read.bytes);
                 // Keep later reads of this offset from joining the hung one.
                 self.reads_by_offset.remove(&(read.shard, read.at));
                 timed_out.extend(read.readers.iter().map(|(id, _)| (read.shard, *id)));
@@ -210,7 +216,10 @@ impl Disk {
     pub(super) fn on_read(&mut self, token: Token, now_us: u64) -> Option<Read> {
         let InFlight::Read(read) = self.end(token)? else { return None };
         self.reading -= 1;
-        self.hung -= usize::from(read.has_timed_out);
+        match read.has_timed_out {
+            true => self.hung -= 1,
+            false => self.unpooled_bytes -= unpooled(read.bytes),
+        }
         if self.reads_by_offset.get(&(read.shard, read.at)) == Some(&token.slot) {
             self.reads_by_offset.remove(&(read.shard, read.at));
         }
@@ -280,6 +289,11 @@ impl Disk {
         Some(operation)
     }
 
+    /// True if another read may be in flight.
+    fn may_read(&self) -> bool {
+        self.reading < self.limits.reads_max && self.unpooled_bytes < UNPOOLED_BYTES_MAX
+    }
+
     /// True unless writes are paused because reads are slow.
     fn may_write(&mut self, now_us: u64) -> bool {
         let is_slow = self.reading > 0 && self.stats.read_us > SLOW_FACTOR * self.baseline_us;
@@ -289,6 +303,11 @@ impl Disk {
         }
         !is_paused
     }
+}
+
+/// The length of a read that needs a buffer of its own, or else 0.
+fn unpooled(bytes: usize) -> usize {
+    if bytes > KEPT_BUFFER_BYTES { bytes } else { 0 }
 }
 
 /// Logs a warning if the failure `last` has made a shard's tier stop using the SSD.
