@@ -102,6 +102,8 @@ pub struct ShardCopy {
     ends: Vec<Position>,
     /// The data comes from files without a position, so a replica's files may have been newer.
     is_from_unknown: bool,
+    /// This replica has been assigned to another shard, whose sync has not replaced the data yet.
+    pub is_reassigned: bool,
 }
 
 impl ShardCopy {

@@ -61,10 +61,7 @@ impl Cache {
             let is_open = |expected: &&IncomingSlots| expected.slots.iter().all(|slot| next.is_foreign(*slot));
             next.expected = before.expected.iter().filter(is_open).cloned().collect();
         }
-        // A node that has lost its configuration file starts in epoch 0, and keeps the data of its shard.
-        if before.view.epoch() > 0 && joins_other_shard(&before, &next) {
-            clustering.set_has_copy(false);
-        }
+        note_shard(&clustering, &before, &next);
         note_role(&clustering, &before, &next);
         clustering.departing().retain(|slot| next.owns(*slot));
         if !gained.is_empty() {
@@ -107,6 +104,23 @@ fn note_departure(cache: &mut Cache, clustering: &Clustering, before: &ClusterSt
     if ![0, before.view.parameters.cluster_id].contains(&next.view.parameters.cluster_id) {
         clustering.stats().is_resetting = false;
         next.held.clear();
+    }
+}
+
+/// A node that joins another shard has no copy of it, unless it is a replica that returns with the data that it left
+/// with. It may be the only node that has some confirmed writes.
+fn note_shard(clustering: &Clustering, before: &ClusterState, next: &ClusterState) {
+    let mut copy = clustering.copy();
+    let was_replica = before.myself().primary.is_some();
+    copy.is_reassigned &= was_replica;
+    // A node that has lost its configuration file starts in epoch 0, and keeps the data of its shard.
+    if before.view.epoch() > 0 && joins_other_shard(before, next) {
+        let has_data = copy.is_reassigned || was_replica && clustering.has_copy();
+        let primary = next.myself().primary.and_then(|id| next.view.node(id));
+        let is_back = primary.is_some_and(|it| Position::shard_of(it.shard_id()) == copy.position.shard);
+        let has_copy = has_data && is_back && copy.position.term > 0;
+        copy.is_reassigned = has_data && !has_copy;
+        clustering.set_has_copy(has_copy);
     }
 }
 

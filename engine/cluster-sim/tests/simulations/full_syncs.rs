@@ -66,6 +66,29 @@ fn a_failover_waits_for_the_loading_replica_that_confirmed_a_write() {
 }
 
 #[test]
+fn a_replica_that_returns_to_its_shard_before_another_sync_keeps_its_confirmed_writes() {
+    simulated(|| {
+        let [first, second] = primaries([0..=8191, 8192..=16383]);
+        let members = [first, second, Member::start_with(&["--threads=4"])];
+        join(&members);
+        wait_for_voters(&members);
+        let [primary, other, replica] = &members;
+        let follow = |member: &Member| {
+            assert_eq!(replica.ask(&format!("CLUSTER REPLICATE {}", member.id())), "ok");
+            replica.wait_for_reply("CLUSTER NODES", |nodes| nodes.contains(&format!("myself,slave {}", member.id())));
+        };
+        follow(primary);
+        primary.wait_for_reply("INFO replication", |info| info.contains("state=online"));
+        assert_eq!(primary.server.client().send(&["SET k2 1", "WAIT 1 0"]), [Value::Okay, Value::Int(1)]);
+        replica.server.process.stall("pinion-follow", LONG);
+        [other, primary].into_iter().for_each(follow);
+        primary.server.kill();
+        replica.server.process.stall("pinion-follow", Duration::ZERO);
+        replica.wait_for_reply("EXISTS k2", |reply| reply == "int(1)");
+    });
+}
+
+#[test]
 fn a_replica_can_be_given_a_new_role_after_its_first_sync_was_interrupted() {
     simulated(|| {
         for action in ["FAILOVER FORCE", "RESET", "REPLICATE {other}"] {

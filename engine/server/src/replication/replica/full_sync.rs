@@ -284,8 +284,9 @@ impl ReplicaLink {
         // Treat the old data as gone even after a timeout, since the cores may still handle the request later.
         (self.has_started_load, self.position) = (true, Position::default());
         if let Some(clustering) = &self.clustering {
-            clustering.set_has_copy(false);
+            // In this order, since a new view can restore `has_copy` from the position.
             clustering.copy().clear();
+            clustering.set_has_copy(false);
         }
         self.replica_role.update_stats(revision, |stats| (stats.offset, stats.whole_until_ms) = (0, 0));
         let slot_owners = slot_owners
