@@ -36,6 +36,8 @@ const FORWARD_BYTES: usize = 64 * 1024;
 const SSD_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The cores report once per millisecond that their SSD is behind.
 const SSD_REPORT_DELAY: Duration = Duration::from_millis(2);
+/// How often the progress is logged.
+const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// A file, and the offset at which its commands start.
 pub type Commands = (PathBuf, u64);
@@ -69,6 +71,7 @@ struct CommandSink<'r, W> {
     count: u64,
     /// The last position in the files so far.
     mark: Option<Mark>,
+    logged_at: Duration,
     replay: &'r Replay,
 }
 
@@ -112,6 +115,11 @@ impl<W: Write> CommandSink<'_, W> {
             return Ok(());
         }
         self.replay.wait_for_ssd();
+        let now = self.replay.environment.now();
+        if now >= self.logged_at + LOG_EVERY {
+            self.logged_at = now;
+            tracing::info!("replaying the append-only file: {} commands so far", self.count);
+        }
         self.flush().and_then(|()| self.cores.write_all(bytes))
     }
 
@@ -200,7 +208,8 @@ impl Replay {
         keys: &[DataKey],
         base: Option<&Path>,
     ) -> Result<(u64, Option<Mark>), String> {
-        let mut out = CommandSink { cores, bytes: Vec::new(), is_open: false, count: 0, mark: None, replay: self };
+        let (bytes, logged_at) = (Vec::new(), self.environment.now());
+        let mut out = CommandSink { cores, bytes, is_open: false, count: 0, mark: None, logged_at, replay: self };
         let mut before_cut = None;
         for (at, (path, from)) in self.files.iter().enumerate() {
             let is_empty = |(path, _): &Commands| fs::metadata(path).is_ok_and(|file| file.len() == 0);
