@@ -281,7 +281,13 @@ fn remove_stale(cache: &mut Cache, before: &ClusterState, next: &ClusterState, g
     let bare = gained.iter().copied().filter(|slot| !has_arrived(*slot));
     // A node that was alone keeps the keys that it has loaded from its files.
     let is_new = before.view.nodes().len() == 1 || before.view.assigned_slots() == 0;
-    let (new, stale): (Vec<u16>, Vec<u16>) = bare.partition(|_| is_new);
+    let (mut new, stale): (Vec<u16>, Vec<u16>) = bare.partition(|_| is_new);
+    // An AOF of this shard has also restored the items on the SSD, so they are as current as those keys.
+    let position = cache.cluster.clustering().map(|it| it.copy().position).unwrap_or_default();
+    let is_own = position.term > 0 && position.shard == Position::shard_of(next.myself().shard_id());
+    if is_own && cache.settings.appendonly {
+        new.clear();
+    }
     let lost = before.slots().filter(|slot| !next.owns(*slot));
     let (moved, dropped): (Vec<u16>, Vec<u16>) = lost.partition(|slot| next.is_foreign(*slot));
     report_stale(cache, &stale, &new);

@@ -117,6 +117,23 @@ fn restart_with_old_file(flags: &[&str], warning: &str) {
 }
 
 #[test]
+fn a_primary_without_its_configuration_file_keeps_the_ssd_items_of_its_aof() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = path_text(directory.path());
+    let flags = ["--l2-path", path, "--l2-index-path", path, "--l2-size", "64mb", "--appendonly", "yes"];
+    let mut member = Member::start_with(&flags);
+    assert_eq!(member.ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    member.wait_for_reply("SET k2 v", |reply| reply == "ok");
+    assert_eq!(member.ask("PINION DEMOTE k2"), "int(1)");
+    member.ask("SHUTDOWN");
+    member.server.log_line("INFO stopped");
+    member.server.kill();
+    std::fs::remove_file(member.directory.path().join("nodes.conf")).unwrap();
+    member.restart();
+    member.wait_for_reply("EXISTS k2", |reply| reply == "int(1)");
+}
+
+#[test]
 fn a_node_reports_that_it_drops_its_ssd_items_because_its_configuration_file_is_missing() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = path_text(directory.path());
