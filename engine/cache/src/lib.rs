@@ -80,7 +80,7 @@ pub use persistence::{
     AofFlush, AofMailbox, AofStats, BackupJob, BackupRequest, BackupScope, BackupSnapshot, BackupStats, Backups,
     LoadStats, Reload, RewriteStats, SaveState, SaveStats, ShutdownGate, StreamPosition,
 };
-pub use pubsub::{PubSub, Published};
+pub use pubsub::{MessageLedger, PubSub, Published, Pushed};
 pub use replication::{
     AckCounts, Failover, HAS_SSD_TIER, JournalEvent, LinkTarget, PINION_PRIMARY, PendingReplica, Primary, PrimaryRole,
     PrimaryStats, ReplicaLinkStats, ReplicaRole, ReplicaStats, Replication,

@@ -5,14 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster::{Change, Move, NodeId};
 use keyspace::{CoreId, CoreSet, QueuedInvalidation};
 use protocol::Version;
 
 use crate::acl::UserChange;
 use crate::dispatch::{Cache, CoreTask, RemoteReply};
-use crate::pubsub::Published;
+use crate::pubsub::{Published, Pushed};
 use crate::replication::PendingReplica;
 use crate::session::ClientIndex;
 use crate::stats::Incidents;
@@ -28,14 +27,14 @@ pub enum Effect {
     Wake(ClientIndex),
     /// Append these bytes to the client's output, or drop them if the client has stopped reading.
     Send(ClientIndex, Vec<u8>),
-    /// Append push messages to the output of several clients. They are never dropped: a client that does not read is
+    /// Append a push message to the output of several clients. It is never dropped: a client that does not read is
     /// eventually disconnected, so that it notices the loss.
     Push {
         /// The receivers.
         to: Vec<ClientIndex>,
-        /// Complete messages.
-        bytes: Bytes,
-        /// The messages are client-tracking invalidations. They must be sent after every reply with a value already
+        /// The message.
+        message: Pushed,
+        /// The message is a client-tracking invalidation. It must be sent after every reply with a value already
         /// read for these clients, including the replies of commands that are still running.
         is_invalidation: bool,
     },
@@ -200,17 +199,17 @@ impl Effects {
     pub fn translate_pushes(&mut self, client: ClientIndex, version: Version) {
         let mut own = Vec::new();
         for effect in &mut self.list {
-            if let Effect::Push { to, bytes, is_invalidation } = effect
+            if let Effect::Push { to, message, is_invalidation } = effect
                 && to.contains(&client)
             {
                 to.retain(|other| *other != client);
                 // RESP2 has no invalidation messages.
                 if !*is_invalidation {
-                    own.push(translated(bytes, version));
+                    own.push(translated(message.clone(), version));
                 }
             }
         }
-        let push = |bytes| Effect::Push { to: vec![client], bytes, is_invalidation: false };
+        let push = |message| Effect::Push { to: vec![client], message, is_invalidation: false };
         self.list.extend(own.into_iter().map(push));
     }
 
@@ -248,7 +247,7 @@ impl Effects {
 }
 
 /// Converts a pub/sub message to another RESP version: an array in RESP2, a push in RESP3.
-fn translated(message: &Bytes, version: Version) -> Bytes {
-    let kind = if version == Version::Resp3 { b'>' } else { b'*' };
-    [&[kind], &message[1..]].concat().into()
+fn translated(mut message: Pushed, version: Version) -> Pushed {
+    message.bytes[0] = if version == Version::Resp3 { b'>' } else { b'*' };
+    message
 }

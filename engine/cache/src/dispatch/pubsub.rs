@@ -30,7 +30,7 @@ impl Cache {
     /// Handles a message from another core. If this core is the channel's home (see `home_of`), it passes the message
     /// on to all cores with subscribers; otherwise it delivers the message to its own subscribers.
     pub fn receive_message(&mut self, message: Arc<Published>) {
-        if home_of(self, &message) != self.shards.core() {
+        if message.home != self.shards.core() {
             return deliver(self, &message);
         }
         self.pubsub.traffic.note_passed_on(message.origin);
@@ -141,7 +141,7 @@ pub(super) fn end_moved_subscriptions(cache: &mut Cache) {
         let mut message = Reply::new(&mut bytes, &mut splices, cache.clients.get(client).version());
         let confirmations = withdraw(cache, client, SubscriptionKind::Shard, vec![name]);
         end_withdrawn(cache, client, &confirmations, &mut message);
-        cache.effects.push(Effect::Push { to: vec![client], bytes: bytes.into(), is_invalidation: false });
+        cache.effects.push(Effect::Push { to: vec![client], message: bytes.into(), is_invalidation: false });
     }
 }
 
@@ -215,13 +215,10 @@ pub(super) fn route_message(
     payload: impl FnOnce() -> Bytes,
 ) -> usize {
     let channel = TopicName::new(&cache.shards, channel);
-    let (count, cores) = cache.pubsub.audience(&cache.shards, kind, &channel);
-    if count > 0 {
-        let slot = cache.shards.place(&channel.bytes).slot;
-        let origin = cache.shards.core();
-        let message =
-            Arc::new(Published { kind, channel, slot, payload: payload(), origin, cores, receiver_count: count });
-        let home = home_of(cache, &message);
+    let audience = cache.pubsub.audience(&cache.shards, kind, &channel);
+    if audience.count > 0 {
+        let route @ [origin, home] = [cache.shards.core(), home_of(cache, kind, &channel)];
+        let message = Arc::new(Published::new(kind, (channel, payload()), route, audience, &mut cache.pubsub.ledger));
         if home == origin {
             sequence(cache, message);
         } else {
@@ -229,14 +226,14 @@ pub(super) fn route_message(
             cache.effects.push(Effect::Publish { core: home, message });
         }
     }
-    count
+    audience.count
 }
 
 /// The core that orders a channel's messages. All ordinary channels share one, because a pattern can match any of
 /// them. Patterns do not match sharded channels, so these are distributed by slot.
-fn home_of(cache: &Cache, message: &Published) -> CoreId {
-    match message.kind {
-        SubscriptionKind::Shard => CoreId(message.slot % cache.shards.core_count() as u16),
+fn home_of(cache: &Cache, kind: SubscriptionKind, channel: &TopicName) -> CoreId {
+    match kind {
+        SubscriptionKind::Shard => CoreId(cache.shards.place(&channel.bytes).slot % cache.shards.core_count() as u16),
         // If there are enough cores, it is not the first, which accepts the connections.
         SubscriptionKind::Channel | SubscriptionKind::Pattern => CoreId(2 % cache.shards.core_count() as u16),
     }
@@ -263,8 +260,7 @@ fn deliver(cache: &mut Cache, message: &Published) {
             let speaks = |client: &ClientIndex| clients.get(*client).version() == version;
             let to: Vec<ClientIndex> = table.receivers(kind, name).filter(speaks).collect();
             if !to.is_empty() {
-                let bytes = message.encode(kind, name, version);
-                effects.push(Effect::Push { to, bytes, is_invalidation: false });
+                effects.push(Effect::Push { to, message: message.encode(kind, name, version), is_invalidation: false });
             }
         }
     };
@@ -308,6 +304,37 @@ mod tests {
     use super::*;
     use crate::JobState;
     use crate::rig::{Rig, Written, words};
+
+    #[test]
+    fn a_large_message_is_held_once_until_its_last_receiver_has_it() {
+        let mut rig = Rig::on_cores(3);
+        let node = rig.node();
+        for (core, command) in [(0, "SUBSCRIBE news"), (1, "PSUBSCRIBE n* ne*"), (2, "PSUBSCRIBE new*")] {
+            node.client = node.connect_to(CoreId(core));
+            node.text(command);
+        }
+        let (payload, publisher) = ("m".repeat(100_000), CoreId(1));
+        assert_eq!(node.cache(publisher).publish(SubscriptionKind::Channel, b"news", &Arg::new(payload.as_bytes())), 4);
+        assert!((100_000..101_000).contains(&node.cache(publisher).pubsub.ledger.held_bytes()));
+
+        let (mut effects, mut pushed) = (node.cache(publisher).take_effects(), Vec::new());
+        while let Some(effect) = effects.pop() {
+            match effect {
+                Effect::Publish { core, message } => {
+                    node.cache(core).receive_message(message);
+                    effects.extend(node.cache(core).take_effects());
+                }
+                Effect::Push { message, .. } => pushed.push(message),
+                other => panic!("{other:?}"),
+            }
+        }
+        assert_eq!(pushed.len(), 4);
+        while let Some(message) = pushed.pop() {
+            assert!(message.bytes.len() < 100 && message.shared[0].1 == payload);
+            assert_eq!(node.cache(publisher).pubsub.ledger.held_bytes(), 100_000);
+        }
+        assert_eq!(node.cache(publisher).pubsub.ledger.held_bytes(), 0);
+    }
 
     /// The publisher, the channel's home and the subscriber are on three different cores.
     #[test]

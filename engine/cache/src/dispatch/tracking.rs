@@ -28,8 +28,8 @@ impl Cache {
             let session = self.clients.get(client);
             let Some(target) = session.tracking.as_ref().and_then(|tracking| tracking.redirect) else {
                 if session.version() == Version::Resp3 {
-                    let bytes = invalidation.encode(Version::Resp3);
-                    self.effects.push(Effect::Push { to: vec![client], bytes, is_invalidation: true });
+                    let message = invalidation.encode(Version::Resp3);
+                    self.effects.push(Effect::Push { to: vec![client], message, is_invalidation: true });
                 }
                 continue;
             };
@@ -145,8 +145,8 @@ fn invalidate_redirected(cache: &mut Cache, target: u64, id: u64, home: CoreId, 
     let session = cache.clients.get(client);
     // In RESP2 only a subscriber can distinguish a message from a reply.
     if session.version() == Version::Resp3 || session.is_subscriber() {
-        let bytes = invalidation.encode(session.version());
-        cache.effects.push(Effect::Push { to: vec![client], bytes, is_invalidation: false });
+        let message = invalidation.encode(session.version());
+        cache.effects.push(Effect::Push { to: vec![client], message, is_invalidation: false });
     }
 }
 
@@ -163,6 +163,6 @@ fn break_redirect(cache: &mut Cache, id: u64) {
         reply.push(2);
         reply.bulk(b"tracking-redir-broken");
         reply.integer(tracking.redirect.unwrap_or_default() as i64);
-        cache.effects.push(Effect::Push { to: vec![client], bytes: bytes.into(), is_invalidation: true });
+        cache.effects.push(Effect::Push { to: vec![client], message: bytes.into(), is_invalidation: true });
     }
 }

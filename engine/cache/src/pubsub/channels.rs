@@ -15,10 +15,9 @@
 //! Messages are not stored for absent subscribers; use streams for that.
 
 use bytes::Bytes;
-use keyspace::{CoreId, CoreSet, Shards};
-use protocol::{Reply, Version};
+use keyspace::{CoreId, Shards};
 
-use crate::pubsub::{SubscriptionTable, TopicName};
+use crate::pubsub::{Audience, MessageLedger, SubscriptionTable, TopicName};
 use crate::session::{ClientIndex, Clients, SubscriptionKind, mode};
 use crate::text::glob::{self, Case};
 
@@ -29,6 +28,8 @@ pub struct PubSub {
     /// Number of clients on this core with a subscription.
     pub(crate) subscriber_count: usize,
     pub(crate) traffic: Traffic,
+    /// The memory of the messages that this core has published.
+    pub ledger: MessageLedger,
 }
 
 /// Counts the messages on their way from publishers' cores to home cores. Each such pair of cores has an ordered
@@ -65,28 +66,6 @@ impl Traffic {
 fn increment(counts: &mut Vec<u64>, core: CoreId) {
     counts.resize(counts.len().max(core.index() + 1), 0);
     counts[core.index()] += 1;
-}
-
-/// A published message in transit between cores.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Published {
-    pub(crate) kind: SubscriptionKind,
-    pub(crate) channel: TopicName,
-    pub(crate) slot: u16,
-    pub(crate) payload: Bytes,
-    /// The publisher's core.
-    pub origin: CoreId,
-    /// The cores of the subscribers that the publisher counted.
-    pub(crate) cores: CoreSet,
-    /// The number of those subscribers.
-    pub receiver_count: usize,
-}
-
-impl Published {
-    /// The size of its channel and payload.
-    pub fn content_bytes(&self) -> usize {
-        self.channel.bytes.len() + self.payload.len()
-    }
 }
 
 impl PubSub {
@@ -128,20 +107,24 @@ impl PubSub {
         self.table.must_sweep()
     }
 
-    /// The number of receivers of a message, and their cores.
-    pub(crate) fn audience(&self, shards: &Shards, kind: SubscriptionKind, channel: &TopicName) -> (usize, CoreSet) {
+    /// The receivers of a message.
+    pub(crate) fn audience(&self, shards: &Shards, kind: SubscriptionKind, channel: &TopicName) -> Audience {
         let table = &self.table;
-        let (mut count, mut cores) = (0, CoreSet::default());
+        let mut audience = Audience::default();
         let mut add = |kind, name: &TopicName| {
             for (core, clients) in table.subscriber_counts(shards.core(), kind, name) {
-                (count, cores) = (count + clients as usize, cores.with(core));
+                audience.count += clients as usize;
+                audience.cores = audience.cores.with(core);
+                if kind == SubscriptionKind::Pattern {
+                    audience.pattern_bytes += clients as usize * name.bytes.len();
+                }
             }
         };
         add(kind, channel);
         for pattern in table.patterns_of(kind, channel) {
             add(SubscriptionKind::Pattern, pattern);
         }
-        (count, cores)
+        audience
     }
 
     /// The sorted names of one kind that have subscribers and match `pattern`.
@@ -168,22 +151,6 @@ impl PubSub {
         let name = TopicName::new(shards, name);
         let subscriber_counts = self.table.subscriber_counts(shards.core(), kind, &name);
         subscriber_counts.map(|(_, clients)| clients as usize).sum()
-    }
-}
-
-impl Published {
-    /// Encodes the message for the subscribers of `name`.
-    pub(crate) fn encode(&self, kind: SubscriptionKind, name: &TopicName, version: Version) -> Bytes {
-        let (mut bytes, mut splices) = (Vec::with_capacity(self.payload.len() + 128), Vec::new());
-        let mut reply = Reply::new(&mut bytes, &mut splices, version);
-        reply.push(if kind == SubscriptionKind::Pattern { 4 } else { 3 });
-        reply.bulk(message_types(kind)[2]);
-        if kind == SubscriptionKind::Pattern {
-            reply.bulk(&name.bytes);
-        }
-        reply.bulk(&self.channel.bytes);
-        reply.bulk(&self.payload);
-        bytes.into()
     }
 }
 

@@ -20,6 +20,7 @@ use hashbrown::HashMap;
 use keyspace::{CoreId, CoreSet, QueuedInvalidation};
 use protocol::{Reply, Version};
 
+use crate::pubsub::Pushed;
 use crate::session::{ClientIndex, ClientTracking, Clients, TrackingMode, mode};
 
 /// What the clients of a core track.
@@ -242,7 +243,7 @@ pub(crate) enum Invalidation {
 }
 
 impl Invalidation {
-    pub fn encode(&self, version: Version) -> Bytes {
+    pub fn encode(&self, version: Version) -> Pushed {
         let (mut bytes, mut splices) = (Vec::new(), Vec::new());
         let mut reply = Reply::new(&mut bytes, &mut splices, version);
         match version {

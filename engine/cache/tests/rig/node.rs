@@ -366,7 +366,9 @@ impl Node {
                 return messages;
             }
             for (core, effect) in effects {
-                let Effect::Push { to, bytes, .. } = effect else { continue };
+                let Effect::Push { to, message, .. } = effect else { continue };
+                let mut bytes = message.bytes;
+                message.shared.into_iter().rev().for_each(|(at, part)| drop(bytes.splice(at..at, part)));
                 for index in to {
                     let is_it = |location: &ClientLocation| location.core == core && location.index == index;
                     let client = self.locations.iter().position(is_it).expect("only clients get messages");

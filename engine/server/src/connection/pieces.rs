@@ -133,5 +133,7 @@ impl Pieces {
 #[cold]
 pub fn held_bytes_of(out: &Outgoing) -> usize {
     let unshared = out.splices.iter().filter(|splice| splice.value.is_unique());
-    out.bytes.capacity() + unshared.map(|splice| splice.value.len()).sum::<usize>()
+    out.bytes.capacity()
+        + out.splices.capacity() * size_of::<Splice>()
+        + unshared.map(|splice| splice.value.len()).sum::<usize>()
 }

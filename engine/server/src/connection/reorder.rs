@@ -138,7 +138,7 @@ impl ReorderBuffer {
 
     /// Allocated bytes, without large values.
     pub fn held_bytes(&self) -> usize {
-        self.encoded.bytes.capacity()
+        self.encoded.held_bytes()
     }
 }
 

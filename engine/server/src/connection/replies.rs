@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use cache::{Caller, Job};
+use cache::{Caller, Job, Pushed};
 use protocol::{Piece, Spliced};
 use uring::{Outgoing, Splice, Token};
 
@@ -27,9 +27,6 @@ use crate::connection::reorder::{ReorderBuffer, Span};
 
 /// An emptied buffer with a larger capacity is freed instead of reused.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
-
-/// A message of at least this size is sent from one buffer that all its recipients share.
-pub const SHARED_BYTES_MIN: usize = 4096;
 
 const ARRAY_TOO_LARGE: &[u8] = b"-OOM the values of these keys do not fit into memory together; ask for fewer\r\n";
 
@@ -57,6 +54,12 @@ impl Encoded {
         let base = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
         self.splices.extend(splices.map(|s| Spliced { at: s.at + base, ..s }));
+    }
+
+    /// Allocated bytes, without the large values themselves.
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        self.bytes.capacity() + self.splices.capacity() * size_of::<Spliced>()
     }
 
     fn is_empty(&self) -> bool {
@@ -236,16 +239,14 @@ impl<J> Replies<J> {
     }
 
     /// Queues an out-of-band message at a reply boundary. Unlike `between_replies`, this always succeeds.
-    pub fn push_message(&mut self, message: &Bytes) {
+    pub fn push_message(&mut self, message: &Pushed) {
         if let Some(out) = self.between_replies() {
-            // Share a large message instead of copying it. Only its final CRLF is copied, because a splice needs bytes
-            // after it to keep its position.
-            let shared_bytes = if message.len() < SHARED_BYTES_MIN { 0 } else { message.len() - 2 };
-            if shared_bytes > 0 {
-                out.splices.push(Spliced::new(out.bytes.len(), message.slice(..shared_bytes)));
+            // The buffers of all subscribers grow at the same moment, so doubling them would double their account.
+            let length = out.bytes.len();
+            if length + message.bytes.len() > out.bytes.capacity() && length < KEPT_BYTES_MAX {
+                out.bytes.reserve_exact(message.bytes.len() + length / 4);
             }
-            out.bytes.extend_from_slice(&message[shared_bytes..]);
-            return;
+            return out.extend(&message.bytes, message.splices());
         }
         // Insert the message after the pending replies, but before the first job, which may take long.
         self.insert(self.first_job_at().expect("a job is queued"), message);
@@ -253,20 +254,20 @@ impl<J> Replies<J> {
 
     /// Queues a pub/sub message like `push_message`, but after a job that confirms a subscription, and after the
     /// messages that already wait for that job.
-    pub fn push_after_confirmation(&mut self, message: &Bytes, subscribes: impl Fn(&J) -> bool) {
+    pub fn push_after_confirmation(&mut self, message: &Pushed, subscribes: impl Fn(&J) -> bool) {
         let confirms = |slot: &Slot<J>| matches!(slot, Slot::Job(job) if subscribes(job));
         let Some(at) = self.first_job_at().filter(|at| confirms(&self.slots[*at])) else {
             return self.push_message(message);
         };
         match self.slots.range(at + 1..).position(|slot| matches!(slot, Slot::Job(_))) {
             Some(between) => self.insert(at + 1 + between, message),
-            None => self.tail().bytes.extend_from_slice(message),
+            None => self.tail().extend(&message.bytes, message.splices()),
         }
     }
 
     /// Queues a client tracking invalidation like `push_message`, but after the first job if that job may have read the
     /// invalidated keys.
-    pub fn push_after_reads(&mut self, message: &Bytes, has_read: impl Fn(&J) -> bool) {
+    pub fn push_after_reads(&mut self, message: &Pushed, has_read: impl Fn(&J) -> bool) {
         match self.first_job_at() {
             Some(at) if matches!(&self.slots[at], Slot::Job(job) if has_read(job)) => self.insert(at + 1, message),
             Some(_) | None => self.push_message(message),
@@ -282,9 +283,9 @@ impl<J> Replies<J> {
 
     /// Inserts a message before slot `at`. This renumbers the later slots, which is safe: no request starts after a
     /// job, so no reply is on its way to them.
-    fn insert(&mut self, at: usize, message: &Bytes) {
+    fn insert(&mut self, at: usize, message: &Pushed) {
         self.close_tail();
-        let part = self.reorder.put(message, std::iter::empty());
+        let part = self.reorder.put(&message.bytes, message.splices());
         self.slots.insert(at, Slot::Ready(part));
     }
 
@@ -561,7 +562,7 @@ impl<J> Replies<J> {
     pub fn held_bytes(&self) -> usize {
         let slots = self.slots.capacity() * size_of::<Slot<J>>();
         let pieces = self.unshared_bytes + self.pieces.as_ref().map_or(0, |pieces| pieces.held_bytes());
-        self.out.bytes.capacity() + self.spare.capacity() + slots + self.reorder.held_bytes() + pieces
+        self.out.held_bytes() + self.spare.capacity() + slots + self.reorder.held_bytes() + pieces
     }
 
     /// True if there is output to send. A long reply among it may have to be written first.
@@ -791,11 +792,11 @@ mod tests {
         let mut replies = Replies::<()>::default();
         let slot = replies.reserve(false);
         replies.push_job(());
-        replies.push_message(&Bytes::from_static(b"message "));
+        replies.push_message(&b"message ".to_vec().into());
         replies.deliver(slot, b"value ", std::iter::empty());
         assert_eq!(wire(&replies.take()), b"value message ");
-        replies.push_message(&Bytes::from_static(b"another "));
-        replies.push_after_reads(&Bytes::from_static(b" behind"), |()| true);
+        replies.push_message(&b"another ".to_vec().into());
+        replies.push_after_reads(&b" behind".to_vec().into(), |()| true);
         replies.job_done(Encoded { bytes: b"done".to_vec(), splices: Vec::new() });
         assert_eq!(wire(&replies.take()), b"another done behind");
     }
@@ -803,13 +804,13 @@ mod tests {
     /// Large messages are spliced instead of copied.
     #[test]
     fn a_large_message_follows_pending_replies() {
-        let message = Bytes::from([vec![b'm'; SHARED_BYTES_MIN], b"\r\n".to_vec()].concat());
+        let message = Pushed { bytes: b"<>".to_vec(), shared: vec![(1, Bytes::from_static(b"shared"))] };
         let mut replies = Replies::<()>::default();
         let slots = [replies.reserve(false), replies.reserve(false)];
         replies.push_message(&message);
         replies.deliver(slots[1], b"second ", std::iter::empty());
         replies.deliver(slots[0], b"first ", std::iter::empty());
-        assert!(wire(&replies.take()) == [b"first second ", &message[..]].concat());
+        assert_eq!(wire(&replies.take()), b"first second <shared>");
     }
 
     #[test]

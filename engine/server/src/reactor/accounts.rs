@@ -75,14 +75,13 @@ impl Core {
 
     /// Counts this core's accounts, and charges them against the limit.
     pub(super) fn count_accounts(&mut self) {
-        self.buffers.shared_messages.sweep();
         self.pressure.counted_bytes = self.buffer_bytes();
         self.pressure.promised_bytes = self.buffers.promised_bytes as u64;
         let (mut own, buffers) = (AccountBytes::default(), &self.buffers);
         for (account, bytes) in [
             (Account::Requests, buffers.request_bytes()),
             (Account::Replies, buffers.unread_bytes),
-            (Account::Messages, buffers.message_bytes + buffers.shared_messages.held_bytes),
+            (Account::Messages, buffers.message_bytes),
             (
                 Account::Pending,
                 self.mesh.held_bytes() + self.disk_waiters.held_bytes() + self.flight_waiters.held_bytes(),
@@ -153,7 +152,7 @@ impl Core {
             || self.pressure.has_waiting_requests
             || self.pressure.overflow_since_us.is_some()
             || self.cache.lacks_reply_memory
-            || self.buffers.shared_messages.held_bytes > REVIEW_AFTER_BYTES
+            || self.cache.pubsub.ledger.held_bytes() > REVIEW_AFTER_BYTES
             || DRAINED.iter().any(is_filling);
     }
 
@@ -217,8 +216,9 @@ impl Core {
         }
     }
 
+    /// Includes every message ever published, because a released one may have become another core's buffers.
     #[inline]
     fn buffer_bytes(&self) -> usize {
-        self.buffers.charged_bytes + self.buffers.promised_bytes + self.buffers.shared_messages.held_bytes
+        self.buffers.charged_bytes + self.buffers.promised_bytes + self.cache.pubsub.ledger.charged_bytes()
     }
 }

@@ -194,11 +194,19 @@ fn messages(account: Account) {
     let server = start(&[]);
     check(&server, account, |client| {
         // Small messages are copied for each subscriber, and large ones are shared.
-        [(VALUE_BYTES, limit_bytes() / 40), (100 * VALUE_BYTES, limit_bytes() / 2)].map(|(bytes, total_bytes)| {
-            let (channel, message) = (bytes.to_string(), "m".repeat(bytes));
-            let stalled = [(); 40].map(|()| flood(&server, encode(&["SUBSCRIBE", &channel])));
-            wait_until("all have subscribed", || run(client, &format!("PUBLISH {channel} m")) == "int(40)");
-            send(client, total_bytes / bytes, |_| encode(&["PUBLISH", &channel, &message]));
+        let cases = [
+            ("SUBSCRIBE", 40, VALUE_BYTES, 40),
+            ("SUBSCRIBE", 40, 100 * VALUE_BYTES, 2),
+            ("PSUBSCRIBE", 40, 100 * VALUE_BYTES, 2),
+            ("SUBSCRIBE", 400, 5 * VALUE_BYTES, 4),
+        ];
+        cases.map(|(command, count, bytes, divisor)| {
+            let (channel, message) = (format!("{command}:{bytes}"), "m".repeat(bytes));
+            // Each has a pattern of its own.
+            let name = |number| channel.clone() + &"*".repeat(if command == "PSUBSCRIBE" { number } else { 0 });
+            let stalled = Vec::from_iter((0..count).map(|number| flood(&server, encode(&[command, &name(number)]))));
+            wait_until("all have subscribed", || query::<usize>(client, &format!("PUBLISH {channel} m")) == count);
+            send(client, limit_bytes() / divisor / bytes, |_| encode(&["PUBLISH", &channel, &message]));
             assert_eq!(run(client, &format!("PUBLISH {channel} m")), "int(0)");
             stalled
         })

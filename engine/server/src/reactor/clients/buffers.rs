@@ -1,20 +1,10 @@
 //! The memory of a core's connections, as running totals.
 
-use std::sync::{Arc, Weak};
-
-use bytes::Bytes;
-use cache::Published;
-
-use crate::connection::replies::SHARED_BYTES_MIN;
 use crate::connection::window::Window;
 use crate::connection::{Connection, Grant};
 
 /// Replies up to this size are not worth a recount. The sweep finds them within a second.
 const UNCHARGED_BYTES_MAX: usize = 512;
-/// What the protocol adds to a message.
-const FRAME_BYTES: usize = 32;
-/// Shared messages that one call of `SharedMessages::sweep` checks.
-const SWEPT_MAX: usize = 256;
 
 /// The memory held by a core's connections. Each total is the sum of the `Connection` fields of the same name.
 #[derive(Debug, Default)]
@@ -30,7 +20,6 @@ pub struct BufferUsage {
     pub(in crate::reactor) unauthenticated_bytes: usize,
     /// The connections with `is_awaiting`.
     awaiting_count: usize,
-    pub(in crate::reactor) shared_messages: SharedMessages,
     /// What the accounts allowed when they were last reviewed.
     pub(in crate::reactor) room: Room,
 }
@@ -142,69 +131,5 @@ impl BufferUsage {
         self.referenced_bytes -= std::mem::take(&mut connection.referenced_bytes);
         self.waiting_bytes -= std::mem::take(&mut connection.waiting_bytes);
         self.promised_bytes -= std::mem::take(&mut connection.promised_bytes);
-    }
-}
-
-/// The messages that several connections or cores refer to. Each is counted once, until the last reference is gone.
-#[derive(Debug, Default)]
-pub(in crate::reactor) struct SharedMessages {
-    /// Each with its size.
-    messages: Vec<(SharedMessage, usize)>,
-    /// Where the next sweep resumes.
-    next: usize,
-    pub held_bytes: usize,
-}
-
-#[derive(Debug)]
-enum SharedMessage {
-    /// In the output of this core's clients.
-    Encoded(Bytes),
-    /// On its way from this core to others.
-    Published(Weak<Published>),
-}
-
-impl SharedMessages {
-    /// Counts a message that connections are about to share.
-    pub fn add_encoded(&mut self, message: Bytes) {
-        self.add(message.len(), SharedMessage::Encoded(message));
-    }
-
-    /// Counts a message of this core that is sent to another, unless it was the last one counted.
-    pub fn add_published(&mut self, message: &Arc<Published>) {
-        let is_same =
-            |last: &SharedMessage| matches!(last, SharedMessage::Published(it) if it.as_ptr() == Arc::as_ptr(message));
-        if !self.messages.last().is_some_and(|(last, _)| is_same(last)) {
-            // A short one is about to be copied for each subscriber.
-            let bytes = message.content_bytes() + FRAME_BYTES;
-            let copies = if bytes < SHARED_BYTES_MIN { message.receiver_count } else { 1 };
-            self.add(size_of::<Published>() + bytes * copies, SharedMessage::Published(Arc::downgrade(message)));
-        }
-    }
-
-    /// Frees a bounded number of messages that have been sent.
-    pub fn sweep(&mut self) {
-        self.sweep_some(SWEPT_MAX);
-    }
-
-    fn add(&mut self, bytes: usize, message: SharedMessage) {
-        // Checking two for each new one keeps up with any rate.
-        self.sweep_some(2);
-        self.held_bytes += bytes;
-        self.messages.push((message, bytes));
-    }
-
-    fn sweep_some(&mut self, count: usize) {
-        for _ in 0..count.min(self.messages.len()) {
-            self.next = if self.next < self.messages.len() { self.next } else { 0 };
-            let is_sent = match &self.messages[self.next].0 {
-                SharedMessage::Encoded(bytes) => bytes.is_unique(),
-                SharedMessage::Published(message) => message.strong_count() == 0,
-            };
-            if is_sent {
-                self.held_bytes -= self.messages.swap_remove(self.next).1;
-            } else {
-                self.next += 1;
-            }
-        }
     }
 }

@@ -4,14 +4,10 @@
 //!
 //! This module does no I/O. A connection is only marked for closing here, and `lifecycle::settle` closes it.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use cache::{ClientIndex, CoreId, Effect, Published};
+use cache::{ClientIndex, Effect, Pushed};
 use protocol::{Arg, Protocol, Request};
 
 use crate::connection::assembler::Assembler;
-use crate::connection::replies::SHARED_BYTES_MIN;
 use crate::connection::{CloseReason, Handover, State};
 use crate::reactor::cluster::codec::ForwardedRequest;
 use crate::reactor::cluster::connect::Proposal;
@@ -43,14 +39,11 @@ fn apply_all(core: &mut Core) {
             }
             Effect::Wake(client) => core.jobs.push(core.cache.session(client).connection),
             Effect::Send(client, bytes) => send_to_monitor(core, client, &bytes),
-            Effect::Push { to, bytes, is_invalidation } => {
-                to.iter().for_each(|client| push(core, *client, &bytes, is_invalidation));
-                if bytes.len() >= SHARED_BYTES_MIN {
-                    core.buffers.shared_messages.add_encoded(bytes);
-                }
+            Effect::Push { to, message, is_invalidation } => {
+                to.iter().for_each(|client| push(core, *client, &message, is_invalidation));
             }
             Effect::Invalidate { core: to, stale } => core.mesh.control(to, MeshMessage::Invalidations(stale)),
-            Effect::Publish { core: to, message } => publish(core, to, message),
+            Effect::Publish { core: to, message } => core.mesh.control(to, MeshMessage::Published(message)),
             Effect::Relay(to, lines) => core.mesh.control(to, MeshMessage::MonitorLines(lines)),
             Effect::RunTask { cores, task: question } => core.mesh.broadcast(cores, question, &mut core.cache),
             Effect::AttachReplica { client, pending_replica } => {
@@ -99,6 +92,10 @@ fn apply_all(core: &mut Core) {
             }
         }
     }
+    // With many subscribers, a few messages can fill their account.
+    if !core.cache.shards.is_borrowing() {
+        core.review_if_changed();
+    }
 }
 
 fn close(core: &mut Core, client: ClientIndex) {
@@ -125,13 +122,6 @@ fn close_primary_link(core: &mut Core, client: ClientIndex) {
     }
 }
 
-fn publish(core: &mut Core, to: CoreId, message: Arc<Published>) {
-    if message.origin == core.id() {
-        core.buffers.shared_messages.add_published(&message);
-    }
-    core.mesh.control(to, MeshMessage::Published(message));
-}
-
 fn send_to_monitor(core: &mut Core, client: ClientIndex, bytes: &[u8]) {
     let index = core.cache.session(client).connection;
     let Some(connection) = core.connections.at(index) else { return };
@@ -152,7 +142,7 @@ fn send_to_monitor(core: &mut Core, client: ClientIndex, bytes: &[u8]) {
 }
 
 /// Queues a pub/sub or invalidation message. These are never dropped: a slow client is closed at its output limit.
-fn push(core: &mut Core, client: ClientIndex, message: &Bytes, is_invalidation: bool) {
+fn push(core: &mut Core, client: ClientIndex, message: &Pushed, is_invalidation: bool) {
     let session = core.cache.session(client);
     let (index, is_subscriber) = (session.connection, session.is_subscriber());
     let Some(connection) = core.connections.at(index) else { return };
@@ -165,10 +155,8 @@ fn push(core: &mut Core, client: ClientIndex, message: &Bytes, is_invalidation: 
     } else {
         connection.replies.push_after_confirmation(message, |job| job.subscribes());
     }
-    if connection.dirty && !core.unsettled.is_empty() {
-        // It may be settled only in a later tick.
-        let unsent_bytes = connection.unsent_bytes();
-        core.buffers.recharge_if_grown(connection, unsent_bytes);
-    }
+    // The publisher's core stops counting this copy now, long before the connection is settled.
+    let unsent_bytes = connection.unsent_bytes();
+    core.buffers.recharge_if_grown(connection, unsent_bytes);
     core.mark_dirty(index);
 }
