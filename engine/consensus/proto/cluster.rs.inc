@@ -603,6 +603,9 @@ pub struct CopyReport {
     /// For a primary: how long its shard waits for a replica that may have newer data. Absent for no limit.
     #[prost(uint64, optional, tag = "4")]
     pub replica_wait_ms: ::core::option::Option<u64>,
+    /// For a replica: the offset from which another can fetch its writes without a full sync.
+    #[prost(uint64, optional, tag = "5")]
+    pub kept_from: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportReply {

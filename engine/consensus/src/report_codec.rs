@@ -29,6 +29,7 @@ pub fn report(node: NodeId, report: &Report) -> wire::ReportRequest {
             is_loading: report.is_loading,
             is_fetching,
             replica_wait_ms: report.replica_wait.map(millis),
+            kept_from: report.promotion.kept_from,
         }),
         is_disk_stalled: matches!(report.stall, Some(Stall::Disk(_))),
         stalled_for_ms: report.stall.map(|(Stall::Disk(time) | Stall::Thread(time))| millis(time)),
@@ -48,6 +49,7 @@ pub fn read_report(request: &wire::ReportRequest) -> Result<(NodeId, Report), Ma
         priority,
         lag_max: request.lag_max_ms.map(Duration::from_millis),
         lacks_ssd_items: request.lacks_ssd_items,
+        kept_from: copy.and_then(|it| it.kept_from),
         missed: Duration::from_millis(request.missed_ms),
     };
     // The oldest version sends no checksum, and does not tell whether it has loaded any files.

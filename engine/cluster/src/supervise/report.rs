@@ -60,8 +60,10 @@ pub struct Promotion {
     /// For how long it has been disconnected while leaders considered its primary alive. A new leader has no other way
     /// to tell how far behind it is.
     pub missed: Duration,
-    /// Only if no replica with the same writes has received all items from its primary's SSD.
+    /// Only if no replica with all items from its primary's SSD has the same writes, or can fetch them.
     pub lacks_ssd_items: bool,
+    /// The offset from which another replica can fetch its writes without a full sync; `None` if its version cannot tell.
+    pub kept_from: Option<u64>,
 }
 
 /// The leader's response to a report.

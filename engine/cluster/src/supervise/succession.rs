@@ -10,6 +10,7 @@
 //! - A primary that has restarted serves only after every replica has reported, or one that was in sync until the end.
 //! - The node that serves next has the best position among the replicas that have halted.
 //! - A replica in a full sync counts with the position of its old data, since the new data includes those writes.
+//! - A replica that lacks SSD items is a donor, if a complete one can catch up with it in time.
 //! - A stalled primary loses its lease only if a replica that works can take over.
 //!
 //! Only `Report::replica_wait` and nodes of older versions limit the first two.
@@ -120,8 +121,11 @@ impl Supervisor {
                 }
             }
         }
-        let successor = choose(&candidates).filter(|it| cause != Cause::Stalled || it.report.stall.is_none());
         let Some(best) = candidates.iter().max_by_key(|it| (it.rank, it.id)) else { return stay };
+        let has_time =
+            is_patient && self.known[&best.id].halt_ordered_at.is_none_or(|at| now < at + self.timing.grace());
+        let successor =
+            choose(&candidates, best, has_time).filter(|it| cause != Cause::Stalled || it.report.stall.is_none());
         if best.rank == NO_DATA || successor.is_none() && own.is_none() {
             return stay;
         }
@@ -217,10 +221,21 @@ fn rank_of_files(Position { shard, term, offset }: Position, primary: &Node) -> 
     (term == 0 || shard == Position::shard_of(primary.shard_id())).then_some((term, offset))
 }
 
-/// The best of the replicas that may be promoted.
-fn choose(candidates: &[Candidate]) -> Option<&Candidate> {
+/// The best of the replicas that may be promoted. `newest` has the best position. If it lacks SSD items and the shard
+/// `has_time`, a complete replica that can fetch its writes is better.
+fn choose<'c>(candidates: &'c [Candidate], newest: &Candidate, has_time: bool) -> Option<&'c Candidate> {
+    let Promotion { is_disabled, lacks_ssd_items, kept_from, .. } = newest.report.promotion;
+    let kept_from = kept_from.filter(|_| has_time && newest.report.position.term > 0);
+    let is_preferred = |Candidate { report, rank, .. }: &Candidate| {
+        if is_disabled || !lacks_ssd_items {
+            return report.is_fetching == Some(true);
+        }
+        // One that has restarted since it was in sync would need a full sync.
+        let can_resume = report.is_fetching.is_some_and(|is_fetching| is_fetching || report.stale_for.is_some());
+        can_resume && !report.promotion.lacks_ssd_items && kept_from.is_some_and(|from| *rank >= (newest.rank.0, from))
+    };
     candidates.iter().filter(|it| !it.report.promotion.is_disabled).max_by_key(|it| {
-        let Report { stall, is_fetching, promotion: Promotion { lacks_ssd_items, priority, .. }, .. } = it.report;
-        (stall.is_none(), is_fetching == Some(true), it.rank, it.is_valid, !lacks_ssd_items, Reverse(priority), it.id)
+        let Report { stall, promotion: Promotion { lacks_ssd_items, priority, .. }, .. } = it.report;
+        (stall.is_none(), is_preferred(it), it.rank, it.is_valid, !lacks_ssd_items, Reverse(priority), it.id)
     })
 }

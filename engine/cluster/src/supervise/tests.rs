@@ -306,6 +306,26 @@ fn a_successor_fetches_the_writes_of_a_replica_that_may_not_be_promoted() {
 }
 
 #[test]
+fn a_complete_replica_fetches_the_writes_of_one_that_lacks_ssd_items() {
+    let lacking = |kept_from| Report {
+        promotion: Promotion { lacks_ssd_items: true, kept_from, ..Promotion::default() },
+        ..synced(50)
+    };
+    let with = |second, kept_from| shard(files(0, 0), second, lacking(kept_from));
+    let fetching = Report { is_fetching: Some(true), ..synced(45) };
+    for (second, tenths, successor) in [(synced(50), 2, 2), (fetching, 40, 3)] {
+        let mut scene = Scene::new();
+        assert_eq!(scene.pass(20, &with(synced(40), Some(40))), None);
+        let grant = scene.on_report(2, Report { has_halted: true, ..synced(40) });
+        assert_eq!(grant.donor, Some((id(3), synced(50).position)));
+        assert_eq!(scene.pass(tenths, &with(second, Some(40))), failover(successor, false), "a fetch may never end");
+    }
+    for (second, kept_from) in [(synced(40), Some(41)), (synced(40), None), (files(5, 40), Some(40))] {
+        assert_eq!(Scene::new().pass(20, &with(second, kept_from)), failover(3, false), "it would need a full sync");
+    }
+}
+
+#[test]
 fn settings_decide_which_replicas_are_promoted() {
     let limited = Promotion { lag_max: Some(TENTH * 100), ..Promotion::default() };
     let down = Some(Change::Health { node: id(1), is_down: true });

@@ -16,6 +16,7 @@ use crate::pace::clock::{Clock, HostClock};
 use crate::pace::pulse::Pulses;
 use crate::random::random_secret;
 use crate::reactor::message::{CoreMessage, WakingSender};
+use crate::replication::tail::SharedTail;
 use crate::settings::LiveSettings;
 
 /// A replica that has heard nothing from its primary for this long misses writes. A primary sends ten PINGs a second.
@@ -40,6 +41,8 @@ pub struct HostParts {
     pub saves: SaveState,
     /// The signs of life of the other threads.
     pub pulses: Arc<Pulses>,
+    /// What this node has kept of its primary's stream.
+    pub tail: SharedTail,
     /// The number of cores that have stopped.
     pub drained: Arc<AtomicUsize>,
 }
@@ -218,6 +221,7 @@ impl ServerHost {
             lag_max,
             missed,
             lacks_ssd_items,
+            kept_from: Some(self.parts.tail.start()),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The end of the primary's stream, as a replica that may not be promoted keeps it. If that replica is ahead in a
-//! failover, the successor gets the missing writes from here, and needs no full sync.
+//! The end of the primary's stream, kept by a replica that may not be promoted or is still receiving SSD items. If that
+//! replica is ahead in a failover, the successor gets the missing writes from here, and needs no full sync.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -21,6 +21,13 @@ impl SharedTail {
         *self.lock() = Tail { bytes: VecDeque::new(), end: offset };
     }
 
+    /// Continues at `offset` after a partial resync, and keeps what precedes it.
+    pub fn resume(&self, offset: u64) {
+        let Tail { bytes, end } = &mut *self.lock();
+        bytes.truncate(end.checked_sub(offset).map_or(0, |later| bytes.len().saturating_sub(later as usize)));
+        *end = offset;
+    }
+
     /// Adds the next bytes of the stream, and keeps the last `bytes_max`.
     pub fn push(&self, next: &[u8], bytes_max: usize) {
         let Tail { bytes, end } = &mut *self.lock();
@@ -37,6 +44,12 @@ impl SharedTail {
         let Tail { bytes, end } = &mut *self.lock();
         let len = end.checked_sub(offset).map_or(0, |later| bytes.len().saturating_sub(later as usize));
         read(&bytes.make_contiguous()[..len]);
+    }
+
+    /// The offset of the first byte that is kept.
+    pub fn start(&self) -> u64 {
+        let Tail { bytes, end } = &*self.lock();
+        end - bytes.len() as u64
     }
 
     /// Its memory, in bytes.

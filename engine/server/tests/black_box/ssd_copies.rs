@@ -6,7 +6,7 @@ use redis::{Commands, Connection};
 use tempfile::TempDir;
 use testkit::{RedisServer, Server, info_field, path_text, query, run, wait_for_field, wait_until, wait_until_loaded};
 
-use crate::cluster::{Member, join};
+use crate::cluster::{Member, join, wait_for_voters};
 
 /// About one and a half times the memory.
 const KEYS: usize = 12_000;
@@ -328,6 +328,40 @@ fn a_planned_failover_keeps_the_items_on_the_ssd() {
         wait_until_loaded(&mut old.server.client());
         assert_nearly_all(&mut new.server.client(), changed);
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_complete_replica_takes_over_with_the_newer_writes_of_an_incomplete_one() {
+    let directories = [directory(), directory(), directory()];
+    let mut members = directories.each_ref().map(|it| Member::start_with(&ssd_flags(it.path())));
+    assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    join(&members);
+    wait_for_voters(&members);
+    let [primary, complete, late] = &mut members;
+    let (mut client, follow) = (primary.server.client(), format!("CLUSTER REPLICATE {}", primary.id()));
+    fill(&mut client);
+    assert_eq!(complete.ask(&follow), "ok");
+    await_sync(&mut client, &mut complete.server.client());
+    assert_eq!([primary.ask("CONFIG SET l2-transfer-rate 1mb"), late.ask(&follow)], ["ok", "ok"]);
+    wait_for_field(&mut late.server.client(), "master_link_status", "up");
+    wait_until("both have a write", || {
+        run(&mut client, "SET k old") == "ok" && run(&mut client, "WAIT 2 100") == "int(2)"
+    });
+
+    // Without its link, it finds no later write in its socket either.
+    complete.server.freeze();
+    assert_eq!(run(&mut client, "CLIENT KILL TYPE replica"), "int(2)");
+    wait_for_field(&mut client, "sync_partial_ok", "1");
+    assert_eq!([run(&mut client, "SET k new"), run(&mut client, "WAIT 1 0")], ["ok", "int(1)"]);
+    primary.server.kill();
+    complete.server.signal("-CONT");
+    complete.wait_for_reply("GET k", |reply| reply.contains("new"));
+    assert_nearly_all(&mut complete.server.client(), |_| Some(0));
+    await_sync(&mut complete.server.client(), &mut late.server.client());
+    let mut readonly = late.server.client();
+    assert_eq!(run(&mut readonly, "READONLY"), "ok");
+    assert_nearly_all(&mut readonly, |_| Some(0));
 }
 
 #[test]

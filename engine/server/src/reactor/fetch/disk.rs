@@ -26,7 +26,7 @@ use crate::pace::read_queue::{LoadShedder, QueueLimit};
 const WRITES_MAX: usize = 4;
 /// The size of pooled read buffers: an item of up to 4 KiB spans at most two blocks.
 const KEPT_BUFFER_BYTES: usize = 2 * BLOCK_BYTES;
-/// The size of the longer reads in flight per core, whose buffers no account holds. It is enough to keep an SSD busy.
+/// The size of the longer reads in flight per core, whose buffers no account holds.
 const UNPOOLED_BYTES_MAX: usize = 2 << 20;
 /// Writes pause while reads take this many times their undisturbed latency, for at most `PAUSE_US_MAX`.
 const SLOW_FACTOR: u64 = 2;

@@ -209,6 +209,7 @@ impl Applier<'_> {
         if outbox.take_last_ssd_item() {
             self.replica_role.set_lacks_ssd_items(false);
             self.replica_role.update_stats(self.revision, |stats| stats.is_receiving_ssd_items = false);
+            self.shard.iter_mut().for_each(|shard| shard.set_receiving_ssd_items(false));
         }
         Ok(())
     }

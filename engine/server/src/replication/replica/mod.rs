@@ -167,6 +167,7 @@ impl ReplicaLink {
             } else {
                 // A primary has, by definition, every item that counts.
                 self.replica_role.set_lacks_ssd_items(false);
+                self.shard.iter().for_each(|shard| shard.cluster.tail.reset(0));
             }
             let (must_halt, is_loading) = (self.replica_role.must_halt(), self.is_loading_files());
             let delay = match target.primary.clone() {
@@ -316,9 +317,10 @@ impl ReplicaLink {
         self.reset_retries();
         let is_receiving_ssd_items = self.expect_ssd_items(is_full_sync, revision);
         self.link_count += 1;
-        self.shard
-            .iter_mut()
-            .for_each(|shard| shard.note_synced(&self.position.id, self.position.offset, is_full_sync));
+        if let Some(shard) = &mut self.shard {
+            shard.note_synced(&self.position.id, self.position.offset, is_full_sync);
+            shard.set_receiving_ssd_items(is_receiving_ssd_items);
+        }
         let (position, now_ms) = (self.position.clone(), self.clock.now().unix_ms);
         self.replica_role.update_stats(revision, |stats| {
             (stats.is_connected, stats.is_syncing, stats.heard_ms) = (true, false, now_ms);

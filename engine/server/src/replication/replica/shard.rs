@@ -23,15 +23,26 @@ pub(super) struct ShardLink {
     synced_epoch: u64,
     /// The epoch for which the data has last been set aside or given up.
     kept_epoch: Option<u64>,
-    /// A revision of the settings, and how much of the stream they ask to keep.
+    /// A revision of the settings, and how much of the stream to keep under them.
     tail_bytes: (Option<u64>, usize),
+    is_receiving_ssd_items: bool,
 }
 
 impl ShardLink {
     pub fn new(cluster: TimedCluster, live: LiveSettings) -> ShardLink {
         let synced_epoch = cluster.clustering.cluster_state().view.epoch();
-        let (history, term, offset_max, kept_epoch, tail_bytes) = Default::default();
-        ShardLink { cluster, live, history, term, offset_max, synced_epoch, kept_epoch, tail_bytes }
+        let (history, term, offset_max, kept_epoch, tail_bytes, is_receiving_ssd_items) = Default::default();
+        ShardLink {
+            cluster,
+            live,
+            history,
+            term,
+            offset_max,
+            synced_epoch,
+            kept_epoch,
+            tail_bytes,
+            is_receiving_ssd_items,
+        }
     }
 
     /// Exchanges node IDs. An empty node may have taken over the primary's address, and would wipe the data.
@@ -53,18 +64,25 @@ impl ShardLink {
     /// Records that the stream `id` starts at `offset`.
     pub fn note_synced(&mut self, id: &str, offset: u64, is_full_sync: bool) {
         self.synced_epoch = self.cluster.clustering.cluster_state().view.epoch();
-        self.cluster.tail.reset(offset);
+        match is_full_sync {
+            true => self.cluster.tail.reset(offset),
+            false => self.cluster.tail.resume(offset),
+        }
         let mut copy = self.cluster.clustering.copy();
         copy.follow(id, if is_full_sync { offset.min(self.offset_max) } else { 0 }, &self.history);
         self.term = if copy.is_writer { 0 } else { copy.position.term };
+    }
+
+    pub fn set_receiving_ssd_items(&mut self, is_receiving: bool) {
+        (self.is_receiving_ssd_items, self.tail_bytes.0) = (is_receiving, None);
     }
 
     pub fn note_received(&mut self, bytes: &[u8]) {
         let revision = Some(self.live.revision());
         if self.tail_bytes.0 != revision {
             let settings = self.live.settings();
-            self.tail_bytes =
-                (revision, if settings.is_failover_disabled() { settings.backlog_bytes() as usize } else { 0 });
+            let may_donate = settings.is_failover_disabled() || self.is_receiving_ssd_items;
+            self.tail_bytes = (revision, if may_donate { settings.backlog_bytes() as usize } else { 0 });
         }
         self.cluster.tail.push(bytes, self.tail_bytes.1);
     }
