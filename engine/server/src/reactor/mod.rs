@@ -565,7 +565,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             core.replication.request_full_sync_if_due(&core.cache, &mut core.loans);
         }
         inbox::read(core, ring);
-        forward::close_dead_links(core, ring);
+        forward::maintain_links(core, ring);
     }
 
     fn progress(&mut self) -> Progress {

@@ -508,6 +508,19 @@ fn large_results_do_not_cost_a_replica_its_link() {
 }
 
 #[test]
+fn a_frozen_node_does_not_stop_publishers_for_good() {
+    let members = [(); 3].map(|()| Member::start_with(&["--maxmemory", "128mb"]));
+    assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
+    cluster::join(&members);
+    cluster::wait_for_voters(&members);
+    members[2].server.freeze();
+    let (mut client, message) = (members[0].server.client(), "m".repeat(200 * VALUE_BYTES));
+    client.set_write_timeout(Some(testkit::WAIT_TIMEOUT)).unwrap();
+    send(&mut client, 400, |_| encode(&["PUBLISH", "news", &message]));
+    wait_until("the buffers are freed", || sample(&mut client, Account::Links)[1] < 1 << 20);
+}
+
+#[test]
 fn uploads_beyond_the_bound_wait_and_are_all_stored() {
     let (server, value) = (start(&[]), "v".repeat(limit_bytes() / 16));
     let mut client = server.client();

@@ -6,6 +6,7 @@
 
 use std::io;
 
+use cache::Account;
 use cluster::NodeId;
 use protocol::{Arg, Request, Version};
 use uring::{Chunk, Errno, Outgoing, Ring, Token};
@@ -31,13 +32,18 @@ pub fn send(core: &mut Core, to: NodeId, recipient: Recipient, request: &Forward
     }
 }
 
-/// Sends a command to all other nodes, and discards their replies.
+/// Sends a command to all other nodes, and discards their replies. A node that is down gets it only while its queue
+/// cannot make publishers wait.
 #[cold]
 pub fn broadcast(core: &mut Core, args: &[Vec<u8>]) {
     let args: Vec<Arg<'_>> = args.iter().map(|arg| Arg::new(arg)).collect();
     let request = ForwardedRequest::resp(Request::new(&args));
+    let accounts = &core.cache.accounts;
+    let has_room = accounts.total(Account::Links) + (request.bytes.len() as u64) < accounts.bounds[Account::Links] / 4;
     for to in core.cache.cluster.other_nodes() {
-        send(core, to, Recipient::None, &request);
+        if has_room || core.cache.cluster.node(to).is_some_and(|node| !node.is_down) {
+            send(core, to, Recipient::None, &request);
+        }
     }
 }
 
@@ -79,8 +85,9 @@ pub fn on_received<R: Ring>(
     }
 }
 
-/// Closes the links whose node has timed out or has left the cluster. Call every 100 ms.
-pub fn close_dead_links<R: Ring>(core: &mut Core, ring: &mut R) {
+/// Frees empty buffers, and closes the links whose node has timed out or has left the cluster. Call every 100 ms.
+pub fn maintain_links<R: Ring>(core: &mut Core, ring: &mut R) {
+    core.peers.shrink();
     for (token, error) in core.peers.dead_links(&core.cache, core.now.mono_us) {
         fail(core, ring, token, error);
     }

@@ -11,6 +11,7 @@
 //! - A node replies in order, so each reply belongs to the oldest pending request on its link.
 //! - When a link fails, every pending request gets an error. Whether it was executed is unknown.
 //! - A request whose slot has just moved is relayed once, over a separate link, so that it cannot wait for itself.
+//! - An empty buffer is freed within 100 ms. Otherwise it could keep its account full, and publishers would wait forever.
 
 use std::collections::VecDeque;
 use std::io;
@@ -34,6 +35,8 @@ const LINKS_MAX: usize = 6144;
 /// Unsent bytes per link above which further requests fail. The largest request is not counted, so that it cannot
 /// fail those of other clients.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
+/// A larger send buffer is freed instead of reused.
+const KEPT_BYTES_MAX: usize = 256 * 1024;
 /// How long a node may take to reply. This is the default of Redis's `cluster-node-timeout`.
 const REPLY_TIMEOUT_US: u64 = 15_000_000;
 /// How long a node that the cluster considers down may take to reply.
@@ -167,7 +170,7 @@ impl PeerLink {
             Sent::Partial => self.active_us = now_us,
             Sent::Done(mut out) if !transport.is_shut_down() => {
                 out.clear();
-                if self.unsent.is_empty() {
+                if self.unsent.is_empty() && out.bytes.capacity() <= KEPT_BYTES_MAX {
                     self.unsent = out.bytes;
                 }
             }
@@ -203,9 +206,7 @@ impl PeerLink {
                 transport.close(ring);
             }
         }
-        self.unsent.clear();
-        self.received.clear();
-        self.framer = Framer::default();
+        (self.unsent, self.received, self.framer) = Default::default();
         std::mem::take(&mut self.pending)
     }
 }
@@ -234,6 +235,12 @@ impl Peers {
             |link: &PeerLink| if let State::Open(transport) = &link.state { transport.held_bytes() } else { 0 };
         let pending = |link: &PeerLink| link.pending.len() * size_of::<PendingRequest>();
         self.links.iter().map(|link| link.unsent.capacity() + link.received.len() + sending(link) + pending(link)).sum()
+    }
+
+    /// Frees the empty buffers.
+    pub(super) fn shrink(&mut self) {
+        let buffers = self.links.iter_mut().flat_map(|link| [&mut link.unsent, &mut link.received]);
+        buffers.filter(|buffer| buffer.is_empty()).for_each(Vec::shrink_to_fit);
     }
 
     /// Proposes a change to the cluster.
