@@ -37,7 +37,7 @@ impl Cache {
         let (script_bytes, function_bytes) = self.scripts.used_bytes();
         for (account, bytes) in [
             (Account::Requests, self.transaction_bytes),
-            (Account::Messages, self.pubsub.ledger.held_bytes()),
+            (Account::Messages, self.pubsub.ledger.count()),
             (Account::Pending, if is_first { self.flights.fetching_bytes() } else { 0 }),
             (Account::Subscriptions, self.pubsub.held_bytes() + self.blocked.held_bytes),
             (Account::Tracking, observers.tracking),

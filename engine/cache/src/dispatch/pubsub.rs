@@ -336,6 +336,22 @@ mod tests {
         assert_eq!(node.cache(publisher).pubsub.ledger.held_bytes(), 0);
     }
 
+    #[test]
+    fn messages_that_cannot_wait_are_shared_once_their_copies_add_up() {
+        let mut rig = Rig::on_cores(1);
+        let node = rig.node();
+        node.text("SUBSCRIBE news");
+        let cache = node.cache(CoreId(0));
+        let copied_bytes = |cache: &mut Cache, count| -> usize {
+            (0..count).for_each(|_| _ = cache.publish(SubscriptionKind::Channel, b"news", &Arg::new(&[b'm'; 3000])));
+            let size = |effect| if let Effect::Push { message, .. } = effect { message.bytes.len() } else { 0 };
+            cache.take_effects().into_iter().map(size).sum()
+        };
+        assert!(copied_bytes(cache, 2000) < 1_200_000);
+        cache.charge(0);
+        assert!(copied_bytes(cache, 1) > 3000);
+    }
+
     /// The publisher, the channel's home and the subscriber are on three different cores.
     #[test]
     fn unsubscribe_waits_for_a_counted_message_that_has_not_reached_its_home() {

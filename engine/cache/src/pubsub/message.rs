@@ -17,7 +17,8 @@ use crate::session::SubscriptionKind;
 
 /// A channel name or payload of at least this size is sent from one buffer that all subscribers share.
 const SHARED_BYTES_MIN: usize = 4096;
-/// A smaller one is shared if its copies would take this much.
+/// A smaller one is shared if its copies would take this much, together with those that the accounts have not seen.
+/// A script or transaction cannot wait for memory between its messages.
 const COPIES_BYTES_MAX: usize = 1 << 20;
 /// Below this size, a reference would save too little.
 const WORTH_SHARING_BYTES: usize = 4 * size_of::<Spliced>();
@@ -67,7 +68,8 @@ impl Published {
         Audience { count, cores, pattern_bytes }: Audience,
         ledger: &mut MessageLedger,
     ) -> Published {
-        let shared_bytes_min = (COPIES_BYTES_MAX / count).clamp(WORTH_SHARING_BYTES, SHARED_BYTES_MIN);
+        let room_bytes = COPIES_BYTES_MAX.saturating_sub(ledger.uncounted_bytes);
+        let shared_bytes_min = (room_bytes / count).clamp(WORTH_SHARING_BYTES, SHARED_BYTES_MIN);
         let mut copy_bytes = FRAME_BYTES;
         for part in [&mut channel.bytes, &mut payload] {
             if part.len() < shared_bytes_min {
@@ -78,6 +80,7 @@ impl Published {
                 *part = Bytes::from_owner(SharedPart { bytes: std::mem::take(part), _charge });
             }
         }
+        ledger.uncounted_bytes += copy_bytes * count;
         let leaves_core = home != origin || cores != CoreSet::only(origin);
         let _copies = leaves_core.then(|| ledger.charge(size_of::<Published>() + copy_bytes * count + pattern_bytes));
         Published { kind, channel, payload, origin, home, cores, shared_bytes_min, _copies }
@@ -126,6 +129,8 @@ impl From<Vec<u8>> for Pushed {
 #[derive(Debug, Default)]
 pub struct MessageLedger {
     charged_bytes: usize,
+    /// The subscribers' copies of the messages since the last `count`.
+    uncounted_bytes: usize,
     released_bytes: Arc<AtomicUsize>,
 }
 
@@ -139,6 +144,12 @@ impl MessageLedger {
     /// The bytes that have not been released.
     pub fn held_bytes(&self) -> usize {
         self.charged_bytes - self.released_bytes.load(Ordering::Acquire)
+    }
+
+    /// Like `held_bytes`, for the accounts, which decide from here on whether publishers wait.
+    pub(crate) fn count(&mut self) -> usize {
+        self.uncounted_bytes = 0;
+        self.held_bytes()
     }
 
     fn charge(&mut self, bytes: usize) -> Charge {
