@@ -230,8 +230,8 @@ fn choose<'c>(candidates: &'c [Candidate], newest: &Candidate, has_time: bool) -
         if is_disabled || !lacks_ssd_items {
             return report.is_fetching == Some(true);
         }
-        // One that has restarted since it was in sync would need a full sync.
-        let can_resume = report.is_fetching.is_some_and(|is_fetching| is_fetching || report.stale_for.is_some());
+        // One that has restarted has no offset, and would need a full sync.
+        let can_resume = report.is_fetching.is_some() && report.offset > 0;
         can_resume && !report.promotion.lacks_ssd_items && kept_from.is_some_and(|from| *rank >= (newest.rank.0, from))
     };
     candidates.iter().filter(|it| !it.report.promotion.is_disabled).max_by_key(|it| {

@@ -313,6 +313,9 @@ fn a_complete_replica_fetches_the_writes_of_one_that_lacks_ssd_items() {
     };
     let with = |second, kept_from| shard(files(0, 0), second, lacking(kept_from));
     let fetching = Report { is_fetching: Some(true), ..synced(45) };
+    // An interrupted fetch leaves no sign of having been in sync.
+    let interrupted = Report { stale_for: None, ..synced(45) };
+    assert_eq!(Scene::new().pass(20, &with(interrupted, Some(40))), None);
     for (second, tenths, successor) in [(synced(50), 2, 2), (fetching, 40, 3)] {
         let mut scene = Scene::new();
         assert_eq!(scene.pass(20, &with(synced(40), Some(40))), None);
