@@ -62,7 +62,7 @@ pub struct Promotion {
     pub missed: Duration,
     /// Only if no replica with all items from its primary's SSD has the same writes, or can fetch them.
     pub lacks_ssd_items: bool,
-    /// The offset from which another replica can fetch its writes without a full sync; `None` if its version cannot tell.
+    /// The offset from which another replica can fetch its writes without a full sync; `None` in older versions.
     pub kept_from: Option<u64>,
 }
 

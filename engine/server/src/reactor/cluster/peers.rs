@@ -11,7 +11,7 @@
 //! - A node replies in order, so each reply belongs to the oldest pending request on its link.
 //! - When a link fails, every pending request gets an error. Whether it was executed is unknown.
 //! - A request whose slot has just moved is relayed once, over a separate link, so that it cannot wait for itself.
-//! - An empty buffer is freed within 100 ms. Otherwise it could keep its account full, and publishers would wait forever.
+//! - An empty buffer is freed within 100 ms. It could otherwise keep its account full, and publishers waiting.
 
 use std::collections::VecDeque;
 use std::io;

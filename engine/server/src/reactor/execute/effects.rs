@@ -47,11 +47,7 @@ fn apply_all(core: &mut Core) {
             Effect::Relay(to, lines) => core.mesh.control(to, MeshMessage::MonitorLines(lines)),
             Effect::RunTask { cores, task: question } => core.mesh.broadcast(cores, question, &mut core.cache),
             Effect::AttachReplica { client, pending_replica } => {
-                let index = core.cache.session(client).connection;
-                if let Some(connection) = core.connections.at(index) {
-                    connection.handover = Some(Box::new(Handover::Replica(pending_replica)));
-                }
-                core.mark_dirty(index);
+                hand_over(core, client, Handover::Replica(pending_replica));
             }
             Effect::Forward { client, node: to, words, is_memcache, is_silent, reply } => {
                 let session = core.cache.session(client);
@@ -96,6 +92,14 @@ fn apply_all(core: &mut Core) {
     if !core.cache.shards.is_borrowing() {
         core.review_if_changed();
     }
+}
+
+fn hand_over(core: &mut Core, client: ClientIndex, handover: Handover) {
+    let index = core.cache.session(client).connection;
+    if let Some(connection) = core.connections.at(index) {
+        connection.handover = Some(Box::new(handover));
+    }
+    core.mark_dirty(index);
 }
 
 fn close(core: &mut Core, client: ClientIndex) {
