@@ -94,6 +94,13 @@ pub fn exchange(stream: &mut (impl Read + Write), request: &[u8], expected: &[u8
         received += count;
         matched += reply[matched..received].iter().zip(&expected[matched..]).take_while(|(a, b)| a == b).count();
     }
+    if matched < received && received == reply.len() && !reply.ends_with(b"\n") {
+        // An error is usually longer than the expected reply.
+        let mut rest = [0; 300];
+        let count = stream.read(&mut rest).unwrap_or(0);
+        reply.extend_from_slice(&rest[..count]);
+        received += count;
+    }
     let shown = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(300)]).into_owned();
     let (wrong, wanted) = (shown(&reply[matched..received]), shown(&expected[matched..]));
     assert!(matched == expected.len(), "got {wrong:?}, expected {wanted:?}, after {matched} matching bytes");

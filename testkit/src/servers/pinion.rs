@@ -29,7 +29,7 @@ const SIGNALS: [(&str, Signal); 11] = [
     ("-XFSZ", Signal::XFSZ),
 ];
 
-/// A running server, killed on drop.
+/// A running server, killed on drop. If its test is failing, it then prints the unread part of its log.
 pub struct Server {
     process: Process,
     directory: tempfile::TempDir,
@@ -207,6 +207,18 @@ impl Server {
     /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self) {
         self.process.stop(Signal::KILL).unwrap();
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        if std::thread::panicking()
+            && let Some(mut stderr) = self.process.pipes().2.take()
+        {
+            let mut log = Vec::new();
+            let _ = self.process.stop(Signal::KILL).and_then(|_| stderr.read_to_end(&mut log));
+            eprintln!("--- log of the server on port {}\n{}", self.port, String::from_utf8_lossy(&log));
+        }
     }
 }
 
