@@ -94,7 +94,7 @@ fn wait_for_script(
     request: Request<'_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    // Other cores may have run their parts already, or answered the rejected `set`.
+    // Other cores may have run their parts already, or chosen the error for a rejected `set`.
     let is_part = prepared.is_part || request.name() == protocol::memcache::DISCARD;
     if caller.is_primary || is_part || cache.must_wait_for_script(caller) {
         // Earlier requests may have been queued on this key before the script started.

@@ -261,6 +261,19 @@ fn a_rejected_set_is_admitted_like_any_other() {
     check("object too large for cache", "int(0)");
 }
 
+#[test]
+fn a_rejected_set_is_answered_only_after_the_old_item_is_gone() {
+    let server = Server::start(&["--memcached-item-size-max", "1kb"]);
+    let (mut stream, mut client) = (server.connect_memcached(), server.client());
+    for key in ["a", "b", "c", "d"] {
+        assert_eq!(run(&mut client, &format!("SET {key} old")), "ok");
+        assert_eq!(run(&mut client, "CLIENT PAUSE 200 WRITE"), "ok");
+        let request = format!("set {key} 0 0 2000\r\n{}\r\n", "x".repeat(2000));
+        exchange(&mut stream, request.as_bytes(), b"SERVER_ERROR object too large for cache\r\n");
+        assert_eq!(run(&mut client, &format!("EXISTS {key}")), "int(0)");
+    }
+}
+
 /// Unless the server closes the connection, each attempt costs the client a timeout.
 #[test]
 fn a_client_with_another_protocol_is_closed_at_its_first_byte() {

@@ -157,3 +157,9 @@ fn a_request_does_not_overtake_those_that_wait_for_the_script_lock() {
 fn a_reset_right_after_the_accept_is_noticed() {
     check_in(World::Cores, 1_335_682_475, 3_000);
 }
+
+/// During CLIENT PAUSE WRITE, an oversized memcached `set` got its error while the old value could still be read.
+#[test]
+fn a_rejected_set_is_answered_after_its_delete() {
+    check_in(World::Cores, 230_341_725, 3_000);
+}

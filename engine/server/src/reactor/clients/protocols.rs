@@ -8,7 +8,7 @@ use cache::{Cache, ClientIndex, Incident, Prepared};
 use protocol::memcache::binary;
 use protocol::memcache::{self, Fault, Unreadable};
 use protocol::resp::{self, Fed, Parsed, ProtocolError};
-use protocol::{Arg, Foreign, Reply, Request};
+use protocol::{Arg, Foreign, Reply, Request, Version};
 
 use crate::connection::assembler::Assembler;
 use crate::reactor::core::Core;
@@ -214,19 +214,7 @@ impl ClientProtocol for Memcache {
         let Assembler::Memcache(assembler) = assembler else { return };
         let mut args = std::mem::take(&mut core.assembled_args);
         assembler.with_request(&mut args, |request| match assembler.fault() {
-            Some(fault) => {
-                if fault == Fault::NoRoom {
-                    core.cache.note_incident(Incident::RequestTooLong, client);
-                }
-                let has_unanswered = core.connections.at(index).is_some_and(|it| it.replies.is_waiting());
-                let mut must_delete = false;
-                write_reply(core, index, client, |cache, reply| {
-                    must_delete = cache.refuse_memcache(client, fault, request, has_unanswered, reply);
-                });
-                if must_delete {
-                    delete_at_owner(core, index, request);
-                }
-            }
+            Some(fault) => refuse_memcache(core, index, client, fault, request),
             None => {
                 let prepared = Memcache::prepare(&core.cache, client, request);
                 execute_alone(core, index, &prepared, request);
@@ -263,10 +251,23 @@ fn incident_of(foreign: Foreign) -> Incident {
     }
 }
 
-/// Deletes the old item after a rejected memcached `set`, when that cannot be done on the spot: another core or node
-/// owns the key, or earlier requests are waiting for it. The delete takes the place of the `set` in the request order.
+/// Rejects a memcached request that could not be read completely.
+///
+/// A rejected `set` deletes the old item. If the cache cannot do that on the spot, a delete takes its place
+/// in the request order. The error follows it, so that nobody reads the old item once the client has its reply.
 #[cold]
-fn delete_at_owner(core: &mut Core, index: u32, set: Request<'_>) {
-    let args = [Arg::new(memcache::DISCARD), set.args()[1], Arg::new(b"noreply")];
-    execute_alone(core, index, &core.cache.prepare_memcache(Request::new(&args)), Request::new(&args));
+fn refuse_memcache(core: &mut Core, index: u32, client: ClientIndex, fault: Fault, request: Request<'_>) {
+    if fault == Fault::NoRoom {
+        core.cache.note_incident(Incident::RequestTooLong, client);
+    }
+    let has_unanswered = core.connections.at(index).is_some_and(|it| it.replies.is_waiting());
+    let (mut error, mut splices) = (Vec::new(), Vec::new());
+    let mut reply = Reply::new(&mut error, &mut splices, Version::Resp2);
+    if core.cache.refuse_memcache(client, fault, request, has_unanswered, &mut reply) {
+        let args = [Arg::new(memcache::DISCARD), request.args()[1], Arg::new(b"noreply")];
+        execute_alone(core, index, &core.cache.prepare_memcache(Request::new(&args)), Request::new(&args));
+    }
+    let Some(connection) = core.connections.at(index) else { return };
+    connection.replies.tail().extend(&error, splices.into_iter());
+    core.mark_dirty(index);
 }
