@@ -61,6 +61,11 @@ impl Timing {
         self.lease * 4 / 10
     }
 
+    /// How long a new node may take from its admission to its first report.
+    fn join_within(self) -> Duration {
+        self.lease * 10
+    }
+
     /// How long a failover waits for a silent primary to return if all its replicas are far behind.
     fn grace(self) -> Duration {
         self.lease * 5
@@ -163,11 +168,12 @@ impl Supervisor {
         self.timing = if is_capped { recorded } else { self.own_timing };
     }
 
-    /// Registers a new node, so that it is not considered silent before it has had time to report.
-    pub fn welcome(&mut self, id: NodeId, now: Duration) {
+    /// Registers an admitted node, so that it is not considered silent before it has had time to report. It can report
+    /// only after several syncs of both logs. A new node gets time for slow disks, since no failover waits for it.
+    pub fn welcome(&mut self, id: NodeId, is_new: bool, now: Duration) {
         let report = Report { is_loading: true, ..Report::default() };
-        let new_node = NodeState { report, reported_at: now, ..NodeState::default() };
-        self.known.entry(id).or_insert(new_node);
+        let reported_at = if is_new { now + self.timing.join_within() } else { now };
+        self.known.entry(id).or_insert(NodeState { report, reported_at, ..NodeState::default() });
     }
 
     /// Handles a report. A node's reports must be passed in the order sent. `acked_ago` is the age of the latest

@@ -166,14 +166,16 @@ fn a_failover_waits_for_a_loading_replica_that_may_have_confirmed_more() {
 }
 
 #[test]
-fn a_new_node_is_given_time_to_report() {
-    let mut scene = Scene::new();
-    let alive = [1, 2, 3].map(|number| (number, Report { stale_for: Some(Duration::ZERO), ..Report::default() }));
-    scene.now += TENTH * 20;
-    scene.on_report(1, alive[0].1);
-    scene.rules.welcome(id(4), scene.now);
-    assert_eq!(scene.pass(6, &alive), None);
-    assert_eq!(scene.pass(6, &alive), Some(Change::Health { node: id(4), is_down: true }));
+fn an_admitted_node_is_given_time_to_report() {
+    for (is_new, tenths) in [(false, 6), (true, 106)] {
+        let mut scene = Scene::new();
+        let alive = [1, 2, 3].map(|number| (number, Report { stale_for: Some(Duration::ZERO), ..Report::default() }));
+        scene.now += TENTH * 20;
+        scene.on_report(1, alive[0].1);
+        scene.rules.welcome(id(4), is_new, scene.now);
+        assert_eq!(scene.pass(tenths, &alive), None);
+        assert_eq!(scene.pass(6, &alive), Some(Change::Health { node: id(4), is_down: true }));
+    }
 }
 
 #[test]

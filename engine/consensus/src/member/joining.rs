@@ -70,7 +70,7 @@ impl Member {
             return Ok(Err(refusal));
         }
         if let Some((_, rules)) = lock(&self.0.supervisor).as_mut() {
-            rules.welcome(member.node, self.0.began.elapsed());
+            rules.welcome(member.node, view.node(member.node).is_none(), self.0.began.elapsed());
         }
         // A node that has lost its Raft log rejoins under a new member ID, so its old IDs must stop being voters.
         let old: BTreeSet<u64> = membership
