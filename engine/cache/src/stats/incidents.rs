@@ -71,11 +71,13 @@ pub enum Incident {
     OutdatedKeys,
     /// A replica without origins has received an origin's value.
     OriginMissing,
+    /// A message for a node that is down was dropped. The example is that node's address.
+    BroadcastDropped,
 }
 
 impl Incident {
     /// Every kind, in the order of `Incidents::take`.
-    pub const ALL: [Incident; 31] = [
+    pub const ALL: [Incident; 32] = [
         Incident::WrongPassword,
         Incident::MemoryFull,
         Incident::RequestTooLong,
@@ -107,6 +109,7 @@ impl Incident {
         Incident::ImportFlushed,
         Incident::OutdatedKeys,
         Incident::OriginMissing,
+        Incident::BroadcastDropped,
     ];
 }
 

@@ -186,6 +186,9 @@ fn log_incident(incident: Incident, IncidentSummary { count, example }: &Inciden
         | Incident::ImportFlushed
         | Incident::OutdatedKeys
         | Incident::OriginMissing => warn!("{example}{more}"),
+        Incident::BroadcastDropped => {
+            warn!("dropped a message for node {example}, which is down, so that publishers need not wait{more}");
+        }
         Incident::ScriptLog => tracing::info!("script log: {example}{more}"),
         Incident::PartlyApplied => warn!("a script or transaction is partly applied: -{example}{more}"),
         Incident::UndeclaredKey => warn!(

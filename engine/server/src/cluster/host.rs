@@ -200,15 +200,16 @@ impl ServerHost {
         }
         let is_news = std::mem::replace(&mut clustering.stats().awaited, grant.awaited) != grant.awaited;
         let state = clustering.cluster_state();
-        if let Some(node) = grant.awaited.filter(|id| is_news && *id != state.own).and_then(|id| state.view.node(id)) {
-            tracing::warn!(
-                "this shard is not served until it has the data of the replica {}:{}, which may be newer; if that node \
-                 is lost, run CLUSTER FORGET {}",
-                node.host(),
-                node.port,
-                node.id
-            );
+        let awaited = grant.awaited.filter(|id| is_news && *id != state.own).and_then(|id| state.view.node(id));
+        let Some(node) = awaited else { return };
+        let (host, port, id) = (node.host(), node.port, node.id);
+        if grant.donor.is_some() {
+            return tracing::info!("fetching the newest writes of this shard from the replica {host}:{port}");
         }
+        tracing::warn!(
+            "this shard is not served until it has the data of the replica {host}:{port}, which may be newer; if that \
+             node is lost, run CLUSTER FORGET {id}"
+        );
     }
 
     fn promotion(&self, missed: Duration, lacks_ssd_items: bool) -> Promotion {

@@ -11,6 +11,13 @@ struct Tail {
     end: u64,
 }
 
+impl Tail {
+    /// How many of the bytes precede `offset`. None count if the stream has not reached it.
+    fn len_until(&self, offset: u64) -> usize {
+        self.end.checked_sub(offset).map_or(0, |later| self.bytes.len().saturating_sub(later as usize))
+    }
+}
+
 /// Written by the replica thread, and read by the propagation thread once replication has halted.
 #[derive(Clone, Debug, Default)]
 pub struct SharedTail(Arc<Mutex<Tail>>);
@@ -23,9 +30,10 @@ impl SharedTail {
 
     /// Continues at `offset` after a partial resync, and keeps what precedes it.
     pub fn resume(&self, offset: u64) {
-        let Tail { bytes, end } = &mut *self.lock();
-        bytes.truncate(end.checked_sub(offset).map_or(0, |later| bytes.len().saturating_sub(later as usize)));
-        *end = offset;
+        let mut tail = self.lock();
+        let len = tail.len_until(offset);
+        tail.bytes.truncate(len);
+        tail.end = offset;
     }
 
     /// Adds the next bytes of the stream, and keeps the last `bytes_max`.
@@ -41,9 +49,9 @@ impl SharedTail {
 
     /// Calls `read` with the kept bytes that end at `offset`.
     pub fn read_until(&self, offset: u64, read: impl FnOnce(&[u8])) {
-        let Tail { bytes, end } = &mut *self.lock();
-        let len = end.checked_sub(offset).map_or(0, |later| bytes.len().saturating_sub(later as usize));
-        read(&bytes.make_contiguous()[..len]);
+        let mut tail = self.lock();
+        let len = tail.len_until(offset);
+        read(&tail.bytes.make_contiguous()[..len]);
     }
 
     /// The offset of the first byte that is kept.

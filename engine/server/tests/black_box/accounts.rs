@@ -15,6 +15,7 @@ use rustix::fs::{CWD, Mode, mkfifoat};
 use testkit::{RawConnection, Server, exchange, path_text, query, run, wait_for_field, wait_until};
 
 use crate::cluster::{self, Member};
+use crate::cluster_changes::StopOnDrop;
 
 /// Defines one test per account. An account that is missing here does not compile.
 macro_rules! drivers {
@@ -509,7 +510,7 @@ fn large_results_do_not_cost_a_replica_its_link() {
 
 #[test]
 fn a_frozen_node_does_not_stop_publishers_for_good() {
-    let members = [(); 3].map(|()| Member::start_with(&["--maxmemory", "128mb"]));
+    let mut members = [(); 3].map(|()| Member::start_with(&["--maxmemory", "128mb"]));
     assert_eq!(members[0].ask("CLUSTER ADDSLOTSRANGE 0 16383"), "ok");
     cluster::join(&members);
     cluster::wait_for_voters(&members);
@@ -517,6 +518,18 @@ fn a_frozen_node_does_not_stop_publishers_for_good() {
     let (mut client, message) = (members[0].server.client(), "m".repeat(200 * VALUE_BYTES));
     client.set_write_timeout(Some(testkit::WAIT_TIMEOUT)).unwrap();
     send(&mut client, 400, |_| encode(&["PUBLISH", "news", &message]));
+    // Messages queue up for the frozen node only during an attempt to reconnect.
+    let has_ended = &AtomicBool::new(false);
+    let dropped = format!("dropped a message for node 127.0.0.1:{}", members[2].server.port);
+    thread::scope(|scope| {
+        let _end = StopOnDrop(has_ended);
+        scope.spawn(|| {
+            while !has_ended.load(Ordering::Relaxed) {
+                send(&mut client, 10, |_| encode(&["PUBLISH", "news", &message]));
+            }
+        });
+        members[0].server.log_line(&dropped);
+    });
     wait_until("the buffers are freed", || sample(&mut client, Account::Links)[1] < 1 << 20);
 }
 

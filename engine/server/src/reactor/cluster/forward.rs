@@ -6,7 +6,7 @@
 
 use std::io;
 
-use cache::Account;
+use cache::{Account, Incident};
 use cluster::NodeId;
 use protocol::{Arg, Request, Version};
 use uring::{Chunk, Errno, Outgoing, Ring, Token};
@@ -41,8 +41,12 @@ pub fn broadcast(core: &mut Core, args: &[Vec<u8>]) {
     let accounts = &core.cache.accounts;
     let has_room = accounts.total(Account::Links) + (request.bytes.len() as u64) < accounts.bounds[Account::Links] / 4;
     for to in core.cache.cluster.other_nodes() {
-        if has_room || core.cache.cluster.node(to).is_some_and(|node| !node.is_down) {
-            send(core, to, Recipient::None, &request);
+        match core.cache.cluster.node(to).filter(|node| node.is_down && !has_room) {
+            Some(node) => {
+                let address = format!("{}:{}", node.host(), node.port);
+                core.cache.incidents().note(Incident::BroadcastDropped, || address);
+            }
+            None => send(core, to, Recipient::None, &request),
         }
     }
 }
