@@ -68,6 +68,18 @@ fn a_command_that_is_retried_while_it_commits_is_committed_once() {
 }
 
 #[test]
+fn a_target_with_a_slow_disk_does_not_redirect_clients_back_to_the_source() {
+    simulated(|| {
+        let [source, target] = primaries([0..=8191, 8192..=16383]);
+        assert_eq!(source.ask("SET k2 v"), "ok");
+        target.server.process.host().with(|host| host.sync_time = Duration::from_millis(600));
+        assert_eq!(source.ask(&format!("PINION MOVE-SLOTS {} {SLOT} {SLOT}", target.id())), "ok");
+        source.wait_for_reply("EXISTS k2", |reply| reply.contains(&format!("127.0.0.1:{}", target.server.port)));
+        assert_eq!(target.ask("EXISTS k2"), "int(1)");
+    });
+}
+
+#[test]
 fn voters_that_are_forgotten_and_stopped_at_once_leave_a_majority() {
     simulated(|| {
         for (stays, sync_ms) in [(0, 100), (1, 100), (2, 100), (0, 0), (1, 0)] {

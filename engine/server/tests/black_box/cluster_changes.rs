@@ -21,8 +21,7 @@ pub fn pair(start: impl Fn() -> Member) -> [Member; 2] {
 }
 
 fn on_four_cores() -> Member {
-    // Each change waits for the disk, which other tests can stall for longer than the default lease wait.
-    Member::start_with(&["--threads", "4", "--cluster-lease-wait", "10000"])
+    Member::start_with(&["--threads", "4"])
 }
 
 pub fn move_slot(from: &Member, to: &Member) {

@@ -20,11 +20,14 @@ use consensus::Applied;
 use super::copier::{SlotCopier, unsigned};
 use crate::cluster::dial::slots_command;
 
-/// How often a node is asked whether it has applied a new view.
-const VIEW_POLL_EVERY: Duration = Duration::from_micros(200);
-/// The longest that clients stay paused while the target applies the new view. Until it has, the target would redirect
-/// them back here.
-const TARGET_VIEW_TIMEOUT: Duration = Duration::from_millis(100);
+/// How often a node is asked whether it has applied a new view. The interval grows with the wait.
+const VIEW_POLL_MIN: Duration = Duration::from_micros(200);
+const VIEW_POLL_MAX: Duration = Duration::from_millis(10);
+/// The longest that clients stay paused while the target stores and applies the new view. Until it has, the target
+/// would redirect them back here, so resuming them only turns the wait into errors.
+const TARGET_VIEW_TIMEOUT: Duration = Duration::from_secs(3);
+/// Clients resume earlier if the target does not answer for this long, since a replica may be about to replace it.
+const TARGET_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that the target may need to import a value that is sent in one piece.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
@@ -140,18 +143,20 @@ impl<E: SourceNode> Handover<'_, E> {
         };
         // `PINION RELEASED` tells the target that this node no longer serves the slots. If that does not arrive in
         // time, the target waits for the Raft leader's confirmation instead.
-        let until = source.now() + TARGET_VIEW_TIMEOUT;
-        let _ = source.set_timeout(target.stream(), TARGET_VIEW_TIMEOUT);
-        while lags(target) && source.now() < until {
-            source.sleep(VIEW_POLL_EVERY);
+        let began = source.now();
+        let pause = || source.sleep(((source.now() - began) / 10).clamp(VIEW_POLL_MIN, VIEW_POLL_MAX));
+        let _ = source.set_timeout(target.stream(), TARGET_REPLY_TIMEOUT);
+        while lags(target) && source.now() < began + TARGET_VIEW_TIMEOUT {
+            pause();
         }
-        while source.clustering().cluster_state().view.epoch() < epoch && !source.has_ended() {
+        let lacks_view = || source.clustering().cluster_state().view.epoch() < epoch;
+        while lacks_view() && !source.has_ended() {
             if source.has_consensus_stopped() {
                 return Err(self.stop_serving());
             }
             // The request that `lags` sends also wakes the local cores, so that they apply the view.
-            if lags(local) || source.now() >= until {
-                source.sleep(if source.now() < until { VIEW_POLL_EVERY } else { TARGET_VIEW_TIMEOUT / 10 });
+            if lags(local) || lacks_view() {
+                pause();
             }
         }
         outcome.map(drop).map_err(Error::Unexpected)
