@@ -70,12 +70,17 @@ fn a_command_that_is_retried_while_it_commits_is_committed_once() {
 #[test]
 fn a_target_with_a_slow_disk_does_not_redirect_clients_back_to_the_source() {
     simulated(|| {
-        let [source, target] = primaries([0..=8191, 8192..=16383]);
-        assert_eq!(source.ask("SET k2 v"), "ok");
-        target.server.process.host().with(|host| host.sync_time = Duration::from_millis(600));
-        assert_eq!(source.ask(&format!("PINION MOVE-SLOTS {} {SLOT} {SLOT}", target.id())), "ok");
-        source.wait_for_reply("EXISTS k2", |reply| reply.contains(&format!("127.0.0.1:{}", target.server.port)));
-        assert_eq!(target.ask("EXISTS k2"), "int(1)");
+        for sync_ms in [600, 4000] {
+            let [source, target] = primaries([0..=8191, 8192..=16383]);
+            assert_eq!(source.ask("SET k2 v"), "ok");
+            target.server.process.host().with(|host| host.sync_time = Duration::from_millis(sync_ms));
+            assert_eq!(source.ask(&format!("PINION MOVE-SLOTS {} {SLOT} {SLOT}", target.id())), "ok");
+            source.wait_for_reply("EXISTS k2", |reply| reply.contains(&format!("127.0.0.1:{}", target.server.port)));
+            // After the longer sync, the target's lease has lapsed until its next report.
+            let reply = target.ask("EXISTS k2");
+            assert!(reply == "int(1)" || sync_ms > 3000 && reply.starts_with("ClusterDown"), "{reply}");
+            target.wait_for_reply("EXISTS k2", |reply| reply == "int(1)");
+        }
     });
 }
 

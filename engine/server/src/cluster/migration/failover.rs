@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cache::ClusterState;
 use client::Error;
-use cluster::{Cause, Change, Loss, Node, SLOT_COUNT, Status};
+use cluster::{Cause, Change, Loss, Node, SLOT_COUNT, Status, View};
 use consensus::Order;
 use environment::FOREVER;
 
@@ -94,7 +94,8 @@ impl Migrator {
             let at_ms = self.live.environment().unix_ms();
             let loss = Loss { cause: Cause::Planned, at_ms, whole_until_ms: at_ms };
             let change = Change::Failover { primary: state.own, replica: successor.id, is_down: false, loss };
-            Handover { source: self, local: None }.switch_owner(&change, &mut local, &mut remote)
+            let is_in_effect = |view: &View| view.node(successor.id).is_some_and(|node| node.primary.is_none());
+            Handover { source: self, local: None }.switch_owner(&change, is_in_effect, &mut local, &mut remote)
         });
         Handover { source: self, local: None }.resume_clients(local, Some(paused_at));
         result.map(|()| successor.clone())

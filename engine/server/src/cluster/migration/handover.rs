@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cache::Clustering;
 use client::{Connection, Error};
-use cluster::{Change, Node};
+use cluster::{Change, Node, View};
 use consensus::Applied;
 
 use super::copier::{SlotCopier, unsigned};
@@ -25,7 +25,7 @@ const VIEW_POLL_MIN: Duration = Duration::from_micros(200);
 const VIEW_POLL_MAX: Duration = Duration::from_millis(10);
 /// The longest that clients stay paused while the target stores and applies the new view. Until it has, the target
 /// would redirect them back here, so resuming them only turns the wait into errors.
-const TARGET_VIEW_TIMEOUT: Duration = Duration::from_secs(3);
+const TARGET_VIEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// Clients resume earlier if the target does not answer for this long, since a replica may be about to replace it.
 const TARGET_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time that the target may need to import a value that is sent in one piece.
@@ -114,17 +114,21 @@ impl<E: SourceNode> Handover<'_, E> {
             return Err(error);
         }
         let SlotCopier { mut local, mut target, slots, key_count, .. } = copier;
-        let slot_count = slots.len();
+        let (slot_count, first) = (slots.len(), slots.first().copied());
         let change = Change::MoveSlots { from: state.own, to: batch.target.id, slots, session: batch.session };
-        let switched = self.switch_owner(&change, &mut local, &mut target);
+        let is_in_effect =
+            |view: &View| first.and_then(|slot| view.owner(slot)).is_some_and(|it| it.id == batch.target.id);
+        let switched = self.switch_owner(&change, is_in_effect, &mut local, &mut target);
         self.resume_clients(local, paused_at);
         switched.map(|()| (slot_count, key_count))
     }
 
     /// Commits a change while clients are paused, and waits until both nodes have applied the resulting view.
+    /// `is_in_effect` tells whether the target owns the slots in a view. If not, clients need not wait for the target.
     pub(super) fn switch_owner(
         &self,
         change: &Change,
+        is_in_effect: impl Fn(&View) -> bool,
         local: &mut Connection<E::Stream>,
         target: &mut Connection<E::Stream>,
     ) -> Result<(), Error> {
@@ -146,10 +150,14 @@ impl<E: SourceNode> Handover<'_, E> {
         let began = source.now();
         let pause = || source.sleep(((source.now() - began) / 10).clamp(VIEW_POLL_MIN, VIEW_POLL_MAX));
         let _ = source.set_timeout(target.stream(), TARGET_REPLY_TIMEOUT);
-        while lags(target) && source.now() < began + TARGET_VIEW_TIMEOUT {
+        let lacks_view = || source.clustering().cluster_state().view.epoch() < epoch;
+        while lags(target) && (lacks_view() || is_in_effect(&source.clustering().cluster_state().view)) {
+            if source.now() >= began + TARGET_VIEW_TIMEOUT {
+                tracing::warn!("clients may be redirected in a loop until the slots' new owner has stored the change");
+                break;
+            }
             pause();
         }
-        let lacks_view = || source.clustering().cluster_state().view.epoch() < epoch;
         while lacks_view() && !source.has_ended() {
             if source.has_consensus_stopped() {
                 return Err(self.stop_serving());
