@@ -105,8 +105,8 @@ impl Flags {
             Lookup::Command(_) if round::is_round(cache, cx) => flag::WRITE,
             Lookup::Command(command) => command.spec().flags,
             Lookup::Memcache(verb) if verb.writes() => flag::WRITE,
-            // Clients read the replies of a pipeline up to that of its `mn`.
-            Lookup::Memcache(Verb::Noop) => flag::LOADING | flag::STALE | flag::ALLOW_BUSY,
+            // Clients read the replies of a pipeline up to that of its `mn`, or up to the end of the stream.
+            Lookup::Memcache(Verb::Noop | Verb::Quit) => flag::LOADING | flag::STALE | flag::ALLOW_BUSY,
             Lookup::Memcache(_) => 0,
             Lookup::Invalid(_) => return None,
         };

@@ -251,6 +251,9 @@ fn a_rejected_set_is_admitted_like_any_other() {
     let mut looping = server.connect();
     exchange(&mut looping, b"EVAL 'while true do end' 4 a b c d\r\n", b"");
     (0..8).for_each(|_| wait_for_reply(&mut server.client(), "GET a", |reply| reply.contains("busy")));
+    let mut quitting = server.connect_memcached();
+    exchange(&mut quitting, b"quit\r\n", b"");
+    assert_eq!(quitting.read(&mut [0; 64]).unwrap(), 0, "quit was refused");
     check("busy running a script", "int(4)");
     assert_eq!(run(&mut client, "CONFIG SET min-replicas-to-write 1"), "ok");
     check("writes are refused for now", "int(4)");
