@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use cluster::{Change, Healths, NodeId, Parameters, Supervisor, View, choose_voters, leaving_as_down};
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ChangeMembershipError, ClientWriteError};
 use openraft::metrics::WaitError;
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::sleep;
@@ -14,7 +15,7 @@ use tonic::Status;
 
 use super::{Current, Member, lock, random};
 use crate::error::Error;
-use crate::raft::Membership;
+use crate::raft::{self, Membership};
 use crate::{report_codec, wire};
 
 /// A smaller difference between the two clocks is taken for a delay between reading them.
@@ -166,8 +167,6 @@ impl Member {
                 }
                 None => {
                     if let Err(why) = self.appoint_voters(&current, &view).await.map_err(|error| error.to_string()) {
-                        // What follows is a dump of log IDs.
-                        let why = why.split(" at log ").next().unwrap_or_default();
                         tracing::warn!("cannot change the voters: {why}");
                         sleep(self.timing().lease).await;
                     }
@@ -190,7 +189,7 @@ impl Member {
         };
         let wait = current.raft.wait(Some(STOP_WAIT_MAX));
         // A follower is not needed once it has the last entry of the change, and may never learn of its commit.
-        let is_replaced = |now: &openraft::RaftMetrics<crate::raft::Types>| {
+        let is_replaced = |now: &openraft::RaftMetrics<raft::Types>| {
             let config = if now.state.is_leader() { &now.committed_membership_config } else { &now.membership_config };
             !has_forgotten_voter(config.membership())
         };
@@ -229,15 +228,31 @@ impl Member {
         let wanted = wanted_voters(&membership, view, &lock(&self.0.healths));
         if let Some(ids) = wanted {
             tracing::info!("the cluster now has {} voters", ids.len());
-            let change = ChangeMembers::ReplaceAllVoters(ids);
-            current.raft.change_membership(change, true).await.map_err(Error::library)?;
+            self.change_members(current, ChangeMembers::ReplaceAllVoters(ids)).await?;
         } else if !gone.is_empty() {
-            let change = ChangeMembers::RemoveNodes(gone);
-            current.raft.change_membership(change, true).await.map_err(Error::library)?;
+            self.change_members(current, ChangeMembers::RemoveNodes(gone)).await?;
         } else if membership.get_node(&current.id).is_some_and(|own| view.node(own.node).is_none()) {
             // A forgotten leader would keep leading without a vote, and keep the log.
             self.resign().await?;
         }
+        Ok(())
+    }
+
+    /// Proposes a change of members. A new leader or an unfinished earlier change only postpones it to a later round.
+    async fn change_members(&self, current: &Current, change: ChangeMembers<u64, raft::Member>) -> Result<(), Error> {
+        let Err(error) = current.raft.change_membership(change, true).await else { return Ok(()) };
+        let is_postponed = matches!(
+            error.api_error(),
+            Some(
+                ClientWriteError::ForwardToLeader(_)
+                    | ClientWriteError::LogEntryDiscarded(_)
+                    | ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))
+            )
+        );
+        if !is_postponed {
+            return Err(Error::library(error));
+        }
+        sleep(self.timing().lease).await;
         Ok(())
     }
 }
