@@ -30,7 +30,7 @@ use super::{eviction, read};
 
 /// Peak resident memory may exceed `maxmemory` by this much.
 const MEMORY_TOLERANCE_PERCENT: usize = 25;
-/// A restore may hold this much more.
+/// The extra memory that a node may use once the run has taken a backup.
 const BACKUP_BUFFER_BYTES: usize = 24 * MIB;
 /// One seed in this many has a bucket.
 const BUCKET_EVERY: u64 = 4;
