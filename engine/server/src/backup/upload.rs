@@ -40,7 +40,7 @@ pub async fn take(context: &Context, store: &Store, progress: &Progress<'_>) -> 
         return Err("this server has lost its lease, its slots or its role as a primary".to_owned());
     }
     if snapshot.scope != BackupScope::Memory && owned_slots(context.view().as_ref()) != slots {
-        return Err("this server's slots changed while its SSD tier was read".to_owned());
+        return Err("a failover or migration happened while the SSD tier was read; repeat the backup".to_owned());
     }
     let mut manifest = Manifest::new(&context.identity(snapshot.view.as_ref()), snapshot.began_ms, slots);
     manifest.backup.omitted_keys = snapshot.omitted_keys;
