@@ -19,6 +19,7 @@ import psycopg
 import redis
 from common import HOST, START_SECONDS_MAX, Failure, check, free_port, wait_until
 from deployment import BOUND_MS, ORIGIN_BOUND_MS, RECOVERY_SECONDS_MAX, Deployment, Server
+from disruptions import retry
 from order import check_order
 from pinion_client import NearCache
 from redis.crc import key_slot
@@ -184,7 +185,8 @@ class Workload:
         """Ends the load. A backup, restored onto one new server, must have every key that cannot be evicted."""
         self.end()
         check(not self.violations, "\n".join(self.violations[:10]))
-        self.deployment.nodes[0].ctl("backup")
+        # An automatic handover can still follow the end of the load.
+        retry(lambda: self.deployment.nodes[0].ctl("backup"))
         server = Server(self.deployment, "restored", free_port(), {"maxmemory": "1gb"}, "")
         server.start()
         wait_until("server", START_SECONDS_MAX, server.check_ready)
