@@ -594,6 +594,8 @@ impl<J> Replies<J> {
 
     #[cold]
     fn take_with_splices(&mut self) -> Outgoing {
+        // A long reply can end without a last chunk. No completion would then lead to the replies behind it.
+        self.pieces.take_if(|pieces| pieces.is_empty());
         if self.pieces.is_none() {
             if self.out.splices.len() <= SPLICES_PER_SEND && !self.has_deferred_output() {
                 (self.splices_counted, self.splice_bytes, self.unshared_bytes) = (0, 0, 0);
@@ -605,6 +607,7 @@ impl<J> Replies<J> {
         }
         let piece = self.pieces.as_mut().and_then(|pieces| pieces.take());
         self.pieces.take_if(|pieces| pieces.is_empty());
+        debug_assert!(piece.is_some() || self.pieces.is_some() || self.out.is_empty(), "output is left behind");
         piece.unwrap_or_default()
     }
 
@@ -852,5 +855,12 @@ mod tests {
         assert_eq!(replies.encoded_bytes(), 15);
         drop(replies.take());
         assert_eq!(replies.encoded_bytes(), 0);
+    }
+
+    #[test]
+    fn replies_behind_a_long_reply_that_ended_without_output_are_sent() {
+        let mut replies = Replies::<()> { pieces: Some(Box::default()), ..Replies::default() };
+        replies.tail().bytes.extend_from_slice(b"behind");
+        assert_eq!((wire(&replies.take()), replies.is_ready()), (b"behind".to_vec(), false));
     }
 }

@@ -193,6 +193,21 @@ fn long_writes_have_the_same_result_as_on_a_replica() {
     assert_eq!(run(&mut client, "XLEN stream"), "int(10000)");
 }
 
+/// Whether the last step of a long reply has output depends on the number and size of its elements.
+#[test]
+fn the_replies_behind_a_long_reply_arrive_without_further_input() {
+    let server = Server::start(&[]);
+    let mut client = server.client();
+    for count in 1..=48 {
+        redis::cmd("RPUSH").arg("pages").arg(vec![b'x'; 100_000]).exec(&mut client).unwrap();
+        let mut pipeline = redis::pipe();
+        pipeline.lrange("pages", 0, -1);
+        (0..8).for_each(|key| _ = pipeline.get(key));
+        let replies: Vec<Value> = pipeline.query(&mut client).unwrap();
+        assert!(matches!(&replies[..], [Value::Array(pages), .., Value::Nil] if pages.len() == count));
+    }
+}
+
 #[test]
 fn a_stalled_reader_gets_the_old_value_and_its_later_replies_and_messages_in_order() {
     let server = Server::start(&[]);
