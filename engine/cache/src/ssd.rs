@@ -40,6 +40,8 @@ pub struct DiskFetches {
     pub(crate) held_bytes_max: usize,
     /// How long a job waits for its keys before it runs without them, in microseconds.
     pub(crate) timeout_us: u64,
+    /// How far `Cache::ssd_time_us` is behind the monotonic clock.
+    pub(crate) absent_us: u64,
 }
 
 /// How the keys of a command are fetched.

@@ -65,6 +65,19 @@ impl Cache {
         self.fetches.sources |= 1;
     }
 
+    /// The clock of every timeout on the SSD, in microseconds. It stops while the core is kept from its ring, as by a slow
+    /// script, because the core then neither starts reads nor sees them complete.
+    #[inline]
+    pub fn ssd_time_us(&self) -> u64 {
+        self.now.mono_us.saturating_sub(self.fetches.absent_us)
+    }
+
+    /// Sets the total time for which `ssd_time_us` has stopped.
+    #[inline]
+    pub fn set_absent_us(&mut self, absent_us: u64) {
+        self.fetches.absent_us = absent_us;
+    }
+
     /// The next read that a request is waiting for, and its shard.
     pub fn next_urgent_disk_op(&mut self) -> Option<(usize, l2::DiskOp)> {
         let fetches = &self.dataset.fetches;
@@ -281,14 +294,14 @@ pub(super) fn discard_unfetched(cache: &mut Cache, client: ClientIndex, request:
     }
 }
 
-/// Fetches the keys of a job. `since_us` is when it began to wait. Only scripts and transactions time out.
+/// Fetches the keys of a job. `since_us` is the SSD time when it began to wait. Only scripts and transactions time out.
 pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64>) -> Fetch {
-    let now_us = cache.now.mono_us;
+    let now_us = cache.ssd_time_us();
     let since_us = *since_us.get_or_insert(now_us);
     if !cache.fetches.is_on || !fetch_all(cache, cx, FetchMode::Request) {
         return Fetch::Ready;
     }
-    if now_us - since_us > cache.fetches.timeout_us {
+    if now_us.saturating_sub(since_us) > cache.fetches.timeout_us {
         let is_atomic = matches!(cx.prepared.lookup, Lookup::Command(command)
             if command == Command::Exec || command.spec().flags & flag::RUNS_SCRIPT != 0);
         if is_atomic && !cache.replication.is_primary(cx.client) {
@@ -300,7 +313,7 @@ pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64
         return Fetch::Ready;
     }
     cache.fetches.has_jobs = true;
-    cache.wake_at(now_us + FETCH_POLL_US);
+    cache.wake_at(cache.now.mono_us + FETCH_POLL_US);
     Fetch::Pending
 }
 
@@ -308,7 +321,7 @@ pub(super) fn poll(cache: &mut Cache, cx: Context<'_>, since_us: &mut Option<u64
 /// promoted, which adds them to the replication stream. This wait does not count towards the timeout.
 pub(super) fn waits_for_stream(cache: &mut Cache, since_us: &mut Option<u64>) -> bool {
     if cache.replication.is_stream_full {
-        *since_us = Some(cache.now.mono_us);
+        *since_us = Some(cache.ssd_time_us());
         cache.wake_at(cache.now.mono_us + STREAM_POLL_US);
     }
     cache.replication.is_stream_full
@@ -346,7 +359,8 @@ pub(super) fn poll_nested(
     let timeout_us = cache.fetches.timeout_us.saturating_mul(if is_committed { COMMITTED_TIMEOUTS } else { 1 });
     // Other clients are waiting too. Halving the timeout each time bounds their wait, however many commands follow.
     let timeout_us = timeout_us.unbounded_shr(cache.progress.ssd_timeouts);
-    if cache.now.mono_us - *since_us.get_or_insert(cache.now.mono_us) > timeout_us {
+    let now_us = cache.ssd_time_us();
+    if now_us.saturating_sub(*since_us.get_or_insert(now_us)) > timeout_us {
         cache.progress.ssd_timeouts = cache.progress.ssd_timeouts.saturating_add(1);
         *since_us = None;
         return Fetch::TimedOut;

@@ -25,6 +25,8 @@ pub struct TickStats {
     awaited: Option<(u64, u64)>,
     /// When `facts.late_command` ran.
     late_command_us: u64,
+    /// The sum of what late ticks took beyond `LATE_US`.
+    overrun_us: u64,
     /// What has happened since the thread's counters were last read.
     pub activity: Activity,
 }
@@ -104,11 +106,24 @@ impl TickStats {
         self.is_awake | (began_us <= self.ended_us + NO_SLEEP_US_MAX)
     }
 
+    /// How long the core has been kept from its ring so far, for a tick that begins at `began_us`: by long commands, by
+    /// loans, or by the scheduler. The first `LATE_US` of each absence do not count.
+    #[inline]
+    pub fn absent_us(&self, began_us: u64) -> u64 {
+        self.overrun_us + self.pause_us(began_us).saturating_sub(LATE_US)
+    }
+
+    /// The time since the last tick, without a sleep of normal length.
+    #[inline(always)]
+    fn pause_us(&self, began_us: u64) -> u64 {
+        let pause_us = began_us.saturating_sub(self.ended_us);
+        if self.follows_at_once(began_us) { pause_us } else { pause_us.saturating_sub(SLEEP_US_MAX) }
+    }
+
     #[inline(always)]
     fn record_time_away(&mut self, [began_us, ended_us]: [u64; 2]) {
-        let (pause_us, follows_at_once) = (began_us.saturating_sub(self.ended_us), self.follows_at_once(began_us));
-        let overslept_us = pause_us.saturating_sub(SLEEP_US_MAX);
-        let away_us = ended_us - began_us + if follows_at_once { pause_us } else { overslept_us };
+        let (away_us, follows_at_once) =
+            (ended_us - began_us + self.pause_us(began_us), self.follows_at_once(began_us));
         if away_us < LATE_US {
             self.activity.busy_us += away_us;
         } else {
@@ -120,6 +135,7 @@ impl TickStats {
     /// Notes that the core has not looked for requests for `away_us`, which ended with a tick of `length_us`.
     #[cold]
     fn note_late(&mut self, length_us: u64, away_us: u64, follows_at_once: bool) {
+        self.overrun_us += away_us - LATE_US;
         let before_us = if self.facts.ticks == 1 { 0 } else { away_us - length_us };
         if length_us + before_us >= LATE_US {
             self.activity.late_us = length_us + before_us;
@@ -266,6 +282,24 @@ mod tests {
             stats.record_tick(times, 0);
             assert_eq!(stats.facts.response_sum_ns - before_ns, 2 * 1000 * response_us, "{times:?}");
             assert_eq!(std::mem::take(&mut stats.activity).late_us, late_us, "{times:?}");
+        }
+    }
+
+    #[test]
+    fn long_ticks_and_loans_are_absences_but_sleeps_are_not() {
+        let mut stats = TickStats::default();
+        for (sleeps, times, absent_us) in [
+            (true, [100_000, 100_010], 0),
+            (true, [200_000, 1_201_000], 0),
+            (true, [1_300_000, 1_300_010], 1_000_000),
+            (false, [1_801_010, 1_801_010], 1_500_000),
+            (false, [1_801_500, 1_801_600], 1_500_000),
+        ] {
+            if sleeps {
+                stats.record_sleep();
+            }
+            assert_eq!(stats.absent_us(times[0]), absent_us, "{times:?}");
+            stats.record_tick(times, 0);
         }
     }
 }

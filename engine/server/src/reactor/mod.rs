@@ -255,6 +255,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.core.tick += 1;
         let lost_lease = self.core.cache.cluster.has_lost_lease(self.core.now.mono_us);
         self.core.cache.begin_tick(self.core.now);
+        if self.core.cache.has_tiers() {
+            self.core.cache.set_absent_us(self.core.ticks.absent_us(self.core.now.mono_us));
+        }
         if lost_lease {
             unsynced::hold_for_lease(&mut self.core);
         }

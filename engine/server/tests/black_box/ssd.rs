@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 
 use redis::Commands;
-use testkit::{Server, free_port, path_text, read_until, run, wait_until};
+use testkit::{Server, exchange, free_port, path_text, read_until, run, wait_until};
 
 const KEYS: u32 = 12_000;
 /// A memory limit that fits fewer than half of the keys.
@@ -424,4 +424,32 @@ fn a_failing_disk_is_disabled_and_logged() {
     let left: Vec<_> = names.filter(|name| name.to_string_lossy().starts_with("pinion-")).collect();
     assert!(left.is_empty(), "{left:?}");
     assert_eq!(present_count(&start(directory.path(), &[])), 0);
+}
+
+/// A slow command must not make the reads beside it time out, since a write would then replace the whole hash.
+#[test]
+fn a_slow_command_does_not_time_out_the_reads_beside_it() {
+    const HASHES: usize = 20;
+    let keeps_the_hashes = |_| {
+        let (directory, flags) = (directory(), ["--threads", "1", "--enable-debug-command", "yes"]);
+        let server = start(directory.path(), &flags);
+        let mut client = server.client();
+        (0..HASHES).for_each(|key| _ = run(&mut client, &format!("HSET {key} name someone")));
+        // After a restart, the hashes are only on the disk.
+        stop(server, "-TERM");
+        let server = start(directory.path(), &flags);
+        let (mut writer, mut sleeper) = (server.connect(), server.connect());
+        [&mut writer, &mut sleeper].into_iter().for_each(|it| exchange(it, b"PING\r\n", b"+PONG\r\n"));
+        // Both requests arrive in one tick.
+        server.freeze();
+        let writes: String = (0..HASHES).map(|key| format!("HINCRBY {key} visits 1\r\n")).collect();
+        writer.write_all(writes.as_bytes()).unwrap();
+        sleeper.write_all(b"DEBUG SLEEP 0.7\r\n").unwrap();
+        server.signal("-CONT");
+        read_until(&mut writer, ":1\r\n".repeat(HASHES).as_bytes());
+        let mut client = server.client();
+        (0..HASHES).all(|key| run(&mut client, &format!("HLEN {key}")) == "int(2)")
+    };
+    // The disk itself can be slow at times.
+    assert!((0..3).any(keeps_the_hashes));
 }

@@ -185,6 +185,7 @@ impl Simulation {
         })?;
         if let Wait::AtMost(limit) = sleeps {
             trace::line(|| format!("core {number} sleeps"));
+            self.on(number, |reactor| reactor.core().ticks.record_sleep());
             self.cores[number].asleep_until_us = Some(now_us + limit.as_micros() as u64);
             return Ok(());
         }

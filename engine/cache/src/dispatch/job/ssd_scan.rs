@@ -155,10 +155,10 @@ impl SsdKeyScan {
         if state == SsdScanState::More {
             return JobState::More;
         }
-        let now_us = cache.now.mono_us;
+        let now_us = cache.ssd_time_us();
         let since_us = self.waiting.filter(|(_, bytes)| *bytes == scanned_bytes).map_or(now_us, |(us, _)| us);
         self.waiting = Some((since_us, scanned_bytes));
-        if now_us - since_us > cache.fetches.timeout_us {
+        if now_us.saturating_sub(since_us) > cache.fetches.timeout_us {
             match self.is_streamed {
                 true => reply.memcache_line(b"SERVER_ERROR the SSD tier does not answer"),
                 false => cache.reply_error(&TIMED_OUT, reply),

@@ -10,6 +10,7 @@
 //! - Reads have priority. Writes are short, few are in flight, and they pause while reads are slow.
 //! - Concurrent reads of the same offset share one operation.
 //! - No request waits for the SSD forever.
+//! - Reads are timed by `Cache::ssd_time_us`, so a busy core does not make its SSD look slow.
 
 use std::collections::VecDeque;
 use std::io;
@@ -185,7 +186,7 @@ impl Disk {
     /// Removes and returns the oldest queued read if it has waited too long.
     pub(super) fn shed_read(&mut self, now_us: u64) -> Option<(usize, ReadId)> {
         let oldest = self.reads.front().filter(|_| !self.may_read())?;
-        if !self.shedder.should_shed(now_us - oldest.since_us, self.hung >= self.reading) {
+        if !self.shedder.should_shed(now_us.saturating_sub(oldest.since_us), self.hung >= self.reading) {
             return None;
         }
         self.stats.late_reads += 1;
@@ -198,7 +199,7 @@ impl Disk {
         for operation in self.in_flight.iter_mut().flatten() {
             if let InFlight::Read(read) = operation
                 && !read.has_timed_out
-                && now_us - read.begun_us > self.limits.read_us_max
+                && now_us.saturating_sub(read.begun_us) > self.limits.read_us_max
             {
                 read.has_timed_out = true;
                 self.hung += 1;
@@ -223,7 +224,7 @@ impl Disk {
         if self.reads_by_offset.get(&(read.shard, read.at)) == Some(&token.slot) {
             self.reads_by_offset.remove(&(read.shard, read.at));
         }
-        let (mean_us, took_us) = (&mut self.stats.read_us, now_us - read.begun_us);
+        let (mean_us, took_us) = (&mut self.stats.read_us, now_us.saturating_sub(read.begun_us));
         *mean_us = if *mean_us == 0 { took_us } else { *mean_us - *mean_us / MEAN_DIVISOR + took_us / MEAN_DIVISOR };
         // The baseline creeps up, so that it adapts to an SSD that has become slower.
         self.baseline_us = if self.baseline_us == 0 { *mean_us } else { (self.baseline_us + 1).min(*mean_us) };
@@ -297,7 +298,7 @@ impl Disk {
     /// True unless writes are paused because reads are slow.
     fn may_write(&mut self, now_us: u64) -> bool {
         let is_slow = self.reading > 0 && self.stats.read_us > SLOW_FACTOR * self.baseline_us;
-        let is_paused = is_slow && now_us - *self.paused_since_us.get_or_insert(now_us) < PAUSE_US_MAX;
+        let is_paused = is_slow && now_us.saturating_sub(*self.paused_since_us.get_or_insert(now_us)) < PAUSE_US_MAX;
         if !is_paused {
             self.paused_since_us = None;
         }

@@ -11,7 +11,7 @@ use crate::reactor::fetch::resume;
 /// Submits the tiers' operations, up to the limits on operations in flight. Returns true if it added any to the ring.
 #[inline(never)]
 pub fn submit<R: Ring>(core: &mut Core, ring: &mut R) -> bool {
-    let now_us = core.now.mono_us;
+    let now_us = core.cache.ssd_time_us();
     let next: fn(&mut Cache) -> _ = if core.loans.is_quiesced() {
         // Shards are about to move, so only the reads that other cores are waiting for may start.
         Cache::next_urgent_disk_op
@@ -33,7 +33,7 @@ pub fn submit<R: Ring>(core: &mut Core, ring: &mut R) -> bool {
 /// Handles a read's completion, and runs the requests that were waiting for it.
 #[inline(never)]
 pub fn on_read(core: &mut Core, token: Token, mut into: BytesMut, result: Result<usize, Errno>) {
-    let Some(Read { shard, bytes, readers, .. }) = core.disk.on_read(token, core.now.mono_us) else { return };
+    let Some(Read { shard, bytes, readers, .. }) = core.disk.on_read(token, core.cache.ssd_time_us()) else { return };
     let is_whole = result == Ok(bytes);
     let may_disable = !is_whole && !core.cache.shards.is_tier_off(shard);
     let last = readers.len() - 1;
@@ -57,7 +57,7 @@ pub fn maintain(core: &mut Core) {
     if !core.cache.has_tiers() {
         return;
     }
-    for (shard, read) in core.disk.time_out_reads(core.now.mono_us) {
+    for (shard, read) in core.disk.time_out_reads(core.cache.ssd_time_us()) {
         if let Some(arrival) = core.cache.give_up_disk_read(shard, read, true) {
             resume::after_read(core, arrival);
         }

@@ -80,7 +80,7 @@ impl Stall {
     fn record(&mut self, number: u64, progress: Progress, now_us: u64) -> u64 {
         let waited_us = match progress {
             _ if number != self.number => 0,
-            Progress::Waiting => self.waited_us + (now_us - self.recorded_us),
+            Progress::Waiting => self.waited_us + now_us.saturating_sub(self.recorded_us),
             Progress::Throttled => self.waited_us,
             Progress::Ready | Progress::Advanced | Progress::Done => 0,
         };
@@ -137,7 +137,7 @@ impl Saver {
             false if may_scan => Progress::Ready,
             false => Progress::Throttled,
         };
-        if self.stall.record(number, progress, now_us) > self.ssd_timeout_us {
+        if self.stall.record(number, progress, cache.ssd_time_us()) > self.ssd_timeout_us {
             let seconds = self.ssd_timeout_us / 1_000_000;
             sink.give_up(number, &format!("the SSD tier has not answered for {seconds} s; check its disk"));
             cache.shards.end_snapshot();
