@@ -689,6 +689,13 @@ impl Observers {
         }
     }
 
+    /// Frees the snapshot's unused buffers.
+    pub fn shrink_snapshot(&mut self) {
+        if let Some(snapshot) = self.snapshot_mut() {
+            snapshot.shrink();
+        }
+    }
+
     /// Queues writes for everything that the tiers have buffered.
     pub fn write_tiers(&mut self) {
         self.tiers.iter_mut().for_each(Tier::flush_buffers);

@@ -209,11 +209,18 @@ impl Snapshot {
         }
     }
 
-    /// Takes back the buffer of an encoded batch (`Piece`) for reuse.
+    /// Takes back the buffer of an encoded batch (`Piece`) for reuse. One that a large item has grown is freed, because
+    /// it would fill the snapshot's account until the snapshot ends.
     pub fn reuse(&mut self, buffer: Vec<u8>) {
-        if self.spare.len() < SPARES_MAX {
+        if self.spare.len() < SPARES_MAX && buffer.capacity() <= PIECE_ROOM_BYTES {
             self.spare.push(buffer);
         }
+    }
+
+    /// Frees the buffers that hold no items.
+    pub fn shrink(&mut self) {
+        self.spare.clear();
+        self.open.shrink();
     }
 
     /// Bytes recorded and not yet taken.

@@ -80,6 +80,11 @@ impl Piece {
         self.bytes.len() + self.shared_weight
     }
 
+    /// Frees the unused part of the buffer.
+    pub(crate) fn shrink(&mut self) {
+        self.bytes.shrink_to_fit();
+    }
+
     /// Drops the shared values and returns the buffer for the core to reuse.
     pub fn into_buffer(self) -> Vec<u8> {
         self.bytes

@@ -9,6 +9,7 @@
 //! Invariants
 //! - Serialized data that is not yet written is bounded. The scan leaves half of the account to the old values of
 //!   changed keys. Beyond that writes wait, and the snapshot fails if it makes no progress meanwhile.
+//! - Writes wait only for data that the writer can take, never for unused buffers.
 //! - A snapshot fails if the SSD hangs, since other snapshots, full syncs and a shutdown wait for it.
 //! - No write is acknowledged after the final snapshot has started, unless that snapshot fails.
 
@@ -115,6 +116,9 @@ impl Saver {
         }
         while let Some(buffer) = sink.take_written() {
             cache.shards.observers.reuse_piece(buffer);
+        }
+        if do_writes_wait {
+            cache.shards.observers.shrink_snapshot();
         }
         let backlog_bytes = sink.backlog_bytes();
         let written = [number, cache.saves.written_bytes()];

@@ -75,3 +75,28 @@ fn a_full_sync_and_a_save_do_not_wait_for_a_backup_of_the_ssd() {
     testkit::wait_for_reply(&mut client, "PINION BACKUP-JOB 1", |job| job.contains("\"done\""));
     assert_eq!(ctl(&server, "list --json").json()["backups"][0]["keys"].to_string(), count);
 }
+
+/// Buffers that large items have grown must not keep the account of snapshots full.
+#[test]
+fn writes_do_not_wait_for_a_backup_that_has_read_large_values_from_the_ssd() {
+    let share = Share::new();
+    let (_server, mut client, _directory) = start(&share, "512mb");
+    for key in 0..KEYS + 3 {
+        let _: () = client.set(key, vec![key as u8; if key < 3 { 4 << 20 } else { 100_000 }]).unwrap();
+        testkit::wait_until("it is on the SSD", || run(&mut client, &format!("PINION DEMOTE {key}")) == "int(1)");
+    }
+    // These fill the memory, which lowers the bound of the account.
+    (0..1000).for_each(|key| client.set(format!("page:{key}"), vec![0_u8; 50_000]).unwrap());
+    run(&mut client, "CONFIG SET l2-transfer-rate 8mb");
+    run(&mut client, "PINION BACKUP");
+    testkit::wait_until("the backup reads the SSD", || info_field(&mut client, "rdb_bgsave_in_progress") == "1");
+    let mut samples = Vec::new();
+    testkit::wait_until("the backup has read the SSD", || {
+        let account = info_field(&mut client, "pinion_account_snapshot");
+        let (bytes, limit) = account.strip_prefix("bytes=").unwrap().split_once(",limit=").unwrap();
+        samples.push(bytes.parse::<u64>().unwrap() >= limit.parse().unwrap());
+        info_field(&mut client, "rdb_bgsave_in_progress") == "0"
+    });
+    let full_count = samples.iter().filter(|is_full| **is_full).count();
+    assert!(full_count < samples.len() / 4, "the account was full in {full_count} of {} samples", samples.len());
+}
