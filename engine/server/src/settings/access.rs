@@ -44,6 +44,17 @@ pub(super) fn is_limit(name: &str) -> bool {
     LOGIN.contains(&name) || LIMITS.contains(&name) || name.starts_with("tls-") && !name.starts_with("tls-session-")
 }
 
+/// Keeps the default memcached port from bypassing a restriction to Unix sockets or TLS. Call it if `memcached-port` was
+/// not given. Returns a warning if it has closed the port.
+pub(super) fn close_default_memcached_port(settings: &mut Settings) -> Option<String> {
+    let has_socket = settings.unixsocket.is_some() || settings.memcached_unixsocket.is_some();
+    let is_restricted = settings.port == 0 && (has_socket || settings.has_tls_ports());
+    (is_restricted && settings.memcached_port != 0).then(|| {
+        let port = std::mem::take(&mut settings.memcached_port);
+        format!("the memcached port is off because port is 0; set memcached-port to {port} to open it, or to 0")
+    })
+}
+
 /// The setting that limits access and that an unknown lower-case name is almost certainly meant to be.
 pub(super) fn mistyped_limit(name: &str) -> Option<&'static str> {
     let nearest = Settings::names().min_by_key(|known| distance(name, known)).filter(|known| is_typo(name, known))?;

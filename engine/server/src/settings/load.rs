@@ -122,6 +122,9 @@ pub fn load(
     };
     read_password(&mut requested, read_file, &mut warnings)
         .map_err(|invalid| located(("requirepass-file", invalid)))?;
+    if locations[default_count..].iter().all(|(name, _)| *name != "memcached-port") {
+        warnings.extend(access::close_default_memcached_port(&mut requested));
+    }
     let users = users::read(&requested, read_file, located)?;
     warnings.extend(users::password_warning(&users, &requested));
     let mut settings = requested.clone();
@@ -473,6 +476,26 @@ mod tests {
         check_error(&["--port", "0", "--memcached-port", "0"], "", no_listener);
         assert_eq!(run(&["--port", "0"], "").memcached_port, 11211);
         assert_eq!(run(&["--port", "0", "--unixsocket", "/tmp/p.sock"], "").port, 0);
+    }
+
+    #[test]
+    fn a_server_without_a_plaintext_port_opens_the_memcached_port_only_if_asked() {
+        const TLS: &str = "--tls-cert-file c --tls-key-file k --tls-auth-clients no";
+        for (line, file, port) in [
+            ("--port 0", "", 11211),
+            ("--unixsocket s", "", 11211),
+            ("--port 0 --unixsocket s", "", 0),
+            ("--port 0 --memcached-unixsocket s", "", 0),
+            ("--config f.toml", "port = 0\nunixsocket = 's'", 0),
+            (&format!("--port 0 --tls-port 1 {TLS}"), "", 0),
+            (&format!("--port 0 --tls-memcached-port 1 {TLS}"), "", 0),
+            ("--port 0 --unixsocket s --memcached-port 11211", "", 11211),
+            ("--config f.toml --port 0 --unixsocket s", "memcached-port = 11211", 11211),
+        ] {
+            let Loaded { settings, warnings, .. } = loaded(&Vec::from_iter(line.split(' ')), file);
+            let is_explained = warnings.iter().any(|it| it.contains("set memcached-port"));
+            assert_eq!((settings.memcached_port, is_explained), (port, port == 0), "{line}");
+        }
     }
 
     #[test]

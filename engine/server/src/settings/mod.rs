@@ -147,8 +147,8 @@ with_cache_settings! { define_settings {
         /// Permissions of the Unix sockets, in octal. 0 uses the umask.
         unixsocketperm: u32 = "0" in OctalMode, AtStart;
 
-        /// TCP port for memcached clients, on the bind addresses. 0 disables it. If it is not set and the
-        /// default port is taken, Pinion starts without it.
+        /// TCP port for memcached clients, on the bind addresses. 0 disables it. If it is not set, Pinion starts
+        /// without it when the default port is taken, or when port is 0 and a Unix socket or TLS port is set.
         memcached_port: u16 = "11211" in Unsigned::<u16>(0..=65535), AtStart;
 
         /// First of a range of ports, one per core, on the bind addresses. CLUSTER SLOTS reports each core as a node,
