@@ -2,15 +2,19 @@
 //!
 //! Counting must not show up in a profile: these are plain per-core integers, with one addition per event.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::spec::{COMMAND_COUNT, Command};
 use crate::stats::durations::duration_bucket;
 use crate::stats::{CommandCounters, Durations};
 
-/// The maximum number of distinct error codes; further ones count only in the total. Clients cannot invent codes, so
-/// this is a precaution.
+/// The maximum number of distinct error codes; further ones count only in the total. Scripts can invent codes.
 const ERROR_CODES_MAX: usize = 128;
+/// As in Redis, an error whose first word is longer counts as `ERR`.
+const ERROR_CODE_BYTES_MAX: usize = 31;
+/// The characters that separate the parts of a line in INFO.
+const INFO_DELIMITERS: [char; 4] = ['#', ':', ',', '='];
 
 /// The statistics of one core. The arrays are indexed by command.
 #[derive(Debug)]
@@ -99,11 +103,18 @@ impl Statistics {
         self.failed[command.index()] += 1;
     }
 
-    /// Counts an error reply under its code, the first word of `text`.
+    /// Counts an error reply under its code, the first word of `text`. A script chooses that word, so this limits it
+    /// to what can be part of a field name in INFO.
     #[cold]
     pub fn error(&mut self, text: &str) {
         self.counters.error_replies += 1;
-        let code = text.split(' ').next().unwrap_or("ERR");
+        let word = text.split(|it: char| it.is_whitespace() || it.is_control()).next().unwrap_or_default();
+        let code = match word {
+            _ if word.is_empty() || word.len() > ERROR_CODE_BYTES_MAX => Cow::Borrowed("ERR"),
+            _ if word.contains(INFO_DELIMITERS) => Cow::Owned(word.replace(INFO_DELIMITERS, "_")),
+            _ => Cow::Borrowed(word),
+        };
+        let code = code.as_ref();
         self.counters.refused_writes += u64::from(code == "OOM");
         self.counters.unreplicated_writes += u64::from(code == "NOREPLICAS");
         if let Some(count) = self.errors.get_mut(code) {

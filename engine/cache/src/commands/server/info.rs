@@ -788,4 +788,20 @@ mod tests {
             assert_eq!(Human(bytes).to_string(), text);
         }
     }
+
+    #[test]
+    fn an_error_of_a_script_stays_within_one_field_name() {
+        for (error, code) in [
+            ("x\r\nrole:slave\r\ny is unknown", "x"),
+            ("order:17 is unknown", "order_17"),
+            ("#a,b=c is unknown", "_a_b_c"),
+            ("a\u{2028}b is unknown", "a"),
+            (&format!("{} is unknown", "x".repeat(32)), "ERR"),
+        ] {
+            let mut rig = Rig::new();
+            rig.run_args(&[b"EVAL", b"return redis.error_reply(ARGV[1])", b"0", error.as_bytes()]);
+            let info = String::from_utf8(rig.bulk("INFO errorstats")).unwrap();
+            assert_eq!(info, format!("# Errorstats\r\nerrorstat_{code}:count=1\r\n"));
+        }
+    }
 }
