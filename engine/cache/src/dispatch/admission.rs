@@ -63,7 +63,7 @@ pub(super) enum Denial {
     Slot(SlotError),
     /// A write on a read-only replica.
     ReadOnly,
-    /// A write while there are too few replicas, or persistence is failing.
+    /// A write while there are too few replicas, or a write or PING while persistence is failing.
     WritesRefused(CommandError),
     /// The client must authenticate first.
     Unauthenticated,
@@ -145,6 +145,9 @@ pub(super) fn admit(cache: &mut Cache, cx: Context<'_>) -> Result<(), Denial> {
                     check_slots(cache, cx).map_err(Denial::Slot)?;
                 }
                 check_writable(cache, flags)?;
+                if command == Command::Ping {
+                    check_disk(cache)?;
+                }
             }
             if cache.clients.get(cx.client).is_in_subscriber_mode() && !command.is_allowed_while_subscribed() {
                 return Err(Denial::SubscriberMode);
@@ -208,16 +211,20 @@ pub(super) fn is_revoked(cache: &Cache, cx: Context<'_>) -> bool {
 
 /// Updates the `WRITES_REFUSED` mode, and returns the error for writes if it is set.
 pub(super) fn refresh_write_error(cache: &mut Cache) -> Option<CommandError> {
-    let settings = &cache.settings;
-    let error = if cache.primary_role.has_aof_failed() {
-        Some(AOF_FAILED)
-    } else if settings.stop_writes_on_bgsave_error && !settings.save.is_empty() && cache.saves.has_failed() {
-        Some(SAVE_FAILED)
-    } else {
-        (cache.primary_role.good_replicas() < settings.min_replicas_to_write as usize).then_some(NO_REPLICAS)
-    };
+    let lacks_replicas = || cache.primary_role.good_replicas() < cache.settings.min_replicas_to_write as usize;
+    let error = disk_error(cache).or_else(|| lacks_replicas().then_some(NO_REPLICAS));
     cache.modes.set(cache_mode::WRITES_REFUSED, error.is_some());
     error
+}
+
+/// The error for writes while they cannot be persisted.
+fn disk_error(cache: &Cache) -> Option<CommandError> {
+    let settings = &cache.settings;
+    if cache.primary_role.has_aof_failed() {
+        return Some(AOF_FAILED);
+    }
+    (settings.stop_writes_on_bgsave_error && !settings.save.is_empty() && cache.saves.has_failed())
+        .then_some(SAVE_FAILED)
 }
 
 impl Denial {
@@ -426,6 +433,14 @@ fn check_durable(cache: &mut Cache, flags: Flags) -> Result<(), Denial> {
     refresh_write_error(cache).map_or(Ok(()), |error| Err(Denial::WritesRefused(error)))
 }
 
+/// As in Redis, PING fails while a primary's disk makes it refuse writes, so that Sentinel replaces that primary.
+fn check_disk(cache: &Cache) -> Result<(), Denial> {
+    if !cache.modes.any(cache_mode::WRITES_REFUSED) || cache.is_replica() {
+        return Ok(());
+    }
+    disk_error(cache).map_or(Ok(()), |error| Err(Denial::WritesRefused(error)))
+}
+
 fn check_authenticated(cache: &Cache, client: ClientIndex, flags: Flags) -> Result<(), Denial> {
     if cache.needs_auth(client) && flags.own & flag::NO_AUTH == 0 { Err(Denial::Unauthenticated) } else { Ok(()) }
 }
@@ -511,5 +526,10 @@ mod tests {
         rig.change_setting("min-replicas-to-write", "1");
         let aborted = format!("-EXECABORT Transaction discarded because of: {}", &NO_REPLICAS[1..]);
         rig.check(&[("EXEC", &aborted), ("GET k", "nil")]);
+    }
+
+    #[test]
+    fn ping_succeeds_while_writes_lack_replicas() {
+        Rig::with(&[("min-replicas-to-write", "1")]).check(&[("SET k v", NO_REPLICAS), ("PING", "+PONG")]);
     }
 }

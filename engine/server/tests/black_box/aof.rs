@@ -152,7 +152,7 @@ fn a_new_fsync_policy_applies_to_the_next_write() {
 }
 
 #[test]
-fn a_full_disk_stops_writes_but_not_reads() {
+fn a_full_disk_stops_writes_and_ping_but_not_reads() {
     let directory = directory_on_full_disk();
     let mut server = start(directory.path(), &[]);
     let mut stream = server.connect();
@@ -160,6 +160,7 @@ fn a_full_disk_stops_writes_but_not_reads() {
     server.log_line("free some space");
     let mut client = server.client();
     wait_for_reply(&mut client, "SET k 2", |reply| reply.contains("MISCONF"));
+    assert!(run(&mut client, "PING").contains("MISCONF"), "Sentinel goes by PING");
     assert!(run(&mut client, "GET k").contains("bulk-string"));
     assert!(run(&mut client, "INFO persistence").contains("aof_last_write_status:err"));
 }

@@ -161,7 +161,9 @@ fn a_failed_save_keeps_the_server_running_and_the_old_snapshot() {
     redis::cmd("CONFIG").arg(&["SET", "save", "3600 1"]).exec(&mut client).unwrap();
     let refused = run(&mut client, "SET k 2");
     assert!(refused.contains("stop-writes-on-bgsave-error"), "{refused}");
+    assert_eq!(run(&mut client, "PING"), refused);
     run(&mut client, "CONFIG SET stop-writes-on-bgsave-error no");
+    assert!(run(&mut client, "PING").contains("PONG"));
     assert_eq!(run(&mut client, "SET k 2"), "ok");
     assert_eq!(fs::read(directory.path().join("dump.rdb")).unwrap(), b"old");
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2, "no part of the new one is left");
