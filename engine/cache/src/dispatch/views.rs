@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use cluster::{Cause, Position, SLOT_COUNT, View};
+use cluster::{Position, SLOT_COUNT, TermChange, View};
 use keyspace::{Busy, Shards};
 use protocol::Reply;
 
@@ -124,20 +124,15 @@ fn note_shard(clustering: &Clustering, before: &ClusterState, next: &ClusterStat
     }
 }
 
-/// Begins a term if this node has been promoted. If it has restarted since the leader chose it, it may have lost the
-/// data that it was chosen for, so it has to ask for a lease like any primary after a restart.
+/// Begins or ends this node's term, as the cluster's rules decide.
 fn note_role(clustering: &Clustering, before: &ClusterState, next: &ClusterState) {
-    let myself = next.myself();
-    if myself.primary.is_some() {
-        clustering.copy().is_writer = false;
-    } else if before.myself().primary.is_some() && !myself.slots.is_empty() {
-        let promotion = next.view.failovers.recent.iter().rfind(|it| it.successor == myself.id);
-        let is_forced = promotion.is_some_and(|it| it.loss.cause == Cause::Forced);
-        if clustering.leased_until_us() > 0 && (is_forced || clustering.has_copy() && clustering.copy().is_loaded) {
-            clustering.copy().begin_term(Position::shard_of(myself.shard_id()), next.view.epoch());
-        } else {
-            clustering.revoke();
-        }
+    let mut copy = clustering.copy();
+    let (was_leased, has_data) = (clustering.leased_until_us() > 0, clustering.has_copy() && copy.is_loaded);
+    match cluster::term_change([before.myself(), next.myself()], &next.view, was_leased, has_data) {
+        TermChange::Keep => {}
+        TermChange::End => copy.is_writer = false,
+        TermChange::Begin(shard) => copy.begin_term(shard, next.view.epoch()),
+        TermChange::AskForLease => clustering.revoke(),
     }
 }
 
