@@ -26,9 +26,11 @@ FILE is TOML or a redis.conf. Variables such as PINION_PORT override it.
   --bind ADDRESSES          Addresses to listen on (default 127.0.0.1)
   --requirepass PASSWORD    Password that clients must send with AUTH
   --maxmemory BYTES         Memory limit, such as 4gb or 75% (default 50%)
+  --maxmemory-policy NAME   What to evict (default: any key), or noeviction
   --cores all|LIST          CPUs to run on, such as all or 0-3 (default: one)
   --threads NUMBER          Or a number of CPUs
   --dir PATH                Directory for snapshots and the append-only file
+  --save SECONDS CHANGES    When to save a snapshot (default: never)
   --appendonly yes|no       Log every write to disk (default no)
   --replicaof HOST PORT     Replicate from a Pinion, Redis or Valkey server
   --l2-path PATH            Move evicted items to this directory on an SSD
@@ -39,7 +41,6 @@ FILE is TOML or a redis.conf. Variables such as PINION_PORT override it.
   --print-config            Print a sample config file with all settings
   --import-redis-conf FILE  Convert a redis.conf to TOML
   -v, --version             Print the version
-
 For all settings, run pinion --help or see docs/reference/settings.md.
 ";
 
@@ -150,7 +151,7 @@ impl CommandLine {
 /// `pinion help` names an unknown setting.
 pub fn help_or_version(args: &[OsString]) -> Result<Option<String>, SettingsError> {
     let args: Vec<&str> = args.iter().map(|arg| arg.to_str().unwrap_or_default()).collect();
-    let short_help = || format!("{ABOUT}\n\n{SHORT_HELP}");
+    let short_help = || format!("{ABOUT}\n{SHORT_HELP}");
     match args.get(1..).unwrap_or_default() {
         ["help"] => return Ok(Some(short_help())),
         ["version"] => return Ok(Some(version())),
@@ -469,6 +470,17 @@ mod tests {
         for flag in help.lines().filter_map(|line| line.strip_prefix("  --")?.split(' ').next()) {
             assert!(command.get_arguments().any(|arg| arg.get_long() == Some(flag)), "{flag}");
         }
+    }
+
+    #[test]
+    fn the_configuration_page_opens_with_the_settings_of_the_short_help() {
+        let rows =
+            include_str!("../../../../docs/operate/configuration.md").lines().skip_while(|it| *it != "|---|---|---|");
+        let listed = rows.skip(1).map_while(|row| row.strip_prefix("| `")?.split('`').next());
+        let flags = SHORT_HELP.lines().filter_map(|line| line.split_once(" --")?.1.split(' ').next());
+        let settings = Vec::from_iter(flags.filter(|flag| Setting::find(flag).is_some()));
+        assert_eq!(Vec::from_iter(listed), settings);
+        assert!(settings.contains(&"save") && settings.contains(&"maxmemory-policy"));
     }
 
     #[test]
