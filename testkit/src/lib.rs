@@ -12,6 +12,7 @@ mod allocator;
 #[cfg(feature = "certificates")]
 mod certificates;
 mod fuzz;
+mod generated;
 mod seeds;
 #[cfg(feature = "servers")]
 mod servers;
@@ -21,6 +22,7 @@ pub use allocator::{CountingAllocator, allocation_count};
 #[cfg(feature = "certificates")]
 pub use certificates::{Authority, TlsFiles};
 pub use fuzz::corpus;
+pub use generated::check_generated;
 pub use seeds::seeds;
 #[cfg(feature = "servers")]
 pub use servers::*;

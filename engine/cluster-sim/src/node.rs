@@ -13,7 +13,7 @@ use client::Stream;
 use environment::{Environment, FOREVER};
 use server::runtime::node::Node;
 use server::runtime::shared_state::SharedState;
-use server::settings::{self, HostLimits, Startup};
+use settings::{HostLimits, Startup};
 
 use crate::connection::{Connection, connect};
 use crate::kernel::{self, HostId, Kernel, ProcessId};

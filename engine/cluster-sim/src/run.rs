@@ -60,7 +60,9 @@ pub fn simulate<T: Send + 'static>(seed: u64, prints_log: bool, main: impl FnOnc
         std::process::exit(101);
     }));
     let lines = tracing_subscriber::fmt::layer().without_time().with_ansi(false).with_target(false);
-    let targets = Targets::new().with_targets(["server", "consensus", "cluster_sim"].map(|it| (it, Level::INFO)));
+    let targets = Targets::new().with_targets(
+        ["server", "reactor", "settings", "durability", "consensus", "cluster_sim"].map(|it| (it, Level::INFO)),
+    );
     tracing_subscriber::registry().with(targets).with(lines.with_writer(move || Log(prints_log))).init();
     // On a new thread, no library has drawn a random number yet.
     let run = || {

@@ -13,6 +13,7 @@
 mod clocks;
 mod files;
 mod handle;
+mod random;
 mod simulation;
 mod streams;
 mod threads;
@@ -21,6 +22,7 @@ mod waiting;
 pub use self::clocks::monotonic_ns;
 pub use self::files::DataFile;
 pub use self::handle::Environment;
+pub use self::random::{random, random_name};
 pub use self::simulation::Simulation;
 pub use self::streams::Listener;
 pub use self::threads::{JOB_THREAD, StartError, Thread, event_loop};

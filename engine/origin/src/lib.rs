@@ -73,11 +73,6 @@ fn unix_ms() -> u64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-/// Returns a random number. Each `RandomState` has different keys, seeded by the OS.
-pub fn random() -> u64 {
-    std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ())
-}
-
 /// A hash that is stable across builds. No part contains NUL, so different lists give different input.
 fn stable_hash(parts: &[&str]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(parts.join("\0").as_bytes())

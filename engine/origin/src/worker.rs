@@ -251,7 +251,7 @@ impl Resolved {
             Resolved::Postgres(template, servers) => template.fingerprint(servers),
             Resolved::Bucket(template, store) => template.fingerprint(store.endpoint()),
             // Its items are valid only while its links last, so every new version removes them.
-            Resolved::Home(..) => crate::random(),
+            Resolved::Home(..) => environment::random(),
         }
     }
 

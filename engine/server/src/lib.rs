@@ -1,26 +1,17 @@
-//! The Pinion server: an event loop per core, and the threads around them.
+//! The Pinion server: the program around the event loops.
 //!
-//! A request passes through `reactor::clients` (receive, parse), `reactor::execute` and `connection` (reply order,
-//! send). `runtime` gives the reactor a real ring and clock and starts all threads; the simulator gives it fake ones.
-//! `replication`, `persistence`, `backup`, `cluster`, `ssd`, `handshakes` and `admin` hold the slow work, which stays
-//! off the cores.
+//! `runtime` reads the settings, gives each core a ring and starts all threads. `admin`, `backup`, `cluster` and
+//! `handshakes` hold the slow work, which stays off the cores.
+//!
+//! Absent on purpose: work per request, per tick or per byte, because `cargo build --release` does not optimize this
+//! crate. It does not know how a request is served, or the formats of snapshots and the replication stream.
 
 #![deny(unsafe_code)]
 
-pub mod admin;
+mod admin;
 mod backup;
 pub mod cluster;
-pub mod connection;
 mod control;
 mod handshakes;
-pub mod heap;
-mod link_tls;
-pub mod notify;
-pub mod pace;
-pub mod persistence;
-mod random;
-pub mod reactor;
-pub mod replication;
+mod notify;
 pub mod runtime;
-pub mod settings;
-pub mod ssd;

@@ -5,13 +5,10 @@
 use std::panic;
 use std::process::ExitCode;
 
-use server::heap::{self, Heap};
+use allocator as _;
+use reactor::heap;
 use server::runtime::process::{self, Failure};
 use server::runtime::start::print_error;
-
-/// Serves every heap allocation. The arena that stores the items is mapped separately.
-#[global_allocator]
-static HEAP: Heap = Heap;
 
 fn main() -> ExitCode {
     if cfg!(panic = "unwind") {

@@ -10,8 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-
-use server::reactor::clients::timeouts::STALL_US;
+use reactor::STALL_US;
 
 use crate::checker::{Checker, Lane, shown_reply};
 use crate::command::{Command, Key, KeyOp};

@@ -12,8 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use cache::rdb::{self, Encoder, FileEntry, FileParser, Loaded, Piece};
 use cache::{DATABASE_COUNT, SaveState};
-use server::reactor::core::Core;
-use server::reactor::snapshot::save::{BACKLOG_BYTES, SnapshotSink};
+use reactor::{BACKLOG_BYTES, Core, SnapshotSink};
 
 use crate::command::Key;
 use crate::follower::Follower;

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::sync::mpsc::Sender;
 
-use server::reactor::cluster::connect::{Connect, ConnectRequest, PeerProtocol, Proposal};
+use reactor::{Connect, ConnectRequest, PeerProtocol, Proposal};
 use uring::{Peer, Socket, Token};
 
 use crate::network::{LinkId, Network};

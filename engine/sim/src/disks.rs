@@ -16,8 +16,7 @@ use l2::raw::Words;
 use l2::{AdmissionOptions, DataKey, Geometry, Salt, Tier, TierOptions};
 use rand::RngExt;
 use rand::rngs::StdRng;
-use server::pace::read_queue::QueueLimit;
-use server::reactor::fetch::disk::{Disk, DiskLimits};
+use reactor::{Disk, DiskLimits, QueueLimit};
 use uring::{Errno, Event, FileHandle, Op, Token};
 
 use crate::fault_rates::pick;

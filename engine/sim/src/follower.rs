@@ -13,8 +13,7 @@ use cache::{
     SaveState, ScriptCache, SlotMap,
 };
 use protocol::{Arg, Reply, Request, Version};
-use server::reactor::core::Core;
-use server::reactor::replication::{ReplicationEvent, ReplicationSink};
+use reactor::{Core, ReplicationEvent, ReplicationSink};
 
 use crate::copies;
 use crate::history::History;

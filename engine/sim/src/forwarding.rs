@@ -21,11 +21,7 @@ use cluster::{Node, NodeId, SLOT_COUNT, View};
 use protocol::Protocol;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use server::reactor::cluster::connect::ConnectRequest;
-use server::reactor::core::Core;
-use server::reactor::cores::mesh::Mesh;
-use server::reactor::message::CoreMessage;
-use server::reactor::{Listener, Reactor, Scope};
+use reactor::{ConnectRequest, Core, CoreMessage, Listener, Mesh, Reactor, Scope};
 use uring::Wait;
 
 use crate::dialer::{self, Bridge, FakeDialer, LISTENER, LISTENER_COUNT, WINDOW_BYTES};

@@ -2,7 +2,7 @@
 //! that are all driven by one seed.
 //!
 //! ```text
-//! workload -> client -> network -> ring -> server::reactor, one or several -> ring -> network -> client
+//! workload -> client -> network -> ring -> reactor, one or several -> ring -> network -> client
 //!                                   |        |          |                       |
 //!                             fault_rates  disks    change_log            conversation
 //!                                                       +----> checker <--------+

@@ -17,8 +17,8 @@ use cache::Clustering;
 use client::{Connection, Error};
 use cluster::{Change, Node, View};
 use rand::RngExt;
+use reactor::CoreMessage;
 use server::cluster::migration::handover::{Batch, Handover, SourceNode};
-use server::reactor::message::CoreMessage;
 
 use crate::dialer::{self, LISTENER};
 use crate::fault_rates::pick;

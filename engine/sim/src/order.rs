@@ -15,7 +15,7 @@ use cache::CacheSettings;
 use harness::order::{self, Recorder};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use server::reactor::core::Core;
+use reactor::Core;
 use uring::{Ring, Wait};
 
 use crate::disks::{self, DiskFlights, Ssds};

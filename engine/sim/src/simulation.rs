@@ -26,11 +26,7 @@ use protocol::Protocol;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
-use server::reactor::core::Core;
-use server::reactor::cores::loads::Loads;
-use server::reactor::cores::loan_table::LoanTable;
-use server::reactor::cores::mesh::{Mesh, MeshMessage};
-use server::reactor::{Listener, Reactor, Scope};
+use reactor::{Core, Listener, Loads, LoanTable, Mesh, MeshMessage, Reactor, Scope};
 use uring::{RingHandle, Socket};
 
 use self::core::SimulatedCore;

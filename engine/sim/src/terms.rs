@@ -8,7 +8,7 @@ use protocol::memcache;
 use protocol::resp::Limits;
 use rand::RngExt;
 use rand::rngs::StdRng;
-use server::reactor::clients::limits::{ConnectionLimits, SubscriberLimits};
+use reactor::{ConnectionLimits, SubscriberLimits};
 
 use crate::fault_rates::pick;
 use crate::memcache::ITEM_BYTES_MAX;

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use cache::Now;
-use server::pace::clock::Clock;
+use reactor::Clock;
 
 /// Wall time at virtual time 0: a date in 2026, so that expiry times are realistic.
 const UNIX_MS_AT_START: u64 = 1_780_000_000_000;

@@ -11,13 +11,14 @@ use crate::{Error, RETAINED_BYTES_MAX, Reader, ReplyError, Scanner, Stream, Valu
 
 /// A connection to a server. [`Connection::send`] only queues a command; the next receive writes the queue.
 #[derive(Debug)]
-pub struct Connection<S = Stream> {
-    reader: Reader<S>,
+pub struct Connection<S: ?Sized = Stream> {
     scanner: Scanner,
     output: Vec<u8>,
     /// Commands whose replies have not been received.
     in_flight: usize,
     reply_bytes_max: usize,
+    /// Last, so that a reference to a connection can hide the type of its stream.
+    reader: Reader<S>,
 }
 
 impl Connection {
@@ -55,6 +56,13 @@ impl<S: Read + Write> Connection<S> {
         Connection { reader, scanner, output: Vec::new(), in_flight: 0, reply_bytes_max: usize::MAX }
     }
 
+    /// Returns the input with its buffered bytes, and drops queued commands.
+    pub fn into_reader(self) -> Reader<S> {
+        self.reader
+    }
+}
+
+impl<S: Read + Write + ?Sized> Connection<S> {
     /// The underlying stream, for its timeouts and addresses.
     pub fn stream(&self) -> &S {
         self.reader.get_ref()
@@ -63,11 +71,6 @@ impl<S: Read + Write> Connection<S> {
     /// The input as raw bytes, for data that is not a reply, such as the snapshot of a full sync.
     pub fn reader(&mut self) -> &mut Reader<S> {
         &mut self.reader
-    }
-
-    /// Returns the input with its buffered bytes, and drops queued commands.
-    pub fn into_reader(self) -> Reader<S> {
-        self.reader
     }
 
     /// Fails a receive once this many bytes of an incomplete reply are buffered. There is no limit by default.

@@ -11,12 +11,12 @@ const LINE_BYTES_MAX: usize = 16 * 1024;
 
 /// Buffers a socket or a file. Methods that need more input fail with `UnexpectedEof` at its end.
 #[derive(Debug)]
-pub struct Reader<R> {
-    source: R,
+pub struct Reader<R: ?Sized> {
     /// `buffer[start..end]` has been read from the source and not consumed.
     buffer: Vec<u8>,
     start: usize,
     end: usize,
+    source: R,
 }
 
 impl<R> Reader<R> {
@@ -25,6 +25,13 @@ impl<R> Reader<R> {
         Reader { source, buffer: Vec::new(), start: 0, end: 0 }
     }
 
+    /// Returns the source and drops the buffered bytes.
+    pub fn into_inner(self) -> R {
+        self.source
+    }
+}
+
+impl<R: ?Sized> Reader<R> {
     /// The source.
     pub fn get_ref(&self) -> &R {
         &self.source
@@ -33,11 +40,6 @@ impl<R> Reader<R> {
     /// The source. Reading from it directly skips the buffered bytes.
     pub fn get_mut(&mut self) -> &mut R {
         &mut self.source
-    }
-
-    /// Returns the source and drops the buffered bytes.
-    pub fn into_inner(self) -> R {
-        self.source
     }
 
     /// The bytes that are available without reading from the source.
@@ -58,7 +60,7 @@ impl<R> Reader<R> {
     }
 }
 
-impl<R: Read> Reader<R> {
+impl<R: Read + ?Sized> Reader<R> {
     /// Reads once from the source and appends to the buffered bytes.
     pub fn fill(&mut self) -> io::Result<()> {
         if self.start > 0 {
@@ -112,7 +114,7 @@ impl<R: Read> Reader<R> {
     }
 }
 
-impl<R: Read> Read for Reader<R> {
+impl<R: Read + ?Sized> Read for Reader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.start == self.end {
             return self.source.read(out);

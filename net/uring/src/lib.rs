@@ -72,6 +72,7 @@ mod in_flight;
 mod kernel_ring;
 mod mapping;
 mod op;
+pub mod proc_files;
 mod queues;
 mod ring;
 pub mod scheduler;

@@ -11,7 +11,7 @@ use std::process::{Command, Output};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use server::settings::{Cores, FileText, Loaded, NumaPolicy, Startup, load};
+use settings::{Cores, FileText, Loaded, NumaPolicy, Startup, load};
 use tuning::facts::{Cpu, HostLimits, Irq, Limits, Nic, Node};
 use tuning::jitter::{CpuJitter, Delays, Jitter};
 use tuning::plan::{Measured, Options, Plan, Proposal, propose};
@@ -62,8 +62,8 @@ fn each_host_has_its_plan() {
 fn loaded(plan: &str) -> Loaded {
     let read = |_: &Path| Ok(FileText { text: plan.to_owned(), mode: 0o644 });
     let args = ["pinion", "--plan", "plan.toml"].map(OsString::from);
-    let host = server::settings::HostLimits { memory_bytes: 512 * GIB, clients_max: 100_000, cpus: 256 };
-    let Ok(Startup::Run(loaded)) = load(args, &server::settings::Environment::default(), &read, &host) else {
+    let host = settings::HostLimits { memory_bytes: 512 * GIB, clients_max: 100_000, cpus: 256 };
+    let Ok(Startup::Run(loaded)) = load(args, &settings::Environment::default(), &read, &host) else {
         panic!("{plan}")
     };
     *loaded

@@ -65,8 +65,8 @@ impl Cache {
         self.fetches.sources |= 1;
     }
 
-    /// The clock of every timeout on the SSD, in microseconds. It stops while the core is kept from its ring, as by a slow
-    /// script, because the core then neither starts reads nor sees them complete.
+    /// The clock of every timeout on the SSD, in microseconds. It stops while the core is kept from its ring, as by a
+    /// slow script, because the core then neither starts reads nor sees them complete.
     #[inline]
     pub fn ssd_time_us(&self) -> u64 {
         self.now.mono_us.saturating_sub(self.fetches.absent_us)

@@ -216,5 +216,5 @@ fn heartbeat(origins: &[Arc<Origin>]) -> Interval {
 
 /// Returns a random nonzero stamp.
 fn random_stamp() -> u64 {
-    crate::random().max(1)
+    environment::random().max(1)
 }

@@ -143,7 +143,7 @@ impl Peer {
                 delays.reset();
             }
             // Edges that have lost their home together do not return together.
-            sleep(delays.next_delay().mul_f64(0.5 + (crate::random() % 1024) as f64 / 1024.0)).await;
+            sleep(delays.next_delay().mul_f64(0.5 + (environment::random() % 1024) as f64 / 1024.0)).await;
         }
     }
 

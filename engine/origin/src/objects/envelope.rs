@@ -60,7 +60,7 @@ pub(super) fn tombstone() -> Vec<u8> {
 }
 
 pub(super) fn nonce() -> [u8; NONCE_BYTES] {
-    (u128::from(crate::random()) << 64 | u128::from(crate::random())).to_le_bytes()
+    (u128::from(environment::random()) << 64 | u128::from(environment::random())).to_le_bytes()
 }
 
 #[cfg(test)]

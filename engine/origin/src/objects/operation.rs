@@ -116,7 +116,7 @@ async fn pause_or_fail(turn: &Turn<'_>, error: Error, retry_count: &mut u32) -> 
     let pause = match error.cause {
         // The usual cause is an outdated guess.
         Cause::Conflict if *retry_count == 0 => Duration::ZERO,
-        Cause::Conflict | Cause::Transient => Duration::from_millis(mean_ms / 2 + crate::random() % mean_ms),
+        Cause::Conflict | Cause::Transient => Duration::from_millis(mean_ms / 2 + environment::random() % mean_ms),
         Cause::Key | Cause::Limit | Cause::Store => return Err(error),
     };
     if *retry_count == RETRIES_MAX || !turn.has_time_for(pause) {

@@ -28,7 +28,7 @@ const PROGRAM_SUSPENSION: Duration = Duration::from_secs(3600);
 /// Runs a round of checks at intervals, while this server is a primary.
 pub(super) async fn watch(bucket: Arc<Bucket>, filter: SharedFilter) {
     let round = ROUND_MIN.max(Duration::from_secs(REQUESTS_PER_ROUND_MIN / bucket.template.requests_per_s_max));
-    let (process_id, mut current, mut was_failing) = (crate::random(), None::<Watch<'_>>, false);
+    let (process_id, mut current, mut was_failing) = (environment::random(), None::<Watch<'_>>, false);
     loop {
         let Some(term) = bucket.sink.term(None) else {
             bucket.context().count(|stats| stats.second_writer = 0);
@@ -83,7 +83,7 @@ impl Watch<'_> {
             None if !is_own => self.suspend(self.round * TAKEOVER_ROUNDS),
             Some(seen) if seen != found => {
                 self.report("another Pinion server or cluster writes there", self.round * QUIET_ROUNDS);
-                claim.extend(format!("{:016x}", crate::random()).bytes());
+                claim.extend(format!("{:016x}", environment::random()).bytes());
             }
             Some(_) | None => {}
         }

@@ -5,8 +5,8 @@
 use std::fs;
 use std::sync::mpsc;
 
+use durability::persistence::aof::{Manifest, Replay};
 use libfuzzer_sys::fuzz_target;
-use server::persistence::aof::{Manifest, Replay};
 
 fuzz_target!(|input: &[u8]| {
     let directory = tempfile::tempdir().expect("a temporary directory");

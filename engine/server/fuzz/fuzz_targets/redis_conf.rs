@@ -3,7 +3,7 @@
 #![cfg_attr(not(test), no_main)]
 
 use libfuzzer_sys::fuzz_target;
-use server::settings::{self, FileText, Files, HostLimits, Imported, Startup};
+use settings::{FileText, Files, HostLimits, Imported, Startup};
 use std::ffi::OsString;
 use std::path::Path;
 

@@ -4,8 +4,8 @@
 #![cfg_attr(not(test), no_main)]
 
 use client::{RawCommand, Reader};
+use durability::replication::replica::{Outbox, Position, Progress, Splitter, parse_psync_reply};
 use libfuzzer_sys::fuzz_target;
-use server::replication::replica::{Outbox, Position, Progress, Splitter, parse_psync_reply};
 
 fuzz_target!(|input: &[u8]| {
     let _ = parse_psync_reply(&String::from_utf8_lossy(input));

@@ -8,7 +8,7 @@
 
 use cache::Config;
 use libfuzzer_sys::fuzz_target;
-use server::settings::{self, FileText, HostLimits, LiveSettings, Loaded, Setting, Settings, Startup};
+use settings::{FileText, HostLimits, LiveSettings, Loaded, Setting, Settings, Startup};
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;

@@ -7,12 +7,12 @@ use advisor::{Advisor, Setup};
 use cache::sample::SampleReceiver;
 use cache::{Clustering, PublishedStatus};
 use cluster::HitCurve;
+use reactor::Clock;
 use status::advice::{Advice, CurvePoint, Tuning, merge_curves};
 use tokio::sync::Notify;
 
 use crate::admin::process::Process;
 use crate::admin::status::Samples;
-use crate::pace::clock::Clock;
 
 /// Advice visits the whole sample.
 const POLLS_PER_ADVICE: u64 = 10;

@@ -13,12 +13,12 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use cache::{Account, Incident, IncidentSummary, Incidents};
+use settings::{LiveSettings, Settings};
 use tracing::warn;
 
 use crate::admin::logs::Logs;
 
 use crate::admin::signals::Signals;
-use crate::settings::{LiveSettings, Settings};
 
 /// The minimum time between two lines for one kind of incident, in microseconds.
 const QUIET_US: u64 = 10_000_000;

@@ -21,6 +21,7 @@ use std::sync::mpsc::{self, SyncSender, TrySendError};
 use std::thread;
 use std::time::Duration;
 
+use settings::{LogFormat, LogLevel, Settings};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
@@ -29,7 +30,6 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, fmt, reload};
 
 use crate::admin::log_writer::{self, LogWriter};
-use crate::settings::{LogFormat, LogLevel, Settings};
 
 /// The capacity of the queue. Further lines are dropped.
 const QUEUE_LINES_MAX: usize = 4096;

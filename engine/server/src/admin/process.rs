@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use cache::{Clustering, Origins, PrimaryRole, PublishedStatus, ReplicaRole, SaveState};
+use reactor::HostClock;
+use settings::LiveSettings;
 
 use crate::admin::event_log::IncidentQueue;
-use crate::pace::clock::HostClock;
-use crate::settings::LiveSettings;
 
 /// Handles to the shared state.
 #[derive(Clone)]

@@ -19,15 +19,16 @@ use std::fs::File;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use durability::persistence::Distributor;
+use durability::persistence::data_files::FinishedSnapshot;
+use environment::random_name;
+
 use super::catalog;
 use super::manifest::{Manifest, checksum, owned_slots};
 use super::restore::{self, Source};
 use super::store::{Store, block_on};
 use super::{Context, Progress, probe, upload};
 use crate::notify;
-use crate::persistence::data_files::FinishedSnapshot;
-use crate::persistence::distributor::Distributor;
-use crate::random::random_name;
 
 /// The newest backups that are searched for a proof.
 const CANDIDATES_MAX: usize = 4;

@@ -9,9 +9,8 @@
 use std::collections::HashMap;
 use std::io::Read;
 
+use durability::persistence::sealed::{self, Encryptor};
 use l2::DataKey;
-
-use crate::persistence::sealed::{self, Encryptor};
 
 const MAGIC: &[u8] = b"PINHOT01";
 /// The score of one read. Scores are halved for each list, so a read counts for a few lists.

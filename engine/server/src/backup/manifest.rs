@@ -100,7 +100,7 @@ pub fn data_directory(name: &str, id: &str) -> String {
 }
 
 pub fn checksum(part: &[u8]) -> String {
-    format!("{:016x}", xxh3_64(part))
+    format!("{:016x}", durability::persistence::checksum(part))
 }
 
 /// The end of the IDs of a node's backups.

@@ -38,15 +38,14 @@ use std::sync::mpsc::Sender;
 
 use cache::{BackupJob, Clustering, Origins, PrimaryRole, ReplicaRole, Routing, SaveState};
 use cluster::{NodeId, View};
+use durability::persistence::data_files::DataFiles;
 use environment::{Environment, FOREVER, Thread};
+use reactor::{Clock, CoreMessage, HostClock};
+use settings::{LiveSettings, Settings};
 
 pub use self::handover::Handover;
 use self::store::{Store, block_on};
 use crate::control::Control;
-use crate::pace::clock::{Clock, HostClock};
-use crate::persistence::data_files::DataFiles;
-use crate::reactor::message::CoreMessage;
-use crate::settings::{LiveSettings, Settings};
 
 /// What the backup threads share with the rest of the server.
 #[derive(Clone)]

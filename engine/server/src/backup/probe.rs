@@ -9,9 +9,9 @@ use std::{fs, io};
 
 use bucket::FailureKind;
 use environment::Environment;
+use settings::Settings;
 
 use super::store::Store;
-use crate::settings::Settings;
 
 const CONTENT: &str = "Pinion writes this object to test its permissions.\n";
 

@@ -20,8 +20,11 @@ use std::time::Duration;
 
 use cache::rdb::{FileEntry, FileParser};
 use cache::{BackupRequest, DATABASE_COUNT, PrimaryStats, SLOT_COUNT};
+use durability::persistence::{Distributor, aside, key_file, sealed};
 use environment::FOREVER;
 use l2::DataKey;
+use reactor::CoreMessage;
+use settings::human_bytes;
 use status::backups::{Backup, OwnedSlots, Restored, newest_by_slot};
 
 use super::download::Download;
@@ -29,10 +32,6 @@ use super::manifest::{Manifest, owned_slots};
 use super::store::{Store, block_on};
 use super::upload::NOT_PRIMARY;
 use super::{Context, Progress, catalog};
-use crate::persistence::distributor::Distributor;
-use crate::persistence::{aside, key_file, sealed};
-use crate::reactor::message::CoreMessage;
-use crate::settings::human_bytes;
 
 /// How long the replicas may take to connect again.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -11,8 +11,7 @@ use bucket::{Bucket, Failure, FailureKind, Limits, Url};
 use bytes::Bytes;
 use environment::Environment;
 use futures_util::{StreamExt, TryStreamExt, stream};
-
-use crate::settings::{LiveSettings, Settings};
+use settings::{LiveSettings, Settings};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRIES: usize = 5;

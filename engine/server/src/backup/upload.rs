@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cache::{BackupScope, BackupSnapshot};
+use durability::persistence::data_files::FinishedSnapshot;
+use durability::persistence::sealed;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use settings::human_bytes;
 use status::backups::{Backup, Retention};
 
 use super::catalog::Catalog;
 use super::manifest::{Manifest, checksum, data_directory, manifest_name, owned_slots, parts_in_flight};
 use super::store::Store;
 use super::{Context, Progress, probe};
-use crate::persistence::data_files::FinishedSnapshot;
-use crate::persistence::sealed;
-use crate::settings::human_bytes;
 
 /// How often a backup of the SSD starts again so that another snapshot need not wait.
 const YIELDS_MAX: u32 = 3;

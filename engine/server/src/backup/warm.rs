@@ -9,13 +9,13 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use cache::Origins;
+use durability::persistence::key_file;
 use tokio::time::sleep;
 
 use super::Context;
 use super::hot_keys::{Capacity, HotKeys, decode, split};
 use super::manifest::owned_slots;
 use super::store::Store;
-use crate::persistence::key_file;
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_secs(10);

@@ -5,5 +5,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    server::ssd::inspect::main()
+    durability::ssd::inspect::main()
 }

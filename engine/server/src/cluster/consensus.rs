@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 use ::consensus::{Member, Order, Plan, Tls};
 use cache::config::Config;
+use durability::ssd;
+use settings::{REQUIREPASS_IGNORED, Requirement, Settings};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 pub use crate::cluster::host::HostParts;
@@ -22,8 +24,6 @@ use crate::cluster::nodes_file::NodeFiles;
 use crate::cluster::raft_log;
 use crate::cluster::repairs::Repairer;
 use crate::control::Control;
-use crate::settings::{REQUIREPASS_IGNORED, Requirement, Settings};
-use crate::ssd;
 
 /// The listen backlog of the cluster port.
 pub const LISTEN_BACKLOG: u32 = 128;

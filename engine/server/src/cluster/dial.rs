@@ -5,12 +5,9 @@ use std::time::Duration;
 use cache::{Clustering, NODE_NAME_PREFIX};
 use client::{Connection, Error};
 use cluster::{NodeId, View};
-
-use crate::link_tls::open_link;
-use crate::reactor::cluster::connect::PeerProtocol;
-use crate::replication::login::log_in;
-use crate::replication::node_id::check_node_id;
-use crate::settings::{LiveSettings, Settings};
+use durability::replication::{check_node_id, log_in, open_link};
+use reactor::PeerProtocol;
+use settings::{LiveSettings, Settings};
 
 /// The timeout for connecting to a node and for each reply, unless the caller changes it.
 pub const TIMEOUT: Duration = Duration::from_secs(1);
@@ -88,21 +85,4 @@ pub fn fetch_bus_port(node: &mut Connection) -> Result<u16, Error> {
     let (cluster_announce_bus_port, cluster_port) = (get("cluster-announce-bus-port")?, get("cluster-port")?);
     let (port, tls_port) = (get("port")?, get("tls-port")?);
     Ok(Settings { cluster_announce_bus_port, cluster_port, port, tls_port, ..Settings::default() }.announced_bus_port())
-}
-
-/// Builds the arguments of a PINION subcommand that ends with the first and last slot of each range in `slots`.
-pub fn slots_command(subcommand: &[&str], slots: &[u16]) -> Vec<String> {
-    let ranges = cluster::runs(slots.iter().copied()).into_iter();
-    let bounds = ranges.flat_map(|range| [range.start().to_string(), range.end().to_string()]);
-    ["PINION"].iter().chain(subcommand).map(|arg| (*arg).to_owned()).chain(bounds).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn slots_are_sent_as_ranges() {
-        assert_eq!(slots_command(&["HOLD-SLOTS"], &[1, 2, 3, 7, 9, 10]).join(" "), "PINION HOLD-SLOTS 1 3 7 7 9 10");
-    }
 }

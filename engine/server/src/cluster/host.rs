@@ -8,16 +8,13 @@ use cache::config::Config;
 use cache::{Clustering, PrimaryRole, ReplicaLinkStats, ReplicaRole, SaveState};
 use cluster::{Grant, Health, Healths, Node, Position, Promotion, Report, Status, Timing, UserTable, View};
 use consensus::{Host, RaftStatus};
+use durability::replication::SharedTail;
+use reactor::{Clock, CoreMessage, HostClock, Pulses, WakingSender};
+use settings::LiveSettings;
 
 use crate::cluster::dial::Dialer;
 use crate::cluster::lost_shard;
 use crate::cluster::watchdog::Watchdog;
-use crate::pace::clock::{Clock, HostClock};
-use crate::pace::pulse::Pulses;
-use crate::random::random_secret;
-use crate::reactor::message::{CoreMessage, WakingSender};
-use crate::replication::tail::SharedTail;
-use crate::settings::LiveSettings;
 
 /// A replica that has heard nothing from its primary for this long misses writes. A primary sends ten PINGs a second.
 const LINK_SILENCE_MAX: Duration = Duration::from_millis(500);
@@ -414,4 +411,10 @@ impl Host for ServerHost {
     fn note_healths(&self, healths: Healths) {
         self.parts.clustering.stats().healths = healths;
     }
+}
+
+/// 256 bits from the kernel, in hexadecimal.
+fn random_secret() -> String {
+    let random = ring::rand::generate::<[u8; 32]>(&ring::rand::SystemRandom::new());
+    random.expect("Linux always has random bytes").expose().iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -4,10 +4,10 @@
 use cache::{ClusterState, ReplicaRole, SaveState};
 use client::Error;
 use cluster::{Node, Position, View};
+use durability::persistence::aside;
 use environment::FOREVER;
 
 use crate::cluster::dial::{self, Dialer};
-use crate::persistence::aside;
 
 /// If the node is no longer in the shard that has its slots in `next`, one of their owners. Migrated slots have taken
 /// their keys along, and do not count.

@@ -14,12 +14,11 @@ use std::time::Duration;
 use cache::{ClusterState, Clustering, ViewStore};
 use cluster::{Change, Node, NodeId, Parsed, View};
 use consensus::Store;
-use environment::Environment;
+use durability::persistence::sync_parent;
+use environment::{Environment, random_name};
+use settings::Settings;
 
 use crate::cluster::raft_log;
-use crate::persistence::keep::sync_parent;
-use crate::random::random_name;
-use crate::settings::Settings;
 
 /// How long a write is delayed, so that several views in quick succession cause only one write.
 const WRITE_DELAY: Duration = Duration::from_millis(100);

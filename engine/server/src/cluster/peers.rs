@@ -11,16 +11,16 @@ use cache::{ClusterState, Clustering};
 use client::Error;
 use cluster::{Change, Move, View};
 use consensus::{Applied, Order};
+use durability::migration::slots_command;
+use durability::replication::fetch_node_id;
 use environment::{Environment, FOREVER};
+use reactor::{Connect, ConnectRequest, CoreMessage, PeerSocket, Proposal};
 use tokio::sync::mpsc::UnboundedSender;
 use uring::Socket;
 
-use crate::cluster::dial::{Dialer, connect, connect_as_peer, fetch_view, slots_command};
+use crate::cluster::dial::{Dialer, connect, connect_as_peer, fetch_view};
 use crate::cluster::users;
 use crate::control::Control;
-use crate::reactor::cluster::connect::{Connect, ConnectRequest, PeerSocket, Proposal};
-use crate::reactor::message::CoreMessage;
-use crate::replication::node_id::fetch_node_id;
 
 /// The most attempts to commit a planned slot layout, and the delay between them, in which the cores can apply the
 /// competing view that was committed first.

@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use cluster::NodeId;
 use consensus::{Store, StoreError};
 use environment::Environment;
-
-use crate::settings::Settings;
+use settings::Settings;
 
 /// The path of the log.
 pub fn path(settings: &Settings) -> PathBuf {

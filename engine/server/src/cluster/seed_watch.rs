@@ -11,10 +11,10 @@ use cache::ClusterState;
 use client::{Connection, Error};
 use cluster::{Node, NodeId};
 use consensus::Order;
+use durability::replication::fetch_node_id;
 
 use crate::cluster::dial::{connect, fetch_bus_port};
 use crate::cluster::seeds::{SeedJoiner, resolve_seeds};
-use crate::replication::node_id::fetch_node_id;
 
 const VISIT_EVERY: Duration = Duration::from_millis(400);
 /// Rounds between two resolutions of the seeds' names, on a node that visits them and on one that does not.

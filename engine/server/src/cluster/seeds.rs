@@ -21,11 +21,11 @@ use std::time::Duration;
 use cache::{ClusterState, ClusterStats, Clustering};
 use cluster::{Change, Healths, View, appoint, balance_by_memory};
 use consensus::Order;
+use settings::Settings;
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::cluster::dial::{Dialer, connect, fetch_view};
 use crate::cluster::peers::meet;
-use crate::settings::Settings;
 
 /// How often the seeds are asked.
 const POLL_EVERY: Duration = Duration::from_millis(200);

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use cluster::Stall;
 use environment::Environment;
-
-use crate::pace::pulse::{Pulse, Pulses};
+use reactor::{Pulse, Pulses};
 
 /// A thread that computes or waits for a CPU gets this many times as long: it may be in a long command, or on a busy
 /// host.

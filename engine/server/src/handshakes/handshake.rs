@@ -7,11 +7,9 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use cache::CoreId;
 use client::Stream;
 use protocol::Protocol;
+use reactor::{Listener, Scope, TlsClient, Upgrade};
 use tls::{Config, NameField, Service, Session};
 use uring::Socket;
-
-use crate::reactor::clients::tls::{TlsClient, Upgrade};
-use crate::reactor::{Listener, Scope};
 
 /// The size of one read, in bytes.
 const READ_BYTES: usize = 4096;

@@ -26,22 +26,18 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 
 use cache::{Incident, Incidents};
+use environment::monotonic_ns;
+use reactor::{CoreMessage, Listener, Loads, RESERVE, Upgrade, UpgradeSink, WakingSender};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 use rustix::fd::OwnedFd;
+use settings::LiveSettings;
 use tls::Service;
 
 use self::handshake::{Handshake, Step};
 use self::pending::Pending;
 use crate::admin::event_log::IncidentQueue;
-use crate::pace::clock::monotonic_ns;
-use crate::reactor::Listener;
-use crate::reactor::clients::reserve::RESERVE;
-use crate::reactor::clients::tls::{Upgrade, UpgradeSink};
-use crate::reactor::cores::loads::Loads;
-use crate::reactor::message::{CoreMessage, WakingSender};
-use crate::settings::LiveSettings;
 
 /// Handshakes in progress. Each holds up to 64 KiB of input.
 const RUNNING_MAX: usize = 128;

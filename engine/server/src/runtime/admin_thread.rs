@@ -6,7 +6,6 @@
 
 use std::fs::File;
 use std::net::TcpListener;
-use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -15,13 +14,15 @@ use std::time::Duration;
 
 use cache::sample::SampleReceiver;
 use cache::{Prefault, ScriptCache};
-use environment::Environment;
+use environment::{Environment, monotonic_ns};
 use rustix::param::page_size;
+use settings::LiveSettings;
 use tls::SharedConfig;
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 use tokio::time;
+use uring::proc_files::read_again;
 
 use crate::admin::advice::AdvisorTask;
 use crate::admin::cores::Cores;
@@ -30,10 +31,8 @@ use crate::admin::http::{self, Endpoints};
 use crate::admin::process::Process;
 use crate::admin::status::Sampler;
 use crate::handshakes::HandshakeCounts;
-use crate::pace::clock::monotonic_ns;
 use crate::runtime::numa::{CoreMemory, PageSurvey};
 use crate::runtime::shared_state::SharedState;
-use crate::settings::LiveSettings;
 
 /// Process stats that the admin thread writes and the cores read.
 #[derive(Debug, Default)]
@@ -297,12 +296,6 @@ impl BackupSampler {
     }
 }
 
-/// Reads a short file of /proc or /sys from its start.
-pub(super) fn read_again<'a>(file: Option<&File>, text: &'a mut [u8]) -> Option<&'a str> {
-    let count = file?.read_at(text, 0).ok()?;
-    str::from_utf8(&text[..count]).ok()
-}
-
 /// All resident pages, and those of files: the second and third fields of /proc/PID/statm (proc(5)).
 fn resident_pages(statm: &str) -> Option<[u64; 2]> {
     let mut fields = statm.split_ascii_whitespace().skip(1).map(|field| field.parse().ok());
@@ -320,8 +313,9 @@ fn cpu_ticks(stat: &str) -> Option<(u64, u64)> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt;
+
     use super::*;
-    use crate::cluster::health::waited_us;
 
     #[test]
     fn dropped_pages_of_the_program_make_no_room_for_data() {
@@ -340,7 +334,6 @@ mod tests {
         assert_eq!(resident_pages("5000 1234 300 1 0 400 0\n"), Some([1234, 300]));
         let stat = "17 (a) b (c)) S 1 17 17 0 -1 4194304 100 0 0 0 250 75 0 0 20 0 2 0 100 0 0";
         assert_eq!(cpu_ticks(stat), Some((250, 75)));
-        assert_eq!(waited_us("90120000 2345678 17\n"), Some(2345));
         assert_eq!(resident_pages(""), None);
         assert_eq!(cpu_ticks("17 (x) S"), None);
     }

@@ -18,7 +18,15 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use ::consensus::Order;
+use durability::persistence::aof::{self, Manifest, Replay};
+use durability::persistence::data_files::DataFiles;
+use durability::persistence::{LoadPlan, Reloader, load, replica_position, saves};
+use durability::replication::{primary, replica};
 use environment::{Environment, Thread};
+use reactor::{
+    Connect, Core, CoreMessage, Doorbell, ReplicationSink, SnapshotInput, SnapshotSink, UpgradeSink, WakingSender,
+};
+use settings::{LiveSettings, Requirement, Runtime, Settings};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::backup::{self, BackupThreads, Handover};
@@ -28,25 +36,10 @@ use crate::cluster::peers::{MigrationTask, PeerDialer};
 use crate::cluster::{consensus, migration, seed_watch, seeds};
 use crate::control::Control;
 use crate::handshakes::{HandshakeCounts, Handshaker, HandshakerParts, TlsListener};
-use crate::persistence::aof::{self, Manifest, Replay};
-use crate::persistence::data_files::DataFiles;
-use crate::persistence::load_plan::LoadPlan;
-use crate::persistence::reload::Reloader;
-use crate::persistence::replica_position;
-use crate::persistence::{load, saves};
-use crate::reactor::clients::tls::UpgradeSink;
-use crate::reactor::cluster::connect::Connect;
-use crate::reactor::core::Core;
-use crate::reactor::doorbell::Doorbell;
-use crate::reactor::message::{CoreMessage, WakingSender};
-use crate::reactor::replication::ReplicationSink;
-use crate::reactor::snapshot::load::SnapshotInput;
-use crate::reactor::snapshot::save::SnapshotSink;
-use crate::replication::{primary, replica};
+use crate::notify;
 use crate::runtime::listen::{self, TcpOptions};
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::start::print_error;
-use crate::settings::{LiveSettings, Requirement, Runtime, Settings};
 
 /// One core's channels to the background threads.
 pub struct CoreChannels {
@@ -468,7 +461,15 @@ fn open_files(
         warn_of_unloaded_snapshot(files, "set save or appendonly to load it");
     }
     let layout = layout(common);
-    let boxed = |(loader, inputs): (load::Loader, _)| -> StartLoad { (Box::new(|| loader.run()), inputs) };
+    let boxed = |(loader, inputs): (load::Loader, _)| -> StartLoad {
+        let stop = Arc::clone(&common.stop);
+        let notify = move |()| {
+            if !stop.load(Ordering::Relaxed) {
+                notify::send_state(notify::READY);
+            }
+        };
+        (Box::new(|| loader.run().map(notify)), inputs)
+    };
     let start = load::Start {
         files: files.clone(),
         replica_role: common.replica_role.clone(),

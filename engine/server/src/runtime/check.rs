@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::settings::Settings;
+use settings::Settings;
 
 /// The limit for each step of a health check.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -82,8 +82,9 @@ fn directory_of(setting: &str, path: &Path) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use settings::BindAddress;
+
     use super::*;
-    use crate::settings::BindAddress;
 
     fn check(bind: &[(&str, bool)], unixsocket: Option<&str>, expected: Result<(), &str>) {
         let bind = bind.iter().map(|&(ip, optional)| BindAddress { ip: ip.parse().unwrap(), optional }).collect();

@@ -5,6 +5,7 @@
 
 use std::thread;
 
+use reactor::HostRing;
 use rustix::event::{PollFd, PollFlags};
 use uring::{EpollRing, FileWorker, Ring, Setup};
 
@@ -47,7 +48,7 @@ pub fn run(start_args: CoreStart) -> Result<(), String> {
         Some(why) => worker.announce(&format_args!("epoll on Linux {kernel}, which costs more than io_uring: {why}")),
         None => worker.announce(&format_args!("epoll on Linux {kernel}")),
     }
-    serve::run(worker, ring)
+    serve::run(worker, HostRing::Epoll(Box::new(ring)))
 }
 
 fn start(worker: FileWorker) -> Result<(), String> {

@@ -6,22 +6,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex};
 
+use durability::persistence::LoadPlan;
+use durability::persistence::data_files::DataFiles;
+use durability::ssd::{self, Storage};
 use environment::{Environment, Thread};
 use l2::Tier;
+use read_through::OriginThread;
+use settings::{HostLimits, LiveSettings, Loaded, Runtime, Settings};
 
 use crate::admin::logs::Logs;
 use crate::admin::{cores, http};
 use crate::cluster::{health, nodes_file};
 use crate::control::Control;
-use crate::persistence::data_files::DataFiles;
-use crate::persistence::load_plan::LoadPlan;
 use crate::runtime::admin_thread::{AdminThread, HostStats};
 use crate::runtime::background::BackgroundThreads;
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::worker::CoreStart;
-use crate::runtime::{epoll, origins, placement, realtime, start, uring};
-use crate::settings::{HostLimits, LiveSettings, Loaded, Runtime, Settings};
-use crate::ssd::{self, Storage};
+use crate::runtime::{epoll, placement, realtime, start, uring};
 
 /// A running server.
 pub struct Node {
@@ -30,7 +31,7 @@ pub struct Node {
     pub(super) live: LiveSettings,
     pub(super) stats: Arc<HostStats>,
     pub(super) cores: Vec<CoreThread>,
-    pub(super) origin_thread: Arc<Mutex<origins::OriginThread>>,
+    pub(super) origin_thread: Arc<Mutex<OriginThread>>,
     background: BackgroundThreads,
     /// Why not all cores have started.
     started: Result<(), String>,
@@ -63,7 +64,7 @@ impl Node {
         let (cores, reporters) = cores::Cores::new(cpus.len());
         let files = DataFiles::open(environment, &loaded.settings)?;
         let (clustering, node_files) = nodes_file::open(environment, &loaded.settings)?.unzip();
-        let mut origin_thread = origins::OriginThread::new(&loaded.settings, cpus.len());
+        let mut origin_thread = OriginThread::new(&loaded.settings, cpus.len());
         origin_thread.configure(std::mem::take(&mut loaded.origins))?;
         let origins = Some(Arc::clone(&origin_thread.origins));
         let (run, uring_error) = runtime(&loaded.settings, cpus.len())?;
@@ -71,7 +72,7 @@ impl Node {
         let plan = LoadPlan::new(&loaded.settings, storage.as_ref().map(Storage::pairing), &tiers);
         let common = SharedState::new(environment, &cpus, stop, seed, storage.map(Arc::new), &loaded.settings);
         let common = SharedState { script_cache: stats.scripts.clone(), uring_error, clustering, origins, ..common };
-        origin_thread.follow_cluster(&common);
+        origin_thread.follow_cluster(common.clustering.clone(), common.clock.clone());
         let http_address = pages_listener.as_ref().and_then(|listener| listener.local_addr().ok());
         let (sender, samples) = cache::sample::sample_queue();
         let common = SharedState { http_address, samples: Some(sender), ..common };
@@ -218,7 +219,7 @@ type OpenedStorage = (u64, Option<Storage>, Vec<Vec<Tier>>);
 /// Opens the SSD tiers, if `l2-path` is set.
 fn open_storage(settings: &Settings, core_count: usize) -> Result<OpenedStorage, String> {
     let mut by_core: Vec<Vec<Tier>> = (0..core_count).map(|_| Vec::new()).collect();
-    let Some(opened) = ssd::open(settings, core_count)? else { return Ok((crate::random::random(), None, by_core)) };
+    let Some(opened) = ssd::open(settings, core_count)? else { return Ok((environment::random(), None, by_core)) };
     for warning in &opened.warnings {
         tracing::warn!("{warning}");
     }

@@ -18,11 +18,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cache::{ArenaMappings, Placement};
+use environment::monotonic_ns;
 use rustix::time::{ClockId, clock_gettime};
-
-use crate::pace::clock::monotonic_ns;
-
-use crate::settings::{ReadText, cpus_of, cpus_text};
+use settings::{ReadText, cpus_of, cpus_text};
 
 /// The pause between surveys is this multiple of the last one's CPU time, and at least `PAUSE_NS_MIN`.
 const PAUSE_FACTOR: u64 = 200;

@@ -3,7 +3,7 @@
 //! A thread is pinned if `cores` names its CPU, or if the threads occupy all CPUs that the process may use. Otherwise
 //! the CPUs may be shared, and two containers that both pinned to the first would compete while the others were idle.
 
-use crate::settings::{Cores, Settings, cpus_text};
+use settings::{Cores, Settings, cpus_text};
 
 /// The CPUs in this thread's affinity mask.
 pub(super) fn allowed_cpus() -> Vec<usize> {

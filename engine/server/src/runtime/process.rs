@@ -9,18 +9,19 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
 
+use durability::persistence::{data_files, key_file};
+use durability::ssd;
+use settings::{Environment, Files, HostLimits, Imported, Loaded, LogFormat, Runtime, Startup, read_file};
+
 use crate::admin::event_log::EventLog;
 use crate::admin::log_writer::write_stream;
 use crate::admin::logs::{self, Logs};
 use crate::admin::signals::Signals;
-use crate::persistence::{data_files, key_file};
 use crate::runtime::node::{Node, glommio};
 use crate::runtime::numa::NumaNodes;
 use crate::runtime::reload::Reloader;
 use crate::runtime::start::print_error;
 use crate::runtime::{check, placement, umask, uring};
-use crate::settings::{self, Environment, Files, HostLimits, Imported, Loaded, LogFormat, Runtime, Startup, read_file};
-use crate::ssd;
 
 /// Why the server did not start, or had to stop.
 #[derive(Debug)]

@@ -9,9 +9,9 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
+use environment::monotonic_ns;
 use uring::scheduler::{set_realtime_priority, thread_cpu_ns};
 
-use crate::pace::clock::monotonic_ns;
 use crate::runtime::admin_thread::HostStats;
 
 const INTERVAL: Duration = Duration::from_millis(50);

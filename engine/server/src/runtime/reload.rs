@@ -13,10 +13,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use crate::persistence::{key_file, sealed};
-use crate::runtime::origins::OriginThread;
-use crate::settings::{LiveSettings, Settings, read_file, read_origins};
-use crate::ssd::Storage;
+use durability::persistence::{key_file, sealed};
+use durability::ssd::Storage;
+use read_through::OriginThread;
+use settings::{LiveSettings, Settings, read_file, read_origins};
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// How long changed files must stay as they are.
@@ -224,8 +224,9 @@ impl Reloader {
 
 #[cfg(test)]
 mod tests {
+    use settings::{HostLimits, Loaded, Setting};
+
     use super::*;
-    use crate::settings::{HostLimits, Loaded, Setting};
 
     #[test]
     fn every_setting_that_names_a_file_is_followed() {
@@ -233,7 +234,8 @@ mod tests {
         let live = LiveSettings::new(Loaded::default(), HostLimits { memory_bytes: 1 << 30, clients_max: 9, cpus: 1 });
         let origins = Arc::new(Mutex::new(OriginThread::new(&Settings::default(), 1)));
         let reloader = Reloader { live, origins, storage: Weak::new() };
-        let names = Settings::names().filter(|name| name.ends_with("file") || name.ends_with("-dir"));
+        let names =
+            Settings::TABLE.iter().map(|it| it.name).filter(|name| name.ends_with("file") || name.ends_with("-dir"));
         for name in names.filter(|name| !without_secrets.contains(name)) {
             let mut settings = Settings::default();
             let key_id = if name == "bucket-secret-key-file" { "id" } else { "" };

@@ -9,21 +9,16 @@ use cache::{
     Clustering, MemoryBudget, Origins, Primary, PrimaryRole, PublishedStatus, ReplicaRole, Routing, SaveState,
     ScriptCache,
 };
-use environment::Environment;
+use durability::replication::{SharedTail, TimedCluster};
+use durability::ssd::Storage;
+use environment::{Environment, random_name};
+use reactor::{HostClock, Loads, LoanTable, Pulse, Pulses};
+use settings::Settings;
 
 use crate::admin::event_log::IncidentQueue;
-use crate::pace::clock::HostClock;
-use crate::pace::pulse::{Pulse, Pulses};
-use crate::random::random_name;
-use crate::reactor::cores::loads::Loads;
-use crate::reactor::cores::loan_table::LoanTable;
-use crate::replication::proof::TimedCluster;
-use crate::replication::tail::SharedTail;
 use crate::runtime::barrier::StartupBarrier;
 use crate::runtime::numa::NumaNodes;
 use crate::runtime::shutdown::Shutdown;
-use crate::settings::Settings;
-use crate::ssd::Storage;
 
 /// Handles to the shared state. Requests never touch it.
 #[derive(Clone)]

@@ -17,11 +17,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use cache::{AckCounts, AofFlush, Clustering};
-
-use crate::reactor::cluster::connect::Proposal;
-use crate::reactor::core::{Core, ShutdownRequest};
-
-use crate::settings::LiveSettings;
+use reactor::{Core, Proposal, ShutdownRequest};
+use settings::LiveSettings;
 
 /// How long a cluster node waits for its failover.
 const HAND_OVER_US_MAX: u64 = 10_000_000;

@@ -12,15 +12,13 @@ use std::time::Duration;
 
 use cache::CoreId;
 use environment::Environment;
+use reactor::{BUDGET_NS, BYTES_PER_TICK_MAX, ConnectionLimits, Listener, Scope, SubscriberLimits};
+use settings::{ADMIN_RESERVED, Cores, Requirement, Settings, cpus_text, human_bytes};
 use uring::Socket;
 
 use crate::admin::log_writer::write_stream;
-use crate::connection::BYTES_PER_TICK_MAX;
 use crate::handshakes::TlsListener;
-use crate::reactor::clients::limits::{ConnectionLimits, SubscriberLimits};
-use crate::reactor::{Listener, Scope};
 use crate::runtime::listen::{self, TcpOptions, UnixListener};
-use crate::settings::{ADMIN_RESERVED, Cores, Requirement, Settings, cpus_text, human_bytes};
 
 use protocol::resp::Limits;
 use protocol::{Protocol, memcache};
@@ -183,8 +181,6 @@ const PENDING_MAX: usize = 1024;
 /// Replaces `PENDING_MAX` with an SSD tier. It equals the default `l2-read-depth`, so that one client's long pipeline
 /// cannot fill the read queue that all clients share.
 const PENDING_WITH_SSD_MAX: usize = 128;
-/// The time that a tick spends on requests.
-pub const BUDGET_NS: u64 = 250_000;
 /// The buffers of all unauthenticated clients together may take 1 / `UNAUTHENTICATED_SHARE` of the memory limit.
 const UNAUTHENTICATED_SHARE: u64 = 32;
 /// One request may take 1 / `REQUEST_SHARE` of the memory limit.

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cache::compression::{Dictionaries, Samples};
+use durability::ssd::Storage;
 use environment::Environment;
-
-use crate::ssd::Storage;
 
 /// Samples that have not grown for this long are used as they are.
 const POLL_EVERY: Duration = Duration::from_millis(250);

@@ -6,8 +6,7 @@ use std::sync::OnceLock;
 
 use rustix::fs::Mode;
 use rustix::process::umask;
-
-use crate::persistence::keep::FILE_MODE;
+use settings::FILE_MODE;
 
 /// `FILE_MODE`, with the permission to search wherever it has the permission to read.
 const DIRECTORY_MODE: u32 = FILE_MODE | (FILE_MODE & 0o444) >> 2;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use reactor::HostRing;
+use settings::Settings;
 use uring::{Features, KernelRing, Ring, Setup, SetupError};
 
 use crate::runtime::serve;
 use crate::runtime::worker::{CoreStart, Worker};
-use crate::settings::Settings;
 
 /// Creating a ring is retried while too much memory is locked. The kernel takes a few milliseconds to release the
 /// locked memory of a killed server, and its successor may start sooner.
@@ -38,8 +39,8 @@ pub fn run(start_args: CoreStart) -> Result<(), String> {
         return Ok(());
     };
     worker.announce(ring.features());
-    warn_of_kernel(ring.features(), &worker.maintenance.settings());
-    serve::run(worker, ring)
+    warn_of_kernel(ring.features(), &worker.host.settings());
+    serve::run(worker, HostRing::Uring(Box::new(ring)))
 }
 
 /// Checks that io_uring is usable on this host.

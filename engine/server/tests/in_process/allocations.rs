@@ -6,12 +6,9 @@ use std::os::unix::net::{UnixListener, UnixStream};
 
 use cache::{Cache, CacheOptions, CoreId, PrimaryRole, ReplicaRole, Routing, SaveState, ScriptCache};
 use protocol::Protocol;
-use server::pace::clock::HostClock;
-use server::reactor::core::Core;
-use server::reactor::cores::mesh::Mesh;
-use server::reactor::{Listener, Reactor, Scope};
+use reactor::{Core, HostClock, Listener, Mesh, Reactor, Scope};
 use server::runtime::start;
-use server::settings::{self, HostLimits, LiveSettings, Startup};
+use settings::{HostLimits, LiveSettings, Startup};
 use testkit::{CountingAllocator, allocation_count};
 use uring::{EpollRing, KernelRing, Ring, Setup, Socket, Wait};
 

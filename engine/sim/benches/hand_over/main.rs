@@ -22,7 +22,7 @@ use std::process::ExitCode;
 
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
-use server::heap::Heap;
+use reactor::heap::Heap;
 
 use crate::case::Case;
 use crate::table::Table;

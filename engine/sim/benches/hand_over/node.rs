@@ -10,7 +10,7 @@ use cache::CacheSettings;
 use client::Decoder;
 use pinion_sim::prompt::{self, CONNECTIONS_PER_CORE, Follower, PromptCore};
 use pinion_sim::time::VirtualTime;
-use server::reactor::Progress;
+use reactor::Progress;
 use uring::Wait;
 
 use crate::callgrind;

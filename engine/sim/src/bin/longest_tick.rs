@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use clap::Parser;
 use pinion_sim::large::{self, LargeServer, Measured, Meter, Request, Size, ValueType};
+use reactor::heap::{self, Heap};
 use rustix::time::{ClockId, clock_gettime};
-use server::heap::{self, Heap};
 
 /// The server's allocator.
 #[global_allocator]

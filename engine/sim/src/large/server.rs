@@ -3,8 +3,7 @@
 use cache::CacheSettings;
 use client::Value;
 use protocol::resp::reply::parse_reply;
-use server::reactor::Progress;
-use server::runtime::start::BUDGET_NS;
+use reactor::{BUDGET_NS, Progress};
 use uring::Wait;
 
 use super::requests::{Request, Word};

@@ -9,8 +9,8 @@ use std::io;
 
 use cache::{Cache, ClientIndex, ClientOrigin, Now};
 use client::{RawCommand, Reader};
-use server::reactor::replication::PARTED;
-use server::replication::replica::{Outbox, Position, Progress, PsyncReply, parse_psync_reply};
+use durability::replication::replica::{Outbox, Position, Progress, PsyncReply, parse_psync_reply};
+use reactor::PARTED;
 
 use super::server::{Server, execute_stream, load_snapshot};
 use super::wire::Wire;

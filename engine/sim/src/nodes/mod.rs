@@ -24,10 +24,11 @@ mod writer;
 use std::path::Path;
 
 use cache::{AckCounts, JournalEvent, LinkTarget, Now};
+use durability::replication::replica::Position;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use server::Server;
-use server_settings::{AppendSync, Settings};
+use settings::{AppendSync, Settings};
 use tempfile::TempDir;
 
 use self::link::{Event, Link};
@@ -37,8 +38,6 @@ use crate::fault_rates::pick;
 use crate::simulation::Violation;
 use crate::time::VirtualTime;
 use crate::trace;
-use ::server::replication::replica::Position;
-use ::server::settings as server_settings;
 
 /// The default number of steps with faults.
 pub const STEPS_DEFAULT: u64 = 400;

@@ -17,16 +17,12 @@ use cache::{
     Cache, CacheOptions, ClientIndex, ClientOrigin, CoreId, Effect, JournalEvent, Now, Outcome, PendingReplica,
     Primary, PrimaryRole, ReplicaRole, Routing, SaveState, ScriptCache, SlotMap,
 };
+use durability::persistence::aof::{self, AofLog, Manifest, Replay};
+use durability::replication::primary::{Propagator, PropagatorParts, SnapshotSender, create_propagator};
 use protocol::resp::{Limits, Parsed, parse};
 use protocol::{Arg, Reply, Request, Version};
-use server::persistence::aof::{self, AofLog, Manifest, Replay};
-use server::reactor::core::Core;
-use server::reactor::cores::mesh::Mesh;
-use server::reactor::message::CoreMessage;
-use server::reactor::replication::{ReplicationEvent, ReplicationSink};
-use server::reactor::snapshot::save::SnapshotSink;
-use server::replication::primary::{Propagator, PropagatorParts, SnapshotSender, create_propagator};
-use server::settings::{LiveSettings, Loaded as LoadedSettings, Settings};
+use reactor::{Core, CoreMessage, Mesh, ReplicationEvent, ReplicationSink, SnapshotSink};
+use settings::{LiveSettings, Loaded as LoadedSettings, Settings};
 
 use super::state_log::{Entry, Keys};
 use super::writer;
@@ -104,7 +100,7 @@ impl Server {
     pub fn start(settings: &Settings, now: Now) -> Result<Server, String> {
         let loaded =
             LoadedSettings { settings: settings.clone(), requested: settings.clone(), ..LoadedSettings::default() };
-        let facts = server::settings::HostLimits { memory_bytes: 1 << 30, clients_max: 1000, cpus: 256 };
+        let facts = settings::HostLimits { memory_bytes: 1 << 30, clients_max: 1000, cpus: 256 };
         let live = LiveSettings::new(loaded, facts);
         let (primary_role, replica_role, saves) =
             (PrimaryRole::default(), ReplicaRole::default(), SaveState::default());
@@ -138,7 +134,7 @@ impl Server {
             .map_err(|error| error.to_string())?;
         let (sender, post) = mpsc::channel();
         let has_ended = Box::new(|| false);
-        let links = server::replication::primary::PropagatorInputs {
+        let links = durability::replication::primary::PropagatorInputs {
             inbox: sender,
             saves,
             log,

@@ -9,12 +9,7 @@ use cache::{
 };
 use mesh::Port;
 use protocol::Protocol;
-use server::reactor::core::Core;
-use server::reactor::cores::loads::Loads;
-use server::reactor::cores::loan_table::LoanTable;
-use server::reactor::cores::mesh::{Mesh, MeshMessage};
-use server::reactor::{Listener, Reactor, Scope};
-use server::runtime::start::BUDGET_NS;
+use reactor::{BUDGET_NS, Core, Listener, Loads, LoanTable, Mesh, MeshMessage, Reactor, Scope};
 use uring::RingHandle;
 
 pub use self::replication::{Feed, Follower};

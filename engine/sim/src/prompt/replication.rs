@@ -13,10 +13,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 use client::{RawCommand, Reader};
-use server::reactor::message::CoreMessage;
-use server::reactor::replication::{ReplicationEvent, ReplicationSink};
-use server::replication::primary::merge::{Merge, Released};
-use server::replication::replica::{Outbox, Position, Progress, Splitter};
+use durability::replication::primary::{Merge, Released};
+use durability::replication::replica::{Outbox, Position, Progress, Splitter};
+use reactor::{CoreMessage, ReplicationEvent, ReplicationSink};
 
 use super::{PRIMARY_WIRE, PromptCore, routing};
 

@@ -8,8 +8,7 @@
 use std::collections::BTreeSet;
 
 use rand::RngExt;
-use server::reactor::core::Core;
-use server::reactor::{Progress, Reactor};
+use reactor::{Core, Progress, Reactor};
 use uring::{Ring, Wait};
 
 use super::{LateEpochs, Simulation};

@@ -2,7 +2,7 @@
 
 use cache::ClientResources;
 use rand::RngExt;
-use server::reactor::{Progress, Reactor};
+use reactor::{Progress, Reactor};
 
 use super::Simulation;
 use super::core::SimulatedCore;

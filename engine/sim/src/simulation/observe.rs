@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use server::connection::{COMMANDS_PER_TICK_MAX, State};
+use reactor::{COMMANDS_PER_TICK_MAX, State};
 use uring::Socket;
 
 use super::Simulation;

@@ -3,7 +3,7 @@
 use cache::CacheSettings;
 use pinion_sim::prompt::{self, PromptCore};
 use pinion_sim::time::VirtualTime;
-use server::reactor::Progress;
+use reactor::Progress;
 use uring::Wait;
 
 fn tick(core: &mut PromptCore) -> Progress {

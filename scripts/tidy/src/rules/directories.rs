@@ -6,7 +6,7 @@ use super::imports::uses;
 use crate::{Finding, Tree};
 
 /// The crates to which this rule applies.
-const LAYERED: &[&str] = &["engine/keyspace", "engine/cache", "engine/server"];
+const LAYERED: &[&str] = &["engine/keyspace", "engine/cache", "engine/reactor", "engine/durability", "engine/server"];
 
 /// Finds the imports that are part of a cycle.
 pub fn cycles(tree: &Tree) -> Vec<Finding> {

@@ -159,6 +159,7 @@ const CRATES: &[Crate] = &[
         // PostgreSQL's protocols, and of Pinion only TLS and RESP. `toml`: templates. `serde_json`: query plans.
         dependencies: Some(&[
             "client",
+            "environment",
             "protocol",
             "tokio",
             "bucket",
@@ -204,6 +205,85 @@ const CRATES: &[Crate] = &[
             "tokio-rustls",
         ]),
         std_banned: &["process", "thread"],
+    },
+    Crate {
+        directory: "engine/reactor",
+        dependencies: Some(&[
+            "environment",
+            "uring",
+            "protocol",
+            "tls",
+            "client",
+            "cache",
+            "cluster",
+            "l2",
+            "mesh",
+            "bytes",
+            "hashbrown",
+            "itoa",
+            "libc",
+            "memchr",
+            "rustix",
+            "tikv-jemalloc-sys",
+            "tikv-jemallocator",
+            "tracing",
+            "glommio",
+            "glommio-socket2",
+            "socket2",
+            "futures-io",
+        ]),
+        std_banned: &["process", "thread"],
+    },
+    Crate { directory: "engine/allocator", dependencies: Some(&["reactor"]), std_banned: &[] },
+    Crate {
+        directory: "engine/settings",
+        dependencies: Some(&[
+            "environment",
+            "protocol",
+            "tls",
+            "client",
+            "cache",
+            "origin",
+            "bucket",
+            "status",
+            "clap",
+            "glob",
+            "serde",
+            "toml",
+            "toml_edit",
+            "tracing",
+        ]),
+        std_banned: &["thread"],
+    },
+    Crate {
+        directory: "engine/durability",
+        // `clap`, `httpdate` and `indicatif`: `pinion-l2`.
+        dependencies: Some(&[
+            "environment",
+            "uring",
+            "protocol",
+            "tls",
+            "client",
+            "cache",
+            "cluster",
+            "l2",
+            "reactor",
+            "settings",
+            "clap",
+            "httpdate",
+            "indicatif",
+            "ring",
+            "rustix",
+            "tempfile",
+            "tracing",
+            "xxhash-rust",
+        ]),
+        std_banned: &[],
+    },
+    Crate {
+        directory: "engine/read-through",
+        dependencies: Some(&["environment", "cache", "origin", "reactor", "settings", "rustix"]),
+        std_banned: &["fs", "net", "process", "thread"],
     },
     Crate { directory: "ctl", dependencies: None, std_banned: &[] },
     Crate { directory: "engine/server", dependencies: None, std_banned: &[] },
@@ -255,7 +335,7 @@ const NEVER_IMPORTED: &[&str] = &[
 
 /// The crates of `pinion-bench`, and what they may not depend on: an edit to a command must not rebuild them.
 const BENCH_CRATES: &[&str] = &["bench", "system-tests/scenarios"];
-const NOT_FOR_BENCH: &[&str] = &["cache", "pinion"];
+const NOT_FOR_BENCH: &[&str] = &["cache", "reactor", "settings", "durability", "read-through", "pinion"];
 
 /// Finds dependencies that `CRATES` does not allow, and crates that it does not list.
 pub fn dependencies(tree: &Tree) -> Vec<Finding> {

@@ -6,7 +6,7 @@ use crate::{Finding, Tree};
 const ALLOWED: &[&str] = &[
     // The connection layer, and the rings below it.
     "net/",
-    "engine/server/src/runtime/glommio/",
+    "engine/reactor/src/serve/glommio/",
     // The async client, HTTP, gRPC, PostgreSQL and edges, which run on tokio.
     "clients/rust/src/connection.rs",
     "engine/origin/src/home/connection.rs",

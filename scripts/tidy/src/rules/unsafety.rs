@@ -13,7 +13,7 @@ const PLACES: &[&str] = &[
     // Calls Lua's C code, and reads its values in place.
     "engine/lua/",
     // The allocator reads its settings from a symbol that the program exports.
-    "engine/server/src/heap.rs",
+    "engine/reactor/src/heap.rs",
     // Unmaps clean pages of the executable.
     "engine/server/src/runtime/startup_pages.rs",
     // Calls zstd's trainer with parameters, which zstd-safe cannot.
@@ -63,6 +63,11 @@ const ROOTS: &[(&str, Bound)] = &[
     ("engine/advisor", Bound::Forbid),
     ("clients/rust", Bound::Forbid),
     ("ctl", Bound::Forbid),
+    ("engine/reactor", Bound::Deny),
+    ("engine/allocator", Bound::Forbid),
+    ("engine/settings", Bound::Forbid),
+    ("engine/durability", Bound::Forbid),
+    ("engine/read-through", Bound::Forbid),
     ("engine/server", Bound::Deny),
     ("engine/sim", Bound::Deny),
     ("engine/cluster-sim", Bound::Deny),

@@ -13,11 +13,11 @@ use cache::config::Renames;
 use cache::{Command, Config, Incident, Incidents, KeyReport, LargeKey, Login};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap};
+use reactor::{Clock, HostClock};
 use status::text::printable;
 use status::{ClientEntry, CommandEntry, HotKey, KeyLists, Permitted};
 
 use super::endpoints::{Endpoints, Refusal};
-use crate::pace::clock::{Clock, HostClock};
 
 /// The length of each list.
 pub const KEYS_MAX: usize = 10;

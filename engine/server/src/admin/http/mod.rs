@@ -23,6 +23,7 @@ use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use settings::{HTTP_CONNECTIONS_MAX, Setting, Settings};
 use tls::{Service, SharedConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -32,7 +33,6 @@ use tokio_rustls::TlsAcceptor;
 
 pub use self::endpoints::Endpoints;
 pub use self::keys::KEYS_MAX;
-use crate::settings::{HTTP_CONNECTIONS_MAX, Setting, Settings};
 
 const CONNECTION_MAX: Duration = Duration::from_secs(60);
 /// From this age on a response ends its connection, so that `CONNECTION_MAX` does not cut a later one short.

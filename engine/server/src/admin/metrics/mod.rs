@@ -154,7 +154,7 @@ mod tests {
         let row = |family: &Family| {
             format!("| `{}` | {} | {} | {} |\n", family.name, family.kind(), family.labels, family.help)
         };
-        crate::settings::check_generated("docs/reference/metrics.md", |page| {
+        testkit::check_generated("docs/reference/metrics.md", |page| {
             let (before, table) = page.split_once(HEADER).expect("the page has the table's header");
             let rest: String = table.split_inclusive('\n').skip_while(|line| line.starts_with('|')).collect();
             [before, HEADER, &families().iter().map(row).collect::<String>(), &rest].concat()

@@ -1,9 +1,9 @@
 //! The metric families of read-through origins.
 
 use cache::Origins;
+use reactor::{Clock, HostClock};
 
 use super::{Family, Labeled, of_origins};
-use crate::pace::clock::{Clock, HostClock};
 
 pub(super) const FAMILIES: &[Family] = &[
     of_origins(

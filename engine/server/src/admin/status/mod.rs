@@ -21,6 +21,8 @@ use std::time::Duration;
 
 use cache::config::Config;
 use cache::{INDEX_BYTES_PER_ITEM, PINION_VERSION, Report};
+use reactor::Clock;
+use settings::Requirement;
 use status::advice::Advice;
 use status::{Certificate, Clients, Doctor, Memory, Persistence, Security, Server, Ssd, Stall, Status};
 use tokio::time::{self, MissedTickBehavior};
@@ -32,8 +34,6 @@ use self::links::Links;
 use self::rates::Rates;
 use crate::admin::cores::Cores;
 use crate::admin::process::Process;
-use crate::pace::clock::Clock;
-use crate::settings::Requirement;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 const SETTLED_US: u64 = 1_500_000;

@@ -5,8 +5,8 @@
 use std::path::Path;
 
 use cluster::{OUTLOOK_S, Signal};
-
-use crate::settings::{ReadText, cgroups, memory_bound, size_in};
+use settings::{ReadText, cgroups, memory_bound, size_in};
+use uring::proc_files::waited_us;
 
 /// The kernel's counters at one moment; `None` where a counter is unavailable.
 #[derive(Debug, Default)]
@@ -104,12 +104,6 @@ impl Counters {
         }
         signals
     }
-}
-
-/// Parses the time on the run queue from /proc/PID/schedstat, whose second field has it in nanoseconds.
-pub fn waited_us(schedstat: &str) -> Option<u64> {
-    let ns: u64 = schedstat.split_ascii_whitespace().nth(1)?.parse().ok()?;
-    Some(ns / 1000)
 }
 
 /// Looks up a number in a file of `name value` lines.

@@ -16,14 +16,13 @@ use std::time::Duration;
 use cache::{Clustering, Policy, ReplicaRole};
 use cluster::{Monitor, Signal, Usage, advise};
 use environment::Environment;
+use reactor::{Clock, HostClock};
 use rustix::time::{ClockId, clock_gettime};
+use settings::LiveSettings;
 
 use self::disk::Probe;
-pub use self::host::waited_us;
 use self::host::{Counters, Interval};
 use crate::control::Control;
-use crate::pace::clock::{Clock, HostClock};
-use crate::settings::LiveSettings;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 

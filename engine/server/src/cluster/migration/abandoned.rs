@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use durability::migration::slots_command;
+
 use super::Migrator;
 use super::handover::SourceNode;
-use crate::cluster::dial::slots_command;
 
 /// A source repeats its proposal until the cluster decides, so this long with a Raft leader is ample.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);

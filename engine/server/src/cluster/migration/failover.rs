@@ -10,12 +10,12 @@ use cache::ClusterState;
 use client::Error;
 use cluster::{Cause, Change, Loss, Node, SLOT_COUNT, Status, View};
 use consensus::Order;
+use durability::migration::slots_command;
 use environment::FOREVER;
+use reactor::ReplicationEvent;
 
 use super::Migrator;
 use super::handover::{Handover, SourceNode};
-use crate::cluster::dial::slots_command;
-use crate::reactor::replication::ReplicationEvent;
 
 /// How long a replica may take to catch up before clients are paused.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);

@@ -16,9 +16,7 @@ use cache::Clustering;
 use client::{Connection, Error};
 use cluster::{Change, Node, View};
 use consensus::Applied;
-
-use super::copier::{SlotCopier, unsigned};
-use crate::cluster::dial::slots_command;
+use durability::migration::{SlotCopier, slots_command, unsigned};
 
 /// How often a node is asked whether it has applied a new view. The interval grows with the wait.
 const VIEW_POLL_MIN: Duration = Duration::from_micros(200);
@@ -95,25 +93,27 @@ impl<E: SourceNode> Handover<'_, E> {
     pub fn migrate(&mut self, batch: &Batch<'_>) -> Result<(usize, u64), Error> {
         let (source, state) = (self.source, self.source.clustering().cluster_state());
         let replica_count = state.view.replicas_of(batch.target.id).filter(|replica| !replica.is_down).count() as u64;
-        let local = self.local.take().map_or_else(|| source.connect_local(), Ok)?;
-        let target = source.connect_to(batch.target)?;
+        let mut local = self.local.take().map_or_else(|| source.connect_local(), Ok)?;
+        let mut target = source.connect_to(batch.target)?;
         source.set_timeout(target.stream(), batch.timeout * 2 + IMPORT_TIMEOUT)?;
-        let mut copier = SlotCopier::new(local, target, batch.slots, replica_count, source.clustering())?;
+        let mut copier = SlotCopier::new(&mut local, &mut target, batch.slots, replica_count, source.clustering())?;
         let mut paused_at = None;
         let prepared = if batch.has_functions { copier.copy_functions() } else { Ok(()) };
-        let copied = prepared.and_then(|()| copier.start(batch.session, batch.timeout, source)).and_then(|()| {
-            paused_at = Some(source.now());
-            copier.finish(batch.timeout)
-        });
+        let (now, sleep) = (|| source.now(), |time| source.sleep(time));
+        let copied =
+            prepared.and_then(|()| copier.start(batch.session, batch.timeout, (&now, &sleep))).and_then(|()| {
+                paused_at = Some(source.now());
+                copier.finish(batch.timeout)
+            });
+        let SlotCopier { slots, key_count, .. } = copier;
         if let Err(error) = copied {
-            self.resume_clients(copier.local, paused_at);
+            self.resume_clients(local, paused_at);
             source.clustering().frozen().clear();
             // Nothing was proposed, so the target can drop the keys that it has imported.
             let cancel = slots_command(&["EXPECT-SLOTS", &batch.session.to_string()], &[]);
             let _ = source.connect_to(batch.target).and_then(|mut target| target.call(cancel));
             return Err(error);
         }
-        let SlotCopier { mut local, mut target, slots, key_count, .. } = copier;
         let (slot_count, first) = (slots.len(), slots.first().copied());
         let change = Change::MoveSlots { from: state.own, to: batch.target.id, slots, session: batch.session };
         let is_in_effect =

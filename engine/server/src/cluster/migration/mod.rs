@@ -7,10 +7,8 @@
 mod abandoned;
 mod auto_handover;
 mod claims;
-mod copier;
 mod failover;
 pub mod handover;
-mod large;
 mod queue;
 mod scaling;
 
@@ -22,6 +20,10 @@ use cache::{Clustering, PrimaryRole};
 use client::{Connection, Error, Stream};
 use cluster::{Change, MigrationState, MigrationStatus, Node, Status};
 use consensus::{Applied, Order};
+use durability::replication::check_node_id;
+use environment::random;
+use reactor::{CoreMessage, ReplicationSink};
+use settings::LiveSettings;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use self::abandoned::AbandonedImports;
@@ -32,11 +34,6 @@ use self::queue::{Migration, Queue};
 use self::scaling::Rebalancer;
 use crate::cluster::dial;
 use crate::cluster::peers::{MigrationTask, propose_and_wait};
-use crate::random::random;
-use crate::reactor::message::CoreMessage;
-use crate::reactor::replication::ReplicationSink;
-use crate::replication::node_id::check_node_id;
-use crate::settings::LiveSettings;
 
 /// How long a node may take for one reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
