@@ -9,9 +9,10 @@ use crate::spec::{COMMAND_COUNT, Command};
 use crate::stats::durations::duration_bucket;
 use crate::stats::{CommandCounters, Durations};
 
-/// The maximum number of distinct error codes; further ones count only in the total. Scripts can invent codes.
+/// The maximum number of distinct error codes; scripts can invent any number. As in Valkey, further ones share one
+/// counter.
 const ERROR_CODES_MAX: usize = 128;
-/// As in Redis, an error whose first word is longer counts as `ERR`.
+/// As in Redis, an error whose first word is longer, or is its only one, counts as `ERR`.
 const ERROR_CODE_BYTES_MAX: usize = 31;
 /// The characters that separate the parts of a line in INFO.
 const INFO_DELIMITERS: [char; 4] = ['#', ':', ',', '='];
@@ -108,7 +109,7 @@ impl Statistics {
     #[cold]
     pub fn error(&mut self, text: &str) {
         self.counters.error_replies += 1;
-        let word = text.split(|it: char| it.is_whitespace() || it.is_control()).next().unwrap_or_default();
+        let word = text.split_once(|it: char| it.is_whitespace() || it.is_control()).unwrap_or_default().0;
         let code = match word {
             _ if word.is_empty() || word.len() > ERROR_CODE_BYTES_MAX => Cow::Borrowed("ERR"),
             _ if word.contains(INFO_DELIMITERS) => Cow::Owned(word.replace(INFO_DELIMITERS, "_")),
@@ -119,8 +120,9 @@ impl Statistics {
         self.counters.unreplicated_writes += u64::from(code == "NOREPLICAS");
         if let Some(count) = self.errors.get_mut(code) {
             *count += 1;
-        } else if self.errors.len() < ERROR_CODES_MAX {
-            self.errors.insert(code.to_owned(), 1);
+        } else {
+            let has_room = self.errors.len() < ERROR_CODES_MAX || code == "ERR";
+            *self.errors.entry(if has_room { code } else { "ERRORSTATS_OVERFLOW" }.to_owned()).or_default() += 1;
         }
     }
 }

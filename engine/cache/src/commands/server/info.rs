@@ -797,11 +797,23 @@ mod tests {
             ("#a,b=c is unknown", "_a_b_c"),
             ("a\u{2028}b is unknown", "a"),
             (&format!("{} is unknown", "x".repeat(32)), "ERR"),
+            ("word", "ERR"),
         ] {
             let mut rig = Rig::new();
-            rig.run_args(&[b"EVAL", b"return redis.error_reply(ARGV[1])", b"0", error.as_bytes()]);
+            rig.run_args(&[b"EVAL", b"return {err = ARGV[1]}", b"0", error.as_bytes()]);
             let info = String::from_utf8(rig.bulk("INFO errorstats")).unwrap();
             assert_eq!(info, format!("# Errorstats\r\nerrorstat_{code}:count=1\r\n"));
         }
+    }
+
+    #[test]
+    fn invented_error_codes_share_one_counter_beyond_a_limit() {
+        let mut rig = Rig::new();
+        for code in 0..1000 {
+            rig.run_args(&[b"EVAL", b"return {err = ARGV[1]}", b"0", format!("E{code} x").as_bytes()]);
+        }
+        rig.run("UNKNOWN");
+        let info = rig.run("INFO errorstats");
+        assert!(info.contains("errorstat_ERR:count=1\r") && info.contains("errorstat_ERRORSTATS_OVERFLOW:"), "{info}");
     }
 }
