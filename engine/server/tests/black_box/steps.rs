@@ -193,18 +193,17 @@ fn long_writes_have_the_same_result_as_on_a_replica() {
     assert_eq!(run(&mut client, "XLEN stream"), "int(10000)");
 }
 
-/// Whether the last step of a long reply has output depends on the number and size of its elements.
+/// This reply ends with a step that has no output. When the later replies are ready depends on the client's core.
 #[test]
 fn the_replies_behind_a_long_reply_arrive_without_further_input() {
     let server = Server::start(&[]);
-    let mut client = server.client();
-    for count in 1..=48 {
-        redis::cmd("RPUSH").arg("pages").arg(vec![b'x'; 100_000]).exec(&mut client).unwrap();
-        let mut pipeline = redis::pipe();
-        pipeline.lrange("pages", 0, -1);
-        (0..8).for_each(|key| _ = pipeline.get(key));
+    redis::cmd("RPUSH").arg("pages").arg(vec!["x".repeat(100_000); 40]).exec(&mut server.client()).unwrap();
+    let mut pipeline = redis::pipe();
+    pipeline.lrange("pages", 0, -1);
+    (0..8).for_each(|key| _ = pipeline.get(format!("key:{key}")));
+    for mut client in Vec::from_iter((0..32).map(|_| server.client())) {
         let replies: Vec<Value> = pipeline.query(&mut client).unwrap();
-        assert!(matches!(&replies[..], [Value::Array(pages), .., Value::Nil] if pages.len() == count));
+        assert!(matches!(&replies[..], [Value::Array(pages), .., Value::Nil] if pages.len() == 40));
     }
 }
 
