@@ -62,7 +62,6 @@ fn a_full_sync_and_a_save_do_not_wait_for_a_backup_of_the_ssd() {
         let _: () = client.set(key, vec![0_u8; 100_000]).unwrap();
         testkit::wait_until("it is on the SSD", || run(&mut client, &format!("PINION DEMOTE {key}")) == "int(1)");
     }
-    let count = info_field(&mut client, "l2_keys");
     run(&mut client, "PINION BACKUP");
     testkit::wait_until("the backup reads the SSD", || info_field(&mut client, "rdb_bgsave_in_progress") == "1");
     assert_eq!(run(&mut client, "SAVE"), "ok");
@@ -73,7 +72,7 @@ fn a_full_sync_and_a_save_do_not_wait_for_a_backup_of_the_ssd() {
     assert!(run(&mut client, "PINION BACKUP-JOB 1").contains("taking a snapshot"));
     run(&mut client, "CONFIG SET l2-transfer-rate 0");
     testkit::wait_for_reply(&mut client, "PINION BACKUP-JOB 1", |job| job.contains("\"done\""));
-    assert_eq!(ctl(&server, "list --json").json()["backups"][0]["keys"].to_string(), count);
+    assert_eq!(ctl(&server, "list --json").json()["backups"][0]["keys"], found(&mut client));
 }
 
 /// Buffers that large items have grown must not keep the account of snapshots full.
