@@ -29,7 +29,6 @@ jobs:
       contents: read
     env:
       AREAS: ${{ matrix.areas }}
-      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v6
         with:

@@ -21,14 +21,14 @@ def build(release: Release, use_pgo: bool) -> None:
     else:
         run(*zigbuild, "--profile", "dist", "--package", "pinion", "--bin", "pinion", variables=variables)
     packages = ["--package", "pinion", "--package", "pinion-tune", "--package", "pinion-bench"]
-    run(*zigbuild, "--release", *packages, *(f"--bin={tool}" for tool in TOOLS), variables=variables)
+    run(*zigbuild, "--profile", "dist", *packages, *(f"--bin={tool}" for tool in TOOLS), variables=variables)
     separate_symbols(release, directory / release.triple)
 
 
 def separate_symbols(release: Release, built: Path) -> None:
     objcopy, variables = find_objcopy(), {"LD_LIBRARY_PATH": output("rustc", "--print", "sysroot") + "/lib"}
     stripped, symbols = empty_directory(release.work / "bin"), empty_directory(release.work / f"{release.name}-debug")
-    for program in [built / "dist" / "pinion", *(built / "release" / tool for tool in TOOLS)]:
+    for program in (built / "dist" / name for name in ["pinion", *TOOLS]):
         debug = symbols / f"{program.name}.debug"
         run(objcopy, "--only-keep-debug", program, debug, variables=variables)
         link = f"--add-gnu-debuglink={debug}"

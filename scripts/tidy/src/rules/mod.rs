@@ -5,6 +5,7 @@ mod file_cycles;
 mod header;
 mod imports;
 mod names;
+mod profiles;
 mod safety;
 mod size;
 mod sockets;
@@ -27,6 +28,7 @@ pub const RULES: &[(&str, Rule)] = &[
     ("crates avoid banned std modules", imports::std_modules),
     ("top-level modules have no import cycles", directories::cycles),
     ("import cycles are small", file_cycles::sizes),
+    ("dist optimizes everything", profiles::dist_overrides),
     ("connections use net/client", sockets::tcp_streams),
     ("unsafe stays in its place", unsafety::places),
     ("crate roots bound unsafe", unsafety::roots),
