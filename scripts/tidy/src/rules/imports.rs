@@ -129,6 +129,7 @@ const CRATES: &[Crate] = &[
         std_banned: &[],
     },
     Crate { directory: "engine/consensus/no-histograms", dependencies: Some(&[]), std_banned: &[] },
+    Crate { directory: "engine/consensus/no-time-zones", dependencies: Some(&[]), std_banned: &[] },
     Crate {
         directory: "engine/consensus",
         // Raft, its storage and its protocol, none of which the data path uses.
