@@ -52,15 +52,15 @@ enum AnyReactor {
 impl EventLoop {
     /// Creates the loop. `Reactor::new` describes the order of `listeners`.
     #[inline(never)]
-    pub fn new(ring: HostRing, clock: HostClock, mut core: Core, listeners: Vec<Listener>) -> EventLoop {
+    pub fn new(ring: HostRing, clock: HostClock, mut core: Box<Core>, listeners: Vec<Listener>) -> EventLoop {
         EventLoop(match ring {
             HostRing::Uring(mut ring) => {
                 core.disk.prepare(&mut *ring);
-                AnyReactor::Uring(Box::new(Reactor::new(*ring, clock, core, listeners)))
+                AnyReactor::Uring(Box::new(Reactor::new(*ring, clock, *core, listeners)))
             }
             HostRing::Epoll(mut ring) => {
                 core.disk.prepare(&mut *ring);
-                AnyReactor::Epoll(Box::new(Reactor::new(*ring, clock, core, listeners)))
+                AnyReactor::Epoll(Box::new(Reactor::new(*ring, clock, *core, listeners)))
             }
         })
     }

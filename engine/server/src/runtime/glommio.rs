@@ -17,7 +17,7 @@ pub fn run(start_args: CoreStart) -> Result<(), String> {
     let Some(worker) = Worker::new(start_args, RingHandle(-1), &kernel, "io_uring")? else { return Ok(()) };
     worker.announce(&format_args!("glommio's io_uring on Linux {kernel}: ring depth {}", GlommioLoop::RING_DEPTH));
     let Worker { core, clock, listening, host, late_ticks, .. } = worker;
-    host.maintain(late_ticks, |it| executor.serve((clock, core), (listening.listeners, listening.sockets), it))
+    host.maintain(late_ticks, |it| executor.serve((clock, *core), (listening.listeners, listening.sockets), it))
 }
 
 /// Checks that glommio can start on this host.

@@ -97,6 +97,7 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits, s
     // It is never joined, so a hung file system cannot delay the exit.
     node.common.environment.spawn("pinion-reload", move || reloader.run(started_ms, &requests))?;
     let event_log = EventLog::new(signals, logs.clone(), node.live.clone(), node.common.incidents.clone(), reloads);
+    super::startup_pages::release_stack();
     admin.run(&node.stats, event_log, || node.cores.iter().all(environment::Thread::is_finished));
     node.join()
 }

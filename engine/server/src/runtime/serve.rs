@@ -3,6 +3,7 @@
 use reactor::{EventLoop, HostRing};
 
 use crate::runtime::start::Listening;
+use crate::runtime::startup_pages;
 use crate::runtime::worker::Worker;
 
 /// Serves on this thread until the core has drained.
@@ -13,11 +14,13 @@ pub fn run(worker: Worker, ring: HostRing) -> Result<(), String> {
     let Worker {
         core, clock, listening: Listening { listeners, sockets, unix, environment }, host, late_ticks, ..
     } = worker;
-    if !environment.is_simulated() {
-        uring::scheduler::sleep_instead_of_yielding(core.sleep);
-    }
+    let sleep = core.sleep;
     let (storage, saves, is_first) = (host.common.storage.clone(), core.cache.saves.clone(), core.is_first());
     let mut event_loop = EventLoop::new(ring, clock, core, listeners);
+    if !environment.is_simulated() {
+        uring::scheduler::sleep_instead_of_yielding(sleep);
+        startup_pages::release_stack();
+    }
     let ended = host.maintain(late_ticks, |maintenance| event_loop.serve(maintenance));
     drop((sockets, unix));
     let (Ok(()), Some(storage)) = (&ended, storage) else { return ended };

@@ -1,7 +1,13 @@
-//! Gives back the pages of the executable that only the start has used, such as relocations and the settings parser.
+//! Gives back the pages that only the start has used: relocations, the settings parser, and deep stacks.
 #![allow(unsafe_code)]
 
+use std::mem::MaybeUninit;
+
 use rustix::mm::{Advice, madvise};
+use rustix::param::page_size;
+
+/// `release_stack` keeps this much of the stack below its own variables, for its frame and the call of `madvise`.
+const STACK_MARGIN_BYTES: usize = 8 * 1024;
 
 /// Unmaps the executable's code and constants. Those that are needed again come back from the page cache.
 pub fn release() -> Option<()> {
@@ -16,4 +22,22 @@ pub fn release() -> Option<()> {
         }
     }
     Some(())
+}
+
+/// Frees the part of this thread's stack that is not in use. Unoptimized code copies large values from frame to frame,
+/// so the start touches hundreds of kilobytes. Do not call it on a coroutine.
+#[inline(never)]
+pub fn release_stack() -> Option<()> {
+    let mut attributes = MaybeUninit::<libc::pthread_attr_t>::uninit();
+    let (mut bottom, mut bytes) = (std::ptr::null_mut(), 0);
+    // SAFETY: `pthread_getattr_np` initializes the attributes if it succeeds, and only then are they used.
+    unsafe {
+        (libc::pthread_getattr_np(libc::pthread_self(), attributes.as_mut_ptr()) == 0).then_some(())?;
+        libc::pthread_attr_getstack(attributes.as_ptr(), &raw mut bottom, &raw mut bytes);
+        libc::pthread_attr_destroy(attributes.as_mut_ptr());
+    }
+    let unused_bytes =
+        (&raw const bytes).addr().checked_sub(bottom.addr() + STACK_MARGIN_BYTES).filter(|it| *it < bytes)?;
+    // SAFETY: the range is in this thread's stack, and below every frame that is live during the call.
+    unsafe { madvise(bottom, unused_bytes / page_size() * page_size(), Advice::LinuxDontNeed) }.ok()
 }

@@ -68,8 +68,8 @@ pub struct CoreStart {
 
 /// A core that is ready to serve.
 pub struct Worker {
-    /// The core's state.
-    pub core: Core,
+    /// The core's state. It is boxed, because every frame that passes it on would keep a copy on the stack.
+    pub core: Box<Core>,
     /// Its clock.
     pub clock: HostClock,
     /// Its listening sockets.
@@ -150,7 +150,7 @@ impl Worker {
         HostReader::open(common.environment).refresh_memory(&stats);
         stats.excess().into_iter().for_each(|excess_bytes| cache.shards.memory_mut().feedback(excess_bytes));
         let links = Mesh::new(port, handles, common.loads.clone(), common.loan_table.clone());
-        let mut core = Core::new(cache, start::connection_limits(&live.settings()), links);
+        let mut core = Box::new(Core::new(cache, start::connection_limits(&live.settings()), links));
         (core.sleep, core.replication.environment) = (common.environment.sleeper(), common.environment);
         channels.connect(&mut core, common.primary(&live.settings()).is_some());
         if let Some(storage) = &common.storage {

@@ -14,7 +14,7 @@ const PLACES: &[&str] = &[
     "engine/lua/",
     // The allocator reads its settings from a symbol that the program exports.
     "engine/reactor/src/heap.rs",
-    // Unmaps clean pages of the executable.
+    // Unmaps clean pages of the executable, and unused pages of stacks.
     "engine/server/src/runtime/startup_pages.rs",
     // Calls zstd's trainer with parameters, which zstd-safe cannot.
     "storage/compression/src/cover.rs",
