@@ -1,29 +1,42 @@
-// Preloaded into the server under Valgrind by scripts/speed-guard. SIGRTMIN stops the cores' clock for good, so that no
-// periodic work is counted, however slow the host is. The standard library's clock, and so every timeout, runs on.
+// Preloaded into the server under Valgrind by scripts/speed-guard. SIGRTMIN stops the cores' clock and the admin thread
+// for good, so that no periodic work is counted, however slow the host is. Each SIGRTMIN + 1 then advances that clock by
+// a millisecond. The standard library's clock, and so every timeout, runs on.
+#define _GNU_SOURCE
 #include <signal.h>
 #include <time.h>
+#include <unistd.h>
 #include <valgrind/valgrind.h>
 
-static struct timespec stopped_at;
-static _Atomic int is_stopped;
+static _Atomic long stopped_at_ms;
 
 static void stop(int number) {
     (void)number;
-    clock_gettime(CLOCK_BOOTTIME, &stopped_at);
+    struct timespec now;
+    clock_gettime(CLOCK_BOOTTIME, &now);
     // Later than any reading that another thread takes meanwhile.
-    stopped_at.tv_sec += 1;
-    is_stopped = 1;
+    stopped_at_ms = (now.tv_sec + 2) * 1000;
+    // The kernel gives a signal for the process to its main thread, which is the admin thread.
+    while (getpid() == gettid()) {
+        pause();
+    }
+}
+
+static void step(int number) {
+    (void)number;
+    stopped_at_ms += 1;
 }
 
 __attribute__((constructor)) static void install(void) {
     signal(SIGRTMIN, stop);
+    signal(SIGRTMIN + 1, step);
 }
 
 // Replaces `*clock_gettime_via_syscall*`, through which rustix reads the clock when Valgrind has hidden the vDSO.
 int I_REPLACE_SONAME_FNNAME_ZZ(NONE, ZaclockZugettimeZuviaZusyscallZa)(clockid_t clock, struct timespec *now) {
-    if (clock != CLOCK_BOOTTIME || !is_stopped) {
+    long ms = stopped_at_ms;
+    if (clock != CLOCK_BOOTTIME || !ms) {
         return clock_gettime(clock, now);
     }
-    *now = stopped_at;
+    *now = (struct timespec){ms / 1000, ms % 1000 * 1000000};
     return 0;
 }

@@ -88,7 +88,7 @@ pub fn measure(
                 ttls: None,
                 ..options.requests.workload()
             };
-            let server = ServerProcess::start(peer, options.server_core, options.limit_mib)?;
+            let server = ServerProcess::start(peer, &options.server_cores, options.limit_mib)?;
             let rss_before = settled_rss(server.process.pid())?;
             fill_with(&server.target, server.protocol, &workload, stop)?;
             check_stop(stop)?;

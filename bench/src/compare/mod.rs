@@ -1,7 +1,7 @@
 //! `pinion-bench compare`: runs the same load against each installed server in interleaved rounds, so that background
 //! noise affects all of them equally.
 //!
-//! The server runs on one core and the load on another. The main result is server CPU time per request, since
+//! Every server gets the same cores, and a thread for each. The main result is server CPU time per request, since
 //! closed-loop rates and latencies depend on the load generator as much as on the server.
 
 pub mod cells;
@@ -64,9 +64,9 @@ pub struct Options {
     /// The binary of an external generator [default: from PATH]
     #[arg(long, value_name = "PATH")]
     generator_program: Option<PathBuf>,
-    /// Core for the servers
-    #[arg(long, default_value_t = 0)]
-    server_core: usize,
+    /// Cores for the servers; each server gets a thread for each
+    #[arg(long, alias = "server-core", value_delimiter = ',', default_value = "0")]
+    server_cores: Vec<usize>,
     /// Core for the load
     #[arg(long, default_value_t = 1)]
     load_core: usize,
@@ -151,10 +151,12 @@ pub fn run(options: &Options, stop: &AtomicBool) -> io::Result<()> {
     let has_kinds = options.types || options.scenarios || !options.workload.is_empty();
     let keys_per_get = if has_kinds { 1 } else { options.requests.keys_per_get };
     let setting = options.setting(external.as_ref());
-    let (machine, about) = (Machine::read(options.server_core), Some(About::new(setting.clone())));
+    let (machine, about) = (Machine::read(options.server_cores[0]), Some(About::new(setting.clone())));
     let mut report = CompareReport { machine, setting, keys_per_get, absent, about, ..CompareReport::default() };
-    if options.server_core == options.load_core {
+    if options.server_cores == [options.load_core] {
         report.notes.push("server and load share a core: rates and latencies are not meaningful".into());
+    } else if options.server_cores.contains(&options.load_core) {
+        report.notes.push("the load shares a core with each server, which lowers rates and raises latencies".into());
     }
     print::opening(report.headline().trim_end(), options.json.is_some())?;
     let mut outcome = Ok(());
@@ -223,7 +225,7 @@ impl Comparison<'_> {
         if let Some(external) = self.external.filter(|external| !external.speaks(protocol)) {
             return Err(failed(format!("{} requires RESP", external.name())));
         }
-        let server = ServerProcess::start(peer, self.options.server_core, self.options.limit_mib)?;
+        let server = ServerProcess::start(peer, &self.options.server_cores, self.options.limit_mib)?;
         load::fill_with(&server.target, protocol, &self.workload, self.stop)
             .map_err(|error| failed(error.to_string()))?;
         Ok(server)
@@ -276,13 +278,16 @@ impl Comparison<'_> {
         if let Some(calls_per_second) = calls.and_then(SyscallCounter::per_second) {
             cell.report.syscalls_per_request = Some(calls_per_second / rate);
         }
-        let (busy_before, clock) = (cpu::core_busy_ns(options.server_core), Clock::start());
+        let busy_ns = || options.server_cores.iter().map(|core| cpu::core_busy_ns(*core)).sum::<Option<u64>>();
+        let (busy_before, clock) =
+            (busy_ns().filter(|_| !options.server_cores.contains(&options.load_core)), Clock::start());
         let outcome = match external {
             None => drive(&load(duration), &|_| {}, stop)?,
             Some(external) => external.drive(&load(duration), duration, rate, stop)?,
         };
-        let foreign_share = busy_before.zip(cpu::core_busy_ns(options.server_core)).map(|(before, after)| {
-            after.saturating_sub(before + outcome.server_cpu_ns.unwrap_or(0)) as f64 / clock.now().max(1) as f64
+        let foreign_share = busy_before.zip(busy_ns()).map(|(before, after)| {
+            after.saturating_sub(before + outcome.server_cpu_ns.unwrap_or(0)) as f64
+                / (clock.now().max(1) * options.server_cores.len() as u64) as f64
         });
         check_stop(stop)?;
         Ok(Round { foreign_share, ..cell.count(&outcome) })
@@ -344,7 +349,9 @@ impl Options {
             self.workload.iter().map(|(name, requests)| format!("{name}: {}", one(requests))).collect();
         let requests = if several.is_empty() { one(&self.requests) } else { several.join("; ") };
         let generator = external.map_or_else(String::new, |external| format!(", {}", external.name()));
-        format!("{} connections, {requests}, {} rounds of {} s{generator}", self.connections, self.rounds, self.seconds)
+        let Options { connections, rounds, seconds, server_cores, .. } = self;
+        let threads = if server_cores.len() > 1 { format!("{} threads, ", server_cores.len()) } else { String::new() };
+        format!("{threads}{connections} connections, {requests}, {rounds} rounds of {seconds} s{generator}")
     }
 }
 

@@ -38,7 +38,7 @@ impl Server {
     /// Starts `peer`, and stores values of `size` elements.
     pub fn start<'a>(peer: &Peer, core: usize, size: u64, fills: impl Iterator<Item = &'a Fill>) -> io::Result<Server> {
         let limit_mib = ((size * LIMIT_BYTES_PER_ELEMENT) >> 20).max(LIMIT_MIB_MIN);
-        let ServerProcess { name, process, .. } = ServerProcess::start(peer, core, limit_mib)?;
+        let ServerProcess { name, process, .. } = ServerProcess::start(peer, &[core], limit_mib)?;
         let mut connection = Connection::connect(process.address(), TIMEOUT)?;
         // An operation on an evicted key would look cheap, so a lack of memory must be an error.
         connection.call(["CONFIG", "SET", "maxmemory-policy", "noeviction"])?;

@@ -158,7 +158,7 @@ impl Run<'_> {
     fn start_servers(&self) -> io::Result<Vec<ServerProcess>> {
         let (cpus, limit_mib) = (&self.layout.server_cpus, self.options.limit_mib);
         let pinions = self.layout.counts.iter().map(|&count| self.options.launch.start(&cpus[..count], limit_mib));
-        let reference = self.reference.iter().map(|peer| ServerProcess::start(peer, cpus[0], limit_mib));
+        let reference = self.reference.iter().map(|peer| ServerProcess::start(peer, &cpus[..1], limit_mib));
         pinions.map(|started| started.map(ServerProcess::pinion)).chain(reference).collect()
     }
 

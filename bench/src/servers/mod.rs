@@ -27,15 +27,18 @@ pub struct ServerProcess {
 }
 
 impl ServerProcess {
-    /// Starts `peer`, confined to `core`, and waits until it accepts connections.
-    pub fn start(peer: &Peer, core: usize, limit_mib: u64) -> io::Result<ServerProcess> {
+    /// Starts `peer`, confined to `cores`, and waits until it accepts connections.
+    pub fn start(peer: &Peer, cores: &[usize], limit_mib: u64) -> io::Result<ServerProcess> {
+        if cores.len() > 1 && matches!(peer.kind, Kind::Floor | Kind::PinionGlommio) {
+            return Err(io::Error::other(format!("{}: it runs on only one core", peer.name)));
+        }
         let command = |ports: &[u16]| {
-            let words = peer.args(ports[0], core, limit_mib);
+            let words = peer.args(ports[0], cores, limit_mib);
             let mut command = tied(&words[0]);
             command.args(&words[1..]).current_dir(env::temp_dir());
             Ok(command)
         };
-        let started = host::on_cpus(&[core], || Process::serve(1, Log::Temporary, command))?;
+        let started = host::on_cpus(cores, || Process::serve(1, Log::Temporary, command))?;
         let process = started.map_err(|error| io::Error::other(format!("{}: {error}", peer.name)))?;
         Ok(ServerProcess { name: peer.name.clone(), protocol: peer.kind.protocol(), ..ServerProcess::pinion(process) })
     }

@@ -93,11 +93,13 @@ impl Kind {
         }
     }
 
-    /// Arguments for one core, no persistence, loopback only, and no port other than `port`, since several run at once.
-    pub fn arguments(self, port: u16, core: usize, limit_mib: u64) -> Vec<String> {
+    /// Arguments for one thread per core, no persistence, loopback only, and no port other than `port`, since several
+    /// run at once.
+    pub fn arguments(self, port: u16, cores: &[usize], limit_mib: u64) -> Vec<String> {
+        let (threads, list) = (cores.len(), Vec::from_iter(cores.iter().map(usize::to_string)).join(","));
         let pinion = |resp: u16, memcached: u16| {
             let ports = format!("--port {resp} --memcached-port {memcached}");
-            let options = format!("{ports} --cores {core} --spin-us 0 --maxmemory {limit_mib}mb --metrics-bind");
+            let options = format!("{ports} --cores {list} --spin-us 0 --maxmemory {limit_mib}mb --metrics-bind");
             // An empty argument disables the metrics, which would bind their default port.
             options.split(' ').map(String::from).chain([String::new()]).collect::<Vec<String>>()
         };
@@ -105,23 +107,29 @@ impl Kind {
             Kind::Pinion => return pinion(port, 0),
             Kind::PinionMemcached => return pinion(0, port),
             Kind::PinionGlommio => return [vec!["--runtime".into(), "glommio".into()], pinion(port, 0)].concat(),
-            Kind::Floor => format!("floor --port {port} --core {core}"),
+            Kind::Floor => format!("floor --port {port} --core {list}"),
             // Redis and Valkey get no memory limit, because they are fastest without one.
             Kind::Redis | Kind::Valkey => {
-                let options = format!("--port {port} --bind 127.0.0.1 --appendonly no --daemonize no --save");
+                let io = match threads {
+                    1 => String::new(),
+                    _ => format!(" --io-threads {threads} --io-threads-do-reads yes"),
+                };
+                let options = format!("--port {port} --bind 127.0.0.1{io} --appendonly no --daemonize no --save");
                 // `--save` takes an empty argument, which disables snapshots.
                 return options.split(' ').map(String::from).chain([String::new()]).collect();
             }
             Kind::Memcached => {
                 // memcached needs an extra flag to run as root.
                 let user = if rustix::process::geteuid().is_root() { " -u root" } else { "" };
-                format!("-l 127.0.0.1 -p {port} -U 0 -t 1 -c 20000 -m {limit_mib}{user}")
+                format!("-l 127.0.0.1 -p {port} -U 0 -t {threads} -c 20000 -m {limit_mib}{user}")
             }
-            Kind::Pogocache => format!("-h 127.0.0.1 -p {port} --threads 1 --maxconns 20000 --maxmemory {limit_mib}mb"),
+            Kind::Pogocache => {
+                format!("-h 127.0.0.1 -p {port} --threads {threads} --maxconns 20000 --maxmemory {limit_mib}mb")
+            }
             Kind::Other => return Vec::new(),
             Kind::Dragonfly => {
                 let files = "--dbfilename= --version_check=false --logtostderr";
-                format!("--bind 127.0.0.1 --port {port} --proactor_threads 1 --maxmemory {limit_mib}mb {files}")
+                format!("--bind 127.0.0.1 --port {port} --proactor_threads {threads} --maxmemory {limit_mib}mb {files}")
             }
         };
         text.split(' ').map(String::from).collect()
@@ -147,9 +155,9 @@ impl Peer {
     }
 
     /// The program and all its arguments.
-    pub fn args(&self, port: u16, core: usize, limit_mib: u64) -> Vec<String> {
+    pub fn args(&self, port: u16, cores: &[usize], limit_mib: u64) -> Vec<String> {
         let given = self.command.iter().map(|word| word.replace(PORT, &port.to_string()));
-        let own = if is_verbatim(&self.command) { Vec::new() } else { self.kind.arguments(port, core, limit_mib) };
+        let own = if is_verbatim(&self.command) { Vec::new() } else { self.kind.arguments(port, cores, limit_mib) };
         given.chain(own).collect()
     }
 
@@ -288,7 +296,7 @@ mod tests {
     #[test]
     fn a_command_with_the_port_is_run_as_it_is() {
         let (peers, _) = find_all(&[], &["kv=sh --listen=:{port}".into(), "memcached-2=sh -p {port}".into()]).unwrap();
-        let seen = |peer: &Peer| (peer.kind.protocol(), peer.args(7, 0, 1)[1..].join(" "));
+        let seen = |peer: &Peer| (peer.kind.protocol(), peer.args(7, &[0], 1)[1..].join(" "));
         assert_eq!(seen(&peers[0]), (Protocol::Resp, "--listen=:7".to_owned()));
         assert_eq!(seen(&peers[1]), (Protocol::MemcacheText, "-p 7".to_owned()));
     }
@@ -307,7 +315,7 @@ mod tests {
             (Kind::PinionGlommio, ["--port 7", "--memcached-port 0"]),
             (Kind::PinionMemcached, ["--port 0", "--memcached-port 7"]),
         ] {
-            let arguments = kind.arguments(7, 0, 1);
+            let arguments = kind.arguments(7, &[0], 1);
             let pairs: Vec<String> = arguments.windows(2).map(|pair| pair.join(" ")).collect();
             for pair in ports.into_iter().chain(["--metrics-bind "]) {
                 assert!(pairs.iter().any(|found| found == pair), "{kind:?}: {pair}: {arguments:?}");
@@ -317,6 +325,20 @@ mod tests {
 
     #[test]
     fn redis_runs_without_persistence() {
-        assert_eq!(Kind::Redis.arguments(1, 0, 1).last().map(String::as_str), Some(""));
+        assert_eq!(Kind::Redis.arguments(1, &[0], 1).last().map(String::as_str), Some(""));
+    }
+
+    #[test]
+    fn every_server_gets_a_thread_for_each_core() {
+        for (kind, flag) in [
+            (Kind::Pinion, "--cores 2,3,5 "),
+            (Kind::Valkey, "--io-threads 3 "),
+            (Kind::Redis, "--io-threads 3 "),
+            (Kind::Memcached, "-t 3 "),
+            (Kind::Pogocache, "--threads 3 "),
+            (Kind::Dragonfly, "--proactor_threads 3 "),
+        ] {
+            assert!(kind.arguments(7, &[2, 3, 5], 1).join(" ").contains(flag), "{kind:?}");
+        }
     }
 }

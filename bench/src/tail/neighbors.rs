@@ -96,7 +96,7 @@ impl Server {
             if neighbor == Neighbor::Migration {
                 flags += &format!(" --cluster-enabled yes --cluster-port {bus_port}");
             }
-            let words = peer.args(ports[0], cpu, limit_mib);
+            let words = peer.args(ports[0], &[cpu], limit_mib);
             let mut command = tied(&words[0]);
             command.args(&words[1..]).args(flags.split_whitespace()).current_dir(directory.path());
             Ok(command)

@@ -79,4 +79,7 @@ pub(crate) mod cache_mode {
         /// Writes to some keys are held, while a command that reads them runs in steps.
         HOLDS_KEYS = 29;
     }
+
+    /// The modes that a core has to end by itself, or that concern the requests of other cores too.
+    pub const PASSING: u32 = ALL & !(REPLICA | CLUSTERED | MONITORED | WRITES_REFUSED | STALE);
 }

@@ -1,6 +1,7 @@
 //! The handle that a node passes to its parts.
 
-use std::sync::{Condvar, Mutex};
+use std::sync::{Condvar, Mutex, Weak};
+use std::task::Waker;
 
 use tokio::sync::Notify;
 
@@ -19,11 +20,18 @@ pub(crate) struct Changes {
     pub count: Mutex<u64>,
     pub threads: Condvar,
     pub tasks: Notify,
+    /// For threads that wait in a system call.
+    pub watchers: Mutex<Vec<Weak<Waker>>>,
 }
 
 impl Default for Environment {
     fn default() -> Environment {
-        static CHANGES: Changes = Changes { count: Mutex::new(0), threads: Condvar::new(), tasks: Notify::const_new() };
+        static CHANGES: Changes = Changes {
+            count: Mutex::new(0),
+            threads: Condvar::new(),
+            tasks: Notify::const_new(),
+            watchers: Mutex::new(Vec::new()),
+        };
         Environment { simulation: None, changes: &CHANGES }
     }
 }

@@ -6,7 +6,7 @@
 //! Invariant: a waiter registers before it checks its condition, so it misses no notification.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, TrySendError};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
@@ -27,6 +27,24 @@ impl Environment {
         *self.change_count() += 1;
         self.changes.threads.notify_all();
         self.changes.tasks.notify_waiters();
+        self.watchers().retain(|watcher| watcher.upgrade().inspect(|waker| waker.wake_by_ref()).is_some());
+    }
+
+    /// Makes `notify` wake `waker` too, until the result is dropped.
+    #[must_use]
+    pub fn watch(self, waker: Waker) -> Arc<Waker> {
+        let watcher = Arc::new(waker);
+        self.watchers().push(Arc::downgrade(&watcher));
+        watcher
+    }
+
+    fn watchers(self) -> MutexGuard<'static, Vec<Weak<Waker>>> {
+        self.changes.watchers.lock().expect("the lock is not poisoned")
+    }
+
+    /// The number of calls of `notify` so far.
+    pub fn notification_count(self) -> u64 {
+        *self.change_count()
     }
 
     /// A waker that calls `notify`.

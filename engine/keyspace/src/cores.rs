@@ -22,6 +22,19 @@ impl CoreId {
 pub struct CoreSet(u128);
 
 impl CoreSet {
+    /// The cores whose bits are set.
+    #[inline]
+    pub fn from_bits(bits: u128) -> CoreSet {
+        CoreSet(bits)
+    }
+
+    /// This set without its lowest core.
+    #[inline]
+    #[must_use]
+    pub fn without_lowest(self) -> CoreSet {
+        CoreSet(self.0 & self.0.wrapping_sub(1))
+    }
+
     /// Only the first core.
     pub const FIRST: CoreSet = CoreSet(1);
 
@@ -95,7 +108,7 @@ impl CoreSet {
         let mut left = self;
         std::iter::from_fn(move || {
             let core = left.lowest()?;
-            left = left.without(core);
+            left = left.without_lowest();
             Some(core)
         })
     }

@@ -231,7 +231,7 @@ impl Processors {
 
 /// Nanoseconds to poll the empty queues of all peers.
 fn poll_ns(core_count: usize) -> f64 {
-    let port = &mesh::<Message>(core_count)[0];
+    let port = &mesh::<Message, ()>(core_count)[0];
     let begun = Instant::now();
     for _ in 0..POLLS {
         assert!(!black_box(port).has_messages());

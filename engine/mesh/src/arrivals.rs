@@ -21,85 +21,75 @@ const SENDERS_PER_WORD: usize = 16;
 struct Word(AtomicU64);
 
 /// One core's view of the arrivals of all cores.
-#[derive(Clone)]
 pub(crate) struct Arrivals {
     /// The words of each receiver, one after the other. Empty in a small mesh.
     shared: Arc<[Word]>,
-    /// The peers that may have messages for this core, in as many words as each receiver has.
-    private: Box<[u64]>,
-    core_count: usize,
+    word_count: usize,
+    own: usize,
+    /// The peers that may have messages for this core.
+    private: u128,
 }
 
 impl Arrivals {
+    /// The view of the first core.
     pub fn new(core_count: usize) -> Arrivals {
-        let words = core_count.div_ceil(SENDERS_PER_WORD);
-        let shared_count = if core_count > POLLED_CORES_MAX { words * core_count } else { 0 };
-        Arrivals {
-            shared: (0..shared_count).map(|_| Word::default()).collect(),
-            private: vec![0; words].into(),
-            core_count,
+        let word_count = if core_count > POLLED_CORES_MAX { core_count.div_ceil(SENDERS_PER_WORD) } else { 0 };
+        let shared = (0..word_count * core_count).map(|_| Word::default()).collect();
+        Arrivals { shared, word_count, own: 0, private: 0 }
+    }
+
+    /// The view of core `own` in the same mesh.
+    pub fn of(&self, own: usize) -> Arrivals {
+        Arrivals { shared: Arc::clone(&self.shared), own, ..*self }
+    }
+
+    /// True in a small mesh, for which `collect` and `any` find nothing.
+    #[inline]
+    pub fn is_polled(&self) -> bool {
+        self.word_count == 0
+    }
+
+    /// Announces a message that this core has just pushed for core `to`.
+    #[inline]
+    pub fn announce(&self, to: usize) {
+        if let Some(word) = self.shared.get(to * self.word_count + self.own / SENDERS_PER_WORD) {
+            word.0.fetch_or(1 << (self.own % SENDERS_PER_WORD), Ordering::Release);
         }
     }
 
-    /// Announces a message that core `from` has just pushed for core `to`.
+    /// Adds the peers that have sent something to the private set, and returns that.
     #[inline]
-    pub fn announce(&self, from: usize, to: usize) {
-        if let Some(word) = self.shared.get(to * self.private.len() + from / SENDERS_PER_WORD) {
-            word.0.fetch_or(1 << (from % SENDERS_PER_WORD), Ordering::Release);
-        }
-    }
-
-    /// Adds the peers that have sent something to core `own` to its private set.
-    #[inline]
-    pub fn collect(&mut self, own: usize) {
-        if self.shared.is_empty() {
-            self.private[0] = self.all_but(own);
-            return;
-        }
-        let words = &self.shared[own * self.private.len()..];
-        for (private, word) in self.private.iter_mut().zip(words) {
-            if word.0.load(Ordering::Relaxed) != 0 {
-                *private |= word.0.swap(0, Ordering::Acquire);
-            }
-        }
-    }
-
-    /// The first peer in the private set whose number is at least `from`.
-    #[inline]
-    pub fn next(&self, from: usize) -> Option<usize> {
-        let mut mask = u64::MAX << (from % SENDERS_PER_WORD);
-        (from / SENDERS_PER_WORD..self.private.len()).find_map(|index| {
-            let bits = self.private[index] & std::mem::replace(&mut mask, u64::MAX);
-            (bits != 0).then(|| index * SENDERS_PER_WORD + bits.trailing_zeros() as usize)
-        })
+    pub fn collect(&mut self) -> u128 {
+        let take =
+            |word: &AtomicU64| if word.load(Ordering::Relaxed) == 0 { 0 } else { word.swap(0, Ordering::Acquire) };
+        self.private |= self.gather(take);
+        self.private
     }
 
     /// Removes a peer whose queue is empty from the private set.
     #[inline]
     pub fn remove(&mut self, peer: usize) {
-        self.private[peer / SENDERS_PER_WORD] &= !(1 << (peer % SENDERS_PER_WORD));
+        self.private &= !(1 << peer);
     }
 
-    /// True if `has_message` is true for a peer that may have sent something to core `own`.
+    /// True if `has_message` is true for a peer that may have sent something.
     #[inline]
-    pub fn any(&self, own: usize, has_message: impl Fn(usize) -> bool) -> bool {
-        let any_in = |index: usize, mut bits: u64| {
-            while bits != 0 && !has_message(index * SENDERS_PER_WORD + bits.trailing_zeros() as usize) {
-                bits &= bits - 1;
-            }
-            bits != 0
-        };
-        if self.shared.is_empty() {
-            return any_in(0, self.all_but(own));
+    pub fn any(&self, has_message: impl Fn(usize) -> bool) -> bool {
+        let mut peers = self.private | self.gather(|word| word.load(Ordering::Acquire));
+        while peers != 0 && !has_message(peers.trailing_zeros() as usize) {
+            peers &= peers - 1;
         }
-        let mut words = self.private.iter().zip(&self.shared[own * self.private.len()..]).enumerate();
-        words.any(|(index, (private, word))| any_in(index, private | word.0.load(Ordering::Acquire)))
+        peers != 0
     }
 
-    /// The peers of a core in a small mesh.
+    /// One bit per peer, from this core's shared words.
     #[inline]
-    fn all_but(&self, own: usize) -> u64 {
-        ((1 << self.core_count.min(POLLED_CORES_MAX)) - 1) & !(1 << (own % SENDERS_PER_WORD))
+    fn gather(&self, read: impl Fn(&AtomicU64) -> u64) -> u128 {
+        if self.word_count == 1 {
+            return u128::from(read(&self.shared[self.own].0) as u16);
+        }
+        let words = &self.shared[self.own * self.word_count..][..self.word_count];
+        words.iter().rev().fold(0, |peers, word| peers << SENDERS_PER_WORD | u128::from(read(&word.0)))
     }
 }
 
@@ -107,62 +97,55 @@ impl Arrivals {
 mod tests {
     use super::*;
 
-    /// The private set of core `own`, after it has collected.
-    fn collected(arrivals: &mut Arrivals, own: usize) -> Vec<usize> {
-        arrivals.collect(own);
-        std::iter::successors(arrivals.next(0), |peer| arrivals.next(peer + 1)).collect()
+    fn bits(peers: &[usize]) -> u128 {
+        peers.iter().map(|peer| 1 << peer).sum()
     }
 
     #[test]
     fn a_small_mesh_polls_every_peer() {
-        let mut arrivals = Arrivals::new(POLLED_CORES_MAX);
-        assert_eq!(collected(&mut arrivals, 1), [0, 2, 3]);
-        arrivals.remove(2);
-        assert!(arrivals.any(1, |peer| peer == 2) && !arrivals.any(1, |peer| peer == 1));
-        assert_eq!(collected(&mut arrivals, 1), [0, 2, 3]);
+        assert!(Arrivals::new(POLLED_CORES_MAX).is_polled() && !Arrivals::new(POLLED_CORES_MAX + 1).is_polled());
     }
 
     #[test]
     fn a_large_mesh_reports_only_the_senders_to_this_core() {
         let table: [(usize, usize, &[usize]); 4] =
-            [(5, 0, &[4]), (16, 3, &[0, 15]), (17, 16, &[1, 15]), (64, 20, &[0, 15, 16, 31, 48, 63])];
+            [(5, 0, &[4]), (16, 3, &[0, 15]), (17, 16, &[1, 15]), (128, 20, &[0, 15, 16, 31, 48, 63, 64, 127])];
         for (core_count, own, senders) in table {
-            let mut arrivals = Arrivals::new(core_count);
-            let mut other = arrivals.clone();
-            senders.iter().for_each(|from| other.announce(*from, own));
-            assert_eq!(collected(&mut other, 2), [], "{core_count} cores");
-            assert_eq!(collected(&mut arrivals, own), senders, "{core_count} cores");
+            let arrivals = Arrivals::new(core_count);
+            senders.iter().for_each(|from| arrivals.of(*from).announce(own));
+            assert_eq!(arrivals.of(2).collect(), 0, "{core_count} cores");
+            assert_eq!(arrivals.of(own).collect(), bits(senders), "{core_count} cores");
         }
     }
 
     #[test]
     fn a_sender_is_reported_until_it_is_removed() {
         let mut arrivals = Arrivals::new(64);
-        [5, 40].into_iter().for_each(|from| arrivals.announce(from, 0));
-        assert_eq!(collected(&mut arrivals, 0), [5, 40]);
+        [5, 40].into_iter().for_each(|from| arrivals.of(from).announce(0));
+        assert_eq!(arrivals.collect(), bits(&[5, 40]));
         arrivals.remove(5);
-        assert_eq!(collected(&mut arrivals, 0), [40]);
+        assert_eq!(arrivals.collect(), bits(&[40]));
     }
 
     /// A message that is pushed just after its queue was found empty must not be lost.
     #[test]
     fn an_announcement_survives_a_later_removal() {
         let mut arrivals = Arrivals::new(64);
-        arrivals.announce(40, 0);
-        arrivals.collect(0);
-        arrivals.announce(40, 0);
+        arrivals.of(40).announce(0);
+        arrivals.collect();
+        arrivals.of(40).announce(0);
         arrivals.remove(40);
-        assert_eq!(collected(&mut arrivals, 0), [40]);
+        assert_eq!(arrivals.collect(), bits(&[40]));
     }
 
     #[test]
     fn any_checks_both_shared_and_private_senders() {
         let mut arrivals = Arrivals::new(64);
-        assert!(!arrivals.any(0, |_| true));
-        arrivals.announce(33, 0);
-        arrivals.collect(0);
-        arrivals.announce(47, 0);
-        let found = (0..64).filter(|wanted| arrivals.any(0, |peer| peer == *wanted));
+        assert!(!arrivals.any(|_| true));
+        arrivals.of(33).announce(0);
+        arrivals.collect();
+        arrivals.of(47).announce(0);
+        let found = (0..64).filter(|wanted| arrivals.any(|peer| peer == *wanted));
         assert_eq!(Vec::from_iter(found), [33, 47]);
     }
 }

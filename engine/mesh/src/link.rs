@@ -173,6 +173,7 @@ impl<T> Incoming<T> {
     }
 
     /// The next message.
+    #[inline(always)]
     pub(crate) fn receive(&mut self) -> Option<Received<T>> {
         let received = loop {
             match self.queue.pop().ok()? {

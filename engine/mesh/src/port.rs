@@ -3,11 +3,11 @@
 //! Invariants
 //! - `outgoing` and `incoming` have one entry per peer, in the order of their numbers, none for the core itself.
 //! - `unpublished` lists each peer with `is_unpublished` once, so it never outgrows its initial capacity.
-//! - Only `begin_sleep`, `end_sleep` and the one sender that wakes a core write to `sleepers`.
 
 use std::sync::Arc;
 
 use crate::arrivals::Arrivals;
+use crate::claims::Claims;
 use crate::facts::MeshFacts;
 use crate::handshake::{Sleeper, wake_sleepers};
 use crate::link::{Incoming, Outgoing, Received};
@@ -17,13 +17,13 @@ use crate::ticket::TicketCounter;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CoreId(pub u16);
 
-/// A core's end of the mesh. It moves into the core's thread and is used by that thread alone:
+/// A core's end of the mesh. `P` is what a core offers while it sleeps. One thread at a time uses a port:
 ///
 /// ```compile_fail
 /// fn shared<T: Sync>() {}
 /// shared::<mesh::Port<u32>>();
 /// ```
-pub struct Port<T> {
+pub struct Port<T, P = ()> {
     id: CoreId,
     outgoing: Box<[Outgoing<T>]>,
     incoming: Box<[Incoming<T>]>,
@@ -31,21 +31,21 @@ pub struct Port<T> {
     unpublished: Vec<CoreId>,
     /// The sleep state of every core, by number. Shared because any core may wake any other; the reference count
     /// changes only when a port is created or dropped.
-    sleepers: Arc<[Sleeper]>,
+    sleepers: Arc<[Sleeper<P>]>,
     arrivals: Arrivals,
     tickets: Arc<TicketCounter>,
     facts: MeshFacts,
 }
 
-impl<T> Port<T> {
+impl<T, P> Port<T, P> {
     pub(crate) fn new(
         id: CoreId,
         outgoing: Box<[Outgoing<T>]>,
         incoming: Box<[Incoming<T>]>,
-        sleepers: Arc<[Sleeper]>,
+        sleepers: Arc<[Sleeper<P>]>,
         arrivals: Arrivals,
         tickets: Arc<TicketCounter>,
-    ) -> Port<T> {
+    ) -> Port<T, P> {
         assert_eq!(outgoing.len() + 1, sleepers.len(), "a queue to each peer");
         assert_eq!(incoming.len() + 1, sleepers.len(), "a queue from each peer");
         let unpublished = Vec::with_capacity(outgoing.len());
@@ -53,6 +53,7 @@ impl<T> Port<T> {
     }
 
     /// The core's own number.
+    #[inline]
     pub fn id(&self) -> CoreId {
         self.id
     }
@@ -63,9 +64,14 @@ impl<T> Port<T> {
     }
 
     /// All cores but this one, in order.
-    pub fn peers(&self) -> impl Iterator<Item = CoreId> + use<T> {
+    pub fn peers(&self) -> impl Iterator<Item = CoreId> + use<T, P> {
         let own = self.id;
         (0..self.core_count() as u16).map(CoreId).filter(move |&core| core != own)
+    }
+
+    /// The core's handle for offers and claims. Call it once.
+    pub fn claims(&self) -> Claims<P> {
+        Claims { id: self.id, sleepers: Arc::clone(&self.sleepers) }
     }
 
     /// The counter of the mesh's tickets.
@@ -75,6 +81,7 @@ impl<T> Port<T> {
     }
 
     /// Requests that may still be sent to `to` before one is answered.
+    #[inline]
     pub fn credits(&self, to: CoreId) -> usize {
         self.outgoing[self.index(to)].credits()
     }
@@ -96,6 +103,7 @@ impl<T> Port<T> {
     }
 
     /// Sends a request, which takes a credit until its answer is received. Without a credit, it overdraws.
+    #[inline]
     pub fn request(&mut self, to: CoreId, message: T) {
         self.outgoing_to(to).request(message);
         self.facts.requests_sent += 1;
@@ -106,6 +114,7 @@ impl<T> Port<T> {
     ///
     /// # Panics
     /// If `to` has no unanswered request.
+    #[inline]
     pub fn answer(&mut self, to: CoreId, message: T) {
         let index = self.index(to);
         self.incoming[index].settle_answer();
@@ -122,20 +131,22 @@ impl<T> Port<T> {
         Ok(())
     }
 
-    /// The first peer that may have sent a message. Together with `next_sender`, this visits every peer that has.
+    /// One bit for each peer that may have sent a message. It includes every peer that has.
     #[inline]
-    pub fn first_sender(&mut self) -> Option<CoreId> {
-        self.arrivals.collect(usize::from(self.id.0));
-        self.arrivals.next(0).map(|peer| CoreId(peer as u16))
+    pub fn senders(&mut self) -> u128 {
+        if self.arrivals.is_polled() { self.poll() } else { self.arrivals.collect() }
     }
 
-    /// The next peer after `after` that may have sent a message.
+    /// Like `senders`, by a look at every queue of a small mesh.
     #[inline]
-    pub fn next_sender(&self, after: CoreId) -> Option<CoreId> {
-        self.arrivals.next(usize::from(after.0) + 1).map(|peer| CoreId(peer as u16))
+    fn poll(&self) -> u128 {
+        let queues = self.incoming.iter().rev().fold(0, |bits, queue| bits << 1 | u32::from(!queue.is_empty()));
+        // The queues omit this core, so the bits from its own on move up.
+        (queues + (queues >> self.id.0 << self.id.0)).into()
     }
 
     /// The next message from `from`, in the order in which it was sent. An answer brings its request's credit back.
+    #[inline(always)]
     pub fn receive(&mut self, from: CoreId) -> Option<Received<T>> {
         let index = self.index(from);
         let Some(received) = self.incoming[index].receive() else {
@@ -149,15 +160,38 @@ impl<T> Port<T> {
         Some(received)
     }
 
+    /// True if `from`, which may be this core, has another message in its queue.
+    #[inline(always)]
+    pub fn has_more_from(&mut self, from: CoreId) -> bool {
+        let has_more = from != self.id && !self.incoming[self.index(from)].is_empty();
+        if !has_more {
+            self.arrivals.remove(usize::from(from.0));
+        }
+        has_more
+    }
+
     /// True if any peer has sent an unreceived message. Reads a few cache lines, which stay cached until a peer sends,
     /// so it is cheap enough to spin on.
     #[inline]
     pub fn has_messages(&self) -> bool {
-        self.arrivals.any(usize::from(self.id.0), |peer| !self.incoming[self.index(CoreId(peer as u16))].is_empty())
+        if self.arrivals.is_polled() {
+            return self.incoming.iter().any(|queue| !queue.is_empty());
+        }
+        self.arrivals.any(|peer| !self.incoming[self.index(CoreId(peer as u16))].is_empty())
+    }
+
+    /// Leaves `to` out of the next `publish`, because this core has claimed it and sees its own messages.
+    #[inline]
+    pub fn skip_publish(&mut self, to: CoreId) {
+        if let Some(at) = self.unpublished.iter().position(|core| *core == to) {
+            self.unpublished.swap_remove(at);
+            self.outgoing_to(to).is_unpublished = false;
+        }
     }
 
     /// Called after a tick's sends: calls `wake` for each sleeping peer that this core must wake. Costs one fence, or
     /// nothing if nothing was sent.
+    #[inline]
     pub fn publish(&mut self, mut wake: impl FnMut(CoreId)) {
         if self.unpublished.is_empty() {
             return;
@@ -174,7 +208,8 @@ impl<T> Port<T> {
     }
 
     /// Called after `publish` and before a sleep. Returns false if messages are pending and the core must not sleep. If
-    /// it returns true, `end_sleep` must follow, even if the core does not sleep.
+    /// it returns true, `end_sleep` or an offer must follow, even if the core does not sleep.
+    #[inline]
     pub fn begin_sleep(&mut self) -> bool {
         assert!(self.unpublished.is_empty(), "what was sent is published before a sleep");
         let sleeps = self.sleepers[usize::from(self.id.0)].begin_sleep(|| self.has_messages());
@@ -182,7 +217,8 @@ impl<T> Port<T> {
         sleeps
     }
 
-    /// Ends a sleep. If it `timed_out`, pending messages count as a lost wake.
+    /// Ends a sleep, also after `Claims::take_back`. If it `timed_out`, pending messages count as a lost wake.
+    #[inline]
     pub fn end_sleep(&mut self, timed_out: bool) {
         self.sleepers[usize::from(self.id.0)].end_sleep();
         self.facts.lost_wakes += u64::from(timed_out && self.has_messages());
@@ -193,13 +229,15 @@ impl<T> Port<T> {
         self.facts
     }
 
+    #[inline]
     fn outgoing_to(&mut self, to: CoreId) -> &mut Outgoing<T> {
         let index = self.index(to);
         &mut self.outgoing[index]
     }
 
+    #[inline]
     fn note_sent(&mut self, to: CoreId) {
-        self.arrivals.announce(usize::from(self.id.0), usize::from(to.0));
+        self.arrivals.announce(usize::from(to.0));
         let outgoing = self.outgoing_to(to);
         if !outgoing.is_unpublished {
             outgoing.is_unpublished = true;
@@ -207,6 +245,7 @@ impl<T> Port<T> {
         }
     }
 
+    #[inline]
     fn index(&self, peer: CoreId) -> usize {
         peer_index(self.id, peer)
     }

@@ -21,7 +21,8 @@ pub use crate::pace::pulse::{Pulse, Pulses};
 pub use crate::reactor::core::{Core, ShutdownRequest};
 pub use crate::reactor::cores::loads::Loads;
 pub use crate::reactor::cores::loan_table::LoanTable;
-pub use crate::reactor::cores::mesh::{Mesh, MeshMessage};
+pub use crate::reactor::cores::mesh::Mesh;
+pub use crate::reactor::cores::part::MeshPort;
 pub use crate::reactor::{Listener, Progress, Reactor, Scope};
 #[cfg(feature = "glommio")]
 pub use crate::serve::glommio::GlommioLoop;

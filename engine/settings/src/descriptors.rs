@@ -8,22 +8,22 @@
 use super::{HostLimits, InvalidValue, Requirement, Settings};
 
 /// Descriptors that every server needs: the standard streams and the log, files in /proc, the admin thread's event
-/// loop, and 80 that HTTP connections share with those that are being rejected or wait for the peer to close.
-pub const DESCRIPTORS_RESERVED: u32 = 4 + 6 + 6 + 80;
+/// loop and signal sockets, and 80 that HTTP connections share with those that are being rejected or wait for the peer
+/// to close.
+pub const DESCRIPTORS_RESERVED: u32 = 4 + 6 + 6 + 7 + 80;
 /// Connections to the HTTP port. A browser opens up to six.
 pub const HTTP_CONNECTIONS_MAX: u32 = 48;
 /// Connections to the admin port that are admitted even if `maxclients` has been reached.
 pub const ADMIN_RESERVED: usize = 16;
 
-/// A core's ring or epoll instance and its auxiliary descriptors, and two files that explain its late ticks.
-const PER_CORE: u32 = 6;
+/// A core's ring or epoll instance and its helpers, its doorbell, and two files that explain its late ticks.
+const PER_CORE: u32 = 8;
 /// The socket pair that passes a primary's stream to the first core.
 const PRIMARY_STREAM: u32 = 2;
 /// A shard's data file on the SSD. Its index file is closed once it is mapped.
 const PER_SHARD: u32 = 1;
-/// The event loop of the TLS handshake thread, and the socket pair with which it wakes a core.
+/// The event loop of the TLS handshake thread.
 const HANDSHAKE_THREAD: u32 = 2;
-const DOORBELL: u32 = 2;
 /// The event loops, connections and files of a backup, a listing, a verification and a restore at the same time.
 const BACKUPS: u32 = 96;
 /// In a cluster: the connections that are accepted beyond `maxclients`, since they may come from other nodes.
@@ -42,7 +42,7 @@ impl Settings {
             directories => cache::shard_count(self.core_count()) as u32 * PER_SHARD + directories as u32,
         };
         let has_handshakes = self.has_tls_ports() || self.node_tls() != Requirement::No;
-        let tls = if has_handshakes { HANDSHAKE_THREAD + self.core_count() as u32 * DOORBELL } else { 0 };
+        let tls = if has_handshakes { HANDSHAKE_THREAD } else { 0 };
         let admin = if self.admin_port == 0 { 0 } else { self.admin_bind.len() + ADMIN_RESERVED };
         let backups = if self.backup_url.is_some() { BACKUPS } else { 0 };
         let node_links = if self.cluster_enabled { NODE_LINKS } else { 0 };
@@ -53,7 +53,7 @@ impl Settings {
             + self.direct_listener_count()
             + self.core_count() as u32 * PER_CORE
             + ssd
-            + tls.max(if self.cluster_enabled { DOORBELL } else { 0 })
+            + tls
     }
 
     /// The number of clients that fit in the open file limit.

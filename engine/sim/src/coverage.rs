@@ -173,6 +173,8 @@ coverage! {
     sleeps,
     /// Wakes from core to core.
     wakes,
+    /// Claims of sleeping cores.
+    stand_ins,
     /// Wakes that were lost.
     wakes_lost,
     /// Moves of shards.

@@ -4,18 +4,22 @@
 //! meanwhile, and may be paused in turn. `harness::order` judges the replies, the replication stream, the reads of a
 //! replica's client, and the replica's own stream.
 //!
+//! In most runs without an SSD, idle cores sleep, so that senders stand in for them and pause there too. A core that
+//! sleeps on although it has a message is a violation.
+//!
 //! In some runs both servers have an SSD tier, to which their cores keep evicting all keys. A write that has waited for
 //! the SSD enters the stream when it runs, so these runs check only the replica's final state.
 
 use std::cell::{Cell, RefCell};
 use std::ops::AddAssign;
 use std::rc::Rc;
+use std::time::Duration;
 
-use cache::CacheSettings;
+use cache::{CacheSettings, CoreSet};
 use harness::order::{self, Recorder};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use reactor::Core;
+use reactor::{Core, Progress};
 use uring::{Ring, Wait};
 
 use crate::disks::{self, DiskFlights, Ssds};
@@ -36,6 +40,8 @@ const PAUSED_MAX: usize = 2;
 const DISK_PROGRESS: f64 = 0.3;
 const EVICTION_RATE: f64 = 0.05;
 const EVICTION_STEPS: usize = 4;
+/// The chance, in each turn, that a sleep ends without a reason.
+const SPURIOUS_WAKE_RATE: f64 = 0.02;
 /// A run that takes more steps for each core has stalled.
 const STEPS_PER_CORE_MAX: u64 = 200_000;
 
@@ -53,6 +59,10 @@ pub struct Coverage {
     pub disk_wait_count: u64,
     /// The primary's loans.
     pub loan_count: u64,
+    /// The claims of sleeping cores, on both servers.
+    pub stand_in_count: u64,
+    /// The turns in which a core woke and found itself claimed.
+    pub claimed_wake_count: u64,
 }
 
 impl Coverage {
@@ -62,6 +72,8 @@ impl Coverage {
             ("commands and stream states in one order", self.command_count),
             ("waits for the SSD in that order", self.disk_wait_count),
             ("loans in that order", self.loan_count),
+            ("stand-ins in that order", self.stand_in_count),
+            ("owners that woke during a stand-in", self.claimed_wake_count),
         ]
     }
 }
@@ -71,12 +83,27 @@ impl AddAssign for Coverage {
         self.command_count += other.command_count;
         self.disk_wait_count += other.disk_wait_count;
         self.loan_count += other.loan_count;
+        self.stand_in_count += other.stand_in_count;
+        self.claimed_wake_count += other.claimed_wake_count;
     }
 }
 
 struct Client {
     core: usize,
     pipelines_left: usize,
+}
+
+/// Whether a core sleeps.
+#[derive(Clone, Copy, Default)]
+struct Sleep {
+    /// How long its last tick lets it sleep.
+    limit: Option<Duration>,
+    /// While it sleeps: until when, in microseconds.
+    until_us: Option<u64>,
+    /// Another core has sent it a wake-up.
+    is_woken: bool,
+    /// The number of its last tick before it woke. It may hold completions until the next.
+    woke_after: Option<u64>,
 }
 
 /// One run. A core that is in a turn is borrowed.
@@ -95,6 +122,10 @@ struct Run {
     time: VirtualTime,
     /// Counts the steps, and is the clock of the history.
     now: Cell<u64>,
+    sleeps: RefCell<Vec<Sleep>>,
+    /// The chance that an idle core falls asleep in its turn.
+    sleep_rate: Cell<f64>,
+    claimed_wake_count: Cell<u64>,
     pause_rate: f64,
     paused_count: Cell<usize>,
     failure: RefCell<Option<String>>,
@@ -120,6 +151,8 @@ pub fn run(seed: u64, settings: &CacheSettings) -> Result<Coverage, String> {
         command_count,
         disk_wait_count: sum(|core| core.disk.stats.waits),
         loan_count: sum(|core| core.loans.count),
+        stand_in_count: run.cores.iter().map(|core| core.borrow_mut().core().mesh.counters.stand_ins).sum(),
+        claimed_wake_count: run.claimed_wake_count.get(),
     })
 }
 
@@ -181,6 +214,9 @@ impl Run {
         let recorders = std::iter::once(Recorder::memcached(0)).chain((1..=STREAMS[1]).map(Recorder::new));
         Run {
             disks: RefCell::new(disks),
+            sleeps: RefCell::new(vec![Sleep::default(); cores.len()]),
+            sleep_rate: Cell::new(if has_ssd { 0.0 } else { pick(&mut rng, &[0.0, 0.3, 1.0, 1.0]) }),
+            claimed_wake_count: Cell::new(0),
             cores: cores.into_iter().map(RefCell::new).collect(),
             first_replica_core: core_count,
             feeds: RefCell::new(feeds),
@@ -207,6 +243,7 @@ impl Run {
 
     /// Lets the replica catch up. It and both streams must then have all writes.
     fn finish(&self) {
+        self.sleep_rate.set(0.0);
         self.settle();
         let now = self.advance_clock();
         let read = self.recorders.borrow_mut()[REPLICA_READER].read_all(now);
@@ -271,10 +308,49 @@ impl Run {
         }
     }
 
-    /// Runs a tick of a core, unless it is paused.
+    /// Lets a core fall asleep, sleep on or wake. Returns true if it is awake.
+    fn is_awake(&self, number: usize, core: &mut PromptCore) -> bool {
+        let (sleep, rng) = (&mut self.sleeps.borrow_mut()[number], &mut *self.rng.borrow_mut());
+        let Some(until_us) = sleep.until_us else {
+            let limit = sleep.limit.filter(|_| rng.random_bool(self.sleep_rate.get()));
+            if let Wait::AtMost(limit) = core.begin(limit.map_or(Wait::No, Wait::AtMost)) {
+                (sleep.until_us, sleep.is_woken) = (Some(self.time.us() + limit.as_micros() as u64), false);
+            }
+            return sleep.until_us.is_none();
+        };
+        let is_due = self.time.us() >= until_us || self.sleep_rate.get() == 0.0 || rng.random_bool(SPURIOUS_WAKE_RATE);
+        if !(is_due || sleep.is_woken || core.ring().is_ready()) {
+            return false;
+        }
+        if !is_due && core.sleep_on().is_some() {
+            return false;
+        }
+        (sleep.until_us, sleep.woke_after) = (None, Some(core.core().tick));
+        if !core.end_sleep() {
+            self.claimed_wake_count.set(self.claimed_wake_count.get() + 1);
+            return true;
+        }
+        // A paused core may have yet to publish, and a borrower to return the shards.
+        let Core { mesh, cache, .. } = core.core();
+        let has_messages = (mesh.has_messages() || mesh.holds_messages()) && !cache.shards.is_lent();
+        if has_messages && !sleep.is_woken && self.paused_count.get() == 0 {
+            self.note(Err(format!("core {number} was not woken for its messages")));
+        }
+        true
+    }
+
+    /// Runs a tick of a core, unless it is paused or asleep.
     fn take_turn(&self, number: usize) {
         let Ok(mut core) = self.cores[number].try_borrow_mut() else { return };
-        tick(&mut core);
+        if !self.is_awake(number, &mut core) {
+            return;
+        }
+        let progress = core.turn().expect("this ring never fails");
+        core.ring().complete_sends();
+        let first = if number < self.first_replica_core { 0 } else { self.first_replica_core };
+        let (mut sleeps, woken) = (self.sleeps.borrow_mut(), std::mem::take(&mut core.ring().woken));
+        sleeps[number].limit = if let Progress::Idle(limit) = progress { Some(limit) } else { None };
+        CoreSet::from_bits(woken).iter().for_each(|it| sleeps[first + it.index()].is_woken = true);
         if let Some(disk) = self.disks.borrow_mut().get_mut(number) {
             self.use_ssd(&mut core, disk);
         }
@@ -301,7 +377,8 @@ impl Run {
         let Ok(mut core) = self.cores[number].try_borrow_mut() else { return };
         let (client, recorder) = (&mut self.clients.borrow_mut()[wire], &mut self.recorders.borrow_mut()[wire]);
         // A wire has one buffer, which is free once the core has taken all completions.
-        let may_send = recorder.pending_count() == 0 || recorder.pending_count() < DEPTH_MAX && !core.ring().is_ready();
+        let is_free = !core.ring().is_ready() && self.sleeps.borrow()[number].woke_after != Some(core.core().tick);
+        let may_send = recorder.pending_count() == 0 || recorder.pending_count() < DEPTH_MAX && is_free;
         let has_more = if wire == REPLICA_READER { !self.has_ssd() } else { client.pipelines_left > 0 };
         if !may_send || !has_more || !core.ring().is_receiving(wire) {
             return;

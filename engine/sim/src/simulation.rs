@@ -21,12 +21,11 @@ mod trainer;
 
 use cache::compression::Dictionaries;
 use cache::{Cache, CacheOptions, CoreId, MemoryBudget, ReplicaRole, Routing, ScriptCache};
-use mesh::Port;
 use protocol::Protocol;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
-use reactor::{Core, Listener, Loads, LoanTable, Mesh, MeshMessage, Reactor, Scope};
+use reactor::{Core, Listener, Loads, LoanTable, Mesh, MeshPort, Reactor, Scope};
 use uring::{RingHandle, Socket};
 
 use self::core::SimulatedCore;
@@ -146,6 +145,8 @@ pub struct Simulation {
     drained_from_us: Option<u64>,
     /// No new background activity starts.
     is_over: bool,
+    /// The final checks have begun.
+    is_inspected: bool,
     /// Connections that the server had when the last turn ended.
     connection_count: usize,
     /// Connections not in `connection_count` because they were only waiting for the client's end of stream.
@@ -208,7 +209,7 @@ fn listeners() -> Vec<Listener> {
 }
 
 /// Creates the queues between the cores, with random limits that are often tiny so that the queues fill up.
-fn ports(layout: Layout, rng: &mut StdRng) -> Vec<Port<MeshMessage>> {
+fn ports(layout: Layout, rng: &mut StdRng) -> Vec<MeshPort> {
     let credits = pick(rng, &[1, 1, 2, mesh::REQUESTS_MAX]);
     let controls = pick(rng, &[1, 2, mesh::CONTROLS_MAX]);
     let mut ports = mesh::mesh(layout.cores);
@@ -256,6 +257,10 @@ fn clients(
     ((0..terms.clients).map(client).collect(), Trainer::new(dictionaries, &filler))
 }
 
+fn ring_handles(core_count: usize) -> Vec<RingHandle> {
+    (0..).map(RingHandle).take(core_count).collect()
+}
+
 impl Simulation {
     fn new(world: World, seed: u64, plant: Option<Plant>) -> Simulation {
         let mut rng = StdRng::seed_from_u64(seed);
@@ -270,7 +275,6 @@ impl Simulation {
         let (time, change_log) = (started_clock(), ChangeLog::new(layout.cores, layout.has_ssd()));
         let routing = Routing { seed: rng.random(), map: layout.map };
         let (loads, loan_table) = (Loads::new(layout.cores), LoanTable::default());
-        let handles: Vec<RingHandle> = (0..layout.cores as i32).map(RingHandle).collect();
         let (script_cache, copies) = (ScriptCache::default(), Copies::new(layout.cores, terms.has_saves));
         let (commands_max, budget) = (pick(feature_rng, &[1, 3, 512]), MemoryBudget::new(layout.cores));
         let cores = ports(layout, feature_rng).into_iter().enumerate().map(|(number, port)| {
@@ -293,7 +297,7 @@ impl Simulation {
             cache.shards.observers.set_recorder(change_log.recorder(core, plant));
             cache.use_dictionaries(dictionaries.clone());
             ssds.equip(&mut cache);
-            let mut links = Mesh::new(port, handles.clone(), loads.clone(), loan_table.clone());
+            let mut links = Mesh::new(port, ring_handles(layout.cores), loads.clone(), loan_table.clone());
             (links.envelope_commands_max, links.on_time_change) = (commands_max, Some(change_log.time_recorder()));
             let mut node = Core::new(cache, terms.connection_limits(), links);
             node.disk = ssds.disk();
@@ -321,6 +325,7 @@ impl Simulation {
             summary: Summary::default(),
             drained_from_us: None,
             is_over: false,
+            is_inspected: false,
             connection_count: 0,
             lingering_count: 0,
             has_resumed_client: false,

@@ -251,6 +251,19 @@ pub enum Wait {
     },
 }
 
+impl Wait {
+    /// The same kind of sleep, for at most `limit`.
+    #[inline]
+    #[must_use]
+    pub fn with_limit(self, limit: Duration) -> Wait {
+        match self {
+            Wait::No => Wait::No,
+            Wait::AtMost(_) => Wait::AtMost(limit),
+            Wait::Coalesce { least, within, .. } => Wait::Coalesce { least, within, limit },
+        }
+    }
+}
+
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {

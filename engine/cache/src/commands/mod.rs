@@ -5,9 +5,9 @@
 
 use protocol::Reply;
 
-use crate::dispatch::{Cache, Call, FinishReply, Outcome};
+use crate::dispatch::{Cache, Call, Dataset, FinishReply, Outcome};
 use crate::spec::list::for_each_command;
-use crate::spec::{COMMAND_COUNT, Spec};
+use crate::spec::{COMMAND_COUNT, Command, Spec, flag};
 
 pub use scripting::function::load_functions;
 
@@ -32,10 +32,36 @@ mod zset;
 
 type Handler = fn(&mut Cache, &Call<'_>, &mut Reply<'_>) -> Outcome;
 
+/// What a command's function takes.
+trait Receiver {
+    const IS_CACHE: bool;
+}
+
+impl Receiver for Cache {
+    const IS_CACHE: bool = true;
+}
+
+impl Receiver for Dataset {
+    const IS_CACHE: bool = false;
+}
+
+/// Adds `flag::NEEDS_OWNER` if the function takes the `Cache`, unless it is known to use only the caller's session.
+const fn with_owner_flag<T: Receiver, R>(
+    spec: Spec,
+    command: Command,
+    _: fn(&mut T, &Call<'_>, &mut Reply<'_>) -> R,
+) -> Spec {
+    use Command::{Exec, Sort, SortRo, Watch, Xread, Xreadgroup};
+    let needs_owner = T::IS_CACHE && !matches!(command, Exec | Watch | Sort | SortRo | Xread | Xreadgroup);
+    Spec { flags: spec.flags | if needs_owner { flag::NEEDS_OWNER } else { 0 }, ..spec }
+}
+
 macro_rules! tables {
     ($($variant:ident => $($module:ident::)+{$spec:ident, $function:ident};)*) => {
         /// Every spec, indexed by `Command`. Lower layers name it `crate::SPECS`, so they do not import this module.
-        pub(crate) const SPECS: &[Spec] = &[$($($module::)+$spec),*];
+        pub(crate) const SPECS: &[Spec] = &[$(
+            with_owner_flag($($module::)+$spec, Command::$variant, $($module::)+$function)
+        ),*];
 
         /// The handlers, indexed by `Command`. A table is used instead of one `match`: with all handlers inlined there,
         /// every call would pay for the registers and stack frame of the largest.

@@ -247,6 +247,10 @@ macro_rules! with_cache_settings { ($define:ident { $($more:tt)* }) => { $define
         /// from the mean by 9 % or more.
         rebalance: bool = "no" in YesNo, AnyTime;
 
+        /// Lets a core run its requests on the shards of a sleeping core, instead of waking that core. `no` suits hosts
+        /// whose cores never sleep.
+        stand_in: bool = "yes" in YesNo, AnyTime;
+
         /// Makes the commands of all cores take effect in one order, as on one core. With `no`, only commands for the
         /// same key keep their order, and MGET, EXISTS and DEL are not atomic.
         strict_order: bool = "yes" in YesNo, AnyTime;

@@ -40,6 +40,15 @@ enum Content {
 }
 
 impl Attachment {
+    /// True if a stand-in may run its request.
+    pub fn allows_stand_in(&self) -> bool {
+        match &self.0 {
+            Content::Script(_) => false,
+            Content::Exec(transaction, _) => transaction.as_ref().is_none_or(|it| it.flags & flag::NEEDS_OWNER == 0),
+            Content::Watch(_) => true,
+        }
+    }
+
     /// Memory used, in bytes.
     pub fn held_bytes(&self) -> usize {
         match &self.0 {
@@ -93,7 +102,7 @@ impl Cache {
                 if !self.scripts.has_slow_script() {
                     self.scripts.is_caller_on_tls_port = caller.is_tls_port;
                 }
-                let outcome = self.execute_script_for(caller, prepared, request, reply);
+                let outcome = self.execute_slowly_for(caller, prepared, request, reply);
                 self.scripts.caller = None;
                 outcome
             }

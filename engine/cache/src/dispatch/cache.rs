@@ -13,7 +13,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use keyspace::EventNames;
+use keyspace::{CoreId, EventNames};
 use protocol::Reply;
 
 use crate::accounts::Accounts;
@@ -41,6 +41,8 @@ use crate::stats::{
 pub struct Cache {
     /// The keys. `Cache` dereferences to it; name the field to borrow it together with another one.
     pub dataset: Dataset,
+    /// The core whose clients these are. While it stands in for another, the shards are that core's.
+    pub(crate) core: CoreId,
     pub(crate) clients: Clients,
     pub(crate) acl: CoreAcl,
     pub(crate) timing: Timing,

@@ -71,13 +71,12 @@ pub(super) fn add(cache: &mut Cache, kind: LogKind, command: Command, amount: u6
 }
 
 fn route(cache: &mut Cache, mut entry: RoutedEntry) {
-    let origin =
-        entry.request.origin_id.map(|id| cache.clients.core_of(id)).filter(|origin| *origin != cache.shards.core());
+    let origin = entry.request.origin_id.map(|id| cache.clients.core_of(id)).filter(|origin| *origin != cache.core);
     if origin.is_none() {
         add_client(cache, &mut entry.request);
     }
     let next = origin.unwrap_or(LOG_CORE);
-    if next == cache.shards.core() {
+    if next == cache.core {
         let RoutedEntry { kind, unix_seconds, amount, request } = entry;
         return cache.command_logs[kind as usize].add(unix_seconds, amount, request, kind.count_max(&cache.settings));
     }

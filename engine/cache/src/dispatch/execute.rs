@@ -5,9 +5,10 @@
 //!         --a restricted user--> check its permissions --> run
 //!         --a simple read on a replica, or with tracking--> run
 //!         --otherwise--------> admit --> rejected, held, queued by MULTI, or: monitors and tracking --> run
+//! a request from another core, or on a loan --> observe, if needed --> run_routed
 //! ```
 
-use keyspace::{Busy, CoreSet};
+use keyspace::{Busy, CoreId, CoreSet};
 use protocol::{Reply, Request};
 
 use crate::accounts::LARGE_REPLY_BYTES;
@@ -18,7 +19,7 @@ use crate::dispatch::{
 };
 use crate::error::CommandError;
 use crate::modes::{cache_mode, read_mode};
-use crate::session::{Caching, ClientIndex, OwnedRequest, mode};
+use crate::session::{Caching, ClientIndex, OwnedRequest, Session, mode};
 use crate::spec::{Command, flag, memcache};
 
 // `Cache::execute` ORs a client's modes with the cache's, and has shortcuts that skip admission checks when only
@@ -54,6 +55,35 @@ impl Cache {
             Lookup::Memcache(verb) => run_memcache(self, client, verb, prepared, request, reply),
             Lookup::Invalid(error) => invalid::reject(self, client, error, request, reply),
         }
+    }
+
+    /// True if `route_follower` applies to the next requests of a client, whose last one has just been forwarded.
+    #[inline]
+    pub fn has_followers(&self, client: ClientIndex) -> bool {
+        self.clients.get(client).modes() | self.modes.bits() == 0
+            && self.is_strictly_ordered()
+            && !self.shards.is_borrowing()
+    }
+
+    /// Does what `execute` would for a request that follows a forwarded one into its batch, if that is only to name the
+    /// owner of its key. Also returns the request as it is forwarded.
+    #[inline(always)]
+    pub fn route_follower(
+        &mut self,
+        client: ClientIndex,
+        prepared: &Prepared,
+        request: Request<'_>,
+    ) -> Option<(CoreId, Prepared)> {
+        let Lookup::Command(command) = prepared.lookup else { return None };
+        let shape = command.shape();
+        if prepared.is_barrier || !shape.has_one_key || shape.may_be_long && steps::may_be_long(self, command, request)
+        {
+            return None;
+        }
+        owners::begin_remote(self, client, command);
+        // With these constants, the compiler drops the other cases from the code that forwards it.
+        let prepared = Prepared { has_key: true, is_barrier: false, is_part: false, copy_reads: None, ..*prepared };
+        Some((self.shards.owner(prepared.place.slot), prepared.for_owner()))
     }
 
     /// Rejects a request that the parser dropped because it exceeds one of these limits on a value and on a whole
@@ -116,7 +146,7 @@ fn run_memcache(
 }
 
 /// Runs a memcached request whose keys are local.
-pub(super) fn run_memcache_here(
+fn run_memcache_here(
     cache: &mut Cache,
     client: ClientIndex,
     verb: memcache::Verb,
@@ -166,9 +196,46 @@ fn run(
     run_here(cache, client, command, prepared, request, reply)
 }
 
+/// Runs a request whose keys are local, or a part of one.
+#[inline(always)]
+pub(super) fn run_routed(
+    cache: &mut Cache,
+    client: ClientIndex,
+    prepared: &Prepared,
+    request: Request<'_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    match prepared.lookup {
+        Lookup::Command(command) if prepared.is_part => {
+            run_part(cache, Context::new(client, prepared, request), command, reply)
+        }
+        Lookup::Command(command) => run_here(cache, client, command, prepared, request, reply),
+        Lookup::Memcache(verb) => run_memcache_here(cache, client, verb, prepared, request, reply),
+        Lookup::Invalid(_) => unreachable!("an invalid request is rejected before it is routed"),
+    }
+}
+
 /// Runs a command whose keys are local.
 #[inline(always)]
 pub(super) fn run_here(
+    cache: &mut Cache,
+    client: ClientIndex,
+    command: Command,
+    prepared: &Prepared,
+    request: Request<'_>,
+    reply: &mut Reply<'_>,
+) -> Outcome {
+    run_command::<false>(cache, client, command, prepared, request, reply)
+}
+
+/// Runs the request for one key of a fan-out.
+#[inline(never)]
+fn run_part(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Reply<'_>) -> Outcome {
+    run_command::<true>(cache, cx.client, command, cx.prepared, cx.request, reply)
+}
+
+#[inline(always)]
+fn run_command<const IS_PART: bool>(
     cache: &mut Cache,
     client: ClientIndex,
     command: Command,
@@ -188,12 +255,48 @@ pub(super) fn run_here(
     if cache.shards.observers.is_recorded() {
         cache.begin_group(client, command.spec().events);
     }
-    let call = Call { client, command, keyspace, place: prepared.place, request, is_part: false };
+    let call = Call { client, command, keyspace, place: prepared.place, request, is_part: IS_PART };
     hotkeys::sample(cache, &call);
     let outcome = timing::run(cache, &call, prepared.is_timed, reply);
     if cache.shards.has_ready_keys() {
         blocking::serve_ready(cache);
     }
+    outcome
+}
+
+/// How a client's reads are treated.
+#[derive(Clone, Copy)]
+pub(super) struct Reader {
+    /// CLIENT NO-TOUCH is on.
+    pub is_no_touch: bool,
+    /// The client's id, if client tracking records the keys that it reads.
+    pub tracked_id: Option<u64>,
+}
+
+impl Reader {
+    #[inline]
+    fn of(session: &Session) -> Reader {
+        Reader { is_no_touch: session.is_no_touch(), tracked_id: session.tracks_reads().then(|| session.id()) }
+    }
+}
+
+/// Calls `run` with the extra work for HOTKEYS START, client tracking and CLIENT NO-TOUCH.
+#[inline(always)]
+pub(super) fn observe(
+    cache: &mut Cache,
+    cx: Context<'_>,
+    reader: Reader,
+    reply: &mut Reply<'_>,
+    run: impl FnOnce(&mut Cache, &mut Reply<'_>) -> Outcome,
+) -> Outcome {
+    cache.read_modes.set(read_mode::NO_TOUCH, reader.is_no_touch);
+    if let (Some(id), Lookup::Command(command)) = (reader.tracked_id, cx.prepared.lookup) {
+        tracking::record_reads(cache, id, cx.client, command, cx.request);
+    }
+    let measurement = hotkeys::begin_command(cache, reply);
+    let outcome = run(cache, reply);
+    hotkeys::end_command(cache, measurement, cx.prepared, cx.request, &outcome, reply);
+    cache.read_modes.set(read_mode::NO_TOUCH, false);
     outcome
 }
 
@@ -278,10 +381,10 @@ fn admit_and_run(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> O
             run_observed(cache, cx, command, reply)
         }
         Lookup::Memcache(verb) => {
-            let measurement = hotkeys::begin_command(cache, reply);
-            let outcome = run_memcache(cache, client, verb, prepared, request, reply);
-            hotkeys::end_command(cache, measurement, prepared, request, &outcome, reply);
-            outcome
+            let reader = Reader::of(cache.clients.get(client));
+            observe(cache, cx, reader, reply, |cache, reply| {
+                run_memcache(cache, client, verb, prepared, request, reply)
+            })
         }
         Lookup::Invalid(_) if cache.replication.is_in_batch(client) => {
             queue(cache, client, Command::Ping, request, reply)
@@ -304,7 +407,7 @@ fn try_read(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Re
     if std::mem::take(&mut cache.is_trying_read) { outcome } else { pause::hold(cache, cx) }
 }
 
-/// Runs a command with the extra work for MONITOR, HOTKEYS START, client tracking and CLIENT NO-TOUCH.
+/// Runs a command with the extra work for MONITOR, and that of `observe`.
 fn run_observed(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mut Reply<'_>) -> Outcome {
     let Context { client, prepared, request } = cx;
     let is_shown = cache.modes.any(cache_mode::MONITORED);
@@ -313,12 +416,9 @@ fn run_observed(cache: &mut Cache, cx: Context<'_>, command: Command, reply: &mu
     if is_shown && !is_shown_last {
         monitor::show(cache, client, command, request);
     }
-    cache.dataset.read_modes.set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch());
-    tracking::record_own_reads(cache, client, command, request);
-    let measurement = hotkeys::begin_command(cache, reply);
-    let outcome = run(cache, client, command, prepared, request, reply);
-    hotkeys::end_command(cache, measurement, prepared, request, &outcome, reply);
-    cache.read_modes.set(read_mode::NO_TOUCH, false);
+    let reader = Reader::of(cache.clients.get(client));
+    let outcome =
+        observe(cache, cx, reader, reply, |cache, reply| run(cache, client, command, prepared, request, reply));
     if is_shown_last && !matches!(&outcome, Outcome::Job(job) if job.awaits_loan()) {
         monitor::show(cache, client, command, request);
     }
@@ -335,31 +435,30 @@ pub(super) fn run_borrowed(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply
 
 fn run_on_loan(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Outcome {
     let Context { client, prepared, request } = cx;
-    let measurement = hotkeys::begin_command(cache, reply);
     cache.fetches.is_done = true;
+    let reader = Reader::of(cache.clients.get(client));
     let outcome = match prepared.lookup {
         Lookup::Command(_) if cache.shards.busy() != Busy::No => admission::deny(cache, cx, Denial::Busy, reply),
-        Lookup::Command(command) => {
-            cache.dataset.read_modes.set(read_mode::NO_TOUCH, cache.clients.get(client).is_no_touch());
-            tracking::record_own_reads(cache, client, command, request);
-            if command.shape().may_be_long {
-                steps::note_sizes(cache, client, command, request);
-            }
-            match command.spec().flags & flag::RUNS_SCRIPT {
-                0 => run_here(cache, client, command, prepared, request, reply),
-                _ => script::run_or_borrow(cache, cx, command, reply),
-            }
-        }
-        Lookup::Memcache(verb) => run_memcache_here(cache, client, verb, prepared, request, reply),
-        Lookup::Invalid(_) => unreachable!("an invalid request borrows no shards"),
+        _ => observe(cache, cx, reader, reply, |cache, reply| run_on_lenders(cache, cx, reply)),
     };
     cache.fetches.is_done = false;
-    cache.read_modes.set(read_mode::NO_TOUCH, false);
-    hotkeys::end_command(cache, measurement, prepared, request, &outcome, reply);
     if cache.modes.any(cache_mode::MONITORED) && matches!(prepared.lookup, Lookup::Command(Command::Exec)) {
         monitor::show(cache, client, Command::Exec, request);
     }
     outcome
+}
+
+/// Runs a request whose shards this core has borrowed.
+fn run_on_lenders(cache: &mut Cache, cx: Context<'_>, reply: &mut Reply<'_>) -> Outcome {
+    if let Lookup::Command(command) = cx.prepared.lookup {
+        if command.shape().may_be_long {
+            steps::note_sizes(cache, cx.client, command, cx.request);
+        }
+        if command.spec().flags & flag::RUNS_SCRIPT != 0 {
+            return script::run_or_borrow(cache, cx, command, reply);
+        }
+    }
+    run_routed(cache, cx.client, cx.prepared, cx.request, reply)
 }
 
 /// Runs a held command; `None` if it must still be held.

@@ -1,6 +1,6 @@
 //! Feeds hot-key detection and HOTKEYS START with the keys and the cost of requests.
 
-use item::{KeyPlace, Keyspace};
+use item::{Key, KeyPlace, Keyspace};
 use keyspace::BorrowedUse;
 use protocol::memcache::split_value;
 use protocol::{Arg, Mark, Reply, Request};
@@ -84,15 +84,19 @@ fn count_keys<'k>(cache: &mut Cache, keyspace: Keyspace, keys: impl Iterator<Ite
         return;
     }
     for key in keys.take(KEYS_PER_REQUEST_MAX).map(|key| key.bytes()) {
-        let place = cache.shards.place(key);
-        if !cache.shards.note_borrowed_use(place.slot, keyspace, key) {
-            cache.hot.detection.roll(cache.now);
-            cache.hot.detection.note(place.hash, keyspace, key);
-        }
+        count_key(cache, &cache.shards.key_of(keyspace, key));
     }
 }
 
-/// Counts the keys that other cores sampled while they had borrowed this core's shards.
+/// Counts a sampled key on this core, or leaves it for the core whose shards this one has borrowed or claimed.
+pub(super) fn count_key(cache: &mut Cache, key: &Key<'_>) {
+    if !cache.dataset.shards.note_borrowed_use(cache.core, key) {
+        cache.hot.detection.roll(cache.now);
+        cache.hot.detection.note(key.place.hash, key.keyspace, key.bytes);
+    }
+}
+
+/// Counts the keys that other cores sampled while they had this core's shards.
 pub(super) fn count_borrowed_uses(cache: &mut Cache) {
     for BorrowedUse { keyspace, key } in cache.shards.take_borrowed_uses() {
         cache.hot.detection.roll(cache.now);

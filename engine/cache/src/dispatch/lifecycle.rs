@@ -77,6 +77,7 @@ impl Cache {
         let acl = CoreAcl::new(options.config.acl(), options.core);
         let shards = options.shards(&settings)?;
         let mut cache = Cache {
+            core: options.core,
             clients: Clients::new(options.core, options.core_count, Arc::clone(&acl.node)),
             acl,
             timing: Timing::new(options.stopwatch, &settings),

@@ -7,10 +7,8 @@ use crate::dispatch::{
     Cache, access, admission, blocking, hotkeys, notifications, origin, pubsub, role, slots, ssd, tracking,
     tracking_sync,
 };
+use crate::modes::cache_mode;
 use crate::stats::{Event, Incident, LogKind};
-
-/// The interval between calls of `Cache::sample`.
-const SAMPLE_EVERY_US: u64 = 100_000;
 
 impl Cache {
     /// Does a bounded amount of expiry, eviction and lazy freeing. True if there is more to do right now.
@@ -26,6 +24,45 @@ impl Cache {
             // expired or were evicted.
             blocking::serve_ready(self);
         }
+        let more = self.maintain_shards();
+        pubsub::sweep(self)
+            | self.cluster.sweep_foreign_keys(&mut self.dataset.shards, &self.saves, &mut self.effects.incidents)
+            | more
+            | has_garbage
+    }
+
+    /// False if `maintain` and a count of the accounts can wait, on a core that has had few requests since the last.
+    #[inline]
+    pub fn wants_maintenance(&self) -> bool {
+        self.shards.wants_maintenance(self.now.unix_ms)
+            || self.modes.any(cache_mode::PASSING)
+            || self.fetches.sources != 0
+            || self.shards.observers.is_journaled() && self.primary_role.is_stream_full()
+    }
+
+    /// True while something is going on that needs `sample` every 100 ms, even without requests.
+    pub fn needs_sweeps(&self) -> bool {
+        self.modes.any(cache_mode::PASSING | cache_mode::CLUSTERED)
+            || self.pause.is_some()
+            || self.flights.is_active()
+            || self.shards.needs_sweeps()
+            || self.core.index() == 0 && (self.primary_role.wants_full_sync() || self.saves.is_pending())
+    }
+
+    /// True if there are incidents for the log.
+    #[inline]
+    pub fn has_incidents(&self) -> bool {
+        self.effects.incidents.is_new()
+    }
+
+    /// Picks up what other threads have changed about replication and persistence. Call at least every 100 ms while
+    /// requests are served.
+    pub fn refresh_role(&mut self) {
+        role::sample(self);
+    }
+
+    /// The part of `maintain` that a stand-in does too.
+    pub(super) fn maintain_shards(&mut self) -> bool {
         let more = match self.settings.latency_monitor_threshold {
             0 => {
                 let more = self.shards.expire();
@@ -36,10 +73,7 @@ impl Cache {
         let more = self.fetches.is_on && ssd::maintain(self) || more;
         let more = self.shards.compress_some() || more;
         self.wake_donors();
-        pubsub::sweep(self)
-            | self.cluster.sweep_foreign_keys(&mut self.dataset.shards, &self.saves, &mut self.effects.incidents)
-            | more
-            | has_garbage
+        more
     }
 
     /// Wakes the cores that must free memory because this one has taken part of their quota. They may be asleep.
@@ -69,7 +103,7 @@ impl Cache {
         self.shards.next_maintenance_ms()
     }
 
-    /// Samples rates and shared state. Call every 100 ms, after updating the process information.
+    /// Samples rates and shared state. Call with every sweep, after updating the process information.
     pub fn sample(&mut self) {
         let server_info = &self.server_info;
         let (input_bytes, output_bytes) = (server_info.connections.received_bytes, server_info.connections.sent_bytes);
@@ -85,7 +119,7 @@ impl Cache {
         }
         hotkeys::tick(self);
         self.copies.sweep();
-        let round = (self.now.mono_us / SAMPLE_EVERY_US) as usize;
+        let round = self.rates.sample_count;
         self.shards.refresh_largest_keys(round);
         self.dataset.shards.advance_idle_times(round, self.dataset.now.unix_ms);
         ssd::sample(self);

@@ -22,7 +22,7 @@ pub(crate) const LONG_REQUEST_MIN: usize = 64;
 const _: () = assert!(LONG_REQUEST_MIN < FAN_OUT_KEYS_MAX);
 
 /// The session state that accompanies a request to another core.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     pub(super) id: u64,
     pub(super) database: u8,
@@ -179,6 +179,7 @@ pub(super) fn fan_out_memcache(cache: &mut Cache, client: ClientIndex, first: us
     Outcome::FanOut(FanOut { first, width: 1, merge: ReplyMerge::Concatenation(memcache::END), is_silent: false })
 }
 
+#[inline(always)]
 pub(super) fn begin_remote(cache: &mut Cache, client: ClientIndex, command: Command) {
     cache.clients.get_mut(client).begin(command, cache.dataset.now.mono_us);
 }

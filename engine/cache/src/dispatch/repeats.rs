@@ -3,7 +3,7 @@
 use item::Key;
 use protocol::{Arg, Request};
 
-use crate::dispatch::{Cache, Caller, Lookup, Prepared};
+use crate::dispatch::{Cache, Caller, Lookup, Prepared, hotkeys};
 use crate::modes::{cache_mode, read_mode};
 use crate::spec::{Command, memcache};
 
@@ -79,8 +79,7 @@ impl Cache {
     /// Tells hot key detection of reads that this core has not run.
     pub(super) fn note_unseen_reads(&mut self, key: &Key<'_>, count: u32) {
         for _ in 0..self.hot.detection.samples_among(count) {
-            self.hot.detection.roll(self.now);
-            self.hot.detection.note(key.place.hash, key.keyspace, key.bytes);
+            hotkeys::count_key(self, key);
         }
     }
 }

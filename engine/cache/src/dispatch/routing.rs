@@ -29,9 +29,15 @@ use crate::spec::{Command, Parts, flag, memcache};
 impl Cache {
     /// Prepares the part of a fan-out for `key`, and returns it with the core that runs it. The part's arguments
     /// are those of the whole request before the first key, followed by `key`.
-    #[inline]
-    pub fn prepare_part(&self, client: ClientIndex, whole: &Prepared, key: &[u8]) -> (CoreId, Prepared) {
-        let place = self.shards.place(key);
+    #[inline(always)]
+    pub fn prepare_part(
+        &self,
+        client: ClientIndex,
+        whole: &Prepared,
+        key: &[u8],
+        is_first: bool,
+    ) -> (CoreId, Prepared) {
+        let place = if is_first && !whole.is_memcache() { whole.place } else { self.shards.place(key) };
         let lookup = match whole.lookup {
             Lookup::Command(command) => match command.spec().parts {
                 Parts::Elements(part) => Lookup::Command(part),
@@ -47,7 +53,7 @@ impl Cache {
         // Later requests use borrowed shards directly, and would overtake a part that was sent to their owner.
         let owner = if is_borrowed(self, owner) { self.shards.core() } else { owner };
         let is_home = owner == self.shards.core();
-        (owner, Prepared { lookup, place, keyspace, has_key: true, is_home, is_part: true, ..*whole })
+        (owner, Prepared { lookup, place, keyspace, has_key: true, is_home, is_part: true, copy_reads: None, ..*whole })
     }
 }
 
@@ -79,6 +85,9 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
     let (shape, flags) = (command.shape(), command.spec().flags);
     if !shape.is_routed {
         return None;
+    }
+    if command == Command::Mset && has_pairs_on_two_cores(cache, cx) && may_split_pairs(cache, request) {
+        return Some(owners::fan_out(cache, client, command, reply, request));
     }
     let cores = owners::cores_needed(cache, cx, command)?;
     if usable_cores(cache).contains_all(cores) {
@@ -112,6 +121,13 @@ pub(super) fn route(cache: &mut Cache, cx: Context<'_>, command: Command, reply:
     } else {
         owners::borrow(cache, cores, prepared, request)
     })
+}
+
+/// True if the first two keys of an MSET have different owners, and no shards are borrowed. The other keys then need
+/// not be hashed twice.
+fn has_pairs_on_two_cores(cache: &Cache, cx: Context<'_>) -> bool {
+    let (shards, second) = (&cache.shards, cx.request.get(3).filter(|_| !cache.shards.is_borrowing()));
+    second.is_some_and(|key| shards.owner(shards.slot(key.bytes())) != shards.owner(cx.prepared.place.slot))
 }
 
 /// True if an MSET can run as one request per pair, none of which will fail or wait for the SSD or an origin.

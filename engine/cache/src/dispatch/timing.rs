@@ -78,11 +78,14 @@ impl Cache {
     }
 }
 
-/// Counts, times and runs a command.
-#[inline]
+/// Counts, times and runs a command. A part is not counted, because `owners::fan_out` has counted its command.
+#[inline(always)]
 pub(super) fn run(cache: &mut Cache, call: &Call<'_>, is_timed: bool, reply: &mut Reply<'_>) -> Outcome {
     let start = reply.mark();
-    let outcome = if is_timed || cache.timing.is_precise {
+    let outcome = if call.is_part {
+        cache.timing.note_gap();
+        cache.perform(call, reply)
+    } else if is_timed || cache.timing.is_precise {
         run_timed(cache, call, reply)
     } else {
         cache.timing.note(call.command);

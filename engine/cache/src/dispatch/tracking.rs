@@ -92,15 +92,6 @@ fn set_tracked_keys(cache: &mut Cache, core: CoreId, keys: &Arc<TrackedKeys>) {
     notifications::update_interest(cache);
 }
 
-/// Calls `record_reads` for a client of this core, if it tracks its reads.
-#[inline]
-pub(super) fn record_own_reads(cache: &mut Cache, client: ClientIndex, command: Command, request: Request<'_>) {
-    let session = cache.clients.get(client);
-    if session.tracks_reads() {
-        record_reads(cache, session.id(), client, command, request);
-    }
-}
-
 /// Records client `id` as a reader of the command's local keys. Called before the command runs.
 #[cold]
 pub(super) fn record_reads(cache: &mut Cache, id: u64, client: ClientIndex, command: Command, request: Request<'_>) {

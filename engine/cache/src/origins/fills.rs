@@ -289,14 +289,14 @@ impl Fills<'_> {
         flight.note_stored();
     }
 
-    /// Adds a query's result as a temporary copy that reads see until `Shards::end_stand_ins`, unless the cached item
+    /// Adds a query's result as a temporary copy that reads see until `Shards::end_substitutes`, unless the cached item
     /// can be served.
-    pub(crate) fn stand_in(&mut self, flight: &Flight) {
+    pub(crate) fn substitute(&mut self, flight: &Flight) {
         if let (Some(template), Some(Ok(item))) =
             (self.flights.find(flight.key().bytes), flight.result().map(|it| &it.item))
             && matches!(self.freshness_of(template, &flight.key()), Freshness::Fallback | Freshness::Nothing)
         {
-            self.shards.add_stand_in(&flight.key(), item.clone());
+            self.shards.add_substitute(&flight.key(), item.clone());
         }
     }
 }

@@ -168,7 +168,7 @@ impl Default for SaveState {
 }
 
 impl SaveState {
-    /// Has `watcher` woken when a snapshot or a load ends, and when a reload or a backup job is requested.
+    /// Has `watcher` woken when a snapshot or a load ends, and when a snapshot, reload or backup job is requested.
     pub fn watch(&self, watcher: Waker) {
         self.0.watcher.get_or_init(|| watcher);
     }
@@ -199,6 +199,7 @@ impl SaveState {
     pub fn request_backup_snapshot(&self, scope: BackupScope) {
         let mut stats = self.lock();
         (stats.wanted_backup, stats.backup) = (Some(scope), None);
+        self.notify();
     }
 
     /// Requests a snapshot into the file `path`, or withdraws the request.
@@ -206,6 +207,7 @@ impl SaveState {
         let mut stats = self.lock();
         if path.is_some() || stats.wants_aside() {
             stats.aside = path.map(|path| AsideSnapshot { path, number: None, outcome: None });
+            self.notify();
         }
     }
 
@@ -240,12 +242,21 @@ impl SaveState {
         let mut stats = self.lock();
         stats.is_scheduled = true;
         stats.follows_flush |= follows_flush;
+        self.notify();
         stats.number
     }
 
     /// Schedules a save at a time in Unix milliseconds, provided that there are save points then. `None` cancels it.
     pub(crate) fn schedule_at(&self, at_ms: Option<u64>) {
-        self.lock().flush_due_ms = at_ms;
+        if std::mem::replace(&mut self.lock().flush_due_ms, at_ms) != at_ms {
+            self.notify();
+        }
+    }
+
+    /// True while a snapshot is in progress or has been requested.
+    pub fn is_pending(&self) -> bool {
+        let stats = self.lock();
+        self.current().is_some() || stats.is_scheduled || stats.wanted_backup.is_some() || stats.wants_aside()
     }
 
     /// Cancels the running or scheduled save, and says which. Snapshots for anything else go on.

@@ -13,6 +13,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::task::Waker;
 
 use crate::acl::User;
 use crate::persistence::{AofStats, StreamPosition};
@@ -254,6 +255,7 @@ struct Shared {
     has_waiting_replica: AtomicBool,
     /// The number of the last snapshot that was taken for the AOF alone, with the items on the SSD.
     ssd_snapshot: AtomicU64,
+    watcher: OnceLock<Waker>,
 }
 
 /// A handle to the primary role's state, shared by all cores. It is read by server commands and ten times a second.
@@ -261,6 +263,17 @@ struct Shared {
 pub struct PrimaryRole(Arc<Shared>);
 
 impl PrimaryRole {
+    /// Has `watcher` woken when something changes that the cores have to act on.
+    pub fn watch(&self, watcher: Waker) {
+        self.0.watcher.get_or_init(|| watcher);
+    }
+
+    fn set_watched(&self, flag: &AtomicBool, value: bool) {
+        if flag.swap(value, Ordering::AcqRel) != value {
+            self.0.watcher.get().into_iter().for_each(Waker::wake_by_ref);
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, PrimaryStats> {
         self.0.stats.lock().expect("the lock is not poisoned")
     }
@@ -353,7 +366,7 @@ impl PrimaryRole {
 
     /// Sets whether a replica is waiting for a full sync.
     pub fn set_wants_full_sync(&self, wants_full_sync: bool) {
-        self.0.wants_full_sync.store(wants_full_sync, Ordering::Release);
+        self.set_watched(&self.0.wants_full_sync, wants_full_sync);
     }
 
     /// True if a full sync should start.
@@ -439,7 +452,7 @@ impl PrimaryRole {
 
     /// Sets whether the cores should keep a journal.
     pub fn set_journaling(&self, is_journaling: bool) {
-        self.0.is_journaling.store(is_journaling, Ordering::Release);
+        self.set_watched(&self.0.is_journaling, is_journaling);
     }
 
     /// True while the cores should keep a journal.
@@ -479,7 +492,7 @@ impl PrimaryRole {
 
     /// Sets whether a failover is in progress.
     pub fn set_failing_over(&self, is_failing_over: bool) {
-        self.0.is_failing_over.store(is_failing_over, Ordering::Release);
+        self.set_watched(&self.0.is_failing_over, is_failing_over);
     }
 
     /// True while a failover is in progress.
@@ -499,7 +512,9 @@ impl PrimaryRole {
 
     /// Records what kind of server a new replica is.
     pub(crate) fn add_replica(&self, replica: &PendingReplica) {
-        self.0.has_stock_replica.fetch_or(!replica.is_pinion && !replica.is_rdb_only, Ordering::AcqRel);
+        if !replica.is_pinion && !replica.is_rdb_only {
+            self.set_watched(&self.0.has_stock_replica, true);
+        }
     }
 
     /// True while writes to the AOF are failing.

@@ -15,6 +15,7 @@ mod lock;
 mod program;
 mod reach;
 mod script_cache;
+mod short;
 
 use std::sync::Arc;
 

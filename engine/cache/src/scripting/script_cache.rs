@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use scripts::{Account, Flags, Registered};
 
 use super::lock::ScriptLock;
+use super::short::ShortScripts;
 
 /// Maximum number of cached scripts that came only from EVAL.
 const EVALUATED_MAX: usize = 500;
@@ -137,6 +138,7 @@ pub struct ScriptCache {
     /// The memory of all cores' Lua states.
     pub(crate) account: Account,
     pub(crate) lock: ScriptLock,
+    pub(crate) short_scripts: ShortScripts,
 }
 
 /// Statistics for INFO.

@@ -122,7 +122,7 @@ impl Watch {
         let now_keyspace = shards.keyspace(self.database);
         let key = Key { keyspace: now_keyspace, ..self.key() };
         // WATCH did not see the temporary copy of an origin's value either.
-        let exists = !shards.has_stand_in(&key) && shards.peek_stored(&key).is_some();
+        let exists = !shards.has_substitute(&key) && shards.peek_stored(&key).is_some();
         if now_keyspace != self.keyspace {
             // After SWAPDB, a key that is missing in both databases counts as unchanged.
             return changes == state.changes && !state.existed && !exists;

@@ -264,6 +264,8 @@ pub(crate) mod flag {
     pub const BARRIER: u64 = 1 << 31;
     /// Costs far more than an error reply, so an overloaded core may reject it. `RUNS_SCRIPT` implies this.
     pub const EXPENSIVE: u64 = 1 << 32;
+    /// May use more of its core than the data, so no stand-in runs it. It follows from the type of its function.
+    pub const NEEDS_OWNER: u64 = 1 << 33;
 
     /// The public flags, in the order of COMMAND INFO.
     pub const NAMES: &[(u64, &str)] = &[

@@ -52,6 +52,12 @@ impl Command {
         self as usize
     }
 
+    /// The inverse of `index`.
+    #[inline]
+    pub(crate) fn from_index(index: usize) -> Option<Command> {
+        COMMANDS.get(index).copied()
+    }
+
     /// The command's routing data.
     #[inline]
     pub(crate) fn shape(self) -> Shape {
@@ -144,6 +150,8 @@ pub(crate) struct Shape {
     pub has_object: bool,
     /// Whether it has `Spec::may_be_long`.
     pub may_be_long: bool,
+    /// Whether it has `flag::NEEDS_OWNER`.
+    pub needs_owner: bool,
     /// The length of the name.
     name_bytes: u8,
     /// The argument count, including the name, from which it is timed individually; 0 means always.
@@ -252,6 +260,7 @@ const fn shapes() -> [Shape; COMMAND_COUNT] {
         has_more_keys: false,
         has_object: false,
         may_be_long: false,
+        needs_owner: false,
         name_bytes: 0,
         timed_from: 0,
     }; COMMAND_COUNT];
@@ -271,6 +280,7 @@ const fn shapes() -> [Shape; COMMAND_COUNT] {
             has_more_keys: has_more_keys(spec),
             has_object: matches!(spec.group.as_bytes(), b"stream"),
             may_be_long: spec.may_be_long.is_some(),
+            needs_owner: spec.flags & flag::NEEDS_OWNER != 0,
             name_bytes: spec.name.len() as u8,
             timed_from: timed_from(spec),
         };

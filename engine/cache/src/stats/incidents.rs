@@ -159,6 +159,12 @@ impl Incidents {
         self.is_new |= count > 0;
     }
 
+    /// True if `take` would return some.
+    #[inline]
+    pub fn is_new(&self) -> bool {
+        self.is_new
+    }
+
     /// Takes the incidents since the last call, indexed like `Incident::ALL`; `None` if there are none.
     pub fn take(&mut self) -> Option<[IncidentSummary; Incident::ALL.len()]> {
         std::mem::take(&mut self.is_new).then(|| std::mem::take(&mut self.seen))

@@ -4,6 +4,7 @@
 
 /// The number of samples in a rate, as in Redis: 1.6 s at ten per second.
 const SAMPLES: usize = 16;
+const SAMPLE_US: u64 = 100_000;
 
 /// The growth rate of one counter.
 #[derive(Debug, Default)]
@@ -23,8 +24,11 @@ impl Rate {
         // A counter that was reset has grown from zero.
         let grown = counter.checked_sub(self.last).unwrap_or(counter);
         self.last = counter;
-        self.samples[self.next] = grown.saturating_mul(1_000_000) / elapsed_us;
-        self.next = (self.next + 1) % SAMPLES;
+        // A quiet core samples less often.
+        for _ in 0..(elapsed_us / SAMPLE_US).clamp(1, SAMPLES as u64) {
+            self.samples[self.next] = grown.saturating_mul(1_000_000) / elapsed_us;
+            self.next = (self.next + 1) % SAMPLES;
+        }
     }
 }
 
@@ -42,6 +46,8 @@ pub(crate) struct Rates {
     /// Bytes that the process sent to replicas.
     pub replication_output_bytes: Rate,
     sampled_us: u64,
+    /// The number of calls of `sample`.
+    pub sample_count: usize,
 }
 
 impl Rates {
@@ -58,7 +64,7 @@ impl Rates {
         if elapsed_us == 0 {
             return;
         }
-        self.sampled_us = mono_us;
+        (self.sampled_us, self.sample_count) = (mono_us, self.sample_count + 1);
         self.commands.sample(commands, elapsed_us);
         self.input_bytes.sample(input_bytes, elapsed_us);
         self.output_bytes.sample(output_bytes, elapsed_us);
@@ -83,5 +89,7 @@ mod tests {
         assert_eq!(rates.commands.per_second(), (500 * 15 + 100) / 16, "a reset counter has grown from zero");
         rates.sample(10_100_000, 1_000_000, 0, 0, [0, 0]);
         assert_eq!(rates.commands.per_second(), (500 * 15 + 100) / 16, "no time has passed");
+        rates.sample(11_700_000, 10, 0, 0, [0, 0]);
+        assert_eq!(rates.commands.per_second(), 0, "one long interval replaces all samples");
     }
 }

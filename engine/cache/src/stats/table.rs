@@ -262,6 +262,11 @@ define_stats! {
         /// Requests, or keys of a request, that were sent to the core that owns them.
         forwarded_requests: u64 = sum,
             info("tick", "pinion_forwarded_requests"), metric("pinion_forwarded_requests_total");
+        /// Forwarded requests that their sender ran itself, because the core that owns them was asleep.
+        stand_in_requests: u64 = sum,
+            info("tick", "pinion_stand_in_requests"), metric("pinion_stand_in_requests_total");
+        /// Times that a core woke another.
+        core_wakes: u64 = sum, info("tick", "pinion_core_wakes"), metric("pinion_core_wakes_total");
         /// Loans: times that a core borrowed the shards of other cores, which had to wait meanwhile.
         loans: u64 = sum, info("tick", "pinion_loans"), metric("pinion_loans_total");
         /// Cores on which requests have queued for more than 5 ms throughout the last 100 ms.

@@ -465,7 +465,7 @@ impl Node {
         }
         for own in request.args()[spread.first..].chunks(spread.width) {
             let args = [&request.args()[..spread.first], own].concat();
-            let (core, part) = self.home().prepare_part(index, prepared, own[0].bytes());
+            let (core, part) = self.home().prepare_part(index, prepared, own[0].bytes(), false);
             let part_of = |node: &mut Node, reply: &mut Reply<'_>| {
                 node.run_for(core, &caller, &part, Request::new(&args), reply);
             };

@@ -8,10 +8,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Receiver};
 
 use cache::{PrimaryRole, Reload, ReplicaRole, Routing, SaveState};
 use environment::FOREVER;
+use reactor::WakingSender;
 use reactor::{AofReload, CoreMessage};
 use settings::LiveSettings;
 
@@ -25,7 +26,7 @@ const TRIES_MAX: u32 = 300;
 /// Handles reload requests on the control loop.
 pub struct Reloader {
     orders: Receiver<Reload>,
-    posts: Vec<Sender<CoreMessage>>,
+    posts: Vec<WakingSender>,
     live: LiveSettings,
     routing: Routing,
     saves: SaveState,
@@ -40,7 +41,7 @@ impl Reloader {
         shared: (ReplicaRole, PrimaryRole),
         routing: Routing,
         live: &LiveSettings,
-        posts: Vec<Sender<CoreMessage>>,
+        posts: Vec<WakingSender>,
     ) -> Reloader {
         let (sender, orders) = mpsc::channel();
         saves.send_reloads(Some(sender));
@@ -80,7 +81,7 @@ impl Reloader {
         let replay = Replay::new(self.live.environment(), files, &settings, self.posts[0].clone(), self.shared.clone());
         let (loader, intakes) = load::open_base(&settings, distribution, (&self.saves, &self.stop), base, replay)?;
         for (post, intake) in self.posts.iter().zip(intakes) {
-            let _ = post.send(CoreMessage::Load(Box::new(intake)));
+            post.send(CoreMessage::Load(Box::new(intake)));
         }
         loader.run()
     }
@@ -89,7 +90,7 @@ impl Reloader {
     fn empty(&self) -> Option<AofReload> {
         for _ in 0..TRIES_MAX {
             let (answer, emptied) = mpsc::channel();
-            let _ = self.posts[0].send(CoreMessage::ClearForReload(answer));
+            self.posts[0].send(CoreMessage::ClearForReload(answer));
             // Wait without a timeout: even a late request clears the data, so the reload must not give up on it.
             if let Some(emptied) = self.live.environment().receive(&emptied, FOREVER).ok()? {
                 return Some(emptied);

@@ -50,7 +50,7 @@ impl Shards {
         self.fences(key).bans.is_dead(key, record)
     }
 
-    /// The slow path of `peek`, used while a temporary copy (a cold read or a stand-in) replaces a stored item, or
+    /// The slow path of `peek`, used while a temporary copy (a cold read or a substitute) replaces a stored item, or
     /// while banned items may be in memory.
     #[cold]
     pub(super) fn peek_slow<'s>(
@@ -61,8 +61,8 @@ impl Shards {
         if self.has_cold_read() {
             return self.cold_read(key);
         }
-        if let Some(copy) = self.stand_ins.get(&l2::id_of(key.keyspace.0, key.place.hash)) {
-            return copy.as_ref().map(super::cold_read::StandIn::item);
+        if let Some(copy) = self.substitutes.get(&l2::id_of(key.keyspace.0, key.place.hash)) {
+            return copy.as_ref().map(super::cold_read::Substitute::item);
         }
         peek(self.shard(key.place.slot), key, self.now_ms).filter(|item| !self.is_dead(key, item.record))
     }
@@ -70,7 +70,7 @@ impl Shards {
     /// The slow path of `get`.
     #[cold]
     pub(super) fn get_slow(&mut self, key: &Key<'_>) -> Option<Item<'_>> {
-        if self.has_cold_read() || self.has_stand_in(key) {
+        if self.has_cold_read() || self.has_substitute(key) {
             return self.peek_slow(key, Shard::peek);
         }
         let (now_ms, holder) = (self.now_ms, self.holder_mut(key.place.slot));

@@ -9,7 +9,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use item::Keyspace;
+use item::{Key, Keyspace};
 
 use super::{Shard, Shards};
 use crate::cores::{CoreId, CoreSet};
@@ -22,7 +22,7 @@ pub(super) struct Borrowed {
     pub shards: Box<Shards>,
 }
 
-/// An access to a key by a command on the borrowing core.
+/// An access to a key by a command of a borrower or a stand-in.
 pub struct BorrowedUse {
     /// The key's keyspace.
     pub keyspace: Keyspace,
@@ -46,14 +46,22 @@ impl Lendable {
     }
 
     /// Takes the data out to lend it.
+    #[inline]
     pub fn lend(&mut self) -> Box<Shards> {
         self.0.take().expect("data is lent only once at a time")
     }
 
     /// Puts returned data back.
+    #[inline]
     pub fn take_back(&mut self, shards: Box<Shards>) {
         assert!(self.is_lent(), "only lent data is returned");
         self.0 = Some(shards);
+    }
+
+    /// Exchanges the data with that of another core.
+    #[inline]
+    pub fn exchange(&mut self, other: &mut Option<Box<Shards>>) {
+        std::mem::swap(&mut self.0, other);
     }
 }
 
@@ -139,17 +147,22 @@ impl Shards {
         answers
     }
 
-    /// Records an access to a borrowed key for its owner. Returns false if this core owns the key.
-    pub fn note_borrowed_use(&mut self, slot: u16, keyspace: Keyspace, key: &[u8]) -> bool {
-        let owner = self.owner(slot);
-        let lender = self.borrowed.iter_mut().find(|lender| lender.core == owner);
-        lender.is_some_and(|lender| {
-            lender.shards.borrowed_uses.push(BorrowedUse { keyspace, key: key.into() });
-            true
-        })
+    /// Records an access by core `user` for the key's owner. Returns false if `user` counts it itself.
+    pub fn note_borrowed_use(&mut self, user: CoreId, key: &Key<'_>) -> bool {
+        let holder = self.holder_mut(key.place.slot);
+        if holder.core != user {
+            holder.borrowed_uses.push(BorrowedUse { keyspace: key.keyspace, key: key.bytes.into() });
+        }
+        holder.core != user
     }
 
-    /// Takes the key accesses that other cores recorded while they had borrowed this data.
+    /// True if `take_borrowed_uses` has any.
+    #[inline]
+    pub fn has_borrowed_uses(&self) -> bool {
+        !self.borrowed_uses.is_empty()
+    }
+
+    /// Takes the key accesses that other cores recorded while they had this data.
     pub fn take_borrowed_uses(&mut self) -> Vec<BorrowedUse> {
         std::mem::take(&mut self.borrowed_uses)
     }

@@ -60,9 +60,9 @@ impl ItemCopy {
 
 /// A copy that reads see in place of the stored item.
 #[derive(Debug)]
-pub(super) struct StandIn(ItemCopy, Option<Box<dyn Object>>);
+pub(super) struct Substitute(ItemCopy, Option<Box<dyn Object>>);
 
-impl StandIn {
+impl Substitute {
     pub fn item(&self) -> Item<'_> {
         let item = self.0.item();
         Item { value: self.1.as_deref().map_or(item.value, Stored::Object), ..item }
@@ -81,27 +81,27 @@ impl super::Shards {
         self.cold_read.is_overlay
     }
 
-    /// Until `end_stand_ins`, reads of `key` see this copy, even if it has expired. Other keys are unaffected.
-    pub fn add_stand_in(&mut self, key: &Key<'_>, mut copy: Option<ItemCopy>) {
+    /// Until `end_substitutes`, reads of `key` see this copy, even if it has expired. Other keys are unaffected.
+    pub fn add_substitute(&mut self, key: &Key<'_>, mut copy: Option<ItemCopy>) {
         if let Some(copy) = copy.as_mut().filter(|copy| !copy.item().is_alive(self.now_ms)) {
             Record::set_expiry(&mut copy.record, self.now_ms + 1);
         }
         let object = copy.as_ref().and_then(|copy| copy.object(key.place.hash));
-        self.stand_ins.insert(l2::id_of(key.keyspace.0, key.place.hash), copy.map(|copy| StandIn(copy, object)));
-        // `has_bans` sends reads down the slow path, which checks `stand_ins`. Periodic maintenance clears the flag.
+        self.substitutes.insert(l2::id_of(key.keyspace.0, key.place.hash), copy.map(|copy| Substitute(copy, object)));
+        // `has_bans` sends reads down the slow path, which checks `substitutes`. Periodic maintenance clears the flag.
         self.has_bans = true;
         self.use_fences();
     }
 
-    /// True if reads of `key` see a copy from `add_stand_in` instead of the stored item.
-    pub fn has_stand_in(&self, key: &Key<'_>) -> bool {
-        self.stand_ins.contains_key(&l2::id_of(key.keyspace.0, key.place.hash))
+    /// True if reads of `key` see a copy from `add_substitute` instead of the stored item.
+    pub fn has_substitute(&self, key: &Key<'_>) -> bool {
+        self.substitutes.contains_key(&l2::id_of(key.keyspace.0, key.place.hash))
     }
 
-    /// Removes all copies added by `add_stand_in`, so reads see the stored items again.
-    pub fn end_stand_ins(&mut self) {
-        if !self.stand_ins.is_empty() {
-            self.stand_ins = hashbrown::HashMap::new();
+    /// Removes all copies added by `add_substitute`, so reads see the stored items again.
+    pub fn end_substitutes(&mut self) {
+        if !self.substitutes.is_empty() {
+            self.substitutes = hashbrown::HashMap::new();
         }
     }
 }

@@ -40,6 +40,26 @@ impl Shards {
         more
     }
 
+    /// True if maintenance should not wait for many more requests, or for a second.
+    #[inline]
+    pub fn wants_maintenance(&self, now_ms: u64) -> bool {
+        self.memory.wants_maintenance(now_ms)
+            || self.has_compression
+            || self.has_ready_keys()
+            || self.snapshot().is_some()
+            || self.next_maintenance_ms().is_some_and(|due_ms| due_ms <= now_ms)
+    }
+
+    /// True while something is going on that no deadline announces, so that the core should look every 100 ms.
+    pub fn needs_sweeps(&self) -> bool {
+        self.flush_at_ms.is_some()
+            || self.memory.is_adjusting()
+            || self.memory.wants_feedback()
+            || self.memory.removed_bytes()[0] > 0
+            || self.has_compression && self.shards.iter().any(|shard| shard.store().is_compressing())
+            || self.sampler.wants_values() && self.key_count() > 0
+    }
+
     /// When maintenance is next due, in Unix milliseconds.
     #[inline]
     pub fn next_maintenance_ms(&self) -> Option<u64> {

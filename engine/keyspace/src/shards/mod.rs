@@ -89,10 +89,10 @@ pub struct Shards {
     /// Compression is on, or has been.
     has_compression: bool,
     /// Banned items may be in memory on this core or a borrowed one, so reads take the slow path. Also set while
-    /// `stand_ins` is in use, which needs the same path.
+    /// `substitutes` is in use, which needs the same path.
     has_bans: bool,
     /// Copies that the current command sees instead of the stored items of these keys.
-    stand_ins: hashbrown::HashMap<u64, Option<cold_read::StandIn>>,
+    substitutes: hashbrown::HashMap<u64, Option<cold_read::Substitute>>,
     /// A reusable buffer for encoding an item's marks as a record's extension block.
     block: Vec<u8>,
     /// Items read from the SSD for which memory had no room.
@@ -210,7 +210,7 @@ impl Shards {
             has_compression: false,
             has_bans: false,
             sampler: Default::default(),
-            stand_ins: hashbrown::HashMap::new(),
+            substitutes: hashbrown::HashMap::new(),
             block: Vec::new(),
             failed_promotions: 0,
             skipped_ssd_items: 0,

@@ -26,7 +26,7 @@ impl Shards {
         let item = self.sampled_item(key);
         let kind = match item {
             None => SampleKind::Miss,
-            Some(_) if self.has_overlay() || self.has_stand_in(key) => SampleKind::Fetched,
+            Some(_) if self.has_overlay() || self.has_substitute(key) => SampleKind::Fetched,
             Some(_) if self.has_cold_read() => SampleKind::SsdHit,
             Some(_) => SampleKind::Hit,
         };
@@ -76,7 +76,7 @@ impl Shards {
 
     /// Unlike `peek`, it does not count towards the shard's load.
     fn sampled_item(&self, key: &Key<'_>) -> Option<SampledItem> {
-        if self.has_cold_read() || self.has_stand_in(key) {
+        if self.has_cold_read() || self.has_substitute(key) {
             return self.peek_slow(key, super::Shard::peek_stored).map(describe);
         }
         let item = self.shard(key.place.slot).store().peek(key, self.now_ms);

@@ -32,7 +32,7 @@ fn fill_requests(from: &mut Port<u32>, to: CoreId) {
 #[test]
 fn ports_know_their_number_and_their_peers() {
     let check = |core_count: usize, core: u16, peers: &[u16]| {
-        let ports = mesh::<()>(core_count);
+        let ports = mesh::<(), ()>(core_count);
         let port = &ports[usize::from(core)];
         assert_eq!((ports.len(), port.core_count(), port.id()), (core_count, core_count, CoreId(core)));
         assert!(port.peers().eq(peers.iter().copied().map(CoreId)));
@@ -46,7 +46,7 @@ fn ports_know_their_number_and_their_peers() {
 
 #[test]
 fn what_is_sent_to_a_core_arrives_there_and_nowhere_else() {
-    let mut ports = mesh::<(u16, u16)>(5);
+    let mut ports = mesh::<(u16, u16), ()>(5);
     for from in 0..5 {
         for to in ports[usize::from(from)].peers() {
             ports[usize::from(from)].request(to, (from, to.0));
@@ -112,7 +112,7 @@ fn overdrawn_requests_and_their_answers_arrive_in_order() {
 
 #[test]
 fn credits_are_per_peer() {
-    let mut ports = mesh::<u32>(3);
+    let mut ports = mesh::<u32, ()>(3);
     fill_requests(&mut ports[0], B);
     assert_eq!((ports[0].credits(B), ports[0].credits(C)), (0, REQUESTS_MAX));
     assert_eq!(ports[0].credits(C), REQUESTS_MAX);
@@ -177,7 +177,7 @@ fn a_message_to_oneself_panics() {
 
 #[test]
 fn publish_names_each_sleeping_peer_once() {
-    let mut ports = mesh::<u32>(3);
+    let mut ports = mesh::<u32, ()>(3);
     assert!(ports[1].begin_sleep() && ports[2].begin_sleep());
     let a = &mut ports[0];
     assert_eq!(published(a), [], "nothing was sent");
@@ -193,7 +193,7 @@ fn publish_names_each_sleeping_peer_once() {
 
 #[test]
 fn of_two_senders_one_wakes() {
-    let mut ports = mesh::<u32>(3);
+    let mut ports = mesh::<u32, ()>(3);
     assert!(ports[2].begin_sleep());
     ports[0].request(C, 1);
     ports[1].request(C, 1);
@@ -274,7 +274,7 @@ fn stats_count_messages_and_sleeps() {
 #[test]
 fn messages_outlive_the_port_that_sent_them_and_go_with_the_last() {
     let counted = Arc::new(());
-    let mut ports = mesh(2);
+    let mut ports = mesh::<_, ()>(2);
     ports[0].request(B, Arc::clone(&counted));
     ports[0].control(B, Arc::clone(&counted)).unwrap();
     ports.remove(0);

@@ -48,6 +48,12 @@ impl ReorderBuffer {
         &mut self.encoded
     }
 
+    /// True if replies follow the last slot.
+    #[inline]
+    pub fn has_open_span(&self) -> bool {
+        self.open < self.encoded.bytes.len()
+    }
+
     /// Ends the open span, and returns it unless it is empty.
     #[inline]
     pub fn close(&mut self) -> Option<Span> {

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A slot here is a position in the reply order, not a hash slot. Slots are numbered, and a reply that arrives later
-//! carries the number of its slot.
+//! carries the number of its slot. A plain pipeline needs no slot per request: it is one *run*, until something else
+//! comes between its replies.
 //!
 //! Invariants
 //! - Replies are sent in request order. Those encoded after an unfinished slot wait in the reorder buffer.
@@ -28,6 +29,7 @@ use crate::connection::reorder::{ReorderBuffer, Span};
 /// An emptied buffer with a larger capacity is freed instead of reused.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
+const OK: &[u8] = b"+OK\r\n";
 const ARRAY_TOO_LARGE: &[u8] = b"-OOM the values of these keys do not fit into memory together; ask for fewer\r\n";
 
 /// Encoded replies. Large values are not copied into `bytes`: each is a splice, a reference that is inserted at its
@@ -78,10 +80,12 @@ enum Slot<J> {
         /// If it is an element of an `Array`, how many slots before it that is; otherwise 0.
         array_distance: u32,
     },
+    /// `Replies::run_length` pending requests, none of them silent. It is only ever the sole slot.
+    Run,
     /// The header of an array whose elements are in the next slots. It holds them back until none can fail any more.
     Array(Box<Array>),
     /// A request that was split into parts, whose integer replies are summed.
-    Sum(Box<Sum>),
+    Sum(Sum),
     /// Finished replies.
     Ready(Span),
 }
@@ -93,10 +97,12 @@ pub struct Queued<J>(Vec<(Encoded, Option<J>)>);
 #[derive(Debug, Default)]
 struct Sum {
     total: i64,
-    parts_left: usize,
+    parts_left: u32,
     is_silent: bool,
-    /// The first error among the parts' replies, or else the first status, such as `+OK`. It replaces the sum.
-    line: Option<Vec<u8>>,
+    /// A part has replied `+OK`, which replaces the sum.
+    is_ok: bool,
+    /// The first error among the parts' replies, or else the first other status. It replaces both.
+    line: Option<Box<Bytes>>,
 }
 
 #[derive(Debug, Default)]
@@ -113,37 +119,46 @@ struct Array {
 
 impl Sum {
     /// Adds the reply to a part.
+    #[inline]
     fn add(&mut self, reply: &[u8]) {
         self.parts_left -= 1;
+        if reply == OK {
+            self.is_ok = true;
+            return;
+        }
         let number = reply.strip_prefix(b":").and_then(|rest| rest.strip_suffix(b"\r\n"));
         let number =
             number.and_then(|digits| str::from_utf8(digits).ok()).and_then(|digits| digits.parse::<i64>().ok());
         match number {
             Some(number) => self.total = self.total.wrapping_add(number),
-            None => match (reply.first(), self.line.as_deref()) {
-                (Some(b'+' | b'-'), None) | (Some(b'-'), Some([b'+', ..])) => self.line = Some(reply.to_vec()),
+            None => match (reply.first(), self.line.as_ref().map(|line| &line[..])) {
+                (Some(b'+' | b'-'), None) | (Some(b'-'), Some([b'+', ..])) => {
+                    self.line = Some(Box::new(Bytes::copy_from_slice(reply)))
+                }
                 _ => {}
             },
         }
     }
 
-    /// Writes the reply.
-    fn write(&self, bytes: &mut Vec<u8>) {
-        match &self.line {
-            _ if self.is_silent => {}
-            Some(line) => bytes.extend_from_slice(line),
+    /// Passes the reply to `take`.
+    #[inline]
+    fn with_reply<T>(&self, take: impl FnOnce(&[u8]) -> T) -> T {
+        let number;
+        take(match &self.line {
+            _ if self.is_silent => b"",
+            Some(line) => line,
+            None if self.is_ok => OK,
             None => {
-                bytes.push(b':');
-                bytes.extend_from_slice(itoa::Buffer::new().format(self.total).as_bytes());
-                bytes.extend_from_slice(b"\r\n");
+                number = [b":", itoa::Buffer::new().format(self.total).as_bytes(), b"\r\n"].concat();
+                &number
             }
-        }
+        })
     }
 }
 
 /// The number of a slot. It wraps around, but a connection has far fewer than 2^32 slots at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SlotNumber(u32);
+pub struct SlotNumber(pub u32);
 
 /// Identifies the client of a request that completes later, and the position of its reply.
 #[derive(Clone, Copy, Debug)]
@@ -166,6 +181,8 @@ pub struct Replies<J = Box<Job>> {
     jobs: usize,
     /// The number of `Pending`, `Sum` and `Array` slots.
     pending: usize,
+    /// The number of slots that `Slot::Run` stands for; 0 without one.
+    run_length: u32,
     /// Finished replies after the front slot.
     reorder: ReorderBuffer,
     /// How many of the large values in `out` are already included in `splice_bytes`.
@@ -194,7 +211,7 @@ impl Replies<Box<Job>> {
     fn jobs(&self) -> impl Iterator<Item = &Job> {
         self.slots.iter().filter_map(|slot| match slot {
             Slot::Job(job) => Some(&**job),
-            Slot::Ready(_) | Slot::Pending { .. } | Slot::Sum(_) | Slot::Array(_) => None,
+            Slot::Ready(_) | Slot::Pending { .. } | Slot::Run | Slot::Sum(_) | Slot::Array(_) => None,
         })
     }
 }
@@ -207,6 +224,7 @@ impl<J> Default for Replies<J> {
             front: SlotNumber::default(),
             jobs: 0,
             pending: 0,
+            run_length: 0,
             reorder: ReorderBuffer::default(),
             splices_counted: 0,
             splice_bytes: 0,
@@ -296,10 +314,57 @@ impl<J> Replies<J> {
     }
 
     /// Reserves a slot for a reply that arrives later.
-    #[inline]
+    #[inline(always)]
     pub fn reserve(&mut self, is_silent: bool) -> SlotNumber {
         self.pending += 1;
-        self.push(Slot::Pending { is_silent, array_distance: 0 })
+        if is_silent || self.run_length == 0 || self.reorder.has_open_span() {
+            return self.reserve_slot(is_silent);
+        }
+        self.run_length += 1;
+        SlotNumber(self.front.0.wrapping_add(self.run_length - 1))
+    }
+
+    #[inline(never)]
+    fn reserve_slot(&mut self, is_silent: bool) -> SlotNumber {
+        if is_silent || !self.slots.is_empty() {
+            return self.push(Slot::Pending { is_silent, array_distance: 0 });
+        }
+        self.slots.push_back(Slot::Run);
+        self.run_length = 1;
+        self.front
+    }
+
+    /// Has `write` append the replies to `count` requests, if those are the next and nothing is between them.
+    #[inline(always)]
+    pub fn deliver_run(&mut self, first: SlotNumber, count: usize, write: impl FnOnce(&mut Vec<u8>)) -> bool {
+        if first != self.front || count > self.run_length as usize {
+            return false;
+        }
+        write(&mut self.out.bytes);
+        self.front.0 = self.front.0.wrapping_add(count as u32);
+        (self.pending, self.run_length) = (self.pending - count, self.run_length - count as u32);
+        if self.run_length == 0 {
+            self.slots.clear();
+            if self.reorder.has_open_span() {
+                self.reorder.take_rest(&mut self.out);
+            }
+        }
+        true
+    }
+
+    /// Replaces a run with one slot for each request.
+    #[inline]
+    fn split_run(&mut self) {
+        if self.run_length > 0 {
+            self.split_run_now();
+        }
+    }
+
+    #[inline(never)]
+    fn split_run_now(&mut self) {
+        self.slots.clear();
+        let pending = || Slot::Pending { is_silent: false, array_distance: 0 };
+        self.slots.resize_with(std::mem::take(&mut self.run_length) as usize, pending);
     }
 
     /// Begins an array that fails as a whole if a reserved element does. Until `end_array`, all replies are its
@@ -372,13 +437,13 @@ impl<J> Replies<J> {
     /// Reserves a slot for the sum of `parts` replies.
     pub fn reserve_sum(&mut self, parts: usize, is_silent: bool) -> SlotNumber {
         self.pending += 1;
-        self.push(Slot::Sum(Box::new(Sum { parts_left: parts, is_silent, ..Sum::default() })))
+        self.push(Slot::Sum(Sum { parts_left: parts as u32, is_silent, ..Sum::default() }))
     }
 
     /// Makes the sum in slot `number` wait for `count` more replies.
     pub fn add_parts(&mut self, number: SlotNumber, count: usize) {
         if let Some(Slot::Sum(sum)) = self.slots.get_mut(number.0.wrapping_sub(self.front.0) as usize) {
-            sum.parts_left += count;
+            sum.parts_left += count as u32;
         }
     }
 
@@ -392,6 +457,7 @@ impl<J> Replies<J> {
 
     #[inline(always)]
     fn push(&mut self, slot: Slot<J>) -> SlotNumber {
+        self.split_run();
         self.close_tail();
         self.slots.push_back(slot);
         SlotNumber(self.front.0.wrapping_add(self.slots.len() as u32 - 1))
@@ -429,6 +495,7 @@ impl<J> Replies<J> {
     /// dropped. Returns true if this completed the front slot, and so released the finished replies after it.
     #[inline]
     pub fn deliver(&mut self, number: SlotNumber, bytes: &[u8], splices: impl Iterator<Item = Spliced>) -> bool {
+        self.split_run();
         let index = number.0.wrapping_sub(self.front.0) as usize;
         match self.slots.get_mut(index) {
             Some(Slot::Pending { is_silent: false, array_distance: 0 }) => self.complete(index, bytes, splices),
@@ -441,11 +508,9 @@ impl<J> Replies<J> {
                 if sum.parts_left > 0 {
                     return false;
                 }
-                let mut reply = Vec::new();
-                sum.write(&mut reply);
-                self.complete(index, &reply, std::iter::empty())
+                std::mem::take(sum).with_reply(|reply| self.complete(index, reply, std::iter::empty()))
             }
-            Some(Slot::Job(_) | Slot::Ready(_) | Slot::Array(_)) | None => false,
+            Some(Slot::Job(_) | Slot::Ready(_) | Slot::Run | Slot::Array(_)) | None => false,
         }
     }
 
@@ -482,7 +547,7 @@ impl<J> Replies<J> {
         } else if self.reorder.is_sparse() {
             self.reorder.compact(self.slots.iter_mut().filter_map(|slot| match slot {
                 Slot::Ready(part) => Some(part),
-                Slot::Job(_) | Slot::Pending { .. } | Slot::Sum(_) | Slot::Array(_) => None,
+                Slot::Job(_) | Slot::Pending { .. } | Slot::Run | Slot::Sum(_) | Slot::Array(_) => None,
             }));
         }
     }
@@ -491,7 +556,7 @@ impl<J> Replies<J> {
     pub fn job(&mut self) -> Option<&mut J> {
         match self.slots.front_mut() {
             Some(Slot::Job(job)) => Some(job),
-            Some(Slot::Ready(_) | Slot::Pending { .. } | Slot::Sum(_) | Slot::Array(_)) | None => None,
+            Some(Slot::Ready(_) | Slot::Pending { .. } | Slot::Run | Slot::Sum(_) | Slot::Array(_)) | None => None,
         }
     }
 
@@ -519,7 +584,9 @@ impl<J> Replies<J> {
             match slot {
                 Slot::Job(job) => return (encoded, Some(job)),
                 Slot::Ready(part) => self.reorder.take(part, &mut encoded),
-                Slot::Pending { .. } | Slot::Sum(_) | Slot::Array(_) => unreachable!("no request starts after a job"),
+                Slot::Pending { .. } | Slot::Run | Slot::Sum(_) | Slot::Array(_) => {
+                    unreachable!("no request starts after a job")
+                }
             }
             (encoded, None)
         });
@@ -682,6 +749,7 @@ impl<J> Replies<J> {
 
     /// Drops all outstanding replies.
     pub fn clear(&mut self) {
+        self.split_run();
         // Continue the slot numbering, so that replies still in flight match no slot.
         let front = SlotNumber(self.front.0.wrapping_add(self.slots.len() as u32));
         *self = Replies { front, ..Replies::default() };

@@ -37,7 +37,14 @@ impl SizeEstimate {
     /// Records the size of a reply or of a large request.
     #[inline]
     pub fn record(&mut self, bytes: usize) {
-        self.bytes = bytes.max(if self.bytes == 0 { FIRST_BYTES_MIN } else { self.bytes - self.bytes / DECAY_DIVISOR });
+        self.record_many(bytes, 1);
+    }
+
+    /// Records `count` replies, the largest of which has this size. They at most halve the estimate.
+    #[inline]
+    pub fn record_many(&mut self, bytes: usize, count: usize) {
+        let decayed = self.bytes - self.bytes / DECAY_DIVISOR * count.min(DECAY_DIVISOR / 2);
+        self.bytes = bytes.max(if self.bytes == 0 { FIRST_BYTES_MIN } else { decayed });
     }
 
     /// How many requests fit into an even share of `window`, which has at least one sharer.

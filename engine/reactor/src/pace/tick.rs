@@ -8,6 +8,8 @@ use uring::RingUsage;
 /// Cumulative stats of a core's ticks.
 #[derive(Debug, Default)]
 pub struct TickStats {
+    /// The limit of the last sleep.
+    pub(crate) sleep_us_max: u64,
     facts: TickCounters,
     lengths: Durations,
     /// For each length in microseconds, the short ticks that `lengths` does not have yet.
@@ -54,8 +56,9 @@ pub struct Activity {
 const SLEEP_CPU_US: u64 = 8;
 /// A core that is back from a sleep this soon has probably found requests waiting.
 const NO_SLEEP_US_MAX: u64 = 20;
-/// A core sleeps for at most 100 ms. If it takes this long, the process was stopped or the machine paused.
-const SLEEP_US_MAX: u64 = 150_000;
+/// If a sleep takes this much longer than it may, the process was stopped or the machine paused. Limits below 100 ms
+/// count as that.
+const OVERSLEEP_US: u64 = 50_000;
 const LATE_COMMAND_KEPT_US: u64 = 60_000_000;
 
 impl TickStats {
@@ -117,7 +120,8 @@ impl TickStats {
     #[inline(always)]
     fn pause_us(&self, began_us: u64) -> u64 {
         let pause_us = began_us.saturating_sub(self.ended_us);
-        if self.follows_at_once(began_us) { pause_us } else { pause_us.saturating_sub(SLEEP_US_MAX) }
+        let normal_us = if self.follows_at_once(began_us) { 0 } else { self.sleep_us_max.max(100_000) + OVERSLEEP_US };
+        pause_us.saturating_sub(normal_us)
     }
 
     #[inline(always)]

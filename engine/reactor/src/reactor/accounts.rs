@@ -112,7 +112,7 @@ impl Core {
             largest_unread_bytes: overdrawn_bytes.max(self.pressure.largest_unread_bytes as u64),
             snapshots: self.cache.shards.snapshot().is_some().into(),
         };
-        let others = self.mesh.loads.exchange(self.id(), own);
+        let others = self.mesh.loads.exchange(&mut self.mesh.share, own);
         let connection_bytes_max = (self.limits.clients_max * CONNECTION_BYTES) as u64;
         self.cache.bound_accounts(others.accounts, own.charged_bytes + others.charged_bytes, connection_bytes_max);
         let (limit_bytes, bound) = (self.cache.memory_limit(), &mut self.cache.accounts.bounds[Account::Replies]);

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cache::{
     BufferStats, Cache, ClientIndex, ConnectionCounters, CoreId, Job, Now, Prepared, SCRIPT_QUEUE, SerialPosition,
-    StatsNeeded,
+    Shards, StatsNeeded,
 };
 use cluster::View;
 use protocol::resp::Limits;
@@ -20,7 +20,7 @@ use protocol::{Arg, ArgBuffer, Spliced, memcache};
 use uring::{RingUsage, Token};
 
 use crate::connection::connections::Connections;
-use crate::connection::replies::ReplyTarget;
+use crate::connection::replies::{ReplyTarget, SlotNumber};
 use crate::connection::transport::Transport;
 use crate::connection::{Connection, Grant, Lane, State};
 use crate::pace::budget::TickBudget;
@@ -36,12 +36,14 @@ use crate::reactor::clients::tls::UpgradeSink;
 use crate::reactor::clients::unsynced::UnsyncedReplies;
 use crate::reactor::cluster::peers::Peers;
 use crate::reactor::cores::loans::Loans;
-use crate::reactor::cores::mesh::Mesh;
+use crate::reactor::cores::mesh::{Mesh, Place};
 use crate::reactor::cores::rebalance::Rebalancer;
+use crate::reactor::cores::serve::Scratch;
 use crate::reactor::doorbell::Doorbell;
 use crate::reactor::fetch::disk::Disk;
 use crate::reactor::fetch::waiters::{DiskWaiters, FlightWaiters, Waiter};
 use crate::reactor::message::CoreMessage;
+use crate::reactor::periodic::Periodic;
 use crate::reactor::pressure::Pressure;
 use crate::reactor::replication::Replication;
 use crate::reactor::snapshot::load::SnapshotInput;
@@ -108,6 +110,8 @@ pub struct Core {
     pub(crate) grants: Grants,
     /// What waits for a full account.
     pub pressure: Pressure,
+    /// When periodic work is due.
+    pub periodic: Periodic,
     /// Network counters.
     pub counters: ConnectionCounters,
     /// Stats of the event loop.
@@ -156,8 +160,10 @@ pub struct Core {
     pub sleep: fn(Duration),
     /// Reused allocation for the arguments of requests that were assembled from several receives.
     pub(crate) assembled_args: ArgBuffer,
-    /// Reused allocation for the arguments of requests in envelopes.
-    pub(crate) envelope_args: ArgBuffer,
+    /// The same for a part of a request.
+    pub(crate) part_args: ArgBuffer,
+    /// Reused allocations for the requests in envelopes.
+    pub(crate) scratch: Option<Box<Scratch>>,
 }
 
 impl Core {
@@ -188,6 +194,7 @@ impl Core {
             buffers: BufferUsage::default(),
             grants: Grants::default(),
             pressure: Pressure::default(),
+            periodic: Periodic::default(),
             counters: ConnectionCounters::default(),
             ticks: TickStats::default(),
             now: Now { unix_ms: 0, mono_us: 0 },
@@ -212,7 +219,8 @@ impl Core {
             stopping: false,
             sleep: |_| {},
             assembled_args: ArgBuffer::new(),
-            envelope_args: ArgBuffer::new(),
+            part_args: ArgBuffer::new(),
+            scratch: None,
         }
     }
 
@@ -245,6 +253,13 @@ impl Core {
     #[inline]
     pub(crate) fn waits_for_shards(&self) -> bool {
         self.cache.shards.is_lent() | self.loans.is_gathering()
+    }
+
+    /// Takes back the shards that a borrower has had, with whatever it has changed.
+    pub(crate) fn take_back_shards(&mut self, shards: Box<Shards>) {
+        self.cache.take_back(shards);
+        self.mesh.is_frozen = self.cache.saves.is_last();
+        self.periodic.note_event();
     }
 
     /// Hands the journal to the replication thread. Must precede any reply or message that reveals those writes.
@@ -321,6 +336,7 @@ impl Core {
     pub fn remove(&mut self, index: u32) -> Transport {
         let mut connection = self.connections.remove(index);
         self.mesh.loads.remove(self.id());
+        self.periodic.note_event();
         if connection.on_parked_list {
             self.prune_parked();
         }
@@ -421,10 +437,11 @@ impl Core {
 
     /// Sends a request whose reply has been reserved to the core that owns its keys.
     #[inline(always)]
-    pub(crate) fn forward(&mut self, to: CoreId, target: ReplyTarget, prepared: Prepared, args: &[Arg<'_>]) {
+    pub(crate) fn forward(&mut self, to: CoreId, target: &ReplyTarget, prepared: &Prepared, args: &[Arg<'_>]) {
         let Some(connection) = self.connections.at(target.token.slot) else { return };
         let is_alone = connection.replies.pending_count() == 1 && !prepared.is_part();
-        let has_room = self.mesh.forward(&self.cache, to, (target, is_alone), prepared, args);
+        let place = if is_alone { Place::Alone } else { Place::Other };
+        let has_room = self.mesh.forward(&self.cache, to, (target, place), prepared, args);
         connection.in_flight.add_key(prepared.only_key_hash());
         connection.in_flight.is_congested |= !has_room;
         if self.cache.is_strictly_ordered() {
@@ -434,12 +451,18 @@ impl Core {
 
     /// Delivers a reply to its reserved position. If the client has disconnected, the reply is dropped.
     #[inline]
-    pub fn deliver(&mut self, target: &ReplyTarget, bytes: &[u8], splices: impl Iterator<Item = Spliced>) {
-        let index = target.token.slot;
-        let Some(connection) = self.connections.get(target.token) else { return };
+    pub fn deliver(&mut self, token: Token, slot: SlotNumber, bytes: &[u8], splices: impl Iterator<Item = Spliced>) {
+        let Some(connection) = self.connections.get(token) else { return };
         let mut length = bytes.len();
-        let was_front = connection.replies.deliver(target.slot, bytes, splices.inspect(|it| length += it.wire_bytes()));
+        let was_front = connection.replies.deliver(slot, bytes, splices.inspect(|it| length += it.wire_bytes()));
         connection.size_estimate.record(length);
+        self.after_delivery(token.slot, was_front);
+    }
+
+    /// Schedules what a connection can do now that replies have arrived. `was_front`: they were the next to be sent.
+    #[inline(always)]
+    pub(crate) fn after_delivery(&mut self, index: u32, was_front: bool) {
+        let Some(connection) = self.connections.at(index) else { return };
         if !connection.dirty {
             connection.dirty = true;
             self.dirty.push(index);
@@ -600,7 +623,9 @@ impl Core {
         let info = self.cache.server_info_mut();
         info.clients_max = self.limits.clients_max as u64;
         info.connections = self.counters;
-        (info.tick.forwarded_requests, info.tick.loans) = (self.mesh.forwarded_requests, self.loans.count);
+        let (tick, counters) = (&mut info.tick, self.mesh.counters);
+        (tick.forwarded_requests, tick.stand_in_requests) = (counters.forwarded_requests, counters.stand_in_requests);
+        (tick.core_wakes, tick.loans) = (self.mesh.wake_count(), self.loans.count);
         info.tick.overloaded_cores = u64::from(self.overload.is_overloaded());
         info.tick.queue_delay_us = self.overload.delay_us;
         info.disk = self.disk.stats;

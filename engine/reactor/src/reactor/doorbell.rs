@@ -1,4 +1,4 @@
-//! Wakes a core when a background thread has put an urgent message into its inbox.
+//! Wakes a core when a background thread has put a message into its inbox, or has changed something that it follows.
 //!
 //! The thread writes a byte to a socket pair, on whose other end the core keeps a receive in flight.
 

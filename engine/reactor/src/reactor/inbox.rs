@@ -58,6 +58,7 @@ pub fn on_doorbell<R: Ring>(core: &mut Core, ring: &mut R, result: Result<Option
     if let Some(doorbell) = core.doorbell {
         doorbell.on_received(ring, result, more);
     }
+    core.periodic.note_event();
     read(core, ring);
 }
 

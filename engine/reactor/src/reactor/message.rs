@@ -1,7 +1,6 @@
 //! Messages from background threads to a core.
 //!
-//! A core polls its inbox every 100 ms, and more often while it expects a message. Only a [`WakingSender`] wakes
-//! it.
+//! A core reads its inbox when its doorbell rings. A runtime without doorbells reads it with every sweep.
 
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
@@ -48,7 +47,14 @@ pub enum CoreMessage {
 #[derive(Clone)]
 pub struct WakingSender {
     inbox: Sender<CoreMessage>,
-    doorbell: Arc<UnixStream>,
+    doorbell: Option<Arc<UnixStream>>,
+}
+
+impl From<Sender<CoreMessage>> for WakingSender {
+    /// A sender for a core without a doorbell.
+    fn from(inbox: Sender<CoreMessage>) -> WakingSender {
+        WakingSender { inbox, doorbell: None }
+    }
 }
 
 impl WakingSender {
@@ -58,7 +64,7 @@ impl WakingSender {
     /// The process is out of file descriptors.
     pub fn new(inbox: Sender<CoreMessage>) -> io::Result<(WakingSender, UnixStream)> {
         let (doorbell, cores_end) = UnixStream::pair()?;
-        doorbell.set_nonblocking(true).map(|()| (WakingSender { inbox, doorbell: doorbell.into() }, cores_end))
+        doorbell.set_nonblocking(true).map(|()| (WakingSender { inbox, doorbell: Some(doorbell.into()) }, cores_end))
     }
 
     /// Queues a message. It is dropped if the core has stopped.
@@ -70,6 +76,6 @@ impl WakingSender {
     /// Makes the core run a tick.
     pub fn wake(&self) {
         // If the socket is full, the core has not read the earlier bytes yet and will wake anyway.
-        let _ = (&*self.doorbell).write(&[0]);
+        let _ = self.doorbell.as_deref().map(|mut doorbell| doorbell.write(&[0]));
     }
 }

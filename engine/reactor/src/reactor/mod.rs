@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! enter -> reap completions -> other cores' requests -> parse + execute new input -> backlogs -> jobs -> loans
-//!       -> seal the batch, run its local requests
+//!       -> seal the batch, run its requests for this core and for sleeping ones
 //!       -> maintenance (a bounded amount of expiry and reclaim) -> settle (send, receive, close) -> enter
 //! ```
 //!
@@ -36,6 +36,7 @@ pub mod execute;
 pub mod fetch;
 mod inbox;
 pub mod message;
+pub mod periodic;
 pub mod pressure;
 pub mod replication;
 mod sleep;
@@ -55,7 +56,7 @@ use crate::reactor::clients::tls::Decrypted;
 use crate::reactor::clients::{accept, bursts, grants, input, lifecycle, stalls, timeouts, unsynced};
 use crate::reactor::cluster::forward;
 use crate::reactor::core::Core;
-use crate::reactor::cores::{borrow, exchange};
+use crate::reactor::cores::{borrow, exchange, offer, stand_in};
 use crate::reactor::execute::batch::BatchStorage;
 use crate::reactor::execute::{effects, jobs, long, scripts};
 use crate::reactor::fetch::{resume, ssd};
@@ -64,10 +65,8 @@ use crate::reactor::fetch::{resume, ssd};
 const COMPLETIONS_PER_TICK_MAX: usize = 1024;
 /// A core is behind if the requests of other cores take this many budgets in one tick.
 const BEHIND_BUDGETS: u64 = 4;
-/// Interval of the periodic work in `sweep`.
-const SWEEP_EVERY_US: u64 = 100_000;
-/// A sweep checks one in this many connections, so each is checked once per second.
-const SWEEP_SHARE: usize = 10;
+/// Each connection's time limits are checked this often.
+const TIMEOUTS_EVERY_US: u64 = 1_000_000;
 /// How long a shutdown waits for outstanding replies to be sent.
 const DRAIN_US_MAX: u64 = 5_000_000;
 
@@ -96,7 +95,6 @@ pub struct Reactor<R, C> {
     /// The same for TLS connections.
     decrypted: Decrypted,
     storage: BatchStorage,
-    swept_us: u64,
     sweep_from: usize,
     drain_until_us: Option<u64>,
     /// The last tick may have queued operations that the next `enter` has to submit.
@@ -105,14 +103,23 @@ pub struct Reactor<R, C> {
     has_more_events: bool,
     /// When the last tick ended, in monotonic microseconds.
     ended_us: u64,
-    /// When maintenance last ran.
-    maintained_ms: u64,
     /// Maintenance has work left.
     maintain_more: bool,
     /// Saving or loading a snapshot has work left.
     snapshot_more: bool,
-    /// True if this core has told the others that it is asleep, so that they wake it when they send a message.
-    is_asleep: bool,
+    sleep: Sleep,
+    /// `sleep_on` has taken the events that ended the sleep.
+    has_woken: bool,
+}
+
+/// What a core has told the others about its sleep.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sleep {
+    Awake,
+    /// They wake it when they send a message.
+    Announced,
+    /// They may stand in for it. It stays in this state until it has its part back.
+    Offered,
 }
 
 impl<R: Ring, C: Clock> Reactor<R, C> {
@@ -130,16 +137,15 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             arrivals: Vec::with_capacity(COMPLETIONS_PER_TICK_MAX),
             decrypted: Decrypted::default(),
             storage: BatchStorage::default(),
-            swept_us: 0,
             sweep_from: 0,
             drain_until_us: None,
             has_submissions: false,
             has_more_events: false,
             ended_us: 0,
-            maintained_ms: 0,
             maintain_more: false,
             snapshot_more: false,
-            is_asleep: false,
+            sleep: Sleep::Awake,
+            has_woken: false,
         }
     }
 
@@ -188,9 +194,14 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// The ring has failed, and the core cannot continue.
     #[inline(always)]
     pub fn tick(&mut self, wait: Wait) -> io::Result<Progress> {
-        let wait = self.begin(wait);
         if !self.core.waits_for_shards() {
+            let wait = self.begin_with_shards(wait);
             self.ring.enter(wait)?;
+            if self.sleep == Sleep::Offered
+                && let Some(limit) = self.sleep_on()
+            {
+                self.ring.enter(wait.with_limit(limit))?;
+            }
         }
         self.turn()
     }
@@ -198,14 +209,63 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// The part of a tick before `enter`. Returns how long `enter` may sleep, and announces a sleep to the other cores.
     #[inline(always)]
     pub fn begin(&mut self, wait: Wait) -> Wait {
-        if self.core.waits_for_shards() {
-            return Wait::No;
-        }
+        if self.core.waits_for_shards() { Wait::No } else { self.begin_with_shards(wait) }
+    }
+
+    #[inline(always)]
+    fn begin_with_shards(&mut self, wait: Wait) -> Wait {
         if self.drain_until_us.is_none() {
             self.listeners.start_accepts(&mut self.ring);
         }
-        self.is_asleep = wait != Wait::No && self.core.mesh.begin_sleep();
-        if self.is_asleep { wait } else { Wait::No }
+        if wait == Wait::No || self.core.mesh.is_single_core() {
+            return wait;
+        }
+        let wait = self.announce_sleep(wait);
+        if wait != Wait::No && offer::offer(&mut self.core) {
+            self.sleep = Sleep::Offered;
+        }
+        wait
+    }
+
+    /// Tells the other cores to wake this one for a message. Returns `Wait::No` if one has sent a message already.
+    #[inline(always)]
+    pub fn announce_sleep(&mut self, wait: Wait) -> Wait {
+        if !self.core.mesh.begin_sleep() {
+            return Wait::No;
+        }
+        self.sleep = Sleep::Announced;
+        wait
+    }
+
+    /// Completes the last tick's sends without ending the offer. Returns how long the core may sleep on.
+    #[inline(never)]
+    pub fn sleep_on(&mut self) -> Option<Duration> {
+        if !(self.sleep == Sleep::Offered && std::mem::take(&mut self.has_submissions) && self.ring.is_ready()) {
+            return None;
+        }
+        self.ring.reap(&mut self.completions, COMPLETIONS_PER_TICK_MAX);
+        self.core.now = self.clock.now();
+        let idle_us = self.core.idle_until_us.saturating_sub(self.core.now.mono_us);
+        if idle_us > 0 && !self.core.cache.is_clustered() && self.finish_sends() && self.core.mesh.sleeps_on() {
+            self.ended_us = self.core.now.mono_us;
+            self.core.ticks.record_wake(self.ended_us);
+            self.core.ticks.record_sleep();
+            return Some(Duration::from_micros(idle_us));
+        }
+        (self.core.idle_until_us, self.has_woken) = (0, true);
+        None
+    }
+
+    /// Ends the sleep that `begin` has announced, as `turn` does. Returns false while a stand-in has this core's part.
+    #[inline(never)]
+    pub fn end_sleep(&mut self) -> bool {
+        if self.sleep == Sleep::Offered && !offer::take_back(&mut self.core) {
+            (self.core.ticks.activity.is_lent, self.core.idle_until_us) = (true, 0);
+            return false;
+        }
+        self.sleep = Sleep::Awake;
+        self.core.mesh.end_sleep(!std::mem::take(&mut self.has_woken) && !self.ring.is_ready());
+        true
     }
 
     /// The part of a tick after `enter`.
@@ -213,13 +273,13 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// # Errors
     /// The ring has failed, and the core cannot continue.
     pub fn turn(&mut self) -> io::Result<Progress> {
+        if self.sleep != Sleep::Awake && !self.end_sleep() {
+            return Ok(Progress::Lent);
+        }
         if self.core.waits_for_shards()
             && let Some(progress) = self.wait_for_shards()?
         {
             return Ok(progress);
-        }
-        if std::mem::take(&mut self.is_asleep) {
-            self.core.mesh.end_sleep(!self.ring.is_ready());
         }
         self.core.now = self.clock.now();
         let idle_us = std::mem::take(&mut self.core.idle_until_us).saturating_sub(self.core.now.mono_us);
@@ -237,7 +297,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     }
 
     /// Handles the completions if all are sends. Returns true if that was all there is to do.
-    #[inline]
+    #[inline(always)]
     fn finish_sends(&mut self) -> bool {
         let is_send = |completion: &Completion| matches!(completion.event, Event::Sent { .. });
         if self.completions.is_empty() || !self.completions.iter().all(is_send) {
@@ -261,6 +321,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if lost_lease {
             unsynced::hold_for_lease(&mut self.core);
         }
+        periodic::refresh(&mut self.core);
         let buffers_used = self.serve();
         borrow::report_if_quiescent(&mut self.core);
         self.maintain();
@@ -271,7 +332,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.core.cache.flush_notifications();
         effects::apply(&mut self.core);
         let has_disk_ops = self.core.cache.has_tiers() && ssd::submit(&mut self.core, &mut self.ring);
-        if self.core.now.mono_us - self.swept_us >= SWEEP_EVERY_US {
+        if self.core.now.mono_us >= periodic::next_sweep_us(&self.core) {
             self.sweep();
         }
         if !self.core.lingering.is_empty() {
@@ -320,10 +381,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     fn serve(&mut self) -> usize {
         self.core.budget.begin_tick();
         if self.core.loans.is_gathering() {
-            exchange::stay_at_loan(&mut self.core);
-            borrow::advance(&mut self.core, &mut self.storage);
-            self.core.flush_journal();
+            exchange::run_loan(&mut self.core, &mut self.storage);
             self.core.mesh.flush();
+            stand_in::run(&mut self.core, &mut self.ring);
             return 0;
         }
         let is_behind = self.read_messages();
@@ -340,10 +400,8 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
             self.resume_long_work();
         }
         self.core.flush_journal();
-        self.core.mesh.flush();
-        if self.core.mesh.has_own_messages() && !self.core.mesh.is_halted {
-            exchange::receive_own(&mut self.core, &mut self.ring, &self.listeners);
-            self.core.mesh.flush();
+        if !self.core.mesh.is_single_core() {
+            exchange::send(&mut self.core, &mut self.ring, &self.listeners, &mut self.storage);
         }
         buffers_used
     }
@@ -445,13 +503,14 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         Ok((!self.core.loans.has_gathered()).then_some(progress))
     }
 
-    /// Runs expiry, reclaim and lazy frees: once per millisecond (the precision of TTLs), or every tick while work is
-    /// left. Subscriptions that RESET has ended are removed before its reply is sent.
+    /// Runs expiry, reclaim and lazy frees: at most once per millisecond (the precision of TTLs), or every tick while
+    /// work is left. Subscriptions that RESET has ended are removed before its reply is sent.
     #[inline]
     fn maintain(&mut self) {
-        let now_ms = self.core.now.unix_ms;
-        if self.maintain_more || self.maintained_ms != now_ms || self.core.cache.pubsub.must_sweep() {
-            self.maintained_ms = now_ms;
+        let is_due =
+            self.core.periodic.maintained_ms != self.core.now.unix_ms && periodic::wants_maintenance(&self.core);
+        if is_due || self.maintain_more || self.core.cache.pubsub.must_sweep() {
+            periodic::begin_maintenance(&mut self.core);
             self.core.review_accounts();
             let sink = self.core.replication.sink.as_ref().filter(|_| self.core.cache.has_tiers());
             self.core.cache.replication.is_queue_long = sink.is_some_and(|it| it.is_long());
@@ -530,15 +589,15 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.core.review_if_changed();
     }
 
-    /// Runs the periodic work of all subsystems, every 100 ms.
+    /// Runs the periodic work of all subsystems: every 100 ms, unless the core is quiet.
     #[cold]
     #[inline(never)]
     fn sweep(&mut self) {
         let (core, ring) = (&mut self.core, &mut self.ring);
         let now_us = core.now.mono_us;
-        self.swept_us = now_us;
+        let elapsed_us = (now_us - std::mem::replace(&mut core.periodic.swept_us, now_us)).min(TIMEOUTS_EVERY_US);
         core.overload.end_interval(now_us);
-        core.mesh.loads.set_overloaded(core.id(), core.overload.is_overloaded());
+        core.mesh.loads.set_overloaded(&mut core.mesh.share, core.overload.is_overloaded());
         if core.overload.is_lasting(now_us) {
             let delay_ms = core.overload.delay_us.div_ceil(1000);
             core.cache.incidents().note(Incident::Overloaded, || delay_ms.to_string());
@@ -546,7 +605,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.listeners.retry_failed();
         self.decrypted.shrink();
         let count = core.connections.slot_count();
-        for _ in 0..count.div_ceil(SWEEP_SHARE) {
+        for _ in 0..(count as u64 * elapsed_us).div_ceil(TIMEOUTS_EVERY_US) {
             if self.sweep_from >= count {
                 self.sweep_from = 0;
             }
@@ -569,6 +628,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         }
         inbox::read(core, ring);
         forward::maintain_links(core, ring);
+        periodic::end_sweep(core);
     }
 
     fn progress(&mut self) -> Progress {
@@ -582,7 +642,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         match if is_busy { 0 } else { sleep::us_max(core) } {
             0 => Progress::Busy,
             sleep_us => {
-                core.idle_until_us = core.now.mono_us + sleep_us;
+                (core.idle_until_us, core.ticks.sleep_us_max) = (core.now.mono_us + sleep_us, sleep_us);
                 Progress::Idle(Duration::from_micros(sleep_us))
             }
         }
@@ -598,6 +658,7 @@ fn on_accepted(
     result: Result<Socket, Errno>,
     more: bool,
 ) {
+    core.periodic.note_event();
     let listener = listeners.on_accepted(token, result.is_ok(), more);
     match result {
         Ok(socket) if !core.stopping => {

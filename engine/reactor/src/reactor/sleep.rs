@@ -1,9 +1,8 @@
 //! Whether a core may sleep after a tick, and for how long.
 
 use crate::reactor::core::Core;
+use crate::reactor::periodic;
 
-/// The longest sleep, which bounds the cost of a lost wake-up.
-const SLEEP_US_MAX: u64 = 100_000;
 /// The longest sleep of the first core in a cluster, if it has no doorbell and so has to poll for new views.
 const VIEW_POLL_US: u64 = 5_000;
 /// The longest sleep while another thread reads or writes a snapshot, connects to a node, or holds the script lock.
@@ -39,6 +38,7 @@ pub fn us_max(core: &Core) -> u64 {
     limit(core.cache.next_deadline_ms().map(|at_ms| at_ms.saturating_sub(now.unix_ms).saturating_mul(1000)));
     limit(core.cache.wake_at_us().map(|at_us| at_us.saturating_sub(now.mono_us)));
     limit(core.corks.next_due_us().map(|at_us| at_us.saturating_sub(now.mono_us)));
+    limit(core.mesh.next_delivery_us().map(|at_us| at_us.saturating_sub(now.mono_us)));
     limit(core.loans.sleep_us_max());
     if core.flight_waiters.needs_polling(&core.cache) {
         limit(core.flight_waiters.sleep_us_max(&core.cache));
@@ -58,6 +58,7 @@ fn poll_us(core: &Core) -> u64 {
     } else if core.receives_views() && core.doorbell.is_none() {
         VIEW_POLL_US
     } else {
-        SLEEP_US_MAX
+        // The sweep also bounds the cost of a lost wake-up.
+        periodic::next_sweep_us(core).saturating_sub(core.now.mono_us)
     }
 }

@@ -1,6 +1,6 @@
 //! A core's checks between ticks: for a shutdown, changed settings, and periodic work.
 //!
-//! Invariant: on a usual tick these read only the `Signals`. The `Host` is called after a change, and every 100 ms.
+//! Invariant: on a usual tick these read only the `Signals`. The `Host` is called after a change, and after a sweep.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,11 +13,10 @@ use crate::pace::coalesce::{Coalescer, Sample};
 use crate::pace::late::Counters;
 use crate::pace::pulse::Pulse;
 use crate::reactor::core::Core;
+use crate::reactor::periodic::SWEEP_EVERY_US;
 
 /// How often a core publishes its accounted memory, for comparison with the RSS.
 const ACCOUNT_EVERY_US: u64 = 1000;
-/// How often a core exchanges stats with its host.
-const HOUSEKEEPING_US: u64 = 100_000;
 
 /// The program that runs a core. Its methods are called on the core's thread, between ticks.
 pub trait Host {
@@ -85,7 +84,10 @@ pub struct Maintenance<'a> {
     shutdown: ShutdownState,
     is_drained: bool,
     revision: u64,
+    /// The time of the sweep after which it last exchanged stats.
     housekept_us: u64,
+    /// It has changed the core since the last tick, which has not allowed for that in its sleep.
+    has_news: bool,
     accounted_us: u64,
     preemptions: u64,
     coalescer: Coalescer,
@@ -103,6 +105,7 @@ impl<'a> Maintenance<'a> {
             is_drained: false,
             revision: 0,
             housekept_us: 0,
+            has_news: false,
             accounted_us: 0,
             preemptions: 0,
             coalescer: Coalescer::default(),
@@ -126,7 +129,7 @@ impl<'a> Maintenance<'a> {
     pub(super) fn is_stopping(&mut self, core: &mut Core) -> bool {
         let is_asked = self.signals.stop.load(Ordering::Relaxed) || core.shutdown_request.is_some();
         if self.shutdown == ShutdownState::Preparing || is_asked && self.shutdown == ShutdownState::Serving {
-            core.idle_until_us = 0;
+            self.note_change(core);
             self.shutdown = self.host.advance_shutdown(core);
         }
         self.shutdown == ShutdownState::Draining
@@ -152,16 +155,25 @@ impl<'a> Maintenance<'a> {
         let revision = self.signals.settings_revision.load(Ordering::Acquire);
         let has_changed = revision != self.revision;
         if has_changed {
-            (self.revision, core.idle_until_us) = (revision, 0);
+            self.revision = revision;
+            self.note_change(core);
             self.host.apply_settings(core);
             self.pacing = self.host.pacing();
         }
         has_changed
     }
 
+    fn note_change(&mut self, core: &mut Core) {
+        (core.idle_until_us, self.has_news) = (0, true);
+        core.periodic.note_event();
+    }
+
     /// The `Wait` for a sleep of at most `limit`.
     #[inline]
-    pub(super) fn wait(&self, limit: Duration) -> Wait {
+    pub(super) fn wait(&mut self, mut limit: Duration) -> Wait {
+        if std::mem::take(&mut self.has_news) {
+            limit = limit.min(Duration::from_micros(SWEEP_EVERY_US));
+        }
         if heap::unreturned_bytes() > 0 { Wait::No } else { self.coalescer.wait(limit) }
     }
 
@@ -181,13 +193,13 @@ impl<'a> Maintenance<'a> {
             let bytes = core.resident_bytes() + heap::unreturned_bytes() as u64;
             self.signals.accounted_bytes.store(bytes, Ordering::Relaxed);
         }
-        core.now.mono_us - self.housekept_us >= HOUSEKEEPING_US && self.end_interval(core)
+        core.periodic.swept_us != self.housekept_us && self.end_interval(core)
     }
 
     #[cold]
     #[inline(never)]
     fn end_interval(&mut self, core: &mut Core) -> bool {
-        (self.housekept_us, core.idle_until_us) = (core.now.mono_us, 0);
+        (self.housekept_us, core.idle_until_us) = (core.periodic.swept_us, 0);
         self.late_ticks.explain(core, true);
         heap::trim_spares(self.pacing.memory_bytes as usize / core.cache.shards.core_count());
         let (receives, requests) = core.ticks.traffic();
@@ -197,6 +209,9 @@ impl<'a> Maintenance<'a> {
         let waited_us = if self.pacing.is_realtime { 0 } else { waited_us };
         self.coalescer.decide(Sample { now_us: core.now.mono_us, waited_us, receives, requests, loans, disk_reads });
         self.host.exchange_stats(core);
+        if core.cache.shards.memory().is_adjusting() || core.cache.shards.memory().wants_feedback() {
+            self.note_change(core);
+        }
         heap::set_thread_cache(!core.cache.shards.memory().is_defragmenting());
         self.beat();
         std::mem::replace(&mut self.preemptions, usage.involuntary_switches) < self.preemptions

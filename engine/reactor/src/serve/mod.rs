@@ -128,14 +128,13 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, maintenance: &mut Mainten
         if progress != Progress::Lent {
             lender.has_shards();
         }
-        wait = match progress {
-            Progress::Busy => Wait::No,
-            Progress::Idle(longest) if spin(reactor, &mut spinner) => maintenance.wait(longest),
-            Progress::Idle(_) => Wait::No,
+        let limit = match progress {
+            Progress::Idle(longest) if spin(reactor, &mut spinner) => Some(longest),
+            Progress::Busy | Progress::Idle(_) => None,
             // Tick once more before giving up on the shards: they may have returned just before the last core drained.
             Progress::Lent if maintenance.have_all_drained() => match reactor.tick(Wait::No).map_err(ring_failed)? {
                 Progress::Lent => return Ok(()),
-                Progress::Busy | Progress::Idle(_) | Progress::Drained => Wait::No,
+                Progress::Busy | Progress::Idle(_) | Progress::Drained => None,
             },
             Progress::Lent => {
                 maintenance.beat();
@@ -144,7 +143,7 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, maintenance: &mut Mainten
             }
             Progress::Drained if maintenance.may_end() => return Ok(()),
             // Keep running until all cores have drained, since they may still need this core's shards.
-            Progress::Drained => Wait::AtMost(DRAINED_SLEEP),
+            Progress::Drained => Some(DRAINED_SLEEP),
         };
         if maintenance.is_stopping(reactor.core()) {
             reactor.begin_drain();
@@ -155,6 +154,7 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, maintenance: &mut Mainten
         if maintenance.housekeep(reactor.core()) {
             spinner.preempted();
         }
+        wait = limit.map_or(Wait::No, |limit| maintenance.wait(limit));
     }
 }
 

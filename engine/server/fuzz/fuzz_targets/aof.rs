@@ -20,7 +20,7 @@ fuzz_target!(|input: &[u8]| {
             (vec![(path.clone(), 0)], mpsc::channel(), Default::default());
         let (may_be_truncated, may_be_damaged) = (may_repair, may_repair);
         let environment = Default::default();
-        Replay { environment, files, post, replica_role, primary_role, may_be_truncated, may_be_damaged }
+        Replay { environment, files, post: post.into(), replica_role, primary_role, may_be_truncated, may_be_damaged }
             .write(std::io::sink())
     };
     match (replay(false), replay(true)) {

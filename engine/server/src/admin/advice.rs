@@ -15,9 +15,9 @@ use crate::admin::process::Process;
 use crate::admin::status::Samples;
 
 /// Advice visits the whole sample.
-const POLLS_PER_ADVICE: u64 = 10;
+const ADVICE_EVERY_US: u64 = 950_000;
 /// The gain of compression is estimated every ten minutes, from this much data on.
-const POLLS_PER_SURVEY: u64 = 6000;
+const SURVEY_EVERY_US: u64 = 600_000_000;
 const SURVEYED_BYTES_MIN: u64 = 8 << 20;
 
 /// The advisor with its inputs and outputs.
@@ -37,9 +37,13 @@ pub struct AdvisorTask {
 impl AdvisorTask {
     /// Takes the cores' samples whenever `rounds` is notified, which is ten times per second.
     pub async fn run(mut self, rounds: Rc<Notify>) {
-        let (mut advisor, mut gain, mut survey_poll) = (None::<Advisor>, None, 0);
-        for poll in 0_u64.. {
-            let (now, is_due) = (self.process.clock.now(), poll % POLLS_PER_ADVICE == 0);
+        let (mut advisor, mut gain, mut advice_us, mut survey_us) = (None::<Advisor>, None, 0, 0);
+        loop {
+            let now = self.process.clock.now();
+            let is_due = now.mono_us >= advice_us;
+            if is_due {
+                advice_us = now.mono_us + ADVICE_EVERY_US;
+            }
             let advice = match self.setup() {
                 Ok(setup) => {
                     advisor.take_if(|advisor| *advisor.setup() != setup);
@@ -61,8 +65,8 @@ impl AdvisorTask {
                 // Among few keys, a survey would find the same values again and again.
                 let has_many = advice.families.iter().map(|it| it.bytes).sum::<u64>() >= SURVEYED_BYTES_MIN;
                 if has_many && !self.process.live.settings().compression {
-                    if let Some(new) = (poll >= survey_poll).then(|| self.queue.estimate_compression()).flatten() {
-                        (gain, survey_poll) = (Some(new), poll + POLLS_PER_SURVEY);
+                    if let Some(new) = (now.mono_us >= survey_us).then(|| self.queue.estimate_compression()).flatten() {
+                        (gain, survey_us) = (Some(new), now.mono_us + SURVEY_EVERY_US);
                     }
                     advice.compression_gain = gain;
                     advice.sentences = advice.describe();

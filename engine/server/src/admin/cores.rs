@@ -1,26 +1,26 @@
 //! How the admin thread learns the state of the cores: heartbeats, and reports on request.
 //!
 //! ```text
-//! admin thread --sets a flag--> each core sends a report within 100 ms --> the reports, in core order
+//! admin thread --sets a flag, rings--> each core sends a report within 100 ms --> the reports, in core order
 //! ```
 //!
 //! Invariants
 //! - A core never renders or blocks for a report. It copies its stats, and drops them if the channel is full.
 //! - A request waits a bounded time.
 
-use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::task::Waker;
 use std::time::Duration;
 
 use cache::{KeyReport, Report};
-use tokio::sync::Mutex;
 use tokio::sync::mpsc::{self, Receiver, Sender};
+use tokio::sync::{Mutex, Notify};
 use tokio::time::{self, Instant};
 
 /// How long a request waits for the cores' reports.
 pub const REPORT_WAIT_MAX: Duration = Duration::from_secs(1);
-/// A core that has not ticked for this long is stalled. Its longest sleep is 0.1 s.
+/// A core that has not ticked for this long is stalled. Its longest sleep is 1.2 s.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// A core's end of a channel for one kind of report.
@@ -29,37 +29,46 @@ pub struct ReportSender<T> {
     is_wanted: Arc<AtomicBool>,
     /// Holds one report; a second one is dropped.
     sender: Sender<Box<T>>,
+    countdown: Arc<Countdown>,
+}
+
+/// Lets only the last report of a request wake the admin thread.
+#[derive(Debug, Default)]
+struct Countdown {
+    left: AtomicUsize,
+    ended: Notify,
 }
 
 impl<T> ReportSender<T> {
     /// Sends a report if one was requested.
     pub fn answer(&self, report: impl FnOnce() -> T) {
-        if self.is_wanted.swap(false, Ordering::Relaxed) {
+        if self.is_wanted.swap(false, Ordering::Acquire) {
             // If the channel is full, the previous request timed out. The next one empties the channel.
             let _ = self.sender.try_send(Box::new(report()));
+            if self.countdown.left.fetch_sub(1, Ordering::Relaxed) == 1 {
+                self.countdown.ended.notify_one();
+            }
         }
     }
 }
 
-/// A core's ends of the channels. It uses them only once every 100 ms.
+/// A core's ends of the channels. It uses them only with a sweep.
 #[derive(Debug)]
 pub struct Reporter {
-    beats: Arc<AtomicU64>,
+    /// For the time of its last tick, in monotonic microseconds; 0 before the first.
+    pub heartbeat: Arc<AtomicU64>,
     /// For its counters.
     pub stats: ReportSender<Report>,
     /// For its lists of keys.
     pub keys: ReportSender<KeyReport>,
 }
 
-impl Reporter {
-    /// Sends a heartbeat.
-    pub fn beat(&self) {
-        self.beats.fetch_add(1, Ordering::Relaxed);
-    }
-}
-
 /// The admin thread's ends of all cores' channels for one kind of report.
-pub struct Reports<T>(Mutex<Vec<ReportReceiver<T>>>);
+pub struct Reports<T> {
+    cores: Mutex<Vec<ReportReceiver<T>>>,
+    countdown: Arc<Countdown>,
+    doorbells: Waker,
+}
 
 struct ReportReceiver<T> {
     is_wanted: Arc<AtomicBool>,
@@ -67,10 +76,14 @@ struct ReportReceiver<T> {
 }
 
 impl<T> Reports<T> {
+    fn new(doorbells: Waker) -> Reports<T> {
+        Reports { cores: Mutex::default(), countdown: Arc::default(), doorbells }
+    }
+
     fn add_core(&mut self) -> ReportSender<T> {
         let (is_wanted, (sender, receiver)) = (Arc::<AtomicBool>::default(), mpsc::channel(1));
-        self.0.get_mut().push(ReportReceiver { is_wanted: Arc::clone(&is_wanted), receiver });
-        ReportSender { is_wanted, sender }
+        self.cores.get_mut().push(ReportReceiver { is_wanted: Arc::clone(&is_wanted), receiver });
+        ReportSender { is_wanted, sender, countdown: Arc::clone(&self.countdown) }
     }
 
     /// A new report from each core.
@@ -78,13 +91,16 @@ impl<T> Reports<T> {
     /// # Errors
     /// A core has not answered in time. The error is the body of a 503 response.
     pub async fn collect(&self) -> Result<Vec<T>, String> {
-        let mut cores = self.0.lock().await;
+        let mut cores = self.cores.lock().await;
+        self.countdown.left.store(cores.len(), Ordering::Relaxed);
         for core in cores.iter_mut() {
             // Discard a stale report that an earlier request gave up on.
             while core.receiver.try_recv().is_ok() {}
-            core.is_wanted.store(true, Ordering::Relaxed);
+            core.is_wanted.store(true, Ordering::Release);
         }
+        self.doorbells.wake_by_ref();
         let (mut reports, deadline) = (Vec::with_capacity(cores.len()), Instant::now() + REPORT_WAIT_MAX);
+        let _ = time::timeout_at(deadline, self.countdown.ended.notified()).await;
         for core in cores.iter_mut() {
             let report = time::timeout_at(deadline, core.receiver.recv()).await.ok().flatten();
             reports.push(*report.ok_or("a core did not report within one second\n")?);
@@ -93,16 +109,10 @@ impl<T> Reports<T> {
     }
 }
 
-/// The last heartbeat that the admin thread saw from a core.
-struct Heartbeat {
-    beats: Arc<AtomicU64>,
-    beats_seen: Cell<u64>,
-    beat_at: Cell<Instant>,
-}
-
 /// The admin thread's view of the cores.
 pub struct Cores {
-    heartbeats: Vec<Heartbeat>,
+    heartbeats: Vec<Arc<AtomicU64>>,
+    mono_us: Box<dyn Fn() -> u64>,
     /// Their counters.
     pub stats: Reports<Report>,
     /// Their lists of keys.
@@ -110,38 +120,30 @@ pub struct Cores {
 }
 
 impl Cores {
-    /// Creates both ends of the channels of `count` cores.
-    pub fn new(count: usize) -> (Cores, Vec<Reporter>) {
-        let mut cores =
-            Cores { heartbeats: Vec::new(), stats: Reports(Mutex::default()), keys: Reports(Mutex::default()) };
+    /// Creates both ends of the channels of `count` cores. `mono_us` reads their clock, and `doorbells` wakes them.
+    pub fn new(count: usize, mono_us: impl Fn() -> u64 + 'static, doorbells: Waker) -> (Cores, Vec<Reporter>) {
+        let (stats, keys) = (Reports::new(doorbells.clone()), Reports::new(doorbells));
+        let mut cores = Cores { heartbeats: Vec::new(), mono_us: Box::new(mono_us), stats, keys };
         let add_core = |_| {
-            let (beats, beat_at) = (Arc::<AtomicU64>::default(), Cell::new(Instant::now()));
-            cores.heartbeats.push(Heartbeat { beats: Arc::clone(&beats), beats_seen: Cell::new(0), beat_at });
-            Reporter { beats, stats: cores.stats.add_core(), keys: cores.keys.add_core() }
+            let heartbeat = Arc::<AtomicU64>::default();
+            cores.heartbeats.push(Arc::clone(&heartbeat));
+            Reporter { heartbeat, stats: cores.stats.add_core(), keys: cores.keys.add_core() }
         };
         let reporters = (0..count).map(add_core).collect();
         (cores, reporters)
     }
 
-    /// Checks the heartbeats. Call it every 100 ms.
-    pub fn observe(&self) {
-        for heartbeat in &self.heartbeats {
-            let beats = heartbeat.beats.load(Ordering::Relaxed);
-            if beats != heartbeat.beats_seen.replace(beats) {
-                heartbeat.beat_at.set(Instant::now());
-            }
-        }
-    }
-
     /// A core that has not ticked yet.
     pub fn starting(&self) -> Option<usize> {
-        self.heartbeats.iter().position(|heartbeat| heartbeat.beats_seen.get() == 0)
+        self.heartbeats.iter().position(|heartbeat| heartbeat.load(Ordering::Relaxed) == 0)
     }
 
     /// The core with the oldest heartbeat and its age, if that is too old.
     pub fn stalled(&self) -> Option<(usize, Duration)> {
-        self.observe();
-        let silences = self.heartbeats.iter().map(|heartbeat| heartbeat.beat_at.get().elapsed()).enumerate();
+        let now_us = (self.mono_us)();
+        let silence =
+            |at_us: &Arc<AtomicU64>| Duration::from_micros(now_us.saturating_sub(at_us.load(Ordering::Relaxed)));
+        let silences = self.heartbeats.iter().map(silence).enumerate();
         silences.max_by_key(|(_, silence)| *silence).filter(|(_, silence)| *silence > SILENCE_MAX)
     }
 

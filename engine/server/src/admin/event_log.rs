@@ -103,7 +103,7 @@ impl EventLog {
         EventLog { signals, logs, live, queue, throttle: Throttle::default(), reloads }
     }
 
-    /// Handles signals and logs the incidents that are due. Call it ten times per second.
+    /// Handles signals and logs the incidents that are due. Call it ten times per second while there are any.
     pub fn advance(&mut self, now_us: u64) {
         if let Some(signal) = self.signals.take_stop_signal() {
             tracing::info!("{signal}: shutting down");

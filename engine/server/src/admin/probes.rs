@@ -80,6 +80,7 @@ impl Probes {
 
 #[cfg(test)]
 mod tests {
+    use std::task::Waker;
     use std::time::Duration;
 
     use tokio::time::{self, Instant};
@@ -95,7 +96,10 @@ mod tests {
     #[test]
     fn health_follows_the_heartbeat() {
         run(async {
-            let ((cores, reporters), stopping) = (Cores::new(1), Arc::<AtomicBool>::default());
+            let began = Instant::now();
+            let mono_us = move || began.elapsed().as_micros() as u64 + 1;
+            let ((cores, reporters), stopping) =
+                (Cores::new(1, mono_us, Waker::noop().clone()), Arc::<AtomicBool>::default());
             let (cores, saves) = (Rc::new(cores), SaveState::default());
             let probes = Probes {
                 cores,
@@ -105,17 +109,13 @@ mod tests {
                 tls: SharedConfig::default(),
             };
             assert_eq!(probes.health().unwrap_err(), "starting: the core has not ticked yet\n");
-            reporters[0].beat();
-            probes.cores.observe();
+            reporters[0].heartbeat.store(mono_us(), Ordering::Relaxed);
             assert_eq!(probes.health().unwrap(), "ok\n");
             time::advance(Duration::from_millis(1900)).await;
-            probes.cores.observe();
             assert_eq!(probes.health().unwrap(), "ok\n");
             time::advance(Duration::from_millis(200)).await;
-            probes.cores.observe();
             assert_eq!(probes.health().unwrap_err(), "stalled: the core has not ticked for 2.1 s\n");
-            reporters[0].beat();
-            probes.cores.observe();
+            reporters[0].heartbeat.store(mono_us(), Ordering::Relaxed);
             stopping.store(true, Ordering::Relaxed);
             assert_eq!(probes.health().unwrap_err(), "stopping\n");
         });
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn a_request_for_reports_times_out_after_a_second() {
         run(async {
-            let ((cores, _reporters), began) = (Cores::new(1), Instant::now());
+            let ((cores, _reporters), began) = (Cores::new(1, || 0, Waker::noop().clone()), Instant::now());
             assert_eq!(cores.stats.collect().await.unwrap_err(), "a core did not report within one second\n");
             assert_eq!(began.elapsed(), REPORT_WAIT_MAX);
         });

@@ -7,12 +7,13 @@
 //! | USR1, USR2 | ignored, with a log line |
 //! | XFSZ | ignored, so a log that reaches `ulimit -f` fails as on a full disk |
 //!
-//! Rust's runtime ignores SIGPIPE from the start. A handler only sets a flag, which the admin thread polls ten times
-//! per second.
+//! Rust's runtime ignores SIGPIPE from the start. A handler only sets a flag, and writes to a socket that wakes the
+//! admin thread.
 //!
 //! Absent on purpose: SIGTSTP and SIGCONT, which a shell uses to suspend and resume a job.
 
 use std::io;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -61,6 +62,21 @@ impl Signals {
             flag::register(signal, Arc::clone(stop)).map(drop)
         };
         [SIGINT, SIGTERM, SIGQUIT].into_iter().try_for_each(register).map_err(failure)
+    }
+
+    /// A socket that receives a byte after each signal. Call it once, after `stop_with`.
+    ///
+    /// # Errors
+    /// The process is out of file descriptors.
+    pub fn socket(&self) -> Result<UnixStream, String> {
+        let open = || -> io::Result<UnixStream> {
+            let (receiver, sender) = UnixStream::pair()?;
+            for signal in [SIGINT, SIGTERM, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2] {
+                signal_hook::low_level::pipe::register(signal, sender.try_clone()?)?;
+            }
+            receiver.set_nonblocking(true).map(|()| receiver)
+        };
+        open().map_err(failure)
     }
 
     /// Takes the signal that requested the shutdown.

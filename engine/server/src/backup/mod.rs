@@ -34,13 +34,13 @@ mod worker;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Sender;
 
 use cache::{BackupJob, Clustering, Origins, PrimaryRole, ReplicaRole, Routing, SaveState};
 use cluster::{NodeId, View};
 use durability::persistence::data_files::DataFiles;
 use environment::{Environment, FOREVER, Thread};
-use reactor::{Clock, CoreMessage, HostClock};
+use reactor::WakingSender;
+use reactor::{Clock, HostClock};
 use settings::{LiveSettings, Settings};
 
 pub use self::handover::Handover;
@@ -67,7 +67,7 @@ pub struct Context {
     /// Maps keys to slots.
     pub routing: Routing,
     /// Each core's inbox.
-    pub inboxes: Vec<Sender<CoreMessage>>,
+    pub inboxes: Vec<WakingSender>,
     /// The clock of the cores.
     pub clock: HostClock,
     /// Set once the cores have stopped.

@@ -349,13 +349,13 @@ fn begin(context: &Context, revision: u64, may_remove: bool) -> Result<Option<Di
 /// Asks the cores to remove all data, as for a full sync. That also ends the streams to the replicas and the AOF.
 fn clear(context: &Context, revision: u64) -> Option<Distributor> {
     let (reply, owners) = mpsc::channel();
-    context.inboxes[0].send(CoreMessage::ClearForFullSync(reply, revision)).ok()?;
+    context.inboxes[0].send(CoreMessage::ClearForFullSync(reply, revision));
     // Without a timeout, because even a late request removes the data.
     let owners = context.live.environment().receive(&owners, FOREVER).ok()?;
     let (distributor, inputs) =
         Distributor::for_owners(context.live.environment(), context.inboxes.len(), context.routing, owners);
     for (inbox, input) in context.inboxes.iter().zip(inputs) {
-        let _ = inbox.send(CoreMessage::Load(Box::new(input)));
+        inbox.send(CoreMessage::Load(Box::new(input)));
     }
     Some(distributor)
 }

@@ -3,7 +3,7 @@
 
 use std::io;
 use std::os::fd::IntoRawFd;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use consensus::{Applied, Order};
 use durability::migration::slots_command;
 use durability::replication::fetch_node_id;
 use environment::{Environment, FOREVER};
+use reactor::WakingSender;
 use reactor::{Connect, ConnectRequest, CoreMessage, PeerSocket, Proposal};
 use tokio::sync::mpsc::UnboundedSender;
 use uring::Socket;
@@ -65,7 +66,7 @@ pub struct PeerDialer {
     /// Starts the jobs.
     pub control: Control,
     /// The core's inbox.
-    pub inbox: Sender<CoreMessage>,
+    pub inbox: WakingSender,
     /// Opens the connections.
     pub dialer: Dialer,
     /// The queue of the Raft member.
@@ -79,7 +80,7 @@ pub struct PeerDialer {
 impl Connect for PeerDialer {
     fn connect(&mut self, request: ConnectRequest) {
         let (inbox, dialer, token) = (self.inbox.clone(), self.dialer.clone(), request.token);
-        let open = move || _ = inbox.send(CoreMessage::PeerConnected(token, open_for_core(&request, &dialer)));
+        let open = move || inbox.send(CoreMessage::PeerConnected(token, open_for_core(&request, &dialer)));
         self.control.start_job(open);
     }
 

@@ -1,14 +1,16 @@
 //! The admin thread. It samples the process's stats in /proc for the cores, prefaults memory ahead of their growth,
 //! samples the status, runs the advisor, serves HTTP, and logs events.
 //!
-//! A core never opens a file. It reads the atomics in `HostStats` once every 100 ms, so sharing their cache lines costs
-//! nothing on the data path.
+//! A core never opens a file. It reads the atomics in `HostStats` with each sweep, so sharing their cache lines costs
+//! nothing on the data path. While all cores are quiet, this thread samples only once per second.
 
 use std::fs::File;
+use std::io;
 use std::net::TcpListener;
+use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
@@ -55,6 +57,10 @@ pub struct HostStats {
     pub scripts: ScriptCache,
     /// Counts TLS handshakes.
     pub(crate) handshakes: Arc<HandshakeCounts>,
+    /// A core has been active since the admin thread last looked.
+    is_active: AtomicBool,
+    /// Ends that thread's long sleep.
+    activity: Notify,
     /// Per-core stats.
     pub cores: Box<[CoreStats]>,
 }
@@ -81,6 +87,13 @@ impl HostStats {
         HostStats { cores: (0..core_count).map(|_| CoreStats::default()).collect(), ..HostStats::default() }
     }
 
+    /// Makes the admin thread sample every 100 ms for a while.
+    pub fn note_activity(&self) {
+        if !self.is_active.load(Ordering::Relaxed) && !self.is_active.swap(true, Ordering::Relaxed) {
+            self.activity.notify_one();
+        }
+    }
+
     /// The unaccounted resident memory, or `None` before the first sample.
     pub fn excess(&self) -> Option<i64> {
         let was_read = self.resident_bytes.load(Ordering::Acquire) > 0;
@@ -96,13 +109,18 @@ impl CoreStats {
 
 /// The sampling interval.
 const REFRESH_EVERY: Duration = Duration::from_millis(100);
+/// The same after this many samples without an active core, a signal or a notification.
+const QUIET_REFRESH_EVERY: Duration = Duration::from_secs(1);
+const ALERT_REFRESHES: u32 = 10;
+/// Quiet cores are woken once the unaccounted memory has changed by this much, so that they follow the limit too.
+const ANNOUNCED_EXCESS_BYTES: u64 = 1 << 20;
 /// The interval between prefault steps while a core's memory grows. It limits prefaulting to a gigabyte per second.
 const PREFAULT_EVERY: Duration = Duration::from_millis(4);
 
 /// The admin thread's state.
 pub struct AdminThread {
     runtime: Runtime,
-    cores: Rc<Cores>,
+    stop: Arc<AtomicBool>,
     sampler: Sampler,
     advisor: AdvisorTask,
     endpoints: Rc<Endpoints>,
@@ -155,41 +173,76 @@ impl AdminThread {
         let (published, core_count) = (common.advice.clone(), common.cpus.len());
         let advisor =
             AdvisorTask { queue, published, samples: Rc::clone(&samples), process: process.clone(), core_count };
-        let endpoints = Rc::new(Endpoints::new(Rc::clone(&cores), samples, process));
+        let endpoints = Rc::new(Endpoints::new(cores, samples, process));
         let tls = live.settings().tls_metrics.then(|| live.tls().clone());
-        Ok(AdminThread { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over })
+        Ok(AdminThread {
+            runtime,
+            stop: Arc::clone(&common.stop),
+            sampler,
+            advisor,
+            endpoints,
+            listener,
+            tls,
+            handed_over,
+        })
     }
 
-    /// Runs until `has_ended` returns true.
-    pub fn run(self, stats: &HostStats, mut event_log: EventLog, has_ended: impl Fn() -> bool) {
+    /// Runs until `has_ended` returns true. `signals` receives a byte after each signal.
+    pub fn run(
+        self,
+        stats: &HostStats,
+        (mut event_log, signals): (EventLog, UnixStream),
+        has_ended: impl Fn() -> bool,
+    ) {
         yield_to_core();
-        let AdminThread { runtime, cores, sampler, advisor, endpoints, listener, tls, handed_over } = self;
+        let AdminThread { runtime, stop, sampler, advisor, endpoints, listener, tls, handed_over } = self;
         let (tasks, rounds) = (LocalSet::new(), Rc::new(Notify::new()));
         tasks.spawn_local(sampler.run());
         tasks.spawn_local(advisor.run(Rc::clone(&rounds)));
         if let Some(listener) = listener {
             tasks.spawn_local(http::serve(listener, tls, endpoints));
         }
-        tasks.block_on(&runtime, watch(stats, &cores, &handed_over, &rounds, &mut event_log, has_ended));
+        tasks.spawn_local(announce_signals(signals));
+        tasks.block_on(&runtime, watch(stats, &stop, &handed_over, &rounds, &mut event_log, has_ended));
         event_log.finish();
+    }
+}
+
+/// Turns each signal into a notification, which wakes `watch` and the cores.
+async fn announce_signals(socket: UnixStream) -> io::Result<()> {
+    let socket = tokio::net::UnixStream::from_std(socket)?;
+    loop {
+        socket.readable().await?;
+        if socket.try_read(&mut [0; 64]).is_ok() {
+            Environment::default().notify();
+        }
     }
 }
 
 async fn watch(
     stats: &HostStats,
-    cores: &Cores,
+    stop: &AtomicBool,
     handed_over: &Receiver<Prefault>,
     rounds: &Notify,
     event_log: &mut EventLog,
     has_ended: impl Fn() -> bool,
 ) {
-    let mut reader = HostReader::open(Environment::default());
+    let environment = Environment::default();
+    let (mut reader, mut alert_count, mut notification_count) = (HostReader::open(environment), ALERT_REFRESHES, 0);
     let mut prefaults: Vec<Prefault> = Vec::new();
-    let (mut until_refresh, mut survey) = (Duration::ZERO, PageSurvey::default());
+    let (mut until_refresh, mut survey, mut announced_bytes) = (Duration::ZERO, PageSurvey::default(), 0);
     while !has_ended() {
         if until_refresh.is_zero() {
+            let has_news =
+                std::mem::replace(&mut notification_count, environment.notification_count()) != notification_count;
+            let is_active = stats.is_active.swap(false, Ordering::Relaxed) || has_news || stop.load(Ordering::Relaxed);
+            alert_count = if is_active { ALERT_REFRESHES } else { alert_count.saturating_sub(1) };
             reader.refresh(stats);
-            cores.observe();
+            let excess_bytes = stats.excess().unwrap_or(0);
+            if excess_bytes.abs_diff(announced_bytes) >= ANNOUNCED_EXCESS_BYTES {
+                announced_bytes = excess_bytes;
+                environment.notify();
+            }
             rounds.notify_one();
             survey.advance(stats.resident_bytes.load(Ordering::Relaxed), stats.cores.iter().map(|core| &core.memory));
             event_log.advance(monotonic_ns() / 1000);
@@ -199,6 +252,15 @@ async fn watch(
         let mut is_growing = false;
         for prefault in &mut prefaults {
             is_growing |= prefault.step();
+        }
+        if alert_count == 0 && !is_growing {
+            tokio::select! {
+                () = time::sleep(QUIET_REFRESH_EVERY) => {}
+                () = stats.activity.notified() => {}
+                () = environment.until(|| environment.notification_count() != notification_count) => {}
+            }
+            until_refresh = Duration::ZERO;
+            continue;
         }
         let pause = if is_growing { PREFAULT_EVERY } else { until_refresh };
         time::sleep(pause).await;

@@ -10,12 +10,11 @@
 //!   pinion-tls      TLS handshakes --> cores
 //! ```
 
-use std::io;
 use std::os::fd::IntoRawFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Receiver};
 
 use ::consensus::Order;
 use durability::persistence::aof::{self, Manifest, Replay};
@@ -49,9 +48,8 @@ pub struct CoreChannels {
     replication_sink: Box<dyn ReplicationSink>,
     /// Messages from the background threads to the core.
     inbox: Receiver<CoreMessage>,
-    inbox_sender: Sender<CoreMessage>,
-    /// The socket on which the handshake thread and the control loop wake the core, with their end.
-    doorbell: Option<(WakingSender, UnixStream)>,
+    /// The socket on which they wake it. `None` if the runtime cannot use sockets that another thread has opened.
+    doorbell: Option<UnixStream>,
     /// Takes connections from other nodes that begin TLS on a plain port.
     upgrades: Option<Box<dyn UpgradeSink>>,
     /// Opens the core's links to other nodes. `None` if the runtime cannot use sockets that another thread has opened.
@@ -59,6 +57,22 @@ pub struct CoreChannels {
     /// The snapshot to load before the core serves clients.
     snapshot_input: Option<SnapshotInput>,
     aof_start: AofStart,
+}
+
+/// A core's inbox and doorbell.
+pub type Inbox = (Receiver<CoreMessage>, Option<UnixStream>);
+
+/// Creates the inboxes of `count` cores.
+///
+/// # Errors
+/// The process is out of file descriptors.
+pub fn open_inboxes(count: usize, settings: &Settings) -> Result<(Vec<WakingSender>, Vec<Inbox>), String> {
+    let failed = |error| format!("cannot create a socket pair: {error}; raise the limit of open files (ulimit -n)");
+    let open = |(sender, receiver)| match can_adopt_sockets(settings) {
+        true => WakingSender::new(sender).map(|(sender, socket)| (sender, (receiver, Some(socket)))).map_err(failed),
+        false => Ok((sender.into(), (receiver, None))),
+    };
+    std::iter::repeat_with(mpsc::channel).take(count).map(open).collect()
 }
 
 /// How the AOF is loaded at startup.
@@ -90,7 +104,7 @@ impl CoreChannels {
         core.mesh.batches.floor = self.replication_sink.floor();
         (core.saver.sink, core.replication.sink) = (Some(self.snapshot_sink), Some(self.replication_sink));
         (core.peers.connect, core.upgrades) = (self.connect, self.upgrades);
-        core.doorbell = self.doorbell.map(|(_, socket)| Doorbell(uring::Socket(socket.into_raw_fd())));
+        core.doorbell = self.doorbell.map(|socket| Doorbell(uring::Socket(socket.into_raw_fd())));
         (core.inbox, core.snapshot_input) = (Some(self.inbox), self.snapshot_input);
         if self.aof_start == AofStart::BaseOnly {
             core.cache.start_with_aof_base();
@@ -123,10 +137,11 @@ impl BackgroundThreads {
         live: &LiveSettings,
         files: &DataFiles,
         (plan, node_files): (LoadPlan, Option<NodeFiles>),
+        inboxes: Vec<Inbox>,
     ) -> Result<(BackgroundThreads, Vec<CoreChannels>), String> {
         let (core_count, environment, event_loop) = (common.cpus.len(), common.environment, environment::event_loop()?);
         let control = Control { environment, handle: event_loop.handle().clone() };
-        let (senders, inboxes): (Vec<Sender<CoreMessage>>, Vec<_>) = (0..core_count).map(|_| mpsc::channel()).unzip();
+        let senders = common.inboxes.to_vec();
         let manifest = open_manifest(environment, &live.settings(), files)?;
         let aof_start = AofStart::choose(manifest.as_ref(), common, &live.settings().clone());
         let (backups, loader) = start_backups(common, &control, live, files, &senders)?;
@@ -134,9 +149,7 @@ impl BackgroundThreads {
         let loader = loader.map_or_else(open_own, |loader| Ok(Some(loader)))?;
         let settings = live.settings().clone();
         common.clustering.iter().for_each(|clustering| clustering.set_has_copy(loader.is_some()));
-        let mut doorbell = None;
-        let open =
-            |(clustering, files)| open_consensus(common, &control, clustering, files, live, &senders[0], &mut doorbell);
+        let open = |(clustering, files)| open_consensus(common, &control, clustering, files, live, &senders[0]);
         let orders = common.clustering.clone().zip(node_files).map(open).transpose()?;
         let log = manifest.map(|manifest| open_log(environment, manifest, &settings)).transpose()?;
         let (inbox, saves, has_ended) = (senders[0].clone(), common.saves.clone(), has_ended(common));
@@ -155,7 +168,7 @@ impl BackgroundThreads {
         }
         let ends = outlets.into_iter().zip(core_senders).zip(inboxes);
         let (is_possible, joining) = (can_adopt_sockets(&live.settings()), Arc::default());
-        let channels = ends.zip(&senders).map(|(((snapshot_sink, replication_sink), receiver), sender)| {
+        let channels = ends.zip(&senders).map(|(((snapshot_sink, replication_sink), (receiver, doorbell)), sender)| {
             let (orders, tasks, dialer) = (orders.clone(), task.clone(), dialer.clone());
             let (control, inbox, joining) = (control.clone(), sender.clone(), Arc::clone(&joining));
             let dialer = PeerDialer { control, inbox, dialer, orders, tasks, joining };
@@ -164,8 +177,7 @@ impl BackgroundThreads {
                 snapshot_sink,
                 replication_sink,
                 inbox: receiver,
-                inbox_sender: sender.clone(),
-                doorbell: doorbell.take().filter(|_| is_possible),
+                doorbell,
                 upgrades: None,
                 connect,
                 snapshot_input: snapshot_inputs.next(),
@@ -205,14 +217,10 @@ impl BackgroundThreads {
             return Ok(());
         }
         let failed = |error| format!("cannot start the TLS thread: {error}; raise the limit of open files (ulimit -n)");
-        let connect = |channels: &mut CoreChannels| {
-            let ends = channels.doorbell.take().map_or_else(|| WakingSender::new(channels.inbox_sender.clone()), Ok)?;
-            Ok(channels.doorbell.insert(ends).0.clone())
-        };
         let parts = HandshakerParts {
             live: live.clone(),
             loads: common.loads.clone(),
-            cores: channels.iter_mut().map(connect).collect::<io::Result<_>>().map_err(failed)?,
+            cores: common.inboxes.to_vec(),
             incidents: common.incidents.clone(),
             counts: Arc::clone(counts),
             busy_cpus: common.cpus.iter().flatten().copied().collect(),
@@ -261,7 +269,7 @@ fn start_backups(
     control: &Control,
     live: &LiveSettings,
     files: &DataFiles,
-    inboxes: &[Sender<CoreMessage>],
+    inboxes: &[WakingSender],
 ) -> Result<(Option<BackupThreads>, Option<StartLoad>), String> {
     if live.settings().backup_url.is_none() {
         return Ok((None, None));
@@ -331,7 +339,7 @@ fn start_cluster_tasks(
     control: &Control,
     dialer: &Dialer,
     orders: UnboundedSender<Order>,
-    (propagator, first_core): (Box<dyn ReplicationSink>, &Sender<CoreMessage>),
+    (propagator, first_core): (Box<dyn ReplicationSink>, &WakingSender),
     tasks: UnboundedReceiver<MigrationTask>,
 ) {
     let (Some(clustering), live) = (common.clustering.clone(), dialer.live.clone()) else { return };
@@ -350,11 +358,9 @@ fn open_consensus(
     clustering: cache::Clustering,
     files: NodeFiles,
     live: &LiveSettings,
-    first_inbox: &Sender<CoreMessage>,
-    doorbell: &mut Option<(WakingSender, UnixStream)>,
+    first_inbox: &WakingSender,
 ) -> Result<UnboundedSender<Order>, String> {
-    let failed = |error| format!("cannot start the control loop: {error}; raise the limit of open files (ulimit -n)");
-    let first_core = doorbell.insert(WakingSender::new(first_inbox.clone()).map_err(failed)?).0.clone();
+    let first_core = first_inbox.clone();
     let (replica_role, primary_role) = (common.replica_role.clone(), common.primary_role.clone());
     let (live, clock, saves, pulses) =
         (live.clone(), common.clock.clone(), common.saves.clone(), Arc::clone(&common.pulses));
@@ -384,7 +390,7 @@ fn can_adopt_sockets(settings: &Settings) -> bool {
 fn start_replica_link(
     common: &SharedState,
     live: &LiveSettings,
-    senders: Vec<Sender<CoreMessage>>,
+    senders: Vec<WakingSender>,
 ) -> Result<Option<Thread<()>>, String> {
     if !can_adopt_sockets(&live.settings()) {
         return Ok(None);
@@ -449,7 +455,7 @@ fn open_files(
     files: &DataFiles,
     plan: LoadPlan,
     (manifest, aof_start): (Option<&Manifest>, AofStart),
-    sender: &Sender<CoreMessage>,
+    sender: &WakingSender,
 ) -> Result<Option<StartLoad>, String> {
     let settings = live.settings();
     warn_of_unsaved_keys(&settings, common);

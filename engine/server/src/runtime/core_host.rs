@@ -95,8 +95,10 @@ impl Host for CoreHost {
         }
         publish(core, self.number, self.common.cpus[self.number], &self.stats);
         publish_tls(core, &self.live, &self.stats.handshakes);
+        if core.periodic.is_active() || core.cache.has_incidents() {
+            self.stats.note_activity();
+        }
         self.take_incidents(core);
-        self.reporter.beat();
         self.reporter.stats.answer(|| {
             let cpu = clock_gettime(ClockId::ThreadCPUTime);
             core.cache.server_info_mut().thread_cpu_us = (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1000) as u64;
@@ -110,7 +112,12 @@ impl Host for CoreHost {
     }
 
     fn advance_shutdown(&mut self, core: &mut Core) -> ShutdownState {
-        if !self.common.shutdown.may_end(core, &mut self.participant, &self.live, &self.common.stop) {
+        let is_news = core.shutdown_request.is_some();
+        let may_end = self.common.shutdown.may_end(core, &mut self.participant, &self.live, &self.common.stop);
+        if is_news || may_end && self.number == 0 {
+            self.common.environment.notify();
+        }
+        if !may_end {
             return if self.participant.is_some() { ShutdownState::Preparing } else { ShutdownState::Serving };
         }
         if self.number == 0 {

@@ -5,12 +5,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex};
+use std::task::{Wake, Waker};
 
 use durability::persistence::LoadPlan;
 use durability::persistence::data_files::DataFiles;
 use durability::ssd::{self, Storage};
 use environment::{Environment, Thread};
 use l2::Tier;
+use reactor::WakingSender;
 use read_through::OriginThread;
 use settings::{HostLimits, LiveSettings, Loaded, Runtime, Settings};
 
@@ -19,7 +21,7 @@ use crate::admin::{cores, http};
 use crate::cluster::{health, nodes_file};
 use crate::control::Control;
 use crate::runtime::admin_thread::{AdminThread, HostStats};
-use crate::runtime::background::BackgroundThreads;
+use crate::runtime::background::{self, BackgroundThreads};
 use crate::runtime::shared_state::SharedState;
 use crate::runtime::worker::CoreStart;
 use crate::runtime::{epoll, placement, realtime, start, uring};
@@ -36,6 +38,17 @@ pub struct Node {
     /// Why not all cores have started.
     started: Result<(), String>,
     _priority_thread: Option<Sender<()>>,
+    /// Wakes the cores after each notification, such as that of changed settings.
+    _watcher: Option<Arc<Waker>>,
+}
+
+/// Wakes all cores.
+struct Doorbells(Arc<[WakingSender]>);
+
+impl Wake for Doorbells {
+    fn wake(self: Arc<Self>) {
+        self.0.iter().for_each(WakingSender::wake);
+    }
 }
 
 impl Node {
@@ -61,7 +74,7 @@ impl Node {
         let stats = Arc::new(HostStats::new(cpus.len()));
         let _priority_thread = realtime::start(loaded.settings.realtime_priority, &stats)?;
         let (hand_over, prefault) = mpsc::channel();
-        let (cores, reporters) = cores::Cores::new(cpus.len());
+        let (senders, inboxes) = background::open_inboxes(cpus.len(), &loaded.settings)?;
         let files = DataFiles::open(environment, &loaded.settings)?;
         let (clustering, node_files) = nodes_file::open(environment, &loaded.settings)?.unzip();
         let mut origin_thread = OriginThread::new(&loaded.settings, cpus.len());
@@ -75,11 +88,16 @@ impl Node {
         origin_thread.follow_cluster(common.clustering.clone(), common.clock.clone());
         let http_address = pages_listener.as_ref().and_then(|listener| listener.local_addr().ok());
         let (sender, samples) = cache::sample::sample_queue();
-        let common = SharedState { http_address, samples: Some(sender), ..common };
+        let common = SharedState { http_address, samples: Some(sender), inboxes: senders.into(), ..common };
+        let (clock, doorbells) = (common.clock.clone(), Waker::from(Arc::new(Doorbells(Arc::clone(&common.inboxes)))));
+        // The cores of a cluster node sweep every 100 ms anyway.
+        let _watcher = common.clustering.is_none().then(|| environment.watch(doorbells.clone()));
+        let (cores, reporters) = cores::Cores::new(cpus.len(), move || clock.mono_us(), doorbells);
         let live = LiveSettings::new(loaded, facts).in_environment(environment);
         live.tls().replace(tls);
         let admin = AdminThread::new(cores, &common, &live, pages_listener, (prefault, samples))?;
-        let (mut background, mut channels) = BackgroundThreads::start(&common, &live, &files, (plan, node_files))?;
+        let (mut background, mut channels) =
+            BackgroundThreads::start(&common, &live, &files, (plan, node_files), inboxes)?;
         background.start_handshakes(tls_listeners, &mut channels, (&common, &live), &stats.handshakes)?;
         live.guard_with(move |before, after| files.prepare_change(before, after));
         start_health(&common, &live, &stats, facts.memory_bytes, &background.control);
@@ -101,7 +119,7 @@ impl Node {
         });
         let (cores, started) = start_cores(start_args, run, &common);
         let origin_thread = Arc::new(Mutex::new(origin_thread));
-        Ok((Node { common, live, stats, cores, origin_thread, background, started, _priority_thread }, admin))
+        Ok((Node { common, live, stats, cores, origin_thread, background, started, _priority_thread, _watcher }, admin))
     }
 
     /// Waits until all threads have stopped.

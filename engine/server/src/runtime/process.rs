@@ -1,7 +1,7 @@
 //! The process's main function: loads the settings, opens the log, and starts the node.
 //!
 //! The main thread then becomes the admin thread. The signal handler stops the cores through a flag that each checks
-//! once per tick. Their sleep is bounded, so they react within 100 ms.
+//! once per tick, and the admin thread wakes those that sleep.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -89,6 +89,7 @@ pub fn main() -> Result<(), Failure> {
 fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits, started_ms: u64) -> Result<(), String> {
     let stop = Arc::new(AtomicBool::new(false));
     signals.stop_with(&stop)?;
+    let signal_socket = signals.socket()?;
     prepare_process(&mut loaded)?;
     let (node, admin) = Node::start(environment::Environment::default(), loaded, facts, stop, Some(logs))?;
     let storage = node.common.storage.as_ref().map(Arc::downgrade).unwrap_or_default();
@@ -98,7 +99,7 @@ fn serve(mut loaded: Loaded, signals: Signals, logs: &Logs, facts: HostLimits, s
     node.common.environment.spawn("pinion-reload", move || reloader.run(started_ms, &requests))?;
     let event_log = EventLog::new(signals, logs.clone(), node.live.clone(), node.common.incidents.clone(), reloads);
     super::startup_pages::release_stack();
-    admin.run(&node.stats, event_log, || node.cores.iter().all(environment::Thread::is_finished));
+    admin.run(&node.stats, (event_log, signal_socket), || node.cores.iter().all(environment::Thread::is_finished));
     node.join()
 }
 

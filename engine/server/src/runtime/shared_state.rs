@@ -12,7 +12,7 @@ use cache::{
 use durability::replication::{SharedTail, TimedCluster};
 use durability::ssd::Storage;
 use environment::{Environment, random_name};
-use reactor::{HostClock, Loads, LoanTable, Pulse, Pulses};
+use reactor::{HostClock, Loads, LoanTable, Pulse, Pulses, WakingSender};
 use settings::Settings;
 
 use crate::admin::event_log::IncidentQueue;
@@ -29,6 +29,8 @@ pub struct SharedState {
     pub barrier: Arc<StartupBarrier>,
     /// The client load of each core.
     pub loads: Loads,
+    /// The inbox of each core.
+    pub inboxes: Arc<[WakingSender]>,
     /// The loans of all cores.
     pub loan_table: LoanTable,
     /// Maps keys to shards. It must be the same on all cores, because a key is hashed on its client's core, which may
@@ -114,13 +116,16 @@ impl SharedState {
         let shard_count = storage.as_ref().map_or_else(|| settings.shard_count(cpus.len()), |it| it.shard_count());
         let mut routing = Routing::with_seed(seed);
         routing.map = settings.slot_map(shard_count);
-        let (saves, replica_role) = (SaveState::default(), ReplicaRole::default());
+        let (saves, replica_role, primary_role) =
+            (SaveState::default(), ReplicaRole::default(), PrimaryRole::default());
+        primary_role.watch(environment.waker());
         saves.watch(environment.waker());
         replica_role.watch(environment.waker());
         SharedState {
             environment,
             barrier: Arc::new(StartupBarrier::new(environment, cpus.len())),
             loads: Loads::new(cpus.len()),
+            inboxes: Arc::default(),
             loan_table: LoanTable::default(),
             memory_budget: MemoryBudget::new(cpus.len()),
             routing,
@@ -139,7 +144,7 @@ impl SharedState {
             script_cache: ScriptCache::default(),
             saves,
             replica_role,
-            primary_role: PrimaryRole::default(),
+            primary_role,
             clustering: None,
             pulses: Arc::new(Pulses { cores: cpus.iter().map(|_| Pulse::default()).collect(), ..Pulses::default() }),
             tail: SharedTail::default(),

@@ -17,8 +17,7 @@ use std::sync::mpsc;
 use cache::{Cache, CacheOptions, CoreId, Prefault};
 use core_affinity::CoreId as CpuId;
 use l2::Tier;
-use mesh::Port;
-use reactor::{BURST_US, Clock, Core, Disk, DiskLimits, HostClock, LateTicks, Mesh, MeshMessage, QueueLimit};
+use reactor::{BURST_US, Clock, Core, Disk, DiskLimits, HostClock, LateTicks, Mesh, MeshPort, QueueLimit};
 use settings::{HostLimits, LiveSettings, NumaPolicy, Settings, cgroups};
 use uring::RingHandle;
 
@@ -41,7 +40,7 @@ pub struct CoreStart {
     /// The core's number.
     pub number: usize,
     /// Its end of the mesh.
-    pub port: Port<MeshMessage>,
+    pub port: MeshPort,
     /// The state that all cores share.
     pub common: SharedState,
     /// The CPU to pin it to, or `None` if the kernel chooses.
@@ -152,6 +151,7 @@ impl Worker {
         let links = Mesh::new(port, handles, common.loads.clone(), common.loan_table.clone());
         let mut core = Box::new(Core::new(cache, start::connection_limits(&live.settings()), links));
         (core.sleep, core.replication.environment) = (common.environment.sleeper(), common.environment);
+        core.periodic.heartbeat = Arc::clone(&reporter.heartbeat);
         channels.connect(&mut core, common.primary(&live.settings()).is_some());
         if let Some(storage) = &common.storage {
             let queue = live.settings().l2_queue_us.map_or(QueueLimit::Burst, |us| QueueLimit::Us(us.into()));

@@ -63,6 +63,24 @@ fn hot_and_excluded_keys_are_plain() {
 }
 
 #[test]
+fn a_hot_key_in_use_stays_plain_while_others_come_and_go() {
+    let server = Server::start(&[&ON[..], &["--threads", "1"]].concat());
+    let client = &mut server.client();
+    fill(client, 3000);
+    let size = |client: &mut Connection| redis::cmd("MEMORY").arg("USAGE").arg("c:99").query::<usize>(client).unwrap();
+    let read = |client: &mut Connection, key| assert_eq!(client.get(format!("c:{key}")).ok(), Some(value(key)));
+    wait_until("the key is plain", || {
+        read(client, 99);
+        size(client) > value(99).len()
+    });
+    for key in 100..3000 {
+        [99, key, key, key].into_iter().for_each(|key| read(client, key));
+        assert!(size(client) > value(99).len(), "it was compressed for the sake of c:{key}");
+    }
+    assert!(count(client, "compression_keys") > 1500, "the keys that are no longer used stay plain");
+}
+
+#[test]
 fn more_data_than_memory_fits_again_after_a_restart_and_on_a_replica() {
     let (dir, flags) = (tempfile::tempdir().unwrap(), [&ON[..], &["--threads", "1", "--save", "9999 1"]].concat());
     let (server, mut client) = Server::start_in(dir.path(), &flags);

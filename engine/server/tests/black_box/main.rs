@@ -68,6 +68,7 @@ mod ssd;
 mod ssd_copies;
 mod ssd_files;
 mod ssd_inspect;
+mod stand_in;
 mod start_stop;
 mod status;
 mod steps;

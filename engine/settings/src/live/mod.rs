@@ -563,15 +563,15 @@ mod tests {
         check(&[("protected-mode", "maybe")], &set_failed("protected-mode", "argument must be 'yes' or 'no'"));
         let bulk = "argument must be between 1048576 and 1073741824 inclusive";
         check(&[("proto-max-bulk-len", "1000")], &set_failed("proto-max-bulk-len", bulk));
-        let clients = "The operating system is not able to handle the specified number of clients, try with 19989";
+        let clients = "The operating system is not able to handle the specified number of clients, try with 19987";
         check(&[("maxclients", "19994")], &set_failed("maxclients", clients));
     }
 
     #[test]
     fn all_pairs_take_effect_together_or_none_does() {
         let mut live = live();
-        live.set(&[("Timeout", "5"), ("maxclients", "19989")]).unwrap();
-        assert_eq!((live.get("TIMEOUT").as_deref(), live.get("maxclients").as_deref()), (Some("5"), Some("19989")));
+        live.set(&[("Timeout", "5"), ("maxclients", "19987")]).unwrap();
+        assert_eq!((live.get("TIMEOUT").as_deref(), live.get("maxclients").as_deref()), (Some("5"), Some("19987")));
         assert!(live.set(&[("timeout", "6"), ("maxmemory", "1pb")]).is_err());
         assert_eq!((live.get("timeout").as_deref(), live.revision()), (Some("5"), 1));
     }
@@ -628,9 +628,9 @@ mod tests {
         settings.fit_clients(&host).unwrap().unwrap();
         let mut live = LiveSettings::new(Loaded { settings, requested, ..Loaded::default() }, host);
         live.set(&[("timeout", "5")]).unwrap();
-        assert_eq!(live.get("maxclients").as_deref(), Some("896"));
-        live.set(&[("maxclients", "896")]).unwrap();
-        assert!(live.set(&[("maxclients", "897")]).unwrap_err().ends_with("try with 896"));
+        assert_eq!(live.get("maxclients").as_deref(), Some("894"));
+        live.set(&[("maxclients", "894")]).unwrap();
+        assert!(live.set(&[("maxclients", "895")]).unwrap_err().ends_with("try with 894"));
     }
 
     #[test]

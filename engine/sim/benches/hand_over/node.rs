@@ -121,7 +121,7 @@ impl Node {
     pub fn counts(&mut self) -> Counts {
         let mut counts = Counts { elapsed: self.elapsed, forwarded_requests: 0, loans: 0, lenders: self.lenders };
         for core in &mut self.cores {
-            counts.forwarded_requests += core.core().mesh.forwarded_requests;
+            counts.forwarded_requests += core.core().mesh.counters.forwarded_requests;
             counts.loans += core.core().loans.count;
         }
         counts

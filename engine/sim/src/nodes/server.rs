@@ -135,7 +135,7 @@ impl Server {
         let (sender, post) = mpsc::channel();
         let has_ended = Box::new(|| false);
         let links = durability::replication::primary::PropagatorInputs {
-            inbox: sender,
+            inbox: sender.into(),
             saves,
             log,
             cluster: None,
@@ -371,7 +371,7 @@ fn read_files(
     let replay = Replay {
         environment: Default::default(),
         files: manifest.changes.iter().map(|part| (manifest.path_of(part), 0)).collect(),
-        post: mpsc::channel().0,
+        post: mpsc::channel().0.into(),
         replica_role: replica_role.clone(),
         primary_role: primary_role.clone(),
         may_be_truncated: true,

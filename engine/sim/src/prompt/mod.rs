@@ -7,9 +7,8 @@ use cache::{
     Cache, CacheOptions, CacheSettings, CoreId, MemoryBudget, PrimaryRole, ReplicaRole, Routing, SaveState,
     ScriptCache, shard_count,
 };
-use mesh::Port;
 use protocol::Protocol;
-use reactor::{BUDGET_NS, Core, Listener, Loads, LoanTable, Mesh, MeshMessage, Reactor, Scope};
+use reactor::{BUDGET_NS, Core, Listener, Loads, LoanTable, Mesh, MeshPort, Reactor, Scope};
 use uring::RingHandle;
 
 pub use self::replication::{Feed, Follower};
@@ -28,7 +27,7 @@ pub fn routing() -> Routing {
 }
 
 /// Creates a core for each port. `settings` gets ample memory and no save points.
-pub fn cores(ports: Vec<Port<MeshMessage>>, settings: &CacheSettings, time: &VirtualTime) -> Vec<PromptCore> {
+pub fn cores(ports: Vec<MeshPort>, settings: &CacheSettings, time: &VirtualTime) -> Vec<PromptCore> {
     let host = Host { memory_bytes_per_core: MEMORY_BYTES_PER_CORE, stopwatch: || 0, budget_ns: BUDGET_NS };
     cores_on(host, ports, settings, time)
 }
@@ -45,12 +44,7 @@ pub struct Host {
 }
 
 /// Like `cores`, on another host.
-pub fn cores_on(
-    host: Host,
-    ports: Vec<Port<MeshMessage>>,
-    settings: &CacheSettings,
-    time: &VirtualTime,
-) -> Vec<PromptCore> {
+pub fn cores_on(host: Host, ports: Vec<MeshPort>, settings: &CacheSettings, time: &VirtualTime) -> Vec<PromptCore> {
     let core_count = ports.len();
     let maxmemory = host.memory_bytes_per_core * core_count as u64;
     let (loads, loan_table, memory_budget) =
@@ -80,7 +74,7 @@ pub fn cores_on(
             primary_role: primary_role.clone(),
         };
         let cache = Cache::new(options).expect("the host has memory");
-        let mesh = Mesh::new(port, vec![RingHandle(0); core_count], loads.clone(), loan_table.clone());
+        let mesh = Mesh::new(port, (0..).map(RingHandle).take(core_count).collect(), loads.clone(), loan_table.clone());
         let listeners =
             [(RESP_LISTENER, Protocol::Resp), (MEMCACHED_LISTENER, Protocol::Memcache)].map(|(socket, protocol)| {
                 Listener { socket, address: "127.0.0.1:6379".to_owned(), protocol, scope: Scope::Own }

@@ -45,13 +45,22 @@ pub struct PromptRing {
     accepting: [Option<Token>; 2],
     /// The reads and writes of SSD files that the model has yet to take.
     pub disk_ops: Vec<(Token, Op)>,
+    /// The numbers of the cores that this one has woken, one bit each.
+    pub woken: u128,
     sends: Vec<(Token, Socket, Outgoing)>,
 }
 
 impl Default for PromptRing {
     fn default() -> PromptRing {
         let wires = (0..=PRIMARY_WIRE).map(|_| Wire::default()).collect();
-        PromptRing { wires, ready: VecDeque::new(), accepting: [None; 2], disk_ops: Vec::new(), sends: Vec::new() }
+        PromptRing {
+            wires,
+            ready: VecDeque::new(),
+            accepting: [None; 2],
+            disk_ops: Vec::new(),
+            woken: 0,
+            sends: Vec::new(),
+        }
     }
 }
 
@@ -138,7 +147,7 @@ impl Ring for PromptRing {
             Op::Accept { listener } => self.accepting[listener.0 as usize] = Some(token),
             Op::Recv { socket } => self.wires[wire_of(socket)].token = Some(token),
             Op::Send { socket, out, .. } => self.sends.push((token, socket, out)),
-            Op::Wake { .. } => {}
+            Op::Wake { target } => self.woken |= 1 << target.0,
             Op::Cancel => {
                 let Some(wire) = self.wires.iter_mut().find(|wire| wire.token == Some(token)) else { return };
                 wire.token = None;

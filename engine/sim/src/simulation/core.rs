@@ -30,6 +30,8 @@ pub(super) struct SimulatedCore {
     pub progress: Progress,
     /// When its sleep ends by itself, in microseconds.
     pub asleep_until_us: Option<u64>,
+    /// Its lost wakes after its last turn.
+    lost_wakes: u64,
     /// It is preempted until this step.
     pub off_until: u64,
     /// It has had nothing left to serve since it was told to stop.
@@ -49,6 +51,7 @@ impl SimulatedCore {
             reactor,
             progress: Progress::Busy,
             asleep_until_us: None,
+            lost_wakes: 0,
             off_until: 0,
             has_drained: false,
             counters: cache::ConnectionCounters::default(),
@@ -148,6 +151,18 @@ impl Simulation {
         Ok(())
     }
 
+    /// Ends the stand-ins for good, so that the checks that follow find each core's shards and queues with that core.
+    pub(super) fn begin_inspection(&mut self) {
+        self.is_inspected = true;
+        for number in 0..self.cores.len() {
+            if self.cores[number].asleep_until_us.take().is_some() {
+                self.on(number, Reactor::end_sleep);
+                let is_lent = self.cores[number].node().cache.shards.is_lent();
+                self.cores[number].progress = if is_lent { Progress::Lent } else { Progress::Busy };
+            }
+        }
+    }
+
     /// Lets one of several cores run, unless it is asleep or preempted.
     pub(super) fn take_turn(&mut self, number: usize) -> Result<(), String> {
         let (step, now_us) = (self.summary.ticks, self.time.us());
@@ -167,7 +182,7 @@ impl Simulation {
             }
             let core = &mut self.cores[number];
             core.asleep_until_us = None;
-            let lost_before = core.node().mesh.stats().lost_wakes;
+            let lost_before = core.lost_wakes;
             self.turn(number, Reactor::turn)?;
             return self.check_wakes(number, lost_before, has_work);
         }
@@ -175,9 +190,15 @@ impl Simulation {
             Progress::Idle(limit) => Wait::AtMost(limit),
             Progress::Busy | Progress::Lent | Progress::Drained => Wait::No,
         };
+        let is_inspected = self.is_inspected;
         let sleeps = self.on(number, |reactor| {
-            let wait = reactor.begin(wait);
-            if !reactor.core().cache.shards.is_lent() {
+            let (is_lent, mut wait) = (reactor.core().cache.shards.is_lent(), reactor.begin(wait));
+            if is_inspected && !is_lent && reactor.core().cache.shards.is_lent() {
+                // Withdraw the offer, and sleep without one.
+                reactor.end_sleep();
+                wait = reactor.announce_sleep(wait);
+            }
+            if !is_lent {
                 reactor.ring().enter(Wait::No).map_err(|error| error.to_string())?;
             }
             Ok::<_, String>(if reactor.ring().is_ready() { Wait::No } else { wait })
@@ -207,7 +228,7 @@ impl Simulation {
         let progress = self.on(number, run).map_err(|error| format!("the tick failed: {error}"))?;
         self.late_epochs.iter_mut().for_each(LateEpochs::after_turn);
         let core = &mut self.cores[number];
-        core.progress = progress;
+        (core.progress, core.lost_wakes) = (progress, core.node().mesh.stats().lost_wakes);
         core.has_drained |= progress == Progress::Drained;
         let (now_ms, seen_ms) = (core.node().now.unix_ms, core.node().cache.clock_ms());
         self.summary.seen.turns_without_cache += u64::from(progress == Progress::Lent);

@@ -115,6 +115,7 @@ impl Simulation {
 
     /// Disconnects all clients. Then one new client reads every key and flushes every database.
     pub(super) fn audit(&mut self) -> Result<(), String> {
+        self.begin_inspection();
         for client in &mut self.clients {
             client.leave(&mut self.rng, &mut self.network);
         }
@@ -222,6 +223,7 @@ impl Simulation {
 
     /// Drains the server and checks that all resources are released.
     pub(super) fn end(&mut self) -> Result<(), String> {
+        self.begin_inspection();
         self.is_over = true;
         self.cores.iter_mut().for_each(|core| core.reactor.ring().heal());
         self.until("the disks are done", |simulation| {
@@ -306,7 +308,8 @@ impl Simulation {
             seen.envelopes += facts.requests_sent;
             seen.sleeps += facts.sleeps;
             seen.wakes += facts.wakes_sent;
-            seen.envelopes_without_credit += node.mesh.credit_shortages;
+            seen.stand_ins += node.mesh.counters.stand_ins;
+            seen.envelopes_without_credit += node.mesh.counters.credit_shortages;
             seen.loans_begun_again += node.loans.retries;
             seen.reads_of_copies += node.cache.report().counters.copy_hits;
             seen.loans_withdrawn += node.loans.withdrawals;

@@ -1,9 +1,15 @@
 //! Many cores behave like one, and none waits for a core whose keys it does not need.
 
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
 use cache::{CacheSettings, CoreId};
 use pinion_sim::order::{self, tick};
 use pinion_sim::prompt::{self, Feed, PromptCore};
 use pinion_sim::time::VirtualTime;
+use reactor::Progress;
+use uring::Wait;
 
 #[test]
 fn one_order_explains_all_replies() {
@@ -136,4 +142,36 @@ fn a_frozen_core_delays_only_the_clients_that_need_its_keys() {
         assert_eq!(exchange(&mut cores[..3], &time, last, &pipeline), "+OK\r\n+OK\r\n:1\r\n");
     }
     assert_eq!(exchange(&mut cores, &time, 1, &format!("GET {frozen}\r\n")), ":1\r\n$-1\r\n$2\r\n48\r\n");
+}
+
+thread_local! {
+    /// What happens while a core is paused.
+    static MEANWHILE: RefCell<Option<Box<dyn FnMut()>>> = const { RefCell::new(None) };
+}
+
+#[test]
+fn a_frozen_stand_in_delays_only_the_clients_that_need_it_or_the_core_that_it_has_claimed() {
+    let (time, mut cores, [own, other, claimed, _]) = start();
+    let mut frozen = cores.pop().expect("there are four cores");
+    frozen.ring().connect(0);
+    tick(&mut frozen);
+    assert_ne!(cores[2].begin(Wait::AtMost(Duration::from_secs(1))), Wait::No);
+    let (cores, was_frozen) = (Rc::new(RefCell::new(cores)), Rc::new(Cell::new(false)));
+    let (others, has_run, clock, key) = (Rc::clone(&cores), Rc::clone(&was_frozen), time.clone(), claimed.clone());
+    MEANWHILE.set(Some(Box::new(move || {
+        let cores = &mut others.borrow_mut()[..];
+        if !cores[0].core().mesh.is_claimable(CoreId(2)) && !has_run.replace(true) {
+            assert_eq!(exchange(&mut cores[..2], &clock, 0, &format!("INCR {key}\r\n")), "");
+            let pipeline = format!("SET {other} 1\r\nRENAME {other} {own}\r\nEXISTS {own} {other}\r\n");
+            assert_eq!(exchange(&mut cores[..2], &clock, 1, &pipeline), "+OK\r\n+OK\r\n:1\r\n");
+            assert_eq!(cores[2].turn().expect("this ring never fails"), Progress::Lent);
+        }
+    })));
+    frozen.core().mesh.pause = Some(|| MEANWHILE.with_borrow_mut(|work| work.iter_mut().for_each(|work| work())));
+    frozen.ring().wires[0].input = format!("INCR {claimed}\r\n").into();
+    frozen.ring().arrive(0);
+    tick(&mut frozen);
+    assert!(was_frozen.get());
+    assert_eq!(frozen.ring().wires[0].output, b":1\r\n");
+    assert_eq!(exchange(&mut cores.borrow_mut(), &time, 0, "PING\r\n"), ":2\r\n+PONG\r\n");
 }

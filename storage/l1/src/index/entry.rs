@@ -92,6 +92,11 @@ impl Entry {
         Entry(self.0 + u64::from(self.0 & FREQUENCY_MASK != FREQUENCY_MASK)).in_period(period)
     }
 
+    /// Takes back one access. There must be one.
+    pub(crate) fn aged(self) -> Entry {
+        Entry(self.0 - 1)
+    }
+
     #[inline]
     pub(crate) fn period(self) -> u8 {
         ((self.0 & PERIOD_MASK) >> PERIOD_SHIFT) as u8

@@ -18,7 +18,7 @@ mod slot;
 mod table;
 
 pub(crate) use bucket::{Bucket, tag_of};
-pub(crate) use entry::{Entry, PERIOD_COUNT, SEGMENT_BYTES_MAX, SEGMENT_COUNT_MAX};
+pub(crate) use entry::{Entry, FREQUENCY_MAX, PERIOD_COUNT, SEGMENT_BYTES_MAX, SEGMENT_COUNT_MAX};
 pub(crate) use keyspace::KeyspaceIndex;
 pub(crate) use lines::Lines;
 pub(crate) use slot::SlotIndex;

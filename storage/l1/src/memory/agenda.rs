@@ -6,6 +6,8 @@ use super::Memory;
 
 /// The stores are maintained at least this often, so that their wheels follow the clock.
 const PAUSE_MS_MAX: u64 = 1000;
+/// The limit drifts with each reading of the resident memory. To follow it by less than this is not urgent.
+const DRIFT_BYTES_MAX: u64 = 64 * 1024;
 
 /// What the stores have announced since their last maintenance. Times are Unix milliseconds.
 pub(crate) struct Agenda {
@@ -36,6 +38,29 @@ impl Memory {
     #[inline]
     pub fn stores_due_ms(&self) -> Option<u64> {
         Some(self.agenda.due_ms).filter(|due_ms| *due_ms < u64::MAX)
+    }
+
+    /// True if maintenance should not wait for many more requests, or for a second.
+    #[inline]
+    pub fn wants_maintenance(&self, now_ms: u64) -> bool {
+        self.agenda.due_ms <= now_ms
+            || self.orphans.bytes() > 0
+            || self.is_adjusting()
+            || self.is_quota_stale()
+            || self.has_donors()
+    }
+
+    /// True while the limit needs `feedback` every 100 ms to follow the resident memory.
+    pub fn wants_feedback(&self) -> bool {
+        !self.excess.is_settled()
+    }
+
+    /// True while memory is being freed or moved to meet the limit.
+    #[inline]
+    pub fn is_adjusting(&self) -> bool {
+        self.is_defragmenting()
+            || self.ceiling_bytes > self.wanted_ceiling().saturating_add(DRIFT_BYTES_MAX)
+            || self.has_memory_to_return()
     }
 
     /// False if `Store::maintain` would find nothing to do in any store.

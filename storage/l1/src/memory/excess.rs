@@ -8,6 +8,7 @@
 const WEIGHT: f64 = 0.125;
 /// The first readings raise the estimate at once: the process is still starting, and some caches fill up in a second.
 const EARLY_READINGS: u32 = 10;
+const SETTLED_BYTES: f64 = 256.0 * 1024.0;
 
 /// An estimate of the excess.
 #[derive(Default)]
@@ -31,6 +32,11 @@ impl Excess {
             self.average_bytes = self.average_bytes.max(lasting_bytes);
         }
         self.last_bytes = bytes;
+    }
+
+    /// True if further readings like the last would hardly change the estimate.
+    pub(super) fn is_settled(&self) -> bool {
+        self.readings >= EARLY_READINGS && (self.average_bytes - self.last_bytes).abs() < SETTLED_BYTES
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -119,6 +119,12 @@ impl Memory {
         self.quota.budget.share(self.quota.core) != self.quota.share
     }
 
+    /// True if `take_donors` would yield any.
+    #[inline]
+    pub(super) fn has_donors(&self) -> bool {
+        !self.quota.donors.is_empty()
+    }
+
     /// The cores that must free memory because this core took their quota. The caller wakes them.
     pub fn take_donors(&mut self) -> impl Iterator<Item = usize> {
         self.quota.donors.drain(..)

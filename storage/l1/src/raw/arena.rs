@@ -22,6 +22,8 @@ use super::prefault::Prefault;
 /// The maximum number of NUMA nodes that the kernel supports.
 const NODES_MAX: usize = 1024;
 
+/// The first segments have small pages. A new cache opens them all at once, before any huge page could be prefaulted.
+pub(super) const SMALL_PAGES_BYTES: usize = 6 * HUGE_PAGE_BYTES;
 /// The size of the first extent and the minimum of later ones. It covers the first prefaulted pages.
 const EXTENT_BYTES_MIN: usize = 8 * HUGE_PAGE_BYTES;
 /// A new extent has the total size of the earlier ones divided by this, so a terabyte takes about a hundred mappings.
@@ -71,6 +73,7 @@ impl Arena {
     /// Requests huge pages; call it before carving. A refusal is not an error and only costs TLB misses.
     pub fn ask_for_huge_pages(&mut self) {
         self.is_huge = ask_for_huge_pages(&self.first).is_ok();
+        let _ = self.first.advise(Advice::NoHugePage, 0, SMALL_PAGES_BYTES);
     }
 
     /// Allocates future pages on a NUMA node, whichever thread touches them first. Other nodes are used when it is

@@ -8,13 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use memmap2::Advice;
 
+use super::arena::SMALL_PAGES_BYTES;
 use super::extent::{Extent, HUGE_PAGE_BYTES};
 
 /// How far prefaulting runs ahead of carving: two huge pages, enough for a burst of 20,000 small items.
 const AHEAD_BYTES: usize = 2 * HUGE_PAGE_BYTES;
-
-/// The bytes prefaulted after the first write. Eight stores soon open sixteen 512 KiB segments.
-const FIRST_BYTES: usize = 6 * HUGE_PAGE_BYTES;
 
 /// The prefault progress for one arena.
 pub struct Prefault {
@@ -28,7 +26,7 @@ pub struct Prefault {
 
 impl Prefault {
     pub(super) fn new(first: Arc<Extent>, carved_bytes: Arc<AtomicUsize>, limit_bytes: usize) -> Prefault {
-        Prefault { extent: first, carved_bytes, seen_bytes: 0, done_bytes: 0, limit_bytes }
+        Prefault { extent: first, carved_bytes, seen_bytes: 0, done_bytes: SMALL_PAGES_BYTES, limit_bytes }
     }
 
     /// Prefaults the pages just ahead of the carved part, up to the limit. Returns true if more was carved since the
@@ -39,8 +37,10 @@ impl Prefault {
         self.seen_bytes = carved;
         // The owner's writes have already faulted in the carved part.
         self.done_bytes = self.done_bytes.max(carved.next_multiple_of(HUGE_PAGE_BYTES));
-        let target = (carved + AHEAD_BYTES).max(FIRST_BYTES).min(self.limit_bytes);
-        while carved > 0 && self.done_bytes + HUGE_PAGE_BYTES <= target {
+        // The stores fill their first segments at the same pace, and so open their next ones at once.
+        let start_bytes = if carved > SMALL_PAGES_BYTES / 2 { SMALL_PAGES_BYTES } else { 0 };
+        let target = (carved.max(start_bytes) + AHEAD_BYTES).min(self.limit_bytes);
+        while self.done_bytes + HUGE_PAGE_BYTES <= target {
             while self.done_bytes >= self.extent.end() {
                 let Some(next) = self.extent.next().map(Arc::clone) else { return has_moved };
                 self.extent = next;
@@ -67,14 +67,15 @@ mod tests {
         arena.is_huge = true;
         let mut prefault = arena.prefault(LIMIT_BYTES).unwrap();
         assert!(!prefault.step());
-        assert_eq!(prefault.done_bytes, 0, "an empty server takes no pages");
+        assert_eq!(prefault.done_bytes, SMALL_PAGES_BYTES, "an empty server takes no pages");
         let mut segments = Vec::new();
         for count in 1..=128 {
             segments.push(arena.carve().unwrap());
             assert!(prefault.step() && !prefault.step());
             let ahead = (count * SEGMENT_BYTES + AHEAD_BYTES) / HUGE_PAGE_BYTES * HUGE_PAGE_BYTES;
             let carved = (count * SEGMENT_BYTES).next_multiple_of(HUGE_PAGE_BYTES);
-            assert_eq!(prefault.done_bytes, ahead.clamp(FIRST_BYTES, LIMIT_BYTES.max(carved)));
+            let least = SMALL_PAGES_BYTES + if count * SEGMENT_BYTES > SMALL_PAGES_BYTES / 2 { AHEAD_BYTES } else { 0 };
+            assert_eq!(prefault.done_bytes, ahead.clamp(least, LIMIT_BYTES.max(carved)));
         }
         assert!(prefault.extent.begin > 0, "prefaulting moved on to later extents");
     }

@@ -181,10 +181,20 @@ impl Codec {
         is_new
     }
 
-    /// Takes the oldest hot key if there are too many. If it is still in use, it soon becomes hot again.
-    pub fn cool(&mut self, bytes_max: usize) -> Option<HotKey> {
+    /// The oldest hot key, if there are too many. `keep_oldest` or `cool_oldest` must follow.
+    pub fn oldest_of_too_many(&self, bytes_max: usize) -> Option<&HotKey> {
         let is_full = self.hot_bytes > bytes_max || self.hot_queue.len() > HOT_KEYS_MAX - WARMING_KEYS_MAX;
-        let key = is_full.then(|| self.hot_queue.pop_front())??;
+        self.hot_queue.front().filter(|_| is_full)
+    }
+
+    /// Gives the oldest hot key a second chance.
+    pub fn keep_oldest(&mut self) {
+        self.hot_queue.rotate_left(1);
+    }
+
+    /// Takes the oldest hot key.
+    pub fn cool_oldest(&mut self) -> Option<HotKey> {
+        let key = self.hot_queue.pop_front()?;
         self.hot_bytes -= key.bytes;
         self.hot.remove(&key.id);
         Some(key)

@@ -1,18 +1,19 @@
 //! Decides which strings are stored compressed, and rewrites their records.
 //!
 //! ```text
-//!   written --> compressed --used often--> plain and hot --displaced by hotter keys--> compressed
+//!   written --> compressed --used often--> plain and hot --unused while others got hot--> compressed
 //!      +--no dictionary yet, or part of a long operation--> plain --sweep--> compressed
 //! ```
 //!
-//! Invariant: a rewrite is no change. It keeps the item's fields, its queue and its access count.
+//! Invariant: a rewrite is no change. It keeps the item's fields, its queue and its access count. Only a hot
+//! key loses one of a full count, when it is stored plain or gets a second chance. Its next use restores that.
 
 use compression::{Dictionaries, VALUE_BYTES};
 use item::{Class, Draft, Key, KeyPlace, Keyspace, Record};
 
 use super::codec::{Codec, CompressionStats, HotKey, Sweep};
 use super::{Store, stored};
-use crate::index::{Entry, Position};
+use crate::index::{Entry, FREQUENCY_MAX, Position};
 use crate::log::{Cursor, Stream};
 use crate::memory::{Growth, Memory, NoRoom, Purpose};
 
@@ -73,14 +74,24 @@ impl Store {
     /// Rewrites or examines one record, and returns the work in bytes; `None` if there is nothing to do. The values of
     /// hot keys may take `hot_bytes_max`.
     pub fn compress_next(&mut self, memory: &mut Memory, hot_bytes_max: usize) -> Option<usize> {
-        let codec = self.codec.as_mut()?;
-        if let Some(HotKey { id: (keyspace, hash_high), name, .. }) =
-            codec.cool(hot_bytes_max).or_else(|| codec.warming.pop())
-        {
-            let place = KeyPlace { slot: (self.slot_of)(&name), hash: u64::from(hash_high) << 32 };
-            let found = self.find(&Key { keyspace: Keyspace(keyspace), place, bytes: &name });
+        if let Some(oldest) = self.codec.as_ref()?.oldest_of_too_many(hot_bytes_max) {
+            let found = self.find_hot(oldest);
+            let codec = self.codec.as_mut()?;
+            if let Some((position, entry)) = found.filter(|(_, entry)| entry.frequency() == FREQUENCY_MAX) {
+                codec.keep_oldest();
+                position.replace(&mut self.lines, entry.aged());
+                return Some(RECORD_WORK);
+            }
+            codec.cool_oldest();
             return Some(RECORD_WORK + found.and_then(|found| self.recode(memory, found, Stream::Head)).unwrap_or(0));
         }
+        if let Some(key) = self.codec.as_mut()?.warming.pop() {
+            // The uses that have made it hot do not earn it a second chance.
+            let aged = |entry: Entry| if entry.frequency() == FREQUENCY_MAX { entry.aged() } else { entry };
+            let found = self.find_hot(&key).map(|(position, entry)| (position, aged(entry)));
+            return Some(RECORD_WORK + found.and_then(|found| self.recode(memory, found, Stream::Head)).unwrap_or(0));
+        }
+        let codec = self.codec.as_mut()?;
         if let Some(cursor) = codec.postponed.last_mut() {
             let at = *cursor;
             if self.log.advance(cursor).is_none() {
@@ -94,6 +105,11 @@ impl Store {
             codec.sweep = Some(Sweep { from_serial, began_serial: memory.last_serial(), next_number: 0, cursor: None });
         }
         codec.sweep.is_some().then(|| RECORD_WORK + self.sweep_next(memory).unwrap_or(0))
+    }
+
+    fn find_hot(&self, HotKey { id: (keyspace, hash_high), name, .. }: &HotKey) -> Option<(Position, Entry)> {
+        let place = KeyPlace { slot: (self.slot_of)(name), hash: u64::from(*hash_high) << 32 };
+        self.find(&Key { keyspace: Keyspace(*keyspace), place, bytes: name })
     }
 
     /// The compressed record of an item that goes straight to the SSD.

@@ -205,7 +205,7 @@ pub(crate) fn for_each_key<'a>(
     step: usize,
     mut each: impl FnMut(&mut Dataset, &Key<'a>, usize) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    if call.len() == 2 {
+    if call.len() <= 1 + step {
         // Do not prefetch a single key. That was done with its batch of requests, or the command is reading a temporary
         // copy of an item whose shard may be on another core.
         return each(dataset, &call.key(), 1);

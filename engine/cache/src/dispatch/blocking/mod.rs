@@ -223,7 +223,7 @@ fn register(
     cache.blocked.deadlines.extend(condition.until_us.map(|us| (us, client)));
     let blocked = Arc::new(BlockedCommand {
         client,
-        home: cache.shards.core(),
+        home: cache.core,
         fd: cache.clients.get(client).origin().fd,
         caller: cache.caller(client),
         command,
@@ -617,7 +617,7 @@ fn wake(cache: &mut Cache, blocked: &BlockedCommand) {
             cache.effects.push(Effect::Wake(client));
         }
     };
-    if blocked.home == cache.shards.core() {
+    if blocked.home == cache.core {
         return wake(cache);
     }
     cache.effects.run_on(CoreSet::only(blocked.home), wake);

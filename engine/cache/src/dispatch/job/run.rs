@@ -169,7 +169,7 @@ impl Job {
             None => run(cache),
         };
         if !cache.scripts.has_slow_script() {
-            cache.shards.end_stand_ins();
+            cache.shards.end_substitutes();
         }
         match outcome {
             Outcome::Done => JobState::Done,

@@ -231,7 +231,7 @@ fn check_now(cache: &mut Cache, template: usize, key: &Key<'_>, used: KeyUse<'_>
     match used {
         KeyUse::Pass => Ok(()),
         KeyUse::Delete | KeyUse::Expire if matches!(writes, Writes::Nothing | Writes::Rows) => Ok(()),
-        KeyUse::Read if cache.shards.has_stand_in(key) => {
+        KeyUse::Read if cache.shards.has_substitute(key) => {
             cache.shards.untrack_key(key);
             cache.shards.observers.broadcast(key.bytes);
             Ok(())

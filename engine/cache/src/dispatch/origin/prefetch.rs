@@ -29,7 +29,7 @@ impl Prefetch {
 }
 
 /// True if a job must wait for origin queries. Otherwise the caller must run the job immediately, and then call
-/// `Shards::end_stand_ins` to drop the temporary copies of results that could not be cached. This core must hold the
+/// `Shards::end_substitutes` to drop the temporary copies of results that could not be cached. This core must hold the
 /// shards of the job's keys.
 pub(crate) fn must_wait(cache: &mut Cache, cx: Context<'_>, prefetch: &mut Prefetch) -> bool {
     if cache.flights.sources.is_empty() || cache.is_replaying() || only_key(cx.prepared, cx.request).is_some() {
@@ -53,7 +53,7 @@ pub(crate) fn must_wait(cache: &mut Cache, cx: Context<'_>, prefetch: &mut Prefe
         .flights
         .iter()
         .filter(|_| !cx.prepared.is(Command::Watch))
-        .for_each(|flight| cache.fills().stand_in(flight));
+        .for_each(|flight| cache.fills().substitute(flight));
     false
 }
 

@@ -88,6 +88,9 @@ pub(crate) fn run(
     let stop = calls::advance(cache, &mut running, policy);
     cache.shards.hold_group(was_held);
     cache.fetches.is_done = has_fetched;
+    if !cache.shards.is_single_core() {
+        record_length(cache, request.arg(1), running.began_ns, stop == Stop::Finished);
+    }
     if stop != Stop::Finished {
         running.request = OwnedRequest::new(call.request);
         if running.is_queued {
@@ -101,6 +104,12 @@ pub(crate) fn run(
     finish(cache, running, reply);
     cache.clients.get_mut(call.client).set_last_command(call.command);
     Ok(Outcome::Done)
+}
+
+/// Records whether a run was short.
+fn record_length(cache: &Cache, name: &[u8], began_ns: u64, has_finished: bool) {
+    let spent_ns = if has_finished { cache.timing.read().saturating_sub(began_ns) } else { u64::MAX };
+    cache.scripts.script_cache.short_scripts.record(name, spent_ns);
 }
 
 /// Checks whether a script may start. Returns true if its commands that need memory are to be rejected.

@@ -338,7 +338,7 @@ fn widen(cache: &mut Cache, slow: &mut SlowScript) -> bool {
 
 fn finish(cache: &mut Cache, slow: SlowScript) {
     let SlowScript { running, client, is_disconnected, is_stalled, .. } = slow;
-    cache.shards.end_stand_ins();
+    cache.shards.end_substitutes();
     cache.scripts.release_lock();
     if is_stalled {
         cache.scripts.script_cache.lock.set_stalled(false);

@@ -62,7 +62,33 @@ pub(crate) enum Meta {
     Debug,
 }
 
+/// The verbs that have keys.
+const KEYED: [Verb; Verb::KEYED_COUNT as usize] = {
+    use Verb::{Add, Append, Cas, Decr, Delete, Gat, Gats, Get, Gets, Incr, Prepend, Replace, Set, Touch};
+    let [get, change, set] = [Verb::Meta(Meta::Get), Verb::Meta(Meta::GetAndChange), Verb::Meta(Meta::Set)];
+    let [delete, add, debug] = [Verb::Meta(Meta::Delete), Verb::Meta(Meta::Arithmetic), Verb::Meta(Meta::Debug)];
+    [
+        Get, Set, Gets, Gat, Gats, Add, Replace, Append, Prepend, Cas, Delete, Incr, Decr, Touch, get, change, set,
+        delete, add, debug,
+    ]
+};
+
 impl Verb {
+    /// The number of verbs that have keys.
+    pub const KEYED_COUNT: u8 = 20;
+
+    /// The number of a verb that has keys.
+    #[inline]
+    pub fn number(self) -> u8 {
+        KEYED.iter().position(|verb| *verb == self).expect("only requests with keys are forwarded") as u8
+    }
+
+    /// The inverse of `number`.
+    #[inline]
+    pub fn from_number(number: u8) -> Verb {
+        KEYED[usize::from(number)]
+    }
+
     /// Whether it may modify data. `gets` may assign a CAS value, but that is not a visible change.
     pub fn writes(self) -> bool {
         match self {

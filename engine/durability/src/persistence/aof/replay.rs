@@ -13,13 +13,14 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, Sender};
+use std::sync::mpsc::{self};
 use std::time::Duration;
 
 use cache::{PrimaryRole, ReplicaRole};
 use client::{Decoder, RawCommand, Reader, Stream, request};
 use environment::{Environment, FOREVER};
 use l2::DataKey;
+use reactor::WakingSender;
 use reactor::{AofFiles, CoreMessage};
 use settings::Settings;
 
@@ -48,7 +49,7 @@ pub struct Replay {
     /// The files, in order.
     pub files: Vec<Commands>,
     /// Messages to the first core.
-    pub post: Sender<CoreMessage>,
+    pub post: WakingSender,
     /// Supplies the current REPLICAOF revision. The replay poses as a primary's link, which the cores accept only with
     /// that revision.
     pub replica_role: ReplicaRole,
@@ -143,7 +144,7 @@ impl Replay {
         environment: Environment,
         files: AofFiles,
         settings: &Settings,
-        post: Sender<CoreMessage>,
+        post: WakingSender,
         shared: (ReplicaRole, PrimaryRole),
     ) -> Replay {
         Replay {
@@ -168,7 +169,7 @@ impl Replay {
         }
         let (ours, theirs) = UnixStream::pair().map_err(send_error)?;
         let [answers, mut ours] = [ours.try_clone().map_err(send_error)?, ours].map(|it| self.environment.adopt(it));
-        let _ = self.post.send(CoreMessage::PrimaryLink(theirs, self.replica_role.revision()));
+        self.post.send(CoreMessage::PrimaryLink(theirs, self.replica_role.revision()));
         let expected = AtomicU64::new(u64::MAX);
         let count_replies = || first_error_reply(answers, &expected);
         let (refused, sent) = self.environment.run_both(count_replies, || {
@@ -274,7 +275,7 @@ impl Replay {
         self.environment.sleep(SSD_REPORT_DELAY);
         self.wait_for_ssd();
         let (answer, settled) = mpsc::channel();
-        let _ = self.post.send(CoreMessage::EndReplay(answer));
+        self.post.send(CoreMessage::EndReplay(answer));
         // An error means that the cores have stopped.
         let _ = self.environment.receive(&settled, FOREVER);
     }

@@ -11,6 +11,7 @@ use std::sync::mpsc::Sender;
 
 use cache::{Failover, Primary, PrimaryRole};
 use reactor::CoreMessage;
+use reactor::WakingSender;
 
 use super::backlog::Backlog;
 use super::replica::{GET_ACK, Replica, Stage};
@@ -33,12 +34,12 @@ pub struct Failovers {
     /// choice of the replica is made here.
     request: Option<SuccessorRequest>,
     primary_role: PrimaryRole,
-    first_core: Sender<CoreMessage>,
+    first_core: WakingSender,
 }
 
 impl Failovers {
     /// Creates the idle state.
-    pub fn new(primary_role: PrimaryRole, first_core: Sender<CoreMessage>) -> Failovers {
+    pub fn new(primary_role: PrimaryRole, first_core: WakingSender) -> Failovers {
         Failovers { command: None, request: None, primary_role, first_core }
     }
 
@@ -68,7 +69,7 @@ impl Failovers {
             Ok((host, port)) => {
                 tracing::info!("failing over to replica {host}:{port}");
                 self.command = None;
-                let _ = self.first_core.send(CoreMessage::SetPrimary(Some(Primary { host, port })));
+                self.first_core.send(CoreMessage::SetPrimary(Some(Primary { host, port })));
             }
             Err(reason) => self.abort(reason),
         }

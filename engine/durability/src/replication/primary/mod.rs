@@ -40,7 +40,8 @@ use std::time::Duration;
 use cache::config::Config;
 use cache::{Commands, JournalEvent, Now, PrimaryRole, PrimaryStats, SaveState, StreamPosition};
 use client::request;
-use reactor::{Clock, CoreMessage, HostClock, ReplicationEvent, ReplicationSink};
+use reactor::WakingSender;
+use reactor::{Clock, HostClock, ReplicationEvent, ReplicationSink};
 use rustix::event::{PollFd, PollFlags};
 use settings::{LiveSettings, Settings};
 
@@ -67,6 +68,8 @@ const BATCH_DELAY: Duration = Duration::from_micros(500);
 const MERGE_POLL: Duration = Duration::from_micros(50);
 /// The longest wait of the idle thread.
 const IDLE_WAIT: Duration = Duration::from_millis(100);
+/// The same without replicas, a backlog, an AOF or a cluster. Whatever could change that wakes the thread.
+const DORMANT_WAIT: Duration = Duration::from_secs(60);
 /// The thread counts as idle after this long without activity, in microseconds.
 const IDLE_AFTER_US: u64 = 5_000;
 /// How often timeouts and limits are checked and stats are published, in microseconds.
@@ -120,7 +123,7 @@ pub struct Propagator {
 /// What the propagation thread needs from the rest of the server.
 pub struct PropagatorInputs {
     /// The inbox of the first core.
-    pub inbox: Sender<CoreMessage>,
+    pub inbox: WakingSender,
     /// The shared state of snapshots.
     pub saves: SaveState,
     /// The AOF, if it is enabled at startup.
@@ -211,19 +214,29 @@ pub fn create_propagator(
 impl Propagator {
     /// Propagates writes until the server stops.
     pub fn run(mut self) {
-        let mut last_busy_us = 0;
-        self.aof.environment = Some(self.live.environment());
+        let (environment, mut last_busy_us, mut maintained_count) = (self.live.environment(), 0, 0);
+        self.aof.environment = Some(environment);
+        let _watcher = environment.watch(Arc::clone(&self.queue.waker).into());
         while !(self.has_ended)() {
-            let now = self.clock.now();
+            let (now, notification_count) = (self.clock.now(), environment.notification_count());
             if self.turn(now) {
                 last_busy_us = now.mono_us;
+            }
+            if self.last_maintenance_us == now.mono_us {
+                maintained_count = notification_count;
             }
             let is_idle = now.mono_us - last_busy_us >= IDLE_AFTER_US && self.merge.held_bytes() == 0;
             self.queue.waker.prepare_wait(is_idle);
             let has_more = self.handle_events() > 0;
             self.flush_aof();
-            if !has_more {
-                self.wait(if is_idle { IDLE_WAIT } else { self.poll_interval() });
+            if !has_more && is_idle {
+                let is_current =
+                    self.last_maintenance_us > last_busy_us && maintained_count == environment.notification_count();
+                self.wait(if is_current && self.is_dormant() { DORMANT_WAIT } else { IDLE_WAIT });
+            } else if !has_more {
+                self.wait(self.poll_interval());
+            } else {
+                last_busy_us = now.mono_us;
             }
             self.queue.waker.finish_wait();
         }
@@ -283,6 +296,14 @@ impl Propagator {
     /// True if there is an AOF that a restart could load.
     pub fn has_whole_aof(&self) -> bool {
         self.aof.synced().is_some()
+    }
+
+    /// True if `maintain` has nothing to do until an event or a notification.
+    fn is_dormant(&self) -> bool {
+        let has_aof = self.aof.is_on() || self.aof.wants_rewrite() || self.live.settings().appendonly;
+        let has_stream = !self.replicas.is_empty() || !self.stream.id.is_empty() || self.primary_role.is_journaling();
+        let is_busy = self.primary_role.is_failing_over() || self.saves.is_pending();
+        !(has_aof || has_stream || is_busy || self.prover.is_some() || (self.has_ended)())
     }
 
     /// How long to wait while writes are arriving.

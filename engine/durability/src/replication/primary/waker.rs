@@ -2,7 +2,9 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering, fence};
+use std::task::Wake;
 
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -47,6 +49,12 @@ impl Waker {
     pub fn finish_wait(&self) {
         self.state.store(AWAKE, Ordering::Release);
         let _ = rustix::io::read(&self.descriptor, &mut [0u8; 8]);
+    }
+}
+
+impl Wake for Waker {
+    fn wake(self: Arc<Self>) {
+        Waker::wake(&self, false);
     }
 }
 

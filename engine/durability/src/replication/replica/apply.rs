@@ -52,7 +52,7 @@ impl ReplicaLink {
             (self.is_primary_pinion && self.inboxes.len() > 1).then(|| Splitter::new(self.routing, self.inboxes.len()));
         let (ours, cores_end) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let _ = self.inboxes[0].send(CoreMessage::PrimaryLink(cores_end, revision));
+        self.inboxes[0].send(CoreMessage::PrimaryLink(cores_end, revision));
         let cluster = self.shard.as_ref().map(|shard| shard.cluster.clone());
         let asker = cluster.filter(|_| self.is_primary_pinion).map(Asker::new);
         let mut outbox =

@@ -275,7 +275,7 @@ impl ReplicaLink {
         // A local snapshot that starts from here on may hold the old data or none, so it must not record a position.
         self.replica_role.update_stats(revision, |stats| stats.applied = None);
         let (reply, slot_owners) = mpsc::channel();
-        let _ = self.inboxes[0].send(CoreMessage::ClearForFullSync(reply, revision));
+        self.inboxes[0].send(CoreMessage::ClearForFullSync(reply, revision));
         let slot_owners = self.live.environment().receive(&slot_owners, CLEAR_TIMEOUT);
         if slot_owners == Err(RecvTimeoutError::Disconnected) {
             return Ok(None);
@@ -293,7 +293,7 @@ impl ReplicaLink {
         let (distributor, inputs) =
             Distributor::for_owners(self.live.environment(), self.inboxes.len(), self.routing, slot_owners);
         for (inbox, input) in self.inboxes.iter().zip(inputs) {
-            let _ = inbox.send(CoreMessage::Load(Box::new(input)));
+            inbox.send(CoreMessage::Load(Box::new(input)));
         }
         Ok(Some(distributor))
     }

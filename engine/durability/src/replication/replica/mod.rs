@@ -23,12 +23,12 @@ mod spool;
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use cache::{Clustering, LinkTarget, Primary, PrimaryRole, ReplicaRole, Routing, SaveState};
 use client::{Backoff, Connection};
 use environment::FOREVER;
+use reactor::WakingSender;
 use reactor::{Clock, CoreMessage, HostClock};
 use settings::LiveSettings;
 
@@ -89,7 +89,7 @@ pub struct ReplicaLink {
     shard: Option<ShardLink>,
     live: LiveSettings,
     routing: Routing,
-    inboxes: Vec<Sender<CoreMessage>>,
+    inboxes: Vec<WakingSender>,
     position: Position,
     /// The current primary is a Pinion server.
     is_primary_pinion: bool,
@@ -122,7 +122,7 @@ impl ReplicaLink {
         cluster: Option<TimedCluster>,
         live: LiveSettings,
         routing: Routing,
-        inboxes: Vec<Sender<CoreMessage>>,
+        inboxes: Vec<WakingSender>,
         has_ended: Box<dyn Fn() -> bool + Send>,
     ) -> ReplicaLink {
         let shard = cluster.clone().map(|cluster| ShardLink::new(cluster, live.clone()));
@@ -247,7 +247,7 @@ impl ReplicaLink {
         if self.failover_revision == Some(revision) && !self.may_be_promoted && self.replica_role.is_current(revision) {
             tracing::warn!("failover to {}:{} failed: this server remains the primary", primary.host, primary.port);
             self.failover_revision = None;
-            let _ = self.inboxes[0].send(CoreMessage::SetPrimary(None));
+            self.inboxes[0].send(CoreMessage::SetPrimary(None));
         }
         let (now_ms, offset) = (self.clock.now().unix_ms, self.position.offset);
         self.replica_role.update_stats(revision, |stats| {

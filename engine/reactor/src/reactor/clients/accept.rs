@@ -14,7 +14,7 @@ use crate::reactor::clients::listeners::{Listener, Listeners, Scope};
 use crate::reactor::clients::reserve::{self, RESERVE};
 use crate::reactor::clients::tls::TlsClient;
 use crate::reactor::core::Core;
-use crate::reactor::cores::mesh::MeshMessage;
+use crate::reactor::cores::message::Notice;
 
 /// Connections beyond `maxclients` that are kept open to send them an error. Further ones are closed without one.
 const REJECTED_MAX: usize = 64;
@@ -62,7 +62,7 @@ pub fn assign<R: Ring>(core: &mut Core, ring: &mut R, socket: Socket, listener: 
     if owner == core.id() {
         admit(core, ring, socket, listeners.get(listener), others);
     } else {
-        core.mesh.control(owner, MeshMessage::Connection { socket, listener, others });
+        core.mesh.control(owner, Notice::Connection { socket, listener, others }.into());
     }
 }
 

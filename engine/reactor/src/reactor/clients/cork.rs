@@ -18,7 +18,7 @@ use crate::connection::connections::Connections;
 use crate::connection::{Connection, State};
 
 /// How long finished replies are held back.
-const CORK_US: u64 = 250;
+pub const CORK_US: u64 = 250;
 /// Finished replies that reach this size are sent at once, not held back.
 const CORKED_BYTES_MAX: usize = 16 * 1024;
 

@@ -22,10 +22,10 @@ use crate::reactor::clients::{grants, tls, unauthenticated};
 use crate::reactor::core::Core;
 use crate::reactor::execute::batch::{Batch, BatchStorage};
 
-/// A client that sends a value with at least this many bytes still to arrive is likely to send more large values. It is
+/// A client that sends a value of at least this size is likely to send more large values. It is
 /// switched to small single receives (`Receiving::Head`), because a multishot receive would pull the next value into
 /// the ring's shared buffers before its length is parsed, and all of it would have to be copied.
-const HEADS_AFTER_BYTES: usize = 64 * 1024;
+const HEADS_AFTER_BYTES: usize = 32 * 1024;
 /// How many `Receiving::Head` receives follow a large value. Each costs a submission, which is cheap compared to
 /// copying a large value.
 const HEAD_COUNT: u8 = 32;
@@ -347,7 +347,7 @@ fn assemble<P: ClientProtocol>(core: &mut Core, batch: &mut Batch<'_>, index: u3
         FedState::NeedMore => {
             core.buffers.recharge(connection);
             let missing = connection.assembler.filling();
-            if missing.is_some_and(|missing| missing >= HEADS_AFTER_BYTES) {
+            if missing.is_some_and(|missing| fed.consumed + missing >= HEADS_AFTER_BYTES) {
                 connection.heads_left = HEAD_COUNT;
             }
             // Have `settle` reconsider the receive: the request may need a grant, and the rest of a large value may be

@@ -134,7 +134,7 @@ fn deliver(core: &mut Core, request: PendingRequest, reply: &[u8]) {
     }
     match request.recipient {
         Recipient::None => {}
-        Recipient::Client(target) => core.deliver(&target, reply, std::iter::empty()),
+        Recipient::Client(target) => core.deliver(target.token, target.slot, reply, std::iter::empty()),
         Recipient::Job(token, _, remote) => {
             remote.set(reply);
             if core.connections.get(token).is_some() {

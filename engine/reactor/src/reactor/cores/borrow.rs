@@ -7,7 +7,7 @@ use cache::{CoreId, CoreSet};
 use crate::reactor::clients::input;
 use crate::reactor::core::Core;
 use crate::reactor::cores::loans::Purpose;
-use crate::reactor::cores::mesh::{LoanMessage, MeshMessage};
+use crate::reactor::cores::message::{LoanMessage, MeshMessage};
 use crate::reactor::execute::batch::BatchStorage;
 use crate::reactor::execute::{effects, jobs, scripts};
 
@@ -30,11 +30,12 @@ pub fn advance(core: &mut Core, storage: &mut BatchStorage) {
     for (_, shards) in std::mem::take(&mut core.loans.borrowed) {
         core.cache.shards.add_borrowed(shards);
     }
+    core.periodic.note_event();
     core.loans.count += u64::from(cores.len() > 1);
     run_requests(core, storage, cores);
     core.cache.flights.send_queries();
     for (lender, shards) in core.cache.shards.return_borrowed() {
-        core.mesh.control(lender, MeshMessage::Loan(LoanMessage::Returned(shards)));
+        core.mesh.return_shards(lender, shards);
     }
     effects::apply(core);
     core.loans.end(&mut core.mesh, cores, core.cache.scripts.keeps_loan(cores), now_us);
@@ -119,8 +120,7 @@ fn reconfigure(core: &mut Core) {
 /// Handles a loan message from another core.
 pub fn on_message(core: &mut Core, from: CoreId, message: LoanMessage) {
     if let Some(shards) = core.loans.on_message(&mut core.mesh, from, message, core.now.mono_us) {
-        core.cache.take_back(shards);
-        core.mesh.is_frozen = core.cache.saves.is_last();
+        core.take_back_shards(shards);
         scripts::release_waiters(core);
     }
 }

@@ -14,7 +14,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use cache::{CoreId, CoreSet};
 use mesh::{Port, Received};
 
-use crate::reactor::cores::mesh::{LoanMessage, MeshMessage};
+use crate::reactor::cores::message::{LoanMessage, MeshMessage, Notice};
 
 /// Control messages taken from one core in a drain. More than that cannot have been queued when the drain began, so
 /// the rest hide no request that is due.
@@ -83,17 +83,23 @@ impl Inbound {
     }
 
     /// The next message of the drain.
-    #[inline]
-    pub fn next(&mut self, port: &mut Port<MeshMessage>) -> Option<(CoreId, Message)> {
+    #[inline(always)]
+    pub fn next<P>(&mut self, port: &mut Port<MeshMessage, P>) -> Option<(CoreId, Message)> {
+        if self.current.is_none() && self.unvisited.is_empty() && self.due.is_empty() { None } else { self.find(port) }
+    }
+
+    #[inline(never)]
+    fn find<P>(&mut self, port: &mut Port<MeshMessage, P>) -> Option<(CoreId, Message)> {
         loop {
             if let Some((from, controls_left @ 1..)) = self.current.take()
-                && let Some((message, is_new_control)) = self.take_unranked(port, from)
+                && let Some((message, controls_left)) = self.take_from(port, from, controls_left)
             {
-                self.current = Some((from, controls_left - usize::from(is_new_control)));
+                self.current =
+                    (self.holds(from) || port.has_more_from(mesh::CoreId(from.0))).then_some((from, controls_left));
                 return Some((from, message));
             }
             let Some(from) = self.unvisited.lowest() else { break };
-            (self.unvisited, self.current) = (self.unvisited.without(from), Some((from, CONTROLS_PER_DRAIN_MAX)));
+            (self.unvisited, self.current) = (self.unvisited.without_lowest(), Some((from, CONTROLS_PER_DRAIN_MAX)));
         }
         let Reverse((rank, from)) = self.due.pop()?;
         let from = CoreId(from);
@@ -102,15 +108,27 @@ impl Inbound {
         self.pop_held(from).map(|message| (from, message))
     }
 
-    /// The rank of the last message that had one.
+    /// The ticket of the last batch, loan or task that the drain has yielded.
     #[inline]
-    pub fn rank(&self) -> u64 {
-        self.rank
+    pub fn ticket(&self) -> u64 {
+        self.rank / 2
     }
 
-    /// Takes the next message from a core if it has no position, and says whether it is a control message from the
-    /// queue. A message with a position is held instead.
-    fn take_unranked(&mut self, port: &mut Port<MeshMessage>, from: CoreId) -> Option<(Message, bool)> {
+    /// Makes a message that the drain has just yielded the next one from its core again.
+    pub fn put_back(&mut self, from: CoreId, message: Message) {
+        self.held[from.index()].push_front(message);
+        self.held_cores = self.held_cores.with(from);
+    }
+
+    /// Takes the next message from a core if it has no position, or if no other can come before it. Also returns how
+    /// many more control messages the core may have in this drain.
+    #[inline(always)]
+    fn take_from<P>(
+        &mut self,
+        port: &mut Port<MeshMessage, P>,
+        from: CoreId,
+        controls_left: usize,
+    ) -> Option<(Message, usize)> {
         let (message, is_new) = match self.pop_held(from) {
             Some(message) => (message, false),
             None if from.0 == port.id().0 => return None,
@@ -118,13 +136,16 @@ impl Inbound {
         };
         let Some(rank) = rank_of(&message, port) else {
             let is_new_control = is_new && matches!(message, Received::Control(_));
-            return Some((message, is_new_control));
+            return Some((message, controls_left - usize::from(is_new_control)));
         };
-        self.held[from.index()].push_front(message);
-        self.held_cores = self.held_cores.with(from);
         if rank <= self.rank_max {
+            if self.unvisited.is_empty() && self.due.is_empty() {
+                self.rank = rank;
+                return Some((message, CONTROLS_PER_DRAIN_MAX));
+            }
             self.due.push(Reverse((rank, from.0)));
         }
+        self.put_back(from, message);
         None
     }
 
@@ -141,11 +162,13 @@ impl Inbound {
 
 /// A message's position: twice its ticket, so that tasks fit between batches. `None` if it has none.
 #[inline]
-fn rank_of(message: &Message, port: &Port<MeshMessage>) -> Option<u64> {
+fn rank_of<P>(message: &Message, port: &Port<MeshMessage, P>) -> Option<u64> {
     let cell = match message {
         Received::Request(MeshMessage::Envelope(envelope)) => envelope.ticket.as_ref()?,
         Received::Request(MeshMessage::Loan(LoanMessage::Ask(cell))) => cell,
-        Received::Control(MeshMessage::Task { after, .. }) => return Some(task_rank(*after)),
+        Received::Control(MeshMessage::Notice(notice)) => {
+            return if let Notice::Task { after, .. } = **notice { Some(task_rank(after)) } else { None };
+        }
         _ => return None,
     };
     Some(cell.ticket(port.tickets()).map_or(UNSEALED, |ticket| 2 * ticket))

@@ -1,9 +1,12 @@
 //! Connection counts and memory use of all cores, for assigning new connections and for server-wide limits.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use cache::{Account, AccountBytes, CoreId};
+
+/// A figure that has changed by this much makes even quiet cores review their accounts.
+const ANNOUNCED_BYTES: u64 = 32 * 1024;
 
 /// The client load of each core. All clones share the same counters.
 // Arc and atomics: accessed on connect, on disconnect and once per millisecond, and by large requests.
@@ -12,7 +15,7 @@ pub struct Loads {
     open: Arc<[AtomicUsize]>,
     /// Open connections that only wait for the client to close its side.
     lingering: Arc<AtomicUsize>,
-    usage: Arc<[UsageCell]>,
+    totals: Arc<Totals>,
     /// The size of the one request that may exceed the bound of its account; 0 if there is none.
     unbounded_bytes: Arc<AtomicUsize>,
 }
@@ -64,33 +67,67 @@ impl MemoryLoad {
     }
 }
 
-/// A core's last published `MemoryLoad` and overload state, on cache lines of their own.
+/// The sums over all cores, so that no core has to read every other.
 #[derive(Debug, Default)]
-#[repr(align(64))]
-struct UsageCell {
+#[repr(C, align(128))]
+struct Totals {
     figures: [AtomicU64; MemoryLoad::LEN],
-    is_overloaded: AtomicBool,
+    overloaded_count: AtomicUsize,
+    announcements: Announcements,
+}
+
+/// Counts the large changes of the totals. Its cache line is read far more often than it is written.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Announcements(AtomicU64);
+
+/// What one core has added to the totals, and what it has seen of them.
+#[derive(Debug, Default)]
+pub struct Share {
+    added: [u64; MemoryLoad::LEN],
+    /// Each figure when its change was last announced.
+    announced: [u64; MemoryLoad::LEN],
+    flags: [bool; 2],
+    seen_announcements: u64,
+    is_overloaded: bool,
 }
 
 impl Loads {
     /// Creates the counters for `core_count` cores without clients.
     pub fn new(core_count: usize) -> Loads {
         let open = (0..core_count).map(|_| AtomicUsize::new(0)).collect();
-        let usage = (0..core_count).map(|_| UsageCell::default()).collect();
-        Loads { open, lingering: Arc::default(), usage, unbounded_bytes: Arc::default() }
+        Loads { open, lingering: Arc::default(), totals: Arc::default(), unbounded_bytes: Arc::default() }
     }
 
-    /// Publishes the load of `core`, and returns the total of all other cores.
-    pub fn exchange(&self, core: CoreId, mut own: MemoryLoad) -> MemoryLoad {
-        let mut others = MemoryLoad::default();
-        for (number, cell) in self.usage.iter().enumerate() {
-            if number == core.index() {
-                cell.figures.iter().zip(own.figures()).for_each(|(cell, own)| cell.store(*own, Ordering::Relaxed));
-            } else {
-                cell.figures.iter().zip(others.figures()).for_each(|(cell, sum)| *sum += cell.load(Ordering::Relaxed));
+    /// Replaces a core's part of the totals with `own`, and returns the total of all other cores.
+    pub fn exchange(&self, share: &mut Share, mut own: MemoryLoad) -> MemoryLoad {
+        let (mut others, Totals { figures, announcements, .. }) = (MemoryLoad::default(), &*self.totals);
+        if self.open.len() == 1 {
+            return others;
+        }
+        share.seen_announcements = announcements.0.load(Ordering::Acquire);
+        // These two matter even when they are small.
+        let flags = [own.waiting_bytes > 0, own.snapshots > 0];
+        let mut is_large = std::mem::replace(&mut share.flags, flags) != flags;
+        for (at, (own, other)) in own.figures().zip(others.figures()).enumerate() {
+            let change = own.wrapping_sub(std::mem::replace(&mut share.added[at], *own));
+            if change != 0 {
+                figures[at].fetch_add(change, Ordering::Relaxed);
+                is_large |= own.abs_diff(share.announced[at]) >= ANNOUNCED_BYTES;
             }
+            *other = figures[at].load(Ordering::Relaxed) - *own;
+        }
+        if is_large {
+            announcements.0.fetch_add(1, Ordering::Release);
+            (share.announced, share.seen_announcements) = (share.added, share.seen_announcements + 1);
         }
         others
+    }
+
+    /// True if another core's load has changed much since this core's last `exchange`.
+    #[inline]
+    pub fn have_totals_changed(&self, share: &Share) -> bool {
+        self.totals.announcements.0.load(Ordering::Relaxed) != share.seen_announcements
     }
 
     /// Lets a request of `bytes` exceed the bound of its account. Returns false if another one does.
@@ -113,14 +150,18 @@ impl Loads {
         self.unbounded_bytes.load(Ordering::Relaxed)
     }
 
-    /// Publishes whether `core` is overloaded.
-    pub fn set_overloaded(&self, core: CoreId, is_overloaded: bool) {
-        self.usage[core.index()].is_overloaded.store(is_overloaded, Ordering::Relaxed);
+    /// Publishes whether a core is overloaded.
+    pub fn set_overloaded(&self, share: &mut Share, is_overloaded: bool) {
+        match (std::mem::replace(&mut share.is_overloaded, is_overloaded), is_overloaded) {
+            (false, true) => _ = self.totals.overloaded_count.fetch_add(1, Ordering::Relaxed),
+            (true, false) => _ = self.totals.overloaded_count.fetch_sub(1, Ordering::Relaxed),
+            _ => {}
+        }
     }
 
     /// True if some core is overloaded.
     pub fn is_any_overloaded(&self) -> bool {
-        self.usage.iter().any(|cell| cell.is_overloaded.load(Ordering::Relaxed))
+        self.totals.overloaded_count.load(Ordering::Relaxed) > 0
     }
 
     /// Connections on all cores.
@@ -158,5 +199,31 @@ impl Loads {
     /// Counts connections that have stopped lingering.
     pub fn remove_lingering(&self, count: usize) {
         self.lingering.fetch_sub(count, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_core_sees_the_sum_of_the_others_and_is_told_only_of_large_changes() {
+        let (loads, mut shares) = (Loads::new(3), <[Share; 3]>::default());
+        let charged = |charged_bytes| MemoryLoad { charged_bytes, ..MemoryLoad::default() };
+        loads.exchange(&mut shares[1], charged(100));
+        loads.exchange(&mut shares[2], charged(20));
+        assert!(!loads.have_totals_changed(&shares[0]));
+        assert_eq!(loads.exchange(&mut shares[0], charged(3)).charged_bytes, 120);
+        for (load, total) in [
+            (charged(ANNOUNCED_BYTES), ANNOUNCED_BYTES + 20),
+            (charged(0), 20),
+            (MemoryLoad { snapshots: 1, ..charged(1) }, 21),
+            (MemoryLoad { waiting_bytes: 1, ..charged(1) }, 21),
+        ] {
+            loads.exchange(&mut shares[1], load);
+            assert!(loads.have_totals_changed(&shares[0]) && !loads.have_totals_changed(&shares[1]));
+            assert_eq!(loads.exchange(&mut shares[0], charged(3)).charged_bytes, total);
+            assert!(!loads.have_totals_changed(&shares[0]));
+        }
     }
 }

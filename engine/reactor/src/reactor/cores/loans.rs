@@ -13,6 +13,8 @@
 //!   ends ----------------------> grants the next requests
 //! ```
 //!
+//! A borrower stands in for a sleeping lender, so the same messages wake nobody.
+//!
 //! Invariants
 //! - A loan includes its borrower, and active loans have no core in common, so loans cannot deadlock.
 //! - A core has at most one loan.
@@ -28,7 +30,8 @@ use std::collections::VecDeque;
 use cache::{Cache, CoreId, CoreSet, Shards};
 use uring::Token;
 
-use crate::reactor::cores::mesh::{LoanMessage, Mesh, MeshMessage};
+use crate::reactor::cores::mesh::Mesh;
+use crate::reactor::cores::message::{LoanMessage, MeshMessage};
 
 /// How long a borrower and the lenders that have answered wait for the other lenders. The timeout doubles on each
 /// retry; otherwise lenders that are busy in turns could keep the loan from ever starting.
@@ -210,7 +213,8 @@ impl Loans {
         has_confirmed || (self.must_quiesce && matches!(self.stage, Stage::Due(_) | Stage::Granted { .. }))
     }
 
-    /// True if this core takes no part in any loan. For the simulator.
+    /// True if this core takes no part in any loan.
+    #[inline]
     pub fn is_idle(&self) -> bool {
         !self.is_borrowing()
             && self.borrowed.is_empty()
@@ -394,6 +398,11 @@ impl Loans {
         self.lent_to = Some(borrower);
         self.activity += 1;
         Some(borrower)
+    }
+
+    /// Makes this core the lender of shards that a stand-in has lent to `borrower`.
+    pub(super) fn continue_lending(&mut self, borrower: CoreId) {
+        self.lent_to = Some(borrower);
     }
 
     fn on_granted(&mut self, mesh: &mut Mesh, now_us: u64) {

@@ -12,27 +12,28 @@
 //!   adds a request for such a core is not served again until it has its replies. Other clients are not affected.
 //! - The work of a tick grows with the cores that it has dealings with, not with the number of cores.
 //!
-//! Absent on purpose: handling the messages, which `exchange` does.
+//! Absent on purpose: handling the messages, which `exchange` does, or `stand_in` while this core sleeps.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use cache::{
-    Attachment, Cache, CoreId, CoreSet, CoreTask, Prepared, Published, QueuedInvalidation, Shards, TaskResult,
-};
-use mesh::{MeshFacts, Port, Received, TicketCell};
+use cache::{Attachment, Cache, CoreId, CoreSet, CoreTask, Prepared, Shards};
+use mesh::{Claims, MeshFacts, Received, TicketCell};
 use protocol::Arg;
-use uring::{Op, Ring, RingHandle, Socket, Token};
+use uring::{Op, Ring, RingHandle, Token};
 
 use crate::connection::replies::{Encoded, ReplyTarget};
 use crate::pace::cost::MeanCost;
 use crate::reactor::cores::batches::Batches;
-use crate::reactor::cores::envelope::{COMMANDS_MAX, Envelope};
-use crate::reactor::cores::inbound::{Inbound, Message};
-use crate::reactor::cores::loads::Loads;
+use crate::reactor::cores::envelope::{COMMANDS_MAX, Envelope, Repeat};
+use crate::reactor::cores::inbound::Message;
+use crate::reactor::cores::loads::{Loads, Share};
 use crate::reactor::cores::loan_table::LoanTable;
+use crate::reactor::cores::message::{LateReplies, LoanMessage, MeshMessage, Notice};
+use crate::reactor::cores::part::{Ends, MeshPort, Part};
 use crate::reactor::cores::pool::Pool;
-use crate::reactor::cores::repeats::RecentReads;
+use crate::reactor::cores::repeats::{Read, RecentReads};
+use crate::reactor::cores::reply_order::ReplyOrders;
 
 /// The token of a task whose answer is discarded. No connection has it.
 const DISCARD: Token = Token { slot: u32::MAX - 1, generation: 0 };
@@ -40,73 +41,41 @@ const DISCARD: Token = Token { slot: u32::MAX - 1, generation: 0 };
 /// A core is congested once it has this many full envelopes to run. Each takes about a tick's budget.
 const FULL_ENVELOPES_MAX: u32 = 2;
 
-/// A message between cores.
-#[expect(missing_debug_implementations, reason = "shards cannot be printed")]
-pub enum MeshMessage {
-    /// Requests or, on the way back, their replies.
-    Envelope(Box<Envelope>),
-    /// A task from a job, such as INFO asking for a core's stats.
-    Task {
-        /// The job's connection.
-        token: Token,
-        /// What to compute.
-        task: CoreTask,
-        /// The highest ticket when it was sent.
-        after: u64,
-    },
-    /// The result of a `Task`.
-    TaskResult {
-        /// The job's connection.
-        token: Token,
-        /// The result.
-        answer: TaskResult,
-    },
-    /// Replies that were not ready when their envelope returned, because a value had to be fetched.
-    LateReplies(Box<Envelope>),
-    /// Output for MONITOR clients.
-    MonitorLines(Vec<u8>),
-    /// A pub/sub message, sent to the core that orders its channel's messages or to a core with subscribers.
-    // Arc: all receiving cores share one copy.
-    Published(Arc<Published>),
-    /// Client tracking invalidations. They are queued after all replies that the sender has already produced.
-    Invalidations(Vec<QueuedInvalidation>),
-    /// A new connection for the receiver to serve.
-    Connection {
-        /// Its socket.
-        socket: Socket,
-        /// The index of the listener that accepted it.
-        listener: usize,
-        /// The result of `Loads::add`.
-        others: usize,
-    },
-    /// A step of the protocol in `loans`.
-    Loan(LoanMessage),
+/// Where a forwarded request is among those of its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// It is a whole command, and its connection has nothing else in flight.
+    Alone,
+    /// The last request in the open batch has the same connection and caller.
+    Follower,
+    /// Any other.
+    Other,
 }
 
-/// A step of the loan protocol.
-#[expect(missing_debug_implementations, reason = "shards cannot be printed")]
-pub enum LoanMessage {
-    /// To a borrower: no other loan involves its cores now.
-    Granted,
-    /// To all cores of the loan, as a batch: stop at this ticket, and send your shards.
-    Ask(Arc<TicketCell>),
-    /// To a lender: finish what is in flight, start nothing new, then reply `Quiescent`.
-    Quiesce,
-    /// To a lender: the loan that sent `Quiesce` is withdrawn. Reply `Quiescent` now, if that is still due.
-    Resume,
-    /// From a lender: it has nothing in flight, or was told to `Resume`.
-    Quiescent,
-    /// From a lender: its shards.
-    Lent(Box<Shards>),
-    /// To a lender: its shards, back from the loan.
-    Returned(Box<Shards>),
+/// Cumulative counters of a core's dealings with the others.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MeshCounters {
+    /// Requests in the envelopes sent so far.
+    pub forwarded_requests: u64,
+    /// How often an envelope was sent without a flow-control credit.
+    pub credit_shortages: u64,
+    /// The sleeping cores that this one has claimed, and the requests that it has run for them.
+    pub stand_ins: u64,
+    /// See `stand_ins`.
+    pub stand_in_requests: u64,
 }
 
 /// A core's queues to and from the other cores.
 pub struct Mesh {
-    id: CoreId,
+    pub(super) id: CoreId,
+    /// `None` on a single-core server, and while it is offered.
+    pub(super) part: Option<Box<Part>>,
     /// `None` on a single-core server.
-    port: Option<Port<MeshMessage>>,
+    claims: Option<Claims<Box<Part>>>,
+    /// The cores that have been sent something, since the last `publish`, that a stand-in can handle.
+    pub(super) stand_in_candidates: CoreSet,
+    /// Whose replies the envelopes bring back.
+    pub(super) orders: ReplyOrders,
     /// For each core, the envelope that collects this tick's requests to it.
     open: Vec<Option<Box<Envelope>>>,
     /// The full envelopes of the open batch. They precede the open ones.
@@ -127,13 +96,12 @@ pub struct Mesh {
     reached: u64,
     /// Advances whenever this core has passed all its own batches.
     round: u64,
-    inbound: Inbound,
     recent_reads: RecentReads,
     /// The horizon of a drain that a loan has interrupted.
     pub(super) interrupted_horizon: Option<u64>,
     pub(in crate::reactor) pool: Pool,
     /// For each core, this tick's replies to requests whose envelope has already been returned.
-    late: Vec<Option<Box<Envelope>>>,
+    late: Vec<Option<Box<LateReplies>>>,
     /// For each core, the control messages that did not fit into its queue.
     outbox: Vec<VecDeque<MeshMessage>>,
     /// The cores that have an entry in `late` or `outbox`.
@@ -156,20 +124,34 @@ pub struct Mesh {
     pub pause: Option<fn()>,
     /// Called with the time that commands have seen so far, before a ticket changes it. For the simulator.
     pub on_time_change: Option<Box<dyn FnMut(u64) + Send>>,
-    /// How often an envelope was sent without a flow-control credit.
-    pub credit_shortages: u64,
-    /// Requests in the envelopes sent so far.
-    pub forwarded_requests: u64,
+    /// For INFO.
+    pub counters: MeshCounters,
     /// An envelope with this many requests is sent before the tick ends.
     pub envelope_commands_max: usize,
     /// The same limit, from the time that recent requests took.
     pub(super) commands_per_slice: usize,
     pub(super) cost: MeanCost,
-    /// For each core, the handle for waking its ring.
-    handles: Vec<RingHandle>,
+    waker: Waker,
     /// The client load of all cores.
     pub loads: Loads,
+    pub(crate) share: Share,
     pub(super) loan_table: LoanTable,
+}
+
+/// Wakes other cores through this core's ring.
+struct Waker {
+    /// The ring of each core.
+    handles: Vec<RingHandle>,
+    count: u64,
+    /// A wake-up has been queued since the last `Mesh::publish`.
+    has_queued: bool,
+}
+
+impl Waker {
+    fn wake<R: Ring>(&mut self, ring: &mut R, core: mesh::CoreId) {
+        (self.count, self.has_queued) = (self.count + 1, true);
+        ring.push(Token { slot: 0, generation: 0 }, Op::Wake { target: self.handles[usize::from(core.0)] });
+    }
 }
 
 impl Mesh {
@@ -180,12 +162,15 @@ impl Mesh {
     }
 
     /// Creates a core's end of the mesh. `handles` has the ring of each core.
-    pub fn new(port: Port<MeshMessage>, handles: Vec<RingHandle>, loads: Loads, loan_table: LoanTable) -> Mesh {
-        let count = port.core_count();
+    pub fn new(port: MeshPort, handles: Vec<RingHandle>, loads: Loads, loan_table: LoanTable) -> Mesh {
+        let (count, number) = (port.core_count(), port.id().0);
         assert_eq!(handles.len(), count, "each core has a ring");
         Mesh {
-            id: CoreId(port.id().0),
-            port: (count > 1).then_some(port),
+            id: CoreId(number),
+            claims: (count > 1).then(|| port.claims()),
+            part: (count > 1).then(|| Box::new(Part::new(port))),
+            stand_in_candidates: CoreSet::default(),
+            orders: ReplyOrders::default(),
             open: (0..count).map(|_| None).collect(),
             full: Vec::new(),
             full_counts: vec![0; count],
@@ -195,7 +180,6 @@ impl Mesh {
             last_ticket: 0,
             reached: 0,
             round: 1,
-            inbound: Inbound::new(count),
             recent_reads: RecentReads::default(),
             interrupted_horizon: None,
             is_halted: false,
@@ -212,13 +196,13 @@ impl Mesh {
             deferred: Vec::new(),
             is_quiescing: false,
             is_frozen: false,
-            credit_shortages: 0,
-            forwarded_requests: 0,
+            counters: MeshCounters::default(),
             envelope_commands_max: COMMANDS_MAX,
             commands_per_slice: COMMANDS_MAX,
             cost: MeanCost::default(),
-            handles,
+            waker: Waker { handles, count: 0, has_queued: false },
             loads,
+            share: Share::default(),
             loan_table,
         }
     }
@@ -231,51 +215,58 @@ impl Mesh {
 
     /// The number of cores.
     pub fn core_count(&self) -> usize {
-        self.handles.len()
+        self.waker.handles.len()
     }
 
     /// True if there is no other core.
     #[inline]
     pub fn is_single_core(&self) -> bool {
-        self.port.is_none()
+        self.claims.is_none()
+    }
+
+    #[inline(always)]
+    fn ends(&mut self) -> &mut Ends {
+        &mut self.part.as_deref_mut().expect("the core is one of several, and has its queues").ends
+    }
+
+    #[inline(always)]
+    fn port(&self) -> Option<&MeshPort> {
+        self.part.as_ref().map(|part| &part.ends.port)
     }
 
     /// The cores that may have sent a message.
     #[inline]
     pub(super) fn senders(&mut self) -> CoreSet {
-        let Some(port) = &mut self.port else { return CoreSet::default() };
-        let senders = std::iter::successors(port.first_sender(), |after| port.next_sender(*after));
-        senders.fold(CoreSet::default(), |cores, core| cores.with(CoreId(core.0)))
+        CoreSet::from_bits(self.part.as_mut().map_or(0, |part| part.ends.port.senders()))
     }
 
     /// The highest ticket that any core has drawn.
     #[inline]
     fn horizon(&self, now_ms: u64) -> u64 {
-        self.port.as_ref().map_or(0, |port| port.tickets().horizon(now_ms))
+        self.port().map_or(0, |port| port.tickets().horizon(now_ms))
     }
 
     /// Begins a drain up to `horizon`, or else up to the current one, and returns that.
-    #[inline]
+    #[inline(always)]
     pub(super) fn begin_drain(&mut self, horizon: Option<u64>, now_ms: u64) -> u64 {
         self.seal();
         let horizon = horizon.unwrap_or_else(|| self.horizon(now_ms));
         self.pause();
-        let senders = self.senders();
-        self.inbound.begin_drain(horizon, senders);
+        self.ends().begin_drain(horizon);
         horizon
     }
 
     /// The next message of the drain.
-    #[inline]
+    #[inline(always)]
     pub(super) fn next_message(&mut self) -> Option<(CoreId, Message)> {
         self.pause();
-        self.inbound.next(self.port.as_mut()?)
+        self.ends().next_message()
     }
 
     /// The ticket of the last batch, loan or task that the drain has yielded.
     #[inline]
     pub(super) fn ticket(&self) -> u64 {
-        self.inbound.rank() / 2
+        self.part.as_ref().map_or(0, |part| part.ends.inbound.ticket())
     }
 
     /// Ends a drain that has run every batch up to `horizon`.
@@ -294,58 +285,103 @@ impl Mesh {
 
     /// Keeps a message for a later drain.
     pub(super) fn hold(&mut self, from: CoreId, message: Message) {
-        self.inbound.hold(from, message);
+        self.ends().inbound.hold(from, message);
     }
 
     /// True if messages wait for the next drain.
     #[inline]
     pub fn holds_messages(&self) -> bool {
-        !self.inbound.is_empty()
+        self.part.as_ref().is_some_and(|part| !part.ends.inbound.is_empty())
     }
 
     /// True if this core has sent itself a message that it has not handled.
     #[inline]
     pub fn has_own_messages(&self) -> bool {
-        self.inbound.holds(self.id)
+        self.part.as_ref().is_some_and(|part| part.ends.inbound.holds(self.id))
     }
 
+    /// Lets the simulator run other cores.
     #[inline]
-    fn pause(&self) {
+    pub(super) fn pause(&self) {
         if let Some(pause) = self.pause {
             pause();
         }
     }
 
     /// Adds a request to the open batch, for `core`, which may be this one. Returns false if that core is congested.
-    /// `is_alone`: it is a whole command, and its connection has nothing else in flight.
     #[inline(always)]
     pub fn forward(
         &mut self,
         cache: &Cache,
         core: CoreId,
-        (target, is_alone): (ReplyTarget, bool),
+        (target, place): (&ReplyTarget, Place),
+        prepared: &Prepared,
+        args: &[Arg<'_>],
+    ) -> bool {
+        let read_hash = prepared.plain_read_hash();
+        let earlier = read_hash.and_then(|hash| self.recent_reads.find(hash, place == Place::Alone));
+        self.step += u32::from(!prepared.is_part());
+        if earlier.is_some_and(|earlier| self.repeat(cache, (core, earlier), *target, *prepared, args)) {
+            return self.has_room(core);
+        }
+        let (read, envelope) = self.push(core, (target, place), prepared, args);
+        let (is_full, is_congested) = (envelope.is_full(), envelope.is_congested);
+        match read_hash {
+            Some(hash) => self.recent_reads.add(hash, read),
+            None => self.recent_reads.note_write(prepared.only_key_hash()),
+        }
+        if is_full { self.close_full(core) } else { !is_congested }
+    }
+
+    /// True if the last request in the open batch is from this connection.
+    #[inline]
+    pub fn is_last_sender(&self, token: Token) -> bool {
+        self.orders.open.runs.last().is_some_and(|run| run.token == token)
+    }
+
+    /// Adds a request to the open envelope for `core`. Returns where it is, and that envelope.
+    #[inline(always)]
+    fn push(
+        &mut self,
+        core: CoreId,
+        (target, place): (&ReplyTarget, Place),
+        prepared: &Prepared,
+        args: &[Arg<'_>],
+    ) -> (Read, &Envelope) {
+        if self.open[core.index()].is_none() {
+            self.open_envelope(core);
+        }
+        let envelope = self.open[core.index()].as_deref_mut().expect("it is open");
+        let (index, at) = (envelope.count, envelope.bytes.len() as u32);
+        let run = self.orders.open.add((target, place == Place::Follower), envelope.number, index);
+        envelope.push((target, run), prepared, self.step, args);
+        (Read { core, index, at, run }, envelope)
+    }
+
+    /// Adds a read as a repeat of an earlier one for `core`, if they are equal. The last argument of both is the key.
+    #[inline(never)]
+    fn repeat(
+        &mut self,
+        cache: &Cache,
+        (core, earlier): (CoreId, Read),
+        target: ReplyTarget,
         prepared: Prepared,
         args: &[Arg<'_>],
     ) -> bool {
-        let commands_max = self.envelope_commands_max.min(self.commands_per_slice);
-        let read_hash = prepared.plain_read_hash();
-        let earlier = read_hash.and_then(|hash| self.recent_reads.find(hash, is_alone));
-        self.step += u32::from(!prepared.is_part());
-        let step = self.step;
-        let envelope = self.open_envelope(core);
-        if !earlier.is_some_and(|earlier| envelope.repeat(cache, earlier, target, &prepared, args)) {
-            let index = envelope.entries.len();
-            envelope.push(target, prepared, step, args.iter().copied());
-            let is_full = envelope.is_full(commands_max);
-            match read_hash {
-                Some(hash) => self.recent_reads.add(hash, index),
-                None => self.recent_reads.note_write(prepared.only_key_hash()),
-            }
-            if is_full {
-                self.close_full(core);
-            }
+        // With a hash collision, the earlier read may be for another core.
+        let Some(envelope) = self.open[core.index()].as_mut().filter(|_| earlier.core == core) else { return false };
+        let Some((first, key)) = envelope.request_at(earlier.at as usize) else { return false };
+        let is_equal = args.last().is_some_and(|last| last.bytes() == key)
+            && cache.may_repeat(
+                key,
+                (&prepared, &target.caller),
+                (&first, &self.orders.open.runs[earlier.run as usize].caller),
+            );
+        if is_equal {
+            envelope.extras_mut().repeats.push(Repeat { target, of: earlier.index });
+            self.orders.open.add((&target, false), envelope.number, earlier.index);
         }
-        self.has_room(core)
+        is_equal
     }
 
     #[inline]
@@ -357,15 +393,14 @@ impl Mesh {
     pub(super) fn forward_round(
         &mut self,
         cores: CoreSet,
-        target: ReplyTarget,
-        prepared: Prepared,
+        target: &ReplyTarget,
+        prepared: &Prepared,
         args: &[Arg<'_>],
     ) -> bool {
         self.seal();
         for core in cores.iter() {
-            let envelope = self.open_envelope(core);
-            envelope.push(target, prepared, 0, args.iter().copied());
-            envelope.is_round = true;
+            self.push(core, (target, Place::Other), prepared, args);
+            self.open_envelope(core).is_round = true;
             self.close_full(core);
         }
         self.send_batch();
@@ -377,18 +412,21 @@ impl Mesh {
         self.step += 1;
     }
 
-    /// Closes the open envelope for `core`, since that core runs each envelope to its end.
-    fn close_full(&mut self, core: CoreId) {
+    /// Closes the open envelope for `core`, which runs each envelope to its end. Returns false if it is congested now.
+    #[inline(never)]
+    fn close_full(&mut self, core: CoreId) -> bool {
         let mut envelope = self.open[core.index()].take().expect("the core has an open envelope");
         self.open_cores = self.open_cores.without(core);
         envelope.was_full = true;
         self.recent_reads.clear();
         self.full_counts[core.index()] += 1;
         self.full.push((core, envelope));
+        self.has_room(core)
     }
 
+    #[inline]
     fn has_credit(&self, core: CoreId) -> bool {
-        core == self.id || self.port.as_ref().is_none_or(|port| port.credits(mesh::CoreId(core.0)) > 0)
+        core == self.id || self.port().is_none_or(|port| port.credits(mesh::CoreId(core.0)) > 0)
     }
 
     /// Adds the attachment of the request that is forwarded to `core` next.
@@ -396,11 +434,15 @@ impl Mesh {
         self.open_envelope(core).attach(attachment);
     }
 
-    #[inline]
+    #[inline(never)]
     fn open_envelope(&mut self, core: CoreId) -> &mut Envelope {
+        let is_congested = !self.has_room(core);
         self.open[core.index()].get_or_insert_with(|| {
-            self.open_cores = self.open_cores.with(core);
-            self.pool.take()
+            let mut envelope = self.pool.take();
+            envelope.is_congested = is_congested;
+            (envelope.number, self.open_cores) = (self.orders.open.add_envelope(), self.open_cores.with(core));
+            envelope.count_max = self.envelope_commands_max.min(self.commands_per_slice) as u32;
+            envelope
         })
     }
 
@@ -408,6 +450,12 @@ impl Mesh {
     #[inline]
     pub fn is_stopped(&self) -> bool {
         self.is_quiescing | self.is_frozen | self.is_halted
+    }
+
+    /// True if `seal_if_full` would send the open batch.
+    #[inline]
+    pub fn has_full_envelope(&self) -> bool {
+        !self.full.is_empty()
     }
 
     /// Sends the open batch before the tick ends, if an envelope is full. Call between two commands.
@@ -426,46 +474,56 @@ impl Mesh {
         }
     }
 
+    #[inline(never)]
     fn send_batch(&mut self) {
         self.recent_reads.clear();
         self.step = 0;
-        let cell = self.batches.begin(self.last_ticket.max(self.reached));
-        let mut full = std::mem::take(&mut self.full);
-        full.drain(..).for_each(|(core, envelope)| self.send_envelope(core, envelope, &cell));
-        self.full = full;
+        let (cell, batch) = (self.batches.begin(self.last_ticket.max(self.reached)), self.orders.close());
+        if !self.full.is_empty() {
+            let mut full = std::mem::take(&mut self.full);
+            full.drain(..).for_each(|(core, envelope)| self.send_envelope(core, envelope, (&cell, batch)));
+            self.full = full;
+        }
         for core in std::mem::take(&mut self.open_cores).iter() {
             let envelope = self.open[core.index()].take().expect("the core has an open envelope");
-            self.send_envelope(core, envelope, &cell);
+            self.send_envelope(core, envelope, (&cell, batch));
         }
         self.last_ticket = self.draw_ticket(&cell);
         self.batches.add(cell, self.last_ticket);
     }
 
-    fn send_envelope(&mut self, core: CoreId, mut envelope: Box<Envelope>, cell: &Arc<TicketCell>) {
+    #[inline(always)]
+    fn send_envelope(&mut self, core: CoreId, mut envelope: Box<Envelope>, (cell, batch): (&Arc<TicketCell>, u32)) {
         if !self.has_credit(core) {
-            self.credit_shortages += 1;
-            envelope.charged_bytes = envelope.held_bytes();
-            self.charged_bytes += envelope.charged_bytes;
+            self.counters.credit_shortages += 1;
+            envelope.extras_mut().charged_bytes = envelope.held_bytes();
+            self.charged_bytes += envelope.extras.charged_bytes;
         }
-        self.forwarded_requests +=
-            if core == self.id { 0 } else { (envelope.entries.len() + envelope.repeats.len()) as u64 };
-        envelope.ticket = Some(Arc::clone(cell));
+        if core != self.id {
+            let repeat_count = envelope.extras().map_or(0, |extras| extras.repeats.len());
+            self.counters.forwarded_requests += u64::from(envelope.count) + repeat_count as u64;
+            if envelope.suits_stand_in() {
+                self.stand_in_candidates = self.stand_in_candidates.with(core);
+            }
+        }
+        (envelope.ticket, envelope.batch) = (Some(Arc::clone(cell)), batch);
         self.request(core, MeshMessage::Envelope(envelope));
     }
 
+    #[inline(always)]
     fn request(&mut self, core: CoreId, message: MeshMessage) {
-        match &mut self.port {
-            Some(port) if core != self.id => port.request(mesh::CoreId(core.0), message),
-            _ => self.inbound.hold(core, Received::Request(message)),
+        match core == self.id {
+            true => self.hold(core, Received::Request(message)),
+            false => self.ends().port.request(mesh::CoreId(core.0), message),
         }
         self.pause();
     }
 
-    fn draw_ticket(&self, cell: &TicketCell) -> u64 {
+    #[inline]
+    fn draw_ticket(&mut self, cell: &TicketCell) -> u64 {
         cell.seal();
         self.pause();
-        let port = self.port.as_ref().expect("only a server with several cores has batches");
-        cell.ticket(port.tickets()).expect("the batch is sealed")
+        cell.ticket(self.ends().port.tickets()).expect("the batch is sealed")
     }
 
     /// Asks `cores`, which include this one, to stop for a loan after all requests that this core has forwarded.
@@ -474,6 +532,13 @@ impl Mesh {
         let cell = Arc::default();
         cores.iter().for_each(|core| self.request(core, MeshMessage::Loan(LoanMessage::Ask(Arc::clone(&cell)))));
         self.draw_ticket(&cell);
+        self.stand_in_candidates = self.stand_in_candidates.or(cores.without(self.id));
+    }
+
+    /// Returns borrowed shards to their core.
+    pub(super) fn return_shards(&mut self, lender: CoreId, shards: Box<Shards>) {
+        self.control(lender, MeshMessage::Loan(LoanMessage::Returned(shards)));
+        self.stand_in_candidates = self.stand_in_candidates.with(lender);
     }
 
     /// Sends the open batch, and as many late replies and control messages as the queues take.
@@ -499,9 +564,9 @@ impl Mesh {
     }
 
     fn flush_outbox(&mut self, core: CoreId) {
-        let (Some(port), outbox) = (&mut self.port, &mut self.outbox[core.index()]) else { return };
+        let (Some(part), outbox) = (&mut self.part, &mut self.outbox[core.index()]) else { return };
         while let Some(message) = outbox.pop_front() {
-            if let Err(message) = port.control(mesh::CoreId(core.0), message) {
+            if let Err(message) = part.ends.port.control(mesh::CoreId(core.0), message) {
                 outbox.push_front(message);
                 break;
             }
@@ -519,7 +584,7 @@ impl Mesh {
     /// Sends a task to another core. Its answer will carry `token`.
     pub fn ask(&mut self, core: CoreId, token: Token, task: CoreTask) {
         self.unanswered += 1;
-        self.control(core, MeshMessage::Task { token, task, after: self.horizon(0) });
+        self.control(core, Notice::Task { token, task, after: self.horizon(0) }.into());
     }
 
     /// Runs a task on each of `cores` and discards the answers. This is postponed while shards are about to move:
@@ -549,62 +614,117 @@ impl Mesh {
     }
 
     /// Answers a request from another core: returns its envelope, or lends it the shards.
+    #[inline]
     pub fn answer(&mut self, core: CoreId, message: MeshMessage) {
-        let port = self.port.as_mut().expect("the request came from another core");
-        port.answer(mesh::CoreId(core.0), message);
+        self.ends().port.answer(mesh::CoreId(core.0), message);
     }
 
     /// Queues a reply for a client of `core` whose request's envelope has already been returned.
-    pub fn reply_late(&mut self, core: CoreId, target: ReplyTarget, prepared: Prepared, reply: Encoded) {
-        self.late_envelope(core).push_reply(target, prepared, reply);
+    pub fn reply_late(&mut self, core: CoreId, target: &ReplyTarget, reply: Encoded) {
+        self.late_replies(core).replies.push((target.token, target.slot, reply));
     }
 
     /// Notifies `core` that one of its requests has run after waiting for the SSD.
     pub fn report_cold_done(&mut self, core: CoreId) {
-        self.late_envelope(core).cold_count += 1;
+        self.late_replies(core).cold_count += 1;
     }
 
-    fn late_envelope(&mut self, core: CoreId) -> &mut Envelope {
+    fn late_replies(&mut self, core: CoreId) -> &mut LateReplies {
         self.unsent_cores = self.unsent_cores.with(core);
-        self.late[core.index()].get_or_insert_with(|| self.pool.take())
+        self.late[core.index()].get_or_insert_default()
     }
 
     /// Takes the next message from the queue of `core`, outside a drain.
     pub(super) fn receive(&mut self, core: CoreId) -> Option<Message> {
-        self.port.as_mut()?.receive(mesh::CoreId(core.0))
+        self.ends().port.receive(mesh::CoreId(core.0))
     }
 
-    /// Keeps a delivered envelope from `core` for reuse.
-    pub fn recycle(&mut self, core: CoreId, mut envelope: Box<Envelope>) {
-        self.charged_bytes -= std::mem::take(&mut envelope.charged_bytes);
+    /// Takes back an envelope from `core`, and keeps it until its replies are delivered.
+    #[inline(always)]
+    pub(super) fn take_back(&mut self, core: CoreId, mut envelope: Box<Envelope>) {
+        self.charged_bytes -= envelope.extras().map_or(0, |extras| extras.charged_bytes);
         self.full_counts[core.index()] -= u32::from(std::mem::take(&mut envelope.was_full));
         envelope.ticket = None;
-        self.pool.put(envelope);
+        self.orders.keep(envelope);
+    }
+
+    /// When replies that wait for others of their batch must be delivered, in monotonic microseconds.
+    #[inline]
+    pub fn next_delivery_us(&self) -> Option<u64> {
+        self.orders.next_due_us()
     }
 
     /// Frees the pooled envelopes that were not used since the last call.
     pub fn shrink_pool(&mut self) {
         self.pool.shrink();
         self.batches.shrink();
+        self.orders.shrink();
     }
 
-    /// Queues a wake-up on `ring` for each sleeping core that was sent a message. Returns true if it queued any.
+    /// Queues a wake-up on `ring` for each sleeping core that was sent a message. Returns true if this tick has queued
+    /// any.
     #[inline(never)]
     pub fn publish<R: Ring>(&mut self, ring: &mut R) -> bool {
-        let Some(port) = &mut self.port else { return false };
-        let mut wakes = false;
-        port.publish(|core| {
-            wakes = true;
-            let target = self.handles[usize::from(core.0)];
-            ring.push(Token { slot: 0, generation: 0 }, Op::Wake { target });
-        });
-        wakes
+        self.stand_in_candidates = CoreSet::default();
+        if let Some(part) = &mut self.part {
+            part.ends.port.publish(|core| self.waker.wake(ring, core));
+        }
+        std::mem::take(&mut self.waker.has_queued)
+    }
+
+    /// The handle for offers and claims.
+    #[inline]
+    pub(super) fn claims(&self) -> &Claims<Box<Part>> {
+        self.claims.as_ref().expect("the core is one of several")
+    }
+
+    /// True if this core has made an offer, and nobody has woken it since.
+    #[inline]
+    pub fn sleeps_on(&self) -> bool {
+        self.claims().is_offered()
+    }
+
+    /// True if `core` sleeps, and a claim would have succeeded a moment ago.
+    pub fn is_claimable(&self, core: CoreId) -> bool {
+        self.claims().is_claimable(mesh::CoreId(core.0))
+    }
+
+    /// Takes the part of a sleeping core, which then needs no wake-up for what this one has sent.
+    #[inline(always)]
+    pub(super) fn claim(&mut self, owner: CoreId) -> Option<Box<Part>> {
+        let part = self.claims().claim(mesh::CoreId(owner.0))?;
+        self.ends().port.skip_publish(mesh::CoreId(owner.0));
+        self.counters.stand_ins += 1;
+        Some(part)
+    }
+
+    /// Like `publish`, for what a stand-in has sent through the owner's port.
+    #[inline(always)]
+    pub(super) fn publish_for<R: Ring>(&mut self, port: &mut MeshPort, ring: &mut R) {
+        port.skip_publish(mesh::CoreId(self.id.0));
+        port.publish(|core| self.waker.wake(ring, core));
+    }
+
+    /// Ends a claim, and wakes the owner.
+    #[cold]
+    pub(super) fn hand_back<R: Ring>(&mut self, owner: CoreId, part: Box<Part>, ring: &mut R) {
+        if self.claims().hand_back(mesh::CoreId(owner.0), part) {
+            self.waker.wake(ring, mesh::CoreId(owner.0));
+        }
+    }
+
+    /// True if nothing is left to handle or send, and clients are served.
+    #[inline]
+    pub(super) fn is_at_rest(&self) -> bool {
+        !(self.is_stopped() | self.is_backlogged() | self.holds_messages())
+            && self.interrupted_horizon.is_none()
+            && self.deferred.is_empty()
     }
 
     /// True if another core has sent a message.
     #[inline]
     pub fn has_messages(&self) -> bool {
-        self.port.as_ref().is_some_and(Port::has_messages)
+        self.port().is_some_and(MeshPort::has_messages)
     }
 
     /// True if a late reply or a control message has not been sent yet.
@@ -617,41 +737,47 @@ impl Mesh {
     /// must not sleep.
     #[inline]
     pub fn begin_sleep(&mut self) -> bool {
-        self.port.as_mut().is_none_or(Port::begin_sleep)
+        self.part.as_mut().is_none_or(|part| part.ends.port.begin_sleep())
     }
 
     /// Ends a sleep that `begin_sleep` allowed.
     #[inline]
     pub fn end_sleep(&mut self, timed_out: bool) {
-        if let Some(port) = &mut self.port {
-            port.end_sleep(timed_out);
+        if let Some(part) = &mut self.part {
+            part.ends.port.end_sleep(timed_out);
         }
     }
 
     /// Bytes allocated by open and pooled envelopes, and by those that were sent without a credit.
     pub fn held_bytes(&self) -> usize {
         let open = self.open_cores.iter().flat_map(|core| &self.open[core.index()]).map(|open| open.held_bytes());
-        open.sum::<usize>() + self.charged_bytes + self.pool.held_bytes()
+        open.sum::<usize>() + self.charged_bytes + self.pool.held_bytes() + self.orders.held_bytes()
+    }
+
+    /// How many sleeping cores this one has woken.
+    pub fn wake_count(&self) -> u64 {
+        self.waker.count
     }
 
     /// The port's counters.
     pub fn stats(&self) -> MeshFacts {
-        self.port.as_ref().map(Port::facts).unwrap_or_default()
+        self.port().map(MeshPort::facts).unwrap_or_default()
     }
 
     /// True if a request or task to another core has not been answered.
     pub fn awaits_replies(&self) -> bool {
-        let is_settled = |port: &Port<MeshMessage>| port.peers().all(|peer| port.is_settled(peer));
+        let is_settled = |port: &MeshPort| port.peers().all(|peer| port.is_settled(peer));
         self.unanswered > 0
             || self.cold_requests > 0
             || !self.open_cores.is_empty()
             || !self.full.is_empty()
             || self.has_own_messages()
-            || !self.port.as_ref().is_none_or(is_settled)
+            || !self.orders.waiting.is_empty()
+            || !self.port().is_none_or(is_settled)
     }
 
     /// True if no request or task awaits an answer, and no message is waiting to be sent or handled.
     pub fn is_quiescent(&self) -> bool {
-        !self.awaits_replies() && self.unsent_cores.is_empty() && self.inbound.is_empty()
+        !self.awaits_replies() && self.unsent_cores.is_empty() && !self.holds_messages()
     }
 }

@@ -1,7 +1,8 @@
-//! Cooperation between cores: forwarding requests over the mesh, lending shards, and rebalancing them.
+//! Cooperation between cores: forwarding requests over the mesh, standing in, lending shards, and rebalancing them.
 
 pub mod batches;
 pub(super) mod borrow;
+mod deliver;
 pub mod envelope;
 pub(super) mod exchange;
 mod inbound;
@@ -9,7 +10,14 @@ pub mod loads;
 pub mod loan_table;
 pub mod loans;
 pub mod mesh;
+pub mod message;
+pub(super) mod offer;
+mod order;
+pub mod part;
 mod pool;
 pub mod rebalance;
 mod repeats;
+mod reply_order;
 pub(super) mod rounds;
+pub(super) mod serve;
+pub(super) mod stand_in;

@@ -33,6 +33,7 @@ impl Pool {
     }
 
     /// Clears an envelope and keeps it for reuse.
+    #[inline]
     pub fn put(&mut self, mut envelope: Box<Envelope>) {
         envelope.clear();
         if self.empty.len() < ENVELOPES_MAX && !self.is_over_limit() {
@@ -94,7 +95,7 @@ mod tests {
             let before = pool.empty.len();
             for _ in 0..10 {
                 let mut envelope = Box::<Envelope>::default();
-                envelope.replies.bytes.reserve_exact(SCARCE_BYTES_MAX / 2);
+                envelope.bytes.reserve_exact(SCARCE_BYTES_MAX / 2);
                 pool.put(envelope);
             }
             assert_eq!([before, pool.empty.len()], counts);

@@ -3,16 +3,29 @@
 //! Invariant: a read repeats another only if it could have run right after it. The batch is atomic, so that holds if no
 //! request between them may write the key, or if the read is its connection's first request in the batch.
 
+use cache::CoreId;
+
 /// Keys share this many entries.
 const ENTRY_COUNT: usize = 256;
+
+/// Where a read is in the open batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Read {
+    /// The core that its envelope is for.
+    pub core: CoreId,
+    /// Its index in its envelope, and its offset there.
+    pub index: u32,
+    pub at: u32,
+    /// The number of its run.
+    pub run: u32,
+}
 
 #[derive(Clone, Copy, Default)]
 struct Entry {
     hash: u64,
     /// The entry is valid while this is the table's generation.
     generation: u64,
-    /// The read's index in its envelope.
-    index: u32,
+    read: Read,
     /// A later request may write the key.
     is_outdated: bool,
 }
@@ -30,19 +43,19 @@ impl Default for RecentReads {
 }
 
 impl RecentReads {
-    /// The index of the last read of a key with this hash. With `may_precede_writes`, also if a write has followed it.
+    /// The last read of a key with this hash. With `may_precede_writes`, also if a write has followed it.
     #[inline]
-    pub fn find(&self, hash: u64, may_precede_writes: bool) -> Option<usize> {
+    pub fn find(&self, hash: u64, may_precede_writes: bool) -> Option<Read> {
         let entry = &self.entries[hash as usize % ENTRY_COUNT];
         let is_usable = entry.hash == hash && entry.generation == self.generation;
-        (is_usable && (may_precede_writes || !entry.is_outdated)).then_some(entry.index as usize)
+        (is_usable && (may_precede_writes || !entry.is_outdated)).then_some(entry.read)
     }
 
     /// Records a read.
     #[inline]
-    pub fn add(&mut self, hash: u64, index: usize) {
+    pub fn add(&mut self, hash: u64, read: Read) {
         self.entries[hash as usize % ENTRY_COUNT] =
-            Entry { hash, generation: self.generation, index: index as u32, is_outdated: false };
+            Entry { hash, generation: self.generation, read, is_outdated: false };
     }
 
     /// Records a request that may write the key with this hash, or with `None`, any key.

@@ -2,12 +2,13 @@
 //!
 //! The round's reply is the sum of one reply for each core, and one for each command that has to wait there.
 
-use cache::{Prepared, Round};
+use cache::{CoreId, Prepared, Round};
 use protocol::Request;
 
-use crate::connection::replies::ReplyTarget;
+use crate::connection::replies::{Encoded, ReplyTarget};
 use crate::reactor::core::Core;
-use crate::reactor::cores::envelope::{Envelope, ReplyEnd};
+use crate::reactor::cores::envelope::{self, Envelope};
+use crate::reactor::cores::serve;
 
 /// Forwards a round from the primary's connection in slot `index`, as a batch.
 pub fn forward(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>) {
@@ -21,36 +22,48 @@ pub fn forward(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
     connection.in_flight.round = core.mesh.round();
     let slot = connection.replies.reserve_sum(cores.len(), false);
     let target = ReplyTarget { token: connection.token(), slot, caller: core.cache.caller(client) };
-    connection.in_flight.is_congested |= !core.mesh.forward_round(cores, target, *prepared, request.args());
+    connection.in_flight.is_congested |= !core.mesh.forward_round(cores, &target, prepared, request.args());
+}
+
+/// Executes this core's commands of the round in `envelope`. Its reply is their first error.
+#[inline(never)]
+pub(super) fn execute(core: &mut Core, envelope: &mut Envelope, from: CoreId, ticket: u64) {
+    let (mut share, mut reply) = (core.mesh.pool.take(), &b"-ERR the stream has an invalid command\r\n"[..]);
+    if unpack(core, envelope, &mut share) {
+        share.ticket.clone_from(&envelope.ticket);
+        serve::execute(core, &mut share, from, ticket);
+        share.ticket = None;
+        if let Some(extras) = share.extras() {
+            let own = envelope.extras_mut();
+            (own.cold_count, own.late_parts) = (extras.cold_count, extras.late.len());
+        }
+        let mut replies = (0..share.count).map(|index| &share.bytes[share.reply_range(index)]);
+        reply = replies.find(|reply| reply.starts_with(b"-")).unwrap_or(b"+OK\r\n");
+    }
+    let mut replies = Encoded { bytes: reply.to_vec(), splices: Vec::new() };
+    let end = Envelope::end_of(&replies);
+    envelope.put_replies(&mut replies, &[Default::default(), end]);
+    core.mesh.pool.put(share);
 }
 
 /// Fills `share` with this core's commands of the round in `envelope`. Returns false if one of them is invalid.
-pub(super) fn unpack(core: &mut Core, envelope: &Envelope, share: &mut Envelope) -> bool {
-    let (outer, mut args) = (Vec::from_iter(envelope.args.iter()), Vec::new());
-    let round = Round::new(Request::new(&outer));
-    let (mut target, mut step) = (envelope.entries[0].target, envelope.entries[0].step);
+fn unpack(core: &mut Core, envelope: &Envelope, share: &mut Envelope) -> bool {
+    let (mut entries, mut senders, mut outer, mut args) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let large = |index: usize| &envelope.extras.large[index];
+    envelope::read_requests((&envelope.bytes, large), &mut entries, &mut senders, &mut outer);
+    let (round, (token, caller)) = (Round::new(Request::new(&outer)), senders[0]);
+    let (mut target, mut step, mut run) = (ReplyTarget { token, slot: entries[0].slot, caller }, entries[0].step, 0);
     share.is_round = true;
     for entry in round.entries() {
         step += u32::from(entry.is_first);
         if core.cache.owns_entry(entry) {
+            let earlier = target.caller;
             let Some(prepared) = core.cache.prepare_entry((round, entry), &mut target.caller, &mut args) else {
                 return false;
             };
-            share.push(target, prepared, step, args.iter().copied());
+            run += u32::from(target.caller != earlier);
+            share.push((&target, run), &prepared, step, &args);
         }
     }
     true
-}
-
-/// Gives the round in `envelope` its reply, which is the first error in `share`. `None` if that was invalid.
-pub(super) fn answer(envelope: &mut Envelope, share: Option<&Envelope>) {
-    let reply = share.map_or(&b"-ERR the stream has an invalid command\r\n"[..], |share| {
-        (envelope.cold_count, envelope.late_parts) = (share.cold_count, share.late.len());
-        let mut from = 0;
-        let replies = share.ends.iter().map(|end| end.bytes as usize);
-        let mut replies = replies.map(|to| &share.replies.bytes[std::mem::replace(&mut from, to)..to]);
-        replies.find(|reply| reply.starts_with(b"-")).unwrap_or(b"+OK\r\n")
-    });
-    envelope.replies.bytes.extend_from_slice(reply);
-    envelope.ends.push(ReplyEnd::of(&envelope.replies));
 }

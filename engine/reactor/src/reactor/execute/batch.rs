@@ -12,6 +12,7 @@ use cache::{Cache, CoreId, Job, Outcome, Prepared};
 use cluster::NodeId;
 use protocol::{Arg, ArgBuffer, Reply, Request};
 
+use crate::connection::replies::ReplyTarget;
 use crate::connection::{Connection, State};
 use crate::reactor::clients::limits::BATCH_MAX;
 use crate::reactor::clients::reserve;
@@ -19,6 +20,7 @@ use crate::reactor::cluster::codec::ForwardedRequest;
 use crate::reactor::cluster::forward;
 use crate::reactor::cluster::peers::Recipient;
 use crate::reactor::core::Core;
+use crate::reactor::cores::mesh::Place;
 use crate::reactor::execute::{effects, fan_out, order};
 use crate::reactor::fetch::waiters::Waiter;
 
@@ -53,6 +55,13 @@ struct Entry {
     args_from: u32,
     args_to: u32,
     prepared: Prepared,
+}
+
+impl Entry {
+    #[inline(always)]
+    fn request<'a>(&self, args: &'a [Arg<'a>]) -> Request<'a> {
+        Request::new(&args[self.args_from as usize..self.args_to as usize])
+    }
 }
 
 impl BatchStorage {
@@ -114,9 +123,11 @@ impl Batch<'_> {
         }
         core.ticks.record_batch(self.entries.len());
         core.in_batch(|core| {
-            for entry in &self.entries {
-                let request = Request::new(&self.args[entry.args_from as usize..entry.args_to as usize]);
-                execute(core, entry.connection, &entry.prepared, request);
+            let mut entries = self.entries.iter();
+            while let Some(entry) = entries.next() {
+                if execute(core, entry.connection, &entry.prepared, entry.request(&self.args)) && entries.len() > 0 {
+                    entries = forward_followers(core, entry.connection, entries.as_slice(), &self.args).iter();
+                }
             }
         });
         self.entries.clear();
@@ -143,22 +154,22 @@ impl Batch<'_> {
 
 /// Executes a single request outside any batch, and applies its effects.
 pub fn execute_alone(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>) {
-    core.in_batch(|core| execute(core, index, prepared, request));
+    core.in_batch(|core| _ = execute(core, index, prepared, request));
     core.mark_dirty(index);
     effects::apply(core);
 }
 
 /// Executes one request of an open connection. If it cannot complete here and now, reserves a position for its reply,
-/// and forwards or queues it.
+/// and forwards or queues it. Returns true if it is for another core.
 #[inline(always)]
-fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>) {
-    let Some(mut connection) = core.connections.at(index) else { return };
+fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>) -> bool {
+    let Some(mut connection) = core.connections.at(index) else { return false };
     if connection.state != State::Open {
-        return;
+        return false;
     }
     if prepared.is_barrier() | connection.in_flight.has_script | connection.replies.is_blocked() | connection.paused {
         let is_ready = prepare_in_order(core, index, prepared, request);
-        let Some(again) = core.connections.at(index).filter(|_| is_ready) else { return };
+        let Some(again) = core.connections.at(index).filter(|_| is_ready) else { return false };
         connection = again;
     }
     let reply_bytes_max = core.buffers.room.reply_bytes_max(&core.limits);
@@ -173,9 +184,44 @@ fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_
             }
         }
         // The connection is settled when the reply arrives.
-        Outcome::OtherCore { core: to, is_silent } => forward_to_core(core, index, prepared, request, to, is_silent),
+        Outcome::OtherCore { core: to, is_silent } => {
+            forward_to_core(core, index, prepared, request, to, is_silent);
+            return true;
+        }
         outcome => follow_up(core, index, prepared, request, outcome),
     }
+    false
+}
+
+/// Forwards the plain requests with which a pipeline continues after a forwarded one, and returns the other entries.
+/// This does what `execute` would, but looks at the connection only once.
+#[inline(never)]
+fn forward_followers<'e>(core: &mut Core, index: u32, mut entries: &'e [Entry], args: &[Arg<'_>]) -> &'e [Entry] {
+    let Core { connections, cache, mesh, .. } = core;
+    let (cache, Some(connection)) = (&mut **cache, connections.at(index)) else { return entries };
+    let is_plain = !(connection.in_flight.has_script | connection.replies.is_blocked() | connection.paused)
+        && entries[0].connection == index
+        && mesh.is_last_sender(connection.token())
+        && connection.in_flight.round == mesh.round();
+    let Some(client) = connection.client.filter(|client| is_plain && cache.has_followers(*client)) else {
+        return entries;
+    };
+    let (token, caller) = (connection.token(), cache.caller(client));
+    let Connection { replies, in_flight, .. } = connection;
+    in_flight.add_key(None);
+    while let [entry, rest @ ..] = entries
+        && entry.connection == index
+        && !mesh.has_full_envelope()
+        && let request = entry.request(args)
+        && let Some((to, prepared)) = cache.route_follower(client, &entry.prepared, request)
+    {
+        in_flight.add(Some(to), false);
+        let target = ReplyTarget { token, slot: replies.reserve(false), caller };
+        in_flight.is_congested |= !mesh.forward(cache, to, (&target, Place::Follower), &prepared, request.args());
+        entries = rest;
+    }
+    mesh.seal_if_full();
+    entries
 }
 
 /// Handles the less common outcomes of a request, and a large reply.
@@ -241,6 +287,9 @@ pub fn forward_to_core(
     to: CoreId,
     is_silent: bool,
 ) {
+    if prepared.needs_attachment() && !is_silent && borrows_for_script(core, index, prepared, request, to) {
+        return;
+    }
     let mut prepared = prepared.for_owner();
     if !is_silent && core.cache.is_hot_read(&prepared) && read_copy(core, index, &mut prepared, request.arg(1)) {
         return core.mark_dirty(index);
@@ -249,8 +298,25 @@ pub fn forward_to_core(
     if prepared.needs_attachment() {
         attach(core, index, &prepared, request, to);
     }
-    core.forward(to, target, prepared, request.args());
+    core.forward(to, &target, &prepared, request.args());
     core.mesh.seal_if_full();
+}
+
+/// Runs a short script under a loan if its core sleeps, since that loan wakes nobody. Returns false if it has not.
+#[inline(never)]
+fn borrows_for_script(core: &mut Core, index: u32, prepared: &Prepared, request: Request<'_>, to: CoreId) -> bool {
+    let Some(connection) = core.connections.at(index).filter(|it| it.replies.pending_count() == 0) else {
+        return false;
+    };
+    let is_free = core.loans.is_idle() || core.cache.shards.is_borrowing();
+    let client = connection.client.filter(|_| is_free && core.cache.allows_stand_in() && core.mesh.is_claimable(to));
+    let Some(job) = client.and_then(|it| core.cache.borrow_for_short_script(it, to, prepared, request)) else {
+        return false;
+    };
+    connection.replies.push_job(job);
+    core.jobs.push(index);
+    core.mark_dirty(index);
+    true
 }
 
 /// Replies to a read of a hot key from this core's copy, if that is possible.

@@ -14,7 +14,7 @@ use crate::reactor::cluster::connect::Proposal;
 use crate::reactor::cluster::forward;
 use crate::reactor::cluster::peers::Recipient;
 use crate::reactor::core::{Core, ShutdownRequest};
-use crate::reactor::cores::mesh::MeshMessage;
+use crate::reactor::cores::message::{MeshMessage, Notice};
 use crate::reactor::replication::PARTED;
 
 /// Applies all effects queued since the last call.
@@ -42,9 +42,9 @@ fn apply_all(core: &mut Core) {
             Effect::Push { to, message, is_invalidation } => {
                 to.iter().for_each(|client| push(core, *client, &message, is_invalidation));
             }
-            Effect::Invalidate { core: to, stale } => core.mesh.control(to, MeshMessage::Invalidations(stale)),
+            Effect::Invalidate { core: to, stale } => core.mesh.control(to, Notice::Invalidations(stale).into()),
             Effect::Publish { core: to, message } => core.mesh.control(to, MeshMessage::Published(message)),
-            Effect::Relay(to, lines) => core.mesh.control(to, MeshMessage::MonitorLines(lines)),
+            Effect::Relay(to, lines) => core.mesh.control(to, Notice::MonitorLines(lines).into()),
             Effect::RunTask { cores, task: question } => core.mesh.broadcast(cores, question, &mut core.cache),
             Effect::AttachReplica { client, pending_replica } => {
                 hand_over(core, client, Handover::Replica(pending_replica));

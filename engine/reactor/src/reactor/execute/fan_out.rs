@@ -13,6 +13,7 @@ use crate::reactor::cluster::codec::ForwardedRequest;
 use crate::reactor::cluster::forward;
 use crate::reactor::cluster::peers::Recipient;
 use crate::reactor::core::Core;
+use crate::reactor::cores::mesh::Place;
 use crate::reactor::cores::rounds;
 use crate::reactor::execute::batch;
 use crate::reactor::fetch::waiters::Waiter;
@@ -62,41 +63,93 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
     let array = (plan.merge == ReplyMerge::Array && !plan.is_silent)
         .then(|| connection.replies.begin_array(keys.len(), room_bytes));
     let destination = Destination { index, is_silent: plan.is_silent, sum, array };
-    let mut part = Vec::with_capacity(plan.first + plan.width);
+    let mut storage = std::mem::take(&mut core.part_args);
+    let mut part = storage.lend();
     part.extend_from_slice(&request.args()[..plan.first]);
-    let mut parts = Vec::with_capacity(BATCH_MAX.min(keys.len()));
-    let is_atomic = core.cache.is_strictly_ordered();
     core.mesh.begin_parts();
-    for keys in keys.chunks(BATCH_MAX * plan.width) {
-        prepare(core, index, prepared, keys.iter().step_by(plan.width), &mut parts);
-        for (args, (owner, prepared)) in keys.chunks(plan.width).zip(&parts) {
-            let key = &args[0];
-            part.truncate(plan.first);
-            part.extend_from_slice(args);
-            if let Some(to) = core.cache.cluster.remote_owner(key.bytes()) {
-                let Some(target) = destination.reserve(core) else { return };
-                let args = [Arg::new(prepared.name().as_bytes()), *key];
-                let request = match (prepared.is_memcache(), sum) {
-                    (true, _) => ForwardedRequest::memcache_part(Request::new(&part)),
-                    (false, None) => ForwardedRequest::element(Request::new(&args)),
-                    (false, Some(_)) => ForwardedRequest::resp(Request::new(&args)),
-                };
-                forward::send(core, to, Recipient::Client(target), &request);
-            } else if is_atomic {
-                forward_part(core, core.cache.owner_of(prepared), prepared.for_owner(), &part, destination);
-            } else if *owner == core.id() {
-                run_local(core, prepared, Request::new(&part), destination);
-            } else {
-                forward_part(core, *owner, prepared.for_owner(), &part, destination);
-            }
-        }
+    if core.cache.is_strictly_ordered() && !core.cache.is_clustered() && array.is_none() {
+        forward_parts(core, destination, prepared, &mut part, keys.chunks_exact(plan.width));
+    } else {
+        route_parts(core, destination, prepared, &mut part, (keys, plan.width));
     }
+    storage.reclaim(part);
+    core.part_args = storage;
     core.mesh.seal_if_full();
     let Some(connection) = core.connections.at(index) else { return };
     if let (ReplyMerge::Concatenation(end), false) = (plan.merge, plan.is_silent) {
         connection.replies.tail().bytes.extend_from_slice(end);
     }
     array.into_iter().for_each(|array| connection.replies.end_array(array));
+}
+
+/// Puts all parts into the open batch. `part` has the arguments with which each begins.
+#[inline(always)]
+fn forward_parts<'a>(
+    core: &mut Core,
+    Destination { index, is_silent, sum, .. }: Destination,
+    whole: &Prepared,
+    part: &mut Vec<Arg<'a>>,
+    keys: impl Iterator<Item = &'a [Arg<'a>]>,
+) {
+    let Core { connections, cache, mesh, buffers, .. } = core;
+    let Some((Some(client), connection)) = connections.at(index).map(|it| (it.client, it)) else { return };
+    let (token, caller, first) = (connection.token(), cache.caller(client), part.len());
+    if sum.is_none() {
+        buffers.set_awaiting(connection, true);
+    }
+    connection.in_flight.add_key(None);
+    connection.in_flight.round = mesh.round();
+    for (number, args) in keys.enumerate() {
+        part.truncate(first);
+        args.iter().for_each(|arg| part.push(*arg));
+        let prepared = cache.prepare_part(client, whole, args[0].bytes(), number == 0).1.for_owner();
+        let target = ReplyTarget { token, slot: sum.unwrap_or_else(|| connection.replies.reserve(is_silent)), caller };
+        let has_room = mesh.forward(
+            cache,
+            cache.owner_of(&prepared),
+            (&target, if number == 0 { Place::Other } else { Place::Follower }),
+            &prepared,
+            part,
+        );
+        connection.in_flight.is_congested |= !has_room;
+    }
+}
+
+/// Like `forward_parts`, but a part may also go to another node, or without `strict-order` run at once.
+#[inline(never)]
+fn route_parts<'a>(
+    core: &mut Core,
+    destination: Destination,
+    whole: &Prepared,
+    part: &mut Vec<Arg<'a>>,
+    (keys, width): (&'a [Arg<'a>], usize),
+) {
+    let mut parts = Vec::with_capacity(BATCH_MAX.min(keys.len()));
+    let (is_atomic, first) = (core.cache.is_strictly_ordered(), part.len());
+    for keys in keys.chunks(BATCH_MAX * width) {
+        prepare(core, destination.index, whole, keys.iter().step_by(width), &mut parts);
+        for (args, (owner, prepared)) in keys.chunks(width).zip(&parts) {
+            let key = &args[0];
+            part.truncate(first);
+            part.extend_from_slice(args);
+            if let Some(to) = core.cache.cluster.remote_owner(key.bytes()) {
+                let Some(target) = destination.reserve(core) else { return };
+                let args = [Arg::new(prepared.name().as_bytes()), *key];
+                let request = match (prepared.is_memcache(), destination.sum) {
+                    (true, _) => ForwardedRequest::memcache_part(Request::new(part)),
+                    (false, None) => ForwardedRequest::element(Request::new(&args)),
+                    (false, Some(_)) => ForwardedRequest::resp(Request::new(&args)),
+                };
+                forward::send(core, to, Recipient::Client(target), &request);
+            } else if is_atomic {
+                forward_part(core, core.cache.owner_of(prepared), prepared.for_owner(), part, destination);
+            } else if *owner == core.id() {
+                run_local(core, prepared, Request::new(part), destination);
+            } else {
+                forward_part(core, *owner, prepared.for_owner(), part, destination);
+            }
+        }
+    }
 }
 
 /// Fills `parts` with each key's owning core and prepared request, and prefetches the keys that run at once.
@@ -110,7 +163,7 @@ fn prepare<'a>(
     parts.clear();
     let Some(client) = core.client(index) else { return };
     let cache = &mut *core.cache;
-    parts.extend(keys.map(|key| cache.prepare_part(client, whole, key.bytes())));
+    parts.extend(keys.map(|key| cache.prepare_part(client, whole, key.bytes(), false)));
     if cache.is_strictly_ordered() {
         return;
     }
@@ -125,7 +178,7 @@ fn forward_part(core: &mut Core, owner: CoreId, mut prepared: Prepared, part: &[
         return;
     }
     if let Some(target) = destination.reserve(core) {
-        core.forward(owner, target, prepared, part);
+        core.forward(owner, &target, &prepared, part);
     }
 }
 
@@ -146,7 +199,7 @@ fn run_local(core: &mut Core, prepared: &Prepared, request: Request<'_>, destina
         let Some(target) = destination.reserve(core) else { return };
         core.flight_waiters.push(flight, Waiter::new(core.id(), target, prepared, request));
     } else if let Some(slot) = destination.sum {
-        let target = ReplyTarget { token: connection.token(), slot, caller };
-        core.deliver(&target, &scratch.bytes, std::iter::empty());
+        let token = connection.token();
+        core.deliver(token, slot, &scratch.bytes, std::iter::empty());
     }
 }

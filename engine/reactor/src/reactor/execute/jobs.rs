@@ -31,6 +31,7 @@ pub fn run(core: &mut Core) {
     if core.jobs.is_empty() {
         return;
     }
+    core.periodic.note_event();
     core.budget.begin_phase(usize::from(core.long_replies.has_work(&core.pressure)));
     let began_ns = core.cache.stopwatch_ns();
     let mut jobs = std::mem::take(&mut core.jobs);

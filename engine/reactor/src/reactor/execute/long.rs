@@ -6,6 +6,7 @@ use crate::reactor::execute::{effects, jobs};
 /// Runs steps until there are none, or their part of the budget is spent.
 #[inline(never)]
 pub fn run(core: &mut Core) {
+    core.periodic.note_event();
     core.budget.begin_long_phase(core.limits.budget_ns);
     let (began_ns, mut may_compute) = (core.cache.stopwatch_ns(), !core.mesh.is_frozen);
     while !core.budget.is_spent() {

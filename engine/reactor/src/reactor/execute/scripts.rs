@@ -65,7 +65,7 @@ pub fn release_waiters(core: &mut Core) {
         let mut encoded = Encoded::default();
         let mut reply = Reply::new(&mut encoded.bytes, &mut encoded.splices, waiter.target.caller.version());
         core.cache.finish_forwarded_script(&mut job, &mut reply);
-        core.mesh.reply_late(waiter.from, waiter.target, waiter.prepared, encoded);
+        core.mesh.reply_late(waiter.from, &waiter.target, encoded);
     }
     // The waiters may start scripts, which must not use shards that were borrowed for another.
     let may_run = !core.cache.is_held_by_script() && !core.cache.shards.is_borrowing();

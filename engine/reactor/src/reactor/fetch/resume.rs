@@ -117,8 +117,8 @@ pub fn after_flights(core: &mut Core) {
 
 fn send_reply(core: &mut Core, waiter: &Waiter, encoded: Encoded) {
     if waiter.from == core.id() {
-        core.deliver(&waiter.target, &encoded.bytes, encoded.splices.into_iter());
+        core.deliver(waiter.target.token, waiter.target.slot, &encoded.bytes, encoded.splices.into_iter());
     } else {
-        core.mesh.reply_late(waiter.from, waiter.target, waiter.prepared, encoded);
+        core.mesh.reply_late(waiter.from, &waiter.target, encoded);
     }
 }

@@ -13,7 +13,6 @@ mod queue;
 mod scaling;
 
 use std::os::unix::net::UnixStream;
-use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use cache::{Clustering, PrimaryRole};
@@ -22,6 +21,7 @@ use cluster::{Change, MigrationState, MigrationStatus, Node, Status};
 use consensus::{Applied, Order};
 use durability::replication::check_node_id;
 use environment::random;
+use reactor::WakingSender;
 use reactor::{CoreMessage, ReplicationSink};
 use settings::LiveSettings;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
@@ -57,7 +57,7 @@ pub(crate) struct Migrator {
     /// The queue of the propagation thread.
     pub propagator: Box<dyn ReplicationSink>,
     /// The inbox of the first core.
-    pub first_core: Sender<CoreMessage>,
+    pub first_core: WakingSender,
     /// Returns true once all cores have stopped serving.
     pub has_ended: Box<dyn Fn() -> bool + Send>,
 }
@@ -215,7 +215,7 @@ impl SourceNode for Migrator {
     /// The first core admits the socket as an authenticated client.
     fn connect_local(&self) -> Result<Connection, Error> {
         let (ours, cores_end) = UnixStream::pair()?;
-        let _ = self.first_core.send(CoreMessage::MigrationLink(cores_end));
+        self.first_core.send(CoreMessage::MigrationLink(cores_end));
         let mut local = Connection::new(self.live.environment().adopt(ours));
         local.stream().set_timeout(Some(dial::TIMEOUT))?;
         local.call(["PINION", "PEER"])?;
