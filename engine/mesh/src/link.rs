@@ -138,6 +138,7 @@ impl<T> Outgoing<T> {
         Ok(())
     }
 
+    #[inline(always)]
     fn push(&mut self, message: Received<T>) {
         self.pushed += 1;
         // One entry stays free for `Entry::Moved`.

@@ -114,13 +114,26 @@ impl<T, P> Port<T, P> {
     ///
     /// # Panics
     /// If `to` has no unanswered request.
-    #[inline]
+    #[inline(always)]
     pub fn answer(&mut self, to: CoreId, message: T) {
         let index = self.index(to);
         self.incoming[index].settle_answer();
         self.outgoing[index].answer(message);
         self.facts.answers_sent += 1;
         self.note_sent(to);
+    }
+
+    /// Answers a request without the queue, for a stand-in that has sent it through `requester`. Returns false if the
+    /// answer would overtake a message.
+    #[inline(always)]
+    pub fn answer_directly(&mut self, requester: &mut Port<T, P>) -> bool {
+        let (there, here) = (self.index(requester.id), requester.index(self.id));
+        let is_next = requester.incoming[here].is_empty();
+        if is_next {
+            self.incoming[there].settle_answer();
+            requester.outgoing[here].return_credit();
+        }
+        is_next
     }
 
     /// Sends a one-way message, or returns it if the peer has [`CONTROLS_MAX`](crate::CONTROLS_MAX) unreceived ones.
@@ -132,7 +145,7 @@ impl<T, P> Port<T, P> {
     }
 
     /// One bit for each peer that may have sent a message. It includes every peer that has.
-    #[inline]
+    #[inline(always)]
     pub fn senders(&mut self) -> u128 {
         if self.arrivals.is_polled() { self.poll() } else { self.arrivals.collect() }
     }

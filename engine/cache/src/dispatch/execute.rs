@@ -82,7 +82,9 @@ impl Cache {
         }
         owners::begin_remote(self, client, command);
         // With these constants, the compiler drops the other cases from the code that forwards it.
-        let prepared = Prepared { has_key: true, is_barrier: false, is_part: false, copy_reads: None, ..*prepared };
+        let lookup = Lookup::Command(command);
+        let prepared =
+            Prepared { lookup, has_key: true, is_barrier: false, is_part: false, copy_reads: None, ..*prepared };
         Some((self.shards.owner(prepared.place.slot), prepared.for_owner()))
     }
 

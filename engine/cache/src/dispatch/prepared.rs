@@ -154,6 +154,8 @@ impl Prepared {
 }
 
 #[derive(Clone, Copy, Debug)]
+// With a tag of its own, a match takes one comparison.
+#[repr(u16)]
 pub(crate) enum Lookup {
     Command(Command),
     /// A memcached request.

@@ -43,11 +43,18 @@ impl Shards {
     /// True if maintenance should not wait for many more requests, or for a second.
     #[inline]
     pub fn wants_maintenance(&self, now_ms: u64) -> bool {
-        self.memory.wants_maintenance(now_ms)
-            || self.has_compression
+        self.has_leftovers()
+            || self.memory.is_adjusting()
+            || self.memory.is_quota_stale()
             || self.has_ready_keys()
             || self.snapshot().is_some()
             || self.next_maintenance_ms().is_some_and(|due_ms| due_ms <= now_ms)
+    }
+
+    /// True if requests may have left memory to free, or other cores to wake.
+    #[inline]
+    pub fn has_leftovers(&self) -> bool {
+        self.has_compression || self.memory.has_leftovers()
     }
 
     /// True while something is going on that no deadline announces, so that the core should look every 100 ms.

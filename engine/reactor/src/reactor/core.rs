@@ -160,8 +160,6 @@ pub struct Core {
     pub sleep: fn(Duration),
     /// Reused allocation for the arguments of requests that were assembled from several receives.
     pub(crate) assembled_args: ArgBuffer,
-    /// The same for a part of a request.
-    pub(crate) part_args: ArgBuffer,
     /// Reused allocations for the requests in envelopes.
     pub(crate) scratch: Option<Box<Scratch>>,
 }
@@ -219,7 +217,6 @@ impl Core {
             stopping: false,
             sleep: |_| {},
             assembled_args: ArgBuffer::new(),
-            part_args: ArgBuffer::new(),
             scratch: None,
         }
     }

@@ -2,13 +2,17 @@
 //!
 //! The thread writes a byte to a socket pair, on whose other end the core keeps a receive in flight.
 
-use uring::{Chunk, Errno, Op, Ring, Socket, Token};
+use bytes::BytesMut;
+use uring::{Errno, Op, Ring, Socket, Token};
 
 use crate::connection::transport::NoData;
 use crate::reactor::clients::listeners;
 
 /// The token of the receive. Its slot is the last of the range that is reserved for listeners.
 pub const TOKEN: Token = Token { slot: listeners::SLOT_END - 1, generation: 0 };
+
+/// It has a buffer of its own, since one byte per second would slowly make all of the ring's buffers resident.
+const BUFFER_BYTES: usize = 256;
 
 /// The core's end of the socket pair.
 #[derive(Clone, Copy, Debug)]
@@ -17,17 +21,12 @@ pub struct Doorbell(pub Socket);
 impl Doorbell {
     /// Starts the receive.
     pub fn listen(self, ring: &mut impl Ring) {
-        ring.push(TOKEN, Op::Recv { socket: self.0 });
+        ring.push(TOKEN, Op::RecvInto { socket: self.0, into: BytesMut::with_capacity(BUFFER_BYTES) });
     }
 
-    /// Handles a completion of the receive, and restarts it unless the thread has stopped.
-    pub fn on_received(self, ring: &mut impl Ring, result: Result<Option<Chunk>, Errno>, more: bool) {
-        match result.map_err(NoData::from) {
-            Ok(Some(chunk)) => ring.recycle(chunk),
-            Err(NoData::NoBuffers | NoData::Interrupted) => {}
-            Ok(None) | Err(NoData::Eof | NoData::Failed) => return,
-        }
-        if !more {
+    /// Handles the completion of the receive, and restarts it unless the senders are gone.
+    pub fn on_filled(self, ring: &mut impl Ring, result: Result<usize, Errno>) {
+        if let Ok(1..) | Err(NoData::NoBuffers | NoData::Interrupted) = result.map_err(NoData::from) {
             self.listen(ring);
         }
     }

@@ -4,7 +4,7 @@
 
 use std::os::fd::IntoRawFd;
 
-use uring::{Chunk, Errno, Ring, Socket};
+use uring::{Errno, Ring, Socket};
 
 use crate::reactor::clients::accept;
 use crate::reactor::cluster::forward;
@@ -54,9 +54,9 @@ pub fn read<R: Ring>(core: &mut Core, ring: &mut R) {
 
 /// Handles a completion of the doorbell's receive.
 #[cold]
-pub fn on_doorbell<R: Ring>(core: &mut Core, ring: &mut R, result: Result<Option<Chunk>, Errno>, more: bool) {
+pub fn on_doorbell<R: Ring>(core: &mut Core, ring: &mut R, result: Result<usize, Errno>) {
     if let Some(doorbell) = core.doorbell {
-        doorbell.on_received(ring, result, more);
+        doorbell.on_filled(ring, result);
     }
     core.periodic.note_event();
     read(core, ring);

@@ -56,7 +56,7 @@ use crate::reactor::clients::tls::Decrypted;
 use crate::reactor::clients::{accept, bursts, grants, input, lifecycle, stalls, timeouts, unsynced};
 use crate::reactor::cluster::forward;
 use crate::reactor::core::Core;
-use crate::reactor::cores::{borrow, exchange, offer, stand_in};
+use crate::reactor::cores::{borrow, exchange, offer};
 use crate::reactor::execute::batch::BatchStorage;
 use crate::reactor::execute::{effects, jobs, long, scripts};
 use crate::reactor::fetch::{resume, ssd};
@@ -220,6 +220,12 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         if wait == Wait::No || self.core.mesh.is_single_core() {
             return wait;
         }
+        self.begin_sleep(wait)
+    }
+
+    /// Announces a sleep, and offers this core's part if that is possible.
+    #[inline(never)]
+    fn begin_sleep(&mut self, wait: Wait) -> Wait {
         let wait = self.announce_sleep(wait);
         if wait != Wait::No && offer::offer(&mut self.core) {
             self.sleep = Sleep::Offered;
@@ -382,8 +388,7 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
         self.core.budget.begin_tick();
         if self.core.loans.is_gathering() {
             exchange::run_loan(&mut self.core, &mut self.storage);
-            self.core.mesh.flush();
-            stand_in::run(&mut self.core, &mut self.ring);
+            exchange::return_shards(&mut self.core, &mut self.ring);
             return 0;
         }
         let is_behind = self.read_messages();
@@ -507,8 +512,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     /// work is left. Subscriptions that RESET has ended are removed before its reply is sent.
     #[inline]
     fn maintain(&mut self) {
-        let is_due =
-            self.core.periodic.maintained_ms != self.core.now.unix_ms && periodic::wants_maintenance(&self.core);
+        let now_ms = self.core.now.unix_ms;
+        let is_due = std::mem::replace(&mut self.core.periodic.considered_ms, now_ms) != now_ms
+            && periodic::wants_maintenance(&self.core);
         if is_due || self.maintain_more || self.core.cache.pubsub.must_sweep() {
             periodic::begin_maintenance(&mut self.core);
             self.core.review_accounts();

@@ -18,12 +18,9 @@ use crate::reactor::core::Core;
 pub const SWEEP_EVERY_US: u64 = 100_000;
 /// The same for a quiet core. The admin thread rings for a report every second, so this timer seldom fires.
 pub const QUIET_SWEEP_EVERY_US: u64 = 1_200_000;
-/// This many requests make the next maintenance or sweep due. A kilobyte of traffic counts as one.
-pub const ACTIVE_REQUESTS: u64 = 64;
-/// A core stays active for `UNSETTLED_US` after this much has changed in its memory, or has passed its sockets.
-/// Buffers and pools shrink only through several sweeps.
-const UNSETTLING_BYTES: u64 = 256 * 1024;
-const UNSETTLED_US: u64 = 2_000_000;
+/// This many requests make the next maintenance due, and this many the next sweep. A kilobyte of traffic counts as one.
+pub const MAINTENANCE_REQUESTS: u64 = 128;
+pub const SWEEP_REQUESTS: u64 = 512;
 /// A core with more connections stays active, since one sweep would take too long for all of them.
 const QUIET_CONNECTIONS_MAX: usize = 1024;
 /// The same if they hold more memory, for which other cores may come to wait.
@@ -32,23 +29,21 @@ const QUIET_BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// When a core last did its periodic work. Times are monotonic microseconds unless named otherwise.
 #[derive(Debug, Default)]
 pub struct Periodic {
-    /// In Unix milliseconds.
-    pub(super) maintained_ms: u64,
+    /// When it last decided whether to run maintenance, in Unix milliseconds.
+    pub(super) considered_ms: u64,
     pub(crate) swept_us: u64,
     refreshed_us: u64,
     /// The value of `activity` at which the next maintenance and the next sweep are due.
     maintenance_activity: u64,
     sweep_activity: u64,
-    /// The activity that the counters of requests and bytes lack.
-    other_activity: u64,
-    /// The accounted memory and the traffic at the last sweep.
-    swept_bytes: [u64; 2],
-    unsettled_until_us: u64,
-    is_active: bool,
-    /// The requests at the last sweep, and whether many had been run since the one before.
-    swept_requests: u64,
-    has_traffic: bool,
+    /// The requests that stand-ins have run for this core.
     stand_in_requests: u64,
+    /// The last sweep has found a reason for the next in 100 ms.
+    is_active: bool,
+    /// Requests have made the last sweep due.
+    has_traffic: bool,
+    /// Something other than requests has happened since the last sweep.
+    has_events: bool,
     /// Receives the time of a tick at least once per sweep, before the tick serves anything.
     // Arc: the admin thread reads it.
     pub heartbeat: Arc<AtomicU64>,
@@ -58,14 +53,13 @@ impl Periodic {
     /// Counts the requests that stand-ins have run for this core.
     #[inline]
     pub(super) fn count_requests(&mut self, count: u64) {
-        self.other_activity += count;
         self.stand_in_requests += count;
     }
 
     /// Makes maintenance and a sweep due at their next times, after anything but plain requests.
     #[inline]
     pub(crate) fn note_event(&mut self) {
-        self.other_activity += ACTIVE_REQUESTS;
+        (self.maintenance_activity, self.has_events) = (0, true);
     }
 
     /// True if the last sweep has found the core busy, so that the process's stats may change quickly.
@@ -74,15 +68,12 @@ impl Periodic {
     }
 }
 
-#[inline(always)]
-fn traffic_bytes(core: &Core) -> u64 {
-    core.counters.received_bytes + core.counters.sent_bytes
-}
-
 /// A number that grows with everything that may cause periodic work.
 #[inline(always)]
 fn activity(core: &Core) -> u64 {
-    core.ticks.requests() + core.periodic.other_activity + traffic_bytes(core) / 1024
+    core.ticks.requests()
+        + core.periodic.stand_in_requests
+        + (core.counters.received_bytes + core.counters.sent_bytes) / 1024
 }
 
 /// Picks up what other threads have changed, unless that was done in the last 100 ms. Call before serving requests.
@@ -100,7 +91,7 @@ fn refresh_now(core: &mut Core) {
     core.cache.refresh_role();
 }
 
-/// True if maintenance should run in a millisecond in which it has not.
+/// True if maintenance should run in this millisecond.
 #[inline(never)]
 pub(super) fn wants_maintenance(core: &Core) -> bool {
     activity(core) >= core.periodic.maintenance_activity
@@ -114,30 +105,23 @@ pub(super) fn wants_maintenance(core: &Core) -> bool {
 /// Records that maintenance runs now.
 #[inline]
 pub(super) fn begin_maintenance(core: &mut Core) {
-    (core.periodic.maintained_ms, core.periodic.maintenance_activity) =
-        (core.now.unix_ms, activity(core) + ACTIVE_REQUESTS);
+    core.periodic.maintenance_activity = activity(core) + MAINTENANCE_REQUESTS;
 }
 
 /// When the next sweep is due.
 #[inline(always)]
 pub(super) fn next_sweep_us(core: &Core) -> u64 {
-    let Periodic { swept_us, sweep_activity, is_active, .. } = core.periodic;
-    let is_quiet = !is_active && activity(core) < sweep_activity && !core.cache.has_incidents();
+    let Periodic { swept_us, sweep_activity, is_active, has_events, .. } = core.periodic;
+    let is_quiet = !(is_active | has_events) && activity(core) < sweep_activity && !core.cache.has_incidents();
     swept_us + if is_quiet { QUIET_SWEEP_EVERY_US } else { SWEEP_EVERY_US }
 }
 
 /// Records a sweep that has just ended.
 pub(super) fn end_sweep(core: &mut Core) {
-    let (now_us, bytes) = (core.now.mono_us, [core.resident_bytes(), traffic_bytes(core)]);
-    let before = std::mem::replace(&mut core.periodic.swept_bytes, bytes);
-    if before.into_iter().zip(bytes).any(|(before, now)| before.abs_diff(now) >= UNSETTLING_BYTES) {
-        core.periodic.unsettled_until_us = now_us + UNSETTLED_US;
-    }
-    core.periodic.is_active = now_us < core.periodic.unsettled_until_us || needs_sweeps(core);
-    let requests = core.ticks.requests() + core.periodic.stand_in_requests;
-    core.periodic.has_traffic =
-        requests >= std::mem::replace(&mut core.periodic.swept_requests, requests) + ACTIVE_REQUESTS;
-    core.periodic.sweep_activity = activity(core) + ACTIVE_REQUESTS;
+    let (activity, is_active) = (activity(core), needs_sweeps(core));
+    let periodic = &mut core.periodic;
+    (periodic.is_active, periodic.has_events) = (is_active, false);
+    periodic.has_traffic = activity >= std::mem::replace(&mut periodic.sweep_activity, activity + SWEEP_REQUESTS);
 }
 
 /// True while something is going on that only sweeps advance, or that does not wake the core.

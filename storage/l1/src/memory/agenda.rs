@@ -8,6 +8,9 @@ use super::Memory;
 const PAUSE_MS_MAX: u64 = 1000;
 /// The limit drifts with each reading of the resident memory. To follow it by less than this is not urgent.
 const DRIFT_BYTES_MAX: u64 = 64 * 1024;
+/// The limit has caught up with the resident memory within this much, or within the unused memory divided by this.
+const SETTLED_BYTES: u64 = 256 * 1024;
+const SPARE_DIVISOR: u64 = 8;
 
 /// What the stores have announced since their last maintenance. Times are Unix milliseconds.
 pub(crate) struct Agenda {
@@ -40,26 +43,26 @@ impl Memory {
         Some(self.agenda.due_ms).filter(|due_ms| *due_ms < u64::MAX)
     }
 
-    /// True if maintenance should not wait for many more requests, or for a second.
+    /// True if removed values wait to be freed, or other cores have to free memory.
     #[inline]
-    pub fn wants_maintenance(&self, now_ms: u64) -> bool {
-        self.agenda.due_ms <= now_ms
-            || self.orphans.bytes() > 0
-            || self.is_adjusting()
-            || self.is_quota_stale()
-            || self.has_donors()
+    pub fn has_leftovers(&self) -> bool {
+        self.orphans.bytes() > 0 || self.has_donors()
     }
 
     /// True while the limit needs `feedback` every 100 ms to follow the resident memory.
     pub fn wants_feedback(&self) -> bool {
-        !self.excess.is_settled()
+        // Far from the limit, its exact value does not matter.
+        let spare_bytes = self.usable_bytes().saturating_sub(self.process_bytes());
+        !self.excess.is_settled((spare_bytes / SPARE_DIVISOR).max(SETTLED_BYTES))
     }
 
     /// True while memory is being freed or moved to meet the limit.
     #[inline]
     pub fn is_adjusting(&self) -> bool {
+        let wanted_bytes = self.wanted_ceiling();
         self.is_defragmenting()
-            || self.ceiling_bytes > self.wanted_ceiling().saturating_add(DRIFT_BYTES_MAX)
+            || self.ceiling_bytes > wanted_bytes.saturating_add(DRIFT_BYTES_MAX)
+                && self.account.charged() > wanted_bytes / 2
             || self.has_memory_to_return()
     }
 

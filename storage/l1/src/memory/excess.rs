@@ -8,7 +8,8 @@
 const WEIGHT: f64 = 0.125;
 /// The first readings raise the estimate at once: the process is still starting, and some caches fill up in a second.
 const EARLY_READINGS: u32 = 10;
-const SETTLED_BYTES: f64 = 256.0 * 1024.0;
+/// After this many, all threads have started, and two readings in a row have seen that.
+const START_READINGS: u32 = 4;
 
 /// An estimate of the excess.
 #[derive(Default)]
@@ -34,9 +35,9 @@ impl Excess {
         self.last_bytes = bytes;
     }
 
-    /// True if further readings like the last would hardly change the estimate.
-    pub(super) fn is_settled(&self) -> bool {
-        self.readings >= EARLY_READINGS && (self.average_bytes - self.last_bytes).abs() < SETTLED_BYTES
+    /// True if further readings like the last would change the estimate by less than `tolerance_bytes`.
+    pub(super) fn is_settled(&self, tolerance_bytes: u64) -> bool {
+        self.readings >= START_READINGS && (self.average_bytes - self.last_bytes).abs() < tolerance_bytes as f64
     }
 
     pub(super) fn bytes(&self) -> u64 {

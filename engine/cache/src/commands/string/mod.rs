@@ -98,12 +98,16 @@ pub(crate) fn mset(dataset: &mut Dataset, call: &Call<'_>, reply: &mut Reply<'_>
     if call.len().is_multiple_of(2) {
         return Err(CommandError::arity(call.command));
     }
+    // A part was checked and admitted on its client's core.
+    if let ([_, value], true) = (call.args_from(1), call.is_part) {
+        let put = Put { value: value_of(*value), fields: Fields::STRING };
+        dataset.as_one_operation(|dataset| dataset.commit(Change::Put { key: call.key(), put }))?;
+        reply.ok();
+        return Ok(());
+    }
     call.check_keys(2)?;
     dataset.as_one_operation(|dataset| {
-        // A part was admitted on its client's core.
-        if !call.is_part {
-            dataset.admit_strings(call.args_from(1).chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1])))?;
-        }
+        dataset.admit_strings(call.args_from(1).chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1])))?;
         for_each_key(dataset, call, 2, |dataset, key, index| {
             let put = Put { value: value_of(call.request.args()[index + 1]), fields: Fields::STRING };
             dataset.commit(Change::Put { key: *key, put }).map(|_| ())

@@ -47,10 +47,7 @@ pub fn on_received<R: Ring>(
     (arrivals, decrypted): (&mut Vec<(u32, Chunk)>, &mut Decrypted),
 ) {
     let Some(connection) = core.connections.get(token) else {
-        return match token == doorbell::TOKEN {
-            true => inbox::on_doorbell(core, ring, result, more),
-            false => forward::on_received(core, ring, token, result, more),
-        };
+        return forward::on_received(core, ring, token, result, more);
     };
     match connection.transport.on_received(result, more) {
         Ok(chunk) => {
@@ -79,6 +76,9 @@ pub fn on_filled<R: Ring>(
     result: Result<usize, Errno>,
     (storage, decrypted): (&mut BatchStorage, &mut Decrypted),
 ) {
+    if token == doorbell::TOKEN {
+        return inbox::on_doorbell(core, ring, result);
+    }
     let Some(connection) = core.connections.get(token) else { return };
     let was_direct = connection.transport.receiving() == Receiving::Direct;
     let result = connection.transport.on_filled(result);

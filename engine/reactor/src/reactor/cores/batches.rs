@@ -71,7 +71,7 @@ impl Batches {
 
     /// Forgets the complete batches, and raises the floor. The journal must have been flushed: the batches may hold
     /// requests that follow its writes.
-    #[inline]
+    #[inline(always)]
     pub fn retire(&mut self) {
         if self.sent.is_empty() {
             return;

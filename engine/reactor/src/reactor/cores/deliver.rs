@@ -11,7 +11,7 @@ use crate::reactor::cores::message::LateReplies;
 use crate::reactor::cores::reply_order::{ReplyOrder, Route, Run, bit_of};
 
 /// Takes back an envelope that core `from` has executed. `deliver_due` delivers its replies.
-#[inline]
+#[inline(always)]
 pub(super) fn on_returned(core: &mut Core, from: CoreId, mut envelope: Box<Envelope>) {
     if !envelope.is_round {
         core.mesh.commands_per_slice =
@@ -51,26 +51,32 @@ pub(super) fn on_late_replies(core: &mut Core, LateReplies { replies, cold_count
 /// Delivers the runs whose envelopes are all back, and whatever has waited long enough for the others.
 #[inline(never)]
 pub(super) fn deliver_due(core: &mut Core) {
-    let mut waiting = std::mem::take(&mut core.mesh.orders.waiting);
-    waiting.retain(|&batch| {
+    let mut at = 0;
+    while let Some(&batch) = core.mesh.orders.waiting.get(at) {
         let mut order = core.mesh.orders.take(batch);
         let is_late = order.due_us.is_some_and(|due_us| due_us <= core.now.mono_us);
         if std::mem::take(&mut order.has_news) || is_late {
             deliver_batch(core, &mut order, is_late);
         }
-        let keeps_envelopes = order.due_us.is_some();
+        if order.due_us.is_some() {
+            at += 1;
+        } else if at + 1 == core.mesh.orders.waiting.len() {
+            core.mesh.orders.waiting.pop();
+        } else {
+            // A connection's earlier batches go first, so that its replies need no slots.
+            core.mesh.orders.waiting.remove(at);
+        }
         core.mesh.orders.put_back(batch, order);
-        keeps_envelopes
-    });
-    core.mesh.orders.waiting = waiting;
+    }
 }
 
 #[inline(always)]
 fn deliver_batch(core: &mut Core, order: &mut ReplyOrder, is_late: bool) {
     order.is_overdue |= is_late;
     let ReplyOrder { runs, routes, envelopes, back, is_overdue, .. } = order;
-    let mut needed = 0;
-    runs.retain(|Run { token, routes: [from, to], envelopes: bits, .. }| {
+    let (mut needed, mut kept_count) = (0, 0);
+    for at in 0..runs.len() {
+        let Run { token, routes: [from, to], envelopes: bits, .. } = &runs[at];
         let (routes, is_complete) = (&mut routes[*from as usize..*to as usize], bits & !*back == 0);
         if *is_overdue {
             deliver_each(core, *token, routes, envelopes, is_late);
@@ -79,8 +85,12 @@ fn deliver_batch(core: &mut Core, order: &mut ReplyOrder, is_late: bool) {
         } else {
             needed |= bits;
         }
-        !is_complete
-    });
+        if !is_complete {
+            runs.swap(kept_count, at);
+            kept_count += 1;
+        }
+    }
+    runs.truncate(kept_count);
     let mut keeps_envelopes = false;
     for (number, kept) in (0..).zip(envelopes) {
         if let Some(envelope) = kept.take_if(|_| needed & bit_of(number) == 0) {
@@ -93,28 +103,33 @@ fn deliver_batch(core: &mut Core, order: &mut ReplyOrder, is_late: bool) {
 
 /// Delivers a run whose replies are all there, and have no large values.
 #[inline(always)]
-fn deliver_run(core: &mut Core, token: Token, routes: &mut [Route], envelopes: &[Option<Box<Envelope>>]) {
+fn deliver_run(core: &mut Core, token: Token, routes: &[Route], envelopes: &[Option<Box<Envelope>>]) {
     let Some(connection) = core.connections.get(token) else { return };
     let (Some(first), Some(last), estimate) = (routes.first(), routes.last(), &mut connection.size_estimate) else {
         return;
     };
     // A request that waits for the SSD or another node may have a slot between them.
     let are_adjacent = last.slot.0.wrapping_sub(first.slot.0) as usize == routes.len() - 1;
+    let reply_to = |route: &Route| {
+        let envelope = envelopes[route.envelope as usize].as_deref().expect("the run is complete");
+        &envelope.bytes[envelope.reply_range(route.index)]
+    };
     let write = |out: &mut Vec<u8>| {
         let mut largest = 0;
-        for route in routes.iter() {
-            let envelope = envelopes[route.envelope as usize].as_deref().expect("the run is complete");
-            let reply = &envelope.bytes[envelope.reply_range(route.index)];
+        for reply in routes.iter().map(reply_to) {
             out.extend_from_slice(reply);
             largest = reply.len().max(largest);
         }
         estimate.record_many(largest, routes.len());
     };
-    if are_adjacent && connection.replies.deliver_run(first.slot, routes.len(), write) {
-        core.after_delivery(token.slot, true);
-    } else {
-        deliver_each(core, token, routes, envelopes, false);
+    let mut was_front = are_adjacent && connection.replies.deliver_run(first.slot, routes.len(), write);
+    if !was_front {
+        for (slot, reply) in routes.iter().map(|route| (route.slot, reply_to(route))) {
+            was_front |= connection.replies.deliver(slot, reply, std::iter::empty());
+            connection.size_estimate.record(reply.len());
+        }
     }
+    core.after_delivery(token.slot, was_front);
 }
 
 /// Delivers those replies of a run that are there, each to its slot. `is_late`: they have been held back already.

@@ -54,6 +54,11 @@ fn drain<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners, horizon:
 pub fn receive<R: Ring>(core: &mut Core, ring: &mut R, listeners: &Listeners) {
     // The next loan is granted after an interrupted drain's horizon, so a core serves its clients between two loans.
     let horizon = core.mesh.interrupted_horizon.take();
+    if horizon.is_none()
+        && let Some(horizon) = core.mesh.drain_if_empty(core.now.unix_ms)
+    {
+        return pass(core, horizon);
+    }
     core.mesh.interrupted_horizon = drain(core, ring, listeners, horizon);
 }
 
@@ -63,6 +68,13 @@ pub fn run_loan(core: &mut Core, storage: &mut BatchStorage) {
     use_time_of(core, core.mesh.ticket());
     borrow::advance(core, storage);
     core.flush_journal();
+}
+
+/// Sends what a loan has left, and puts the shards of sleeping lenders back.
+#[inline(never)]
+pub fn return_shards<R: Ring>(core: &mut Core, ring: &mut R) {
+    core.mesh.flush();
+    stand_in::run(core, ring);
 }
 
 /// True if the next `receive` continues a drain, and so does not cover new input.

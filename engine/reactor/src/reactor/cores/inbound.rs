@@ -85,11 +85,6 @@ impl Inbound {
     /// The next message of the drain.
     #[inline(always)]
     pub fn next<P>(&mut self, port: &mut Port<MeshMessage, P>) -> Option<(CoreId, Message)> {
-        if self.current.is_none() && self.unvisited.is_empty() && self.due.is_empty() { None } else { self.find(port) }
-    }
-
-    #[inline(never)]
-    fn find<P>(&mut self, port: &mut Port<MeshMessage, P>) -> Option<(CoreId, Message)> {
         loop {
             if let Some((from, controls_left @ 1..)) = self.current.take()
                 && let Some((message, controls_left)) = self.take_from(port, from, controls_left)

@@ -256,6 +256,19 @@ impl Mesh {
         horizon
     }
 
+    /// Completes a drain that has nothing to do, and returns its horizon.
+    #[inline(always)]
+    pub(super) fn drain_if_empty(&mut self, now_ms: u64) -> Option<u64> {
+        let horizon = self.horizon(now_ms);
+        self.pause();
+        let has_work = self.holds_messages() || !self.open_cores.is_empty() || !self.full.is_empty();
+        if has_work || !self.orders.waiting.is_empty() || self.is_halted || self.has_messages() {
+            return None;
+        }
+        self.end_drain(horizon);
+        Some(horizon)
+    }
+
     /// The next message of the drain.
     #[inline(always)]
     pub(super) fn next_message(&mut self) -> Option<(CoreId, Message)> {
@@ -696,6 +709,13 @@ impl Mesh {
         self.ends().port.skip_publish(mesh::CoreId(owner.0));
         self.counters.stand_ins += 1;
         Some(part)
+    }
+
+    /// Like `Port::answer_directly`, through the port of a claimed core.
+    #[inline(always)]
+    pub(super) fn is_answered_directly(&mut self, port: &mut MeshPort) -> bool {
+        let ends = self.ends();
+        !ends.inbound.holds(CoreId(port.id().0)) && port.answer_directly(&mut ends.port)
     }
 
     /// Like `publish`, for what a stand-in has sent through the owner's port.

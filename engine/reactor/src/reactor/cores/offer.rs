@@ -16,7 +16,7 @@ fn may_offer(core: &Core) -> bool {
 }
 
 /// Offers the part for the sleep that has just begun, if that is possible. Returns true if `take_back` must follow.
-#[inline(never)]
+#[inline(always)]
 pub fn offer(core: &mut Core) -> bool {
     if !may_offer(core) {
         return false;
@@ -24,7 +24,7 @@ pub fn offer(core: &mut Core) -> bool {
     let (shards, sleep_us) = (core.cache.shards.lend(), core.idle_until_us.saturating_sub(core.now.mono_us));
     let mut part = core.mesh.part.take().expect("the core has its part");
     (part.accounted_bytes, part.wakes_at_ms) = (shards.memory().accounted_bytes(), core.now.unix_ms + sleep_us / 1000);
-    (part.maintained, part.request_count) = ((core.periodic.maintained_ms, 0), 0);
+    (part.considered_ms, part.maintained_count, part.request_count) = (core.periodic.considered_ms, 0, 0);
     std::mem::swap(&mut part.sink, &mut core.replication.sink);
     part.shards = Some(shards);
     core.mesh.claims().offer(part);
@@ -32,7 +32,7 @@ pub fn offer(core: &mut Core) -> bool {
 }
 
 /// Takes the part back. Returns false while a stand-in has it. The shards may still be lent afterwards.
-#[inline(never)]
+#[inline(always)]
 pub fn take_back(core: &mut Core) -> bool {
     let Some(mut part) = core.mesh.claims().take_back() else { return false };
     std::mem::swap(&mut part.sink, &mut core.replication.sink);

@@ -64,8 +64,10 @@ pub struct Part {
     pub(super) wakes_at_ms: u64,
     /// The owner's accounted memory when it fell asleep.
     pub(super) accounted_bytes: u64,
-    /// When the shards were last maintained, in Unix milliseconds, and the value of `request_count` then.
-    pub(super) maintained: (u64, u32),
+    /// When maintenance was last considered, in Unix milliseconds.
+    pub(super) considered_ms: u64,
+    /// The value of `request_count` when it last ran.
+    pub(super) maintained_count: u32,
     /// The requests that stand-ins have run. A loan counts as one.
     pub(super) request_count: u32,
     pub(super) was_claimed: bool,
@@ -82,7 +84,8 @@ impl Part {
             lent_to: None,
             wakes_at_ms: 0,
             accounted_bytes: 0,
-            maintained: (0, 0),
+            considered_ms: 0,
+            maintained_count: 0,
             request_count: 0,
             was_claimed: false,
             was_lent: false,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! seal the batch -> claim the owner's part -> run its envelopes, in ticket order -> flush its journal -> answer
-//!                -> release, or wake the owner for what is left -> drain this core's own queues for the answers
+//!                -> release, or wake the owner for what is left -> deliver the replies to this core's clients
 //! ```
 //!
 //! A stand-in also lends the owner's shards when a loan asks for them, and takes them back afterwards.
@@ -17,12 +17,13 @@ use mesh::Received;
 use uring::Ring;
 
 use crate::reactor::core::Core;
+use crate::reactor::cores::envelope::Envelope;
 use crate::reactor::cores::inbound::Message;
 use crate::reactor::cores::message::{LoanMessage, MeshMessage};
-use crate::reactor::cores::part::Part;
-use crate::reactor::cores::{order, serve};
+use crate::reactor::cores::part::{MeshPort, Part};
+use crate::reactor::cores::{deliver, order, serve};
 use crate::reactor::execute::effects;
-use crate::reactor::periodic::{ACTIVE_REQUESTS, SWEEP_EVERY_US};
+use crate::reactor::periodic::{MAINTENANCE_REQUESTS, SWEEP_EVERY_US, SWEEP_REQUESTS};
 use crate::reactor::replication::ReplicationEvent;
 
 /// A claim ends after this many messages, and a tick's claims after its budget divided by `BUDGET_DIVISOR`.
@@ -36,7 +37,7 @@ struct Work {
     /// The stopwatch's reading at which they stop, once the first envelope has run.
     until_ns: Option<u64>,
     messages_left: u32,
-    /// They have answered a request of this core.
+    /// They have queued an answer for this core.
     has_answered: bool,
 }
 
@@ -46,18 +47,16 @@ impl Work {
     }
 }
 
-/// Stands in for the sleeping cores that this tick has sent requests to. Returns true if this core has answers now.
+/// Stands in for the sleeping cores that this tick has sent requests to. True if they have queued answers for it.
 #[inline(always)]
-pub fn run<R: Ring>(core: &mut Core, ring: &mut R) -> bool {
-    !core.mesh.stand_in_candidates.is_empty() && run_for_candidates(core, ring)
-}
-
-#[inline(never)]
-fn run_for_candidates<R: Ring>(core: &mut Core, ring: &mut R) -> bool {
+pub(super) fn run<R: Ring>(core: &mut Core, ring: &mut R) -> bool {
     let owners = std::mem::take(&mut core.mesh.stand_in_candidates);
     // A full journal queue makes a core wait, which a stand-in must not.
     let is_queue_long = || core.replication.sink.as_ref().is_some_and(|sink| sink.is_long());
-    if !core.cache.allows_stand_in() || core.cache.shards.observers.is_journaled() && is_queue_long() {
+    if owners.is_empty()
+        || !core.cache.allows_stand_in()
+        || core.cache.shards.observers.is_journaled() && is_queue_long()
+    {
         return false;
     }
     let mut work = Work { until_ns: None, messages_left: 0, has_answered: false };
@@ -71,6 +70,11 @@ fn run_for_candidates<R: Ring>(core: &mut Core, ring: &mut R) -> bool {
         }
     }
     core.buffers.room.spare_bytes = spare_bytes;
+    // A drain that follows delivers the replies together with those that it finds.
+    let must_drain = work.has_answered || core.mesh.has_own_messages();
+    if core.mesh.is_halted || !must_drain {
+        deliver::deliver_due(core);
+    }
     effects::apply(core);
     work.has_answered
 }
@@ -158,12 +162,7 @@ fn drain(core: &mut Core, part: &mut Part, work: &mut Work) -> End {
                 (work.messages_left, part.request_count) =
                     (work.messages_left - 1, part.request_count + envelope.count);
                 core.mesh.counters.stand_in_requests += u64::from(envelope.count);
-                work.has_answered |= from == core.mesh.id;
-                if core.cache.shards.observers.is_journaled() {
-                    core.mesh.executed.push((from, envelope));
-                } else {
-                    part.ends.port.answer(mesh::CoreId(from.0), MeshMessage::Envelope(envelope));
-                }
+                work.has_answered |= answer(core, &mut part.ends.port, from, envelope);
             }
             Received::Request(MeshMessage::Loan(LoanMessage::Ask(_))) if may_continue => {
                 order::pass(core, ticket);
@@ -176,21 +175,37 @@ fn drain(core: &mut Core, part: &mut Part, work: &mut Work) -> End {
     End::Horizon(horizon)
 }
 
+/// Returns an executed envelope to `to`. True if this core has to drain its queues for it.
+#[inline(always)]
+fn answer(core: &mut Core, port: &mut MeshPort, to: CoreId, envelope: Box<Envelope>) -> bool {
+    if core.cache.shards.observers.is_journaled() {
+        core.mesh.executed.push((to, envelope));
+    } else if to == core.id() && !envelope.has_extras && core.mesh.is_answered_directly(port) {
+        deliver::on_returned(core, CoreId(port.id().0), envelope);
+        return false;
+    } else {
+        port.answer(mesh::CoreId(to.0), MeshMessage::Envelope(envelope));
+    }
+    to == core.id()
+}
+
 #[cold]
 fn stop_before(part: &mut Part, from: CoreId, message: Message) -> End {
     part.ends.inbound.put_back(from, message);
     End::Stopped
 }
 
-/// Maintains the owner's shards when its own tick would. Returns true if that has left work.
+/// Maintains the owner's shards after many requests, or if these have left something. Deadlines wake the owner.
+/// Returns true if that has left work.
 #[inline(always)]
 fn maintain(core: &mut Core, part: &mut Part) -> bool {
-    let ((maintained_ms, maintained_count), now_ms) = (part.maintained, core.now.unix_ms);
-    let is_active = u64::from(part.request_count - maintained_count) >= ACTIVE_REQUESTS;
-    if maintained_ms == now_ms || !(is_active || core.cache.shards.wants_maintenance(now_ms)) {
+    let (now_ms, is_active) =
+        (core.now.unix_ms, u64::from(part.request_count - part.maintained_count) >= MAINTENANCE_REQUESTS);
+    let is_new = std::mem::replace(&mut part.considered_ms, now_ms) != now_ms;
+    if !(is_new && (is_active || core.cache.shards.has_leftovers())) {
         return false;
     }
-    part.maintained = (now_ms, part.request_count);
+    part.maintained_count = part.request_count;
     core.cache.maintain_claimed_shards()
 }
 
@@ -203,7 +218,7 @@ fn needs_owner(core: &Core, part: &Part) -> bool {
         || shards.has_ready_keys()
         || shards.next_maintenance_ms().is_some_and(|due_ms| due_ms < part.wakes_at_ms)
         || shards.memory().accounted_bytes().abs_diff(part.accounted_bytes) >= UNREPORTED_BYTES_MAX
-        || sleeps_past_sweep && u64::from(part.request_count) >= ACTIVE_REQUESTS
+        || sleeps_past_sweep && u64::from(part.request_count) >= SWEEP_REQUESTS
 }
 
 /// Hands the owner's journal to the replication thread, in the owner's lane.

@@ -287,18 +287,37 @@ pub fn forward_to_core(
     to: CoreId,
     is_silent: bool,
 ) {
-    if prepared.needs_attachment() && !is_silent && borrows_for_script(core, index, prepared, request, to) {
-        return;
+    if prepared.needs_attachment() || !is_silent && core.cache.is_hot_read(prepared) {
+        return forward_special(core, index, prepared, request, to, is_silent);
     }
-    let mut prepared = prepared.for_owner();
-    if !is_silent && core.cache.is_hot_read(&prepared) && read_copy(core, index, &mut prepared, request.arg(1)) {
+    let Some(target) = core.reserve_reply(index, Some(to), is_silent) else { return };
+    core.forward(to, &target, &prepared.for_owner(), request.args());
+    core.mesh.seal_if_full();
+}
+
+/// Like `forward_to_core`, for a request that has an attachment, or else reads a hot key.
+#[inline(never)]
+fn forward_special(
+    core: &mut Core,
+    index: u32,
+    prepared: &Prepared,
+    request: Request<'_>,
+    to: CoreId,
+    is_silent: bool,
+) {
+    let (needs_attachment, mut forwarded) = (prepared.needs_attachment(), prepared.for_owner());
+    let is_done = match needs_attachment {
+        true => !is_silent && borrows_for_script(core, index, prepared, request, to),
+        false => read_copy(core, index, &mut forwarded, request.arg(1)),
+    };
+    if is_done {
         return core.mark_dirty(index);
     }
     let Some(target) = core.reserve_reply(index, Some(to), is_silent) else { return };
-    if prepared.needs_attachment() {
-        attach(core, index, &prepared, request, to);
+    if needs_attachment {
+        attach(core, index, &forwarded, request, to);
     }
-    core.forward(to, &target, &prepared, request.args());
+    core.forward(to, &target, &forwarded, request.args());
     core.mesh.seal_if_full();
 }
 
@@ -315,7 +334,6 @@ fn borrows_for_script(core: &mut Core, index: u32, prepared: &Prepared, request:
     };
     connection.replies.push_job(job);
     core.jobs.push(index);
-    core.mark_dirty(index);
     true
 }
 

@@ -52,7 +52,7 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
         return rounds::forward(core, index, prepared, request);
     }
     // Values from an origin need not fit into the cache, so the reply could otherwise have any size.
-    let room_bytes = usize::try_from(core.cache.memory_limit() / 2).unwrap_or(usize::MAX);
+    let room_bytes = || usize::try_from(core.cache.memory_limit() / 2).unwrap_or(usize::MAX);
     let Some(connection) = core.connections.at(index) else { return };
     connection.in_flight.add(None, connection.replies.pending_count() == 0);
     let keys = &request.args()[plan.first..];
@@ -61,19 +61,14 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
         ReplyMerge::Sum => Some(connection.replies.reserve_sum(keys.len() / plan.width, plan.is_silent)),
     };
     let array = (plan.merge == ReplyMerge::Array && !plan.is_silent)
-        .then(|| connection.replies.begin_array(keys.len(), room_bytes));
+        .then(|| connection.replies.begin_array(keys.len(), room_bytes()));
     let destination = Destination { index, is_silent: plan.is_silent, sum, array };
-    let mut storage = std::mem::take(&mut core.part_args);
-    let mut part = storage.lend();
-    part.extend_from_slice(&request.args()[..plan.first]);
     core.mesh.begin_parts();
-    if core.cache.is_strictly_ordered() && !core.cache.is_clustered() && array.is_none() {
-        forward_parts(core, destination, prepared, &mut part, keys.chunks_exact(plan.width));
+    if core.cache.is_strictly_ordered() && !core.cache.is_clustered() && array.is_none() && plan.first == 1 {
+        forward_parts(core, destination, prepared, request, plan.width);
     } else {
-        route_parts(core, destination, prepared, &mut part, (keys, plan.width));
+        route_parts(core, destination, prepared, request.args().split_at(plan.first), plan.width);
     }
-    storage.reclaim(part);
-    core.part_args = storage;
     core.mesh.seal_if_full();
     let Some(connection) = core.connections.at(index) else { return };
     if let (ReplyMerge::Concatenation(end), false) = (plan.merge, plan.is_silent) {
@@ -82,36 +77,31 @@ pub fn execute(core: &mut Core, index: u32, prepared: &Prepared, request: Reques
     array.into_iter().for_each(|array| connection.replies.end_array(array));
 }
 
-/// Puts all parts into the open batch. `part` has the arguments with which each begins.
+/// Puts all parts into the open batch. Each is the request's name and `width` arguments, which is one or two.
 #[inline(always)]
-fn forward_parts<'a>(
-    core: &mut Core,
-    Destination { index, is_silent, sum, .. }: Destination,
-    whole: &Prepared,
-    part: &mut Vec<Arg<'a>>,
-    keys: impl Iterator<Item = &'a [Arg<'a>]>,
-) {
+fn forward_parts(core: &mut Core, destination: Destination, whole: &Prepared, request: Request<'_>, width: usize) {
+    let (Destination { index, is_silent, sum, .. }, args) = (destination, request.args());
     let Core { connections, cache, mesh, buffers, .. } = core;
     let Some((Some(client), connection)) = connections.at(index).map(|it| (it.client, it)) else { return };
-    let (token, caller, first) = (connection.token(), cache.caller(client), part.len());
+    let (token, caller, mut at) = (connection.token(), cache.caller(client), 1);
     if sum.is_none() {
         buffers.set_awaiting(connection, true);
     }
     connection.in_flight.add_key(None);
     connection.in_flight.round = mesh.round();
-    for (number, args) in keys.enumerate() {
-        part.truncate(first);
-        args.iter().for_each(|arg| part.push(*arg));
-        let prepared = cache.prepare_part(client, whole, args[0].bytes(), number == 0).1.for_owner();
+    while at + width <= args.len() {
+        let (part, is_first) = ([args[0], args[at], args[at + width - 1]], at == 1);
+        let prepared = cache.prepare_part(client, whole, args[at].bytes(), is_first).1.for_owner();
         let target = ReplyTarget { token, slot: sum.unwrap_or_else(|| connection.replies.reserve(is_silent)), caller };
         let has_room = mesh.forward(
             cache,
             cache.owner_of(&prepared),
-            (&target, if number == 0 { Place::Other } else { Place::Follower }),
+            (&target, if is_first { Place::Other } else { Place::Follower }),
             &prepared,
-            part,
+            &part[..=width],
         );
         connection.in_flight.is_congested |= !has_room;
+        at += width;
     }
 }
 
@@ -121,9 +111,10 @@ fn route_parts<'a>(
     core: &mut Core,
     destination: Destination,
     whole: &Prepared,
-    part: &mut Vec<Arg<'a>>,
-    (keys, width): (&'a [Arg<'a>], usize),
+    (head, keys): (&'a [Arg<'a>], &'a [Arg<'a>]),
+    width: usize,
 ) {
+    let part = &mut head.to_vec();
     let mut parts = Vec::with_capacity(BATCH_MAX.min(keys.len()));
     let (is_atomic, first) = (core.cache.is_strictly_ordered(), part.len());
     for keys in keys.chunks(BATCH_MAX * width) {

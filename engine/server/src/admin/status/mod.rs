@@ -25,7 +25,7 @@ use reactor::Clock;
 use settings::Requirement;
 use status::advice::Advice;
 use status::{Certificate, Clients, Doctor, Memory, Persistence, Security, Server, Ssd, Stall, Status};
-use tokio::time::{self, MissedTickBehavior};
+use tokio::time;
 
 use self::commands::Commands;
 use self::disk::DiskWatch;
@@ -35,7 +35,9 @@ use self::rates::Rates;
 use crate::admin::cores::Cores;
 use crate::admin::process::Process;
 
-const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+const SAMPLE_EVERY_US: u64 = 1_000_000;
+/// A sample that is later than this delays the following ones.
+const LATE_US_MAX: u64 = 5_000;
 const SETTLED_US: u64 = 1_500_000;
 /// Values with replaced dictionaries are negligible while their plain size is below `maxmemory` divided by this.
 const OUTDATED_DIVISOR: u64 = 32;
@@ -98,10 +100,14 @@ impl Sampler {
 
     /// Samples until the thread ends.
     pub async fn run(mut self) {
-        let mut seconds = time::interval(SAMPLE_EVERY);
-        seconds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut due_us = self.process.clock.mono_us();
         loop {
-            seconds.tick().await;
+            // By the cores' clock, which the samples' rates use too.
+            while let Some(left_us @ 1..) = due_us.checked_sub(self.process.clock.mono_us()) {
+                time::sleep(Duration::from_micros(left_us)).await;
+            }
+            let now_us = self.process.clock.mono_us();
+            due_us = if now_us - due_us < LATE_US_MAX { due_us } else { now_us } + SAMPLE_EVERY_US;
             self.log_new_risks();
             let status = match self.cores.stats.collect().await {
                 Ok(reports) => self.read_cores(reports),
