@@ -285,8 +285,15 @@ impl Run {
         follower.split(stream);
         if let Ok(mut first) = self.cores[self.first_replica_core].try_borrow_mut() {
             follower.read_replies(&mut first);
-            follower.deliver(&mut first);
+            if !self.holds_input(self.first_replica_core, &mut first) {
+                follower.deliver(&mut first);
+            }
         }
+    }
+
+    /// True if a core may have taken completions from its ring that it has not served.
+    fn holds_input(&self, number: usize, core: &mut PromptCore) -> bool {
+        self.sleeps.borrow()[number].woke_after == Some(core.core().tick)
     }
 
     fn advance_clock(&self) -> u64 {
@@ -349,6 +356,7 @@ impl Run {
         core.ring().complete_sends();
         let first = if number < self.first_replica_core { 0 } else { self.first_replica_core };
         let (mut sleeps, woken) = (self.sleeps.borrow_mut(), std::mem::take(&mut core.ring().woken));
+        sleeps[number].woke_after.take_if(|_| matches!(progress, Progress::Idle(_)));
         sleeps[number].limit = if let Progress::Idle(limit) = progress { Some(limit) } else { None };
         CoreSet::from_bits(woken).iter().for_each(|it| sleeps[first + it.index()].is_woken = true);
         if let Some(disk) = self.disks.borrow_mut().get_mut(number) {
@@ -377,7 +385,7 @@ impl Run {
         let Ok(mut core) = self.cores[number].try_borrow_mut() else { return };
         let (client, recorder) = (&mut self.clients.borrow_mut()[wire], &mut self.recorders.borrow_mut()[wire]);
         // A wire has one buffer, which is free once the core has taken all completions.
-        let is_free = !core.ring().is_ready() && self.sleeps.borrow()[number].woke_after != Some(core.core().tick);
+        let is_free = !core.ring().is_ready() && !self.holds_input(number, &mut core);
         let may_send = recorder.pending_count() == 0 || recorder.pending_count() < DEPTH_MAX && is_free;
         let has_more = if wire == REPLICA_READER { !self.has_ssd() } else { client.pipelines_left > 0 };
         if !may_send || !has_more || !core.ring().is_receiving(wire) {

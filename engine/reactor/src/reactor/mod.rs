@@ -227,7 +227,9 @@ impl<R: Ring, C: Clock> Reactor<R, C> {
     #[inline(never)]
     fn begin_sleep(&mut self, wait: Wait) -> Wait {
         let wait = self.announce_sleep(wait);
-        if wait != Wait::No && offer::offer(&mut self.core) {
+        if let Wait::AtMost(limit) | Wait::Coalesce { limit, .. } = wait
+            && offer::offer(&mut self.core, limit)
+        {
             self.sleep = Sleep::Offered;
         }
         wait

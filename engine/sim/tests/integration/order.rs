@@ -144,6 +144,16 @@ fn a_frozen_core_delays_only_the_clients_that_need_its_keys() {
     assert_eq!(exchange(&mut cores, &time, 1, &format!("GET {frozen}\r\n")), ":1\r\n$-1\r\n$2\r\n48\r\n");
 }
 
+#[test]
+fn a_stand_in_wakes_the_owner_only_for_a_deadline_within_its_sleep() {
+    let (time, mut cores, [_, key, ..]) = start();
+    assert_ne!(cores[1].begin(Wait::AtMost(Duration::from_secs(1))), Wait::No);
+    for (ttl_ms, woken) in [(60_000, 0), (500, 0b10)] {
+        assert_eq!(exchange(&mut cores[..1], &time, 0, &format!("SET {key} 1 PX {ttl_ms}\r\n")), "+OK\r\n");
+        assert_eq!(cores[0].ring().woken, woken, "{ttl_ms} ms");
+    }
+}
+
 thread_local! {
     /// What happens while a core is paused.
     static MEANWHILE: RefCell<Option<Box<dyn FnMut()>>> = const { RefCell::new(None) };

@@ -8,8 +8,8 @@
 const WEIGHT: f64 = 0.125;
 /// The first readings raise the estimate at once: the process is still starting, and some caches fill up in a second.
 const EARLY_READINGS: u32 = 10;
-/// After this many, all threads have started, and two readings in a row have seen that.
-const START_READINGS: u32 = 4;
+/// The first is taken while threads are still starting, so it takes this many until two in a row have seen them all.
+const START_READINGS: u32 = 3;
 
 /// An estimate of the excess.
 #[derive(Default)]

@@ -1,5 +1,7 @@
 //! The owner's side of a stand-in: it offers its `Part` when it falls asleep, and takes it back when it wakes.
 
+use std::time::Duration;
+
 use crate::reactor::core::Core;
 
 /// True if nothing outside the part waits for this core's shards, or has to see what happens to them.
@@ -15,15 +17,15 @@ fn may_offer(core: &Core) -> bool {
         && !core.cache.shards.memory().is_defragmenting()
 }
 
-/// Offers the part for the sleep that has just begun, if that is possible. Returns true if `take_back` must follow.
+/// Offers the part for the sleep that has just begun, which lasts at most `limit`. True if `take_back` must follow.
 #[inline(always)]
-pub fn offer(core: &mut Core) -> bool {
+pub fn offer(core: &mut Core, limit: Duration) -> bool {
     if !may_offer(core) {
         return false;
     }
-    let (shards, sleep_us) = (core.cache.shards.lend(), core.idle_until_us.saturating_sub(core.now.mono_us));
+    let (shards, sleep_ms) = (core.cache.shards.lend(), limit.as_secs() * 1000 + u64::from(limit.subsec_millis()));
     let mut part = core.mesh.part.take().expect("the core has its part");
-    (part.accounted_bytes, part.wakes_at_ms) = (shards.memory().accounted_bytes(), core.now.unix_ms + sleep_us / 1000);
+    (part.accounted_bytes, part.wakes_at_ms) = (shards.memory().accounted_bytes(), core.now.unix_ms + sleep_ms);
     (part.considered_ms, part.maintained_count, part.request_count) = (core.periodic.considered_ms, 0, 0);
     std::mem::swap(&mut part.sink, &mut core.replication.sink);
     part.shards = Some(shards);
