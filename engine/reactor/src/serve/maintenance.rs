@@ -87,7 +87,7 @@ pub struct Maintenance<'a> {
     /// The time of the sweep after which it last exchanged stats.
     housekept_us: u64,
     /// It has changed the core since the last tick, which has not allowed for that in its sleep.
-    has_news: bool,
+    pub(super) has_news: bool,
     accounted_us: u64,
     preemptions: u64,
     coalescer: Coalescer,
@@ -168,12 +168,17 @@ impl<'a> Maintenance<'a> {
         core.periodic.note_event();
     }
 
+    /// Ends `wait` in time for the sweep that the news have made due.
+    #[cold]
+    pub(super) fn shorten(&mut self, wait: Wait) -> Wait {
+        self.has_news = false;
+        let (Wait::AtMost(limit) | Wait::Coalesce { limit, .. }) = wait else { return wait };
+        wait.with_limit(limit.min(Duration::from_micros(SWEEP_EVERY_US)))
+    }
+
     /// The `Wait` for a sleep of at most `limit`.
     #[inline]
-    pub(super) fn wait(&mut self, mut limit: Duration) -> Wait {
-        if std::mem::take(&mut self.has_news) {
-            limit = limit.min(Duration::from_micros(SWEEP_EVERY_US));
-        }
+    pub(super) fn wait(&self, limit: Duration) -> Wait {
         if heap::unreturned_bytes() > 0 { Wait::No } else { self.coalescer.wait(limit) }
     }
 

@@ -128,13 +128,13 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, maintenance: &mut Mainten
         if progress != Progress::Lent {
             lender.has_shards();
         }
-        let limit = match progress {
-            Progress::Idle(longest) if spin(reactor, &mut spinner) => Some(longest),
-            Progress::Busy | Progress::Idle(_) => None,
+        wait = match progress {
+            Progress::Idle(longest) if spin(reactor, &mut spinner) => maintenance.wait(longest),
+            Progress::Busy | Progress::Idle(_) => Wait::No,
             // Tick once more before giving up on the shards: they may have returned just before the last core drained.
             Progress::Lent if maintenance.have_all_drained() => match reactor.tick(Wait::No).map_err(ring_failed)? {
                 Progress::Lent => return Ok(()),
-                Progress::Busy | Progress::Idle(_) | Progress::Drained => None,
+                Progress::Busy | Progress::Idle(_) | Progress::Drained => Wait::No,
             },
             Progress::Lent => {
                 maintenance.beat();
@@ -143,7 +143,7 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, maintenance: &mut Mainten
             }
             Progress::Drained if maintenance.may_end() => return Ok(()),
             // Keep running until all cores have drained, since they may still need this core's shards.
-            Progress::Drained => Some(DRAINED_SLEEP),
+            Progress::Drained => Wait::AtMost(DRAINED_SLEEP),
         };
         if maintenance.is_stopping(reactor.core()) {
             reactor.begin_drain();
@@ -154,7 +154,9 @@ fn serve<R: Ring>(reactor: &mut Reactor<R, HostClock>, maintenance: &mut Mainten
         if maintenance.housekeep(reactor.core()) {
             spinner.preempted();
         }
-        wait = limit.map_or(Wait::No, |limit| maintenance.wait(limit));
+        if maintenance.has_news {
+            wait = maintenance.shorten(wait);
+        }
     }
 }
 
