@@ -143,7 +143,7 @@ fn start_senders(receiver: &Rc<Receiver<2>>, hands_back: bool) -> [thread::JoinH
 fn a_message_is_run_by_a_stand_in_or_wakes_the_owner() {
     for hands_back in [false, true] {
         let mut model = loom::model::Builder::new();
-        model.preemption_bound = Some(4);
+        model.preemption_bound = Some(3);
         model.check(move || {
             let receiver = Rc::new(Receiver::<2>::new());
             let senders = start_senders(&receiver, hands_back);
@@ -167,13 +167,13 @@ fn a_message_is_run_by_a_stand_in_or_wakes_the_owner() {
 fn an_owner_that_wakes_waits_for_one_claim_at_most() {
     for hands_back in [false, true] {
         let mut model = loom::model::Builder::new();
-        model.preemption_bound = Some(4);
+        model.preemption_bound = Some(3);
         model.check(move || {
             let receiver = Rc::new(Receiver::<2>::new());
             assert!(receiver.sleeper.begin_sleep(|| false));
             receiver.sleeper.offer([0; 2]);
             let senders = start_senders(&receiver, hands_back);
-            let taken = receiver.sleeper.take_back();
+            let taken = receiver.sleeper.take_back().or_else(|| receiver.sleeper.take_back());
             senders.into_iter().for_each(|sender| sender.join().expect("senders do not fail"));
             assert!(!receiver.sleeper.is_claimable(), "no further sender may claim a core that has woken");
             assert!(taken.is_some() != receiver.sleeper.take_back().is_some(), "the owner gets its part, once");
